@@ -1,12 +1,11 @@
-//! The HTTP API: its routes, and the middleware that every request passes.
+//! The HTTP API: its routes, and the state that their handlers share.
 
 use std::ops::Deref;
 use std::sync::Arc;
 
 use axum::Router;
-use axum::extract::{Request, State};
-use axum::http::{HeaderValue, Method, Uri, header};
-use axum::middleware::{Next, from_fn, from_fn_with_state, map_response};
+use axum::extract::Request;
+use axum::http::{HeaderValue, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{any, get};
 use raftduck_engine::FairQueue;
@@ -16,14 +15,13 @@ use serde::Serialize;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::auth::{self, Auth, Bearer, Caller, Role};
+use crate::auth::{Auth, Bearer, Caller, Role};
 use crate::caller_limits::CallerLimits;
 use crate::changes;
 use crate::control::Control;
 use crate::ingest;
 use crate::meter::Meter;
 use crate::problem::{Code, Problem};
-use crate::service::{Connection, RequestGuard, RequestPlace};
 use crate::statement::{RequestOrigin, Statements};
 
 mod body;
@@ -35,6 +33,7 @@ mod events;
 mod infer;
 mod internal_query;
 mod keys;
+mod middleware;
 mod openapi;
 mod parquet;
 mod plain;
@@ -50,6 +49,7 @@ mod tables;
 mod uri;
 
 use body::Bodies;
+use middleware::Access;
 use openapi::Routes;
 use queues::{bulk, schedules};
 
@@ -58,10 +58,7 @@ pub(crate) use sql::required_role;
 
 type Answered = Result<Response, Problem>;
 
-/// One of this many connections is reserved for other tokens than the one that uses all the rest.
-const RESERVED_SHARE: usize = 8;
-
-/// The state that all handlers share. The router clones it dozens of times for each request, so a clone is a single
+/// The state that all handlers share. The router clones it several times for each request, so a clone is a single
 /// pointer.
 #[derive(Clone)]
 pub(crate) struct App(Arc<Shared>);
@@ -208,8 +205,12 @@ fn all() -> Routes {
 /// All routes of a gateway's port. Web pages of these origins may call them as well.
 pub(crate) fn router(mut app: App, origins: &[String]) -> Router {
     Arc::make_mut(&mut app.0).origins = origins.into();
-    let guarded = guarded(&app, routes_with_bodies(), routes_without_bodies());
-    let routes = with_middleware(guarded.merge(public_routes().router), app);
+    let routes = [
+        (Access::TokenAndBody, routes_with_bodies().router),
+        (Access::Token, routes_without_bodies().router),
+        (Access::Public, public_routes().router),
+    ];
+    let routes = middleware::router(app, routes);
     match cors::layer(origins) {
         Some(layer) => routes.layer(layer),
         None => routes,
@@ -222,7 +223,7 @@ pub(crate) fn scrapes(app: App) -> Router {
         .route(path::METRICS, get(probes::metrics))
         .route(path::LIVEZ, get(probes::livez))
         .route(path::READYZ, get(probes::readyz));
-    with_middleware(routes, app)
+    middleware::router(app, [(Access::Public, routes)])
 }
 
 /// For clients that do not use TLS on a port that requires it: only the probes, since health checks cannot know the
@@ -234,7 +235,7 @@ pub(crate) fn without_tls(app: App) -> Router {
         .route(path::READYZ, get(probes::readyz))
         .route("/", any(tls_required))
         .route("/{*path}", any(tls_required));
-    with_middleware(routes, app)
+    middleware::router(app, [(Access::Public, routes)])
 }
 
 async fn tls_required() -> Problem {
@@ -244,79 +245,8 @@ async fn tls_required() -> Problem {
 /// Only the plain endpoints, for the port of the worker at `worker`.
 pub(crate) fn plain(mut app: App, worker: String) -> Router {
     Arc::make_mut(&mut app.0).worker = Some(worker);
-    with_middleware(guarded(&app, plain::routes_with_bodies(), plain::routes_without_bodies()), app)
-}
-
-/// These routes, for requests with a valid token.
-fn guarded(app: &App, with_bodies: Routes, without_bodies: Routes) -> Router<App> {
-    let with_bodies = with_bodies.router.layer(from_fn_with_state(app.clone(), body::decompress));
-    with_bodies.merge(without_bodies.router).route_layer(from_fn_with_state(app.clone(), authenticate))
-}
-
-fn with_middleware(routes: Router<App>, app: App) -> Router {
-    routes
-        .fallback(not_found)
-        .method_not_allowed_fallback(method_not_allowed)
-        .layer(from_fn_with_state(app.clone(), request::observe))
-        .layer(compression::layer())
-        .layer(map_response(compression::restore_status))
-        .layer(from_fn(body::drain))
-        .with_state(app)
-}
-
-/// For those who try the paths of other databases, or the port of a worker, which has only the plain endpoints.
-const ENDPOINTS: &str =
-    "gateways, usually on port 8080, take statements at POST /v1/sql; GET /v1/openapi.json lists all";
-
-async fn not_found(uri: Uri) -> Problem {
-    Problem::new(Code::NotFound, format!("there is nothing at {:.200}", uri.path())).hint(ENDPOINTS)
-}
-
-async fn method_not_allowed(method: Method, uri: Uri) -> Problem {
-    let detail = format!("{:.200} takes no {:.20}", uri.path(), method.as_str());
-    Problem::new(Code::MethodNotAllowed, detail).hint(ENDPOINTS)
-}
-
-/// Requests a password, for clients that only open an address: browsers and others then ask the user for one. The
-/// console does not need this, since its own dialog asks for the token.
-fn with_password_prompt(problem: Problem) -> Response {
-    let mut response = problem.into_response();
-    let basic = HeaderValue::from_static("Basic realm=\"a token as the password\", charset=\"UTF-8\"");
-    response.headers_mut().append(header::WWW_AUTHENTICATE, basic);
-    response
-}
-
-/// Refuses requests without a valid token, and attaches the sender to the request for its handler.
-async fn authenticate(State(app): State<App>, mut request: Request, next: Next) -> Answered {
-    let bearer = match app.auth.bearer(request.headers()) {
-        Ok(bearer) => bearer,
-        Err(problem) if request.method() == Method::GET && request.uri().path() == path::SQL => {
-            return Ok(with_password_prompt(problem));
-        }
-        Err(problem) => return Err(problem),
-    };
-    let caller = bearer.caller;
-    // A browser remembers passwords by origin, and does not show the answers to pages of other origins.
-    let uses_ambient_credentials = !request.method().is_safe() && auth::has_ambient_credentials(request.headers());
-    if caller.is_public() || uses_ambient_credentials {
-        cors::check(&request, &app.origins)?;
-    }
-    scope::check(&bearer, &mut request).await?;
-    request.extensions_mut().insert(bearer);
-    let most = app.control.limits.connections;
-    // The requests of one token may use all connections except the reserved ones. There can be more requests than
-    // connections, because writes continue after their clients have disconnected.
-    let (reserved, whose) = match caller {
-        Caller::Anonymous => (0, ""),
-        _ => (most.div_ceil(RESERVED_SHARE), " with this token"),
-    };
-    let busy = || Problem::busy(format!("too many requests{whose} are in progress"));
-    let place: RequestPlace = Arc::new(app.requests.try_take(caller, most - reserved, 1).ok_or_else(busy)?);
-    request.extensions_mut().insert(place.clone());
-    let working = request.extensions().get::<Arc<Connection>>().map(Connection::work);
-    let mut response = app.control.answers.reserve_until_sent(caller, next.run(request).await).await?;
-    response.extensions_mut().insert(RequestGuard(Arc::new((working, place))));
-    Ok(response)
+    let (with_bodies, without_bodies) = (plain::routes_with_bodies().router, plain::routes_without_bodies().router);
+    middleware::router(app, [(Access::TokenAndBody, with_bodies), (Access::Token, without_bodies)])
 }
 
 fn bearer(request: &Request) -> Bearer {
@@ -325,7 +255,7 @@ fn bearer(request: &Request) -> Bearer {
 }
 
 fn meter(request: &Request) -> Meter {
-    // Requests that did not pass [`request::observe`] are measured from here on.
+    // Requests that did not pass [`middleware`] are measured from here on.
     request.extensions().get().cloned().unwrap_or_default()
 }
 

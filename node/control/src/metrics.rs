@@ -133,9 +133,9 @@ impl Metrics {
     }
 
     /// Counts a request as in flight until the guard is dropped.
-    pub fn request_begins(&self) -> impl Drop + use<> {
+    pub fn request_begins(&self) -> InFlight {
         self.in_flight.inc();
-        Guard(self.in_flight.clone())
+        InFlight(self.in_flight.clone())
     }
 
     /// Counts an answered request. `route` is the path's pattern, so that no client can create labels.
@@ -180,9 +180,10 @@ fn add<M: Collector + Clone + 'static>(registry: &Registry, metric: M) -> promet
     Ok(metric)
 }
 
-struct Guard(Gauge);
+/// See [`Metrics::request_begins`].
+pub struct InFlight(Gauge);
 
-impl Drop for Guard {
+impl Drop for InFlight {
     fn drop(&mut self) {
         self.0.dec();
     }

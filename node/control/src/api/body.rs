@@ -12,10 +12,8 @@ use std::time::Duration;
 use async_compression::tokio::bufread::{GzipDecoder, ZstdDecoder};
 use async_compression::zstd::DParameter;
 use axum::body::{Body, HttpBody};
-use axum::extract::{Request, State};
-use axum::http::{HeaderMap, HeaderName, header};
-use axum::middleware::Next;
-use axum::response::Response;
+use axum::extract::Request;
+use axum::http::{HeaderMap, HeaderName, StatusCode, header};
 use bytes::{Bytes, BytesMut};
 use futures::TryStreamExt;
 use http_body_util::{BodyExt, LengthLimitError, Limited};
@@ -28,7 +26,7 @@ use serde::de::DeserializeOwned;
 use tokio::time::{Instant, timeout, timeout_at};
 use tokio_util::io::{ReaderStream, StreamReader};
 
-use super::{Answered, App, bearer};
+use super::{App, bearer};
 use crate::auth::Caller;
 use crate::problem::{Code, Problem};
 
@@ -51,11 +49,10 @@ const BYTES_A_SECOND: usize = 128 << 10;
 const ZSTD_WINDOW_LOG: u32 = 23;
 
 /// Decompresses the body while it is read, and limits its size. Refuses unknown encodings.
-pub(super) async fn decompress(State(app): State<App>, request: Request, next: Next) -> Answered {
-    let caller = bearer(&request).caller;
-    let (mut parts, body) = request.into_parts();
-    let encoding = Encoding::of(&parts.headers)?;
-    parts.headers.remove(header::CONTENT_ENCODING);
+pub(super) async fn decompress(app: &App, request: &mut Request) -> Result<(), Problem> {
+    let encoding = Encoding::of(request.headers())?;
+    request.headers_mut().remove(header::CONTENT_ENCODING);
+    let body = std::mem::take(request.body_mut());
     if body.size_hint().upper().is_some_and(|length| length > limits::BODY_BYTES as u64) {
         return Err(Problem::too_large(limits::BODY_BYTES, "the body"));
     }
@@ -65,29 +62,41 @@ pub(super) async fn decompress(State(app): State<App>, request: Request, next: N
         None => body,
     };
     if matches!(encoding, Some(Encoding::Zstd)) {
+        let caller = bearer(request).caller;
         let window = timeout(BODY_TIME, app.bodies.windows.take(caller.number())).await;
         let window = window.ok().flatten().ok_or_else(|| Problem::busy("too many bodies are unpacked at once"))?;
         // Holds the permit until the body is dropped.
         body = Body::new(body.inspect_frame(move |_| _ = &window));
     }
-    Ok(next.run(Request::from_parts(parts, body)).await)
+    *request.body_mut() = body;
+    Ok(())
 }
 
-/// Reads the rest of a body that was refused before its end. Otherwise the client, which is still sending, would see a
-/// broken connection instead of the answer.
-pub(super) async fn drain(request: Request, next: Next) -> Response {
-    // With `Expect: 100-continue` the client sends nothing before the handler reads the body.
-    let comes = !request.headers().contains_key(header::EXPECT);
-    let left = Arc::new(Mutex::new(None));
-    let request = request.map(|body| Body::new(ObservedBody { body, comes, ended: false, left: left.clone() }));
-    let response = next.run(request).await;
-    let body = left.lock().take();
-    // A longer body would not be read to its end anyway.
-    let fits = |body: &Body| body.size_hint().upper().is_none_or(|length| length <= LINGER_BYTES as u64);
-    if let Some(body) = body.filter(|body| !response.status().is_success() && fits(body)) {
-        linger(body).await;
+/// What a handler leaves of a request's body. None if the request has no body.
+pub(super) struct UnreadBody(Option<Arc<Mutex<Option<Body>>>>);
+
+impl UnreadBody {
+    pub(super) fn of(request: &mut Request) -> Self {
+        if request.body().is_end_stream() {
+            return Self(None);
+        }
+        // With `Expect: 100-continue` the client sends nothing before the handler reads the body.
+        let comes = !request.headers().contains_key(header::EXPECT);
+        let (body, left) = (std::mem::take(request.body_mut()), Arc::new(Mutex::new(None)));
+        *request.body_mut() = Body::new(ObservedBody { body, comes, ended: false, left: left.clone() });
+        Self(Some(left))
     }
-    response
+
+    /// Reads the rest of a body that was refused before its end. Otherwise the client, which is still sending, would
+    /// see a broken connection instead of the answer. The request has to be dropped by now.
+    pub(super) async fn drain(self, status: StatusCode) {
+        let body = self.0.and_then(|left| left.lock().take());
+        // A longer body would not be read to its end anyway.
+        let fits = |body: &Body| body.size_hint().upper().is_none_or(|length| length <= LINGER_BYTES as u64);
+        if let Some(body) = body.filter(|body| !status.is_success() && fits(body)) {
+            linger(body).await;
+        }
+    }
 }
 
 /// A body that is moved to `left` if it is dropped before its end.

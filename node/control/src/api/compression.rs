@@ -1,10 +1,16 @@
 //! Compresses responses for clients that accept that.
 
-use axum::http::{Extensions, HeaderMap, StatusCode, Version, header};
+use std::convert::Infallible;
+use std::future::ready;
+
+use axum::body::{Body, HttpBody};
+use axum::extract::Request;
+use axum::http::{HeaderMap, HeaderValue, header};
 use axum::response::Response;
+use tower::{ServiceExt, service_fn};
 use tower_http::CompressionLevel;
-use tower_http::compression::CompressionLayer;
-use tower_http::compression::predicate::{Predicate, SizeAbove};
+use tower_http::compression::Compression;
+use tower_http::compression::predicate::SizeAbove;
 
 use super::body;
 use crate::Format;
@@ -18,30 +24,31 @@ const LEAST_BYTES: u64 = 14 << 10;
 #[derive(Clone, Copy)]
 pub(super) struct Uncompressed;
 
-/// Compresses responses. Levels above the fastest take more time than they save.
-pub(super) fn layer() -> CompressionLayer<impl Predicate + Send + Sync + 'static> {
-    let may =
-        |_: StatusCode, _: Version, _: &HeaderMap, extensions: &Extensions| extensions.get::<Uncompressed>().is_none();
-    CompressionLayer::new().quality(CompressionLevel::Fastest).compress_when(SizeAbove::new(LEAST_BYTES).and(may))
-}
+/// The values of a request's headers `Accept-Encoding`.
+pub(super) struct AcceptedEncodings(Vec<HeaderValue>);
 
-/// The status that the handler returned.
-#[derive(Clone, Copy)]
-struct HandlerStatus(StatusCode);
-
-/// Records a response's status for [`restore_status`], before [`layer`] sees it.
-pub(super) fn record_status(response: &mut Response) {
-    let given = HandlerStatus(response.status());
-    response.extensions_mut().insert(given);
-}
-
-/// Restores the handler's status. For clients that accept no encoding at all, [`layer`] replaces it by 406, although
-/// the handler has already done the work. They get the uncompressed response instead.
-pub(super) async fn restore_status(mut response: Response) -> Response {
-    if let Some(HandlerStatus(status)) = response.extensions_mut().remove() {
-        *response.status_mut() = status;
+impl AcceptedEncodings {
+    pub(super) fn of(request: &Request) -> Self {
+        Self(request.headers().get_all(header::ACCEPT_ENCODING).iter().cloned().collect())
     }
-    response
+
+    /// Compresses a response, if it is long enough. Levels above the fastest take more time than they save.
+    pub(super) async fn compress(self, response: Response) -> Response {
+        let is_short = response.body().size_hint().exact().is_some_and(|length| length < LEAST_BYTES);
+        if is_short || response.extensions().get::<Uncompressed>().is_some() {
+            return response;
+        }
+        let mut request = Request::new(());
+        request.headers_mut().extend(self.0.into_iter().map(|value| (header::ACCEPT_ENCODING, value)));
+        let (status, mut response) = (response.status(), Some(response));
+        let handler = service_fn(move |_| ready(Ok::<_, Infallible>(response.take().unwrap_or_default())));
+        let compression = Compression::new(handler).quality(CompressionLevel::Fastest);
+        let Ok(mut response) = compression.compress_when(SizeAbove::new(LEAST_BYTES)).oneshot(request).await;
+        // For clients that accept no encoding at all, the status would be 406, although the handler has already done
+        // the work. They get the uncompressed response instead.
+        *response.status_mut() = status;
+        response.map(Body::new)
+    }
 }
 
 /// Whether compressing rows in this format takes longer than sending them over most networks: Parquet is compressed
@@ -57,13 +64,12 @@ pub(super) fn compression_is_slow(format: Format, headers: &HeaderMap) -> bool {
 #[cfg(test)]
 mod tests {
     use axum::Router;
-    use axum::body::Body;
     use axum::extract::Path;
-    use axum::http::Request;
+    use axum::http::{Request, StatusCode};
     use axum::routing::{get, post};
-    use tower::ServiceExt;
 
-    use super::super::{App, with_middleware};
+    use super::super::App;
+    use super::super::middleware::{Access, router};
     use super::*;
     use crate::testkit;
 
@@ -71,7 +77,7 @@ mod tests {
     async fn short_responses_are_not_compressed() {
         let app = App::behind(testkit::table(Vec::new())).await;
         let text = get(|Path(bytes): Path<usize>| async move { "a".repeat(bytes) });
-        let router = with_middleware(Router::new().route("/{bytes}", text), app);
+        let router = router(app, [(Access::Public, Router::new().route("/{bytes}", text))]);
         for (bytes, is_compressed) in [(14 * 1024 - 1, false), (14 * 1024, true)] {
             let request = Request::get(format!("/{bytes}")).header(header::ACCEPT_ENCODING, "gzip");
             let response = router.clone().oneshot(request.body(Body::empty()).unwrap()).await.unwrap();
@@ -82,7 +88,8 @@ mod tests {
     #[tokio::test]
     async fn a_client_that_accepts_no_encoding_gets_the_handlers_status() {
         let app = App::behind(testkit::table(Vec::new())).await;
-        let router = with_middleware(Router::new().route("/done", post(|| async { "done" })), app);
+        let done = post(|| async { "done".repeat(LEAST_BYTES as usize) });
+        let router = router(app, [(Access::Public, Router::new().route("/done", done))]);
         for takes in ["identity;q=0", "*;q=0", "br, *;q=0"] {
             let request = Request::post("/done").header(header::ACCEPT_ENCODING, takes).body(Body::empty()).unwrap();
             let response = router.clone().oneshot(request).await.unwrap();

@@ -1,14 +1,13 @@
-//! Middleware for every request: its id, its measurements, the metrics, and its log entry.
+//! What is observed of every request: its id, its measurements, the metrics, and its log entry.
 
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use axum::body::{Body, HttpBody};
-use axum::extract::{MatchedPath, Request, State};
+use axum::extract::{MatchedPath, Request};
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, header};
-use axum::middleware::Next;
-use axum::response::{IntoResponse, Response};
+use axum::response::Response;
 use bytes::Bytes;
 use hyper::body::{Frame, SizeHint};
 use raftduck_wire::http::header::{REQUEST_ID, STATISTICS};
@@ -16,8 +15,9 @@ use raftduck_wire::http::{path, plain};
 use tracing::{Instrument, Level, Span, enabled, info_span};
 use uuid::Uuid;
 
-use super::{App, compression};
+use super::App;
 use crate::meter::Meter;
+use crate::metrics::InFlight;
 use crate::problem::{Code, Problem};
 use crate::render::statistics_header;
 
@@ -35,7 +35,7 @@ impl RequestId {
         Self(Uuid::now_v7().to_string().into())
     }
 
-    /// The id that [`observe`] has attached to the request.
+    /// The id that [`Observed::begin`] has attached to the request.
     pub(super) fn given(request: &Request) -> Self {
         request.extensions().get().cloned().unwrap_or_else(Self::new)
     }
@@ -54,48 +54,64 @@ impl RequestId {
     }
 }
 
-pub(super) async fn observe(State(app): State<App>, mut request: Request, next: Next) -> Response {
-    let (id, refusal) = match RequestId::of(request.headers()) {
-        Ok(id) => (id, None),
-        Err(problem) => (RequestId::new(), Some(problem)),
-    };
-    let (meter, span) = (Meter::default(), info_span!("request", id = &*id.0));
-    let route = request.extensions().get::<MatchedPath>().cloned();
-    let method = known_method(request.method());
-    request.extensions_mut().insert(meter.clone());
-    request.extensions_mut().insert(id.clone());
-    let metrics = app.control.metrics.clone();
-    let _under_way = metrics.request_begins();
-    let mut response = match refusal {
-        Some(problem) => problem.into_response(),
-        None => next.run(request).instrument(span.clone()).await,
-    };
-    let status = response.status();
-    metrics.request(route.as_ref().map_or("other", MatchedPath::as_str), method, status.as_str(), meter.elapsed());
-    let mut code = None;
-    if let Some(told) = response.extensions_mut().remove::<Problem>() {
-        metrics.problem(told.code().as_str());
-        code = Some(told.code());
-        let plain = route.as_ref().is_some_and(|route| plain::path::ALL.contains(&route.as_str()));
-        // The body also contains the id, because users who ask for help send the body without its headers.
-        *response.body_mut() = told.naming(&id.0, plain).into();
+/// A request that has no response yet.
+pub(super) struct Observed {
+    id: RequestId,
+    span: Span,
+    meter: Meter,
+    method: &'static str,
+    route: Option<MatchedPath>,
+    _in_flight: InFlight,
+}
+
+impl Observed {
+    /// Attaches an id and a meter to the request. Also returns the error, if the client's id is invalid.
+    pub(super) fn begin(app: &App, request: &mut Request) -> (Self, Option<Problem>) {
+        let (id, refusal) = match RequestId::of(request.headers()) {
+            Ok(id) => (id, None),
+            Err(problem) => (RequestId::new(), Some(problem)),
+        };
+        let (meter, span) = (Meter::default(), info_span!("request", id = &*id.0));
+        let (method, route) = (known_method(request.method()), request.extensions().get::<MatchedPath>().cloned());
+        request.extensions_mut().insert(meter.clone());
+        request.extensions_mut().insert(id.clone());
+        (Self { id, span, meter, method, route, _in_flight: app.control.metrics.request_begins() }, refusal)
     }
-    let headers = response.headers_mut();
-    // Some clients, such as Excel, would otherwise show a stored answer again.
-    headers.entry(header::CACHE_CONTROL).or_insert(HeaderValue::from_static("no-store"));
-    if code == Some(Code::RequestTimeout) {
-        // The rest of the body may still arrive, and must not be parsed as the next request.
-        headers.insert(header::CONNECTION, HeaderValue::from_static("close"));
+
+    /// Has everything that `work` logs name the request.
+    pub(super) fn within<F: Future>(&self, work: F) -> impl Future<Output = F::Output> + use<F> {
+        work.instrument(self.span.clone())
     }
-    if let Ok(id) = HeaderValue::from_str(&id.0) {
-        headers.insert(HeaderName::from_static(REQUEST_ID), id);
+
+    /// Counts the response, and adds the headers that all responses have. It is logged once its body is sent.
+    pub(super) fn end(self, app: &App, mut response: Response) -> Response {
+        let Self { id, span, meter, method, route, .. } = self;
+        let (metrics, status) = (&app.control.metrics, response.status());
+        metrics.request(route.as_ref().map_or("other", MatchedPath::as_str), method, status.as_str(), meter.elapsed());
+        let mut code = None;
+        if let Some(told) = response.extensions_mut().remove::<Problem>() {
+            metrics.problem(told.code().as_str());
+            code = Some(told.code());
+            let plain = route.as_ref().is_some_and(|route| plain::path::ALL.contains(&route.as_str()));
+            // The body also contains the id, because users who ask for help send the body without its headers.
+            *response.body_mut() = told.naming(&id.0, plain).into();
+        }
+        let headers = response.headers_mut();
+        // Some clients, such as Excel, would otherwise show a stored answer again.
+        headers.entry(header::CACHE_CONTROL).or_insert(HeaderValue::from_static("no-store"));
+        if code == Some(Code::RequestTimeout) {
+            // The rest of the body may still arrive, and must not be parsed as the next request.
+            headers.insert(header::CONNECTION, HeaderValue::from_static("close"));
+        }
+        if let Ok(id) = HeaderValue::from_str(&id.0) {
+            headers.insert(HeaderName::from_static(REQUEST_ID), id);
+        }
+        if let Some(told) = statistics_header(&meter) {
+            headers.insert(HeaderName::from_static(STATISTICS), told);
+        }
+        let line = LogEntry { span, method, route, status, code, meter, bytes: 0, whole: false };
+        response.map(|body| Body::new(LoggedBody { body, line }))
     }
-    if let Some(told) = statistics_header(&meter) {
-        headers.insert(HeaderName::from_static(STATISTICS), told);
-    }
-    compression::record_status(&mut response);
-    let line = LogEntry { span, method, route, status, code, meter, bytes: 0, whole: false };
-    response.map(|body| Body::new(LoggedBody { body, line }))
 }
 
 /// The method as a metric's label. Clients may send any name.
