@@ -49,6 +49,12 @@ pub(crate) struct ApplyStatus {
     pub stopped: bool,
 }
 
+impl ApplyStatus {
+    fn has(&self, index: u64) -> bool {
+        self.last.is_some_and(|last| last.index >= index)
+    }
+}
+
 /// Follows a state machine's progress, and keeps the membership as of the last applied entry.
 pub(crate) struct Progress {
     machine: Arc<dyn StateMachine>,
@@ -68,14 +74,18 @@ impl Progress {
 
     /// Waits until the entry is applied. Returns false if the replica stops before.
     pub(crate) async fn wait(&self, index: u64) -> bool {
-        let reached = |applied: &ApplyStatus| applied.last.is_some_and(|last| last.index >= index);
-        if reached(&self.applied.borrow()) {
+        if self.applied.borrow().has(index) {
             return true;
         }
         let _awaiting = ApplyWaiter::new(&*self.machine);
+        self.observe(index).await
+    }
+
+    /// Like [`Self::wait`], without telling the state machine that somebody waits.
+    pub(crate) async fn observe(&self, index: u64) -> bool {
         let mut applied = self.subscribe();
-        let seen = applied.wait_for(|applied| reached(applied) || applied.stopped || applied.failed.is_some()).await;
-        seen.is_ok_and(|seen| reached(&seen))
+        let seen = applied.wait_for(|applied| applied.has(index) || applied.stopped || applied.failed.is_some()).await;
+        seen.is_ok_and(|seen| seen.has(index))
     }
 
     /// Stops applying. What is queued is also in the log, and is applied after the next start.

@@ -11,7 +11,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use openraft::errors::{InitializeError as RaftInitializeError, LinearizableReadError, RaftError};
 use openraft::type_config::async_runtime::watch::WatchReceiver;
-use openraft::{EntryPayload, Instant as _, RaftLogReader, RaftState, ReadPolicy, ServerState};
+use openraft::{EntryPayload, Instant as _, RaftLogReader, RaftMetrics, RaftState, ReadPolicy, ServerState};
 use raftduck_model::meta::Replica;
 use raftduck_model::{GroupId, LogId, LogIndex, ReplicaId};
 use tokio::sync::{oneshot, watch};
@@ -257,15 +257,26 @@ impl Group {
     }
 
     /// Waits until this replica knows that `index` is committed. The caller has to set a timeout.
-    pub async fn wait_committed(&self, index: LogIndex) -> Result<(), Stopped> {
-        let mut status = self.status();
-        let committed = status.wait_for(|status| status.committed >= Some(index)).await;
-        committed.map_or(Err(Stopped), |_| Ok(()))
+    pub fn wait_committed(&self, index: LogIndex) -> BoxFuture<'_, Result<(), Stopped>> {
+        Box::pin(self.wait_for_metrics(move |metrics| metrics.local_committed.is_some_and(|id| id.index >= index.0)))
+    }
+
+    async fn wait_for_metrics(&self, holds: impl Fn(&RaftMetrics<Types>) -> bool) -> Result<(), Stopped> {
+        let mut metrics = self.0.raft.metrics();
+        while !holds(&metrics.borrow_watched()) {
+            metrics.changed().await.map_err(|_| Stopped)?;
+        }
+        Ok(())
     }
 
     /// Waits until the state machine has applied `index`. The caller has to set a timeout.
     pub async fn wait_applied(&self, index: LogIndex) -> Result<(), Stopped> {
         if self.0.progress.wait(index.0).await { Ok(()) } else { Err(Stopped) }
+    }
+
+    /// Like [`Group::wait_applied`], but the state machine applies no sooner for it.
+    pub async fn observe_applied(&self, index: LogIndex) -> Result<(), Stopped> {
+        if self.0.progress.observe(index.0).await { Ok(()) } else { Err(Stopped) }
     }
 
     /// The last applied index, or none before the first entry.
@@ -300,7 +311,7 @@ impl Group {
     }
 
     /// What this replica knows about its group. Changes of roles and terms are visible immediately, those of indexes
-    /// within a few milliseconds. The channel closes when the replica has stopped.
+    /// within 25 ms. The channel closes when the replica has stopped.
     pub fn status(&self) -> watch::Receiver<Status> {
         self.0.status.clone()
     }
@@ -328,18 +339,10 @@ impl Group {
             let upto = upto.min(applied);
             // Openraft purges only what it knows to be in a snapshot. Here the state machine itself is the snapshot, so
             // "building" one only records how far it is.
-            let mut metrics = self.0.raft.metrics();
-            let covered =
-                |metrics: &openraft::RaftMetrics<Types>| metrics.snapshot.is_some_and(|id| id.index >= upto.0);
-            if !covered(&metrics.borrow_watched()) {
+            let covered = |metrics: &RaftMetrics<Types>| metrics.snapshot.is_some_and(|id| id.index >= upto.0);
+            if !covered(&self.0.raft.metrics().borrow_watched()) {
                 self.0.raft.trigger().snapshot().await.map_err(|_| Stopped)?;
-                let noted = timeout(PURGE_TIMEOUT, async {
-                    while !covered(&metrics.borrow_watched()) {
-                        metrics.changed().await.map_err(|_| Stopped)?;
-                    }
-                    Ok(())
-                });
-                noted.await.map_err(|_| Stopped)??;
+                timeout(PURGE_TIMEOUT, self.wait_for_metrics(covered)).await.map_err(|_| Stopped)??;
             }
             self.0.raft.trigger().purge_log(upto.0).await.map_err(|_| Stopped)?;
             self.0.purges.request(upto);
@@ -373,39 +376,4 @@ impl Group {
 }
 
 #[cfg(test)]
-mod tests {
-    use std::pin::pin;
-    use std::task::{Context, Wake, Waker};
-
-    use super::*;
-    use crate::transport::tests::single_replica_group;
-
-    /// Proposes a command when it is woken.
-    struct Proposer(Group);
-
-    impl Wake for Proposer {
-        fn wake(self: Arc<Self>) {
-            drop(self.0.propose(b"too late"));
-        }
-    }
-
-    #[tokio::test]
-    async fn a_proposal_while_openraft_ends_does_no_harm_to_later_calls() {
-        let (host, leader) = single_replica_group().await;
-        let last = leader.read_index().await.unwrap().index;
-        leader.wait_applied(LogIndex(last)).await.unwrap();
-
-        // Openraft's task closes this channel after the one for proposals, and before it ends.
-        let mut metrics = leader.0.raft.server_metrics();
-        metrics.changed().await.unwrap();
-        let mut closed = pin!(metrics.changed());
-        let proposer = Waker::from(Arc::new(Proposer(leader.clone())));
-        assert!(closed.as_mut().poll(&mut Context::from_waker(&proposer)).is_pending());
-
-        // This payload cannot be decoded, which ends openraft.
-        leader.0.raft.write(Command::from_payload(Bytes::from_static(b"?"))).await.unwrap();
-        leader.status().wait_for(|status| status.halted.is_some()).await.unwrap();
-        assert_eq!(leader.read_index().await, Err(ReadError::Stopped(Stopped)));
-        host.shutdown().await;
-    }
-}
+mod tests;

@@ -16,6 +16,7 @@ use raftduck_model::{ClusterId, StoreId};
 use raftduck_wire::proto::peer::Frame;
 use raftduck_wire::proto::peer::peer_server::Peer;
 use tokio::sync::mpsc;
+use tokio::task::yield_now;
 use tonic::metadata::{MetadataMap, MetadataValue};
 use tonic::{Request, Response, Status, Streaming};
 
@@ -57,6 +58,8 @@ impl Peer for PeerService {
 fn messages(answers: mpsc::Receiver<Frame>, reads_bundles: bool) -> impl Stream<Item = Result<Frame, Status>> {
     futures::stream::unfold(answers, move |mut answers| async move {
         let mut message = answers.recv().await?;
+        // Lets other groups answer whose entries were in the same sync.
+        yield_now().await;
         let mut bytes = cost(&message);
         // Each is small.
         while reads_bundles

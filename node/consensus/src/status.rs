@@ -13,8 +13,9 @@ use tokio::sync::watch;
 use crate::applier::{ApplyStatus, Progress, Raft};
 use crate::types::Types;
 
-/// How long published indexes may be out of date. Roles and terms are published immediately.
-const INDEX_INTERVAL: Duration = Duration::from_millis(5);
+/// How long published indexes may be out of date. Roles and terms are published immediately. Each change wakes
+/// several tasks, so those who need an index sooner wait for it at the [`crate::Group`].
+const INDEX_INTERVAL: Duration = Duration::from_millis(25);
 
 /// A replica's role in its group.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]

@@ -13,6 +13,7 @@ use raftduck_model::{ClusterId, LogThrottle, StoreId};
 use raftduck_wire::credential::Credential;
 use raftduck_wire::proto::peer::Frame;
 use tokio::sync::{Notify, Semaphore, mpsc, watch};
+use tokio::task::yield_now;
 use tokio::time::{Instant, timeout_at};
 
 use super::call::{Answer, Call, CallError};
@@ -236,6 +237,8 @@ impl Link {
                 Some(due) => _ = timeout_at(due, wake).await,
                 None => wake.await,
             }
+            // Lets other groups add their frames. The runtime would run this task right after the one that woke it.
+            yield_now().await;
         }
     }
 

@@ -75,9 +75,9 @@ impl Watcher {
             Some((_room, true)) => yield_now().await,
             None => {}
         }
-        let (mut status, began) = (self.local.group.status(), Instant::now());
+        let began = Instant::now();
         loop {
-            status.borrow_and_update();
+            let next = LogIndex(self.applied().0 + 1);
             let is_keepalive_due = !self.has_sent || began.elapsed() >= KEEPALIVE;
             if is_keepalive_due {
                 let sure =
@@ -102,7 +102,7 @@ impl Watcher {
                 return Ok(KeysChanged { revision: upto.0, changes: changes.into_iter().map(changed).collect() });
             }
             let left = KEEPALIVE.saturating_sub(began.elapsed());
-            if let Ok(Err(_)) = timeout(left, status.changed()).await {
+            if let Ok(Err(_)) = timeout(left, self.local.group.observe_applied(next)).await {
                 return Err(Status::unavailable("the replica has ended"));
             }
         }
