@@ -8,9 +8,9 @@ use bytes::Bytes;
 use raftduck_jobs::{Call, MAX_LISTED_JOBS, Refusal, Reply, Request, check_name};
 use raftduck_model::{PartitionId, StoreId, kv};
 use raftduck_wire::http::LeaseRequest;
-use raftduck_wire::proto::store::batch_answer::Answer;
+use raftduck_wire::multiplex::{self, Answer};
 use raftduck_wire::proto::store::refused::Code as StoreCode;
-use raftduck_wire::proto::store::{QueueRequest, Refused, batch_call, queue_response::Outcome};
+use raftduck_wire::proto::store::{QueueRequest, Refused, queue_response::Outcome};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tonic::{Response, Status};
@@ -19,7 +19,7 @@ use crate::control::Control;
 use crate::keys::partitions;
 use crate::problem::{Code, Problem};
 use crate::route::store_time;
-use crate::view::{SHARED_BYTES, never_connected};
+use crate::view::never_connected;
 
 mod listing;
 
@@ -128,10 +128,8 @@ async fn ask(
         _ => Duration::ZERO,
     };
     // A lease is sent alone, because its jobs are returned if the client disconnects, which the store learns from the
-    // end of the call. Reads are sent alone, because their answers can be long: in a batch, they could exceed the size
-    // limit and fail the other calls as well.
-    let goes_alone = request.call.is_read() || matches!(request.call, Call::Lease(_));
-    let mut may_share = !goes_alone && text.len() <= SHARED_BYTES;
+    // end of the call. Reads are sent alone, because their answers can be long.
+    let mut may_share = !request.call.is_read() && !matches!(request.call, Call::Lease(_));
     let deletes = matches!(request.call, Call::Unschedule(_) | Call::Delete(_));
     let (mut hint, mut may_be_done, mut pause) = (None, false, PAUSE);
     loop {
@@ -151,7 +149,7 @@ async fn ask(
             Ok(reply) => return Ok(reply),
             Err(failure) => failure,
         };
-        // The call may have broken the batch that it was in.
+        // The call may have broken the stream that it was in.
         may_share = false;
         may_be_done |= !request.call.is_read() && failure.may_be_done();
         let left = deadline.saturating_duration_since(Instant::now());
@@ -180,18 +178,16 @@ async fn attempt(
     most: Option<usize>,
     allowed: Duration,
 ) -> Result<Reply, Failure> {
-    let Some(mut store) = control.stores.client(leader) else { return Err(Failure::NotLeader(None)) };
-    if let Some(most) = most {
-        store = store.max_decoding_message_size(most);
-    }
+    let Some(connection) = control.stores.connection(leader) else { return Err(Failure::NotLeader(None)) };
     let answer = async {
-        if may_share
-            && let Some(Answer::Queue(answer)) =
-                control.stores.share(leader, batch_call::Call::Queue(call.clone())).await?
-        {
+        if may_share && let Some(Answer::Queue(answer)) = connection.call(multiplex::Call::Queue(call.clone())).await? {
             return Ok(answer);
         }
-        store.queue(call).await.map(Response::into_inner)
+        let mut store = connection.client();
+        if let Some(most) = most {
+            store = store.max_decoding_message_size(most);
+        }
+        Box::pin(store.queue(call)).await.map(Response::into_inner)
     };
     let answer = timeout(allowed, answer).await.map_err(|_| Failure::Late)?.map_err(Failure::Status)?;
     match answer.outcome {

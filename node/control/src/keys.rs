@@ -13,8 +13,7 @@ use raftduck_model::hash::{body_digest, key_digest};
 use raftduck_model::kv::{self, Change, Compare, SYSTEM_PREFIX, Transaction};
 use raftduck_model::{BodyDigest, KeyDigest, PartitionId, TableId, limits};
 use raftduck_wire::http::{Consistency, KeyInfo};
-use raftduck_wire::proto::store::batch_answer::Answer;
-use raftduck_wire::proto::store::batch_call::Call;
+use raftduck_wire::multiplex::{Answer, Call};
 use raftduck_wire::proto::store::{self, KeyWithValue, KeysRequest, KeysResponse, Staleness};
 use raftduck_wire::rpc;
 use tokio::time::{Instant, sleep, timeout};
@@ -315,18 +314,19 @@ async fn ask(
         let stores = control.view().stores_of(partition);
         let store = stores.get(turn % stores.len().max(1)).copied();
         let left = deadline.saturating_duration_since(Instant::now());
-        if let Some((store, client)) = store.and_then(|store| Some((store, control.stores.client(store)?))) {
+        if let Some(connection) = store.and_then(|store| control.stores.connection(store)) {
             let allowed = attempt_time(began.elapsed()).min(left);
             let timeout_ms = allowed.as_millis() as u32;
             let request = KeysRequest { partition: partition.0, timeout_ms, ..request.clone() };
             let answer = async {
                 if request.exact
-                    && let Ok(Some(Answer::Keys(answer))) =
-                        control.stores.share(store, Call::Keys(request.clone())).await
+                    && let Ok(Some(Answer::Keys(answer))) = connection.call(Call::Keys(request.clone())).await
                 {
                     return Ok(answer);
                 }
-                client.max_decoding_message_size(most).keys(request).await.map(Response::into_inner)
+                Box::pin(connection.client().max_decoding_message_size(most).keys(request))
+                    .await
+                    .map(Response::into_inner)
             };
             match timeout(allowed, answer).await {
                 Ok(Ok(answer)) => return Ok(answer),

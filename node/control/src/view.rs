@@ -1,7 +1,6 @@
 //! The cluster's state as the gateway knows it. Every store reports its state in a Watch stream, and the newest report
 //! counts.
 
-mod batch;
 mod merge;
 mod rollback;
 mod watch;
@@ -10,13 +9,13 @@ use std::collections::{BTreeMap, HashMap};
 use std::error::Error;
 use std::sync::Arc;
 
-use parking_lot::{Mutex, RwLock};
+use parking_lot::RwLock;
 use raftduck_model::meta::{Meta, Partition};
 use raftduck_model::{GroupId, PartitionId, ReplicaId, StoreId};
+use raftduck_wire::multiplex::Multiplexer;
 use raftduck_wire::proto::store::Role;
 use raftduck_wire::{credential::Credential, rpc};
 
-pub use batch::SHARED_BYTES;
 pub use merge::Merge;
 pub use rollback::StateLost;
 pub use watch::{ViewTask, watch};
@@ -107,14 +106,12 @@ impl ClusterView {
 pub struct Stores {
     credential: Credential,
     addresses: RwLock<BTreeMap<StoreId, String>>,
-    clients: RwLock<HashMap<String, rpc::Store>>,
-    /// Calls that will be sent together, by store.
-    waiting: Mutex<HashMap<StoreId, Vec<batch::PendingCall>>>,
+    clients: RwLock<HashMap<String, Arc<Multiplexer>>>,
 }
 
 impl Stores {
     pub fn new(credential: Credential) -> Self {
-        Self { credential, addresses: RwLock::default(), clients: RwLock::default(), waiting: Mutex::default() }
+        Self { credential, addresses: RwLock::default(), clients: RwLock::default() }
     }
 
     pub fn set_addresses(&self, addresses: BTreeMap<StoreId, String>) {
@@ -128,18 +125,27 @@ impl Stores {
         self.clients.write().remove(address);
     }
 
-    /// A client for a store; `None` if its address is unknown or invalid.
+    /// The connection to a store; `None` if its address is unknown or invalid.
+    pub fn connection(&self, store: StoreId) -> Option<Arc<Multiplexer>> {
+        self.connection_at(self.addresses.read().get(&store)?)
+    }
+
+    /// A client that uses [`Self::connection`].
     pub fn client(&self, store: StoreId) -> Option<rpc::Store> {
-        self.at(self.addresses.read().get(&store)?)
+        Some(self.connection(store)?.client())
     }
 
     /// A client for the store at `address`.
     pub fn at(&self, address: &str) -> Option<rpc::Store> {
-        if let Some(client) = self.clients.read().get(address) {
-            return Some(client.clone());
+        Some(self.connection_at(address)?.client())
+    }
+
+    fn connection_at(&self, address: &str) -> Option<Arc<Multiplexer>> {
+        if let Some(connection) = self.clients.read().get(address) {
+            return Some(connection.clone());
         }
-        let client = rpc::store(address, &self.credential).ok()?;
-        Some(self.clients.write().entry(address.to_owned()).or_insert(client).clone())
+        let connection = Arc::new(Multiplexer::new(rpc::store(address, &self.credential).ok()?));
+        Some(self.clients.write().entry(address.to_owned()).or_insert(connection).clone())
     }
 }
 

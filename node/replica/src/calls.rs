@@ -4,10 +4,10 @@
 //! it calls.
 
 mod append;
-mod batch;
 mod keys;
 mod leader;
 mod meta;
+mod multiplex;
 mod query;
 mod queue;
 mod watch;
@@ -16,16 +16,15 @@ mod watch_keys;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::StreamExt;
 use futures::future::BoxFuture;
-use futures::stream::BoxStream;
+use futures::stream::{BoxStream, StreamExt};
 use raftduck_model::StoreId;
 use raftduck_wire::http::QueueInfo;
 use raftduck_wire::proto::store::refused::Code;
 use raftduck_wire::proto::store::{
-    AppendRequest, AppendResponse, BatchRequest, BatchResponse, KeysChanged, KeysRequest, KeysResponse, MetaRequest,
-    MetaResponse, QueryFrame, QueryRequest, QueueRequest, QueueResponse, ReadIndexRequest, ReadIndexResponse, Refused,
-    TransferLeaderRequest, TransferLeaderResponse, WatchKeysRequest, WatchUpdate,
+    AppendRequest, AppendResponse, KeysChanged, KeysRequest, KeysResponse, MetaRequest, MetaResponse, MultiplexRequest,
+    MultiplexResponse, QueryFrame, QueryRequest, QueueRequest, QueueResponse, ReadIndexRequest, ReadIndexResponse,
+    Refused, TransferLeaderRequest, TransferLeaderResponse, WatchKeysRequest, WatchUpdate,
 };
 use tokio::time::{Instant, timeout_at};
 use tonic::Status;
@@ -46,9 +45,12 @@ pub fn keys(member: &Member, request: KeysRequest) -> BoxFuture<'_, Result<KeysR
     Box::pin(keys::keys(member, request))
 }
 
-/// Answers each of several calls as soon as it is done.
-pub fn batch(member: Arc<Member>, request: BatchRequest) -> BoxFuture<'static, BoxStream<'static, BatchResponse>> {
-    Box::pin(async { batch::batch(member, request).await.boxed() })
+/// Answers each of a stream of small calls as soon as it is done.
+pub fn multiplex(
+    member: Arc<Member>,
+    requests: BoxStream<'static, Result<MultiplexRequest, Status>>,
+) -> BoxStream<'static, MultiplexResponse> {
+    multiplex::multiplex(member, requests).boxed()
 }
 
 /// Runs a query, and streams the frames of its answer.

@@ -9,6 +9,7 @@ use raftduck_consensus::AddressBook;
 use raftduck_model::StoreId;
 use raftduck_model::meta::Meta;
 use raftduck_wire::credential::Credential;
+use raftduck_wire::multiplex::Multiplexer;
 use raftduck_wire::rpc;
 use tokio::sync::watch;
 use tonic::transport::{Channel, Endpoint, Error};
@@ -44,7 +45,7 @@ pub struct Directory {
     seeds: BTreeMap<StoreId, String>,
     credential: Credential,
     network: Arc<dyn Network>,
-    clients: Mutex<HashMap<String, rpc::Store>>,
+    clients: Mutex<HashMap<String, Arc<Multiplexer>>>,
     /// Stores that answer at another address than the known one: for each, the known address and the found one.
     moved: Mutex<BTreeMap<StoreId, (String, String)>>,
 }
@@ -76,13 +77,18 @@ impl Directory {
     /// # Errors
     /// If no valid address is known.
     pub fn client(&self, store: StoreId) -> Result<rpc::Store, UnknownStore> {
+        self.connection(store).map(|connection| connection.client())
+    }
+
+    /// The connection that [`Self::client`] uses.
+    pub(crate) fn connection(&self, store: StoreId) -> Result<Arc<Multiplexer>, UnknownStore> {
         let address = self.address(store).ok_or(UnknownStore(store))?;
         let mut clients = self.clients.lock();
         if let Some(client) = clients.get(&address) {
             return Ok(client.clone());
         }
         let endpoint = rpc::endpoint(&address).map_err(|_| UnknownStore(store))?;
-        let client = rpc::client(self.network.connect_lazy(endpoint), &self.credential);
+        let client = Arc::new(Multiplexer::new(rpc::client(self.network.connect_lazy(endpoint), &self.credential)));
         // Without a fixed name, a store has another address after each restart.
         let known: BTreeSet<String> = self.stores().into_iter().filter_map(|store| self.address(store)).collect();
         clients.retain(|address, _| known.contains(address));

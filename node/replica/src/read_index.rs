@@ -15,8 +15,10 @@ use futures::future::join_all;
 use futures::stream::{FuturesUnordered, Stream, StreamExt};
 use raftduck_model::meta::Meta;
 use raftduck_model::{Epoch, GroupId, LogIndex, StoreId};
+use raftduck_wire::multiplex::{Answer, Call};
 use raftduck_wire::proto::store::{ReadIndexOutcome, ReadIndexRequest, WatchRequest};
 use tokio::time::{Instant, timeout, timeout_at};
+use tonic::Response;
 
 use crate::local_replica::LocalReplica;
 use crate::member::Member;
@@ -283,9 +285,15 @@ pub(crate) async fn ask(
     request: ReadIndexRequest,
     allowed: Duration,
 ) -> Vec<ReadIndexOutcome> {
-    let Ok(mut client) = member.directory.client(store) else { return Vec::new() };
-    match timeout(allowed, client.read_index(request)).await {
-        Ok(Ok(response)) => response.into_inner().outcomes,
+    let Ok(connection) = member.directory.connection(store) else { return Vec::new() };
+    let answer = async {
+        match connection.call(Call::ReadIndex(request.clone())).await? {
+            Some(Answer::ReadIndex(response)) => Ok(response),
+            _ => Box::pin(connection.client().read_index(request)).await.map(Response::into_inner),
+        }
+    };
+    match timeout(allowed, answer).await {
+        Ok(Ok(response)) => response.outcomes,
         Ok(Err(status)) => {
             tracing::debug!(%store, %status, "a peer did not give its read indexes");
             Vec::new()

@@ -45,7 +45,7 @@ impl SharedRounds {
             Ok(found) = answered => return found,
             turn = self.turn.lock() => turn,
         };
-        // Lets the other calls of the same batch join.
+        // Lets the other calls that have arrived by now join.
         tokio::task::yield_now().await;
         let mut round = Round { reads: take(&mut *self.waiting.lock()), rounds: self };
         // This read runs the round itself, and some callers may be gone.

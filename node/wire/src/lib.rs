@@ -10,6 +10,7 @@ pub mod http;
 pub mod listen;
 pub mod metric;
 pub mod moment;
+pub mod multiplex;
 pub mod process;
 pub mod rpc;
 pub mod tls;

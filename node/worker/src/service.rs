@@ -11,10 +11,10 @@ use raftduck_wire::proto::peer::Frame;
 use raftduck_wire::proto::peer::peer_server::Peer;
 use raftduck_wire::proto::store::store_server;
 use raftduck_wire::proto::store::{
-    AppendRequest, AppendResponse, BatchRequest, BatchResponse, CancelQuery, DeliverRequest, DeliverResponse,
-    ExchangeRequest, FiguresRequest, FiguresResponse, HearCancelsRequest, IdentifyRequest, IdentifyResponse,
-    InviteRequest, InviteResponse, JoinRequest, JoinResponse, KeysChanged, KeysRequest, KeysResponse, MetaRequest,
-    MetaResponse, QueryFrame, QueryRequest, QueueRequest, QueueResponse, QuorumsRequest, QuorumsResponse,
+    AppendRequest, AppendResponse, CancelQuery, DeliverRequest, DeliverResponse, ExchangeRequest, FiguresRequest,
+    FiguresResponse, HearCancelsRequest, IdentifyRequest, IdentifyResponse, InviteRequest, InviteResponse, JoinRequest,
+    JoinResponse, KeysChanged, KeysRequest, KeysResponse, MetaRequest, MetaResponse, MultiplexRequest,
+    MultiplexResponse, QueryFrame, QueryRequest, QueueRequest, QueueResponse, QuorumsRequest, QuorumsResponse,
     ReadIndexRequest, ReadIndexResponse, TableSizeRequest, TableSizeResponse, TellCancelResponse,
     TransferLeaderRequest, TransferLeaderResponse, WatchKeysRequest, WatchRequest, WatchUpdate,
 };
@@ -93,9 +93,13 @@ impl store_server::Store for StoreService {
         calls::keys(self.member()?, request.into_inner()).await.map(Response::new)
     }
 
-    async fn batch(&self, request: Request<BatchRequest>) -> Result<Response<BoxStream<BatchResponse>>, Status> {
-        let answers = calls::batch(self.member()?.clone(), request.into_inner()).await;
-        Ok(Response::new(answers.map(Ok).boxed()))
+    async fn multiplex(
+        &self,
+        request: Request<Streaming<MultiplexRequest>>,
+    ) -> Result<Response<BoxStream<MultiplexResponse>>, Status> {
+        let until_refused = self.until_refused(&request);
+        let requests = request.into_inner().take_until(until_refused);
+        Ok(Response::new(calls::multiplex(self.member()?.clone(), requests.boxed()).map(Ok).boxed()))
     }
 
     async fn watch_keys(&self, request: Request<WatchKeysRequest>) -> Result<Response<BoxStream<KeysChanged>>, Status> {
@@ -128,7 +132,8 @@ impl store_server::Store for StoreService {
     }
 
     async fn watch(&self, request: Request<WatchRequest>) -> Result<Response<BoxStream<WatchUpdate>>, Status> {
-        Ok(Response::new(calls::watch(self.member()?.clone()).take_until(self.until_refused(&request)).boxed()))
+        let updates = calls::watch(self.member()?.clone());
+        Ok(Response::new(updates.take_until(self.until_refused(&request)).boxed()))
     }
 
     async fn hear_cancels(

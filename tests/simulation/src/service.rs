@@ -5,18 +5,21 @@ use std::sync::Arc;
 use futures::StreamExt;
 use raftduck_model::{GroupId, LogIndex};
 use raftduck_replica::{Member, calls};
+use raftduck_wire::multiplex::{Answer, Call, serve};
 use raftduck_wire::proto::store::part_outcome::Outcome;
 use raftduck_wire::proto::store::store_server::Store;
 use raftduck_wire::proto::store::{
-    AppendRequest, AppendResponse, KeysRequest, KeysResponse, MetaRequest, MetaResponse, PartOutcome, QueryFrame,
-    QueryRequest, QueueRequest, QueueResponse, QuorumsRequest, QuorumsResponse, ReadIndexRequest, ReadIndexResponse,
-    TransferLeaderRequest, TransferLeaderResponse, WatchRequest, WatchUpdate, Written,
+    AppendRequest, AppendResponse, KeysRequest, KeysResponse, MetaRequest, MetaResponse, MultiplexRequest,
+    MultiplexResponse, PartOutcome, QueryFrame, QueryRequest, QueueRequest, QueueResponse, QuorumsRequest,
+    QuorumsResponse, ReadIndexRequest, ReadIndexResponse, TransferLeaderRequest, TransferLeaderResponse, WatchRequest,
+    WatchUpdate, Written,
 };
 use tonic::codegen::BoxStream;
-use tonic::{Request, Response, Status};
+use tonic::{Request, Response, Status, Streaming};
 
 use crate::machine::{InjectedBug, Machine};
 
+#[derive(Clone)]
 pub struct StoreService {
     pub member: Arc<Member>,
     pub machine: Arc<Machine>,
@@ -35,6 +38,16 @@ impl StoreService {
         let member = self.member.clone();
         tokio::spawn(async move { calls::append(&member, request).await });
         response
+    }
+
+    /// Answers a call of a stream like one that came alone, so that its acknowledgement is checked too.
+    async fn answer(self, call: Option<Call>) -> Option<Answer> {
+        Some(match call? {
+            Call::Append(call) => Answer::Append(self.append(Request::new(call)).await.ok()?.into_inner()),
+            Call::Keys(call) => Answer::Keys(calls::keys(&self.member, call).await.ok()?),
+            Call::Queue(call) => Answer::Queue(calls::queue(&self.member, call).await),
+            Call::ReadIndex(call) => Answer::ReadIndex(calls::read_index(&self.member, call).await),
+        })
     }
 
     fn leads_all(&self, request: &AppendRequest) -> bool {
@@ -67,6 +80,15 @@ impl Store for StoreService {
 
     async fn queue(&self, request: Request<QueueRequest>) -> Result<Response<QueueResponse>, Status> {
         Ok(Response::new(calls::queue(&self.member, request.into_inner()).await))
+    }
+
+    async fn multiplex(
+        &self,
+        request: Request<Streaming<MultiplexRequest>>,
+    ) -> Result<Response<BoxStream<MultiplexResponse>>, Status> {
+        let service = self.clone();
+        let answers = serve(request.into_inner(), move |call| service.clone().answer(call));
+        Ok(Response::new(answers.map(Ok).boxed()))
     }
 
     async fn query(&self, request: Request<QueryRequest>) -> Result<Response<BoxStream<QueryFrame>>, Status> {

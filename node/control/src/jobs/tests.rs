@@ -1,12 +1,14 @@
 //! Tests of calls to queues that are repeated, and of answers that need memory.
 
+use futures::StreamExt;
 use futures::future::join_all;
 use raftduck_jobs::JobId;
 use raftduck_wire::proto::store::store_server::Store;
-use raftduck_wire::proto::store::{BatchRequest, BatchResponse, NotLeader, QueueResponse};
+use raftduck_wire::proto::store::{MultiplexRequest, MultiplexResponse, NotLeader, QueueResponse};
 use serde::Serialize;
 use serde_json::json;
 use tokio::sync::watch;
+use tonic::Streaming;
 use tonic::codegen::BoxStream;
 
 use super::*;
@@ -31,10 +33,6 @@ impl Store for Fake {
             Some(outcome) => Ok(tonic::Response::new(QueueResponse { outcome: Some(outcome) })),
             None => std::future::pending().await,
         }
-    }
-
-    async fn batch(&self, _: tonic::Request<BatchRequest>) -> Result<Response<BoxStream<BatchResponse>>, Status> {
-        Err(Status::out_of_range("the answers are too large together"))
     }
 }
 
@@ -127,9 +125,28 @@ async fn one_partition_may_have_most_of_a_list_of_queues() {
     assert_eq!(queues(&control, control.deadline()).await.unwrap().len(), 64);
 }
 
+/// A store that answers `Done` on the stream, and without jobs if a call comes alone.
+struct Multiplexed;
+
+#[tonic::async_trait]
+impl Store for Multiplexed {
+    async fn queue(&self, request: tonic::Request<QueueRequest>) -> Result<tonic::Response<QueueResponse>, Status> {
+        idle().queue(request).await
+    }
+
+    async fn multiplex(
+        &self,
+        request: tonic::Request<Streaming<MultiplexRequest>>,
+    ) -> Result<Response<BoxStream<MultiplexResponse>>, Status> {
+        let done = async |_| Some(multiplex::Answer::Queue(QueueResponse { outcome: says(&Reply::Done) }));
+        Ok(Response::new(multiplex::serve(request.into_inner(), done).map(Ok).boxed()))
+    }
+}
+
 #[tokio::test]
-async fn calls_whose_answers_can_be_long_do_not_go_together() {
-    let control = control(idle()).await;
+async fn calls_whose_answers_can_be_long_are_sent_alone() {
+    let control = control(Multiplexed).await;
+    while !matches!(call(&control, to_emails(Call::Cancel(JobId(1))), control.deadline()).await, Ok(Reply::Done)) {}
     let looks = [Call::Job(JobId(1)), Call::Look, Call::Queues];
     let answers = join_all(looks.map(|look| call(&control, to_emails(look), control.deadline()))).await;
     assert!(answers.iter().all(|answer| matches!(answer, Ok(Reply::Jobs(_)))));

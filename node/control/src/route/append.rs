@@ -171,7 +171,7 @@ impl Router {
         let attempts = sent.iter().map(|track| track.attempts).max().unwrap_or(1);
         let bytes: usize = sent.iter().map(|track| track.part.bytes()).sum();
         let allowed = attempt_time(attempts, bytes).min(deadline.saturating_duration_since(Instant::now()));
-        // A part that is sent again may have broken the batch that it was in.
+        // A part that is sent again may have broken the stream that it was in.
         let may_share = attempts == 1;
         let parts = sent.iter().map(|track| track.part.on_wire(table)).collect();
         let router = self.clone();

@@ -5,8 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raftduck_model::{GroupId, StoreId};
-use raftduck_wire::proto::store::batch_answer::Answer;
-use raftduck_wire::proto::store::batch_call::Call;
+use raftduck_wire::multiplex::{Answer, Call};
 use raftduck_wire::proto::store::part_outcome::Outcome;
 use raftduck_wire::proto::store::{AppendRequest, RowsPart};
 use tokio::sync::watch;
@@ -14,7 +13,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tonic::Response;
 
 use super::Router;
-use crate::view::{ClusterView, SHARED_BYTES, never_connected};
+use crate::view::{ClusterView, never_connected};
 
 /// How long a deposed leader may still take to answer. A frozen one never resets its connection.
 const DEPOSED_GRACE: Duration = Duration::from_millis(100);
@@ -36,7 +35,7 @@ pub(super) type Outcomes = Result<Vec<Option<Outcome>>, NoAnswer>;
 
 impl Router {
     /// Sends parts in one call, with the timeout `allowed`. The store was chosen by the view `known`. Small parts that
-    /// `may_share` are sent in a batch with those of other requests.
+    /// `may_share` use the stream that they share with those of other requests.
     pub(super) async fn send(
         self,
         known: Arc<ClusterView>,
@@ -47,22 +46,19 @@ impl Router {
     ) -> Outcomes {
         let began = Instant::now();
         let sent = parts.len();
-        let bytes: usize = parts.iter().map(|part| part.data.len() + part.gone.len()).sum();
         let groups = parts.iter().map(|part| GroupId(part.partition)).collect();
         let deposed = deposed(self.view, known, store, groups);
         let request = AppendRequest { parts, timeout_ms: store_time(allowed).as_millis() as u32 };
-        let outcomes = match self.stores.client(store) {
+        let outcomes = match self.stores.connection(store) {
             None => Err(NoAnswer::Unsent),
-            Some(mut client) => {
+            Some(connection) => {
                 let answer = async {
                     if may_share
-                        && bytes <= SHARED_BYTES
-                        && let Some(Answer::Append(answer)) =
-                            self.stores.share(store, Call::Append(request.clone())).await?
+                        && let Some(Answer::Append(answer)) = connection.call(Call::Append(request.clone())).await?
                     {
                         return Ok(answer);
                     }
-                    client.append(request).await.map(Response::into_inner)
+                    Box::pin(connection.client().append(request)).await.map(Response::into_inner)
                 };
                 tokio::select! {
                     answer = timeout(allowed, answer) => match answer {

@@ -3,18 +3,20 @@
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::Arc;
 
-use futures::stream::{self, StreamExt};
+use futures::StreamExt;
 use parking_lot::Mutex;
 use raftduck_model::kv::{Changes, KeyValues, KeyView, Transaction};
 use raftduck_model::meta::{Meta, StoreInfo};
 use raftduck_model::{GroupId, LogIndex, StoreId, Table};
+use raftduck_wire::multiplex::{Answer, Call, serve};
 use raftduck_wire::proto::store::part_outcome::Outcome;
 use raftduck_wire::proto::store::refused::Code;
 use raftduck_wire::proto::store::store_server::Store as Service;
 use raftduck_wire::proto::store::*;
 use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
 use tonic::codegen::BoxStream;
-use tonic::{Request, Response, Status};
+use tonic::{Request, Response, Status, Streaming};
 
 use super::Router;
 use crate::control::Control;
@@ -51,6 +53,8 @@ pub struct SharedState {
     pub always: HashMap<StoreId, Fault>,
     /// The stores that were called, in order.
     pub calls: Vec<StoreId>,
+    /// How many of the calls came on a stream.
+    pub multiplexed: usize,
 }
 
 impl SharedState {
@@ -93,6 +97,7 @@ fn refused(code: Code) -> Outcome {
     Outcome::Refused(Refused { code: code.into(), detail: "said so".to_owned(), retry_after_ms: 1, remembered: 0 })
 }
 
+#[derive(Clone)]
 struct Fake {
     id: StoreId,
     truth: Arc<Mutex<SharedState>>,
@@ -136,21 +141,26 @@ impl Service for Fake {
         Ok(Response::new(KeysResponse { keys: found.into_iter().collect(), more: false, staleness: None }))
     }
 
-    /// Executes all calls as one.
-    async fn batch(&self, request: Request<BatchRequest>) -> Result<Response<BoxStream<BatchResponse>>, Status> {
-        let parts = request.into_inner().calls.into_iter().filter_map(|call| match call.call {
-            Some(batch_call::Call::Append(request)) => Some(request.parts),
-            _ => None,
-        });
-        let parts: Vec<Vec<RowsPart>> = parts.collect();
-        let request = AppendRequest { parts: parts.concat(), timeout_ms: 0 };
-        let mut outcomes = self.append(Request::new(request)).await?.into_inner().outcomes.into_iter();
-        let answers = (0..).zip(parts).map(|(place, parts)| {
-            let outcomes = outcomes.by_ref().take(parts.len()).collect();
-            BatchAnswer { place, answer: Some(batch_answer::Answer::Append(AppendResponse { outcomes })) }
-        });
-        let response = BatchResponse { answers: answers.collect() };
-        Ok(Response::new(stream::iter([Ok(response)]).boxed()))
+    /// A fault of a call breaks the stream.
+    async fn multiplex(
+        &self,
+        request: Request<Streaming<MultiplexRequest>>,
+    ) -> Result<Response<BoxStream<MultiplexResponse>>, Status> {
+        let (store, broken) = (self.clone(), CancellationToken::new());
+        let until_broken = broken.clone().cancelled_owned();
+        let answer = move |call| {
+            let (store, broken) = (store.clone(), broken.clone());
+            async move {
+                let Some(Call::Append(request)) = call else { return None };
+                store.truth.lock().multiplexed += 1;
+                let Ok(response) = store.append(Request::new(request)).await else {
+                    broken.cancel();
+                    return std::future::pending().await;
+                };
+                Some(Answer::Append(response.into_inner()))
+            }
+        };
+        Ok(Response::new(serve(request.into_inner(), answer).map(Ok).take_until(until_broken).boxed()))
     }
 }
 

@@ -10,9 +10,9 @@ use raftduck_wal::testing::MemDisk;
 use raftduck_wal::{Options, Wal, abort_process};
 use raftduck_wire::credential::Credential;
 use raftduck_wire::http::Space;
-use raftduck_wire::proto::store::batch_call::Call;
+use raftduck_wire::multiplex::Call;
 use raftduck_wire::proto::store::{
-    AppendRequest, BatchAnswer, BatchCall, BatchRequest, Consistency, KeysRequest, RowsPart,
+    AppendRequest, Consistency, KeysRequest, MultiplexRequest, NumberedAnswer, NumberedCall, RowsPart,
 };
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -165,7 +165,7 @@ async fn a_replica_that_waits_for_a_leader_to_apply_its_log_is_open_and_told() {
     let local = member.group(group).unwrap();
     assert_eq!((local.is_current(), local.committed()), (false, Some(LogIndex(0))));
     assert_eq!(member.unopened_replicas(), 0);
-    let told = Box::pin(calls::watch(member)).next().await.unwrap().unwrap().groups;
+    let told = calls::watch(member).next().await.unwrap().unwrap().groups;
     assert_eq!(told.iter().map(|said| (said.replica, said.leader_replica)).collect::<Vec<_>>(), [(11, 0)]);
 }
 
@@ -178,35 +178,27 @@ async fn a_replica_whose_state_is_gone_does_not_say_that_there_is_no_key() {
     assert_eq!(calls::keys(&member, request).await.unwrap_err().code(), tonic::Code::Unavailable);
 }
 
-/// Reads of partition 2, which has no leader, and of partition 3, which is not here.
-async fn two_reads(member: &Arc<Member>) -> BatchRequest {
+#[tokio::test]
+async fn a_multiplexed_call_does_not_wait_for_anothers_partition() {
+    let member = member().await;
     member.open_replica(GroupId(2), Replica { id: ReplicaId(10), store: member.store }).await.unwrap();
     let get = |partition| {
         let request = KeysRequest { partition, timeout_ms: 60_000, ..KeysRequest::default() };
-        BatchCall { call: Some(Call::Keys(request)) }
+        NumberedCall { number: partition.into(), call: Some(Call::Keys(request)) }
     };
-    BatchRequest { calls: vec![get(2), get(3)] }
+    // Partition 2 has no leader, and partition 3 is not here.
+    let requests = stream::iter([Ok(MultiplexRequest { calls: vec![get(2), get(3)] })]).chain(stream::pending());
+    let first = calls::multiplex(member, requests.boxed()).next().await.unwrap().answers;
+    assert_eq!(first, [NumberedAnswer { number: 3, answer: None }]);
 }
 
 #[tokio::test]
-async fn a_call_of_a_batch_does_not_wait_for_anothers_partition() {
+async fn a_store_that_stops_ends_its_streams_of_calls() {
     let member = member().await;
-    let reads = two_reads(&member).await;
-    let first = Box::pin(calls::batch(member, reads).await).next().await.unwrap().answers;
-    assert_eq!(first, [BatchAnswer { place: 1, answer: None }]);
-}
-
-#[tokio::test]
-async fn a_batch_whose_answers_are_not_read_blocks_no_other_read() {
-    let member = member().await;
-    let reads = two_reads(&member).await;
-    let mut looking = Box::pin(member.shared_rounds.share(vec![GROUP], |_| stream::pending()));
-    assert!(futures::poll!(&mut looking).is_pending());
-    // The first answer is here. The other read waits for the next round of read indexes.
-    let _answers = calls::batch(member.clone(), reads).await;
-    drop(looking);
-    let read = member.shared_rounds.share(vec![GROUP], |_| stream::empty());
-    assert!(tokio::time::timeout(Duration::from_secs(20), read).await.unwrap().is_empty());
+    let responses = calls::multiplex(member.clone(), stream::pending().boxed());
+    member.stop.cancel();
+    let taken = responses.map(|response| response.last_taken).collect();
+    assert_eq!(tokio::time::timeout(Duration::from_secs(20), taken).await, Ok(vec![Some(0)]));
 }
 
 #[tokio::test]
@@ -263,7 +255,7 @@ async fn a_transaction_keeps_its_permit_if_the_caller_is_dropped() {
 #[tokio::test]
 async fn all_watchers_of_a_store_share_one_encoded_state() {
     let member = member().await;
-    let (mut one, mut other) = (Box::pin(calls::watch(member.clone())), Box::pin(calls::watch(member)));
+    let [mut one, mut other] = [(); 2].map(|()| calls::watch(member.clone()));
     let (one, other) = (one.next().await.unwrap().unwrap(), other.next().await.unwrap().unwrap());
     assert!(!one.meta.is_empty());
     assert_eq!(one.meta.as_ptr(), other.meta.as_ptr());

@@ -11,13 +11,12 @@ use raftduck_model::kv::{Change, Transaction};
 use raftduck_model::meta::{LEVEL, MetaCommand, MetaError};
 use raftduck_model::{ClusterId, Column, ColumnType, PartitionId, Table};
 use raftduck_wire::credential::Credential;
-use raftduck_wire::proto::store::batch_answer::Answer;
-use raftduck_wire::proto::store::batch_call::Call;
+use raftduck_wire::multiplex::{Answer, Call};
 use raftduck_wire::proto::store::query_frame::Frame;
 use raftduck_wire::proto::store::{
-    AppendRequest, BatchAnswer, BatchCall, BatchRequest, BatchResponse, Consistency, KeysRequest, MetaRequest,
-    PartitionBound, QueryRequest, QueueRequest, RowsPart, WatchRequest, part_outcome, query_error, queue_response,
-    refused,
+    AppendRequest, Consistency, KeysRequest, MetaRequest, MultiplexRequest, MultiplexResponse, NumberedAnswer,
+    NumberedCall, PartitionBound, QueryRequest, QueueRequest, RowsPart, WatchRequest, part_outcome, query_error,
+    queue_response, refused,
 };
 use raftduck_wire::rpc::{self, MetaAnswer};
 use reqwest::Method;
@@ -80,7 +79,7 @@ async fn a_key_without_rows_is_remembered_and_can_be_asked_for() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_batch_answers_each_call_except_for_long_values() {
+async fn a_stream_answers_each_call_except_for_long_values() {
     let cluster = Workers::start(1, 2).await;
     let put = |partition, length| {
         let then = vec![Change { key: "a".into(), value: Some(vec![b'x'; length].into()) }];
@@ -100,12 +99,13 @@ async fn a_batch_answers_each_call_except_for_long_values() {
         ([get(1), Call::Queue(look), get(3)], [Some("1 key"), Some("reply"), None]),
     ] {
         eventually(async || {
-            let calls = calls.iter().cloned().map(|call| BatchCall { call: Some(call) }).collect();
-            let mut responses = cluster.client(0).batch(BatchRequest { calls }).await.unwrap().into_inner();
+            let calls = (0..).zip(calls.clone()).map(|(number, call)| NumberedCall { number, call: Some(call) });
+            let requests = futures::stream::iter([MultiplexRequest { calls: calls.collect() }]);
+            let mut responses = cluster.client(0).multiplex(requests).await.unwrap().into_inner();
             let mut found = [Some("nothing"); 3];
-            while let Some(BatchResponse { answers }) = responses.message().await.unwrap() {
-                for BatchAnswer { place, answer } in answers {
-                    found[place as usize] = answer.map(|answer| match answer {
+            while let Some(MultiplexResponse { answers, .. }) = responses.message().await.unwrap() {
+                for NumberedAnswer { number, answer } in answers {
+                    found[number as usize] = answer.map(|answer| match answer {
                         Answer::Append(answer) => match answer.outcomes[0].outcome {
                             Some(part_outcome::Outcome::Written(_)) => "written",
                             _ => "not written",
@@ -116,6 +116,7 @@ async fn a_batch_answers_each_call_except_for_long_values() {
                             Some(queue_response::Outcome::Reply(_)) => "reply",
                             _ => "no reply",
                         },
+                        Answer::ReadIndex(_) => "read index",
                     });
                 }
             }

@@ -3,7 +3,6 @@
 
 use std::collections::BTreeMap;
 
-use futures::FutureExt;
 use futures::future::join_all;
 use raftduck_model::meta::StoreInfo;
 use raftduck_model::{BodyDigest, ColumnType, GroupId, KeyDigest, LogIndex, PartitionId};
@@ -33,7 +32,7 @@ impl Cluster {
         self.router.append(&table, parts, order, Instant::now() + time).await
     }
 
-    /// Sends a part in a batch to the first store, without a timeout that matters. The store was chosen by `known`.
+    /// Sends a small part to the first store, without a timeout that matters. The store was chosen by `known`.
     fn share(&self, known: &Arc<ClusterView>, key: u128) -> impl Future<Output = Outcomes> + use<> {
         let part = part(1, key, 1).on_wire(Some(&table(vec![column("k", ColumnType::BigInt)])));
         self.router.clone().send(known.clone(), self.stores[0], vec![part], Duration::from_secs(3_600), true)
@@ -69,13 +68,14 @@ async fn every_partitions_leader_is_asked_once_when_all_is_well() {
 }
 
 #[tokio::test]
-async fn small_parts_of_requests_at_the_same_time_share_a_call_and_each_gets_its_own_outcome() {
+async fn small_parts_share_a_stream_and_each_gets_its_own_outcome_also_if_it_breaks() {
     let cluster = cluster().await;
     let send = |key, digest| cluster.append_parts(vec![part(1, key, digest)], Order::AtOnce, Duration::from_secs(10));
-    send(5, 2).await.unwrap();
-    // After a lost reply, each part is sent again alone.
-    for (fault, duplicate, calls) in [(None, false, 1), (Some(Fault::LoseReply), true, 1 + 30)] {
-        cluster.truth.lock().calls.clear();
+    while cluster.truth.lock().multiplexed == 0 {
+        send(5, 2).await.unwrap();
+    }
+    for (fault, duplicate) in [(None, false), (Some(Fault::LoseReply), true)] {
+        cluster.truth.lock().multiplexed = 0;
         cluster.inject(0, fault);
         // With more futures, or with tokio's cooperative budget, only some would be polled at once.
         let outcomes = tokio::task::unconstrained(join_all((0..30).map(|key| send(key, 1)))).await;
@@ -85,24 +85,9 @@ async fn small_parts_of_requests_at_the_same_time_share_a_call_and_each_gets_its
             assert_eq!(outcome.ok(), expected, "{key}");
         }
         let truth = cluster.truth.lock();
-        // Followers are asked, too, while the leader is avoided.
-        let leader_calls = truth.calls.iter().filter(|store| **store == cluster.stores[0]).count();
-        assert_eq!((truth.rows(), leader_calls), (300, calls));
+        // After a lost reply, each part is sent again alone.
+        assert_eq!((truth.rows(), truth.multiplexed), (300, 30));
     }
-}
-
-#[tokio::test]
-async fn a_batch_continues_without_its_first_request_and_ends_with_its_last() {
-    let cluster = cluster().await;
-    let known = cluster.publish.borrow().clone();
-    assert!(cluster.share(&known, 1).now_or_never().is_none());
-    assert!(cluster.share(&known, 2).await.is_ok());
-    assert_eq!(cluster.truth.lock().written.len(), 2);
-    cluster.always(0, Fault::Freeze);
-    assert!(cluster.share(&known, 3).now_or_never().is_none());
-    // Then only the call still has a receiver of the view.
-    drop(cluster.router);
-    tokio::time::timeout(Duration::from_secs(30), cluster.publish.closed()).await.unwrap();
 }
 
 #[tokio::test]
