@@ -24,7 +24,7 @@ use raftduck_wire::proto::store::refused::Code;
 use raftduck_wire::proto::store::{
     AppendRequest, AppendResponse, KeysChanged, KeysRequest, KeysResponse, MetaRequest, MetaResponse, MultiplexRequest,
     MultiplexResponse, QueryFrame, QueryRequest, QueueRequest, QueueResponse, ReadIndexRequest, ReadIndexResponse,
-    Refused, TransferLeaderRequest, TransferLeaderResponse, WatchKeysRequest, WatchUpdate,
+    Refused, TransferLeaderRequest, TransferLeaderResponse, WatchKeysRequest, WatchRequest, WatchUpdate,
 };
 use tokio::time::{Instant, timeout_at};
 use tonic::Status;
@@ -85,8 +85,8 @@ pub fn transfer_leader(member: &Member, request: TransferLeaderRequest) -> BoxFu
 
 /// Streams the cluster's state, and that of this store's groups. A slow watcher gets fewer updates, but never an
 /// outdated one.
-pub fn watch(member: Arc<Member>) -> BoxStream<'static, Result<WatchUpdate, Status>> {
-    watch::watch(member).boxed()
+pub fn watch(member: Arc<Member>, request: WatchRequest) -> BoxStream<'static, Result<WatchUpdate, Status>> {
+    watch::watch(member, request).boxed()
 }
 
 /// Streams the changes of keys with a prefix.

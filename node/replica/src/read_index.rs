@@ -212,7 +212,7 @@ async fn wait_for_meta(member: &Member, catalog_version: u64, epoch: Epoch, stor
     }
     // The store that usually pushes the cluster state to this one may be behind itself.
     let asked = async {
-        let mut updates = member.directory.client(store).ok()?.watch(WatchRequest {}).await.ok()?.into_inner();
+        let mut updates = member.directory.client(store).ok()?.watch(WatchRequest::default()).await.ok()?.into_inner();
         let update = updates.message().await.ok()??;
         serde_json::from_slice(&update.meta).ok()
     };

@@ -132,7 +132,7 @@ impl store_server::Store for StoreService {
     }
 
     async fn watch(&self, request: Request<WatchRequest>) -> Result<Response<BoxStream<WatchUpdate>>, Status> {
-        let updates = calls::watch(self.member()?.clone());
+        let updates = calls::watch(self.member()?.clone(), *request.get_ref());
         Ok(Response::new(updates.take_until(self.until_refused(&request)).boxed()))
     }
 

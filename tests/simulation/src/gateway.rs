@@ -68,7 +68,7 @@ impl Gateway {
         loop {
             let until = Instant::now() + self.random.up_to(MAX_FOLLOW_TIME);
             if let Ok(mut store) = self.directory.client(self.random_store())
-                && let Ok(Ok(stream)) = timeout(COMMAND_TIMEOUT, store.watch(WatchRequest {})).await
+                && let Ok(Ok(stream)) = timeout(COMMAND_TIMEOUT, store.watch(WatchRequest::default())).await
             {
                 let mut stream = stream.into_inner();
                 while let Ok(Ok(Some(update))) = tokio::time::timeout_at(until, stream.message()).await {

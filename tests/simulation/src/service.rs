@@ -95,8 +95,8 @@ impl Store for StoreService {
         Ok(Response::new(calls::query(&self.member, request.into_inner()).await.map(Ok).boxed()))
     }
 
-    async fn watch(&self, _: Request<WatchRequest>) -> Result<Response<BoxStream<WatchUpdate>>, Status> {
-        Ok(Response::new(calls::watch(self.member.clone()).boxed()))
+    async fn watch(&self, request: Request<WatchRequest>) -> Result<Response<BoxStream<WatchUpdate>>, Status> {
+        Ok(Response::new(calls::watch(self.member.clone(), request.into_inner()).boxed()))
     }
 
     async fn meta(&self, request: Request<MetaRequest>) -> Result<Response<MetaResponse>, Status> {

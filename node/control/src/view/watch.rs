@@ -180,7 +180,7 @@ async fn follow(address: String, stores: Arc<Stores>, running: Arc<RunningQuerie
         // Several stores may be behind one name, and some of them may not belong to a cluster yet.
         for one in rpc::resolve_all(std::slice::from_ref(&address)).await {
             let Some(mut client) = stores.at(&one) else { continue };
-            match client.watch(WatchRequest {}).await {
+            match client.watch(WatchRequest { indexes: true }).await {
                 Ok(stream) => {
                     told = LoggedWarnings::default();
                     let _cancels = AbortOnDropHandle::new(tokio::spawn(hear_cancels(client, running.clone())));

@@ -1,26 +1,40 @@
 //! The call Watch: streams the cluster's state, and the state of this store's groups.
 //!
-//! Updates are pushed when something changes, so nothing is polled: 64 workers and 512 partitions are silent while
-//! nothing happens.
+//! Updates are pushed when something changes: 64 workers and 512 partitions are silent while nothing happens.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures::Stream;
 use raftduck_consensus::Role;
 use raftduck_model::meta::Meta;
 use raftduck_wire::http::Space;
-use raftduck_wire::proto::store::{self, WatchUpdate};
+use raftduck_wire::proto::store::{self, WatchRequest, WatchUpdate};
+use tokio::time::Instant;
 use tonic::Status;
 
 use crate::local_replica::LocalReplica;
 use crate::member::Member;
 use crate::watch::Watch;
 
+/// How often log indexes are sent to those who ask for them. They change with every row.
+const INDEX_INTERVAL: Duration = Duration::from_secs(1);
+
 /// The stream of one watcher. A slow watcher gets fewer updates, but never an outdated one.
-pub fn watch(member: Arc<Member>) -> impl Stream<Item = Result<WatchUpdate, Status>> + Send + use<> {
-    let state = Watcher { watch: Watch::start(&member), member, sent_meta: None, sent_groups: None };
+pub fn watch(
+    member: Arc<Member>,
+    request: WatchRequest,
+) -> impl Stream<Item = Result<WatchUpdate, Status>> + Send + use<> {
+    let state = Watcher {
+        watch: Watch::start(&member),
+        member,
+        interval: request.indexes.then_some(INDEX_INTERVAL),
+        sent_meta: None,
+        sent_groups: None,
+        sent_indexes: Vec::new(),
+    };
     futures::stream::unfold(state, |mut watcher| async move {
         let update = watcher.next().await?;
         Some((update, watcher))
@@ -30,18 +44,21 @@ pub fn watch(member: Arc<Member>) -> impl Stream<Item = Result<WatchUpdate, Stat
 struct Watcher {
     member: Arc<Member>,
     watch: Watch,
+    /// How often indexes are sent by themselves, if at all.
+    interval: Option<Duration>,
     sent_meta: Option<Arc<Meta>>,
     sent_groups: Option<(Vec<store::GroupStatus>, [bool; 2], Vec<u64>)>,
+    sent_indexes: Vec<store::GroupStatus>,
 }
 
 impl Watcher {
     /// The next update with something new. None once the store stops.
     async fn next(&mut self) -> Option<Result<WatchUpdate, Status>> {
+        let began = Instant::now();
         loop {
             let meta = self.watch.latest();
             let groups: Vec<_> = self.member.replicas().iter().map(group_status).collect();
             let new_meta = self.sent_meta.as_ref().is_none_or(|sent| !Arc::ptr_eq(sent, &meta));
-            // Indexes change with every row, so they are only sent along with other news.
             let lasting =
                 |group: &store::GroupStatus| store::GroupStatus { applied: 0, committed: 0, entries: 0, ..*group };
             let lasting: Vec<_> = groups.iter().map(lasting).collect();
@@ -52,7 +69,8 @@ impl Watcher {
             let lost: Vec<u64> = self.member.registry.lost().iter().map(|replica| replica.0).collect();
             let said = Some((lasting, [tight, spent], lost.clone()));
             let new_groups = self.sent_groups != said;
-            if new_meta || new_groups {
+            let is_due = self.interval.is_some_and(|interval| began.elapsed() >= interval);
+            if new_meta || new_groups || (is_due && self.sent_indexes != groups) {
                 let text = if new_meta {
                     text_of(&self.member, &meta).map_err(|error| Status::internal(error.to_string()))
                 } else {
@@ -60,10 +78,11 @@ impl Watcher {
                 };
                 self.sent_meta = Some(meta);
                 self.sent_groups = said;
+                self.sent_indexes.clone_from(&groups);
                 let store = self.member.store.to_string();
                 return Some(text.map(|text| WatchUpdate { meta: text, store, groups, tight, lost, spent }));
             }
-            self.member.stop.run_until_cancelled(self.watch.changed(None)).await?;
+            self.member.stop.run_until_cancelled(self.watch.changed(self.interval)).await?;
         }
     }
 }
@@ -111,16 +130,29 @@ mod tests {
     use futures::StreamExt;
 
     use super::*;
-    use crate::replicas::tests::member;
+    use crate::replicas::tests::{leading, member};
 
     #[tokio::test]
     async fn leaders_are_to_leave_a_store_that_cannot_read_its_rows() {
         let member = member().await;
-        let mut told = Box::pin(watch(member.clone()));
+        let mut told = Box::pin(watch(member.clone(), WatchRequest::default()));
         assert!(!told.next().await.unwrap().unwrap().spent);
         member.is_damaged.store(true, Ordering::Relaxed);
         member.groups_changed.send_replace(());
         let update = told.next().await.unwrap().unwrap();
         assert!(update.spent && !update.tight, "its volume has room");
+    }
+
+    /// Regression: `raftduck partitions` and `/raft/status` showed the indexes of the last election.
+    #[tokio::test]
+    async fn indexes_are_sent_although_nothing_else_changes() {
+        let member = member().await;
+        let local = leading(&member).await;
+        let mut told = Box::pin(watch(member, WatchRequest { indexes: true }));
+        told.next().await.unwrap().unwrap();
+        let index = local.group.propose(b"rows").committed().await.unwrap().index;
+        let has_index = |update: WatchUpdate| update.groups.iter().any(|of| of.group == 2 && of.committed >= index);
+        let arrived = async { while !has_index(told.next().await.unwrap().unwrap()) {} };
+        tokio::time::timeout(Duration::from_secs(30), arrived).await.unwrap();
     }
 }

@@ -12,7 +12,7 @@ use raftduck_wire::credential::Credential;
 use raftduck_wire::http::Space;
 use raftduck_wire::multiplex::Call;
 use raftduck_wire::proto::store::{
-    AppendRequest, Consistency, KeysRequest, MultiplexRequest, NumberedAnswer, NumberedCall, RowsPart,
+    AppendRequest, Consistency, KeysRequest, MultiplexRequest, NumberedAnswer, NumberedCall, RowsPart, WatchRequest,
 };
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -165,7 +165,7 @@ async fn a_replica_that_waits_for_a_leader_to_apply_its_log_is_open_and_told() {
     let local = member.group(group).unwrap();
     assert_eq!((local.is_current(), local.committed()), (false, Some(LogIndex(0))));
     assert_eq!(member.unopened_replicas(), 0);
-    let told = calls::watch(member).next().await.unwrap().unwrap().groups;
+    let told = calls::watch(member, WatchRequest::default()).next().await.unwrap().unwrap().groups;
     assert_eq!(told.iter().map(|said| (said.replica, said.leader_replica)).collect::<Vec<_>>(), [(11, 0)]);
 }
 
@@ -255,7 +255,7 @@ async fn a_transaction_keeps_its_permit_if_the_caller_is_dropped() {
 #[tokio::test]
 async fn all_watchers_of_a_store_share_one_encoded_state() {
     let member = member().await;
-    let [mut one, mut other] = [(); 2].map(|()| calls::watch(member.clone()));
+    let [mut one, mut other] = [(); 2].map(|()| calls::watch(member.clone(), WatchRequest::default()));
     let (one, other) = (one.next().await.unwrap().unwrap(), other.next().await.unwrap().unwrap());
     assert!(!one.meta.is_empty());
     assert_eq!(one.meta.as_ptr(), other.meta.as_ptr());

@@ -50,7 +50,7 @@ async fn wait_for_contact(member: &Member, wanted: bool) {
 /// Follows a store until its stream ends or is silent for too long.
 async fn follow(member: &Member, store: StoreId) {
     let Ok(mut client) = member.directory.client(store) else { return };
-    let Ok(response) = client.watch(WatchRequest {}).await else { return };
+    let Ok(response) = client.watch(WatchRequest::default()).await else { return };
     let mut updates = response.into_inner();
     while let Ok(Ok(Some(update))) = timeout(STREAM_TIMEOUT, updates.message()).await {
         if update.meta.is_empty() {

@@ -138,7 +138,7 @@ async fn place_replicas(member: &Arc<Member>, reports: &Reports, last_heard: &mu
 async fn watch(member: Arc<Member>, store: StoreId, reports: Reports) {
     while member.meta.borrow().stores.contains_key(&store) {
         if let Ok(mut client) = member.directory.client(store)
-            && let Ok(response) = client.watch(WatchRequest {}).await
+            && let Ok(response) = client.watch(WatchRequest::default()).await
         {
             let mut updates = response.into_inner();
             while let Ok(Some(update)) = updates.message().await {

@@ -225,7 +225,7 @@ async fn a_store_answers_no_other_cluster_that_has_the_same_token() {
     let other = Credential::new(TOKEN);
     other.set_cluster(ClusterId(uuid::Uuid::nil()));
     let mut store = rpc::store(&cluster.address(0), &other).unwrap();
-    let refused = store.watch(WatchRequest {}).await.unwrap_err();
+    let refused = store.watch(WatchRequest::default()).await.unwrap_err();
     assert_eq!(refused.code(), tonic::Code::FailedPrecondition, "{refused}");
 }
 

@@ -151,7 +151,7 @@ impl Workers {
     /// The cluster's state as the store knows it.
     pub async fn meta(&self, store: usize) -> Meta {
         let update = eventually(async || {
-            let mut updates = self.client(store).watch(WatchRequest {}).await?.into_inner();
+            let mut updates = self.client(store).watch(WatchRequest::default()).await?.into_inner();
             let update = updates.message().await?.filter(|update| !update.meta.is_empty());
             update.ok_or(tonic::Status::unavailable("no state"))
         });
@@ -281,7 +281,7 @@ impl Workers {
     /// The partitions that a store leads and takes writes for. None if it does not answer.
     async fn watch(&self, store: usize) -> Option<Vec<u32>> {
         self.0[store].running.as_ref()?;
-        let mut updates = self.client(store).watch(WatchRequest {}).await.ok()?.into_inner();
+        let mut updates = self.client(store).watch(WatchRequest::default()).await.ok()?.into_inner();
         let update = updates.message().await.ok()??;
         let leads = update.groups.iter().filter(|group| group.role() == Role::Leader && group.ready && group.group > 0);
         Some(leads.map(|group| group.group).collect())
