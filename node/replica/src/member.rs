@@ -116,6 +116,8 @@ pub struct Member {
     pub(crate) small_write_budget: Arc<Semaphore>,
     /// Free KiB of [`Config::max_request_bytes`].
     pub(crate) request_budget: Arc<Semaphore>,
+    /// Free threads of [`CHECK_THREADS`].
+    pub(crate) check_threads: Arc<Semaphore>,
     /// Free KiB for changes on their way to watchers of keys.
     pub(crate) watch_budget: Arc<Semaphore>,
     /// Free KiB for jobs in replies that are not sent yet.
@@ -177,6 +179,7 @@ impl Member {
             unapplied_budget: Arc::new(Semaphore::new(config.max_unapplied_bytes / KIB)),
             small_write_budget: Arc::new(Semaphore::new(SMALL_WRITES_BYTES / KIB)),
             request_budget: Arc::new(Semaphore::new(config.max_request_bytes / KIB)),
+            check_threads: Arc::new(Semaphore::new(CHECK_THREADS)),
             watch_budget: Arc::new(Semaphore::new(WATCH_BYTES / KIB)),
             reply_budget: Arc::new(Semaphore::new(REPLY_BYTES / KIB)),
             config,
@@ -276,6 +279,8 @@ pub(crate) const SMALL_BYTES: usize = 64 << 10;
 const KIB: usize = 1024;
 /// See [`Member::small_write_budget`].
 const SMALL_WRITES_BYTES: usize = 8 << 20;
+/// How many long parts are checked at once. That is faster than the one thread that applies them.
+const CHECK_THREADS: usize = 4;
 /// See [`Member::watch_budget`]: a dozen of the largest messages.
 const WATCH_BYTES: usize = 32 << 20;
 /// See [`Member::reply_budget`]: a few of the largest replies. Serialising and sending each takes as much memory again.

@@ -83,8 +83,9 @@ pub(crate) fn value_of(rows: &dyn PartitionRows, key: &[u8]) -> Option<Versioned
     found.into_iter().find(|(found, _)| found == key).map(|(_, stored)| stored)
 }
 
-/// The most keys in one read, during which all keys of the partition are locked.
-const READ_BATCH: usize = 10_000;
+/// The most keys in one read, during which all keys of the partition are locked. The caller parses them on a
+/// thread that also sends Raft's heartbeats.
+const READ_BATCH: usize = 500;
 
 /// Calls `note` for every key with this prefix, in order, with its value.
 pub(crate) async fn read_all(rows: &dyn PartitionRows, prefix: &[u8], mut note: impl FnMut(Bytes, VersionedValue)) {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use futures::future::join_all;
+use raftduck_consensus::blocking;
 use raftduck_model::meta::TableStatus;
 use raftduck_model::{BodyDigest, GroupId, Part, SchemaVersion, Table, TableId, limits};
 use raftduck_wire::http::Space;
@@ -17,6 +18,10 @@ use crate::checks;
 use crate::leadership::{KnownKey, Leadership, LeadershipEnded, Write, WriteOutcome};
 use crate::local_replica::LocalReplica;
 use crate::member::{Member, may_propose, permits, space_for};
+
+/// Longer parts are checked on another thread, so that Raft's messages do not wait for them. One call may bring hundreds
+/// of parts, and all that are shorter are checked without a pause.
+const INLINE_CHECK_BYTES: usize = 64 << 10;
 
 /// Appends every part. Each gets its own outcome, in order.
 pub async fn append(member: &Member, request: AppendRequest) -> AppendResponse {
@@ -134,15 +139,26 @@ async fn write(member: &Member, local: &LocalReplica, part: RowsPart, deadline: 
 async fn admit(
     member: &Member,
     part: RowsPart,
-    table: &Table,
+    table: &Arc<Table>,
     deadline: Instant,
 ) -> Result<(Part, OwnedSemaphorePermit), Failure> {
     let packed = part.data.len() + part.gone.len();
     let unpacked = checks::unpacked_bytes(&*member.rows, &part)? + part.gone.len();
-    let Some(mut permit) = member.unapplied_room(unpacked.max(packed), deadline).await else {
+    let Some(permit) = member.unapplied_room(unpacked.max(packed), deadline).await else {
         return Err(refuse(Code::Busy, "more rows wait to be applied here than this store may hold"));
     };
-    let part = checks::append(&*member.rows, part, table)?;
+    let (part, mut permit) = if unpacked <= INLINE_CHECK_BYTES {
+        (checks::append(&*member.rows, part, table)?, permit)
+    } else {
+        let (rows, table) = (member.rows.clone(), table.clone());
+        let thread = member.check_threads.clone().acquire_owned().await;
+        // Both permits stay with the check, which goes on if the caller is gone.
+        let check = blocking(move || {
+            let _thread = thread;
+            checks::append(&*rows, part, &table).map(|part| (part, permit))
+        });
+        check.await.map_err(|_| refuse(Code::Busy, "this store is stopping"))??
+    };
     // Only the check needs the rows unpacked.
     drop(permit.split(permit.num_permits().saturating_sub(permits(packed) as usize)));
     Ok((part, permit))
