@@ -10,6 +10,7 @@ pub(crate) mod decode;
 pub(crate) mod entry;
 pub(crate) mod failed_entries;
 mod gather;
+pub(crate) mod insert;
 mod install;
 pub(crate) mod journal;
 pub(crate) mod keys;

@@ -1,6 +1,7 @@
 //! Classifies DuckDB's errors by how the caller has to react.
 
 use std::any::Any;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use serde::{Deserialize, Serialize};
 
@@ -116,6 +117,13 @@ impl Fault {
             Self::Storage(text)
         }
     }
+}
+
+/// The `duckdb` crate and Arrow panic on data that they cannot convert. It is unknown whether that happens on every
+/// replica, so a panic counts as a failure of the store, and no entry is skipped because of it.
+pub(crate) fn catch_panic<T>(work: impl FnOnce() -> Result<T, Fault>) -> Result<T, Fault> {
+    catch_unwind(AssertUnwindSafe(work))
+        .unwrap_or_else(|panic| Err(Fault::Storage(format!("a panic: {}", panic_text(&*panic)))))
 }
 
 /// Whether an error of DuckDB means that the volume has no space left.

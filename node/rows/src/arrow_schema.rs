@@ -1,6 +1,6 @@
 //! Maps column types to the Arrow types in which rows are sent and logged.
 //!
-//! These are the types that DuckDB's appender accepts without loss. A HUGEINT is sent as `Decimal128(38, 0)`, so its
+//! These are the types that the `duckdb` crate passes without loss. A HUGEINT is sent as `Decimal128(38, 0)`, so its
 //! magnitude is below 10^38. A UUID is sent as sixteen big-endian bytes under Arrow's `arrow.uuid` extension.
 
 use std::collections::HashMap;

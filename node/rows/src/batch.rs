@@ -17,8 +17,8 @@ use arrow::ipc::writer::{DictionaryTracker, IpcDataGenerator, IpcWriteContext, I
 use arrow::ipc::{CompressionType, Message, MetadataVersion, root_as_message};
 use bytes::Bytes;
 
-/// Smaller batches are not compressed, since LZ4's own frames would cost more than they save.
-const MIN_COMPRESSED_BYTES: usize = 2 << 10;
+/// Smaller batches are not compressed, since LZ4 fills 64 KiB with zeros for each buffer that it unpacks.
+const MIN_COMPRESSED_BYTES: usize = 8 << 10;
 /// The most that one batch may unpack to: 16 times the largest body that is ever sent
 /// ([`raftduck_model::limits::FRAME_BYTES`]). A larger batch is damaged or hostile.
 pub const UNPACKED_BYTES: usize = 64 << 20;

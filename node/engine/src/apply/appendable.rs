@@ -1,4 +1,4 @@
-//! Converts arrays so that the appender of the `duckdb` crate stores them correctly.
+//! Converts arrays so that the `duckdb` crate passes them to DuckDB correctly.
 //!
 //! `duckdb` 1.20001.0 (`arrow_interop/to_duckdb.rs`) has three faults. It drops the NULLs of intervals. It leaves the
 //! fields of a NULL struct as they were, so that reading such a field returns a value. And it copies all values of a
@@ -16,12 +16,10 @@ use arrow::compute::take;
 use arrow::datatypes::{DataType, Field, IntervalMonthDayNanoType, IntervalUnit};
 use arrow::error::ArrowError;
 
-/// DuckDB's vector size, which is also the most rows that it appends on a single thread. It splits more rows among all
-/// threads (`GetColumnDataScanBatchSize` in `physical_column_data_scan.cpp`). Then the apply thread would spin until
-/// the others, which have a lower priority, have had a processor. On two busy processors, that doubled the cost.
+/// DuckDB's vector size.
 const PIECE: usize = 2048;
 
-/// Converts the batch for the appender, and divides it into pieces that a single thread appends.
+/// Converts the batch for DuckDB, and divides it into pieces of one vector each.
 pub(crate) fn pieces(batch: &RecordBatch) -> Result<Vec<RecordBatch>, ArrowError> {
     let is_plain = |kind: &DataType| !kind.is_nested() && !matches!(kind, DataType::Interval(_));
     let plain = batch.schema().fields().iter().all(|field| is_plain(field.data_type()));

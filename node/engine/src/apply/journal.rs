@@ -15,8 +15,9 @@ use duckdb::Connection;
 use raftduck_model::PartitionId;
 use raftduck_model::kv::Changes;
 
+use crate::apply::insert::append;
 use crate::apply::plan::{Advance, NewKey, Plan};
-use crate::apply::write::{append, atomically};
+use crate::apply::write::atomically;
 use crate::fault::Fault;
 use crate::system_tables::values::{self, ValueLayout};
 
@@ -57,14 +58,14 @@ impl Journal {
         }
         atomically(connection, || {
             if !self.keys.is_empty() {
-                append(connection, "keys", self.key_rows()?)?;
+                append(connection, "keys", &self.key_rows()?)?;
             }
             if !self.values.is_empty() {
-                append(connection, form.table(), form.rows(self.changes())?)?;
+                append(connection, form.table(), &form.rows(self.changes())?)?;
             }
-            append(connection, "applied", self.position_rows()?)?;
+            append(connection, "applied", &self.position_rows()?)?;
             match self.membership_rows()? {
-                Some(memberships) => append(connection, "memberships", memberships),
+                Some(memberships) => append(connection, "memberships", &memberships),
                 None => Ok(()),
             }
         })?;

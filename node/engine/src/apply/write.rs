@@ -1,25 +1,28 @@
 //! Writes a planned transaction.
 
-use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::collections::BTreeMap;
+use std::iter::repeat_n;
+use std::mem::take;
 use std::sync::Arc;
 
-use arrow::array::{ArrayRef, RecordBatch, UInt32Array, UInt64Array};
-use arrow::compute::concat_batches;
+use arrow::array::{Array, ArrayRef, RecordBatch, UInt32Array, UInt64Array};
+use arrow::compute::concat;
 use arrow::datatypes::{DataType, Field, Schema};
 use arrow::error::ArrowError;
-use duckdb::{Appender, Connection};
-use raftduck_model::TableId;
+use duckdb::Connection;
 use raftduck_model::table::HIDDEN_BYTES;
+use raftduck_model::{PartitionId, TableId};
 
-use crate::apply::appendable;
 use crate::apply::catalog::{Catalog, PhysicalTable, physical_column};
+use crate::apply::insert::append;
 use crate::apply::plan::{PlacedRows, Plan};
-use crate::fault::{Fault, panic_text};
+use crate::fault::{Fault, catch_panic};
 
-/// The name under which the file is attached.
-const CATALOG: &str = "store";
 /// How many bytes of rows are unpacked at once. A larger part is unpacked alone.
 const UNPACKED_BYTES: usize = 8 << 20;
+/// How many rows of a partition stay together. A scan of other partitions skips whole vectors of 2,048 rows, and a row
+/// group has room for 15 such runs.
+const RUN_ROWS: u64 = 8_192;
 
 impl From<ArrowError> for Fault {
     /// Arrays that do not fit together are a fault of the data, so every replica gets the same error.
@@ -29,18 +32,38 @@ impl From<ArrowError> for Fault {
 }
 
 /// Inserts the plan's rows in the current transaction.
-///
-/// A transaction is necessary even if one statement appends all rows. If an append fails, the `duckdb` crate closes the
-/// appender, which tries once more. Without a transaction, that could commit rows that were reported as failed.
 pub(crate) fn insert(connection: &Connection, catalog: &Catalog, plan: &Plan) -> Result<(), Fault> {
     for (table, placed) in &plan.rows {
         let mut writer = RowWriter::begin(connection, catalog, *table)?;
-        for placed in placed {
+        for placed in interleaved(placed) {
             writer.add(placed)?;
         }
         writer.flush()?;
     }
     Ok(())
+}
+
+/// The parts in about the order in which clients sent them: each partition's are spread evenly over the whole, in runs
+/// of [`RUN_ROWS`].
+///
+/// After a large load, each partition brings the entries of many seconds. If it came whole, every row group would have
+/// rows of all that time, and a condition on times or ids could skip none of them.
+fn interleaved(placed: &[PlacedRows]) -> impl Iterator<Item = &PlacedRows> {
+    let mut partitions: BTreeMap<PartitionId, Vec<&PlacedRows>> = BTreeMap::new();
+    for placed in placed {
+        partitions.entry(placed.part).or_default().push(placed);
+    }
+    let mut positions = Vec::with_capacity(placed.len());
+    for parts in partitions.values() {
+        let total: f64 = parts.iter().map(|part| f64::from(part.rows.count)).sum();
+        let mut before = 0;
+        for part in parts {
+            positions.push(((before - before % RUN_ROWS) as f64 / total.max(1.0), *part));
+            before += u64::from(part.rows.count);
+        }
+    }
+    positions.sort_by(|(one, _), (other, _)| one.total_cmp(other));
+    positions.into_iter().map(|(_, part)| part)
 }
 
 /// Does the work in one transaction, which commits all of it or nothing.
@@ -68,44 +91,24 @@ pub(crate) fn commit_with<T, G>(
     result
 }
 
-/// The `duckdb` crate and Arrow panic on data that they cannot convert. It is unknown whether that happens on every
-/// replica, so a panic counts as a failure of the store, and no entry is skipped because of it.
-fn catch_panic<T>(work: impl FnOnce() -> Result<T, Fault>) -> Result<T, Fault> {
-    catch_unwind(AssertUnwindSafe(work))
-        .unwrap_or_else(|panic| Err(Fault::Storage(format!("a panic: {}", panic_text(&*panic)))))
-}
-
-/// Appends a batch to one of the file's tables.
-pub(crate) fn append(connection: &Connection, table: &str, batch: RecordBatch) -> Result<(), Fault> {
-    TableAppender::begin(connection, table)?.append(&batch)
-}
-
-pub(crate) struct TableAppender<'a>(Appender<'a>);
-
-impl<'a> TableAppender<'a> {
-    pub fn begin(connection: &'a Connection, table: &str) -> Result<Self, Fault> {
-        Ok(Self(connection.appender_to_catalog_and_db(table, CATALOG, "main")?))
-    }
-
-    pub fn append(&mut self, batch: &RecordBatch) -> Result<(), Fault> {
-        for piece in appendable::pieces(batch)? {
-            self.0.append_record_batch(piece)?;
-            self.0.flush()?;
-        }
-        Ok(())
-    }
-}
-
 /// Writes rows of one table to the file. Only a few rows are unpacked at a time. So only DuckDB holds all of them, and
 /// it can spill.
 struct RowWriter<'a> {
     catalog: &'a Catalog,
     physical: &'a PhysicalTable,
     schema: Arc<Schema>,
-    appender: TableAppender<'a>,
-    /// Batches with the columns of the physical table, and their size.
-    batches: Vec<RecordBatch>,
+    connection: &'a Connection,
+    /// The rows that are not written yet, and their size.
+    hidden: HiddenColumns,
+    columns: Vec<Vec<ArrayRef>>,
     bytes: usize,
+}
+
+#[derive(Default)]
+struct HiddenColumns {
+    parts: Vec<u32>,
+    indexes: Vec<u64>,
+    ordinals: Vec<u32>,
 }
 
 impl<'a> RowWriter<'a> {
@@ -117,8 +120,8 @@ impl<'a> RowWriter<'a> {
         let columns = physical.schema.fields().iter().enumerate();
         let columns = columns.map(|(place, field)| Arc::new(Field::clone(field).with_name(physical_column(place))));
         let schema = Arc::new(Schema::new(hidden.chain(columns).collect::<Vec<_>>()));
-        let appender = TableAppender::begin(connection, &physical.definition.id.physical_name())?;
-        Ok(Self { catalog, physical, schema, appender, batches: Vec::new(), bytes: 0 })
+        let (hidden, columns) = (HiddenColumns::default(), vec![Vec::new(); physical.schema.fields().len()]);
+        Ok(Self { catalog, physical, schema, connection, hidden, columns, bytes: 0 })
     }
 
     fn add(&mut self, placed: &PlacedRows) -> Result<(), Fault> {
@@ -135,13 +138,12 @@ impl<'a> RowWriter<'a> {
         while from < rows.num_rows() {
             let count = run.min(rows.num_rows() - from);
             let first = placed.first + from as u32;
-            let mut arrays: Vec<ArrayRef> = vec![
-                Arc::new(UInt32Array::from_value(placed.part.0, count)),
-                Arc::new(UInt64Array::from_value(placed.index, count)),
-                Arc::new(UInt32Array::from_iter_values(first..first + count as u32)),
-            ];
-            arrays.extend(self.physical.widen(&rows.slice(from, count))?);
-            self.batches.push(RecordBatch::try_new(Arc::clone(&self.schema), arrays)?);
+            self.hidden.parts.extend(repeat_n(placed.part.0, count));
+            self.hidden.indexes.extend(repeat_n(placed.index, count));
+            self.hidden.ordinals.extend(first..first + count as u32);
+            let slice = (count < rows.num_rows()).then(|| rows.slice(from, count));
+            let arrays = self.physical.widen(slice.as_ref().unwrap_or(&rows))?;
+            self.columns.iter_mut().zip(arrays).for_each(|(column, array)| column.push(array));
             self.bytes += (placed.rows.bytes / rows.num_rows() + HIDDEN_BYTES) * count;
             if self.bytes >= UNPACKED_BYTES {
                 self.flush()?;
@@ -152,13 +154,43 @@ impl<'a> RowWriter<'a> {
     }
 
     fn flush(&mut self) -> Result<(), Fault> {
-        let batches = std::mem::take(&mut self.batches);
+        let HiddenColumns { parts, indexes, ordinals } = take(&mut self.hidden);
+        if parts.is_empty() {
+            return Ok(());
+        }
         self.bytes = 0;
-        let rows = match batches.as_slice() {
-            [] => return Ok(()),
-            [single] => single.clone(),
-            several => concat_batches(&self.schema, several)?,
+        let mut arrays: Vec<ArrayRef> = vec![
+            Arc::new(UInt32Array::from(parts)),
+            Arc::new(UInt64Array::from(indexes)),
+            Arc::new(UInt32Array::from(ordinals)),
+        ];
+        for column in self.columns.iter_mut().map(take) {
+            arrays.push(concat(&column.iter().map(AsRef::as_ref).collect::<Vec<&dyn Array>>())?);
+        }
+        let (table, rows) = (self.physical.definition.id, RecordBatch::try_new(Arc::clone(&self.schema), arrays)?);
+        append(self.connection, &table.physical_name(), &self.catalog.learned.pads.pad(table, rows)?)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+    use raftduck_model::SchemaVersion;
+
+    use super::*;
+    use crate::apply::decode::EncodedRows;
+
+    #[test]
+    fn partitions_take_turns_in_runs_and_keep_their_order() {
+        let parts = |partition, count| {
+            (1..=count).map(move |index| {
+                let count = RUN_ROWS as u32 / 2;
+                let rows = EncodedRows { version: SchemaVersion(1), count, data: Bytes::new(), bytes: 0 };
+                PlacedRows { part: PartitionId(partition), index, first: 0, rows }
+            })
         };
-        self.appender.append(&self.catalog.learned.pads.pad(self.physical.definition.id, rows)?)
+        let placed: Vec<_> = parts(1, 8).chain(parts(2, 4)).chain(parts(3, 1)).collect();
+        let order: Vec<u64> = interleaved(&placed).map(|rows| u64::from(rows.part.0) * 10 + rows.index).collect();
+        assert_eq!(order, [11, 12, 21, 22, 31, 13, 14, 15, 16, 23, 24, 17, 18]);
     }
 }

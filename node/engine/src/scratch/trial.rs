@@ -194,7 +194,7 @@ fn learn(connection: &Connection, catalog: &mut Catalog, table: &Table) -> Resul
 }
 
 /// Writes a row of NULLs the whole way from a log entry, so that each column's type, with everything nested in it, goes
-/// through the appender.
+/// through [`crate::apply::insert`].
 fn write_row(connection: &Connection, catalog: &Catalog, table: &Table) -> Result<(), Fault> {
     let schema = arrow_schema::of_table(table);
     let nulls = schema.fields().iter().map(|field| new_null_array(field.data_type(), 1)).collect();

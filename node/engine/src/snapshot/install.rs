@@ -20,10 +20,10 @@ use raftduck_model::{LogId, LogIndex, PartitionId, TableId};
 use super::manifest::{self, Content, DataFile, Manifest};
 use super::parquet::Parquet;
 use crate::apply::catalog::{Catalog, PhysicalTable};
+use crate::apply::insert::append;
 use crate::apply::keys::KeyIndex;
 use crate::apply::schema_change::{self, TableSizes};
 use crate::apply::sweep::Sweep;
-use crate::apply::write::TableAppender;
 use crate::error::{CheckpointError, StoreHalted};
 use crate::fault::Fault;
 use crate::store::shared::Shared;
@@ -182,7 +182,7 @@ impl Progress {
         let (form, mut values) = (ValueLayout::at(learned.level()), KeyValues::default());
         let mut add = |file: &DataFile| -> Result<(), Fault> {
             let path = snapshot.folder.join(file.name());
-            let mut appender = TableAppender::begin(connection, &file_table(file, form))?;
+            let table = file_table(file, form);
             let rows = snapshot.parquet.read(&path, |batch| {
                 let batch = match file.content {
                     Content::Keys => with_part(part, &batch)?,
@@ -196,7 +196,7 @@ impl Progress {
                         learned.pads.pad(table, physical_rows(part, known, &batch)?)?
                     }
                 };
-                appender.append(&batch)
+                append(connection, &table, &batch)
             })?;
             if rows != file.rows {
                 let text = format!("{} holds {rows} rows, and its manifest says {}", file.name(), file.rows);

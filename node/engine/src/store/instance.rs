@@ -6,6 +6,7 @@ use std::sync::Arc;
 use duckdb::{Config, Connection};
 use parking_lot::Mutex;
 
+use crate::apply::insert;
 use crate::fault::Fault;
 use crate::store::options::{BLOCK_BYTES, SEGMENT_BYTES};
 
@@ -38,6 +39,7 @@ pub(crate) fn open(shares: &InstanceLimits<'_>) -> Result<Connection, Fault> {
         config = config.with(name, value)?;
     }
     let connection = Connection::open_in_memory_with_flags(config)?;
+    insert::register(&connection)?;
     if let Some((_, bytes)) = shares.spill {
         // DuckDB 2.0.0 ignores this limit in the configuration.
         connection.execute_batch(&format!("SET GLOBAL max_temp_directory_size = '{bytes}B'"))?;

@@ -10,6 +10,7 @@ use duckdb::Connection;
 use raftduck_rows::values::{ValueError, check};
 
 use super::*;
+use crate::apply::insert;
 
 /// 24:00:00, and DuckDB's first timestamp.
 const DAY_MICROS: i64 = 86_400_000_000;
@@ -50,11 +51,9 @@ fn column(array: ArrayRef) -> RecordBatch {
 
 fn is_appended(kind: &str, rows: &RecordBatch) -> bool {
     let connection = Connection::open_in_memory().unwrap();
-    connection.execute_batch(&format!("CREATE TABLE t (a {kind})")).unwrap();
-    let mut appender = connection.appender("t").unwrap();
-    let pieces = pieces(rows).unwrap();
-    let appended =
-        pieces.into_iter().all(|piece| appender.append_record_batch(piece).is_ok()) && appender.flush().is_ok();
+    insert::register(&connection).unwrap();
+    connection.execute_batch(&format!("ATTACH ':memory:' AS store; USE store; CREATE TABLE t (a {kind})")).unwrap();
+    let appended = insert::append(&connection, "t", rows).is_ok();
     if appended {
         // If a value is invalid for its type, reading it fails.
         let text: String =

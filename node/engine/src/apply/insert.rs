@@ -1,0 +1,157 @@
+//! Inserts Arrow batches by one statement, which reads them from a table function.
+//!
+//! DuckDB's appender copies the rows, and then runs an `INSERT … SELECT` over the copy. It splits more than 2,048 rows
+//! among all threads, and the apply thread would wait for these, which have a lower priority. With a statement for each
+//! 2,048 rows, parsing and planning took twice as long as inserting. A table function has neither the copy nor the
+//! threads.
+
+use std::cell::RefCell;
+use std::error::Error;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
+
+use arrow::array::RecordBatch;
+use duckdb::core::{DataChunkHandle, LogicalTypeHandle};
+use duckdb::vtab::{
+    BindInfo, InitInfo, TableFunctionInfo, VTab, record_batch_to_duckdb_data_chunk, to_duckdb_logical_type_for_field,
+};
+use duckdb::{Connection, ffi};
+
+use crate::apply::appendable;
+use crate::fault::{Fault, catch_panic};
+
+const FUNCTION: &str = "raftduck_inserted_rows";
+
+thread_local! {
+    /// The rows of the statement that this thread is running. DuckDB binds a statement on its caller's thread, so no
+    /// other statement can read them.
+    static OFFERED: RefCell<Option<Arc<Rows>>> = const { RefCell::new(None) };
+}
+
+struct Rows {
+    /// See [`appendable::pieces`]. None is empty, which would end the scan.
+    pieces: Vec<RecordBatch>,
+    /// Why a piece could not be converted. DuckDB reports every failure of a table function as invalid input.
+    fault: OnceLock<Fault>,
+}
+
+impl Rows {
+    fn types(&self) -> Result<Vec<LogicalTypeHandle>, Box<dyn Error>> {
+        let fields = self.pieces.first().into_iter().flat_map(|piece| piece.schema_ref().fields());
+        fields.map(|field| to_duckdb_logical_type_for_field(field)).collect()
+    }
+
+    /// Runs a conversion, and records its failure. An error depends only on the data.
+    fn checked<T>(&self, convert: impl FnOnce() -> Result<T, Box<dyn Error>>) -> Result<T, Fault> {
+        let converted = catch_panic(|| convert().map_err(|error| Fault::Statement(error.to_string())));
+        converted.map_err(|fault| self.fault.get_or_init(|| fault).clone())
+    }
+}
+
+/// Makes [`append`] available to all connections of this instance.
+pub(crate) fn register(connection: &Connection) -> Result<(), Fault> {
+    Ok(connection.register_table_function::<InsertedRows>(FUNCTION)?)
+}
+
+/// Appends rows to one of the file's tables, in their order. Columns are matched by their positions.
+///
+/// # Errors
+/// [`Fault::Statement`] only if the rows cannot be converted. If DuckDB refuses them, this store's file is not as its
+/// catalog says, and another replica would accept them.
+pub(crate) fn append(connection: &Connection, table: &str, batch: &RecordBatch) -> Result<(), Fault> {
+    if batch.num_rows() == 0 {
+        return Ok(());
+    }
+    let rows = Arc::new(Rows { pieces: appendable::pieces(batch)?, fault: OnceLock::new() });
+    OFFERED.set(Some(Arc::clone(&rows)));
+    let inserted = connection.execute_batch(&format!("INSERT INTO store.main.{table} FROM {FUNCTION}()"));
+    OFFERED.set(None);
+    inserted.map_err(|error| match (rows.fault.get(), Fault::from(error)) {
+        (Some(fault), _) => fault.clone(),
+        (None, Fault::Statement(text)) => Fault::Storage(text),
+        (None, fault) => fault,
+    })
+}
+
+struct InsertedRows;
+
+impl VTab for InsertedRows {
+    type BindData = Arc<Rows>;
+    /// The position of the next piece.
+    type InitData = AtomicUsize;
+
+    fn bind(bind: &BindInfo) -> Result<Arc<Rows>, Box<dyn Error>> {
+        let rows = OFFERED.with_borrow(Clone::clone).ok_or("this function is for the store's own use")?;
+        for (place, kind) in rows.checked(|| rows.types())?.into_iter().enumerate() {
+            bind.add_result_column(&format!("c{place}"), kind);
+        }
+        Ok(rows)
+    }
+
+    fn init(_: &InitInfo) -> Result<AtomicUsize, Box<dyn Error>> {
+        Ok(AtomicUsize::new(0))
+    }
+
+    fn func(call: &TableFunctionInfo<Self>, output: &mut DataChunkHandle) -> Result<(), Box<dyn Error>> {
+        let rows = call.get_bind_data();
+        let Some(piece) = rows.pieces.get(call.get_init_data().fetch_add(1, Ordering::Relaxed)) else {
+            output.set_len(0);
+            return Ok(());
+        };
+        // Texts and lists in `output` would count against DuckDB's memory limit. At that limit, its C API throws a C++
+        // exception, which aborts the process when it reaches Rust. A chunk of our own has no such limit.
+        let chunk = rows.checked(|| {
+            let mut chunk = DataChunkHandle::new(&rows.types()?);
+            record_batch_to_duckdb_data_chunk(piece, &mut chunk).map(|()| chunk)
+        })?;
+        for column in 0..chunk.num_columns().min(output.num_columns()) as u64 {
+            // SAFETY: Both chunks are alive and have this column, with the type from `Rows::types`. A reference shares
+            // the ownership of the vector's buffer, so `chunk` may be dropped before `output` is read.
+            #[expect(unsafe_code, reason = "the `duckdb` crate has no wrapper for this function")]
+            unsafe {
+                let [to, from] = [&*output, &chunk].map(|of| ffi::duckdb_data_chunk_get_vector(of.get_ptr(), column));
+                ffi::duckdb_vector_reference_vector(to, from);
+            }
+        }
+        output.set_len(piece.num_rows());
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use arrow::array::{ArrayRef, StringArray};
+
+    use super::*;
+
+    fn small_database() -> Connection {
+        let connection = Connection::open_in_memory().unwrap();
+        register(&connection).unwrap();
+        let limits = "SET memory_limit = '16MB'; SET temp_directory = ''";
+        connection
+            .execute_batch(&format!("{limits}; ATTACH ':memory:' AS store; CREATE TABLE store.t (a TEXT)"))
+            .unwrap();
+        connection
+    }
+
+    fn texts(rows: usize, bytes: usize) -> RecordBatch {
+        let texts: ArrayRef = Arc::new(StringArray::from_iter_values(vec!["x".repeat(bytes); rows]));
+        RecordBatch::try_from_iter([("a", texts)]).unwrap()
+    }
+
+    #[test]
+    fn a_lack_of_memory_is_an_error_and_does_not_abort_the_process() {
+        let connection = small_database();
+        let appended = append(&connection, "t", &texts(2_000, 20_000));
+        assert!(matches!(appended, Err(Fault::Memory(_))), "{appended:?}");
+        assert_eq!(append(&connection, "t", &texts(5_000, 20)), Ok(()));
+        let bytes = connection.query_row("SELECT sum(len(a))::BIGINT FROM store.t", [], |row| row.get(0));
+        assert_eq!(bytes, Ok(100_000_i64));
+    }
+
+    #[test]
+    fn a_missing_table_is_the_stores_fault_and_not_the_entrys() {
+        let appended = append(&small_database(), "missing", &texts(1, 1));
+        assert!(matches!(appended, Err(Fault::Storage(_))), "{appended:?}");
+    }
+}
