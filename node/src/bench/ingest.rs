@@ -9,7 +9,7 @@ use arrow::array::RecordBatch;
 use bytes::Bytes;
 use raftduck_engine::plain::{Durability, PlainDuckDb};
 use raftduck_wire::client::{Client, Rows, RowsOptions};
-use raftduck_wire::http::media;
+use raftduck_wire::http::{SqlRequest, media};
 
 use super::{Bench, data, print_goal, usage};
 use crate::tables;
@@ -51,7 +51,7 @@ pub async fn run(bench: &Bench<'_>, plain: &PlainDuckDb, compare: bool) -> anyho
     let cluster = load_cluster(bench, &load).await?;
     let own_log = load_plain(bench, &load, plain)?;
     plain.execute("CHECKPOINT")?;
-    cluster.print("cluster, each batch on a quorum's disks")?;
+    cluster.print("cluster, until a query sees all rows")?;
     own_log.print("one DuckDB, its own log, a commit a batch")?;
     if compare {
         let without = bench.plain(Durability::None)?;
@@ -90,6 +90,8 @@ async fn load_cluster(bench: &Bench<'_>, load: &Load) -> anyhow::Result<LoadResu
     for client in clients {
         client.await.context("a client ended")??;
     }
+    // Rows are acknowledged before they are applied. This waits until a store has applied them.
+    bench.client.query(&SqlRequest::new(format!("SELECT count(*) FROM {}", load.table))).await?;
     Ok(LoadResult { rows: load.rows, wall: began.elapsed(), cpu: cpu() - used })
 }
 

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use raftduck_wire::client::{Client, KeyIs};
+use raftduck_wire::http::PartitionStatus;
 use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
 
@@ -44,7 +45,7 @@ pub async fn run(options: RaftOptions) -> anyhow::Result<()> {
             .await?,
     ];
     stop.cancel();
-    let elections = elections.await??;
+    let Elections { timed: elections, untimed, .. } = elections.await??;
     let has_elections = elections.times.len() + elections.failed > 0;
     if has_elections {
         measured.push(elections);
@@ -53,10 +54,15 @@ pub async fn run(options: RaftOptions) -> anyhow::Result<()> {
     let about = format!("{stores} stores, {partitions} partitions, {clients} clients");
     if json {
         let all: Vec<Value> = measured.iter().map(Measurement::json).collect();
-        print_line!("{}", json!({"stores": stores, "partitions": partitions, "clients": clients, "measured": all}));
+        let results = json!({
+            "stores": stores, "partitions": partitions, "clients": clients, "measured": all, "untimed_elections": untimed
+        });
+        print_line!("{results}");
     } else {
         print_line!("{about}\n{}", table(&measured));
-        if !has_elections {
+        if untimed > 0 {
+            print_line!("Leaders that handed over, or stalled with their connections open, are not timed: {untimed}.");
+        } else if !has_elections {
             print_line!("No partition lost its leader. To see elections, end a worker while this runs.");
         }
     }
@@ -69,29 +75,48 @@ pub async fn run(options: RaftOptions) -> anyhow::Result<()> {
     written
 }
 
-/// Measures for each election how long its partition had no known leader.
-async fn watch_elections(client: Client, stop: CancellationToken) -> anyhow::Result<Measurement> {
-    let (mut all, began) = (Measurement::new("elections")?, Instant::now());
-    // For each partition, its term, and since when it has no leader.
-    let mut known: BTreeMap<u32, (u64, Option<Instant>)> = BTreeMap::new();
-    while !stop.is_cancelled() {
-        let now = Instant::now();
-        for partition in client.cluster().await.map(|cluster| cluster.partitions).unwrap_or_default() {
-            let (term, since) = known.entry(partition.id).or_insert((partition.term, None));
-            match &partition.leader {
-                None => _ = since.get_or_insert(now),
-                Some(_) if partition.term != *term || since.is_some() => {
-                    all.add(true, since.take().map_or(POLL_INTERVAL, |since| now - since));
-                    *term = partition.term;
-                }
-                Some(_) => {}
-            }
+/// The elections that were seen so far.
+struct Elections {
+    /// For each partition, its term, and since when it has no leader.
+    known: BTreeMap<u32, (u64, Option<Instant>)>,
+    timed: Measurement,
+    /// Changes of leaders whose beginning was not visible: a leader handed over, or stalled with its connections open.
+    untimed: u64,
+}
+
+impl Elections {
+    fn new() -> anyhow::Result<Self> {
+        Ok(Self { known: BTreeMap::new(), timed: Measurement::new("elections")?, untimed: 0 })
+    }
+
+    /// An election is timed from when the gateway lost its connection to the leader. The gateway still names that
+    /// leader until it knows the next one.
+    fn observe(&mut self, partition: &PartitionStatus, now: Instant) {
+        let (term, since) = self.known.entry(partition.id).or_insert((partition.term, None));
+        if !partition.replicas.iter().any(|replica| replica.role == "leader") {
+            since.get_or_insert(now);
+            return;
         }
+        match since.take() {
+            _ if partition.term == *term => {}
+            Some(since) => self.timed.add(true, now - since),
+            None => self.untimed += 1,
+        }
+        *term = partition.term;
+    }
+}
+
+async fn watch_elections(client: Client, stop: CancellationToken) -> anyhow::Result<Elections> {
+    let (mut elections, began) = (Elections::new()?, Instant::now());
+    while !stop.is_cancelled() {
+        let partitions = client.cluster().await.map(|cluster| cluster.partitions).unwrap_or_default();
+        let now = Instant::now();
+        partitions.iter().for_each(|partition| elections.observe(partition, now));
         stop.run_until_cancelled(tokio::time::sleep(POLL_INTERVAL)).await;
     }
-    all.failed = known.values().filter(|(_, since)| since.is_some()).count() as u64;
-    all.took = began.elapsed();
-    Ok(all)
+    elections.timed.failed = elections.known.values().filter(|(_, since)| since.is_some()).count() as u64;
+    elections.timed.took = began.elapsed();
+    Ok(elections)
 }
 
 /// The results as a self-contained HTML page.
@@ -116,4 +141,26 @@ th,td{{padding:.5em;text-align:right;border-bottom:1px solid #ddd}}th:first-chil
 <h1>Raftduck</h1><p>{about}; {when}</p><table><tr>{head}<th>success</th></tr>{rows}</table>
 "
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use raftduck_wire::http::ReplicaStatus;
+
+    use super::*;
+
+    /// Regression: each election took 10 ms, since the gateway never stopped naming a leader.
+    #[test]
+    fn an_election_is_timed_from_the_loss_of_its_leader_or_not_at_all() {
+        let (mut elections, began) = (Elections::new().unwrap(), Instant::now());
+        let seen = [(0, 1, "leader"), (100, 1, "unknown"), (200, 1, "unknown"), (400, 2, "leader"), (500, 3, "leader")];
+        for (milliseconds, term, role) in seen {
+            let replica = ReplicaStatus { id: 1, store: "a".to_owned(), role: role.to_owned(), applied: None };
+            let leader = Some(replica.store.clone());
+            let partition = PartitionStatus { id: 1, term, leader, replicas: vec![replica], change: None };
+            elections.observe(&partition, began + Duration::from_millis(milliseconds));
+        }
+        let Elections { timed, untimed, .. } = elections;
+        assert_eq!((timed.times.len(), timed.times.max() / 1_000, untimed), (1, 300, 1));
+    }
 }
