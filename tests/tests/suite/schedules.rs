@@ -3,6 +3,8 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use parquet::file::reader::SerializedFileReader;
+use parquet::record::RowAccessor;
 use raftduck_tests::cluster::{Cluster, ClusterConfig, Role, TIMEOUT};
 use raftduck_tests::content::rows;
 use raftduck_tests::wait;
@@ -29,6 +31,7 @@ async fn a_rollup_counts_every_row_once_while_gateways_and_workers_are_killed() 
                     AND ts < CAST($until AS TIMESTAMP) - INTERVAL 10 SECOND HAVING count(*) > 0";
     every_second(&client, "rollup", lately, None).await?;
     every_second(&client, "export", "SELECT * FROM seconds ORDER BY until", Some("seconds/all.csv")).await?;
+    every_second(&client, "backup", "SELECT hits FROM seconds", Some("hits.parquet")).await?;
 
     let mut sent = 0_i64;
     for process in [Role::Worker(0), Role::Control(0), Role::Worker(1), Role::Worker(2), Role::Control(0)] {
@@ -54,6 +57,13 @@ async fn a_rollup_counts_every_row_once_while_gateways_and_workers_are_killed() 
         let text = std::fs::read_to_string(&file).ok()?;
         let hits = text.lines().skip(1).filter_map(|line| line.split(',').nth(1)?.parse::<i64>().ok());
         (hits.sum::<i64>() == sent).then_some(())
+    })
+    .await?;
+    let file = cluster.folder().join("exports/hits.parquet");
+    wait::until("the Parquet file has them all", TIMEOUT, async || {
+        let rows = SerializedFileReader::try_from(file.as_path()).ok()?.into_iter();
+        let hits: Option<i64> = rows.map(|row| row.ok()?.get_long(0).ok()).sum();
+        (hits? == sent).then_some(())
     })
     .await
 }

@@ -12,14 +12,14 @@ const ROWS_BESIDE_JOBS: u64 = 5_000;
 /// lost or duplicated and no read is wrong.
 #[derive(Args)]
 pub(crate) struct Arguments {
-    /// New rounds of faults are begun until this time has passed.
-    #[arg(long, default_value_t = 8)]
-    minutes: u64,
+    /// New rounds of faults are begun until this time has passed [default: 8; 0 with --short].
+    #[arg(long)]
+    minutes: Option<u64>,
     /// The seed of rows and random choices.
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// Runs a single round with one fault of each kind.
-    #[arg(long, conflicts_with = "minutes")]
+    /// Rounds have only one fault of each kind, and fewer rows between them.
+    #[arg(long)]
     short: bool,
     /// Leaves out the faults whose name contains this text, such as `clock`. May be given more than once.
     #[arg(long)]
@@ -33,10 +33,11 @@ pub(crate) struct Arguments {
 }
 
 pub(crate) async fn run(arguments: Arguments) -> anyhow::Result<()> {
+    let duration = Duration::from_secs(60 * arguments.minutes.unwrap_or(if arguments.short { 0 } else { 8 }));
     let mut config = if arguments.short {
-        ChaosConfig { seed: arguments.seed, ..ChaosConfig::short() }
+        ChaosConfig { duration, seed: arguments.seed, ..ChaosConfig::short() }
     } else {
-        ChaosConfig::full(Duration::from_secs(arguments.minutes * 60), arguments.seed)
+        ChaosConfig::full(duration, arguments.seed)
     };
     if arguments.jobs > 0 {
         config.jobs = arguments.jobs;
