@@ -1,5 +1,5 @@
-// peers compares Raftduck's keys and single rows with etcd's keys, and its queues with work queues of NATS JetStream, in
-// one run on one machine and disk. Run `cargo xtask peers`, or in this folder
+// peers compares Raftduck's keys and single rows with etcd's keys, its tables with PostgreSQL's, and its queues with work
+// queues of NATS JetStream, in one run on one machine and disk. Run `cargo xtask peers`, or in this folder
 //
 //	go build -o /tmp/peers . && /tmp/peers --raftduck ../../target/release/raftduck
 //
@@ -9,8 +9,8 @@
 // every two minutes. The load comes from this process and uses the same CPUs as the servers, so the ratios say more
 // than the rates. If others use the machine too, the servers' CPU time per operation says most.
 //
-// If a peer's module is not available, -tags noetcd or -tags nonats builds the program without it, and its rows are
-// shown as skipped. All processes that this one started end with it, however it ends.
+// If a peer's module is not available, the tag noetcd, nonats or nopostgres builds the program without it, and its rows
+// are shown as skipped, like PostgreSQL's if its server is not installed. All processes that this one started end with it, however it ends.
 package main
 
 import (
@@ -38,7 +38,7 @@ type options struct {
 	only            *regexp.Regexp
 }
 
-// system is one of the compared systems, with a client of type S. start is nil if the system was left out of the build.
+// system is one of the compared systems, with a client of type S. start is nil if the system is not available.
 type system[S any] struct {
 	name  string
 	start func(ctx context.Context, group *group) (S, error)
@@ -98,6 +98,9 @@ func measure(ctx context.Context, asked options) ([]line, error) {
 	ourKeys := func(ctx context.Context, group *group) (keys, error) {
 		return startRaftduck(ctx, group, asked.raftduck)
 	}
+	ourTables := func(ctx context.Context, group *group) (tables, error) {
+		return startRaftduck(ctx, group, asked.raftduck)
+	}
 	ourJobs := func(ctx context.Context, group *group) (jobs, error) {
 		return startRaftduck(ctx, group, asked.raftduck)
 	}
@@ -105,8 +108,12 @@ func measure(ctx context.Context, asked options) ([]line, error) {
 	if err != nil {
 		return nil, err
 	}
+	ofTables, err := compare(ctx, asked, []system[tables]{{"raftduck", ourTables}, postgres}, tableRows)
+	if err != nil {
+		return nil, err
+	}
 	ofJobs, err := compare(ctx, asked, []system[jobs]{{"raftduck", ourJobs}, nats, natsUnsynced}, jobRows)
-	return append(ofKeys, ofJobs...), err
+	return slices.Concat(ofKeys, ofTables, ofJobs), err
 }
 
 // compare measures all rows on one system after the other. Another system is first in each round.
@@ -187,7 +194,7 @@ func table(to io.Writer, lines []line) error {
 		}
 		last = line.Row
 		if line.Calls == 0 && line.Errors == 0 {
-			fmt.Fprintf(columns, "%s\t%s\tskipped: not in this build\n", name, line.System)
+			fmt.Fprintf(columns, "%s\t%s\tskipped: not available\n", name, line.System)
 			continue
 		}
 		fmt.Fprintf(columns, "%s\t%s\t%.0f\t%.2f\t%.2f\t%.0f\t", name, line.System, line.PerSecond, line.P50, line.P99, line.Processor)

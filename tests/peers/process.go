@@ -9,7 +9,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -52,7 +51,7 @@ func (g *group) start(arguments ...string) error {
 	}
 	defer log.Close()
 	command.Stdout, command.Stderr = log, log
-	// All of the member's own child processes belong to its session, by which taken finds them.
+	// A signal from the terminal reaches only this process, which then ends the members in order.
 	command.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	pipe, err := command.StdinPipe()
 	if err != nil {
@@ -106,24 +105,32 @@ func (g *group) wait(ctx context.Context, ready func(ctx context.Context) error)
 	}
 }
 
-// taken is the CPU time that the system's processes have used so far, or 0 without /proc.
+// taken is the CPU time that the members and their descendants have used so far, or 0 without /proc.
 func (g *group) taken() time.Duration {
 	const tick = 10 * time.Millisecond
-	sum := time.Duration(0)
+	times, children := map[string]time.Duration{}, map[string][]string{}
 	paths, _ := filepath.Glob("/proc/[0-9]*/stat")
 	for _, path := range paths {
 		text, _ := os.ReadFile(path)
-		// The name in parentheses may contain spaces. After it, the session is the fourth field, and both times follow.
+		// The name in parentheses may contain spaces. After it, the parent is the second field, and both times follow.
 		fields := strings.Fields(string(text[bytes.LastIndexByte(text, ')')+1:]))
-		if len(fields) < 13 || !slices.ContainsFunc(g.members, func(member process) bool {
-			return strconv.Itoa(member.command.Process.Pid) == fields[3]
-		}) {
+		if len(fields) < 13 {
 			continue
 		}
+		pid := filepath.Base(filepath.Dir(path))
+		children[fields[1]] = append(children[fields[1]], pid)
 		for _, ticks := range fields[11:13] {
 			count, _ := strconv.Atoi(ticks)
-			sum += time.Duration(count) * tick
+			times[pid] += time.Duration(count) * tick
 		}
+	}
+	var pids []string
+	for _, member := range g.members {
+		pids = append(pids, strconv.Itoa(member.command.Process.Pid))
+	}
+	sum := time.Duration(0)
+	for ; len(pids) > 0; pids = append(pids[1:], children[pids[0]]...) {
+		sum += times[pids[0]]
 	}
 	return sum
 }
@@ -151,8 +158,11 @@ func member(kind string, arguments []string) error {
 		_, _ = io.Copy(io.Discard, os.Stdin)
 		close(over)
 	}()
-	if kind == "program" {
+	switch kind {
+	case "program":
 		return keep(over, exec.Command(arguments[0], arguments[1:]...))
+	case "unprivileged":
+		return keep(over, unprivileged(exec.Command(arguments[0], arguments[1:]...)))
 	}
 	run, number, err := kinds[kind], 0, error(nil)
 	if run == nil || len(arguments) != 3 {
@@ -175,6 +185,16 @@ func member(kind string, arguments []string) error {
 // kinds are the members in this build. Each function returns once its server runs.
 var kinds = map[string]func(number int, folder string, port int) error{}
 
+// unprivileged has a command run as the user nobody if this process runs as root, which PostgreSQL refuses.
+func unprivileged(command *exec.Cmd) *exec.Cmd {
+	const nobody = 65534
+	if os.Geteuid() == 0 {
+		command.Dir = "/"
+		command.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: nobody, Gid: nobody}}
+	}
+	return command
+}
+
 // keep runs a program until over is closed, and then stops it.
 func keep(over <-chan struct{}, command *exec.Cmd) error {
 	command.Stdout, command.Stderr = os.Stdout, os.Stderr
@@ -188,7 +208,8 @@ func keep(over <-chan struct{}, command *exec.Cmd) error {
 		return fmt.Errorf("%s ended: %v", command.Path, err)
 	case <-over:
 	}
-	_ = command.Process.Signal(syscall.SIGTERM)
+	// At SIGTERM, PostgreSQL would wait for its clients to leave.
+	_ = command.Process.Signal(syscall.SIGINT)
 	select {
 	case <-ended:
 	case <-time.After(stopping):

@@ -9,6 +9,7 @@ import (
 	"io"
 	"net/http"
 	"net/url"
+	"os"
 	"path/filepath"
 	"strconv"
 	"strings"
@@ -26,6 +27,10 @@ type raftduck struct {
 }
 
 func startRaftduck(ctx context.Context, group *group, program string) (*raftduck, error) {
+	// Otherwise a repeated query would not be run again.
+	if err := os.Setenv("RAFTDUCK_ANSWER_CACHE", "0"); err != nil {
+		return nil, err
+	}
 	arguments := []string{"program", program, "dev", "--workers", "3", "--token", token,
 		"--base-port", strconv.Itoa(group.port), "--data", filepath.Join(group.folder, "data")}
 	if err := group.start(arguments...); err != nil {
@@ -34,6 +39,8 @@ func startRaftduck(ctx context.Context, group *group, program string) (*raftduck
 	// With more than 1024 connections, a gateway closes idle ones, and a request that is sent at that moment fails.
 	const most = watchers + 10
 	transport := &http.Transport{MaxConnsPerHost: most, MaxIdleConnsPerHost: most, IdleConnTimeout: time.Minute}
+	// The peers do not compress their answers either.
+	transport.DisableCompression = true
 	r := &raftduck{url: fmt.Sprintf("http://127.0.0.1:%d", group.port), http: &http.Client{Transport: transport}}
 	return r, group.wait(ctx, func(ctx context.Context) error {
 		create := `{"sql": "CREATE TABLE IF NOT EXISTS measured (key VARCHAR, value VARCHAR)"}`
@@ -112,6 +119,29 @@ func (r *raftduck) watch(ctx context.Context, _ int, prefix string, heard func()
 		}
 	}()
 	return nil
+}
+
+func (r *raftduck) create(ctx context.Context, table string) error {
+	_, err := r.call(ctx, "POST", "/v1/sql", fmt.Sprintf(`{"sql": "CREATE TABLE %s %s"}`, table, eventColumns))
+	return err
+}
+
+func (r *raftduck) append(ctx context.Context, table string, events []event) error {
+	body, err := json.Marshal(events)
+	if err == nil {
+		_, err = r.call(ctx, "POST", "/v1/tables/"+table+"/rows", string(body))
+	}
+	return err
+}
+
+func (r *raftduck) summarize(ctx context.Context, table string) (count, average float64, err error) {
+	body, err := r.call(ctx, "POST", "/v1/sql", fmt.Sprintf(`{"sql": %q}`, summary+table))
+	if err != nil {
+		return 0, 0, err
+	}
+	var found struct{ Rows [1][2]float64 }
+	err = json.Unmarshal(body, &found)
+	return found.Rows[0][0], found.Rows[0][1], err
 }
 
 func (r *raftduck) open(ctx context.Context, queue string, jobs int) error {

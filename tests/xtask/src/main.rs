@@ -128,7 +128,7 @@ enum Task {
     Idle(Arguments),
     /// Measures how long a store with much data takes to open.
     Opening(Arguments),
-    /// Compares keys and single rows with etcd, and jobs with NATS JetStream, with three processes each (needs Go).
+    /// Compares keys with etcd, tables with PostgreSQL and jobs with NATS, with three replicas each (needs Go).
     Peers(Arguments),
     /// Runs TPC-H or TPC-DS on a cluster, a single DuckDB and ClickHouse's engine (needs Python).
     Tpc {

@@ -1,12 +1,13 @@
-//! Compares keys and single rows with etcd, and jobs with NATS. `tests/peers` documents how they are measured.
+//! Compares keys and single rows with etcd, tables with PostgreSQL, and jobs with NATS. `tests/peers` documents how
+//! they are measured.
 
 use anyhow::{Context, Result};
 
 use crate::help;
 use crate::run::{CommandLine, build_programs, root, target_folder};
 
-/// Combinations of peers, and the build tags that leave out the others, whose modules may be unavailable.
-const PEERS: [(&str, &str); 4] = [("all", ""), ("etcd", "nonats"), ("NATS", "noetcd"), ("none", "noetcd,nonats")];
+/// The build tag `no` + name leaves out a peer whose module is unavailable.
+const PEERS: [&str; 3] = ["etcd", "nats", "postgres"];
 
 /// Builds the program with all peers that are available, and runs it.
 pub(crate) fn peers(arguments: &[String]) -> Result<()> {
@@ -15,16 +16,16 @@ pub(crate) fn peers(arguments: &[String]) -> Result<()> {
         return help::print("peers", &program, &["--help"]);
     }
     build_programs()?;
-    let build = |(peers, tags): &(&str, &str)| {
-        let built = CommandLine::new("go").args(["build", "-tags", tags]).arg("-o", &program).args(["."]);
-        let built = built.current_dir(&folder).run();
-        match &built {
-            Ok(()) => println!("peers in this build: {peers}"),
-            Err(error) => println!("{error:#}"),
-        }
-        built.is_ok()
+    let build = |with: &[&str]| {
+        let tags: Vec<_> = PEERS.iter().filter(|peer| !with.contains(peer)).map(|peer| format!("no{peer}")).collect();
+        let go = CommandLine::new("go").args(["build", "-tags", &tags.join(",")]).arg("-o", &program).args(["."]);
+        go.current_dir(&folder).run()
     };
-    PEERS.iter().any(build).then_some(()).context("the program cannot be built (Go is needed)")?;
+    if build(&PEERS).is_err() {
+        let available: Vec<_> = PEERS.into_iter().filter(|peer| build(&[peer]).is_ok()).collect();
+        println!("peers in this build: {available:?}");
+        build(&available).context("the program cannot be built (Go is needed)")?;
+    }
     let data = std::env::temp_dir();
     let run = CommandLine::new(program).arg("--raftduck", target_folder().join("release/raftduck")).arg("--data", data);
     run.args(arguments).run()
