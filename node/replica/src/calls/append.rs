@@ -19,8 +19,8 @@ use crate::leadership::{KnownKey, Leadership, LeadershipEnded, Write, WriteOutco
 use crate::local_replica::LocalReplica;
 use crate::member::{Member, may_propose, permits, space_for};
 
-/// Longer parts are checked on another thread, so that Raft's messages do not wait for them. One call may bring hundreds
-/// of parts, and all that are shorter are checked without a pause.
+/// Longer parts are checked on another thread, so that Raft's messages do not wait for them. One call may bring
+/// hundreds of parts, and all that are shorter are checked without a pause.
 const INLINE_CHECK_BYTES: usize = 64 << 10;
 
 /// Appends every part. Each gets its own outcome, in order.
