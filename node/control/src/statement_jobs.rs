@@ -21,7 +21,7 @@ use raftduck_wire::http::{
 use raftduck_wire::process;
 use serde_json::value::{RawValue, to_raw_value};
 use serde_json::{Map, Value, json};
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -33,6 +33,7 @@ use crate::jobs;
 use crate::meter::Meter;
 use crate::problem::{Code, Problem};
 use crate::statement::{self, StatementBody, StatementError, StatementOutcome};
+use crate::view::ClusterView;
 use crate::write::WriteError;
 
 mod export;
@@ -41,11 +42,13 @@ pub(crate) use export::export_format;
 
 /// The most statements that a gateway runs at once. Their rows may take all of its memory for rows.
 const MAX_RUNNING: usize = 2;
-/// How long a gateway waits for a job at the queue.
-const WAIT_MS: u32 = 20_000;
+/// How long a gateway waits for a job at the queue, before it checks again whether it reaches every leader.
+const WAIT_MS: u32 = 5_000;
 const LEASE: Duration = Duration::from_secs(30);
 /// The pause if the queue cannot be asked, as in a cluster that is not ready.
 const PAUSE: Duration = Duration::from_secs(1);
+/// The pause while this gateway does not reach every leader. A lease of a gateway that was killed expires sooner.
+const CUT_OFF_PAUSE: Duration = LEASE.saturating_mul(2);
 /// How long after an attempt the partitions still remember it, unless each takes 170 other keys per second.
 const REMEMBERED: SignedDuration = SignedDuration::from_mins(10);
 /// How the error [`StatementError::StoreEnded`] begins, and the delay after it, in milliseconds. By then, the gateway
@@ -61,12 +64,18 @@ pub(crate) async fn run(app: App, exports: Option<PathBuf>, stop: CancellationTo
     let places = Arc::new(Semaphore::new(MAX_RUNNING));
     let mut running = JoinSet::new();
     let work = async {
+        let mut pause = CUT_OFF_PAUSE;
         while let Ok(place) = places.clone().acquire_owned().await {
-            let holder = Some(process::name());
-            let wanted = LeaseRequest { max: 1, wait_ms: WAIT_MS, lease_ms: LEASE.as_millis() as u64, holder };
+            let (holder, wait_ms) = (Some(process::name()), next_wait_ms(app.control.watch(), pause).await);
+            pause = CUT_OFF_PAUSE;
+            let wanted = LeaseRequest { max: 1, wait_ms, lease_ms: LEASE.as_millis() as u64, holder };
             match jobs::lease(&app.control, STATEMENTS.to_owned(), wanted, &stop).await {
                 Ok(Reply::Jobs(leased)) => {
                     if let Some(job) = leased.into_iter().next() {
+                        if wait_ms == 0 {
+                            // No other gateway has taken it, so the next one may wait in vain too.
+                            pause = Duration::ZERO;
+                        }
                         let (app, exports) = (app.clone(), exports.clone());
                         running.spawn(async move {
                             run_job(&app, exports.as_deref(), job).await;
@@ -81,6 +90,17 @@ pub(crate) async fn run(app: App, exports: Option<PathBuf>, stop: CancellationTo
     };
     stop.run_until_cancelled(work).await;
     let _ = timeout(app.control.limits.drain_time, async { while running.join_next().await.is_some() {} }).await;
+}
+
+/// Returns when to ask the queue for a job, with how long to wait there.
+///
+/// A gateway that is cut off from a leader would hold a job until the statement's time is over, while another gateway
+/// could run it at once. So it does not wait at the queue, and only takes, after `pause`, what no other has taken.
+async fn next_wait_ms(mut view: watch::Receiver<Arc<ClusterView>>, pause: Duration) -> u32 {
+    match timeout(pause, view.wait_for(|view| view.reaches_all_leaders())).await {
+        Ok(_) => WAIT_MS,
+        Err(_) => 0,
+    }
 }
 
 /// Runs a job's statement, and reports the outcome to the queue.
@@ -295,7 +315,20 @@ fn params(sql: &str, period: Option<&Period>) -> Value {
 
 #[cfg(test)]
 mod tests {
+    use raftduck_wire::proto::store::Role::{Follower, Leader};
+
     use super::*;
+    use crate::testkit::seen;
+
+    #[tokio::test]
+    async fn a_gateway_that_is_cut_off_from_a_leader_leaves_jobs_to_the_others() {
+        let (view, seen_by_gateway) = watch::channel(Arc::new(seen([None, Some(Follower), Some(Follower)])));
+        assert_eq!(next_wait_ms(seen_by_gateway.clone(), Duration::ZERO).await, 0);
+        let mut next = pin!(next_wait_ms(seen_by_gateway, CUT_OFF_PAUSE));
+        assert!(futures::poll!(&mut next).is_pending());
+        view.send_replace(Arc::new(seen([Some(Leader), None, Some(Follower)])));
+        assert_eq!(next.await, WAIT_MS);
+    }
 
     #[test]
     fn whether_a_job_writes_depends_on_its_statement_and_not_on_its_file() {

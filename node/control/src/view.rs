@@ -96,6 +96,13 @@ impl ClusterView {
         Self { meta: meta.into(), ..self.clone() }
     }
 
+    /// Whether there are partitions, and this gateway is connected to the last known leader of each.
+    pub fn reaches_all_leaders(&self) -> bool {
+        let is_connected = |leader: Leader| self.stores.get(&leader.store).is_some_and(|store| store.connected);
+        let is_reached = |partition: &Partition| self.leader(partition.id.group()).is_some_and(is_connected);
+        !self.meta.partitions.is_empty() && self.meta.all_partitions().all(is_reached)
+    }
+
     /// The stores whose Watch stream is open.
     pub fn connected(&self) -> impl Iterator<Item = StoreId> {
         self.stores.iter().filter(|(_, store)| store.connected).map(|(id, _)| *id)

@@ -101,7 +101,7 @@ async fn another_gateway_writes_the_missing_rows_of_a_job_whose_gateway_was_kill
     }
     cluster.network()?.cut(gateway, worker, true);
     cluster.process(gateway)?.kill()?;
-    // The first gateway stays cut off from the worker.
+    // Both start again. The first stays cut off from the worker, so it has to leave the job to the second.
     cluster.restart_ended()?;
     let client = cluster.client_of(1, TIMEOUT)?;
     wait::until("all jobs are done", TIMEOUT, async || {
