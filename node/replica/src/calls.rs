@@ -20,6 +20,7 @@ use futures::future::BoxFuture;
 use futures::stream::{BoxStream, StreamExt};
 use raftduck_model::StoreId;
 use raftduck_wire::http::QueueInfo;
+use raftduck_wire::multiplex::{Answer, Call};
 use raftduck_wire::proto::store::refused::Code;
 use raftduck_wire::proto::store::{
     AppendRequest, AppendResponse, KeysChanged, KeysRequest, KeysResponse, MetaRequest, MetaResponse, MultiplexRequest,
@@ -31,6 +32,7 @@ use tonic::Status;
 
 pub use self::leader::quorums;
 
+use crate::admission::Admission;
 use crate::checks;
 use crate::local_replica::LocalReplica;
 use crate::member::Member;
@@ -51,6 +53,11 @@ pub fn multiplex(
     requests: BoxStream<'static, Result<MultiplexRequest, Status>>,
 ) -> BoxStream<'static, MultiplexResponse> {
     multiplex::multiplex(member, requests).boxed()
+}
+
+/// Answers one call of such a stream. None if it has had no effect, and has to be sent alone.
+pub fn multiplexed(member: Arc<Member>, call: Option<Call>) -> BoxFuture<'static, Option<Answer>> {
+    Box::pin(multiplex::answer(member, call))
 }
 
 /// Runs a query, and streams the frames of its answer.
@@ -124,6 +131,13 @@ fn refuse(code: Code, detail: impl Into<String>) -> Failure {
 
 fn not_leader(local: &LocalReplica) -> Failure {
     Failure::NotLeader(local.leader_store())
+}
+
+/// Admits a write of so many bytes to a partition. Waits while too many others are not applied yet.
+async fn admit(member: &Member, local: &LocalReplica, bytes: usize, deadline: Instant) -> Result<Admission, Failure> {
+    let (store, partition) = (&member.unapplied_budget, &local.unapplied_budget);
+    let admission = Admission::wait(store, partition, local.rows.as_deref(), bytes, deadline).await;
+    admission.ok_or_else(|| refuse(Code::Busy, "more writes wait to be applied here than this store may hold"))
 }
 
 /// Waits until this store, as the partition's leader, has applied everything from before its term. Commands whose

@@ -91,16 +91,16 @@ pub fn key(part: &RowsPart) -> Result<KeyDigest, Refused> {
     Ok(KeyDigest(u128::from_le_bytes(key)))
 }
 
-/// The bytes that a part's rows take in memory while they are checked. Refuses the part if that is too much together
-/// with the hidden columns that every store adds: a few kilobytes may be tens of millions of rows.
-pub fn unpacked_bytes(rows: &dyn RowStore, part: &RowsPart) -> Result<usize, Refused> {
+/// The bytes that a part's rows take once they are unpacked, with the hidden columns that every store adds. Refuses the
+/// part if that is too much: a few kilobytes may be tens of millions of rows.
+pub fn stored_bytes(rows: &dyn RowStore, part: &RowsPart) -> Result<usize, Refused> {
     let unpacked = rows.unpacked_bytes(part)?;
     let stored = unpacked.saturating_add(HIDDEN_BYTES.saturating_mul(part.rows as usize));
     if stored > limits::PART_BYTES {
         let detail = format!("rows for one partition take {stored} bytes, {} at most", limits::PART_BYTES);
         return Err(refused(Code::Invalid, detail));
     }
-    Ok(unpacked)
+    Ok(stored)
 }
 
 /// Checks that every replica can hold this version of a table. The gateway checked that before it created the table,
@@ -154,7 +154,7 @@ mod tests {
         let most = (limits::PART_BYTES / HIDDEN_BYTES) as u32;
         for (rows, bytes, fits) in [(most, 0, true), (most, 1, false), (most + 1, 0, false), (u32::MAX, 0, false)] {
             let part = RowsPart { rows, data: vec![0; bytes].into(), ..RowsPart::default() };
-            assert_eq!(unpacked_bytes(&NoRows, &part).is_ok(), fits, "{rows} rows and {bytes} bytes");
+            assert_eq!(stored_bytes(&NoRows, &part).is_ok(), fits, "{rows} rows and {bytes} bytes");
         }
     }
 

@@ -38,7 +38,7 @@ use crate::member::{Member, SpaceNow, space_for};
 use crate::queues::{QueueCall, QueueManager};
 use crate::rows::PartitionRows;
 
-/// The capacity of each queue of requests. Their bytes are limited by permits, which each request already holds.
+/// The capacity of each queue of requests. Their bytes are limited, since each request is already admitted.
 const QUEUE_CAPACITY: usize = 4096;
 
 /// What all tasks of a leadership need.

@@ -10,10 +10,11 @@
 //! # Memory limits
 //! * Rows and jobs in requests that are not answered: [`Config::max_request_bytes`]. Further requests are refused at
 //!   once, except for short ones about jobs.
-//! * Rows that were proposed and are not applied: [`Config::max_unapplied_bytes`]. Further writes wait,
-//!   except for small ones: `Member::small_write_budget`.
+//! * Rows that were proposed and are not applied: [`Config::max_unapplied_bytes`], and half of it for one partition.
+//!   Further writes wait, except for small ones: see `admission`.
 //! * Jobs in replies that are not sent: `Member::reply_budget`. Further replies wait.
 
+mod admission;
 pub mod calls;
 mod checks;
 mod directory;

@@ -10,6 +10,7 @@ use raftduck_model::{GroupId, LogIndex, ReplicaId, StoreId};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
+use crate::admission::Budget;
 use crate::leadership::{Backlog, Leadership};
 use crate::member::Member;
 use crate::read_index::catch_up_meta;
@@ -40,6 +41,8 @@ pub struct LocalReplica {
     /// The last entry that was known to be committed when the replica was opened.
     known: Option<LogIndex>,
     ready: Arc<RwLock<Option<Ready>>>,
+    /// Its part of [`Config::max_unapplied_bytes`](crate::Config::max_unapplied_bytes).
+    pub(crate) unapplied_budget: Arc<Budget>,
 }
 
 /// State of a ready leader: see [`LocalReplica::is_ready`].
@@ -59,7 +62,8 @@ impl LocalReplica {
         known: Option<LogIndex>,
         member: Arc<Member>,
     ) -> Self {
-        let local = Self { group, replica, rows, known, ready: Arc::default() };
+        let unapplied_budget = Arc::new(member.unapplied_budget.for_partition());
+        let local = Self { group, replica, rows, known, ready: Arc::default(), unapplied_budget };
         let follower = local.clone();
         tokio::spawn(async move {
             let mut status = follower.group.status();

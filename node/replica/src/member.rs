@@ -17,10 +17,10 @@ use raftduck_wal::{Room, Wal};
 use raftduck_wire::credential::Credential;
 use raftduck_wire::http::Space;
 use raftduck_wire::proto::store::NotLeader;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
-use tokio::time::{Instant, timeout_at};
+use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 
+use crate::admission::Budget;
 use crate::directory::{Directory, MetaView, Network};
 use crate::follower_memory::FollowerMemory;
 use crate::local_replica::LocalReplica;
@@ -43,8 +43,8 @@ pub struct Config {
     pub replace_after: Duration,
     /// The size of the log on disk beyond which an unreachable replica gets a snapshot instead.
     pub log_bytes: u64,
-    /// The most bytes of rows that were proposed here and are not applied yet. Further writes wait, unless they are
-    /// small.
+    /// The most bytes of unpacked rows that were proposed here and are not applied yet. One partition may have half of
+    /// them. Further writes wait, unless they are small.
     pub max_unapplied_bytes: usize,
     /// The most bytes of rows in requests that are not answered yet. Further requests are refused at once, to be
     /// retried.
@@ -110,10 +110,8 @@ pub struct Member {
     /// The runs of [`crate::read_index::catch_up_meta`].
     pub(crate) meta_catch_ups: SharedRun,
     pub(crate) follower_memory: FollowerMemory,
-    /// Free KiB of [`Config::max_unapplied_bytes`].
-    pub(crate) unapplied_budget: Arc<Semaphore>,
-    /// Free KiB for small writes while there are too many others.
-    pub(crate) small_write_budget: Arc<Semaphore>,
+    /// Enforces [`Config::max_unapplied_bytes`].
+    pub(crate) unapplied_budget: Budget,
     /// Free KiB of [`Config::max_request_bytes`].
     pub(crate) request_budget: Arc<Semaphore>,
     /// Free threads of [`CHECK_THREADS`].
@@ -176,8 +174,7 @@ impl Member {
             meta_machine: RwLock::default(),
             shared_rounds: SharedRounds::default(),
             meta_catch_ups: SharedRun::default(),
-            unapplied_budget: Arc::new(Semaphore::new(config.max_unapplied_bytes / KIB)),
-            small_write_budget: Arc::new(Semaphore::new(SMALL_WRITES_BYTES / KIB)),
+            unapplied_budget: Budget::of_store(config.max_unapplied_bytes),
             request_budget: Arc::new(Semaphore::new(config.max_request_bytes / KIB)),
             check_threads: Arc::new(Semaphore::new(CHECK_THREADS)),
             watch_budget: Arc::new(Semaphore::new(WATCH_BYTES / KIB)),
@@ -202,24 +199,7 @@ impl Member {
 
     /// Bytes of rows that were admitted here and are not applied yet.
     pub fn unapplied_bytes(&self) -> usize {
-        let free = self.unapplied_budget.available_permits() + self.small_write_budget.available_permits();
-        (self.config.max_unapplied_bytes + SMALL_WRITES_BYTES).saturating_sub(free * KIB)
-    }
-
-    /// Reserves `bytes` of [`Config::max_unapplied_bytes`] for a write. None if they do not become free before
-    /// `deadline`. A small write has its own memory if that is full, so that a client which loads many rows delays no
-    /// locks, jobs and single rows of others.
-    pub(crate) async fn unapplied_room(&self, bytes: usize, deadline: Instant) -> Option<OwnedSemaphorePermit> {
-        // A request for more than the total would wait for ever, and block all writes behind it.
-        let permits = permits(bytes.min(self.config.max_unapplied_bytes));
-        let mut budget = &self.unapplied_budget;
-        if bytes <= SMALL_BYTES {
-            if let Ok(permit) = budget.clone().try_acquire_many_owned(permits) {
-                return Some(permit);
-            }
-            budget = &self.small_write_budget;
-        }
-        timeout_at(deadline, budget.clone().acquire_many_owned(permits)).await.ok()?.ok()
+        self.unapplied_budget.used_bytes()
     }
 
     /// The answer if another store leads.
@@ -276,9 +256,7 @@ pub(crate) fn proposal_bytes(space: Space, most: usize) -> Option<usize> {
 /// The largest entry that a full volume accepts. It is enough to drop a table, change voters, delete keys, keep a lock
 /// alive or finish a job.
 pub(crate) const SMALL_BYTES: usize = 64 << 10;
-const KIB: usize = 1024;
-/// See [`Member::small_write_budget`].
-const SMALL_WRITES_BYTES: usize = 8 << 20;
+pub(crate) const KIB: usize = 1024;
 /// How many long parts are checked at once. That is faster than the one thread that applies them.
 const CHECK_THREADS: usize = 4;
 /// See [`Member::watch_budget`]: a dozen of the largest messages.

@@ -18,6 +18,7 @@ use raftduck_model::{BodyDigest, CommandBody, KeyDigest, LogIndex, TableId};
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
 use tokio::time::{Instant, sleep};
 
+use crate::admission::Admission;
 use crate::leadership::{LeaderContext, Stall};
 use crate::member::proposal_bytes;
 use crate::rows::{Decision, decided, value_of};
@@ -53,7 +54,7 @@ pub struct QueueCall {
     pub bytes: usize,
     /// The call's share of [`Config::max_unapplied_bytes`](crate::Config::max_unapplied_bytes). It is released once the
     /// call is answered, or waits for jobs.
-    pub permit: Option<OwnedSemaphorePermit>,
+    pub admission: Option<Admission>,
     pub reply: oneshot::Sender<CallOutcome>,
 }
 
@@ -77,7 +78,7 @@ struct PendingReply {
 /// Receives a reply. Holds the call's share of the bytes that may wait.
 struct Caller {
     reply: oneshot::Sender<CallOutcome>,
-    _permit: Option<OwnedSemaphorePermit>,
+    _admission: Option<Admission>,
 }
 
 /// How much a reply contains of each job.
@@ -230,7 +231,7 @@ impl QueueManager {
         value_of(&*self.context.rows, key).map(|stored| stored.value)
     }
 
-    fn handle(&mut self, QueueCall { request, claim, bytes, permit, reply }: QueueCall) {
+    fn handle(&mut self, QueueCall { request, claim, bytes, admission, reply }: QueueCall) {
         if reply.is_closed() {
             return;
         }
@@ -238,7 +239,7 @@ impl QueueManager {
         if self.queues.pending() + bytes > self.max_change_bytes {
             self.propose(None);
         }
-        let (now, caller) = (self.now(), Caller { reply, _permit: permit.filter(|_| claim.is_none()) });
+        let (now, caller) = (self.now(), Caller { reply, _admission: admission.filter(|_| claim.is_none()) });
         self.waiting_calls.wake(&request.queue);
         match request.call {
             Call::Lease(lease) => {

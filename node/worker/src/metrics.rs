@@ -85,7 +85,8 @@ metrics! {
     UNAPPLIED = gauge(
         "raftduck_unapplied_bytes",
         NONE,
-        "Bytes of rows admitted here and not applied yet; above 64 MiB, clients wait, and then get `busy`.",
+        "Unpacked bytes admitted here and not applied yet; above 64 MiB (32 for a partition), clients wait, and then \
+         get `busy`.",
     );
     VALUES = gauge("raftduck_value_bytes", NONE, "Bytes of memory that keys and jobs take.");
     VALUE_LIMIT = gauge(

@@ -18,7 +18,7 @@ use crate::volume::{EXCHANGE_FOLDER, INCOMING_FOLDER, LOG_FOLDER, ROWS_FOLDER, R
 
 /// Memory for recent log entries of all groups together. The limit is an eighth of DuckDB's memory if that is less.
 const LOG_CACHE_BYTES: usize = 64 << 20;
-/// The most bytes of rows that were proposed here and are not applied yet. Beyond it, clients have to wait.
+/// The most bytes of unpacked rows that were proposed here and are not applied yet. Beyond it, clients have to wait.
 const UNAPPLIED_BYTES: usize = 64 << 20;
 /// The most bytes of rows in requests that are not answered yet. Requests beyond it are refused at once, and may be
 /// sent again.

@@ -40,14 +40,12 @@ impl StoreService {
         response
     }
 
-    /// Answers a call of a stream like one that came alone, so that its acknowledgement is checked too.
+    /// Answers an append of a stream like one that came alone, so that its acknowledgement is checked too.
     async fn answer(self, call: Option<Call>) -> Option<Answer> {
-        Some(match call? {
-            Call::Append(call) => Answer::Append(self.append(Request::new(call)).await.ok()?.into_inner()),
-            Call::Keys(call) => Answer::Keys(calls::keys(&self.member, call).await.ok()?),
-            Call::Queue(call) => Answer::Queue(calls::queue(&self.member, call).await),
-            Call::ReadIndex(call) => Answer::ReadIndex(calls::read_index(&self.member, call).await),
-        })
+        match call {
+            Some(Call::Append(call)) => Some(Answer::Append(self.append(Request::new(call)).await.ok()?.into_inner())),
+            other => calls::multiplexed(self.member, other).await,
+        }
     }
 
     fn leads_all(&self, request: &AppendRequest) -> bool {

@@ -3,6 +3,7 @@
 use arrow::array::{Array, RecordBatch};
 use bytes::Bytes;
 use raftduck_model::kv::Transaction;
+use raftduck_model::table::HIDDEN_BYTES;
 use raftduck_model::{Append, BodyDigest, KeyDigest, Part, PartitionId, SchemaVersion, TableId};
 
 use crate::apply::catalog::{Catalog, PhysicalTable};
@@ -74,11 +75,13 @@ pub(crate) enum Action {
 }
 
 impl Action {
-    /// The decoded size of its rows, or the size of its keys and values, in bytes.
+    /// The decoded size of its rows with their hidden columns, or the size of its keys and values, in bytes.
     pub fn bytes(&self) -> usize {
         match self {
             Self::Transaction(transaction) | Self::Maintenance(transaction) => transaction.bytes(),
-            Self::Rows(rows) => rows.parts.iter().map(|part| part.rows.bytes).sum(),
+            Self::Rows(rows) => {
+                rows.parts.iter().map(|part| part.rows.bytes + HIDDEN_BYTES * part.rows.count as usize).sum()
+            }
             _ => 0,
         }
     }

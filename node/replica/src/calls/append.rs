@@ -10,10 +10,11 @@ use raftduck_wire::http::Space;
 use raftduck_wire::proto::store::part_outcome::Outcome;
 use raftduck_wire::proto::store::refused::Code;
 use raftduck_wire::proto::store::{AppendRequest, AppendResponse, PartOutcome, Refused, RowsPart, Written};
-use tokio::sync::{OwnedSemaphorePermit, oneshot};
+use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
-use super::{Failure, caught_up, deadline_after, keys, not_leader, refuse};
+use super::{Failure, admit, caught_up, deadline_after, keys, not_leader, refuse};
+use crate::admission::Admission;
 use crate::checks;
 use crate::leadership::{KnownKey, Leadership, LeadershipEnded, Write, WriteOutcome};
 use crate::local_replica::LocalReplica;
@@ -95,7 +96,7 @@ async fn write(member: &Member, local: &LocalReplica, part: RowsPart, deadline: 
     if gone.is_some() {
         caught_up(local, deadline).await?;
     }
-    let (part, permit) = admit(member, part, &table, deadline).await?;
+    let (part, admission) = admit_and_check(member, local, part, &table, deadline).await?;
     // First the leadership, then the catalog: while this call waited, another store may have led and confirmed a DROP
     // TABLE. A leadership that began after that knows of it.
     let leadership = local.leadership().ok_or_else(|| not_leader(local))?;
@@ -113,7 +114,7 @@ async fn write(member: &Member, local: &LocalReplica, part: RowsPart, deadline: 
     }
     let (reply, outcome) = oneshot::channel();
     let is_alone = !may_propose(space_for(&local.group, &member.space_now), limits::ENTRY_BYTES);
-    if !leadership.submit(Write { table, part, gone, reply, is_alone, permit }) {
+    if !leadership.submit(Write { table, part, gone, reply, is_alone, admission }) {
         return if local.is_ready() {
             Err(refuse(Code::Busy, "more requests wait for this partition than it may hold"))
         } else {
@@ -134,34 +135,27 @@ async fn write(member: &Member, local: &LocalReplica, part: RowsPart, deadline: 
     }
 }
 
-/// Checks a part's rows, once this store has memory for them. The returned permit is for the bytes that wait to be
-/// applied.
-async fn admit(
+/// Checks a part's rows, once they are admitted.
+async fn admit_and_check(
     member: &Member,
+    local: &LocalReplica,
     part: RowsPart,
     table: &Arc<Table>,
     deadline: Instant,
-) -> Result<(Part, OwnedSemaphorePermit), Failure> {
-    let packed = part.data.len() + part.gone.len();
-    let unpacked = checks::unpacked_bytes(&*member.rows, &part)? + part.gone.len();
-    let Some(permit) = member.unapplied_room(unpacked.max(packed), deadline).await else {
-        return Err(refuse(Code::Busy, "more rows wait to be applied here than this store may hold"));
-    };
-    let (part, mut permit) = if unpacked <= INLINE_CHECK_BYTES {
-        (checks::append(&*member.rows, part, table)?, permit)
-    } else {
-        let (rows, table) = (member.rows.clone(), table.clone());
-        let thread = member.check_threads.clone().acquire_owned().await;
-        // Both permits stay with the check, which goes on if the caller is gone.
-        let check = blocking(move || {
-            let _thread = thread;
-            checks::append(&*rows, part, &table).map(|part| (part, permit))
-        });
-        check.await.map_err(|_| refuse(Code::Busy, "this store is stopping"))??
-    };
-    // Only the check needs the rows unpacked.
-    drop(permit.split(permit.num_permits().saturating_sub(permits(packed) as usize)));
-    Ok((part, permit))
+) -> Result<(Part, Admission), Failure> {
+    let bytes = checks::stored_bytes(&*member.rows, &part)?.max(part.data.len()) + part.gone.len();
+    let admission = admit(member, local, bytes, deadline).await?;
+    if bytes <= INLINE_CHECK_BYTES {
+        return Ok((checks::append(&*member.rows, part, table)?, admission));
+    }
+    let (rows, table) = (member.rows.clone(), table.clone());
+    let thread = member.check_threads.clone().acquire_owned().await;
+    // The thread's permit and the admission stay with the check, which goes on if the caller is gone.
+    let check = blocking(move || {
+        let _thread = thread;
+        checks::append(&*rows, part, &table).map(|part| (part, admission))
+    });
+    Ok(check.await.map_err(|_| refuse(Code::Busy, "this store is stopping"))??)
 }
 
 /// The answer to a part that is not written now. If its key is known, this is the answer to the first attempt.

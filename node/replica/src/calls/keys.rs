@@ -10,7 +10,7 @@ use raftduck_wire::proto::store::{Consistency, KeyWithValue, KeysRequest, KeysRe
 use tokio::time::{Instant, timeout_at};
 use tonic::Status;
 
-use super::{Failure, caught_up, deadline_after, not_leader, refuse};
+use super::{Failure, admit, caught_up, deadline_after, not_leader, refuse};
 use crate::checks;
 use crate::local_replica::LocalReplica;
 use crate::member::{Member, SMALL_BYTES, may_propose, space_for};
@@ -49,14 +49,12 @@ pub(super) async fn transact(
             room(space, &*rows, value_room, &transaction)?;
         }
     }
-    let Some(permit) = member.unapplied_room(bytes, deadline).await else {
-        return Err(refuse(Code::Busy, "more writes wait to be applied here than this store may hold"));
-    };
+    let admission = admit(member, local, bytes, deadline).await?;
     let proposal = local.leadership().ok_or_else(|| not_leader(local))?.propose(CommandBody::Transaction(transaction));
-    // The permit is held until the transaction is applied, even if the caller is gone.
+    // The admission is held until the transaction is applied, even if the caller is gone.
     let decided = tokio::spawn(async move {
         let decision = decided(&*rows, proposal).await;
-        drop(permit);
+        drop(admission);
         decision
     });
     let decision = timeout_at(deadline, decided).await.ok().and_then(Result::ok);

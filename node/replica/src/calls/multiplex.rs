@@ -19,7 +19,7 @@ pub fn multiplex(
     serve(requests, move |call| answer(member.clone(), call))
 }
 
-async fn answer(member: Arc<Member>, call: Option<Call>) -> Option<Answer> {
+pub async fn answer(member: Arc<Member>, call: Option<Call>) -> Option<Answer> {
     Some(match call? {
         Call::Append(request) => Answer::Append(append(&member, request).await),
         Call::Keys(request) => Answer::Keys(keys(&member, request).await.ok().filter(is_short)?),

@@ -14,7 +14,7 @@ use raftduck_wire::proto::store::{QueueRequest, QueueResponse, Refused, queue_re
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use tokio::time::{Instant, timeout_at};
 
-use super::{Failure, caught_up, deadline_after, not_leader, refuse};
+use super::{Failure, admit, caught_up, deadline_after, not_leader, refuse};
 use crate::checks::{self, RETRY_AFTER_MS};
 use crate::local_replica::LocalReplica;
 use crate::member::{Member, SMALL_BYTES, permits, space_for};
@@ -56,10 +56,8 @@ async fn answer(
     check_settings(&call.call, member.meta.borrow().level)?;
     caught_up(&local, deadline).await?;
     let memory = memory_bytes(&call.call, bytes);
-    let Some(permit) = member.unapplied_room(memory, deadline).await else {
-        return Err(refuse(Code::Busy, "more writes wait to be applied here than this store may hold"));
-    };
-    // Checked with the permit. Otherwise, all calls that arrive at once could get the memory that is left for one.
+    let admission = admit(member, &local, memory, deadline).await?;
+    // Checked once admitted. Otherwise, all calls that arrive at once could get the memory that is left for one.
     if !is_known(&call.call, &local) {
         let space = space_for(&local.group, &member.space_now);
         fit(&mut call.call, space, || check_room(space, &local, memory))?;
@@ -71,7 +69,7 @@ async fn answer(
     };
     let (reply, mut answer) = oneshot::channel();
     let claim = waits.map(|_| Arc::default());
-    let queue_call = QueueCall { request: call, claim: claim.clone(), bytes, permit: Some(permit), reply };
+    let queue_call = QueueCall { request: call, claim: claim.clone(), bytes, admission: Some(admission), reply };
     let taken = timeout_at(deadline, leadership.call_queue(queue_call)).await;
     drop(leadership);
     taken
@@ -171,7 +169,7 @@ pub async fn led_queues(member: &Member) -> Vec<QueueInfo> {
         let (reply, answer) = oneshot::channel();
         let request = Request { queue: String::new(), call: Call::Queues };
         let until = Instant::now() + LIST_TIMEOUT;
-        let queue_call = QueueCall { request, claim: None, bytes: 0, permit: None, reply };
+        let queue_call = QueueCall { request, claim: None, bytes: 0, admission: None, reply };
         timeout_at(until, leadership.call_queue(queue_call)).await.ok()?.ok()?;
         match timeout_at(until, answer).await {
             Ok(Ok(CallOutcome::Reply(Reply::Queues(queues), _))) => Some(queues),

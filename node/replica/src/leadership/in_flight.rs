@@ -3,9 +3,10 @@
 use std::collections::HashMap;
 
 use raftduck_model::{BodyDigest, KeyDigest, Part};
-use tokio::sync::{OwnedSemaphorePermit, oneshot};
+use tokio::sync::oneshot;
 
 use super::write::{KnownKey, Write, WriteOutcome};
+use crate::admission::Admission;
 use crate::rows::Decision;
 
 #[derive(Default)]
@@ -26,7 +27,7 @@ struct HeldKey {
 struct InFlightEntry {
     stage: Stage,
     keys: Vec<KeyDigest>,
-    _permits: Vec<OwnedSemaphorePermit>,
+    _admissions: Vec<Admission>,
 }
 
 enum Stage {
@@ -70,14 +71,15 @@ impl InFlightEntries {
         let entry_id = self.next;
         self.next += 1;
         self.uncommitted += 1;
-        self.entries.insert(entry_id, InFlightEntry { stage: Stage::Proposed(vec![]), keys: vec![], _permits: vec![] });
+        self.entries
+            .insert(entry_id, InFlightEntry { stage: Stage::Proposed(vec![]), keys: vec![], _admissions: vec![] });
         entry_id
     }
 
     /// Answers a write whose key is in flight, or is `known` from earlier entries. For any other write, returns the
     /// rows, which the caller has to add to the entry `entry_id`.
     pub fn admit(&mut self, entry_id: u64, write: Write, known: Option<KnownKey>) -> Option<Part> {
-        let Write { part, reply, permit, .. } = write;
+        let Write { part, reply, admission, .. } = write;
         if let Some(held) = self.keys.get(&part.key) {
             match self.entries.get_mut(&held.entry_id) {
                 _ if held.body != part.body => answer(reply, WriteOutcome::KeyReused { remembered: held.body }),
@@ -95,7 +97,7 @@ impl InFlightEntries {
                 let entry = self.entries.get_mut(&entry_id)?;
                 entry.answer(reply, false);
                 entry.keys.push(part.key);
-                entry._permits.push(permit);
+                entry._admissions.push(admission);
                 self.keys.insert(part.key, HeldKey { body: part.body, entry_id });
                 return Some(part);
             }

@@ -267,7 +267,7 @@ mod tests {
 
     use bytes::Bytes;
     use raftduck_model::{BodyDigest, LogIndex, Part, ReplicaId, Table};
-    use tokio::sync::{Semaphore, oneshot};
+    use tokio::sync::oneshot;
 
     use super::*;
     use crate::member::Member;
@@ -284,8 +284,8 @@ mod tests {
         let (id, version) = (TableId(table), SchemaVersion(1));
         let table = Arc::new(Table { id, name: "t".to_owned(), version, columns: Vec::new(), key: None });
         let part = Part { key: KeyDigest(key), body: BodyDigest(0), rows: 0, data: Bytes::from_static(b"no rows") };
-        let permit = Arc::new(Semaphore::new(1)).try_acquire_owned().unwrap();
-        Write { table, part, reply: oneshot::channel().0, gone: None, is_alone: false, permit }
+        let admission = crate::admission::Admission::free();
+        Write { table, part, reply: oneshot::channel().0, gone: None, is_alone: false, admission }
     }
 
     /// Queues ten writes, and returns how many entries are proposed before one is committed.

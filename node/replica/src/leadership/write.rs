@@ -3,7 +3,9 @@
 use std::sync::Arc;
 
 use raftduck_model::{BodyDigest, KeyDigest, Part, RowIds, Table};
-use tokio::sync::{OwnedSemaphorePermit, oneshot};
+use tokio::sync::oneshot;
+
+use crate::admission::Admission;
 
 /// One request's rows for this partition.
 pub struct Write {
@@ -17,8 +19,7 @@ pub struct Write {
     pub gone: Option<RowIds>,
     /// Whether the write must not share its entry, because the volume is so full that only small entries are accepted.
     pub is_alone: bool,
-    /// The write's share of [`Config::max_unapplied_bytes`](crate::Config::max_unapplied_bytes).
-    pub permit: OwnedSemaphorePermit,
+    pub admission: Admission,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -37,7 +37,7 @@ async fn manager(member: &Member, jobs: usize) -> QueueManager {
 fn take(manager: &mut QueueManager, call: Call) -> oneshot::Receiver<CallOutcome> {
     let (reply, answer) = oneshot::channel();
     let request = Request { queue: "q".to_owned(), call };
-    manager.handle(QueueCall { request, claim: None, bytes: 0, permit: None, reply });
+    manager.handle(QueueCall { request, claim: None, bytes: 0, admission: None, reply });
     answer
 }
 
@@ -91,7 +91,7 @@ async fn without_a_quorum_the_queues_are_not_read_again_and_calls_are_refused() 
     let mut manager = manager(&member, 1).await;
     let ((calls, mut queue), (reply, answer)) = (mpsc::channel(1), oneshot::channel());
     let request = Request { queue: "q".to_owned(), call: Call::Look };
-    calls.try_send(QueueCall { request, claim: None, bytes: 0, permit: None, reply }).unwrap();
+    calls.try_send(QueueCall { request, claim: None, bytes: 0, admission: None, reply }).unwrap();
     let is_refused = tokio::select! {
         () = manager.reload_with_quorum(&mut queue) => false,
         answer = answer => matches!(answer, Ok(CallOutcome::Retry)),
@@ -110,7 +110,7 @@ async fn calls_do_not_wait_for_ever_behind_proposals_without_a_majority() {
     manager.stall = Stall::long();
     let ((calls, queue), (reply, answer)) = (mpsc::channel(1), oneshot::channel());
     let request = Request { queue: "q".to_owned(), call: Call::Look };
-    calls.try_send(QueueCall { request, claim: None, bytes: 0, permit: None, reply }).unwrap();
+    calls.try_send(QueueCall { request, claim: None, bytes: 0, admission: None, reply }).unwrap();
     drop(calls);
     manager.run(queue).await;
     assert!(matches!(answer.await, Ok(CallOutcome::Retry)));

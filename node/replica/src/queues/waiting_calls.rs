@@ -122,7 +122,7 @@ mod tests {
     /// Adds a call that waits in the queue until the receiver is dropped.
     fn wait(calls: &mut WaitingCalls, queue: &str) -> oneshot::Receiver<CallOutcome> {
         let (reply, answer) = oneshot::channel();
-        let caller = Caller { reply, _permit: None };
+        let caller = Caller { reply, _admission: None };
         calls.push(queue.to_owned(), WaitingCall { lease: LeaseRequest::default(), claim: Arc::default(), caller });
         answer
     }

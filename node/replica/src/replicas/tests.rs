@@ -201,26 +201,6 @@ async fn a_store_that_stops_ends_its_streams_of_calls() {
     assert_eq!(tokio::time::timeout(Duration::from_secs(20), taken).await, Ok(vec![Some(0)]));
 }
 
-#[tokio::test]
-async fn a_write_that_takes_more_than_a_store_may_hold_does_not_wait_for_it() {
-    let member = member().await;
-    let deadline = tokio::time::Instant::now() + Duration::from_secs(60);
-    let room = member.unapplied_room((1 << 20) + 1, deadline).await;
-    assert_eq!(room.map(|room| room.num_permits()), Some(1 << 10));
-}
-
-/// Regression: locks could not be kept alive while another client loaded many rows.
-#[tokio::test]
-async fn a_small_write_does_not_wait_for_the_large_ones_of_others() {
-    let member = member().await;
-    let deadline = tokio::time::Instant::now() + Duration::from_secs(60);
-    let _large = member.unapplied_room(1 << 20, deadline).await.unwrap();
-    let mut next = Box::pin(member.unapplied_room(1 << 20, deadline));
-    assert!(futures::poll!(&mut next).is_pending());
-    let small = member.unapplied_room(1 << 10, deadline).await;
-    assert_eq!((small.is_some(), member.unapplied_bytes()), (true, (1 << 20) + (1 << 10)));
-}
-
 /// The only replica of group 2, without rows, which leads it. Its store leads the meta group too.
 pub(crate) async fn leading(member: &Arc<Member>) -> LocalReplica {
     for (group, id) in [(GroupId::META, ReplicaId(2)), (GroupId(2), ReplicaId(10))] {
@@ -236,7 +216,7 @@ pub(crate) async fn leading(member: &Arc<Member>) -> LocalReplica {
 }
 
 #[tokio::test]
-async fn a_transaction_keeps_its_permit_if_the_caller_is_dropped() {
+async fn a_transaction_stays_admitted_if_the_caller_is_dropped() {
     let member = member().await;
     let local = leading(&member).await;
     member.learn_meta(&Meta { level: LEVEL, ..map(5, local.replica) });
@@ -244,12 +224,11 @@ async fn a_transaction_keeps_its_permit_if_the_caller_is_dropped() {
     let then = vec![Change { key: "gone".into(), value: None }];
     let transaction = Transaction { then, ..Transaction::default() };
     let part = RowsPart { partition: 2, transaction: true, data: transaction.to_bytes(), ..RowsPart::default() };
-    let free = member.unapplied_budget.available_permits();
     let mut call = Box::pin(calls::append(&member, AppendRequest { parts: vec![part], timeout_ms: 60_000 }));
     // The transaction is proposed, and not applied yet.
     assert!(futures::poll!(&mut call).is_pending());
     drop(call);
-    assert_eq!(member.unapplied_budget.available_permits(), free - 1);
+    assert_eq!([member.unapplied_bytes(), local.unapplied_budget.used_bytes()], [1 << 10; 2]);
 }
 
 #[tokio::test]
