@@ -18,6 +18,7 @@ mod spill;
 mod store;
 pub mod system_memory;
 mod system_tables;
+mod transaction;
 
 use std::sync::LazyLock;
 

@@ -17,6 +17,7 @@ use crate::apply::catalog::{Catalog, PhysicalTable, physical_column};
 use crate::apply::insert::append;
 use crate::apply::plan::{PlacedRows, Plan};
 use crate::fault::{Fault, catch_panic};
+use crate::transaction;
 
 /// How many bytes of rows are unpacked at once. A larger part is unpacked alone.
 const UNPACKED_BYTES: usize = 8 << 20;
@@ -77,10 +78,10 @@ pub(crate) fn commit_with<T, G>(
     commit: impl FnOnce() -> G,
     work: impl FnOnce() -> Result<T, Fault>,
 ) -> Result<(T, G), Fault> {
-    connection.execute_batch("BEGIN TRANSACTION")?;
+    transaction::begin(connection)?;
     let result = catch_panic(work).and_then(|done| {
         let committed = commit();
-        connection.execute_batch("COMMIT")?;
+        transaction::commit(connection)?;
         Ok((done, committed))
     });
     if result.is_err() {

@@ -20,6 +20,7 @@ use crate::query::slots::{Slot, Slots};
 use crate::query::spec::QuerySpec;
 use crate::store::instance::Connector;
 use crate::store::shared::Shared;
+use crate::transaction;
 
 /// A query whose transaction has begun, and the state that the transaction sees.
 pub(crate) struct StartedQuery {
@@ -114,7 +115,7 @@ pub(crate) fn begin(
         };
         // The transaction does not read from the file yet, so commits need not wait for this.
         let session = session.and_then(|session| {
-            session.connection.execute_batch("BEGIN TRANSACTION READ ONLY")?;
+            transaction::begin_read(&session.connection)?;
             Ok(session)
         });
 

@@ -15,6 +15,7 @@ use crate::query::running::Query;
 use crate::query::spec::QuerySpec;
 use crate::query::{scanned, view};
 use crate::store::instance::Connector;
+use crate::transaction;
 
 /// Tables that were sent with earlier queries may take this fraction of one query's memory: a fourth.
 const GIVEN_FRACTION: u64 = 4;
@@ -106,7 +107,7 @@ impl IdleSessions {
 
     /// Ends the session's transaction and keeps the session. Closes the least recently used ones if there are too many.
     pub fn put(&self, session: QuerySession) {
-        if session.connection.execute_batch("ROLLBACK").is_err() {
+        if transaction::end_read(&session.connection).is_err() {
             return;
         }
         let mut closed = Vec::new();
