@@ -22,7 +22,7 @@ use super::prepare::Query;
 use super::quarantine::{Permission, QuarantineHandle};
 use super::remote::Refusal;
 use super::ship::{Reduction, ShippedStatement};
-use super::size::MAX_WAIT;
+use super::size::{MAX_AGE, MAX_WAIT};
 use super::{Execution, StatementError, StatementRequest, explain, hidden_columns, ship, system_tables};
 use crate::meter::Stage;
 use crate::view::ClusterView;
@@ -174,11 +174,11 @@ impl Execution<'_> {
         let (reductions, key, max_rows) = (&self.statements.reductions, self.reduction_key(query), self.asked.max_rows);
         let known =
             reductions.get(&key, version).filter(|known| means == Means::default() && known.everywhere == everywhere);
-        let reduction = match known.filter(|reduction| reduction.since.elapsed() < REDUCTION_MAX_AGE) {
+        let reduction = match known.filter(|reduction| Instant::now() < reduction.valid_until) {
             Some(reduction) => reduction,
             None => {
                 let may_exchange = means.exchange && from.len() > 1;
-                let (bytes, are_settled) = self.sizes_of(&tables, everywhere, may_exchange).await;
+                let (bytes, valid_until) = self.sizes_of(&tables, everywhere, may_exchange).await;
                 let min_exchange_bytes = may_exchange.then_some(self.control.limits.min_exchange_bytes);
                 tables.sort_by_key(|shipment| bytes.get(&shipment.table.id).copied().unwrap_or(u64::MAX));
                 let (sql, catalog) = (query.sql.clone(), catalog.clone());
@@ -193,8 +193,8 @@ impl Execution<'_> {
                     };
                     ship::reduce(scratch, &sql, tables, &known, max_rows)
                 };
-                let reduction = Arc::new(self.scratch(reduce).await??);
-                if are_settled && means.exchange && (means.give || is_for_all(self.asked)) {
+                let reduction = Arc::new(Reduction { valid_until, ..self.scratch(reduce).await?? });
+                if Instant::now() < valid_until && means.exchange && (means.give || is_for_all(self.asked)) {
                     reductions.put(&key, version, reduction.clone());
                 }
                 reduction
@@ -214,30 +214,34 @@ impl Execution<'_> {
         format!("{:?} {}", self.asked.max_rows, without_comments(&query.sql))
     }
 
-    /// The known sizes of tables in bytes, and whether they will stay valid for a while. With `everywhere`, the sizes
-    /// of replicated tables do not have to, because no store has to be given these tables.
+    /// The known sizes of tables in bytes, and until when they are valid. With `everywhere`, the sizes of replicated
+    /// tables may change, because no store has to be given these tables.
     async fn sizes_of(
         self,
         tables: &[Shipment],
         everywhere: bool,
         may_exchange: bool,
-    ) -> (BTreeMap<TableId, u64>, bool) {
+    ) -> (BTreeMap<TableId, u64>, Instant) {
+        let now = Instant::now();
         // The plan for a single table depends on its size only if stores can exchange its rows.
         if tables.len() < 2 && !may_exchange {
-            return (BTreeMap::new(), true);
+            return (BTreeMap::new(), now + MAX_AGE);
         }
         // Few statements over one table need an exchange, so they do not wait for its size.
         let patience = if tables.len() < 2 { Duration::ZERO } else { MAX_WAIT };
         let sizes = tables.iter().map(async |shipment| {
             let stored = hidden_columns::stored_id(&shipment.table);
             let size = self.statements.sizes.of(self.control, stored, patience).await;
-            let is_settled = everywhere && shipment.is_everywhere() || size.is_some_and(|size| !size.is_new);
-            (size.map(|size| (shipment.table.id, size.bytes)), is_settled)
+            let valid_until = match size {
+                _ if everywhere && shipment.is_everywhere() => now + MAX_AGE,
+                Some(size) if !size.is_new || tables.len() < 2 => size.valid_until,
+                _ => now,
+            };
+            (size.map(|size| (shipment.table.id, size.bytes)), valid_until)
         });
         let sizes = join_all(sizes).await;
-        let is_known = |(size, is_settled): &(Option<_>, bool)| *is_settled || tables.len() < 2 && size.is_some();
-        let are_settled = sizes.iter().all(is_known);
-        (sizes.into_iter().filter_map(|(size, _)| size).collect(), are_settled)
+        let valid_until = sizes.iter().map(|(_, until)| *until).fold(now + MAX_AGE, Instant::min);
+        (sizes.into_iter().filter_map(|(size, _)| size).collect(), valid_until)
     }
 
     /// The cluster as the query sees it, with the system tables if the query may name them.
@@ -255,8 +259,6 @@ impl Execution<'_> {
     }
 }
 
-/// The time after which a statement is reduced again, as its tables may have grown.
-const REDUCTION_MAX_AGE: Duration = Duration::from_secs(600);
 /// The level of the cluster from which on every store accepts tables along with a query.
 const GIVEN_TABLES_LEVEL: u32 = 4;
 /// The level of the cluster from which on every store names the column types of its answer. Before that, the schemas of

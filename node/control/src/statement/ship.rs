@@ -1,6 +1,7 @@
 //! Runs statements in a query process of the gateway, on rows that stores send or without any.
 
 use std::collections::HashMap;
+use std::collections::hash_map::Entry;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -21,7 +22,7 @@ use super::cache::MemorySize;
 use super::prepare::{MAX_LIST_TREE_BYTES, PlanCheck, is_reducible};
 use super::quarantine::QuarantineHandle;
 use super::remote::Refusal;
-use super::{Execution, StatementError};
+use super::{Execution, StatementError, size};
 use crate::config::max_processes;
 use crate::meter::Stage;
 use crate::scratch::ScratchError;
@@ -219,14 +220,16 @@ pub(super) struct Reduction {
     pub everywhere: bool,
     /// See [`SplitContext::is_by_store`]. If stores may run the statement in full, the rest of this is not needed.
     pub is_by_store: bool,
-    pub since: Instant,
+    /// When the statement has to be reduced again, as its tables may have grown.
+    pub valid_until: Instant,
 }
 
 impl Reduction {
     /// Keeps the original statement, and has the stores send all rows of its tables.
     pub fn none(tables: Vec<Shipment>, everywhere: bool, why: Option<String>) -> Self {
         let refused = why.into_iter().collect();
-        Self { tables, statement: None, refused, everywhere, is_by_store: false, since: Instant::now() }
+        let valid_until = Instant::now() + size::MAX_AGE;
+        Self { tables, statement: None, refused, everywhere, is_by_store: false, valid_until }
     }
 }
 
@@ -251,18 +254,20 @@ pub(super) fn reduce(
         return Ok(Reduction::none(tables, known.everywhere, Some("it is too long".to_owned())));
     };
     tree.forget_positions();
-    let (mut failed, mut texts) = (None, HashMap::new());
-    let mut describe = |query: &Tree, tables: &[Table]| {
-        columns_of(scratch, query, tables, &mut texts).unwrap_or_else(|error| {
-            failed = Some(error);
-            None
-        })
-    };
     let (is_description, is_by_store) = (tree.is_description(), known.is_by_store(&tree));
     if let Some(rows) = max_rows.and_then(|rows| usize::try_from(rows).ok()) {
         // One more row shows that the answer is truncated.
         tree.limit_rows(rows.saturating_add(1));
     }
+    let (whole, mut failed, mut texts) = (tree.clone(), None, HashMap::new());
+    let mut describe = |query: &Tree, tables: &[Table]| {
+        // Columns can be named after the text of a subquery, and DuckDB does not print every text as it has read it.
+        let text = if *query == whole { Ok(sql.to_owned()) } else { text_of(scratch, query, &mut texts) };
+        text.and_then(|text| columns_of(scratch, &text, tables)).unwrap_or_else(|error| {
+            failed = Some(error);
+            None
+        })
+    };
     let cut = cut(tree, known, &mut describe);
     if let Some(error) = failed {
         return Err(error);
@@ -278,29 +283,27 @@ pub(super) fn reduce(
     };
     let mut tables: Vec<Shipment> = Vec::new();
     for (shipment, query) in steps {
-        let json = query.to_json();
-        let query = match texts.remove(&json) {
-            Some(text) => text,
-            None => scratch.unparse(&json)?,
-        };
-        tables.push(Shipment { query: Some(query), ..shipment });
+        tables.push(Shipment { query: Some(text_of(scratch, &query, &mut texts)?), ..shipment });
     }
     let statement = Some(scratch.unparse(&statement.to_json())?);
-    Ok(Reduction { tables, statement, refused, everywhere: known.everywhere, is_by_store, since: Instant::now() })
+    Ok(Reduction { statement, refused, is_by_store, ..Reduction::none(tables, known.everywhere, None) })
+}
+
+/// A query's text. `texts` remembers it under the tree.
+fn text_of(scratch: &Scratch, query: &Tree, texts: &mut HashMap<String, String>) -> Result<String, StatementError> {
+    Ok(match texts.entry(query.to_json()) {
+        Entry::Occupied(known) => known.get().clone(),
+        Entry::Vacant(unknown) => {
+            let text = scratch.unparse(unknown.key())?;
+            unknown.insert(text).clone()
+        }
+    })
 }
 
 /// The columns of a query's result. Returns none if DuckDB refuses the query, or if a type cannot be sent, such as a
-/// MAP. Adds the query's text to `texts`, under its tree.
-fn columns_of(
-    scratch: &Scratch,
-    query: &Tree,
-    tables: &[Table],
-    texts: &mut HashMap<String, String>,
-) -> Result<Option<Vec<Column>>, StatementError> {
-    let json = query.to_json();
-    let text = scratch.unparse(&json)?;
-    let columns = scratch.result_columns(&text, tables)?;
-    texts.insert(json, text);
+/// MAP.
+fn columns_of(scratch: &Scratch, sql: &str, tables: &[Table]) -> Result<Option<Vec<Column>>, StatementError> {
+    let columns = scratch.result_columns(sql, tables)?;
     // Tables have no columns of these types, so the result would have another type.
     let is_lost = |kind: &str| ["TIMESTAMP_S", "TIMESTAMP_MS"].iter().any(|lost| kind.contains(lost));
     let column = |(name, kind): (String, String)| {

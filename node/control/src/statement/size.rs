@@ -33,8 +33,9 @@ async fn fetch(stores: Vec<rpc::Store>, table: TableId, patience: Duration) -> V
 pub(super) const MAX_WAIT: Duration = Duration::from_millis(300);
 /// How long the call continues for later statements. A store takes up to a second for a table of a GiB.
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a size is recent enough for planning.
-const MAX_AGE: Duration = Duration::from_secs(600);
+/// The bounds of how long a size is recent enough for planning: see [`Size::after`].
+const MIN_AGE: Duration = Duration::from_secs(10);
+pub(super) const MAX_AGE: Duration = Duration::from_secs(600);
 /// The assumed size of a table that has no rows in any checkpoint yet. It is small, or new.
 const SMALL_BYTES: u64 = 256 << 10;
 
@@ -57,6 +58,24 @@ pub(super) struct Size {
     pub bytes: u64,
     /// Whether the size may soon change.
     pub is_new: bool,
+    /// When the stores have to be asked again, and plans that depend on the size made again.
+    pub valid_until: Instant,
+    /// The size when it last changed by much, and the time of that.
+    stable: (u64, Instant),
+}
+
+impl Size {
+    /// The size that follows `last`, if the stores report `bytes`.
+    ///
+    /// A table may be in the middle of its load, and stores only count what their checkpoints have. So a size is
+    /// trusted for half as long as it has been about the same. A large one is trusted for a second per MiB: finding it
+    /// out takes a thousandth of that, and more rows would hardly change a plan.
+    fn after(last: Option<Self>, bytes: u64, now: Instant) -> Self {
+        let stable = last.map(|last| last.stable).filter(|(then, _)| then.abs_diff(bytes) <= then / 4);
+        let stable = stable.unwrap_or((bytes, now));
+        let age = ((now - stable.1) / 2).max(Duration::from_secs(bytes >> 20)).clamp(MIN_AGE, MAX_AGE);
+        Self { bytes: bytes.max(SMALL_BYTES), is_new: bytes == 0, valid_until: now + age, stable }
+    }
 }
 
 impl TableSizes {
@@ -70,8 +89,8 @@ impl TableSizes {
             }
             let entry = sizes.entry(table).or_default();
             let known = *entry.size.borrow();
-            let max_age = if known.is_some_and(|size| !size.is_new) { MAX_AGE } else { MAX_WAIT };
-            if !entry.is_asked && entry.updated.is_none_or(|updated| updated.elapsed() >= max_age) {
+            let is_valid = known.is_some_and(|size| !size.is_new && Instant::now() < size.valid_until);
+            if !entry.is_asked && !is_valid && entry.updated.is_none_or(|updated| updated.elapsed() >= MAX_WAIT) {
                 entry.is_asked = true;
                 // This continues for later statements, even if this one does not wait any longer.
                 tokio::spawn(self.clone().update(control.view(), control.stores.clone(), table));
@@ -95,7 +114,7 @@ impl TableSizes {
         let bytes = (answers.iter().sum::<u64>() * all).checked_div(copies * answers.len() as u64);
         if let Some(entry) = self.0.lock().get_mut(&table) {
             (entry.is_asked, entry.updated) = (false, Some(Instant::now()));
-            let size = bytes.map(|bytes| Size { bytes: bytes.max(SMALL_BYTES), is_new: bytes == 0 });
+            let size = bytes.map(|bytes| Size::after(*entry.size.borrow(), bytes, Instant::now()));
             // This also ends the wait of statements if no store has answered.
             entry.size.send_modify(|last| *last = size.or(*last));
         }
@@ -112,6 +131,20 @@ mod tests {
     struct Silent;
 
     impl Store for Silent {}
+
+    /// Regression: a table that was queried during its load counted as small for ten minutes.
+    #[test]
+    fn a_size_is_trusted_for_longer_if_it_is_large_or_has_not_changed() {
+        let (began, mut last) = (Instant::now(), None);
+        let mut seconds_valid = |second: u64, mib: u64| {
+            let now = began + Duration::from_secs(second);
+            let size = Size::after(last, mib << 20, now);
+            last = Some(size);
+            (size.valid_until - now).as_secs()
+        };
+        let answers = [(0, 4), (100, 4), (200, 5), (300, 6), (9_000, 6), (9_600, 90), (9_700, 9_000)];
+        assert_eq!(answers.map(|(second, mib)| seconds_valid(second, mib)), [10, 50, 100, 10, 600, 90, 600]);
+    }
 
     #[tokio::test]
     async fn statements_do_not_wait_for_a_size_that_no_store_knows() {

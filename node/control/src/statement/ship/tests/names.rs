@@ -23,6 +23,8 @@ fn column_aliases_are_resolved_like_in_duckdb() {
         // Without the result column, this name is a function.
         "SELECT note AS user, count(*) FROM orders WHERE user = 'none' GROUP BY ALL ORDER BY ALL",
         "SELECT note AS user, count(*) FROM orders GROUP BY user HAVING user = 'none' ORDER BY ALL",
+        // The column is named after this text, which gets longer each time that DuckDB prints it.
+        "SELECT kind, (SELECT count(*) FROM (VALUES (1), (2)) v(n)) FROM part GROUP BY kind ORDER BY kind; -- kinds",
         // The aggregate belongs to the outer query, which therefore has one row.
         "SELECT (SELECT max(i.part)) FROM item i JOIN orders USING (id)",
         // A column that is not written like in its table also defines a name for ORDER BY. If there are several, the

@@ -29,6 +29,8 @@ use shrink::shrink;
 const STATEMENTS: u64 = 300;
 /// The test ends after this many failures.
 const MAX_FAILURES: usize = 10;
+/// A long run reports its progress after so many statements.
+const PER_REPORT: u64 = 2_500;
 /// Of so many statements, one is a condition that is checked on its own.
 const PER_FILTER: u64 = 8;
 
@@ -108,6 +110,8 @@ enum Outcome {
     Reduced,
     /// The results are the same.
     Sent,
+    /// A defect of DuckDB ends the reduced statement. A gateway then runs the original one on all rows.
+    Repeated,
     /// DuckDB and the gateway refuse it.
     Refused,
     /// A single DuckDB has different results too, or fails.
@@ -140,6 +144,9 @@ fn random_statements_have_the_results_of_a_single_duckdb() {
             // After some errors, a DuckDB cannot be used any more.
             *cluster = open(placement);
         }
+        if (seed - first + 1).is_multiple_of(PER_REPORT) {
+            println!("up to seed {seed}: {outcomes:?}, and {} failures", failures.len());
+        }
         match outcome {
             Ok(outcome) => *outcomes.entry(outcome).or_insert(0) += 1,
             Err(why) => {
@@ -155,6 +162,7 @@ fn random_statements_have_the_results_of_a_single_duckdb() {
     // Otherwise, this test would find little.
     let are_useful = count(Outcome::Refused) * 5 < all && count(Outcome::Reduced) * 10 > all;
     assert!(all < STATEMENTS || are_useful, "{outcomes:?}");
+    assert!(count(Outcome::Repeated) <= 1 + all / 1_000, "reduced statements often fail: {outcomes:?}");
 }
 
 /// Turns a panic into an error.
@@ -216,14 +224,38 @@ fn check_filter(cluster: &Cluster, Filter { rows, condition, items }: &Filter) -
     }
     match agree(&|sql| cluster.run(sql, &cluster.reduction(sql))) {
         Ok(true) => Ok(Outcome::Sent),
+        // A single DuckDB may only succeed because its optimizer removes the expression that fails.
+        Err(Fault::Statement(_)) if agree(&|sql| unoptimized(cluster, sql)).is_err() => Ok(Outcome::Undefined),
         different => Err(format!("{different:?}: {selected:?} and {counted:?}, or {all:?} and {parts:?}")),
     }
+}
+
+fn unoptimized(cluster: &Cluster, sql: &str) -> Result<Vec<RecordBatch>, Fault> {
+    cluster.plain.execute("PRAGMA disable_optimizer")?;
+    let rows = cluster.plain.query(sql);
+    cluster.plain.execute("PRAGMA enable_optimizer")?;
+    rows
+}
+
+/// Whether DuckDB fails with an internal error on what a reduction leaves of the statement, in a plan that gateways
+/// give up then.
+fn is_repeated(placement: &Placement, sql: &str) -> bool {
+    let cluster = open(placement);
+    let is_given_up = |sql: &str| {
+        let reduction = cluster.reduction(sql);
+        reduction.tables.iter().any(|sent| sent.is_reduced)
+            && matches!(cluster.run(sql, &reduction), Err(Fault::Storage(why)) if why.starts_with("INTERNAL Error"))
+    };
+    is_given_up(sql) || cluster.with_early_results(sql).is_some_and(|sql| is_given_up(&sql))
 }
 
 /// Adds a smaller statement to the reason why this one failed.
 fn explain(placement: &Placement, statement: &Statement, why: &str) -> Result<Outcome, String> {
     if !is_defined(placement, statement) {
         return Ok(Outcome::Undefined);
+    }
+    if caught(|| Ok(is_repeated(placement, &statement.sql))) == Ok(true) {
+        return Ok(Outcome::Repeated);
     }
     let cluster = RefCell::new(open(placement));
     let fails = |sql: &str| {
