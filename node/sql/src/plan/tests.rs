@@ -124,7 +124,9 @@ fn of_sixty_four_stores_less_than_half_are_asked() {
     let held = |store: u32| (0..36).map(move |place| (store * 12 + place) % partitions + 1);
     let holdings: Vec<StorePartitions> = (0..64).map(|store| holding(store.into(), held(store))).collect();
     let facts = check(&tree("SELECT x.a, u.c FROM t x JOIN u USING (k)"), &meta).unwrap();
+    let began = std::time::Instant::now();
     let Ok(Plan::Ship { from, .. }) = plan(&facts, &meta, &holdings) else { panic!("no plan") };
+    println!("{} of 64 stores were chosen in {:?}", from.len(), began.elapsed());
     assert!(from.len() < 30, "{} stores", from.len());
 }
 

@@ -119,7 +119,11 @@ impl<'a> LocalChecker<'a> {
             _ => is_asof && matches!(kind, "INNER" | "LEFT"),
         };
         if !is_known {
-            return Err(format!("it has a join that is {} {}", way.to_ascii_lowercase(), kind.to_ascii_lowercase()));
+            return Err(match way {
+                "REGULAR" => format!("it has a {kind} JOIN"),
+                "ASOF" => format!("it has an ASOF {kind} JOIN"),
+                _ => format!("it has a {way} JOIN"),
+            });
         }
         // The merged column has the position of the left side's column, but the value of the right side's.
         if kind == "RIGHT" && !list(node, "using_columns").is_empty() {
