@@ -17,6 +17,7 @@ use crate::{local, shutdown};
 mod chart;
 mod compare;
 mod data;
+mod exchange;
 mod ingest;
 mod load;
 mod mixed;
@@ -24,6 +25,9 @@ mod query;
 mod raft;
 mod small;
 mod usage;
+
+/// With more workers than this, none has all rows.
+const REPLICAS: u16 = 3;
 
 /// Runs the selected benchmarks on a new cluster in a temporary folder.
 pub async fn run(command: BenchCommand) -> anyhow::Result<()> {
@@ -116,6 +120,9 @@ impl<'a> Bench<'a> {
         }
         if runs(Benchmark::Mixed) {
             mixed::run(self).await?;
+            if workers > REPLICAS {
+                exchange::run(self).await?;
+            }
         }
         if let Some(path) = &self.options.chart {
             chart::draw(path, &workloads)?;

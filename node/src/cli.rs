@@ -277,7 +277,8 @@ pub enum BenchCommand {
     Keys(BenchOptions),
     /// Requests per second and latency of adding and doing jobs, from 1 to 256 connections.
     Jobs(BenchOptions),
-    /// Rows, keys, jobs and queries, each alone and beside the others.
+    /// Rows, keys, jobs and queries, each alone and beside the others. With more than three workers, also beside a large
+    /// exchange of rows between them.
     Mixed(BenchOptions),
     /// Health, answers, consistency, writes and elections of any running cluster.
     Raft(RaftOptions),

@@ -30,6 +30,11 @@ impl LoadLevel {
     pub fn ms(&self, quantile: f64) -> f64 {
         self.times.value_at_quantile(quantile) as f64 / 1e3
     }
+
+    /// The rate and two latencies, in columns of a fixed width.
+    pub fn figures(&self) -> String {
+        format!("{:>6.0}/s p50 {:>6.1} p99 {:>6.1} ms", self.rate, self.ms(0.5), self.ms(0.99))
+    }
 }
 
 /// Sends requests for as long as `time`. `send` gets the connection's number and the request's number on it, both from

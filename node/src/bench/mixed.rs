@@ -47,13 +47,11 @@ pub async fn run(bench: &Bench<'_>) -> anyhow::Result<()> {
     let round = KINDS.len() as u64;
     let together = KINDS.map(|(_, kind)| run_level(CONNECTIONS, bench.time, &bench.pids, send(bench, kind, round)));
     let together = try_join_all(together).await?;
-    let figures =
-        |level: &LoadLevel| format!("{:>6.0}/s p50 {:>6.1} p99 {:>6.1} ms", level.rate, level.ms(0.5), level.ms(0.99));
     for ((name, _), (alone, together)) in KINDS.iter().zip(alone.iter().zip(&together)) {
-        print_line!("  {name:<28} alone {}   beside the others {}", figures(alone), figures(together));
+        print_line!("  {name:<28} alone {}   beside the others {}", alone.figures(), together.figures());
     }
     let row = write_beside_heavy_queries(bench, round + 1).await?;
-    print_line!("  one row beside {HEAVY_QUERIES} heavy queries {}, longest {:.1} ms", figures(&row), row.ms(1.0));
+    print_line!("  one row beside {HEAVY_QUERIES} heavy queries {}, longest {:.1} ms", row.figures(), row.ms(1.0));
     print_goal(row.ms(1.0) <= 100.0, "no row takes longer than 100 ms")
 }
 
