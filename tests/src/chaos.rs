@@ -27,9 +27,6 @@ const COLUMNS: usize = 20;
 /// By how much a clock is wrong: three times as long as idempotency keys are remembered.
 const DAYS: i64 = 3;
 
-/// How long each worker holds committed rows back before it applies them: not at all, as by default, or for long.
-const APPLY_DELAYS: &[&str] = &["0ms", "50ms", "2s"];
-
 /// One fault of each kind, in about a minute.
 const SHORT_ROUND: &[Fault] = &[
     Fault::Kill(Role::Worker(0)),
@@ -220,7 +217,7 @@ impl Run {
             workers: config.workers,
             controls: 2,
             fault_injection: true,
-            apply_delays: APPLY_DELAYS,
+            apply_delays: ClusterConfig::MIXED_APPLY_DELAYS,
             control_memory: check::CONTROL_MEMORY,
             ..ClusterConfig::default()
         };

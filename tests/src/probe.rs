@@ -50,6 +50,8 @@ struct PartitionProbe {
     sent: AtomicU64,
     in_flight: AtomicUsize,
     acknowledged: Mutex<Vec<Instant>>,
+    /// When the newest of the acknowledged writes was sent.
+    newest_sent: Mutex<Option<Instant>>,
     acknowledged_rows: Mutex<Vec<u64>>,
 }
 
@@ -74,10 +76,10 @@ impl Probe {
         self.tasks.abort_all();
     }
 
-    /// Waits until every partition has acknowledged a write after `moment`.
+    /// Waits until every partition has acknowledged a write that was sent after `moment`. The answer to an earlier one
+    /// may have been on its way when a fault began.
     pub async fn written_since(&self, what: &str, moment: Instant) -> Result<()> {
-        let is_written =
-            |probe: &Arc<PartitionProbe>| probe.acknowledged.lock().iter().any(|instant| *instant > moment);
+        let is_written = |probe: &Arc<PartitionProbe>| *probe.newest_sent.lock() > Some(moment);
         wait::until(what, TIMEOUT, async || self.probes.values().all(is_written).then_some(())).await
     }
 
@@ -147,7 +149,10 @@ async fn write(client: Client, probe: Arc<PartitionProbe>) {
     let body = format!("{{\"key\":{},\"seq\":{seq}}}\n", probe.key);
     let rows = Rows { body: body.into(), content_type: media::NDJSON };
     let options = RowsOptions { key: Some(format!("probe-{}-{seq}", probe.key)), ..RowsOptions::default() };
+    let sent = Some(Instant::now());
     if client.insert("probe", &rows, &options).await.is_ok() {
+        let mut newest = probe.newest_sent.lock();
+        *newest = sent.max(*newest);
         probe.acknowledged_rows.lock().push(seq);
         probe.acknowledged.lock().push(Instant::now());
     }

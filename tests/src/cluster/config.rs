@@ -22,6 +22,11 @@ pub struct ClusterConfig {
     pub apply_delays: &'static [&'static str],
 }
 
+impl ClusterConfig {
+    /// One worker holds no committed rows back before it applies them, one as long as by default, and one for long.
+    pub const MIXED_APPLY_DELAYS: &[&str] = &["0ms", "50ms", "2s"];
+}
+
 impl Default for ClusterConfig {
     fn default() -> Self {
         // Little memory, so that excessive use is noticed.

@@ -79,7 +79,9 @@ impl Answer {
         if !by_row {
             return Some(lines.to_vec());
         }
-        let cells: Vec<Vec<String>> = lines.iter().map(|line| line.split('\t').map(str::to_owned).collect()).collect();
+        // Tests align their columns with several tabs. They write an empty text as `(empty)`.
+        let cells_of = |line: &String| line.split('\t').filter(|cell| !cell.is_empty()).map(str::to_owned).collect();
+        let cells: Vec<Vec<String>> = lines.iter().map(cells_of).collect();
         cells.iter().all(|row| row.len() == columns).then(|| cells.concat())
     }
 

@@ -131,6 +131,39 @@ async fn check_early_subqueries(client: &Client) -> Result<()> {
     Ok(())
 }
 
+/// What stores send to the gateway does not grow with the table, if they can do a statement's work. A join with a
+/// small table is left out: its plan depends on which sizes are known by then.
+async fn check_bytes_from_stores(client: &Client) -> Result<()> {
+    const REDUCED: [&str; 8] = [
+        "SELECT count(*), avg(n), stddev(n) FROM growing",
+        "SELECT device, sum(n) FILTER (n % 2 = 0) FROM growing GROUP BY device",
+        "SELECT device, count(*) FROM growing GROUP BY ROLLUP (device)",
+        "SELECT count(DISTINCT device) FROM growing",
+        "SELECT * FROM growing WHERE n < 100",
+        "SELECT * FROM growing ORDER BY n DESC LIMIT 10",
+        "SELECT sum(a.n + b.n) FROM growing a JOIN growing b USING (id)",
+        "SELECT max(r) FROM (SELECT rank() OVER (PARTITION BY id ORDER BY n) AS r FROM growing)",
+    ];
+    const NOT_REDUCED: &str = "SELECT median(n) FROM growing";
+    client.ddl("CREATE TABLE growing (id BIGINT, device INTEGER, n BIGINT) PARTITIONED BY (id)").await?;
+    let bytes_after = async |from: u64, to: u64| {
+        let insert = format!("INSERT INTO growing SELECT i, i % {DEVICES}, i FROM range({from}, {to}) r(i)");
+        client.insert_sql(&SqlRequest::new(insert), None).await?;
+        let mut bytes = Vec::new();
+        for sql in REDUCED.into_iter().chain([NOT_REDUCED]) {
+            bytes.push((sql, client.query(&SqlRequest::new(sql)).await?.statistics.bytes_from_stores));
+        }
+        anyhow::Ok(bytes)
+    };
+    let (few, many) = (bytes_after(0, 10_000).await?, bytes_after(10_000, 200_000).await?);
+    for ((sql, few), (_, many)) in few.into_iter().zip(many) {
+        // Each store that is asked sends its own groups, and their number can change.
+        let has_grown = many > 3 * few;
+        ensure!(few > 0 && has_grown == (sql == NOT_REDUCED), "{sql}: {few} bytes, and {many} for 20 times the rows");
+    }
+    Ok(())
+}
+
 /// Gateways and stores cache small tables. Each change must invalidate the caches.
 async fn check_cache_invalidation(client: &Client) -> Result<()> {
     let sql = "SELECT name, count(*) FROM readings JOIN devices d ON device = d.id WHERE d.id < 2 GROUP BY name ORDER BY name";
@@ -190,6 +223,7 @@ async fn five_workers_answer_as_one_also_when_one_is_gone() -> Result<()> {
     check_late_error(&client).await?;
     check_early_subqueries(&client).await?;
     check_cache_invalidation(&client).await?;
+    check_bytes_from_stores(&client).await?;
 
     cluster.process(Role::Worker(3))?.kill()?;
     let without = cluster.client(Duration::from_secs(10))?;

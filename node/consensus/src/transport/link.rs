@@ -302,3 +302,29 @@ impl Link {
         self.wake.notify_waiters();
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The calls in each message, if frames with bodies of these sizes are queued. Nobody waits for call 2.
+    fn messages(reads_bundles: bool, sizes: &[usize]) -> Vec<Vec<u64>> {
+        let mut state = State { reads_bundles, ..State::default() };
+        for (call, size) in (0..).zip(sizes) {
+            state.waiting.insert(call, mpsc::channel(1).0);
+            state.push(Frame { call, body: vec![0; *size].into(), ..Frame::default() }, Instant::now());
+        }
+        state.waiting.remove(&2);
+        let calls = |message: Frame| [&message].into_iter().chain(&message.more).map(|frame| frame.call).collect();
+        let messages = std::iter::from_fn(|| state.message()).map(calls).collect();
+        assert_eq!((state.queued_bytes, state.due), (0, None));
+        messages
+    }
+
+    #[test]
+    fn small_frames_share_a_message_in_their_order_if_the_peer_can_read_that() {
+        let sizes = [10, 10, 10, 10, BUNDLE_BYTES, 10, 10];
+        assert_eq!(messages(true, &sizes), [vec![0, 1, 3], vec![4], vec![5, 6]]);
+        assert_eq!(messages(false, &sizes), [[0], [1], [3], [4], [5], [6]]);
+    }
+}
