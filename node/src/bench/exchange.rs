@@ -1,14 +1,16 @@
 //! Measures single rows and small queries while workers exchange the rows of a large table.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
+use futures::FutureExt;
 use raftduck_wire::client::Client;
 use raftduck_wire::http::SqlRequest;
 use tokio::time::sleep;
 
 use super::load::{LoadLevel, run_level};
-use super::{Bench, data, small, with_comment};
+use super::{Bench, data, median, small, with_comment};
 
 /// The rows of the large table, which is too large to be sent to a gateway, and how many one statement inserts.
 const ROWS: u64 = 8_000_000;
@@ -28,23 +30,22 @@ pub async fn run(bench: &Bench<'_>) -> anyhow::Result<()> {
     print_line!("\nbeside an exchange of {ROWS} rows, {CONNECTIONS} connections each, {:?} for each line", bench.time);
     create_tables(&bench.client).await?;
     let alone = small_work(bench, 1).await?;
-    let mut exchanges = 0;
+    let is_measured = AtomicBool::new(false);
+    let measuring = small_work(bench, 2).inspect(|_| is_measured.store(true, Ordering::Relaxed));
     let exchanging = async {
-        loop {
-            match bench.client.query(&SqlRequest::new(with_comment(LARGE, exchanges))).await {
-                Ok(_) => exchanges += 1,
-                Err(error) => break error,
-            }
+        let mut times = Vec::new();
+        while !is_measured.load(Ordering::Relaxed) {
+            let (sql, began) = (with_comment(LARGE, times.len()), Instant::now());
+            bench.client.query(&SqlRequest::new(sql)).await.context("the large query")?;
+            times.push(began.elapsed());
         }
+        Ok(median(times))
     };
-    let beside = tokio::select! {
-        beside = small_work(bench, 2) => beside?,
-        error = exchanging => return Err(error).context("the large query"),
-    };
+    let (beside, time) = tokio::try_join!(measuring, exchanging)?;
     for (name, (alone, beside)) in ["one row", "count and mean"].into_iter().zip(alone.iter().zip(&beside)) {
         print_line!("  {name:<28} alone {}   beside it {}", alone.figures(), beside.figures());
     }
-    print_line!("  the large query was answered {exchanges} times meanwhile");
+    print_line!("  the large query took {:.1} s", time.as_secs_f64());
     Ok(())
 }
 
