@@ -11,7 +11,7 @@ use raftduck_engine::plain::{Durability, PlainDuckDb};
 use raftduck_wire::client::Client;
 
 use crate::cli::{BenchCommand, BenchOptions};
-use crate::supervisor::{ClusterPlan, LocalCluster};
+use crate::supervisor::{ClusterPlan, LocalCluster, REPLICAS};
 use crate::{local, shutdown};
 
 mod chart;
@@ -25,9 +25,6 @@ mod query;
 mod raft;
 mod small;
 mod usage;
-
-/// With more workers than this, none has all rows.
-const REPLICAS: u16 = 3;
 
 /// Runs the selected benchmarks on a new cluster in a temporary folder.
 pub async fn run(command: BenchCommand) -> anyhow::Result<()> {

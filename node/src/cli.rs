@@ -277,8 +277,7 @@ pub enum BenchCommand {
     Keys(BenchOptions),
     /// Requests per second and latency of adding and doing jobs, from 1 to 256 connections.
     Jobs(BenchOptions),
-    /// Rows, keys, jobs and queries, each alone and beside the others. With more than three workers, also beside a large
-    /// exchange of rows between them.
+    /// Rows, keys, jobs and queries, each alone and beside the others; from four workers on, also beside an exchange.
     Mixed(BenchOptions),
     /// Health, answers, consistency, writes and elections of any running cluster.
     Raft(RaftOptions),

@@ -28,6 +28,8 @@ pub mod ports;
 
 use data_folder::DataFolder;
 
+/// The copies of each partition, if there are as many workers. With more workers, none has all rows.
+pub const REPLICAS: u16 = 3;
 /// How long a child may take to shut down before it is killed.
 const STOP_TIMEOUT: Duration = Duration::from_secs(8);
 /// How long a child may take to open its volume, listen and catch up.
@@ -132,7 +134,7 @@ impl LocalCluster {
             cluster_uuid: ClusterId(data_folder.cluster),
             stores: (1..=data_folder.first_workers).map(|worker| self.worker_address(worker)).collect(),
             partitions: self.partitions(),
-            replication: u32::from(data_folder.first_workers.min(3)),
+            replication: u32::from(data_folder.first_workers.min(REPLICAS)),
         };
         bootstrap::run(&request, Credential::new(&data_folder.cluster_token()?), Some(START_TIMEOUT)).await
     }
