@@ -1,8 +1,8 @@
 //! Admission control: limits the bytes that a store, and each partition on it, has accepted and not applied yet.
 //!
 //! Rows count as they will be stored, unpacked and with their hidden columns, since the time to apply them depends on
-//! that. So however well they compress, a leader is never far behind its own log. Followers have no part in this: one
-//! that applies more slowly leaves entries in its log.
+//! that. Only a leader's writes of its own term count: neither what it had not applied when it was elected, nor what a
+//! slower follower leaves in its log.
 
 use std::pin::pin;
 use std::sync::Arc;
