@@ -49,6 +49,7 @@ fn main() -> ExitCode {
         check!(rows_that_are_too_long_for_one_frame_are_sent_in_several.await);
         check!(an_invalid_statement_is_reported_as_such.await);
         check!(exceeding_the_memory_limit_is_only_an_error.await);
+        check!(unused_memory_does_not_grow_with_the_tables.await);
         check!(tables_and_sorts_beyond_the_memory_are_spilled.await);
         check!(memory_reserved_for_threads_does_not_count_against_the_statement.await);
         check!(a_late_statement_ends_at_its_time.await);
@@ -191,6 +192,31 @@ async fn exceeding_the_memory_limit_is_only_an_error() {
     }
 }
 
+/// Regression: the allocators took up to 110 MiB that they did not use, which sometimes ended the next test's process.
+async fn unused_memory_does_not_grow_with_the_tables() {
+    let mut process = QueryProcess::spawn(&std::env::current_exe().unwrap(), LIMITS, "SELECT 1", None).await.unwrap();
+    let table = process.table(&events()).await.unwrap();
+    let (rows, status) = (batch::encode(&rows(0, 100_000)).unwrap(), format!("/proc/{}/status", youngest_child()));
+    let mut unused_mib = Vec::new();
+    for _ in 0..100 {
+        process.rows(table, &rows).await.unwrap();
+        // The answer comes after the rows are stored.
+        process.distinct_values("events", "k").await.unwrap();
+        let status = std::fs::read_to_string(&status).unwrap();
+        let [counted, used] = ["VmData:", "RssAnon:"].map(|name| kernel_bytes(&status, name).unwrap() >> 20);
+        unused_mib.push(counted - used);
+    }
+    // Stacks, and the pages that are begun during the first appends, are added to the limit.
+    let later = &unused_mib[40..];
+    assert!(later.iter().max().unwrap() - later.iter().min().unwrap() <= 16, "{unused_mib:?}");
+}
+
+/// The id of the child process that this thread started last.
+fn youngest_child() -> String {
+    let children = std::fs::read_to_string("/proc/thread-self/children").unwrap();
+    children.split_whitespace().last().unwrap().to_owned()
+}
+
 /// The table alone takes more than DuckDB's share of the memory, and its sorted copy as much again.
 async fn tables_and_sorts_beyond_the_memory_are_spilled() {
     const TIMES: i64 = 200;
@@ -288,15 +314,11 @@ fn a_child_has_no_environment_and_no_open_files() {
     let apart = Scratch::in_child_process(std::env::current_exe().unwrap(), 512 << 20);
     // Once it has answered, it has opened everything that it needs.
     apart.parse("SELECT 1").unwrap();
-    let tasks = std::fs::read_dir("/proc/self/task").unwrap();
-    let children = tasks.map(|task| std::fs::read_to_string(task.unwrap().path().join("children")).unwrap());
-    let children: Vec<String> =
-        children.flat_map(|ids| ids.split_whitespace().map(str::to_owned).collect::<Vec<_>>()).collect();
-    // A process that has ended and was not waited for yet has no environment.
-    let environment = |id: &String| std::fs::read_to_string(format!("/proc/{id}/environ")).unwrap_or_default();
-    let child = children.iter().find(|id| !environment(id).is_empty()).unwrap();
-    for variable in environment(child).split_terminator('\0') {
-        let known = ["LD_LIBRARY_PATH=", "MIMALLOC_ARENA_RESERVE=", "DUCKDB_JE_MALLOC_CONF="];
+    let child = youngest_child();
+    let environment = std::fs::read_to_string(format!("/proc/{child}/environ")).unwrap();
+    assert!(!environment.is_empty());
+    for variable in environment.split_terminator('\0') {
+        let known = ["LD_LIBRARY_PATH=", "MIMALLOC_ARENA_EAGER_COMMIT=", "DUCKDB_JE_MALLOC_CONF="];
         assert!(known.iter().any(|name| variable.starts_with(name)), "{variable}");
     }
     // The system ends it before others.

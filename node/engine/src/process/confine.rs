@@ -13,13 +13,15 @@ use crate::system_memory::kernel_bytes;
 
 /// How often the child checks whether its parent still runs and its time is not over.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// The untouched part of the allocator's pages, of which it has one of up to 4 MiB for each size of allocation.
+/// Measured: 30 to 40 MiB, however large the tables are.
+const PAGE_SLACK_BYTES: u64 = 40 << 20;
 
 /// Lowers the limits of this process for good: denies connections, and files except those in `folder`, before `open`
 /// runs, and limits memory after it.
 ///
-/// The system counts all writable memory, touched or not. Threads' stacks and the allocators' first arenas are 200 MiB,
-/// and more with more threads. If they counted towards `memory_bytes`, a statement would have next to nothing, so they
-/// are added to it.
+/// The system counts all writable memory, touched or not. Threads' stacks are 150 MiB, and more with more threads. If
+/// they counted towards `memory_bytes`, a statement would have next to nothing, so they are added to it.
 pub(super) fn confine<T, E: From<io::Error>>(
     memory_bytes: u64,
     folder: Option<&Path>,
@@ -37,7 +39,8 @@ pub(super) fn confine<T, E: From<io::Error>>(
         Ok(status) => untouched_bytes(&io::read_to_string(status)?),
         Err(_) => None,
     };
-    let bytes = Some(memory_bytes.saturating_add(untouched.unwrap_or(nice::STATEMENT_STACK_BYTES as u64)));
+    let untouched = untouched.unwrap_or(nice::STATEMENT_STACK_BYTES as u64) + PAGE_SLACK_BYTES;
+    let bytes = Some(memory_bytes.saturating_add(untouched));
     setrlimit(Resource::Data, Rlimit { current: bytes, maximum: bytes }).map_err(io::Error::from)?;
     Ok(opened)
 }

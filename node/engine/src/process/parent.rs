@@ -50,11 +50,11 @@ pub(super) fn command(exe: &Path) -> std::process::Command {
         .arg(SUBCOMMAND)
         .env_clear()
         .envs(std::env::var_os(LIBRARY_PATH).map(|path| (LIBRARY_PATH, path)))
-        // In KiB. By default, the allocator takes a whole GiB before the child has set its memory limit.
-        .env("MIMALLOC_ARENA_RESERVE", "32768")
-        // DuckDB's released library has an allocator of its own, which reserves memory for each of its arenas. With
-        // several arenas, a limit below 160 MiB ended the process at its start.
-        .env("DUCKDB_JE_MALLOC_CONF", "narenas:1")
+        // The limit counts writable memory, touched or not. By default, both allocators take it far ahead of their
+        // needs: ours in whole arenas, and the one in DuckDB's released library in growing steps that it never returns.
+        // Either would then leave the other nothing, in a process that is well within its limit.
+        .env("MIMALLOC_ARENA_EAGER_COMMIT", "0")
+        .env("DUCKDB_JE_MALLOC_CONF", "narenas:1,retain:false")
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .stderr(Stdio::null());
