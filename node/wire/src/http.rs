@@ -343,8 +343,8 @@ pub struct TableInfo {
     /// The number of rows. Absent if it was not requested, or if a partition did not answer.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rows: Option<u64>,
-    /// The bytes that the table takes on all volumes, including replicas, as of their last checkpoints. Absent if not
-    /// requested, or if a store did not answer.
+    /// The bytes that the table takes on all volumes, including replicas, as of their last checkpoints. An estimate
+    /// if the table is large. Absent if not requested, or if a store did not answer.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bytes: Option<u64>,
 }

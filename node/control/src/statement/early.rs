@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use arrow::array::{Array, AsArray, RecordBatch, StringArray};
 use futures::FutureExt;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, join_all};
 use raftduck_engine::Scratch;
 use raftduck_model::Table;
 use raftduck_model::meta::Meta;
@@ -23,8 +23,7 @@ use raftduck_wire::http::{Consistency, Partial};
 use super::answer::Answer;
 use super::gather::for_each_batch;
 use super::prepare::{EarlyStep, Query};
-use super::size::MAX_WAIT;
-use super::{Execution, StatementError, StatementRequest, hidden_columns, system_tables};
+use super::{Execution, StatementError, StatementRequest, hidden_columns, size, system_tables};
 use crate::meter::Stage;
 use crate::view::ClusterView;
 
@@ -164,13 +163,9 @@ impl<'a> Execution<'a> {
 
     /// Whether one of the tables is so large that stores should filter it. That is assumed if its size is unknown.
     async fn is_any_large(self, tables: &[Table]) -> bool {
-        for table in tables {
-            let size = self.statements.sizes.of(self.control, hidden_columns::stored_id(table), MAX_WAIT).await;
-            if size.is_none_or(|size| size.bytes > SMALL_BYTES) {
-                return true;
-            }
-        }
-        false
+        let (sizes, patience) = (&self.statements.sizes, size::patience(self.asked));
+        let sizes = tables.iter().map(|table| sizes.of(self.control, hidden_columns::stored_id(table), patience));
+        join_all(sizes).await.into_iter().any(|size| size.is_none_or(|size| size.bytes > SMALL_BYTES))
     }
 
     /// Runs a query whose columns are texts, and returns its rows.

@@ -22,7 +22,7 @@ use super::prepare::Query;
 use super::quarantine::{Permission, QuarantineHandle};
 use super::remote::Refusal;
 use super::ship::{Reduction, ShippedStatement};
-use super::size::{MAX_AGE, MAX_WAIT};
+use super::size::{self, MAX_AGE};
 use super::{Execution, StatementError, StatementRequest, explain, hidden_columns, ship, system_tables};
 use crate::meter::Stage;
 use crate::view::ClusterView;
@@ -228,12 +228,14 @@ impl Execution<'_> {
             return (BTreeMap::new(), now + MAX_AGE);
         }
         // Few statements over one table need an exchange, so they do not wait for its size.
-        let patience = if tables.len() < 2 { Duration::ZERO } else { MAX_WAIT };
+        let patience = if tables.len() < 2 { Duration::ZERO } else { size::patience(self.asked) };
         let sizes = tables.iter().map(async |shipment| {
             let stored = hidden_columns::stored_id(&shipment.table);
+            let is_there = everywhere && shipment.is_everywhere();
+            let patience = if is_there { Duration::ZERO } else { patience };
             let size = self.statements.sizes.of(self.control, stored, patience).await;
             let valid_until = match size {
-                _ if everywhere && shipment.is_everywhere() => now + MAX_AGE,
+                _ if is_there => now + MAX_AGE,
                 Some(size) if !size.is_new || tables.len() < 2 => size.valid_until,
                 _ => now,
             };

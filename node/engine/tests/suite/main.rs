@@ -17,5 +17,6 @@ mod removal;
 mod removal_crash;
 mod removal_queries;
 mod rewrite;
+mod size;
 mod snapshots;
 mod support;

@@ -113,16 +113,6 @@ async fn a_result_says_how_much_was_scanned() {
 }
 
 #[tokio::test]
-async fn the_size_of_a_table_is_that_of_its_blocks() {
-    let (_folder, store, table) = filled(5_000).await;
-    store.checkpoint().await.unwrap();
-    let bytes = store.table_bytes(table.id).await.unwrap();
-    let file = store.stats().file_bytes;
-    assert!(bytes > 0 && bytes < file, "{bytes} of {file}");
-    assert_eq!(store.table_bytes(TableId(99)).await, Ok(0));
-}
-
-#[tokio::test]
 async fn a_result_is_truncated_at_its_greatest_number_of_rows() {
     let (_folder, store, table) = filled(5_000).await;
     for (most, rows, cut) in [(1, 1, true), (14_999, 14_999, true), (15_000, 15_000, false), (20_000, 15_000, false)] {

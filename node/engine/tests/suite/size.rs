@@ -1,0 +1,17 @@
+//! The size that a store reports for a table.
+
+use raftduck_model::TableId;
+
+use crate::support::*;
+
+#[tokio::test]
+async fn the_size_of_a_table_is_that_of_its_blocks() {
+    let (_folder, store) = fresh();
+    let table = events();
+    apply_all(&store, 1, 1, vec![set_schema(&table), insert(&table, 1, &rows(0, 15_000))]).await;
+    store.checkpoint().await.unwrap();
+    let bytes = store.table_bytes(table.id).await.unwrap();
+    let file = store.stats().file_bytes;
+    assert!(bytes > 0 && bytes < file, "{bytes} of {file}");
+    assert_eq!(store.table_bytes(TableId(99)).await, Ok(0));
+}
