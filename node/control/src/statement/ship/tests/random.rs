@@ -144,15 +144,15 @@ fn random_statements_have_the_results_of_a_single_duckdb() {
             // After some errors, a DuckDB cannot be used any more.
             *cluster = open(placement);
         }
-        if (seed - first + 1).is_multiple_of(PER_REPORT) {
-            println!("up to seed {seed}: {outcomes:?}, and {} failures", failures.len());
-        }
         match outcome {
             Ok(outcome) => *outcomes.entry(outcome).or_insert(0) += 1,
             Err(why) => {
                 println!("cargo xtask random --statements 1 --seed {seed}\n{why}\n");
                 failures.push(seed);
             }
+        }
+        if (seed - first + 1).is_multiple_of(PER_REPORT) {
+            println!("up to seed {seed}: {outcomes:?}, and {} failures", failures.len());
         }
     }
     println!("{outcomes:?} in {} s", begun.elapsed().as_secs());
