@@ -84,6 +84,14 @@ pub(crate) fn operator(class: &str, kind: &str, children: Vec<Value>) -> Value {
     expression(with(json!({"class": class, "type": kind}), [("children", children.into())]))
 }
 
+/// The condition `value IN (query)`.
+pub(crate) fn is_in(value: Value, query: Value) -> Value {
+    let inner = with(json!({"named_param_map": []}), [("node", query)]);
+    let node =
+        json!({"class": "SUBQUERY", "type": "SUBQUERY", "subquery_type": "ANY", "comparison_type": "COMPARE_EQUAL"});
+    expression(with(node, [("child", value), ("subquery", inner)]))
+}
+
 /// Combines conditions with AND.
 pub(crate) fn conjunction(mut conditions: Vec<Value>) -> Value {
     match conditions.len() {

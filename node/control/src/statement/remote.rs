@@ -63,6 +63,8 @@ pub(super) enum Refusal {
     },
     /// Other stores had newer rows of the partition when they answered.
     Behind { store: StoreId, partition: PartitionId },
+    /// The tables that stores would be given along with a query are larger than estimated, and exceed a message.
+    TooMuchGiven,
     /// The query would fail on every store.
     Final(StatementError),
 }

@@ -34,7 +34,7 @@ mod states;
 mod transfer;
 
 use slow_reader::end_if_unread;
-use transfer::{GIVEN_BYTES, Transfer, given_too_large, select_all};
+use transfer::{GIVEN_BYTES, Transfer, select_all};
 
 /// A query process, and the right to use it.
 struct LeasedProcess {
@@ -98,7 +98,7 @@ impl Execution<'_> {
             let (name, table) = transferred?;
             done.insert(name, table);
             if done.values().flatten().flat_map(|table| &table.rows).map(Bytes::len).sum::<usize>() > GIVEN_BYTES {
-                return Err(given_too_large().into());
+                return Err(Refusal::TooMuchGiven);
             }
         }
         drop(transfers);

@@ -7,6 +7,7 @@
 
 mod broadcast;
 mod exchange;
+mod inputs;
 mod remaining;
 mod reuse;
 mod set_order;
@@ -19,6 +20,7 @@ use raftduck_model::meta::Meta;
 use raftduck_model::table::{Column, Table};
 use serde_json::Value;
 
+use self::inputs::Inputs;
 use super::columns::name_columns;
 use super::group::{SplitQuery, split_groups};
 use super::inline::inline;
@@ -136,15 +138,6 @@ struct Needed<'t> {
     rest: Value,
 }
 
-/// The tables that stores get as input for a query.
-struct Inputs {
-    tables: Vec<Table>,
-    /// The steps that fill these tables, except those that another query already uses.
-    steps: Vec<Step>,
-    /// The query, which reads the tables under these names.
-    query: Tree,
-}
-
 impl Splitter<'_, '_> {
     /// Makes the stores run a query, and returns the rest of it, which reads their answers.
     fn run_on_stores(&mut self, query: &Value) -> Result<Value, Refusal> {
@@ -224,56 +217,6 @@ impl Splitter<'_, '_> {
         self.steps.extend(steps);
         self.steps.push((Shipment { inputs, is_reduced: true, ..Shipment::of(table, reads) }, stores));
         Ok(rest)
-    }
-
-    /// The tables that stores need as input, in order to run a query that reads the tables in `given` besides the
-    /// stores' own rows. `destination` says where the rows of a reference go, once it is known which columns are sent.
-    fn plan_inputs(
-        &self,
-        stores: Tree,
-        given: &BTreeSet<String>,
-        destination: &dyn Fn(&str, &Table) -> Option<Destination>,
-    ) -> Option<Inputs> {
-        let here: BTreeSet<String> = table_names_in(&stores.0).into_iter().collect();
-        let tables: Vec<&Table> = given.intersection(&here).filter_map(|name| self.table_refs.table(name)).collect();
-        let names: BTreeMap<String, String> = tables
-            .iter()
-            .map(|table| {
-                (table.name.to_ascii_lowercase(), self.table_refs.unused_name(&format!("{}_given", table.name)))
-            })
-            .collect();
-        let Needed { tables, mut rest } = self.needed(&stores, tables);
-        self.table_refs.for_stores(&mut rest, &names);
-        let name = |table: &Table| names.get(&table.name.to_ascii_lowercase()).cloned().unwrap_or_default();
-        let called = tables.iter().map(|(table, _)| Table { name: name(table), ..Table::clone(table) });
-        let all = self.table_refs.read(&stores.0).into_iter().chain(called);
-        let columns = read_columns(&Tree(rest.clone()), all)?;
-        let steps = tables.iter().map(|(table, pushdown)| {
-            let name = name(table);
-            let columns = columns.get(&name.to_ascii_lowercase()).cloned().unwrap_or_default();
-            let (shipment, query) = self.step(table, columns, pushdown.as_ref())?;
-            let destination = destination(&table.name.to_ascii_lowercase(), &shipment.table)?;
-            let table = Table { name, ..shipment.table };
-            Some((Shipment { table, destination, is_reduced: true, ..shipment }, query))
-        });
-        let steps: Vec<Step> = steps.collect::<Option<_>>()?;
-        let mut inputs = Inputs { tables: Vec::new(), steps: Vec::new(), query: Tree(rest) };
-        for (shipment, query) in steps {
-            let name = shipment.table.name.clone();
-            let table = match find_same_query(self.steps.iter().chain(&inputs.steps), &query, shipment.destination) {
-                Some(table) => table.clone(),
-                None => {
-                    let table = shipment.table.clone();
-                    inputs.steps.push((shipment, query));
-                    table
-                }
-            };
-            rename(&mut inputs.query.0, &|known| known.eq_ignore_ascii_case(&name).then(|| table.name.clone()));
-            if inputs.tables.iter().all(|other| other.name != table.name) {
-                inputs.tables.push(table);
-            }
-        }
-        Some(inputs)
     }
 
     /// Which rows of these tables a tree needs. A table that only subqueries read is not needed if stores run these

@@ -98,6 +98,10 @@ impl<'a> Attempts<'a> {
                 tracing::debug!(%store, %partition, "a store was behind others, a query runs again without it");
                 self.holdings.pass_over(store, partition);
             }
+            Refusal::TooMuchGiven => {
+                tracing::info!("a statement runs again without tables being given to the stores: they are too large");
+                self.means.give = false;
+            }
             // With a caller's own memory limit, that limit may be the reason, and not the statement.
             Refusal::Final(StatementError::Killed(why)) if is_quarantined && is_for_all(asked) => {
                 return Err(StatementError::StoreEnded { why, again: quarantine.process_ended(Instant::now()) });
@@ -107,7 +111,7 @@ impl<'a> Attempts<'a> {
                 tracing::info!(error = error.to_string(), "a statement runs again without an exchange between stores");
                 self.means.exchange = false;
             }
-            // The tables to be given to the stores were larger than estimated.
+            // The tables that the stores were given may have taken their memory.
             Refusal::Final(error @ StatementError::Resources(_))
                 if has_destination(plan, |to| to == Destination::Stores) =>
             {

@@ -4,8 +4,10 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use raftduck_model::hash::BodyHasher;
 use raftduck_model::{PartitionId, ReplicaId};
 use raftduck_sql::{Destination, Shipment};
+use raftduck_wire::proto::store::GivenTable;
 
 use crate::statement::cache::{Cache, MemorySize};
 use crate::statement::remote::CachedAnswer;
@@ -22,12 +24,14 @@ pub(in crate::statement) struct Question<'a> {
     pub shipment: &'a Shipment,
     pub sql: &'a str,
     pub partitions: &'a [PartitionId],
+    /// The tables that the store is given along with the query.
+    pub given: &'a [GivenTable],
     /// The cluster's oldest replica. After `raftduck recover`, all replicas are new, and their logs continue with
     /// numbers that were used before.
     pub oldest: Option<ReplicaId>,
 }
 
-/// The answers are found by query, tables and partitions. Only the store knows whether an answer is still valid.
+/// The answers are found by query, tables, partitions and given rows. Only the store knows whether an answer is still valid.
 impl Cache<CachedAnswer> {
     pub fn find(&self, question: Question<'_>) -> Option<Arc<CachedAnswer>> {
         question.is_for_stores().then(|| self.get(&question.key(), question.version()))?
@@ -51,13 +55,39 @@ impl Question<'_> {
     }
 
     fn key(&self) -> String {
-        let Self { shipment, sql, partitions, oldest } = self;
+        let Self { shipment, sql, partitions, given, oldest } = self;
+        let mut digest = BodyHasher::new();
+        for bytes in given.iter().flat_map(|given| [&given.table].into_iter().chain(&given.rows)) {
+            digest.update(&(bytes.len() as u64).to_le_bytes());
+            digest.update(bytes);
+        }
         let tables: Vec<u32> = shipment.reads.iter().map(|table| table.id.0).collect();
-        format!("{oldest:?} {tables:?} {partitions:?} {sql}")
+        format!("{oldest:?} {tables:?} {partitions:?} {:?} {sql}", digest.finish())
     }
 
     /// Changes whenever one of the tables is altered.
     fn version(&self) -> u64 {
         self.shipment.reads.iter().map(|table| u64::from(table.version.0)).sum()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testkit;
+
+    /// The store only checks that its own tables are unchanged.
+    #[test]
+    fn an_answer_is_only_found_for_the_same_given_rows() {
+        let table = testkit::table(Vec::new());
+        let shipment = Shipment { destination: Destination::Stores, ..Shipment::of(table.clone(), vec![table]) };
+        let key = |rows: &[&'static str]| {
+            let given = [GivenTable { table: "t".into(), rows: rows.iter().map(|rows| Bytes::from(*rows)).collect() }];
+            Question { shipment: &shipment, sql: "", partitions: &[], given: &given, oldest: None }.key()
+        };
+        assert_eq!(key(&["a", "b"]), key(&["a", "b"]));
+        for other in [&["a", "c"][..], &["ab"], &[]] {
+            assert_ne!(key(&["a", "b"]), key(other));
+        }
     }
 }

@@ -2,6 +2,7 @@ mod clauses;
 mod cluster;
 mod early;
 mod exchange;
+mod given;
 mod groups;
 mod joins;
 mod json;

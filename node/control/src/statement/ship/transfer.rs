@@ -43,10 +43,6 @@ fn values(texts: &[String], kind: &ColumnType) -> String {
 /// The most bytes of tables that stores are given with one query, so that they fit into one message.
 pub(super) const GIVEN_BYTES: usize = 12 << 20;
 
-pub(super) fn given_too_large() -> StatementError {
-    StatementError::Resources(format!("stores would have to be given more than {GIVEN_BYTES} bytes for it"))
-}
-
 /// Transfers the rows of all tables of a statement.
 pub(super) struct Transfer<'a> {
     pub work: Execution<'a>,
@@ -181,7 +177,7 @@ impl<'a> Transfer<'a> {
             control.view().meta.partitions.iter().flat_map(|partition| &partition.replicas).map(|one| one.id).min();
         let answers = self.stores_for(shipment).into_iter().map(async |(store, partitions)| {
             let known_bounds = read_bounds.lock().get(store).cloned();
-            let question = Question { shipment, sql: &query, partitions, oldest };
+            let question = Question { shipment, sql: &query, partitions, given, oldest };
             let cached = statements.store_answers.find(question);
             let store_query = StoreQuery {
                 store: *store,
@@ -238,13 +234,13 @@ impl<'a> Transfer<'a> {
         }
     }
 
-    async fn take(&self, number: Option<u32>, rows: Bytes, received: &mut Vec<Bytes>) -> Result<(), StatementError> {
+    async fn take(&self, number: Option<u32>, rows: Bytes, received: &mut Vec<Bytes>) -> Result<(), Refusal> {
         if let Some(number) = number {
             let taken = self.process.lock().await.rows(number, &rows).await;
-            return taken.map_err(|error| self.work.asked.process_error(error));
+            return Ok(taken.map_err(|error| self.work.asked.process_error(error))?);
         }
         received.push(rows);
-        if received.iter().map(Bytes::len).sum::<usize>() > GIVEN_BYTES { Err(given_too_large()) } else { Ok(()) }
+        if received.iter().map(Bytes::len).sum::<usize>() > GIVEN_BYTES { Err(Refusal::TooMuchGiven) } else { Ok(()) }
     }
 }
 

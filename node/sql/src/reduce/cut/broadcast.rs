@@ -1,6 +1,6 @@
 //! Decides which tables of a query the stores can join themselves, and which they need as input for that.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use raftduck_model::ColumnType;
 use raftduck_model::table::{Column, Table};
@@ -12,29 +12,45 @@ use crate::reduce::eager::{JoinedTables, group_eagerly};
 use crate::reduce::local::{LocalQuery, Placement, check_local, type_of_answer};
 use crate::reduce::table_refs::table_names_in;
 use crate::reduce::using::without_using;
+use crate::tree::Tree;
 
 /// The maximum size of the tables that are sent to every store for one query, estimated from their size on the volumes.
-/// Only the columns that are read count.
+/// Only the columns that are read count, and only a part of the rows of a table that another one filters.
 const MAX_SENT_BYTES: u64 = 48 << 20;
 /// The size up to which such tables are sent without looking for a cheaper plan.
 pub(super) const CHEAP_BYTES: u64 = 4 << 20;
+/// Conditions are assumed to leave this fraction of a table's rows: an eighth.
+pub(super) const FILTERED_FRACTION: u64 = 8;
 
 impl Splitter<'_, '_> {
     /// Whether it is cheap to send every store what a query reads from these tables.
     pub(super) fn are_cheap_to_send(&self, query: &Value, given: &BTreeSet<String>) -> bool {
-        self.bytes_read(query, given) <= CHEAP_BYTES
+        self.bytes_read(&statement(query.clone()), given).values().sum::<u64>() <= CHEAP_BYTES
     }
 
-    /// The approximate size of the columns that a query reads from some of its tables.
-    fn bytes_read(&self, query: &Value, names: &BTreeSet<String>) -> u64 {
-        let tables = table_names_in(query).into_iter().filter_map(|name| self.table_refs.table(&name).cloned());
-        let read = read_columns(&statement(query.clone()), tables).unwrap_or_default();
+    /// Whether the rows that a query needs from these tables are few enough to send them to every store.
+    fn can_be_sent(&self, query: &Value, given: &BTreeSet<String>) -> bool {
+        let query = statement(query.clone());
+        let read = self.bytes_read(&query, given);
+        if read.values().sum::<u64>() <= MAX_SENT_BYTES {
+            return true;
+        }
+        let filters = self.filters_among(&query, given);
+        let sent =
+            read.iter().map(|(name, bytes)| bytes / if filters.contains_key(name) { FILTERED_FRACTION } else { 1 });
+        sent.sum::<u64>() <= MAX_SENT_BYTES
+    }
+
+    /// The approximate size of the columns that a query reads from some of its tables, by the names of these.
+    pub(super) fn bytes_read(&self, query: &Tree, names: &BTreeSet<String>) -> BTreeMap<String, u64> {
+        let tables = table_names_in(&query.0).into_iter().filter_map(|name| self.table_refs.table(&name).cloned());
+        let read = read_columns(query, tables).unwrap_or_default();
         let bytes = names.iter().filter_map(|name| {
             let table = self.table_refs.table(name)?;
             let read = read.get(name).map_or(&table.columns, |read| read);
-            Some(self.bytes(name)? * width_of(read) / width_of(&table.columns))
+            Some((name.clone(), self.bytes(name)? * width_of(read) / width_of(&table.columns)))
         });
-        bytes.sum()
+        bytes.collect()
     }
 
     /// Rewrites a query so that its largest table, with those colocated with it, is grouped before the other tables are
@@ -102,7 +118,7 @@ impl Splitter<'_, '_> {
         let Some((given, local_query)) = fewest_tables(&sizes, &check) else { return Err(Some(why)) };
         let (small, large): (Vec<_>, Vec<_>) = sizes.iter().partition(|(_, name)| given.contains(*name));
         let sum = |sizes: &[&(u64, &String)]| sizes.iter().map(|(bytes, _)| *bytes).sum::<u64>();
-        if sum(&small) > sum(&large) || self.bytes_read(query, &given) > MAX_SENT_BYTES {
+        if sum(&small) > sum(&large) || !self.can_be_sent(query, &given) {
             return Err(Some(format!("{why}, and the others are too large to send to every store")));
         }
         Ok((given, local_query))

@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use raftduck_model::table::Table;
 use serde_json::Value;
 
-use super::broadcast::{CHEAP_BYTES, width_of};
+use super::broadcast::{CHEAP_BYTES, FILTERED_FRACTION, width_of};
 use super::remaining::{SIMILAR_SIZE_FACTOR, has_all_rows};
 use super::{Inputs, Splitter, Step, queries};
 use crate::node::statement;
@@ -23,8 +23,6 @@ use crate::reduce::names::result_names;
 use crate::reduce::table_refs::table_names_in;
 use crate::tree::{Tree, column_name, has, list, nodes, text, texts};
 
-/// Conditions are assumed to leave this fraction of a table's rows: an eighth.
-const FILTERED_FRACTION: u64 = 8;
 /// The most columns of a table by which an exchange is considered.
 const MAX_COLUMNS: usize = 12;
 /// The most exchanges that are considered for a query. Each of them takes as long as reading the whole query.
