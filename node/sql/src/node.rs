@@ -3,7 +3,7 @@
 
 use serde_json::{Value, json};
 
-use crate::tree::{Tree, set, text, with};
+use crate::tree::{Tree, list, set, text, with};
 
 /// A query with these items and this FROM clause. `parts` sets further fields.
 pub(crate) fn select(items: Vec<Value>, from: Value, parts: impl IntoIterator<Item = (&'static str, Value)>) -> Value {
@@ -38,8 +38,8 @@ pub(crate) fn rename_table(node: &mut Value, name: &str) {
     if text(node, "alias").is_empty() {
         set(node, "alias", old);
     }
-    // An alias that equals the name is superfluous.
-    if text(node, "alias").eq_ignore_ascii_case(name) {
+    // An alias that equals the name is superfluous, unless names of columns follow it: `t(a)` would be a function.
+    if text(node, "alias").eq_ignore_ascii_case(name) && list(node, "column_name_alias").is_empty() {
         set(node, "alias", "");
     }
     set(node, "schema_name", "");

@@ -25,6 +25,8 @@ fn column_aliases_are_resolved_like_in_duckdb() {
         "SELECT note AS user, count(*) FROM orders GROUP BY user HAVING user = 'none' ORDER BY ALL",
         // The column is named after this text, which gets longer each time that DuckDB prints it.
         "SELECT kind, (SELECT count(*) FROM (VALUES (1), (2)) v(n)) FROM part GROUP BY kind ORDER BY kind; -- kinds",
+        // The second reference gets another name and then its own again, which its alias is too.
+        "SELECT kind, b FROM part FULL JOIN (FROM part AS part(a, b)) ON part.part = a + 1 ORDER BY ALL",
         // The aggregate belongs to the outer query, which therefore has one row.
         "SELECT (SELECT max(i.part)) FROM item i JOIN orders USING (id)",
         // A column that is not written like in its table also defines a name for ORDER BY. If there are several, the
