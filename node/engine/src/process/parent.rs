@@ -54,6 +54,7 @@ pub(super) fn command(exe: &Path) -> std::process::Command {
         // needs: ours in whole arenas, and the one in DuckDB's released library in growing steps that it never returns.
         // Either would then leave the other nothing, in a process that is well within its limit.
         .env("MIMALLOC_ARENA_EAGER_COMMIT", "0")
+        // DuckDB's also reserves memory for each arena. With several, a limit below 160 MiB ended the process at once.
         .env("DUCKDB_JE_MALLOC_CONF", "narenas:1,retain:false")
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())

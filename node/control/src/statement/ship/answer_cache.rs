@@ -31,7 +31,8 @@ pub(in crate::statement) struct Question<'a> {
     pub oldest: Option<ReplicaId>,
 }
 
-/// The answers are found by query, tables, partitions and given rows. Only the store knows whether an answer is still valid.
+/// The answers are found by query, tables, partitions and given rows. Only the store knows whether an answer is
+/// still valid.
 impl Cache<CachedAnswer> {
     pub fn find(&self, question: Question<'_>) -> Option<Arc<CachedAnswer>> {
         question.is_for_stores().then(|| self.get(&question.key(), question.version()))?

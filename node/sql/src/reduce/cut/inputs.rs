@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use raftduck_model::table::Table;
 
+use super::broadcast::CHEAP_BYTES;
 use super::{Needed, Splitter, Step, find_same_query, read_columns};
 use crate::node::{conjunction, is_in, reference, select, statement, subquery, table};
 use crate::plan::{Destination, SemiJoin, Shipment};
@@ -11,9 +12,6 @@ use crate::reduce::join::semi_joins;
 use crate::reduce::table_refs::{rename, table_names_in};
 use crate::tree::Tree;
 
-/// The size of what is read from a table up to which sending all of it is faster than waiting for another table in
-/// order to filter it.
-const UNFILTERED_BYTES: u64 = 4 << 20;
 /// No semi-joins are inferred beyond this number. Tables that are all joined on one column have one for each pair.
 const MAX_SEMI_JOINS: usize = 256;
 
@@ -78,11 +76,11 @@ impl Splitter<'_, '_> {
         Some(inputs)
     }
 
-    /// The semi-joins by which large tables in `given` are filtered with smaller ones that have conditions. By the names
-    /// of the large ones, in lower case.
+    /// The semi-joins by which large tables in `given` are filtered with smaller ones that have conditions. By the
+    /// names of the large ones, in lower case.
     pub(super) fn filters_among(&self, query: &Tree, given: &BTreeSet<String>) -> BTreeMap<String, Vec<SemiJoin>> {
         let mut large = self.bytes_read(query, given);
-        large.retain(|_, bytes| *bytes > UNFILTERED_BYTES);
+        large.retain(|_, bytes| *bytes > CHEAP_BYTES);
         let mut filters = BTreeMap::<_, Vec<_>>::new();
         if large.is_empty() {
             return filters;
