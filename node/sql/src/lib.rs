@@ -24,7 +24,7 @@ mod testkit;
 pub mod token;
 mod tree;
 
-pub use bind::{Clock, bind, name, unnamed_expressions};
+pub use bind::{Clock, bind, keep_limits, name, unnamed_expressions};
 pub use check::{CheckError, Columns, StatementInfo, check};
 pub use head::{Change, Explain, HeadError, Insert, ParsedStatement, classify};
 pub use params::{BindError, Params};

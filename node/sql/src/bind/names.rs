@@ -3,7 +3,7 @@
 
 use serde_json::{Value, json};
 
-use super::{from_now, offset, result_name};
+use super::{from_now, limits, offset, result_name};
 use crate::check::StatementInfo;
 use crate::node::{constant, select, statement};
 use crate::tree::{Tree, any_outside_subqueries, nodes, set, text, visit_mut};
@@ -53,6 +53,8 @@ fn visit_unnamed(value: &mut Value, facts: &StatementInfo, visit: &mut impl FnMu
 /// table's.
 fn changes_name(item: &Value, facts: &StatementInfo) -> bool {
     !any_outside_subqueries(item, &|node| text(node, "class") == "STAR")
-        && nodes(item)
-            .any(|node| result_name(node, facts).is_some() || from_now(node).is_some() || offset::has_offset(node))
+        && nodes(item).any(|node| {
+            let is_replaced = result_name(node, facts).is_some() || from_now(node).is_some();
+            is_replaced || offset::has_offset(node) || limits::may_change(node)
+        })
 }

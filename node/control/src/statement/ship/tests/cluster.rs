@@ -10,7 +10,7 @@ use raftduck_engine::{Fault, Scratch};
 use raftduck_model::hash::{KeyValue, key_hash};
 use raftduck_model::meta::Meta;
 use raftduck_model::{Column, ColumnType, Table, TableId};
-use raftduck_sql::{Destination, Shipment, SplitContext, Tree, has_early_subqueries, keys};
+use raftduck_sql::{Destination, Shipment, SplitContext, Tree, has_early_subqueries, keep_limits, keys};
 
 use super::super::{Reduction, reduce};
 use super::has_answers;
@@ -63,6 +63,14 @@ impl Cluster {
             }
             self.plain.execute(&views).unwrap();
         }
+    }
+
+    /// The statement as a gateway runs it, after [`keep_limits`].
+    pub fn with_limits_kept(&self, sql: &str) -> String {
+        let Ok(written) = Tree::parse(&self.scratch.parse(sql).unwrap()) else { return sql.to_owned() };
+        let mut kept = written.clone();
+        keep_limits(&mut kept);
+        if kept == written { sql.to_owned() } else { self.scratch.unparse(&kept.to_json()).unwrap() }
     }
 
     pub fn reduction(&self, sql: &str) -> Reduction {

@@ -171,8 +171,12 @@ fn caught<T>(work: impl FnOnce() -> Result<T, String>) -> Result<T, String> {
     done.unwrap_or_else(|panic| Err(panic.downcast_ref::<String>().map_or("a panic", String::as_str).to_owned()))
 }
 
-fn check(cluster: &Cluster, Statement { sql, is_ordered }: &Statement) -> Result<Outcome, String> {
+fn check(cluster: &Cluster, Statement { sql: written, is_ordered }: &Statement) -> Result<Outcome, String> {
+    let sql = &cluster.with_limits_kept(written);
     let Some(reduction) = cluster.compare_as(sql, &|rows| Rows::of(rows, *is_ordered))? else {
+        if sql != written && cluster.plain.query(written).is_ok() {
+            return Err(format!("{written}\nfails as {sql}: {:?}", cluster.plain.query(sql)));
+        }
         return check_refusal(cluster, sql);
     };
     if reduction.is_by_store {
