@@ -16,6 +16,12 @@ use crate::fault::Fault;
 pub(crate) const WITHOUT_TOMBSTONE: &str =
     " ANTI JOIN store.main.gone AS g ON g.part = _part AND g.idx = _idx AND g.ord = _ord";
 
+/// A condition that is always true, and keeps DuckDB from optimizing each statement twice.
+///
+/// DuckDB plans a statement that reads tables again whenever it runs. When it prepares one, it notices that only after
+/// it has optimized it, unless a function's value may change between runs (`LogicalPrepare::RequireOptimizer`).
+const PLAN_ONCE: &str = "getvariable('') IS NULL";
+
 /// With more ranges of partitions, the condition is a bit mask. Up to 8 ranges were measured, and were faster.
 const MAX_RANGES: usize = 16;
 
@@ -67,7 +73,7 @@ pub(crate) fn create(
     let join = if has_tombstones { WITHOUT_TOMBSTONE } else { "" };
     let from = if present.is_some() {
         let condition = partitions.map_or_else(|| format!("_part < {}", padding::PADDING), partition_filter);
-        format!("FROM store.main.{}{join} WHERE {condition}", table.id.physical_name())
+        format!("FROM store.main.{}{join} WHERE {condition} AND {PLAN_ONCE}", table.id.physical_name())
     } else {
         "WHERE false".to_owned()
     };
