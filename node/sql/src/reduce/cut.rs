@@ -6,6 +6,7 @@
 //! that the statement can need ([`remaining`]).
 
 mod broadcast;
+mod duplicates;
 mod exchange;
 mod inputs;
 mod remaining;
@@ -84,8 +85,9 @@ pub fn cut(mut tree: Tree, known: &SplitContext<'_>, describe: &mut Describe<'_>
     queries(&tree.0, "", &mut left);
     let outermost = left.clone();
     while let Some(at) = left.pop() {
+        let is_set = duplicates::are_ignored(&tree.0, &at);
         let query = tree.0.pointer_mut(&at)?;
-        match splitter.run_on_stores(query) {
+        match splitter.run_on_stores(query, is_set) {
             Ok(rest) => *query = rest,
             // The reasons for inner queries are mostly the same, so they are not reported.
             Err(why) if outermost.contains(&at) => splitter.refused.extend(why),
@@ -139,8 +141,9 @@ struct Needed<'t> {
 }
 
 impl Splitter<'_, '_> {
-    /// Makes the stores run a query, and returns the rest of it, which reads their answers.
-    fn run_on_stores(&mut self, query: &Value) -> Result<Value, Refusal> {
+    /// Makes the stores run a query, and returns the rest of it, which reads their answers. With `is_set`, its reader
+    /// ignores duplicate rows.
+    fn run_on_stores(&mut self, query: &Value, is_set: bool) -> Result<Value, Refusal> {
         // If a query reads a single table and does not group, the stores would send the same rows as for the table
         // alone.
         let is_simple = table_names_in(query).len() < 2 && !groups(query) && !has(query, "WINDOW");
@@ -161,6 +164,11 @@ impl Splitter<'_, '_> {
             return Ok(self.exchange_similar_tables(query).unwrap_or(rest));
         }
         let (given, local_query) = tables_to_send?;
+        let distinct = is_set.then(|| self.without_duplicates(query)).flatten();
+        let query = distinct.as_ref().unwrap_or(query);
+        if self.may_multiply_rows(query, &given) {
+            return Err(Some("it joins tables of similar size, and may have more rows than they do".to_owned()));
+        }
         self.ask(query, &given, &local_query)
     }
 

@@ -20,10 +20,18 @@ pub(super) fn result_names(
     describe: &mut Describe<'_>,
     query: &Value,
 ) -> Option<Vec<String>> {
+    Some(result_columns(table_refs, describe, query)?.into_iter().map(|column| column.name).collect())
+}
+
+/// The same, with their types.
+pub(super) fn result_columns(
+    table_refs: &TableRefs<'_>,
+    describe: &mut Describe<'_>,
+    query: &Value,
+) -> Option<Vec<Column>> {
     let mut alone = statement(query.clone());
     table_refs.for_stores(&mut alone.0, &BTreeMap::new());
-    let columns = describe(&alone, &table_refs.read(query))?;
-    Some(columns.into_iter().map(|column| column.name).collect())
+    describe(&alone, &table_refs.read(query))
 }
 
 /// Whether DuckDB accepts a statement as it is written, whatever types its columns have.

@@ -9,23 +9,38 @@ use serde_json::Value;
 use super::{Refusal, Splitter, read_columns, result_names};
 use crate::node::statement;
 use crate::reduce::eager::{JoinedTables, group_eagerly};
-use crate::reduce::local::{LocalQuery, Placement, check_local, type_of_answer};
+use crate::reduce::local::{LocalQuery, Placement, check_local, groups, type_of_answer};
 use crate::reduce::table_refs::table_names_in;
 use crate::reduce::using::without_using;
-use crate::tree::Tree;
+use crate::tree::{Tree, list, nodes, text};
 
 /// The maximum size of the tables that are sent to every store for one query, estimated from their size on the volumes.
 /// Only the columns that are read count, and only a part of the rows of a table that another one filters.
 const MAX_SENT_BYTES: u64 = 48 << 20;
-/// The size up to which such tables are sent without looking for a cheaper plan.
+/// The size up to which such tables are sent without looking for a filter or an exchange.
 pub(super) const CHEAP_BYTES: u64 = 4 << 20;
+/// The size up to which stores join such tables at once. With larger ones, their own rows are grouped first, or the
+/// tables are sent in place of their join. Measured with TPC-DS, whose queries 4, 11 and 95 are just above it.
+const CHEAP_JOIN_BYTES: u64 = 2 << 20;
 /// Conditions are assumed to leave this fraction of a table's rows: an eighth.
 pub(super) const FILTERED_FRACTION: u64 = 8;
 
 impl Splitter<'_, '_> {
     /// Whether it is cheap to send every store what a query reads from these tables.
     pub(super) fn are_cheap_to_send(&self, query: &Value, given: &BTreeSet<String>) -> bool {
-        self.bytes_read(&statement(query.clone()), given).values().sum::<u64>() <= CHEAP_BYTES
+        self.bytes_read(&statement(query.clone()), given).values().sum::<u64>() <= CHEAP_JOIN_BYTES
+    }
+
+    /// Whether stores would send every row of a join with a table in `given` that is nearly as large as their own. Such
+    /// a join may have many times the rows of its tables, and giving that table costs as much as sending all of them.
+    pub(super) fn may_multiply_rows(&self, query: &Value, given: &BTreeSet<String>) -> bool {
+        let largest = |is_given: bool| {
+            let names = table_names_in(query).into_iter().filter(|name| given.contains(name) == is_given);
+            names.filter_map(|name| self.bytes(&name)).max().unwrap_or(0)
+        };
+        let is_reduced =
+            groups(query) || list(query, "modifiers").iter().any(|one| text(one, "type") != "ORDER_MODIFIER");
+        !is_reduced && largest(true) > largest(false) / 2 && !self.are_cheap_to_send(query, given)
     }
 
     /// Whether the rows that a query needs from these tables are few enough to send them to every store.
@@ -115,7 +130,7 @@ impl Splitter<'_, '_> {
         let sizes: Option<Vec<(u64, &String)>> = all.iter().map(|name| Some((self.bytes(name)?, name))).collect();
         let Some(mut sizes) = sizes.filter(|_| self.known.can_broadcast) else { return Err(Some(why)) };
         sizes.sort_by(|one, other| other.cmp(one));
-        let Some((given, local_query)) = fewest_tables(&sizes, &check) else { return Err(Some(why)) };
+        let Some((given, local_query)) = fewest_tables(query, &sizes, &check) else { return Err(Some(why)) };
         let (small, large): (Vec<_>, Vec<_>) = sizes.iter().partition(|(_, name)| given.contains(*name));
         let sum = |sizes: &[&(u64, &String)]| sizes.iter().map(|(bytes, _)| *bytes).sum::<u64>();
         if sum(&small) > sum(&large) || !self.can_be_sent(query, &given) {
@@ -162,16 +177,16 @@ impl Splitter<'_, '_> {
 /// A small set of tables to send to every store, so that `check` accepts the query. None if no set suffices.
 /// `table_refs` are the names of the table references, beginning with the largest table.
 ///
-/// The search begins with all tables except one: the largest one that does not have to be sent. Then it removes each
-/// table that turns out to be unnecessary.
+/// The search begins with all tables except one: the largest one that does not have to be sent, and its counterparts in
+/// unions. Then it removes each table that turns out to be unnecessary.
 fn fewest_tables(
+    query: &Value,
     table_refs: &[(u64, &String)],
     check: &dyn Fn(&BTreeSet<String>) -> Result<LocalQuery, String>,
 ) -> Option<(BTreeSet<String>, LocalQuery)> {
     let all: BTreeSet<String> = table_refs.iter().map(|(_, name)| String::clone(name)).collect();
     let (mut given, mut local_query) = table_refs.iter().find_map(|(_, largest)| {
-        let mut given = all.clone();
-        given.remove(*largest);
+        let given = &all - &with_counterparts(query, largest, table_refs);
         let local_query = check(&given).ok()?;
         Some((given, local_query))
     })?;
@@ -184,6 +199,21 @@ fn fewest_tables(
         }
     }
     Some((given, local_query))
+}
+
+/// A table reference, and the largest one of each other part of the unions around it. If stores read their own rows in
+/// one part of a union, they have to do so in all parts.
+fn with_counterparts(query: &Value, name: &str, table_refs: &[(u64, &String)]) -> BTreeSet<String> {
+    let mut own = BTreeSet::from([name.to_owned()]);
+    // Outer unions come first, so those within their parts see the counterparts.
+    for union in nodes(query).filter(|node| text(node, "type") == "SET_OPERATION_NODE") {
+        let parts = list(union, "children").iter().map(|part| table_names_in(part).into_iter().collect());
+        let (with, without): (Vec<BTreeSet<String>>, Vec<_>) = parts.partition(|part| !own.is_disjoint(part));
+        for part in without.iter().filter(|_| !with.is_empty()) {
+            own.extend(table_refs.iter().map(|(_, name)| *name).find(|name| part.contains(*name)).cloned());
+        }
+    }
+    own
 }
 
 /// The approximate size of a row with these columns in bytes, relative to others.

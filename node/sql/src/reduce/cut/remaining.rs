@@ -104,10 +104,9 @@ impl Splitter<'_, '_> {
     /// Whether it is worth waiting for a step's rows in order to filter a table by them. All rows of another table of
     /// similar size would exclude few rows.
     fn is_selective(&self, (sent, query): &Step, table: TableId) -> bool {
-        let is_large = sent.table.id != table
-            && self.known.bytes.get(&sent.table.id).is_some_and(|bytes| {
-                *bytes > CHEAP_BYTES && bytes.saturating_mul(SIMILAR_SIZE_FACTOR) > self.bytes_or_most(table)
-            });
+        let is_large = self.known.bytes.get(&sent.table.id).is_some_and(|bytes| {
+            *bytes > CHEAP_BYTES && bytes.saturating_mul(SIMILAR_SIZE_FACTOR) > self.bytes_or_most(table)
+        });
         !is_large || !sent.semi_joins.is_empty() || !has_all_rows(query)
     }
 

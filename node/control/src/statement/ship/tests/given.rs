@@ -71,3 +71,19 @@ fn a_table_that_is_too_large_to_be_given_is_given_if_it_is_filtered() {
         assert_eq!(cluster.compare(&sql), Some(expected), "{sql}");
     }
 }
+
+#[test]
+fn tables_of_similar_size_are_sent_in_place_of_all_rows_of_their_join() {
+    let cluster = cluster(20);
+    let joined = "FROM offer a JOIN offer b USING (seller)";
+    for (sql, expected) in [
+        // Both references read the same rows.
+        (format!("SELECT a.cost, b.cost {joined} ORDER BY ALL"), "offer"),
+        (format!("SELECT a.cost, b.cost {joined} ORDER BY ALL LIMIT 5"), "offer_given, answers"),
+        ("SELECT id, cost FROM sale JOIN offer USING (seller) ORDER BY ALL".to_owned(), "offer_given, answers"),
+    ] {
+        cluster.compare(&sql).unwrap();
+        let names: Vec<String> = cluster.reduction(&sql).tables.into_iter().map(|sent| sent.table.name).collect();
+        assert_eq!(names.join(", "), expected, "{sql}");
+    }
+}

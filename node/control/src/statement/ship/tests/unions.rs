@@ -1,6 +1,7 @@
 //! UNIONs in subqueries, and the column names of subqueries.
 
-use super::joins::{assert_answered_by_stores, assert_same_as_duckdb};
+use super::cluster::Cluster;
+use super::joins::{ROWS, assert_answered_by_stores, assert_same_as_duckdb, assert_tables_sent, bytes, catalog};
 
 #[test]
 fn stores_compute_colocated_unions() {
@@ -12,6 +13,47 @@ fn stores_compute_colocated_unions() {
         "SELECT count(*) FROM (SELECT id FROM item UNION SELECT id FROM orders)",
         "SELECT day, count(*) FROM (FROM item UNION ALL FROM item) i JOIN orders USING (id) GROUP BY day",
     ]);
+}
+
+#[test]
+fn stores_join_their_rows_of_all_parts_of_a_union_with_small_tables() {
+    let of =
+        |parts: &str| format!("SELECT kind, count(*) FROM ({parts}) u(x) JOIN part ON part.part = x GROUP BY kind");
+    let (items, orders) = ("SELECT part FROM item", "SELECT customer FROM orders");
+    let named = "SELECT country FROM orders JOIN customer USING (customer)";
+    assert_tables_sent(&[
+        (&of(&format!("{items} UNION ALL {orders}")), "part_given, answers"),
+        (&of(&format!("({orders} UNION ALL {items}) UNION ALL ({items} UNION ALL {orders})")), "part_given, answers"),
+        (&of(&format!("{items} UNION ALL {named}")), "customer_given, part_given, answers"),
+        // Each store would return the constant, and equal rows may be on different stores.
+        (&of(&format!("{items} UNION ALL SELECT 3")), "part, item"),
+        (&of(&format!("{items} UNION {orders}")), "part, orders, item"),
+    ]);
+}
+
+#[test]
+fn stores_send_no_duplicates_if_these_are_ignored() {
+    let cluster = Cluster::of(catalog(), &bytes());
+    cluster.fill(ROWS);
+    let joined = "FROM orders JOIN item USING (id)";
+    for (query, is_distinct) in [
+        (format!("SELECT part {joined} INTERSECT SELECT part FROM part"), true),
+        (format!("SELECT part FROM part WHERE part < 9 UNION SELECT part {joined}"), true),
+        (format!("SELECT part {joined} EXCEPT SELECT part FROM part"), true),
+        (format!("SELECT part FROM part WHERE part NOT IN (SELECT part {joined}) OR kind = 'p1'"), true),
+        (format!("SELECT part {joined} EXCEPT ALL SELECT part FROM part"), false),
+        (format!("SELECT part {joined} UNION ALL SELECT part FROM part"), false),
+        (format!("(SELECT part {joined} ORDER BY 1 LIMIT 50) INTERSECT SELECT part FROM part"), false),
+        // These equal values have different texts.
+        (format!("SELECT weight {joined} UNION SELECT kind FROM part"), false),
+        (format!("SELECT span {joined} UNION SELECT kind FROM part"), false),
+    ] {
+        let sql = format!("FROM ({query}) ORDER BY ALL");
+        assert_eq!(cluster.compare(&sql), Some(true), "{sql}");
+        let tables = cluster.reduction(&sql).tables;
+        let mut queries = tables.iter().filter(|sent| sent.table.name == "answers").flat_map(|sent| &sent.query);
+        assert_eq!(queries.next().map(|query| query.contains("DISTINCT")), Some(is_distinct), "{sql}");
+    }
 }
 
 #[test]
