@@ -18,7 +18,6 @@ use parquet::arrow::ArrowWriter;
 use raftduck_wire::http::LOCAL_TOKEN;
 use rustix::process::{Pid, Signal, kill_process};
 
-#[path = "cli/statements.rs"]
 mod statements;
 
 fn command(args: &[&str]) -> Command {
