@@ -10,7 +10,9 @@ use super::rows::{Position, RowReferences};
 use crate::bind::is_clock;
 use crate::check::{CheckError, Columns, StatementInfo};
 use crate::functions::{self, Rule};
-use crate::tree::{defines_alias, is_select_star, list, names_arguments, offset, text, texts, with_clauses};
+use crate::tree::{
+    defines_alias, is_select_star, is_unmodified_star, list, names_arguments, offset, text, texts, with_clauses,
+};
 
 mod from;
 mod growth;
@@ -217,6 +219,10 @@ impl<'a> Walk<'a> {
             }
             "EXPRESSION_LIST" => return self.rows_of_values(node),
             "SUBQUERY" | "EMPTY" => {}
+            // The star of `ORDER BY ALL` stands for the result's columns.
+            "ORDER_MODIFIER" if matches!(list(node, "orders"), [by] if is_unmodified_star(&by["expression"])) => {
+                return Ok(());
+            }
             "ORDER_MODIFIER" | "LIMIT_MODIFIER" | "LIMIT_PERCENT_MODIFIER" | "DISTINCT_MODIFIER" => {}
             "ORDER_DEFAULT" | "ASCENDING" | "DESCENDING" => {}
             "DELETE_QUERY_NODE" | "INSERT_QUERY_NODE" | "UPDATE_QUERY_NODE" | "MERGE_QUERY_NODE"

@@ -1,6 +1,8 @@
 -- what a store may run
 SELECT a, count(*) AS n FROM t WHERE b = $1 AND a > 5 GROUP BY a ORDER BY n LIMIT 3
 SELECT count(*) FROM t
+SELECT a FROM t ORDER BY ALL
+SELECT a FROM t ORDER BY COLUMNS('b|k')
 SELECT * FROM t
 SELECT t.b FROM main.t
 SELECT t FROM t
