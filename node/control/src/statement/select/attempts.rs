@@ -56,7 +56,7 @@ impl<'a> Attempts<'a> {
         match &self.reduction_error {
             // The statement's own conditions may be what ended the store.
             _ if is_quarantined => Ok(plan),
-            Some(why) => Ok(unreduced(plan, why.to_string())),
+            Some(why) => Ok(unreduced(plan, first_line(why))),
             None => self.work.reduced(query, &view.meta, plan, self.means).await,
         }
     }
@@ -69,7 +69,7 @@ impl<'a> Attempts<'a> {
             && !matches!(why, StatementError::Resources(_))
             && is_for_all(asked)
         {
-            let reduction = Reduction::none(tables.clone(), all_read_replicated(from), Some(why.to_string()));
+            let reduction = Reduction::none(tables.clone(), all_read_replicated(from), Some(first_line(why)));
             let key = self.work.reduction_key(query);
             statements.reductions.put(&key, view.meta.catalog_version, Arc::new(reduction));
         }
@@ -147,6 +147,11 @@ impl<'a> Attempts<'a> {
 fn unreduced(plan: Plan, why: String) -> Plan {
     let Plan::Ship { tables, from, reason, missing, .. } = plan else { return plan };
     Plan::Ship { tables, from, statement: None, reason, refused: vec![why], missing }
+}
+
+/// The first line of an error, for EXPLAIN. DuckDB's internal errors continue with a stack trace.
+fn first_line(error: &StatementError) -> String {
+    error.to_string().lines().next().unwrap_or_default().to_owned()
 }
 
 /// Whether the plan sends rows to such a destination.
