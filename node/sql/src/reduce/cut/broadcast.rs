@@ -31,16 +31,17 @@ impl Splitter<'_, '_> {
         self.bytes_read(&statement(query.clone()), given).values().sum::<u64>() <= CHEAP_JOIN_BYTES
     }
 
-    /// Whether stores would send every row of a join with a table in `given` that is nearly as large as their own. Such
-    /// a join may have many times the rows of its tables, and giving that table costs as much as sending all of them.
+    /// Whether stores would send every row of a join that reads nearly as much from the tables in `given` as from their
+    /// own. Such a join may have many times the rows of its tables, and giving some costs as much as sending all.
     pub(super) fn may_multiply_rows(&self, query: &Value, given: &BTreeSet<String>) -> bool {
-        let largest = |is_given: bool| {
-            let names = table_names_in(query).into_iter().filter(|name| given.contains(name) == is_given);
-            names.filter_map(|name| self.bytes(&name)).max().unwrap_or(0)
-        };
-        let is_reduced =
-            groups(query) || list(query, "modifiers").iter().any(|one| text(one, "type") != "ORDER_MODIFIER");
-        !is_reduced && largest(true) > largest(false) / 2 && !self.are_cheap_to_send(query, given)
+        let is_reduced = list(query, "modifiers").iter().any(|one| text(one, "type") != "ORDER_MODIFIER");
+        if is_reduced || groups(query) || given.is_empty() {
+            return false;
+        }
+        let read = self.bytes_read(&statement(query.clone()), &table_names_in(query).into_iter().collect());
+        let given_bytes: u64 = given.iter().filter_map(|name| read.get(name)).sum();
+        let own_bytes = read.values().sum::<u64>() - given_bytes;
+        given_bytes > CHEAP_JOIN_BYTES.max(own_bytes / 2)
     }
 
     /// Whether the rows that a query needs from these tables are few enough to send them to every store.

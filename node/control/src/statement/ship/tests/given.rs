@@ -80,6 +80,8 @@ fn tables_of_similar_size_are_sent_in_place_of_all_rows_of_their_join() {
         // Both references read the same rows.
         (format!("SELECT a.cost, b.cost {joined} ORDER BY ALL"), "offer"),
         (format!("SELECT a.cost, b.cost {joined} ORDER BY ALL LIMIT 5"), "offer_given, answers"),
+        // Little is read of the table that is given.
+        ("SELECT o.* FROM offer o JOIN part p ON p.brand = o.seller ORDER BY ALL".to_owned(), "part_given, answers"),
         ("SELECT id, cost FROM sale JOIN offer USING (seller) ORDER BY ALL".to_owned(), "offer_given, answers"),
     ] {
         cluster.compare(&sql).unwrap();
