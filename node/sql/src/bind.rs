@@ -8,16 +8,13 @@ use crate::params::{BindError, Literal, Params};
 use crate::tree::{Tree, column_name, list, nodes, set, text};
 
 mod clock;
-mod limits;
 mod names;
 mod offset;
 
 pub use clock::Clock;
-pub use limits::keep_limits;
 pub use names::{name, unnamed_expressions};
 
-/// Replaces the statement's parameters with `params`, and `now()` and similar functions with `clock`. Also calls
-/// [`keep_limits`].
+/// Replaces the statement's parameters with `params`, and `now()` and similar functions with `clock`.
 pub fn bind(tree: &mut Tree, facts: &StatementInfo, clock: Clock, params: &Params) -> Result<(), BindError> {
     if let Some(name) = facts.parameters.iter().find(|name| !params.0.contains_key(*name)) {
         return Err(BindError::Missing(name.clone()));
@@ -28,7 +25,6 @@ pub fn bind(tree: &mut Tree, facts: &StatementInfo, clock: Clock, params: &Param
     let converts_time_zone = nodes(&tree.0).any(converts_time_zone);
     Binder { facts, clock, params, converts_time_zone }.value(&mut tree.0, converts_time_zone);
     offset::to_utc(&mut tree.0, facts)?;
-    keep_limits(tree);
     for statement in tree.0.get_mut("statements").and_then(Value::as_array_mut).into_iter().flatten() {
         set(statement, "named_param_map", json!([]));
     }

@@ -5,7 +5,7 @@
 //! 2. The caller has DuckDB parse a SELECT (`json_serialize_sql`) and passes the syntax tree to [`check::check`]. That
 //!    returns what the statement reads and where it may run, or refuses it.
 //! 3. [`bind::bind`] replaces parameters and the current time with constants. The caller turns the tree back into text
-//!    (`json_deserialize_sql`). Only that text is run, never the user's.
+//!    (`json_deserialize_sql`). Only that text is run, never the user's. The same holds if [`keep_limits`] changes it.
 //! 4. [`plan::plan`] decides where the statement runs.
 //! 5. If stores have to send rows, [`reduce`] finds out which work they can do first, so that they send fewer rows.
 
@@ -13,6 +13,7 @@ mod bind;
 mod check;
 mod functions;
 pub mod head;
+mod limits;
 mod node;
 mod params;
 mod pivot;
@@ -24,9 +25,10 @@ mod testkit;
 pub mod token;
 mod tree;
 
-pub use bind::{Clock, bind, keep_limits, name, unnamed_expressions};
+pub use bind::{Clock, bind, name, unnamed_expressions};
 pub use check::{CheckError, Columns, StatementInfo, check};
 pub use head::{Change, Explain, HeadError, Insert, ParsedStatement, classify};
+pub use limits::keep_limits;
 pub use params::{BindError, Params};
 pub use pivot::{MissingPivotValues, unlisted};
 pub use plan::{

@@ -10,7 +10,9 @@ use raftduck_engine::Scratch;
 use raftduck_model::Table;
 use raftduck_model::meta::Meta;
 use raftduck_sql::token::{shape, without_comments};
-use raftduck_sql::{Clock, StatementInfo, Tree, bind, check, has_early_subqueries, keys, name, unnamed_expressions};
+use raftduck_sql::{
+    Clock, StatementInfo, Tree, bind, check, has_early_subqueries, keep_limits, keys, name, unnamed_expressions,
+};
 
 use super::cache::MemorySize;
 use super::{Execution, StatementError, system_tables};
@@ -30,6 +32,8 @@ pub(super) struct Parsed {
     facts: StatementInfo,
     /// The query's tree, if something in it has to be bound for each run.
     tree: Option<String>,
+    /// Otherwise, the text to run in place of the user's, if [`keep_limits`] has changed it.
+    text: Option<String>,
     /// Whether the query can be planned, with any parameters.
     planned: AtomicBool,
 }
@@ -38,7 +42,7 @@ impl MemorySize for Parsed {
     fn bytes(&self) -> usize {
         // The names in the facts also occur in the text or in the catalog, so this size is enough.
         let facts = format!("{:?}", self.facts).len();
-        self.tree.as_ref().map_or(0, String::len) + facts
+        self.tree.iter().chain(&self.text).map(String::len).sum::<usize>() + facts
     }
 }
 
@@ -110,7 +114,7 @@ impl Execution<'_> {
             None => {
                 // There is nothing to bind, but this reports unused parameters as an error.
                 bind(&mut Tree::parse(EMPTY)?, &facts, asked.clock, &asked.params)?;
-                text.to_owned()
+                parsed.text.clone().unwrap_or_else(|| text.to_owned())
             }
             Some(json) => {
                 let (bound_facts, params, clock) = (facts.clone(), asked.params.clone(), asked.clock);
@@ -128,7 +132,8 @@ impl Execution<'_> {
         // With `led_by`, the catalog has only some of the partitions that the keys are spread over.
         facts.keys = facts.keys.filter(|_| asked.led_by.is_none());
         if !facts.tables.is_empty() && !parsed.planned.load(Ordering::Relaxed) {
-            self.try_plan(&sql, &facts, catalog).await?;
+            // Errors quote the text, so the user's is planned if only its limits differ.
+            self.try_plan(if parsed.text.is_some() { text } else { &sql }, &facts, catalog).await?;
             // With other parameters, the query may have another shape.
             parsed.planned.store(parsed.facts.parameters.is_empty(), Ordering::Relaxed);
         }
@@ -185,6 +190,7 @@ fn parse(scratch: &Scratch, sql: &str, catalog: &Meta) -> Result<Parsed, Stateme
     if let Some(select) = unnamed_expressions(&tree, &facts) {
         name(&mut tree, &facts, &scratch.unparse(&select.to_json())?);
     }
+    let has_new_limits = keep_limits(&mut tree);
     let mut bound = tree.clone();
     let is_bound = if facts.parameters.is_empty() {
         bind(&mut bound, &facts, clock(), &raftduck_sql::Params::default())?;
@@ -201,7 +207,8 @@ fn parse(scratch: &Scratch, sql: &str, catalog: &Meta) -> Result<Parsed, Stateme
         // Queries with longer or shorter comments use the same tree. Errors would have wrong positions there.
         tree.forget_positions();
     }
-    Ok(Parsed { facts, tree: needs_tree.then(|| tree.to_json()), planned: AtomicBool::new(false) })
+    let text = (has_new_limits && !needs_tree).then(|| scratch.unparse(&tree.to_json())).transpose()?;
+    Ok(Parsed { facts, tree: needs_tree.then(|| tree.to_json()), text, planned: AtomicBool::new(false) })
 }
 
 /// Whether a tree is small enough to search it for the rows that the statement needs. `bytes` is the size of its JSON.

@@ -1,10 +1,11 @@
-//! Names result columns. DuckDB names them after the text of their expressions. If a constant will be inserted into an
-//! expression, the column gets its original name first.
+//! Names result columns. DuckDB names them after the text of their expressions. If a constant or an OFFSET will be
+//! inserted into an expression, the column gets its original name first.
 
 use serde_json::{Value, json};
 
-use super::{from_now, limits, offset, result_name};
+use super::{from_now, offset, result_name};
 use crate::check::StatementInfo;
+use crate::limits;
 use crate::node::{constant, select, statement};
 use crate::tree::{Tree, any_outside_subqueries, nodes, set, text, visit_mut};
 

@@ -34,6 +34,7 @@ use super::states::without_states;
 use super::table_refs::{TableRefs, clause_names_in, rename, table_names_in};
 use super::whole::whole;
 use crate::check::check;
+use crate::limits::{keep_limits, remove_zero_offsets};
 use crate::node::{conjunction, constant, reference, select, statement, table};
 use crate::params::Params;
 use crate::plan::{Destination, Shipment, as_sent};
@@ -73,6 +74,7 @@ pub fn cut(mut tree: Tree, known: &SplitContext<'_>, describe: &mut Describe<'_>
     if !clause_names_in(&tree.0).is_empty() && !names::is_accepted(&tree, known.catalog, describe) {
         return None;
     }
+    remove_zero_offsets(&mut tree);
     inline(&mut tree.0);
     set_order::order_by_number(&mut tree.0);
     unused_order::remove_unused_orders(&mut tree.0);
@@ -97,7 +99,10 @@ pub fn cut(mut tree: Tree, known: &SplitContext<'_>, describe: &mut Describe<'_>
         fields.for_each(|(name, value)| queries(value, &format!("{at}/{name}"), &mut left));
     }
     splitter.exchange_large_tables(&mut tree);
-    let statement = splitter.ship_rest(tree)?;
+    let mut statement = splitter.ship_rest(tree)?;
+    for tree in splitter.steps.iter_mut().map(|(_, query)| query).chain([&mut statement]) {
+        keep_limits(tree);
+    }
     Some(Cut { steps: splitter.steps, statement, refused: splitter.refused })
 }
 

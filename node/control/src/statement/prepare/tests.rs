@@ -137,9 +137,7 @@ fn statements_of_unbounded_cost_run_in_a_process() {
 fn a_column_keeps_its_name_if_its_subquery_gets_an_offset() {
     let (scratch, catalog) = (Scratch::open().unwrap(), testkit::view(&[]).meta);
     let parsed = parse(&scratch, "SELECT EXISTS (SELECT 1 FROM t GROUP BY CUBE (k))", &catalog).unwrap();
-    let mut tree = Tree::parse(parsed.tree.as_deref().unwrap()).unwrap();
-    bind(&mut tree, &parsed.facts, clock(), &Params::default()).unwrap();
-    let sql = scratch.unparse(&tree.to_json()).unwrap();
+    let sql = parsed.text.unwrap();
     let (expression, name) = sql.split_once(" AS ").unwrap();
     assert!(expression.contains("OFFSET 0") && name.starts_with("\"EXISTS(") && !name.contains("OFFSET"), "{sql}");
 }

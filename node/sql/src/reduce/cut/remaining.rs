@@ -21,8 +21,8 @@ pub(super) const SIMILAR_SIZE_FACTOR: u64 = 16;
 const SMALL_BYTES: u64 = 2 << 20;
 
 impl Splitter<'_, '_> {
-    /// Adds steps that send what the statement reads from the remaining tables. Returns the statement that runs on these
-    /// rows.
+    /// Adds steps that send what the statement reads from the remaining tables. Returns the statement that runs on
+    /// these rows.
     pub(super) fn ship_rest(&mut self, tree: Tree) -> Option<Tree> {
         let (steps, rest) = self.remaining_steps(tree)?;
         self.steps.extend(steps);

@@ -67,10 +67,8 @@ impl Cluster {
 
     /// The statement as a gateway runs it, after [`keep_limits`].
     pub fn with_limits_kept(&self, sql: &str) -> String {
-        let Ok(written) = Tree::parse(&self.scratch.parse(sql).unwrap()) else { return sql.to_owned() };
-        let mut kept = written.clone();
-        keep_limits(&mut kept);
-        if kept == written { sql.to_owned() } else { self.scratch.unparse(&kept.to_json()).unwrap() }
+        let Ok(mut tree) = Tree::parse(&self.scratch.parse(sql).unwrap()) else { return sql.to_owned() };
+        if keep_limits(&mut tree) { self.scratch.unparse(&tree.to_json()).unwrap() } else { sql.to_owned() }
     }
 
     pub fn reduction(&self, sql: &str) -> Reduction {
