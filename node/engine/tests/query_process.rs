@@ -234,7 +234,8 @@ async fn tables_and_sorts_beyond_the_memory_are_spilled() {
         }
         rows_of(process.run().await?).await
     };
-    assert!(matches!(ask(None).await, Err(ProcessError::Killed(_))));
+    let unspilled = ask(None).await;
+    assert!(matches!(unspilled, Err(ProcessError::Killed(_))), "{unspilled:?}");
     // A folder that is full counts as memory too.
     let full = ask(Some(SpillFolder::create(path.clone(), 1 << 20).unwrap())).await;
     assert!(matches!(full, Err(ProcessError::Killed(_))), "{full:?}");

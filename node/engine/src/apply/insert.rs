@@ -59,18 +59,12 @@ pub(crate) fn register(connection: &Connection) -> Result<(), Fault> {
 /// [`Fault::Statement`] only if the rows cannot be converted. If DuckDB refuses them, this store's file is not as its
 /// catalog says, and another replica would accept them.
 pub(crate) fn append(connection: &Connection, table: &str, batch: &RecordBatch) -> Result<(), Fault> {
-    append_all(connection, &format!("store.main.{table}"), std::slice::from_ref(batch))
-}
-
-/// The same for batches of one schema, and any table. `table` is its name as a statement has it.
-pub(crate) fn append_all(connection: &Connection, table: &str, batches: &[RecordBatch]) -> Result<(), Fault> {
-    let pieces = batches.iter().map(appendable::pieces).collect::<Result<Vec<_>, _>>()?.concat();
-    if pieces.is_empty() {
+    if batch.num_rows() == 0 {
         return Ok(());
     }
-    let rows = Arc::new(Rows { pieces, fault: OnceLock::new() });
+    let rows = Arc::new(Rows { pieces: appendable::pieces(batch)?, fault: OnceLock::new() });
     OFFERED.set(Some(Arc::clone(&rows)));
-    let inserted = connection.execute_batch(&format!("INSERT INTO {table} FROM {FUNCTION}()"));
+    let inserted = connection.execute_batch(&format!("INSERT INTO store.main.{table} FROM {FUNCTION}()"));
     OFFERED.set(None);
     inserted.map_err(|error| match (rows.fault.get(), Fault::from(error)) {
         (Some(fault), _) => fault.clone(),

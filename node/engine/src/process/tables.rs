@@ -149,7 +149,7 @@ impl<'a> StatementTables<'a> {
         }
         self.connection.execute_batch("BEGIN TRANSACTION")?;
         for IncomingTable { table, rows, .. } in tables.iter().filter(|incoming| !incoming.rows.is_empty()) {
-            given::append(self.connection, table, rows)?;
+            given::append(self.connection, table, None, rows)?;
         }
         Ok(LoadedRows::InTransaction)
     }
@@ -165,7 +165,7 @@ impl<'a> StatementTables<'a> {
         if self.whole_blocks.is_none() && is_narrow && incoming.appended_bytes >= MIN_BLOCK_TABLE_BYTES {
             self.whole_blocks = Some(WholeBlocks::begin(self.connection)?);
         }
-        given::append(self.connection, &incoming.table, &rows)
+        given::append(self.connection, &incoming.table, None, &rows)
     }
 
     /// Creates a table, unless one with the same definition was kept.

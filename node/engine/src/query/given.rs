@@ -5,12 +5,9 @@ use duckdb::Connection;
 use raftduck_model::Table;
 use raftduck_rows::{arrow_schema, batch};
 
-use crate::apply::insert;
+use crate::apply::appendable;
 use crate::fault::Fault;
 use crate::query::view::{definition, quoted};
-
-/// Rows are inserted once this many bytes are unpacked. DuckDB plans each insert, and does not count this memory.
-const UNPACKED_BYTES: usize = 1 << 20;
 
 /// A table that is sent with a query.
 #[derive(Clone, Debug, PartialEq)]
@@ -44,7 +41,7 @@ pub(crate) fn create(
             let beyond = || Fault::Memory(format!("the tables that come with it take more than {most_bytes} bytes"));
             left = left.checked_sub(bytes as u64).ok_or_else(beyond)?;
         }
-        append(connection, table, rows)?;
+        append(connection, table, Some("temp"), rows)?;
     }
     connection.execute_batch("COMMIT")?;
     Ok(most_bytes - left)
@@ -59,18 +56,23 @@ pub(crate) fn drop_all(connection: &Connection, given: &[QueryTable]) -> Result<
     Ok(connection.execute_batch(&drops.join("; "))?)
 }
 
-/// Appends rows to the table of this name that the connection's statements see.
-pub(crate) fn append(connection: &Connection, table: &Table, rows: &[Bytes]) -> Result<(), Fault> {
-    let (schema, name) = (arrow_schema::of_answer(table), quoted(&table.name));
-    let (mut batches, mut bytes) = (Vec::new(), 0);
+/// Appends rows to a table of `database`, or of the connection's default database.
+pub(crate) fn append(
+    connection: &Connection,
+    table: &Table,
+    database: Option<&str>,
+    rows: &[Bytes],
+) -> Result<(), Fault> {
+    let schema = arrow_schema::of_answer(table);
+    let mut appender = match database {
+        Some(database) => connection.appender_to_catalog_and_db(&table.name, database, "main")?,
+        None => connection.appender(&table.name)?,
+    };
     for rows in rows {
         let rows = batch::decode(rows.clone(), &schema).map_err(|error| Fault::Storage(error.to_string()))?;
-        bytes += batch::held_bytes(&rows);
-        batches.push(rows);
-        if bytes >= UNPACKED_BYTES {
-            insert::append_all(connection, &name, &std::mem::take(&mut batches))?;
-            bytes = 0;
+        for piece in appendable::pieces(&rows).map_err(|error| Fault::Storage(error.to_string()))? {
+            appender.append_record_batch(piece)?;
         }
     }
-    insert::append_all(connection, &name, &batches)
+    Ok(appender.flush()?)
 }
