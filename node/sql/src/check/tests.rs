@@ -30,6 +30,7 @@ fn a_store_may_run_these_and_they_read_these_columns() {
         ("SELECT a, count(*) AS n FROM t WHERE b = $1 AND a > 5 GROUP BY a ORDER BY n LIMIT 3", "store t(a,b)"),
         ("SELECT count(*) FROM t", "store t()"),
         ("SELECT a FROM t ORDER BY ALL", "store t(a)"),
+        ("SELECT first(a ORDER BY COLUMNS(*)) FROM t", "store t(*)"),
         ("SELECT a FROM t ORDER BY COLUMNS('b|k')", "store t(*)"),
         ("SELECT * FROM t", "store t(*)"),
         ("SELECT t.b FROM main.t", "store t(b)"),

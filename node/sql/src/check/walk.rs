@@ -219,8 +219,10 @@ impl<'a> Walk<'a> {
             }
             "EXPRESSION_LIST" => return self.rows_of_values(node),
             "SUBQUERY" | "EMPTY" => {}
-            // The star of `ORDER BY ALL` stands for the result's columns.
-            "ORDER_MODIFIER" if matches!(list(node, "orders"), [by] if is_unmodified_star(&by["expression"])) => {
+            // The star of `ORDER BY ALL` stands for the result's columns. Within an aggregate, it is the tables'.
+            "ORDER_MODIFIER"
+                if self.depth == 0 && matches!(list(node, "orders"), [by] if is_unmodified_star(&by["expression"])) =>
+            {
                 return Ok(());
             }
             "ORDER_MODIFIER" | "LIMIT_MODIFIER" | "LIMIT_PERCENT_MODIFIER" | "DISTINCT_MODIFIER" => {}
