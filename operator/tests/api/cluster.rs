@@ -89,6 +89,12 @@ impl Cluster {
         cluster
     }
 
+    /// Applies another resource in this namespace, which this cluster's operator reconciles too. An operator of its own
+    /// would watch the same namespace without a Lease, and the two would overwrite each other's status.
+    pub async fn neighbour(&self, name: &str, number: u8, spec: Value) -> Self {
+        Self::scripted(self.client.clone(), &self.namespace, name, number, self.port, spec).await
+    }
+
     /// Applies a resource without starting an operator. Its stores listen at `port`, or at any free port if that is 0.
     pub async fn scripted(client: Client, namespace: &str, name: &str, number: u8, port: u16, spec: Value) -> Self {
         let stores = Arc::new(Mutex::new(Stores::new()));

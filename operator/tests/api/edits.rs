@@ -105,17 +105,16 @@ async fn somebody_elses_object_of_a_childs_name_is_left_alone() {
 #[ignore = "needs an API server: tests/e2e/run --api"]
 async fn two_clusters_of_one_namespace_know_nothing_of_each_other() {
     let (client, namespace) = namespace("two").await;
-    let one = Cluster::start(client.clone(), &namespace, "a", 5, spec(3)).await;
+    let one = Cluster::start(client, &namespace, "a", 5, spec(3)).await;
     one.wait_until_settled().await;
-    // This name equals the name of the first cluster's StatefulSet. The first cluster's operator reconciles both.
-    let stores = one.stores.lock().meta.clone();
-    let other = Cluster::start(client, &namespace, "a-workers", 6, spec(3)).await;
-    until("the other has its own StatefulSet", async || {
-        other.api::<StatefulSet>().get_opt("a-workers-workers").await.unwrap()
-    })
-    .await;
+    // This name equals the name of the first cluster's StatefulSet.
+    let other = one.neighbour("a-workers", 6, spec(3)).await;
+    other.wait_until_settled().await;
+    let (stores, before) = (one.stores.lock().meta.clone(), one.pods().await);
     one.scale(4).await.unwrap();
     one.wait_until_settled().await;
+    other.wait_until_settled().await;
+    assert!(one.pods().await.is_superset(&before), "a pod was replaced");
     assert_eq!(one.stores.lock().meta.cluster, stores.cluster);
     let pods = one.api::<Pod>().list(&ListParams::default().labels("app.kubernetes.io/instance=a")).await.unwrap();
     assert!(pods.items.iter().filter(|pod| pod.name_any().starts_with("a-workers-")).count() == 4);
