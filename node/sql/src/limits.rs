@@ -8,9 +8,9 @@
 
 use std::collections::BTreeSet;
 
-use serde_json::{Value, json};
+use serde_json::Value;
 
-use crate::node::integer;
+use crate::node::{self, integer};
 use crate::tree::{Tree, list, nodes, number, set, text, visit_mut};
 
 /// Adds `OFFSET 0` to each LIMIT and each EXISTS that DuckDB could get wrong. Returns whether there was one.
@@ -96,7 +96,6 @@ fn add_offset(query: &mut Value) {
     let Some(modifiers) = query.get_mut("modifiers").and_then(Value::as_array_mut) else { return };
     match modifiers.iter_mut().find(|modifier| is_limit(modifier)) {
         Some(limit) => set(limit, "offset", integer(0)),
-        None => modifiers
-            .push(json!({"type": "LIMIT_MODIFIER", "limit": null, "offset": integer(0), "limit_type": "ROW_COUNT"})),
+        None => modifiers.push(node::limit(None, Some(0))),
     }
 }

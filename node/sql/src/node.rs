@@ -14,6 +14,17 @@ pub(crate) fn select(items: Vec<Value>, from: Value, parts: impl IntoIterator<It
     with(with(query, [("select_list", items.into()), ("from_table", from)]), parts)
 }
 
+/// The modifier DISTINCT of a query.
+pub(crate) fn distinct() -> Value {
+    json!({"type": "DISTINCT_MODIFIER", "distinct_on_targets": []})
+}
+
+/// The modifier `LIMIT rows OFFSET offset` of a query.
+pub(crate) fn limit(rows: Option<usize>, offset: Option<usize>) -> Value {
+    let (rows, offset) = (rows.map(integer), offset.map(integer));
+    json!({"type": "LIMIT_MODIFIER", "limit": rows, "offset": offset, "limit_type": "ROW_COUNT"})
+}
+
 /// A statement that consists of a query.
 pub(crate) fn statement(query: Value) -> Tree {
     let statement = with(json!({"named_param_map": []}), [("node", query)]);

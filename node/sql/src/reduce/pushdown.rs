@@ -11,7 +11,7 @@ use std::borrow::Cow;
 
 use raftduck_model::ColumnType;
 use raftduck_model::table::{Column, Table};
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::inline::is_repeatable;
 use super::local::groups;
@@ -19,7 +19,7 @@ use super::merge::is_plain;
 use super::source::TableQuery;
 use super::top_per_group::first_rows;
 use super::values::{are_interchangeable, may_fail};
-use crate::node::{cast, conjunction, constant, integer, operator, reference, select, statement};
+use crate::node::{self, cast, conjunction, constant, operator, reference, select, statement};
 use crate::tree::{Tree, field, has, index_of_alias, keeps_names, list, may_mean_later_column, number, text, with};
 
 /// Returns the type of a subquery's result, if the stores that check the surrounding condition can run the subquery
@@ -63,7 +63,7 @@ impl<'a> Pushdown<'a> {
         }
         let is_set = source.is_set && makes_each(&source) && list(source.query, "modifiers").is_empty();
         let (modifiers, qualify) = if is_set && is_repeatable(source.query) {
-            (vec![json!({"type": "DISTINCT_MODIFIER", "distinct_on_targets": []})], None)
+            (vec![node::distinct()], None)
         } else if done.len() == source.conditions.len() {
             (modifiers(&source), first_rows(&tree.0, &source))
         } else {
@@ -237,7 +237,7 @@ pub(super) fn first(limit: &Value) -> Option<Value> {
 /// None if there are more rows than fit into a BIGINT, as which DuckDB counts them.
 fn limit_of(rows: usize) -> Option<Value> {
     i64::try_from(rows).ok()?;
-    Some(json!({"type": "LIMIT_MODIFIER", "limit": integer(rows), "offset": null, "limit_type": "ROW_COUNT"}))
+    Some(node::limit(Some(rows), None))
 }
 
 impl Tree {

@@ -1,8 +1,9 @@
 //! Leaves out duplicate rows of a query whose reader ignores them, so that stores do not send them.
 
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::Splitter;
+use crate::node::distinct;
 use crate::reduce::local::groups;
 use crate::reduce::names::result_columns;
 use crate::reduce::values::are_interchangeable;
@@ -25,8 +26,7 @@ impl Splitter<'_, '_> {
             return None;
         }
         let columns = result_columns(&self.table_refs, self.describe, query)?;
-        let distinct = json!([{"type": "DISTINCT_MODIFIER", "distinct_on_targets": []}]);
         let may_merge = columns.iter().all(|column| are_interchangeable(&column.kind));
-        may_merge.then(|| with(query.clone(), [("modifiers", distinct)]))
+        may_merge.then(|| with(query.clone(), [("modifiers", vec![distinct()].into())]))
     }
 }
