@@ -14,6 +14,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+mod arrow_view;
+mod checked;
 mod child;
 mod confine;
 mod parent;
@@ -34,7 +36,7 @@ use crate::spill::SpillFolder;
 use crate::system_memory::kernel_bytes;
 use raftduck_rows::batch;
 
-const VERSION: u32 = 6;
+const VERSION: u32 = 7;
 /// The longest frame: a batch, and the number of its table.
 const FRAME_BYTES: usize = batch::UNPACKED_BYTES + parent::TABLE_NUMBER_BYTES;
 
@@ -135,12 +137,13 @@ mod request_tag {
 /// The tags of frames from the child to the parent.
 mod response_tag {
     pub const SCHEMA: u8 = 1;
+    /// Rows of the result, or the response to KEYS, which has no bytes if there are too many.
     pub const ROWS: u8 = 2;
     pub const END: u8 = 3;
     pub const STATEMENT: u8 = 4;
     pub const MEMORY: u8 = 5;
     pub const BROKEN: u8 = 6;
-    /// A response as JSON: a scratch's, or the one to KEYS.
+    /// A scratch's response, as JSON.
     pub const JSON: u8 = 7;
     /// The child is ready for the next statement, or for a scratch's first request.
     pub const READY: u8 = 8;

@@ -6,7 +6,6 @@
 pub(crate) mod allocation_limit;
 pub(crate) mod arrow_result;
 pub(crate) mod begin;
-pub(crate) mod checked;
 pub(crate) mod coalesce;
 pub(crate) mod crowd;
 pub(crate) mod fair_queue;
@@ -214,7 +213,7 @@ impl Drop for EndOnDrop<'_> {
 /// learns that before the connection is closed, which can take long.
 fn answer(session: QuerySession, spec: &QuerySpec, output: &ResultSender) -> Option<QuerySession> {
     let ran = |connection: &Connection| {
-        let checked = if spec.is_one_select { Ok(()) } else { view::check_one_select(connection, &spec.sql) };
+        let checked = if spec.is_one_select { Ok(()) } else { view::check_one_select(connection, &spec.sql).map(drop) };
         checked.and_then(|()| run(connection, spec, output)).map_err(|error| {
             // DuckDB may report an interrupt as any error of the operation that it interrupted.
             let error = output.query.ended().map_or(error, end_error);

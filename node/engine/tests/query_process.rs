@@ -206,9 +206,10 @@ async fn unused_memory_does_not_grow_with_the_tables() {
         let [counted, used] = ["VmData:", "RssAnon:"].map(|name| kernel_bytes(&status, name).unwrap() >> 20);
         unused_mib.push(counted - used);
     }
-    // Stacks, and the pages that are begun during the first appends, are added to the limit.
-    let later = &unused_mib[40..];
-    assert!(later.iter().max().unwrap() - later.iter().min().unwrap() <= 16, "{unused_mib:?}");
+    // Stacks, and the pages that are begun during the first appends, are added to the limit. The first rows were in a
+    // view, whose twentieth of the memory is free afterwards, and used again now and then.
+    let (later, view_mib) = (&unused_mib[40..], (LIMITS.memory_bytes >> 20) / 20);
+    assert!(later.iter().max().unwrap() - later.iter().min().unwrap() <= 16 + view_mib, "{unused_mib:?}");
 }
 
 /// The id of the child process that this thread started last.

@@ -131,6 +131,25 @@ async fn check_early_subqueries(client: &Client) -> Result<()> {
     Ok(())
 }
 
+/// Stores get the join keys of a small table, and send only the rows of `samples` that have a match.
+async fn check_semi_joins(client: &Client) -> Result<()> {
+    // The keys must not get the name of this table.
+    client.ddl("CREATE TABLE keys_1 (n SMALLINT)").await?;
+    let insert = "INSERT INTO keys_1 VALUES (5), (7), (7), (-1), (NULL)";
+    client.insert_sql(&SqlRequest::new(insert), None).await?;
+    for (condition, expected) in [("true", json!([[3, 7.0]])), ("n > 7", json!([[0, null]]))] {
+        let sql = format!("SELECT count(*), median(id) FROM samples JOIN keys_1 ON id = n WHERE {condition}");
+        // The plan depends on the sizes of the tables, which are known after their first checkpoint.
+        let answer = wait::until("stores send few samples", TIMEOUT, async || {
+            let answer = client.query(&SqlRequest::new(&sql)).await.ok()?;
+            (answer.statistics.bytes_from_stores < 10_000).then_some(answer)
+        })
+        .await?;
+        ensure!(json!(answer.rows) == expected, "{sql}: {answer:?}");
+    }
+    Ok(())
+}
+
 /// What stores send to the gateway does not grow with the table, if they can do a statement's work. A join with a
 /// small table is left out: its plan depends on which sizes are known by then.
 async fn check_bytes_from_stores(client: &Client) -> Result<()> {
@@ -222,6 +241,7 @@ async fn five_workers_answer_as_one_also_when_one_is_gone() -> Result<()> {
     check_explain_analyze(&client).await?;
     check_late_error(&client).await?;
     check_early_subqueries(&client).await?;
+    check_semi_joins(&client).await?;
     check_cache_invalidation(&client).await?;
     check_bytes_from_stores(&client).await?;
 

@@ -262,7 +262,7 @@ impl Execution<'_> {
 }
 
 /// The level of the cluster from which on every store accepts tables along with a query.
-const GIVEN_TABLES_LEVEL: u32 = 4;
+pub(super) const GIVEN_TABLES_LEVEL: u32 = 4;
 /// The level of the cluster from which on every store names the column types of its answer. Before that, the schemas of
 /// several stores cannot be compared.
 const TYPED_ANSWERS_LEVEL: u32 = 3;

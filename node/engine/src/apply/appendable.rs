@@ -5,6 +5,7 @@
 //! list array for every 2048 rows of it. So intervals are passed as text that DuckDB casts back, NULLs of structs are
 //! copied to their fields, and every batch is divided into pieces.
 
+use std::error::Error;
 use std::sync::Arc;
 
 use arrow::array::{
@@ -13,8 +14,11 @@ use arrow::array::{
 };
 use arrow::buffer::NullBuffer;
 use arrow::compute::take;
-use arrow::datatypes::{DataType, Field, IntervalMonthDayNanoType, IntervalUnit};
+use arrow::datatypes::{DataType, Field, IntervalMonthDayNanoType, IntervalUnit, Schema, SchemaRef};
 use arrow::error::ArrowError;
+use duckdb::core::{DataChunkHandle, LogicalTypeHandle};
+use duckdb::ffi;
+use duckdb::vtab::{record_batch_to_duckdb_data_chunk, to_duckdb_logical_type_for_field};
 
 /// DuckDB's vector size.
 const PIECE: usize = 2048;
@@ -30,6 +34,40 @@ pub(crate) fn pieces(batch: &RecordBatch) -> Result<Vec<RecordBatch>, ArrowError
             if plain { Ok(batch.slice(from, rows)) } else { piece(batch, from, rows) }
         })
         .collect()
+}
+
+/// The schema of the [`pieces`] of batches that have this one.
+pub(crate) fn schema(schema: SchemaRef) -> Result<SchemaRef, ArrowError> {
+    Ok(piece(&RecordBatch::new_empty(schema), 0, 0)?.schema())
+}
+
+/// DuckDB's types for the columns of pieces with this schema.
+pub(crate) fn types(schema: &Schema) -> Result<Vec<LogicalTypeHandle>, Box<dyn Error>> {
+    schema.fields().iter().map(|field| to_duckdb_logical_type_for_field(field)).collect()
+}
+
+/// Makes a piece the output of a table function, whose columns have to be the [`types`] of its schema. Without a piece,
+/// the scan ends.
+pub(crate) fn write_chunk(piece: Option<&RecordBatch>, output: &mut DataChunkHandle) -> Result<(), Box<dyn Error>> {
+    let Some(piece) = piece else {
+        output.set_len(0);
+        return Ok(());
+    };
+    // Texts and lists in `output` would count against DuckDB's memory limit. At that limit, its C API throws a C++
+    // exception, which aborts the process when it reaches Rust. A chunk of our own has no such limit.
+    let mut chunk = DataChunkHandle::new(&types(piece.schema_ref())?);
+    record_batch_to_duckdb_data_chunk(piece, &mut chunk)?;
+    for column in 0..chunk.num_columns().min(output.num_columns()) as u64 {
+        // SAFETY: Both chunks are alive and have this column, with the type from `types`. A reference shares the
+        // ownership of the vector's buffer, so `chunk` may be dropped before `output` is read.
+        #[expect(unsafe_code, reason = "the `duckdb` crate has no wrapper for this function")]
+        unsafe {
+            let [to, from] = [&*output, &chunk].map(|of| ffi::duckdb_data_chunk_get_vector(of.get_ptr(), column));
+            ffi::duckdb_vector_reference_vector(to, from);
+        }
+    }
+    output.set_len(piece.num_rows());
+    Ok(())
 }
 
 fn piece(batch: &RecordBatch, from: usize, rows: usize) -> Result<RecordBatch, ArrowError> {

@@ -11,11 +11,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use arrow::array::RecordBatch;
+use duckdb::Connection;
 use duckdb::core::{DataChunkHandle, LogicalTypeHandle};
-use duckdb::vtab::{
-    BindInfo, InitInfo, TableFunctionInfo, VTab, record_batch_to_duckdb_data_chunk, to_duckdb_logical_type_for_field,
-};
-use duckdb::{Connection, ffi};
+use duckdb::vtab::{BindInfo, InitInfo, TableFunctionInfo, VTab};
 
 use crate::apply::appendable;
 use crate::fault::{Fault, catch_panic};
@@ -37,8 +35,7 @@ struct Rows {
 
 impl Rows {
     fn types(&self) -> Result<Vec<LogicalTypeHandle>, Box<dyn Error>> {
-        let fields = self.pieces.first().into_iter().flat_map(|piece| piece.schema_ref().fields());
-        fields.map(|field| to_duckdb_logical_type_for_field(field)).collect()
+        self.pieces.first().map_or(Ok(Vec::new()), |piece| appendable::types(piece.schema_ref()))
     }
 
     /// Runs a conversion, and records its failure. An error depends only on the data.
@@ -94,27 +91,8 @@ impl VTab for InsertedRows {
 
     fn func(call: &TableFunctionInfo<Self>, output: &mut DataChunkHandle) -> Result<(), Box<dyn Error>> {
         let rows = call.get_bind_data();
-        let Some(piece) = rows.pieces.get(call.get_init_data().fetch_add(1, Ordering::Relaxed)) else {
-            output.set_len(0);
-            return Ok(());
-        };
-        // Texts and lists in `output` would count against DuckDB's memory limit. At that limit, its C API throws a C++
-        // exception, which aborts the process when it reaches Rust. A chunk of our own has no such limit.
-        let chunk = rows.checked(|| {
-            let mut chunk = DataChunkHandle::new(&rows.types()?);
-            record_batch_to_duckdb_data_chunk(piece, &mut chunk).map(|()| chunk)
-        })?;
-        for column in 0..chunk.num_columns().min(output.num_columns()) as u64 {
-            // SAFETY: Both chunks are alive and have this column, with the type from `Rows::types`. A reference shares
-            // the ownership of the vector's buffer, so `chunk` may be dropped before `output` is read.
-            #[expect(unsafe_code, reason = "the `duckdb` crate has no wrapper for this function")]
-            unsafe {
-                let [to, from] = [&*output, &chunk].map(|of| ffi::duckdb_data_chunk_get_vector(of.get_ptr(), column));
-                ffi::duckdb_vector_reference_vector(to, from);
-            }
-        }
-        output.set_len(piece.num_rows());
-        Ok(())
+        let piece = rows.pieces.get(call.get_init_data().fetch_add(1, Ordering::Relaxed));
+        Ok(rows.checked(|| appendable::write_chunk(piece, output))?)
     }
 }
 

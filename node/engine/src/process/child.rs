@@ -11,6 +11,7 @@ use arrow::array::RecordBatch;
 use duckdb::Connection;
 use parking_lot::Mutex;
 
+use super::checked::CheckedStatements;
 use super::confine::{confine, start_watchdog};
 use super::tables::StatementTables;
 use super::{
@@ -21,14 +22,15 @@ use crate::error::QueryError;
 use crate::fault::is_volume_full;
 use crate::nice::{self, Priority};
 use crate::query::arrow_result::{self, MAX_CACHED_SQL_BYTES, Prepared};
-use crate::query::checked::CheckedStatements;
 use crate::query::coalesce::BatchCoalescer;
-use crate::query::view;
 use crate::store::instance::{self, InstanceLimits};
 use raftduck_rows::batch;
 
 /// DuckDB's share of the process' memory, in percent. The rest is for memory that DuckDB does not count.
 const ENGINE_SHARE: u64 = 70;
+/// The part of that rest for rows that DuckDB reads through views, in percent of the process' memory. It stays with our
+/// allocator when they move into tables.
+const VIEWS_SHARE: u64 = 5;
 
 /// The body of the hidden subcommand `query-process`.
 ///
@@ -86,7 +88,8 @@ fn serve(tag: u8, head: &[u8], input: &mut impl Read, output: &mut impl Write) -
         instance::harden(&connection)?;
         Ok::<_, Failure>(connection)
     })?;
-    let (mut tables, mut checked) = (StatementTables::new(&connection), CheckedStatements::default());
+    let (mut tables, mut checked) = (StatementTables::new(&connection)?, CheckedStatements::default());
+    let views_share = usize::try_from(head.memory_bytes / 100 * VIEWS_SHARE).unwrap_or(usize::MAX);
     // Runs one statement after the other, until one fails or the parent closes the pipe.
     loop {
         write_frame(output, response_tag::READY, &[])?;
@@ -101,14 +104,11 @@ fn serve(tag: u8, head: &[u8], input: &mut impl Read, output: &mut impl Write) -
         let statement: Statement = serde_json::from_slice(&statement).map_err(broken)?;
         *end.lock() = Some(Instant::now() + Duration::from_millis(statement.time_millis));
         // This check runs while the statement's rows are being sent.
-        if !checked.contains(&statement.sql) {
-            view::check_one_select(&connection, &statement.sql)?;
-        }
-        let (loaded, planned) = tables.load(&statement.sql, input, output)?;
+        let max_view_bytes = checked.check(&connection, &statement.sql)?.min(views_share);
+        let planned = tables.load(&statement.sql, max_view_bytes, input, output)?;
         answer_with(&connection, &statement, planned, output)?;
         output.flush()?;
-        checked.insert(statement.sql);
-        tables.clear(loaded)?;
+        tables.clear()?;
         *end.lock() = None;
     }
 }

@@ -20,8 +20,7 @@ use raftduck_rows::batch;
 
 /// The hidden subcommand that calls [`super::run_child`].
 const SUBCOMMAND: &str = "query-process";
-/// The most that [`QueryProcess::distinct_values`] returns, in bytes of text: the values go into a statement for the
-/// stores.
+/// The most that [`QueryProcess::distinct_values`] returns, in bytes: the values go to every store.
 pub(super) const MAX_KEYS_BYTES: usize = 1 << 20;
 /// The length of the table's number, which precedes its rows.
 pub(super) const TABLE_NUMBER_BYTES: usize = size_of::<u32>();
@@ -182,11 +181,11 @@ impl QueryProcess {
         self.write(request_tag::ROWS, &[&place, rows]).await
     }
 
-    /// The distinct values of a table's column as text, without NULL, once its rows were sent. `None` if they take more
-    /// than [`MAX_KEYS_BYTES`].
-    pub async fn distinct_values(&mut self, table: &str, column: &str) -> Result<Option<Vec<String>>, ProcessError> {
+    /// The distinct values of a table's column, without NULL, once its rows were sent. They are encoded like the
+    /// [`Self::rows`] of a table with only this column. `None` if they take more than [`MAX_KEYS_BYTES`].
+    pub async fn distinct_values(&mut self, table: &str, column: &str) -> Result<Option<Bytes>, ProcessError> {
         self.send_json(request_tag::KEYS, &(table, column)).await?;
-        serde_json::from_slice(&self.frame(response_tag::JSON).await?).map_err(broken)
+        Ok(Some(self.frame(response_tag::ROWS).await?).filter(|values| !values.is_empty()))
     }
 
     /// Runs the statement. Returns once the result's columns are known.

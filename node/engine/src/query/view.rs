@@ -20,27 +20,27 @@ pub(crate) const WITHOUT_TOMBSTONE: &str =
 ///
 /// DuckDB plans a statement that reads tables again whenever it runs. When it prepares one, it notices that only after
 /// it has optimized it, unless a function's value may change between runs (`LogicalPrepare::RequireOptimizer`).
-const PLAN_ONCE: &str = "getvariable('') IS NULL";
+pub(crate) const PLAN_ONCE: &str = "getvariable('') IS NULL";
 
 /// With more ranges of partitions, the condition is a bit mask. Up to 8 ranges were measured, and were faster.
 const MAX_RANGES: usize = 16;
 
 /// Refuses a text that is not exactly one SELECT. `duckdb`'s `prepare` would run all but the last of several
-/// statements.
-pub(crate) fn check_one_select(connection: &Connection, sql: &str) -> Result<(), QueryError> {
-    let tree: String = connection
+/// statements. Returns its syntax tree as JSON.
+pub(crate) fn check_one_select(connection: &Connection, sql: &str) -> Result<String, QueryError> {
+    let json: String = connection
         .query_row("SELECT json_serialize_sql(?)", [sql], |row| row.get(0))
         .map_err(|error| QueryError::Statement(error.to_string()))?;
     // Only the outermost fields matter, so the statements remain unparsed text, however deeply they nest.
     let tree: HashMap<String, Box<serde_json::value::RawValue>> =
-        serde_json::from_str(&tree).map_err(|error| QueryError::NotOneSelect(error.to_string()))?;
+        serde_json::from_str(&json).map_err(|error| QueryError::NotOneSelect(error.to_string()))?;
     let field = |name: &str| tree.get(name).map(|value| value.get()).unwrap_or_default();
     if field("error") != "false" {
         let message: Value = serde_json::from_str(field("error_message")).unwrap_or_default();
         return Err(QueryError::NotOneSelect(message.as_str().unwrap_or("it cannot be parsed").to_owned()));
     }
     match serde_json::from_str::<Vec<&serde_json::value::RawValue>>(field("statements")) {
-        Ok(statements) if statements.len() == 1 => Ok(()),
+        Ok(statements) if statements.len() == 1 => Ok(json),
         _ => Err(QueryError::NotOneSelect("there are none or several".into())),
     }
 }

@@ -30,7 +30,7 @@ pub(super) fn semi_joins(table_refs: &TableRefs<'_>, answers: &[Table], tree: &T
     let meeting = |(own, with): &(usize, usize)| {
         let ((table_ref, own), (table, with)) = (column(*own)?, column(*with)?);
         let are_whole = own.kind.is_integer() && with.kind.is_integer();
-        let may = own.kind == with.kind && is_exact_as_text(&own.kind) || are_whole;
+        let may = own.kind == with.kind && is_join_key(&own.kind) || are_whole;
         let meeting = SemiJoin { column: own.name.clone(), table: table.clone(), with: with.clone() };
         (may && table_ref != table).then(|| (table_ref.clone(), meeting))
     };
@@ -43,8 +43,8 @@ pub(super) fn semi_joins(table_refs: &TableRefs<'_>, answers: &[Table], tree: &T
     all
 }
 
-/// Whether equal values have equal texts, from which the value can be restored exactly.
-fn is_exact_as_text(kind: &ColumnType) -> bool {
+/// Whether tables are filtered by columns of this type, besides integers.
+fn is_join_key(kind: &ColumnType) -> bool {
     matches!(kind, ColumnType::Varchar | ColumnType::Date | ColumnType::Timestamp | ColumnType::Uuid)
 }
 

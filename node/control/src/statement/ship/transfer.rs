@@ -8,7 +8,7 @@ use futures::StreamExt;
 use futures::future::try_join_all;
 use raftduck_engine::QueryProcess;
 use raftduck_model::ident::quote;
-use raftduck_model::{ColumnType, LogIndex, PartitionId, StoreId, Table, TableId};
+use raftduck_model::{LogIndex, PartitionId, StoreId, Table, TableId};
 use raftduck_sql::{Destination, SemiJoin, Shipment};
 use raftduck_wire::proto::store::{Delivery, GivenTable, PartitionBound};
 use tokio::sync::Mutex;
@@ -20,25 +20,8 @@ use super::states::States;
 use crate::statement::answer::ResultError;
 use crate::statement::error::internal;
 use crate::statement::remote::{self, CachedAnswer, Frame, OpenAnswer, Refusal, StoreQuery};
+use crate::statement::select::GIVEN_TABLES_LEVEL;
 use crate::statement::{Execution, StatementError, hidden_columns, system_tables};
-
-/// Separates a column's values in a text. Values that contain it cannot be sent like this, nor those with a NUL, which
-/// DuckDB does not allow in a text.
-const SEPARATOR: char = '\u{1f}';
-
-/// A subquery that returns these values with the given type.
-///
-/// DuckDB parses one text much faster than many constants. The text is in a table, because DuckDB would evaluate a
-/// constant expression each time that it looks at the plan.
-fn values(texts: &[String], kind: &ColumnType) -> String {
-    if texts.is_empty() {
-        return "SELECT NULL WHERE false".to_owned();
-    }
-    let texts = texts.join(&SEPARATOR.to_string()).replace('\'', "''");
-    format!(
-        "SELECT unnest(CAST(string_split(texts, '{SEPARATOR}') AS {kind}[])) FROM (VALUES ('{texts}')) AS met(texts)"
-    )
-}
 
 /// The most bytes of tables that stores are given with one query, so that they fit into one message.
 pub(super) const GIVEN_BYTES: usize = 12 << 20;
@@ -113,16 +96,26 @@ impl<'a> Transfer<'a> {
     }
 
     /// The query that the stores are asked for a table. If tables that the process already has contain only few join
-    /// keys, the query leaves out rows without a match.
-    async fn query_of(&self, shipment: &Shipment) -> Result<String, StatementError> {
+    /// keys, it leaves out rows without a match, and the keys are added to `given`. `tables` are all that stores see.
+    async fn query_of(
+        &self,
+        shipment: &Shipment,
+        tables: &[Table],
+        given: &mut Vec<GivenTable>,
+    ) -> Result<String, StatementError> {
         let query = shipment.query.clone().unwrap_or_else(|| select_all(shipment));
+        let can_give = self.work.control.view().meta.level >= GIVEN_TABLES_LEVEL;
+        let used = || tables.iter().map(|table| &table.name).chain(&shipment.inputs);
+        let mut names =
+            (1..).map(|n| format!("keys_{n}")).filter(|new| !used().any(|old| old.eq_ignore_ascii_case(new)));
         let mut conditions = Vec::new();
-        for SemiJoin { column, table, with } in &shipment.semi_joins {
+        for SemiJoin { column, table, with } in shipment.semi_joins.iter().filter(|_| can_give) {
             let keys = self.process.lock().await.distinct_values(table, &with.name).await;
             let keys = keys.map_err(|error| self.work.asked.process_error(error))?;
-            let is_sendable = |keys: &Vec<String>| !keys.iter().any(|key| key.contains([SEPARATOR, '\0']));
-            let Some(keys) = keys.filter(is_sendable) else { continue };
-            conditions.push(format!("{} IN ({})", quote(column), values(&keys, &with.kind)));
+            let Some((keys, name)) = keys.zip(names.next()) else { continue };
+            conditions.push(format!("{} IN (FROM {name})", quote(column)));
+            let table = Table { name, columns: vec![with.clone()], key: None, ..shipment.table.clone() };
+            given.push(GivenTable { table: serde_json::to_vec(&table).map_err(internal)?.into(), rows: vec![keys] });
         }
         let items = if shipment.is_distinct { "DISTINCT *" } else { "*" };
         Ok(match conditions.as_slice() {
@@ -165,11 +158,13 @@ impl<'a> Transfer<'a> {
     ) -> Result<Vec<Option<Arc<CachedAnswer>>>, Refusal> {
         let Self { work, shipped, read_bounds, .. } = self;
         let Execution { statements, control, .. } = *work;
-        let query = self.query_of(shipment).await?;
         let all = shipped.tables.iter().flat_map(|shipment| &shipment.reads);
         let all = all.filter(|table| !system_tables::contains(table.id));
         let all: BTreeMap<TableId, &Table> = all.map(|table| (table.id, table)).collect();
         let all: Vec<Table> = all.into_values().cloned().collect();
+        let mut given = given.to_vec();
+        let query = self.query_of(shipment, &all, &mut given).await?;
+        let given = given.as_slice();
         let is_given = shipment.destination == Destination::Stores;
         let watched = shipment.reads.iter().filter(|table| is_given || table.is_replicated());
         let watched = watched.map(hidden_columns::stored_id).collect::<Vec<_>>();
