@@ -114,6 +114,19 @@ impl<'a> JoinedTables<'a> {
         self.conditions.iter().any(|(_, read)| read.contains(&table) && !read.is_disjoint(some))
     }
 
+    /// Whether the other tables connect two of `some` tables in another way than these are joined. Without the others,
+    /// that join may then have far more rows than the whole one.
+    pub fn have_cycle_through_others(&self, some: &BTreeSet<usize>) -> bool {
+        let others = || (0..self.nodes.len()).filter(|table| !some.contains(table));
+        others().any(|start| {
+            let mut linked = BTreeSet::from([start]);
+            while let Some(next) = others().find(|next| !linked.contains(next) && self.are_connected(&linked, *next)) {
+                linked.insert(next);
+            }
+            some.iter().filter(|table| self.are_connected(&linked, **table)).count() > 1
+        })
+    }
+
     /// A query that only joins `some` tables, to find out whether stores can run it. The selected value does not
     /// matter.
     pub fn alone(&self, some: &BTreeSet<usize>) -> Option<Value> {

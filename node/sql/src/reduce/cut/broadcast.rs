@@ -81,24 +81,35 @@ impl Splitter<'_, '_> {
         let mut sizes: Vec<(u64, usize)> = sizes.collect::<Option<_>>()?;
         sizes.sort_by(|one, other| other.cmp(one));
         let (_, largest) = *sizes.first()?;
-        let mut first = BTreeSet::from([largest]);
         let outer = tables.outer_tables();
         let is_outer = outer.contains(&largest);
         if is_outer && outer.len() > 1 {
             return None;
         }
-        let can_join = |first: &BTreeSet<usize>, table: usize| {
+        let can_join = |first: &BTreeSet<usize>, table: usize, only_colocated: bool| {
             if is_outer || outer.contains(&table) || first.contains(&table) || !tables.are_connected(first, table) {
                 return false;
             }
             let all = first.iter().copied().chain([table]).collect();
-            tables.alone(&all).is_some_and(|alone| {
-                self.tables_to_send(&alone)
-                    .is_ok_and(|(given, _)| given.is_empty() || self.are_cheap_to_send(query, &given))
-            })
+            let Some((given, _)) = tables.alone(&all).and_then(|alone| self.tables_to_send(&alone).ok()) else {
+                return false;
+            };
+            if only_colocated {
+                given.is_empty() && !tables.names().nth(table).is_some_and(|name| self.is_on_every_store(name))
+            } else {
+                given.is_empty() || self.are_cheap_to_send(query, &given)
+            }
         };
-        while let Some((_, next)) = sizes.iter().find(|(_, table)| can_join(&first, *table)) {
-            first.insert(*next);
+        let with_largest = |only_colocated: bool| {
+            let mut first = BTreeSet::from([largest]);
+            while let Some((_, next)) = sizes.iter().find(|(_, table)| can_join(&first, *table, only_colocated)) {
+                first.insert(*next);
+            }
+            first
+        };
+        let mut first = with_largest(false);
+        if tables.have_cycle_through_others(&first) {
+            first = with_largest(true);
         }
         if first.len() == sizes.len() || !tables.probably_match(&first) {
             return None;

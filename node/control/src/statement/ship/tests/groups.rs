@@ -245,3 +245,20 @@ fn a_reduction_knows_whether_stores_do_more_than_select_rows() {
         assert_eq!(tables.iter().any(|sent| sent.is_reduced), is_reduced, "{sql}: {tables:#?}");
     }
 }
+
+/// Regression: stores joined two tables of a cycle on a column with two values, which made billions of rows.
+#[test]
+fn a_part_of_a_cycle_is_not_joined_before_grouping() {
+    let bytes = [(1, 40 << 20), (3, 90 << 20), (4, 3_000)].map(|(id, bytes)| (TableId(id), bytes));
+    let cluster = Cluster::of(catalog(), &bytes.into());
+    cluster.fill(ROWS);
+    for (condition, joins_parts) in [("", true), ("AND c.customer = p.part", false)] {
+        let sql = format!(
+            "SELECT name, count(*) FROM item i, part p, customer c
+             WHERE i.part = p.part AND c.country = i.id {condition} GROUP BY name ORDER BY name"
+        );
+        let reduction = cluster.reduction(&sql);
+        let are_given = reduction.tables.iter().any(|shipment| shipment.table.name == "part_given");
+        assert_eq!((are_given, cluster.compare(&sql)), (joins_parts, Some(true)), "{sql}: {reduction:#?}");
+    }
+}
