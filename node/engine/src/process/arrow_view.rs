@@ -27,6 +27,8 @@ const FUNCTION: &str = "raftduck_sent_rows";
 const ROWS_PER_THREAD: usize = 16 << 10;
 /// With so few rows, a bad order of joins costs about as much as creating tables.
 const FEW_ROWS_BYTES: usize = 64 << 10;
+/// The functions whose results depend on the statistics of a column.
+const STATISTICS_FUNCTIONS: [&str; 2] = ["bitstring_agg", "stats"];
 
 thread_local! {
     /// The rows of this thread's views, by number. DuckDB binds a statement on its caller's thread.
@@ -51,16 +53,18 @@ pub(super) fn register(connection: &Connection) -> Result<(), Fault> {
     Ok(connection.register_table_function::<SentRows>(FUNCTION)?)
 }
 
-/// Up to how many bytes of rows views are faster than tables, for the statement with this syntax tree as JSON.
+/// Up to how many bytes of rows the statement with this syntax tree, as JSON, should read views instead of tables.
 ///
 /// DuckDB orders joins by the numbers of distinct values, which it knows only of tables. Without them, it has joined
 /// billions of rows for a result of thousands. And it would convert a view's rows again in each round of a recursion.
 pub(super) fn max_bytes(tree: &str) -> usize {
+    let tree = tree.to_ascii_lowercase();
     // Quotes within names and constants are escaped, so these texts occur only in nodes. A subquery becomes a join.
     let count = |node: &str| tree.matches(node).count();
-    if count(r#""type":"RECURSIVE_CTE_NODE""#) > 0 {
+    let reads_statistics = STATISTICS_FUNCTIONS.iter().any(|name| count(&format!(r#""function_name":"{name}""#)) > 0);
+    if reads_statistics || count(r#""type":"recursive_cte_node""#) > 0 {
         0
-    } else if count(r#""type":"JOIN""#) + count(r#""class":"SUBQUERY""#) > 1 {
+    } else if count(r#""type":"join""#) + count(r#""class":"subquery""#) > 1 {
         FEW_ROWS_BYTES
     } else {
         usize::MAX

@@ -105,7 +105,7 @@ impl<'a> StatementTables<'a> {
                     // The plan may be for another table of this name. The connection keeps it cached, unless a table is
                     // created.
                     planned = None;
-                    self.declare(serde_json::from_slice(&bytes).map_err(broken)?)?;
+                    self.declare(serde_json::from_slice(&bytes).map_err(broken)?, max_view_bytes > 0)?;
                 }
                 // DuckDB plans the statement again to run it on the rows. If this plan fails, that one fails too, and
                 // returns the error.
@@ -146,17 +146,17 @@ impl<'a> StatementTables<'a> {
     }
 
     /// Creates a view or a table, unless a view with the same definition was kept.
-    fn declare(&mut self, table: Table) -> Result<(), Fault> {
+    fn declare(&mut self, table: Table, may_be_view: bool) -> Result<(), Fault> {
         let definition = view::definition(&table);
         let view = match self.kept.remove(&table.name.to_ascii_lowercase()) {
-            Some((kept, view)) if kept == definition => Some(view),
+            Some((kept, view)) if may_be_view && kept == definition => Some(view),
             other => {
                 // The columns of a prepared statement may be those of other tables with the same names.
                 self.connection.flush_prepared_statement_cache();
                 if other.is_some() {
                     self.connection.execute_batch(&format!("DROP VIEW {}", view::quoted(&table.name)))?;
                 }
-                if ArrowView::can_show(&table) {
+                if may_be_view && ArrowView::can_show(&table) {
                     Some(ArrowView::create(self.connection, &table)?)
                 } else {
                     self.connection.execute_batch(&format!("CREATE TABLE {definition}"))?;

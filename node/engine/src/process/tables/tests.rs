@@ -104,6 +104,16 @@ fn several_joins_and_recursions_get_tables() {
     }
 }
 
+/// Regression: it was refused, since DuckDB did not know the smallest and the largest value.
+#[test]
+fn a_function_that_needs_statistics_gets_them() {
+    let connection = open();
+    let mut tables = StatementTables::new(&connection).unwrap();
+    let (sql, rows) = ("SELECT bit_length(BITSTRING_AGG(a)) FROM t", numbers([Some(3), Some(9)]));
+    load(&mut tables, sql, &[declare("t", "BIGINT"), PLAN, send(0, &rows), RUN]);
+    assert_eq!(connection.query_row(sql, [], |row| row.get(0)), Ok(7));
+}
+
 #[test]
 fn values_of_every_type_compare_like_their_constants() {
     let connection = open();
