@@ -110,7 +110,8 @@ async fn two_clusters_of_one_namespace_know_nothing_of_each_other() {
     // This name equals the name of the first cluster's StatefulSet.
     let other = one.neighbour("a-workers", 6, spec(3)).await;
     other.wait_until_settled().await;
-    let (stores, before) = (one.stores.lock().meta.clone(), one.pods().await);
+    let stores = one.stores.lock().meta.clone();
+    let before = one.pods().await;
     one.scale(4).await.unwrap();
     one.wait_until_settled().await;
     other.wait_until_settled().await;
