@@ -194,7 +194,14 @@ async fn exceeding_the_memory_limit_is_only_an_error() {
 
 /// Regression: the allocators took up to 110 MiB that they did not use, which sometimes ended the next test's process.
 async fn unused_memory_does_not_grow_with_the_tables() {
-    let mut process = QueryProcess::spawn(&std::env::current_exe().unwrap(), LIMITS, "SELECT 1", None).await.unwrap();
+    // A recursion gets tables from the start.
+    assert_unused_memory_varies_within("WITH RECURSIVE r(n) AS (SELECT 1 UNION FROM r) FROM r", 16).await;
+    // The first rows are in a view, whose twentieth of the memory is free afterwards, and used again now and then.
+    assert_unused_memory_varies_within("SELECT 1", 16 + (LIMITS.memory_bytes >> 20) / 20).await;
+}
+
+async fn assert_unused_memory_varies_within(sql: &str, mib: u64) {
+    let mut process = QueryProcess::spawn(&std::env::current_exe().unwrap(), LIMITS, sql, None).await.unwrap();
     let table = process.table(&events()).await.unwrap();
     let (rows, status) = (batch::encode(&rows(0, 100_000)).unwrap(), format!("/proc/{}/status", youngest_child()));
     let mut unused_mib = Vec::new();
@@ -206,10 +213,9 @@ async fn unused_memory_does_not_grow_with_the_tables() {
         let [counted, used] = ["VmData:", "RssAnon:"].map(|name| kernel_bytes(&status, name).unwrap() >> 20);
         unused_mib.push(counted - used);
     }
-    // Stacks, and the pages that are begun during the first appends, are added to the limit. The first rows were in a
-    // view, whose twentieth of the memory is free afterwards, and used again now and then.
-    let (later, view_mib) = (&unused_mib[40..], (LIMITS.memory_bytes >> 20) / 20);
-    assert!(later.iter().max().unwrap() - later.iter().min().unwrap() <= 16 + view_mib, "{unused_mib:?}");
+    // Stacks, and the pages that are begun during the first appends, are added to the limit.
+    let later = &unused_mib[40..];
+    assert!(later.iter().max().unwrap() - later.iter().min().unwrap() <= mib, "{sql}: {unused_mib:?}");
 }
 
 /// The id of the child process that this thread started last.
