@@ -18,6 +18,7 @@ mod arrow_view;
 mod checked;
 mod child;
 mod confine;
+mod keys;
 mod parent;
 mod parquet_file;
 mod parquet_reader;

@@ -37,4 +37,11 @@ impl CheckedStatements {
         }
         Ok(result)
     }
+
+    /// Lets a statement begin with tables from now on, since its rows were too many for views.
+    pub fn needs_tables(&mut self, sql: &str) {
+        if let Some(max_view_bytes) = self.results.get_mut(sql) {
+            *max_view_bytes = 0;
+        }
+    }
 }

@@ -106,6 +106,9 @@ fn serve(tag: u8, head: &[u8], input: &mut impl Read, output: &mut impl Write) -
         // This check runs while the statement's rows are being sent.
         let max_view_bytes = checked.check(&connection, &statement.sql)?.min(views_share);
         let planned = tables.load(&statement.sql, max_view_bytes, input, output)?;
+        if tables.have_replaced_views {
+            checked.needs_tables(&statement.sql);
+        }
         answer_with(&connection, &statement, planned, output)?;
         output.flush()?;
         tables.clear()?;

@@ -9,14 +9,14 @@
 use std::collections::HashMap;
 use std::io::{Read, Write};
 
-use arrow::compute::concat_batches;
 use bytes::Bytes;
 use duckdb::Connection;
 use raftduck_model::Table;
 use raftduck_rows::{arrow_schema, batch};
 
 use super::arrow_view::{self, ArrowView};
-use super::parent::{MAX_KEYS_BYTES, TABLE_NUMBER_BYTES};
+use super::keys::KeySource;
+use super::parent::TABLE_NUMBER_BYTES;
 use super::{Failure, broken, read_frame, request_tag, response_tag, write_frame};
 use crate::fault::Fault;
 use crate::query::arrow_result::{self, Prepared};
@@ -31,8 +31,6 @@ const MAX_KEPT_VIEWS: usize = 64;
 const MIN_BLOCK_TABLE_BYTES: usize = 8 << 20;
 /// With more columns, whole blocks would take more memory than they save.
 const MAX_BLOCK_TABLE_COLUMNS: usize = 64;
-/// The distinct values of a table with more rows than this are not computed: that takes as long as it may save.
-const MAX_KEYS_ROWS: u64 = 500_000;
 
 /// The tables in a query process' DuckDB.
 pub(super) struct StatementTables<'a> {
@@ -42,6 +40,8 @@ pub(super) struct StatementTables<'a> {
     /// The tables of the current statement, by their numbers.
     incoming: Vec<IncomingTable>,
     whole_blocks: Option<WholeBlocks>,
+    /// Whether the views of the current statement had to become tables.
+    pub have_replaced_views: bool,
 }
 
 /// A table of a statement.
@@ -53,6 +53,7 @@ struct IncomingTable {
     rows: Vec<Bytes>,
     /// The size of all of its rows: encoded, and also decoded if they arrived for a view.
     bytes: usize,
+    keys: KeySource,
 }
 
 impl IncomingTable {
@@ -63,6 +64,7 @@ impl IncomingTable {
             view.add(&decoded)?;
         }
         self.bytes += rows.len();
+        self.keys.add(&rows)?;
         self.rows.push(rows);
         Ok(())
     }
@@ -84,7 +86,13 @@ impl IncomingTable {
 impl<'a> StatementTables<'a> {
     pub fn new(connection: &'a Connection) -> Result<Self, Fault> {
         arrow_view::register(connection)?;
-        Ok(Self { connection, kept: HashMap::new(), incoming: Vec::new(), whole_blocks: None })
+        Ok(Self {
+            connection,
+            kept: HashMap::new(),
+            incoming: Vec::new(),
+            whole_blocks: None,
+            have_replaced_views: false,
+        })
     }
 
     /// Receives the tables of a statement until the parent asks to run it, and answers requests for distinct values.
@@ -116,10 +124,10 @@ impl<'a> StatementTables<'a> {
                 }
                 request_tag::KEYS => {
                     let (table, column): (String, String) = serde_json::from_slice(&bytes).map_err(broken)?;
-                    self.append(1)?;
-                    let keys = keys(self.connection, &table, &column)?;
-                    write_frame(output, response_tag::ROWS, &keys.unwrap_or_default())?;
+                    write_frame(output, response_tag::ROWS, &self.keys(&table, &column)?.unwrap_or_default())?;
                     output.flush()?;
+                    // The stores are busy with the keys meanwhile.
+                    self.append(1)?;
                 }
                 other => return Err(broken(format!("frame {other} came before the request to run"))),
             }
@@ -141,8 +149,18 @@ impl<'a> StatementTables<'a> {
         if self.kept.len() > MAX_KEPT_VIEWS {
             drops.extend(self.kept.drain().map(|(name, _)| format!("DROP VIEW {}", view::quoted(&name))));
         }
-        self.whole_blocks = None;
+        (self.whole_blocks, self.have_replaced_views) = (None, false);
         if drops.is_empty() { Ok(()) } else { Ok(self.connection.execute_batch(&drops.join("; "))?) }
+    }
+
+    /// A column's distinct values as an encoded batch, or `None` if there are too many.
+    fn keys(&mut self, table: &str, column: &str) -> Result<Option<Bytes>, Failure> {
+        let is_it = |incoming: &&IncomingTable| incoming.table.name.eq_ignore_ascii_case(table);
+        if self.incoming.iter().find(is_it).is_some_and(|incoming| incoming.keys.needs_duckdb()) {
+            self.append(1)?;
+        }
+        let incoming = self.incoming.iter().find(is_it).ok_or_else(|| broken("keys of an unknown table are wanted"))?;
+        incoming.keys.distinct(self.connection, &incoming.table, column)
     }
 
     /// Creates a view or a table, unless a view with the same definition was kept.
@@ -164,7 +182,7 @@ impl<'a> StatementTables<'a> {
                 }
             }
         };
-        self.incoming.push(IncomingTable { table, view, rows: Vec::new(), bytes: 0 });
+        self.incoming.push(IncomingTable { table, view, rows: Vec::new(), bytes: 0, keys: KeySource::default() });
         Ok(())
     }
 
@@ -174,6 +192,7 @@ impl<'a> StatementTables<'a> {
         let views = self.incoming.iter().filter(|incoming| incoming.view.is_some());
         if views.map(|incoming| incoming.bytes).sum::<usize>() > max_view_bytes {
             self.incoming.iter_mut().try_for_each(|incoming| incoming.replace_view(self.connection))?;
+            self.have_replaced_views = true;
         }
         Ok(self.append(APPEND_BYTES)?)
     }
@@ -190,27 +209,6 @@ impl<'a> StatementTables<'a> {
         }
         Ok(())
     }
-}
-
-/// The column's distinct values as an encoded batch, or `None` if there are too many.
-fn keys(connection: &Connection, table: &str, column: &str) -> Result<Option<Bytes>, Failure> {
-    let (table, column) = (view::quoted(table), view::quoted(column));
-    let rows: u64 = connection.query_row(&format!("SELECT count(*) FROM {table}"), [], |row| row.get(0))?;
-    if rows > MAX_KEYS_ROWS {
-        return Ok(None);
-    }
-    let mut statement = connection.prepare(&format!("SELECT DISTINCT {column} FROM {table} WHERE {column} NOTNULL"))?;
-    let batches = statement.stream_arrow([])?;
-    let (schema, mut keys, mut bytes) = (batches.get_schema(), Vec::new(), 0);
-    for values in batches {
-        let values = values?;
-        bytes += batch::value_bytes(&values);
-        if bytes > MAX_KEYS_BYTES {
-            return Ok(None);
-        }
-        keys.push(values);
-    }
-    Ok(Some(batch::encode(&concat_batches(&schema, &keys).map_err(broken)?).map_err(broken)?))
 }
 
 #[cfg(test)]

@@ -147,9 +147,9 @@ fn values_of_every_type_compare_like_their_constants() {
 fn distinct_values_are_returned_as_rows_unless_there_are_too_many() {
     let connection = open();
     let mut tables = StatementTables::new(&connection).unwrap();
-    let mut keys_of = |rows: RecordBatch| {
+    let mut keys_of = |sql: &str, rows: RecordBatch| {
         let keys = (request_tag::KEYS, br#"["t", "a"]"#.to_vec());
-        let (_, output) = load(&mut tables, "FROM t", &[declare("t", "BIGINT"), send(0, &rows), keys, RUN]);
+        let (_, output) = load(&mut tables, sql, &[declare("t", "BIGINT"), send(0, &rows), keys, RUN]);
         tables.clear().unwrap();
         let keys = Some(read_frame(&mut output.as_slice()).unwrap().1).filter(|keys| !keys.is_empty())?;
         let keys = batch::decode(keys, &arrow_schema::of_answer(&table("keys", "BIGINT"))).unwrap();
@@ -157,8 +157,30 @@ fn distinct_values_are_returned_as_rows_unless_there_are_too_many() {
         keys.sort_unstable();
         Some(keys)
     };
-    assert_eq!(keys_of(numbers([Some(5), None, Some(2), Some(5)])), Some(vec![Some(2), Some(5)]));
-    assert_eq!(keys_of(numbers([None])), Some(Vec::new()));
-    assert_eq!(keys_of(up_to(100_000)).map(|keys| keys.len()), Some(100_000));
-    assert_eq!(keys_of(up_to(200_000)), None);
+    // The first statement reads a view, and the second one a table.
+    for sql in ["FROM t", "SELECT stats(a) FROM t"] {
+        assert_eq!(keys_of(sql, numbers([Some(5), None, Some(2), Some(5)])), Some(vec![Some(2), Some(5)]));
+        assert_eq!(keys_of(sql, numbers([None])), Some(Vec::new()));
+        assert_eq!(keys_of(sql, numbers([])), Some(Vec::new()));
+        assert_eq!(keys_of(sql, up_to(100_000)).map(|keys| keys.len()), Some(100_000));
+        assert_eq!(keys_of(sql, up_to(200_000)), None);
+        // These are too many rows to be kept for their keys.
+        let repeated = numbers((0..200_000).map(|number| Some(number % 3).filter(|key| *key > 0)));
+        assert_eq!(keys_of(sql, repeated), Some(vec![Some(1), Some(2)]));
+    }
+}
+
+#[test]
+fn a_statement_whose_views_became_tables_begins_with_tables() {
+    let (connection, mut checked, sql) = (open(), CheckedStatements::default(), "FROM t");
+    let mut tables = StatementTables::new(&connection).unwrap();
+    for (batches, expected) in [(9, true), (1, false)] {
+        let frames = [vec![declare("t", "BIGINT")], vec![send(0, &up_to(100_000)); batches], vec![RUN]].concat();
+        load(&mut tables, sql, &frames);
+        assert_eq!(tables.have_replaced_views, expected);
+        tables.clear().unwrap();
+    }
+    assert_ne!(checked.check(&connection, sql).unwrap(), 0);
+    checked.needs_tables(sql);
+    assert_eq!(checked.check(&connection, sql).unwrap(), 0);
 }
