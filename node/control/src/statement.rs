@@ -66,6 +66,8 @@ const PARSED_BYTES: usize = 16 << 20;
 const PLANNED_BYTES: usize = 4 << 20;
 /// The cache of what stores send for statements that no store runs alone, in bytes.
 const REDUCTIONS_BYTES: usize = 4 << 20;
+/// The caches of subqueries that run before their statements, and of statements with their results, each in bytes.
+const EARLY_BYTES: usize = 4 << 20;
 /// The cache of prepared statements' texts, in bytes.
 const TEXTS_BYTES: usize = 16 << 20;
 /// The cache of tables with evaluated defaults, in bytes.
@@ -84,6 +86,8 @@ pub struct Statements {
     parsed: cache::Cache<prepare::Parsed>,
     planned: cache::Cache<prepare::PlanCheck>,
     reductions: cache::Cache<ship::Reduction>,
+    early_queries: cache::Cache<early::EarlyQueries>,
+    with_early_results: cache::Cache<Option<String>>,
     texts: cache::Cache<String>,
     defaults: cache::Cache<defaults::EvaluatedTable>,
     store_answers: cache::Cache<remote::CachedAnswer>,
@@ -116,6 +120,8 @@ impl Default for Statements {
             parsed: cache::Cache::new(PARSED_BYTES),
             planned: cache::Cache::new(PLANNED_BYTES),
             reductions: cache::Cache::new(REDUCTIONS_BYTES),
+            early_queries: cache::Cache::new(EARLY_BYTES),
+            with_early_results: cache::Cache::new(EARLY_BYTES),
             texts: cache::Cache::new(TEXTS_BYTES),
             defaults: cache::Cache::new(DEFAULTS_BYTES),
             store_answers: cache::Cache::new(STORE_ANSWERS_BYTES),

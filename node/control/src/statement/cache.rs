@@ -20,6 +20,12 @@ impl MemorySize for String {
     }
 }
 
+impl<T: MemorySize> MemorySize for Option<T> {
+    fn bytes(&self) -> usize {
+        self.as_ref().map_or(0, T::bytes)
+    }
+}
+
 /// A cache with a limit in bytes. If it is exceeded, the least recently used values are evicted.
 pub(super) struct Cache<V> {
     limit_bytes: usize,

@@ -14,6 +14,7 @@ use raftduck_engine::Scratch;
 use raftduck_model::Table;
 use raftduck_model::meta::Meta;
 use raftduck_rows::batch::value_bytes;
+use raftduck_sql::token::without_comments;
 use raftduck_sql::{
     EarlySubqueries, EarlySubquery, Explain, MAX_EARLY_ROWS, Params, Plan, StorePartitions, Tree, early_subqueries,
     plan,
@@ -21,6 +22,7 @@ use raftduck_sql::{
 use raftduck_wire::http::{Consistency, Partial};
 
 use super::answer::Answer;
+use super::cache::{Cache, MemorySize};
 use super::gather::for_each_batch;
 use super::prepare::{EarlyStep, Query};
 use super::{Execution, StatementError, StatementRequest, hidden_columns, size, system_tables};
@@ -33,6 +35,8 @@ const MAX_RESULT_BYTES: usize = 32 << 10;
 const MAX_SUBQUERIES: usize = 8;
 /// If the stores have no larger table to filter, sending its rows takes less time than running subqueries first.
 const SMALL_BYTES: u64 = 2 << 20;
+/// A tree takes about this many times as much memory as its JSON.
+const TREE_MEMORY_FACTOR: usize = 10;
 
 /// The rows of a result, as texts.
 pub(super) type TextRows = Vec<Vec<Option<String>>>;
@@ -52,6 +56,15 @@ struct EarlyQuery {
     sql: String,
     /// The names and types of its columns.
     columns: Vec<(String, String)>,
+}
+
+impl MemorySize for EarlyQueries {
+    fn bytes(&self) -> usize {
+        let texts = self.queries.iter().map(|query| query.sql.len() + format!("{:?}", query.columns).len());
+        let trees = self.queries.iter().map(|query| &query.subquery.query).chain([&self.tree]);
+        let trees = trees.map(|tree| TREE_MEMORY_FACTOR * tree.to_json().len());
+        self.sql.len() + texts.chain(trees).sum::<usize>() + format!("{:?}", [&self.tables, &self.compared]).len()
+    }
 }
 
 impl EarlyQueries {
@@ -84,16 +97,17 @@ impl EarlyQueries {
 
     /// The statement with the results of its subqueries. None if constants cannot replace them.
     pub fn with_results(
-        mut self,
+        &self,
         scratch: &Scratch,
         results: &BTreeMap<String, TextRows>,
     ) -> Result<Option<String>, StatementError> {
+        let mut tree = self.tree.clone();
         for EarlyQuery { subquery, sql, columns } in &self.queries {
             let constants = results.get(sql).and_then(|rows| subquery.constants(columns, rows));
             let Some(constants) = constants else { return Ok(None) };
-            subquery.replace(&mut self.tree, &Tree::parse(&scratch.parse(&constants)?)?);
+            subquery.replace(&mut tree, &Tree::parse(&scratch.parse(&constants)?)?);
         }
-        let sql = scratch.unparse(&self.tree.to_json())?;
+        let sql = scratch.unparse(&tree.to_json())?;
         // DuckDB names some result columns after their expressions.
         let columns = scratch.result_columns(&sql, &self.tables)?;
         let is_same = columns.is_some() && columns == scratch.result_columns(&self.sql, &self.tables)?;
@@ -134,10 +148,13 @@ impl<'a> Execution<'a> {
         query: &Query,
         is_traced: bool,
     ) -> Result<Option<Query>, StatementError> {
-        let (sql, catalog) = (query.sql.clone(), view.meta.clone());
-        let tables: Vec<Table> =
-            query.facts.tables.keys().filter_map(|table| catalog.tables.get(table)).cloned().collect();
-        let found = self.scratch(move |scratch: &Scratch| EarlyQueries::find(scratch, sql, tables, &catalog)).await??;
+        let (sql, catalog, version) = (query.sql.clone(), view.meta.clone(), view.meta.catalog_version);
+        let (key, ids) = (without_comments(&query.sql), query.facts.tables.clone().into_keys());
+        let find = move |scratch: &Scratch| {
+            let tables = ids.filter_map(|id| catalog.tables.get(&id)).cloned().collect();
+            EarlyQueries::find(scratch, sql, tables, &catalog)
+        };
+        let found = self.cached_or(&self.statements.early_queries, &key, version, find).await?;
         if !(1..=MAX_SUBQUERIES).contains(&found.queries.len()) || !self.is_any_large(&found.compared).await {
             return Ok(None);
         }
@@ -156,9 +173,27 @@ impl<'a> Execution<'a> {
             results.insert(sql.clone(), work.text_rows(view.clone(), &as_texts).await?);
             early.push(EarlyStep { sql, traced: meter.traced() });
         }
-        let sql = self.scratch(move |scratch: &Scratch| found.with_results(scratch, &results)).await??;
-        let Some(sql) = sql else { return Ok(None) };
-        Ok(Some(Query { early, ..work.prepare(&sql, &view.meta).await? }))
+        let key = format!("{:?} {key}", results.values());
+        let insert = move |scratch: &Scratch| found.with_results(scratch, &results);
+        let sql = self.cached_or(&self.statements.with_early_results, &key, version, insert).await?;
+        let Some(sql) = sql.as_deref() else { return Ok(None) };
+        Ok(Some(Query { early, ..work.prepare(sql, &view.meta).await? }))
+    }
+
+    /// The cached value under `key`, or else the result of `work`, which is then cached.
+    async fn cached_or<V: MemorySize + Send + Sync + 'static>(
+        self,
+        cache: &Cache<V>,
+        key: &str,
+        version: u64,
+        work: impl FnOnce(&Scratch) -> Result<V, StatementError> + Send + 'static,
+    ) -> Result<Arc<V>, StatementError> {
+        if let Some(value) = cache.get(key, version) {
+            return Ok(value);
+        }
+        let value = Arc::new(self.scratch(work).await??);
+        cache.put(key, version, value.clone());
+        Ok(value)
     }
 
     /// Whether one of the tables is so large that stores should filter it. That is assumed if its size is unknown.
