@@ -19,6 +19,8 @@ use crate::tree::{Tree, list, text};
 /// The maximum number of table references in a statement for which keys are searched. Each one requires a search
 /// through the whole statement, and a statement with parameters is searched again for each call.
 const MAX_TABLE_REFS: usize = 32;
+/// The most keys in a range of integers for which they are listed. More would hardly leave out a store.
+const MAX_RANGE_KEYS: i128 = 64;
 
 /// The hashes of the partition keys of all rows that the statement can need. None if it can need rows with any key.
 /// Replicated tables are ignored. `tree` is the statement that will run, without parameters.
@@ -56,38 +58,73 @@ pub fn keys(tree: &Tree, catalog: &Meta) -> Option<BTreeSet<u64>> {
 /// The keys of the rows that the statement can need from a table, according to its conditions on that table.
 fn keys_of_table(tree: &Tree, table: &Table) -> Option<BTreeSet<u64>> {
     let (key, source) = (table.key_column()?, TableQuery::find(tree, table)?);
-    let found = source.conditions.iter().filter_map(|condition| keys_of_condition(&source, key, condition));
-    found.min_by_key(BTreeSet::len)
+    keys_of_all(&source, key, &source.conditions)
+}
+
+/// The keys with which all conditions can be true. None if they can be true with any key.
+fn keys_of_all(source: &TableQuery<'_>, key: &Column, conditions: &[&Value]) -> Option<BTreeSet<u64>> {
+    let found = conditions.iter().filter_map(|condition| keys_of_condition(source, key, condition));
+    found.chain(keys_in_range(source, key, conditions)).min_by_key(BTreeSet::len)
+}
+
+/// The integers between the bounds that the conditions set for the key, if they are few.
+fn keys_in_range(source: &TableQuery<'_>, key: &Column, conditions: &[&Value]) -> Option<BTreeSet<u64>> {
+    let bounds = conditions.iter().filter_map(|condition| bounds_of(source, key, condition));
+    let (first, last) = bounds.reduce(|(first, last), (from, to)| (first.max(from), last.min(to)))?;
+    let keys = (first..=last).map(|number| key_hash(KeyValue::Integer(number)));
+    (last.saturating_sub(first) < MAX_RANGE_KEYS).then(|| keys.collect())
+}
+
+/// The first and the last integer key with which a comparison can be true.
+fn bounds_of(source: &TableQuery<'_>, key: &Column, condition: &Value) -> Option<(i128, i128)> {
+    let is_key = |part: &str| source.column(&condition[part]).is_some_and(|name| name == key.name);
+    let number = |part: &str| match value(&key.kind, &condition[part])? {
+        KeyValue::Integer(number) => Some(number),
+        _ => None,
+    };
+    let (smaller, larger, step) = match text(condition, "type") {
+        // If one bound were a DOUBLE, the other one and the key would be rounded too.
+        "COMPARE_BETWEEN" => return number("lower").zip(number("upper")).filter(|_| is_key("input")),
+        "COMPARE_LESSTHAN" => ("left", "right", 1),
+        "COMPARE_LESSTHANOREQUALTO" => ("left", "right", 0),
+        "COMPARE_GREATERTHAN" => ("right", "left", 1),
+        "COMPARE_GREATERTHANOREQUALTO" => ("right", "left", 0),
+        _ => return None,
+    };
+    if is_key(smaller) {
+        Some((i128::MIN, number(larger)?.saturating_sub(step)))
+    } else {
+        is_key(larger).then_some((number(smaller)?.saturating_add(step), i128::MAX))
+    }
 }
 
 /// The keys with which a condition can be true. None if it can be true with any key.
 fn keys_of_condition(source: &TableQuery<'_>, key: &Column, condition: &Value) -> Option<BTreeSet<u64>> {
     let is_key = |value: &Value| source.column(value).is_some_and(|name| name == key.name);
+    let hash = |constant: &Value| value(&key.kind, constant).map(key_hash);
     let parts = list(condition, "children");
     match text(condition, "type") {
         "COMPARE_EQUAL" => {
             let (left, right) = (&condition["left"], &condition["right"]);
             let constant = if is_key(left) { right } else { Some(left).filter(|_| is_key(right))? };
-            Some(BTreeSet::from([hash(&key.kind, constant)?]))
+            Some(BTreeSet::from([hash(constant)?]))
         }
         "COMPARE_IN" => {
             let (first, constants) = parts.split_first()?;
-            is_key(first).then(|| constants.iter().map(|constant| hash(&key.kind, constant)).collect())?
+            is_key(first).then(|| constants.iter().map(hash).collect())?
         }
         "CONJUNCTION_OR" => {
-            let each: Vec<_> = parts.iter().map(|part| keys_of_condition(source, key, part)).collect::<Option<_>>()?;
+            let each: Vec<_> = parts.iter().map(|part| keys_of_all(source, key, &[part])).collect::<Option<_>>()?;
             Some(each.into_iter().flatten().collect())
         }
-        "CONJUNCTION_AND" => {
-            parts.iter().filter_map(|part| keys_of_condition(source, key, part)).min_by_key(BTreeSet::len)
-        }
+        "CONJUNCTION_AND" => keys_of_all(source, key, &parts.iter().collect::<Vec<_>>()),
         _ => None,
     }
 }
 
-/// The hash of the only key that equals a constant. None if DuckDB could find several keys that equal it: the texts
-/// `'5'` and `'05'` both equal the number 5.
-fn hash(kind: &ColumnType, constant: &Value) -> Option<u64> {
+/// The only key that equals a constant. None if DuckDB could find several keys that equal it: the texts `'5'` and
+/// `'05'` both equal the number 5.
+fn value<'a>(kind: &ColumnType, constant: &'a Value) -> Option<KeyValue<'a>> {
     let to = &constant["type_expr"];
     let (constant, cast) = match text(constant, "class") {
         "CAST" if constant["try_cast"] == false && list(to, "children").is_empty() => {
@@ -100,7 +137,7 @@ fn hash(kind: &ColumnType, constant: &Value) -> Option<u64> {
     }
     let literal = &constant["literal"];
     let (written, is_text) = (text(literal, "text"), text(literal, "kind") == "STRING");
-    let value = match kind {
+    Some(match kind {
         ColumnType::Varchar if is_text => KeyValue::Text(written),
         ColumnType::Uuid if is_text => KeyValue::Uuid(written.parse().ok()?),
         ColumnType::Date if is_text => KeyValue::Date(date(written)?),
@@ -108,8 +145,7 @@ fn hash(kind: &ColumnType, constant: &Value) -> Option<u64> {
             KeyValue::Integer(written.parse().ok()?)
         }
         _ => return None,
-    };
-    Some(key_hash(value))
+    })
 }
 
 /// Parses a date in its canonical form, `2026-12-21`.

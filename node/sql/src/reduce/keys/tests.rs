@@ -40,6 +40,11 @@ fn conditions_on_the_key_determine_the_needed_rows() {
         ("SELECT a FROM t LEFT JOIN u ON t.k = u.id WHERE t.k = 5", "5"),
         ("SELECT (SELECT max(c) FROM u WHERE u.id = t.k) FROM t WHERE k = 5", "5"),
         ("SELECT a FROM t WHERE k = 5::BIGINT", "5"),
+        ("SELECT a FROM t WHERE k BETWEEN -1 AND 2", "-1 0 1 2"),
+        ("SELECT a FROM t WHERE k > 1 AND a = 3 AND k <= 4 AND k < 9", "2 3 4"),
+        ("SELECT a FROM t WHERE 1 <= k AND 3 > k", "1 2"),
+        ("SELECT a FROM t WHERE k BETWEEN 1 AND 2 OR (k >= 7 AND k < 8)", "1 2 7"),
+        ("SELECT a FROM t WHERE k BETWEEN 5 AND 4", ""),
     ] {
         assert_eq!(found("INTEGER", sql).as_deref(), Some(wanted), "{sql}");
     }
@@ -50,6 +55,12 @@ fn other_conditions_leave_all_rows() {
     for sql in [
         "SELECT a FROM t",
         "SELECT a FROM t WHERE k > 5",
+        "SELECT a FROM t WHERE k BETWEEN 1 AND 1000",
+        "SELECT a FROM t WHERE k NOT BETWEEN 1 AND 2",
+        "SELECT a FROM t WHERE k BETWEEN 1 AND 1e30 AND k < 3",
+        "SELECT a FROM t WHERE k > 1 OR k < 3",
+        "SELECT a FROM t WHERE k > 1 AND a < 3",
+        "SELECT a FROM t WHERE 2 BETWEEN k AND 3",
         "SELECT a FROM t WHERE k = 5.0",
         "SELECT a FROM t WHERE k = a",
         "SELECT a FROM t WHERE NOT k = 5",
@@ -95,6 +106,7 @@ fn only_constants_with_a_single_equal_key_count() {
         // `k` is converted to a number, so '05' equals 5 too.
         ("VARCHAR", "SELECT a FROM t WHERE k = 5", None),
         ("VARCHAR", "SELECT a FROM t WHERE k = 'x' COLLATE NOCASE", None),
+        ("VARCHAR", "SELECT a FROM t WHERE k BETWEEN -1 AND 2", None),
         ("BIGINT", "SELECT a FROM t WHERE k = 'x'", None),
         ("DATE", "SELECT a FROM t WHERE k = DATE '2026-12-21'", Some("2026-12-21")),
         ("DATE", "SELECT a FROM t WHERE k = '2026-12-21'", Some("2026-12-21")),
