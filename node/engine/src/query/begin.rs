@@ -18,6 +18,7 @@ use crate::query::running::{Query, RegisteredQuery};
 use crate::query::session::{IdleSessions, QuerySession, Views};
 use crate::query::slots::{Slot, Slots};
 use crate::query::spec::QuerySpec;
+use crate::query::view::Shown;
 use crate::store::instance::Connector;
 use crate::store::shared::Shared;
 use crate::transaction;
@@ -139,19 +140,22 @@ pub(crate) fn begin(
 
 /// The views that the query needs now, and the last applied entry of each partition that it reads.
 fn current_views(shared: &Shared, spec: &QuerySpec) -> (Views, BTreeMap<PartitionId, LogIndex>) {
-    let mut applied = shared.partitions.indexes();
-    let held = applied.len();
-    if let Some(named) = &spec.partitions {
+    let mut others = shared.partitions.indexes();
+    let applied = match &spec.partitions {
         // Not the reverse: a search for each held partition in the list takes long if there are many, and commits wait.
-        applied = named.iter().filter_map(|partition| Some((*partition, *applied.get(partition)?))).collect();
-    }
-    // DuckDB is faster without the filter, so it is left out if it would exclude nothing. There may be rows of a
-    // partition without an applied index, while it is removed or installed in steps.
-    let has_others = applied.len() < held || !shared.inconsistent.lock().is_empty();
-    let only = has_others.then(|| applied.keys().copied().collect());
+        Some(named) => named.iter().filter_map(|partition| others.remove_entry(partition)).collect(),
+        None => std::mem::take(&mut others),
+    };
+    let wanted = applied.keys().copied().collect();
+    // There may be rows of a partition without an applied index, while it is removed or installed in steps.
+    let shown = if shared.inconsistent.lock().is_empty() {
+        Shown::cheapest(wanted, others.into_keys().collect())
+    } else {
+        Shown::Only(wanted)
+    };
     let widths = spec.tables.iter().map(|table| shared.schemas.width(table.id)).collect();
     let long = spec.tables.iter().any(|table| shared.schemas.pads.are_in(table.id));
     let tombstones = *shared.tombstones.lock();
     let tombstones = tombstones.filter(|(_, deleted_from)| spec.tables.iter().any(|table| table.id == *deleted_from));
-    (Views { tables: spec.tables.clone(), widths, only, long, tombstones }, applied)
+    (Views { tables: spec.tables.clone(), widths, shown, long, tombstones }, applied)
 }

@@ -13,6 +13,7 @@ use crate::fault::Fault;
 use crate::query::given::{self, QueryTable};
 use crate::query::running::Query;
 use crate::query::spec::QuerySpec;
+use crate::query::view::Shown;
 use crate::query::{scanned, view};
 use crate::store::instance::Connector;
 use crate::transaction;
@@ -26,8 +27,7 @@ pub(crate) struct Views {
     pub tables: Vec<Table>,
     /// The number of columns of each physical table, or `None` if the store does not have it.
     pub widths: Vec<Option<usize>>,
-    /// The partitions whose rows the views show, or `None` for all.
-    pub only: Option<Vec<PartitionId>>,
+    pub shown: Shown,
     /// Whether some of the tables have long rows, and so padding rows.
     pub long: bool,
     /// The partition and table whose rows have tombstones.
@@ -50,7 +50,7 @@ impl QuerySession {
         let connection = connector.connect()?;
         for (table, width) in views.tables.iter().zip(&views.widths) {
             let has_tombstones = views.tombstones.is_some_and(|(_, deleted_from)| deleted_from == table.id);
-            view::create(&connection, table, *width, views.only.as_deref(), has_tombstones)?;
+            view::create(&connection, table, *width, &views.shown, has_tombstones)?;
         }
         if views.long {
             // With these operators, DuckDB collects the rows that pass a filter or a join until they are 2,048, and

@@ -8,6 +8,7 @@ use tempfile::TempDir;
 use super::*;
 use crate::apply::entry::{ApplyBatch, EngineEntry};
 use crate::query::session::IdleSessions;
+use crate::query::view::Shown;
 use crate::store::options::StoreOptions;
 use crate::store::{ApplyError, Store};
 use raftduck_rows::{arrow_schema, batch};
@@ -57,14 +58,14 @@ fn begun(store: &Store) -> StartedQuery {
 impl StartedQuery {
     /// The applied indexes, and the number of rows in all partitions, in `ONE` and in `TWO`.
     fn indexes_and_counts(&self) -> (Vec<(PartitionId, LogIndex)>, [i64; 3]) {
-        let count = |only: Option<&[PartitionId]>| -> i64 {
+        let count = |shown: Shown| -> i64 {
             let connection = &self.session.connection;
             connection.execute_batch("DROP VIEW temp.events").unwrap();
             let widths = view::physical_columns(connection).unwrap();
-            view::create(connection, &table(), widths.get("t1").copied(), only, false).unwrap();
+            view::create(connection, &table(), widths.get("t1").copied(), &shown, false).unwrap();
             connection.query_row("SELECT count(*) FROM events", [], |row| row.get(0)).unwrap()
         };
-        let counts = [count(None), count(Some(&[ONE])), count(Some(&[TWO]))];
+        let counts = [Shown::Except(Vec::new()), Shown::Only(vec![ONE]), Shown::Except(vec![ONE])].map(count);
         (self.applied.iter().map(|(id, index)| (*id, *index)).collect(), counts)
     }
 }
@@ -187,9 +188,12 @@ fn rows_of_other_partitions_are_left_out_within_the_scan() {
         CREATE TABLE store.main.t1 AS SELECT (i % 601)::UINTEGER AS _part, i AS c0 FROM range(60100) AS rows(i)";
     connection.execute_batch(made).unwrap();
     let named = [vec![7], vec![0], vec![0, 600], vec![3, 4, 5], vec![1, 2, 4, 9, 12], (1..=600).step_by(5).collect()];
-    for numbers in named {
-        let partitions: Vec<_> = numbers.iter().copied().map(PartitionId).collect();
-        view::create(&connection, &table(), Some(1), Some(&partitions), false).unwrap();
+    let most = [vec![], vec![0], vec![3, 9, 600]].map(|others| (0..=600).filter(|n| !others.contains(n)).collect());
+    for numbers in named.into_iter().chain(most) {
+        let (wanted, others) = (0..=600).map(PartitionId).partition(|partition| numbers.contains(&partition.0));
+        let shown = Shown::cheapest(wanted, others);
+        assert_eq!(matches!(shown, Shown::Except(_)), numbers.len() > 590, "{shown:?}");
+        view::create(&connection, &table(), Some(1), &shown, false).unwrap();
         let found = "SELECT list(DISTINCT k % 601 ORDER BY k % 601)::VARCHAR, count(*) FROM events";
         let found = connection.query_row(found, [], |row| Ok((row.get::<_, String>(0)?, row.get::<_, usize>(1)?)));
         assert_eq!(found.unwrap(), (format!("{numbers:?}"), 100 * numbers.len()));

@@ -25,6 +25,34 @@ pub(crate) const PLAN_ONCE: &str = "getvariable('') IS NULL";
 /// With more ranges of partitions, the condition is a bit mask. Up to 8 ranges were measured, and were faster.
 const MAX_RANGES: usize = 16;
 
+/// The partitions whose rows a view shows.
+#[derive(Clone, PartialEq, Debug)]
+pub(crate) enum Shown {
+    Only(Vec<PartitionId>),
+    /// All that the store has, except these.
+    Except(Vec<PartitionId>),
+}
+
+impl Shown {
+    /// The form with the cheaper condition, for a store that has `others` besides the `wanted` partitions and no
+    /// further rows. DuckDB checks the condition against the statistics of each row group, one comparison at a time.
+    pub fn cheapest(wanted: Vec<PartitionId>, others: Vec<PartitionId>) -> Self {
+        let comparisons = 2 * ranges_of(&wanted).len().min(MAX_RANGES / 2);
+        if others.len() < comparisons { Self::Except(others) } else { Self::Only(wanted) }
+    }
+
+    fn condition(&self) -> String {
+        match self {
+            Self::Only(partitions) => partition_filter(partitions),
+            Self::Except(partitions) => {
+                let others: String =
+                    partitions.iter().map(|partition| format!(" AND _part <> {}", partition.0)).collect();
+                format!("_part < {}{others}", padding::PADDING)
+            }
+        }
+    }
+}
+
 /// Refuses a text that is not exactly one SELECT. `duckdb`'s `prepare` would run all but the last of several
 /// statements. Returns its syntax tree as JSON.
 pub(crate) fn check_one_select(connection: &Connection, sql: &str) -> Result<String, QueryError> {
@@ -55,7 +83,7 @@ pub(crate) fn create(
     connection: &Connection,
     table: &Table,
     present: Option<usize>,
-    partitions: Option<&[PartitionId]>,
+    shown: &Shown,
     has_tombstones: bool,
 ) -> Result<(), Fault> {
     let column = |(place, column): (usize, &Column)| {
@@ -72,7 +100,7 @@ pub(crate) fn create(
     let columns: Vec<String> = table.columns.iter().enumerate().map(column).collect();
     let join = if has_tombstones { WITHOUT_TOMBSTONE } else { "" };
     let from = if present.is_some() {
-        let condition = partitions.map_or_else(|| format!("_part < {}", padding::PADDING), partition_filter);
+        let condition = shown.condition();
         format!("FROM store.main.{}{join} WHERE {condition} AND {PLAN_ONCE}", table.id.physical_name())
     } else {
         "WHERE false".to_owned()
@@ -115,13 +143,7 @@ pub(crate) fn physical_columns(connection: &Connection) -> Result<HashMap<String
 /// larger side.
 fn partition_filter(partitions: &[PartitionId]) -> String {
     let numbers: BTreeSet<u32> = partitions.iter().map(|partition| partition.0).collect();
-    let mut ranges: Vec<(u32, u32)> = Vec::new();
-    for number in &numbers {
-        match ranges.last_mut() {
-            Some((_, last)) if *last + 1 == *number => *last = *number,
-            _ => ranges.push((*number, *number)),
-        }
-    }
+    let ranges = ranges_of(partitions);
     let Some((_, last)) = ranges.last().copied() else { return "false".to_owned() };
     if ranges.len() <= MAX_RANGES {
         let ranges: Vec<String> =
@@ -135,6 +157,18 @@ fn partition_filter(partitions: &[PartitionId]) -> String {
     }
     let bits: String = (0..=last).map(|number| if numbers.contains(&number) { '1' } else { '0' }).collect();
     format!("CASE WHEN _part <= {last} THEN get_bit('{bits}'::BIT, _part::INTEGER) = 1 ELSE false END")
+}
+
+/// The first and last number of each run of consecutive partitions, in order.
+fn ranges_of(partitions: &[PartitionId]) -> Vec<(u32, u32)> {
+    let mut ranges: Vec<(u32, u32)> = Vec::new();
+    for number in partitions.iter().map(|partition| partition.0).collect::<BTreeSet<_>>() {
+        match ranges.last_mut() {
+            Some((_, last)) if *last + 1 == number => *last = number,
+            _ => ranges.push((number, number)),
+        }
+    }
+    ranges
 }
 
 pub(crate) fn quoted(name: &str) -> String {

@@ -24,7 +24,7 @@ use crate::apply::{schema_change, write};
 use crate::error::ScratchError;
 use crate::fault::Fault;
 use crate::query::running::RunningQueries;
-use crate::query::view;
+use crate::query::view::{self, Shown};
 use crate::scratch::spare::SpareInstance;
 use crate::scratch::{CreateError, LocalScratch};
 use crate::system_tables;
@@ -168,7 +168,7 @@ fn apply(connection: &Connection, table: &Table) -> Result<(), Fault> {
     for known in system_tables::read_tables(connection)?.values() {
         schema_change::open_physical(connection, known)?;
     }
-    view::create(connection, table, catalog.learned.width(table.id), Some(&[PART]), false)?;
+    view::create(connection, table, catalog.learned.width(table.id), &Shown::Only(vec![PART]), false)?;
     let count = format!("SELECT count(*) FROM (SELECT * FROM {})", view::quoted(&table.name));
     let rows: u64 = connection.query_row(&count, [], |row| row.get(0))?;
     if rows != 1 {
