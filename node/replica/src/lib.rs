@@ -36,6 +36,7 @@ mod replicas;
 mod rows;
 mod shared_rounds;
 mod shared_run;
+mod speculation;
 mod tasks;
 #[cfg(test)]
 mod testing;

@@ -30,6 +30,7 @@ use crate::replica_registry::ReplicaRegistry;
 use crate::rows::RowStore;
 use crate::shared_rounds::SharedRounds;
 use crate::shared_run::SharedRun;
+use crate::speculation::Speculation;
 
 #[derive(Clone)]
 pub struct Config {
@@ -109,6 +110,7 @@ pub struct Member {
     pub(crate) shared_rounds: SharedRounds,
     /// The runs of [`crate::read_index::catch_up_meta`].
     pub(crate) meta_catch_ups: SharedRun,
+    pub(crate) speculation: Speculation,
     pub(crate) follower_memory: FollowerMemory,
     /// Enforces [`Config::max_unapplied_bytes`].
     pub(crate) unapplied_budget: Budget,
@@ -174,6 +176,7 @@ impl Member {
             meta_machine: RwLock::default(),
             shared_rounds: SharedRounds::default(),
             meta_catch_ups: SharedRun::default(),
+            speculation: Speculation::default(),
             unapplied_budget: Budget::of_store(config.max_unapplied_bytes),
             request_budget: Arc::new(Semaphore::new(config.max_request_bytes / KIB)),
             check_threads: Arc::new(Semaphore::new(CHECK_THREADS)),

@@ -15,6 +15,7 @@ use crate::local_replica::LocalReplica;
 use crate::member::Member;
 use crate::read_index;
 use crate::rows::{QueryAnswer, Statement};
+use crate::speculation::Indexes;
 
 /// How long partitions may take to catch up before the caller has to ask another store.
 const CATCH_UP: Duration = Duration::from_secs(2);
@@ -34,16 +35,6 @@ async fn start(member: &Member, mut request: QueryRequest) -> Result<QueryAnswer
     let given = given.collect::<Result<_, QueryError>>()?;
     let groups = held(member, &request.partitions)?;
     let consistency = request.consistency();
-    let mut bounds = BTreeMap::new();
-    if consistency == Consistency::Linearizable {
-        bounds = caught_up(member, &groups, &tables, deadline).await?;
-    }
-    let least = bounds.iter().filter_map(|(group, least)| Some((group.partition()?, *least))).collect();
-    for bound in &request.partitions {
-        let least = bounds.entry(GroupId(bound.partition)).or_default();
-        *least = LogIndex(bound.least_index).max(*least);
-    }
-    wait_for_least(&groups, &bounds, deadline.min(Instant::now() + CATCH_UP)).await?;
     let statement = Statement {
         sql: request.sql,
         checked_by: request.checked_by,
@@ -53,16 +44,38 @@ async fn start(member: &Member, mut request: QueryRequest) -> Result<QueryAnswer
         max_rows: (request.max_rows > 0).then_some(request.max_rows),
         memory_bytes: (request.memory_bytes > 0).then_some(request.memory_bytes),
         caller: request.caller,
-        timeout: deadline.saturating_duration_since(Instant::now()),
+        timeout: Duration::ZERO,
         watched: request.watched.into_iter().map(TableId).collect(),
         unless_changed_since: request
             .unless
             .iter()
             .map(|last| (PartitionId(last.partition), LogIndex(last.least_index)))
             .collect(),
-        least,
+        least: BTreeMap::new(),
     };
-    let answer = member.rows.query(statement).await?;
+    let run = |least: &Indexes| {
+        let least = least.iter().filter_map(|(group, least)| Some((group.partition()?, *least))).collect();
+        let timeout = deadline.saturating_duration_since(Instant::now());
+        member.rows.query(Statement { least, timeout, ..statement.clone() })
+    };
+    let (mut read_indexes, mut early) = (Indexes::new(), None);
+    if consistency == Consistency::Linearizable {
+        let applied = applied_completely(member, &groups, &request.partitions);
+        (read_indexes, early) =
+            member.speculation.run(applied, caught_up(member, &groups, &tables, deadline), run).await?;
+    }
+    let mut bounds = read_indexes.clone();
+    for bound in &request.partitions {
+        let least = bounds.entry(GroupId(bound.partition)).or_default();
+        *least = LogIndex(bound.least_index).max(*least);
+    }
+    let answer = match early {
+        Some(answer) => answer?,
+        None => {
+            wait_for_least(&groups, &bounds, deadline.min(Instant::now() + CATCH_UP)).await?;
+            run(&read_indexes).await?
+        }
+    };
     // Applied entries may have disappeared before the rows were read. A partition that moved away has no rows and no
     // applied index in the answer, and one that came back starts again.
     let missing = bounds.iter().filter(|(group, least)| {
@@ -80,6 +93,15 @@ async fn start(member: &Member, mut request: QueryRequest) -> Result<QueryAnswer
     Ok(answer)
 }
 
+/// The applied index of each group. None if one of their logs has later entries, or if the caller needs later ones.
+fn applied_completely(member: &Member, groups: &[LocalReplica], bounds: &[PartitionBound]) -> Option<Indexes> {
+    let applied = groups.iter().zip(bounds).map(|(local, bound)| {
+        let (applied, last) = (local.group.applied()?, member.wal.group(local.id()).state().last?);
+        (applied.0 >= last.index.max(bound.least_index)).then_some((local.id(), applied))
+    });
+    applied.collect()
+}
+
 /// Waits until this store has everything that was acknowledged before this call, both rows and catalog changes. Returns
 /// the index up to which each group has to be read.
 async fn caught_up(
@@ -87,7 +109,7 @@ async fn caught_up(
     groups: &[LocalReplica],
     tables: &[Table],
     deadline: Instant,
-) -> Result<BTreeMap<GroupId, LogIndex>, QueryError> {
+) -> Result<Indexes, QueryError> {
     let bounds = read_index::catch_up(member, groups, deadline).await.map_err(|groups| not_ready(&groups))?;
     let deadline = deadline.min(Instant::now() + CATCH_UP);
     let mut meta = member.meta.clone();
@@ -106,7 +128,7 @@ async fn caught_up(
     Ok(bounds)
 }
 
-/// The replicas here of these partitions. Fails if one is missing.
+/// The replicas here of these partitions, in their order. Fails if one is missing.
 fn held(member: &Member, partitions: &[PartitionBound]) -> Result<Vec<LocalReplica>, QueryError> {
     let (mut held, mut missing) = (Vec::new(), Vec::new());
     for bound in partitions {
@@ -119,11 +141,7 @@ fn held(member: &Member, partitions: &[PartitionBound]) -> Result<Vec<LocalRepli
 }
 
 /// Waits for the caller's own writes, which it has to see at any consistency level.
-async fn wait_for_least(
-    groups: &[LocalReplica],
-    bounds: &BTreeMap<GroupId, LogIndex>,
-    deadline: Instant,
-) -> Result<(), QueryError> {
+async fn wait_for_least(groups: &[LocalReplica], bounds: &Indexes, deadline: Instant) -> Result<(), QueryError> {
     for local in groups {
         // Nobody waits for the first entry, which has no rows, and a replica may be without any entry.
         let least = bounds.get(&local.id()).filter(|least| **least > LogIndex(0));
