@@ -96,6 +96,8 @@ pub struct Shipment {
     /// Whether stores do more than send the table's rows that satisfy simple conditions. If the statement then fails,
     /// it may succeed on all rows.
     pub is_reduced: bool,
+    /// Whether it gives the stores the groups of a large table, instead of the rows of a small one.
+    pub is_groups: bool,
 }
 
 impl Shipment {
@@ -110,7 +112,13 @@ impl Shipment {
             is_distinct: false,
             destination: Destination::Process,
             is_reduced: false,
+            is_groups: false,
         }
+    }
+
+    /// Whether a gateway keeps its rows for later statements, while their tables do not change.
+    pub fn is_cached(&self) -> bool {
+        self.destination == Destination::Stores && !self.is_groups
     }
 
     /// Whether it reads only replicated tables, of which every store has all rows.

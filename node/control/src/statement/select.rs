@@ -188,13 +188,14 @@ impl Execution<'_> {
                         catalog: &catalog,
                         bytes: &bytes,
                         can_broadcast,
+                        can_broadcast_groups: means.give_groups,
                         everywhere,
                         min_exchange_bytes,
                     };
                     ship::reduce(scratch, &sql, tables, &known, max_rows)
                 };
                 let reduction = Arc::new(Reduction { valid_until, ..self.scratch(reduce).await?? });
-                if Instant::now() < valid_until && means.exchange && (means.give || is_for_all(self.asked)) {
+                if Instant::now() < valid_until && means.exchange && (means.give_groups || is_for_all(self.asked)) {
                     reductions.put(&key, version, reduction.clone());
                 }
                 reduction

@@ -12,6 +12,7 @@ mod inputs;
 mod remaining;
 mod reuse;
 mod set_order;
+mod top_groups;
 mod unused_order;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -48,6 +49,8 @@ pub struct SplitContext<'a> {
     pub bytes: &'a BTreeMap<TableId, u64>,
     /// Whether the stores accept tables as input for a query.
     pub can_broadcast: bool,
+    /// Whether such a table may be the groups of a large one, whose size is only guessed.
+    pub can_broadcast_groups: bool,
     /// Whether every store that will be asked has its replica of the replicated tables.
     pub everywhere: bool,
     /// The size in bytes from which on stores exchange the rows of a table instead of sending all of them to the query
@@ -163,10 +166,11 @@ impl Splitter<'_, '_> {
             |(given, local_query): &(_, LocalQuery)| local_query.is_whole || self.are_cheap_to_send(query, given);
         if !tables_to_send.as_ref().is_ok_and(is_cheap)
             && groups(query)
-            && let Some(rest) = self.group_before_join(query)
+            && let Some((rest, called)) = self.group_before_join(query)
         {
             // Stores would still send the rows of the other tables.
-            return Ok(self.exchange_similar_tables(query).unwrap_or(rest));
+            let exchanged = self.exchange_similar_tables(query);
+            return Ok(exchanged.or_else(|| self.join_groups_on_stores(&rest, &called)).unwrap_or(rest));
         }
         let (given, local_query) = tables_to_send?;
         let distinct = is_set.then(|| self.without_duplicates(query)).flatten();
@@ -185,10 +189,15 @@ impl Splitter<'_, '_> {
         let SplitQuery { stores, rest } =
             split.ok_or_else(|| Some("its result cannot be merged from partial results".to_owned()))?;
         let inputs = self.plan_inputs(stores, given, &|_, _| Some(Destination::Stores)).ok_or(None)?;
+        let reads = self.own_tables(query, &inputs);
+        self.add_answers(&answers, inputs, reads, rest)
+    }
+
+    /// The tables of a query that stores read from their own partitions, and not from `inputs`.
+    fn own_tables(&self, query: &Value, inputs: &Inputs) -> Vec<Table> {
         let named = table_names_in(&inputs.query.0);
         let is_named = |table: &Table| named.contains(&table.name.to_ascii_lowercase());
-        let reads = self.table_refs.read(query).into_iter().filter(is_named).collect();
-        self.add_answers(&answers, inputs, reads, rest)
+        self.table_refs.read(query).into_iter().filter(is_named).collect()
     }
 
     /// Splits a query into one for the stores, and the rest of it, which reads the table `answers`. `names` are the
@@ -209,27 +218,30 @@ impl Splitter<'_, '_> {
         reads: Vec<Table>,
         mut rest: Value,
     ) -> Result<Value, Refusal> {
-        let Inputs { tables: given, steps, query: stores } = inputs;
-        let tables: Vec<Table> = reads.iter().chain(&given).cloned().collect();
-        if !may_run(&stores, &tables) {
-            return Err(Some("it has a part that no store may run".to_owned()));
-        }
-        if let Some(sent) = find_same_query(self.steps.iter(), &stores, Destination::Process) {
+        if let Some(sent) = find_same_query(self.steps.iter(), &inputs.query, Destination::Process) {
             rename(&mut rest, &|known| known.eq_ignore_ascii_case(answers).then(|| sent.name.clone()));
             return Ok(rest);
         }
-        if let Some((mut rest, sent)) = reuse::reuse_groups(&self.steps, &stores, &rest) {
+        if let Some((mut rest, sent)) = reuse::reuse_groups(&self.steps, &inputs.query, &rest) {
             rename(&mut rest, &|known| known.eq_ignore_ascii_case(answers).then(|| sent.clone()));
             return Ok(rest);
         }
-        let columns = (self.describe)(&stores, &tables).ok_or(None)?;
-        let inputs = given.into_iter().map(|table| table.name).collect();
-        let table = table_of(answers, columns);
+        let shipment = self.shipment_of(answers, &inputs, reads)?;
         self.table_refs.reserve_name(answers);
-        self.answers.push(table.clone());
-        self.steps.extend(steps);
-        self.steps.push((Shipment { inputs, is_reduced: true, ..Shipment::of(table, reads) }, stores));
+        self.answers.push(shipment.table.clone());
+        self.steps.extend(inputs.steps.into_iter().chain([(shipment, inputs.query)]));
         Ok(rest)
+    }
+
+    /// The shipment of a table `name` with the stores' answers to a query, which reads `reads` besides its inputs.
+    fn shipment_of(&mut self, name: &str, inputs: &Inputs, reads: Vec<Table>) -> Result<Shipment, Refusal> {
+        let tables: Vec<Table> = reads.iter().chain(&inputs.tables).cloned().collect();
+        if !may_run(&inputs.query, &tables) {
+            return Err(Some("it has a part that no store may run".to_owned()));
+        }
+        let columns = (self.describe)(&inputs.query, &tables).ok_or(None)?;
+        let inputs = inputs.tables.iter().map(|table| table.name.clone()).collect();
+        Ok(Shipment { inputs, is_reduced: true, ..Shipment::of(table_of(name, columns), reads) })
     }
 
     /// Which rows of these tables a tree needs. A table that only subqueries read is not needed if stores run these

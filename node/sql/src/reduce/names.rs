@@ -31,7 +31,7 @@ pub(super) fn result_columns(
 ) -> Option<Vec<Column>> {
     let mut alone = statement(query.clone());
     table_refs.for_stores(&mut alone.0, &BTreeMap::new());
-    describe(&alone, &table_refs.read(query))
+    describe(&alone, &[table_refs.read(query), table_refs.given_in(query)].concat())
 }
 
 /// Whether DuckDB accepts a statement as it is written, whatever types its columns have.

@@ -21,6 +21,8 @@ pub(super) struct TableRefs<'a> {
     catalog: &'a Meta,
     /// The tables by the lower-case names of their references. Their `name` is the reference's name.
     tables: BTreeMap<String, Table>,
+    /// The names of those of `tables` that are not in the catalog, but computed and given to every store.
+    given: BTreeSet<String>,
     /// The names of WITH clauses, in lower case.
     ctes: BTreeSet<String>,
     /// Further names that are in use, in lower case.
@@ -35,7 +37,8 @@ impl<'a> TableRefs<'a> {
     pub fn assign_names(tree: &mut Tree, catalog: &'a Meta) -> Option<Self> {
         leave_out_schema(&mut tree.0, catalog);
         let ctes = clause_names_in(&tree.0).into_iter().collect();
-        let mut table_refs = Self { catalog, tables: BTreeMap::new(), ctes, taken: BTreeSet::new(), columns: 0 };
+        let (given, taken) = Default::default();
+        let mut table_refs = Self { catalog, tables: BTreeMap::new(), given, ctes, taken, columns: 0 };
         table_refs.visit(&mut tree.0).then_some(table_refs)
     }
 
@@ -53,6 +56,25 @@ impl<'a> TableRefs<'a> {
     pub fn read(&self, value: &Value) -> Vec<Table> {
         let ids: BTreeSet<_> = table_names_in(value).iter().filter_map(|name| Some(self.table(name)?.id)).collect();
         ids.into_iter().filter_map(|id| self.catalog.tables.get(&id).cloned()).collect()
+    }
+
+    /// Lets queries refer to a table that is computed and given to every store. Returns its name.
+    pub fn add_given(&mut self, table: Table) -> String {
+        let name = table.name.clone();
+        self.given.insert(name.to_ascii_lowercase());
+        self.tables.insert(name.to_ascii_lowercase(), Table { id: TableId(0), ..table });
+        name
+    }
+
+    /// Whether a reference is to a table of [`Self::add_given`].
+    pub fn is_given(&self, name: &str) -> bool {
+        self.given.contains(&name.to_ascii_lowercase())
+    }
+
+    /// The tables of [`Self::add_given`] that a part of the tree reads.
+    pub fn given_in(&self, value: &Value) -> Vec<Table> {
+        let names: BTreeSet<String> = table_names_in(value).into_iter().collect();
+        names.intersection(&self.given).filter_map(|name| self.table(name).cloned()).collect()
     }
 
     /// Whether the statement reads a table only through these references, whose names are in lower case.

@@ -34,6 +34,7 @@ fn the_deepest_statement_takes_half_of_a_threads_stack() {
             catalog: &catalog,
             bytes: &BTreeMap::new(),
             can_broadcast: true,
+            can_broadcast_groups: true,
             everywhere: false,
             min_exchange_bytes: None,
         };
@@ -66,6 +67,7 @@ fn the_deepest_statements_can_be_split_on_a_threads_stack() {
                 catalog: &catalog,
                 bytes: &BTreeMap::new(),
                 can_broadcast: true,
+                can_broadcast_groups: true,
                 everywhere: false,
                 min_exchange_bytes: None,
             };

@@ -21,13 +21,23 @@ use crate::view::ClusterView;
 pub(super) struct Means {
     /// Along with a query, if there are few.
     pub give: bool,
+    /// The same for the groups of a large table.
+    pub give_groups: bool,
     /// In an exchange between the stores.
     pub exchange: bool,
 }
 
 impl Default for Means {
     fn default() -> Self {
-        Self { give: true, exchange: true }
+        Self { give: true, give_groups: true, exchange: true }
+    }
+}
+
+impl Means {
+    /// Makes the next plan give the stores less than this one: first no groups, then nothing.
+    fn give_less(&mut self, plan: &Plan) {
+        self.give &= matches!(plan, Plan::Ship { tables, .. } if tables.iter().any(|sent| sent.is_groups));
+        self.give_groups = false;
     }
 }
 
@@ -99,8 +109,8 @@ impl<'a> Attempts<'a> {
                 self.holdings.pass_over(store, partition);
             }
             Refusal::TooMuchGiven => {
-                tracing::info!("a statement runs again without tables being given to the stores: they are too large");
-                self.means.give = false;
+                tracing::info!("a statement runs again with fewer tables given to the stores: they are too large");
+                self.means.give_less(plan);
             }
             // With a caller's own memory limit, that limit may be the reason, and not the statement.
             Refusal::Final(StatementError::Killed(why)) if is_quarantined && is_for_all(asked) => {
@@ -117,9 +127,9 @@ impl<'a> Attempts<'a> {
             {
                 tracing::info!(
                     error = error.to_string(),
-                    "a statement runs again without tables being given to the stores"
+                    "a statement runs again with fewer tables given to the stores"
                 );
-                self.means.give = false;
+                self.means.give_less(plan);
             }
             // The reduced statement may be wrong, or may need too much. Without the reduction, the statement always
             // works.
@@ -170,5 +180,29 @@ pub(super) fn may_be_at_fault(plan: &Plan, error: &StatementError) -> bool {
         Plan::PerStore { .. } => matches!(error, StatementError::Resources(_) | StatementError::Internal(_)),
         Plan::Ship { tables, .. } => tables.iter().any(|sent| sent.is_reduced) && error.may_be_due_to_plan(),
         Plan::Catalog | Plan::Process(_) | Plan::Local { .. } => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use raftduck_sql::Shipment;
+
+    use super::*;
+    use crate::testkit;
+
+    /// Regression: after too many groups, stores got no small tables either, and a join took three times as long.
+    #[test]
+    fn groups_are_given_up_before_small_tables() {
+        let plan = |is_groups| {
+            let sent = Shipment::of(testkit::table(Vec::new()), Vec::new());
+            let tables = vec![Shipment { destination: Destination::Stores, is_groups, ..sent }];
+            let (from, reason, refused, missing) = Default::default();
+            Plan::Ship { tables, from, statement: None, reason, refused, missing }
+        };
+        let mut means = Means::default();
+        for (is_groups, give) in [(true, true), (false, false)] {
+            means.give_less(&plan(is_groups));
+            assert_eq!((means.give, means.give_groups), (give, false));
+        }
     }
 }

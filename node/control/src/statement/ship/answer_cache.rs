@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use raftduck_model::hash::BodyHasher;
 use raftduck_model::{PartitionId, ReplicaId};
-use raftduck_sql::{Destination, Shipment};
+use raftduck_sql::Shipment;
 use raftduck_wire::proto::store::GivenTable;
 
 use crate::statement::cache::{Cache, MemorySize};
@@ -35,7 +35,7 @@ pub(in crate::statement) struct Question<'a> {
 /// still valid.
 impl Cache<CachedAnswer> {
     pub fn find(&self, question: Question<'_>) -> Option<Arc<CachedAnswer>> {
-        question.is_for_stores().then(|| self.get(&question.key(), question.version()))?
+        question.shipment.is_cached().then(|| self.get(&question.key(), question.version()))?
     }
 
     /// Caches a new answer, if the store has said how to check later whether it is still valid.
@@ -43,7 +43,7 @@ impl Cache<CachedAnswer> {
         // The rows are slices of the received messages, which would stay in memory with them.
         answer.rows.iter_mut().for_each(|rows| *rows = Bytes::copy_from_slice(rows));
         let answer = Arc::new(answer);
-        if question.is_for_stores() && !answer.changed.is_empty() {
+        if question.shipment.is_cached() && !answer.changed.is_empty() {
             self.put(&question.key(), question.version(), Arc::clone(&answer));
         }
         answer
@@ -51,10 +51,6 @@ impl Cache<CachedAnswer> {
 }
 
 impl Question<'_> {
-    fn is_for_stores(&self) -> bool {
-        self.shipment.destination == Destination::Stores
-    }
-
     fn key(&self) -> String {
         let Self { shipment, sql, partitions, given, oldest } = self;
         let mut digest = BodyHasher::new();
@@ -74,6 +70,8 @@ impl Question<'_> {
 
 #[cfg(test)]
 mod tests {
+    use raftduck_sql::Destination;
+
     use super::*;
     use crate::testkit;
 

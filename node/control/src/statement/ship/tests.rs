@@ -15,6 +15,7 @@ mod random;
 mod replicated;
 mod semi_joins;
 mod texts;
+mod top_groups;
 mod top_per_group;
 mod unions;
 
@@ -51,6 +52,7 @@ fn reduction(sql: &str, max_rows: Option<u64>) -> Reduction {
         catalog: &catalog(),
         bytes: &BTreeMap::new(),
         can_broadcast: true,
+        can_broadcast_groups: true,
         everywhere: true,
         min_exchange_bytes: None,
     };

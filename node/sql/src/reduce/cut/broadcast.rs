@@ -70,8 +70,8 @@ impl Splitter<'_, '_> {
     }
 
     /// Rewrites a query so that its largest table, with those colocated with it, is grouped before the other tables are
-    /// joined.
-    pub(super) fn group_before_join(&mut self, query: &Value) -> Option<Value> {
+    /// joined. Also returns the alias of the subquery that does this.
+    pub(super) fn group_before_join(&mut self, query: &Value) -> Option<(Value, String)> {
         let joined = without_using(&self.table_refs, query);
         let tables = JoinedTables::of(&self.table_refs, &joined)?;
         // If only one table is not replicated, it is considered the largest, because its size may be unknown.
@@ -120,7 +120,7 @@ impl Splitter<'_, '_> {
         // Some types have an average but no sum, for example.
         result_names(&self.table_refs, self.describe, &rest).filter(|made| *made == names)?;
         self.table_refs.reserve_name(&called);
-        Some(rest)
+        Some((rest, called))
     }
 
     /// Which tables have to be sent to the stores so that they can run a query: as few bytes as possible. The error has
@@ -182,7 +182,8 @@ impl Splitter<'_, '_> {
 
     /// Whether every store has all rows of the table to which a reference refers.
     fn is_on_every_store(&self, name: &str) -> bool {
-        self.known.everywhere && self.table_refs.table(name).is_some_and(Table::is_replicated)
+        self.table_refs.is_given(name)
+            || self.known.everywhere && self.table_refs.table(name).is_some_and(Table::is_replicated)
     }
 }
 

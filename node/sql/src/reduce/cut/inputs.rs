@@ -43,13 +43,14 @@ impl Splitter<'_, '_> {
         self.table_refs.for_stores(&mut rest, &names);
         let name = |table: &Table| names.get(&lower(table)).cloned().unwrap_or_default();
         let called = tables.iter().map(|(table, _)| Table { name: name(table), ..Table::clone(table) });
-        let all = self.table_refs.read(&stores.0).into_iter().chain(called);
+        let computed = self.table_refs.given_in(&stores.0);
+        let all = self.table_refs.read(&stores.0).into_iter().chain(called).chain(computed.clone());
         let columns = read_columns(&Tree(rest.clone()), all)?;
         let filters = self.filters_among(&stores, given);
         // Tables come after those that filter them, which are smaller.
         tables.sort_by_key(|(table, _)| filters.contains_key(&lower(table)).then(|| self.bytes_or_most(table.id)));
 
-        let mut inputs = Inputs { tables: Vec::new(), steps: Vec::new(), query: Tree(rest) };
+        let mut inputs = Inputs { tables: computed, steps: Vec::new(), query: Tree(rest) };
         // The tables that every store is given, by the names of their references.
         let mut everywhere = BTreeMap::new();
         for (table, pushdown) in &tables {

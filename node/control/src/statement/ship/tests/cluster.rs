@@ -74,7 +74,14 @@ impl Cluster {
     pub fn reduction(&self, sql: &str) -> Reduction {
         let Self { catalog, bytes, everywhere, min_exchange_bytes, .. } = self;
         let (everywhere, min_exchange_bytes) = (*everywhere, *min_exchange_bytes);
-        let known = SplitContext { catalog, bytes, can_broadcast: true, everywhere, min_exchange_bytes };
+        let known = SplitContext {
+            catalog,
+            bytes,
+            can_broadcast: true,
+            can_broadcast_groups: true,
+            everywhere,
+            min_exchange_bytes,
+        };
         reduce(&self.scratch, sql, Vec::new(), &known, None).unwrap()
     }
 

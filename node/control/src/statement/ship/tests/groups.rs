@@ -189,6 +189,7 @@ fn a_small_table_waits_for_another_only_if_a_third_one_needs_it() {
             catalog: &catalog,
             bytes: &bytes,
             can_broadcast: false,
+            can_broadcast_groups: true,
             everywhere: true,
             min_exchange_bytes: None,
         };

@@ -72,6 +72,7 @@ fn plans_of_the_tpch_queries_are_as_recorded() {
             catalog: &catalog,
             bytes: &bytes,
             can_broadcast: true,
+            can_broadcast_groups: true,
             everywhere: true,
             min_exchange_bytes: None,
         };

@@ -1,0 +1,84 @@
+//! Gives the stores the groups of a large table, if a query joins these with wide rows and wants only the first few.
+//!
+//! `SELECT c.*, sum(price) FROM sale JOIN customer c … GROUP BY ALL ORDER BY sum(price) DESC LIMIT 10` is an example.
+//! The sales are grouped by customer first ([`super::super::eager`]). Joining these groups in the query process would
+//! take the rows of all customers. Instead, each store joins the groups with its own customers, and sends ten of them.
+//!
+//! The groups of different stores are not merged before that. The query aggregates them again, and for that it does not
+//! matter into how many groups the rows of one customer are divided.
+
+use std::collections::BTreeSet;
+
+use serde_json::Value;
+
+use super::broadcast::{CHEAP_BYTES, width_of};
+use super::{Splitter, find_same_query};
+use crate::node::{rename_table, statement, table};
+use crate::plan::{Destination, Shipment};
+use crate::reduce::names::result_columns;
+use crate::reduce::table_refs::table_names_in;
+use crate::tree::{list, nodes, text, visit_mut};
+
+/// The columns that the query reads of the wide table must be this many times as wide as a group. Each store sends its
+/// groups, and gets those of all.
+const MIN_WIDTH_FACTOR: u64 = 2;
+
+impl Splitter<'_, '_> {
+    /// Makes stores run a query whose FROM clause has a subquery with groups under the alias `called`. Returns the rest
+    /// of the query, or `None` if the groups should be joined in the query process.
+    pub(super) fn join_groups_on_stores(&mut self, query: &Value, called: &str) -> Option<Value> {
+        let is_groups = |node: &Value| text(node, "type") == "SUBQUERY" && text(node, "alias") == called;
+        let groups = nodes(&query["from_table"]).find(|node| is_groups(node))?.pointer("/subquery/node")?;
+        let has_limit = list(query, "modifiers").iter().any(|modifier| text(modifier, "type") == "LIMIT_MODIFIER");
+        let has_one_key = list(groups, "group_expressions").len() == 1;
+        let is_candidate = self.known.can_broadcast && self.known.can_broadcast_groups && has_limit && has_one_key;
+        if !is_candidate || self.are_smaller_than_rows(groups, query) != Some(true) {
+            return None;
+        }
+        let (steps_before, mut joined) = (self.steps.len(), query.clone());
+        let rest = self.give_groups(groups, called).and_then(|given| {
+            let mut node = table(called);
+            rename_table(&mut node, &given);
+            visit_mut(&mut joined["from_table"], &mut |part| {
+                if is_groups(part) {
+                    part.clone_from(&node);
+                }
+            });
+            let (given, local_query) = self.tables_to_send(&joined).ok()?;
+            let is_cheap = local_query.is_whole && self.are_cheap_to_send(&joined, &given);
+            is_cheap.then(|| self.ask(&joined, &given, &local_query).ok())?
+        });
+        if rest.is_none() {
+            self.steps.truncate(steps_before);
+        }
+        rest
+    }
+
+    /// Whether the groups probably take far fewer bytes than the rows with which `query` joins them, and few enough to
+    /// be given: if not, they are computed in vain. A store has at most about one group for each of these rows.
+    fn are_smaller_than_rows(&mut self, groups: &Value, query: &Value) -> Option<bool> {
+        let grouped: BTreeSet<String> = table_names_in(groups).into_iter().collect();
+        let others = table_names_in(query).into_iter().filter(|name| !grouped.contains(name)).collect();
+        let read = self.bytes_read(&statement(query.clone()), &others);
+        let (name, rows_bytes) = read.into_iter().max_by_key(|(_, bytes)| *bytes)?;
+        let wide = self.table_refs.table(&name)?;
+        let width = width_of(&result_columns(&self.table_refs, self.describe, groups)?);
+        let bytes = (self.bytes_or_most(wide.id) / width_of(&wide.columns)).saturating_mul(width);
+        Some(bytes <= CHEAP_BYTES.min(rows_bytes / MIN_WIDTH_FACTOR))
+    }
+
+    /// Adds the steps by which every store gets the groups of all. Returns the name of their table.
+    fn give_groups(&mut self, groups: &Value, called: &str) -> Option<String> {
+        let (given, _) = self.tables_to_send(groups).ok()?;
+        let inputs = self.plan_inputs(statement(groups.clone()), &given, &|_, _| Some(Destination::Stores))?;
+        if let Some(same) = find_same_query(self.steps.iter(), &inputs.query, Destination::Stores).cloned() {
+            return Some(self.table_refs.add_given(same));
+        }
+        let reads = self.own_tables(groups, &inputs);
+        let shipment = self.shipment_of(called, &inputs, reads).ok()?;
+        let name = self.table_refs.add_given(shipment.table.clone());
+        let shipment = Shipment { destination: Destination::Stores, is_groups: true, ..shipment };
+        self.steps.extend(inputs.steps.into_iter().chain([(shipment, inputs.query)]));
+        Some(name)
+    }
+}
