@@ -193,6 +193,8 @@ pub struct Statement {
     pub partitions: Vec<PartitionId>,
     /// Tables that exist only for this statement, with their rows in the format of a store's answers.
     pub temporary_tables: Vec<(Table, Vec<Bytes>)>,
+    /// Whether rows may come in another order than they are stored in. An ORDER BY is kept anyway.
+    pub in_any_order: bool,
     /// The number of rows after which the answer is cut off.
     pub max_rows: Option<u64>,
     /// A memory limit that is lower than the store's own.

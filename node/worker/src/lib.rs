@@ -6,6 +6,7 @@ mod config;
 mod encryption;
 mod exchange;
 mod figures;
+mod given;
 mod incoming;
 mod join;
 mod metrics;

@@ -12,6 +12,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::config::WorkerConfig;
 use crate::exchange::{Exchanges, MAX_EXCHANGES};
+use crate::given::KeptTables;
 use crate::retry_locked::retry_while_locked;
 use crate::rows::EngineRows;
 use crate::volume::{EXCHANGE_FOLDER, INCOMING_FOLDER, LOG_FOLDER, ROWS_FOLDER, Records, SPILL_FOLDER, Volume, space};
@@ -31,6 +32,7 @@ pub struct Store {
     pub engine: Engine,
     pub records: Records,
     pub exchanges: Exchanges,
+    pub kept_tables: KeptTables,
 }
 
 impl Store {
@@ -107,7 +109,7 @@ impl Store {
             let watching = space::watch(folder, || rows.free_bytes(), space_sender, || changed.send_replace(()));
             stop.run_until_cancelled(watching).await
         });
-        Ok(Self { member, engine, records, exchanges })
+        Ok(Self { member, engine, records, exchanges, kept_tables: KeptTables::new(config.memory_bytes) })
     }
 }
 

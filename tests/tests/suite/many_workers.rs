@@ -186,12 +186,7 @@ async fn check_bytes_from_stores(client: &Client) -> Result<()> {
 /// Gateways and stores cache small tables. Each change must invalidate the caches.
 async fn check_cache_invalidation(client: &Client) -> Result<()> {
     let sql = "SELECT name, count(*) FROM readings JOIN devices d ON device = d.id WHERE d.id < 2 GROUP BY name ORDER BY name";
-    // The size of the table is known after the first checkpoint.
-    wait::until("stores are given the devices", TIMEOUT, async || {
-        let plan = client.query(&SqlRequest::new(format!("EXPLAIN {sql}"))).await.ok()?;
-        json!(plan.rows).to_string().contains("gives every store").then_some(())
-    })
-    .await?;
+    wait_for_plan(client, sql, "gives every store").await?;
     let each = READINGS / DEVICES;
     let mut expected = json!([["device 0", each], ["device 1", each]]);
     for round in 0..12 {
@@ -220,6 +215,49 @@ async fn check_cache_invalidation(client: &Client) -> Result<()> {
     Ok(())
 }
 
+/// Waits until a statement's plan has this part. Plans depend on the sizes of tables, which are known after their first
+/// checkpoint.
+async fn wait_for_plan(client: &Client, sql: &str, part: &str) -> Result<()> {
+    wait::until(&format!("the plan has {part:?}"), TIMEOUT, async || {
+        let plan = client.query(&SqlRequest::new(format!("EXPLAIN {sql}"))).await.ok()?;
+        json!(plan.rows).to_string().contains(part).then_some(())
+    })
+    .await
+}
+
+/// Stores are given the groups of all sales, and a table that is large enough for them to keep it. Neither may be used
+/// after a change.
+async fn check_large_given_tables(client: &Client) -> Result<()> {
+    for (table, rows) in [
+        ("badges", "SELECT i AS id, md5(i::VARCHAR) AS code FROM range(4000) r(i)"),
+        ("buyers", "SELECT i AS id, md5(i::VARCHAR) AS name, sha256(i::VARCHAR) AS note FROM range(60000) r(i)"),
+        ("sales", "SELECT i AS id, i % 4000 AS buyer, random() AS a, random() AS b FROM range(800000) r(i)"),
+    ] {
+        let create = format!("CREATE TABLE {table} PARTITIONED BY (id) AS {rows}");
+        client.insert_sql(&SqlRequest::new(create), None).await?;
+    }
+    let best = "SELECT count(*) AS n, b.id, name, note FROM sales JOIN buyers b ON buyer = b.id GROUP BY ALL
+        ORDER BY n DESC, b.id LIMIT 1";
+    let coded = "SELECT count(*) FILTER (code = buyer::VARCHAR) FROM sales JOIN badges b ON buyer = b.id";
+    wait_for_plan(client, best, "gives every store groups").await?;
+    wait_for_plan(client, coded, "gives every store badges_given").await?;
+    for round in 0..3 {
+        for _ in 0..3 {
+            let rows = client.query(&SqlRequest::new(best)).await?.rows;
+            ensure!(rows.len() == 1 && json!(rows[0][..2]) == json!([200 + round, 7 * round.min(1)]), "{rows:?}");
+            let rows = client.query(&SqlRequest::new(coded)).await?.rows;
+            ensure!(json!(rows) == json!([[200 * round]]), "round {round}: {rows:?}");
+        }
+        for change in [
+            "INSERT INTO sales VALUES (-1, 7, 0, 0)".to_owned(),
+            format!("UPDATE badges SET code = id::VARCHAR WHERE id = {round}"),
+        ] {
+            client.insert_sql(&SqlRequest::new(change), None).await?;
+        }
+    }
+    Ok(())
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn five_workers_answer_as_one_also_when_one_is_gone() -> Result<()> {
     // Stores exchange the rows of tables of any size.
@@ -243,6 +281,7 @@ async fn five_workers_answer_as_one_also_when_one_is_gone() -> Result<()> {
     check_early_subqueries(&client).await?;
     check_semi_joins(&client).await?;
     check_cache_invalidation(&client).await?;
+    check_large_given_tables(&client).await?;
     check_bytes_from_stores(&client).await?;
 
     cluster.process(Role::Worker(3))?.kill()?;

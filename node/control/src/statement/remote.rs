@@ -14,6 +14,7 @@ use raftduck_wire::proto::store::{
 };
 use tokio::time::{Instant, timeout_at};
 use tonic::Streaming;
+use uuid::Uuid;
 
 use super::answer::{ResultError, ResultItem, ResultStream};
 use super::quarantine::QuarantineHandle;
@@ -32,6 +33,10 @@ pub(super) struct StoreQuery<'a> {
     pub read_bounds: Option<&'a [PartitionBound]>,
     /// Small tables that the store is given along with the query.
     pub given: &'a [GivenTable],
+    /// Whether the store may still have those of them that have an id. They are then sent only if it does not.
+    pub may_have_given: bool,
+    /// Whether its rows are mixed with those of other stores.
+    pub in_any_order: bool,
     /// The store says when these tables last changed, because its answer will be cached.
     pub watched: &'a [TableId],
     /// The store's earlier answer to the query, if it is cached. If it is still valid, the store sends no rows.
@@ -44,6 +49,8 @@ pub(super) struct StoreQuery<'a> {
 }
 
 pub(super) struct CachedAnswer {
+    /// No other answer has the same.
+    pub id: Uuid,
     /// For each partition, a log entry since which the tables have not changed.
     pub changed: Vec<PartitionBound>,
     /// The rows as Arrow IPC record batch messages, and their number.
@@ -180,14 +187,31 @@ async fn call(work: Execution<'_>, query: StoreQuery<'_>, began: Instant) -> Res
         max_rows: query.max_rows.unwrap_or(0),
         memory_bytes: asked.call.bounds.memory.map_or(0, |memory| memory.0),
         given: query.given.to_vec(),
+        kept: Vec::new(),
+        in_any_order: query.in_any_order,
         watched,
         unless: cached.map(|cached| cached.changed.clone()).unwrap_or_default(),
         checked_by: raftduck_engine::build().into(),
         caller: asked.call.caller.number().unwrap_or_default(),
         deliver: query.delivery.cloned(),
     };
-    let frames = client.query(request).await.map_err(|status| lost(&query, &status))?.into_inner();
+    let short = match query.may_have_given.then(|| without_kept_rows(&request)).flatten() {
+        Some(short) => Some(client.query(short).await),
+        None => None,
+    };
+    let response = match short {
+        Some(response) if !response.as_ref().is_err_and(|status| status.code() == tonic::Code::NotFound) => response,
+        _ => client.query(request).await,
+    };
+    let frames = response.map_err(|status| lost(&query, &status))?.into_inner();
     first_rows(asked, &query, frames, cached, began).await
+}
+
+/// The request without the rows of given tables that the store may have kept. None if it has no such tables.
+fn without_kept_rows(request: &QueryRequest) -> Option<QueryRequest> {
+    let (given, kept): (Vec<_>, Vec<_>) = request.given.iter().cloned().partition(|table| table.id.is_empty());
+    let kept: Vec<GivenTable> = kept.into_iter().map(|table| GivenTable { rows: Vec::new(), ..table }).collect();
+    (!kept.is_empty()).then(|| QueryRequest { given, kept, ..request.clone() })
 }
 
 /// Interprets a failed call.

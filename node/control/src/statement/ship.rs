@@ -67,7 +67,7 @@ impl Execution<'_> {
             shipped: &shipped,
             numbers,
             process: Mutex::new(process),
-            read_bounds: Default::default(),
+            first_starts: Default::default(),
             replicated: self.control.view().meta.everywhere.as_ref().map(|partition| partition.id),
             states: Default::default(),
             exchanging: Mutex::default(),

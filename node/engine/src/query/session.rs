@@ -43,6 +43,8 @@ pub(crate) struct QuerySession {
     given_bytes: u64,
     /// The memory limit that is set on the connection.
     memory_bytes: u64,
+    /// What is set on the connection for [`QuerySpec::in_any_order`].
+    in_any_order: bool,
 }
 
 impl QuerySession {
@@ -58,7 +60,14 @@ impl QuerySession {
             connection.execute_batch("SET enable_caching_operators = false")?;
         }
         scanned::begin(&connection)?;
-        Ok(Self { connection, views: views.clone(), given: Vec::new(), given_bytes: 0, memory_bytes: 0 })
+        Ok(Self {
+            connection,
+            views: views.clone(),
+            given: Vec::new(),
+            given_bytes: 0,
+            memory_bytes: 0,
+            in_any_order: false,
+        })
     }
 
     /// Prepares the session for a query: creates the tables sent with it, and sets the memory that the query and they
@@ -73,10 +82,21 @@ impl QuerySession {
             // The columns of a prepared statement may be those of other tables with the same names.
             self.connection.flush_prepared_statement_cache();
             given::drop_all(&self.connection, &std::mem::take(&mut self.given))?;
+            // All stores need the rows in the same order, since sums of floating-point numbers depend on it.
+            self.allow_any_order(false)?;
             self.given_bytes = given::create(&self.connection, given, memory_bytes, &|| query.ended().is_none())?;
             self.given = given.clone();
         }
+        self.allow_any_order(spec.in_any_order)?;
         Ok(self)
+    }
+
+    fn allow_any_order(&mut self, in_any_order: bool) -> Result<(), Fault> {
+        if self.in_any_order != in_any_order {
+            self.connection.execute_batch(&format!("SET SESSION preserve_insertion_order = {}", !in_any_order))?;
+            self.in_any_order = in_any_order;
+        }
+        Ok(())
     }
 }
 

@@ -22,6 +22,9 @@ pub struct QuerySpec {
     pub query_tables: Vec<QueryTable>,
     /// For these tables, the result also says which entries changed them last: see [`crate::ResultInfo::changed`].
     pub watched: Vec<TableId>,
+    /// Whether rows may come in another order than they are stored in. An ORDER BY is kept anyway. To keep the order
+    /// through a join, DuckDB uses only one thread.
+    pub in_any_order: bool,
     /// The number of rows after which the result is truncated.
     pub max_rows: Option<u64>,
     /// A memory limit, if it is to be lower than the store's. It applies to all of `query_tables` together, and to each
@@ -43,6 +46,7 @@ impl QuerySpec {
             partitions: None,
             query_tables: Vec::new(),
             watched: Vec::new(),
+            in_any_order: false,
             max_rows: None,
             memory_bytes: None,
             caller: 0,

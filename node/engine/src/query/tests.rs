@@ -181,6 +181,24 @@ async fn an_idle_session_shows_the_next_query_new_rows_and_columns() {
     assert_eq!(asked(&store, &slots, sum, &wider).await, (Ok(700), 3));
 }
 
+#[tokio::test]
+async fn a_session_keeps_the_order_of_rows_unless_its_query_allows_any() {
+    let (_folder, store) = fresh(|_| {});
+    let sessions = IdleSessions::new(1, 64 << 20);
+    for in_any_order in [true, true, false, true] {
+        let spec = QuerySpec { in_any_order, ..QuerySpec::new("", vec![table()], Duration::from_secs(60)) };
+        let query = store.shared().running.register(Instant::now() + spec.timeout);
+        let session =
+            begin::begin(store.shared(), store.connector(), &sessions, &query.0, &spec, None).unwrap().session;
+        let keeps_order = |connection: &Connection| {
+            connection.query_row("SELECT current_setting('preserve_insertion_order')", [], |row| row.get(0))
+        };
+        assert_eq!(keeps_order(&session.connection), Ok(!in_any_order));
+        assert_eq!(keeps_order(&store.connector().connect().unwrap()), Ok(true), "apply needs the order");
+        sessions.put(session);
+    }
+}
+
 #[test]
 fn rows_of_other_partitions_are_left_out_within_the_scan() {
     let connection = Connection::open_in_memory().unwrap();

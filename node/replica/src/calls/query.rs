@@ -41,6 +41,7 @@ async fn start(member: &Member, mut request: QueryRequest) -> Result<QueryAnswer
         tables: tables.clone(),
         partitions: request.partitions.iter().map(|bound| PartitionId(bound.partition)).collect(),
         temporary_tables: given,
+        in_any_order: request.in_any_order,
         max_rows: (request.max_rows > 0).then_some(request.max_rows),
         memory_bytes: (request.memory_bytes > 0).then_some(request.memory_bytes),
         caller: request.caller,

@@ -239,6 +239,7 @@ mod tests {
             tables: vec![Table { id, name: "t".to_owned(), version, columns: Vec::new(), key: None }],
             partitions: vec![PartitionId(1)],
             temporary_tables: Vec::new(),
+            in_any_order: false,
             max_rows: None,
             memory_bytes: None,
             caller: 0,

@@ -48,6 +48,7 @@ pub async fn query(
         partitions: Some(statement.partitions),
         query_tables: statement.temporary_tables.into_iter().map(|(table, rows)| QueryTable { table, rows }).collect(),
         watched: statement.watched,
+        in_any_order: statement.in_any_order,
         max_rows: statement.max_rows,
         memory_bytes: statement.memory_bytes,
         caller: statement.caller,
@@ -113,7 +114,7 @@ fn frames(answer: QueryStream, damage: Damage) -> impl Stream<Item = QueryFrame>
 }
 
 fn start() -> QueryStart {
-    QueryStart { build: raftduck_engine::build().into(), ..QueryStart::default() }
+    QueryStart { build: raftduck_engine::build().into(), keeps_given: true, ..QueryStart::default() }
 }
 
 fn failure(error: &QueryError, damage: &Damage) -> store::QueryError {

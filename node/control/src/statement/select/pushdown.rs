@@ -35,6 +35,8 @@ impl Execution<'_> {
                 partitions,
                 read_bounds: None,
                 given: &[],
+                may_have_given: false,
+                in_any_order: pushdown.from.len() > 1,
                 watched: &[],
                 cached: None,
                 max_rows: asked.max_rows,

@@ -81,7 +81,8 @@ mod tests {
         let table = testkit::table(Vec::new());
         let shipment = Shipment { destination: Destination::Stores, ..Shipment::of(table.clone(), vec![table]) };
         let key = |rows: &[&'static str]| {
-            let given = [GivenTable { table: "t".into(), rows: rows.iter().map(|rows| Bytes::from(*rows)).collect() }];
+            let rows = rows.iter().map(|rows| Bytes::from(*rows)).collect();
+            let given = [GivenTable { table: "t".into(), rows, ..GivenTable::default() }];
             Question { shipment: &shipment, sql: "", partitions: &[], given: &given, oldest: None }.key()
         };
         assert_eq!(key(&["a", "b"]), key(&["a", "b"]));

@@ -68,6 +68,8 @@ impl Transfer<'_> {
                 partitions: &[],
                 read_bounds: None,
                 given: &[],
+                may_have_given: false,
+                in_any_order: true,
                 watched: &[],
                 cached: None,
                 max_rows: None,

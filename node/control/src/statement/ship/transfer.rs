@@ -9,10 +9,11 @@ use futures::future::try_join_all;
 use raftduck_engine::QueryProcess;
 use raftduck_model::ident::quote;
 use raftduck_model::{LogIndex, PartitionId, StoreId, Table, TableId};
-use raftduck_sql::{Destination, SemiJoin, Shipment};
-use raftduck_wire::proto::store::{Delivery, GivenTable, PartitionBound};
+use raftduck_sql::{SemiJoin, Shipment};
+use raftduck_wire::proto::store::{Delivery, GivenTable, PartitionBound, QueryStart};
 use tokio::sync::Mutex;
 use tokio::time::timeout_at;
+use uuid::Uuid;
 
 use super::ShippedStatement;
 use super::answer_cache::Question;
@@ -25,6 +26,8 @@ use crate::statement::{Execution, StatementError, hidden_columns, system_tables}
 
 /// The most bytes of tables that stores are given with one query, so that they fit into one message.
 pub(super) const GIVEN_BYTES: usize = 12 << 20;
+/// Stores are not asked to keep a smaller table. Sending it costs less than asking in vain for it.
+const MIN_KEPT_BYTES: usize = 32 << 10;
 
 /// Transfers the rows of all tables of a statement.
 pub(super) struct Transfer<'a> {
@@ -35,8 +38,9 @@ pub(super) struct Transfer<'a> {
     pub numbers: HashMap<&'a str, u32>,
     /// Locked for one message at a time, so that it can receive the answers of several stores at once.
     pub process: Mutex<QueryProcess>,
-    /// How far each store had read its partitions at its first answer. Like `states`, never locked across an `await`.
-    pub read_bounds: parking_lot::Mutex<BTreeMap<StoreId, Vec<PartitionBound>>>,
+    /// The start of each store's first answer, which says how far it had read its partitions. Like `states`, never
+    /// locked across an `await`.
+    pub first_starts: parking_lot::Mutex<BTreeMap<StoreId, Arc<QueryStart>>>,
     /// The partition of the replicated tables, which every store has.
     pub replicated: Option<PartitionId>,
     /// The states of the replicated tables that the answers are based on.
@@ -115,7 +119,8 @@ impl<'a> Transfer<'a> {
             let Some((keys, name)) = keys.zip(names.next()) else { continue };
             conditions.push(format!("{} IN (FROM {name})", quote(column)));
             let table = Table { name, columns: vec![with.clone()], key: None, ..shipment.table.clone() };
-            given.push(GivenTable { table: serde_json::to_vec(&table).map_err(internal)?.into(), rows: vec![keys] });
+            let table = serde_json::to_vec(&table).map_err(internal)?.into();
+            given.push(GivenTable { table, rows: vec![keys], id: Bytes::new() });
         }
         let items = if shipment.is_distinct { "DISTINCT *" } else { "*" };
         Ok(match conditions.as_slice() {
@@ -143,8 +148,10 @@ impl<'a> Transfer<'a> {
         }
         let definition = serde_json::to_vec(&shipment.table).map_err(internal)?;
         let answers = self.ask_stores(shipment, number, &given, None).await?;
-        let rows = answers.iter().flatten().flat_map(|answer| answer.rows.iter().cloned()).collect();
-        Ok(number.is_none().then(|| GivenTable { table: definition.into(), rows }))
+        let rows: Vec<Bytes> = answers.iter().flatten().flat_map(|answer| answer.rows.iter().cloned()).collect();
+        let is_kept = shipment.is_cached() && rows.iter().map(Bytes::len).sum::<usize>() >= MIN_KEPT_BYTES;
+        let id = answers.iter().flatten().filter(|_| is_kept).flat_map(|answer| answer.id.into_bytes()).collect();
+        Ok(number.is_none().then(|| GivenTable { table: definition.into(), rows, id }))
     }
 
     /// Asks the stores for the rows of a table. They go to the process, which knows the table by `number`, or to other
@@ -156,7 +163,7 @@ impl<'a> Transfer<'a> {
         given: &[GivenTable],
         delivery: Option<&Delivery>,
     ) -> Result<Vec<Option<Arc<CachedAnswer>>>, Refusal> {
-        let Self { work, shipped, read_bounds, .. } = self;
+        let Self { work, shipped, first_starts, .. } = self;
         let Execution { statements, control, .. } = *work;
         let all = shipped.tables.iter().flat_map(|shipment| &shipment.reads);
         let all = all.filter(|table| !system_tables::contains(table.id));
@@ -165,13 +172,14 @@ impl<'a> Transfer<'a> {
         let mut given = given.to_vec();
         let query = self.query_of(shipment, &all, &mut given).await?;
         let given = given.as_slice();
-        let is_given = shipment.destination == Destination::Stores;
-        let watched = shipment.reads.iter().filter(|table| is_given || table.is_replicated());
+        let watched = shipment.reads.iter().filter(|table| shipment.is_cached() || table.is_replicated());
         let watched = watched.map(hidden_columns::stored_id).collect::<Vec<_>>();
         let oldest =
             control.view().meta.partitions.iter().flat_map(|partition| &partition.replicas).map(|one| one.id).min();
-        let answers = self.stores_for(shipment).into_iter().map(async |(store, partitions)| {
-            let known_bounds = read_bounds.lock().get(store).cloned();
+        let stores = self.stores_for(shipment);
+        let in_any_order = stores.len() > 1;
+        let answers = stores.into_iter().map(async |(store, partitions)| {
+            let first = first_starts.lock().get(store).cloned();
             let question = Question { shipment, sql: &query, partitions, given, oldest };
             let cached = statements.store_answers.find(question);
             let store_query = StoreQuery {
@@ -180,10 +188,12 @@ impl<'a> Transfer<'a> {
                 sql: &query,
                 // At its first query, a store makes sure that it knows the current definitions of all tables of the
                 // statement.
-                tables: if known_bounds.is_some() { &shipment.reads } else { &all },
+                tables: if first.is_some() { &shipment.reads } else { &all },
                 partitions,
-                read_bounds: known_bounds.as_deref(),
+                read_bounds: first.as_ref().map(|first| first.answered.as_slice()),
                 given,
+                may_have_given: first.as_ref().is_some_and(|first| first.keeps_given),
+                in_any_order,
                 watched: &watched,
                 cached: cached.as_deref(),
                 max_rows: None,
@@ -191,10 +201,11 @@ impl<'a> Transfer<'a> {
                 quarantine: shipped.quarantine,
             };
             let opened = remote::open(*work, store_query).await?;
-            let (read, new) = self.rows(number, *store, opened).await?;
+            let start = opened.start.clone();
+            let new = self.rows(number, *store, opened).await?;
             let answer = new.map(|new| statements.store_answers.keep(question, new)).or(cached);
-            self.record_states(shipment, *store, &read, answer.as_deref());
-            read_bounds.lock().entry(*store).or_insert(read);
+            self.record_states(shipment, *store, &start.answered, answer.as_deref());
+            first_starts.lock().entry(*store).or_insert_with(|| Arc::new(start));
             Ok::<_, Refusal>(answer)
         });
         // The answers stay in the order of the stores. A store recognises a table that it was given before only by the
@@ -203,24 +214,24 @@ impl<'a> Transfer<'a> {
     }
 
     /// Receives one store's rows and passes them to the process, which knows their table by `number`. Without a number,
-    /// they are collected in the answer. Returns how far the store has read its partitions, and its answer if new.
+    /// they are collected in the answer. Returns the answer if it is new.
     pub(super) async fn rows(
         &self,
         number: Option<u32>,
         store: StoreId,
         opened: OpenAnswer,
-    ) -> Result<(Vec<PartitionBound>, Option<CachedAnswer>), Refusal> {
+    ) -> Result<Option<CachedAnswer>, Refusal> {
         let asked = self.work.asked;
         let elsewhere = |why| Err(Refusal::Elsewhere { store, partitions: Vec::new(), why });
-        let (read, is_new) = (opened.start.answered.clone(), !opened.start.unchanged);
-        let mut answer = CachedAnswer { changed: opened.start.changed.clone(), rows: Vec::new(), count: 0 };
+        let (changed, is_new) = (opened.start.changed.clone(), !opened.start.unchanged);
+        let mut answer = CachedAnswer { id: Uuid::new_v4(), changed, rows: Vec::new(), count: 0 };
         let mut frames = opened.frames();
         loop {
             match timeout_at(asked.deadline, frames.next()).await {
                 Err(_) => return Err(Refusal::Final(asked.timeout_error())),
                 Ok(Some(Ok(Frame::Rows(rows)))) => self.take(number, rows, &mut answer.rows).await?,
                 Ok(Some(Ok(Frame::End { rows: count, .. }))) => {
-                    return Ok((read, is_new.then_some(CachedAnswer { count, ..answer })));
+                    return Ok(is_new.then_some(CachedAnswer { count, ..answer }));
                 }
                 Ok(Some(Err(ResultError::Lost(why)))) => return elsewhere(why),
                 Ok(Some(Err(broken))) => return Err(Refusal::Final(broken.into())),
