@@ -280,7 +280,6 @@ async fn five_workers_answer_as_one_also_when_one_is_gone() -> Result<()> {
     check_late_error(&client).await?;
     check_early_subqueries(&client).await?;
     check_semi_joins(&client).await?;
-    check_cache_invalidation(&client).await?;
     check_large_given_tables(&client).await?;
     check_bytes_from_stores(&client).await?;
 
@@ -291,5 +290,7 @@ async fn five_workers_answer_as_one_also_when_one_is_gone() -> Result<()> {
         (!answer.is_partial).then_some(())
     })
     .await?;
-    check_results(&client).await
+    check_results(&client).await?;
+    // This comes last: its changes can make the devices take more blocks than the readings, which changes plans.
+    check_cache_invalidation(&client).await
 }
