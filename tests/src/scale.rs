@@ -244,8 +244,12 @@ impl Run {
         let back = try_join_all(leaving.iter().map(|worker| self.cluster.store(*worker))).await?;
         for ((worker, old), new) in leaving.iter().zip(ids).zip(&back) {
             ensure!(!ids.contains(new), "worker {worker} came back as {new}, which was retired");
+            // The store had given all its replicas away, so what was set aside is deleted soon after.
             let aside = self.cluster.data_folder(*worker).join(format!("retired-{old}"));
-            ensure!(aside.is_dir(), "{} does not exist", aside.display());
+            let lines = self.cluster.log_lines("its data is set aside");
+            ensure!(lines.iter().any(|line| line.contains(old.as_str())), "{} was not set aside", aside.display());
+            wait::until("the retired store's data is deleted", TIMEOUT, async || (!aside.exists()).then_some(()))
+                .await?;
         }
         self.end(format!("{} stores to {all} again", all - leaving.len()), begun, faults)
     }
