@@ -195,27 +195,33 @@ async fn exceeding_the_memory_limit_is_only_an_error() {
 /// Regression: the allocators took up to 110 MiB that they did not use, which sometimes ended the next test's process.
 async fn unused_memory_does_not_grow_with_the_tables() {
     // A recursion gets tables from the start.
-    assert_unused_memory_varies_within("WITH RECURSIVE r(n) AS (SELECT 1 UNION FROM r) FROM r", 16).await;
-    // The first rows are in a view, whose twentieth of the memory is free afterwards, and used again now and then.
-    assert_unused_memory_varies_within("SELECT 1", 16 + (LIMITS.memory_bytes >> 20) / 20).await;
+    assert_memory_is_taken_as_needed("WITH RECURSIVE r(n) AS (SELECT 1 UNION FROM r) FROM r", 0).await;
+    // The first rows are in a view, which has a twentieth of the memory, and move into a table all at once.
+    assert_memory_is_taken_as_needed("SELECT 1", LIMITS.memory_bytes / 20).await;
 }
 
-async fn assert_unused_memory_varies_within(sql: &str, mib: u64) {
+/// Sends rows in many pieces, and checks what each adds to the memory that counts against the limit.
+async fn assert_memory_is_taken_as_needed(sql: &str, view_bytes: u64) {
     let mut process = QueryProcess::spawn(&std::env::current_exe().unwrap(), LIMITS, sql, None).await.unwrap();
     let table = process.table(&events()).await.unwrap();
     let (rows, status) = (batch::encode(&rows(0, 100_000)).unwrap(), format!("/proc/{}/status", youngest_child()));
-    let mut unused_mib = Vec::new();
+    let mut kib = Vec::new();
     for _ in 0..100 {
         process.rows(table, &rows).await.unwrap();
         // The answer comes after the rows are stored.
         process.distinct_values("events", "k").await.unwrap();
         let status = std::fs::read_to_string(&status).unwrap();
-        let [counted, used] = ["VmData:", "RssAnon:"].map(|name| kernel_bytes(&status, name).unwrap() >> 20);
-        unused_mib.push(counted - used);
+        kib.push(["VmData:", "RssAnon:"].map(|name| (kernel_bytes(&status, name).unwrap() >> 10) as i64));
     }
-    // Stacks, and the pages that are begun during the first appends, are added to the limit.
-    let later = &unused_mib[40..];
-    assert!(later.iter().max().unwrap() - later.iter().min().unwrap() <= mib, "{sql}: {unused_mib:?}");
+    let added = |pair: &[[i64; 2]]| [0, 1].map(|kind| pair[1][kind] - pair[0][kind]);
+    let added: Vec<[i64; 2]> = kib.windows(2).map(added).collect();
+    let most = (16 << 10) + (view_bytes >> 10) as i64;
+    assert!(added.iter().all(|[counted, _]| *counted <= most), "{sql}: {added:?}");
+    // Our allocator returns freed pages to the kernel after a delay, and they still count. That is no growth, but it
+    // shows as unused memory in whichever round it happens. So the median is checked: 16 MiB in 60 rounds.
+    let mut unused: Vec<i64> = added.iter().map(|[counted, used]| counted - used).collect();
+    unused.sort_unstable();
+    assert!(unused[unused.len() / 2] <= (16 << 10) / 60, "{sql}: {added:?}");
 }
 
 /// The id of the child process that this thread started last.
