@@ -4,6 +4,9 @@
 //! among all threads, and the apply thread would wait for these, which have a lower priority. With a statement for each
 //! 2,048 rows, parsing and planning took twice as long as inserting. A table function has neither the copy nor the
 //! threads.
+//!
+//! Each table's statement is parsed once. DuckDB binds it again for every run, and so gets that run's rows: it keeps no
+//! plan that has a table function of its C API (`CTableBindData::SupportStatementCache`).
 
 use std::cell::RefCell;
 use std::error::Error;
@@ -19,6 +22,8 @@ use crate::apply::appendable;
 use crate::fault::{Fault, catch_panic};
 
 const FUNCTION: &str = "raftduck_inserted_rows";
+/// A connection keeps the statements of so many tables, those that it has written last. Each takes about 5 KiB.
+const PREPARED_STATEMENTS: usize = 256;
 
 thread_local! {
     /// The rows of the statement that this thread is running. DuckDB binds a statement on its caller's thread, so no
@@ -61,7 +66,9 @@ pub(crate) fn append(connection: &Connection, table: &str, batch: &RecordBatch) 
     }
     let rows = Arc::new(Rows { pieces: appendable::pieces(batch)?, fault: OnceLock::new() });
     OFFERED.set(Some(Arc::clone(&rows)));
-    let inserted = connection.execute_batch(&format!("INSERT INTO store.main.{table} FROM {FUNCTION}()"));
+    connection.set_prepared_statement_cache_capacity(PREPARED_STATEMENTS);
+    let statement = connection.prepare_cached(&format!("INSERT INTO store.main.{table} FROM {FUNCTION}()"));
+    let inserted = statement.and_then(|mut statement| statement.execute([])).map(drop);
     OFFERED.set(None);
     inserted.map_err(|error| match (rows.fault.get(), Fault::from(error)) {
         (Some(fault), _) => fault.clone(),
@@ -98,7 +105,7 @@ impl VTab for InsertedRows {
 
 #[cfg(test)]
 mod tests {
-    use arrow::array::{ArrayRef, StringArray};
+    use arrow::array::{ArrayRef, Int32Array, StringArray};
 
     use super::*;
 
@@ -125,6 +132,28 @@ mod tests {
         assert_eq!(append(&connection, "t", &texts(5_000, 20)), Ok(()));
         let bytes = connection.query_row("SELECT sum(len(a))::BIGINT FROM store.t", [], |row| row.get(0));
         assert_eq!(bytes, Ok(100_000_i64));
+    }
+
+    /// Fails with a DuckDB that keeps the plan, which would insert the first rows again.
+    #[test]
+    fn a_prepared_statement_inserts_the_rows_of_each_run_and_holds_none_afterwards() {
+        let connection = small_database();
+        let content = || -> String {
+            connection.query_row("SELECT string_agg(a, ' ' ORDER BY rowid) FROM store.t", [], |row| row.get(0)).unwrap()
+        };
+        let number = RecordBatch::try_from_iter([("a", Arc::new(Int32Array::from(vec![7])) as ArrayRef)]).unwrap();
+        for rows in [texts(1, 1), texts(2, 2), number, texts(0, 1), texts(1, 3)] {
+            let values = rows.column(0).to_data().buffers()[0].clone();
+            append(&connection, "t", &rows).unwrap();
+            drop(rows);
+            assert_eq!(values.strong_count(), 1);
+        }
+        assert_eq!(content(), "x xx xx 7 xxx");
+        for (bytes, change) in [(1, "DROP TABLE store.t"), (2, "DETACH store; ATTACH ':memory:' AS store")] {
+            connection.execute_batch(&format!("{change}; CREATE TABLE store.t (a TEXT)")).unwrap();
+            append(&connection, "t", &texts(1, bytes)).unwrap();
+            assert_eq!(content(), "x".repeat(bytes));
+        }
     }
 
     #[test]
