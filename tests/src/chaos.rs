@@ -217,7 +217,7 @@ impl Run {
             workers: config.workers,
             controls: 2,
             fault_injection: true,
-            apply_delays: ClusterConfig::MIXED_APPLY_DELAYS,
+            apply_settings: ClusterConfig::MIXED_APPLY_SETTINGS,
             control_memory: check::CONTROL_MEMORY,
             ..ClusterConfig::default()
         };

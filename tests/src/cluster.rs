@@ -134,8 +134,9 @@ impl Cluster {
         };
         let mut line = launch::worker(role, data, &listen, &advertise, self.config.worker_memory)?;
         line.arguments.extend(self.config.worker_flags.iter().map(|&flag| flag.to_owned()));
-        let delay = self.config.apply_delays.iter().cycle().nth(self.workers.len());
-        line.arguments.extend(delay.map(|delay| format!("--apply-delay={delay}")));
+        if let Some((delay, bytes)) = self.config.apply_settings.iter().cycle().nth(self.workers.len()) {
+            line.arguments.extend([format!("--apply-delay={delay}"), format!("--apply-bytes={bytes}")]);
+        }
         if !join.is_empty() {
             line.arguments.extend(["--join".to_owned(), join.join(",")]);
         }

@@ -46,7 +46,7 @@ pub use spill::{SpillFolder, is_in_memory, spill_limit};
 pub use store::damage::Damage;
 pub use store::inspect::{StoreContents, inspect};
 pub use store::opening::OpenError;
-pub use store::options::{HaltHook, StoreOptions};
+pub use store::options::{HaltHook, MAX_GATHER_BYTES, StoreOptions};
 pub use store::state::{Applied, Partition};
 pub use store::stats::EngineStats;
 pub use store::{ApplyError, Store};

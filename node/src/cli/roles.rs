@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::bail;
 use clap::Args;
 use raftduck_control::{ControlConfig, Limits};
-use raftduck_engine::system_memory;
+use raftduck_engine::{MAX_GATHER_BYTES, system_memory};
 use raftduck_model::ByteSize;
 use raftduck_model::meta::LEVEL;
 use raftduck_wire::credential::Credential;
@@ -83,6 +83,15 @@ pub struct WorkerOptions {
     /// wait.
     #[arg(long, env = "RAFTDUCK_APPLY_DELAY", default_value = "50ms", value_name = "TIME", help_heading = "Resources")]
     pub apply_delay: jiff::SignedDuration,
+    /// How many bytes of such rows end the wait, counted as in the log, up to 32MiB.
+    #[arg(
+        long,
+        env = "RAFTDUCK_APPLY_BYTES",
+        default_value = "4MiB",
+        value_name = "BYTES",
+        help_heading = "Resources"
+    )]
+    pub apply_bytes: ByteSize,
     /// Memory for the last changes of keys and jobs, for those who watch them; all partitions here have equal shares
     /// [default: 96MiB, or a quarter of `--memory` if that is less].
     #[arg(long, env = "RAFTDUCK_WATCH_HISTORY", value_name = "BYTES", help_heading = "Resources")]
@@ -229,6 +238,8 @@ impl WorkerOptions {
         let (memory_bytes, threads) = self.resources.shares();
         let apply_delay = self.apply_delay.unsigned_abs();
         anyhow::ensure!(apply_delay <= MAX_APPLY_DELAY, "--apply-delay is 10s at most, such as 50ms");
+        let apply_bytes = usize::try_from(self.apply_bytes.0).unwrap_or(usize::MAX);
+        anyhow::ensure!(apply_bytes <= MAX_GATHER_BYTES, "--apply-bytes is 32MiB at most, such as 4MiB");
         let address = self.advertised()?;
         let credential = self.secret.credential(self.insecure)?;
         let plain_gateway = self.plain_gateway(&address, credential.clone());
@@ -249,6 +260,7 @@ impl WorkerOptions {
             // The log's index is in memory. It takes a fifth of the log's size if all entries are small.
             log_bytes: self.log_size.0.min(2 * memory_bytes),
             apply_delay,
+            apply_bytes,
             history_bytes: history_bytes(self.watch_history, memory_bytes),
             history_age: self.watch_history_age.map_or(Duration::MAX, |age| age.unsigned_abs()),
             answer_bytes: usize::try_from(self.answer_cache.0).unwrap_or(usize::MAX),

@@ -37,6 +37,8 @@ pub struct WorkerConfig {
     /// How long committed rows wait so that they are applied together with later ones. They do not wait if a read needs
     /// them.
     pub apply_delay: Duration,
+    /// Nor do they wait once their log entries have this many bytes together.
+    pub apply_bytes: usize,
     /// Memory for the latest changes of keys and jobs, in bytes. Clients that watch keys or jobs read the changes from
     /// there.
     pub history_bytes: usize,

@@ -66,6 +66,7 @@ impl Store {
             history_bytes: config.history_bytes,
             history_age: config.history_age,
             gather_time: config.apply_delay,
+            gather_bytes: config.apply_bytes,
             ..StoreOptions::new(config.memory_bytes, config.threads, spill, on_halt)
         };
         let rows = volume.subfolder(ROWS_FOLDER)?;

@@ -18,13 +18,15 @@ pub struct ClusterConfig {
     pub worker_flags: &'static [&'static str],
     /// Additional arguments for every gateway.
     pub control_flags: &'static [&'static str],
-    /// The `--apply-delay` of each worker in turn. If empty, all have the default.
-    pub apply_delays: &'static [&'static str],
+    /// The `--apply-delay` and `--apply-bytes` of each worker in turn. If empty, all have the defaults.
+    pub apply_settings: &'static [(&'static str, &'static str)],
 }
 
 impl ClusterConfig {
-    /// One worker holds no committed rows back before it applies them, one as long as by default, and one for long.
-    pub const MIXED_APPLY_DELAYS: &[&str] = &["0ms", "50ms", "2s"];
+    /// The first worker holds no committed rows back before it applies them, the second does so as by default, and the
+    /// third holds many for long. Further ones are limited only by the bytes.
+    pub const MIXED_APPLY_SETTINGS: &[(&str, &str)] =
+        &[("0ms", "4MiB"), ("50ms", "4MiB"), ("2s", "32MiB"), ("10s", "16KiB"), ("2s", "0")];
 }
 
 impl Default for ClusterConfig {
@@ -39,7 +41,7 @@ impl Default for ClusterConfig {
             worker_memory: "512MiB",
             worker_flags: &[],
             control_flags: &[],
-            apply_delays: &[],
+            apply_settings: &[],
         }
     }
 }

@@ -16,7 +16,7 @@ use raftduck_wire::http::SqlRequest;
 #[tokio::test(flavor = "multi_thread")]
 async fn what_was_acknowledged_survives_kill_9_of_everything_at_any_moment() -> Result<()> {
     const TIMES: u64 = 5;
-    let config = ClusterConfig { apply_delays: ClusterConfig::MIXED_APPLY_DELAYS, ..ClusterConfig::default() };
+    let config = ClusterConfig { apply_settings: ClusterConfig::MIXED_APPLY_SETTINGS, ..ClusterConfig::default() };
     let mut cluster = Cluster::start_with(config).await?;
     let hasty = cluster.client(Duration::from_secs(10))?;
     let load = Load::start_with_table(&cluster, 7).await?;

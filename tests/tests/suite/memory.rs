@@ -82,8 +82,8 @@ impl Sender {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn wide_sparse_rows_wide_answers_and_large_requests_take_no_process_a_gibibyte() -> Result<()> {
-    let (worker_memory, control_memory, apply_delays) = ("256MiB", "256MiB", ClusterConfig::MIXED_APPLY_DELAYS);
-    let config = ClusterConfig { worker_memory, control_memory, apply_delays, ..ClusterConfig::default() };
+    let (worker_memory, control_memory, apply_settings) = ("256MiB", "256MiB", ClusterConfig::MIXED_APPLY_SETTINGS);
+    let config = ClusterConfig { worker_memory, control_memory, apply_settings, ..ClusterConfig::default() };
     let (mut cluster, client) = Cluster::start_with(config).await?.with_client()?;
     let columns: Vec<String> = (0..COLUMNS - 1).map(|column| format!("c{column} DOUBLE")).collect();
     client.ddl(&format!("CREATE TABLE wide (id BIGINT, {})", columns.join(", "))).await?;

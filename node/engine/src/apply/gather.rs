@@ -13,11 +13,10 @@ use crate::apply::entry::{EngineEntry, OnApplied, answer};
 use crate::apply::plan::DecodedEntry;
 use crate::apply::reply::ApplyOutcome;
 use crate::fault::Fault;
+use crate::store::options::MAX_GATHER_BYTES;
 
-/// The most bytes of entries that are taken from the queue at once.
-const TAKEN_BYTES: usize = 32 << 20;
-/// With this many bytes, entries wait for no others. A partition passes hardly more before these are applied.
-const ENOUGH_BYTES: usize = 4 << 20;
+/// A partition passes hardly more bytes before these are applied. If they were held back, it would fall behind.
+const FULL_BATCH_BYTES: usize = 4 << 20;
 /// The highest index that the first entry of a log can have.
 const FIRST_INDEX: u64 = 1;
 
@@ -35,8 +34,8 @@ struct NextTransaction {
 }
 
 impl Applier {
-    /// Applies the entries of this job and of the jobs behind it, up to [`TAKEN_BYTES`]. Stops at a job of another
-    /// kind, and leaves it in `next`. Returns false if the store has halted.
+    /// Applies the entries of this job and of the jobs behind it, up to [`MAX_GATHER_BYTES`]. Stops at a job of
+    /// another kind, and leaves it in `next`. Returns false if the store has halted.
     pub(super) fn drain(&mut self, first: Job, jobs: &mpsc::Receiver<Job>, next: &mut Option<Job>) -> bool {
         let mut total = 0;
         let mut waiting = Vec::new();
@@ -53,12 +52,12 @@ impl Applier {
                 break;
             };
             total += bytes;
-            if total >= ENOUGH_BYTES {
+            if total >= self.shared.options.gather_bytes || bytes >= FULL_BATCH_BYTES {
                 until = Instant::now();
             }
             batches.push((batch.partition, batch.entries.last().map_or(0, |entry| entry.id.index), finished, room));
             waiting.extend(batch.entries.into_iter().map(|entry| (batch.partition, entry)));
-            if total < TAKEN_BYTES {
+            if total < MAX_GATHER_BYTES {
                 job = self.next_job(jobs, until);
             }
         }

@@ -12,14 +12,19 @@ use tempfile::TempDir;
 use super::*;
 use crate::apply::entry::EngineEntry;
 use crate::store::Store;
-use crate::store::options::StoreOptions;
+use crate::store::options::{MAX_GATHER_BYTES, StoreOptions};
 
 const PART: PartitionId = PartitionId(1);
 
 fn fresh(gather_time: Duration) -> (TempDir, Store) {
+    fresh_gathering(gather_time, MAX_GATHER_BYTES)
+}
+
+fn fresh_gathering(gather_time: Duration, gather_bytes: usize) -> (TempDir, Store) {
     let folder = tempfile::tempdir().unwrap();
     let options = StoreOptions::new(256 << 20, 2, folder.path().join("spill"), Arc::new(|_| {}));
-    let store = Store::open(&folder.path().join("rows"), StoreOptions { gather_time, ..options }).unwrap();
+    let store =
+        Store::open(&folder.path().join("rows"), StoreOptions { gather_time, gather_bytes, ..options }).unwrap();
     (folder, store)
 }
 
@@ -98,6 +103,13 @@ async fn entries_that_are_held_back_are_applied_once_a_caller_waits() {
 
 #[tokio::test]
 async fn entries_that_are_large_enough_together_are_not_held_back() {
+    let (_folder, store) = fresh_gathering(Duration::from_secs(3_600), 3_000);
+    let value = &*"a".repeat(2_000).leak();
+    tokio::join!(apply(&store, 1, put(1, value)), apply(&store, 2, put(2, value)));
+}
+
+#[tokio::test]
+async fn nor_are_as_many_as_a_partition_passes_at_once() {
     let (_folder, store) = fresh(Duration::from_secs(3_600));
     apply(&store, 1, put(1, "a".repeat(4 << 20).leak())).await;
 }

@@ -9,6 +9,9 @@ use raftduck_model::meta::LEVEL;
 
 use crate::system_memory;
 
+/// The most bytes of entries that are taken from the queue at once.
+pub const MAX_GATHER_BYTES: usize = 32 << 20;
+
 /// Called once, with the reason, when the store halts: it cannot apply entries, and its state is not reliable any more.
 /// The process should end. At its next start it recovers from the last checkpoint and the log.
 pub type HaltHook = Arc<dyn Fn(&str) + Send + Sync>;
@@ -33,8 +36,10 @@ pub struct StoreOptions {
     /// blocks can be spilled.
     pub unpacked_bytes: usize,
     /// How long an entry is held back if no caller waits for it, so that others can share its transaction. A
-    /// transaction with one row takes as long as one with a thousand. A few MiB of entries are not held back.
+    /// transaction with one row takes as long as one with a thousand.
     pub gather_time: Duration,
+    /// Entries are not held back once they have this many bytes together. At most [`MAX_GATHER_BYTES`].
+    pub gather_bytes: usize,
     /// A checkpoint begins after this many bytes of rows. That is about 100 ms of its work, measured at 0.2 to 0.4 ms
     /// for 1,000 rows.
     pub checkpoint_bytes: u64,
@@ -86,6 +91,7 @@ impl StoreOptions {
             spill_bytes: 4 << 30,
             unpacked_bytes: (memory_bytes / 8).min(64 << 20) as usize,
             gather_time: Duration::ZERO,
+            gather_bytes: 4 << 20,
             checkpoint_bytes: (memory_bytes / 8).min(64 << 20),
             applies_during_checkpoints: !is_small,
             checkpoint_rows: 250_000,

@@ -47,8 +47,10 @@ fn open_when_free(folder: &Path) -> Store {
     let round: usize = fs::read_to_string(folder.join(ROUND)).unwrap().parse().unwrap();
     let gather_time = Duration::from_millis([0, 5, 50][round % 3]);
     let unpacked_bytes = [64 << 10, 64 << 20][round % 2];
+    let gather_bytes = [0, 16 << 10, 4 << 20, 32 << 20][round / 2 % 4];
     loop {
-        let options = StoreOptions { checkpoint_rows: 20_000, gather_time, unpacked_bytes, ..options(folder) };
+        let options =
+            StoreOptions { checkpoint_rows: 20_000, gather_time, gather_bytes, unpacked_bytes, ..options(folder) };
         match Store::open(&folder.join("rows"), options) {
             Ok(store) => return store,
             Err(OpenError::InUse(_)) if Instant::now() < patient => std::thread::sleep(Duration::from_millis(10)),

@@ -82,6 +82,7 @@ impl Worker {
             spill_bytes: 64 << 20,
             log_bytes: 256 << 20,
             apply_delay: Duration::from_millis(50),
+            apply_bytes: 4 << 20,
             history_bytes: 8 << 20,
             history_age: Duration::MAX,
             answer_bytes: 4 << 20,
