@@ -8,6 +8,7 @@ mod rpc;
 mod snapshot;
 mod state;
 
+pub(crate) use rpc::append_rope;
 pub use rpc::{
     Refusal, RefusalCode, decode_append, decode_append_answer, decode_refusal, decode_transfer, decode_transfer_answer,
     decode_vote_answer, decode_vote_request, encode_append, encode_append_answer, encode_refusal, encode_transfer,

@@ -20,9 +20,9 @@ pub(crate) mod metadata {
 /// The size at which a message of several frames is full.
 pub(crate) const BUNDLE_BYTES: usize = 64 << 10;
 
-/// The size of a frame in a queue and in a message.
-pub(crate) fn cost(frame: &Frame) -> usize {
-    frame.body.len() + 64
+/// The size of a frame with such a body in a queue and in a message.
+pub(crate) fn cost(body_bytes: usize) -> usize {
+    body_bytes + 64
 }
 
 /// The frames of a message, in order.

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use openraft::errors::{InitializeError as RaftInitializeError, LinearizableReadError, RaftError};
@@ -152,22 +152,24 @@ impl Group {
     /// Proposes a command, without waiting. The log keeps the order of one caller's proposals. The returned
     /// [`Proposal`] gives the outcome.
     pub fn propose(&self, command: impl AsRef<[u8]>) -> Proposal {
-        self.propose_as(None, command.as_ref())
+        self.propose_as(None, Command::new(command.as_ref()))
     }
 
     /// Like [`Group::propose`], but refused unless this replica leads in exactly this term. So a caller that has
-    /// checked the state under one leadership cannot propose under the next.
-    pub fn propose_in(&self, term: u64, command: impl AsRef<[u8]>) -> Proposal {
-        self.propose_as(Some(LeaderId { term, node_id: self.0.replica.0 }), command.as_ref())
+    /// checked the state under one leadership cannot propose under the next. `encode` appends the command's bytes to a
+    /// buffer, which becomes the entry.
+    pub fn propose_in(&self, term: u64, encode: impl FnOnce(&mut BytesMut)) -> Proposal {
+        self.propose_as(Some(LeaderId { term, node_id: self.0.replica.0 }), Command::encode(encode))
     }
 
-    fn propose_as(&self, leader: Option<LeaderId>, command: &[u8]) -> Proposal {
+    fn propose_as(&self, leader: Option<LeaderId>, command: Command) -> Proposal {
         let refused = |error| {
             self.0.progress.totals.lock().failed += 1;
             Proposal::refused(error)
         };
-        if command.len() > COMMAND_BYTES {
-            return refused(ProposeError::TooLarge { bytes: command.len(), limit: COMMAND_BYTES });
+        let bytes = command.data().len();
+        if bytes > COMMAND_BYTES {
+            return refused(ProposeError::TooLarge { bytes, limit: COMMAND_BYTES });
         }
         if self.is_stopping() {
             return refused(ProposeError::Stopped);
@@ -180,7 +182,7 @@ impl Group {
         let (responder, committed, completed) = ProposalResponder::new();
         // Polled once, since it completes immediately unless openraft's queue is full. Unconstrained, because tokio
         // would otherwise report "pending" to a caller that has used up its budget.
-        let mut write = self.0.raft.write(Command::new(command)).responder(responder);
+        let mut write = self.0.raft.write(command).responder(responder);
         if let Some(leader) = leader {
             write = write.with_leader(leader);
         }

@@ -60,13 +60,13 @@ fn messages(answers: mpsc::Receiver<Frame>, reads_bundles: bool) -> impl Stream<
         let mut message = answers.recv().await?;
         // Lets other groups answer whose entries were in the same sync.
         yield_now().await;
-        let mut bytes = cost(&message);
+        let mut bytes = cost(message.body.len());
         // Each is small.
         while reads_bundles
             && bytes < BUNDLE_BYTES
             && let Ok(answer) = answers.try_recv()
         {
-            bytes += cost(&answer);
+            bytes += cost(answer.body.len());
             message.more.push(answer);
         }
         Some((Ok(message), answers))

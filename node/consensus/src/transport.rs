@@ -28,6 +28,7 @@ use openraft::storage::Snapshot as RaftSnapshot;
 use openraft::{OptionalSend, RPCTypes, RaftNetworkFactory, RaftNetworkV2};
 use raftduck_model::codec::DecodeError;
 use raftduck_model::{GroupId, ReplicaId, StoreId};
+use raftduck_wire::rope::Rope;
 
 use crate::applier::SnapshotData;
 use crate::codec::{self, RefusalCode};
@@ -97,14 +98,14 @@ impl Network {
     async fn ask<T>(
         &self,
         kind: FrameKind,
-        body: Bytes,
+        body: impl Into<Rope>,
         ttl: Duration,
         decode: impl FnOnce(Bytes) -> Result<T, DecodeError>,
     ) -> Result<T, CallError> {
         let link = self.links.get(self.peer, StreamClass::Control);
         let mut call = link.open(self.address);
         let wait = if self.for_heartbeats { HEARTBEAT_DELAY } else { Duration::ZERO };
-        call.send_within(wait, kind, body)?;
+        call.send_within(wait, kind, body.into())?;
         decode(call.answer_within(ttl).await?).map_err(CallError::Malformed)
     }
 
@@ -137,7 +138,7 @@ impl Network {
             return Err(CallError::BackingOff);
         }
         let range = pipeline::RequestRange::of(&request);
-        let body = codec::encode_append(&request);
+        let body = codec::append_rope(&request);
         let lease = self.links.timing.election_max;
         let answer = self.ask(FrameKind::Heartbeat, body, lease, codec::decode_append_answer).await?;
         range.check(answer)

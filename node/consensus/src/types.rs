@@ -66,19 +66,24 @@ impl Default for Node {
     }
 }
 
-/// A command behind the two-byte header of a log payload. So its bytes are copied once, when it is proposed, and never
-/// again on their way to the log.
+/// A command behind the two-byte header of a log payload. So its bytes are written once, when it is proposed, and not
+/// copied on their way to the log and to the followers.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Command(Bytes);
 
 impl Command {
     /// Copies `data` behind the payload's header.
     pub fn new(data: &[u8]) -> Self {
-        let mut payload = BytesMut::with_capacity(2 + data.len());
-        payload.put_u8(VERSION);
-        payload.put_u8(PAYLOAD_COMMAND);
-        payload.put_slice(data);
-        Self(payload.freeze())
+        Self::encode(|payload| payload.put_slice(data))
+    }
+
+    /// Has `encode` append the command's bytes to the payload's header.
+    pub(crate) fn encode(encode: impl FnOnce(&mut BytesMut)) -> Self {
+        let mut payload = BytesMut::from(&[VERSION, PAYLOAD_COMMAND][..]);
+        encode(&mut payload);
+        // Caches count a payload by its length, and a buffer that has grown in steps may be half empty.
+        let is_tight = payload.capacity() - payload.len() <= payload.len() / 8;
+        Self(if is_tight { payload.freeze() } else { Bytes::copy_from_slice(&payload) })
     }
 
     /// Wraps a complete payload. The decoder has checked its header.

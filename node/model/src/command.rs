@@ -117,6 +117,12 @@ pub struct Part {
 impl Command {
     pub fn encode(&self) -> Bytes {
         let mut out = BytesMut::new();
+        self.encode_to(&mut out);
+        out.freeze()
+    }
+
+    /// Appends the bytes of [`Self::encode`].
+    pub fn encode_to(&self, out: &mut BytesMut) {
         out.put_u8(COMMAND_VERSION);
         out.put_u64_le(self.time.0);
         match &self.body {
@@ -126,11 +132,11 @@ impl Command {
                 out.put_u32_le(append.table.0);
                 out.put_u32_le(append.version.0);
                 out.put_u32_le(append.parts.len() as u32);
-                append.parts.iter().for_each(|part| part.encode(&mut out));
+                append.parts.iter().for_each(|part| part.encode(out));
             }
             CommandBody::SetSchema(table) => {
                 out.put_u8(TAG_SET_SCHEMA);
-                table.encode(&mut out);
+                table.encode(out);
             }
             CommandBody::DropTable(table) => {
                 out.put_u8(TAG_DROP_TABLE);
@@ -140,21 +146,20 @@ impl Command {
                 let mut changes = transaction.then.iter().chain(&transaction.otherwise);
                 let has_lease = changes.any(|change| lease_of(change).is_some());
                 out.put_u8(if has_lease { TAG_TRANSACTION_WITH_LEASE } else { TAG_TRANSACTION });
-                transaction.encode(&mut out);
+                transaction.encode(out);
             }
             CommandBody::Rewrite(Rewrite { table, version, part, gone }) => {
                 out.put_u8(TAG_REWRITE);
                 out.put_u32_le(table.0);
                 out.put_u32_le(version.0);
-                part.encode(&mut out);
-                gone.encode(&mut out);
+                part.encode(out);
+                gone.encode(out);
             }
             CommandBody::Maintenance(transaction) => {
                 out.put_u8(TAG_MAINTENANCE);
-                transaction.encode(&mut out);
+                transaction.encode(out);
             }
         }
-        out.freeze()
     }
 
     /// Decodes a command. The data of its parts shares the memory of `bytes`.

@@ -59,7 +59,8 @@ pub struct LeaderContext {
 impl LeaderContext {
     /// Proposes a command, in this term only.
     pub fn propose(&self, body: CommandBody) -> Proposal {
-        self.group.propose_in(self.term, Command { time: self.clock.at(Instant::now()), body }.encode())
+        let command = Command { time: self.clock.at(Instant::now()), body };
+        self.group.propose_in(self.term, |entry| command.encode_to(entry))
     }
 
     /// How full the fullest volume is that the next entry needs.

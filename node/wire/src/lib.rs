@@ -12,6 +12,7 @@ pub mod metric;
 pub mod moment;
 pub mod multiplex;
 pub mod process;
+pub mod rope;
 pub mod rpc;
 pub mod tls;
 

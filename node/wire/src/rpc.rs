@@ -19,10 +19,11 @@ use crate::credential::{AddCredential, Credential};
 use crate::proto::store::store_client::StoreClient;
 use crate::proto::store::store_server::StoreServer;
 use crate::proto::store::{MetaResponse, meta_response};
+use crate::rope::grpc;
 use crate::tls::HandshakeError;
 
 /// A client of one store. Clones share its connection.
-pub type Store = StoreClient<InterceptedService<Channel, AddCredential>>;
+pub type Store = StoreClient<InterceptedService<grpc::Channel, AddCredential>>;
 
 /// Timeout of a connection attempt: a store that is gone must not delay requests.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(200);
@@ -106,7 +107,7 @@ pub fn is_handshake_error(status: &Status) -> bool {
 
 /// A client of the store at the other end of `channel`.
 pub fn client(channel: Channel, credential: &Credential) -> Store {
-    let client = StoreClient::with_interceptor(channel, AddCredential(credential.clone()));
+    let client = StoreClient::with_interceptor(grpc::channel(channel), AddCredential(credential.clone()));
     // An append contains parts for several partitions. Its sender keeps it below this limit.
     client.max_decoding_message_size(ANSWER_BYTES).max_encoding_message_size(MESSAGE_BYTES)
 }

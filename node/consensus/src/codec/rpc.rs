@@ -6,12 +6,15 @@ use openraft::raft::{
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use raftduck_model::codec::{DecodeError, Reader, Write};
+use raftduck_wire::rope::Rope;
 
 use super::{decode, decode_payload, encode_payload, open, read_flag, read_log_id, read_vote, start, write_vote};
 use crate::types::{Entry, RaftLogId, Types, from_raft};
 
 /// The smallest encoded entry: its position, its payload's length, and the shortest payload.
 const LEAST_ENTRY: usize = 24 + 4 + 2;
+/// About the size of an encoded entry with one row.
+const USUAL_ENTRY: usize = 512;
 
 /// A payload smaller than its frame divided by this is copied. The log caches payloads in memory, and a payload of a
 /// few bytes must not keep a frame of megabytes alive.
@@ -27,17 +30,24 @@ fn position(input: &mut Reader, what: &'static str) -> Result<Option<RaftLogId>,
 
 /// Encodes an append request: entries for a follower, or a heartbeat without entries.
 pub fn encode_append(request: &AppendEntriesRequest<Types>) -> Bytes {
-    let payloads: Vec<Bytes> = request.entries.iter().map(|entry| encode_payload(&entry.payload)).collect();
-    let mut out = start(80 + payloads.iter().map(|payload| payload.len() + 28).sum::<usize>());
+    append_rope(request).into_bytes()
+}
+
+/// The bytes of [`encode_append`], which share the memory of long entries.
+pub(crate) fn append_rope(request: &AppendEntriesRequest<Types>) -> Rope {
+    let mut out = start(80 + request.entries.len() * USUAL_ENTRY);
     write_vote(&mut out, &request.vote);
     put_position(&mut out, request.prev_log_id);
     put_position(&mut out, request.leader_commit);
-    out.put_u32_le(payloads.len() as u32);
-    for (entry, payload) in request.entries.iter().zip(&payloads) {
-        out.put_log_id(from_raft(entry.log_id));
-        out.put_bytes_with_length(payload);
+    out.put_u32_le(request.entries.len() as u32);
+    let mut rope = Rope::from(out);
+    for entry in &request.entries {
+        let payload = encode_payload(&entry.payload);
+        rope.end().put_log_id(from_raft(entry.log_id));
+        rope.end().put_u32_le(payload.len() as u32);
+        rope.push(payload);
     }
-    out.freeze()
+    rope
 }
 
 /// Decodes what [`encode_append`] wrote. Refuses entries that no leader sends, since openraft assumes that they are

@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use raftduck_model::codec::DecodeError;
+use raftduck_wire::rope::Rope;
+use raftduck_wire::rope::grpc::RopeFrame;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
@@ -49,14 +51,18 @@ impl Call {
         Self { link, address, id, answers, lasting: false }
     }
 
-    pub(crate) fn send(&mut self, kind: FrameKind, body: Bytes) -> Result<(), CallError> {
-        self.send_within(Duration::ZERO, kind, body)
+    pub(crate) fn send(&mut self, kind: FrameKind, body: impl Into<Rope>) -> Result<(), CallError> {
+        self.send_within(Duration::ZERO, kind, body.into())
     }
 
     /// Queues a frame. It may wait for up to `wait`, to be sent together with others.
-    pub(crate) fn send_within(&mut self, wait: Duration, kind: FrameKind, body: Bytes) -> Result<(), CallError> {
+    pub(crate) fn send_within(&mut self, wait: Duration, kind: FrameKind, body: Rope) -> Result<(), CallError> {
         self.lasting |= matches!(kind, FrameKind::Append | FrameKind::SnapshotHead);
-        self.link.queue(self.address.frame(self.id, kind, body), wait)
+        self.link.queue(self.frame(kind, body), wait)
+    }
+
+    fn frame(&self, kind: FrameKind, body: Rope) -> RopeFrame {
+        (self.address.frame(self.id, kind, Bytes::new()), body)
     }
 
     pub(crate) async fn answer(&mut self) -> Result<Bytes, CallError> {
@@ -70,7 +76,7 @@ impl Call {
 
 impl Drop for Call {
     fn drop(&mut self) {
-        let end = self.lasting.then(|| self.address.frame(self.id, FrameKind::End, Bytes::new()));
+        let end = self.lasting.then(|| self.frame(FrameKind::End, Rope::default()));
         self.link.close_call(self.id, end);
     }
 }

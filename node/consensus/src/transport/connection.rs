@@ -6,10 +6,11 @@ use std::time::Duration;
 
 use raftduck_wire::proto::peer::Frame;
 use raftduck_wire::proto::peer::peer_client::PeerClient;
+use raftduck_wire::rope::grpc;
 use raftduck_wire::rpc::WINDOW_BYTES;
 use tonic::metadata::MetadataValue;
 use tonic::transport::Endpoint;
-use tonic::{Code, Request, Response, Status, Streaming};
+use tonic::{Code, Response, Status, Streaming};
 
 use super::link::Link;
 use crate::frame::{FRAME_BYTES, frames, metadata};
@@ -106,7 +107,7 @@ async fn connect(link: &Arc<Link>, connection: u64) -> Result<Response<Streaming
         let message = link.next(connection).await?;
         Some((message, link))
     });
-    let mut request = Request::new(messages);
+    let mut request = grpc::peer_request(messages);
     let pairs = [
         (metadata::CLUSTER, links.cluster.to_string()),
         (metadata::FROM, links.store.to_string()),
@@ -119,8 +120,7 @@ async fn connect(link: &Arc<Link>, connection: u64) -> Result<Response<Streaming
         request.metadata_mut().insert(key, value);
     }
     links.credential.add_to(request.metadata_mut()).map_err(ConnectError::Refused)?;
-    let mut client =
-        PeerClient::new(channel).max_decoding_message_size(FRAME_BYTES).max_encoding_message_size(FRAME_BYTES);
+    let mut client = PeerClient::new(grpc::channel(channel)).max_decoding_message_size(FRAME_BYTES);
     let opened = tokio::time::timeout(OPEN_TIMEOUT, client.connect(request)).await;
     opened.map_err(|_| ConnectError::Silent)?.map_err(ended)
 }

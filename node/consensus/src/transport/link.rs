@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use raftduck_model::{ClusterId, LogThrottle, StoreId};
 use raftduck_wire::credential::Credential;
 use raftduck_wire::proto::peer::Frame;
+use raftduck_wire::rope::grpc::RopeFrame;
 use tokio::sync::{Notify, Semaphore, mpsc, watch};
 use tokio::task::yield_now;
 use tokio::time::{Instant, timeout_at};
@@ -91,7 +92,7 @@ pub(crate) struct Link {
 
 #[derive(Default)]
 struct State {
-    queue: VecDeque<Frame>,
+    queue: VecDeque<RopeFrame>,
     queued_bytes: usize,
     /// When the queue has to be sent. None while it is empty.
     due: Option<Instant>,
@@ -112,9 +113,9 @@ struct State {
 
 impl State {
     /// Queues a frame. Returns whether the queue now has to be sent earlier.
-    fn push(&mut self, frame: Frame, due: Instant) -> bool {
-        self.queued_bytes += cost(&frame);
-        self.queue.push_back(frame);
+    fn push(&mut self, (frame, body): RopeFrame, due: Instant) -> bool {
+        self.queued_bytes += cost(body.len());
+        self.queue.push_back((frame, body));
         let is_sooner = self.due.is_none_or(|known| due < known);
         if is_sooner {
             self.due = Some(due);
@@ -122,25 +123,21 @@ impl State {
         is_sooner
     }
 
-    /// The next message: several small frames at once, if the peer can read that.
-    fn message(&mut self) -> Option<Frame> {
-        let (mut message, mut bytes) = (None::<Frame>, 0);
+    /// The frames of the next message: several small ones, if the peer can read that.
+    fn message(&mut self) -> Option<Vec<RopeFrame>> {
+        let (mut message, mut bytes) = (Vec::new(), 0);
         let mut is_asking = false;
-        while let Some(frame) = self
-            .queue
-            .pop_front_if(|frame| message.is_none() || self.reads_bundles && bytes + cost(frame) <= BUNDLE_BYTES)
-        {
-            self.queued_bytes = self.queued_bytes.saturating_sub(cost(&frame));
+        while let Some((frame, body)) = self.queue.pop_front_if(|(_, body)| {
+            message.is_empty() || self.reads_bundles && bytes + cost(body.len()) <= BUNDLE_BYTES
+        }) {
+            self.queued_bytes = self.queued_bytes.saturating_sub(cost(body.len()));
             // Skip frames whose caller no longer waits. A peer that was frozen should not have to process old requests.
             if frame.kind != FrameKind::End as u32 && !self.waiting.contains_key(&frame.call) {
                 continue;
             }
-            bytes += cost(&frame);
+            bytes += cost(body.len());
             is_asking |= frame.kind != FrameKind::End as u32;
-            match &mut message {
-                Some(message) => message.more.push(frame),
-                None => message = Some(frame),
-            }
+            message.push((frame, body));
         }
         if self.queue.is_empty() {
             self.due = None;
@@ -149,7 +146,7 @@ impl State {
             self.awaits_answer = true;
             self.unanswered_since.get_or_insert_with(Instant::now);
         }
-        message
+        (!message.is_empty()).then_some(message)
     }
 }
 
@@ -176,7 +173,7 @@ impl Link {
 
     /// Queues a frame of an open call, and connects if there is no connection. The frame may wait for up to `wait`, to
     /// be sent together with others.
-    pub(super) fn queue(self: &Arc<Self>, frame: Frame, wait: Duration) -> Result<(), CallError> {
+    pub(super) fn queue(self: &Arc<Self>, (frame, body): RopeFrame, wait: Duration) -> Result<(), CallError> {
         let mut state = self.state.lock();
         if !state.waiting.contains_key(&frame.call) {
             return Err(CallError::Broken);
@@ -185,11 +182,11 @@ impl Link {
         if state.backoff_until.is_some_and(|until| now < until) {
             return Err(CallError::BackingOff);
         }
-        if state.queued_bytes + cost(&frame) > self.class.queue_bytes() {
+        if state.queued_bytes + cost(body.len()) > self.class.queue_bytes() {
             return Err(CallError::Full);
         }
         let wait = if state.reads_bundles { wait } else { Duration::ZERO };
-        let is_sooner = state.push(frame, now + wait);
+        let is_sooner = state.push((frame, body), now + wait);
         if !state.connected {
             state.connected = true;
             state.connection += 1;
@@ -202,7 +199,7 @@ impl Link {
         Ok(())
     }
 
-    pub(super) fn close_call(&self, id: u64, end: Option<Frame>) {
+    pub(super) fn close_call(&self, id: u64, end: Option<RopeFrame>) {
         let mut state = self.state.lock();
         let was_open = state.waiting.remove(&id).is_some();
         if let (true, true, Some(end)) = (was_open, state.connected, end) {
@@ -215,7 +212,7 @@ impl Link {
     }
 
     /// Waits for the next message to send. Returns none once `connection` has ended.
-    pub(super) async fn next(&self, connection: u64) -> Option<Frame> {
+    pub(super) async fn next(&self, connection: u64) -> Option<Vec<RopeFrame>> {
         loop {
             let wake = self.wake.notified();
             tokio::pin!(wake);
@@ -305,6 +302,8 @@ impl Link {
 
 #[cfg(test)]
 mod tests {
+    use bytes::Bytes;
+
     use super::*;
 
     /// The calls in each message, if frames with bodies of these sizes are queued. Nobody waits for call 2.
@@ -312,10 +311,10 @@ mod tests {
         let mut state = State { reads_bundles, ..State::default() };
         for (call, size) in (0..).zip(sizes) {
             state.waiting.insert(call, mpsc::channel(1).0);
-            state.push(Frame { call, body: vec![0; *size].into(), ..Frame::default() }, Instant::now());
+            state.push((Frame { call, ..Frame::default() }, Bytes::from(vec![0; *size]).into()), Instant::now());
         }
         state.waiting.remove(&2);
-        let calls = |message: Frame| [&message].into_iter().chain(&message.more).map(|frame| frame.call).collect();
+        let calls = |message: Vec<RopeFrame>| message.iter().map(|(frame, _)| frame.call).collect();
         let messages = std::iter::from_fn(|| state.message()).map(calls).collect();
         assert_eq!((state.queued_bytes, state.due), (0, None));
         messages

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use futures::{Stream, StreamExt};
 use openraft::raft::{AppendEntriesRequest, StreamAppendError, StreamAppendResult};
 use raftduck_model::codec::DecodeError;
+use raftduck_wire::rope::Rope;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
@@ -71,7 +72,7 @@ struct Pipeline<S> {
     /// The requests to send. None once they have ended.
     input: Option<S>,
     /// An encoded request that waits for its share of the link's budget.
-    held: Option<(RequestRange, Bytes, Admission)>,
+    held: Option<(RequestRange, Rope, Admission)>,
     sent: VecDeque<SentRequest>,
     sent_bytes: usize,
     /// When the oldest frame in flight, or else the waiting one, times out.
@@ -198,7 +199,7 @@ where
     }
 
     fn hold(&mut self, request: &AppendEntriesRequest<Types>) {
-        let body = codec::encode_append(request);
+        let body = codec::append_rope(request);
         let kib = body.len().div_ceil(1024).max(1) as u32;
         let admission = self.link.budget.clone().acquire_many_owned(kib);
         if self.sent.is_empty() {

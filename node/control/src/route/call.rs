@@ -8,6 +8,7 @@ use raftduck_model::{GroupId, StoreId};
 use raftduck_wire::multiplex::{Answer, Call};
 use raftduck_wire::proto::store::part_outcome::Outcome;
 use raftduck_wire::proto::store::{AppendRequest, RowsPart};
+use raftduck_wire::rope::grpc::append_request;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::Response;
@@ -48,7 +49,7 @@ impl Router {
         let sent = parts.len();
         let groups = parts.iter().map(|part| GroupId(part.partition)).collect();
         let deposed = deposed(self.view, known, store, groups);
-        let request = AppendRequest { parts, timeout_ms: store_time(allowed).as_millis() as u32 };
+        let request = AppendRequest { parts, timeout_ms: store_time(allowed).as_millis() as u32, admit_ms: 0 };
         let outcomes = match self.stores.connection(store) {
             None => Err(NoAnswer::Unsent),
             Some(connection) => {
@@ -58,7 +59,7 @@ impl Router {
                     {
                         return Ok(answer);
                     }
-                    Box::pin(connection.client().append(request)).await.map(Response::into_inner)
+                    Box::pin(connection.client().append(append_request(request))).await.map(Response::into_inner)
                 };
                 tokio::select! {
                     answer = timeout(allowed, answer) => match answer {

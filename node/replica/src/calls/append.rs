@@ -27,6 +27,7 @@ const INLINE_CHECK_BYTES: usize = 64 << 10;
 /// Appends every part. Each gets its own outcome, in order.
 pub async fn append(member: &Member, request: AppendRequest) -> AppendResponse {
     let deadline = deadline_after(request.timeout_ms);
+    let admit_by = if request.admit_ms == 0 { deadline } else { deadline.min(deadline_after(request.admit_ms)) };
     let bytes = request.parts.iter().map(|part| part.data.len() + part.gone.len()).sum();
     // Without room, the request is refused at once: while it waited, its rows would still take memory.
     let room = member.request_budget.clone().try_acquire_many_owned(permits(bytes)).ok();
@@ -34,7 +35,7 @@ pub async fn append(member: &Member, request: AppendRequest) -> AppendResponse {
     let outcomes = join_all(request.parts.into_iter().map(|part| async move {
         let partition = part.partition;
         let result = if fits {
-            append_part(member, part, deadline).await
+            append_part(member, part, admit_by, deadline).await
         } else {
             Err(refuse(Code::Busy, "more requests have arrived here than this store may hold"))
         };
@@ -56,8 +57,14 @@ fn key_reused(remembered: BodyDigest) -> Failure {
     Failure::Refused(Refused { remembered: remembered.0, ..refused })
 }
 
-/// Handles one part: a transaction on keys, a question about an idempotency key, or rows to write.
-async fn append_part(member: &Member, part: RowsPart, deadline: Instant) -> Result<Written, Failure> {
+/// Handles one part: a transaction on keys, a question about an idempotency key, or rows to write. These are refused
+/// unless they are admitted by `admit_by`.
+async fn append_part(
+    member: &Member,
+    part: RowsPart,
+    admit_by: Instant,
+    deadline: Instant,
+) -> Result<Written, Failure> {
     let local = member.group(GroupId(part.partition)).ok_or(Failure::NotLeader(None))?;
     if part.transaction {
         return keys::transact(member, &local, part, deadline).await;
@@ -73,7 +80,7 @@ async fn append_part(member: &Member, part: RowsPart, deadline: Instant) -> Resu
     if !local.is_ready() {
         return Err(not_leader(&local));
     }
-    write(member, &local, part, deadline).await
+    write(member, &local, part, admit_by, deadline).await
 }
 
 /// Whether to only look up the part's key, and not write the part now.
@@ -86,7 +93,13 @@ fn is_only_looked_up(part: &RowsPart, space: Space) -> bool {
 
 /// Writes a part's rows through this store's leadership of the partition. Returns once a quorum has them. If rows are
 /// deleted too, returns once the entry is applied here.
-async fn write(member: &Member, local: &LocalReplica, part: RowsPart, deadline: Instant) -> Result<Written, Failure> {
+async fn write(
+    member: &Member,
+    local: &LocalReplica,
+    part: RowsPart,
+    admit_by: Instant,
+    deadline: Instant,
+) -> Result<Written, Failure> {
     let table = table_at(member, TableId(part.table), SchemaVersion(part.schema_version), deadline).await?;
     if local.rows.as_ref().is_some_and(|rows| !rows.has_schema(table.id, table.version)) {
         let space = *member.space.borrow();
@@ -96,7 +109,7 @@ async fn write(member: &Member, local: &LocalReplica, part: RowsPart, deadline: 
     if gone.is_some() {
         caught_up(local, deadline).await?;
     }
-    let (part, admission) = admit_and_check(member, local, part, &table, deadline).await?;
+    let (part, admission) = admit_and_check(member, local, part, &table, admit_by).await?;
     // First the leadership, then the catalog: while this call waited, another store may have led and confirmed a DROP
     // TABLE. A leadership that began after that knows of it.
     let leadership = local.leadership().ok_or_else(|| not_leader(local))?;
@@ -141,10 +154,10 @@ async fn admit_and_check(
     local: &LocalReplica,
     part: RowsPart,
     table: &Arc<Table>,
-    deadline: Instant,
+    admit_by: Instant,
 ) -> Result<(Part, Admission), Failure> {
     let bytes = checks::stored_bytes(&*member.rows, &part)?.max(part.data.len()) + part.gone.len();
-    let admission = admit(member, local, bytes, deadline).await?;
+    let admission = admit(member, local, bytes, admit_by).await?;
     if bytes <= INLINE_CHECK_BYTES {
         return Ok((checks::append(&*member.rows, part, table)?, admission));
     }

@@ -5,19 +5,25 @@ use futures::{StreamExt, stream};
 use raftduck_consensus::{Timing, recover};
 use raftduck_model::kv::{Change, Transaction};
 use raftduck_model::meta::{LEVEL, Meta, Partition, PartitionState};
-use raftduck_model::{ClusterId, Epoch, LogId, PartitionId, StoreId};
+use raftduck_model::{
+    ClusterId, Column, ColumnType, Epoch, LogId, PartitionId, SchemaVersion, StoreId, Table, TableId,
+};
 use raftduck_wal::testing::MemDisk;
 use raftduck_wal::{Options, Wal, abort_process};
 use raftduck_wire::credential::Credential;
 use raftduck_wire::http::Space;
 use raftduck_wire::multiplex::Call;
+use raftduck_wire::proto::store::part_outcome::Outcome;
+use raftduck_wire::proto::store::refused::Code;
 use raftduck_wire::proto::store::{
     AppendRequest, Consistency, KeysRequest, MultiplexRequest, NumberedAnswer, NumberedCall, RowsPart, WatchRequest,
 };
 use tokio::sync::watch;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::*;
+use crate::admission::Admission;
 use crate::testing::{MemoryRecords, NoRows};
 use crate::{Config, MemberParts, Membership, Tcp, calls};
 
@@ -224,11 +230,34 @@ async fn a_transaction_stays_admitted_if_the_caller_is_dropped() {
     let then = vec![Change { key: "gone".into(), value: None }];
     let transaction = Transaction { then, ..Transaction::default() };
     let part = RowsPart { partition: 2, transaction: true, data: transaction.to_bytes(), ..RowsPart::default() };
-    let mut call = Box::pin(calls::append(&member, AppendRequest { parts: vec![part], timeout_ms: 60_000 }));
+    let request = AppendRequest { parts: vec![part], timeout_ms: 60_000, admit_ms: 0 };
+    let mut call = Box::pin(calls::append(&member, request));
     // The transaction is proposed, and not applied yet.
     assert!(futures::poll!(&mut call).is_pending());
     drop(call);
     assert_eq!([member.unapplied_bytes(), local.unapplied_budget.used_bytes()], [1 << 10; 2]);
+}
+
+#[tokio::test]
+async fn rows_wait_for_admission_only_as_long_as_their_request_says() {
+    let member = member().await;
+    let local = leading(&member).await;
+    let column = Column { name: "a".into(), kind: ColumnType::BigInt, nullable: true, default: None };
+    let table = Table { id: TableId(1), name: "t".into(), version: SchemaVersion(1), columns: vec![column], key: None };
+    member.learn_meta(&Meta { tables: [(table.id, table)].into(), next_table: TableId(2), ..map(5, local.replica) });
+    let full = Admission::wait(&member.unapplied_budget, &local.unapplied_budget, None, 1 << 20, Instant::now()).await;
+    let is_refused = async |admit_ms| {
+        let (key, data) = (vec![1; 16].into(), vec![0; 256 << 10].into());
+        let part = RowsPart { partition: 2, table: 1, schema_version: 1, key, rows: 1, data, ..RowsPart::default() };
+        let answer = calls::append(&member, AppendRequest { parts: vec![part], timeout_ms: 60_000, admit_ms }).await;
+        matches!(&answer.outcomes[0].outcome, Some(Outcome::Refused(refused)) if refused.code() == Code::Busy)
+    };
+    let impatient = async {
+        let is_refused = is_refused(1).await;
+        drop(full);
+        is_refused
+    };
+    assert_eq!(tokio::join!(biased; is_refused(0), impatient), (false, true));
 }
 
 #[tokio::test]

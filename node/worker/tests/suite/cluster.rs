@@ -85,7 +85,7 @@ async fn a_stream_answers_each_call_except_for_long_values() {
         let then = vec![Change { key: "a".into(), value: Some(vec![b'x'; length].into()) }];
         let transaction = Transaction { request: key(partition, 1), then, ..Transaction::default() };
         let part = RowsPart { partition, transaction: true, data: transaction.to_bytes(), ..RowsPart::default() };
-        Call::Append(AppendRequest { parts: vec![part], timeout_ms: 10_000 })
+        Call::Append(AppendRequest { parts: vec![part], timeout_ms: 10_000, admit_ms: 0 })
     };
     let get = |partition| {
         let prefix = "a".into();

@@ -55,7 +55,7 @@ impl Workers {
 
     /// Sends one part to one store, without retries.
     pub async fn try_send(&self, store: usize, part: RowsPart, wait: Duration) -> part_outcome::Outcome {
-        let request = AppendRequest { parts: vec![part], timeout_ms: wait.as_millis() as u32 };
+        let request = AppendRequest { parts: vec![part], timeout_ms: wait.as_millis() as u32, admit_ms: 0 };
         let response = self.client(store).append(request).await.unwrap().into_inner();
         response.outcomes.into_iter().next().unwrap().outcome.unwrap()
     }
