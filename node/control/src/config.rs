@@ -68,6 +68,8 @@ pub struct Limits {
     pub connections: usize,
     /// The longest time of a write, from the last byte of its request to its response.
     pub append_time: Duration,
+    /// How long a request's new rows wait while stores have room for none of them. The request is then refused as busy.
+    pub busy_wait: Duration,
     /// How long open requests may continue after the process was told to stop.
     pub drain_time: Duration,
     /// The size in bytes from which on stores exchange the rows of a table, if that lets them run a query. They send
@@ -83,6 +85,8 @@ impl Default for Limits {
             bodies_bytes: 3 * limits::INFLATED_BODY_BYTES,
             connections: 1_536,
             append_time: Duration::from_secs(30),
+            // About as long as a store takes to apply the half of its limit that one partition may have.
+            busy_wait: Duration::from_millis(500),
             // Longer than a write takes. Kubernetes ends a gateway's pod after 60 s, of which its preStop hook takes 5.
             drain_time: Duration::from_secs(50),
             // An exchange starts a process on each store, which takes as long as sending a few MiB.

@@ -52,7 +52,7 @@ impl Control {
         let running = Arc::new(RunningQueries::default());
         let (view, following) = view::watch(config.stores.clone(), stores.clone(), running.clone(), stop);
         let control = Arc::new(Self {
-            router: Router::new(view.clone(), stores.clone(), metrics.clone()),
+            router: Router::new(view.clone(), stores.clone(), metrics.clone(), config.limits.busy_wait),
             view,
             usable_catalog_version: watch::Sender::new(0),
             stores,
@@ -89,7 +89,7 @@ impl Control {
     pub fn scripted(view: watch::Receiver<Arc<ClusterView>>, stores: Arc<Stores>) -> Self {
         let metrics = Arc::new(Metrics::new().unwrap());
         Self {
-            router: Router::new(view.clone(), stores.clone(), metrics.clone()),
+            router: Router::new(view.clone(), stores.clone(), metrics.clone(), Limits::default().busy_wait),
             view,
             usable_catalog_version: watch::Sender::new(u64::MAX),
             stores,

@@ -2,6 +2,7 @@
 //! of each part is known or the time is up.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use tokio::sync::watch;
 
@@ -27,10 +28,17 @@ pub struct Router {
     view: watch::Receiver<Arc<ClusterView>>,
     stores: Arc<Stores>,
     metrics: Arc<Metrics>,
+    /// See [`Limits::busy_wait`](crate::Limits::busy_wait).
+    busy_wait: Duration,
 }
 
 impl Router {
-    pub fn new(view: watch::Receiver<Arc<ClusterView>>, stores: Arc<Stores>, metrics: Arc<Metrics>) -> Self {
-        Self { view, stores, metrics }
+    pub fn new(
+        view: watch::Receiver<Arc<ClusterView>>,
+        stores: Arc<Stores>,
+        metrics: Arc<Metrics>,
+        busy_wait: Duration,
+    ) -> Self {
+        Self { view, stores, metrics, busy_wait }
     }
 }

@@ -28,6 +28,8 @@ const PLAIN_GATEWAY_BYTES: u64 = 64 << 20;
 const HISTORY_BYTES: u64 = 96 << 20;
 /// The longest `--apply-delay`: for so long, `stale` reads may lack rows.
 const MAX_APPLY_DELAY: Duration = Duration::from_secs(10);
+/// The least `--busy-wait`. Statements that compute rows send them again after this time, until their own is over.
+const MIN_BUSY_WAIT: Duration = Duration::from_millis(100);
 /// The least memory for DuckDB, which opens a small file with half of it.
 const MIN_MEMORY: u64 = 32 << 20;
 
@@ -177,6 +179,9 @@ pub struct ControlOptions {
     pub resources: Resources,
     #[command(flatten)]
     pub spill: SpillOptions,
+    /// How long new rows wait while stores have no room for them, from 100ms to 30s. The request then gets 429.
+    #[arg(long, env = "RAFTDUCK_BUSY_WAIT", default_value = "500ms", value_name = "TIME", help_heading = "Resources")]
+    pub busy_wait: jiff::SignedDuration,
     /// The size of a table from which on stores exchange its rows, for tests with small tables.
     #[arg(long, env = "RAFTDUCK_EXCHANGE_FROM", value_name = "BYTES", hide = true)]
     pub exchange_from: Option<ByteSize>,
@@ -206,7 +211,9 @@ impl ControlOptions {
         anyhow::ensure!(!stores.is_empty(), "--stores names no store");
         // DuckDB has a quarter of the memory by default. Request bodies and their rows may take twice as much.
         let bodies = usize::try_from(memory_bytes.saturating_mul(2)).unwrap_or(usize::MAX);
-        let limits = Limits::default();
+        let (limits, busy_wait) = (Limits::default(), self.busy_wait.unsigned_abs());
+        let is_valid = (MIN_BUSY_WAIT..=limits.append_time).contains(&busy_wait);
+        anyhow::ensure!(is_valid, "--busy-wait is from 100ms to 30s, such as 5s");
         Ok(ControlConfig {
             listen: self.listen,
             tls: self.tls.files()?,
@@ -222,6 +229,7 @@ impl ControlOptions {
             spill: self.spill.config(),
             limits: Limits {
                 bodies_bytes: limits.bodies_bytes.min(bodies),
+                busy_wait,
                 min_exchange_bytes: self.exchange_from.map_or(limits.min_exchange_bytes, |bytes| bytes.0),
                 ..limits
             },

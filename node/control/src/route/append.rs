@@ -12,7 +12,7 @@ use rand::RngExt;
 use tokio::time::{Instant, sleep_until};
 
 use super::Router;
-use super::call::{NoAnswer, Outcomes};
+use super::call::{CallTimes, NoAnswer, Outcomes};
 use super::outcome::{NextStep, NotWrittenReason, PermanentFailure, WrittenPart, interpret};
 use super::result::{AppendError, Appended, Failure, PartResult, summary};
 use super::split::Part;
@@ -23,9 +23,6 @@ use crate::view::ClusterView;
 const FIRST_ATTEMPT: Duration = Duration::from_secs(2);
 /// The time that each MiB adds to an attempt's timeout: encoding, loopback or gigabit network, two disks.
 const ATTEMPT_PER_MIB: Duration = Duration::from_millis(150);
-/// How long a request waits while stores are too busy for any of its rows. In that time, most loaders that do not retry
-/// get their turn, and most clients still wait for an answer.
-const BUSY_TIME: Duration = Duration::from_secs(5);
 /// If less time than this is left, a store that was busy is not asked again. An answer that came too late would make
 /// the outcome unknown for rows that are certainly not written.
 const LAST_ATTEMPT: Duration = Duration::from_millis(200);
@@ -71,6 +68,15 @@ impl PendingPart {
     fn avoids(&self, store: &StoreId, now: Instant) -> bool {
         self.avoided.get(store).is_some_and(|until| *until > now)
     }
+
+    fn may_be_written(&self) -> bool {
+        self.uncertain || matches!(self.state, State::Written(_))
+    }
+
+    /// Whether a store was too busy for the part when it was last sent, or it has not had its turn.
+    fn lacks_room(&self) -> bool {
+        matches!(self.why, NotWrittenReason::Busy { .. }) || self.state == State::HeldBack
+    }
 }
 
 #[derive(Clone, PartialEq)]
@@ -96,6 +102,9 @@ struct Reply {
 
 impl Router {
     /// Writes all parts. If that fails, the error says which parts are written.
+    ///
+    /// New rows are given up early if stores have room for none of them. Other parts wait until the deadline: changes
+    /// of rows may have to wait until a new leader has applied its log, and those without rows belong to larger writes.
     pub async fn append(
         &self,
         table: &Table,
@@ -103,39 +112,59 @@ impl Router {
         order: Order,
         deadline: Instant,
     ) -> Result<Appended, AppendError> {
+        let are_new_rows = parts.iter().all(|part| part.rows > 0 && part.gone.is_empty());
+        let busy_until = are_new_rows.then(|| Instant::now() + self.busy_wait);
         let state =
             |place| if order == Order::FirstAlone && place > 0 { State::HeldBack } else { State::Due(Instant::now()) };
         let tracks = (0..).zip(parts).map(|(place, part)| PendingPart::new(part, state(place))).collect();
-        let tracks = self.drive(Some(table), tracks, deadline).await;
+        let tracks = self.drive(Some(table), tracks, busy_until, deadline).await;
+        summary(tracks.into_iter().map(part_result))
+    }
+
+    /// Writes the part without rows that precedes a request's new rows. It is given up as early as these.
+    pub async fn register(&self, table: &Table, marker: Part, deadline: Instant) -> Result<Appended, AppendError> {
+        let now = Instant::now();
+        let tracks = vec![PendingPart::new(marker, State::Due(now))];
+        let tracks = self.drive(Some(table), tracks, Some(now + self.busy_wait), deadline).await;
         summary(tracks.into_iter().map(part_result))
     }
 
     /// Sends a transaction on keys to its partition, where it is decided exactly once.
     pub async fn transact(&self, transaction: Part, deadline: Instant) -> Result<WrittenPart, AppendError> {
         let track = PendingPart::new(transaction, State::Due(Instant::now()));
-        let mut tracks = self.drive(None, vec![track], deadline).await;
+        let mut tracks = self.drive(None, vec![track], None, deadline).await;
         match tracks.first().map(|track| &track.state) {
             Some(State::Written(taken)) => Ok(*taken),
             _ => Err(summary(tracks.drain(..).map(part_result)).err().unwrap_or_default()),
         }
     }
 
-    /// Sends the parts until each has an outcome, the deadline has passed, or stores were too busy for [`BUSY_TIME`].
-    /// Without a table, they are transactions on keys.
-    async fn drive(&self, table: Option<&Table>, mut tracks: Vec<PendingPart>, deadline: Instant) -> Vec<PendingPart> {
+    /// Sends the parts until each has an outcome, the deadline has passed, or stores had no room for any of them by
+    /// `busy_until`. Without a table, they are transactions on keys.
+    async fn drive(
+        &self,
+        table: Option<&Table>,
+        mut tracks: Vec<PendingPart>,
+        busy_until: Option<Instant>,
+        deadline: Instant,
+    ) -> Vec<PendingPart> {
         let mut calls = FuturesUnordered::new();
         let mut view = self.view.clone();
-        let busy_until = deadline.min(Instant::now() + BUSY_TIME);
         loop {
             let now = Instant::now();
-            let end = if is_refused(&tracks) { busy_until } else { deadline };
+            // Once a part may be written, the request can only be completed. Its other parts then keep their places in
+            // the stores' queues, ahead of new requests.
+            let admit_by = busy_until.filter(|_| !tracks.iter().any(PendingPart::may_be_written));
+            let is_refused = calls.is_empty() && tracks.iter().all(PendingPart::lacks_room);
+            let end = admit_by.filter(|_| is_refused).map_or(deadline, |by| by.min(deadline));
             // Rows that were sent now would only have an unknown outcome.
-            if now >= deadline || now >= end && calls.is_empty() {
+            if now >= end {
                 break;
             }
             let current = view.borrow_and_update().clone();
-            for (store, members) in take_due(&mut tracks, &current, now, end) {
-                calls.push(self.call(current.clone(), store, members, table, &tracks, end));
+            let times = CallTimes { admit_by, deadline };
+            for (store, members) in take_due(&mut tracks, &current, now, deadline) {
+                calls.push(self.call(current.clone(), store, members, table, &tracks, times));
             }
             let due = |track: &PendingPart| if let State::Due(at) = track.state { Some(at) } else { None };
             let next = tracks.iter().filter_map(due).min();
@@ -148,7 +177,7 @@ impl Router {
                     release_held_back(&mut tracks);
                     cancel_unsent(&mut tracks);
                 }
-                () = sleep_until(next.unwrap_or(deadline).min(deadline)), if next.is_some() => {}
+                () = sleep_until(next.unwrap_or(end).min(end)), if next.is_some() => {}
                 // All parts that wait may use a new leader.
                 Ok(()) = view.changed(), if next.is_some() => retry_with_new_leaders(&mut tracks, &view.borrow()),
                 () = sleep_until(deadline) => break,
@@ -165,18 +194,18 @@ impl Router {
         members: Vec<usize>,
         table: Option<&Table>,
         tracks: &[PendingPart],
-        deadline: Instant,
+        times: CallTimes,
     ) -> impl Future<Output = Reply> + use<> {
         let sent: Vec<&PendingPart> = members.iter().filter_map(|track| tracks.get(*track)).collect();
         let attempts = sent.iter().map(|track| track.attempts).max().unwrap_or(1);
         let bytes: usize = sent.iter().map(|track| track.part.bytes()).sum();
-        let allowed = attempt_time(attempts, bytes).min(deadline.saturating_duration_since(Instant::now()));
+        let times = CallTimes { deadline: times.deadline.min(Instant::now() + attempt_time(attempts, bytes)), ..times };
         // A part that is sent again may have broken the stream that it was in.
         let may_share = attempts == 1;
         let parts = sent.iter().map(|track| track.part.on_wire(table)).collect();
         let router = self.clone();
         async move {
-            let outcomes = router.send(known, store, parts, allowed, may_share).await;
+            let outcomes = router.send(known, store, parts, times, may_share).await;
             Reply { store, members, outcomes }
         }
     }
@@ -296,16 +325,6 @@ fn release_held_back(tracks: &mut [PendingPart]) {
         let behind = others.iter_mut().filter(|track| track.state == State::HeldBack);
         behind.for_each(|track| track.state = State::Due(now));
     }
-}
-
-/// Whether stores are too busy for all parts, and none of these may be written. Only for new rows: changes of rows and
-/// keys may have to wait until a new leader has applied its log, and parts without rows belong to larger requests.
-fn is_refused(tracks: &[PendingPart]) -> bool {
-    tracks.iter().all(|track| {
-        let is_busy = matches!(track.why, NotWrittenReason::Busy { .. }) && !matches!(track.state, State::Written(_));
-        let has_new_rows = track.part.rows > 0 && track.part.gone.is_empty();
-        (is_busy || track.state == State::HeldBack) && has_new_rows && !track.uncertain
-    })
 }
 
 /// Once one part is refused permanently, the request has failed: parts that are certainly not written are not sent

@@ -22,6 +22,17 @@ const DEPOSED_GRACE: Duration = Duration::from_millis(100);
 /// unknown even if nothing was written.
 const ANSWER_TIME: Duration = Duration::from_millis(100);
 
+/// The least time that a store gets to admit rows. Rows that it holds back for a larger transaction may be in the way.
+const MIN_ADMIT_TIME: Duration = Duration::from_millis(20);
+
+/// How long a call may take.
+#[derive(Clone, Copy)]
+pub(super) struct CallTimes {
+    /// From when on the store refuses rows for which it has no room. With `None`, they wait for as long as they can.
+    pub admit_by: Option<Instant>,
+    pub deadline: Instant,
+}
+
 /// Why a call returned no outcomes.
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub(super) enum NoAnswer {
@@ -35,21 +46,25 @@ pub(super) enum NoAnswer {
 pub(super) type Outcomes = Result<Vec<Option<Outcome>>, NoAnswer>;
 
 impl Router {
-    /// Sends parts in one call, with the timeout `allowed`. The store was chosen by the view `known`. Small parts that
-    /// `may_share` use the stream that they share with those of other requests.
+    /// Sends parts in one call. The store was chosen by the view `known`. Small parts that `may_share` use the
+    /// stream that they share with those of other requests.
     pub(super) async fn send(
         self,
         known: Arc<ClusterView>,
         store: StoreId,
         parts: Vec<RowsPart>,
-        allowed: Duration,
+        times: CallTimes,
         may_share: bool,
     ) -> Outcomes {
         let began = Instant::now();
         let sent = parts.len();
         let groups = parts.iter().map(|part| GroupId(part.partition)).collect();
         let deposed = deposed(self.view, known, store, groups);
-        let request = AppendRequest { parts, timeout_ms: store_time(allowed).as_millis() as u32, admit_ms: 0 };
+        let allowed = times.deadline.saturating_duration_since(began);
+        let admit_time = times.admit_by.map(|by| by.saturating_duration_since(began).max(MIN_ADMIT_TIME));
+        let [timeout_ms, admit_ms] =
+            [store_time(allowed), admit_time.unwrap_or_default()].map(|time| time.as_millis() as u32);
+        let request = AppendRequest { parts, timeout_ms, admit_ms };
         let outcomes = match self.stores.connection(store) {
             None => Err(NoAnswer::Unsent),
             Some(connection) => {

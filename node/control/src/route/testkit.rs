@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::StreamExt;
 use parking_lot::Mutex;
@@ -23,6 +24,9 @@ use crate::control::Control;
 use crate::metrics::Metrics;
 use crate::testkit;
 use crate::view::{ClusterView, Leader, Stores};
+
+/// Longer than by default: fake stores are to be asked several times, also on a busy machine.
+pub const BUSY_WAIT: Duration = Duration::from_secs(2);
 
 /// How a store misbehaves at its next append.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -53,6 +57,8 @@ pub struct SharedState {
     pub always: HashMap<StoreId, Fault>,
     /// The stores that were called, in order.
     pub calls: Vec<StoreId>,
+    /// The `admit_ms` of each of these calls.
+    pub admit_ms: Vec<u32>,
     /// How many of the calls came on a stream.
     pub multiplexed: usize,
 }
@@ -106,10 +112,11 @@ struct Fake {
 #[tonic::async_trait]
 impl Service for Fake {
     async fn append(&self, request: Request<AppendRequest>) -> Result<Response<AppendResponse>, Status> {
-        let parts = request.into_inner().parts;
+        let AppendRequest { parts, admit_ms, .. } = request.into_inner();
         let (fault, outcomes) = {
             let mut truth = self.truth.lock();
             truth.calls.push(self.id);
+            truth.admit_ms.push(admit_ms);
             let fault = truth.faults.get_mut(&self.id).and_then(VecDeque::pop_front);
             let fault = fault.or_else(|| truth.always.get(&self.id).copied());
             let outcomes: Vec<PartOutcome> = parts
@@ -193,7 +200,7 @@ pub async fn cluster() -> Cluster {
     let (publish, view) = watch::channel(Arc::new(view));
     let connections = testkit::stores();
     connections.set_addresses(addresses);
-    let router = Router::new(view, connections.clone(), Arc::new(Metrics::new().unwrap()));
+    let router = Router::new(view, connections.clone(), Arc::new(Metrics::new().unwrap()), BUSY_WAIT);
     Cluster { truth, router, stores, publish, connections }
 }
 

@@ -97,8 +97,7 @@ impl KeyedRequest<'_> {
 
     /// Registers the key for the request. Returns the fingerprint that is registered then, which may be an earlier one.
     async fn register(&self, table: &Table, fingerprint: Fingerprint) -> Result<Fingerprint, WriteError> {
-        let marker = vec![self.marker(table, fingerprint)?];
-        match self.control.router.append(table, marker, Order::AtOnce, self.deadline).await {
+        match self.control.router.register(table, self.marker(table, fingerprint)?, self.deadline).await {
             Ok(_) => Ok(fingerprint),
             Err(error) => registered_in(&error).ok_or_else(|| WriteError::KeyNotRegistered(nothing_written(error))),
         }

@@ -5,8 +5,10 @@ use std::collections::BTreeMap;
 
 use futures::future::join_all;
 use raftduck_model::meta::StoreInfo;
-use raftduck_model::{BodyDigest, ColumnType, GroupId, KeyDigest, LogIndex, PartitionId};
+use raftduck_model::{BodyDigest, ColumnType, GroupId, KeyDigest, PartitionId};
 use raftduck_wire::proto::store::refused::Code;
+
+mod busy;
 
 use super::*;
 use crate::route::testkit::{Cluster, Fault, cluster};
@@ -35,7 +37,8 @@ impl Cluster {
     /// Sends a small part to the first store, without a timeout that matters. The store was chosen by `known`.
     fn share(&self, known: &Arc<ClusterView>, key: u128) -> impl Future<Output = Outcomes> + use<> {
         let part = part(1, key, 1).on_wire(Some(&table(vec![column("k", ColumnType::BigInt)])));
-        self.router.clone().send(known.clone(), self.stores[0], vec![part], Duration::from_secs(3_600), true)
+        let times = CallTimes { admit_by: None, deadline: Instant::now() + Duration::from_secs(3_600) };
+        self.router.clone().send(known.clone(), self.stores[0], vec![part], times, true)
     }
 }
 
@@ -188,30 +191,6 @@ async fn a_busy_store_is_waited_for_and_named_when_the_time_is_up() {
     while cluster.append_within(1, SHORT).await.unwrap_err().failed != busy {
         assert!(tries.next().is_some());
     }
-}
-
-#[tokio::test]
-async fn a_request_does_not_wait_for_its_whole_time_if_stores_are_too_busy_for_all_of_it() {
-    let cluster = cluster().await;
-    (0..3).for_each(|store| cluster.always(store, Fault::Refuse(Code::Busy)));
-    let error = cluster.append_within(1, Duration::from_secs(3_600)).await.unwrap_err();
-    assert!(error.failed.values().all(|failure| *failure == Failure::NotWritten(busy())), "{error:?}");
-}
-
-#[test]
-fn a_request_is_given_up_early_only_if_all_of_it_is_new_rows_that_are_not_written() {
-    let due = || PendingPart { why: busy(), ..PendingPart::new(part(1, 1, 1), State::Due(Instant::now())) };
-    let written = WrittenPart { duplicate: false, held: false, index: LogIndex(1) };
-    let others = [
-        due(),
-        PendingPart { state: State::HeldBack, why: NotWrittenReason::Unsent, ..due() },
-        PendingPart { state: State::InFlight, why: NotWrittenReason::Unsent, ..due() },
-        PendingPart { state: State::Written(written), ..due() },
-        PendingPart { uncertain: true, ..due() },
-        PendingPart { part: Part { gone: bytes::Bytes::from_static(b"rows"), ..part(1, 1, 1) }, ..due() },
-        PendingPart { part: Part { rows: 0, ..part(1, 1, 1) }, ..due() },
-    ];
-    assert_eq!(others.map(|other| is_refused(&[due(), other])), [true, true, false, false, false, false, false]);
 }
 
 #[tokio::test]

@@ -1,0 +1,66 @@
+//! Which requests are given up early if stores have no room, and which wait until their deadlines.
+
+use super::*;
+use crate::route::testkit::BUSY_WAIT;
+
+const HOUR: Duration = Duration::from_secs(3_600);
+
+async fn busy_cluster() -> Cluster {
+    let cluster = cluster().await;
+    (0..3).for_each(|store| cluster.always(store, Fault::Refuse(Code::Busy)));
+    cluster
+}
+
+#[tokio::test]
+async fn a_request_does_not_wait_for_its_whole_time_if_stores_are_too_busy_for_all_of_it() {
+    for (order, refused) in [(Order::AtOnce, 3), (Order::FirstAlone, 1)] {
+        let cluster = busy_cluster().await;
+        let error = cluster.append_as(order, 1, HOUR).await.unwrap_err();
+        assert!(!error.may_have_rows(), "{error:?}");
+        assert_eq!(error.failed.values().filter(|why| **why == Failure::NotWritten(busy())).count(), refused);
+        // Nor do the rows wait any longer in the stores.
+        let limits = cluster.truth.lock().admit_ms.clone();
+        assert!(limits.iter().all(|ms| (1..=BUSY_WAIT.as_millis()).contains(&u128::from(*ms))), "{limits:?}");
+    }
+}
+
+#[tokio::test]
+async fn the_marker_of_its_key_waits_no_longer() {
+    let (cluster, table) = (busy_cluster().await, table(vec![column("k", ColumnType::BigInt)]));
+    let marker = Part { rows: 0, ..part(1, 1, 1) };
+    let error = cluster.router.register(&table, marker, Instant::now() + HOUR).await.unwrap_err();
+    assert_eq!(error.failed, BTreeMap::from([(PartitionId(1), Failure::NotWritten(busy()))]));
+}
+
+#[tokio::test]
+async fn a_request_is_given_up_early_only_if_all_of_it_is_new_rows_that_are_not_written() {
+    let change = Part { gone: bytes::Bytes::from_static(b"rows"), ..part(2, 1, 1) };
+    // The second part, and what its store does with it at first.
+    let cases = [
+        (part(2, 1, 1), None),
+        (part(2, 1, 1), Some(Fault::LoseReply)),
+        (change, Some(Fault::Refuse(Code::Busy))),
+        (Part { rows: 0, ..part(2, 1, 1) }, Some(Fault::Refuse(Code::Busy))),
+    ];
+    let waits = cases.map(async |(second, fault)| {
+        let mut cluster = busy_cluster().await;
+        cluster.router.busy_wait = Duration::ZERO;
+        match fault {
+            Some(fault) => cluster.inject(1, [fault]),
+            None => drop(cluster.truth.lock().always.remove(&cluster.stores[1])),
+        }
+        let written = cluster.append_parts(vec![part(1, 1, 1), second], Order::AtOnce, HOUR);
+        let make_room = async {
+            // The request goes on, and lets its parts wait in the stores.
+            while cluster.truth.lock().admit_ms.iter().filter(|ms| **ms == 0).count() < 4 {
+                tokio::task::yield_now().await;
+            }
+            cluster.truth.lock().always.clear();
+            std::future::pending().await
+        };
+        tokio::select! { written = written => written, never = make_room => never }
+    });
+    for (case, written) in join_all(waits).await.into_iter().enumerate() {
+        assert!(written.is_ok(), "case {case}: {written:?}");
+    }
+}
