@@ -147,6 +147,13 @@ spec:
                     type: ClusterIP
                 description: The gateways that take rows and SQL.
                 properties:
+                  busyWaitMilliseconds:
+                    description: How long new rows wait while workers have no room
+                      for them, before their request gets 429. If absent, 500 ms.
+                    format: int32
+                    maximum: 30000
+                    minimum: 100
+                    type: integer
                   exports:
                     description: The volume to which scheduled queries export rows.
                       If absent, such exports fail.
@@ -447,6 +454,13 @@ spec:
                     default: {}
                     description: Limits within each worker.
                     properties:
+                      applyDelayMilliseconds:
+                        description: How long acknowledged rows may wait for others
+                          before DuckDB gets them. If absent, 50 ms.
+                        format: int32
+                        maximum: 10000
+                        minimum: 0
+                        type: integer
                       logSize:
                         description: The size of the log, such as 2Gi, beyond which
                           a worker that returns gets a snapshot instead.

@@ -67,6 +67,7 @@ pub struct Workers {
     pub watch_history: Option<Bytes>,
     /// How long a worker may be unreachable before it is replaced, as text for the worker's flag.
     pub replace_after: Option<String>,
+    pub apply_delay_ms: Option<u16>,
     pub placement: Placement,
     /// Whether two workers may share a node.
     pub spread: Spread,
@@ -86,6 +87,7 @@ pub struct Control {
     pub resources: ResourceRequirements,
     /// DuckDB's memory. None if it depends on the container's limit.
     pub memory: Option<Bytes>,
+    pub busy_wait_ms: Option<u16>,
     pub placement: Placement,
     pub service: api::ClientService,
     pub ingress: Option<api::IngressSpec>,

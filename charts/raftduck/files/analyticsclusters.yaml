@@ -107,6 +107,12 @@ spec:
                     type: ClusterIP
                 description: The gateways that take rows and SQL.
                 properties:
+                  busyWaitMilliseconds:
+                    description: How long new rows wait while workers have no room for them, before their request gets 429. If absent, 500 ms.
+                    format: int32
+                    maximum: 30000.0
+                    minimum: 100.0
+                    type: integer
                   exports:
                     description: The volume to which scheduled queries export rows. If absent, such exports fail.
                     properties:
@@ -381,6 +387,12 @@ spec:
                     default: {}
                     description: Limits within each worker.
                     properties:
+                      applyDelayMilliseconds:
+                        description: How long acknowledged rows may wait for others before DuckDB gets them. If absent, 50 ms.
+                        format: int32
+                        maximum: 10000.0
+                        minimum: 0.0
+                        type: integer
                       logSize:
                         description: The size of the log, such as 2Gi, beyond which a worker that returns gets a snapshot instead.
                         pattern: ^[0-9]{1,18}(\.[0-9]{1,3})?([KMGTPE]iB?|[kMGTP])?$

@@ -24,6 +24,10 @@ pub struct Control {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(regex(pattern = BYTES))]
     pub memory: Option<String>,
+    /// How long new rows wait while workers have no room for them, before their request gets 429. If absent, 500 ms.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 100, max = 30_000))]
+    pub busy_wait_milliseconds: Option<i32>,
     /// The Service through which clients reach the gateways.
     #[serde(default)]
     pub service: ClientService,
@@ -51,6 +55,7 @@ impl Default for Control {
             replicas: replicas(),
             resources: Resources::default(),
             memory: None,
+            busy_wait_milliseconds: None,
             service: ClientService::default(),
             ingress: None,
             tls: None,

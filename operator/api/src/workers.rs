@@ -81,6 +81,10 @@ pub struct Settings {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(regex(pattern = "^[1-9][0-9]{0,5}[smh]$"))]
     pub replace_after: Option<String>,
+    /// How long acknowledged rows may wait for others before DuckDB gets them. If absent, 50 ms.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 0, max = 10_000))]
+    pub apply_delay_milliseconds: Option<i32>,
 }
 
 /// A worker's volume.

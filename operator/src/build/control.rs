@@ -111,6 +111,7 @@ fn env(builder: &Builder) -> Vec<EnvVar> {
     if cluster.control.exports.is_some() {
         env.push(pod::env_var("RAFTDUCK_EXPORTS", EXPORTS_DIR.to_owned()));
     }
+    env.extend(cluster.control.busy_wait_ms.map(|ms| pod::env_var("RAFTDUCK_BUSY_WAIT", format!("{ms}ms"))));
     if cluster.control.tls.is_some() {
         // For commands that are run in the pod, as in the alerts' procedures. cert-manager also puts the authority's
         // certificate into the Secret.

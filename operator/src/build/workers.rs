@@ -102,6 +102,8 @@ fn pod_spec(builder: &Builder) -> PodSpec {
     let (tmp_volume, tmp_mount) = pod::tmp_volume();
     let (certificate, certificate_mount) = builder.cluster_tls().unzip();
     let watch_history = workers.watch_history.map(|bytes| pod::env_var("RAFTDUCK_WATCH_HISTORY", bytes.to_string()));
+    let apply_delay = workers.apply_delay_ms.map(|ms| pod::env_var("RAFTDUCK_APPLY_DELAY", format!("{ms}ms")));
+    let env = [Some(pod_name()), watch_history, apply_delay].into_iter().flatten().chain(builder.cluster_tls_env());
     let data = VolumeMount { name: DATA_VOLUME.to_owned(), mount_path: MOUNT.to_owned(), ..VolumeMount::default() };
     PodSpec {
         service_account_name: Some(builder.cluster.name.workers()),
@@ -112,7 +114,7 @@ fn pod_spec(builder: &Builder) -> PodSpec {
             image: Some(builder.cluster.image.name.clone()),
             image_pull_policy: builder.pull_policy(),
             args: Some(args(builder)),
-            env: Some(std::iter::once(pod_name()).chain(watch_history).chain(builder.cluster_tls_env()).collect()),
+            env: Some(env.collect()),
             ports: Some(vec![pod::port(STORE, STORE_PORT)]),
             resources: Some(workers.resources.clone()),
             startup_probe: Some(pod::probe("/livez", STORE, START)),

@@ -32,6 +32,7 @@ pub fn image(spec: &api::AnalyticsClusterSpec) -> Result<Image, InvalidResource>
 
 pub fn workers(spec: &api::Workers) -> Result<Workers, InvalidResource> {
     let settings = &spec.settings;
+    let apply_delay = |ms| in_range("spec.workers.settings.applyDelayMilliseconds", ms, 0, 10_000);
     Ok(Workers {
         replicas: in_range("spec.workers.replicas", spec.replicas, 1, 64)?,
         storage: spec.storage.clone(),
@@ -43,6 +44,7 @@ pub fn workers(spec: &api::Workers) -> Result<Workers, InvalidResource> {
         log_size: amount("spec.workers.settings.logSize", settings.log_size.as_deref())?,
         watch_history: amount("spec.workers.settings.watchHistory", settings.watch_history.as_deref())?,
         replace_after: settings.replace_after.as_deref().map(replace_after).transpose()?,
+        apply_delay_ms: settings.apply_delay_milliseconds.map(apply_delay).transpose()?,
         placement: Placement { node_selector: spec.node_selector.clone(), tolerations: spec.tolerations.clone() },
         spread: spec.spread,
         priority_class: spec.priority_class_name.clone(),
@@ -59,10 +61,12 @@ fn replace_after(text: &str) -> Result<String, InvalidResource> {
 }
 
 pub fn control(spec: &api::Control) -> Result<Control, InvalidResource> {
+    let busy_wait = |ms| in_range("spec.control.busyWaitMilliseconds", ms, 100, 30_000);
     Ok(Control {
         replicas: in_range("spec.control.replicas", spec.replicas, 1, 64)?,
         resources: resources("spec.control.resources", &spec.resources)?,
         memory: amount("spec.control.memory", spec.memory.as_deref())?,
+        busy_wait_ms: spec.busy_wait_milliseconds.map(busy_wait).transpose()?,
         placement: Placement { node_selector: spec.node_selector.clone(), tolerations: spec.tolerations.clone() },
         service: spec.service.clone(),
         ingress: spec.ingress.as_ref().map(ingress).transpose()?,

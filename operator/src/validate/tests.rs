@@ -51,6 +51,8 @@ fn amounts_and_texts_of_the_wrong_form_say_where_and_what_instead() {
     refused_for(json!({ "workers": requests }), &["spec.workers.resources", "memory: 16GB", "16Gi"]);
     refused_for(json!({ "control": requests }), &["spec.control.resources", "memory: 16GB", "16Gi"]);
     refused_for(json!({"workers": {"settings": {"replaceAfter": "10"}}}), &["replaceAfter", "10m"]);
+    refused_for(json!({"workers": {"settings": {"applyDelayMilliseconds": -1}}}), &["applyDelayMilliseconds", "10000"]);
+    refused_for(json!({"control": {"busyWaitMilliseconds": 5}}), &["spec.control.busyWaitMilliseconds", "100"]);
     refused_for(json!({"image": "a b"}), &["spec.image", "raftduck:0.1.0"]);
     refused_for(json!({"control": {"ingress": {"host": "Rows"}}}), &["spec.control.ingress.host", "rows.example.com"]);
     let exports = |claim: &str, folder: &str| json!({"control": {"exports": {"claimName": claim, "subPath": folder}}});

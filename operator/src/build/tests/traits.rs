@@ -262,3 +262,17 @@ fn pods_run_as_the_images_user() {
     let user = worker(&built(MINIMAL)).security_context.unwrap().run_as_user.unwrap();
     assert!(source("Dockerfile").contains(&format!("USER {user}\n")), "{user}");
 }
+
+/// As variables, which older images ignore. They would refuse the flags.
+#[test]
+fn the_times_of_the_write_path_reach_their_processes() {
+    let (mut cluster, context) = read(MINIMAL);
+    (cluster.workers.apply_delay_ms, cluster.control.busy_wait_ms) = (Some(0), Some(30_000));
+    let built = objects(&cluster, &context);
+    let pods = [built.stateful_set.spec.unwrap().template, built.deployment.spec.unwrap().template];
+    let wanted = [("RAFTDUCK_APPLY_DELAY", "0ms"), ("RAFTDUCK_BUSY_WAIT", "30000ms")];
+    for (pod, (name, value)) in pods.into_iter().zip(wanted) {
+        let env = pod.spec.unwrap().containers.remove(0).env.unwrap();
+        assert!(env.contains(&pod::env_var(name, value.to_owned())), "{env:?}");
+    }
+}
