@@ -1,29 +1,58 @@
-//! Options for Raft's timing.
+//! Options for Raft's timing, and how servers' options give a time.
+
+use std::str::FromStr;
+use std::time::Duration;
 
 use clap::Args;
 use raftduck_worker::Timing;
+
+/// A time with its unit, such as `500ms`, or `0`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Time(pub Duration);
+
+impl FromStr for Time {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let signed = if text == "0" { Some(jiff::SignedDuration::ZERO) } else { text.parse().ok() };
+        let time = signed.and_then(|time| Duration::try_from(time).ok());
+        time.map(Self).ok_or("a time has a unit up to hours and is not negative, such as 500ms, 5s, 10m or 2h")
+    }
+}
 
 /// Raft's timeouts. All workers of a cluster need the same.
 #[derive(Args, Clone, Debug)]
 pub struct Clocks {
     /// How often a leader sends heartbeats.
     #[arg(long, env = "RAFTDUCK_HEARTBEAT", default_value = "100ms", value_name = "TIME", help_heading = "Raft")]
-    pub heartbeat: jiff::SignedDuration,
+    pub heartbeat: Time,
     /// The shortest time without a heartbeat before followers elect another leader; more for slow networks.
     #[arg(long, env = "RAFTDUCK_ELECTION_MIN", default_value = "250ms", value_name = "TIME", help_heading = "Raft")]
-    pub election_min: jiff::SignedDuration,
+    pub election_min: Time,
     /// The longest such time.
     #[arg(long, env = "RAFTDUCK_ELECTION_MAX", default_value = "350ms", value_name = "TIME", help_heading = "Raft")]
-    pub election_max: jiff::SignedDuration,
+    pub election_max: Time,
 }
 
 impl Clocks {
     /// The checked timing.
     pub fn timing(&self) -> anyhow::Result<Timing> {
         let [heartbeat, election_min, election_max] =
-            [self.heartbeat, self.election_min, self.election_max].map(|time| time.unsigned_abs());
+            [self.heartbeat, self.election_min, self.election_max].map(|time| time.0);
         let is_sound = !heartbeat.is_zero() && 2 * heartbeat <= election_min && election_min < election_max;
         anyhow::ensure!(is_sound, "--election-min is twice --heartbeat or more, and --election-max is above it");
         Ok(Timing { heartbeat, election_min, election_max, quorum_loss_probe: 4 * election_max })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_time_needs_a_unit_unless_it_is_zero_and_is_never_negative() {
+        let millis = |text: &str| text.parse::<Time>().ok().map(|time| time.0.as_millis());
+        assert_eq!(["0", "0s", "30000ms", "1m 30s"].map(millis), [Some(0), Some(0), Some(30_000), Some(90_000)]);
+        assert_eq!(["5", "-1s", "1s ago", "1d", ""].map(millis), [None; 5]);
     }
 }

@@ -15,7 +15,7 @@ use raftduck_wire::credential::Credential;
 use raftduck_worker::WorkerConfig;
 use tokio_util::sync::CancellationToken;
 
-use super::clocks::Clocks;
+use super::clocks::{Clocks, Time};
 use super::secret::{ClusterToken, secret};
 use super::spill::SpillOptions;
 use super::tls::TlsOptions;
@@ -71,7 +71,7 @@ pub struct WorkerOptions {
     pub zone: Option<String>,
     /// How long a store may be silent before its replicas are recreated on others, such as 10m.
     #[arg(long, env = "RAFTDUCK_REPLACE_AFTER", default_value = "10m", value_name = "TIME")]
-    pub replace_after: jiff::SignedDuration,
+    pub replace_after: Time,
     #[command(flatten)]
     pub secret: ClusterToken,
     /// Disk space for queries that exceed their memory: at most a tenth of the volume.
@@ -84,7 +84,7 @@ pub struct WorkerOptions {
     /// How long committed rows may wait for others before they are applied, up to 10s. A read that needs them ends the
     /// wait.
     #[arg(long, env = "RAFTDUCK_APPLY_DELAY", default_value = "50ms", value_name = "TIME", help_heading = "Resources")]
-    pub apply_delay: jiff::SignedDuration,
+    pub apply_delay: Time,
     /// How many bytes of such rows end the wait, counted as in the log, up to 32MiB.
     #[arg(
         long,
@@ -100,7 +100,7 @@ pub struct WorkerOptions {
     pub watch_history: Option<ByteSize>,
     /// How long these are remembered, such as 10m [default: as long as there is memory for them].
     #[arg(long, env = "RAFTDUCK_WATCH_HISTORY_AGE", value_name = "TIME", help_heading = "Resources")]
-    pub watch_history_age: Option<jiff::SignedDuration>,
+    pub watch_history_age: Option<Time>,
     /// Memory for the cache of small answers, which are valid until a row of their tables changes; 0 for none.
     #[arg(
         long,
@@ -181,7 +181,7 @@ pub struct ControlOptions {
     pub spill: SpillOptions,
     /// How long new rows wait while stores have no room for them, from 100ms to 30s. The request then gets 429.
     #[arg(long, env = "RAFTDUCK_BUSY_WAIT", default_value = "500ms", value_name = "TIME", help_heading = "Resources")]
-    pub busy_wait: jiff::SignedDuration,
+    pub busy_wait: Time,
     /// The size of a table from which on stores exchange its rows, for tests with small tables.
     #[arg(long, env = "RAFTDUCK_EXCHANGE_FROM", value_name = "BYTES", hide = true)]
     pub exchange_from: Option<ByteSize>,
@@ -211,7 +211,7 @@ impl ControlOptions {
         anyhow::ensure!(!stores.is_empty(), "--stores names no store");
         // DuckDB has a quarter of the memory by default. Request bodies and their rows may take twice as much.
         let bodies = usize::try_from(memory_bytes.saturating_mul(2)).unwrap_or(usize::MAX);
-        let (limits, busy_wait) = (Limits::default(), self.busy_wait.unsigned_abs());
+        let (limits, busy_wait) = (Limits::default(), self.busy_wait.0);
         let is_valid = (MIN_BUSY_WAIT..=limits.append_time).contains(&busy_wait);
         anyhow::ensure!(is_valid, "--busy-wait is from 100ms to 30s, such as 5s");
         Ok(ControlConfig {
@@ -244,7 +244,7 @@ impl WorkerOptions {
     /// The checked configuration.
     pub fn config(&self, stop: &CancellationToken) -> anyhow::Result<WorkerConfig> {
         let (memory_bytes, threads) = self.resources.shares();
-        let apply_delay = self.apply_delay.unsigned_abs();
+        let apply_delay = self.apply_delay.0;
         anyhow::ensure!(apply_delay <= MAX_APPLY_DELAY, "--apply-delay is 10s at most, such as 50ms");
         let apply_bytes = usize::try_from(self.apply_bytes.0).unwrap_or(usize::MAX);
         anyhow::ensure!(apply_bytes <= MAX_GATHER_BYTES, "--apply-bytes is 32MiB at most, such as 4MiB");
@@ -260,7 +260,7 @@ impl WorkerOptions {
             advertise: address,
             join: without_empty(&self.join),
             zone: self.zone.clone(),
-            replace_after: self.replace_after.unsigned_abs(),
+            replace_after: self.replace_after.0,
             credential,
             memory_bytes,
             threads,
@@ -270,7 +270,7 @@ impl WorkerOptions {
             apply_delay,
             apply_bytes,
             history_bytes: history_bytes(self.watch_history, memory_bytes),
-            history_age: self.watch_history_age.map_or(Duration::MAX, |age| age.unsigned_abs()),
+            history_age: self.watch_history_age.map_or(Duration::MAX, |age| age.0),
             answer_bytes: usize::try_from(self.answer_cache.0).unwrap_or(usize::MAX),
             timing: self.clocks.timing()?,
             level: self.level,
