@@ -9,6 +9,7 @@ use tokio::sync::watch;
 pub mod append;
 mod call;
 mod outcome;
+mod refusals;
 mod result;
 pub mod split;
 #[cfg(test)]
@@ -22,6 +23,7 @@ pub use split::{Chunk, Part, SplitError, Spread, split};
 
 use crate::metrics::Metrics;
 use crate::view::{ClusterView, Stores};
+use refusals::Refusals;
 
 #[derive(Clone)]
 pub struct Router {
@@ -30,6 +32,7 @@ pub struct Router {
     metrics: Arc<Metrics>,
     /// See [`Limits::busy_wait`](crate::Limits::busy_wait).
     busy_wait: Duration,
+    refusals: Arc<Refusals>,
 }
 
 impl Router {
@@ -39,6 +42,6 @@ impl Router {
         metrics: Arc<Metrics>,
         busy_wait: Duration,
     ) -> Self {
-        Self { view, stores, metrics, busy_wait }
+        Self { view, stores, metrics, busy_wait, refusals: Arc::default() }
     }
 }

@@ -14,6 +14,7 @@ use tokio::time::{Instant, sleep_until};
 use super::Router;
 use super::call::{CallTimes, NoAnswer, Outcomes};
 use super::outcome::{NextStep, NotWrittenReason, PermanentFailure, WrittenPart, interpret};
+use super::refusals::Refusals;
 use super::result::{AppendError, Appended, Failure, PartResult, summary};
 use super::split::Part;
 use crate::view::ClusterView;
@@ -108,14 +109,18 @@ impl Router {
     pub async fn append(
         &self,
         table: &Table,
-        parts: Vec<Part>,
-        order: Order,
+        mut parts: Vec<Part>,
+        mut order: Order,
         deadline: Instant,
     ) -> Result<Appended, AppendError> {
-        let are_new_rows = parts.iter().all(|part| part.rows > 0 && part.gone.is_empty());
-        let busy_until = are_new_rows.then(|| Instant::now() + self.busy_wait);
-        let state =
-            |place| if order == Order::FirstAlone && place > 0 { State::HeldBack } else { State::Due(Instant::now()) };
+        let (now, are_new_rows) = (Instant::now(), parts.iter().all(|part| part.rows > 0 && part.gone.is_empty()));
+        let busy_until = are_new_rows.then(|| now + self.busy_wait);
+        let has_choice = are_new_rows && order == Order::AtOnce && parts.len() > 1;
+        if has_choice && let Some(crowded) = self.refusals.most_crowded(&parts, now) {
+            parts.swap(0, crowded);
+            order = Order::FirstAlone;
+        }
+        let state = |place| if order == Order::FirstAlone && place > 0 { State::HeldBack } else { State::Due(now) };
         let tracks = (0..).zip(parts).map(|(place, part)| PendingPart::new(part, state(place))).collect();
         let tracks = self.drive(Some(table), tracks, busy_until, deadline).await;
         summary(tracks.into_iter().map(part_result))
@@ -173,7 +178,7 @@ impl Router {
             }
             tokio::select! {
                 Some(reply) = calls.next(), if !calls.is_empty() => {
-                    record_reply(&mut tracks, reply);
+                    record_reply(&mut tracks, reply, &self.refusals);
                     release_held_back(&mut tracks);
                     cancel_unsent(&mut tracks);
                 }
@@ -268,7 +273,7 @@ fn target(track: &mut PendingPart, view: &ClusterView, now: Instant) -> Option<S
     leader.or_else(|| replicas.get(turn % replicas.len().max(1)).copied())
 }
 
-fn record_reply(tracks: &mut [PendingPart], reply: Reply) {
+fn record_reply(tracks: &mut [PendingPart], reply: Reply, refusals: &Refusals) {
     let Reply { store, members, outcomes } = reply;
     let now = Instant::now();
     let failure = outcomes.as_ref().err().copied();
@@ -292,6 +297,7 @@ fn record_reply(tracks: &mut [PendingPart], reply: Reply) {
                 let pause = match (&why, track.hint) {
                     (_, Some(_)) => Duration::ZERO,
                     (NotWrittenReason::Busy { retry_after_ms, .. }, _) => {
+                        refusals.record(track.part.partition, now);
                         backoff(track.attempts, 0).max(Duration::from_millis((*retry_after_ms).into()))
                     }
                     // Refusals come at once if the leader has no quorum, and it has other partitions to serve.

@@ -180,7 +180,7 @@ async fn another_body_under_the_key_is_refused_permanently() {
 
 #[tokio::test]
 async fn a_busy_store_is_waited_for_and_named_when_the_time_is_up() {
-    let cluster = cluster().await;
+    let mut cluster = cluster().await;
     cluster
         .inject(0, [Fault::Refuse(Code::Busy), Fault::Refuse(Code::SchemaBehind), Fault::Refuse(Code::UnknownOutcome)]);
     assert_eq!(cluster.append(1).await, Ok(ALL));
@@ -188,7 +188,12 @@ async fn a_busy_store_is_waited_for_and_named_when_the_time_is_up() {
     let busy = BTreeMap::from([(PartitionId(1), Failure::NotWritten(busy()))]);
     // If the time is up while the store is being asked, the outcome is unknown.
     let mut tries = 0..5;
-    while cluster.append_within(1, SHORT).await.unwrap_err().failed != busy {
+    loop {
+        // Otherwise the other parts would wait for this one.
+        cluster.router.refusals = Arc::default();
+        if cluster.append_within(1, SHORT).await.unwrap_err().failed == busy {
+            break;
+        }
         assert!(tries.next().is_some());
     }
 }

@@ -24,6 +24,23 @@ async fn a_request_does_not_wait_for_its_whole_time_if_stores_are_too_busy_for_a
     }
 }
 
+/// Regression: requests for all partitions were never refused, and starved those for a crowded partition alone.
+#[tokio::test]
+async fn a_request_has_to_pass_the_partition_that_refused_rows_last_before_it_writes_to_others() {
+    let mut cluster = cluster().await;
+    cluster.router.busy_wait = Duration::ZERO;
+    cluster.always(1, Fault::Refuse(Code::Busy));
+    cluster.append_parts(vec![part(2, 1, 1)], Order::AtOnce, HOUR).await.unwrap_err();
+    let error = cluster.append(1).await.unwrap_err();
+    assert_eq!((&error.failed[&PartitionId(2)], cluster.truth.lock().rows()), (&Failure::NotWritten(busy()), 0));
+    cluster.truth.lock().always.clear();
+    assert_eq!(cluster.append(1).await, Ok(ALL));
+
+    let (parts, now) = ([part(1, 1, 1), part(2, 1, 1)], Instant::now());
+    cluster.router.refusals.record(PartitionId(2), now);
+    assert_eq!([now, now + HOUR].map(|then| cluster.router.refusals.most_crowded(&parts, then)), [Some(1), None]);
+}
+
 #[tokio::test]
 async fn the_marker_of_its_key_waits_no_longer() {
     let (cluster, table) = (busy_cluster().await, table(vec![column("k", ColumnType::BigInt)]));
