@@ -13,8 +13,8 @@ use crate::types::{Entry, RaftLogId, Types, from_raft};
 
 /// The smallest encoded entry: its position, its payload's length, and the shortest payload.
 const LEAST_ENTRY: usize = 24 + 4 + 2;
-/// About the size of an encoded entry with one row.
-const USUAL_ENTRY: usize = 512;
+/// A frame's buffer gets at most this much room for a payload in advance, since long ones are shared instead.
+const RESERVED_PAYLOAD: usize = 4 << 10;
 
 /// A payload smaller than its frame divided by this is copied. The log caches payloads in memory, and a payload of a
 /// few bytes must not keep a frame of megabytes alive.
@@ -35,14 +35,14 @@ pub fn encode_append(request: &AppendEntriesRequest<Types>) -> Bytes {
 
 /// The bytes of [`encode_append`], which share the memory of long entries.
 pub(crate) fn append_rope(request: &AppendEntriesRequest<Types>) -> Rope {
-    let mut out = start(80 + request.entries.len() * USUAL_ENTRY);
+    let payloads: Vec<Bytes> = request.entries.iter().map(|entry| encode_payload(&entry.payload)).collect();
+    let mut out = start(80 + payloads.iter().map(|payload| payload.len().min(RESERVED_PAYLOAD) + 28).sum::<usize>());
     write_vote(&mut out, &request.vote);
     put_position(&mut out, request.prev_log_id);
     put_position(&mut out, request.leader_commit);
     out.put_u32_le(request.entries.len() as u32);
     let mut rope = Rope::from(out);
-    for entry in &request.entries {
-        let payload = encode_payload(&entry.payload);
+    for (entry, payload) in request.entries.iter().zip(payloads) {
         rope.end().put_log_id(from_raft(entry.log_id));
         rope.end().put_u32_le(payload.len() as u32);
         rope.push(payload);
