@@ -22,8 +22,9 @@ const MAX_FOLLOW_TIME: Duration = Duration::from_secs(3);
 const PAUSE: Duration = Duration::from_millis(50);
 /// The timeout of a call to a store.
 pub const CALL_TIMEOUT: Duration = Duration::from_millis(250);
-/// The timeout of one attempt to send a command.
+/// How long some rows may wait for admission, in milliseconds.
 const ADMIT_MS: u32 = 20;
+/// The timeout of one attempt to send a command.
 const COMMAND_TIMEOUT: Duration = Duration::from_millis(1000);
 /// The table that clients write to.
 pub const TABLE: &str = "rows";
