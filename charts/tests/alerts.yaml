@@ -63,7 +63,7 @@ tests:
     exp_alerts:
     - exp_labels: {severity: warning, namespace: n, app_kubernetes_io_instance: flights}
       exp_annotations:
-        summary: "flights: 1 copies have stopped for good, and only a person can bring them back"
+        summary: "flights: 1 replicas have stopped, and need manual recovery"
         runbook_url: https://example.com/raftduck/procedures.md#raftduckcopystopped
   - {alertname: RaftduckCopyStopped, eval_time: 5m}
 

@@ -1,4 +1,4 @@
-# Three workers with a copy of everything each, two controls. The operator makes the tokens:
+# Three workers with a copy of everything each, two gateways. The operator makes the tokens:
 #   kubectl get secret flights-tokens -o jsonpath='{.data.admin}' | base64 -d
 apiVersion: raftduck.io/v1alpha1
 kind: AnalyticsCluster

@@ -146,7 +146,7 @@ pub async fn reconcile(
     reconciler.steps(&keep_volumes(spec, &observed)).await?;
     let existing = match origin(spec, &request.owner.uid, &observed) {
         Ok(existing) => existing,
-        Err(refusal) => return Ok(refused("VolumesFound", "ChoiceNeeded", refusal.to_string())),
+        Err(refusal) => return Ok(refused("VolumesFound", "ManualInterventionRequired", refusal.to_string())),
     };
     let uuid = existing.unwrap_or_else(Uuid::new_v4);
     let adopted = existing.is_some() && observed.identity.is_none();

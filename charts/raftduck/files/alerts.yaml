@@ -36,7 +36,7 @@ alerts:
   severity: warning
   for: 1m
   expr: count by (namespace, app_kubernetes_io_instance) (raft_state < 0)
-  summary: "{{ $labels.app_kubernetes_io_instance }}: {{ $value }} copies have stopped for good, and only a person can bring them back"
+  summary: "{{ $labels.app_kubernetes_io_instance }}: {{ $value }} replicas have stopped, and need manual recovery"
 - name: RaftduckVolumeFull
   severity: critical
   for: 1m

@@ -100,7 +100,7 @@ impl Step {
     pub fn reason(&self) -> &'static str {
         match self {
             Self::Bootstrap { .. } => "Bootstrapped",
-            Self::MarkBootstrapped => "BootstrapNoted",
+            Self::MarkBootstrapped => "BootstrapRecorded",
             Self::Drain(_) => "StoreDraining",
             Self::Undrain(_) => "StoreKept",
             Self::RetireEmptied(_) => "StoreRetired",
@@ -108,12 +108,12 @@ impl Step {
             Self::Locate(..) => "StoreLocated",
             Self::Restart { .. } => "WorkerRestarted",
             Self::DeletePod { .. } => "WorkerReplaced",
-            Self::EndRestart(_) => "RestartOver",
+            Self::EndRestart(_) => "RestartCompleted",
             Self::Finalise(_) => "LevelRaised",
             Self::Grow(_) => "VolumeGrowing",
-            Self::RecreateStatefulSet { .. } => "StatefulSetReshaped",
+            Self::RecreateStatefulSet { .. } => "StatefulSetRecreated",
             Self::SetRetired { .. } => "VolumeMarked",
-            Self::SetOwned { .. } | Self::Protect(_) | Self::SetIdentityOwned(_) => "PolicyNoted",
+            Self::SetOwned { .. } | Self::Protect(_) | Self::SetIdentityOwned(_) => "RetentionPolicyApplied",
             Self::DeleteClaim { .. } => "VolumeDeleted",
             Self::ReplaceLostClaim { .. } => "LostVolumeReplaced",
         }

@@ -46,7 +46,7 @@ pub fn bootstrap(cluster: &Cluster, uuid: Uuid, observed: &Observed, decision: &
              start without the rows: delete the resource {name}, the ConfigMap {identity} and the claims labelled \
              raftduck.io/cluster-uuid={uuid}, then apply the resource again"
         );
-        decision.require_user("RowsGone", message);
+        decision.require_user("AllVolumesLost", message);
         return;
     }
     // Some volumes have an adopted cluster's rows. The workers without rows must not create the cluster again.
@@ -107,7 +107,7 @@ fn raise_level(level: u32, observed: &Observed, meta: &Meta, decision: &mut Deci
         refuse(&format!("levels are raised one at a time: set spec.level to {next} first"));
     } else if observed.control.is_outdated {
         // The stores do not know the gateways' releases.
-        decision.waits.push(format!("level {level} waits until all control pods are of the newest template"));
+        decision.waits.push(format!("level {level} waits until all gateway pods are of the newest template"));
     } else {
         decision.after.push(Step::Finalise(level));
     }

@@ -232,9 +232,9 @@ fn control(deployment: &Deployment, pods: &[KubePod]) -> ControlStatus {
     let ready = status.ready_replicas.unwrap_or_default();
     let old = status.replicas.unwrap_or_default() - status.updated_replicas.unwrap_or_default();
     let waits = if old > 0 {
-        Some(format!("{old} control pods are to be replaced"))
+        Some(format!("{old} gateway pods are to be replaced"))
     } else if ready < wanted {
-        Some(format!("{ready} of {wanted} control pods are ready"))
+        Some(format!("{ready} of {wanted} gateway pods are ready"))
     } else {
         None
     };

@@ -96,7 +96,7 @@ fn available(
             );
             (false, "NoQuorum", message)
         }
-        Some(_) if observed.control.ready == 0 => (false, "NoControl", "no control pod is ready".to_owned()),
+        Some(_) if observed.control.ready == 0 => (false, "NoControl", "no gateway pod is ready".to_owned()),
         Some(_) => (true, "Serving", "the cluster accepts rows and answers queries".to_owned()),
     };
     UndatedCondition { kind: "Available", holds, reason, message }
@@ -172,7 +172,7 @@ fn degraded(report: &Report, map: Option<&PartitionMapStatus>) -> UndatedConditi
         }
     }
     if let Some(problem) = &observed.control.problem {
-        what.push(("ControlNotRunning", format!("control pods do not run: {problem}")));
+        what.push(("ControlNotRunning", format!("gateway pods do not run: {problem}")));
     }
     what.extend(outcome.refused.iter().map(|refused| ("ChangeRefused", format!("Kubernetes refuses to {refused}"))));
     // The reason is that of the worst problem, which is the first. The message has all of them.

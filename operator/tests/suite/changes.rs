@@ -230,7 +230,7 @@ fn a_level_is_raised_by_one_and_only_once_no_older_gateway_would_end_by_it() {
     let raises = Step::Finalise(next);
     assert!(decided(next, false).after.contains(&raises));
     let held = decided(next, true);
-    assert!(!held.after.contains(&raises) && held.waits.iter().any(|why| why.contains("control pods")), "{held:?}");
+    assert!(!held.after.contains(&raises) && held.waits.iter().any(|why| why.contains("gateway pods")), "{held:?}");
     let further = decided(next + 1, false);
     let said = format!("set spec.level to {next} first");
     assert!(

@@ -149,7 +149,7 @@ fn a_resource_that_comes_back_finds_its_rows() {
         if by_claims {
             world.identity = None;
             assert!(world.reconcile(&cluster(json!({"bootstrap": {"new": {}}}))).is_ok());
-            assert_eq!(world.refused.as_ref().unwrap().reason, "ChoiceNeeded");
+            assert_eq!(world.refused.as_ref().unwrap().reason, "ManualInterventionRequired");
         }
         world.settle_and_check(&sized(3));
         assert_eq!(world.stores.meta.cluster, made.cluster);

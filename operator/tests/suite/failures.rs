@@ -228,10 +228,10 @@ fn a_cluster_that_comes_back_with_new_volumes_says_that_its_rows_are_gone_and_ho
     lose_all(&mut world);
     world.reconcile_times(&wanted, 20);
     // Stores of this level may still be opening their volumes.
-    assert!(world.published().conditions.iter().all(|one| one.reason != "RowsGone"));
+    assert!(world.published().conditions.iter().all(|one| one.reason != "AllVolumesLost"));
     world.stores.level = LEVEL;
     world.reconcile_times(&wanted, 1);
-    world.assert_degraded("RowsGone", &["the ConfigMap flights-identity"]);
+    world.assert_degraded("AllVolumesLost", &["the ConfigMap flights-identity"]);
     lose_all(&mut world);
     let was = world.identity.take().unwrap().cluster;
     world.settle_and_check(&wanted);

@@ -185,7 +185,7 @@ fn what_was_refused_before_is_not_said_beside_what_is_refused_now() {
         resource.status = Some(now.clone());
         now
     };
-    let first = refuse("VolumesFound", "ChoiceNeeded");
+    let first = refuse("VolumesFound", "ManualInterventionRequired");
     assert_eq!(condition(&first, "Degraded").1, "UnderReplicated", "nothing shows that this problem is solved");
     let second = refuse("Degraded", "InvalidSpec");
     assert!(condition(&second, "Degraded").0 && !condition(&second, "VolumesFound").0);
