@@ -15,11 +15,9 @@ use serde::Serialize;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::auth::{Auth, Bearer, Caller, Role};
-use crate::caller_limits::CallerLimits;
-use crate::changes;
+use crate::caller::{Auth, Bearer, Bodies, Caller, CallerLimits, Role};
 use crate::control::Control;
-use crate::ingest;
+use crate::keys::changes;
 use crate::meter::Meter;
 use crate::problem::{Code, Problem};
 use crate::statement::{RequestOrigin, Statements};
@@ -48,13 +46,11 @@ mod stores;
 mod tables;
 mod uri;
 
-use body::Bodies;
 use middleware::Access;
 use openapi::Routes;
 use queues::{bulk, schedules};
 
 pub use openapi::document;
-pub(crate) use sql::required_role;
 
 type Answered = Result<Response, Problem>;
 
@@ -67,7 +63,7 @@ pub(crate) struct App(Arc<Shared>);
 pub(crate) struct Shared {
     pub(crate) control: Arc<Control>,
     auth: Auth,
-    bodies: Bodies,
+    pub(crate) bodies: Bodies,
     /// Limits the bodies that are parsed at the same time. Each may take [`crate::ingest::ROWS_BYTES`].
     reading: FairQueue,
     pub(crate) statements: Arc<Statements>,
@@ -125,12 +121,6 @@ impl App {
     #[cfg(test)]
     async fn behind(table: raftduck_model::Table) -> Self {
         Self::without_tokens(Arc::new(crate::catalog::testkit::behind(table).await))
-    }
-
-    /// Reserves memory for the rows of a statement as they grow. The same request has already reserved `beside` bytes.
-    /// The memory is released when the returned value is dropped.
-    pub(crate) fn room(&self, caller: Caller, beside: usize) -> Result<ingest::MemoryReserver, Problem> {
-        self.bodies.growing(caller, beside)
     }
 
     /// The store whose port this is, if it is a worker's.

@@ -22,6 +22,10 @@ use tokio_util::sync::CancellationToken;
 use crate::control::Control;
 use crate::view::ClusterView;
 
+mod change;
+
+pub use change::{ChangeError, change};
+
 /// The timeout of a call to a store. The store may need a quarter of a second to learn the catalog, and as long to ask
 /// its quorum.
 const ATTEMPT: Duration = Duration::from_millis(600);

@@ -24,8 +24,8 @@ pub struct ControlConfig {
     pub stores: Vec<String>,
     /// A token of the role `admin`.
     pub token: Option<String>,
-    /// A file of tokens, see `auth`. It is read again when it changes. Without a file and without `token`, every client
-    /// has all rights.
+    /// A file of tokens, see `caller::auth`. It is read again when it changes. Without a file and without `token`,
+    /// every client has all rights.
     pub tokens_file: Option<PathBuf>,
     /// States that the missing tokens are intended, so that every client has all rights.
     pub open: bool,

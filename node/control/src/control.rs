@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
-use crate::answer_memory::AnswerMemory;
+use crate::caller::AnswerMemory;
 use crate::config::{ControlConfig, Limits, SpillConfig, max_processes};
 use crate::metrics::Metrics;
 use crate::route::Router;

@@ -18,7 +18,7 @@ use tokio_util::task::AbortOnDropHandle;
 use tower::ServiceExt;
 
 use crate::api::{self, App};
-use crate::auth::Auth;
+use crate::caller::Auth;
 use crate::catalog::settle_updates;
 use crate::config::ControlConfig;
 use crate::control::Control;

@@ -22,6 +22,7 @@ use crate::route::store_time;
 use crate::view::never_connected;
 
 mod listing;
+pub(crate) mod statements;
 
 pub(crate) use listing::queues;
 

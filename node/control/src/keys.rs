@@ -25,6 +25,7 @@ use crate::problem::{Code, Problem};
 use crate::route::{AppendError, Part, WrittenPart};
 use crate::write::WriteError;
 
+pub(crate) mod changes;
 mod listing;
 
 use listing::{Listing, share};

@@ -1,14 +1,13 @@
 //! The stateless gateway: HTTP in, rows and statements out to the stores.
 //!
-//! Path of a row: `api::rows` or `statement::insert` → `write` → `route::split` → `route::Router`.
-//! Path of a statement: `api::sql` → `statement`. Both read the cluster's state from `view`.
+//! Path of a row: `api::rows` or `statement::dml` → `write` → `route::split` → `route::Router`.
+//! Path of a statement: `api::sql` → `statement` → `answer` → `render`. Both read the cluster's state from `view`, and
+//! stay within the limits of their `caller`.
 
-mod answer_memory;
+mod answer;
 mod api;
-mod auth;
-mod caller_limits;
+mod caller;
 mod catalog;
-mod changes;
 mod config;
 mod control;
 mod embedded;
@@ -16,11 +15,8 @@ mod format;
 mod ingest;
 mod jobs;
 mod keys;
-mod meta;
 mod meter;
 mod metrics;
-mod names;
-mod pieces;
 mod problem;
 mod render;
 mod route;
@@ -29,8 +25,6 @@ mod running;
 mod scratch;
 mod service;
 mod statement;
-mod statement_jobs;
-mod status;
 #[cfg(test)]
 mod testkit;
 mod view;

@@ -7,8 +7,7 @@ use prometheus::{Gauge, GaugeVec, HistogramOpts, HistogramVec, IntCounterVec, Op
 use raftduck_wire::metric::{Definition, Kind};
 
 use crate::problem::Code;
-use crate::status;
-use crate::view::ClusterView;
+use crate::view::{ClusterView, status};
 
 const NONE: &[&str] = &[];
 

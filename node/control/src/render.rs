@@ -20,15 +20,16 @@ use raftduck_wire::http::{self, Numbers};
 use tokio::time::{Instant, timeout_at};
 
 use crate::Format;
+use crate::answer::{Answer, Coverage, ResultItem, ResultStream};
 use crate::meter::Meter;
-use crate::names::distinct;
-use crate::statement::{Answer, Coverage, ResultItem, ResultStream};
+use names::distinct;
 
 mod accept;
 mod arrow_stream;
 mod cells;
 mod csv;
 mod json;
+pub(crate) mod names;
 mod parquet;
 mod text;
 mod types;
@@ -149,7 +150,7 @@ pub(crate) fn statistics_header(meter: &Meter) -> Option<HeaderValue> {
 
 /// The values of the first row as in CSV. A NULL is an empty string.
 pub fn texts(rows: &RecordBatch) -> Result<Vec<String>, RenderError> {
-    Ok(json::columns(rows)?.iter().map(|column| column.string(0)).collect())
+    Ok(cells::columns(rows)?.iter().map(|column| column.string(0)).collect())
 }
 
 /// Writes rows as NDJSON, which gives the same rows when it is inserted.

@@ -8,8 +8,8 @@ use tokio::sync::watch;
 
 pub mod append;
 mod call;
+mod crowded;
 mod outcome;
-mod refusals;
 mod result;
 pub mod split;
 #[cfg(test)]
@@ -23,7 +23,7 @@ pub use split::{Chunk, Part, SplitError, Spread, split};
 
 use crate::metrics::Metrics;
 use crate::view::{ClusterView, Stores};
-use refusals::Refusals;
+use crowded::CrowdedPartitions;
 
 #[derive(Clone)]
 pub struct Router {
@@ -32,7 +32,7 @@ pub struct Router {
     metrics: Arc<Metrics>,
     /// See [`Limits::busy_wait`](crate::Limits::busy_wait).
     busy_wait: Duration,
-    refusals: Arc<Refusals>,
+    crowded: Arc<CrowdedPartitions>,
 }
 
 impl Router {
@@ -42,6 +42,6 @@ impl Router {
         metrics: Arc<Metrics>,
         busy_wait: Duration,
     ) -> Self {
-        Self { view, stores, metrics, busy_wait, refusals: Arc::default() }
+        Self { view, stores, metrics, busy_wait, crowded: Arc::default() }
     }
 }

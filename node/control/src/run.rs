@@ -13,12 +13,12 @@ use tokio_util::task::AbortOnDropHandle;
 use tracing::{info, warn};
 
 use crate::api::{self, App};
-use crate::auth::Auth;
+use crate::caller::Auth;
 use crate::catalog::settle_updates;
 use crate::config::ControlConfig;
 use crate::control::Control;
+use crate::jobs::statements::{self, Runner};
 use crate::service::{Tls, load_certificate, serve, serve_on_own_thread};
-use crate::statement_jobs;
 
 /// Serves until `stop` is cancelled, then drains open requests.
 ///
@@ -46,8 +46,9 @@ async fn serve_until(config: ControlConfig, stop: CancellationToken) -> anyhow::
     let _tokens = AbortOnDropHandle::new(tokio::spawn(auth.clone().follow()));
     let _renewal = certificate.clone().map(|renewed| AbortOnDropHandle::new(tokio::spawn(renewed.follow())));
     let app = App::new(control, auth, stop.clone());
-    let statements =
-        AbortOnDropHandle::new(tokio::spawn(statement_jobs::run(app.clone(), config.exports, stop.clone())));
+    let (control, bodies) = (app.control.clone(), app.bodies.clone());
+    let runner = Runner { control, statements: app.statements.clone(), bodies, exports: config.exports };
+    let statements = AbortOnDropHandle::new(tokio::spawn(statements::run(runner.into(), stop.clone())));
     let apart = |listener| serve_on_own_thread(listener, api::scrapes(app.clone()), config.limits, stop.clone());
     let scraping = scrapes.map(apart).transpose().context("probes and scrapes cannot be served")?;
     let tls = certificate.map(|certificate| Tls::new(certificate, api::without_tls(app.clone())));

@@ -13,9 +13,9 @@ use parking_lot::Mutex;
 use raftduck_wire::http::QueryInfo;
 use tokio_util::sync::CancellationToken;
 
-use crate::auth::Caller;
+use crate::answer::{ResultError, ResultStream};
+use crate::caller::Caller;
 use crate::meter::Meter;
-use crate::pieces::{ResultError, ResultStream};
 
 /// How many characters of a query's text are listed.
 const TEXT_CHARS: usize = 1_000;

@@ -6,7 +6,7 @@ use parking_lot::Mutex;
 use raftduck_engine::{FairQueue, Scratch, program};
 use tokio::time::{Instant, timeout_at};
 
-use crate::auth::Caller;
+use crate::caller::Caller;
 
 pub use raftduck_engine::ScratchError;
 

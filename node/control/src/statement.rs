@@ -3,6 +3,9 @@
 //! DuckDB parses a query, and `raftduck_sql` checks and plans it. Then stores answer it alone, or a query process runs
 //! it on rows that several stores send. Until the first rows have arrived, a store that cannot answer is replaced by
 //! another. After that, a failure ends the answer with an error, so that a client never takes a part for the whole.
+//!
+//! `prepare` parses and checks a text. `select` plans a query, and runs it on stores (`remote`) or in a query process
+//! (`ship`). `dml` writes rows, and `ddl` changes tables.
 
 use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, OnceLock};
@@ -14,51 +17,37 @@ use raftduck_wire::http::{Consistency, DdlAnswer, RowsAnswer};
 use tokio::sync::Semaphore;
 use tokio::time::timeout_at;
 
-mod answer;
 mod cache;
-mod change;
 mod ddl;
-mod defaults;
-mod early;
+mod dml;
 mod error;
-mod error_offset;
-mod explain;
 mod gather;
 mod hidden_columns;
-mod holdings;
-mod idempotency;
-mod insert;
-mod insert_select;
-mod locks;
-mod pivot;
 mod prepare;
-mod prepared;
-mod problem;
-mod process_pool;
-mod quarantine;
 mod remote;
-mod replace;
 mod request;
 mod select;
 mod ship;
 mod show;
-mod size;
-mod spliced;
 mod system_tables;
 #[cfg(test)]
 mod testkit;
 
-pub use answer::{Answer, Coverage, ResultItem, ResultStream};
 pub use ddl::table_info;
 pub use error::StatementError;
+pub use remote::size::table_bytes;
 pub use request::{RequestContext, RequestOrigin, StatementBody, StatementRequest};
-pub use size::table_bytes;
 
-use crate::caller_limits::CallerLimits;
+use crate::answer::Answer;
+use crate::caller::{CallerLimits, Role};
 use crate::catalog;
 use crate::control::Control;
 use crate::meter::Stage;
 use crate::scratch::NoFreeProcess;
+use dml::{change, defaults, insert, insert_select, locks};
+use remote::{Quarantine, size};
+use select::early;
+use ship::process_pool;
 
 /// The cache of parsed queries: their texts, trees and facts, in bytes.
 const PARSED_BYTES: usize = 16 << 20;
@@ -97,7 +86,7 @@ pub struct Statements {
     /// For callers with a limit on concurrent statements.
     caller_limits: CallerLimits,
     process_pool: process_pool::ProcessPool,
-    quarantine: Arc<quarantine::Quarantine>,
+    quarantine: Arc<Quarantine>,
     /// Counts failures of stores. After each, queries begin with another store.
     store_failures: AtomicUsize,
     /// Counts queries that began while others ran. Each begins with another store.
@@ -245,16 +234,8 @@ impl Execution<'_> {
                 }
                 answer.map(StatementOutcome::Answer).map_err(|error| error.shifted(offset_of(&asked.sql, &text)))
             }
-            ParsedStatement::ShowTables => {
-                let answer = show::tables(asked, &control.view())?;
-                asked.record_plan(control, "catalog");
-                Ok(StatementOutcome::Answer(answer))
-            }
-            ParsedStatement::Describe { table } => {
-                let answer = show::describe(asked, &control.view(), &table)?;
-                asked.record_plan(control, "catalog");
-                Ok(StatementOutcome::Answer(answer))
-            }
+            ParsedStatement::ShowTables => show::tables(self).map(StatementOutcome::Answer),
+            ParsedStatement::Describe { table } => show::describe(self, &table).map(StatementOutcome::Answer),
         }
     }
 
@@ -267,6 +248,20 @@ impl Execution<'_> {
     }
 }
 
+/// The least role of a token that may run the statement.
+pub fn required_role(head: &ParsedStatement) -> Role {
+    match head {
+        ParsedStatement::Select { .. } | ParsedStatement::ShowTables | ParsedStatement::Describe { .. } => Role::Read,
+        ParsedStatement::InsertValues { .. } | ParsedStatement::InsertSelect { .. } | ParsedStatement::Change(_) => {
+            Role::Write
+        }
+        ParsedStatement::CreateTable(_)
+        | ParsedStatement::CreateTableAs(_)
+        | ParsedStatement::DropTable { .. }
+        | ParsedStatement::AddColumn { .. } => Role::Admin,
+    }
+}
+
 fn offset_of(sql: &str, part: &str) -> usize {
     sql.rfind(part).unwrap_or(0)
 }
@@ -274,17 +269,16 @@ fn offset_of(sql: &str, part: &str) -> usize {
 #[cfg(test)]
 mod tests {
     use raftduck_model::ColumnType;
-    use tokio::sync::watch;
 
     use super::*;
     use crate::problem::{Code, Problem};
     use crate::route::testkit::cluster;
     use crate::statement::testkit::call;
-    use crate::testkit::{column, stores, table};
+    use crate::testkit::{column, control_with, table};
 
     #[tokio::test]
     async fn a_query_before_there_is_a_cluster_says_how_to_create_one() {
-        let control = Control::scripted(watch::channel(Arc::default()).1, stores());
+        let control = control_with(Default::default());
         for body in [r#"{"sql": "SELECT * FROM t"}"#, r#"{"sql": "SELECT * FROM t", "consistency": "stale"}"#] {
             let asked = StatementBody::from_json(body.as_bytes()).unwrap().check(call()).unwrap();
             let problem = Problem::from(run(&control, &Statements::default(), &asked).await.err().unwrap());

@@ -66,6 +66,11 @@ pub fn stores() -> Arc<Stores> {
     Arc::new(Stores::new(Credential::new("secret")))
 }
 
+/// A gateway that has this view, and reaches no store.
+pub fn control_with(view: ClusterView) -> Control {
+    Control::scripted(watch::channel(Arc::new(view)).1, stores())
+}
+
 /// A gateway for a cluster with a single partition, whose leader is this store.
 pub async fn control(leading: impl Store) -> Control {
     control_of(vec![partition(1)], leading).await

@@ -3,6 +3,7 @@
 
 mod merge;
 mod rollback;
+pub(crate) mod status;
 mod watch;
 
 use std::collections::{BTreeMap, HashMap};

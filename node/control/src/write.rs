@@ -9,9 +9,8 @@ use raftduck_model::{BodyDigest, Column, SchemaVersion, Table, TableId};
 use raftduck_wire::http::RowsAnswer;
 use tokio::time::Instant;
 
-use crate::catalog::CatalogUnavailable;
+use crate::catalog::{self, CatalogUnavailable, ChangeError};
 use crate::control::Control;
-use crate::meta::{self, ChangeError};
 use crate::meter::{Meter, Stage};
 use crate::route::{AppendError, Chunk, SplitError, Spread, split};
 
@@ -34,7 +33,6 @@ pub struct Write<'a> {
     pub deadline: Instant,
 }
 
-/// The table of a [`Write`].
 pub enum Target {
     Table(Arc<Table>),
     /// A table that is created once all rows could be parsed by its definition.
@@ -184,7 +182,7 @@ async fn create_for_rows<E: From<WriteError>, F: Future<Output = SplitResult<E>>
 async fn create(control: &Control, planned: &Table, deadline: Instant) -> Result<Arc<Table>, WriteError> {
     let Table { name, columns, key, .. } = planned.clone();
     let command = MetaCommand::CreateTable { name, columns, key, if_not_exists: true };
-    match meta::change(control, None, command, deadline).await.map_err(WriteError::Create)? {
+    match catalog::change(control, None, command, deadline).await.map_err(WriteError::Create)? {
         MetaReply::Table { table } => Ok(Arc::new(table)),
         MetaReply::Done | MetaReply::Groups { .. } => Err(WriteError::Create(ChangeError::Unknown)),
     }

@@ -27,13 +27,8 @@ use tokio::time::{Instant, timeout, timeout_at};
 use tokio_util::io::{ReaderStream, StreamReader};
 
 use super::{App, bearer};
-use crate::auth::Caller;
+use crate::caller::{Caller, Reservation, STEP_BYTES, ZSTD_WINDOW_LOG};
 use crate::problem::{Code, Problem};
-
-mod memory;
-
-use memory::STEP_BYTES;
-pub(super) use memory::{Bodies, Reservation};
 
 /// To let a client that is still sending read the answer 413, up to this much more of its body is read and discarded,
 /// for up to this time.
@@ -44,9 +39,6 @@ const BODY_TIME: Duration = Duration::from_secs(60);
 /// Another second is allowed for each of this many bytes that have arrived, so that a body that keeps arriving over a
 /// slow connection is not cut off.
 const BYTES_A_SECOND: usize = 128 << 10;
-/// The largest window of zstd bodies, as a power of two. RFC 9659 requires recipients to support 8 MiB, and allows
-/// senders no more.
-const ZSTD_WINDOW_LOG: u32 = 23;
 
 /// Decompresses the body while it is read, and limits its size. Refuses unknown encodings.
 pub(super) async fn decompress(app: &App, request: &mut Request) -> Result<(), Problem> {

@@ -6,8 +6,8 @@ use raftduck_wire::http::ClusterAnswer;
 
 use super::openapi::Operation;
 use super::{App, json};
-use crate::auth::Role;
-use crate::status;
+use crate::caller::Role;
+use crate::view::status;
 
 pub(super) async fn cluster(State(app): State<App>) -> Response {
     json(&status::cluster(&app.control.view()))

@@ -10,7 +10,7 @@ use raftduck_wire::http::header::{
 };
 use tower_http::cors::{AllowOrigin, CorsLayer};
 
-use crate::auth::has_ambient_credentials;
+use crate::caller::has_ambient_credentials;
 use crate::problem::{Code, Problem};
 
 /// How long a browser may cache the allowed origins. No browser does so for longer than a day.
@@ -108,8 +108,9 @@ mod tests {
 
     use super::super::{App, router};
     use super::*;
-    use crate::auth::Auth;
-    use crate::{catalog, testkit};
+    use crate::caller::Auth;
+    use crate::catalog;
+    use crate::testkit;
 
     /// Whether a request with these headers is allowed, if web pages of the origin `named` may call the API.
     fn is_allowed(method: &str, host: &str, headers: &[(&str, &str)], named: &str) -> bool {

@@ -21,8 +21,8 @@ use super::compression::Uncompressed;
 use super::openapi::Operation;
 use super::uri::Names;
 use super::{Answered, App, bad, bearer, body};
-use crate::auth::{Bearer, Caller, Role, Target};
-use crate::changes::{KeyFilter, Kind, Watcher};
+use crate::caller::{Bearer, Caller, Role, Target};
+use crate::keys::changes::{KeyFilter, Kind, Watcher};
 use crate::problem::{Code, Problem};
 
 const EVENTS: &str = "text/event-stream";
@@ -175,8 +175,8 @@ mod tests {
     use tokio_util::sync::CancellationToken;
 
     use super::*;
-    use crate::auth::Auth;
-    use crate::changes::tests::{PARTITION, cluster};
+    use crate::caller::Auth;
+    use crate::keys::changes::tests::{PARTITION, cluster};
 
     async fn begin(app: &App, bearer: Bearer) -> Answered {
         let (what, keys) = ((PARTITION, Kind::Keys), KeyFilter::prefix("a/"));

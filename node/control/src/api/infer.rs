@@ -7,7 +7,7 @@ use raftduck_wire::http::{ColumnInfo, InferAnswer};
 use super::openapi::Operation;
 use super::rows::{format, run_blocking};
 use super::{Answered, App, bearer, body, json, parquet};
-use crate::auth::Role;
+use crate::caller::Role;
 use crate::ingest;
 
 pub(super) async fn infer(State(app): State<App>, mut request: Request) -> Answered {

@@ -9,11 +9,10 @@ use serde_json::Value;
 
 use super::App;
 use crate::Format;
+use crate::answer::{Coverage, ResultItem};
 use crate::ingest::{MemoryReserver, ReserveError};
 use crate::problem::{Code, Problem, SOON};
-use crate::statement::{
-    self, Coverage, RequestContext, RequestOrigin, ResultItem, StatementBody, StatementError, StatementOutcome,
-};
+use crate::statement::{self, RequestContext, RequestOrigin, StatementBody, StatementError, StatementOutcome};
 
 /// The result is in memory three times: as Arrow, as JSON values, and as text.
 const COPIES: usize = 3;
@@ -56,7 +55,7 @@ pub(super) async fn run_query(
     params: Vec<Value>,
     led_by: Option<StoreId>,
 ) -> Result<Rows, Problem> {
-    let room = sender.bearer.bounds.within(app.room(sender.bearer.caller, 0)?);
+    let room = sender.bearer.bounds.within(app.bodies.growing(sender.bearer.caller, 0)?);
     // With the format JSON, a result may be partial and states that. So do the answers that are made from it.
     let call = RequestContext::own(Format::Json, sender);
     let mut asked = StatementBody::own(sql, &params.into())?.check(call)?;

@@ -22,7 +22,7 @@ use serde::de::IgnoredAny;
 use super::openapi::Operation;
 use super::uri::{Names, query};
 use super::{Answered, App, bad, bearer, body, check_number, json};
-use crate::auth::{Role, Target};
+use crate::caller::{Role, Target};
 use crate::keys::{self, KeyTransaction};
 use crate::problem::{Code, Problem};
 
@@ -57,7 +57,6 @@ fn conditions(key: &Bytes, headers: &HeaderMap) -> Result<Vec<Compare>, Problem>
     Ok(both.into_iter().flatten().collect())
 }
 
-/// The options of a request that writes a key.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct PutOptions {
@@ -118,7 +117,6 @@ fn etag(revision: u64) -> [(HeaderName, String); 1] {
     [(header::ETAG, format!("\"{revision}\""))]
 }
 
-/// The options of a request that reads a key.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct GetOptions {
@@ -149,7 +147,6 @@ fn recency(consistency: Consistency, staleness: Option<Staleness>) -> [Option<u6
     [heard, staleness.and_then(|staleness| staleness.applied)]
 }
 
-/// The options of a request that lists keys.
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 struct ListOptions {

@@ -14,7 +14,7 @@ use axum::response::{IntoResponse, Response};
 use raftduck_wire::http::path;
 
 use super::{Answered, App, body, compression, cors, request, scope};
-use crate::auth::{self, Caller};
+use crate::caller::{Caller, has_ambient_credentials};
 use crate::problem::{Code, Problem};
 use crate::service::{Connection, RequestGuard, RequestPlace};
 
@@ -72,7 +72,7 @@ async fn authenticate(app: &App, access: Access, mut request: Request, next: Nex
     };
     let caller = bearer.caller;
     // A browser remembers passwords by origin, and does not show the answers to pages of other origins.
-    let uses_ambient_credentials = !request.method().is_safe() && auth::has_ambient_credentials(request.headers());
+    let uses_ambient_credentials = !request.method().is_safe() && has_ambient_credentials(request.headers());
     if caller.is_public() || uses_ambient_credentials {
         cors::check(&request, &app.origins)?;
     }

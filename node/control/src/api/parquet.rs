@@ -6,8 +6,9 @@ use raftduck_model::limits::INFLATED_BODY_BYTES;
 use tokio::time::Instant;
 
 use super::App;
-use super::body::{Reservation, busy, parsing_turn};
+use super::body::{busy, parsing_turn};
 use crate::Format;
+use crate::caller::Reservation;
 use crate::problem::{Code, Problem};
 
 /// The memory for reading a file, in addition to the file itself: a decompressed page of each column, and some rows.

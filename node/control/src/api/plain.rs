@@ -12,6 +12,7 @@ use raftduck_wire::http::plain::path;
 
 use super::openapi::Routes;
 use super::{App, body};
+use crate::caller::Reservation;
 use crate::problem::Problem;
 
 mod aggregate;
@@ -45,7 +46,7 @@ pub(super) fn routes_without_bodies() -> Routes {
 const PARSED_FACTOR: usize = 16;
 
 /// Reads a request's body, and reserves memory for the rows that are parsed from it.
-async fn read(app: &App, mut request: Request) -> Result<(Bytes, body::Reservation), Problem> {
+async fn read(app: &App, mut request: Request) -> Result<(Bytes, Reservation), Problem> {
     let (body, mut reservation) = body::read(app, &mut request, limits::INFLATED_BODY_BYTES).await?;
     reservation.grow_to(PARSED_FACTOR * body.len())?;
     Ok((body, reservation))

@@ -7,10 +7,9 @@ use raftduck_wire::http::HealthAnswer;
 
 use super::openapi::Operation;
 use super::{Answered, App, json};
-use crate::auth::Role;
+use crate::caller::Role;
 use crate::problem::{Code, Problem};
-use crate::status;
-use crate::view::ClusterView;
+use crate::view::{ClusterView, status};
 
 /// The process responds.
 pub(super) async fn livez() -> &'static str {

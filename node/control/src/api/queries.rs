@@ -13,7 +13,7 @@ use tokio::time::timeout;
 use super::openapi::Operation;
 use super::uri::Names;
 use super::{Answered, App, bearer, json};
-use crate::auth::{Caller, Role};
+use crate::caller::{Caller, Role};
 use crate::problem::{Code, Problem};
 
 /// How long a store may take to forward a cancellation.

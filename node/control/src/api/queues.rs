@@ -18,14 +18,13 @@ use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use uuid::Uuid;
 
-use super::body::Reservation;
 use super::openapi::Operation;
 use super::uri::{Names, query};
 use super::{Answered, App, bad, bearer, body, check_number, json};
-use crate::answer_memory::ExemptFromLimit;
-use crate::auth::Role;
+use crate::caller::{ExemptFromLimit, Reservation, Role};
+use crate::jobs;
+use crate::jobs::statements::check_requeue;
 use crate::problem::{Code, Problem};
-use crate::{jobs, statement_jobs};
 
 pub(super) mod bulk;
 pub(super) mod schedules;
@@ -144,7 +143,7 @@ pub(super) async fn act(
         "requeue" => {
             check_bounds(&bearer, &queue)?;
             if queue == STATEMENTS {
-                statement_jobs::check_requeue(&app, id).await?;
+                check_requeue(&app.control, id).await?;
             }
             Call::Requeue(id)
         }
@@ -180,7 +179,6 @@ pub(super) async fn job(State(app): State<App>, Names((queue, job)): Names<(Stri
     }
 }
 
-/// The options of a request that lists jobs.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct ListOptions {
@@ -321,7 +319,7 @@ mod tests {
     use axum::body::Body;
 
     use super::*;
-    use crate::auth::{Bearer, Caller, TokenLimits};
+    use crate::caller::{Bearer, Caller, TokenLimits};
     use crate::testkit;
 
     #[tokio::test]

@@ -6,20 +6,20 @@ use std::sync::Arc;
 use axum::extract::{Request, State};
 use bytes::Bytes;
 use raftduck_model::hash::body_digest;
-use raftduck_model::limits;
+use raftduck_model::{BodyDigest, limits};
 use raftduck_wire::http::RowsAnswer;
 use serde::{Deserialize, Deserializer, de};
 use tokio::time::Instant;
 
-use super::body::{Reservation, parsing_turn};
+use super::body::{self, parsing_turn};
 use super::openapi::Operation;
 use super::uri::{Names, query};
-use super::{Answered, App, bad, bearer, body, json, meter, parquet};
+use super::{Answered, App, bad, bearer, json, meter, parquet};
 use crate::Format;
-use crate::auth::{Bearer, Caller, Role};
+use crate::caller::{Caller, Reservation, Role};
 use crate::catalog::{self, CatalogStaleness};
 use crate::ingest::{self, IngestError, ReserveError};
-use crate::meter::Stage;
+use crate::meter::{Meter, Stage};
 use crate::problem::{Code, Problem};
 use crate::route::Chunk;
 use crate::write::{self, Splitter, Target, Write};
@@ -52,7 +52,7 @@ fn flag<'a, D: Deserializer<'a>>(value: D) -> Result<bool, D::Error> {
 }
 
 pub(super) async fn insert(State(app): State<App>, Names(table): Names<String>, mut request: Request) -> Answered {
-    let (Bearer { caller, role, .. }, meter) = (bearer(&request), meter(&request));
+    let (role, meter) = (bearer(&request).role, meter(&request));
     role.require(Role::Write)?;
     let options: Options = query(&request)?;
     let format = format(&request)?;
@@ -65,89 +65,92 @@ pub(super) async fn insert(State(app): State<App>, Names(table): Names<String>, 
     let (format, body) = parquet::to_arrow(&app, format, body, &mut reservation, deadline).await?;
     // The split rows take about as much memory again.
     reservation.grow_to(2 * body.len())?;
-    let upload = Upload { app: &app, table, options, caller, role, format, body, deadline };
-    let read = |splitter| parse_and_split(&app, deadline, format, upload.body.clone(), &reservation, splitter);
-    let write = || async {
-        let target = upload.target().await?;
-        let write = Write { target, key: key.as_deref(), digest, meter: meter.clone(), deadline };
-        write::write(&app.control, write, &read).await
-    };
-    let answer = catalog::with_current_catalog(&app.control, deadline, false, staleness, write).await?;
-    drop(reservation);
-    Ok(json(&answer))
+    let upload =
+        Upload { app: &app, format, body, reservation: &reservation, digest, key: key.as_deref(), meter, deadline };
+    Ok(json(&upload.write(|| upload.target(&table, &options, role)).await?))
 }
 
 /// Rows that a client sent for a table.
-struct Upload<'a> {
-    app: &'a App,
-    table: String,
-    options: Options,
-    caller: Caller,
-    role: Role,
-    format: Format,
-    body: Bytes,
-    deadline: Instant,
+pub(super) struct Upload<'a> {
+    pub app: &'a App,
+    pub format: Format,
+    pub body: Bytes,
+    /// The memory that the request has reserved for its body.
+    pub reservation: &'a Reservation,
+    /// The digest of the body as the client sent it.
+    pub digest: BodyDigest,
+    /// The client's `Idempotency-Key`.
+    pub key: Option<&'a str>,
+    pub meter: Meter,
+    pub deadline: Instant,
 }
 
 impl Upload<'_> {
+    /// Writes the rows to `target`, which is asked again if this gateway's catalog turns out to be outdated.
+    pub async fn write<F>(&self, target: impl Fn() -> F) -> Result<RowsAnswer, Problem>
+    where
+        F: Future<Output = Result<Target, Problem>>,
+    {
+        let Self { app, digest, key, deadline, .. } = *self;
+        let write = || async {
+            let write = Write { target: target().await?, key, digest, meter: self.meter.clone(), deadline };
+            write::write(&app.control, write, |splitter| self.parse_and_split(splitter)).await
+        };
+        catalog::with_current_catalog(&app.control, deadline, false, staleness, write).await
+    }
+
     /// The table to write to. If it does not exist and the request asks for it, it will be created with columns
     /// inferred from the rows.
-    async fn target(&self) -> Result<Target, Problem> {
+    async fn target(&self, name: &str, options: &Options, role: Role) -> Result<Target, Problem> {
         let mut meta = self.app.control.view().meta.clone();
         meta.partition_count().ok_or_else(Problem::not_ready)?;
-        if self.options.create && meta.table(&self.table).is_none() {
+        if options.create && meta.table(name).is_none() {
             // If another gateway has just created the table, neither the role nor the partition key matters.
             meta = catalog::newest_view(&self.app.control, self.deadline).await?.meta.clone();
         }
-        if let Some(table) = meta.table(&self.table) {
+        if let Some(table) = meta.table(name) {
             return Ok(Target::Table(Arc::new(table.clone())));
         }
-        if !self.options.create {
-            return Err(Problem::no_such_table(&self.table));
+        if !options.create {
+            return Err(Problem::no_such_table(name));
         }
-        self.role.require(Role::Admin)?;
-        let (format, body) = (self.format, self.body.clone());
-        let columns =
-            run_blocking(self.app, self.caller, self.deadline, move || Ok(ingest::infer(format, &body)?)).await?;
-        let key = match &self.options.partition_key {
+        role.require(Role::Admin)?;
+        let (format, body, caller) = (self.format, self.body.clone(), self.reservation.caller());
+        let columns = run_blocking(self.app, caller, self.deadline, move || Ok(ingest::infer(format, &body)?)).await?;
+        let key = match &options.partition_key {
             None => meta.default_key(),
             Some(wanted) => {
                 let named = columns.iter().position(|column| column.name.eq_ignore_ascii_case(wanted));
                 Some(named.ok_or_else(|| bad(format!("partition_key names {wanted:?}, which no row has")))?)
             }
         };
-        Ok(Target::New { name: self.table.clone(), columns, key })
+        Ok(Target::New { name: name.to_owned(), columns, key })
     }
-}
 
-/// Parses a body by a table's columns, and splits its rows. The request has reserved memory for the body.
-pub(super) async fn parse_and_split(
-    app: &App,
-    deadline: Instant,
-    format: Format,
-    body: Bytes,
-    reservation: &Reservation,
-    splitter: Splitter,
-) -> Result<Vec<Chunk>, Problem> {
-    let table = app.statements.with_defaults(&app.control, deadline, &splitter.table).await?;
-    if body.len() <= INLINE_BODY_BYTES {
-        let room: ingest::MemoryReserver =
-            Arc::new(|bytes| if bytes > INLINE_ROWS_BYTES { Err(ReserveError::TooLarge) } else { Ok(()) });
-        match ingest::read_within(format, &body, &table, INLINE_ROWS_BYTES, &room) {
-            // They are parsed on another thread, with more memory.
-            Err(IngestError::TooLarge { .. }) => {}
-            rows => return reserve_encoded(app, reservation, body.len(), splitter.split(&rows?)?),
+    /// Parses the body by a table's columns, and splits its rows.
+    async fn parse_and_split(&self, splitter: Splitter) -> Result<Vec<Chunk>, Problem> {
+        let Self { app, format, reservation, deadline, .. } = *self;
+        let body = self.body.clone();
+        let table = app.statements.with_defaults(&app.control, deadline, &splitter.table).await?;
+        if body.len() <= INLINE_BODY_BYTES {
+            let room: ingest::MemoryReserver =
+                Arc::new(|bytes| if bytes > INLINE_ROWS_BYTES { Err(ReserveError::TooLarge) } else { Ok(()) });
+            match ingest::read_within(format, &body, &table, INLINE_ROWS_BYTES, &room) {
+                // They are parsed on another thread, with more memory.
+                Err(IngestError::TooLarge { .. }) => {}
+                rows => return reserve_encoded(app, reservation, body.len(), splitter.split(&rows?)?),
+            }
         }
+        // This does not count for the caller's share: a client can delay the end of its body, but not that of parsing.
+        let room = app.bodies.growing(Caller::Anonymous, reservation.bytes())?;
+        let length = body.len();
+        let read = move || {
+            let rows = ingest::read_within(format, &body, &table, ingest::MESSAGE_BYTES, &room)?;
+            drop(body);
+            Ok(splitter.split(&rows)?)
+        };
+        reserve_encoded(app, reservation, length, run_blocking(app, reservation.caller(), deadline, read).await?)
     }
-    // This does not count for the caller's share: a client can delay the end of its body, but not that of parsing.
-    let room = app.bodies.growing(Caller::Anonymous, reservation.bytes())?;
-    let length = body.len();
-    let read = move || {
-        let rows = ingest::read_within(format, &body, &table, ingest::MESSAGE_BYTES, &room)?;
-        drop(body);
-        Ok(splitter.split(&rows)?)
-    };
-    reserve_encoded(app, reservation, length, run_blocking(app, reservation.caller(), deadline, read).await?)
 }
 
 /// Reserves memory for encoded rows until they are dropped, if they take far more than the body of this `length`: the
@@ -188,7 +191,7 @@ impl AsRef<[u8]> for EncodedRows {
 }
 
 /// Whether the refusal may be caused by this gateway's outdated catalog.
-pub(super) fn staleness(problem: &Problem) -> CatalogStaleness {
+fn staleness(problem: &Problem) -> CatalogStaleness {
     match problem.code() {
         Code::TableDropped => CatalogStaleness::Certain,
         Code::NoSuchTable => CatalogStaleness::Missing,
@@ -304,14 +307,15 @@ mod tests {
         let app = App::behind(testkit::table(Vec::new())).await;
         let upload = Upload {
             app: &app,
-            table: "t".to_owned(),
-            options: Options { create: true, partition_key: None },
-            caller: Caller::Anonymous,
-            role: Role::Write,
             format: Format::Ndjson,
             body: Bytes::new(),
+            reservation: &app.bodies.reserve_none(Caller::Anonymous).unwrap(),
+            digest: BodyDigest(0),
+            key: None,
+            meter: Meter::default(),
             deadline: Instant::now() + Duration::from_secs(60),
         };
-        assert!(matches!(upload.target().await.unwrap(), Target::Table(table) if table.name == "t"));
+        let target = upload.target("t", &Options { create: true, partition_key: None }, Role::Write).await;
+        assert!(matches!(target.unwrap(), Target::Table(table) if table.name == "t"));
     }
 }

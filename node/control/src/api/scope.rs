@@ -4,7 +4,7 @@ use axum::RequestExt;
 use axum::extract::{MatchedPath, RawPathParams, Request};
 use raftduck_wire::http::{path, plain};
 
-use crate::auth::{Bearer, Target};
+use crate::caller::{Bearer, Target};
 use crate::problem::Problem;
 
 /// Refuses a request of a limited token, unless it is for a key or queue that the token may use. Routes that are not
@@ -41,8 +41,9 @@ mod tests {
 
     use super::super::{App, document, plain as plain_router, router};
     use super::*;
-    use crate::auth::Auth;
-    use crate::{catalog, testkit};
+    use crate::caller::Auth;
+    use crate::catalog;
+    use crate::testkit;
 
     /// The routes of a gateway and of a worker, whose only token is `limited`.
     async fn routes() -> [Router; 2] {

@@ -17,14 +17,14 @@ use super::request::RequestId;
 use super::uri::query;
 use super::{Answered, App, bad, bearer, body, json, meter, sender};
 use crate::Format;
-use crate::answer_memory::ExemptFromLimit;
-use crate::auth::{Bearer, Role};
+use crate::answer::Answer;
+use crate::caller::{Bearer, ExemptFromLimit, Reservation, Role};
 use crate::problem::{Code, Problem};
 use crate::render::{self, RenderError};
 use crate::running::RunningQuery;
 use crate::service::RequestPlace;
 use crate::statement::{
-    self, Answer, RequestContext, StatementBody, StatementError, StatementOutcome, StatementRequest,
+    self, RequestContext, StatementBody, StatementError, StatementOutcome, StatementRequest, required_role,
 };
 
 /// The largest body: a statement in JSON with every character escaped, and its parameters.
@@ -41,7 +41,7 @@ pub(super) async fn run(State(app): State<App>, request: Request) -> Answered {
     if let Some(id) = body.statement.take() {
         body = body.with_text(app.statements.text(&app.control, &id, app.control.deadline()).await?)?;
     }
-    let room = bounds.within(app.room(caller, reservation.bytes())?);
+    let room = bounds.within(app.bodies.growing(caller, reservation.bytes())?);
     let (format, cancelled) = (options.format, CancellationToken::new());
     let call = RequestContext { key, cut_short: false, cancelled, format, meter, caller, bounds, room };
     let asked = body.check(call)?;
@@ -88,7 +88,7 @@ pub(super) async fn open(State(app): State<App>, request: Request) -> Answered {
     let body = StatementBody { sql: Some(sql), consistency, max_rows, timeout_ms, ..StatementBody::default() };
     // The values of a PIVOT are in memory here while they are queried.
     let Bearer { caller, bounds, .. } = bearer(&request);
-    let room = bounds.within(app.room(caller, 0)?);
+    let room = bounds.within(app.bodies.growing(caller, 0)?);
     let call = RequestContext { room, ..RequestContext::own(options.format, sender(&request)) };
     let asked = body.check(call)?;
     options.run(&app, &asked).await
@@ -167,7 +167,7 @@ async fn run_to_end(
 }
 
 /// Parses the statement in a request's body. Also returns the memory that is reserved for the body.
-async fn read(app: &App, mut request: Request) -> Result<(StatementBody, body::Reservation), Problem> {
+async fn read(app: &App, mut request: Request) -> Result<(StatementBody, Reservation), Problem> {
     let kind = body::media_type(request.headers());
     let unread = |kind: &str| {
         let detail = format!("Content-Type {:?} is not read here", kind.chars().take(100).collect::<String>());
@@ -201,19 +201,6 @@ pub(super) async fn prepare(State(app): State<App>, request: Request) -> Answere
     }
     let asked = body.check(call)?;
     Ok(json(&PreparedStatement { id: app.statements.keep(&app.control, &asked).await? }))
-}
-
-pub(crate) fn required_role(head: &ParsedStatement) -> Role {
-    match head {
-        ParsedStatement::Select { .. } | ParsedStatement::ShowTables | ParsedStatement::Describe { .. } => Role::Read,
-        ParsedStatement::InsertValues { .. } | ParsedStatement::InsertSelect { .. } | ParsedStatement::Change(_) => {
-            Role::Write
-        }
-        ParsedStatement::CreateTable(_)
-        | ParsedStatement::CreateTableAs(_)
-        | ParsedStatement::DropTable { .. }
-        | ParsedStatement::AddColumn { .. } => Role::Admin,
-    }
 }
 
 pub(super) fn about() -> Operation {
@@ -282,7 +269,7 @@ mod tests {
 
     use super::*;
     use crate::api::router;
-    use crate::auth::Caller;
+    use crate::caller::Caller;
     use crate::catalog;
     use crate::testkit;
 

@@ -13,7 +13,7 @@ use tokio::time::timeout;
 
 use super::openapi::Operation;
 use super::{App, json};
-use crate::auth::Role;
+use crate::caller::Role;
 
 /// Stores that take longer are left out, so that the others can be shown.
 const PATIENCE: Duration = Duration::from_secs(1);

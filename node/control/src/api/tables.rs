@@ -13,7 +13,7 @@ use super::internal_query::run_query;
 use super::openapi::Operation;
 use super::uri::Names;
 use super::{Answered, App, json, sender};
-use crate::auth::Role;
+use crate::caller::Role;
 use crate::catalog;
 use crate::problem::{Code, Problem};
 use crate::statement::{self, RequestOrigin, table_info};

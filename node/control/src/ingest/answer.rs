@@ -9,7 +9,7 @@ use serde::de::{Deserializer, IgnoredAny, SeqAccess, Visitor};
 use serde_json::value::RawValue;
 
 use super::{IngestError, RowSink, json, text};
-use crate::names::distinct;
+use crate::render::names::distinct;
 
 /// The answer's columns and rows. Its other fields are not needed.
 #[derive(Deserialize)]

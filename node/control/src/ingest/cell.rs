@@ -2,7 +2,6 @@
 
 use raftduck_model::ColumnType;
 
-/// A value of a row.
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub enum Cell<'a> {
     /// JSON's `null`, or an empty CSV cell.

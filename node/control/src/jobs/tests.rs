@@ -12,7 +12,7 @@ use tonic::Streaming;
 use tonic::codegen::BoxStream;
 
 use super::*;
-use crate::answer_memory::{AnswerMemory, SHORT_BYTES};
+use crate::caller::answer_memory::{AnswerMemory, SHORT_BYTES};
 use crate::testkit::{control, control_of, partition};
 
 /// What a store answers, by the number of calls before.
@@ -80,12 +80,13 @@ async fn a_long_payload_waits_until_there_is_memory_for_it() {
     assert_eq!(calls, 2);
 }
 
+fn long_list_of_queues() -> serde_json::Value {
+    json!({"queues": [{"queue": "x".repeat(listing::LISTED_BYTES), "jobs": {}, "settings": {}}]})
+}
+
 #[tokio::test]
 async fn a_long_list_of_queues_waits_until_there_is_memory_for_it() {
-    let answer = |_| {
-        let name = "x".repeat(listing::LISTED_BYTES);
-        says(&json!({"queues": [{"queue": name, "jobs": {}, "settings": {}}]}))
-    };
+    let answer = |_| says(&long_list_of_queues());
     let read = async |control: &Control| queues(control, control.deadline()).await;
     let (listed, calls) = read_while_memory_is_short(answer, read).await;
     assert_eq!(listed.len(), 1);
@@ -95,10 +96,7 @@ async fn a_long_list_of_queues_waits_until_there_is_memory_for_it() {
 
 #[tokio::test]
 async fn a_list_of_queues_that_never_fits_into_memory_is_refused() {
-    let answer = |_| {
-        let name = "x".repeat(listing::LISTED_BYTES);
-        says(&json!({"queues": [{"queue": name, "jobs": {}, "settings": {}}]}))
-    };
+    let answer = |_| says(&long_list_of_queues());
     let mut control = control(Fake { calls: watch::Sender::new(0), answer }).await;
     control.answers = AnswerMemory::new(8 * COPIES * listing::LISTED_BYTES);
     let problem = queues(&control, control.deadline()).await.err().unwrap();

@@ -3,9 +3,8 @@
 use raftduck_model::meta::MetaError;
 
 use super::{Code, Problem, SOON};
-use crate::catalog::CatalogUnavailable;
+use crate::catalog::{CatalogUnavailable, ChangeError};
 use crate::ingest::IngestError;
-use crate::meta::ChangeError;
 use crate::route::SplitError;
 use crate::scratch::NoFreeProcess;
 

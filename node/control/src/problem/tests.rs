@@ -5,7 +5,7 @@ use raftduck_model::meta::MetaError;
 use raftduck_wire::http::WriteState;
 
 use super::*;
-use crate::meta::ChangeError;
+use crate::catalog::ChangeError;
 use crate::route::{AppendError, Failure, NotWrittenReason, PermanentFailure};
 use crate::statement::StatementError;
 use crate::write::WriteError;

@@ -8,7 +8,7 @@ use raftduck_model::PartitionId;
 use raftduck_wire::http::{WriteOutcome, WriteState};
 
 use super::{Code, Problem};
-use crate::meta::ChangeError;
+use crate::catalog::ChangeError;
 use crate::route::{AppendError, Failure, NotWrittenReason, PermanentFailure};
 use crate::write::WriteError;
 

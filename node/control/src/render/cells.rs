@@ -4,7 +4,9 @@ use std::fmt::Display;
 use std::io::Write;
 use std::ops::Range;
 
-use arrow::array::{Array, ArrayRef, AsArray, Float32Array, Float64Array, ListArray, MapArray, StringArray};
+use arrow::array::{
+    Array, ArrayRef, AsArray, Float32Array, Float64Array, ListArray, MapArray, RecordBatch, StringArray,
+};
 use arrow::compute::{CastOptions, cast, cast_with_options};
 use arrow::datatypes::{
     ArrowPrimitiveType, DataType, Date32Type, Decimal128Type, Int8Type, Int16Type, Int32Type, Int64Type,
@@ -265,4 +267,10 @@ pub(super) fn quoted(text: &str, out: &mut Vec<u8>) {
     }
     out.extend(text.as_bytes().get(plain..).unwrap_or_default());
     out.push(b'"');
+}
+
+/// The columns of a batch, downcast once.
+pub(super) fn columns(rows: &RecordBatch) -> Result<Vec<Column>, RenderError> {
+    let schema = rows.schema();
+    schema.fields().iter().zip(rows.columns()).map(|(field, array)| Column::new(field.name(), array)).collect()
 }

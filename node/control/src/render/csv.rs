@@ -4,7 +4,7 @@
 use arrow::array::RecordBatch;
 use arrow::datatypes::SchemaRef;
 
-use super::json::columns;
+use super::cells::columns;
 use super::text::{separated, write_rows};
 use super::{RenderError, Writer};
 

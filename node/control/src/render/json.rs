@@ -6,11 +6,11 @@ use arrow::array::RecordBatch;
 use arrow::datatypes::SchemaRef;
 use raftduck_wire::http::Numbers;
 
-use super::cells::{Column, quoted};
+use super::cells::{columns, quoted};
 use super::text::{put, separated, write_rows};
 use super::{Progress, RenderError, Writer, types};
+use crate::answer::Coverage;
 use crate::meter::Meter;
-use crate::statement::Coverage;
 
 /// The whole answer as one object.
 pub(super) struct Json {
@@ -97,10 +97,4 @@ impl Writer for Ndjson {
             out.extend(b"}\n");
         })
     }
-}
-
-/// The columns of a batch, downcast once.
-pub(super) fn columns(rows: &RecordBatch) -> Result<Vec<Column>, RenderError> {
-    let schema = rows.schema();
-    schema.fields().iter().zip(rows.columns()).map(|(field, array)| Column::new(field.name(), array)).collect()
 }

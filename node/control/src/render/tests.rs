@@ -13,8 +13,8 @@ use raftduck_rows::arrow_schema::{self, TYPE_KEY};
 use raftduck_wire::http::{SqlAnswer, media};
 
 use super::*;
+use crate::answer::ResultError;
 use crate::ingest;
-use crate::pieces::ResultError;
 use crate::testkit;
 
 /// Every type that a table may have, as DuckDB returns it, and some that only queries have. The first row has ordinary

@@ -13,8 +13,8 @@ use tokio::time::{Instant, sleep_until};
 
 use super::Router;
 use super::call::{CallTimes, NoAnswer, Outcomes};
+use super::crowded::CrowdedPartitions;
 use super::outcome::{NextStep, NotWrittenReason, PermanentFailure, WrittenPart, interpret};
-use super::refusals::Refusals;
 use super::result::{AppendError, Appended, Failure, PartResult, summary};
 use super::split::Part;
 use crate::view::ClusterView;
@@ -116,31 +116,29 @@ impl Router {
         let (now, are_new_rows) = (Instant::now(), parts.iter().all(|part| part.rows > 0 && part.gone.is_empty()));
         let busy_until = are_new_rows.then(|| now + self.busy_wait);
         let has_choice = are_new_rows && order == Order::AtOnce && parts.len() > 1;
-        if has_choice && let Some(crowded) = self.refusals.most_crowded(&parts, now) {
+        if has_choice && let Some(crowded) = self.crowded.most_crowded(&parts, now) {
             parts.swap(0, crowded);
             order = Order::FirstAlone;
         }
         let state = |place| if order == Order::FirstAlone && place > 0 { State::HeldBack } else { State::Due(now) };
         let tracks = (0..).zip(parts).map(|(place, part)| PendingPart::new(part, state(place))).collect();
-        let tracks = self.drive(Some(table), tracks, busy_until, deadline).await;
-        summary(tracks.into_iter().map(part_result))
+        summarise(self.drive(Some(table), tracks, busy_until, deadline).await)
     }
 
     /// Writes the part without rows that precedes a request's new rows. It is given up as early as these.
     pub async fn register(&self, table: &Table, marker: Part, deadline: Instant) -> Result<Appended, AppendError> {
         let now = Instant::now();
         let tracks = vec![PendingPart::new(marker, State::Due(now))];
-        let tracks = self.drive(Some(table), tracks, Some(now + self.busy_wait), deadline).await;
-        summary(tracks.into_iter().map(part_result))
+        summarise(self.drive(Some(table), tracks, Some(now + self.busy_wait), deadline).await)
     }
 
     /// Sends a transaction on keys to its partition, where it is decided exactly once.
     pub async fn transact(&self, transaction: Part, deadline: Instant) -> Result<WrittenPart, AppendError> {
         let track = PendingPart::new(transaction, State::Due(Instant::now()));
-        let mut tracks = self.drive(None, vec![track], None, deadline).await;
+        let tracks = self.drive(None, vec![track], None, deadline).await;
         match tracks.first().map(|track| &track.state) {
             Some(State::Written(taken)) => Ok(*taken),
-            _ => Err(summary(tracks.drain(..).map(part_result)).err().unwrap_or_default()),
+            _ => Err(summarise(tracks).err().unwrap_or_default()),
         }
     }
 
@@ -178,7 +176,7 @@ impl Router {
             }
             tokio::select! {
                 Some(reply) = calls.next(), if !calls.is_empty() => {
-                    record_reply(&mut tracks, reply, &self.refusals);
+                    record_reply(&mut tracks, reply, &self.crowded);
                     release_held_back(&mut tracks);
                     cancel_unsent(&mut tracks);
                 }
@@ -273,7 +271,7 @@ fn target(track: &mut PendingPart, view: &ClusterView, now: Instant) -> Option<S
     leader.or_else(|| replicas.get(turn % replicas.len().max(1)).copied())
 }
 
-fn record_reply(tracks: &mut [PendingPart], reply: Reply, refusals: &Refusals) {
+fn record_reply(tracks: &mut [PendingPart], reply: Reply, crowded: &CrowdedPartitions) {
     let Reply { store, members, outcomes } = reply;
     let now = Instant::now();
     let failure = outcomes.as_ref().err().copied();
@@ -297,7 +295,7 @@ fn record_reply(tracks: &mut [PendingPart], reply: Reply, refusals: &Refusals) {
                 let pause = match (&why, track.hint) {
                     (_, Some(_)) => Duration::ZERO,
                     (NotWrittenReason::Busy { retry_after_ms, .. }, _) => {
-                        refusals.record(track.part.partition, now);
+                        crowded.record(track.part.partition, now);
                         backoff(track.attempts, 0).max(Duration::from_millis((*retry_after_ms).into()))
                     }
                     // Refusals come at once if the leader has no quorum, and it has other partitions to serve.
@@ -341,6 +339,10 @@ fn cancel_unsent(tracks: &mut [PendingPart]) {
             |track: &&mut PendingPart| matches!(track.state, State::Due(_) | State::HeldBack) && !track.uncertain;
         tracks.iter_mut().filter(unsent).for_each(|track| track.state = State::GivenUp);
     }
+}
+
+fn summarise(tracks: Vec<PendingPart>) -> Result<Appended, AppendError> {
+    summary(tracks.into_iter().map(part_result))
 }
 
 fn part_result(track: PendingPart) -> PartResult {

@@ -36,7 +36,6 @@ pub(crate) fn load_certificate(files: &TlsFiles) -> anyhow::Result<Certificate> 
     })
 }
 
-/// TLS on one port.
 #[derive(Clone)]
 pub(crate) struct Tls {
     certificate: Certificate,

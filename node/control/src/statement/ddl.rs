@@ -9,8 +9,8 @@ use raftduck_wire::http::{DdlAnswer, TableColumn, TableInfo};
 use uuid::Uuid;
 
 use super::{Execution, StatementError};
+use crate::catalog;
 use crate::control::Control;
-use crate::meta;
 use crate::meter::Stage;
 
 pub(super) async fn create(work: Execution<'_>, head: CreateTable) -> Result<DdlAnswer, StatementError> {
@@ -69,7 +69,7 @@ pub(super) async fn change(work: Execution<'_>, command: MetaCommand, done: &str
     asked.call.meter.enter(Stage::Run);
     // The same statement under the same key counts as the same change, whichever gateway receives it.
     let number = |key: &String| Uuid::from_u64_pair(body_digest(key.as_bytes()).0, body_digest(asked.sql.as_bytes()).0);
-    let reply = meta::change(control, asked.call.key.as_ref().map(number), command, asked.deadline).await?;
+    let reply = catalog::change(control, asked.call.key.as_ref().map(number), command, asked.deadline).await?;
     let table = match reply {
         MetaReply::Done | MetaReply::Groups { .. } => None,
         MetaReply::Table { table } => Some(table_info(&table, &control.view().meta)),

@@ -6,11 +6,14 @@ use raftduck_engine::{CreateError, Fault, ParseError, ProcessError, QueryError, 
 use raftduck_model::PartitionId;
 use raftduck_sql::{BindError, CheckError, HeadError, PlanError, TreeError};
 
-use crate::catalog::{CatalogStaleness, CatalogUnavailable};
-use crate::meta::ChangeError;
+use crate::answer::ResultError;
+use crate::catalog::{CatalogStaleness, CatalogUnavailable, ChangeError};
 use crate::route::SplitError;
 use crate::scratch::NoFreeProcess;
 use crate::write::WriteError;
+
+mod offset;
+mod problem;
 
 /// Why a statement failed. Except after [`StatementError::Write`], it has written nothing. `offset` is the error's
 /// place in the request's SQL, in bytes, if it is known.
@@ -145,6 +148,16 @@ impl StatementError {
 
     pub(super) fn refused(what: impl Into<String>, advice: &str) -> Self {
         Self::Refused { what: what.into(), advice: advice.to_owned(), offset: None }
+    }
+}
+
+impl From<ResultError> for StatementError {
+    fn from(broken: ResultError) -> Self {
+        match broken {
+            ResultError::Lost(why) => Self::NoQuorum(format!("the rows did not all come: {why}")),
+            ResultError::Statement(why) => Self::statement(why),
+            ResultError::Resources(why) => Self::Resources(why),
+        }
     }
 }
 

@@ -8,8 +8,8 @@ use futures::StreamExt;
 use raftduck_rows::batch::{list_item_count, value_bytes};
 use tokio::time::{sleep, timeout_at};
 
-use super::answer::{ResultError, ResultItem, ResultStream};
 use super::{Execution, StatementError, StatementRequest};
+use crate::answer::{ResultError, ResultItem, ResultStream};
 use crate::ingest::ReserveError;
 use crate::view::ClusterView;
 
@@ -119,13 +119,14 @@ mod tests {
     use tokio::time::Instant;
 
     use super::*;
-    use crate::statement::testkit::call;
-    use crate::statement::{Answer, Coverage, RequestContext, StatementBody};
+    use crate::answer::{Answer, Coverage};
+    use crate::statement::RequestContext;
+    use crate::statement::testkit::{call, request};
 
     /// As `no_leader`, a statement that always takes too long would be sent again and again.
     #[tokio::test]
     async fn an_answer_that_breaks_off_at_the_deadline_took_too_long() {
-        let mut asked = StatementBody::from_text(b"INSERT INTO t FROM s").unwrap().check(call()).unwrap();
+        let mut asked = request("INSERT INTO t FROM s", call());
         for is_late in [false, true] {
             if is_late {
                 asked.deadline = Instant::now();
@@ -147,7 +148,7 @@ mod tests {
             }),
             ..call()
         };
-        let asked = StatementBody::from_text(b"INSERT INTO t FROM s").unwrap().check(call).unwrap();
+        let asked = request("INSERT INTO t FROM s", call);
         let found = RecordBatch::try_from_iter([("c", column)]).unwrap();
         let mut answer = Answer::of(found, Coverage::default(), None);
         next_rows(&asked, &mut answer.pieces, usize::MAX).await.unwrap();
@@ -168,7 +169,7 @@ mod tests {
 
     #[tokio::test]
     async fn an_answer_can_be_read_in_pieces() {
-        let asked = StatementBody::from_text(b"INSERT INTO t FROM s").unwrap().check(call()).unwrap();
+        let asked = request("INSERT INTO t FROM s", call());
         let flags: ArrayRef = Arc::new(BooleanArray::new(BooleanBuffer::new_set(8), None));
         let rows = || Ok(ResultItem::Rows(RecordBatch::try_from_iter([("c", flags.clone())]).unwrap()));
         let mut pieces = stream::iter([rows(), rows(), rows(), Ok(ResultItem::End { truncated: false })]).boxed();

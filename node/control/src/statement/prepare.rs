@@ -18,6 +18,10 @@ use super::cache::MemorySize;
 use super::{Execution, StatementError, system_tables};
 use crate::meter::StoreTrace;
 
+mod pivot;
+pub(super) mod spliced;
+mod stored;
+
 /// The size limit of a statement's tree as JSON. Working on the tree takes about ten times as much memory.
 const TREE_BYTES: usize = 8 << 20;
 /// Statements with a longer tree are not reduced: comparing all parts of the tree would take longer than sending the

@@ -1,4 +1,4 @@
-//! Sends a query to one store, and reads the answer.
+//! Sends a query to one store, and reads the answer. Its modules know which stores may be asked, and what they hold.
 
 use std::time::Duration;
 
@@ -16,10 +16,16 @@ use tokio::time::{Instant, timeout_at};
 use tonic::Streaming;
 use uuid::Uuid;
 
-use super::answer::{ResultError, ResultItem, ResultStream};
-use super::quarantine::QuarantineHandle;
 use super::{Execution, StatementError, StatementRequest, hidden_columns};
+use crate::answer::{ResultError, ResultItem, ResultStream};
 use crate::meter::{Meter, StoreAnswer};
+
+mod holdings;
+mod quarantine;
+pub(super) mod size;
+
+pub(super) use holdings::Holdings;
+pub(super) use quarantine::{Permission, Quarantine, QuarantineHandle};
 
 pub(super) struct StoreQuery<'a> {
     pub store: StoreId,
@@ -195,13 +201,14 @@ async fn call(work: Execution<'_>, query: StoreQuery<'_>, began: Instant) -> Res
         caller: asked.call.caller.number().unwrap_or_default(),
         deliver: query.delivery.cloned(),
     };
-    let short = match query.may_have_given.then(|| without_kept_rows(&request)).flatten() {
-        Some(short) => Some(client.query(short).await),
-        None => None,
-    };
-    let response = match short {
-        Some(response) if !response.as_ref().is_err_and(|status| status.code() == tonic::Code::NotFound) => response,
-        _ => client.query(request).await,
+    let response = if query.may_have_given
+        && let Some(short) = without_kept_rows(&request)
+        && let response = client.query(short).await
+        && !response.as_ref().is_err_and(|status| status.code() == tonic::Code::NotFound)
+    {
+        response
+    } else {
+        client.query(request).await
     };
     let frames = response.map_err(|status| lost(&query, &status))?.into_inner();
     first_rows(asked, &query, frames, cached, began).await
@@ -288,7 +295,7 @@ fn refusal(asked: &StatementRequest, error: QueryError, query: &StoreQuery<'_>) 
         },
         query_error::Code::Internal | query_error::Code::Unspecified => {
             query.quarantine.store_ended(Instant::now());
-            Refusal::Elsewhere { store: query.store, partitions: Vec::new(), why: error.detail }
+            elsewhere(query, error.detail)
         }
     }
 }

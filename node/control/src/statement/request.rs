@@ -19,11 +19,11 @@ use super::StatementError;
 use super::error::internal;
 use super::prepare::clock;
 use crate::Format;
-use crate::auth::{Bearer, Caller, TokenLimits};
+use crate::answer::ResultError;
+use crate::caller::{Bearer, Caller, TokenLimits};
 use crate::control::Control;
 use crate::ingest::{MemoryReserver, ReserveError};
 use crate::meter::Meter;
-use crate::pieces::ResultError;
 
 /// The timeout of a statement that does not set one.
 const USUAL_TIME: Duration = Duration::from_secs(60);
@@ -74,16 +74,8 @@ impl RequestContext {
     /// The context of a query that this gateway makes itself for a request. It writes nothing.
     pub fn own(format: Format, RequestOrigin { bearer, meter }: RequestOrigin) -> Self {
         let room: MemoryReserver = Arc::new(|_| Err(ReserveError::TooLarge));
-        Self {
-            key: None,
-            cut_short: false,
-            cancelled: CancellationToken::new(),
-            format,
-            meter,
-            caller: bearer.caller,
-            bounds: bearer.bounds,
-            room,
-        }
+        let Bearer { caller, bounds, .. } = bearer;
+        Self { key: None, cut_short: false, cancelled: CancellationToken::new(), format, meter, caller, bounds, room }
     }
 }
 

@@ -1,6 +1,6 @@
 //! Runs a query: plans it, asks stores, and plans it again without a store that fails before its first rows.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -9,25 +9,24 @@ use arrow::array::RecordBatch;
 use futures::future::join_all;
 use raftduck_engine::Scratch;
 use raftduck_model::meta::Meta;
-use raftduck_model::{PartitionId, TableId};
-use raftduck_sql::token::without_comments;
+use raftduck_model::{PartitionId, Table, TableId};
+use raftduck_sql::token::{Kind, Token, tokens, without_comments};
 use raftduck_sql::{Explain, Plan, Shipment, SplitContext, all_read_replicated, plan};
 use raftduck_wire::http::Partial;
 use tokio::time::Instant;
 
-use super::answer::{Answer, Coverage};
-use super::change::with_named_tables;
-use super::holdings::Holdings;
 use super::prepare::Query;
-use super::quarantine::{Permission, QuarantineHandle};
-use super::remote::Refusal;
-use super::ship::{Reduction, ShippedStatement};
-use super::size::{self, MAX_AGE};
-use super::{Execution, StatementError, StatementRequest, explain, hidden_columns, ship, system_tables};
+use super::remote::size::{self, MAX_AGE};
+use super::remote::{Holdings, Permission, QuarantineHandle, Refusal};
+use super::ship::{self, GIVEN_TABLES_LEVEL, Reduction, ShippedStatement};
+use super::{Execution, StatementError, StatementRequest, hidden_columns, system_tables};
+use crate::answer::{Answer, Coverage};
 use crate::meter::Stage;
 use crate::view::ClusterView;
 
 mod attempts;
+pub(super) mod early;
+mod explain;
 mod pushdown;
 
 use attempts::{Attempts, Means};
@@ -262,11 +261,23 @@ impl Execution<'_> {
     }
 }
 
-/// The level of the cluster from which on every store accepts tables along with a query.
-pub(super) const GIVEN_TABLES_LEVEL: u32 = 4;
 /// The level of the cluster from which on every store names the column types of its answer. Before that, the schemas of
 /// several stores cannot be compared.
 const TYPED_ANSWERS_LEVEL: u32 = 3;
+
+/// The cluster with only the tables that the statement can name. Each statement that changes rows keeps a copy while it
+/// runs or waits, and the whole catalog may take 80 MB.
+pub(super) fn with_named_tables(view: &ClusterView, sql: &str) -> ClusterView {
+    let name = |token: &Token<'_>| match token.kind {
+        // DuckDB accepts a string literal as the name of a table.
+        Kind::Text => Some(token.text.split_once('\'')?.1.strip_suffix('\'')?.replace("''", "'")),
+        _ => token.name(),
+    };
+    let names: HashSet<String> = tokens(sql).iter().filter_map(name).map(|name| name.to_ascii_lowercase()).collect();
+    let is_named =
+        |table: &Table| system_tables::contains(table.id) || names.contains(&table.name.to_ascii_lowercase());
+    ClusterView { meta: Arc::new(view.meta.with_tables(is_named)), ..view.clone() }
+}
 
 /// Whether the outcome of this request tells something about the requests of other callers. A caller with a memory
 /// limit of its own may fail where others do not.

@@ -17,24 +17,27 @@ use raftduck_wire::proto::store::GivenTable;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout_at};
 
-use super::answer::{Answer, Coverage, ResultError, ResultItem, ResultStream};
 use super::cache::MemorySize;
 use super::prepare::{MAX_LIST_TREE_BYTES, PlanCheck, is_reducible};
-use super::quarantine::QuarantineHandle;
-use super::remote::Refusal;
-use super::{Execution, StatementError, size};
+use super::remote::{QuarantineHandle, Refusal, size};
+use super::{Execution, StatementError};
+use crate::answer::{Answer, Coverage, ResultError, ResultItem, ResultStream};
 use crate::config::max_processes;
 use crate::meter::Stage;
 use crate::scratch::ScratchError;
 
 mod answer_cache;
 mod exchange;
+pub(super) mod process_pool;
 mod slow_reader;
 mod states;
 mod transfer;
 
 use slow_reader::end_if_unread;
 use transfer::{GIVEN_BYTES, Transfer, select_all};
+
+/// The level of the cluster from which on every store accepts tables along with a query.
+pub(super) const GIVEN_TABLES_LEVEL: u32 = 4;
 
 /// A query process, and the right to use it.
 struct LeasedProcess {

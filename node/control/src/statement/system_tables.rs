@@ -24,8 +24,8 @@ use super::error::internal;
 use super::{Execution, StatementError, StatementRequest};
 use crate::Format;
 use crate::ingest::{self, MESSAGE_BYTES};
-use crate::view::ClusterView;
-use crate::{keys, status};
+use crate::keys;
+use crate::view::{ClusterView, status};
 
 const SCHEMA: &str = "raftduck";
 const CATALOG: &str = "information_schema";

@@ -4,27 +4,23 @@ use std::sync::Arc;
 
 use raftduck_model::meta::{Meta, StoreInfo};
 use raftduck_model::{Column, ColumnType, Table, TableId};
-use tokio_util::sync::CancellationToken;
 
-use super::RequestContext;
+use super::{RequestContext, RequestOrigin, StatementBody, StatementRequest};
 use crate::Format;
-use crate::auth::{Caller, TokenLimits};
+use crate::caller::{Bearer, Caller, Role};
 use crate::meter::Meter;
 use crate::testkit::{self, column, partition, store};
 use crate::view::{ClusterView, StoreView};
 
 /// The context of a request without a token, limits or an idempotency key.
 pub(super) fn call() -> RequestContext {
-    RequestContext {
-        key: None,
-        cut_short: false,
-        cancelled: CancellationToken::new(),
-        format: Format::Json,
-        meter: Meter::default(),
-        caller: Caller::Anonymous,
-        bounds: TokenLimits::default(),
-        room: Arc::new(|_| Ok(())),
-    }
+    let origin = RequestOrigin { bearer: Bearer::new(Caller::Anonymous, Role::Admin), meter: Meter::default() };
+    RequestContext { room: Arc::new(|_| Ok(())), ..RequestContext::own(Format::Json, origin) }
+}
+
+/// The request to run `sql`, with default options.
+pub(super) fn request(sql: &str, call: RequestContext) -> StatementRequest {
+    StatementBody::from_text(sql.as_bytes()).unwrap().check(call).unwrap()
 }
 
 /// t(k BIGINT, name VARCHAR, at TIMESTAMP DEFAULT …, n INTEGER NOT NULL DEFAULT 7), with the partition key k.

@@ -17,7 +17,7 @@ use tonic::{Code, Status};
 use tracing::{debug, warn};
 
 use super::{ClusterView, Merge, StateLost, Stores, rollback};
-use crate::auth::Caller;
+use crate::caller::Caller;
 use crate::running::RunningQueries;
 
 /// Reports that wait to be merged. When this buffer is full, the stores' streams are not read.

@@ -9,7 +9,7 @@ use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde_json::{Map, Value, json};
 
 use crate::Format;
-use crate::auth::Role;
+use crate::caller::Role;
 use crate::problem::Code;
 
 /// Errors of every request with a body.
@@ -35,7 +35,6 @@ const OF_WRITES: &[Code] = &[
 /// Errors of changes to keys and queues.
 const OF_VALUES: &[Code] =
     &[Code::Busy, Code::NotReady, Code::NoLeader, Code::OutcomeUnknown, Code::DiskFull, Code::MemoryFull];
-/// Errors of queries.
 const OF_QUERIES: &[Code] = &[
     Code::BadStatement,
     Code::NotSupported,
@@ -56,7 +55,6 @@ type Describe = fn(&mut SchemaGenerator) -> Schema;
 /// Bodies by media type.
 type Bodies = Vec<(&'static str, Describe)>;
 
-/// The description of an operation.
 pub(in crate::api) struct Operation {
     summary: &'static str,
     role: Option<Role>,

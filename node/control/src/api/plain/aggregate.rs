@@ -183,7 +183,6 @@ fn of_tag(tag: &str) -> Result<String, Problem> {
     Ok(format!("json_extract_string(tags, '$.\"{tag}\"')"))
 }
 
-/// The SQL for an aggregate.
 fn aggregate(name: &str) -> Result<String, Problem> {
     let percentile = || {
         let percent: f64 = name.strip_prefix('p')?.parse().ok()?;

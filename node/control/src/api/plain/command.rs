@@ -9,7 +9,7 @@ use raftduck_wire::http::plain::{KeyCommand, KeyCommandKind, KeyResult};
 
 use super::super::openapi::Operation;
 use super::super::{Answered, App, bearer, body, json};
-use crate::auth::{Role, Target};
+use crate::caller::{Role, Target};
 use crate::keys::{self, KeyTransaction};
 use crate::problem::{Code, Problem};
 

@@ -9,10 +9,10 @@ use serde_json::value::RawValue;
 use super::super::internal_query::{Rows, require_complete, run_query};
 use super::super::openapi::Operation;
 use super::super::uri::{Names, query};
-use super::super::{Answered, App, bearer, body, json, meter, sender};
+use super::super::{Answered, App, body, json, sender};
 use super::aggregate::Query;
 use super::store::{METRICS, Row, Sent};
-use crate::auth::Role;
+use crate::caller::Role;
 use crate::problem::{Code, Problem};
 use crate::statement::RequestOrigin;
 
@@ -58,13 +58,10 @@ async fn write(
     request: Request,
     read: impl FnOnce(&[u8]) -> Result<Vec<Sample>, Problem>,
 ) -> Result<Vec<String>, Problem> {
-    let (role, meter) = (bearer(&request).role, meter(&request));
-    role.require(Role::Write)?;
-    let key = body::idempotency_key(request.headers())?;
-    let (body, reservation) = super::read(app, request).await?;
+    let sent = Sent::read(app, request).await?;
     let row = |Sample { metric_name: key, value, timestamp, tags: about }| Row { key, value, timestamp, about };
-    let rows: Vec<Row> = read(&body)?.into_iter().map(row).collect();
-    METRICS.write(app, &rows, Sent { key: key.as_deref(), body: &body, reservation: &reservation, meter }).await?;
+    let rows: Vec<Row> = read(&sent.body)?.into_iter().map(row).collect();
+    METRICS.write(app, &rows, &sent).await?;
     Ok(rows.into_iter().map(|row| row.key).collect())
 }
 

@@ -14,13 +14,14 @@ use serde_json::value::RawValue;
 
 use super::super::internal_query::{require_complete, run_query};
 use super::super::openapi::Operation;
-use super::super::{Answered, App, bearer, body, json, meter, sender};
+use super::super::{Answered, App, body, json, sender};
 use super::aggregate::Query;
 use super::store::{POINTS, Row, RowLocation, Sent};
-use super::{is_protobuf, read, wants_protobuf};
-use crate::auth::Role;
+use super::{is_protobuf, wants_protobuf};
+use crate::answer::Coverage;
+use crate::caller::Role;
 use crate::problem::{Code, Problem};
-use crate::statement::{Coverage, RequestOrigin};
+use crate::statement::RequestOrigin;
 
 /// Like [`raftduck_wire::http::plain::Point`], but the value keeps its digits.
 #[derive(Deserialize)]
@@ -33,15 +34,11 @@ struct Point {
 
 pub(super) async fn insert(State(app): State<App>, request: Request) -> Answered {
     const EXAMPLE: &str = r#"{"partition_key": "sensor-1", "value": 21.5}"#;
-    let (role, meter) = (bearer(&request).role, meter(&request));
-    role.require(Role::Write)?;
     let binary = body::media_type(request.headers()).as_deref().is_some_and(is_protobuf);
-    let key = body::idempotency_key(request.headers())?;
-    let (body, reservation) = read(&app, request).await?;
-    let point = if binary { point_of(body.clone())? } else { body::parsed(&body, EXAMPLE)? };
+    let sent = Sent::read(&app, request).await?;
+    let point = if binary { point_of(sent.body.clone())? } else { body::parsed(&sent.body, EXAMPLE)? };
     let row = Row { key: point.partition_key, value: point.value, timestamp: point.timestamp, about: point.metadata };
-    let sent = Sent { key: key.as_deref(), body: &body, reservation: &reservation, meter };
-    POINTS.write(&app, std::slice::from_ref(&row), sent).await?;
+    POINTS.write(&app, std::slice::from_ref(&row), &sent).await?;
     let RowLocation { partition, worker } = POINTS.place(&app, &row.key)?;
     Ok(if binary {
         protobuf(&InsertResponse { success: true, partition, worker })

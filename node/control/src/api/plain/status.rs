@@ -6,9 +6,9 @@ use raftduck_wire::http::plain::NodeStatus;
 
 use super::super::openapi::Operation;
 use super::super::{Answered, App, json};
-use crate::auth::Role;
+use crate::caller::Role;
 use crate::problem::{Code, Problem};
-use crate::status;
+use crate::view::status;
 
 pub(super) async fn status(State(app): State<App>) -> Answered {
     let view = app.control.view();

@@ -1,5 +1,6 @@
 //! The two tables behind the plain endpoints, and how rows are written to them.
 
+use axum::extract::Request;
 use bytes::Bytes;
 use jiff::Timestamp;
 use raftduck_model::hash::{KeyValue, body_digest, partition_of};
@@ -8,13 +9,13 @@ use serde::ser::SerializeMap;
 use serde::{Serialize, Serializer};
 use serde_json::value::RawValue;
 
-use super::super::body::Reservation;
-use super::super::{App, rows, tables};
+use super::super::rows::Upload;
+use super::super::{App, bearer, body, meter, tables};
 use crate::Format;
-use crate::catalog;
+use crate::caller::{Reservation, Role};
 use crate::meter::{Meter, Stage};
 use crate::problem::{Code, Problem};
-use crate::write::{self, Target, Write};
+use crate::write::Target;
 
 /// One of the two tables. Its columns are a key, `value`, `timestamp`, and a JSON object as text.
 pub(super) struct PlainTable {
@@ -37,14 +38,23 @@ pub(super) struct Row {
     pub(super) about: Option<Box<RawValue>>,
 }
 
-/// The rest of the request.
-pub(super) struct Sent<'a> {
+/// A request that writes rows, with its body.
+pub(super) struct Sent {
     /// The client's `Idempotency-Key`.
-    pub(super) key: Option<&'a str>,
-    pub(super) body: &'a [u8],
-    /// The memory for the body.
-    pub(super) reservation: &'a Reservation,
-    pub(super) meter: Meter,
+    key: Option<String>,
+    pub(super) body: Bytes,
+    reservation: Reservation,
+    meter: Meter,
+}
+
+impl Sent {
+    /// Reads a request, which requires the role `write`.
+    pub(super) async fn read(app: &App, request: Request) -> Result<Self, Problem> {
+        bearer(&request).role.require(Role::Write)?;
+        let (key, meter) = (body::idempotency_key(request.headers())?, meter(&request));
+        let (body, reservation) = super::read(app, request).await?;
+        Ok(Self { key, body, reservation, meter })
+    }
 }
 
 pub(super) struct RowLocation {
@@ -76,7 +86,7 @@ impl PlainTable {
     }
 
     /// Writes the rows, or none if one is invalid. Creates the table if it does not exist.
-    pub(super) async fn write(&self, app: &App, rows: &[Row], sent: Sent<'_>) -> Result<(), Problem> {
+    pub(super) async fn write(&self, app: &App, rows: &[Row], sent: &Sent) -> Result<(), Problem> {
         for row in rows {
             // The parser of rows would accept it as NULL.
             if row.value.get() == "null" {
@@ -86,23 +96,20 @@ impl PlainTable {
                 return Err(Problem::new(Code::BadValue, format!("{} is not an object", self.about)).column(self.about));
             }
         }
-        sent.meter.plan("rows");
-        sent.meter.enter(Stage::Parse);
-        let text = self.json(rows)?;
-        let deadline = app.control.deadline();
+        let Sent { key, body, reservation, meter } = sent;
+        meter.plan("rows");
+        meter.enter(Stage::Parse);
         // The digest is that of the client's body, because the rows of a repetition may have another time.
-        let digest = body_digest(sent.body);
-        let (reservation, format) = (sent.reservation, Format::Json);
-        let read = |splitter| rows::parse_and_split(app, deadline, format, text.clone(), reservation, splitter);
-        let write = || async {
-            let target = match app.control.view().meta.table(self.table) {
+        let (digest, body, deadline) = (body_digest(body), self.json(rows)?, app.control.deadline());
+        let target = || async {
+            Ok(match app.control.view().meta.table(self.table) {
                 Some(table) => Target::Table(table.clone().into()),
                 None => Target::New { name: self.table.to_owned(), columns: self.columns(), key: Some(0) },
-            };
-            let write = Write { target, key: sent.key, digest, meter: sent.meter.clone(), deadline };
-            write::write(&app.control, write, &read).await
+            })
         };
-        catalog::with_current_catalog(&app.control, deadline, false, rows::staleness, write).await.map(drop)
+        let (key, meter) = (key.as_deref(), meter.clone());
+        let upload = Upload { app, format: Format::Json, body, reservation, digest, key, meter, deadline };
+        upload.write(target).await.map(drop)
     }
 
     pub(super) fn place(&self, app: &App, key: &str) -> Result<RowLocation, Problem> {

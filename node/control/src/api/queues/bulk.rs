@@ -15,10 +15,10 @@ use super::super::uri::Names;
 use super::super::{Answered, App, bad, bearer, json};
 use super::statements::check_bounds;
 use super::{MAX_LEASED, call, of_queue, sent, unexpected};
-use crate::answer_memory::ExemptFromLimit;
-use crate::auth::Role;
+use crate::caller::{ExemptFromLimit, Role};
+use crate::jobs;
+use crate::jobs::statements::done_already;
 use crate::problem::Code;
-use crate::{jobs, statement_jobs};
 
 /// How many jobs of a request are completed at the same time. They share batches and proposals.
 const COMPLETED_AT_ONCE: usize = 128;
@@ -68,7 +68,7 @@ pub(in crate::api) async fn requeue(
     let (wanted, _reservation) = sent::<RequeueRequest>(&app, &mut request).await?;
     check_bounds(&bearer, &queue)?;
     if queue == STATEMENTS && wanted.state == JobState::Done {
-        return Err(statement_jobs::done_already());
+        return Err(done_already());
     }
     match call(&app, queue, Call::RequeueAll(wanted.state)).await? {
         Reply::Requeued(answer) => Ok(json(&answer)),

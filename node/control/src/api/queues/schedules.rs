@@ -9,7 +9,7 @@ use super::super::uri::Names;
 use super::super::{Answered, App, bad, bearer, json};
 use super::statements::{check, check_schedule};
 use super::{call, done, of_queue, sent};
-use crate::auth::Role;
+use crate::caller::Role;
 use crate::jobs;
 use crate::keys::KeyReader;
 use crate::problem::Code;

@@ -6,10 +6,10 @@ use raftduck_sql::{ParsedStatement, classify};
 use raftduck_wire::http::{NewJob, STATEMENTS};
 
 use super::super::{App, bad, tables};
-use crate::auth::{Bearer, TokenLimits};
+use crate::caller::{Bearer, TokenLimits};
+use crate::jobs::statements::{check_query, export_format, statement_of};
 use crate::problem::{Code, Problem};
 use crate::statement::StatementError;
-use crate::statement_jobs::{check_query, export_format, statement_of};
 
 pub(super) fn check(bearer: &Bearer, queue: &str, job: &NewJob) -> Result<(), Problem> {
     check_bounds(bearer, queue)?;
@@ -44,7 +44,7 @@ pub(super) async fn check_schedule(app: &App, queue: &str, job: &NewJob) -> Resu
         None => {}
     }
     match query {
-        Some(query) => check_query(app, &query).await,
+        Some(query) => check_query(&app.control, &app.statements, &query).await,
         None => Ok(()),
     }
 }
@@ -77,7 +77,7 @@ mod tests {
     use serde_json::value::RawValue;
 
     use super::*;
-    use crate::auth::{Caller, Role};
+    use crate::caller::{Caller, Role};
     use crate::testkit::{column, table};
 
     fn added(payload: &str) -> Result<(), Code> {

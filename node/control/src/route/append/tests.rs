@@ -190,7 +190,7 @@ async fn a_busy_store_is_waited_for_and_named_when_the_time_is_up() {
     let mut tries = 0..5;
     loop {
         // Otherwise the other parts would wait for this one.
-        cluster.router.refusals = Arc::default();
+        cluster.router.crowded = Arc::default();
         if cluster.append_within(1, SHORT).await.unwrap_err().failed == busy {
             break;
         }

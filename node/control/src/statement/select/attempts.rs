@@ -8,10 +8,8 @@ use tokio::time::Instant;
 
 use super::is_for_all;
 use crate::meter::Stage;
-use crate::statement::holdings::Holdings;
 use crate::statement::prepare::Query;
-use crate::statement::quarantine::QuarantineHandle;
-use crate::statement::remote::Refusal;
+use crate::statement::remote::{Holdings, QuarantineHandle, Refusal};
 use crate::statement::ship::Reduction;
 use crate::statement::{Execution, StatementError};
 use crate::view::ClusterView;

@@ -5,9 +5,8 @@ use futures::stream::{self, SelectAll, StreamExt, select_all};
 use raftduck_model::{PartitionId, StoreId, Table};
 use tokio::sync::OwnedSemaphorePermit;
 
-use crate::statement::answer::{Answer, Coverage, ResultError, ResultItem, ResultStream};
-use crate::statement::quarantine::QuarantineHandle;
-use crate::statement::remote::{self, Refusal, StoreQuery};
+use crate::answer::{Answer, Coverage, ResultError, ResultItem, ResultStream};
+use crate::statement::remote::{self, QuarantineHandle, Refusal, StoreQuery};
 use crate::statement::{Execution, StatementError};
 
 /// A query that stores run in full.

@@ -1,18 +1,15 @@
 use raftduck_sql::StorePartitions;
-use tokio::sync::watch;
 
 use super::attempts::may_be_at_fault;
 use super::*;
-use crate::control::Control;
-use crate::statement::testkit::{call, view};
-use crate::statement::{StatementBody, Statements};
-use crate::testkit::{store, stores};
+use crate::statement::Statements;
+use crate::statement::testkit::{call, request, view};
+use crate::testkit::{control_with, store};
 
 #[tokio::test]
 async fn several_stores_run_a_query_in_full_only_if_all_report_column_types() {
-    let control = Control::scripted(watch::channel(Arc::new(view(&[]))).1, stores());
-    let (statements, asked) = (Statements::default(), StatementBody::from_text(b"SELECT * FROM t").unwrap());
-    let asked = asked.check(call()).unwrap();
+    let control = control_with(view(&[]));
+    let (statements, asked) = (Statements::default(), request("SELECT * FROM t", call()));
     let work = Execution { statements: &statements, control: &control, asked: &asked };
     let holding =
         |number: u32| StorePartitions { store: store(number.into()), partitions: [PartitionId(number)].into() };

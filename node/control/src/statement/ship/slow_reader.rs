@@ -10,7 +10,7 @@ use raftduck_rows::batch::value_bytes;
 use tokio::time::{Instant, sleep};
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::statement::answer::{ResultError, ResultItem, ResultStream};
+use crate::answer::{ResultError, ResultItem, ResultStream};
 
 /// How long an answer may stay unread while another statement waits, as on stores. If several wait, this is
 /// [`TOTAL_WAIT`] divided by their largest number, but at least [`MIN_WAIT`]: each of them may stop reading too, and

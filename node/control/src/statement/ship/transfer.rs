@@ -15,13 +15,12 @@ use tokio::sync::Mutex;
 use tokio::time::timeout_at;
 use uuid::Uuid;
 
-use super::ShippedStatement;
 use super::answer_cache::Question;
 use super::states::States;
-use crate::statement::answer::ResultError;
+use super::{GIVEN_TABLES_LEVEL, ShippedStatement};
+use crate::answer::ResultError;
 use crate::statement::error::internal;
 use crate::statement::remote::{self, CachedAnswer, Frame, OpenAnswer, Refusal, StoreQuery};
-use crate::statement::select::GIVEN_TABLES_LEVEL;
 use crate::statement::{Execution, StatementError, hidden_columns, system_tables};
 
 /// The most bytes of tables that stores are given with one query, so that they fit into one message.

@@ -37,8 +37,8 @@ async fn a_request_has_to_pass_the_partition_that_refused_rows_last_before_it_wr
     assert_eq!(cluster.append(1).await, Ok(ALL));
 
     let (parts, now) = ([part(1, 1, 1), part(2, 1, 1)], Instant::now());
-    cluster.router.refusals.record(PartitionId(2), now);
-    assert_eq!([now, now + HOUR].map(|then| cluster.router.refusals.most_crowded(&parts, then)), [Some(1), None]);
+    cluster.router.crowded.record(PartitionId(2), now);
+    assert_eq!([now, now + HOUR].map(|then| cluster.router.crowded.most_crowded(&parts, then)), [Some(1), None]);
 }
 
 #[tokio::test]

@@ -14,7 +14,7 @@ use raftduck_sql::{Destination, Shipment, SplitContext, Tree, has_early_subqueri
 
 use super::super::{Reduction, reduce};
 use super::has_answers;
-use crate::statement::early::{EarlyQueries, texts};
+use crate::statement::select::early::{EarlyQueries, texts};
 
 /// With few keys, one of them has no rows.
 const STORES: usize = 3;

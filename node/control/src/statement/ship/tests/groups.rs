@@ -2,22 +2,19 @@
 //! without waiting for others.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use raftduck_engine::{Fault, ScratchError};
 use raftduck_model::{Table, TableId};
 use raftduck_sql::token::shape;
 use raftduck_sql::{Shipment, SplitContext};
-use tokio::sync::watch;
 
 use super::cluster::Cluster;
 use super::joins::{ROWS, assert_answered_by_stores, assert_tables_sent, catalog};
 use super::{Scratch, has_answers, reduce, reduction};
-use crate::control::Control;
 use crate::statement::prepare::PlanCheck;
-use crate::statement::testkit::{call, table, view};
-use crate::statement::{Execution, StatementBody, StatementError, Statements};
-use crate::testkit::stores;
+use crate::statement::testkit::{call, request, table, view};
+use crate::statement::{Execution, StatementError, Statements};
+use crate::testkit::control_with;
 
 /// There are too many customers to give them to every store, or the table is replicated. Orders are not colocated with
 /// them.
@@ -208,9 +205,8 @@ fn a_small_table_waits_for_another_only_if_a_third_one_needs_it() {
 
 #[tokio::test]
 async fn queries_for_stores_are_planned_once_per_shape() {
-    let (control, statements) =
-        (Control::scripted(watch::channel(Arc::new(view(&[]))).1, stores()), Statements::default());
-    let asked = StatementBody::from_text(b"SELECT k FROM t WHERE n > 3").unwrap().check(call()).unwrap();
+    let (control, statements) = (control_with(view(&[])), Statements::default());
+    let asked = request("SELECT k FROM t WHERE n > 3", call());
     let work = Execution { statements: &statements, control: &control, asked: &asked };
     let sent = |sql: &str| Shipment { query: Some(sql.to_owned()), ..Shipment::of(table(), vec![table()]) };
     let version = control.view().meta.catalog_version;

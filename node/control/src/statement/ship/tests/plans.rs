@@ -10,8 +10,8 @@ use raftduck_sql::{Plan, SplitContext, explain};
 
 use super::super::{Reduction, Scratch, reduce};
 use super::catalog_of;
-use crate::statement::early::EarlyQueries;
 use crate::statement::prepare::EarlyStep;
+use crate::statement::select::early::EarlyQueries;
 
 const TABLES: [(&str, &str); 8] = [
     ("region", "r_regionkey BIGINT, r_name VARCHAR, r_comment VARCHAR"),

@@ -1,0 +1,254 @@
+//! Authentication and authorisation: several bearer tokens, each with a role and limits.
+//!
+//! Each line of a tokens file has the form `token role`. The role is `read`, `write` or `admin`. Limits for the token
+//! may follow: `statements=4 time=30s memory=512MiB`, or the only keys and queues that it may use:
+//! `keys=users/ queues=emails`. There is no default role, because a partly written file would then give somebody more
+//! rights than before. Blank lines and lines that begin with `#` are ignored.
+//!
+//! The file is read again when it changes, so a token can be replaced without a restart: add the new token, change the
+//! clients, and remove the old one.
+
+mod bounds;
+mod scope;
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use axum::http::{HeaderMap, header};
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD as STANDARD;
+use raftduck_model::hash::body_digest;
+use raftduck_wire::follow::{self, follow};
+use subtle::ConstantTimeEq;
+use tokio::sync::watch;
+use tracing::{info, warn};
+
+use super::Caller;
+use crate::problem::{Code, Problem};
+
+pub use bounds::TokenLimits;
+use scope::Scope;
+pub use scope::Target;
+
+/// The rights of a token. Each role includes the rights of those before it.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum Role {
+    /// SELECT, and read access to tables, the cluster's state and metrics.
+    Read,
+    /// Write rows.
+    Write,
+    /// CREATE, DROP and ALTER.
+    Admin,
+}
+
+impl Role {
+    /// The role's name in tokens files.
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Read => "read",
+            Self::Write => "write",
+            Self::Admin => "admin",
+        }
+    }
+
+    /// Refuses a request with 403 if its role is lower than `needed`.
+    pub fn require(self, needed: Self) -> Result<(), Problem> {
+        if self >= needed {
+            return Ok(());
+        }
+        let detail = format!("this needs a token of the role {}, the one sent is of {}", needed.name(), self.name());
+        Err(Problem::new(Code::Forbidden, detail))
+    }
+}
+
+/// Why the tokens cannot be loaded. No message contains a token.
+#[derive(Debug, thiserror::Error)]
+pub enum TokensError {
+    #[error("the tokens file {file} cannot be read")]
+    Read {
+        file: String,
+        #[source]
+        source: std::io::Error,
+    },
+    #[error("line {line} of the tokens: {reason}")]
+    Line { line: usize, reason: &'static str },
+    /// There is no token at all, so no request could be authorised.
+    #[error("the tokens file has no token: write one `token role` per line")]
+    Empty,
+}
+
+/// The tokens that are valid now.
+#[derive(Clone)]
+pub struct Auth {
+    /// `None` if no tokens are configured, so that every client has all rights.
+    tokens: Arc<watch::Sender<Option<Tokens>>>,
+    fixed: Option<String>,
+    file: Option<PathBuf>,
+}
+
+type Tokens = Vec<(String, Bearer)>;
+
+/// The sender of an authenticated request, with its rights.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Bearer {
+    pub caller: Caller,
+    pub role: Role,
+    pub bounds: TokenLimits,
+    /// The only keys and queues that the bearer may use. `None` if it may use whatever its role allows.
+    pub scope: Option<Arc<Scope>>,
+}
+
+impl Bearer {
+    /// A bearer that only its role limits.
+    pub fn new(caller: Caller, role: Role) -> Self {
+        Self { caller, role, bounds: TokenLimits::default(), scope: None }
+    }
+
+    fn of(token: &str, role: Role) -> Self {
+        Self::new(Caller::Token(body_digest(token.as_bytes()).0), role)
+    }
+}
+
+impl Auth {
+    /// Loads an admin token, a file of tokens, or both. Without either, every client has all rights.
+    pub fn load(token: Option<&str>, file: Option<&Path>) -> Result<Self, TokensError> {
+        // Tokens from environment variables often end in a newline, which no header can contain.
+        let fixed = token.map(|token| token.trim().to_owned());
+        let mut tokens = None;
+        if let Some(file) = file {
+            let read = follow::read(file);
+            let text = read.map_err(|source| TokensError::Read { file: file.display().to_string(), source })?;
+            tokens = Some(parse(&text)?);
+        }
+        let auth = Self { tokens: Arc::new(watch::Sender::new(None)), fixed, file: file.map(Path::to_owned) };
+        auth.set(tokens);
+        Ok(auth)
+    }
+
+    fn set(&self, tokens: Option<Tokens>) {
+        let fixed = self.fixed.iter().map(|token| (token.clone(), Bearer::of(token, Role::Admin)));
+        self.tokens.send_replace(match (tokens, &self.fixed) {
+            (None, None) => None,
+            (tokens, _) => Some(tokens.into_iter().flatten().chain(fixed).collect()),
+        });
+    }
+
+    /// Whether every client has all rights, because no tokens are configured.
+    pub fn is_open(&self) -> bool {
+        self.tokens.borrow().is_none()
+    }
+
+    /// The sender of a request, or 401 if it has no valid token.
+    pub fn bearer(&self, headers: &HeaderMap) -> Result<Bearer, Problem> {
+        let tokens = self.tokens.borrow();
+        let Some(tokens) = tokens.as_ref() else {
+            return Ok(Bearer::new(Caller::Anonymous, Role::Admin));
+        };
+        let Some(sent) =
+            authorization(headers).and_then(|value| bearer(value).map(<[u8]>::to_vec).or_else(|| basic(value)))
+        else {
+            return Err(Problem::new(Code::Unauthorized, "the request carries no token")
+                .hint("send the header `Authorization: Bearer <token>`, or the token as the password"));
+        };
+        let mut found = None;
+        for (token, bearer) in tokens {
+            // All tokens are compared, each in constant time. The token that was passed to the process comes last and
+            // takes precedence.
+            if token.as_bytes().ct_eq(&sent).into() {
+                found = Some(bearer);
+            }
+        }
+        found.cloned().ok_or_else(|| Problem::new(Code::Unauthorized, "the token is not known, or no longer"))
+    }
+
+    /// Waits until the bearer's token is removed, or limited to other keys and queues. This ends responses that would
+    /// otherwise continue for ever.
+    pub async fn until_removed(self, bearer: Bearer) {
+        let is_same = |now: &Bearer| now.caller == bearer.caller && now.scope == bearer.scope;
+        let is_removed =
+            |tokens: &Option<Tokens>| tokens.as_ref().is_some_and(|tokens| !tokens.iter().any(|(_, now)| is_same(now)));
+        // This cannot fail: `self` owns the sender.
+        let _ = self.tokens.subscribe().wait_for(is_removed).await;
+    }
+
+    /// Reads the file again whenever it changes. If the new file is invalid, the tokens stay as they are.
+    pub async fn follow(self) {
+        let Some(file) = self.file.clone() else { return };
+        let mut first = true;
+        follow(file, |text| {
+            self.take(text, first);
+            first = false;
+        })
+        .await;
+    }
+
+    fn take(&self, text: Result<&str, &str>, first: bool) {
+        match text.map_err(str::to_owned).and_then(|text| parse(text).map_err(|error| error.to_string())) {
+            Ok(tokens) => {
+                if !first {
+                    info!(tokens = tokens.len(), "the tokens file changed");
+                }
+                self.set(Some(tokens));
+            }
+            Err(error) => warn!(%error, "the tokens file cannot be used: the tokens stay as they were"),
+        }
+    }
+}
+
+/// Whether a browser may have sent the credentials by itself, at the request of any web page: browsers remember
+/// passwords, but not bearer tokens.
+pub fn has_ambient_credentials(headers: &HeaderMap) -> bool {
+    authorization(headers).is_some_and(|value| of_scheme(value, b"basic ").is_some())
+}
+
+fn authorization(headers: &HeaderMap) -> Option<&[u8]> {
+    headers.get(header::AUTHORIZATION).map(|value| value.as_bytes())
+}
+
+fn bearer(value: &[u8]) -> Option<&[u8]> {
+    of_scheme(value, b"bearer ").filter(|token| !token.is_empty())
+}
+
+/// The token of clients that only support names and passwords (RFC 7617): the password, or the name if the password is
+/// empty.
+fn basic(value: &[u8]) -> Option<Vec<u8>> {
+    let sent = STANDARD.decode(of_scheme(value, b"basic ")?).ok()?;
+    let colon = sent.iter().position(|byte| *byte == b':')?;
+    let (name, password) = (sent.get(..colon)?, sent.get(colon + 1..)?);
+    let token = if password.is_empty() { name } else { password };
+    (!token.is_empty()).then(|| token.to_vec())
+}
+
+/// The value after the scheme's name, which is case-insensitive (RFC 9110, 11.1).
+fn of_scheme<'a>(value: &'a [u8], scheme: &[u8]) -> Option<&'a [u8]> {
+    let (found, rest) = value.split_at_checked(scheme.len())?;
+    found.eq_ignore_ascii_case(scheme).then(|| rest.trim_ascii())
+}
+
+fn parse(text: &str) -> Result<Tokens, TokensError> {
+    let mut tokens = Tokens::new();
+    for (line, text) in (1..).zip(text.lines()) {
+        let mut words = text.split_whitespace();
+        let Some(token) = words.next().filter(|word| !word.starts_with('#')) else { continue };
+        let (word, roles) = (words.next(), [Role::Read, Role::Write, Role::Admin]);
+        let reason = "write `token role`, the role being read, write or admin";
+        let role = roles.into_iter().find(|role| word == Some(role.name()));
+        let role = role.ok_or(TokensError::Line { line, reason })?;
+        let reason = "behind the role may stand `statements=4`, `time=30s` and `memory=512MiB`, each once, of memory \
+                      64MiB or more, and `keys=…` and `queues=…`";
+        let (names, limits): (Vec<_>, Vec<_>) = words.partition(|word| Scope::is_part(word));
+        let bounds = TokenLimits::parse(limits.into_iter()).ok_or(TokensError::Line { line, reason })?;
+        let reason = "keys and queues are named as in `keys=users/,config queues=emails`; a `*` may only stand at the \
+                      end of a name, and the queue raftduck.sql cannot be named, since its statements use tables";
+        let parse = || Scope::parse(&names).map(Arc::new).ok_or(TokensError::Line { line, reason });
+        let scope = (!names.is_empty()).then(parse).transpose()?;
+        if tokens.iter().any(|(known, _)| known == token) {
+            return Err(TokensError::Line { line, reason: "this token is already on a line above" });
+        }
+        tokens.push((token.to_owned(), Bearer { bounds, scope, ..Bearer::of(token, role) }));
+    }
+    if tokens.is_empty() { Err(TokensError::Empty) } else { Ok(tokens) }
+}
+
+#[cfg(test)]
+mod tests;

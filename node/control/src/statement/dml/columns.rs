@@ -1,0 +1,65 @@
+//! From the values that a statement inserts to the columns of its table.
+
+use arrow::array::{Array, RecordBatch};
+use raftduck_engine::cast_sql;
+use raftduck_model::ident::quote;
+use raftduck_model::{Column, Table};
+use raftduck_rows::arrow_schema;
+
+use crate::ingest;
+use crate::statement::StatementError;
+use crate::statement::error::internal;
+
+/// The position of the table column for each value of a row.
+pub(super) fn positions(table: &Table, named: Option<&[String]>) -> Result<Vec<usize>, StatementError> {
+    let Some(named) = named else { return Ok((0..table.columns.len()).collect()) };
+    let mut positions = Vec::with_capacity(named.len());
+    for name in named {
+        let unknown = || StatementError::NoSuchColumn { table: table.name.clone(), column: name.clone() };
+        let (position, column) = table.column(name).ok_or_else(unknown)?;
+        if positions.contains(&position) {
+            return Err(StatementError::statement(format!("column {:?} is named twice", column.name)));
+        }
+        positions.push(position);
+    }
+    Ok(positions)
+}
+
+/// The SQL before and after the rows that makes them the table's columns, in its order. DuckDB casts the values, and
+/// columns that are not named get their defaults.
+pub(super) fn casts_around(table: &Table, positions: &[usize]) -> (String, String) {
+    let given = |position: usize| positions.iter().position(|named| *named == position);
+    let column = |(position, column): (usize, &Column)| {
+        let value = match (given(position), &column.default) {
+            (Some(value), _) => format!("c{value}"),
+            (None, Some(default)) => format!("({default}\n)"),
+            (None, None) => "NULL".to_owned(),
+        };
+        format!("{} AS {}", cast_sql(&value, &column.kind), quote(&column.name))
+    };
+    let columns: Vec<String> = table.columns.iter().enumerate().map(column).collect();
+    let names: Vec<String> = (0..positions.len()).map(|value| format!("c{value}")).collect();
+    (format!("SELECT {} FROM (", columns.join(", ")), format!("\n) AS v({})", names.join(", ")))
+}
+
+/// Converts the rows to the format in which the table's rows are written.
+pub(super) fn conform(rows: &RecordBatch, table: &Table) -> Result<RecordBatch, StatementError> {
+    let mut arrays = Vec::with_capacity(table.columns.len());
+    for (column, array) in table.columns.iter().zip(rows.columns()) {
+        let wrong = |detail: String, row| StatementError::Value { detail, row, column: Some(column.name.clone()) };
+        if !column.nullable && array.null_count() > 0 {
+            let row = (0..array.len()).find(|row| array.is_null(*row)).map_or(1, |row| row as u64 + 1);
+            let detail = format!("row {row}, column {:?}: NULL, but the column is NOT NULL", column.name);
+            return Err(wrong(detail, Some(row)));
+        }
+        let array = arrow_schema::conform(array, &column.kind);
+        arrays.push(array.map_err(|error| wrong(format!("column {:?}: {error}", column.name), None))?);
+    }
+    let rows = RecordBatch::try_new(arrow_schema::of_table(table), arrays).map_err(internal)?;
+    ingest::check(&rows, table).map_err(|error| StatementError::Value {
+        detail: error.to_string(),
+        row: Some(error.row),
+        column: Some(error.column.clone()),
+    })?;
+    Ok(rows)
+}

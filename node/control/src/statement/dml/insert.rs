@@ -1,0 +1,245 @@
+//! INSERT INTO … VALUES: the gateway evaluates the rows once, and then writes them like any others.
+//!
+//! If a client repeats a statement under its `Idempotency-Key`, the partitions that have the rows recognise the key.
+//! But if `now()` or `random()` is in the partition key, each attempt would send the rows to other partitions, and they
+//! would be written twice. So with a client's key, such rows are written like those of a query
+//! ([`super::insert_select`]). Without a key, only the gateway repeats the write, with the rows that it has evaluated.
+//! It then gives the client no key for repeating the statement.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use arrow::array::RecordBatch;
+use raftduck_engine::Scratch;
+use raftduck_model::hash::BodyHasher;
+use raftduck_model::meta::Meta;
+use raftduck_model::{BodyDigest, Table};
+use raftduck_sql::{Insert, Params, StatementInfo, Tree, bind};
+use raftduck_wire::http::RowsAnswer;
+use serde_json::Value;
+
+use super::columns::{casts_around, conform, positions};
+use super::idempotency::IdempotencyRecord;
+use super::insert_select;
+use crate::route::Chunk;
+use crate::statement::prepare::{checked, clock};
+use crate::statement::{Execution, StatementError};
+use crate::write::{self, Splitter, Target, Write, WriteError};
+
+mod cells;
+
+enum NotWritten {
+    /// The partition keys change with each attempt, so the client's key cannot identify the rows.
+    Volatile(Arc<Table>, RecordBatch),
+    Failed(StatementError),
+}
+
+impl From<StatementError> for NotWritten {
+    fn from(error: StatementError) -> Self {
+        Self::Failed(error)
+    }
+}
+
+impl From<WriteError> for NotWritten {
+    fn from(error: WriteError) -> Self {
+        Self::Failed(error.into())
+    }
+}
+
+pub(in crate::statement) async fn insert(work: Execution<'_>, head: Insert) -> Result<RowsAnswer, StatementError> {
+    let Execution { control, asked, .. } = work;
+    let meta = control.view().meta.clone();
+    let partitions = meta.partition_count().ok_or(StatementError::NotReady)?;
+    let table = meta.table(&head.table).cloned();
+    let table = table.ok_or_else(|| StatementError::NoSuchTable { name: head.table.clone(), offset: None })?;
+    if asked.call.cut_short {
+        IdempotencyRecord::new(work, &table, partitions).check_not_forgotten().await?;
+    }
+    let write = Write {
+        target: Target::Table(Arc::new(table)),
+        key: asked.call.key.as_deref(),
+        digest: digest(&asked.sql, &asked.params_text),
+        meter: asked.call.meter.clone(),
+        deadline: asked.deadline,
+    };
+    let head = Arc::new(head);
+    let has_volatile_key = Arc::new(AtomicBool::new(false));
+    let read = |splitter: Splitter| {
+        let (head, meta, params) = (head.clone(), meta.clone(), asked.params.clone());
+        let has_volatile_key = has_volatile_key.clone();
+        let keyed = asked.call.key.is_some();
+        let split = move |scratch: &Scratch| -> Result<Vec<Chunk>, NotWritten> {
+            let table = &splitter.table;
+            let positions = positions(table, head.columns.as_deref())?;
+            let values = Values { sql: &head.rows, table, positions: &positions, has_volatile_key: &has_volatile_key };
+            let rows = values.evaluate(scratch, &meta, &params)?;
+            if keyed && has_volatile_key.load(Ordering::Relaxed) {
+                return Err(NotWritten::Volatile(table.clone(), rows));
+            }
+            Ok(splitter.split(&rows).map_err(StatementError::from)?)
+        };
+        async move { work.scratch(split).await.map_err(StatementError::from)? }
+    };
+    let answer = match write::write(control, write, read).await {
+        Ok(answer) => answer,
+        Err(NotWritten::Volatile(table, rows)) => {
+            let insert = insert_select::InsertSelect { work, query: &head.rows };
+            insert.check_key()?;
+            insert.write(table, &[], Some(rows)).await?
+        }
+        Err(NotWritten::Failed(error)) if has_volatile_key.load(Ordering::Relaxed) => return Err(error.without_key()),
+        Err(NotWritten::Failed(error)) => return Err(error),
+    };
+    asked.record_plan(control, "insert");
+    Ok(answer)
+}
+
+/// A digest that distinguishes the requests under one key. Partitions remember the digests of older gateways, which put
+/// no separator between a statement and its parameters. So there is still none, except after a statement without
+/// parameters that ends like one with parameters. No others can be confused, because no JSON text ends with another
+/// complete one.
+fn digest(sql: &str, params: &str) -> BodyDigest {
+    let mut digest = BodyHasher::new();
+    digest.update(sql.as_bytes());
+    digest.update(params.as_bytes());
+    if params.is_empty() && sql.ends_with([']', '}']) {
+        digest.update(&[0]);
+    }
+    digest.finish()
+}
+
+struct Values<'a> {
+    sql: &'a str,
+    table: &'a Table,
+    positions: &'a [usize],
+    /// Set if the partition key has another value at each attempt.
+    has_volatile_key: &'a AtomicBool,
+}
+
+impl Values<'_> {
+    fn evaluate(&self, scratch: &Scratch, meta: &Meta, params: &Params) -> Result<RecordBatch, StatementError> {
+        let sql = self.bound(scratch, meta, params)?;
+        let (before, after) = casts_around(self.table, self.positions);
+        let rows = scratch.evaluate_values(&format!("{before}{sql}{after}"))?;
+        conform(&rows, self.table)
+    }
+
+    /// Replaces parameters and the current time by constants, and adds casts where a column's common type would change
+    /// values. The tree is freed before the rows are evaluated, because it takes many times the memory of its text.
+    fn bound(&self, scratch: &Scratch, meta: &Meta, params: &Params) -> Result<String, StatementError> {
+        let json = scratch.parse(self.sql)?;
+        let defaults = cells::with_defaults(scratch, &json, self.table, self.positions)?;
+        let (mut tree, facts) = checked(defaults.as_ref().unwrap_or(&json), meta)?;
+        permitted(&facts)?;
+        self.check_rows(&tree)?;
+        // Compared as text, because a second tree would take as much memory again.
+        let written = defaults.is_none().then(|| tree.to_json());
+        bind(&mut tree, &facts, clock(), params)?;
+        cells::cast_each(scratch, &mut tree, self.table, self.positions)?;
+        let bound = tree.to_json();
+        let is_written = written.as_ref() == Some(&bound);
+        Ok(if is_written { self.sql.to_owned() } else { scratch.unparse(&bound)? })
+    }
+
+    /// Checks that each row has a value for each column, and notes whether the partition key changes with each attempt.
+    fn check_rows(&self, tree: &Tree) -> Result<(), StatementError> {
+        let key = self.positions.iter().position(|position| Some(*position) == self.table.key);
+        for (row, number) in tree.rows().iter().zip(1..) {
+            let cells = row.as_array().map(Vec::as_slice).unwrap_or_default();
+            if cells.len() != self.positions.len() {
+                return Err(StatementError::Value {
+                    detail: format!("row {number} has {} values for {} columns", cells.len(), self.positions.len()),
+                    row: Some(number),
+                    column: None,
+                });
+            }
+            if key.and_then(|key| cells.get(key)).is_some_and(is_volatile) {
+                self.has_volatile_key.store(true, Ordering::Relaxed);
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Refuses VALUES that the gateway cannot evaluate itself: they may read no tables, and call no function of unbounded
+/// cost.
+fn permitted(facts: &StatementInfo) -> Result<(), StatementError> {
+    if !facts.tables.is_empty() {
+        let what = "a query over tables inside VALUES is not supported";
+        return Err(StatementError::refused(what, "read with SELECT and send the rows back"));
+    }
+    if let Some(reason) = &facts.process {
+        let what = format!("these VALUES are not supported, because {reason}");
+        return Err(StatementError::refused(what, "send the values themselves"));
+    }
+    Ok(())
+}
+
+fn is_volatile(node: &Value) -> bool {
+    #[rustfmt::skip]
+    const VOLATILE: [&str; 20] = [
+        "now", "random", "uuid", "gen_random_uuid", "uuidv4", "uuidv7", "today", "current_date", "current_timestamp",
+        "current_time", "get_current_timestamp", "get_current_time", "transaction_timestamp", "localtimestamp",
+        "localtime", "current_localtimestamp", "current_localtime", "age", "ago", "nextval",
+    ];
+    match node {
+        Value::Array(items) => items.iter().any(is_volatile),
+        Value::Object(fields) => {
+            let column = match node["column_names"].as_array().map(Vec::as_slice) {
+                Some([name]) => name.as_str(),
+                _ => None,
+            };
+            let name = node["function_name"].as_str().or(column).unwrap_or_default();
+            VOLATILE.iter().any(|word| name.eq_ignore_ascii_case(word)) || fields.values().any(is_volatile)
+        }
+        _ => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use raftduck_model::ColumnType;
+    use raftduck_model::hash::body_digest;
+    use raftduck_model::meta::LEVEL;
+
+    use super::*;
+    use crate::route::testkit::cluster;
+    use crate::statement::testkit::{call, request};
+    use crate::statement::{RequestContext, StatementOutcome, Statements, run};
+    use crate::testkit::{column, table};
+
+    /// Many clients put a key on every statement that writes.
+    #[tokio::test]
+    async fn rows_with_a_volatile_partition_key_are_written_once_under_a_clients_key() {
+        let cluster = cluster().await;
+        cluster.tell(&table(vec![column("k", ColumnType::Varchar), column("v", ColumnType::BigInt)]));
+        cluster.publish.send_modify(|view| Arc::make_mut(&mut Arc::make_mut(view).meta).level = LEVEL);
+        let (control, statements) = (cluster.control(), Statements::default());
+        for values in ["(uuid(), 1), (uuid(), 2)", "(now(), 1), (now(), 2)"] {
+            let sql = format!("INSERT INTO t (k, v) VALUES {values}");
+            let before = cluster.truth.lock().rows();
+            for repeated in [false, true] {
+                let call = RequestContext { key: Some(values.to_owned()), ..call() };
+                let asked = request(&sql, call);
+                let written = run(&control, &statements, &asked).await.unwrap();
+                assert!(
+                    matches!(written, StatementOutcome::Written(done) if done.rows == 2 && done.duplicate == repeated)
+                );
+            }
+            assert_eq!(cluster.truth.lock().rows(), before + 2);
+        }
+    }
+
+    #[test]
+    fn parameters_are_not_confused_with_the_end_of_a_statement() {
+        assert_ne!(digest("INSERT INTO t VALUES ($1) --", "[1]"), digest("INSERT INTO t VALUES ($1) --[1]", ""));
+    }
+
+    /// Partitions remember the digests, also across an upgrade.
+    #[test]
+    fn digests_are_the_same_as_in_older_releases() {
+        let one = body_digest(b"INSERT INTO t VALUES ($1)[1]");
+        assert_eq!(digest("INSERT INTO t VALUES ($1)", "[1]"), one);
+        assert_eq!(digest("INSERT INTO t VALUES (1)", ""), body_digest(b"INSERT INTO t VALUES (1)"));
+    }
+}

@@ -1,0 +1,44 @@
+//! Builds SQL from generated text and parts of the user's statement, and maps offsets back to that statement.
+
+use std::ops::Range;
+
+#[derive(Default)]
+pub(in crate::statement) struct SplicedSql {
+    pub text: String,
+    /// For each part of the user's statement, its offset in `text` and its range in the statement.
+    parts: Vec<(usize, Range<usize>)>,
+}
+
+impl SplicedSql {
+    /// Appends generated text.
+    pub fn push(&mut self, sql: &str) -> &mut Self {
+        self.text.push_str(sql);
+        self
+    }
+
+    /// Appends a part of the user's statement.
+    pub fn push_user(&mut self, statement: &str, part: &Range<usize>) -> &mut Self {
+        self.parts.push((self.text.len(), part.clone()));
+        self.push(statement.get(part.clone()).unwrap_or_default())
+    }
+
+    /// The offset in the user's statement for an offset in `text`; none if that text was generated.
+    pub fn user_offset(&self, offset: usize) -> Option<usize> {
+        let (from, part) = self.parts.iter().rfind(|(from, _)| *from <= offset)?;
+        Some(part.start + (offset - from)).filter(|place| *place <= part.end)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_text_of_the_user_has_an_offset() {
+        let statement = "UPDATE t SET a = b WHERE c";
+        let mut spliced = SplicedSql::default();
+        spliced.push("SELECT ").push_user(statement, &(17..18)).push(" FROM t WHERE ").push_user(statement, &(25..26));
+        assert_eq!(spliced.text, "SELECT b FROM t WHERE c");
+        assert_eq!([0, 7, 12, 22].map(|offset| spliced.user_offset(offset)), [None, Some(17), None, Some(25)]);
+    }
+}
