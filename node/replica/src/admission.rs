@@ -12,14 +12,20 @@ use raftduck_consensus::machine::ApplyWaiter;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, timeout_at};
 
-use crate::member::{KIB, SMALL_BYTES, permits};
 use crate::rows::PartitionRows;
+use crate::space::SMALL_BYTES;
 
+pub(crate) const KIB: usize = 1024;
 /// A store's reserve for writes of up to [`SMALL_BYTES`].
 const RESERVE_BYTES: usize = 8 << 20;
 /// A partition may take this fraction of its store's limits: a half. If its followers are slow or its log cannot be
 /// applied, the other partitions still get their writes.
 const PARTITION_FRACTION: usize = 2;
+
+/// How many permits of a budget, which counts KiB, `bytes` need.
+pub(crate) fn permits(bytes: usize) -> u32 {
+    u32::try_from(bytes.div_ceil(KIB).max(1)).unwrap_or(u32::MAX)
+}
 
 /// A limit, and a reserve beyond it for small writes. So a client that loads many rows delays no locks, jobs and single
 /// rows of others.

@@ -16,8 +16,8 @@ use raftduck_wire::proto::store::refused::Code;
 use raftduck_wire::proto::store::{Refused, RowsPart};
 use tokio::time::{Instant, timeout_at};
 
-use crate::member::may_propose;
 use crate::rows::{InvalidRows, RowStore, TableError};
+use crate::space::may_propose;
 
 /// How long a client should wait before it retries, if this store is overloaded or full.
 pub const RETRY_AFTER_MS: u32 = 250;

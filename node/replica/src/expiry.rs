@@ -18,7 +18,8 @@ use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 use self::time_points::TimePoints;
-use crate::leadership::{LeaderContext, LogClock};
+use crate::leadership::clock::LogClock;
+use crate::leadership::context::LeaderContext;
 use crate::rows::{Decision, PartitionRows, read_all, value_of};
 
 mod time_points;

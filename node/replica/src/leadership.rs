@@ -9,74 +9,31 @@
 //! [`Leadership::caught_up`].
 
 mod backlog;
-mod clock;
+pub mod clock;
+pub mod context;
 mod in_flight;
 mod proposer;
-mod stall;
+pub mod stall;
 mod write;
 
 use std::sync::Arc;
 
-use raftduck_consensus::{Group, Proposal};
-use raftduck_model::{Command, CommandBody, KeyDigest, LogIndex};
-use raftduck_wire::http::Space;
-use tokio::sync::{Semaphore, mpsc, oneshot};
-use tokio::time::Instant;
+use raftduck_consensus::Proposal;
+use raftduck_model::{CommandBody, KeyDigest, LogIndex};
+use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 pub use self::backlog::Backlog;
-pub use self::clock::LogClock;
-pub use self::stall::Stall;
 pub use self::write::{KnownKey, LeadershipEnded, Write, WriteOutcome};
 
+use self::context::LeaderContext;
 use self::proposer::Proposer;
 use self::write::Lookup;
-use crate::directory::MetaView;
 use crate::expiry;
-use crate::follower_memory::FollowerMemory;
-use crate::member::{Member, SpaceNow, space_for};
 use crate::queues::{QueueCall, QueueManager};
-use crate::rows::PartitionRows;
 
 /// The capacity of each queue of requests. Their bytes are limited, since each request is already admitted.
 const QUEUE_CAPACITY: usize = 4096;
-
-/// What all tasks of a leadership need.
-#[derive(Clone)]
-pub struct LeaderContext {
-    pub group: Group,
-    pub term: u64,
-    pub rows: Arc<dyn PartitionRows>,
-    pub clock: LogClock,
-    pub wall_clock: fn() -> u64,
-    pub meta: MetaView,
-    pub space: SpaceNow,
-    pub follower_memory: FollowerMemory,
-    /// See [`Member::reply_budget`].
-    pub reply_budget: Arc<Semaphore>,
-}
-
-impl LeaderContext {
-    /// Proposes a command, in this term only.
-    pub fn propose(&self, body: CommandBody) -> Proposal {
-        let command = Command { time: self.clock.at(Instant::now()), body };
-        self.group.propose_in(self.term, |entry| command.encode_to(entry))
-    }
-
-    /// How full the fullest volume is that the next entry needs.
-    pub fn space(&self) -> Space {
-        space_for(&self.group, &self.space)
-    }
-
-    /// Bytes of memory that are left for keys and jobs on every store that has this partition, as far as the stores
-    /// have reported.
-    pub fn value_room(&self) -> usize {
-        let status = self.group.status();
-        let followers = status.borrow().followers.iter().map(|follower| follower.replica.store).collect::<Vec<_>>();
-        let room = self.rows.value_room();
-        self.follower_memory.least(followers).map_or(room, |least| least.min(room))
-    }
-}
 
 /// A handle to a running leadership, which ends when the last handle is dropped.
 #[derive(Clone)]
@@ -95,19 +52,14 @@ struct Inner {
 }
 
 impl Leadership {
-    /// Accepts writes for `group`, which this replica leads in `term`, until the last handle is dropped. It proposes
-    /// nothing in another term, even if a handle still exists. `backlog` has the entries that were committed before.
-    pub fn start(group: Group, term: u64, rows: Arc<dyn PartitionRows>, backlog: Backlog, member: &Member) -> Self {
-        let (wall_clock, meta, space) = (member.config.wall_clock, member.meta.clone(), member.space_now.clone());
-        let (follower_memory, reply_budget) = (member.follower_memory.clone(), member.reply_budget.clone());
+    /// Accepts writes for the group and in the term of `context`, until the last handle is dropped. It proposes nothing
+    /// in another term, even if a handle still exists. `backlog` has the entries that were committed before.
+    pub fn start(context: LeaderContext, backlog: Backlog) -> Self {
         let (writes, queue) = mpsc::channel(QUEUE_CAPACITY);
         let (lookups, asked) = mpsc::channel(QUEUE_CAPACITY);
         let (queue_calls, calls) = mpsc::channel(QUEUE_CAPACITY);
-        let clock = LogClock::start(rows.time().max(backlog.time), wall_clock());
         let ended = CancellationToken::new();
         let upto = backlog.upto;
-        let context =
-            LeaderContext { group, term, rows, clock, wall_clock, meta, space, follower_memory, reply_budget };
         let inner = Inner {
             writes,
             lookups,

@@ -28,14 +28,14 @@ pub mod meta;
 mod queues;
 mod quorum;
 mod read_index;
-mod read_index_round;
+mod readiness;
 mod reconfigure;
 mod records;
 mod replica_registry;
 mod replicas;
 mod rows;
-mod shared_rounds;
 mod shared_run;
+mod space;
 mod speculation;
 mod tasks;
 #[cfg(test)]

@@ -4,20 +4,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::RwLock;
-use raftduck_consensus::{Group, Role, Status, Stopped, TransferError};
+use raftduck_consensus::{Group, Role, Stopped, TransferError};
 use raftduck_model::meta::Replica;
 use raftduck_model::{GroupId, LogIndex, ReplicaId, StoreId};
-use tokio::sync::watch;
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 
 use crate::admission::Budget;
-use crate::leadership::{Backlog, Leadership};
-use crate::member::Member;
-use crate::read_index::catch_up_meta;
+use crate::leadership::Leadership;
 use crate::rows::PartitionRows;
-
-/// The wait before a new leader tries again to confirm its term.
-const RETRY: Duration = Duration::from_millis(50);
 
 /// How long to wait for a replica to become leader when it is asked to.
 const HAND_OVER: Duration = Duration::from_secs(1);
@@ -39,48 +33,29 @@ pub struct LocalReplica {
     /// None for the meta group.
     pub(crate) rows: Option<Arc<dyn PartitionRows>>,
     /// The last entry that was known to be committed when the replica was opened.
-    known: Option<LogIndex>,
+    pub(crate) known: Option<LogIndex>,
     ready: Arc<RwLock<Option<Ready>>>,
     /// Its part of [`Config::max_unapplied_bytes`](crate::Config::max_unapplied_bytes).
     pub(crate) unapplied_budget: Arc<Budget>,
 }
 
 /// State of a ready leader: see [`LocalReplica::is_ready`].
-struct Ready {
-    term: u64,
+pub(crate) struct Ready {
+    pub term: u64,
     /// None for the meta group, which has no rows.
-    leadership: Option<Leadership>,
+    pub leadership: Option<Leadership>,
 }
 
 impl LocalReplica {
-    /// Starts a task that follows the group's status. It keeps a [`Leadership`] for as long as this replica is a ready
-    /// leader: see [`Self::is_ready`].
-    pub(crate) fn start(
+    /// A replica that is not ready. [`crate::readiness`] makes it so when it leads.
+    pub(crate) fn new(
         group: Group,
         replica: Replica,
         rows: Option<Arc<dyn PartitionRows>>,
         known: Option<LogIndex>,
-        member: Arc<Member>,
+        unapplied_budget: Budget,
     ) -> Self {
-        let unapplied_budget = Arc::new(member.unapplied_budget.for_partition());
-        let local = Self { group, replica, rows, known, ready: Arc::default(), unapplied_budget };
-        let follower = local.clone();
-        tokio::spawn(async move {
-            let mut status = follower.group.status();
-            let caught_up = async {
-                if status.wait_for(|status| status.applied >= known).await.is_ok() {
-                    member.groups_changed.send_replace(());
-                }
-                std::future::pending().await
-            };
-            tokio::select! {
-                () = follower.follow(&member) => {}
-                () = caught_up => {}
-                () = member.stop.cancelled() => {}
-            }
-            *follower.ready.write() = None;
-        });
-        local
+        Self { group, replica, rows, known, ready: Arc::default(), unapplied_budget: Arc::new(unapplied_budget) }
     }
 
     pub fn id(&self) -> GroupId {
@@ -102,6 +77,10 @@ impl LocalReplica {
     /// Whether this replica leads, knows everything that was committed before its term, and has the newest catalog.
     pub fn is_ready(&self) -> bool {
         self.ready_term().is_some()
+    }
+
+    pub(crate) fn set_ready(&self, ready: Option<Ready>) {
+        *self.ready.write() = ready;
     }
 
     /// The term in which this replica is a ready leader.
@@ -141,84 +120,4 @@ impl LocalReplica {
             Err(_) => Err(HandOverError::NotTaken(to)),
         }
     }
-
-    async fn follow(&self, member: &Member) {
-        let mut status = self.group.status();
-        let mut last = None;
-        let set = |ready| {
-            *self.ready.write() = ready;
-            member.groups_changed.send_replace(());
-        };
-        loop {
-            let (role, term, leader, halted) = {
-                let seen = status.borrow_and_update();
-                (seen.role, seen.term, seen.leader, seen.halted.is_some())
-            };
-            if last.replace((role, term, leader, halted)) != Some((role, term, leader, halted)) {
-                member.groups_changed.send_replace(());
-            }
-            let leads = (role == Role::Leader).then_some(term);
-            let ready = self.ready_term();
-            if ready.is_some() && ready != leads {
-                set(None);
-            }
-            if leads.is_some() && ready != leads {
-                tokio::select! {
-                    // Boxed, so that the task does not keep space for this future the rest of the time.
-                    prepared = Box::pin(self.prepare(term, member)) => {
-                        match prepared {
-                            Some(ready) => set(Some(ready)),
-                            None => tokio::time::sleep(RETRY).await,
-                        }
-                        continue;
-                    },
-                    over = ended(&mut status, role, term) => if over { continue } else { return },
-                }
-            }
-            if halted || status.changed().await.is_err() {
-                return;
-            }
-        }
-    }
-
-    /// Waits until this leader knows everything that was committed before its term, and this store has the newest
-    /// catalog. None if that did not succeed yet.
-    async fn prepare(&self, term: u64, member: &Member) -> Option<Ready> {
-        let began = Instant::now();
-        let confirmed = async {
-            match self.group.read_index().await {
-                Ok(at) => (at.term == term).then_some(LogIndex(at.index)),
-                Err(error) => {
-                    tracing::debug!(group = %self.id(), %error, "a new leader could not confirm its term yet");
-                    None
-                }
-            }
-        };
-        // A partition's leader uses the catalog to check rows and statements, and the partition map to change its
-        // members. The previous leader may have used newer versions than this store knows.
-        let informed = async { self.id() == GroupId::META || catch_up_meta(member).await };
-        let (upto, informed) = tokio::join!(confirmed, informed);
-        let upto = upto.filter(|_| informed)?;
-        // A quorum that follows this leader does not prove that its log up to here is committed, as answers require.
-        self.group.wait_committed(upto).await.ok()?;
-        let Some(rows) = &self.rows else {
-            // The meta group's leader answers from its applied state.
-            self.group.wait_applied(upto).await.ok()?;
-            return Some(Ready { term, leadership: None });
-        };
-        let backlog = Backlog::read(&self.group, upto).await;
-        let backlog = backlog.inspect_err(|error| {
-            tracing::debug!(group = %self.id(), %error, "a new leader could not read its log yet");
-        });
-        let leadership = Leadership::start(self.group.clone(), term, rows.clone(), backlog.ok()?, member);
-        let unapplied = upto.0.saturating_sub(self.group.applied().map_or(0, |applied| applied.0));
-        let took = began.elapsed().as_millis() as u64;
-        tracing::debug!(group = %self.id(), term, took, unapplied, "this replica leads, and takes rows");
-        Some(Ready { term, leadership: Some(leadership) })
-    }
-}
-
-/// Waits until the replica has another role or term. False if it has stopped.
-async fn ended(status: &mut watch::Receiver<Status>, role: Role, term: u64) -> bool {
-    status.wait_for(|status| (status.role, status.term) != (role, term)).await.is_ok()
 }

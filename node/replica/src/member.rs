@@ -1,5 +1,4 @@
-//! A store that belongs to a cluster: the state that its replicas, calls and background tasks share. It owns the
-//! replicas, and they and their leaderships use it, so these modules refer to each other.
+//! A store that belongs to a cluster: the state that its replicas, calls and background tasks share.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -20,16 +19,20 @@ use raftduck_wire::proto::store::NotLeader;
 use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 
-use crate::admission::Budget;
+use crate::admission::{Budget, KIB};
 use crate::directory::{Directory, MetaView, Network};
 use crate::follower_memory::FollowerMemory;
+use crate::leadership::clock::LogClock;
+use crate::leadership::context::LeaderContext;
 use crate::local_replica::LocalReplica;
 use crate::meta::{MetaMachine, publish};
+use crate::queues::REPLY_BYTES;
+use crate::read_index::shared_rounds::SharedRounds;
 use crate::records::{Membership, VolumeRecords};
 use crate::replica_registry::ReplicaRegistry;
-use crate::rows::RowStore;
-use crate::shared_rounds::SharedRounds;
+use crate::rows::{PartitionRows, RowStore};
 use crate::shared_run::SharedRun;
+use crate::space::{SpaceNow, accepts};
 use crate::speculation::Speculation;
 
 #[derive(Clone)]
@@ -205,6 +208,19 @@ impl Member {
         self.unapplied_budget.used_bytes()
     }
 
+    /// What the tasks of a leadership of `group` in `term` need of this store.
+    pub(crate) fn leader_context(
+        &self,
+        group: Group,
+        term: u64,
+        rows: Arc<dyn PartitionRows>,
+        clock: LogClock,
+    ) -> LeaderContext {
+        let (wall_clock, meta, space) = (self.config.wall_clock, self.meta.clone(), self.space_now.clone());
+        let (follower_memory, reply_budget) = (self.follower_memory.clone(), self.reply_budget.clone());
+        LeaderContext { group, term, rows, clock, wall_clock, meta, space, follower_memory, reply_budget }
+    }
+
     /// The answer if another store leads.
     pub(crate) fn not_leader(&self, leader: Option<StoreId>) -> NotLeader {
         let leader_store = leader.map(|store| store.to_string()).unwrap_or_default();
@@ -220,75 +236,7 @@ impl Member {
     }
 }
 
-pub(crate) type SpaceNow = Arc<dyn Fn() -> Space + Send + Sync>;
-
-/// How full the fullest volume is that the group's next entry needs, as far as this leader knows. `now` returns the
-/// space on this store's volume.
-pub(crate) fn space_for(group: &Group, now: &SpaceNow) -> Space {
-    if group.followers_lack_space() { now().max(Space::Full) } else { now() }
-}
-
-/// Whether a store accepts an entry of this size from a partition's leader. The leader itself refuses rows if its own
-/// volume has no room.
-fn accepts(space: Space, bytes: usize) -> bool {
-    match space {
-        Space::Enough | Space::Tight => true,
-        // Entries that free space are small.
-        Space::Full => bytes <= SMALL_BYTES,
-        Space::Spent => false,
-    }
-}
-
-/// Whether a leader may propose an entry with so many bytes of content. Followers whose volumes are as full have to
-/// accept the whole entry, which is a little longer. While they refuse it, no later entry gets through either.
-pub(crate) fn may_propose(space: Space, bytes: usize) -> bool {
-    accepts(space, bytes + bytes / 16 + KIB)
-}
-
-/// The most bytes that one proposal may have: `most` if there is space, and less on a full volume. None if the volume
-/// is so full that nothing may be proposed.
-pub(crate) fn proposal_bytes(space: Space, most: usize) -> Option<usize> {
-    match space {
-        Space::Spent => None,
-        space if may_propose(space, most) => Some(most),
-        // Followers whose volumes are as full have to accept the proposal, even if one more part was added to it.
-        _ => Some(SMALL_BYTES / 4),
-    }
-}
-
-/// The largest entry that a full volume accepts. It is enough to drop a table, change voters, delete keys, keep a lock
-/// alive or finish a job.
-pub(crate) const SMALL_BYTES: usize = 64 << 10;
-pub(crate) const KIB: usize = 1024;
 /// How many long parts are checked at once. That is faster than the one thread that applies them.
 const CHECK_THREADS: usize = 4;
 /// See [`Member::watch_budget`]: a dozen of the largest messages.
 const WATCH_BYTES: usize = 32 << 20;
-/// See [`Member::reply_budget`]: a few of the largest replies. Serialising and sending each takes as much memory again.
-pub(crate) const REPLY_BYTES: usize = 16 << 20;
-
-/// How many permits of a budget, which counts KiB, `bytes` need.
-pub fn permits(bytes: usize) -> u32 {
-    u32::try_from(bytes.div_ceil(KIB).max(1)).unwrap_or(u32::MAX)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_full_volume_takes_what_makes_room_until_it_is_spent() {
-        for (space, small, large) in
-            [(Space::Tight, true, true), (Space::Full, true, false), (Space::Spent, false, false)]
-        {
-            assert_eq!((accepts(space, 100), accepts(space, 1 << 20)), (small, large), "{space:?}");
-        }
-    }
-
-    #[test]
-    fn a_proposal_that_grows_stays_so_small_that_full_volumes_take_it() {
-        assert_eq!(proposal_bytes(Space::Tight, 1 << 20), Some(1 << 20));
-        assert!(proposal_bytes(Space::Full, 1 << 20).is_some_and(|bytes| may_propose(Space::Full, 3 * bytes)));
-        assert_eq!(proposal_bytes(Space::Spent, 1 << 20), None);
-    }
-}

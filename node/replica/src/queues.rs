@@ -19,9 +19,10 @@ use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
 use tokio::time::{Instant, sleep};
 
 use crate::admission::Admission;
-use crate::leadership::{LeaderContext, Stall};
-use crate::member::proposal_bytes;
+use crate::leadership::context::LeaderContext;
+use crate::leadership::stall::Stall;
 use crate::rows::{Decision, decided, value_of};
+use crate::space::proposal_bytes;
 
 pub use self::waiting_calls::Claim;
 use self::waiting_calls::{WaitingCall, WaitingCalls};
@@ -30,6 +31,9 @@ mod payloads;
 mod reload;
 mod waiting_calls;
 
+/// The limit of jobs in replies that are not sent yet, for a whole store: a few of the largest replies. Serialising and
+/// sending each takes as much memory again.
+pub(crate) const REPLY_BYTES: usize = 16 << 20;
 /// The most proposals in flight. Further calls wait, and then share one. Proposals under a client's idempotency key,
 /// which are never shared, may be more.
 const MAX_BATCHES: usize = 3;

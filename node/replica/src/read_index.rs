@@ -8,6 +8,10 @@
 //! leader starts its work only when it knows all earlier changes. So any leader's version is new enough, and neither
 //! reads nor writes have to ask the meta group.
 
+mod request;
+pub mod round;
+pub mod shared_rounds;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -15,14 +19,13 @@ use futures::future::join_all;
 use futures::stream::{FuturesUnordered, Stream, StreamExt};
 use raftduck_model::meta::Meta;
 use raftduck_model::{Epoch, GroupId, LogIndex, StoreId};
-use raftduck_wire::multiplex::{Answer, Call};
 use raftduck_wire::proto::store::{ReadIndexOutcome, ReadIndexRequest, WatchRequest};
 use tokio::time::{Instant, timeout, timeout_at};
-use tonic::Response;
 
+use self::request::{ReadIndex, ask};
+use self::round::run_round;
 use crate::local_replica::LocalReplica;
 use crate::member::Member;
-use crate::read_index_round::run_round;
 
 /// The timeout of the first call to another store. It is short, since a frozen store never answers, and its groups soon
 /// elect other leaders. For slow clusters, each later attempt may take as long as all before it together.
@@ -39,22 +42,6 @@ const LEADER_HEARD: Duration = Duration::from_secs(1);
 const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long to wait for a cluster state to be pushed to this store before asking for it.
 const PUSH_WAIT: Duration = Duration::from_millis(100);
-
-/// A read index, as a group's leader returned it.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct ReadIndex {
-    /// The last entry that a read that begins now has to see.
-    pub index: LogIndex,
-    /// The catalog version that the leader's store knows. None if its release does not report it.
-    pub catalog_version: Option<u64>,
-    pub(crate) store: StoreId,
-}
-
-impl ReadIndex {
-    pub(crate) fn new(outcome: &ReadIndexOutcome, store: StoreId) -> Self {
-        Self { index: LogIndex(outcome.index), catalog_version: outcome.catalog_version, store }
-    }
-}
 
 /// Waits until this store is ready for a linearizable read of these groups: it has applied everything that was
 /// committed when this was called, and knows every catalog change that was acknowledged to a client. Returns the last
@@ -257,7 +244,7 @@ async fn ask_leaders(member: &Member, groups: &[LocalReplica], allowed: Duration
             outcome.leader.then(|| (GroupId(outcome.group), ReadIndex::new(&outcome, store)))
         };
         let request = ReadIndexRequest { groups, ..Default::default() };
-        ask(member, store, request, allowed).await.into_iter().filter_map(led).collect::<Vec<_>>()
+        ask(&member.directory, store, request, allowed).await.into_iter().filter_map(led).collect::<Vec<_>>()
     }));
     let (here, elsewhere) = tokio::join!(here, elsewhere);
     here.into_iter().flatten().chain(elsewhere.into_iter().flatten()).collect()
@@ -273,33 +260,9 @@ fn ask_all(
     let others = stores.into_iter().filter(|store| *store != member.store);
     let answers = others.map(move |store| {
         let request = request.clone();
-        async move { (store, ask(member, store, request, allowed).await) }
+        async move { (store, ask(&member.directory, store, request, allowed).await) }
     });
     answers.collect::<FuturesUnordered<_>>()
-}
-
-/// Another store's answers about groups. Empty if it takes longer than `allowed`.
-pub(crate) async fn ask(
-    member: &Member,
-    store: StoreId,
-    request: ReadIndexRequest,
-    allowed: Duration,
-) -> Vec<ReadIndexOutcome> {
-    let Ok(connection) = member.directory.connection(store) else { return Vec::new() };
-    let answer = async {
-        match connection.call(Call::ReadIndex(request.clone())).await? {
-            Some(Answer::ReadIndex(response)) => Ok(response),
-            _ => Box::pin(connection.client().read_index(request)).await.map(Response::into_inner),
-        }
-    };
-    match timeout(allowed, answer).await {
-        Ok(Ok(response)) => response.outcomes,
-        Ok(Err(status)) => {
-            tracing::debug!(%store, %status, "a peer did not give its read indexes");
-            Vec::new()
-        }
-        Err(_) => Vec::new(),
-    }
 }
 
 #[cfg(test)]

@@ -12,6 +12,7 @@ use tokio::task::JoinError;
 use crate::local_replica::LocalReplica;
 use crate::member::Member;
 use crate::meta::MetaMachine;
+use crate::readiness;
 
 /// Why a replica was not opened, or not removed.
 #[derive(Debug, thiserror::Error)]
@@ -127,7 +128,8 @@ impl Member {
         }
         let known = log.committed.min(log.last).map(|id| LogIndex(id.index));
         let opened = self.host.open(group, replica.id, machine).await?;
-        let local = LocalReplica::start(opened, replica, rows, known, self.clone());
+        let local = LocalReplica::new(opened, replica, rows, known, self.unapplied_budget.for_partition());
+        tokio::spawn(readiness::run(local.clone(), self.clone()));
         self.replicas.write().insert(group, local);
         self.groups_changed.send_replace(());
         Ok(())

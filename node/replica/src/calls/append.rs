@@ -14,11 +14,12 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
 use super::{Failure, admit, caught_up, deadline_after, keys, not_leader, refuse};
-use crate::admission::Admission;
+use crate::admission::{Admission, permits};
 use crate::checks;
 use crate::leadership::{KnownKey, Leadership, LeadershipEnded, Write, WriteOutcome};
 use crate::local_replica::LocalReplica;
-use crate::member::{Member, may_propose, permits, space_for};
+use crate::member::Member;
+use crate::space::{may_propose, space_for};
 
 /// Longer parts are checked on another thread, so that Raft's messages do not wait for them. One call may bring
 /// hundreds of parts, and all that are shorter are checked without a pause.

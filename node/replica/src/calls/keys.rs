@@ -13,9 +13,10 @@ use tonic::Status;
 use super::{Failure, admit, caught_up, deadline_after, not_leader, refuse};
 use crate::checks;
 use crate::local_replica::LocalReplica;
-use crate::member::{Member, SMALL_BYTES, may_propose, space_for};
+use crate::member::Member;
 use crate::read_index;
 use crate::rows::{Decision, PartitionRows, Range, decided, value_of};
+use crate::space::{SMALL_BYTES, may_propose, space_for};
 
 /// The most bytes of keys and values in one answer, unless the first value is larger.
 const ANSWER_BYTES: usize = 4 << 20;

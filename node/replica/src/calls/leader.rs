@@ -13,7 +13,7 @@ use tokio::time::timeout;
 use tonic::Status;
 
 use crate::member::Member;
-use crate::read_index_round::group_standing;
+use crate::read_index::round::group_standing;
 use crate::{quorum, read_index as reads};
 
 /// The longest that a read index may take, even if the caller allows more. After that, another store may lead.

@@ -15,10 +15,12 @@ use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use tokio::time::{Instant, timeout_at};
 
 use super::{Failure, admit, caught_up, deadline_after, not_leader, refuse};
+use crate::admission::permits;
 use crate::checks::{self, RETRY_AFTER_MS};
 use crate::local_replica::LocalReplica;
-use crate::member::{Member, SMALL_BYTES, permits, space_for};
+use crate::member::Member;
 use crate::queues::{CallOutcome, QueueCall};
+use crate::space::{SMALL_BYTES, space_for};
 
 const FULL: &str = "a volume of its partition is nearly full: add space, or drop a table";
 /// How much is kept of a failure's reason if there is no room for all of it. From its beginning, gateways tell whether

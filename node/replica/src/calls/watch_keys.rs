@@ -13,8 +13,9 @@ use tokio::task::yield_now;
 use tokio::time::{Instant, timeout};
 use tonic::Status;
 
+use crate::admission::permits;
 use crate::local_replica::LocalReplica;
-use crate::member::{Member, permits};
+use crate::member::Member;
 use crate::read_index;
 use crate::rows::PartitionRows;
 

@@ -11,8 +11,8 @@ use raftduck_consensus::{Proposal, ProposeError};
 use raftduck_model::{Append, CommandBody, KeyDigest, LogId, Rewrite, SchemaVersion, TableId, limits};
 use tokio::sync::mpsc;
 
-use super::LeaderContext;
 use super::backlog::Backlog;
+use super::context::LeaderContext;
 use super::in_flight::{InFlightEntries, answer};
 use super::stall::Stall;
 use super::write::{KnownKey, Lookup, Write, WriteOutcome};

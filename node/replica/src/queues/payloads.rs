@@ -6,8 +6,8 @@ use raftduck_wire::http::JobInfo;
 use serde_json::value::RawValue;
 use tokio::sync::OwnedSemaphorePermit;
 
-use super::{JobDetail, QueueManager};
-use crate::member::{REPLY_BYTES, permits};
+use super::{JobDetail, QueueManager, REPLY_BYTES};
+use crate::admission::permits;
 
 /// Replies up to this size need no permit, so that small jobs do not wait for large ones of other partitions.
 const SMALL: usize = 16 << 10;

@@ -7,8 +7,9 @@ use raftduck_model::{GroupId, LogTime, ReplicaId};
 use raftduck_wire::http::{JobFailure, JobState, LeaseRequest, NewJob};
 
 use super::*;
-use crate::leadership::LogClock;
-use crate::member::{Member, REPLY_BYTES, permits};
+use crate::admission::permits;
+use crate::leadership::clock::LogClock;
+use crate::member::Member;
 use crate::replicas::tests::member;
 use crate::testing::NoRows;
 
@@ -17,17 +18,9 @@ const DONE: Decision = Decision::Done { held: true, index: LogIndex(1) };
 
 /// A manager with so many jobs in queue `q`.
 async fn manager(member: &Member, jobs: usize) -> QueueManager {
-    let mut manager = QueueManager::new(LeaderContext {
-        group: member.host.open(GroupId(2), ReplicaId(10), Arc::new(NoRows)).await.unwrap(),
-        term: 1,
-        rows: Arc::new(NoRows),
-        clock: LogClock::start(LogTime(0), 0),
-        wall_clock: || 0,
-        meta: member.meta.clone(),
-        space: member.space_now.clone(),
-        follower_memory: member.follower_memory.clone(),
-        reply_budget: member.reply_budget.clone(),
-    });
+    let group = member.host.open(GroupId(2), ReplicaId(10), Arc::new(NoRows)).await.unwrap();
+    let context = member.leader_context(group, 1, Arc::new(NoRows), LogClock::start(LogTime(0), 0));
+    let mut manager = QueueManager::new(LeaderContext { wall_clock: || 0, ..context });
     let call = Call::Add { request: FIRST, body: None, jobs: vec![NewJob::default(); jobs] };
     let added = manager.queues.call(Request { queue: "q".to_owned(), call }, Now::default());
     assert!(matches!(added, Reply::Added(_)), "{added:?}");

@@ -20,8 +20,8 @@ use raftduck_model::{GroupId, ReplicaId, StoreId};
 use raftduck_wire::proto::store::{GroupStanding, ReadIndexOutcome, ReadIndexRequest, Voter};
 use tokio::time::sleep;
 
+use super::request::{ReadIndex, ask};
 use crate::member::Member;
-use crate::read_index::{ReadIndex, ask};
 
 const ROUND_TIMEOUT: Duration = Duration::from_millis(100);
 
@@ -65,7 +65,7 @@ pub fn run_round(member: &Member, groups: BTreeSet<GroupId>) -> impl Stream<Item
     let here = async { (member.store, here.await) };
     let elsewhere = elsewhere.into_iter().map(|(store, groups)| async move {
         let request = ReadIndexRequest { groups, look: true, ..Default::default() };
-        (store, ask(member, store, request, ROUND_TIMEOUT).await)
+        (store, ask(&member.directory, store, request, ROUND_TIMEOUT).await)
     });
     let answers: FuturesUnordered<_> = once(Either::Left(here)).chain(elsewhere.map(Either::Right)).collect();
     let mut received = BTreeMap::new();

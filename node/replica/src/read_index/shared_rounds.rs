@@ -1,4 +1,4 @@
-//! Lets reads that begin at the same time share one round of read indexes: see [`crate::read_index_round`].
+//! Lets reads that begin at the same time share one round of read indexes: see [`super::round`].
 //!
 //! A read may only use a round that began after the read itself. So reads that arrive during a round wait until another
 //! store has answered it, and then share the next one.
@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use raftduck_model::GroupId;
 use tokio::sync::oneshot;
 
-use crate::read_index::ReadIndex;
+use super::request::ReadIndex;
 
 type ReadIndexes = BTreeMap<GroupId, ReadIndex>;
 

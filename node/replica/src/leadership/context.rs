@@ -1,0 +1,51 @@
+//! What all tasks of a leadership share: the proposer, the queues and the expiry of values.
+
+use std::sync::Arc;
+
+use raftduck_consensus::{Group, Proposal};
+use raftduck_model::{Command, CommandBody};
+use raftduck_wire::http::Space;
+use tokio::sync::Semaphore;
+use tokio::time::Instant;
+
+use super::clock::LogClock;
+use crate::directory::MetaView;
+use crate::follower_memory::FollowerMemory;
+use crate::rows::PartitionRows;
+use crate::space::{SpaceNow, space_for};
+
+#[derive(Clone)]
+pub struct LeaderContext {
+    pub group: Group,
+    pub term: u64,
+    pub rows: Arc<dyn PartitionRows>,
+    pub clock: LogClock,
+    pub wall_clock: fn() -> u64,
+    pub meta: MetaView,
+    pub space: SpaceNow,
+    pub follower_memory: FollowerMemory,
+    /// The store's free KiB for jobs in replies that are not sent yet.
+    pub reply_budget: Arc<Semaphore>,
+}
+
+impl LeaderContext {
+    /// Proposes a command, in this term only.
+    pub fn propose(&self, body: CommandBody) -> Proposal {
+        let command = Command { time: self.clock.at(Instant::now()), body };
+        self.group.propose_in(self.term, |entry| command.encode_to(entry))
+    }
+
+    /// How full the fullest volume is that the next entry needs.
+    pub fn space(&self) -> Space {
+        space_for(&self.group, &self.space)
+    }
+
+    /// Bytes of memory that are left for keys and jobs on every store that has this partition, as far as the stores
+    /// have reported.
+    pub fn value_room(&self) -> usize {
+        let status = self.group.status();
+        let followers = status.borrow().followers.iter().map(|follower| follower.replica.store).collect::<Vec<_>>();
+        let room = self.rows.value_room();
+        self.follower_memory.least(followers).map_or(room, |least| least.min(room))
+    }
+}
