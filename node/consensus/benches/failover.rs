@@ -2,6 +2,7 @@
 //! `cargo bench -p raftduck-consensus --bench failover`.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
+#[allow(dead_code, reason = "the suite uses the rest")]
 #[path = "../tests/suite/common/mod.rs"]
 mod common;
 

@@ -71,9 +71,9 @@ impl FrameKind {
 pub enum StreamClass {
     /// Votes, heartbeats and transfers.
     Control,
-    /// Entries.
+    /// The entries that leaders append to their followers' logs.
     Log,
-    /// Snapshots.
+    /// The heads and pieces of snapshots.
     Snapshot,
 }
 

@@ -2,7 +2,6 @@
 
 mod call;
 mod commits;
-mod connection;
 mod link;
 mod pipeline;
 mod purges;
@@ -34,7 +33,8 @@ use crate::applier::SnapshotData;
 use crate::codec::{self, RefusalCode};
 use crate::frame::{FrameAddress, FrameKind, StreamClass};
 use crate::types::{LeaderId, Node, Types, Vote};
-use call::CallError;
+use call::Call;
+use link::CallError;
 pub(crate) use link::Links;
 pub use purges::CatchUp;
 pub(crate) use purges::Purges;
@@ -103,7 +103,7 @@ impl Network {
         decode: impl FnOnce(Bytes) -> Result<T, DecodeError>,
     ) -> Result<T, CallError> {
         let link = self.links.get(self.peer, StreamClass::Control);
-        let mut call = link.open(self.address);
+        let mut call = Call::open(link, self.address);
         let wait = if self.for_heartbeats { HEARTBEAT_DELAY } else { Duration::ZERO };
         call.send_within(wait, kind, body.into())?;
         decode(call.answer_within(ttl).await?).map_err(CallError::Malformed)

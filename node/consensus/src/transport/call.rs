@@ -4,37 +4,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use raftduck_model::codec::DecodeError;
 use raftduck_wire::rope::Rope;
 use raftduck_wire::rope::grpc::RopeFrame;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
-use super::link::Link;
-use crate::codec::Refusal;
+use super::link::{Answer, CallError, Link};
 use crate::frame::{FrameAddress, FrameKind};
-
-/// The answer to one frame.
-pub(crate) type Answer = Result<Bytes, Refusal>;
-
-/// Why a call failed.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum CallError {
-    #[error("the last connection to the peer failed a moment ago")]
-    BackingOff,
-    #[error("the connection broke")]
-    Broken,
-    #[error("too many bytes wait for the peer")]
-    Full,
-    #[error("no answer within {0:?}")]
-    Timeout(Duration),
-    #[error("the peer lacks entries that are about to be purged: it needs a snapshot")]
-    Purged,
-    #[error("refused: {0}")]
-    Refused(#[from] Refusal),
-    #[error("the answer cannot be decoded")]
-    Malformed(#[source] DecodeError),
-}
 
 /// An open call. Dropping it ends the call: frames that still wait are not sent.
 pub(crate) struct Call {
@@ -47,7 +23,8 @@ pub(crate) struct Call {
 }
 
 impl Call {
-    pub(super) fn new(link: Arc<Link>, address: FrameAddress, id: u64, answers: mpsc::Receiver<Answer>) -> Self {
+    pub(crate) fn open(link: Arc<Link>, address: FrameAddress) -> Self {
+        let (id, answers) = link.open_call();
         Self { link, address, id, answers, lasting: false }
     }
 

@@ -1,6 +1,7 @@
 //! The link for one class of frames to one peer: a queue, the calls that wait for answers, and a connection. It
-//! connects when a frame is queued, and reconnects after a failure. Calls and the running connection keep their link
-//! alive, so these three modules use each other.
+//! connects when a frame is queued, and reconnects after a failure.
+
+mod connection;
 
 use std::collections::hash_map::Entry;
 use std::collections::{HashMap, VecDeque};
@@ -8,7 +9,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::time::Duration;
 
+use bytes::Bytes;
 use parking_lot::Mutex;
+use raftduck_model::codec::DecodeError;
 use raftduck_model::{ClusterId, LogThrottle, StoreId};
 use raftduck_wire::credential::Credential;
 use raftduck_wire::proto::peer::Frame;
@@ -17,17 +20,38 @@ use tokio::sync::{Notify, Semaphore, mpsc, watch};
 use tokio::task::yield_now;
 use tokio::time::{Instant, timeout_at};
 
-use super::call::{Answer, Call, CallError};
-use super::connection::{self, KEEPALIVE, KEEPALIVE_ANSWER};
-use crate::codec;
+use self::connection::{KEEPALIVE, KEEPALIVE_ANSWER};
+use crate::codec::{self, Refusal};
 use crate::config::{AddressBook, HostConfig};
-use crate::frame::{BUNDLE_BYTES, FrameAddress, FrameKind, StreamClass, cost};
+use crate::frame::{BUNDLE_BYTES, FrameKind, StreamClass, cost};
 use crate::timing::Timing;
 
 /// The limit of entries that were sent to one peer and not yet answered, of all groups together, in KiB.
 const LOG_BUDGET_KIB: usize = 48 << 10;
 /// The limit of unread answers of one call. It is higher than the number of frames that a call may have in flight.
 const UNREAD_ANSWERS: usize = 64;
+
+/// The answer to one frame.
+pub(super) type Answer = Result<Bytes, Refusal>;
+
+/// Why a call failed.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum CallError {
+    #[error("the last connection to the peer failed a moment ago")]
+    BackingOff,
+    #[error("the connection broke")]
+    Broken,
+    #[error("too many bytes wait for the peer")]
+    Full,
+    #[error("no answer within {0:?}")]
+    Timeout(Duration),
+    #[error("the peer lacks entries that are about to be purged: it needs a snapshot")]
+    Purged,
+    #[error("refused: {0}")]
+    Refused(#[from] Refusal),
+    #[error("the answer cannot be decoded")]
+    Malformed(#[source] DecodeError),
+}
 
 /// All of a store's links. Each is created when it is first used.
 pub(crate) struct Links {
@@ -84,7 +108,7 @@ pub(crate) struct Link {
     /// Enforces [`LOG_BUDGET_KIB`].
     pub(super) budget: Arc<Semaphore>,
     /// How many attempts to connect have ended in the name lookup since the last one that did not.
-    pub(super) late_lookups: AtomicU32,
+    late_lookups: AtomicU32,
     next_call: AtomicU64,
     state: Mutex<State>,
     wake: Notify,
@@ -164,11 +188,12 @@ impl Link {
         }
     }
 
-    pub(crate) fn open(self: &Arc<Self>, address: FrameAddress) -> Call {
+    /// Returns a new call's id, and the channel on which its answers arrive.
+    pub(super) fn open_call(&self) -> (u64, mpsc::Receiver<Answer>) {
         let id = self.next_call.fetch_add(1, Ordering::Relaxed);
         let (sender, answers) = mpsc::channel(UNREAD_ANSWERS);
         self.state.lock().waiting.insert(id, sender);
-        Call::new(self.clone(), address, id, answers)
+        (id, answers)
     }
 
     /// Queues a frame of an open call, and connects if there is no connection. The frame may wait for up to `wait`, to
@@ -212,7 +237,7 @@ impl Link {
     }
 
     /// Waits for the next message to send. Returns none once `connection` has ended.
-    pub(super) async fn next(&self, connection: u64) -> Option<Vec<RopeFrame>> {
+    async fn next(&self, connection: u64) -> Option<Vec<RopeFrame>> {
         loop {
             let wake = self.wake.notified();
             tokio::pin!(wake);
@@ -259,7 +284,7 @@ impl Link {
         }
     }
 
-    pub(super) fn established(&self, reads_bundles: bool) {
+    fn established(&self, reads_bundles: bool) {
         let mut state = self.state.lock();
         state.reads_bundles = reads_bundles;
         state.unanswered_since = state.awaits_answer.then(Instant::now);
@@ -270,7 +295,7 @@ impl Link {
 
     /// Fails all open calls, and allows the next connection after `backoff`. `is_away`: the peer did not accept the
     /// connection.
-    pub(super) fn failed(&self, connection: u64, backoff: Duration, is_away: bool, why: String) {
+    fn failed(&self, connection: u64, backoff: Duration, is_away: bool, why: String) {
         let mut state = self.state.lock();
         if state.connection != connection {
             return;
@@ -302,8 +327,6 @@ impl Link {
 
 #[cfg(test)]
 mod tests {
-    use bytes::Bytes;
-
     use super::*;
 
     /// The calls in each message, if frames with bodies of these sizes are queued. Nobody waits for call 2.

@@ -13,8 +13,8 @@ use raftduck_wire::rope::Rope;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
-use super::call::{Call, CallError};
-use super::link::Link;
+use super::call::Call;
+use super::link::{CallError, Link};
 use super::purges::Purges;
 use super::reads::PendingReads;
 use crate::codec;
@@ -102,7 +102,7 @@ where
     S: Stream<Item = AppendEntriesRequest<Types>> + Send + Unpin + 'static,
 {
     let pipeline = Pipeline {
-        call: link.open(address),
+        call: Call::open(link.clone(), address),
         link,
         purges,
         reads,
@@ -255,7 +255,7 @@ mod tests {
         });
         let reads = Arc::<PendingReads>::default();
         let mut pipeline = Pipeline {
-            call: link.open(ADDRESS),
+            call: Call::open(link.clone(), ADDRESS),
             link: link.clone(),
             purges: Arc::default(),
             reads: reads.clone(),

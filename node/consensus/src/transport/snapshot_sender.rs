@@ -12,7 +12,8 @@ use tokio::time::{Instant, sleep, sleep_until};
 use xxhash_rust::xxh3::Xxh3;
 
 use super::Network;
-use super::call::{Call, CallError};
+use super::call::Call;
+use super::link::CallError;
 use crate::applier::SnapshotData;
 use crate::blocking::blocking;
 use crate::codec::{self, FileHead, RefusalCode, SnapshotChunk, SnapshotHead};
@@ -112,7 +113,7 @@ fn install_time(bytes: u64) -> Duration {
 async fn send_files(network: &Network, vote: Vote, snapshot: Snapshot) -> Result<Vote, SendError> {
     let Network { address, peer, links, .. } = network;
     let head = head(&snapshot, vote).await?;
-    let mut call = links.get(*peer, StreamClass::Snapshot).open(*address);
+    let mut call = Call::open(links.get(*peer, StreamClass::Snapshot), *address);
     let began = Instant::now();
     call.send(FrameKind::SnapshotHead, codec::encode_snapshot_head(&head))?;
     let mut sending = ChunkSender { call, under_way: 1, next_at: began };

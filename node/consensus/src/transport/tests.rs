@@ -128,7 +128,7 @@ async fn connecting_may_take_as_long_as_elections_wait() {
     let (_stop, stopped) = watch::channel(false);
     let (report, mut timeouts) = mpsc::unbounded_channel();
     let links = Links::new(&config, Arc::new(Distant(report)), stopped);
-    let mut call = links.get(store(2), StreamClass::Control).open(ADDRESS);
+    let mut call = Call::open(links.get(store(2), StreamClass::Control), ADDRESS);
     call.send(FrameKind::Vote, Bytes::new()).unwrap();
     assert_eq!(timeouts.recv().await.unwrap(), Some(config.timing.election_min));
 }

@@ -1,5 +1,4 @@
 //! Stores in one process, over real loopback gRPC and real logs.
-#![allow(dead_code)]
 
 use std::collections::{BTreeMap, HashMap};
 use std::path::{Path, PathBuf};

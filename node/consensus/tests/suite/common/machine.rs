@@ -1,5 +1,4 @@
 //! An in-memory state machine: it counts commands, and keeps a hash chain over them.
-#![allow(dead_code)]
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -52,6 +51,7 @@ impl MemoryMachine {
         Self { folder: folder.to_owned(), ..Self::default() }
     }
 
+    #[allow(dead_code, reason = "for `src/conformance.rs`")]
     pub fn with_gaps(folder: &Path) -> Self {
         Self { allows_gaps: true, ..Self::new(folder) }
     }

@@ -1,6 +1,5 @@
 //! Stores as separate processes, which can be killed and frozen. Each runs its share of the load and reports the
 //! results on its standard output.
-#![allow(dead_code)]
 
 use std::collections::{BTreeMap, HashMap};
 use std::io::{BufRead, BufReader, Write};
@@ -39,6 +38,7 @@ pub struct LoadPlan {
 /// One line that a store reported, and when it was received.
 #[derive(Clone, Debug)]
 pub struct Event {
+    #[allow(dead_code, reason = "for `benches/failover.rs`")]
     pub at: Instant,
     pub store: usize,
     pub words: Vec<String>,

@@ -1,5 +1,4 @@
 //! A TCP proxy that can inject faults.
-#![allow(dead_code)]
 
 use std::sync::Arc;
 

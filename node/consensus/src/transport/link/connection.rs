@@ -12,7 +12,7 @@ use tonic::metadata::MetadataValue;
 use tonic::transport::Endpoint;
 use tonic::{Code, Response, Status, Streaming};
 
-use super::link::Link;
+use super::Link;
 use crate::frame::{FRAME_BYTES, frames, metadata};
 
 /// The timeout for a TCP connection, unless elections wait longer, as they have to in a slow network.
