@@ -5,7 +5,7 @@ import { useEffect, useState } from "preact/hooks";
 import { signOut, takeTokenFromUrl } from "./api.ts";
 import { catalogProblem, refreshCatalog } from "./catalog.ts";
 import { ClusterPage } from "./cluster.tsx";
-import { Icon } from "./icon.tsx";
+import { Icon, Logo } from "./icon.tsx";
 import { pendingFiles, queueFiles } from "./load.tsx";
 import { ShortcutsDialog, shortcutsOpen } from "./shortcuts.tsx";
 import { KeysPage } from "./keys.tsx";
@@ -70,20 +70,6 @@ function Header() {
       </button>
       <button type="button" class="quiet" onClick={signOut} aria-label="Sign out" title="Sign out: forgets the token"><Icon name="leave" /></button>
     </header>
-  );
-}
-
-export function Logo() {
-  return (
-    <span class="logo">
-      <svg viewBox="0 0 32 32" width="26" height="26" aria-hidden="true">
-        <path class="raft" d="M3 20h26l-3 6H6z" />
-        <path class="duck" d="M7 17c0-1 1-2 3-2h4V9a5 5 0 0 1 10 0v4c0 4-3 7-7 7H9c-1 0-2-1-2-3z" />
-        <path class="bill" d="M24 8l5 2-5 2z" />
-        <circle class="eye" cx="20" cy="8" r="1.2" />
-      </svg>
-      Raftduck
-    </span>
   );
 }
 

@@ -1,4 +1,4 @@
-// The page's icons: lines on a grid of 16 by 16, in the colour of the surrounding text.
+// The page's logo and icons. Icons are lines on a grid of 16 by 16, in the colour of the surrounding text.
 
 const PATHS = {
   plus: "M8 3.5v9M3.5 8h9",
@@ -30,5 +30,19 @@ export function Icon({ name }: { name: IconName }) {
     <svg class="icon" viewBox="0 0 16 16" aria-hidden="true">
       <path d={PATHS[name]} />
     </svg>
+  );
+}
+
+export function Logo() {
+  return (
+    <span class="logo">
+      <svg viewBox="0 0 32 32" width="26" height="26" aria-hidden="true">
+        <path class="raft" d="M3 20h26l-3 6H6z" />
+        <path class="duck" d="M7 17c0-1 1-2 3-2h4V9a5 5 0 0 1 10 0v4c0 4-3 7-7 7H9c-1 0-2-1-2-3z" />
+        <path class="bill" d="M24 8l5 2-5 2z" />
+        <circle class="eye" cx="20" cy="8" r="1.2" />
+      </svg>
+      Raftduck
+    </span>
   );
 }

@@ -2,8 +2,8 @@
 
 import { useState } from "preact/hooks";
 import { type Problem, setToken } from "./api.ts";
-import { Logo } from "./app.tsx";
 import { catalogProblem, refreshCatalog } from "./catalog.ts";
+import { Logo } from "./icon.tsx";
 
 export function SignIn({ problem }: { problem: Problem }) {
   const [text, setText] = useState("");
