@@ -3,15 +3,14 @@
 use serde_json::{Value, json};
 
 use crate::check::StatementInfo;
+use crate::clock::{Clock, clock_name, from_now};
 use crate::node::{cast, constant, function};
 use crate::params::{BindError, Literal, Params};
 use crate::tree::{Tree, column_name, list, nodes, set, text};
 
-mod clock;
 mod names;
 mod offset;
 
-pub use clock::Clock;
 pub use names::{name, unnamed_expressions};
 
 /// Replaces the statement's parameters with `params`, and `now()` and similar functions with `clock`.
@@ -82,7 +81,7 @@ impl Binder<'_> {
     fn replacement(&self, node: &Value, zoned: bool) -> Option<Value> {
         let mut constant = match text(node, "class") {
             "PARAMETER" => value_of(self.params.0.get(&text(node, "identifier").to_ascii_lowercase())?),
-            _ => self.clock.reading(&clock_name(node, self.facts)?, zoned)?,
+            _ => self.clock.reading(&clock_name(node, &self.facts.defined)?, zoned)?,
         };
         set(&mut constant, "alias", text(node, "alias"));
         Some(constant)
@@ -102,37 +101,6 @@ impl Binder<'_> {
     }
 }
 
-/// For a function relative to the current time: the function that takes the time as an argument, and the name of that
-/// time.
-fn from_now(node: &Value) -> Option<(&'static str, &'static str)> {
-    let name = text(node, "function_name").to_ascii_lowercase();
-    match (text(node, "class"), name.as_str(), list(node, "arguments")) {
-        ("FUNCTION", "age", [_]) => Some(("age", "midnight")),
-        ("FUNCTION", "ago", [_]) => Some(("-", "now")),
-        _ => None,
-    }
-}
-
-/// Whether a call depends on the current time, so that a constant replaces it or is added to it before anything runs.
-pub(crate) fn is_clock(call: &Value) -> bool {
-    from_now(call).is_some() || clock_name(call, &StatementInfo::default()).is_some()
-}
-
-/// The name of the function or keyword with which a node reads the current time, in lower case.
-fn clock_name(node: &Value, facts: &StatementInfo) -> Option<String> {
-    let name = match (text(node, "class"), list(node, "column_names")) {
-        ("FUNCTION", _) if list(node, "arguments").is_empty() => text(node, "function_name").to_ascii_lowercase(),
-        ("COLUMN_REF", [name]) => {
-            const WORDS: [&str; 5] =
-                ["current_date", "current_timestamp", "current_time", "localtimestamp", "localtime"];
-            let name = name.as_str()?.to_ascii_lowercase();
-            Some(name).filter(|name| WORDS.contains(&name.as_str()) && !facts.defined.contains(name))?
-        }
-        _ => return None,
-    };
-    Clock::ANY.reading(&name, false).map(|_| name)
-}
-
 /// Whether a function converts a time to a time zone, as `AT TIME ZONE` does.
 fn converts_time_zone(node: &Value) -> bool {
     matches!((text(node, "function_name"), list(node, "arguments").len()), ("timezone", 2) | ("time_bucket", 3))
@@ -142,8 +110,8 @@ fn converts_time_zone(node: &Value) -> bool {
 fn result_name(node: &Value, facts: &StatementInfo) -> Option<String> {
     match text(node, "class") {
         "PARAMETER" => Some(format!("${}", text(node, "identifier"))),
-        "FUNCTION" => clock_name(node, facts).map(|_| format!("{}()", text(node, "function_name"))),
-        _ => clock_name(node, facts).map(|_| column_name(node).to_owned()),
+        "FUNCTION" => clock_name(node, &facts.defined).map(|_| format!("{}()", text(node, "function_name"))),
+        _ => clock_name(node, &facts.defined).map(|_| column_name(node).to_owned()),
     }
 }
 

@@ -11,6 +11,7 @@
 
 mod bind;
 mod check;
+mod clock;
 mod functions;
 pub mod head;
 mod limits;
@@ -25,8 +26,9 @@ mod testkit;
 pub mod token;
 mod tree;
 
-pub use bind::{Clock, bind, name, unnamed_expressions};
+pub use bind::{bind, name, unnamed_expressions};
 pub use check::{CheckError, Columns, StatementInfo, check};
+pub use clock::Clock;
 pub use head::{Change, Explain, HeadError, Insert, ParsedStatement, classify};
 pub use limits::keep_limits;
 pub use params::{BindError, Params};

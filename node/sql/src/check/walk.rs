@@ -7,8 +7,8 @@ use raftduck_model::meta::Meta;
 use serde_json::{Map, Value};
 
 use super::rows::{Position, RowReferences};
-use crate::bind::is_clock;
 use crate::check::{CheckError, Columns, StatementInfo};
+use crate::clock::is_clock;
 use crate::functions::{self, Rule};
 use crate::tree::{
     defines_alias, is_select_star, is_unmodified_star, list, names_arguments, offset, text, texts, with_clauses,

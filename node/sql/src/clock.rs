@@ -1,9 +1,12 @@
 //! The current time in SQL, which is read once per statement.
 
+use std::collections::BTreeSet;
+
 use raftduck_model::calendar::CivilDate;
 use serde_json::Value;
 
 use crate::node::{cast, constant};
+use crate::tree::{list, text};
 
 const MICROS_PER_DAY: i64 = 86_400_000_000;
 
@@ -13,11 +16,11 @@ pub struct Clock(pub i64);
 
 impl Clock {
     /// Any time, for callers that only need to know which names read the clock.
-    pub(super) const ANY: Self = Self(0);
+    const ANY: Self = Self(0);
 
     /// The value of a function without arguments or of a keyword. None if it does not read the clock. With `zoned`, the
     /// value has a time zone if DuckDB's own result has one.
-    pub(super) fn reading(self, name: &str, zoned: bool) -> Option<Value> {
+    pub(crate) fn reading(self, name: &str, zoned: bool) -> Option<Value> {
         let (days, time) = (self.0.div_euclid(MICROS_PER_DAY), self.0.rem_euclid(MICROS_PER_DAY));
         let now = || format!("{} {}", date(days), time_text(time));
         let (text, kind) = match name {
@@ -32,6 +35,38 @@ impl Clock {
         };
         Some(cast(constant("STRING", &text), kind))
     }
+}
+
+/// For a function relative to the current time: the function that takes the time as an argument, and the name of that
+/// time.
+pub(crate) fn from_now(node: &Value) -> Option<(&'static str, &'static str)> {
+    let name = text(node, "function_name").to_ascii_lowercase();
+    match (text(node, "class"), name.as_str(), list(node, "arguments")) {
+        ("FUNCTION", "age", [_]) => Some(("age", "midnight")),
+        ("FUNCTION", "ago", [_]) => Some(("-", "now")),
+        _ => None,
+    }
+}
+
+/// Whether a call depends on the current time, so that a constant replaces it or is added to it before anything runs.
+pub(crate) fn is_clock(call: &Value) -> bool {
+    from_now(call).is_some() || clock_name(call, &BTreeSet::new()).is_some()
+}
+
+/// The name of the function or keyword with which a node reads the current time, in lower case. The column names
+/// in `defined` hide keywords.
+pub(crate) fn clock_name(node: &Value, defined: &BTreeSet<String>) -> Option<String> {
+    let name = match (text(node, "class"), list(node, "column_names")) {
+        ("FUNCTION", _) if list(node, "arguments").is_empty() => text(node, "function_name").to_ascii_lowercase(),
+        ("COLUMN_REF", [name]) => {
+            const WORDS: [&str; 5] =
+                ["current_date", "current_timestamp", "current_time", "localtimestamp", "localtime"];
+            let name = name.as_str()?.to_ascii_lowercase();
+            Some(name).filter(|name| WORDS.contains(&name.as_str()) && !defined.contains(name))?
+        }
+        _ => return None,
+    };
+    Clock::ANY.reading(&name, false).map(|_| name)
 }
 
 /// Formats days since 1970-01-01 as `2026-11-21`.
