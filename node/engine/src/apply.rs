@@ -48,6 +48,10 @@ use crate::store::shared::Shared;
 use crate::store::state::Partition;
 use crate::system_tables::values::StoredSize;
 
+/// The apply thread keeps the INSERT statements of so many tables, those that it has written last. Each takes about
+/// 5 KiB.
+const PREPARED_STATEMENTS: usize = 256;
+
 /// The number of a checkpoint request. Once that checkpoint is written, the work survives a crash. The apply thread
 /// requests it, not the caller: the checkpoint that the work itself causes would begin before the caller could ask, and
 /// the next one may have to wait for much other work.
@@ -90,6 +94,7 @@ pub(crate) struct Applier {
 
 impl Applier {
     pub fn new(connection: Connection, catalog: Catalog, shared: Arc<Shared>, stale_values: StoredSize) -> Self {
+        connection.set_prepared_statement_cache_capacity(PREPARED_STATEMENTS);
         let partitions = shared.partitions.all().into_iter().map(|(id, _)| id);
         let replaced = ReplacedValues::new(stale_values, partitions.collect());
         let removals = Removals::default();

@@ -2,6 +2,7 @@
 //! program is both the parent and the child.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
+#[allow(dead_code, reason = "the suite uses the rest")]
 #[path = "suite/support/mod.rs"]
 mod support;
 

@@ -11,7 +11,7 @@ macro_rules! codes {
         pub enum Code { $(#[doc = $doc] $name,)* }
 
         impl Code {
-            /// All codes.
+            /// In the order of their declaration.
             pub const ALL: &[Self] = &[$(Self::$name,)*];
 
             /// The HTTP status of a response with this code.

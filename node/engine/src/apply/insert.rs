@@ -22,8 +22,6 @@ use crate::apply::appendable;
 use crate::fault::{Fault, catch_panic};
 
 const FUNCTION: &str = "raftduck_inserted_rows";
-/// A connection keeps the statements of so many tables, those that it has written last. Each takes about 5 KiB.
-const PREPARED_STATEMENTS: usize = 256;
 
 thread_local! {
     /// The rows of the statement that this thread is running. DuckDB binds a statement on its caller's thread, so no
@@ -66,7 +64,6 @@ pub(crate) fn append(connection: &Connection, table: &str, batch: &RecordBatch) 
     }
     let rows = Arc::new(Rows { pieces: appendable::pieces(batch)?, fault: OnceLock::new() });
     OFFERED.set(Some(Arc::clone(&rows)));
-    connection.set_prepared_statement_cache_capacity(PREPARED_STATEMENTS);
     let statement = connection.prepare_cached(&format!("INSERT INTO store.main.{table} FROM {FUNCTION}()"));
     let inserted = statement.and_then(|mut statement| statement.execute([])).map(drop);
     OFFERED.set(None);

@@ -17,7 +17,7 @@ use tonic::codegen::http;
 use tonic::{Request, transport};
 use tower::util::MapRequest;
 
-use super::Rope;
+use super::{Rope, SHARED_BYTES};
 use crate::proto::peer::Frame;
 use crate::proto::store::AppendRequest;
 
@@ -77,19 +77,25 @@ pub(super) fn peer_message(frames: Vec<RopeFrame>) -> Rope {
     message(capacity, |out| {
         let mut frames = frames.into_iter();
         if let Some((first, body)) = frames.next() {
-            put_fields(out, &first, FRAME_BODY, body);
+            put_fields(out, &first, FRAME_BODY, body.len());
+            out.append(body);
         }
-        frames.for_each(|(frame, body)| put_nested(out, FRAME_MORE, &frame, FRAME_BODY, body));
+        for (frame, body) in frames {
+            put_nested(out, FRAME_MORE, &frame, FRAME_BODY, body.len());
+            out.append(body);
+        }
     })
 }
 
 pub(super) fn append_message(mut append: AppendRequest) -> Rope {
     let parts = take(&mut append.parts);
-    message(FIELDS_BYTES * (1 + parts.len()), |out| {
+    let copied: usize = parts.iter().map(|part| part.data.len()).filter(|bytes| *bytes < SHARED_BYTES).sum();
+    message(FIELDS_BYTES * (1 + parts.len()) + copied, |out| {
         append.encode_raw(out.end());
         for mut part in parts {
             let data = take(&mut part.data);
-            put_nested(out, APPEND_PARTS, &part, PART_DATA, data.into());
+            put_nested(out, APPEND_PARTS, &part, PART_DATA, data.len());
+            out.push(data);
         }
     })
 }
@@ -108,16 +114,16 @@ fn message(capacity: usize, write: impl FnOnce(&mut Rope)) -> Rope {
     out
 }
 
-/// Appends a nested message as the field `number`: `fields`, and `bytes` as its field `bytes_number`.
-fn put_nested(out: &mut Rope, number: u8, fields: &impl Message, bytes_number: u8, bytes: Rope) {
-    put_key(out, number, fields.encoded_len() + 1 + length_delimiter_len(bytes.len()) + bytes.len());
-    put_fields(out, fields, bytes_number, bytes);
+/// Like [`put_fields`], for a nested message that is the field `number`.
+fn put_nested(out: &mut Rope, number: u8, fields: &impl Message, bytes_number: u8, length: usize) {
+    put_key(out, number, fields.encoded_len() + 1 + length_delimiter_len(length) + length);
+    put_fields(out, fields, bytes_number, length);
 }
 
-fn put_fields(out: &mut Rope, fields: &impl Message, bytes_number: u8, bytes: Rope) {
+/// Appends `fields`, and the key of their field `bytes_number`. The caller appends that field's `length` bytes.
+fn put_fields(out: &mut Rope, fields: &impl Message, bytes_number: u8, length: usize) {
     fields.encode_raw(out.end());
-    put_key(out, bytes_number, bytes.len());
-    out.append(bytes);
+    put_key(out, bytes_number, length);
 }
 
 fn put_key(out: &mut Rope, number: u8, length: usize) {

@@ -1,5 +1,5 @@
 //! Runs this test's own program as a child process, and kills it at chosen times.
-#![allow(dead_code, clippy::unwrap_used, clippy::panic)]
+#![allow(clippy::unwrap_used, clippy::panic)]
 
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};

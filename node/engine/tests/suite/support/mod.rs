@@ -1,5 +1,5 @@
 //! Helpers for tests: stores in temporary folders, a simple table, and calls that wait for their results.
-#![allow(dead_code, clippy::unwrap_used, clippy::expect_used, clippy::panic)]
+#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
 pub mod crash;
 pub mod snapshot;

@@ -1,5 +1,5 @@
 //! A table with every column type, and rows with values at the limits of each.
-#![allow(dead_code, clippy::unwrap_used)]
+#![allow(clippy::unwrap_used)]
 
 use std::sync::Arc;
 
