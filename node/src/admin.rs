@@ -1,48 +1,17 @@
-//! `raftduck finalise`, and the client for the workers' admin API, which `store` uses too.
+//! The commands that manage a cluster through its workers' admin API or their volumes.
 
-use std::time::Duration;
+pub mod bootstrap;
+pub mod finalise;
+pub mod pass_over;
+pub mod recover;
+pub mod store;
 
-use raftduck_model::meta::{LEVEL, Meta};
-use raftduck_wire::admin::{AdminClient, Order};
+use raftduck_wire::admin::AdminClient;
 use raftduck_wire::client::direct_to_workers;
-use tokio::time::{Instant, sleep};
 
 use crate::cli::admin::AdminOptions;
 
-/// How long stores may take to register their next level after the cluster's level was raised.
-const REGISTRATION_TIMEOUT: Duration = Duration::from_secs(5);
-/// The time between two checks of the registered levels.
-const POLL_INTERVAL: Duration = Duration::from_millis(250);
-
-pub fn client(options: &AdminOptions) -> anyhow::Result<AdminClient> {
+fn client(options: &AdminOptions) -> anyhow::Result<AdminClient> {
     let credential = options.secret.credential(true)?;
     Ok(AdminClient::new(direct_to_workers(&credential).build()?, credential))
-}
-
-pub async fn finalise(options: AdminOptions) -> anyhow::Result<()> {
-    let client = client(&options)?;
-    let meta = wait_until_registered(&client, &options.worker).await?;
-    anyhow::ensure!(meta.cluster.is_some(), "no cluster yet: run raftduck bootstrap");
-    if meta.stores.values().all(|store| store.level <= meta.level) {
-        print_line!("nothing to do: the cluster is at level {}, the newest that its stores know", meta.level);
-        return Ok(());
-    }
-    let level = meta.level + 1;
-    client.order(&options.worker, &Order::Finalise(level)).await?;
-    let more = if level < LEVEL { format!(". Repeat this up to level {LEVEL}") } else { String::new() };
-    print_line!("the cluster is at level {level}: older releases are refused from now on{more}");
-    Ok(())
-}
-
-/// Waits until every store has registered a higher level than the cluster's, or until the time is up. Returns the
-/// cluster's state.
-async fn wait_until_registered(client: &AdminClient, worker: &str) -> anyhow::Result<Meta> {
-    let deadline = Instant::now() + REGISTRATION_TIMEOUT;
-    loop {
-        let meta = client.cluster(worker).await?;
-        if meta.stores.values().all(|store| store.level > meta.level) || Instant::now() >= deadline {
-            return Ok(meta);
-        }
-        sleep(POLL_INTERVAL).await;
-    }
 }

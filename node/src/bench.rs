@@ -11,7 +11,7 @@ use raftduck_engine::plain::{Durability, PlainDuckDb};
 use raftduck_wire::client::Client;
 
 use crate::cli::{BenchCommand, BenchOptions};
-use crate::supervisor::{ClusterPlan, LocalCluster, REPLICAS};
+use crate::local::supervisor::{ClusterPlan, LocalCluster, REPLICAS};
 use crate::{local, shutdown};
 
 mod chart;

@@ -1,4 +1,15 @@
-//! Creates the HTTP clients of the client commands.
+//! The commands that call a gateway, and the HTTP clients that they use.
+
+pub mod dump;
+pub mod export;
+pub mod health;
+pub mod ingest;
+pub mod kv;
+pub mod measurement;
+pub mod queue;
+pub mod shell;
+pub mod status;
+pub mod work;
 
 use std::time::Duration;
 

@@ -1,11 +1,13 @@
 //! The program's exit codes, which `docs/commands.md` lists, and what errors say at their end.
 
+pub mod statement;
+
 use std::io;
 
 use raftduck_wire::admin::{AdminError, Code};
 use raftduck_wire::client::ClientError;
 
-use crate::shell::StatementError;
+use self::statement::StatementError;
 
 /// The command failed, and would fail again.
 const FAILED: u8 = 1;

@@ -1,6 +1,11 @@
 //! `raftduck dev`, and the functions that it shares with `demo` and `bench`: they configure and supervise a local
 //! cluster.
 
+pub mod data_folder;
+pub mod demo;
+mod ports;
+pub mod supervisor;
+
 use std::path::Path;
 use std::time::Duration;
 
@@ -9,11 +14,11 @@ use raftduck_engine::system_memory;
 use raftduck_model::meta::LEVEL;
 use tokio_util::sync::CancellationToken;
 
+use self::data_folder::DataFolder;
+use self::supervisor::{ClusterPlan, LocalCluster};
 use crate::cli::{DevOptions, LocalOptions};
 use crate::machine::{self, ResourceShares};
 use crate::shutdown;
-use crate::supervisor::data_folder::{self, DataFolder};
-use crate::supervisor::{ClusterPlan, LocalCluster, ports};
 use crate::tables::print;
 
 /// How often the child processes are checked.

@@ -8,37 +8,23 @@ mod tables;
 
 mod admin;
 mod bench;
-mod bootstrap;
 mod cli;
 mod client;
-mod demo;
-mod dump;
 mod exit;
-mod export;
-mod health;
-mod ingest;
-mod kv;
 mod local;
 mod logs;
 mod machine;
-mod measurement;
-mod pass_over;
-mod queue;
-mod recover;
 mod roles;
-mod shell;
 mod shutdown;
-mod status;
-mod store;
-mod supervisor;
-mod work;
 
 use std::process::ExitCode;
 
+use admin::{bootstrap, finalise, pass_over, recover, store};
 use clap::CommandFactory;
 use cli::{Cli, Command};
+use client::status::{self, Section};
+use client::{dump, export, health, ingest, kv, queue, shell, work};
 use mimalloc::MiMalloc;
-use status::Section;
 use tables::print;
 
 /// Also allocates DuckDB's memory. glibc's allocator grows and shrinks its arenas with `mprotect`, under the lock of
@@ -71,7 +57,7 @@ fn main() -> ExitCode {
 #[tokio::main]
 async fn run(cli: Cli) -> anyhow::Result<()> {
     match cli.command {
-        Command::Demo(options) => demo::run(options).await,
+        Command::Demo(options) => local::demo::run(options).await,
         Command::Dev(options) => local::dev(options, &cli.log.log_level).await,
         Command::Worker(options) => roles::worker(options).await,
         Command::Control(options) => roles::control(options).await,
@@ -101,7 +87,7 @@ async fn run(cli: Cli) -> anyhow::Result<()> {
         Command::Stores(options) => status::run(options, Section::Stores).await,
         Command::Partitions(options) => status::run(options, Section::Partitions).await,
         Command::Store(command) => store::run(command).await,
-        Command::Finalise(options) => admin::finalise(options).await,
+        Command::Finalise(options) => finalise::run(options).await,
         Command::PassOver(options) => pass_over::run(options).await,
         Command::Recover(options) => recover::run(options).await,
         Command::Bench(command) => bench::run(command).await,

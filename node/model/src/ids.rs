@@ -103,7 +103,6 @@ pub struct LogId {
     pub term: u64,
     /// The proposing leader.
     pub leader: ReplicaId,
-    /// The entry's index.
     pub index: u64,
 }
 

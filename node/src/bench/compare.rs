@@ -20,7 +20,7 @@ use tokio::time::sleep;
 
 use super::{median, usage, with_comment};
 use crate::cli::CompareOptions;
-use crate::supervisor::{ClusterPlan, LocalCluster};
+use crate::local::supervisor::{ClusterPlan, LocalCluster};
 use crate::tables::{self, TextTable, new_table};
 use crate::{local, machine, shutdown};
 

@@ -12,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::cli::RaftOptions;
 use crate::client;
-use crate::measurement::{COLUMN_NAMES, LoadGenerator, Measurement, table};
+use crate::client::measurement::{COLUMN_NAMES, LoadGenerator, Measurement, table};
 
 /// The time between two checks of the leaders.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);

@@ -2,11 +2,31 @@
 
 use std::path::PathBuf;
 
-use clap::Args;
+use clap::{Args, ValueEnum};
 use raftduck_model::limits;
 
 use super::ServerOptions;
-use crate::shell::Format;
+
+/// How results are printed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum Format {
+    /// For people: no wider than the screen.
+    Table,
+    /// One value a line, for rows with many columns or long values.
+    Line,
+    /// An array of one object a row.
+    Json,
+    /// One object a line.
+    Ndjson,
+    /// With a header.
+    Csv,
+    /// An Arrow IPC stream.
+    Arrow,
+    /// A Parquet file.
+    Parquet,
+    /// A table for documents.
+    Markdown,
+}
 
 #[derive(Args, Debug)]
 pub struct SqlOptions {

@@ -2,6 +2,7 @@
 
 mod entries;
 mod extract;
+mod pass_over;
 mod stores;
 
 use std::collections::BTreeSet;

@@ -3,19 +3,13 @@
 
 mod admin;
 mod config;
-mod encryption;
 mod exchange;
-mod figures;
-mod given;
-mod incoming;
 mod join;
 mod metrics;
-mod pass_over;
 pub mod recover;
-mod retry_locked;
 mod rows;
 mod run;
-mod service;
+mod server;
 mod store;
 mod volume;
 

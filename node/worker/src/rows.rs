@@ -1,6 +1,7 @@
 //! The [`RowStore`] of a store, kept in DuckDB.
 
 mod answers;
+pub mod given;
 mod partition;
 mod query;
 mod schemas;

@@ -19,12 +19,11 @@ use tonic::transport::Server;
 
 use crate::admin;
 use crate::config::WorkerConfig;
-use crate::encryption::require_encryption;
-use crate::incoming::{FIRST_BYTE_TIMEOUT, incoming};
 use crate::join::{Worker, invite};
-use crate::retry_locked::retry_while_locked;
-use crate::service::StoreService;
-use crate::volume::{Volume, VolumeError};
+use crate::server::encryption::require_encryption;
+use crate::server::incoming::{FIRST_BYTE_TIMEOUT, incoming};
+use crate::server::service::StoreService;
+use crate::volume::{Volume, VolumeError, retry_while_locked};
 
 /// How long a process that is told to end may take to transfer its leaderships. Each takes about 25 ms.
 const LEADER_TRANSFER_TIMEOUT: Duration = Duration::from_secs(10);

@@ -12,10 +12,11 @@ use tokio_util::sync::CancellationToken;
 
 use crate::config::WorkerConfig;
 use crate::exchange::{Exchanges, MAX_EXCHANGES};
-use crate::given::KeptTables;
-use crate::retry_locked::retry_while_locked;
 use crate::rows::EngineRows;
-use crate::volume::{EXCHANGE_FOLDER, INCOMING_FOLDER, LOG_FOLDER, ROWS_FOLDER, Records, SPILL_FOLDER, Volume, space};
+use crate::rows::given::KeptTables;
+use crate::volume::{
+    EXCHANGE_FOLDER, INCOMING_FOLDER, LOG_FOLDER, ROWS_FOLDER, Records, SPILL_FOLDER, Volume, retry_while_locked, space,
+};
 
 /// Memory for recent log entries of all groups together. The limit is an eighth of DuckDB's memory if that is less.
 const LOG_CACHE_BYTES: usize = 64 << 20;

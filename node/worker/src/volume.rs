@@ -9,8 +9,10 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
+use backon::BlockingRetryable;
 use raftduck_model::{ClusterId, GroupId, LogId, StoreId};
 use raftduck_replica::{Membership, Replicas};
+use raftduck_wire::listen::lock_retry;
 use rustix::fs::FlockOperation;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use uuid::Uuid;
@@ -345,6 +347,12 @@ fn replace_file(folder: &Path, name: &str, content: &[u8]) -> io::Result<()> {
     file.sync_all()?;
     fs::rename(&beside, folder.join(name))?;
     File::open(folder)?.sync_all()
+}
+
+/// Calls `open` until it succeeds, for as long as `is_in_use` says that the error is a lock of another process, up to a
+/// limit. A killed process of the same store may still have its files locked.
+pub fn retry_while_locked<T, E>(open: impl FnMut() -> Result<T, E>, is_in_use: impl FnMut(&E) -> bool) -> Result<T, E> {
+    open.retry(lock_retry()).when(is_in_use).call()
 }
 
 #[cfg(test)]

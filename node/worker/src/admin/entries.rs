@@ -11,7 +11,7 @@ use raftduck_wire::http::PassOverRequest;
 
 use super::extract::JsonBody;
 use super::{AdminState, no_cluster, problem};
-use crate::pass_over::PassOverError;
+use crate::admin::pass_over::PassOverError;
 
 pub fn router() -> Router<AdminState> {
     Router::new().route(path::ENTRY, get(describe)).route(path::PASS_OVER, post(pass_over))

@@ -2,8 +2,9 @@
 
 use std::net::SocketAddr;
 
+use crate::admin::bootstrap;
 use crate::cli::HealthOptions;
-use crate::{bootstrap, exit};
+use crate::exit;
 
 pub async fn run(HealthOptions { path, port, host }: HealthOptions) -> anyhow::Result<()> {
     let mut reasons = Vec::new();

@@ -6,32 +6,12 @@ use std::path::Path;
 
 use anyhow::{Context, bail};
 use bytes::Bytes;
-use clap::ValueEnum;
 use flate2::write::GzEncoder;
 use futures::{Stream, StreamExt};
 use raftduck_wire::http::media;
 use zstd::stream::write::Encoder;
 
-/// How results are printed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub enum Format {
-    /// For people: no wider than the screen.
-    Table,
-    /// One value a line, for rows with many columns or long values.
-    Line,
-    /// An array of one object a row.
-    Json,
-    /// One object a line.
-    Ndjson,
-    /// With a header.
-    Csv,
-    /// An Arrow IPC stream.
-    Arrow,
-    /// A Parquet file.
-    Parquet,
-    /// A table for documents.
-    Markdown,
-}
+use crate::cli::data::Format;
 
 impl Format {
     /// The media type in which the result is streamed. None if the whole result is read as JSON.

@@ -4,7 +4,7 @@ use anyhow::Context;
 use bytes::{Bytes, BytesMut};
 
 /// All flights from New York's airports in 2013, as CSV with a header, chronological.
-const COMPRESSED: &[u8] = include_bytes!("../../data/flights.csv.zst");
+const COMPRESSED: &[u8] = include_bytes!("../../../data/flights.csv.zst");
 /// Bounds the decompressed text; it is 15.7 MB.
 const MAX_BYTES: usize = 32 << 20;
 

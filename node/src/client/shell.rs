@@ -15,19 +15,18 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::timeout;
 use uuid::Uuid;
 
-use crate::cli::data::SqlOptions;
+use crate::cli::data::{Format, SqlOptions};
+use crate::exit::statement::StatementError;
 use crate::exit::{self, Cancelled};
 
 mod dot;
-mod error;
 mod output;
 mod prompt;
 mod session;
 mod split;
 mod table;
 
-pub use error::StatementError;
-pub use output::{Compression, Format, Output};
+pub use output::{Compression, Output};
 pub use session::rows;
 
 use dot::DotCommand;

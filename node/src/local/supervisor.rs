@@ -20,13 +20,10 @@ use rustix::process::{Pid, Signal, kill_process};
 use tokio::process::{Child, Command};
 use tokio_util::sync::CancellationToken;
 
+use super::data_folder::DataFolder;
+use crate::admin::bootstrap;
 use crate::machine::ResourceShares;
-use crate::{bootstrap, shutdown};
-
-pub mod data_folder;
-pub mod ports;
-
-use data_folder::DataFolder;
+use crate::shutdown;
 
 /// The copies of each partition, if there are as many workers. With more workers, none has all rows.
 pub const REPLICAS: u16 = 3;

@@ -3,7 +3,7 @@
 use raftduck_wire::client::{Client, KeyIs};
 
 use crate::cli::keys::BenchmarkOptions;
-use crate::measurement::{LoadGenerator, table};
+use crate::client::measurement::{LoadGenerator, table};
 
 /// Sets, reads and deletes keys with a prefix of its own, and prints how long that took.
 pub async fn run(options: BenchmarkOptions, client: Client) -> anyhow::Result<()> {

@@ -19,7 +19,7 @@ use reedline::{
 };
 
 use super::split;
-use crate::supervisor::data_folder::user_folder;
+use crate::local::data_folder::user_folder;
 
 const HISTORY_STATEMENTS: usize = 10_000;
 const MENU: &str = "completion";

@@ -8,7 +8,7 @@ use raftduck_wire::admin::Code;
 use tonic::Status;
 
 use crate::admin::problem;
-use crate::incoming::IsEncrypted;
+use crate::server::incoming::IsEncrypted;
 
 /// What is answered without TLS, since probes and scrapers have no certificate. These requests carry no secret.
 const PUBLIC: [&str; 4] = ["/livez", "/readyz", "/health", "/metrics"];

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use clap::ValueEnum;
 
-use super::output::Format;
+use crate::cli::data::Format;
 
 /// A command of the prompt.
 #[derive(Clone, PartialEq, Eq, Debug)]

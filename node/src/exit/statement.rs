@@ -12,7 +12,7 @@ pub struct StatementError {
 }
 
 impl StatementError {
-    pub(super) fn new(statement: &str, source: ClientError) -> Self {
+    pub fn new(statement: &str, source: ClientError) -> Self {
         Self { statement: statement.to_owned(), source }
     }
 }

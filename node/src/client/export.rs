@@ -11,8 +11,8 @@ use raftduck_model::ident;
 use raftduck_sql::{HeadError, ParsedStatement, classify};
 use raftduck_wire::client::Client;
 
-use crate::cli::data::ExportOptions;
-use crate::shell::{self, Compression, Format, Output};
+use crate::cli::data::{ExportOptions, Format};
+use crate::client::shell::{self, Compression, Output};
 
 /// The most links that are followed, as in Linux, since links may form a loop.
 const MAX_LINKS: usize = 40;

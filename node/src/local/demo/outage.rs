@@ -9,7 +9,7 @@ use raftduck_wire::client::{Client, Rows, RowsOptions};
 use raftduck_wire::http::{ClusterAnswer, SqlRequest, media};
 use tokio_util::sync::CancellationToken;
 
-use crate::supervisor::LocalCluster;
+use crate::local::supervisor::LocalCluster;
 
 /// How long the writers run before the kill, and between the kill and the restart.
 const WRITE_BEFORE_KILL: Duration = Duration::from_secs(2);

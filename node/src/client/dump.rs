@@ -7,7 +7,7 @@ use raftduck_model::ident;
 use raftduck_wire::client::Client;
 
 use crate::cli::data::DumpOptions;
-use crate::{export, shell};
+use crate::client::{export, shell};
 
 const SCHEMA: &str = "schema.sql";
 /// Written last, so that a folder without it is known to be incomplete.

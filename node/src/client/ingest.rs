@@ -26,8 +26,8 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
 use crate::cli::data::IngestOptions;
+use crate::client::shell::rows;
 use crate::exit;
-use crate::shell::rows;
 
 mod chunk;
 mod file_pattern;

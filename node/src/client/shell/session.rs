@@ -9,10 +9,11 @@ use raftduck_wire::http::{DdlAnswer, Partial, RowsAnswer, SqlAnswer, SqlRequest,
 use serde_json::Value;
 use tokio::signal::unix::{SignalKind, signal};
 
-use super::error::StatementError;
-use super::output::{Format, Output};
+use super::output::Output;
 use super::table::{self, Screen};
+use crate::cli::data::Format;
 use crate::exit::Cancelled;
+use crate::exit::statement::StatementError;
 
 /// How many rows of a result are shown in a terminal.
 const TERMINAL_ROWS: usize = 40;

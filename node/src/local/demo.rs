@@ -9,7 +9,7 @@ use raftduck_wire::client::{Client, Rows, RowsOptions};
 use raftduck_wire::http::{SqlRequest, media};
 
 use crate::cli::DemoOptions;
-use crate::supervisor::LocalCluster;
+use crate::local::supervisor::LocalCluster;
 use crate::tables::TextTable;
 use crate::{exit, local, machine, shutdown};
 

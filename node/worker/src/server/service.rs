@@ -24,8 +24,8 @@ use tonic::codegen::BoxStream;
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::exchange;
-use crate::figures::figures;
 use crate::join::Worker;
+use crate::server::figures::figures;
 use crate::store::Store;
 
 /// How many cancellations are buffered for a gateway that has not read them yet.
