@@ -1,6 +1,7 @@
 //! A real process that tests can start, kill, freeze and observe. It is always reaped.
 
 use std::fs::{self, File, OpenOptions};
+use std::io::{BufRead, BufReader, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
@@ -132,11 +133,37 @@ impl Process {
         memory_of(self.id()?)
     }
 
+    /// Follows the log from its current end, also across restarts.
+    pub fn follow_log(&self) -> Result<LogFollower> {
+        let mut file = File::open(&self.log).context("opening a process' log")?;
+        file.seek(SeekFrom::End(0))?;
+        Ok(LogFollower { file: BufReader::new(file), line: Vec::new() })
+    }
+
     pub fn log_tail(&self, lines: usize) -> String {
         let text = fs::read(&self.log).unwrap_or_default();
         let text = String::from_utf8_lossy(&text);
         let all: Vec<&str> = text.lines().collect();
         all.get(all.len().saturating_sub(lines)..).unwrap_or_default().join("\n")
+    }
+}
+
+/// Reads each new line of a log once.
+pub struct LogFollower {
+    file: BufReader<File>,
+    /// The last line, as far as it is written.
+    line: Vec<u8>,
+}
+
+impl LogFollower {
+    /// Whether a line with this text was written since the last call.
+    pub fn has_logged(&mut self, text: &str) -> Result<bool> {
+        while self.file.read_until(b'\n', &mut self.line)? > 0 && self.line.ends_with(b"\n") {
+            if String::from_utf8_lossy(&std::mem::take(&mut self.line)).contains(text) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 }
 

@@ -7,6 +7,7 @@ use anyhow::{Context, Result, ensure};
 use raftduck_tests::cluster::{Cluster, ClusterConfig, Role, TIMEOUT};
 use raftduck_tests::load::Load;
 use raftduck_tests::metrics::Metrics;
+use raftduck_tests::process::LogFollower;
 use raftduck_tests::{check, wait};
 
 /// The log messages for the steps of a snapshot in order, from the sender and the receiver.
@@ -35,12 +36,14 @@ async fn metrics(cluster: &Cluster) -> Result<Metrics> {
     Metrics::of(cluster.worker_addresses().get(OBSERVED).context("no such worker")?).await
 }
 
-/// Waits for the next log line with this step. It polls fast, because the next step may be only milliseconds away.
-async fn wait_for_step(cluster: &Cluster, step: &str, seen: usize) -> Result<String> {
+/// Returns the worker that logs this step next. It polls fast, because the next step may be only milliseconds away.
+async fn wait_for_step(cluster: &Cluster, step: &str, mut logs: Vec<LogFollower>) -> Result<Role> {
     let began = Instant::now();
     loop {
-        if let Some(line) = cluster.log_lines(step).into_iter().nth(seen) {
-            return Ok(line);
+        for (worker, log) in logs.iter_mut().enumerate() {
+            if log.has_logged(step)? {
+                return Ok(Role::Worker(worker));
+            }
         }
         ensure!(began.elapsed() < STEP_TIMEOUT, "no snapshot reached this step\n{}", cluster.logs());
         tokio::time::sleep(Duration::from_millis(1)).await;
@@ -67,14 +70,13 @@ async fn a_kill_at_any_step_of_a_snapshot_loses_nothing() -> Result<()> {
             missed.iter().all(gone).then_some(())
         })
         .await?;
-        let seen = cluster.log_lines(step).len();
+        let workers = (0..cluster.worker_addresses().len()).map(Role::Worker);
+        let logs = workers.map(|worker| cluster.process(worker)?.follow_log()).collect::<Result<_>>()?;
         cluster.process(RESTARTED)?.restart()?;
-        let who = wait_for_step(&cluster, step, seen).await.with_context(|| step.to_owned())?;
-        let worker: usize = who.trim_start_matches("worker-").split(':').next().unwrap_or_default().parse()?;
-        let victim = Role::Worker(worker);
+        let victim = wait_for_step(&cluster, step, logs).await.with_context(|| step.to_owned())?;
         load.wait_for_request().await?;
         cluster.process(victim)?.kill()?;
-        println!("worker {worker} killed where {step}");
+        println!("{victim} killed where {step}");
         cluster.process(victim)?.restart()?;
         cluster.wait_ready().await.with_context(|| step.to_owned())?;
     }
