@@ -34,16 +34,21 @@ pub struct LocalReplica {
     pub(crate) rows: Option<Arc<dyn PartitionRows>>,
     /// The last entry that was known to be committed when the replica was opened.
     pub(crate) known: Option<LogIndex>,
-    ready: Arc<RwLock<Option<Ready>>>,
+    readiness: Arc<RwLock<Readiness>>,
     /// Its part of [`Config::max_unapplied_bytes`](crate::Config::max_unapplied_bytes).
     pub(crate) unapplied_budget: Arc<Budget>,
 }
 
-/// State of a ready leader: see [`LocalReplica::is_ready`].
-pub(crate) struct Ready {
-    pub term: u64,
-    /// None for the meta group, which has no rows.
-    pub leadership: Option<Leadership>,
+/// What a replica may do as a leader: see [`LocalReplica::is_ready`].
+#[derive(Default)]
+pub(crate) enum Readiness {
+    /// It does not lead, or has yet to learn what was committed before its term.
+    #[default]
+    NotReady,
+    /// It takes commands for the catalog and the partition map.
+    MetaLeader { term: u64 },
+    /// It takes rows, keys and jobs.
+    PartitionLeader { term: u64, leadership: Leadership },
 }
 
 impl LocalReplica {
@@ -55,7 +60,7 @@ impl LocalReplica {
         known: Option<LogIndex>,
         unapplied_budget: Budget,
     ) -> Self {
-        Self { group, replica, rows, known, ready: Arc::default(), unapplied_budget: Arc::new(unapplied_budget) }
+        Self { group, replica, rows, known, readiness: Arc::default(), unapplied_budget: Arc::new(unapplied_budget) }
     }
 
     pub fn id(&self) -> GroupId {
@@ -79,18 +84,24 @@ impl LocalReplica {
         self.ready_term().is_some()
     }
 
-    pub(crate) fn set_ready(&self, ready: Option<Ready>) {
-        *self.ready.write() = ready;
+    pub(crate) fn set_readiness(&self, readiness: Readiness) {
+        *self.readiness.write() = readiness;
     }
 
     /// The term in which this replica is a ready leader.
     pub(crate) fn ready_term(&self) -> Option<u64> {
-        self.ready.read().as_ref().map(|ready| ready.term)
+        match *self.readiness.read() {
+            Readiness::NotReady => None,
+            Readiness::MetaLeader { term } | Readiness::PartitionLeader { term, .. } => Some(term),
+        }
     }
 
     /// The leadership that accepts rows for this partition, while this replica is a ready leader.
     pub(crate) fn leadership(&self) -> Option<Leadership> {
-        self.ready.read().as_ref()?.leadership.clone()
+        match &*self.readiness.read() {
+            Readiness::PartitionLeader { leadership, .. } => Some(leadership.clone()),
+            Readiness::NotReady | Readiness::MetaLeader { .. } => None,
+        }
     }
 
     /// The index up to which a linearizable read that starts now must see. None unless this replica is a ready leader

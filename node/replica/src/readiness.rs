@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use crate::leadership::clock::LogClock;
 use crate::leadership::{Backlog, Leadership};
-use crate::local_replica::{LocalReplica, Ready};
+use crate::local_replica::{LocalReplica, Readiness};
 use crate::member::Member;
 use crate::read_index::catch_up_meta;
 
@@ -32,14 +32,14 @@ pub async fn run(local: LocalReplica, member: Arc<Member>) {
         () = caught_up => {}
         () = member.stop.cancelled() => {}
     }
-    local.set_ready(None);
+    local.set_readiness(Readiness::NotReady);
 }
 
 async fn follow(local: &LocalReplica, member: &Member) {
     let mut status = local.group.status();
     let mut last = None;
-    let set = |ready| {
-        local.set_ready(ready);
+    let set = |readiness| {
+        local.set_readiness(readiness);
         member.groups_changed.send_replace(());
     };
     loop {
@@ -53,14 +53,14 @@ async fn follow(local: &LocalReplica, member: &Member) {
         let leads = (role == Role::Leader).then_some(term);
         let ready = local.ready_term();
         if ready.is_some() && ready != leads {
-            set(None);
+            set(Readiness::NotReady);
         }
         if leads.is_some() && ready != leads {
             tokio::select! {
                 // Boxed, so that the task does not keep space for this future the rest of the time.
                 prepared = Box::pin(prepare(local, term, member)) => {
                     match prepared {
-                        Some(ready) => set(Some(ready)),
+                        Some(ready) => set(ready),
                         None => tokio::time::sleep(RETRY).await,
                     }
                     continue;
@@ -76,7 +76,7 @@ async fn follow(local: &LocalReplica, member: &Member) {
 
 /// Waits until this leader knows everything that was committed before its term, and this store has the newest
 /// catalog. None if that did not succeed yet.
-async fn prepare(local: &LocalReplica, term: u64, member: &Member) -> Option<Ready> {
+async fn prepare(local: &LocalReplica, term: u64, member: &Member) -> Option<Readiness> {
     let began = Instant::now();
     let confirmed = async {
         match local.group.read_index().await {
@@ -97,7 +97,7 @@ async fn prepare(local: &LocalReplica, term: u64, member: &Member) -> Option<Rea
     let Some(rows) = &local.rows else {
         // The meta group's leader answers from its applied state.
         local.group.wait_applied(upto).await.ok()?;
-        return Some(Ready { term, leadership: None });
+        return Some(Readiness::MetaLeader { term });
     };
     let backlog = Backlog::read(&local.group, upto).await;
     let backlog = backlog.inspect_err(|error| {
@@ -109,7 +109,7 @@ async fn prepare(local: &LocalReplica, term: u64, member: &Member) -> Option<Rea
     let unapplied = upto.0.saturating_sub(local.group.applied().map_or(0, |applied| applied.0));
     let took = began.elapsed().as_millis() as u64;
     tracing::debug!(group = %local.id(), term, took, unapplied, "this replica leads, and takes rows");
-    Some(Ready { term, leadership: Some(leadership) })
+    Some(Readiness::PartitionLeader { term, leadership })
 }
 
 /// Waits until the replica has another role or term. False if it has stopped.
