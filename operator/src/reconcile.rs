@@ -23,7 +23,7 @@ use crate::kubernetes::{is_gone_or_changed, is_namespace_terminating};
 use crate::names::Namespace;
 use crate::observe::{Observed, Pod, RecordedIdentity, StoresView};
 use crate::state::ReconcileState;
-use crate::status::{Outcome, Refused, Report, allowed_evictions};
+use crate::status::{ReconcileOutcome, Refused, Report, allowed_evictions};
 use crate::validate::Cluster;
 
 mod objects;
@@ -141,7 +141,7 @@ pub async fn reconcile(
         );
         return Ok(refused("VolumesFound", "BeingDeleted", message));
     }
-    let mut reconciler = Reconciler { effects, state, request, outcome: Outcome::default(), order_time: None };
+    let mut reconciler = Reconciler { effects, state, request, outcome: ReconcileOutcome::default(), order_time: None };
     // Even if the cluster is paused, and before anything can be refused: the resource may be deleted at any moment.
     reconciler.steps(&keep_volumes(spec, &observed)).await?;
     let existing = match origin(spec, &request.owner.uid, &observed) {
@@ -216,7 +216,7 @@ struct Reconciler<'a, E> {
     effects: &'a mut E,
     state: &'a mut ReconcileState,
     request: &'a ReconcileRequest<'a>,
-    outcome: Outcome,
+    outcome: ReconcileOutcome,
     /// The total time that orders to the stores have taken. None before the first order.
     order_time: Option<Duration>,
 }

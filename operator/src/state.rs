@@ -64,7 +64,7 @@ impl ReconcileStates {
 pub struct ReconcileState {
     pub credential: Option<String>,
     generation: Option<i64>,
-    refusals: HashMap<String, Refusal>,
+    refusals: HashMap<String, RefusedStep>,
     /// Since when this process has seen pods unready, by their UIDs.
     unready: HashMap<String, Instant>,
     /// Failed reconciles in a row.
@@ -72,7 +72,7 @@ pub struct ReconcileState {
 }
 
 #[derive(Debug)]
-struct Refusal {
+struct RefusedStep {
     why: String,
     times: u32,
     until: Instant,
@@ -109,7 +109,7 @@ impl ReconcileState {
         self.refusals.retain(|_, refusal| now < refusal.until + LONGEST_REFUSAL_WAIT);
         self.refusals.insert(
             step,
-            Refusal { why, times, until: now + backoff(FIRST_REFUSAL_WAIT, times, LONGEST_REFUSAL_WAIT) },
+            RefusedStep { why, times, until: now + backoff(FIRST_REFUSAL_WAIT, times, LONGEST_REFUSAL_WAIT) },
         );
     }
 

@@ -31,7 +31,7 @@ const MAX_MESSAGE_CHARS: usize = 32_768;
 
 /// What happened while objects were applied and steps were done.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Outcome {
+pub struct ReconcileOutcome {
     /// Names that the cluster needs, but that objects of others have.
     pub conflicts: Vec<String>,
     /// Steps that were not done, and why. The next reconcile retries them.
@@ -56,7 +56,7 @@ pub struct Report {
     pub cluster: Cluster,
     pub observed: Observed,
     pub decision: Decision,
-    pub outcome: Outcome,
+    pub outcome: ReconcileOutcome,
 }
 
 /// The state of the partitions and their copies. None if no store of the cluster answers.

@@ -5,7 +5,7 @@ use std::error::Error;
 use std::time::Duration;
 
 use bytes::Bytes;
-use raftduck_jobs::{Call, MAX_LISTED_JOBS, Refusal, Reply, Request, check_name};
+use raftduck_jobs::{Call, MAX_LISTED_JOBS, QueueRefusal, Reply, Request, check_name};
 use raftduck_model::{PartitionId, StoreId, kv};
 use raftduck_wire::http::LeaseRequest;
 use raftduck_wire::multiplex::{self, Answer};
@@ -93,7 +93,7 @@ pub(crate) async fn lease(
 }
 
 /// Why the last attempt returned no reply.
-enum Failure {
+enum AttemptFailure {
     /// Another store may be the leader, or there is none yet.
     NotLeader(Option<StoreId>),
     Refused(Refused),
@@ -101,7 +101,7 @@ enum Failure {
     Late,
 }
 
-impl Failure {
+impl AttemptFailure {
     /// Whether the call may have been executed nevertheless.
     fn may_be_done(&self) -> bool {
         match self {
@@ -140,11 +140,13 @@ async fn ask(
         let call = QueueRequest { partition: partition.0, request: text.clone(), timeout_ms };
         let answer = match leader {
             Some(leader) => attempt(control, leader, call, may_share, most, allowed).await,
-            None => Err(Failure::NotLeader(None)),
+            None => Err(AttemptFailure::NotLeader(None)),
         };
         let failure = match answer {
             // It was deleted by an earlier attempt whose answer was lost.
-            Ok(Reply::Refused(Refusal::NoSuchSchedule(_) | Refusal::NoSuchJob(_))) if deletes && may_be_done => {
+            Ok(Reply::Refused(QueueRefusal::NoSuchSchedule(_) | QueueRefusal::NoSuchJob(_)))
+                if deletes && may_be_done =>
+            {
                 return Ok(Reply::Done);
             }
             Ok(reply) => return Ok(reply),
@@ -156,8 +158,8 @@ async fn ask(
         let left = deadline.saturating_duration_since(Instant::now());
         let permanent_error = permanent_error(&failure);
         pause = pause.min(match &failure {
-            Failure::Refused(refused) if refused.code() == StoreCode::Busy => BUSY_PAUSE,
-            Failure::NotLeader(None) if leader.is_some() => NO_QUORUM_PAUSE,
+            AttemptFailure::Refused(refused) if refused.code() == StoreCode::Busy => BUSY_PAUSE,
+            AttemptFailure::NotLeader(None) if leader.is_some() => NO_QUORUM_PAUSE,
             _ => PAUSE,
         });
         if permanent_error.is_some() || left < pause + LAST_ATTEMPT {
@@ -165,7 +167,7 @@ async fn ask(
                 .filter(|_| !may_be_done)
                 .unwrap_or_else(|| deadline_error(partition, &request.call, &failure, may_be_done)));
         }
-        hint = if let Failure::NotLeader(leader) = failure { leader } else { None };
+        hint = if let AttemptFailure::NotLeader(leader) = failure { leader } else { None };
         sleep(pause).await;
         pause *= 2;
     }
@@ -178,8 +180,8 @@ async fn attempt(
     may_share: bool,
     most: Option<usize>,
     allowed: Duration,
-) -> Result<Reply, Failure> {
-    let Some(connection) = control.stores.connection(leader) else { return Err(Failure::NotLeader(None)) };
+) -> Result<Reply, AttemptFailure> {
+    let Some(connection) = control.stores.connection(leader) else { return Err(AttemptFailure::NotLeader(None)) };
     let answer = async {
         if may_share && let Some(Answer::Queue(answer)) = connection.call(multiplex::Call::Queue(call.clone())).await? {
             return Ok(answer);
@@ -190,25 +192,25 @@ async fn attempt(
         }
         Box::pin(store.queue(call)).await.map(Response::into_inner)
     };
-    let answer = timeout(allowed, answer).await.map_err(|_| Failure::Late)?.map_err(Failure::Status)?;
+    let answer = timeout(allowed, answer).await.map_err(|_| AttemptFailure::Late)?.map_err(AttemptFailure::Status)?;
     match answer.outcome {
         Some(Outcome::Reply(reply)) => {
-            serde_json::from_slice(&reply).map_err(|error| Failure::Status(Status::internal(error.to_string())))
+            serde_json::from_slice(&reply).map_err(|error| AttemptFailure::Status(Status::internal(error.to_string())))
         }
         Some(Outcome::NotLeader(other)) => {
-            Err(Failure::NotLeader(other.leader_store.parse().ok().filter(|other| *other != leader)))
+            Err(AttemptFailure::NotLeader(other.leader_store.parse().ok().filter(|other| *other != leader)))
         }
-        Some(Outcome::Refused(refused)) => Err(Failure::Refused(refused)),
-        None => Err(Failure::Late),
+        Some(Outcome::Refused(refused)) => Err(AttemptFailure::Refused(refused)),
+        None => Err(AttemptFailure::Late),
     }
 }
 
 /// The error, if another attempt would fail in the same way; `None` if it may succeed.
-fn permanent_error(failure: &Failure) -> Option<Problem> {
+fn permanent_error(failure: &AttemptFailure) -> Option<Problem> {
     let refused = match failure {
-        Failure::Refused(refused) => refused,
+        AttemptFailure::Refused(refused) => refused,
         // The length comes first, and the rest of the answer is not read.
-        Failure::Status(status) if status.code() == tonic::Code::OutOfRange => {
+        AttemptFailure::Status(status) if status.code() == tonic::Code::OutOfRange => {
             return Some(Problem::new(Code::TooLarge, status.message()));
         }
         _ => return None,
@@ -223,12 +225,12 @@ fn permanent_error(failure: &Failure) -> Option<Problem> {
     Some(problem)
 }
 
-fn deadline_error(partition: PartitionId, call: &Call, failure: &Failure, may_be_done: bool) -> Problem {
+fn deadline_error(partition: PartitionId, call: &Call, failure: &AttemptFailure, may_be_done: bool) -> Problem {
     let why = match failure {
-        Failure::Refused(refused) => refused.detail.clone(),
-        Failure::Late => format!("partition {partition} did not answer in time"),
-        Failure::NotLeader(_) => format!("partition {partition} has no leader"),
-        Failure::Status(status) => format!("partition {partition} cannot be asked: {}", status.message()),
+        AttemptFailure::Refused(refused) => refused.detail.clone(),
+        AttemptFailure::Late => format!("partition {partition} did not answer in time"),
+        AttemptFailure::NotLeader(_) => format!("partition {partition} has no leader"),
+        AttemptFailure::Status(status) => format!("partition {partition} cannot be asked: {}", status.message()),
     };
     if may_be_done {
         let may_add_twice = matches!(call, Call::Add { body: None, .. });
@@ -236,25 +238,25 @@ fn deadline_error(partition: PartitionId, call: &Call, failure: &Failure, may_be
         return Problem::new(Code::OutcomeUnknown, why).hint(if may_add_twice { careful } else { "repeat it" });
     }
     match failure {
-        Failure::Refused(refused) if refused.code() != StoreCode::UnknownOutcome => Problem::busy(why),
+        AttemptFailure::Refused(refused) if refused.code() != StoreCode::UnknownOutcome => Problem::busy(why),
         _ => Problem::no_leader(why),
     }
 }
 
-pub(crate) fn refused(refusal: &Refusal) -> Problem {
+pub(crate) fn refused(refusal: &QueueRefusal) -> Problem {
     let problem = |code| Problem::new(code, refusal.to_string());
     match refusal {
-        Refusal::Bad(_) => problem(Code::BadRequest),
-        Refusal::NoSuchJob(_) => problem(Code::NoSuchJob).hint("jobs are forgotten a while after they are over"),
-        Refusal::NoSuchSchedule(_) => problem(Code::NoSuchSchedule),
-        Refusal::LeaseOver { .. } => {
+        QueueRefusal::Bad(_) => problem(Code::BadRequest),
+        QueueRefusal::NoSuchJob(_) => problem(Code::NoSuchJob).hint("jobs are forgotten a while after they are over"),
+        QueueRefusal::NoSuchSchedule(_) => problem(Code::NoSuchSchedule),
+        QueueRefusal::LeaseOver { .. } => {
             problem(Code::LeaseOver).hint("it expired, or the job was cancelled: another client may be processing it")
         }
-        Refusal::Draining => problem(Code::QueueDraining).hint(
+        QueueRefusal::Draining => problem(Code::QueueDraining).hint(
             "`raftduck queue resume QUEUE` lets it take jobs again; PUT /v1/queues/{queue} replaces all of its \
              settings",
         ),
-        Refusal::KeyReused => problem(Code::KeyReused).hint("use a new key for other jobs"),
+        QueueRefusal::KeyReused => problem(Code::KeyReused).hint("use a new key for other jobs"),
     }
 }
 

@@ -37,7 +37,7 @@ use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use crate::apply::catalog::Catalog;
 use crate::apply::decode::Action;
 use crate::apply::entry::ApplyBatch;
-use crate::apply::plan::{DecodedEntry, PlacedRows, Plan, StateBefore};
+use crate::apply::plan::{DecodedEntry, PlacedRows, StateBefore, TransactionPlan};
 use crate::apply::prune::ReplacedValues;
 use crate::apply::removal::Removals;
 use crate::apply::reply::ApplyOutcome;
@@ -232,7 +232,7 @@ impl Applier {
         }
     }
 
-    fn plan(&self, entries: &[DecodedEntry]) -> Plan {
+    fn plan(&self, entries: &[DecodedEntry]) -> TransactionPlan {
         let parts: BTreeMap<PartitionId, Partition> =
             entries.iter().map(|entry| (entry.part, self.shared.partitions.get(entry.part))).collect();
         let held = parts.iter().map(|(id, part)| (*id, part.0.keys.lock(), part.0.values.lock(), part.applied().time));
@@ -244,7 +244,7 @@ impl Applier {
 
     /// Updates the state in memory after a commit: keys first, then the applied positions. Then it notifies the
     /// checkpoint thread.
-    fn publish(&mut self, plan: Plan) -> Vec<ApplyOutcome> {
+    fn publish(&mut self, plan: TransactionPlan) -> Vec<ApplyOutcome> {
         let rows_of = |placed: &[PlacedRows]| placed.iter().map(|placed| u64::from(placed.rows.count)).sum::<u64>();
         let rows: u64 = plan.rows.values().map(|placed| rows_of(placed)).sum();
         let width = |table| self.shared.schemas.width(table).unwrap_or_default() as u64;

@@ -75,27 +75,27 @@ pub enum ProcessError {
 
 /// Why the child cannot continue.
 #[derive(Debug, thiserror::Error)]
-enum Failure {
+enum ChildError {
     #[error(transparent)]
     Io(#[from] io::Error),
     #[error(transparent)]
     Query(#[from] QueryError),
 }
 
-impl From<duckdb::Error> for Failure {
+impl From<duckdb::Error> for ChildError {
     fn from(error: duckdb::Error) -> Self {
         Self::Query(error.into())
     }
 }
 
-impl From<Fault> for Failure {
+impl From<Fault> for ChildError {
     fn from(fault: Fault) -> Self {
         Self::Query(fault.into())
     }
 }
 
-fn broken(text: impl ToString) -> Failure {
-    Failure::Query(QueryError::Store(text.to_string()))
+fn broken(text: impl ToString) -> ChildError {
+    ChildError::Query(QueryError::Store(text.to_string()))
 }
 
 #[derive(Serialize, Deserialize)]

@@ -80,13 +80,13 @@ pub enum Reply {
     Requeued(RequeueAnswer),
     Cancelled(CancelJobsAnswer),
     Done,
-    Refused(Refusal),
+    Refused(QueueRefusal),
 }
 
 /// Why a call changed nothing.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[serde(rename_all = "snake_case")]
-pub enum Refusal {
+pub enum QueueRefusal {
     #[error("{0}")]
     Bad(String),
     /// The job does not exist, or was forgotten.

@@ -19,7 +19,7 @@ mod record;
 mod schedule;
 mod stored;
 
-pub use call::{Call, Refusal, Reply, Request, check_name};
+pub use call::{Call, QueueRefusal, Reply, Request, check_name};
 pub use job::JobId;
 pub use partition_queues::{MAX_LISTED_JOBS, PartitionQueues, parse_job_change, parse_schedule};
 pub use queue::add::MAX_ADDED_JOBS;

@@ -7,7 +7,7 @@ use raftduck_model::kv::{Change, Compare, Expected};
 use raftduck_wire::http::{self, CompleteRequest, JobInfo, JobState, LeaseRequest, QueueInfo};
 
 use crate::Now;
-use crate::call::{Call, Refusal, Reply, Request, check_name};
+use crate::call::{Call, QueueRefusal, Reply, Request, check_name};
 use crate::idle::{IdleWindow, IdleWindows};
 use crate::job::Job;
 use crate::queue::Queue;
@@ -81,11 +81,11 @@ impl PartitionQueues {
         self.try_call(request, now).unwrap_or_else(Reply::Refused)
     }
 
-    fn try_call(&mut self, Request { queue: name, call }: Request, now: Now) -> Result<Reply, Refusal> {
+    fn try_call(&mut self, Request { queue: name, call }: Request, now: Now) -> Result<Reply, QueueRefusal> {
         if let Call::Queues = call {
             return Ok(Reply::Queues(self.infos(now)));
         }
-        check_name(&name).map_err(Refusal::Bad)?;
+        check_name(&name).map_err(QueueRefusal::Bad)?;
         let (empty, known) = (Queue::default(), self.queues.get(&name));
         let seen = known.unwrap_or(&empty);
         match call {

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use raftduck_model::{TableId, hash};
 use raftduck_wire::http::{self, JobInfo, JobState, JobTotals, QueueInfo, QueueSettings};
 
-use crate::call::{Refusal, check_name};
+use crate::call::{QueueRefusal, check_name};
 use crate::idle::{IdleWindow, IdleWindows};
 use crate::job::{Due, End, Job, JobId, KEEP_MS, MIN_KEEP_MS, Retention, State};
 use crate::job_index::{JobIndex, Timers};
@@ -296,9 +296,9 @@ impl Queue {
         jobs.chain(others).map(IdleWindow::from).fold(self.schedules_idle.overlap(), IdleWindow::overlap)
     }
 
-    pub fn set(&mut self, settings: QueueSettings) -> Result<(), Refusal> {
+    pub fn set(&mut self, settings: QueueSettings) -> Result<(), QueueRefusal> {
         if settings.rate.is_some_and(|rate| !(1..=10_000).contains(&rate.jobs) || rate.per_ms == 0) {
-            return Err(Refusal::Bad("a rate is 1 to 10000 jobs in a millisecond or more".to_owned()));
+            return Err(QueueRefusal::Bad("a rate is 1 to 10000 jobs in a millisecond or more".to_owned()));
         }
         let text = || serde_json::to_vec(&settings).unwrap_or_default().into();
         self.write(Record::Settings, (settings != QueueSettings::default()).then(text));
@@ -314,8 +314,8 @@ impl Queue {
         Ok(())
     }
 
-    pub fn schedule(&mut self, name: String, definition: http::Schedule, now: Now) -> Result<(), Refusal> {
-        check_name(&name).map_err(Refusal::Bad)?;
+    pub fn schedule(&mut self, name: String, definition: http::Schedule, now: Now) -> Result<(), QueueRefusal> {
+        check_name(&name).map_err(QueueRefusal::Bad)?;
         self.job_of(&definition.job, None, now)?;
         let schedule = Schedule::create_or_change(self.schedules.get(&name), definition, now)?;
         self.write(Record::Schedule(name.clone()), Some(schedule.encode().into()));
@@ -324,9 +324,9 @@ impl Queue {
         Ok(())
     }
 
-    pub fn unschedule(&mut self, name: String) -> Result<(), Refusal> {
+    pub fn unschedule(&mut self, name: String) -> Result<(), QueueRefusal> {
         if self.schedules.remove(&name).is_none() {
-            return Err(Refusal::NoSuchSchedule(name));
+            return Err(QueueRefusal::NoSuchSchedule(name));
         }
         self.schedules_idle.set(&name, IdleWindow::FOREVER);
         self.write(Record::Schedule(name.clone()), None);
@@ -334,13 +334,19 @@ impl Queue {
         Ok(())
     }
 
-    pub fn job(&self, id: JobId, now: Now) -> Result<JobInfo, Refusal> {
-        self.jobs.get(&id).map(|job| job.info(id, now)).ok_or(Refusal::NoSuchJob(id))
+    pub fn job(&self, id: JobId, now: Now) -> Result<JobInfo, QueueRefusal> {
+        self.jobs.get(&id).map(|job| job.info(id, now)).ok_or(QueueRefusal::NoSuchJob(id))
     }
 
-    pub fn list(&self, state: JobState, after: Option<JobId>, limit: usize, now: Now) -> Result<Vec<JobInfo>, Refusal> {
+    pub fn list(
+        &self,
+        state: JobState,
+        after: Option<JobId>,
+        limit: usize,
+        now: Now,
+    ) -> Result<Vec<JobInfo>, QueueRefusal> {
         let after = match after {
-            Some(id) => Some((id, self.jobs.get(&id).ok_or(Refusal::NoSuchJob(id))?)),
+            Some(id) => Some((id, self.jobs.get(&id).ok_or(QueueRefusal::NoSuchJob(id))?)),
             None => None,
         };
         let jobs = self.index.list(state, after).take(limit);

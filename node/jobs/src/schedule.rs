@@ -10,7 +10,7 @@ use jiff::{SignedDuration, Timestamp};
 use raftduck_wire::http::{self, ScheduleInfo};
 use serde::{Deserialize, Serialize};
 
-use crate::call::Refusal;
+use crate::call::QueueRefusal;
 use crate::cron::{Cron, check_zone, in_fields};
 use crate::idle::IdleWindow;
 use crate::job::format_time;
@@ -54,12 +54,12 @@ struct Stored {
 
 impl Schedule {
     /// Creates a schedule, or changes the earlier one with the same name.
-    pub fn create_or_change(before: Option<&Self>, definition: http::Schedule, now: Now) -> Result<Self, Refusal> {
+    pub fn create_or_change(before: Option<&Self>, definition: http::Schedule, now: Now) -> Result<Self, QueueRefusal> {
         // Stored in the form that every release can read.
         let definition = http::Schedule { cron: definition.cron.as_deref().map(in_fields), ..definition };
         // A zone that an earlier release accepted may stay.
         if before.is_none_or(|before| before.definition.time_zone != definition.time_zone) {
-            definition.time_zone.as_deref().map_or(Ok(()), check_zone).map_err(Refusal::Bad)?;
+            definition.time_zone.as_deref().map_or(Ok(()), check_zone).map_err(QueueRefusal::Bad)?;
         }
         let schedule = match before {
             Some(before) => before.changed(definition, now),
@@ -67,18 +67,18 @@ impl Schedule {
         }?;
         if schedule.after(now.wall).is_none() {
             let detail = "cron has no time within the next four years: is there such a day in that month?";
-            return Err(Refusal::Bad(detail.to_owned()));
+            return Err(QueueRefusal::Bad(detail.to_owned()));
         }
         Ok(schedule)
     }
 
-    pub fn new(definition: http::Schedule, now: Now) -> Result<Self, Refusal> {
+    pub fn new(definition: http::Schedule, now: Now) -> Result<Self, QueueRefusal> {
         Self::at(definition, now.wall, Vec::new())
     }
 
     /// This schedule with another definition. If its times stay the same, so do the used ones. Otherwise the new times
     /// start now, and the first period starts at the last job's time.
-    fn changed(&self, definition: http::Schedule, now: Now) -> Result<Self, Refusal> {
+    fn changed(&self, definition: http::Schedule, now: Now) -> Result<Self, QueueRefusal> {
         let times =
             |definition: &http::Schedule| (definition.cron.clone(), definition.time_zone.clone(), definition.every_ms);
         if times(&definition) == times(&self.definition) {
@@ -90,15 +90,15 @@ impl Schedule {
         }
     }
 
-    fn at(definition: http::Schedule, since: u64, fired: Vec<(u64, u64)>) -> Result<Self, Refusal> {
-        let bad = |detail: String| Err(Refusal::Bad(detail));
+    fn at(definition: http::Schedule, since: u64, fired: Vec<(u64, u64)>) -> Result<Self, QueueRefusal> {
+        let bad = |detail: String| Err(QueueRefusal::Bad(detail));
         if definition.job.run_at.is_some() || !definition.job.after.is_empty() {
             return bad("a schedule's job has neither run_at nor after".to_owned());
         }
         let times = match (&definition.cron, definition.every_ms) {
             (Some(cron), None) => {
                 let zone = definition.time_zone.as_deref().unwrap_or("UTC");
-                Times::Cron(Cron::parse(cron, zone).map_err(Refusal::Bad)?)
+                Times::Cron(Cron::parse(cron, zone).map_err(QueueRefusal::Bad)?)
             }
             (None, Some(every)) if EVERY_MS.contains(&every) && definition.time_zone.is_none() => {
                 Times::Every(every.saturating_mul(1_000))

@@ -5,4 +5,4 @@ mod machine;
 
 pub(crate) use client::MetaHereError;
 pub use client::{NoMetaLeader, send};
-pub use machine::{MetaMachine, Outcome, encode_command, publish};
+pub use machine::{MetaMachine, MetaOutcome, encode_command, publish};

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::FuturesOrdered;
-use raftduck_jobs::{Call, MAX_LISTED_JOBS, MAX_PENDING_BYTES, Now, PartitionQueues, Refusal, Reply, Request};
+use raftduck_jobs::{Call, MAX_LISTED_JOBS, MAX_PENDING_BYTES, Now, PartitionQueues, QueueRefusal, Reply, Request};
 use raftduck_model::hash::key_digest;
 use raftduck_model::kv::{Change, Compare, Transaction};
 use raftduck_model::{BodyDigest, CommandBody, KeyDigest, LogIndex, TableId};
@@ -279,7 +279,7 @@ impl QueueManager {
         };
         let reply = match known {
             Some(known) if known.body == BodyDigest(body) => self.queues.added_before(&request),
-            Some(_) => Reply::Refused(Refusal::KeyReused),
+            Some(_) => Reply::Refused(QueueRefusal::KeyReused),
             None => {
                 self.propose(None);
                 let reply = self.queues.call(request, now);

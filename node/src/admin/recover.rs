@@ -5,7 +5,9 @@ use std::path::Path;
 use anyhow::{Context, bail};
 use raftduck_model::meta::LEVEL;
 use raftduck_model::{GroupId, LogId};
-use raftduck_worker::recover::{GroupPlan, OfflineVolume, Plan, Report, StoreProbe, VolumeError, plan, probe_stores};
+use raftduck_worker::recover::{
+    GroupPlan, OfflineVolume, RecoveryPlan, Report, StoreProbe, VolumeError, plan, probe_stores,
+};
 
 use crate::cli::admin::RecoverOptions;
 use crate::tables::{TextTable, print};
@@ -95,7 +97,7 @@ fn command(options: &RecoverOptions, plan: &str) -> String {
 }
 
 /// Continues a plan that was begun. Nothing else is possible with this volume.
-fn resume(volume: &OfflineVolume, begun: &Plan, options: &RecoverOptions) -> anyhow::Result<()> {
+fn resume(volume: &OfflineVolume, begun: &RecoveryPlan, options: &RecoverOptions) -> anyhow::Result<()> {
     if options.apply.as_ref() != Some(&begun.id) {
         bail!("recovery {} was begun here and not finished: finish it with --apply {}", begun.id, begun.id);
     }
@@ -122,7 +124,7 @@ fn add_report(reports: &mut Vec<Report>, file: &Path) -> anyhow::Result<()> {
 }
 
 /// Describes the plan with everything that a user has to know before applying it.
-fn describe(plan: &Plan, probes: &[StoreProbe]) -> String {
+fn describe(plan: &RecoveryPlan, probes: &[StoreProbe]) -> String {
     let mut text = format!("cluster {}, as these stores know it:\n\n", plan.cluster);
     let stays = plan.seeds.iter().map(|store| ("stays   ", store));
     let stores = stays.chain(plan.given_up.iter().map(|store| ("given up", store)));
@@ -149,7 +151,7 @@ fn group_name(group: GroupId) -> String {
     group.partition().map_or("meta".to_owned(), |partition| format!("partition {partition}"))
 }
 
-fn group_row(plan: &Plan, group: &GroupPlan) -> Vec<String> {
+fn group_row(plan: &RecoveryPlan, group: &GroupPlan) -> Vec<String> {
     let name = group_name(group.group);
     let place = plan.seeds.iter().find(|(store, _)| *store == group.replica.store);
     let from = place.map_or(group.replica.store.to_string(), |(_, address)| address.clone());
@@ -165,7 +167,7 @@ fn group_row(plan: &Plan, group: &GroupPlan) -> Vec<String> {
 }
 
 /// Lists what is lost, what may be lost, and what the user has to do or avoid.
-fn consequences(plan: &Plan) -> Vec<String> {
+fn consequences(plan: &RecoveryPlan) -> Vec<String> {
     let count = |wanted: fn(&GroupPlan) -> bool| plan.groups.iter().filter(|group| wanted(group)).count();
     let (lost, without) = (count(GroupPlan::is_lost), count(|group| group.lost_quorum && !group.is_lost()));
     let mut lines = Vec::new();
@@ -202,7 +204,7 @@ fn consequences(plan: &Plan) -> Vec<String> {
     lines
 }
 
-fn next_steps(plan: &Plan) -> String {
+fn next_steps(plan: &RecoveryPlan) -> String {
     let first = match plan.seeds.len() {
         0 | 1 => "start this store's worker",
         _ => "do the same on every other store that stays, then start their workers",

@@ -21,7 +21,7 @@ use crate::{client, shutdown};
 
 mod program;
 
-use program::Outcome;
+use program::ProgramOutcome;
 
 /// How long a lease request waits for a job.
 const WAIT_MS: u32 = 20_000;
@@ -191,7 +191,7 @@ impl JobRunner {
             }
         };
         match ended {
-            Ok(Outcome::Done(result)) => {
+            Ok(ProgramOutcome::Done(result)) => {
                 let has_result = result.is_some();
                 let refused = self.report(&job, JobAction::Complete(CompleteRequest { lease, result })).await;
                 // The job is done, even if its result cannot be stored.
@@ -200,7 +200,7 @@ impl JobRunner {
                     self.report(&job, JobAction::Complete(CompleteRequest { lease, result: None })).await;
                 }
             }
-            Ok(Outcome::Failed { code, error }) => {
+            Ok(ProgramOutcome::Failed { code, error }) => {
                 let is_among = |codes: &[u8]| code.is_some_and(|code| codes.contains(&code));
                 if is_among(&self.exit_codes.snooze_on) {
                     eprint_line!("{} runs again in {:#}", job.id, self.exit_codes.snooze);

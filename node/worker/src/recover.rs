@@ -1,7 +1,7 @@
 //! Manual recovery, after a majority of the cluster's stores is lost for good.
 //!
 //! No worker runs meanwhile. [`OfflineVolume::survey`] makes a [`Report`] of each remaining store. The pure function
-//! [`plan()`] makes one [`Plan`] from all reports, and [`OfflineVolume::apply`] does each store's part of it. The same
+//! [`plan()`] makes one [`RecoveryPlan`] from all reports, and [`OfflineVolume::apply`] does each store's part of it. The same
 //! reports always give the same plan.
 //!
 //! For every group, whether it lost its quorum or not, the plan chooses the store with the newest log, and makes a new
@@ -17,7 +17,7 @@ mod survey;
 use std::path::Path;
 
 use apply::ApplyError;
-pub use plan::{GroupPlan, Plan, PlanError, missed_recovery, plan};
+pub use plan::{GroupPlan, PlanError, RecoveryPlan, missed_recovery, plan};
 pub use probe::{StoreProbe, probe_stores};
 pub use report::Report;
 use survey::SurveyError;
@@ -40,12 +40,12 @@ impl OfflineVolume {
     }
 
     /// The plan that was begun here and not finished. It has to be applied again before anything else.
-    pub fn begun(&self) -> Result<Option<Plan>, VolumeError> {
+    pub fn begun(&self) -> Result<Option<RecoveryPlan>, VolumeError> {
         self.volume.records().recovery()
     }
 
     /// The plan with this id, if it was finished here.
-    pub fn done(&self, id: &str) -> Result<Option<Plan>, VolumeError> {
+    pub fn done(&self, id: &str) -> Result<Option<RecoveryPlan>, VolumeError> {
         self.volume.records().recovered(id)
     }
 
@@ -56,7 +56,7 @@ impl OfflineVolume {
     }
 
     /// Does this volume's part of the plan. If the process is killed meanwhile, this can be repeated.
-    pub fn apply(&self, plan: &Plan) -> Result<(), ApplyError> {
+    pub fn apply(&self, plan: &RecoveryPlan) -> Result<(), ApplyError> {
         apply::apply(&self.volume, plan)
     }
 }

@@ -5,7 +5,7 @@ use raftduck_operator::build::Evictions;
 use raftduck_operator::decide::{Decision, decide};
 use raftduck_operator::observe::read::read_pod;
 use raftduck_operator::status::{
-    Outcome, Refused, Report, allowed_evictions, can_postpone, condition_events, refused, status,
+    ReconcileOutcome, Refused, Report, allowed_evictions, can_postpone, condition_events, refused, status,
 };
 use raftduck_operator::validate::Cluster;
 use raftduck_operator_api::{AnalyticsCluster, AnalyticsClusterStatus, MemberState};
@@ -16,7 +16,7 @@ use crate::world::{World, cluster, condition, sized};
 fn report(world: &World, cluster: &Cluster) -> Report {
     let observed = world.observed();
     let decision = decide(cluster, observed.identity.as_ref().unwrap().cluster, &observed);
-    Report { cluster: cluster.clone(), observed, decision, outcome: Outcome::default() }
+    Report { cluster: cluster.clone(), observed, decision, outcome: ReconcileOutcome::default() }
 }
 
 fn said(world: &World, cluster: &Cluster, was: Option<&AnalyticsClusterStatus>) -> AnalyticsClusterStatus {

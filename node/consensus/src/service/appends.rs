@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
 
-use super::reply::Reply;
+use super::reply::Responder;
 use super::requests::stopped;
 use crate::applier::Raft;
 use crate::codec::{self, Refusal, RefusalCode};
@@ -37,7 +37,7 @@ pub(super) struct AppendStream {
 type Unanswered = Arc<Mutex<VecDeque<OwnedSemaphorePermit>>>;
 
 /// Starts a stream whose answers go to `reply`. All streams of a peer share `room`, the budget of [`MAX_BYTES`].
-pub(super) fn start(raft: Raft, reply: Reply, room: Arc<Semaphore>) -> AppendStream {
+pub(super) fn start(raft: Raft, reply: Responder, room: Arc<Semaphore>) -> AppendStream {
     let (requests, queue) = mpsc::channel(MAX_FRAMES);
     let unanswered = Unanswered::default();
     let (end, ended) = oneshot::channel();
@@ -68,7 +68,7 @@ impl AppendStream {
 async fn answer(
     raft: Raft,
     queue: mpsc::Receiver<Box<AppendEntriesRequest<Types>>>,
-    reply: Reply,
+    reply: Responder,
     unanswered: Unanswered,
     mut ended: oneshot::Receiver<Refusal>,
 ) {

@@ -9,13 +9,13 @@ use crate::frame::{FrameAddress, FrameKind};
 
 /// Sends the answer to a frame.
 #[derive(Clone)]
-pub(super) struct Reply {
+pub(super) struct Responder {
     pub(super) answers: mpsc::Sender<Frame>,
     pub(super) address: FrameAddress,
     pub(super) call: u64,
 }
 
-impl Reply {
+impl Responder {
     /// Sends an answer. Returns false if the peer has disconnected.
     pub(super) async fn answer(&self, body: Bytes) -> bool {
         self.send(FrameKind::Answer, body).await

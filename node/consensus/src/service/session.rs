@@ -13,7 +13,7 @@ use tonic::Streaming;
 
 use super::appends::{self, AppendStream};
 use super::refused::RefusedEntries;
-use super::reply::Reply;
+use super::reply::Responder;
 use super::requests;
 use super::snapshot_receiver::{self, SnapshotReceiver};
 use crate::codec::{self, Refusal, RefusalCode};
@@ -95,7 +95,7 @@ impl Session {
     /// Processes a frame. Returns false if the stream has to be closed.
     async fn take(&mut self, frame: Frame) -> bool {
         let address = FrameAddress::of(&frame);
-        let reply = Reply { answers: self.answers.clone(), address: address.reversed(), call: frame.call };
+        let reply = Responder { answers: self.answers.clone(), address: address.reversed(), call: frame.call };
         let key = (address.group, frame.call);
         let Some(kind) = FrameKind::from_number(frame.kind) else {
             let what = format!("frames of kind {} are not known here", frame.kind);
@@ -156,7 +156,13 @@ impl Session {
         }
     }
 
-    fn request(&mut self, address: FrameAddress, kind: FrameKind, body: Bytes, reply: Reply) -> Result<(), Refusal> {
+    fn request(
+        &mut self,
+        address: FrameAddress,
+        kind: FrameKind,
+        body: Bytes,
+        reply: Responder,
+    ) -> Result<(), Refusal> {
         let group = self.replica(address)?;
         let request = requests::decode(kind, body)?;
         if let requests::Request::Heartbeat(heartbeat) = &request {
@@ -186,7 +192,7 @@ impl Session {
         key: (GroupId, u64),
         address: FrameAddress,
         body: Bytes,
-        reply: &Reply,
+        reply: &Responder,
     ) -> Result<(), Refusal> {
         let group = self.replica(address)?;
         let bytes = body.len();
@@ -228,7 +234,7 @@ impl Session {
         key: (GroupId, u64),
         address: FrameAddress,
         body: Bytes,
-        reply: &Reply,
+        reply: &Responder,
     ) -> Result<(), Refusal> {
         let group = self.replica(address)?;
         let head = codec::decode_snapshot_head(body).map_err(requests::malformed)?;

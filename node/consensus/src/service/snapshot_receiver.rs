@@ -13,7 +13,7 @@ use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use tokio::time::timeout;
 use xxhash_rust::xxh3::Xxh3;
 
-use super::reply::Reply;
+use super::reply::Responder;
 use super::requests::{malformed, stopped};
 use crate::applier::{Progress, Raft, SnapshotData};
 use crate::codec::{self, FileHead, Refusal, RefusalCode, SnapshotChunk, SnapshotHead};
@@ -49,7 +49,7 @@ pub(super) fn start(
     host: &Arc<HostInner>,
     group: &Group,
     head: SnapshotHead,
-    reply: Reply,
+    reply: Responder,
 ) -> Result<SnapshotReceiver, Refusal> {
     let busy = |_| Refusal::new(RefusalCode::Busy, "other snapshots are being received");
     let turn = host.snapshot_permits.clone().try_acquire_owned().map_err(busy)?;
@@ -69,7 +69,7 @@ async fn receive(
     head: SnapshotHead,
     folder: PathBuf,
     frames: mpsc::Receiver<(FrameKind, Bytes)>,
-    reply: Reply,
+    reply: Responder,
     _turn: OwnedSemaphorePermit,
 ) {
     // From here on the snapshot owns the folder, and removes it in any case.
@@ -93,7 +93,7 @@ async fn collect_and_install(
     head: SnapshotHead,
     snapshot: Snapshot,
     mut frames: mpsc::Receiver<(FrameKind, Bytes)>,
-    reply: &Reply,
+    reply: &Responder,
 ) -> Result<Option<Bytes>, Refusal> {
     let (files, folder) = (head.files, snapshot.folder().to_owned());
     let mut writer = blocking(move || Writer::begin(files, folder)).await?;

@@ -87,7 +87,7 @@ enum Event {
     TimedOut,
 }
 
-type Outcome = Result<StreamAppendResult<Types>, CallError>;
+type AppendResult = Result<StreamAppendResult<Types>, CallError>;
 
 /// Sends the requests of `input` and yields the answers. The stream ends after the first answer that is not a match, or
 /// after the last answer once `input` has ended. It fails if the follower delays one of the `purges` for too long.
@@ -97,7 +97,7 @@ pub(super) fn run<S>(
     purges: Arc<Purges>,
     reads: Arc<PendingReads>,
     input: S,
-) -> impl Stream<Item = Outcome> + Send
+) -> impl Stream<Item = AppendResult> + Send
 where
     S: Stream<Item = AppendEntriesRequest<Types>> + Send + Unpin + 'static,
 {
@@ -124,7 +124,7 @@ impl<S> Pipeline<S>
 where
     S: Stream<Item = AppendEntriesRequest<Types>> + Send + Unpin + 'static,
 {
-    async fn next(&mut self) -> Option<Outcome> {
+    async fn next(&mut self) -> Option<AppendResult> {
         loop {
             if self.over || (self.input.is_none() && self.held.is_none() && self.sent.is_empty()) {
                 return None;
@@ -220,7 +220,7 @@ where
         Ok(())
     }
 
-    fn take_answer(&mut self, body: Bytes) -> Outcome {
+    fn take_answer(&mut self, body: Bytes) -> AppendResult {
         let Some(sent) = self.sent.pop_front() else {
             return Err(CallError::Malformed(DecodeError::Invalid("an answer without a request")));
         };

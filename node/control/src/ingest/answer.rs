@@ -13,7 +13,7 @@ use crate::render::names::distinct;
 
 /// The answer's columns and rows. Its other fields are not needed.
 #[derive(Deserialize)]
-pub(super) struct Answer<'a> {
+pub(super) struct QueryResult<'a> {
     #[serde(borrow, deserialize_with = "columns")]
     columns: Vec<Named<'a>>,
     /// An array. Storing each row separately would take many times the memory of the body.
@@ -57,12 +57,12 @@ impl<'de> Visitor<'de> for Columns {
 }
 
 /// Parses an answer. `None` if the object is something else, such as a single row.
-pub(super) fn parse(text: &str) -> Option<Answer<'_>> {
+pub(super) fn parse(text: &str) -> Option<QueryResult<'_>> {
     let begins = text.trim_start().strip_prefix('{')?.trim_start().starts_with("\"columns\"");
     begins
         .then(|| serde_json::from_str(text).ok())
         .flatten()
-        .filter(|answer: &Answer<'_>| answer.rows.get().starts_with('['))
+        .filter(|answer: &QueryResult<'_>| answer.rows.get().starts_with('['))
 }
 
 /// Replaces the inferred types of columns by those that the answer states, if the body is an answer.
@@ -76,7 +76,7 @@ pub(super) fn typed(body: &[u8], found: &mut [(String, ColumnType)]) {
     }
 }
 
-impl Answer<'_> {
+impl QueryResult<'_> {
     pub fn read(&self, sink: &mut impl RowSink) -> Result<(), IngestError> {
         if self.columns.len() > limits::COLUMNS {
             let reason = format!("the answer has more than {} columns", limits::COLUMNS);

@@ -211,7 +211,7 @@ async fn a_lease_that_may_not_wait_at_the_store_is_retried_with_pauses() {
 }
 
 /// The answers of a store that reports a deletion only when it is asked again.
-fn lost_deletion(before: usize, gone: Refusal) -> Option<Outcome> {
+fn lost_deletion(before: usize, gone: QueueRefusal) -> Option<Outcome> {
     match before {
         0 => Some(Outcome::Refused(Refused { code: StoreCode::UnknownOutcome.into(), ..Refused::default() })),
         _ => says(&Reply::Refused(gone)),
@@ -222,11 +222,11 @@ fn lost_deletion(before: usize, gone: Refusal) -> Option<Outcome> {
 async fn a_schedule_or_a_job_is_deleted_also_where_the_first_answer_was_lost() {
     let cases: [(Answer, Call, Code); 2] = [
         (
-            |before| lost_deletion(before, Refusal::NoSuchSchedule("nightly".to_owned())),
+            |before| lost_deletion(before, QueueRefusal::NoSuchSchedule("nightly".to_owned())),
             Call::Unschedule("nightly".to_owned()),
             Code::NoSuchSchedule,
         ),
-        (|before| lost_deletion(before, Refusal::NoSuchJob(JobId(1))), Call::Delete(JobId(1)), Code::NoSuchJob),
+        (|before| lost_deletion(before, QueueRefusal::NoSuchJob(JobId(1))), Call::Delete(JobId(1)), Code::NoSuchJob),
     ];
     for (answer, wanted, code) in cases {
         let control = control(Fake { calls: watch::Sender::new(0), answer }).await;

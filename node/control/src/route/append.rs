@@ -94,7 +94,7 @@ enum State {
     GivenUp,
 }
 
-struct Reply {
+struct CallOutcomes {
     store: StoreId,
     /// The call's parts, as indices into all parts.
     members: Vec<usize>,
@@ -198,7 +198,7 @@ impl Router {
         table: Option<&Table>,
         tracks: &[PendingPart],
         times: CallTimes,
-    ) -> impl Future<Output = Reply> + use<> {
+    ) -> impl Future<Output = CallOutcomes> + use<> {
         let sent: Vec<&PendingPart> = members.iter().filter_map(|track| tracks.get(*track)).collect();
         let attempts = sent.iter().map(|track| track.attempts).max().unwrap_or(1);
         let bytes: usize = sent.iter().map(|track| track.part.bytes()).sum();
@@ -209,7 +209,7 @@ impl Router {
         let router = self.clone();
         async move {
             let outcomes = router.send(known, store, parts, times, may_share).await;
-            Reply { store, members, outcomes }
+            CallOutcomes { store, members, outcomes }
         }
     }
 }
@@ -271,8 +271,8 @@ fn target(track: &mut PendingPart, view: &ClusterView, now: Instant) -> Option<S
     leader.or_else(|| replicas.get(turn % replicas.len().max(1)).copied())
 }
 
-fn record_reply(tracks: &mut [PendingPart], reply: Reply, crowded: &CrowdedPartitions) {
-    let Reply { store, members, outcomes } = reply;
+fn record_reply(tracks: &mut [PendingPart], reply: CallOutcomes, crowded: &CrowdedPartitions) {
+    let CallOutcomes { store, members, outcomes } = reply;
     let now = Instant::now();
     let failure = outcomes.as_ref().err().copied();
     let mut outcomes = outcomes.unwrap_or_default().into_iter();

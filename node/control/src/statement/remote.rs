@@ -66,7 +66,7 @@ pub(super) struct CachedAnswer {
 
 /// Why a store did not answer.
 #[derive(Debug)]
-pub(super) enum Refusal {
+pub(super) enum StoreRefusal {
     /// Another store may be able to answer.
     Elsewhere {
         store: StoreId,
@@ -82,7 +82,7 @@ pub(super) enum Refusal {
     Final(StatementError),
 }
 
-impl From<StatementError> for Refusal {
+impl From<StatementError> for StoreRefusal {
     fn from(error: StatementError) -> Self {
         Self::Final(error)
     }
@@ -140,17 +140,17 @@ pub(super) enum Frame {
 }
 
 /// Sends the query to the store, and waits until its first rows or its end have arrived.
-pub(super) async fn open(work: Execution<'_>, query: StoreQuery<'_>) -> Result<OpenAnswer, Refusal> {
+pub(super) async fn open(work: Execution<'_>, query: StoreQuery<'_>) -> Result<OpenAnswer, StoreRefusal> {
     let Execution { control, asked, .. } = work;
     let began = Instant::now();
     let opened = timeout_at(asked.deadline, call(work, query, began)).await;
     let outcome = match &opened {
-        Ok(Ok(_) | Err(Refusal::Final(_))) => "ok",
+        Ok(Ok(_) | Err(StoreRefusal::Final(_))) => "ok",
         Ok(Err(_)) => "broken",
         Err(_) => "timeout",
     };
     control.metrics.store_call("query", outcome, began.elapsed());
-    opened.unwrap_or_else(|_| Err(Refusal::Final(asked.timeout_error())))
+    opened.unwrap_or_else(|_| Err(StoreRefusal::Final(asked.timeout_error())))
 }
 
 /// Whether the connection broke after the store had received the call. Tonic reports `Unavailable` if there was no
@@ -159,7 +159,7 @@ fn broke_off(status: &tonic::Status) -> bool {
     matches!(status.code(), tonic::Code::Unknown | tonic::Code::Internal)
 }
 
-async fn call(work: Execution<'_>, query: StoreQuery<'_>, began: Instant) -> Result<OpenAnswer, Refusal> {
+async fn call(work: Execution<'_>, query: StoreQuery<'_>, began: Instant) -> Result<OpenAnswer, StoreRefusal> {
     let Execution { control, asked, .. } = work;
     let Some(mut client) = control.stores.client(query.store) else {
         return Err(elsewhere(&query, format!("store {} has no address", query.store)));
@@ -222,12 +222,12 @@ fn without_kept_rows(request: &QueryRequest) -> Option<QueryRequest> {
 }
 
 /// Interprets a failed call.
-fn lost(query: &StoreQuery<'_>, status: &tonic::Status) -> Refusal {
+fn lost(query: &StoreQuery<'_>, status: &tonic::Status) -> StoreRefusal {
     match status.code() {
         // A message that exceeds the size limit of a call would do so on every store.
-        tonic::Code::OutOfRange | tonic::Code::ResourceExhausted => {
-            Refusal::Final(StatementError::Resources(format!("an answer's rows are too long: {}", status.message())))
-        }
+        tonic::Code::OutOfRange | tonic::Code::ResourceExhausted => StoreRefusal::Final(StatementError::Resources(
+            format!("an answer's rows are too long: {}", status.message()),
+        )),
         _ => {
             if broke_off(status) {
                 query.quarantine.store_ended(Instant::now());
@@ -237,8 +237,8 @@ fn lost(query: &StoreQuery<'_>, status: &tonic::Status) -> Refusal {
     }
 }
 
-fn elsewhere(query: &StoreQuery<'_>, why: String) -> Refusal {
-    Refusal::Elsewhere { store: query.store, partitions: Vec::new(), why }
+fn elsewhere(query: &StoreQuery<'_>, why: String) -> StoreRefusal {
+    StoreRefusal::Elsewhere { store: query.store, partitions: Vec::new(), why }
 }
 
 /// Waits for the first rows of an answer, or for its end.
@@ -248,7 +248,7 @@ pub(super) async fn first_rows(
     mut frames: Streaming<QueryFrame>,
     cached: Option<&CachedAnswer>,
     began: Instant,
-) -> Result<OpenAnswer, Refusal> {
+) -> Result<OpenAnswer, StoreRefusal> {
     let mut started = None;
     let mut stats = AnswerStats {
         meter: asked.call.meter.clone(),
@@ -278,17 +278,17 @@ pub(super) async fn first_rows(
 }
 
 /// Interprets an error that a store sent before any rows.
-fn refusal(asked: &StatementRequest, error: QueryError, query: &StoreQuery<'_>) -> Refusal {
+fn refusal(asked: &StatementRequest, error: QueryError, query: &StoreQuery<'_>) -> StoreRefusal {
     match error.code() {
-        query_error::Code::Statement => Refusal::Final(StatementError::statement(error.detail)),
-        query_error::Code::CatalogChanged => Refusal::Final(StatementError::CatalogChanged(error.detail)),
-        query_error::Code::Resources => Refusal::Final(match error.lacking() {
+        query_error::Code::Statement => StoreRefusal::Final(StatementError::statement(error.detail)),
+        query_error::Code::CatalogChanged => StoreRefusal::Final(StatementError::CatalogChanged(error.detail)),
+        query_error::Code::Resources => StoreRefusal::Final(match error.lacking() {
             query_error::Resource::Turn => StatementError::Busy,
             query_error::Resource::Time => asked.timeout_error(),
             _ if asked.time_left().is_zero() => asked.timeout_error(),
             _ => StatementError::Resources(error.detail),
         }),
-        query_error::Code::NotHere | query_error::Code::NotReady => Refusal::Elsewhere {
+        query_error::Code::NotHere | query_error::Code::NotReady => StoreRefusal::Elsewhere {
             store: query.store,
             partitions: error.partitions.into_iter().map(PartitionId).collect(),
             why: error.detail,

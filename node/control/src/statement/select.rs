@@ -17,7 +17,7 @@ use tokio::time::Instant;
 
 use super::prepare::Query;
 use super::remote::size::{self, MAX_AGE};
-use super::remote::{Holdings, Permission, QuarantineHandle, Refusal};
+use super::remote::{Holdings, Permission, QuarantineHandle, StoreRefusal};
 use super::ship::{self, GIVEN_TABLES_LEVEL, Reduction, ShippedStatement};
 use super::{Execution, StatementError, StatementRequest, hidden_columns, system_tables};
 use crate::answer::{Answer, Coverage};
@@ -87,7 +87,7 @@ impl Execution<'_> {
                     };
                 }
                 // The statement may fail only with the results of its subqueries in it.
-                Err(Refusal::Final(StatementError::Statement { .. })) if known.is_some() => known = None,
+                Err(StoreRefusal::Final(StatementError::Statement { .. })) if known.is_some() => known = None,
                 Err(refusal) => attempts.handle_refusal(refusal, &plan, &quarantine, is_quarantined)?,
             }
         }
@@ -109,7 +109,7 @@ impl Execution<'_> {
         query: &Query,
         plan: &Plan,
         quarantine: &QuarantineHandle,
-    ) -> Result<Answer, Refusal> {
+    ) -> Result<Answer, StoreRefusal> {
         let (asked, version) = (self.asked, view.meta.catalog_version);
         match plan {
             Plan::Catalog => {

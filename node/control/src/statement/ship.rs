@@ -19,7 +19,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::cache::MemorySize;
 use super::prepare::{MAX_LIST_TREE_BYTES, PlanCheck, is_reducible};
-use super::remote::{QuarantineHandle, Refusal, size};
+use super::remote::{QuarantineHandle, StoreRefusal, size};
 use super::{Execution, StatementError};
 use crate::answer::{Answer, Coverage, ResultError, ResultItem, ResultStream};
 use crate::config::max_processes;
@@ -60,7 +60,7 @@ pub(super) struct ShippedStatement<'a> {
 impl Execution<'_> {
     /// Runs the statement in a query process, on the stores' answers for its tables. If a store cannot answer, the
     /// process may already have rows of others, so the caller has to begin again with a new process.
-    pub(super) async fn ship(self, shipped: ShippedStatement<'_>, coverage: Coverage) -> Result<Answer, Refusal> {
+    pub(super) async fn ship(self, shipped: ShippedStatement<'_>, coverage: Coverage) -> Result<Answer, StoreRefusal> {
         self.try_plans(shipped.tables, shipped.version).await?;
         let LeasedProcess { mut process, turn, limits } = self.spawn(shipped.sql).await?;
         let numbers =
@@ -95,13 +95,14 @@ impl Execution<'_> {
                 let inputs = shipment.inputs.iter();
                 let given: Vec<GivenTable> = inputs.filter_map(|name| done.get(name.as_str())?.clone()).collect();
                 let (name, transfer) = (shipment.table.name.as_str(), &transfer);
-                transfers.push(async move { Ok::<_, Refusal>((name, transfer.fetch_table(shipment, given).await?)) });
+                transfers
+                    .push(async move { Ok::<_, StoreRefusal>((name, transfer.fetch_table(shipment, given).await?)) });
             }
             let Some(transferred) = transfers.next().await else { break };
             let (name, table) = transferred?;
             done.insert(name, table);
             if done.values().flatten().flat_map(|table| &table.rows).map(Bytes::len).sum::<usize>() > GIVEN_BYTES {
-                return Err(Refusal::TooMuchGiven);
+                return Err(StoreRefusal::TooMuchGiven);
             }
         }
         drop(transfers);

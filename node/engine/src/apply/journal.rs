@@ -16,7 +16,7 @@ use raftduck_model::PartitionId;
 use raftduck_model::kv::Changes;
 
 use crate::apply::insert::append;
-use crate::apply::plan::{Advance, NewKey, Plan};
+use crate::apply::plan::{Advance, NewKey, TransactionPlan};
 use crate::apply::write::atomically;
 use crate::fault::Fault;
 use crate::system_tables::values::{self, ValueLayout};
@@ -31,7 +31,7 @@ pub(crate) struct Journal {
 
 impl Journal {
     /// Adds the changes of a transaction. Call this before the next one begins.
-    pub fn note(&mut self, plan: &Plan) {
+    pub fn note(&mut self, plan: &TransactionPlan) {
         self.keys.extend_from_slice(&plan.keys);
         for (part, changes) in &plan.values {
             self.values.entry(*part).or_default().extend(changes.clone());

@@ -51,7 +51,7 @@ pub(crate) struct Advance {
 
 /// All changes of one transaction.
 #[derive(Debug, Default)]
-pub(crate) struct Plan {
+pub(crate) struct TransactionPlan {
     pub rows: BTreeMap<TableId, Vec<PlacedRows>>,
     pub keys: Vec<NewKey>,
     pub values: BTreeMap<PartitionId, Changes>,
@@ -62,7 +62,7 @@ pub(crate) struct Plan {
     pub outcomes: Vec<ApplyOutcome>,
 }
 
-impl Plan {
+impl TransactionPlan {
     /// The size of the unpacked rows, and of the changed keys and values, in bytes.
     pub fn bytes(&self) -> u64 {
         let changed = |(key, (_, value)): (&Bytes, &(LogIndex, Option<Bytes>))| {
@@ -82,8 +82,11 @@ pub(crate) struct StateBefore<'a> {
 
 /// Plans the transaction for these entries, which are in log order for each partition. The result does not depend on
 /// how entries are divided among transactions.
-pub(crate) fn plan<'a>(entries: &[DecodedEntry], before: impl Fn(PartitionId) -> Option<&'a StateBefore<'a>>) -> Plan {
-    let mut plan = Plan::default();
+pub(crate) fn plan<'a>(
+    entries: &[DecodedEntry],
+    before: impl Fn(PartitionId) -> Option<&'a StateBefore<'a>>,
+) -> TransactionPlan {
+    let mut plan = TransactionPlan::default();
     let mut all_keys: HashMap<PartitionId, PendingKeys<'a>> = HashMap::new();
     for entry in entries {
         let Some(known) = before(entry.part) else { continue };
@@ -141,7 +144,7 @@ impl<'a> PendingKeys<'a> {
 }
 
 fn append(
-    plan: &mut Plan,
+    plan: &mut TransactionPlan,
     keys: &mut PendingKeys<'_>,
     entry: &DecodedEntry,
     rows: &AppendRows,
@@ -173,7 +176,7 @@ fn append(
 
 /// Applies a transaction on keys, or returns the outcome of the earlier one if this request is a retry.
 fn apply_transaction(
-    plan: &mut Plan,
+    plan: &mut TransactionPlan,
     keys: &mut PendingKeys<'_>,
     known: &KeyValues,
     entry: &DecodedEntry,
@@ -197,7 +200,12 @@ fn apply_transaction(
 
 /// Evaluates the conditions of a transaction on keys, given the changes that this plan has so far, and adds its
 /// changes. Returns whether the conditions held.
-fn apply_changes(plan: &mut Plan, known: &KeyValues, entry: &DecodedEntry, transaction: &Transaction) -> bool {
+fn apply_changes(
+    plan: &mut TransactionPlan,
+    known: &KeyValues,
+    entry: &DecodedEntry,
+    transaction: &Transaction,
+) -> bool {
     let index = LogIndex(entry.id.index);
     let changes = plan.values.entry(entry.part).or_default();
     let (held, written) = transaction.decide(KeyView { before: known, since: changes });

@@ -13,7 +13,7 @@ use raftduck_model::{Append, LogId, LogIndex, LogTime, PartitionId, Rewrite, Row
 use super::{Applier, no_outcome};
 use crate::apply::decode::{self, Action};
 use crate::apply::padding;
-use crate::apply::plan::{DecodedEntry, Plan};
+use crate::apply::plan::{DecodedEntry, TransactionPlan};
 use crate::apply::reply::{ApplyOutcome, PartOutcome};
 use crate::apply::sweep::HAS_TOMBSTONE;
 use crate::apply::write;
@@ -100,7 +100,7 @@ impl Applier {
 }
 
 /// Whether the entry is to be applied: its idempotency key is new, and its table exists.
-fn is_accepted(plan: &Plan) -> bool {
+fn is_accepted(plan: &TransactionPlan) -> bool {
     match plan.outcomes.as_slice() {
         [ApplyOutcome::Parts(parts)] => matches!(parts.as_slice(), [PartOutcome::Written { .. }]),
         _ => false,

@@ -15,7 +15,7 @@ use raftduck_model::{PartitionId, TableId};
 
 use crate::apply::catalog::{Catalog, PhysicalTable, physical_column};
 use crate::apply::insert::append;
-use crate::apply::plan::{PlacedRows, Plan};
+use crate::apply::plan::{PlacedRows, TransactionPlan};
 use crate::fault::{Fault, catch_panic};
 use crate::transaction;
 
@@ -33,7 +33,7 @@ impl From<ArrowError> for Fault {
 }
 
 /// Inserts the plan's rows in the current transaction.
-pub(crate) fn insert(connection: &Connection, catalog: &Catalog, plan: &Plan) -> Result<(), Fault> {
+pub(crate) fn insert(connection: &Connection, catalog: &Catalog, plan: &TransactionPlan) -> Result<(), Fault> {
     for (table, placed) in &plan.rows {
         let mut writer = RowWriter::begin(connection, catalog, *table)?;
         for placed in interleaved(placed) {

@@ -15,7 +15,7 @@ use super::checked::CheckedStatements;
 use super::confine::{confine, start_watchdog};
 use super::tables::StatementTables;
 use super::{
-    Failure, Head, Statement, VERSION, broken, parquet_file, read_frame, request_tag, response_tag, scratch_server,
+    ChildError, Head, Statement, VERSION, broken, parquet_file, read_frame, request_tag, response_tag, scratch_server,
     write_frame,
 };
 use crate::error::QueryError;
@@ -55,8 +55,8 @@ fn answer_one(tag: u8, head: &[u8], mut input: impl Read, mut output: impl Write
         _ => serve(tag, head, &mut input, &mut output),
     };
     match result {
-        Err(Failure::Io(error)) => return Err(error),
-        Err(Failure::Query(error)) => {
+        Err(ChildError::Io(error)) => return Err(error),
+        Err(ChildError::Query(error)) => {
             let (tag, text) = match error {
                 QueryError::Statement(text) | QueryError::NotOneSelect(text) => (response_tag::STATEMENT, text),
                 QueryError::Memory(text) => (response_tag::MEMORY, text),
@@ -73,7 +73,7 @@ fn answer_one(tag: u8, head: &[u8], mut input: impl Read, mut output: impl Write
     output.flush()
 }
 
-fn serve(tag: u8, head: &[u8], input: &mut impl Read, output: &mut impl Write) -> Result<(), Failure> {
+fn serve(tag: u8, head: &[u8], input: &mut impl Read, output: &mut impl Write) -> Result<(), ChildError> {
     let head: Head = serde_json::from_slice(head).map_err(broken)?;
     if tag != request_tag::HEAD || head.version != VERSION {
         return Err(broken("the request is from another build"));
@@ -86,7 +86,7 @@ fn serve(tag: u8, head: &[u8], input: &mut impl Read, output: &mut impl Write) -
         let memory_bytes = head.memory_bytes / 100 * ENGINE_SHARE;
         let connection = instance::open(&InstanceLimits { memory_bytes, threads: head.threads, spill })?;
         instance::harden(&connection)?;
-        Ok::<_, Failure>(connection)
+        Ok::<_, ChildError>(connection)
     })?;
     let (mut tables, mut checked) = (StatementTables::new(&connection)?, CheckedStatements::default());
     let views_share = usize::try_from(head.memory_bytes / 100 * VIEWS_SHARE).unwrap_or(usize::MAX);
@@ -121,7 +121,7 @@ fn answer_with<'a>(
     asked: &Statement,
     planned: Option<Prepared<'a>>,
     output: &mut impl Write,
-) -> Result<(), Failure> {
+) -> Result<(), ChildError> {
     let mut prepared = planned.map_or_else(|| arrow_result::prepare(connection, &asked.sql), Ok)?;
     let batches = prepared.statement.stream_arrow([])?;
     let schema = arrow_result::schema(&batches.get_schema(), &prepared.kinds);
@@ -146,7 +146,7 @@ fn answer_with<'a>(
 }
 
 /// Sends rows in frames of at most the permitted length.
-fn write_rows(output: &mut impl Write, rows: &RecordBatch) -> Result<(), Failure> {
+fn write_rows(output: &mut impl Write, rows: &RecordBatch) -> Result<(), ChildError> {
     for piece in batch::Pieces::of(rows) {
         write_frame(output, response_tag::ROWS, &piece.map_err(QueryError::from)?)?;
     }

@@ -9,7 +9,7 @@ use raftduck_model::Table;
 use raftduck_rows::{arrow_schema, batch};
 
 use super::parent::MAX_KEYS_BYTES;
-use super::{Failure, broken};
+use super::{ChildError, broken};
 use crate::query::view::quoted;
 
 /// The distinct values of a table with more rows than this are not computed: that takes as long as it may save.
@@ -25,7 +25,7 @@ pub(super) struct KeySource {
 }
 
 impl KeySource {
-    pub fn add(&mut self, rows: &Bytes) -> Result<(), Failure> {
+    pub fn add(&mut self, rows: &Bytes) -> Result<(), ChildError> {
         self.count += batch::row_count(rows).map_err(broken)?;
         self.unpacked_bytes += batch::unpacked_bytes(rows).map_err(broken)?;
         self.rows.push(rows.clone());
@@ -42,7 +42,7 @@ impl KeySource {
     }
 
     /// A column's distinct values as an encoded batch, or `None` if there are too many.
-    pub fn distinct(&self, connection: &Connection, table: &Table, column: &str) -> Result<Option<Bytes>, Failure> {
+    pub fn distinct(&self, connection: &Connection, table: &Table, column: &str) -> Result<Option<Bytes>, ChildError> {
         let keys = if self.count > MAX_ROWS {
             None
         } else if self.needs_duckdb() {
@@ -56,7 +56,7 @@ impl KeySource {
 }
 
 /// Those of a table or view in DuckDB. `None` as soon as they exceed [`MAX_KEYS_BYTES`].
-fn of_table(connection: &Connection, table: &str, column: &str) -> Result<Option<RecordBatch>, Failure> {
+fn of_table(connection: &Connection, table: &str, column: &str) -> Result<Option<RecordBatch>, ChildError> {
     let (table, column) = (quoted(table), quoted(column));
     let mut statement = connection.prepare(&format!("SELECT DISTINCT {column} FROM {table} WHERE {column} NOTNULL"))?;
     let batches = statement.stream_arrow([])?;
@@ -73,7 +73,7 @@ fn of_table(connection: &Connection, table: &str, column: &str) -> Result<Option
 }
 
 /// Those of the column at `place` in a table's encoded rows.
-fn of_rows(table: &Table, place: usize, rows: &[Bytes]) -> Result<RecordBatch, Failure> {
+fn of_rows(table: &Table, place: usize, rows: &[Bytes]) -> Result<RecordBatch, ChildError> {
     let all = arrow_schema::of_answer(table);
     let column = |rows: &Bytes| batch::decode(rows.clone(), &all).map_err(broken)?.project(&[place]).map_err(broken);
     let pieces = rows.iter().map(column).collect::<Result<Vec<_>, _>>()?;

@@ -25,7 +25,7 @@ use super::confine::{confine, start_watchdog};
 use super::parent::QueryProcess;
 use super::parquet_reader::parquet_reader;
 use super::{
-    Failure, ProcessError, ProcessLimits, VERSION, broken, read_frame, request_tag, response_tag, write_frame,
+    ChildError, ProcessError, ProcessLimits, VERSION, broken, read_frame, request_tag, response_tag, write_frame,
 };
 use crate::error::QueryError;
 use raftduck_rows::arrow_schema::{EXTENSION_NAME, UUID_EXTENSION};
@@ -74,7 +74,7 @@ impl ParquetFile {
 }
 
 /// The child's side: reads the file, and writes its rows.
-pub(super) fn serve(head: &[u8], input: &mut impl Read, output: &mut impl Write) -> Result<(), Failure> {
+pub(super) fn serve(head: &[u8], input: &mut impl Read, output: &mut impl Write) -> Result<(), ChildError> {
     let head: Head = serde_json::from_slice(head).map_err(broken)?;
     if head.version != VERSION {
         return Err(broken("the request is from another build"));

@@ -17,7 +17,7 @@ use raftduck_rows::{arrow_schema, batch};
 use super::arrow_view::{self, ArrowView};
 use super::keys::KeySource;
 use super::parent::TABLE_NUMBER_BYTES;
-use super::{Failure, broken, read_frame, request_tag, response_tag, write_frame};
+use super::{ChildError, broken, read_frame, request_tag, response_tag, write_frame};
 use crate::fault::Fault;
 use crate::query::arrow_result::{self, Prepared};
 use crate::query::{given, view};
@@ -57,7 +57,7 @@ struct IncomingTable {
 }
 
 impl IncomingTable {
-    fn add(&mut self, rows: Bytes) -> Result<(), Failure> {
+    fn add(&mut self, rows: Bytes) -> Result<(), ChildError> {
         if let Some(view) = &self.view {
             let decoded = batch::decode(rows.clone(), &arrow_schema::of_answer(&self.table)).map_err(broken)?;
             self.bytes += batch::held_bytes(&decoded);
@@ -103,7 +103,7 @@ impl<'a> StatementTables<'a> {
         max_view_bytes: usize,
         input: &mut impl Read,
         output: &mut impl Write,
-    ) -> Result<Option<Prepared<'a>>, Failure> {
+    ) -> Result<Option<Prepared<'a>>, ChildError> {
         let mut planned = None;
         loop {
             let (tag, bytes) = read_frame(input)?;
@@ -154,7 +154,7 @@ impl<'a> StatementTables<'a> {
     }
 
     /// A column's distinct values as an encoded batch, or `None` if there are too many.
-    fn keys(&mut self, table: &str, column: &str) -> Result<Option<Bytes>, Failure> {
+    fn keys(&mut self, table: &str, column: &str) -> Result<Option<Bytes>, ChildError> {
         let is_it = |incoming: &&IncomingTable| incoming.table.name.eq_ignore_ascii_case(table);
         if self.incoming.iter().find(is_it).is_some_and(|incoming| incoming.keys.needs_duckdb()) {
             self.append(1)?;
@@ -187,7 +187,7 @@ impl<'a> StatementTables<'a> {
     }
 
     /// Adds encoded rows to the table with this number.
-    fn add(&mut self, number: usize, rows: Bytes, max_view_bytes: usize) -> Result<(), Failure> {
+    fn add(&mut self, number: usize, rows: Bytes, max_view_bytes: usize) -> Result<(), ChildError> {
         self.incoming.get_mut(number).ok_or_else(|| broken("rows came before their table"))?.add(rows)?;
         let views = self.incoming.iter().filter(|incoming| incoming.view.is_some());
         if views.map(|incoming| incoming.bytes).sum::<usize>() > max_view_bytes {

@@ -116,7 +116,7 @@ impl Drop for TemporaryFolder {
 }
 
 /// If nothing receives the reply, the folder is deleted with it: the caller may disappear after the reply was sent.
-type Reply = oneshot::Sender<Result<(Exported, TemporaryFolder), ExportError>>;
+type ExportSender = oneshot::Sender<Result<(Exported, TemporaryFolder), ExportError>>;
 
 pub(crate) async fn start(
     shared: &Arc<Shared>,
@@ -155,7 +155,7 @@ fn export(
     query: &Query,
     part: PartitionId,
     path: &Path,
-    reply: &Reply,
+    reply: &ExportSender,
 ) -> Result<(Exported, TemporaryFolder), ExportError> {
     let begun = Instant::now();
     tracing::debug!(%part, "a partition is being exported");
@@ -241,7 +241,7 @@ fn select_rows(table: &Table, part: PartitionId, join: &str) -> String {
 struct Writer<'a> {
     connection: &'a Connection,
     query: &'a Query,
-    reply: &'a Reply,
+    reply: &'a ExportSender,
     path: &'a Path,
     parquet: Parquet,
     files: Vec<DataFile>,

@@ -7,7 +7,7 @@ use serde_json::value::RawValue;
 
 use super::{MAX_WAIT_MS, Queue, micros};
 use crate::Now;
-use crate::call::Refusal;
+use crate::call::QueueRefusal;
 use crate::job::{Due, Job, JobId, State};
 use crate::record::Record;
 
@@ -30,12 +30,12 @@ impl Queue {
         body: Option<u64>,
         jobs: Vec<NewJob>,
         now: Now,
-    ) -> Result<Vec<AddedJob>, Refusal> {
+    ) -> Result<Vec<AddedJob>, QueueRefusal> {
         if jobs.is_empty() || jobs.len() > MAX_ADDED_JOBS {
-            return Err(Refusal::Bad(format!("a request adds 1 to {MAX_ADDED_JOBS} jobs")));
+            return Err(QueueRefusal::Bad(format!("a request adds 1 to {MAX_ADDED_JOBS} jobs")));
         }
         if let Some(answer) = self.answered(request) {
-            return if body == Some(answer.body) { Ok(answer.jobs.clone()) } else { Err(Refusal::KeyReused) };
+            return if body == Some(answer.body) { Ok(answer.jobs.clone()) } else { Err(QueueRefusal::KeyReused) };
         }
         let ids = (0..jobs.len()).map(|place| request.at(place));
         let mut known: Vec<&Job> = ids.clone().filter_map(|id| self.jobs.get(&id)).collect();
@@ -45,10 +45,10 @@ impl Queue {
             known.clear();
         }
         if known.iter().any(|job| job.body != body) {
-            return Err(Refusal::KeyReused);
+            return Err(QueueRefusal::KeyReused);
         }
         if self.settings.draining && known.is_empty() {
-            return Err(Refusal::Draining);
+            return Err(QueueRefusal::Draining);
         }
         let mut records = Vec::with_capacity(jobs.len());
         for (id, job) in ids.clone().zip(&jobs) {
@@ -60,12 +60,12 @@ impl Queue {
         let mut awaited = records.iter().flat_map(|record| &record.after);
         if is_new && let Some(id) = awaited.find(|id| id.0.wrapping_sub(request.0) < jobs.len() as u128) {
             let reason = "its idempotency key is this request's, which adds another job under its id";
-            return Err(Refusal::Bad(format!("job {id} cannot be waited for: {reason}")));
+            return Err(QueueRefusal::Bad(format!("job {id} cannot be waited for: {reason}")));
         }
         // Jobs that wait for a dead job must not wait for the new one with its id. If one proposal has no room for all
         // of them, the next ones continue.
         if is_new && !ids.clone().all(|id| self.try_forget(id, now, 0)) {
-            return Err(Refusal::KeyReused);
+            return Err(QueueRefusal::KeyReused);
         }
         let added = ids.zip(jobs).zip(records).map(|((id, job), record)| self.put(id, &job, record, now));
         let added: Vec<AddedJob> = added.collect();
@@ -104,8 +104,8 @@ impl Queue {
     }
 
     /// Checks a job and returns the record for it, without its number.
-    pub fn job_of(&self, job: &NewJob, body: Option<u64>, now: Now) -> Result<Job, Refusal> {
-        let bad = |detail: String| Err(Refusal::Bad(detail));
+    pub fn job_of(&self, job: &NewJob, body: Option<u64>, now: Now) -> Result<Job, QueueRefusal> {
+        let bad = |detail: String| Err(QueueRefusal::Bad(detail));
         check_json("payload", &job.payload)?;
         let attempts = job.attempts.unwrap_or(DEFAULT_ATTEMPTS);
         if attempts == 0 || job.timeout_ms == Some(0) {
@@ -128,9 +128,9 @@ impl Queue {
         }
         let mut after = Vec::new();
         for text in &job.after {
-            let id: JobId = text.parse().map_err(Refusal::Bad)?;
+            let id: JobId = text.parse().map_err(QueueRefusal::Bad)?;
             match self.jobs.get(&id).map(Job::state) {
-                None => return Err(Refusal::NoSuchJob(id)),
+                None => return Err(QueueRefusal::NoSuchJob(id)),
                 Some(JobState::Cancelled) => return bad(format!("job {id}, which is to be done before, is cancelled")),
                 Some(JobState::Done) => {}
                 Some(_) if after.contains(&id) => {}
@@ -170,22 +170,22 @@ fn has_expired(job: &Job, now: Now) -> bool {
 }
 
 /// Checks a payload or a result. `what` names it in the error.
-pub(super) fn check_json(what: &str, json: &RawValue) -> Result<(), Refusal> {
+pub(super) fn check_json(what: &str, json: &RawValue) -> Result<(), QueueRefusal> {
     let text = json.get();
     if text.len() > JSON_BYTES {
-        return Err(Refusal::Bad(format!("a {what} has up to {JSON_BYTES} bytes, not {}", text.len())));
+        return Err(QueueRefusal::Bad(format!("a {what} has up to {JSON_BYTES} bytes, not {}", text.len())));
     }
     if json_depth(text) > limits::JSON_DEPTH {
-        return Err(Refusal::Bad(format!("a {what} nests up to {} deep", limits::JSON_DEPTH)));
+        return Err(QueueRefusal::Bad(format!("a {what} nests up to {} deep", limits::JSON_DEPTH)));
     }
     Ok(())
 }
 
 /// Parses a point in time, into microseconds since the Unix epoch.
-fn moment(text: &str) -> Result<u64, Refusal> {
+fn moment(text: &str) -> Result<u64, QueueRefusal> {
     let read = text.parse::<jiff::Timestamp>().ok().and_then(|at| u64::try_from(at.as_microsecond()).ok());
     read.ok_or_else(|| {
         let shown: String = text.chars().take(60).collect();
-        Refusal::Bad(format!("run_at is a moment such as 2026-01-31T09:00:00Z, not {shown:?}"))
+        QueueRefusal::Bad(format!("run_at is a moment such as 2026-01-31T09:00:00Z, not {shown:?}"))
     })
 }

@@ -13,7 +13,7 @@ use crate::record::{MAX_PENDING_BYTES, Record};
 use crate::{Now, stored};
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Answer {
+pub struct StoredAnswer {
     /// The log time until which it is remembered.
     until: u64,
     pub body: u64,
@@ -22,24 +22,24 @@ pub struct Answer {
 
 #[derive(Debug, Default)]
 pub struct Answers {
-    all: HashMap<JobId, Answer>,
+    all: HashMap<JobId, StoredAnswer>,
     by_time: BTreeSet<(u64, JobId)>,
 }
 
 impl Queue {
-    pub fn answered(&self, request: JobId) -> Option<&Answer> {
+    pub fn answered(&self, request: JobId) -> Option<&StoredAnswer> {
         self.answers.all.get(&request)
     }
 
     /// Stores an answer for as long as idempotency keys are remembered.
     pub(super) fn remember(&mut self, request: JobId, body: u64, jobs: &[AddedJob], now: Now) {
         let until = now.log + limits::KEY_AGE.as_micros() as u64;
-        let answer = Answer { until, body, jobs: jobs.to_vec() };
+        let answer = StoredAnswer { until, body, jobs: jobs.to_vec() };
         self.write(Record::Answer(request), Some(stored::encode(&answer).into()));
         self.insert_answer(request, answer);
     }
 
-    pub(super) fn insert_answer(&mut self, request: JobId, answer: Answer) {
+    pub(super) fn insert_answer(&mut self, request: JobId, answer: StoredAnswer) {
         self.answers.by_time.insert((answer.until, request));
         self.answers.all.insert(request, answer);
     }

@@ -6,7 +6,7 @@ use raftduck_wire::http::{CancelJobsAnswer, JobState, RequeueAnswer};
 
 use super::Queue;
 use crate::Now;
-use crate::call::Refusal;
+use crate::call::QueueRefusal;
 use crate::job::{End, JobId, State};
 use crate::record::{MAX_PENDING_BYTES, Record};
 
@@ -71,10 +71,10 @@ impl Queue {
         }
     }
 
-    pub fn cancel(&mut self, id: JobId, now: Now, reserved: usize) -> Result<(), Refusal> {
-        match self.jobs.get(&id).ok_or(Refusal::NoSuchJob(id))?.state {
+    pub fn cancel(&mut self, id: JobId, now: Now, reserved: usize) -> Result<(), QueueRefusal> {
+        match self.jobs.get(&id).ok_or(QueueRefusal::NoSuchJob(id))?.state {
             State::Over { end: End::Cancelled, .. } => return Ok(()),
-            State::Over { end: End::Done, .. } => return Err(Refusal::Bad(format!("job {id} is done already"))),
+            State::Over { end: End::Done, .. } => return Err(QueueRefusal::Bad(format!("job {id} is done already"))),
             // A dead job may still be cancelled.
             State::Over { end: End::Dead, .. } | State::Open { .. } | State::Running { .. } => {}
         }
@@ -85,9 +85,9 @@ impl Queue {
     }
 
     /// Cancels the jobs in a state, as many as one proposal has room for.
-    pub fn cancel_all(&mut self, state: JobState, now: Now, reserved: usize) -> Result<CancelJobsAnswer, Refusal> {
+    pub fn cancel_all(&mut self, state: JobState, now: Now, reserved: usize) -> Result<CancelJobsAnswer, QueueRefusal> {
         if matches!(state, JobState::Done | JobState::Cancelled) {
-            return Err(Refusal::Bad(format!("a job that is {} cannot be cancelled", state.as_str())));
+            return Err(QueueRefusal::Bad(format!("a job that is {} cannot be cancelled", state.as_str())));
         }
         let oldest = self.index.oldest(state).take(MAX_CHANGED).collect();
         let cancelled = self.change_each(oldest, reserved, |queue, id| queue.cancel(id, now, reserved));
@@ -99,7 +99,7 @@ impl Queue {
         &mut self,
         jobs: Vec<JobId>,
         reserved: usize,
-        change: impl Fn(&mut Self, JobId) -> Result<(), Refusal>,
+        change: impl Fn(&mut Self, JobId) -> Result<(), QueueRefusal>,
     ) -> u64 {
         let mut changed = 0;
         for id in jobs {
@@ -112,8 +112,8 @@ impl Queue {
     }
 
     /// Deletes a job with its payload and its result. Others must not wait for it, since they would never start.
-    pub fn delete(&mut self, id: JobId) -> Result<(), Refusal> {
-        let state = self.jobs.get(&id).ok_or(Refusal::NoSuchJob(id))?.state();
+    pub fn delete(&mut self, id: JobId) -> Result<(), QueueRefusal> {
+        let state = self.jobs.get(&id).ok_or(QueueRefusal::NoSuchJob(id))?.state();
         // Cancelled dependents do not wait any more.
         let waits = |other: &JobId| self.jobs.get(other).is_some_and(|other| other.state() == JobState::Blocked);
         let is_awaited = self.dependents.get(&id).is_some_and(|others| others.iter().any(waits));
@@ -125,14 +125,14 @@ impl Queue {
                 return Ok(());
             }
         };
-        Err(Refusal::Bad(format!("job {id} {why}: cancel it first")))
+        Err(QueueRefusal::Bad(format!("job {id} {why}: cancel it first")))
     }
 
     /// Has a job run now, in whatever state it is. A running job stays as it is.
-    pub fn requeue(&mut self, id: JobId, now: Now) -> Result<(), Refusal> {
-        let job = self.jobs.get(&id).ok_or(Refusal::NoSuchJob(id))?;
+    pub fn requeue(&mut self, id: JobId, now: Now) -> Result<(), QueueRefusal> {
+        let job = self.jobs.get(&id).ok_or(QueueRefusal::NoSuchJob(id))?;
         if let Some(key) = self.lost_key(id, now) {
-            return Err(Refusal::Bad(format!("another job has its key {key:?} by now")));
+            return Err(QueueRefusal::Bad(format!("another job has its key {key:?} by now")));
         }
         let key = job.unique.as_ref().map(|unique| unique.key.clone());
         if job.state() == JobState::Running {
@@ -155,9 +155,9 @@ impl Queue {
 
     /// Requeues the jobs in a state, the oldest first, as many as one proposal has room for. A job stays as it is if
     /// another one has its unique key.
-    pub fn requeue_all(&mut self, state: JobState, now: Now, reserved: usize) -> Result<RequeueAnswer, Refusal> {
+    pub fn requeue_all(&mut self, state: JobState, now: Now, reserved: usize) -> Result<RequeueAnswer, QueueRefusal> {
         if matches!(state, JobState::Ready | JobState::Running) {
-            return Err(Refusal::Bad(format!("a job that is {} need not be requeued", state.as_str())));
+            return Err(QueueRefusal::Bad(format!("a job that is {} need not be requeued", state.as_str())));
         }
         let oldest = self.requeueable(state, now).take(MAX_CHANGED).collect();
         // Two of them may have the same unique key.

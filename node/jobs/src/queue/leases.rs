@@ -5,7 +5,7 @@ use raftduck_wire::http::{CompleteRequest, ExtendRequest, FailRequest, JobState,
 use super::add::check_json;
 use super::{Queue, micros};
 use crate::Now;
-use crate::call::Refusal;
+use crate::call::QueueRefusal;
 use crate::job::{Due, End, Job, JobId, Returned, State};
 use crate::record::{MAX_PENDING_BYTES, Record};
 
@@ -91,11 +91,11 @@ impl Queue {
     }
 
     /// Checks that the lease still holds the job.
-    fn held(&self, id: JobId, lease: u64, now: Now) -> Result<(), Refusal> {
-        let job = self.jobs.get(&id).ok_or(Refusal::NoSuchJob(id))?;
+    fn held(&self, id: JobId, lease: u64, now: Now) -> Result<(), QueueRefusal> {
+        let job = self.jobs.get(&id).ok_or(QueueRefusal::NoSuchJob(id))?;
         match job.state {
             State::Running { lease: held, until, .. } if held == lease && until > now.log => Ok(()),
-            _ => Err(Refusal::LeaseOver { job: id, lease }),
+            _ => Err(QueueRefusal::LeaseOver { job: id, lease }),
         }
     }
 
@@ -105,7 +105,7 @@ impl Queue {
         self.jobs.get(&id).is_some_and(|job| job.returned == Some((lease, how)))
     }
 
-    pub fn extend(&mut self, id: JobId, request: &ExtendRequest, now: Now) -> Result<(), Refusal> {
+    pub fn extend(&mut self, id: JobId, request: &ExtendRequest, now: Now) -> Result<(), QueueRefusal> {
         self.held(id, request.lease, now)?;
         self.change(id, |job| {
             let timeout = job.timeout_ms;
@@ -125,7 +125,7 @@ impl Queue {
         dropped: bool,
         now: Now,
         reserved: usize,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), QueueRefusal> {
         if self.is_repeated(id, request.lease, Returned::Completed) {
             return Ok(());
         }
@@ -147,7 +147,7 @@ impl Queue {
         Ok(())
     }
 
-    pub fn fail(&mut self, id: JobId, request: &FailRequest, now: Now) -> Result<(), Refusal> {
+    pub fn fail(&mut self, id: JobId, request: &FailRequest, now: Now) -> Result<(), QueueRefusal> {
         if self.is_repeated(id, request.lease, Returned::Failed) {
             return Ok(());
         }
@@ -183,7 +183,7 @@ impl Queue {
         self.mark_dead_if_exhausted(id, now);
     }
 
-    pub fn snooze(&mut self, id: JobId, request: &SnoozeRequest, now: Now) -> Result<(), Refusal> {
+    pub fn snooze(&mut self, id: JobId, request: &SnoozeRequest, now: Now) -> Result<(), QueueRefusal> {
         if self.is_repeated(id, request.lease, Returned::Snoozed) {
             return Ok(());
         }

@@ -10,7 +10,7 @@ use raftduck_wire::http::{
 };
 use serde_json::value::RawValue;
 
-use crate::{Call, JobId, Now, PartitionQueues, Refusal, Reply, Request};
+use crate::{Call, JobId, Now, PartitionQueues, QueueRefusal, Reply, Request};
 
 mod any_order;
 mod cancelled;
@@ -166,11 +166,11 @@ fn a_job_whose_lease_expired_goes_to_another_holder() {
         !leader.queues.refresh_leases("q", &mut told, leader.now) && told.len() == 1 && told[0].lease == second.lease
     );
     assert!(leader.queues.refresh_leases("q", &mut vec![first.clone()], leader.now));
-    assert!(matches!(leader.call(complete(&first)), Reply::Refused(Refusal::LeaseOver { .. })));
+    assert!(matches!(leader.call(complete(&first)), Reply::Refused(QueueRefusal::LeaseOver { .. })));
     assert!(matches!(leader.call(complete(&second)), Reply::Done));
     // The answer was lost.
     assert!(matches!(leader.call(complete(&second)), Reply::Done));
-    assert!(matches!(leader.call(fail(&second)), Reply::Refused(Refusal::LeaseOver { .. })));
+    assert!(matches!(leader.call(fail(&second)), Reply::Refused(QueueRefusal::LeaseOver { .. })));
 }
 
 /// The holder of the first lease gets its reply only when the second lease exists too.
@@ -186,7 +186,7 @@ fn two_leases_of_a_job_in_one_proposal_have_two_numbers() {
     let second = lease(&mut leader.queues, leader.now);
     leader.settle();
     assert!(second.lease > first.lease);
-    assert!(matches!(leader.call(complete(&first)), Reply::Refused(Refusal::LeaseOver { .. })));
+    assert!(matches!(leader.call(complete(&first)), Reply::Refused(QueueRefusal::LeaseOver { .. })));
     // The next proposal uses neither number again.
     leader.add(vec![job("2")]);
     assert!(leader.lease(1).remove(0).lease > second.lease);
@@ -227,7 +227,7 @@ fn a_failing_job_is_retried_with_growing_waits_until_it_is_dead() {
     let dead = leader.job(&added[0].id);
     assert_eq!((dead.state, dead.failures.len()), (JobState::Dead, 3));
     leader.call(Call::Requeue(id(&dead)));
-    assert!(matches!(leader.call(fail(&held)), Reply::Refused(Refusal::LeaseOver { .. })));
+    assert!(matches!(leader.call(fail(&held)), Reply::Refused(QueueRefusal::LeaseOver { .. })));
     assert_eq!(leader.lease(1).remove(0).attempt, 1);
 }
 
@@ -279,7 +279,7 @@ fn a_request_adds_its_jobs_once() {
     let first = added(leader.call(add(1, "1")));
     leader.fail_over();
     assert_eq!(added(leader.call(add(1, "1"))), first);
-    assert!(matches!(leader.call(add(2, "3")), Reply::Refused(Refusal::KeyReused)));
+    assert!(matches!(leader.call(add(2, "3")), Reply::Refused(QueueRefusal::KeyReused)));
     assert_eq!(leader.lease(10).len(), 2);
 }
 
@@ -347,7 +347,7 @@ fn a_queue_follows_its_settings() {
     let held = leader.lease(10);
     assert_eq!(held.len(), 2);
     let add = Call::Add { request: JobId(1), body: None, jobs: vec![job("1")] };
-    assert!(matches!(leader.call(add), Reply::Refused(Refusal::Draining)));
+    assert!(matches!(leader.call(add), Reply::Refused(QueueRefusal::Draining)));
     leader.call(complete(&held[0]));
     assert_eq!(leader.lease(10).len(), 1);
     let rate = Some(Rate { jobs: 3, per_ms: 1_000 });
@@ -378,7 +378,7 @@ fn invalid_requests_are_refused() {
     ];
     for bad in bad {
         let add = Call::Add { request: JobId(1), body: None, jobs: vec![job("1"), bad.clone()] };
-        assert!(matches!(leader.call(add), Reply::Refused(Refusal::Bad(_))), "{bad:?}");
+        assert!(matches!(leader.call(add), Reply::Refused(QueueRefusal::Bad(_))), "{bad:?}");
     }
     for (cron, every_ms, time_zone) in [
         (None, None, None),
@@ -393,7 +393,7 @@ fn invalid_requests_are_refused() {
         let (cron, time_zone) = (cron.map(str::to_owned), time_zone.map(str::to_owned));
         let schedule = Schedule { cron, time_zone, every_ms, job: job("1") };
         let reply = leader.call(Call::Schedule("s".into(), Box::new(schedule.clone())));
-        assert!(matches!(reply, Reply::Refused(Refusal::Bad(_))), "{schedule:?}");
+        assert!(matches!(reply, Reply::Refused(QueueRefusal::Bad(_))), "{schedule:?}");
     }
     assert!(leader.log.is_empty());
 }

@@ -12,21 +12,21 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::directory::Directory;
 use crate::member::Member;
-use crate::meta::machine::{Outcome, encode_command};
+use crate::meta::machine::{MetaOutcome, encode_command};
 
 const ATTEMPT: Duration = Duration::from_secs(1);
 const PAUSE: Duration = Duration::from_millis(50);
 
 impl Member {
     /// Proposes a command through this store's replica of the meta group.
-    pub(crate) async fn meta_here(&self, command: &MetaCommand) -> Result<Outcome, MetaHereError> {
+    pub(crate) async fn meta_here(&self, command: &MetaCommand) -> Result<MetaOutcome, MetaHereError> {
         if let Some(end) = self.end_of_wrong_permit(command) {
             let _ = self.propose_here(&end).await?;
         }
         self.propose_here(&self.by_own_clock(command)).await
     }
 
-    async fn propose_here(&self, command: &MetaCommand) -> Result<Outcome, MetaHereError> {
+    async fn propose_here(&self, command: &MetaCommand) -> Result<MetaOutcome, MetaHereError> {
         let local = self.group(GroupId::META).ok_or(MetaHereError::NotLeader(None))?;
         let bytes = encode_command(command).map_err(|_| MetaHereError::Unknown)?;
         let not_leader = || MetaHereError::NotLeader(local.leader_store());
@@ -75,7 +75,7 @@ impl Member {
         &'a self,
         command: &'a MetaCommand,
         deadline: Instant,
-    ) -> BoxFuture<'a, Result<Outcome, NoMetaLeader>> {
+    ) -> BoxFuture<'a, Result<MetaOutcome, NoMetaLeader>> {
         Box::pin(async move {
             // A leader without a quorum waits for one.
             match timeout_at(deadline, self.meta_here(command)).await {
@@ -101,7 +101,11 @@ pub enum MetaHereError {
 ///
 /// # Errors
 /// If no leader answered before `deadline`. The command may have been applied.
-pub async fn send(directory: &Directory, command: &MetaCommand, deadline: Instant) -> Result<Outcome, NoMetaLeader> {
+pub async fn send(
+    directory: &Directory,
+    command: &MetaCommand,
+    deadline: Instant,
+) -> Result<MetaOutcome, NoMetaLeader> {
     let Ok(bytes) = encode_command(command) else { return Err(NoMetaLeader) };
     let mut hint: Option<StoreId> = None;
     while Instant::now() < deadline {

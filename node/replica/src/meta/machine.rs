@@ -23,7 +23,7 @@ const FORMAT: u32 = 1;
 const SNAPSHOT_FILE: &str = "meta.json";
 
 /// The outcome of a meta command, which the log returns to the proposer as JSON.
-pub type Outcome = Result<MetaReply, MetaError>;
+pub type MetaOutcome = Result<MetaReply, MetaError>;
 
 /// This store's replica of the meta group's state.
 pub struct MetaMachine {

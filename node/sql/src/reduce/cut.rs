@@ -127,7 +127,7 @@ fn queries(value: &Value, at: &str, found: &mut Vec<String>) {
 type Step = (Shipment, Tree);
 
 /// Why stores cannot run a query: a reason for EXPLAIN, or `None` if the reason would not help users.
-type Refusal = Option<String>;
+type Obstacle = Option<String>;
 
 /// The state while a statement is being split.
 struct Splitter<'a, 'b> {
@@ -151,7 +151,7 @@ struct Needed<'t> {
 impl Splitter<'_, '_> {
     /// Makes the stores run a query, and returns the rest of it, which reads their answers. With `is_set`, its reader
     /// ignores duplicate rows.
-    fn run_on_stores(&mut self, query: &Value, is_set: bool) -> Result<Value, Refusal> {
+    fn run_on_stores(&mut self, query: &Value, is_set: bool) -> Result<Value, Obstacle> {
         // If a query reads a single table and does not group, the stores would send the same rows as for the table
         // alone.
         let is_simple = table_names_in(query).len() < 2 && !groups(query) && !has(query, "WINDOW");
@@ -182,7 +182,7 @@ impl Splitter<'_, '_> {
     }
 
     /// Makes stores return the rows of a query, or groups of them, and returns the rest of the query, which reads that.
-    fn ask(&mut self, query: &Value, given: &BTreeSet<String>, local_query: &LocalQuery) -> Result<Value, Refusal> {
+    fn ask(&mut self, query: &Value, given: &BTreeSet<String>, local_query: &LocalQuery) -> Result<Value, Obstacle> {
         let names = result_names(&self.table_refs, self.describe, query).ok_or(None)?;
         let answers = self.table_refs.unused_name("answers");
         let split = self.split(query, local_query, &names, &answers);
@@ -217,7 +217,7 @@ impl Splitter<'_, '_> {
         inputs: Inputs,
         reads: Vec<Table>,
         mut rest: Value,
-    ) -> Result<Value, Refusal> {
+    ) -> Result<Value, Obstacle> {
         if let Some(sent) = find_same_query(self.steps.iter(), &inputs.query, Destination::Process) {
             rename(&mut rest, &|known| known.eq_ignore_ascii_case(answers).then(|| sent.name.clone()));
             return Ok(rest);
@@ -234,7 +234,7 @@ impl Splitter<'_, '_> {
     }
 
     /// The shipment of a table `name` with the stores' answers to a query, which reads `reads` besides its inputs.
-    fn shipment_of(&mut self, name: &str, inputs: &Inputs, reads: Vec<Table>) -> Result<Shipment, Refusal> {
+    fn shipment_of(&mut self, name: &str, inputs: &Inputs, reads: Vec<Table>) -> Result<Shipment, Obstacle> {
         let tables: Vec<Table> = reads.iter().chain(&inputs.tables).cloned().collect();
         if !may_run(&inputs.query, &tables) {
             return Err(Some("it has a part that no store may run".to_owned()));

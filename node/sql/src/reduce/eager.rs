@@ -334,11 +334,10 @@ impl EagerGroups<'_> {
         match text(expression, "class") {
             "COLUMN_REF" => {
                 let (table, kind) = self.tables.column(expression)?;
-                match self.some.contains(&table) {
-                    true if are_interchangeable(kind) => Some(self.by(expression)),
-                    true => None,
-                    false => Some(expression.clone()),
+                if !self.some.contains(&table) {
+                    return Some(expression.clone());
                 }
+                are_interchangeable(kind).then(|| self.by(expression))
             }
             _ if depends_on_argument_names(expression) => None,
             _ => try_map(expression, |_, part| self.by_columns(part)),

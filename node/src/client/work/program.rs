@@ -23,7 +23,7 @@ const CUT_MARK: &str = "… (cut)";
 /// ever.
 const OUTPUT_TIMEOUT: Duration = Duration::from_secs(1);
 
-pub(super) enum Outcome {
+pub(super) enum ProgramOutcome {
     /// It exited with 0 and printed this result.
     Done(Option<Box<RawValue>>),
     /// It failed, with this exit code unless a signal has killed it, and this is the end of its error output.
@@ -47,7 +47,7 @@ impl Drop for ProcessGroup {
 ///
 /// # Errors
 /// If the program cannot be started.
-pub(super) async fn run(command: &[String], queue: &str, job: &JobInfo) -> std::io::Result<Outcome> {
+pub(super) async fn run(command: &[String], queue: &str, job: &JobInfo) -> std::io::Result<ProgramOutcome> {
     let (program, arguments) = command.split_first().ok_or(std::io::ErrorKind::InvalidInput)?;
     let mut child = Command::new(program)
         .args(arguments)
@@ -96,11 +96,11 @@ pub(super) async fn run(command: &[String], queue: &str, job: &JobInfo) -> std::
     };
     group.0 = None;
     if status.success() {
-        return Ok(Outcome::Done(encode_result(&String::from_utf8_lossy(&out), &job.id)));
+        return Ok(ProgramOutcome::Done(encode_result(&String::from_utf8_lossy(&out), &job.id)));
     }
     let said = String::from_utf8_lossy(&err).into_owned();
     let error = if said.trim().is_empty() { status.to_string() } else { said };
-    Ok(Outcome::Failed { code: status.code().and_then(|code| code.try_into().ok()), error })
+    Ok(ProgramOutcome::Failed { code: status.code().and_then(|code| code.try_into().ok()), error })
 }
 
 /// The output as the job's result: valid JSON as it is, and anything else as a JSON string, cut to the maximum length.
@@ -147,7 +147,7 @@ mod tests {
 
     use super::*;
 
-    async fn ran(script: &str) -> std::io::Result<Outcome> {
+    async fn ran(script: &str) -> std::io::Result<ProgramOutcome> {
         let job =
             r#"{"id":"1","state":"running","payload":{"a":1},"priority":0,"attempt":1,"attempts":2,"added_at":""}"#;
         let command = ["sh", "-c", script].map(str::to_owned);
@@ -156,8 +156,8 @@ mod tests {
 
     async fn printed(script: &str) -> String {
         match ran(script).await.unwrap() {
-            Outcome::Done(result) => result.map_or_else(String::new, |result| result.get().to_owned()),
-            Outcome::Failed { error, .. } => panic!("{error}"),
+            ProgramOutcome::Done(result) => result.map_or_else(String::new, |result| result.get().to_owned()),
+            ProgramOutcome::Failed { error, .. } => panic!("{error}"),
         }
     }
 
@@ -181,9 +181,9 @@ mod tests {
 
     #[tokio::test]
     async fn why_it_failed_is_the_end_of_what_it_said() {
-        let Outcome::Failed { code, error } = ran("echo no >&2; exit 3").await.unwrap() else { panic!() };
+        let ProgramOutcome::Failed { code, error } = ran("echo no >&2; exit 3").await.unwrap() else { panic!() };
         assert_eq!((code, &*error), (Some(3), "no\n"));
-        let Outcome::Failed { code, error } = ran("kill -9 $$").await.unwrap() else { panic!() };
+        let ProgramOutcome::Failed { code, error } = ran("kill -9 $$").await.unwrap() else { panic!() };
         assert!(code.is_none() && error.contains("signal: 9"), "{error}");
     }
 

@@ -12,7 +12,7 @@ use raftduck_replica::meta::encode_command;
 use raftduck_replica::{Membership, VolumeRecords as _};
 use raftduck_wal::Wal;
 
-use crate::recover::plan::{GroupPlan, Plan};
+use crate::recover::plan::{GroupPlan, RecoveryPlan};
 use crate::recover::survey::{LogError, open_log, replay};
 use crate::volume::{Volume, VolumeError};
 
@@ -56,14 +56,14 @@ pub enum Step {
 
 pub const STEPS: [Step; 6] = [Step::Record, Step::Logs, Step::Meta, Step::Replicas, Step::Cluster, Step::Finish];
 
-pub fn apply(volume: &Volume, plan: &Plan) -> Result<(), ApplyError> {
+pub fn apply(volume: &Volume, plan: &RecoveryPlan) -> Result<(), ApplyError> {
     if volume.membership()?.is_none_or(|found| found.cluster != plan.cluster) {
         return Err(ApplyError::OtherCluster(plan.cluster));
     }
     if !plan.recovery.stores.contains(&volume.store()) {
         return Err(ApplyError::NotKept);
     }
-    if let Some(begun) = volume.records().recovery::<Plan>()?.filter(|begun| begun.id != plan.id) {
+    if let Some(begun) = volume.records().recovery::<RecoveryPlan>()?.filter(|begun| begun.id != plan.id) {
         return Err(ApplyError::Other(begun.id));
     }
     // Open the log before anything is written. If it cannot be opened, the recovery could not be finished.
@@ -73,7 +73,7 @@ pub fn apply(volume: &Volume, plan: &Plan) -> Result<(), ApplyError> {
     done
 }
 
-pub fn run_step(step: Step, volume: &Volume, wal: &Wal, plan: &Plan) -> Result<(), ApplyError> {
+pub fn run_step(step: Step, volume: &Volume, wal: &Wal, plan: &RecoveryPlan) -> Result<(), ApplyError> {
     let records = volume.records();
     match step {
         Step::Record => records.begin_recovery(plan)?,
@@ -100,12 +100,12 @@ pub fn run_step(step: Step, volume: &Volume, wal: &Wal, plan: &Plan) -> Result<(
 }
 
 /// The groups that begin again on this volume from its data. A replica that begins empty is opened like any new one.
-fn groups_here<'a>(volume: &Volume, plan: &'a Plan) -> impl Iterator<Item = &'a GroupPlan> + use<'a> {
+fn groups_here<'a>(volume: &Volume, plan: &'a RecoveryPlan) -> impl Iterator<Item = &'a GroupPlan> + use<'a> {
     let store = volume.store();
     plan.groups.iter().filter(move |group| group.replica.store == store && group.last.is_some())
 }
 
-fn write_logs(volume: &Volume, wal: &Wal, plan: &Plan) -> Result<(), ApplyError> {
+fn write_logs(volume: &Volume, wal: &Wal, plan: &RecoveryPlan) -> Result<(), ApplyError> {
     let command = encode_command(&MetaCommand::Recover(plan.recovery.clone()))?;
     for group in groups_here(volume, plan) {
         let commands = if group.group == GroupId::META { std::slice::from_ref(&command) } else { &[] };
@@ -117,7 +117,7 @@ fn write_logs(volume: &Volume, wal: &Wal, plan: &Plan) -> Result<(), ApplyError>
 /// Applies the meta group's log to the cluster's state, as a worker would, and writes the state to the volume. So the
 /// first partition map that a worker reads here is the new one. With the old map, it would delete replicas that the map
 /// does not name.
-fn write_meta(volume: &Volume, wal: &Wal, plan: &Plan) -> Result<(), ApplyError> {
+fn write_meta(volume: &Volume, wal: &Wal, plan: &RecoveryPlan) -> Result<(), ApplyError> {
     let log = wal.group(GroupId::META);
     if plan.recovery.meta.store == volume.store() {
         let (machine, _) = replay(volume, &log)?;

@@ -13,7 +13,7 @@ use crate::recover::report::{ReplicaReport, Report};
 
 /// The plan for all remaining stores. The same reports make the same plan.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Plan {
+pub struct RecoveryPlan {
     /// Identifies the plan. It is a hash of the plan's content, so other reports give another id.
     pub id: String,
     pub cluster: ClusterId,
@@ -82,7 +82,7 @@ pub enum PlanError {
 }
 
 /// Makes the plan from the reports of all remaining stores.
-pub fn plan(reports: &[Report]) -> Result<Plan, PlanError> {
+pub fn plan(reports: &[Report]) -> Result<RecoveryPlan, PlanError> {
     let mut reports: Vec<&Report> = reports.iter().collect();
     reports.sort_by_key(|report| report.store);
     for (a, b) in reports.iter().zip(reports.iter().skip(1)) {
@@ -122,7 +122,7 @@ pub fn plan(reports: &[Report]) -> Result<Plan, PlanError> {
     let mut recovered = state.clone();
     recovered.apply(MetaCommand::Recover(recovery.clone()))?;
     let store_address = |(store, info): (&StoreId, &raftduck_model::meta::StoreInfo)| (*store, info.address.clone());
-    let mut plan = Plan {
+    let mut plan = RecoveryPlan {
         id: String::new(),
         cluster,
         level: state.level,

@@ -12,7 +12,7 @@ use raftduck_replica::meta::MetaMachine;
 use raftduck_wal::{GroupLog, Options, RealDisk, Wal, abort_process};
 use tokio::sync::watch;
 
-use crate::recover::plan::Plan;
+use crate::recover::plan::RecoveryPlan;
 use crate::recover::report::{ReplicaReport, Report};
 use crate::volume::{LOG_FOLDER, ROWS_FOLDER, Volume, VolumeError};
 
@@ -52,7 +52,7 @@ pub enum LogError {
 
 pub fn survey(volume: &Volume) -> Result<Report, SurveyError> {
     let membership = volume.membership()?.ok_or(SurveyError::NoCluster)?;
-    if let Some(begun) = volume.records().recovery::<Plan>()? {
+    if let Some(begun) = volume.records().recovery::<RecoveryPlan>()? {
         return Err(SurveyError::Begun(begun.id));
     }
     let wal = open_log(volume)?;

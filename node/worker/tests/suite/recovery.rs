@@ -12,7 +12,7 @@ use raftduck_model::{GroupId, LogId, PartitionId, StoreId, Table};
 use raftduck_wal::{Entry, Options, RealDisk, Wal, abort_process};
 use raftduck_wire::credential::Credential;
 use raftduck_wire::proto::store::part_outcome::Outcome;
-use raftduck_worker::recover::{OfflineVolume, Plan, PlanError, Report, StoreProbe, plan, probe_stores};
+use raftduck_worker::recover::{OfflineVolume, PlanError, RecoveryPlan, Report, StoreProbe, plan, probe_stores};
 
 const PARTITIONS: u32 = 4;
 
@@ -34,7 +34,7 @@ async fn survey(cluster: &Workers, stores: &[usize]) -> Vec<Report> {
 }
 
 /// The recovery plan if only these stores are left.
-async fn make_plan(cluster: &Workers, stores: &[usize]) -> Plan {
+async fn make_plan(cluster: &Workers, stores: &[usize]) -> RecoveryPlan {
     plan(&survey(cluster, stores).await).unwrap()
 }
 

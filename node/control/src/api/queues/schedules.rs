@@ -1,7 +1,7 @@
 //! `/v1/queues/{queue}/schedules/{schedule}`: the schedules that add a queue's jobs.
 
 use axum::extract::{Request, State};
-use raftduck_jobs::{Call, Record, Refusal, check_name, parse_schedule};
+use raftduck_jobs::{Call, QueueRefusal, Record, check_name, parse_schedule};
 use raftduck_wire::http::{Consistency, Schedule};
 
 use super::super::openapi::Operation;
@@ -34,7 +34,7 @@ pub(in crate::api) async fn get(State(app): State<App>, Names((queue, name)): Na
     let (found, _) = reader.get_beside(&queue, Record::Schedule(name.clone()).key(&queue)).await?;
     match found.and_then(|found| parse_schedule(&found.key, &found.value)) {
         Some((_, _, schedule)) => Ok(json(&schedule)),
-        None => Err(jobs::refused(&Refusal::NoSuchSchedule(name))),
+        None => Err(jobs::refused(&QueueRefusal::NoSuchSchedule(name))),
     }
 }
 

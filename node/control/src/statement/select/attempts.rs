@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use super::is_for_all;
 use crate::meter::Stage;
 use crate::statement::prepare::Query;
-use crate::statement::remote::{Holdings, QuarantineHandle, Refusal};
+use crate::statement::remote::{Holdings, QuarantineHandle, StoreRefusal};
 use crate::statement::ship::Reduction;
 use crate::statement::{Execution, StatementError};
 use crate::view::ClusterView;
@@ -89,38 +89,38 @@ impl<'a> Attempts<'a> {
     /// The query's error, if no other attempt can succeed.
     pub fn handle_refusal(
         &mut self,
-        refusal: Refusal,
+        refusal: StoreRefusal,
         plan: &Plan,
         quarantine: &QuarantineHandle,
         is_quarantined: bool,
     ) -> Result<(), StatementError> {
         let Execution { statements, asked, .. } = self.work;
         match refusal {
-            Refusal::Elsewhere { store, partitions, why } => {
+            StoreRefusal::Elsewhere { store, partitions, why } => {
                 tracing::debug!(%store, why, "a store cannot answer a query, another one is asked");
                 statements.store_failures.fetch_add(1, Ordering::Relaxed);
                 self.holdings.refuse(store, &partitions);
                 self.last_refusal = Some(why);
             }
-            Refusal::Behind { store, partition } => {
+            StoreRefusal::Behind { store, partition } => {
                 tracing::debug!(%store, %partition, "a store was behind others, a query runs again without it");
                 self.holdings.pass_over(store, partition);
             }
-            Refusal::TooMuchGiven => {
+            StoreRefusal::TooMuchGiven => {
                 tracing::info!("a statement runs again with fewer tables given to the stores: they are too large");
                 self.means.give_less(plan);
             }
             // With a caller's own memory limit, that limit may be the reason, and not the statement.
-            Refusal::Final(StatementError::Killed(why)) if is_quarantined && is_for_all(asked) => {
+            StoreRefusal::Final(StatementError::Killed(why)) if is_quarantined && is_for_all(asked) => {
                 return Err(StatementError::StoreEnded { why, again: quarantine.process_ended(Instant::now()) });
             }
             // A store is busy with other exchanges, its release does not know them, or its share was too large.
-            Refusal::Final(error @ StatementError::Resources(_)) if has_destination(plan, is_exchange) => {
+            StoreRefusal::Final(error @ StatementError::Resources(_)) if has_destination(plan, is_exchange) => {
                 tracing::info!(error = error.to_string(), "a statement runs again without an exchange between stores");
                 self.means.exchange = false;
             }
             // The tables that the stores were given may have taken their memory.
-            Refusal::Final(error @ StatementError::Resources(_))
+            StoreRefusal::Final(error @ StatementError::Resources(_))
                 if has_destination(plan, |to| to == Destination::Stores) =>
             {
                 tracing::info!(
@@ -131,14 +131,14 @@ impl<'a> Attempts<'a> {
             }
             // The reduced statement may be wrong, or may need too much. Without the reduction, the statement always
             // works.
-            Refusal::Final(error) if may_be_at_fault(plan, &error) => {
+            StoreRefusal::Final(error) if may_be_at_fault(plan, &error) => {
                 tracing::info!(
                     error = error.to_string(),
                     "a reduced statement failed, and runs again on all rows of its tables"
                 );
                 self.reduction_error = Some(error);
             }
-            Refusal::Final(error) => {
+            StoreRefusal::Final(error) => {
                 // A frozen store never answers, so only the timeout shows it.
                 statements.store_failures.fetch_add(usize::from(asked.time_left().is_zero()), Ordering::Relaxed);
                 let took_too_much = matches!(error, StatementError::Resources(_) | StatementError::Killed(_));

@@ -6,7 +6,7 @@ use raftduck_model::{PartitionId, StoreId, Table};
 use tokio::sync::OwnedSemaphorePermit;
 
 use crate::answer::{Answer, Coverage, ResultError, ResultItem, ResultStream};
-use crate::statement::remote::{self, QuarantineHandle, Refusal, StoreQuery};
+use crate::statement::remote::{self, QuarantineHandle, StoreQuery, StoreRefusal};
 use crate::statement::{Execution, StatementError};
 
 /// A query that stores run in full.
@@ -21,7 +21,7 @@ pub(super) struct Pushdown<'a> {
 impl Execution<'_> {
     /// Returns the rows of all stores, once the first rows of each have arrived. Before that, a store that fails can
     /// still be replaced.
-    pub(super) async fn run_pushdown(self, pushdown: Pushdown<'_>, coverage: Coverage) -> Result<Answer, Refusal> {
+    pub(super) async fn run_pushdown(self, pushdown: Pushdown<'_>, coverage: Coverage) -> Result<Answer, StoreRefusal> {
         let Self { asked, statements, .. } = self;
         // The planner saw a free place. The query runs even if another one has taken it since.
         let turn = if pushdown.from.len() > 1 { statements.pushdowns.clone().try_acquire_owned().ok() } else { None };

@@ -13,7 +13,7 @@ use uuid::Uuid;
 use super::transfer::{Transfer, select_all};
 use crate::statement::StatementError;
 use crate::statement::error::internal;
-use crate::statement::remote::{self, Refusal, StoreQuery};
+use crate::statement::remote::{self, StoreQuery, StoreRefusal};
 
 /// How long an exchange waits for stores that send no rows. It does not need them.
 const OTHERS_PATIENCE: Duration = Duration::from_millis(500);
@@ -34,7 +34,7 @@ impl Transfer<'_> {
         shipment: &Shipment,
         number: Option<u32>,
         inputs: &[&Shipment],
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), StoreRefusal> {
         let (asked, _turn) = (self.work.asked, self.exchanging.lock().await);
         let sql = shipment.query.clone().unwrap_or_else(|| select_all(shipment));
         let tables = inputs.iter().map(|input| {
@@ -76,10 +76,10 @@ impl Transfer<'_> {
                 delivery: None,
                 quarantine: self.shipped.quarantine,
             };
-            let refused = |refusal: Refusal| match refusal {
+            let refused = |refusal: StoreRefusal| match refusal {
                 // The next attempt would try a store without partitions of the statement again.
-                Refusal::Elsewhere { why, .. } if !self.sends_rows(*store) => {
-                    Refusal::Final(StatementError::Resources(why))
+                StoreRefusal::Elsewhere { why, .. } if !self.sends_rows(*store) => {
+                    StoreRefusal::Final(StatementError::Resources(why))
                 }
                 refusal => refusal,
             };
@@ -96,11 +96,11 @@ impl Transfer<'_> {
 
     /// Begins an exchange on all stores that send rows, so that each is known to understand it, and on all others that
     /// are ready for it.
-    async fn open_all(&self, request: &ExchangeRequest) -> Result<Vec<(StoreId, Streaming<QueryFrame>)>, Refusal> {
+    async fn open_all(&self, request: &ExchangeRequest) -> Result<Vec<(StoreId, Streaming<QueryFrame>)>, StoreRefusal> {
         let view = self.work.control.view();
         // The senders have no address of a store that is not registered.
         let others = view.connected().filter(|store| view.meta.stores.contains_key(store) && !self.sends_rows(*store));
-        let open = async |store| Ok::<_, Refusal>((store, self.open(store, request.clone()).await?));
+        let open = async |store| Ok::<_, StoreRefusal>((store, self.open(store, request.clone()).await?));
         let others = others.map(|store| timeout(OTHERS_PATIENCE, open(store)));
         let senders = self.shipped.from.iter().map(|(store, _)| open(*store));
         let (senders, others) = join(try_join_all(senders), join_all(others)).await;
@@ -109,9 +109,9 @@ impl Transfer<'_> {
     }
 
     /// Begins an exchange on a store.
-    async fn open(&self, store: StoreId, request: ExchangeRequest) -> Result<Streaming<QueryFrame>, Refusal> {
+    async fn open(&self, store: StoreId, request: ExchangeRequest) -> Result<Streaming<QueryFrame>, StoreRefusal> {
         let asked = self.work.asked;
-        let elsewhere = |why: &str| Refusal::Elsewhere { store, partitions: Vec::new(), why: why.to_owned() };
+        let elsewhere = |why: &str| StoreRefusal::Elsewhere { store, partitions: Vec::new(), why: why.to_owned() };
         let mut client = self.work.control.stores.client(store).ok_or_else(|| elsewhere("it has no address"))?;
         // A process starts within a fraction of a second.
         let patience = asked.deadline.min(Instant::now() + Duration::from_secs(10));

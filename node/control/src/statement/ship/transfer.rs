@@ -20,7 +20,7 @@ use super::states::States;
 use super::{GIVEN_TABLES_LEVEL, ShippedStatement};
 use crate::answer::ResultError;
 use crate::statement::error::internal;
-use crate::statement::remote::{self, CachedAnswer, Frame, OpenAnswer, Refusal, StoreQuery};
+use crate::statement::remote::{self, CachedAnswer, Frame, OpenAnswer, StoreQuery, StoreRefusal};
 use crate::statement::{Execution, StatementError, hidden_columns, system_tables};
 
 /// The most bytes of tables that stores are given with one query, so that they fit into one message.
@@ -84,13 +84,13 @@ impl<'a> Transfer<'a> {
     }
 
     /// Makes sure that all answers are based on the same state of each replicated table.
-    pub fn check_same_state(&self) -> Result<(), Refusal> {
+    pub fn check_same_state(&self) -> Result<(), StoreRefusal> {
         let Some(store) = self.states.lock().behind() else { return Ok(()) };
         let why = "a table that every store has was changed between their answers".to_owned();
         let stores = self.shipped.from.iter().filter(|one| self.has_replicated(one)).count();
         Err(match self.replicated.filter(|_| stores > 1) {
             // If this repeats, one store finally sends the table for all.
-            Some(partition) => Refusal::Behind { store, partition },
+            Some(partition) => StoreRefusal::Behind { store, partition },
             // The only store was asked for several parts of the statement, which then runs without being reduced.
             None if self.shipped.tables.iter().any(|sent| sent.is_reduced) => StatementError::Internal(why).into(),
             // An UPDATE may read the table under two names. It then searches again.
@@ -135,7 +135,7 @@ impl<'a> Transfer<'a> {
         &self,
         shipment: &Shipment,
         given: Vec<GivenTable>,
-    ) -> Result<Option<GivenTable>, Refusal> {
+    ) -> Result<Option<GivenTable>, StoreRefusal> {
         let number = self.numbers.get(shipment.table.name.as_str()).copied();
         if let Some(number) = number.filter(|_| system_tables::contains(shipment.table.id)) {
             system_tables::send_rows(self.work, &self.process, &shipment.table, number).await?;
@@ -161,7 +161,7 @@ impl<'a> Transfer<'a> {
         number: Option<u32>,
         given: &[GivenTable],
         delivery: Option<&Delivery>,
-    ) -> Result<Vec<Option<Arc<CachedAnswer>>>, Refusal> {
+    ) -> Result<Vec<Option<Arc<CachedAnswer>>>, StoreRefusal> {
         let Self { work, shipped, first_starts, .. } = self;
         let Execution { statements, control, .. } = *work;
         let all = shipped.tables.iter().flat_map(|shipment| &shipment.reads);
@@ -205,7 +205,7 @@ impl<'a> Transfer<'a> {
             let answer = new.map(|new| statements.store_answers.keep(question, new)).or(cached);
             self.record_states(shipment, *store, &start.answered, answer.as_deref());
             first_starts.lock().entry(*store).or_insert_with(|| Arc::new(start));
-            Ok::<_, Refusal>(answer)
+            Ok::<_, StoreRefusal>(answer)
         });
         // The answers stay in the order of the stores. A store recognises a table that it was given before only by the
         // same rows.
@@ -219,33 +219,37 @@ impl<'a> Transfer<'a> {
         number: Option<u32>,
         store: StoreId,
         opened: OpenAnswer,
-    ) -> Result<Option<CachedAnswer>, Refusal> {
+    ) -> Result<Option<CachedAnswer>, StoreRefusal> {
         let asked = self.work.asked;
-        let elsewhere = |why| Err(Refusal::Elsewhere { store, partitions: Vec::new(), why });
+        let elsewhere = |why| Err(StoreRefusal::Elsewhere { store, partitions: Vec::new(), why });
         let (changed, is_new) = (opened.start.changed.clone(), !opened.start.unchanged);
         let mut answer = CachedAnswer { id: Uuid::new_v4(), changed, rows: Vec::new(), count: 0 };
         let mut frames = opened.frames();
         loop {
             match timeout_at(asked.deadline, frames.next()).await {
-                Err(_) => return Err(Refusal::Final(asked.timeout_error())),
+                Err(_) => return Err(StoreRefusal::Final(asked.timeout_error())),
                 Ok(Some(Ok(Frame::Rows(rows)))) => self.take(number, rows, &mut answer.rows).await?,
                 Ok(Some(Ok(Frame::End { rows: count, .. }))) => {
                     return Ok(is_new.then_some(CachedAnswer { count, ..answer }));
                 }
                 Ok(Some(Err(ResultError::Lost(why)))) => return elsewhere(why),
-                Ok(Some(Err(broken))) => return Err(Refusal::Final(broken.into())),
+                Ok(Some(Err(broken))) => return Err(StoreRefusal::Final(broken.into())),
                 Ok(None) => return elsewhere("the answer has no end".to_owned()),
             }
         }
     }
 
-    async fn take(&self, number: Option<u32>, rows: Bytes, received: &mut Vec<Bytes>) -> Result<(), Refusal> {
+    async fn take(&self, number: Option<u32>, rows: Bytes, received: &mut Vec<Bytes>) -> Result<(), StoreRefusal> {
         if let Some(number) = number {
             let taken = self.process.lock().await.rows(number, &rows).await;
             return Ok(taken.map_err(|error| self.work.asked.process_error(error))?);
         }
         received.push(rows);
-        if received.iter().map(Bytes::len).sum::<usize>() > GIVEN_BYTES { Err(Refusal::TooMuchGiven) } else { Ok(()) }
+        if received.iter().map(Bytes::len).sum::<usize>() > GIVEN_BYTES {
+            Err(StoreRefusal::TooMuchGiven)
+        } else {
+            Ok(())
+        }
     }
 }
 

@@ -94,7 +94,7 @@ fn dead_jobs_are_kept_for_a_week() {
         assert_eq!(leader.state(&id), JobState::Dead);
         leader.wait(1);
         let gone = leader.call(Call::Job(id.parse().unwrap()));
-        assert!(matches!(gone, Reply::Refused(Refusal::NoSuchJob(_))), "{gone:?}");
+        assert!(matches!(gone, Reply::Refused(QueueRefusal::NoSuchJob(_))), "{gone:?}");
     }
 }
 
@@ -154,7 +154,7 @@ fn no_job_waits_for_the_dead_one_whose_id_it_gets() {
     let held = leader.lease(1).remove(0);
     leader.call(fail(&held));
     leader.wait(DAY);
-    assert!(matches!(leader.call(add(vec![held.id.clone()])), Reply::Refused(Refusal::Bad(_))));
+    assert!(matches!(leader.call(add(vec![held.id.clone()])), Reply::Refused(QueueRefusal::Bad(_))));
     assert_eq!(leader.state(&held.id), JobState::Dead);
 }
 
@@ -189,7 +189,7 @@ fn all_dead_jobs_are_done_again_some_at_a_time() {
     assert_eq!(counts, BTreeMap::from([(JobState::Ready, 1_501), (JobState::Dead, 1)]));
     assert_eq!(leader.state(&lost), JobState::Dead);
     assert!(leader.largest < 2 << 20, "{} bytes in one proposal", leader.largest);
-    assert!(matches!(leader.call(Call::RequeueAll(JobState::Ready)), Reply::Refused(Refusal::Bad(_))));
+    assert!(matches!(leader.call(Call::RequeueAll(JobState::Ready)), Reply::Refused(QueueRefusal::Bad(_))));
 }
 
 #[test]
@@ -251,7 +251,7 @@ fn a_result_has_the_bounds_of_a_payload() {
     for text in ["[".repeat(65) + &"]".repeat(65), format!("\"{}\"", "x".repeat(1 << 20))] {
         let (lease, result) = (held.lease.unwrap(), Some(job(&text).payload));
         let refused = leader.call(Call::Complete(id(&held), CompleteRequest { lease, result }));
-        assert!(matches!(refused, Reply::Refused(Refusal::Bad(_))), "{refused:?}");
+        assert!(matches!(refused, Reply::Refused(QueueRefusal::Bad(_))), "{refused:?}");
     }
     assert!(matches!(leader.call(complete(&held)), Reply::Done));
 }
@@ -266,7 +266,7 @@ fn how_long_jobs_are_kept_holds_for_a_new_leader_too() {
     leader.wait(7_199_999);
     assert_eq!(leader.state(&added[0].id), JobState::Done);
     leader.wait(1);
-    assert!(matches!(leader.call(Call::Job(added[0].id.parse().unwrap())), Reply::Refused(Refusal::NoSuchJob(_))));
+    assert!(matches!(leader.call(Call::Job(added[0].id.parse().unwrap())), Reply::Refused(QueueRefusal::NoSuchJob(_))));
     // Nothing that was left over blocks later jobs.
     leader.wait(100_000);
     assert_eq!(leader.work(), 1);

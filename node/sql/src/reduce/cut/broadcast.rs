@@ -6,7 +6,7 @@ use raftduck_model::ColumnType;
 use raftduck_model::table::{Column, Table};
 use serde_json::Value;
 
-use super::{Refusal, Splitter, read_columns, result_names};
+use super::{Obstacle, Splitter, read_columns, result_names};
 use crate::node::statement;
 use crate::reduce::eager::{JoinedTables, group_eagerly};
 use crate::reduce::local::{LocalQuery, Placement, check_local, groups, type_of_answer};
@@ -125,7 +125,7 @@ impl Splitter<'_, '_> {
 
     /// Which tables have to be sent to the stores so that they can run a query: as few bytes as possible. The error has
     /// no reason if the query reads no table, or only replicated tables.
-    pub(super) fn tables_to_send(&self, query: &Value) -> Result<(BTreeSet<String>, LocalQuery), Refusal> {
+    pub(super) fn tables_to_send(&self, query: &Value) -> Result<(BTreeSet<String>, LocalQuery), Obstacle> {
         let all = table_names_in(query).into_iter().filter(|name| self.table_refs.table(name).is_some());
         let (there, all): (BTreeSet<String>, BTreeSet<String>) = all.partition(|name| self.is_on_every_store(name));
         if all.is_empty() {

@@ -50,7 +50,7 @@ fn remaining_volume() -> (tempfile::TempDir, Volume) {
 }
 
 /// The plan if only that volume is left.
-fn planned(volume: &Volume) -> Plan {
+fn planned(volume: &Volume) -> RecoveryPlan {
     let replica = |id| Replica { id: ReplicaId(id), store: volume.store() };
     let group = |group, id, index| GroupPlan {
         group: GroupId(group),
@@ -62,7 +62,7 @@ fn planned(volume: &Volume) -> Plan {
         voted: true,
         logs: vec![],
     };
-    Plan {
+    RecoveryPlan {
         id: "0123456789abcdef".to_owned(),
         cluster: CLUSTER,
         level: LEVEL,
@@ -240,14 +240,14 @@ fn a_copy_of_the_cluster_state_that_is_not_taken_votes_no_more_and_helps_where_t
 fn a_plan_for_others_is_refused_before_anything_is_written() {
     let (_folder, volume) = remaining_volume();
     let plan = planned(&volume);
-    let foreign = Plan { cluster: ClusterId(Uuid::from_u128(8)), ..plan.clone() };
+    let foreign = RecoveryPlan { cluster: ClusterId(Uuid::from_u128(8)), ..plan.clone() };
     assert!(matches!(apply(&volume, &foreign), Err(ApplyError::OtherCluster(_))));
     let mut without = plan.clone();
     without.recovery.stores = [other(2)].into();
     assert!(matches!(apply(&volume, &without), Err(ApplyError::NotKept)));
-    assert_eq!(volume.records().recovery::<Plan>().unwrap(), None);
+    assert_eq!(volume.records().recovery::<RecoveryPlan>().unwrap(), None);
     volume.records().begin_recovery(&plan).unwrap();
-    let another = Plan { id: "another".to_owned(), ..plan.clone() };
+    let another = RecoveryPlan { id: "another".to_owned(), ..plan.clone() };
     assert!(matches!(apply(&volume, &another), Err(ApplyError::Other(id)) if id == plan.id));
     let survey = OfflineVolume { volume }.survey();
     assert!(matches!(survey, Err(crate::recover::SurveyError::Begun(_))), "{survey:?}");
@@ -269,7 +269,7 @@ fn a_folder_without_a_store_is_refused_and_stays_as_it_is() {
 #[test]
 fn a_plan_has_this_text_on_a_volume() {
     let (folder, volume) = remaining_volume();
-    let plan = Plan { level: 1, ..planned(&volume) };
+    let plan = RecoveryPlan { level: 1, ..planned(&volume) };
     volume.records().begin_recovery(&plan).unwrap();
     let text = fs::read_to_string(folder.path().join("recovery.json")).unwrap();
     let dense: String = text.split_whitespace().collect();
@@ -277,5 +277,5 @@ fn a_plan_has_this_text_on_a_volume() {
         dense.replace("00000000-0000-0000-0000-00000000000", ""),
         r#"{"format":1,"id":"0123456789abcdef","cluster":"9","level":1,"recovery":{"stores":["1"],"meta":{"id":100,"store":"1"},"partitions":[{"replica":{"id":101,"store":"1"}}],"epoch":1000,"catalog_version":1000,"next_replica":200,"next_table":200},"groups":[{"group":0,"replica":{"id":100,"store":"1"},"term":1000,"last":{"term":3,"leader":1,"index":2},"committed":null,"lost_quorum":true,"voted":true,"logs":[]},{"group":1,"replica":{"id":101,"store":"1"},"term":1000,"last":{"term":3,"leader":4,"index":0},"committed":null,"lost_quorum":true,"voted":true,"logs":[]}],"given_up":[["2","b:1"],["3","c:1"]],"seeds":[["1","a:1"]]}"#
     );
-    assert_eq!(volume.records().recovery::<Plan>().unwrap(), Some(plan));
+    assert_eq!(volume.records().recovery::<RecoveryPlan>().unwrap(), Some(plan));
 }
