@@ -1,10 +1,10 @@
 //! The commands that manage a cluster through its workers' admin API or their volumes.
 
-pub mod bootstrap;
-pub mod finalise;
-pub mod pass_over;
-pub mod recover;
-pub mod store;
+pub(crate) mod bootstrap;
+pub(crate) mod finalise;
+pub(crate) mod pass_over;
+pub(crate) mod recover;
+pub(crate) mod store;
 
 use raftduck_wire::admin::AdminClient;
 use raftduck_wire::client::direct_to_workers;

@@ -27,7 +27,7 @@ mod small;
 mod usage;
 
 /// Runs the selected benchmarks on a new cluster in a temporary folder.
-pub async fn run(command: BenchCommand) -> anyhow::Result<()> {
+pub(crate) async fn run(command: BenchCommand) -> anyhow::Result<()> {
     let (options, benchmark) = match command {
         BenchCommand::Ingest(options) => (options, Benchmark::Ingest),
         BenchCommand::Insert(options) => (options, Benchmark::Insert),

@@ -10,16 +10,16 @@ use raftduck_wire::http::LOCAL_TOKEN;
 
 use crate::logs::LogOptions;
 
-pub mod admin;
+pub(crate) mod admin;
 mod clocks;
-pub mod data;
+pub(crate) mod data;
 mod environment;
-pub mod file;
+pub(crate) mod file;
 mod given;
-pub mod jobs;
-pub mod keys;
-pub mod roles;
-pub mod secret;
+pub(crate) mod jobs;
+pub(crate) mod keys;
+pub(crate) mod roles;
+pub(crate) mod secret;
 mod spill;
 mod tls;
 
@@ -33,7 +33,7 @@ use roles::{ControlOptions, WorkerOptions};
 /// An analytics database: DuckDB's SQL, every row on three disks through Raft.
 #[derive(Parser, Debug)]
 #[command(name = "raftduck", version, max_term_width = 100)]
-pub struct Cli {
+pub(crate) struct Cli {
     /// A TOML file of settings, named like the long flags; flags and environment win over it.
     #[arg(long, global = true, env = "RAFTDUCK_CONFIG", value_name = "FILE")]
     pub config: Option<PathBuf>,
@@ -45,7 +45,7 @@ pub struct Cli {
 
 /// Raftduck's commands.
 #[derive(Subcommand, Debug)]
-pub enum Command {
+pub(crate) enum Command {
     /// Shows a cluster on this machine: real data, queries, a killed worker, and no lost rows.
     Demo(DemoOptions),
     /// Runs a whole cluster on this machine and keeps its data.
@@ -124,7 +124,7 @@ pub enum Command {
 
 /// The options that `demo` and `dev` share.
 #[derive(Args, Clone, Debug)]
-pub struct LocalOptions {
+pub(crate) struct LocalOptions {
     /// The number of workers. Each row is on three of them.
     #[arg(long, env = "RAFTDUCK_WORKERS", default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=64))]
     pub workers: u16,
@@ -141,7 +141,7 @@ pub struct LocalOptions {
 }
 
 #[derive(Args, Debug)]
-pub struct DemoOptions {
+pub(crate) struct DemoOptions {
     /// Ends after the tour; the exit code is 0 only if every answer was right.
     #[arg(long)]
     pub once: bool,
@@ -150,7 +150,7 @@ pub struct DemoOptions {
 }
 
 #[derive(Args, Debug)]
-pub struct DevOptions {
+pub(crate) struct DevOptions {
     /// The folder that keeps the cluster [default: raftduck/dev in the user's data folder].
     #[arg(long, env = "RAFTDUCK_DATA", value_name = "DIR")]
     pub data: Option<PathBuf>,
@@ -159,7 +159,7 @@ pub struct DevOptions {
 }
 
 #[derive(Args, Debug)]
-pub struct BootstrapOptions {
+pub(crate) struct BootstrapOptions {
     /// The new cluster's UUID; choose it once and keep it.
     #[arg(long, env = "RAFTDUCK_CLUSTER_UUID", value_name = "UUID")]
     pub cluster_uuid: uuid::Uuid,
@@ -193,7 +193,7 @@ pub struct BootstrapOptions {
 #[derive(Args, Clone, Debug)]
 // Shown last in help texts. Otherwise the options of `kv` would appear among those of `kv set`.
 #[command(next_display_order = 100)]
-pub struct ServerOptions {
+pub(crate) struct ServerOptions {
     /// A gateway's address.
     #[arg(long, global = true, env = "RAFTDUCK_URL", default_value = "http://127.0.0.1:8080", value_name = "URL")]
     pub url: String,
@@ -207,7 +207,7 @@ pub struct ServerOptions {
 
 /// How the cluster is shown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub enum StatusOutput {
+pub(crate) enum StatusOutput {
     /// For people.
     Table,
     /// The answer of `GET /v1/cluster`, or its part, in one line.
@@ -215,7 +215,7 @@ pub enum StatusOutput {
 }
 
 #[derive(Args, Clone, Debug)]
-pub struct StatusOptions {
+pub(crate) struct StatusOptions {
     /// Repeats it every second, until Ctrl-C.
     #[arg(long, short)]
     pub watch: bool,
@@ -227,7 +227,7 @@ pub struct StatusOptions {
 }
 
 #[derive(Args, Debug)]
-pub struct HealthOptions {
+pub(crate) struct HealthOptions {
     /// The path to request. By default it says whether the process serves, and /livez only whether it runs.
     #[arg(default_value = "/health")]
     pub path: String,
@@ -241,7 +241,7 @@ pub struct HealthOptions {
 
 /// The options that the benchmarks share. They start a cluster of their own in a temporary folder.
 #[derive(Args, Clone, Debug)]
-pub struct BenchOptions {
+pub(crate) struct BenchOptions {
     /// Rows to load.
     #[arg(long, default_value_t = 10_000_000)]
     pub rows: u64,
@@ -266,7 +266,7 @@ pub struct BenchOptions {
 
 /// The benchmarks.
 #[derive(Subcommand, Debug)]
-pub enum BenchCommand {
+pub(crate) enum BenchCommand {
     /// Rows per second of large Arrow batches, and CPU seconds per million rows.
     Ingest(BenchOptions),
     /// Requests per second and latency of one row and of 100, from 1 to 256 connections.
@@ -288,7 +288,7 @@ pub enum BenchCommand {
 }
 
 #[derive(Args, Debug)]
-pub struct CompareOptions {
+pub(crate) struct CompareOptions {
     /// Has TABLE.parquet for each table, or TABLE.COLUMN.parquet for one that is partitioned by that column, and a
     /// query in each NAME.sql.
     pub folder: PathBuf,
@@ -312,7 +312,7 @@ pub struct CompareOptions {
 }
 
 #[derive(Args, Debug)]
-pub struct RaftOptions {
+pub(crate) struct RaftOptions {
     /// Calls of each kind.
     #[arg(long, default_value_t = 2_000, value_parser = clap::value_parser!(u64).range(1..=1_000_000))]
     pub calls: u64,
@@ -344,12 +344,12 @@ fn address(text: &str) -> Result<String, &'static str> {
     is_address.then(|| text.to_owned()).ok_or("an address is host:port, such as 10.0.0.1:8081")
 }
 
-pub fn without_empty(addresses: &[String]) -> Vec<String> {
+pub(crate) fn without_empty(addresses: &[String]) -> Vec<String> {
     addresses.iter().filter(|address| !address.is_empty()).cloned().collect()
 }
 
 /// Reads the command line, the environment and the file. Exits after printing help or an error.
-pub fn parse() -> Cli {
+pub(crate) fn parse() -> Cli {
     let args = environment::arguments(std::env::args_os().collect(), |name| std::env::var(name).ok());
     match parse_from(args) {
         Ok(cli) => cli,

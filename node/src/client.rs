@@ -1,15 +1,15 @@
 //! The commands that call a gateway, and the HTTP clients that they use.
 
-pub mod dump;
-pub mod export;
-pub mod health;
-pub mod ingest;
-pub mod kv;
-pub mod measurement;
-pub mod queue;
-pub mod shell;
-pub mod status;
-pub mod work;
+pub(crate) mod dump;
+pub(crate) mod export;
+pub(crate) mod health;
+pub(crate) mod ingest;
+pub(crate) mod kv;
+pub(crate) mod measurement;
+pub(crate) mod queue;
+pub(crate) mod shell;
+pub(crate) mod status;
+pub(crate) mod work;
 
 use std::time::Duration;
 
@@ -24,13 +24,13 @@ use crate::cli::ServerOptions;
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A client for the server in `options`.
-pub fn connect(options: &ServerOptions) -> anyhow::Result<Client> {
+pub(crate) fn connect(options: &ServerOptions) -> anyhow::Result<Client> {
     Ok(Client::new(&options.url, ClientConfig { token: Some(token(options)?), ..ClientConfig::default() })?)
 }
 
 /// Like [`connect`], for statements that may take `seconds`. It waits a little longer, for the error of a statement
 /// that timed out.
-pub fn for_statements(options: &ServerOptions, seconds: u64) -> anyhow::Result<Client> {
+pub(crate) fn for_statements(options: &ServerOptions, seconds: u64) -> anyhow::Result<Client> {
     let attempt_timeout = Duration::from_secs(seconds + 15);
     let config = ClientConfig { token: Some(token(options)?), attempt_timeout, ..ClientConfig::default() };
     Ok(Client::new(&options.url, config)?)
@@ -38,7 +38,7 @@ pub fn for_statements(options: &ServerOptions, seconds: u64) -> anyhow::Result<C
 
 /// Like [`connect`], for long loads: it retries through elections and restarts, for about two minutes. If the server
 /// does not answer now, that is reported at once, since the address may be wrong.
-pub async fn with_long_retries(options: &ServerOptions) -> anyhow::Result<Client> {
+pub(crate) async fn with_long_retries(options: &ServerOptions) -> anyhow::Result<Client> {
     let client = connect(options)?;
     if is_unavailable(&client).await {
         eprint_line!(

@@ -1,6 +1,6 @@
 //! The program's exit codes, which `docs/commands.md` lists, and what errors say at their end.
 
-pub mod statement;
+pub(crate) mod statement;
 
 use std::io;
 
@@ -22,7 +22,7 @@ const BROKEN_PIPE: u8 = 141;
 
 /// Ctrl-C was pressed while a statement ran.
 #[derive(Debug, thiserror::Error)]
-pub enum Cancelled {
+pub(crate) enum Cancelled {
     /// The statement was stopped before it wrote anything.
     #[error("cancelled")]
     Ended,
@@ -43,13 +43,13 @@ struct WithCode {
 }
 
 /// An error that ends by itself, so that scripts may try again.
-pub fn not_yet(text: String) -> anyhow::Error {
+pub(crate) fn not_yet(text: String) -> anyhow::Error {
     WithCode { text, code: RETRYABLE }.into()
 }
 
 /// Adds to the error of a command that has written something, or may have, how to repeat it. `is_safe` says that the
 /// same command writes nothing twice.
-pub fn advise(error: anyhow::Error, advice: &str, is_safe: bool) -> anyhow::Error {
+pub(crate) fn advise(error: anyhow::Error, advice: &str, is_safe: bool) -> anyhow::Error {
     // Some writes cannot be completed, however often they are repeated.
     let may_succeed = client_error(&error).is_none_or(ClientError::is_retryable_for_statement);
     let code = match code(&error) {
@@ -63,12 +63,12 @@ pub fn advise(error: anyhow::Error, advice: &str, is_safe: bool) -> anyhow::Erro
 }
 
 /// The error of a single write, with `advice` if it may be done. See [`advise`].
-pub fn of_write(error: ClientError, advice: &str, is_safe: bool) -> anyhow::Error {
+pub(crate) fn of_write(error: ClientError, advice: &str, is_safe: bool) -> anyhow::Error {
     if error.may_be_written() { advise(error.into(), advice, is_safe) } else { error.into() }
 }
 
 /// If the command was writing, whether that may be done, wholly or in part.
-pub fn may_be_written(error: &anyhow::Error) -> bool {
+pub(crate) fn may_be_written(error: &anyhow::Error) -> bool {
     matches!(error.downcast_ref(), Some(Cancelled::TooLate | Cancelled::StillRunning))
         || client_error(error).is_some_and(ClientError::may_be_written)
 }
@@ -80,11 +80,11 @@ fn client_error(error: &anyhow::Error) -> Option<&ClientError> {
 }
 
 /// Whether the error only means that the reader of the output has closed the pipe.
-pub fn is_broken_pipe(error: &anyhow::Error) -> bool {
+pub(crate) fn is_broken_pipe(error: &anyhow::Error) -> bool {
     error.downcast_ref::<io::Error>().is_some_and(|error| error.kind() == io::ErrorKind::BrokenPipe)
 }
 
-pub fn code(error: &anyhow::Error) -> u8 {
+pub(crate) fn code(error: &anyhow::Error) -> u8 {
     if let Some(WithCode { code, .. }) = error.downcast_ref() {
         return *code;
     }
@@ -112,7 +112,7 @@ pub fn code(error: &anyhow::Error) -> u8 {
 }
 
 /// What to do about a token or an address that is wrong. Begins with a line break.
-pub fn advice(error: &anyhow::Error) -> &'static str {
+pub(crate) fn advice(error: &anyhow::Error) -> &'static str {
     if error.downcast_ref::<AdminError>().and_then(AdminError::code) == Some(Code::Unauthorized) {
         return "\n  Name the file with the cluster token: --cluster-token-file or RAFTDUCK_CLUSTER_TOKEN_FILE.\
                 \n  On Kubernetes, the Secret NAME-credential of the cluster NAME has the token; for `raftduck dev`,\
@@ -134,7 +134,7 @@ pub fn advice(error: &anyhow::Error) -> &'static str {
 }
 
 /// The error with its causes, for people. Of a failed connection, only the last cause is useful.
-pub fn text(error: &anyhow::Error) -> String {
+pub(crate) fn text(error: &anyhow::Error) -> String {
     let mut reasons = Vec::new();
     for reason in error.chain() {
         if reason.is::<reqwest::Error>() {

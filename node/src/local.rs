@@ -1,10 +1,10 @@
 //! `raftduck dev`, and the functions that it shares with `demo` and `bench`: they configure and supervise a local
 //! cluster.
 
-pub mod data_folder;
-pub mod demo;
+pub(crate) mod data_folder;
+pub(crate) mod demo;
 mod ports;
-pub mod supervisor;
+pub(crate) mod supervisor;
 
 use std::path::Path;
 use std::time::Duration;
@@ -27,7 +27,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const MIN_UPTIME: Duration = Duration::from_secs(15);
 
 /// The configuration of the cluster in `folder`. Does not start it.
-pub async fn plan(
+pub(crate) async fn plan(
     options: &LocalOptions,
     folder: &Path,
     log_level: &str,
@@ -47,7 +47,7 @@ pub async fn plan(
 }
 
 /// Runs the command `dev`: serves until a signal.
-pub async fn dev(options: DevOptions, log_level: &str) -> anyhow::Result<()> {
+pub(crate) async fn dev(options: DevOptions, log_level: &str) -> anyhow::Result<()> {
     let stop = shutdown::on_signal()?;
     let folder = options.data.map_or_else(data_folder::default_folder, Ok)?;
     let plan = plan(&options.local, &folder, log_level, &stop).await?;
@@ -92,7 +92,7 @@ fn upgrade_hint(level: u32, worker: &str, secret: &Path) -> String {
 }
 
 /// The console's URL with the token. The page decodes percent escapes.
-pub fn console_url(url: &str, token: &str) -> String {
+pub(crate) fn console_url(url: &str, token: &str) -> String {
     format!("{url}/#token={}", token.replace('%', "%25"))
 }
 
@@ -100,7 +100,7 @@ pub fn console_url(url: &str, token: &str) -> String {
 ///
 /// # Errors
 /// If a child process ends by itself soon after its start, since it would do so again.
-pub async fn serve(local: &mut LocalCluster, stop: &CancellationToken) -> anyhow::Result<()> {
+pub(crate) async fn serve(local: &mut LocalCluster, stop: &CancellationToken) -> anyhow::Result<()> {
     while !stop.is_cancelled() {
         if let Some(ended) = local.take_exited() {
             if ended.uptime < MIN_UPTIME && !ended.was_killed {

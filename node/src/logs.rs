@@ -7,7 +7,7 @@ use tracing_subscriber::filter::LevelFilter;
 
 /// How log lines look.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub enum LogFormat {
+pub(crate) enum LogFormat {
     /// One line of text an event.
     Text,
     /// One JSON object a line.
@@ -16,7 +16,7 @@ pub enum LogFormat {
 
 /// What every command takes about logs.
 #[derive(Args, Clone, Debug)]
-pub struct LogOptions {
+pub(crate) struct LogOptions {
     /// How log lines look, on standard error.
     #[arg(long, global = true, env = "RAFTDUCK_LOG_FORMAT", value_enum, default_value = "text", help_heading = "Logs")]
     pub log_format: LogFormat,
@@ -30,7 +30,7 @@ pub struct LogOptions {
 const OPENRAFT_FILTER: &str = "openraft=error,openraft::raft::raft_inner=off";
 
 /// Starts logging. Called once in a process.
-pub fn start(options: &LogOptions) -> anyhow::Result<()> {
+pub(crate) fn start(options: &LogOptions) -> anyhow::Result<()> {
     let builder = tracing_subscriber::fmt().with_env_filter(filter(&options.log_level)?).with_writer(std::io::stderr);
     // It would report on standard error that standard error is closed, and panic.
     let builder = builder.log_internal_errors(false);

@@ -7,14 +7,14 @@ use raftduck_model::ByteSize;
 /// The smallest share. With less, a process cannot do useful work with DuckDB.
 const MIN_SHARE: u64 = 128 << 20;
 
-pub fn cores() -> NonZeroU16 {
+pub(crate) fn cores() -> NonZeroU16 {
     let cores = std::thread::available_parallelism().map_or(1, |cores| cores.get());
     u16::try_from(cores).ok().and_then(NonZeroU16::new).unwrap_or(NonZeroU16::MIN)
 }
 
 /// How much of the machine each process of a local cluster may use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ResourceShares {
+pub(crate) struct ResourceShares {
     /// DuckDB's memory in each worker.
     pub worker: ByteSize,
     /// DuckDB's memory in the gateway.
@@ -26,7 +26,7 @@ pub struct ResourceShares {
 
 impl ResourceShares {
     /// The gateway gets a fifth of `budget`, and the workers share the rest, none less than [`MIN_SHARE`].
-    pub fn of(budget: u64, workers: u16, threads: NonZeroU16) -> Self {
+    pub(crate) fn of(budget: u64, workers: u16, threads: NonZeroU16) -> Self {
         let control = (budget / 5).max(MIN_SHARE);
         let worker = (budget.saturating_sub(control) / u64::from(workers.max(1))).max(MIN_SHARE);
         let whole = |bytes: u64| ByteSize(bytes >> 20 << 20);

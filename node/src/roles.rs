@@ -11,7 +11,7 @@ use crate::shutdown;
 /// The limit of open files that macOS accepts where it refuses an infinite one.
 const OPEN_FILES: u64 = 10_240;
 
-pub async fn worker(options: WorkerOptions) -> anyhow::Result<()> {
+pub(crate) async fn worker(options: WorkerOptions) -> anyhow::Result<()> {
     // Other users must not read the store's files, since they contain all rows.
     umask(Mode::RWXG | Mode::RWXO);
     // The kernel merges small pages into huge ones under the lock of the whole address space, and waits there for any
@@ -26,7 +26,7 @@ pub async fn worker(options: WorkerOptions) -> anyhow::Result<()> {
     raftduck_worker::run(config, stop).await
 }
 
-pub async fn control(options: ControlOptions) -> anyhow::Result<()> {
+pub(crate) async fn control(options: ControlOptions) -> anyhow::Result<()> {
     let stop = prepare_process(options.end_with_stdin)?;
     let mut config = options.config()?;
     config.limits.connections = connections(config.limits.connections, getrlimit(Resource::Nofile).current);

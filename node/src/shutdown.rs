@@ -18,7 +18,7 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 ///
 /// Signals are handled in a runtime of their own. When the program's main runtime shuts down, it waits for tasks that
 /// cannot be interrupted, such as opening a volume, and handles no signals.
-pub fn on_signal() -> anyhow::Result<CancellationToken> {
+pub(crate) fn on_signal() -> anyhow::Result<CancellationToken> {
     let (tell, told) = mpsc::channel();
     std::thread::Builder::new().name("signals".to_owned()).spawn(move || -> anyhow::Result<()> {
         Builder::new_current_thread().enable_io().build()?.block_on(exit_on_second_signal(tell))
@@ -36,7 +36,7 @@ async fn exit_on_second_signal(tell: mpsc::Sender<CancellationToken>) -> anyhow:
 }
 
 /// The result of `work`, or an error if `stop` is cancelled first.
-pub async fn unless_stopped<T>(
+pub(crate) async fn unless_stopped<T>(
     stop: &CancellationToken,
     work: impl Future<Output = anyhow::Result<T>>,
 ) -> anyhow::Result<T> {
@@ -44,7 +44,7 @@ pub async fn unless_stopped<T>(
 }
 
 /// Completes when the terminal is closed. Never completes if `nohup` makes the process ignore that.
-pub fn on_hangup() -> std::io::Result<impl Future<Output = ()>> {
+pub(crate) fn on_hangup() -> std::io::Result<impl Future<Output = ()>> {
     // Installing a signal handler would undo `nohup`.
     let mut hangup = (!ignores_hangup()).then(|| signal(SignalKind::hangup())).transpose()?;
     Ok(async move {
@@ -63,7 +63,7 @@ fn ignores_hangup() -> bool {
 }
 
 /// Returns two tokens. The first SIGINT or SIGTERM cancels the first, and the next signal cancels the second.
-pub fn on_signals() -> anyhow::Result<(CancellationToken, CancellationToken)> {
+pub(crate) fn on_signals() -> anyhow::Result<(CancellationToken, CancellationToken)> {
     let (first, second) = (CancellationToken::new(), CancellationToken::new());
     let (mut interrupt, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
     let told = [first.clone(), second.clone()];
@@ -85,7 +85,7 @@ pub fn on_signals() -> anyhow::Result<(CancellationToken, CancellationToken)> {
 /// end of the pipe. Ends the process if it still runs [`STOP_TIMEOUT`] later.
 ///
 /// The kernel's parent-death signal would not work: it is sent when the *thread* that spawned the child ends.
-pub fn on_stdin_end(token: CancellationToken) -> std::io::Result<()> {
+pub(crate) fn on_stdin_end(token: CancellationToken) -> std::io::Result<()> {
     let watch = move || {
         let mut byte = [0];
         let mut stdin = std::io::stdin().lock();

@@ -22,7 +22,7 @@ use crate::observe::read::read_pod;
 use crate::reconcile::StepError;
 
 impl Kubernetes<'_> {
-    pub async fn act(&self, plane: &DataPlane, step: &Step) -> Result<(), StepError> {
+    pub(crate) async fn act(&self, plane: &DataPlane, step: &Step) -> Result<(), StepError> {
         let name = &self.cluster.name;
         match step {
             Step::Bootstrap { through, request } => {

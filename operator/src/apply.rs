@@ -40,7 +40,7 @@ pub enum Expected {
 }
 
 impl Kubernetes<'_> {
-    pub async fn apply(&self, kind: &ApiResource, object: Value, expected: Expected) -> kube::Result<Applied> {
+    pub(crate) async fn apply(&self, kind: &ApiResource, object: Value, expected: Expected) -> kube::Result<Applied> {
         let api = self.of_kind(kind);
         let name = object.pointer("/metadata/name").and_then(Value::as_str).unwrap_or_default().to_owned();
         let mut object = with_hash(object);
@@ -89,12 +89,12 @@ impl Kubernetes<'_> {
     }
 
     /// Only reads the metadata, so the operator does not see a Secret's contents.
-    pub async fn find(&self, kind: &ApiResource, name: &str) -> kube::Result<Option<Applied>> {
+    pub(crate) async fn find(&self, kind: &ApiResource, name: &str) -> kube::Result<Option<Applied>> {
         let live = self.of_kind(kind).get_metadata_opt(name).await?;
         Ok(live.map(|live| self.ownership_conflict(&live.metadata).unwrap_or(Applied::Unchanged)))
     }
 
-    pub async fn create(&self, kind: &ApiResource, object: Value) -> kube::Result<Applied> {
+    pub(crate) async fn create(&self, kind: &ApiResource, object: Value) -> kube::Result<Applied> {
         let object: DynamicObject = serde_json::from_value(object).map_err(kube::Error::SerdeError)?;
         if let Some(found) = self.find(kind, &object.name_any()).await? {
             return Ok(found);
@@ -110,13 +110,13 @@ impl Kubernetes<'_> {
 
     /// Fails if the API server would refuse the object as a new one. It checks last whether the name is taken, so that
     /// error means success.
-    pub async fn dry_run(&self, kind: &ApiResource, object: Value) -> kube::Result<()> {
+    pub(crate) async fn dry_run(&self, kind: &ApiResource, object: Value) -> kube::Result<()> {
         let object: DynamicObject = serde_json::from_value(object).map_err(kube::Error::SerdeError)?;
         let parameters = PostParams { dry_run: true, ..PostParams::default() };
         ignore_gone_or_changed(self.of_kind(kind).create(&parameters, &object).await)
     }
 
-    pub async fn remove(&self, kind: &ApiResource, name: &str) -> kube::Result<Applied> {
+    pub(crate) async fn remove(&self, kind: &ApiResource, name: &str) -> kube::Result<Applied> {
         let api = self.of_kind(kind);
         let Some(live) = api.get_opt(name).await? else { return Ok(Applied::Unchanged) };
         // If we do not want an object of this name, it does not matter that somebody else has one.
@@ -158,7 +158,7 @@ impl Kubernetes<'_> {
 }
 
 /// Deletes only the object with this UID, and not a new one with the same name.
-pub fn delete_by_uid(uid: Option<String>) -> DeleteParams {
+pub(crate) fn delete_by_uid(uid: Option<String>) -> DeleteParams {
     DeleteParams { preconditions: Some(Preconditions { uid, resource_version: None }), ..DeleteParams::default() }
 }
 

@@ -11,17 +11,17 @@ use crate::observe::{Observed, Pod};
 use crate::validate::Cluster;
 
 /// 244 random bits as text, from two UUIDs.
-pub fn random() -> String {
+pub(crate) fn random() -> String {
     Uuid::new_v4().simple().to_string() + &Uuid::new_v4().simple().to_string()
 }
 
 /// Whether the pod's processes have read the credential. A pod without an address may still be waiting for the Secret.
-pub fn has_read_it(pod: &Pod) -> bool {
+pub(crate) fn has_read_it(pod: &Pod) -> bool {
     !pod.deleting && pod.ip.is_some()
 }
 
 /// The message that tells the user how to restore a missing credential.
-pub fn restore_hint(cluster: &Cluster, observed: &Observed) -> String {
+pub(crate) fn restore_hint(cluster: &Cluster, observed: &Observed) -> String {
     let running = observed.pods.iter().filter(|(_, pod)| has_read_it(pod)).min_by_key(|(_, pod)| !pod.ready);
     let pod = cluster.name.worker(running.map_or(0, |(ordinal, _)| *ordinal));
     let (secret, namespace) = (cluster.name.credential(), &cluster.namespace);
@@ -35,7 +35,7 @@ pub fn restore_hint(cluster: &Cluster, observed: &Observed) -> String {
 }
 
 /// The message that tells the user how to restore the clients' tokens from `gateway`.
-pub fn restore_tokens_hint(cluster: &Cluster, gateway: &str) -> String {
+pub(crate) fn restore_tokens_hint(cluster: &Cluster, gateway: &str) -> String {
     let (secret, namespace) = (cluster.name.tokens(), &cluster.namespace);
     // Without them, the Secret would count as somebody else's.
     let labels = selector(&cluster.name, None).iter().map(|(key, value)| format!(" {key}={value}")).collect::<String>();

@@ -24,7 +24,7 @@ pub struct DataPlane {
 
 /// The HTTP client for stores of the cluster with this credential. It calls them directly, without a proxy from the
 /// environment. An image that is not Raftduck's could redirect the calls to other addresses.
-pub fn http(credential: &Credential) -> reqwest::Result<reqwest::Client> {
+pub(crate) fn http(credential: &Credential) -> reqwest::Result<reqwest::Client> {
     direct_to_workers(credential).redirect(Policy::none()).connect_timeout(Duration::from_secs(2)).build()
 }
 
@@ -35,7 +35,7 @@ impl DataPlane {
     }
 
     /// Sets the stores for calls that any store can answer, best first.
-    pub fn set_members(&mut self, members: Vec<IpAddr>) {
+    pub(crate) fn set_members(&mut self, members: Vec<IpAddr>) {
         self.members = members;
     }
 
@@ -71,7 +71,7 @@ impl DataPlane {
     }
 
     /// Whether a store reports that the meta group has no quorum.
-    pub async fn has_no_quorum(&self) -> bool {
+    pub(crate) async fn has_no_quorum(&self) -> bool {
         matches!(self.committed().await, Err(error) if error.code() == Some(Code::NoQuorum))
     }
 
@@ -115,7 +115,7 @@ fn older_release() -> AdminError {
 }
 
 #[cfg(test)]
-pub mod tests {
+pub(crate) mod tests {
     use std::net::Ipv4Addr;
 
     use axum::Router;
@@ -124,7 +124,7 @@ pub mod tests {
     use super::*;
 
     /// A client for stores that all respond with `router`.
-    pub async fn serving(router: Router) -> DataPlane {
+    pub(crate) async fn serving(router: Router) -> DataPlane {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
         let client = raftduck_wire::client::direct().build().unwrap();
         let plane = DataPlane::new(client, Credential::new(""), listener.local_addr().unwrap().port());

@@ -20,8 +20,8 @@ mod size;
 mod step;
 mod stores;
 
-pub use claims::{held_by_pods, keep_volumes};
-pub use conflicts::keep_fixed_settings;
+pub(crate) use claims::{held_by_pods, keep_volumes};
+pub(crate) use conflicts::keep_fixed_settings;
 pub use origin::{OriginError, origin};
 pub use step::Step;
 
@@ -77,7 +77,7 @@ impl Decision {
     }
 
     /// The same decision without removals. `why` says why they are not safe.
-    pub fn without_removals(mut self, why: &dyn fmt::Display) -> Self {
+    pub(crate) fn without_removals(mut self, why: &dyn fmt::Display) -> Self {
         self.pods = PodCount::of(self.pods.unconfirmed);
         self.after.retain(|step| !step.removes());
         self.waits.push(format!("nothing is removed while the cluster's state cannot be confirmed: {why}"));

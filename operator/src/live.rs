@@ -25,7 +25,7 @@ use crate::reconcile::{Effects, StepError};
 use crate::validate::Cluster;
 
 /// Reads and changes one cluster's Kubernetes objects and stores.
-pub struct Live<'a> {
+pub(crate) struct Live<'a> {
     context: &'a Context,
     publisher: &'a Publisher<'a>,
     kubernetes: Kubernetes<'a>,
@@ -35,7 +35,7 @@ pub struct Live<'a> {
 }
 
 impl<'a> Live<'a> {
-    pub fn new(
+    pub(crate) fn new(
         context: &'a Context,
         publisher: &'a Publisher<'a>,
         cluster: &'a Cluster,

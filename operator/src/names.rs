@@ -123,7 +123,7 @@ impl ClusterName {
 }
 
 /// The name of the workers' volume, from which Kubernetes derives the claims' names.
-pub const DATA_VOLUME: &str = "data";
+pub(crate) const DATA_VOLUME: &str = "data";
 
 impl SecretName {
     pub fn new(name: &str) -> Result<Self, InvalidName> {

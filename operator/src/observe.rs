@@ -130,7 +130,7 @@ pub struct Pod {
 
 impl Pod {
     /// Whether the pod is unlikely to become ready by itself.
-    pub fn is_down(&self) -> bool {
+    pub(crate) fn is_down(&self) -> bool {
         !self.ready && (self.problem.is_some() || self.unready_for >= DOWN_AFTER)
     }
 }
@@ -159,7 +159,7 @@ pub struct StoresView {
 
 impl StoresView {
     /// Whether the store of the pod with this ordinal answered the operator.
-    pub fn has_answered(&self, ordinal: u8) -> bool {
+    pub(crate) fn has_answered(&self, ordinal: u8) -> bool {
         self.identities.contains_key(&ordinal) || self.foreign_volumes.contains_key(&ordinal)
     }
 }
@@ -168,7 +168,7 @@ impl Observed {
     /// The registered stores, by the ordinal of their worker: the worker on which the store answers, or else the one in
     /// its address. An ordinal has several stores if a volume was lost. The current one is the store that the pod
     /// reports.
-    pub fn stores_by_ordinal(&self, cluster: &Cluster) -> BTreeMap<u8, BTreeSet<StoreId>> {
+    pub(crate) fn stores_by_ordinal(&self, cluster: &Cluster) -> BTreeMap<u8, BTreeSet<StoreId>> {
         let mut stores: BTreeMap<u8, BTreeSet<StoreId>> = BTreeMap::new();
         for (store, info) in self.stores.meta.iter().flat_map(|meta| &meta.stores) {
             // A volume that was restored elsewhere has its old address until its worker registers the new one.
@@ -183,7 +183,7 @@ impl Observed {
 
     /// The number of stores that have copies, and may be on any worker. They do not answer, and their address is not a
     /// worker's, for example because their volumes came from another namespace.
-    pub fn unlocated_stores(&self, cluster: &Cluster) -> usize {
+    pub(crate) fn unlocated_stores(&self, cluster: &Cluster) -> usize {
         let Some(meta) = &self.stores.meta else { return 0 };
         let found: BTreeSet<StoreId> = self.stores_by_ordinal(cluster).into_values().flatten().collect();
         meta.stores.keys().filter(|store| !found.contains(*store) && count_groups_on(meta, **store) > 0).count()
@@ -191,7 +191,7 @@ impl Observed {
 
     /// The number of groups with a voter on the stores `gone` that have no quorum without them. Only voters on stores
     /// that answer count.
-    pub fn groups_losing_quorum_without(&self, meta: &Meta, gone: &BTreeSet<StoreId>) -> usize {
+    pub(crate) fn groups_losing_quorum_without(&self, meta: &Meta, gone: &BTreeSet<StoreId>) -> usize {
         let short = |group| {
             let Some((voters, _)) = meta.group(group) else { return false };
             let there = voters
@@ -221,7 +221,7 @@ impl Observed {
     }
 
     /// Whether a copy of a partition or of the meta group is missing.
-    pub fn lacks_copies(&self, meta: &Meta) -> bool {
+    pub(crate) fn lacks_copies(&self, meta: &Meta) -> bool {
         let has_all = meta.replicas.iter().all(|voter| self.has_running_replica(GroupId::META, voter.store));
         !has_all || self.under_replicated(meta) > 0
     }
@@ -233,11 +233,11 @@ impl Observed {
     }
 
     /// Whether the stores or the recorded identity say that the cluster was created.
-    pub fn was_bootstrapped(&self) -> bool {
+    pub(crate) fn was_bootstrapped(&self) -> bool {
         self.stores.meta.is_some() || self.identity.as_ref().is_some_and(|identity| identity.bootstrapped)
     }
 
-    pub fn may_hold_rows(&self, pods: u8) -> bool {
+    pub(crate) fn may_hold_rows(&self, pods: u8) -> bool {
         let member = self.stores.identities.values().any(|identity| identity.cluster.is_some());
         // A store that does not answer may have rows.
         let silent = (0..pods).any(|ordinal| !self.stores.identities.contains_key(&ordinal));

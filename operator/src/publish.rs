@@ -14,19 +14,19 @@ use crate::status::{self, Refused};
 const MAX_ACTION_BYTES: usize = 128;
 const MAX_NOTE_BYTES: usize = 1024;
 
-pub struct Publisher<'a> {
+pub(crate) struct Publisher<'a> {
     pub resources: &'a Api<AnalyticsCluster>,
     pub resource: &'a AnalyticsCluster,
     pub recorder: &'a Recorder,
 }
 
 impl Publisher<'_> {
-    pub async fn refused(&self, refused: Refused) -> Result<(), ReconcileError> {
+    pub(crate) async fn refused(&self, refused: Refused) -> Result<(), ReconcileError> {
         self.status(&status::refused(refused, self.resource)).await
     }
 
     /// Writes the status if it has changed, with an Event for each condition that changed.
-    pub async fn status(&self, status: &AnalyticsClusterStatus) -> Result<(), ReconcileError> {
+    pub(crate) async fn status(&self, status: &AnalyticsClusterStatus) -> Result<(), ReconcileError> {
         if self.resource.status.as_ref() == Some(status) {
             return Ok(());
         }
@@ -46,7 +46,7 @@ impl Publisher<'_> {
     }
 
     /// Writes an Event. A failure is only logged.
-    pub async fn event(&self, type_: EventType, reason: &str, note: &str) {
+    pub(crate) async fn event(&self, type_: EventType, reason: &str, note: &str) {
         if let Err(error) = self.recorder.publish(&new_event(type_, reason, note), &self.resource.object_ref(&())).await
         {
             tracing::debug!(%error, "an Event was not written");

@@ -31,7 +31,7 @@ const UNITS: [(&str, u64); 12] = [
 
 impl Bytes {
     /// DuckDB's memory in a container with this limit: a quarter, but at least the 32 MiB that a process needs.
-    pub fn duckdb_share(self) -> Self {
+    pub(crate) fn duckdb_share(self) -> Self {
         Self((self.0 / 4).max(32 << 20))
     }
 }
@@ -62,7 +62,7 @@ fn read(text: &str) -> Option<u64> {
 }
 
 /// Whether two texts stand for the same amount of anything. Kubernetes stores `1.5` as `1500m`, and `1024Mi` as `1Gi`.
-pub fn are_equal(one: &str, other: &str) -> bool {
+pub(crate) fn are_equal(one: &str, other: &str) -> bool {
     one == other || billionths(one).is_some_and(|amount| billionths(other) == Some(amount))
 }
 
@@ -94,7 +94,7 @@ fn split(text: &str) -> (&str, &str) {
 }
 
 /// Whether Kubernetes accepts this text as an amount of anything, such as processors: `500m`, `1.5` or `2e3`.
-pub fn is_quantity(text: &str) -> bool {
+pub(crate) fn is_quantity(text: &str) -> bool {
     let (number, unit) = split(text);
     let is_number = number.chars().any(|c| c.is_ascii_digit()) && number.matches('.').count() <= 1;
     let is_exponent = unit.strip_prefix(['e', 'E']).is_some_and(|exponent| exponent.parse::<i64>().is_ok());

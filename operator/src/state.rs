@@ -80,7 +80,7 @@ struct RefusedStep {
 
 impl ReconcileState {
     /// Forgets all refusals if the spec has changed, since the steps may succeed now.
-    pub fn set_generation(&mut self, generation: Option<i64>) {
+    pub(crate) fn set_generation(&mut self, generation: Option<i64>) {
         if self.generation != generation {
             self.generation = generation;
             self.refusals.clear();
@@ -89,7 +89,7 @@ impl ReconcileState {
 
     /// Limits each pod's unready time to how long this process has seen it unready. Kubernetes' own time comes from the
     /// clock of the pod's node, which may be minutes slow.
-    pub fn cap_unready_times(&mut self, pods: &mut BTreeMap<u8, Pod>, now: Instant) {
+    pub(crate) fn cap_unready_times(&mut self, pods: &mut BTreeMap<u8, Pod>, now: Instant) {
         let mut before = mem::take(&mut self.unready);
         for pod in pods.values_mut().filter(|pod| !pod.ready) {
             let since = before.remove(&pod.uid).unwrap_or(now);
@@ -103,7 +103,7 @@ impl ReconcileState {
         self.refusals.get(step).filter(|refusal| now < refusal.until).map(|refusal| refusal.why.as_str())
     }
 
-    pub fn record_refusal(&mut self, step: String, why: String, now: Instant) {
+    pub(crate) fn record_refusal(&mut self, step: String, why: String, now: Instant) {
         let times = self.refusals.get(&step).map_or(0, |refusal| refusal.times.saturating_add(1));
         // Removes refusals of steps that are no longer tried.
         self.refusals.retain(|_, refusal| now < refusal.until + LONGEST_REFUSAL_WAIT);
@@ -113,7 +113,7 @@ impl ReconcileState {
         );
     }
 
-    pub fn clear_refusal(&mut self, step: &str) {
+    pub(crate) fn clear_refusal(&mut self, step: &str) {
         self.refusals.remove(step);
     }
 }

@@ -176,7 +176,7 @@ impl Cluster {
     }
 
     /// The address of the headless Service, whose name resolves to all workers.
-    pub fn workers_address(&self) -> String {
+    pub(crate) fn workers_address(&self) -> String {
         format!("{}.{}.svc:{STORE_PORT}", self.name.workers(), self.namespace)
     }
 

@@ -21,7 +21,7 @@ pub async fn retire(worker: &str, store: &str) -> Result<()> {
 }
 
 /// Checks that retiring the store is refused because it is running and has replicas.
-pub async fn retire_is_refused(worker: &str, store: &str) -> Result<()> {
+pub(crate) async fn retire_is_refused(worker: &str, store: &str) -> Result<()> {
     match client().order(worker, &Order::Retire(id(store)?)).await {
         Err(error) if error.code() == Some(Code::StoreRuns) => Ok(()),
         answer => bail!("retiring a running store was not refused: {answer:?}"),

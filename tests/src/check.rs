@@ -14,7 +14,7 @@ use crate::replica::{self, ReplicaResult};
 use crate::wait;
 
 /// The memory that a gateway needs for these checks. If no store has every partition, it computes some results itself.
-pub const CONTROL_MEMORY: &str = "4GiB";
+pub(crate) const CONTROL_MEMORY: &str = "4GiB";
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CheckReport {
@@ -49,7 +49,7 @@ pub async fn exactly_once(client: &Client, written: &LoadResult) -> Result<Check
 }
 
 /// Deletes one acknowledged row, and checks that [`exactly_once`] then reports its batch, and no other.
-pub async fn lost_row_is_found(client: &Client, written: &LoadResult) -> Result<()> {
+pub(crate) async fn lost_row_is_found(client: &Client, written: &LoadResult) -> Result<()> {
     let mut acknowledged = written.batches.iter().filter(|(_, outcome)| *outcome == Outcome::Acknowledged);
     let (batch, _) = acknowledged.next().context("no batch was acknowledged")?;
     let delete =

@@ -160,7 +160,7 @@ impl Cluster {
     }
 
     /// Delays everything between a gateway and the workers by `latency` in each direction.
-    pub fn delay_control(&self, control: usize, latency: Duration) -> Result<()> {
+    pub(crate) fn delay_control(&self, control: usize, latency: Duration) -> Result<()> {
         let (control, network) = (Role::Control(control), self.network()?);
         for worker in (0..self.workers.len()).map(Role::Worker) {
             network.delay(control, worker, latency);
@@ -170,7 +170,7 @@ impl Cluster {
     }
 
     /// Sets a process' wall clock ahead of the machine's by this many seconds.
-    pub fn shift_clock(&self, role: Role, seconds: i64) -> Result<()> {
+    pub(crate) fn shift_clock(&self, role: Role, seconds: i64) -> Result<()> {
         let injection = self.injection.as_ref().context("the cluster was started without fault_injection")?;
         injection.clocks.shift(&role.to_string(), seconds)
     }

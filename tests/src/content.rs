@@ -26,7 +26,7 @@ pub async fn rows(client: &Client, sql: &str) -> Result<Value> {
 
 /// A query that returns for each batch of one client what [`Batch::digest`] computes. The text is a function of the
 /// value, so that SQL can count wrong texts.
-pub fn digest_sql(client: u32) -> String {
+pub(crate) fn digest_sql(client: u32) -> String {
     format!(
         "SELECT batch, count(*), count(DISTINCT ordinal), sum(value), bit_xor(xor(value, id)), \
          count(*) FILTER (WHERE text IS DISTINCT FROM \
@@ -37,7 +37,7 @@ pub fn digest_sql(client: u32) -> String {
 
 /// Rows in batches up to this size have a partition key each. All rows of a larger batch share one key, so that they go
 /// to one partition and take several log entries.
-pub const SPREAD_ROWS: u32 = 10_000;
+pub(crate) const SPREAD_ROWS: u32 = 10_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Batch {
@@ -72,7 +72,7 @@ impl Batch {
     }
 
     /// A batch with other rows, which must be refused under this batch's idempotency key.
-    pub fn other_rows(&self, rows: u32) -> Self {
+    pub(crate) fn other_rows(&self, rows: u32) -> Self {
         Self { number: self.number | 1 << 40, rows, ..*self }
     }
 

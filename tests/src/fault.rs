@@ -41,7 +41,7 @@ impl Fault {
         }
     }
 
-    pub fn revert(self, cluster: &mut Cluster) -> Result<()> {
+    pub(crate) fn revert(self, cluster: &mut Cluster) -> Result<()> {
         match self {
             Self::Kill(role) => cluster.process(role)?.restart(),
             Self::Freeze(role) => cluster.process(role)?.thaw(),

@@ -20,7 +20,8 @@ use crate::wait;
 
 mod updates;
 
-pub use updates::{OF_UPDATES, Updates};
+pub(crate) use updates::OF_UPDATES;
+pub use updates::Updates;
 
 /// With `unusual`, one of this many batches is large.
 const LARGE_EVERY: u64 = 60;

@@ -50,12 +50,12 @@ pub struct Network {
 
 impl Network {
     /// Registers a process that listens on this address, which must be an argument of its command line.
-    pub fn add_process(&self, role: Role, listen: &str) {
+    pub(crate) fn add_process(&self, role: Role, listen: &str) {
         self.processes.send_modify(|processes| _ = processes.insert(listen.to_owned(), role));
     }
 
     /// Puts a relay at `advertise` in front of the process that listens on `listen`.
-    pub fn add_relay(&mut self, role: Role, listen: &str, advertise: &str) -> Result<()> {
+    pub(crate) fn add_relay(&mut self, role: Role, listen: &str, advertise: &str) -> Result<()> {
         self.add_process(role, listen);
         let listener =
             std::net::TcpListener::bind(advertise).with_context(|| format!("binding a relay to {advertise}"))?;
@@ -78,7 +78,7 @@ impl Network {
 
     /// Starts or ends holding back large chunks that `from` sends to `to`, as on a path whose MTU is smaller than both
     /// ends assume. An affected connection stalls, while others continue.
-    pub fn lose_large(&self, from: Role, to: Role, lost: bool) {
+    pub(crate) fn lose_large(&self, from: Role, to: Role, lost: bool) {
         self.links.send_modify(|links| links.entry((from, to)).or_default().loses_large = lost);
     }
 

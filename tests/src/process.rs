@@ -89,7 +89,7 @@ impl Process {
     }
 
     /// Only sends SIGKILL. To kill several processes at once, first call this for all, since reaping takes a while.
-    pub fn send_kill(&mut self) -> Result<()> {
+    pub(crate) fn send_kill(&mut self) -> Result<()> {
         if let Some(status) = self.exit_status() {
             bail!("{} had ended by itself ({status}); its log:\n{}", self.line.name, self.log_tail(40));
         }
@@ -98,7 +98,7 @@ impl Process {
     }
 
     /// Reaps the process after [`send_kill`](Self::send_kill).
-    pub fn reap(&mut self) -> Result<()> {
+    pub(crate) fn reap(&mut self) -> Result<()> {
         let Some(mut child) = self.child.take() else { bail!("{} was not running", self.line.name) };
         child.wait().with_context(|| format!("waiting for {}", self.line.name)).map(drop)
     }
@@ -187,7 +187,7 @@ pub struct Memory {
 }
 
 /// The CPU time that a process has used in all its threads. None if there is no such process.
-pub fn cpu_time_of(id: u32) -> Option<Duration> {
+pub(crate) fn cpu_time_of(id: u32) -> Option<Duration> {
     let stat = fs::read_to_string(format!("/proc/{id}/stat")).ok()?;
     // The second field, the name in parentheses, may contain spaces. utime and stime are fields 14 and 15.
     let ticks = stat.rsplit_once(") ")?.1.split(' ').skip(11).take(2);

@@ -18,7 +18,7 @@ use crate::load::{Progress, Totals};
 pub type Query = (&'static str, Arc<Progress>);
 
 /// The queries for a [`Load`](crate::load::Load).
-pub const OF_LOAD: [&str; 2] = [
+pub(crate) const OF_LOAD: [&str; 2] = [
     "SELECT count(*), sum(ordinal) FROM load",
     "SELECT sum(n), sum(total) FROM (SELECT count(*) AS n, sum(ordinal) AS total FROM load GROUP BY client)",
 ];
@@ -61,7 +61,7 @@ impl Reader {
     }
 
     /// The longest time until a response or an error since the last call of this function.
-    pub fn take_slowest(&self) -> Duration {
+    pub(crate) fn take_slowest(&self) -> Duration {
         std::mem::take(&mut self.stats.lock().slowest)
     }
 }

@@ -158,7 +158,7 @@ enum QueueItem {
 }
 
 /// The data of a snapshot: files from a leader, or the state machine that can write them.
-pub enum SnapshotData {
+pub(crate) enum SnapshotData {
     /// The files are written when they are needed, so making this snapshot copies nothing.
     Live(Arc<dyn StateMachine>),
     /// Received, verified and ready to be installed. Boxed, because it would enlarge all of openraft's commands, and

@@ -51,28 +51,28 @@ struct Truncation {
 
 impl FlushState {
     /// The state of a log that was just opened. `next` is its first free index.
-    pub fn opened(next: u64) -> Self {
+    pub(crate) fn opened(next: u64) -> Self {
         Self { next, ..Self::default() }
     }
 
     /// Whether the entry with this index is on disk.
-    pub fn has(&self, index: u64) -> bool {
+    pub(crate) fn has(&self, index: u64) -> bool {
         index < self.next
     }
 
     /// Whether all requested appends are on disk.
-    pub fn is_flushed(&self) -> bool {
+    pub(crate) fn is_flushed(&self) -> bool {
         self.written == self.requested
     }
 
     /// Records that an append was requested. Returns its number, for [`FlushState::finish_append`].
-    pub fn begin_append(&mut self) -> u64 {
+    pub(crate) fn begin_append(&mut self) -> u64 {
         self.requested += 1;
         self.requested
     }
 
     /// Records that an append is on disk. `next` is the index after its last entry.
-    pub fn finish_append(&mut self, number: u64, next: u64) {
+    pub(crate) fn finish_append(&mut self, number: u64, next: u64) {
         self.written = number;
         // A truncation before this append was requested cannot affect this or later appends.
         self.truncations.retain(|truncation| truncation.requested >= number);
@@ -81,7 +81,7 @@ impl FlushState {
     }
 
     /// Records that the log was truncated: the entries from `next` on are removed.
-    pub fn truncate(&mut self, next: u64) {
+    pub(crate) fn truncate(&mut self, next: u64) {
         self.next = self.next.min(next);
         self.truncations.push(Truncation { requested: self.requested, next });
     }

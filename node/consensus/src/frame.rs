@@ -9,12 +9,12 @@ pub(crate) const FRAME_BYTES: usize = limits::FRAME_BYTES + 1024;
 
 /// The metadata of a stream: its cluster, the stores that it connects, and what it carries.
 pub(crate) mod metadata {
-    pub const CLUSTER: &str = "raftduck-cluster";
-    pub const FROM: &str = "raftduck-from-store";
-    pub const TO: &str = "raftduck-to-store";
-    pub const CLASS: &str = "raftduck-class";
+    pub(crate) const CLUSTER: &str = "raftduck-cluster";
+    pub(crate) const FROM: &str = "raftduck-from-store";
+    pub(crate) const TO: &str = "raftduck-to-store";
+    pub(crate) const CLASS: &str = "raftduck-class";
     /// Present if the sender can read messages of several frames.
-    pub const BUNDLES: &str = "raftduck-bundles";
+    pub(crate) const BUNDLES: &str = "raftduck-bundles";
 }
 
 /// The size at which a message of several frames is full.
@@ -87,7 +87,7 @@ impl StreamClass {
         }
     }
 
-    pub fn from_name(name: &str) -> Option<Self> {
+    pub(crate) fn from_name(name: &str) -> Option<Self> {
         [Self::Control, Self::Log, Self::Snapshot].into_iter().find(|class| class.name() == name)
     }
 

@@ -47,7 +47,7 @@ impl PassedOver {
 
 /// One group's log. Clones share it.
 #[derive(Clone)]
-pub struct LogStore {
+pub(crate) struct LogStore {
     pub(crate) group: GroupLog,
     passed: PassedOver,
     durable: Arc<watch::Sender<FlushState>>,
@@ -55,7 +55,7 @@ pub struct LogStore {
 
 impl LogStore {
     /// Wraps a group's log. Entries in `passed` read as empty.
-    pub fn new(group: GroupLog, passed: PassedOver) -> Self {
+    pub(crate) fn new(group: GroupLog, passed: PassedOver) -> Self {
         let state = group.state();
         let next = state.last.or(state.purged).map_or(0, |last| last.index.saturating_add(1));
         Self { group, passed, durable: Arc::new(watch::Sender::new(FlushState::opened(next))) }

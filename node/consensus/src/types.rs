@@ -142,7 +142,7 @@ impl<T: OptionalSend + 'static> Responder<Types, T> for ProposalResponder<T> {
 }
 
 /// Converts a log position from openraft's type.
-pub fn from_raft(id: RaftLogId) -> LogId {
+pub(crate) fn from_raft(id: RaftLogId) -> LogId {
     LogId { term: id.leader_id.term, leader: ReplicaId(id.leader_id.node_id), index: id.index }
 }
 

@@ -9,7 +9,7 @@ use futures::stream::{self, BoxStream, StreamExt};
 use raftduck_model::PartitionId;
 
 /// The result of a query. Its partitions are final, but reading its rows may still fail.
-pub struct Answer {
+pub(crate) struct Answer {
     pub schema: SchemaRef,
     pub coverage: Coverage,
     /// The rows. They are valid only if a [`ResultItem::End`] follows. A stream without it has failed.
@@ -19,7 +19,7 @@ pub struct Answer {
 /// The stores and partitions that have answered. A store that is down does not make an answer partial if others have
 /// its partitions.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Coverage {
+pub(crate) struct Coverage {
     /// Registered stores.
     pub total_nodes: u32,
     /// Connected stores.
@@ -29,14 +29,14 @@ pub struct Coverage {
 }
 
 impl Coverage {
-    pub fn is_partial(&self) -> bool {
+    pub(crate) fn is_partial(&self) -> bool {
         !self.missing.is_empty()
     }
 }
 
 impl Answer {
     /// Keeps a value until the last row was read, for example a place in a queue.
-    pub fn with_guard(self, held: impl Send + 'static) -> Self {
+    pub(crate) fn with_guard(self, held: impl Send + 'static) -> Self {
         let pieces = self.pieces.inspect(move |_| {
             let _ = &held;
         });
@@ -44,7 +44,7 @@ impl Answer {
     }
 
     /// An answer from rows that are already complete.
-    pub fn of(batch: RecordBatch, coverage: Coverage, max_rows: Option<u64>) -> Self {
+    pub(crate) fn of(batch: RecordBatch, coverage: Coverage, max_rows: Option<u64>) -> Self {
         let wanted = max_rows.and_then(|rows| usize::try_from(rows).ok()).unwrap_or(usize::MAX);
         let truncated = batch.num_rows() > wanted;
         let schema = batch.schema();
@@ -54,10 +54,10 @@ impl Answer {
     }
 }
 
-pub type ResultStream = BoxStream<'static, Result<ResultItem, ResultError>>;
+pub(crate) type ResultStream = BoxStream<'static, Result<ResultItem, ResultError>>;
 
 #[derive(Clone, Debug)]
-pub enum ResultItem {
+pub(crate) enum ResultItem {
     Rows(RecordBatch),
     /// The end of the result. It is `truncated` if `max_rows` cut it short.
     End {
@@ -67,7 +67,7 @@ pub enum ResultItem {
 
 /// The result failed after its first bytes may have been sent.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-pub enum ResultError {
+pub(crate) enum ResultError {
     /// The connection to the process that ran the query was lost. Another one may succeed.
     #[error("the answer was cut off: {0}")]
     Lost(String),
@@ -80,11 +80,11 @@ pub enum ResultError {
 }
 
 /// The rows of an answer that the gateway makes itself, from its columns and their names.
-pub fn record_batch(columns: Vec<(&str, ArrayRef)>) -> Result<RecordBatch, ArrowError> {
+pub(crate) fn record_batch(columns: Vec<(&str, ArrayRef)>) -> Result<RecordBatch, ArrowError> {
     let columns = columns.into_iter().map(|(name, values)| (name, values, true));
     RecordBatch::try_from_iter_with_nullable(columns)
 }
 
-pub fn string_array<T: AsRef<str>>(values: impl IntoIterator<Item = T>) -> ArrayRef {
+pub(crate) fn string_array<T: AsRef<str>>(values: impl IntoIterator<Item = T>) -> ArrayRef {
     Arc::new(StringArray::from_iter_values(values))
 }

@@ -24,23 +24,23 @@ use crate::view::ClusterView;
 
 mod change;
 
-pub use change::{ChangeError, change};
+pub(crate) use change::{ChangeError, change};
 
 /// The timeout of a call to a store. The store may need a quarter of a second to learn the catalog, and as long to ask
 /// its quorum.
 const ATTEMPT: Duration = Duration::from_millis(600);
 /// How long to wait for the newest catalog if there is no answer without it.
-pub const FRESH_TIMEOUT: Duration = Duration::from_secs(5);
+pub(crate) const FRESH_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long to wait for it if an error is probably right anyway.
 const SHORT_PATIENCE: Duration = Duration::from_millis(500);
 /// How long answers may wait until the leaders of all partitions know a new catalog.
-pub const SETTLE_TIMEOUT: Duration = Duration::from_secs(1);
+pub(crate) const SETTLE_TIMEOUT: Duration = Duration::from_secs(1);
 /// The pause before the stores are asked again.
 const PAUSE: Duration = Duration::from_millis(25);
 
 /// Why this gateway cannot know the newest catalog.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-pub enum CatalogUnavailable {
+pub(crate) enum CatalogUnavailable {
     #[error("this gateway knows of no cluster yet")]
     NoCluster,
     /// No partition's leader answered, or this gateway did not receive the leader's catalog in time.
@@ -50,7 +50,7 @@ pub enum CatalogUnavailable {
 
 /// Whether an error may only mean that this gateway's catalog is out of date.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum CatalogStaleness {
+pub(crate) enum CatalogStaleness {
     /// The error does not depend on the catalog.
     None,
     /// The error might not occur with a newer catalog, for example an unknown column.
@@ -67,7 +67,7 @@ pub enum CatalogStaleness {
 /// # Errors
 /// Those of `work`. An error that says that something is missing is returned only if the catalog has every change that
 /// was acknowledged before this call.
-pub async fn with_current_catalog<T, E: From<CatalogUnavailable>, F: Future<Output = Result<T, E>>>(
+pub(crate) async fn with_current_catalog<T, E: From<CatalogUnavailable>, F: Future<Output = Result<T, E>>>(
     control: &Control,
     deadline: Instant,
     mut is_fresh: bool,
@@ -108,7 +108,7 @@ pub async fn with_current_catalog<T, E: From<CatalogUnavailable>, F: Future<Outp
 ///
 /// # Errors
 /// If there is no such view before `deadline` or within five seconds, or if there is no cluster yet.
-pub async fn newest_view(control: &Control, deadline: Instant) -> Result<Arc<ClusterView>, CatalogUnavailable> {
+pub(crate) async fn newest_view(control: &Control, deadline: Instant) -> Result<Arc<ClusterView>, CatalogUnavailable> {
     let deadline = deadline.min(Instant::now() + FRESH_TIMEOUT);
     // A gateway that has just started will receive the view in a moment.
     let mut view = control.watch();
@@ -139,7 +139,7 @@ pub async fn newest_view(control: &Control, deadline: Instant) -> Result<Arc<Clu
 }
 
 /// Makes sure that the leader of every partition knows each catalog that this gateway receives. Runs until `stop`.
-pub async fn settle_updates(control: Arc<Control>, stop: CancellationToken) {
+pub(crate) async fn settle_updates(control: Arc<Control>, stop: CancellationToken) {
     let mut view = control.watch();
     let following = async {
         loop {
@@ -170,7 +170,7 @@ async fn until_settled(control: &Control) {
 ///
 /// # Errors
 /// Returns the partitions that have no such leader at `deadline`.
-pub async fn settle(control: &Control, version: u64, deadline: Instant) -> Result<(), BTreeSet<PartitionId>> {
+pub(crate) async fn settle(control: &Control, version: u64, deadline: Instant) -> Result<(), BTreeSet<PartitionId>> {
     // The change may have created a partition, so this gateway waits for the new catalog first. This also saves its
     // next request a retry.
     let (mut view, soon) = (control.watch(), deadline.min(Instant::now() + ATTEMPT));
@@ -217,4 +217,4 @@ async fn ask(control: &Control, store: StoreId, groups: Vec<u32>, catalog_versio
 }
 
 #[cfg(test)]
-pub mod testkit;
+pub(crate) mod testkit;

@@ -20,7 +20,7 @@ use crate::scratch::ScratchPool;
 use crate::view::{self, ClusterView, Stores, ViewTask};
 
 /// One gateway. All of its parts are safe for concurrent use.
-pub struct Control {
+pub(crate) struct Control {
     view: watch::Receiver<Arc<ClusterView>>,
     /// The newest catalog version that answers may use, see [`crate::catalog::settle_updates`].
     pub(crate) usable_catalog_version: watch::Sender<u64>,
@@ -45,7 +45,7 @@ pub struct Control {
 impl Control {
     /// Starts to follow the cluster, until `stop`. The second value is the task that updates the view. The caller has
     /// to run [`crate::catalog::settle_updates`], without which answers wait for each new catalog.
-    pub fn start(config: &ControlConfig, stop: CancellationToken) -> anyhow::Result<(Arc<Self>, ViewTask)> {
+    pub(crate) fn start(config: &ControlConfig, stop: CancellationToken) -> anyhow::Result<(Arc<Self>, ViewTask)> {
         let scratch = ScratchPool::open(config.threads).context("a scratch database cannot be opened")?;
         let stores = Arc::new(Stores::new(config.credential.clone()));
         let metrics = Arc::new(Metrics::new().context("the metrics cannot be set up")?);
@@ -70,23 +70,23 @@ impl Control {
     }
 
     /// The newest known state of the cluster.
-    pub fn view(&self) -> Arc<ClusterView> {
+    pub(crate) fn view(&self) -> Arc<ClusterView> {
         self.view.borrow().clone()
     }
 
     /// A receiver of the cluster's state, which is notified of changes.
-    pub fn watch(&self) -> watch::Receiver<Arc<ClusterView>> {
+    pub(crate) fn watch(&self) -> watch::Receiver<Arc<ClusterView>> {
         self.view.clone()
     }
 
     /// The deadline of a request that begins now.
-    pub fn deadline(&self) -> Instant {
+    pub(crate) fn deadline(&self) -> Instant {
         Instant::now() + self.limits.append_time
     }
 
     /// A gateway for tests: its view is what `view` contains, and it connects to no cluster.
     #[cfg(test)]
-    pub fn scripted(view: watch::Receiver<Arc<ClusterView>>, stores: Arc<Stores>) -> Self {
+    pub(crate) fn scripted(view: watch::Receiver<Arc<ClusterView>>, stores: Arc<Stores>) -> Self {
         let metrics = Arc::new(Metrics::new().unwrap());
         Self {
             router: Router::new(view.clone(), stores.clone(), metrics.clone(), Limits::default().busy_wait),

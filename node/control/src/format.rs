@@ -3,7 +3,7 @@
 use raftduck_wire::http::media;
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub enum Format {
+pub(crate) enum Format {
     /// Request: an array of row objects, or one row object. Response: a [`raftduck_wire::http::SqlAnswer`].
     Json,
     /// One row object per line.
@@ -17,9 +17,9 @@ pub enum Format {
 
 impl Format {
     /// In order of preference, for clients that have none.
-    pub const ALL: [Self; 5] = [Self::Json, Self::Ndjson, Self::Csv, Self::Arrow, Self::Parquet];
+    pub(crate) const ALL: [Self; 5] = [Self::Json, Self::Ndjson, Self::Csv, Self::Arrow, Self::Parquet];
 
-    pub fn media_type(self) -> &'static str {
+    pub(crate) fn media_type(self) -> &'static str {
         match self {
             Self::Json => media::JSON,
             Self::Ndjson => media::NDJSON,
@@ -30,7 +30,7 @@ impl Format {
     }
 
     /// The format of a body with this media type, which is in lower case and without parameters.
-    pub fn of_media_type(media_type: &str) -> Option<Self> {
+    pub(crate) fn of_media_type(media_type: &str) -> Option<Self> {
         match media_type {
             // NDJSON has no registered media type, and clients send these too.
             "application/ndjson" | "application/jsonl" => Some(Self::Ndjson),
@@ -40,7 +40,7 @@ impl Format {
         }
     }
 
-    pub fn of_extension(extension: &str) -> Option<Self> {
+    pub(crate) fn of_extension(extension: &str) -> Option<Self> {
         match extension {
             "json" => Some(Self::Json),
             "ndjson" | "jsonl" => Some(Self::Ndjson),
@@ -51,7 +51,7 @@ impl Format {
         }
     }
 
-    pub fn content_type(self) -> &'static str {
+    pub(crate) fn content_type(self) -> &'static str {
         match self {
             Self::Csv => "text/csv; charset=utf-8; header=present",
             other => other.media_type(),

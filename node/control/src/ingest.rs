@@ -30,11 +30,11 @@ use crate::Format;
 use cell::Cell;
 
 pub use csv::separator as csv_separator;
-pub use rows::{Rows, reads_default};
+pub(crate) use rows::{Rows, reads_default};
 
 /// The largest size of a request's rows as Arrow, in bytes, before they are split. A body of 256 MiB can contain a
 /// hundred million empty rows, whose columns would take far more memory than the body.
-pub const ROWS_BYTES: usize = 2 * limits::INFLATED_BODY_BYTES;
+pub(crate) const ROWS_BYTES: usize = 2 * limits::INFLATED_BODY_BYTES;
 
 /// The memory for each row, and each item in a row's lists, while rows are split by partition: lists of their sizes and
 /// positions. For very narrow rows, that is ten times the size of the values.
@@ -45,11 +45,11 @@ const REFUSED_ROWS: usize = 1_000;
 
 /// Reserves memory for rows as they grow. It is called with their total size in bytes, before they take that. Without
 /// any rows, it gives the memory back.
-pub type MemoryReserver = Arc<dyn Fn(usize) -> Result<(), ReserveError> + Send + Sync>;
+pub(crate) type MemoryReserver = Arc<dyn Fn(usize) -> Result<(), ReserveError> + Send + Sync>;
 
 /// The rows need more memory than is available.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum ReserveError {
+pub(crate) enum ReserveError {
     /// At the moment: other requests use it.
     Busy,
     /// At any time.
@@ -58,7 +58,7 @@ pub enum ReserveError {
 
 /// Why a body cannot be parsed as rows of the table. Nothing of it was written.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-pub enum IngestError {
+pub(crate) enum IngestError {
     /// A value that its column does not accept.
     #[error("row {row}, column {column:?}: {reason}")]
     Value {
@@ -211,14 +211,14 @@ pub(crate) fn read(format: Format, body: &Bytes, table: &Table) -> Result<Record
 }
 
 /// The largest size of one decompressed message of an Arrow stream: as much as a body of any other format.
-pub const MESSAGE_BYTES: usize = limits::INFLATED_BODY_BYTES;
+pub(crate) const MESSAGE_BYTES: usize = limits::INFLATED_BODY_BYTES;
 
 /// Parses a whole body. The reserved memory includes that for splitting the rows by partition. One message of an Arrow
 /// stream may have up to `message_bytes` when it is decompressed.
 ///
 /// # Errors
 /// If a value does not fit its column, or there is not enough memory. Then no row can be used.
-pub fn read_within(
+pub(crate) fn read_within(
     format: Format,
     body: &Bytes,
     table: &Table,
@@ -264,7 +264,7 @@ fn failing_rows(rows: usize, fails: impl Fn(usize, usize) -> bool) -> Vec<usize>
 }
 
 /// Refuses values that are valid in Arrow, but not in the table's columns.
-pub fn check(rows: &RecordBatch, table: &Table) -> Result<(), ValueError> {
+pub(crate) fn check(rows: &RecordBatch, table: &Table) -> Result<(), ValueError> {
     values::check(rows).map_err(|error| {
         let kind = table.column(&error.column).map(|(_, column)| column.kind.to_string()).unwrap_or_default();
         ValueError { what: format!("{}, and the column is {kind}", error.what), ..error }
@@ -272,7 +272,7 @@ pub fn check(rows: &RecordBatch, table: &Table) -> Result<(), ValueError> {
 }
 
 /// The columns of a table that accepts all rows of a body.
-pub fn infer(format: Format, body: &Bytes) -> Result<Vec<Column>, IngestError> {
+pub(crate) fn infer(format: Format, body: &Bytes) -> Result<Vec<Column>, IngestError> {
     if format == Format::Arrow {
         return Ok(infer::columns(stream::columns(body.clone())?));
     }

@@ -55,7 +55,7 @@ pub(crate) struct KeyTransaction {
 
 impl KeyTransaction {
     /// The client's keys and the leases that it names, without the internal marks of values that expire.
-    pub fn keys(&self) -> impl Iterator<Item = &[u8]> {
+    pub(crate) fn keys(&self) -> impl Iterator<Item = &[u8]> {
         let changes = self.then.iter().chain(&self.otherwise).map(|change| change.key.as_ref());
         let all = self.compare.iter().map(|compare| compare.key.as_ref()).chain(changes);
         all.filter(|key| key.first() != Some(&SYSTEM_PREFIX)).chain(self.leases())
@@ -161,12 +161,12 @@ pub(crate) struct KeyReader<'a> {
 
 impl KeyReader<'_> {
     /// The key with its value, if it exists, and how outdated the answer may be.
-    pub async fn get(self, key: &str) -> Result<(Option<KeyWithValue>, Option<Staleness>), Problem> {
+    pub(crate) async fn get(self, key: &str) -> Result<(Option<KeyWithValue>, Option<Staleness>), Problem> {
         self.get_beside(key, key.to_owned().into()).await
     }
 
     /// Like [`Self::get`], for a key in the partition of the key `other`. A queue's own keys are in that of its name.
-    pub async fn get_beside(
+    pub(crate) async fn get_beside(
         self,
         other: &str,
         key: Bytes,
@@ -179,7 +179,13 @@ impl KeyReader<'_> {
 
     /// The first `limit` keys with this prefix that come after `after`, and whether there are more. Each partition is
     /// read at one moment, but different partitions at different moments.
-    pub async fn list(self, prefix: &str, after: &str, limit: u32, keys_only: bool) -> Result<KeysResponse, Problem> {
+    pub(crate) async fn list(
+        self,
+        prefix: &str,
+        after: &str,
+        limit: u32,
+        keys_only: bool,
+    ) -> Result<KeysResponse, Problem> {
         let count = self.control.view().meta.partition_count().ok_or_else(Problem::not_ready)?;
         let partitions = if prefix.contains('/') {
             vec![kv::partition_of(prefix, count)]
@@ -260,7 +266,7 @@ impl KeyReader<'_> {
 
     /// The next keys of one partition that have this prefix and come after `after`, and whether there are more.
     /// Internal keys are included only if the prefix is one of theirs.
-    pub async fn own(
+    pub(crate) async fn own(
         self,
         partition: PartitionId,
         prefix: &'static [u8],

@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 /// The stage that a request is in. It is in one stage at a time.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Stage {
+pub(crate) enum Stage {
     /// The statement or the rows are being parsed.
     Parse,
     /// It is being planned.
@@ -23,7 +23,7 @@ pub enum Stage {
 
 impl Stage {
     /// The stage's name in the list of queries.
-    pub fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Parse => "parse",
             Self::Plan => "plan",
@@ -35,7 +35,7 @@ impl Stage {
 
 /// What a store read and returned for a query.
 #[derive(Clone, Debug)]
-pub struct StoreAnswer {
+pub(crate) struct StoreAnswer {
     pub store: StoreId,
     /// The part of the query that the answer belongs to; empty if the store answered the whole query.
     pub name: String,
@@ -45,14 +45,14 @@ pub struct StoreAnswer {
 }
 
 /// A store's answer, and the times from the request's arrival to the call and to the answer's end.
-pub type StoreTrace = (StoreAnswer, Duration, Duration);
+pub(crate) type StoreTrace = (StoreAnswer, Duration, Duration);
 
 /// The most answers that are recorded for a query. There are as many as stores times tables, so usually few.
 const TRACED: usize = 10_000;
 
 /// The measurements of one request, from its arrival on. Clones share them.
 #[derive(Clone, Debug)]
-pub struct Meter {
+pub(crate) struct Meter {
     arrived: Instant,
     counted: Arc<Mutex<Measurements>>,
 }
@@ -121,83 +121,83 @@ impl Default for Meter {
 
 impl Meter {
     /// When the request's head arrived.
-    pub fn arrived(&self) -> Instant {
+    pub(crate) fn arrived(&self) -> Instant {
         self.arrived
     }
 
-    pub fn elapsed(&self) -> Duration {
+    pub(crate) fn elapsed(&self) -> Duration {
         self.arrived.elapsed()
     }
 
-    pub fn elapsed_ms(&self) -> f64 {
+    pub(crate) fn elapsed_ms(&self) -> f64 {
         self.elapsed().as_secs_f64() * 1e3
     }
 
     /// Counts the time from now on for `stage`.
-    pub fn enter(&self, stage: Stage) {
+    pub(crate) fn enter(&self, stage: Stage) {
         self.counted.lock().enter(stage, Instant::now());
     }
 
-    pub fn stage(&self) -> Option<Stage> {
+    pub(crate) fn stage(&self) -> Option<Stage> {
         self.counted.lock().at.map(|(stage, _)| stage)
     }
 
     /// Moves this much time from [`Stage::Run`] to [`Stage::Queue`]: the query waited for its turn on a store.
-    pub fn queued(&self, time: Duration) {
+    pub(crate) fn queued(&self, time: Duration) {
         self.counted.lock().queued(time, Instant::now());
     }
 
     /// Sets the kind of the plan.
-    pub fn plan(&self, name: &'static str) {
+    pub(crate) fn plan(&self, name: &'static str) {
         self.counted.lock().plan = Some(name);
     }
 
     /// The kind of the plan that was set last.
-    pub fn planned(&self) -> Option<&'static str> {
+    pub(crate) fn planned(&self) -> Option<&'static str> {
         self.counted.lock().plan
     }
 
     /// Sets how many partitions are read or written.
-    pub fn partitions(&self, count: usize) {
+    pub(crate) fn partitions(&self, count: usize) {
         self.counted.lock().partitions = u32::try_from(count).unwrap_or(u32::MAX);
     }
 
     /// Adds to the rows and bytes that stores have read.
-    pub fn read(&self, rows: u64, bytes: u64) {
+    pub(crate) fn read(&self, rows: u64, bytes: u64) {
         let mut counted = self.counted.lock();
         let (rows_before, bytes_before) = counted.read.unwrap_or_default();
         counted.read = Some((rows_before.saturating_add(rows), bytes_before.saturating_add(bytes)));
     }
 
     /// Adds to the size of the rows that stores have sent.
-    pub fn received(&self, bytes: u64) {
+    pub(crate) fn received(&self, bytes: u64) {
         self.counted.lock().from_stores += bytes;
     }
 
     /// Starts to record each store's answer. Earlier ones are discarded.
-    pub fn trace(&self) {
+    pub(crate) fn trace(&self) {
         self.counted.lock().traced = Some(Vec::new());
     }
 
     /// Whether each store's answer is recorded.
-    pub fn is_traced(&self) -> bool {
+    pub(crate) fn is_traced(&self) -> bool {
         self.counted.lock().traced.is_some()
     }
 
     /// Records the answer of a store that was called at `asked`.
-    pub fn answered(&self, asked: Instant, answer: impl FnOnce() -> StoreAnswer) {
+    pub(crate) fn answered(&self, asked: Instant, answer: impl FnOnce() -> StoreAnswer) {
         if let Some(traced) = self.counted.lock().traced.as_mut().filter(|traced| traced.len() < TRACED) {
             traced.push((answer(), asked.saturating_duration_since(self.arrived), self.arrived.elapsed()));
         }
     }
 
     /// The answers recorded since [`Meter::trace`].
-    pub fn traced(&self) -> Vec<StoreTrace> {
+    pub(crate) fn traced(&self) -> Vec<StoreTrace> {
         self.counted.lock().traced.clone().unwrap_or_default()
     }
 
     /// The statistics up to now; `None` for a request that runs nothing.
-    pub fn statistics(&self) -> Option<Statistics> {
+    pub(crate) fn statistics(&self) -> Option<Statistics> {
         self.counted.lock().statistics(Instant::now())
     }
 }

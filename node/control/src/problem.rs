@@ -110,7 +110,7 @@ raftduck_wire::codes! {
 /// An error response.
 #[must_use]
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Problem {
+pub(crate) struct Problem {
     code: Code,
     retry_after: Option<Duration>,
     body: Box<http::Problem>,
@@ -118,7 +118,7 @@ pub struct Problem {
 
 impl Problem {
     /// A problem with this code. `detail` says what happened, and names the offending part.
-    pub fn new(code: Code, detail: impl Into<String>) -> Self {
+    pub(crate) fn new(code: Code, detail: impl Into<String>) -> Self {
         let status = code.status();
         let body = http::Problem {
             kind: "about:blank".to_owned(),
@@ -132,73 +132,73 @@ impl Problem {
     }
 
     /// An internal error. The client only learns that there is one; the log has the details.
-    pub fn internal(error: &dyn std::error::Error) -> Self {
+    pub(crate) fn internal(error: &dyn std::error::Error) -> Self {
         // Logged as a quoted string: the error may contain a client's values, and these may contain line breaks.
         tracing::error!(error = error_chain(error), "a request failed with an internal error");
         Self::new(Code::Internal, "the server failed; its log says why")
     }
 
-    pub fn detail(mut self, detail: impl Into<String>) -> Self {
+    pub(crate) fn detail(mut self, detail: impl Into<String>) -> Self {
         self.body.detail = detail.into();
         self
     }
 
-    pub fn hint(mut self, hint: impl Into<String>) -> Self {
+    pub(crate) fn hint(mut self, hint: impl Into<String>) -> Self {
         self.body.hint = Some(hint.into());
         self
     }
 
     /// Adds the number of the offending row, from 1.
-    pub fn row(mut self, row: u64) -> Self {
+    pub(crate) fn row(mut self, row: u64) -> Self {
         self.body.row = (row > 0).then_some(row);
         self
     }
 
     /// Adds the numbers of all offending rows, from 1.
-    pub fn refused_rows(mut self, rows: Vec<u64>) -> Self {
+    pub(crate) fn refused_rows(mut self, rows: Vec<u64>) -> Self {
         self.body.refused_rows = rows;
         self
     }
 
-    pub fn column(mut self, column: impl Into<String>) -> Self {
+    pub(crate) fn column(mut self, column: impl Into<String>) -> Self {
         self.body.column = Some(column.into());
         self
     }
 
     /// Adds the byte offset of the error in the request's SQL.
-    pub fn offset(mut self, offset: Option<usize>) -> Self {
+    pub(crate) fn offset(mut self, offset: Option<usize>) -> Self {
         self.body.offset = offset.map(|offset| offset as u64);
         self
     }
 
-    pub fn retry_after(mut self, wait: Duration) -> Self {
+    pub(crate) fn retry_after(mut self, wait: Duration) -> Self {
         self.retry_after = Some(wait);
         self
     }
 
     /// Adds the partitions whose rows are written, and those whose rows are not, or perhaps not.
-    pub fn partitions(mut self, written: &[PartitionId], failed: impl IntoIterator<Item = PartitionId>) -> Self {
+    pub(crate) fn partitions(mut self, written: &[PartitionId], failed: impl IntoIterator<Item = PartitionId>) -> Self {
         self.body.written_partitions = written.iter().map(|partition| partition.0).collect();
         self.body.failed_partitions = failed.into_iter().map(|partition| partition.0).collect();
         self
     }
 
-    pub fn code(&self) -> Code {
+    pub(crate) fn code(&self) -> Code {
         self.code
     }
 
-    pub fn body(&self) -> &http::Problem {
+    pub(crate) fn body(&self) -> &http::Problem {
         &self.body
     }
 
     /// The response's body with the request's id. `plain` selects the format of the plain endpoints.
-    pub fn naming(mut self, id: &str, plain: bool) -> Vec<u8> {
+    pub(crate) fn naming(mut self, id: &str, plain: bool) -> Vec<u8> {
         self.body.request_id = Some(id.to_owned());
         if plain { text(&Failure::from(*self.body)) } else { text(&self.body) }
     }
 
     /// The response of a plain endpoint, without the request's id.
-    pub fn plain(self) -> Response {
+    pub(crate) fn plain(self) -> Response {
         let body = text(&Failure::from(self.body().clone()));
         let mut response = self.into_response();
         *response.body_mut() = body.into();
@@ -206,25 +206,25 @@ impl Problem {
     }
 
     /// The body is too large, either as it was sent or after decompression.
-    pub fn too_large(limit: usize, what: &str) -> Self {
+    pub(crate) fn too_large(limit: usize, what: &str) -> Self {
         Self::new(Code::TooLarge, format!("{what} has more than {limit} bytes"))
             .hint("send less at once: rows and jobs may come in several requests, each with its own Idempotency-Key")
     }
 
     /// Too many requests are in progress.
-    pub fn busy(detail: impl Into<String>) -> Self {
+    pub(crate) fn busy(detail: impl Into<String>) -> Self {
         // An earlier attempt may have written something.
         Self::new(Code::Busy, detail).retry_after(SOON).hint("this attempt did nothing: send it again")
     }
 
     /// No leader of a partition answers.
-    pub fn no_leader(detail: impl Into<String>) -> Self {
+    pub(crate) fn no_leader(detail: impl Into<String>) -> Self {
         Self::new(Code::NoLeader, detail)
             .retry_after(SOON)
             .hint("this attempt did nothing: send it again; a majority of every partition's stores must be up")
     }
 
-    pub fn no_such_table(name: &str) -> Self {
+    pub(crate) fn no_such_table(name: &str) -> Self {
         let ending = name.rsplit_once('.').map(|(_, ending)| ending.to_ascii_lowercase()).unwrap_or_default();
         // DuckDB's own shell reads files in this way.
         let is_file = Format::of_extension(&ending).is_some() || matches!(ending.as_str(), "gz" | "zst");
@@ -236,13 +236,13 @@ impl Problem {
     }
 
     /// The table does not have this column.
-    pub fn no_such_column(detail: String, column: String) -> Self {
+    pub(crate) fn no_such_column(detail: String, column: String) -> Self {
         let problem = Self::new(Code::NoSuchColumn, detail).column(column);
         problem.hint("leave it out, or add it with ALTER TABLE … ADD COLUMN")
     }
 
     /// The gateway does not know the cluster yet.
-    pub fn not_ready() -> Self {
+    pub(crate) fn not_ready() -> Self {
         Self::new(Code::NotReady, "this gateway knows of no cluster yet").retry_after(SOON).hint(
             "start the workers, see that the gateway's `--stores` names them, and run `raftduck bootstrap` once for a \
              new cluster",

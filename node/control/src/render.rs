@@ -34,7 +34,7 @@ mod parquet;
 mod text;
 mod types;
 
-pub use accept::negotiate;
+pub(crate) use accept::negotiate;
 
 #[derive(Debug, thiserror::Error)]
 pub enum RenderError {
@@ -51,7 +51,7 @@ pub enum RenderError {
 
 /// The progress of a result, or its end.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Progress {
+pub(crate) struct Progress {
     /// Rows written.
     pub rows: u64,
     /// `max_rows` cut the result short.
@@ -82,7 +82,12 @@ const WHOLE_BYTES: usize = 64 << 10;
 ///
 /// # Errors
 /// If the format cannot represent a column's type or one of the first rows. Nothing was sent then.
-pub async fn respond(answer: Answer, format: Format, numbers: Numbers, meter: Meter) -> Result<Response, RenderError> {
+pub(crate) async fn respond(
+    answer: Answer,
+    format: Format,
+    numbers: Numbers,
+    meter: Meter,
+) -> Result<Response, RenderError> {
     let Answer { schema, coverage, pieces } = answer;
     let mut headers = HeaderMap::new();
     headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(format.content_type()));
@@ -149,7 +154,7 @@ pub(crate) fn statistics_header(meter: &Meter) -> Option<HeaderValue> {
 }
 
 /// The values of the first row as in CSV. A NULL is an empty string.
-pub fn texts(rows: &RecordBatch) -> Result<Vec<String>, RenderError> {
+pub(crate) fn texts(rows: &RecordBatch) -> Result<Vec<String>, RenderError> {
     Ok(cells::columns(rows)?.iter().map(|column| column.string(0)).collect())
 }
 
@@ -194,7 +199,7 @@ fn writer(
 }
 
 /// The largest size of a response's chunk, unless a single row is longer.
-pub fn usual_chunk_bytes(format: Format) -> usize {
+pub(crate) fn usual_chunk_bytes(format: Format) -> usize {
     // A row group may exceed its limit by the last rows. All rows come in pieces of up to 4 MiB.
     if format == Format::Parquet { 2 * parquet::GROUP_BYTES } else { 5 << 20 }
 }

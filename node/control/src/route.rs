@@ -6,27 +6,27 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
-pub mod append;
+pub(crate) mod append;
 mod call;
 mod crowded;
 mod outcome;
 mod result;
-pub mod split;
+pub(crate) mod split;
 #[cfg(test)]
-pub mod testkit;
+pub(crate) mod testkit;
 
-pub use append::Order;
-pub use call::store_time;
-pub use outcome::{NotWrittenReason, PermanentFailure, WrittenPart};
-pub use result::{AppendError, Appended, Failure};
-pub use split::{Chunk, Part, SplitError, Spread, split};
+pub(crate) use append::Order;
+pub(crate) use call::store_time;
+pub(crate) use outcome::{NotWrittenReason, PermanentFailure, WrittenPart};
+pub(crate) use result::{AppendError, Appended, Failure};
+pub(crate) use split::{Chunk, Part, SplitError, Spread, split};
 
 use crate::metrics::Metrics;
 use crate::view::{ClusterView, Stores};
 use crowded::CrowdedPartitions;
 
 #[derive(Clone)]
-pub struct Router {
+pub(crate) struct Router {
     view: watch::Receiver<Arc<ClusterView>>,
     stores: Arc<Stores>,
     metrics: Arc<Metrics>,
@@ -36,7 +36,7 @@ pub struct Router {
 }
 
 impl Router {
-    pub fn new(
+    pub(crate) fn new(
         view: watch::Receiver<Arc<ClusterView>>,
         stores: Arc<Stores>,
         metrics: Arc<Metrics>,

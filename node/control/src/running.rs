@@ -22,7 +22,7 @@ const TEXT_CHARS: usize = 1_000;
 
 /// All running queries, in the order in which they arrived. There are never more than requests may be in progress.
 #[derive(Default)]
-pub struct RunningQueries(Mutex<BTreeMap<u64, Arc<Query>>>);
+pub(crate) struct RunningQueries(Mutex<BTreeMap<u64, Arc<Query>>>);
 
 struct Query {
     id: Arc<str>,
@@ -37,7 +37,7 @@ struct Query {
 }
 
 /// A running query. It is removed from the list when this is dropped.
-pub struct RunningQuery {
+pub(crate) struct RunningQuery {
     running: Arc<RunningQueries>,
     number: u64,
     query: Arc<Query>,
@@ -45,7 +45,7 @@ pub struct RunningQuery {
 
 impl RunningQueries {
     /// Adds a query to the list. Cancelling it cancels the token.
-    pub fn begin(
+    pub(crate) fn begin(
         self: &Arc<Self>,
         id: Arc<str>,
         caller: Caller,
@@ -68,18 +68,18 @@ impl RunningQueries {
         RunningQuery { running: self.clone(), number, query }
     }
 
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.0.lock().len()
     }
 
     /// All queries, or only those of the caller `of`.
-    pub fn list(&self, of: Option<Caller>) -> Vec<QueryInfo> {
+    pub(crate) fn list(&self, of: Option<Caller>) -> Vec<QueryInfo> {
         let queries: Vec<_> = self.0.lock().values().filter(|query| query.is(of)).cloned().collect();
         queries.iter().map(|query| query.info()).collect()
     }
 
     /// Cancels the queries with this id, or only those of the caller `of`. Returns their number.
-    pub fn cancel(&self, id: &str, of: Option<Caller>) -> u32 {
+    pub(crate) fn cancel(&self, id: &str, of: Option<Caller>) -> u32 {
         let wanted = |query: &&Arc<Query>| *query.id == *id && query.is(of);
         let queries: Vec<_> = self.0.lock().values().filter(wanted).cloned().collect();
         for query in &queries {
@@ -111,13 +111,13 @@ impl Query {
 
 impl RunningQuery {
     /// Runs a part of the query. If the query is cancelled first, drops `work` and returns `None`.
-    pub async fn run<T>(&self, work: impl Future<Output = T>) -> Option<T> {
+    pub(crate) async fn run<T>(&self, work: impl Future<Output = T>) -> Option<T> {
         self.query.cancelled.run_until_cancelled(work).await
     }
 
     /// The rows of the result. The query ends with this stream, and the stream ends with an error if the query is
     /// cancelled.
-    pub fn answer(self, pieces: ResultStream) -> ResultStream {
+    pub(crate) fn answer(self, pieces: ResultStream) -> ResultStream {
         *self.query.pieces.lock() = Some(pieces);
         let mut cancelled = Box::pin(self.query.cancelled.clone().cancelled_owned());
         let rows = stream::poll_fn(move |context| {

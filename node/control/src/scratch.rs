@@ -8,7 +8,7 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::caller::Caller;
 
-pub use raftduck_engine::ScratchError;
+pub(crate) use raftduck_engine::ScratchError;
 
 /// The least and the most processes. There are at least two, so that no caller can occupy all of them: parsing takes
 /// well under a millisecond.
@@ -18,7 +18,7 @@ const MAX_PROCESSES: usize = 4;
 const MEMORY_BYTES: u64 = 512 << 20;
 
 /// Callers wait in turn for a free process.
-pub struct ScratchPool {
+pub(crate) struct ScratchPool {
     free: Arc<Mutex<Vec<Scratch>>>,
     turns: FairQueue,
 }
@@ -26,11 +26,11 @@ pub struct ScratchPool {
 /// No process was free in time.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("too many statements are being parsed")]
-pub struct NoFreeProcess;
+pub(crate) struct NoFreeProcess;
 
 impl ScratchPool {
     /// Opens one process per thread, but at least `MIN_PROCESSES` and at most `MAX_PROCESSES`.
-    pub fn open(threads: usize) -> Result<Self, ScratchError> {
+    pub(crate) fn open(threads: usize) -> Result<Self, ScratchError> {
         let count = threads.clamp(MIN_PROCESSES, MAX_PROCESSES);
         let all: Vec<_> = (0..count).map(|_| Scratch::in_child_process(program(), MEMORY_BYTES)).collect();
         if let Some(first) = all.first() {
@@ -41,7 +41,7 @@ impl ScratchPool {
 
     /// A pool for tests. Their program cannot be started as a child process.
     #[cfg(test)]
-    pub fn in_this_process() -> Result<Self, ScratchError> {
+    pub(crate) fn in_this_process() -> Result<Self, ScratchError> {
         Ok(Self { free: Arc::new(Mutex::new(vec![Scratch::open()?])), turns: FairQueue::new(1, 1) })
     }
 
@@ -50,7 +50,7 @@ impl ScratchPool {
     ///
     /// # Errors
     /// If none is free before `deadline`, or if `work` panics.
-    pub async fn run<T: Send + 'static>(
+    pub(crate) async fn run<T: Send + 'static>(
         &self,
         caller: Caller,
         deadline: Instant,

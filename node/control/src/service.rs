@@ -55,7 +55,13 @@ const FLUSH_TIME: Duration = Duration::from_secs(1);
 const IDLE_CHECK_PAUSE: Duration = Duration::from_millis(50);
 
 /// Serves until `stop`, then waits up to [`Limits::drain_time`] for open requests. With `tls`, clients have to use TLS.
-pub async fn serve(listener: TcpListener, router: Router, tls: Option<Tls>, limits: Limits, stop: CancellationToken) {
+pub(crate) async fn serve(
+    listener: TcpListener,
+    router: Router,
+    tls: Option<Tls>,
+    limits: Limits,
+    stop: CancellationToken,
+) {
     let connections = Arc::new(Semaphore::new(limits.connections));
     let idle = IdleConnections::default();
     let open = TaskTracker::new();
@@ -95,7 +101,7 @@ pub async fn serve(listener: TcpListener, router: Router, tls: Option<Tls>, limi
 
 /// Like [`serve`] without TLS, but on a thread of its own, so that it answers however busy the other threads are. The
 /// returned future ends with that thread.
-pub fn serve_on_own_thread(
+pub(crate) fn serve_on_own_thread(
     listener: TcpListener,
     router: Router,
     limits: Limits,

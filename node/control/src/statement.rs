@@ -33,10 +33,10 @@ mod system_tables;
 #[cfg(test)]
 mod testkit;
 
-pub use ddl::table_info;
-pub use error::StatementError;
-pub use remote::size::table_bytes;
-pub use request::{RequestContext, RequestOrigin, StatementBody, StatementRequest};
+pub(crate) use ddl::table_info;
+pub(crate) use error::StatementError;
+pub(crate) use remote::size::table_bytes;
+pub(crate) use request::{RequestContext, RequestOrigin, StatementBody, StatementRequest};
 
 use crate::answer::Answer;
 use crate::caller::{CallerLimits, Role};
@@ -71,7 +71,7 @@ const STORE_ANSWERS_BYTES: usize = 16 << 20;
 const MAX_PUSHDOWNS: usize = 2;
 
 /// State that all statements share, beside [`Control`].
-pub struct Statements {
+pub(crate) struct Statements {
     parsed: cache::Cache<prepare::Parsed>,
     planned: cache::Cache<prepare::PlanCheck>,
     reductions: cache::Cache<ship::Reduction>,
@@ -95,7 +95,7 @@ pub struct Statements {
     pushdowns: Arc<Semaphore>,
 }
 
-pub enum StatementOutcome {
+pub(crate) enum StatementOutcome {
     /// CREATE, DROP, ALTER.
     Done(DdlAnswer),
     /// INSERT, UPDATE, DELETE and CREATE TABLE … AS.
@@ -142,7 +142,7 @@ struct Execution<'a> {
 /// See [`StatementError`]. After [`StatementError::Write`], some rows may have been written. After
 /// [`StatementError::Change`] with an unknown outcome, the catalog may have been changed. After any other error,
 /// nothing has been changed.
-pub async fn run(
+pub(crate) async fn run(
     control: &Control,
     statements: &Statements,
     asked: &StatementRequest,
@@ -249,7 +249,7 @@ impl Execution<'_> {
 }
 
 /// The least role of a token that may run the statement.
-pub fn required_role(head: &ParsedStatement) -> Role {
+pub(crate) fn required_role(head: &ParsedStatement) -> Role {
     match head {
         ParsedStatement::Select { .. } | ParsedStatement::ShowTables | ParsedStatement::Describe { .. } => Role::Read,
         ParsedStatement::InsertValues { .. } | ParsedStatement::InsertSelect { .. } | ParsedStatement::Change(_) => {

@@ -18,27 +18,27 @@ use uuid::Uuid;
 use crate::control::Control;
 use crate::view::{ClusterView, GroupView, Leader, StoreView, Stores};
 
-pub fn column(name: &str, kind: ColumnType) -> Column {
+pub(crate) fn column(name: &str, kind: ColumnType) -> Column {
     Column { name: name.to_owned(), kind, nullable: true, default: None }
 }
 
 /// The table `t`, partitioned by its first column.
-pub fn table(columns: Vec<Column>) -> Table {
+pub(crate) fn table(columns: Vec<Column>) -> Table {
     Table { id: TableId(1), name: "t".to_owned(), version: SchemaVersion(1), columns, key: Some(0) }
 }
 
-pub fn store(number: u128) -> StoreId {
+pub(crate) fn store(number: u128) -> StoreId {
     StoreId(Uuid::from_u128(number))
 }
 
 /// A partition with replicas on the stores 1 to 3.
-pub fn partition(id: u32) -> Partition {
+pub(crate) fn partition(id: u32) -> Partition {
     let replicas = (1..=3).map(|id| Replica { id: ReplicaId(id), store: store(id.into()) }).collect();
     Partition { id: PartitionId(id), replicas, state: PartitionState::Created, change: None }
 }
 
 /// The view of a cluster with one partition, whose leader was store 1. A store without a role is not connected.
-pub fn seen(roles: [Option<Role>; 3]) -> ClusterView {
+pub(crate) fn seen(roles: [Option<Role>; 3]) -> ClusterView {
     let partition = partition(1);
     let said = |(replica, role): (&Replica, Option<Role>)| {
         let groups = role.map(|role| (GroupId(1), GroupView { role, ..GroupView::default() })).into_iter().collect();
@@ -53,7 +53,7 @@ pub fn seen(roles: [Option<Role>; 3]) -> ClusterView {
 }
 
 /// Serves a store's gRPC API, and returns its address.
-pub async fn serve(store: impl Store) -> String {
+pub(crate) async fn serve(store: impl Store) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let service = InterceptedService::new(rpc::server(store), RequireCredential(Credential::new("secret")));
@@ -62,22 +62,22 @@ pub async fn serve(store: impl Store) -> String {
 }
 
 /// Connections to stores that [`serve`] started.
-pub fn stores() -> Arc<Stores> {
+pub(crate) fn stores() -> Arc<Stores> {
     Arc::new(Stores::new(Credential::new("secret")))
 }
 
 /// A gateway that has this view, and reaches no store.
-pub fn control_with(view: ClusterView) -> Control {
+pub(crate) fn control_with(view: ClusterView) -> Control {
     Control::scripted(watch::channel(Arc::new(view)).1, stores())
 }
 
 /// A gateway for a cluster with a single partition, whose leader is this store.
-pub async fn control(leading: impl Store) -> Control {
+pub(crate) async fn control(leading: impl Store) -> Control {
     control_of(vec![partition(1)], leading).await
 }
 
 /// A gateway for a cluster with these partitions, whose leader is this store.
-pub async fn control_of(partitions: Vec<Partition>, leading: impl Store) -> Control {
+pub(crate) async fn control_of(partitions: Vec<Partition>, leading: impl Store) -> Control {
     let (store, stores) = (store(1), stores());
     stores.set_addresses([(store, serve(leading).await)].into());
     let leader = Leader { store, term: 1, ready: true };

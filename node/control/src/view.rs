@@ -17,13 +17,13 @@ use raftduck_wire::multiplex::Multiplexer;
 use raftduck_wire::proto::store::Role;
 use raftduck_wire::{credential::Credential, rpc};
 
-pub use merge::Merge;
-pub use rollback::StateLost;
-pub use watch::{ViewTask, watch};
+pub(crate) use merge::Merge;
+pub(crate) use rollback::StateLost;
+pub(crate) use watch::{ViewTask, watch};
 
 /// A snapshot of the cluster's state. It is never changed, only replaced.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct ClusterView {
+pub(crate) struct ClusterView {
     /// The newest catalog and partition map that any store has reported.
     pub meta: Arc<Meta>,
     /// Each group's leader, as the report with the highest term names it.
@@ -33,7 +33,7 @@ pub struct ClusterView {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Leader {
+pub(crate) struct Leader {
     pub store: StoreId,
     pub term: u64,
     /// The leader itself has reported that it accepts writes.
@@ -41,7 +41,7 @@ pub struct Leader {
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct StoreView {
+pub(crate) struct StoreView {
     /// The store's Watch stream is open.
     pub connected: bool,
     /// The store's volume is too full for new rows.
@@ -51,7 +51,7 @@ pub struct StoreView {
 
 /// The state of one replica, as its store reported it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct GroupView {
+pub(crate) struct GroupView {
     pub role: Role,
     pub term: u64,
     /// The replica that it considers the leader.
@@ -68,12 +68,12 @@ pub struct GroupView {
 
 impl ClusterView {
     /// The last known leader of a group. It may be down meanwhile.
-    pub fn leader(&self, group: GroupId) -> Option<Leader> {
+    pub(crate) fn leader(&self, group: GroupId) -> Option<Leader> {
         self.leaders.get(&group).copied()
     }
 
     /// The stores with a replica of the partition, the leader's first.
-    pub fn stores_of(&self, partition: PartitionId) -> Vec<StoreId> {
+    pub(crate) fn stores_of(&self, partition: PartitionId) -> Vec<StoreId> {
         let leader = self.leader(partition.group()).map(|leader| leader.store);
         let replicas = self.meta.partition(partition).into_iter().flat_map(|partition| &partition.replicas);
         let others = replicas.map(|replica| replica.store).filter(|store| Some(*store) != leader);
@@ -81,7 +81,7 @@ impl ClusterView {
     }
 
     /// Whether the store leads any partition except the one for replicated tables.
-    pub fn leads_any(&self, store: StoreId) -> bool {
+    pub(crate) fn leads_any(&self, store: StoreId) -> bool {
         self.meta.partitions.iter().any(|partition| self.leads(store, partition))
     }
 
@@ -90,7 +90,7 @@ impl ClusterView {
     }
 
     /// The same view, reduced to the partitions that the store leads.
-    pub fn led_by(&self, store: StoreId) -> Self {
+    pub(crate) fn led_by(&self, store: StoreId) -> Self {
         let mut meta = Meta::clone(&self.meta);
         meta.partitions.retain(|partition| self.leads(store, partition));
         meta.everywhere = meta.everywhere.filter(|partition| self.leads(store, partition));
@@ -98,31 +98,31 @@ impl ClusterView {
     }
 
     /// Whether there are partitions, and this gateway is connected to the last known leader of each.
-    pub fn reaches_all_leaders(&self) -> bool {
+    pub(crate) fn reaches_all_leaders(&self) -> bool {
         let is_connected = |leader: Leader| self.stores.get(&leader.store).is_some_and(|store| store.connected);
         let is_reached = |partition: &Partition| self.leader(partition.id.group()).is_some_and(is_connected);
         !self.meta.partitions.is_empty() && self.meta.all_partitions().all(is_reached)
     }
 
     /// The stores whose Watch stream is open.
-    pub fn connected(&self) -> impl Iterator<Item = StoreId> {
+    pub(crate) fn connected(&self) -> impl Iterator<Item = StoreId> {
         self.stores.iter().filter(|(_, store)| store.connected).map(|(id, _)| *id)
     }
 }
 
 /// Connections to stores, one for each address, opened at the first use.
-pub struct Stores {
+pub(crate) struct Stores {
     credential: Credential,
     addresses: RwLock<BTreeMap<StoreId, String>>,
     clients: RwLock<HashMap<String, Arc<Multiplexer>>>,
 }
 
 impl Stores {
-    pub fn new(credential: Credential) -> Self {
+    pub(crate) fn new(credential: Credential) -> Self {
         Self { credential, addresses: RwLock::default(), clients: RwLock::default() }
     }
 
-    pub fn set_addresses(&self, addresses: BTreeMap<StoreId, String>) {
+    pub(crate) fn set_addresses(&self, addresses: BTreeMap<StoreId, String>) {
         self.clients.write().retain(|address, _| addresses.values().any(|kept| kept == address));
         *self.addresses.write() = addresses;
     }
@@ -134,17 +134,17 @@ impl Stores {
     }
 
     /// The connection to a store; `None` if its address is unknown or invalid.
-    pub fn connection(&self, store: StoreId) -> Option<Arc<Multiplexer>> {
+    pub(crate) fn connection(&self, store: StoreId) -> Option<Arc<Multiplexer>> {
         self.connection_at(self.addresses.read().get(&store)?)
     }
 
     /// A client that uses [`Self::connection`].
-    pub fn client(&self, store: StoreId) -> Option<rpc::Store> {
+    pub(crate) fn client(&self, store: StoreId) -> Option<rpc::Store> {
         Some(self.connection(store)?.client())
     }
 
     /// A client for the store at `address`.
-    pub fn at(&self, address: &str) -> Option<rpc::Store> {
+    pub(crate) fn at(&self, address: &str) -> Option<rpc::Store> {
         Some(self.connection_at(address)?.client())
     }
 
@@ -158,6 +158,6 @@ impl Stores {
 }
 
 /// Whether a call failed before it could be sent.
-pub fn never_connected(error: &(dyn Error + 'static)) -> bool {
+pub(crate) fn never_connected(error: &(dyn Error + 'static)) -> bool {
     error.is::<tonic::ConnectError>() || error.source().is_some_and(never_connected)
 }

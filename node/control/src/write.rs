@@ -20,10 +20,10 @@ mod name;
 mod send;
 
 use key::KeyedRequest;
-pub use key::{nothing_written, partition_of_key};
+pub(crate) use key::{nothing_written, partition_of_key};
 use send::{Sender, Sent};
 
-pub struct Write<'a> {
+pub(crate) struct Write<'a> {
     pub target: Target,
     /// The client's `Idempotency-Key`.
     pub key: Option<&'a str>,
@@ -33,7 +33,7 @@ pub struct Write<'a> {
     pub deadline: Instant,
 }
 
-pub enum Target {
+pub(crate) enum Target {
     Table(Arc<Table>),
     /// A table that is created once all rows could be parsed by its definition.
     New {
@@ -49,7 +49,7 @@ type SplitResult<E> = Result<Vec<Chunk>, E>;
 
 /// Splits rows that were parsed by a table's columns.
 #[derive(Clone)]
-pub struct Splitter {
+pub(crate) struct Splitter {
     /// The table, at the version by which the rows are to be parsed.
     pub table: Arc<Table>,
     spread: Spread,
@@ -57,14 +57,14 @@ pub struct Splitter {
 
 impl Splitter {
     /// Splits rows that have the table's columns by partition. This takes a while for many rows.
-    pub fn split(&self, rows: &RecordBatch) -> Result<Vec<Chunk>, SplitError> {
+    pub(crate) fn split(&self, rows: &RecordBatch) -> Result<Vec<Chunk>, SplitError> {
         split(rows, &self.table, self.spread)
     }
 }
 
 /// The rows of a request are not all known to be written.
 #[derive(Debug, thiserror::Error)]
-pub enum WriteError {
+pub(crate) enum WriteError {
     #[error("this gateway knows of no cluster yet")]
     NotReady,
     /// The table could not be created; no row was written.
@@ -104,7 +104,11 @@ pub enum WriteError {
 ///
 /// # Errors
 /// Those of `read` and of [`WriteError`]. Only after [`WriteError::Append`], some rows may be written.
-pub async fn write<E, F>(control: &Control, request: Write<'_>, read: impl Fn(Splitter) -> F) -> Result<RowsAnswer, E>
+pub(crate) async fn write<E, F>(
+    control: &Control,
+    request: Write<'_>,
+    read: impl Fn(Splitter) -> F,
+) -> Result<RowsAnswer, E>
 where
     E: From<WriteError>,
     F: Future<Output = SplitResult<E>>,

@@ -93,7 +93,7 @@ pub(crate) struct Applier {
 }
 
 impl Applier {
-    pub fn new(connection: Connection, catalog: Catalog, shared: Arc<Shared>, stale_values: StoredSize) -> Self {
+    pub(crate) fn new(connection: Connection, catalog: Catalog, shared: Arc<Shared>, stale_values: StoredSize) -> Self {
         connection.set_prepared_statement_cache_capacity(PREPARED_STATEMENTS);
         let partitions = shared.partitions.all().into_iter().map(|(id, _)| id);
         let replaced = ReplacedValues::new(stale_values, partitions.collect());
@@ -102,7 +102,7 @@ impl Applier {
     }
 
     /// Runs until a job tells it to stop or the store halts.
-    pub fn run(mut self, jobs: &mpsc::Receiver<Job>) {
+    pub(crate) fn run(mut self, jobs: &mpsc::Receiver<Job>) {
         // An earlier process may have been interrupted while it deleted rows.
         if self.or_halt("deleting rows", self.sweep_tombstones()).is_none() {
             return;

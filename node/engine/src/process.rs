@@ -117,37 +117,37 @@ struct Statement {
 
 /// The tags of frames from the parent to the child.
 mod request_tag {
-    pub const HEAD: u8 = 1;
-    pub const TABLE: u8 = 2;
+    pub(crate) const HEAD: u8 = 1;
+    pub(crate) const TABLE: u8 = 2;
     /// Rows of a table. The first four bytes are the table's number in the order of announcement, from 0.
-    pub const ROWS: u8 = 3;
-    pub const RUN: u8 = 4;
+    pub(crate) const ROWS: u8 = 3;
+    pub(crate) const RUN: u8 = 4;
     /// Sent instead of HEAD: the child is to serve as a scratch.
-    pub const SCRATCH: u8 = 5;
-    pub const SCRATCH_REQUEST: u8 = 6;
+    pub(crate) const SCRATCH: u8 = 5;
+    pub(crate) const SCRATCH_REQUEST: u8 = 6;
     /// Sent instead of HEAD: a Parquet file follows, in pieces under ROWS.
-    pub const PARQUET: u8 = 7;
+    pub(crate) const PARQUET: u8 = 7;
     /// Asks for the distinct values of a column of a table whose rows were sent. As JSON: the table's name and the
     /// column's.
-    pub const KEYS: u8 = 8;
-    pub const STATEMENT: u8 = 9;
+    pub(crate) const KEYS: u8 = 8;
+    pub(crate) const STATEMENT: u8 = 9;
     /// All tables of the statement were announced, so it can be planned while their rows are being sent.
-    pub const PLAN: u8 = 10;
+    pub(crate) const PLAN: u8 = 10;
 }
 
 /// The tags of frames from the child to the parent.
 mod response_tag {
-    pub const SCHEMA: u8 = 1;
+    pub(crate) const SCHEMA: u8 = 1;
     /// Rows of the result, or the response to KEYS, which has no bytes if there are too many.
-    pub const ROWS: u8 = 2;
-    pub const END: u8 = 3;
-    pub const STATEMENT: u8 = 4;
-    pub const MEMORY: u8 = 5;
-    pub const BROKEN: u8 = 6;
+    pub(crate) const ROWS: u8 = 2;
+    pub(crate) const END: u8 = 3;
+    pub(crate) const STATEMENT: u8 = 4;
+    pub(crate) const MEMORY: u8 = 5;
+    pub(crate) const BROKEN: u8 = 6;
     /// A scratch's response, as JSON.
-    pub const JSON: u8 = 7;
+    pub(crate) const JSON: u8 = 7;
     /// The child is ready for the next statement, or for a scratch's first request.
-    pub const READY: u8 = 8;
+    pub(crate) const READY: u8 = 8;
 }
 
 /// The private writable memory of a process, which is what the operating system limits. `None` if it cannot be read.

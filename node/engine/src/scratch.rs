@@ -176,7 +176,7 @@ pub(crate) struct LocalScratch {
 }
 
 impl LocalScratch {
-    pub fn open() -> Result<Self, ScratchError> {
+    pub(crate) fn open() -> Result<Self, ScratchError> {
         let connection = open_instance()?;
         let trees = connection.try_clone().map_err(|error| ScratchError(error.into()))?;
         let running = RunningQueries::start().map_err(|error| ScratchError(Fault::Storage(error.to_string())))?;
@@ -189,11 +189,11 @@ impl LocalScratch {
         })
     }
 
-    pub fn parse(&self, sql: &str) -> Result<String, ParseError> {
+    pub(crate) fn parse(&self, sql: &str) -> Result<String, ParseError> {
         self.text("SELECT json_serialize_sql(?)", sql)
     }
 
-    pub fn unparse(&self, tree: &str) -> Result<String, ParseError> {
+    pub(crate) fn unparse(&self, tree: &str) -> Result<String, ParseError> {
         // The parameter has the type of its value. With another type, DuckDB would plan the statement each time.
         self.text("SELECT json_deserialize_sql(CAST(CAST(? AS VARCHAR) AS JSON))", tree)
     }
@@ -209,14 +209,14 @@ impl LocalScratch {
         })
     }
 
-    pub fn evaluate_values(&self, sql: &str) -> Result<RecordBatch, QueryError> {
+    pub(crate) fn evaluate_values(&self, sql: &str) -> Result<RecordBatch, QueryError> {
         with_deadline(&self.connection.lock(), &self.running, |connection| {
             view::check_one_select(connection, sql)?;
             arrow_result::answer(connection, sql)
         })
     }
 
-    pub fn columns_of_create(&self, sql: &str) -> Result<Vec<Column>, CreateError> {
+    pub(crate) fn columns_of_create(&self, sql: &str) -> Result<Vec<Column>, CreateError> {
         self.spare.run(&self.running, |connection| {
             let columns = definition::columns(connection, sql)?;
             let made = "SELECT table_name FROM duckdb_tables() WHERE NOT internal";
@@ -226,7 +226,7 @@ impl LocalScratch {
         })
     }
 
-    pub fn try_plan(&self, sql: &str, tables: &[Table]) -> Result<(), ScratchError> {
+    pub(crate) fn try_plan(&self, sql: &str, tables: &[Table]) -> Result<(), ScratchError> {
         let planned = self.with_tables(tables, |connection| {
             connection.prepare(sql)?;
             Ok(())
@@ -239,7 +239,7 @@ impl LocalScratch {
         }
     }
 
-    pub fn columns_of_answer(
+    pub(crate) fn columns_of_answer(
         &self,
         sql: &str,
         tables: &[Table],

@@ -41,7 +41,7 @@ pub fn total_bytes() -> u64 {
 
 /// How many more bytes this process can take before the system has to end a process for lack of memory. `None` if the
 /// system does not say.
-pub fn available_bytes() -> Option<u64> {
+pub(crate) fn available_bytes() -> Option<u64> {
     let machine = machine()?;
     let swap = kernel_bytes(&machine, "SwapFree:").unwrap_or_default();
     let available = kernel_bytes(&machine, "MemAvailable:")?.saturating_add(swap);

@@ -16,7 +16,7 @@ use jiff::{Timestamp, ToSpan};
 const MAX_BYTES: usize = 1_000;
 
 #[derive(Clone, Debug)]
-pub struct Cron {
+pub(crate) struct Cron {
     fields: Box<Crontab>,
     /// The fields for the last week of December, if they contain `L`.
     december: Option<Box<Crontab>>,
@@ -28,7 +28,7 @@ pub struct Cron {
 
 impl Cron {
     /// Parses the five fields. The error is a text for users.
-    pub fn parse(fields: &str, zone: &str) -> Result<Self, String> {
+    pub(crate) fn parse(fields: &str, zone: &str) -> Result<Self, String> {
         if fields.len() + zone.len() > MAX_BYTES {
             return Err(format!("cron and time_zone have up to {MAX_BYTES} bytes together"));
         }
@@ -49,7 +49,7 @@ impl Cron {
     }
 
     /// The first time after `from`. None if there is none within four years.
-    pub fn after(&self, from: Timestamp) -> Option<Timestamp> {
+    pub(crate) fn after(&self, from: Timestamp) -> Option<Timestamp> {
         let mut changes = self.zone.following(from).map(|change| change.timestamp());
         let (mut offset, mut change) = (self.zone.to_offset(from), changes.next());
         let mut clock = offset.to_datetime(from);
@@ -92,7 +92,7 @@ impl Cron {
 
 /// Converts an expression for `cronexpr`, which does not know names such as `@daily`, and takes SUN for the first day
 /// of a week even at the end of a range. Expressions that it accepts are not changed.
-pub fn in_fields(cron: &str) -> String {
+pub(crate) fn in_fields(cron: &str) -> String {
     let fields = match cron.trim() {
         "@yearly" | "@annually" => "0 0 1 1 *",
         "@monthly" => "0 0 1 * *",
@@ -117,7 +117,7 @@ fn to_last_sunday(days: &str) -> String {
 }
 
 /// Refuses zones with a misleading meaning: by POSIX, `UTC+2` is two hours behind UTC.
-pub fn check_zone(zone: &str) -> Result<(), String> {
+pub(crate) fn check_zone(zone: &str) -> Result<(), String> {
     if zone.starts_with(['+', '-']) || TimeZone::get(zone).is_ok() {
         return Ok(());
     }

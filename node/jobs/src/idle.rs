@@ -7,21 +7,21 @@ use crate::job::Due;
 
 /// Nothing is due before this log time, while the wall clock is between these two times. It may be set back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct IdleWindow {
+pub(crate) struct IdleWindow {
     pub log: u64,
     pub wall: (u64, u64),
 }
 
 impl IdleWindow {
-    pub const FOREVER: Self = Self { log: u64::MAX, wall: (0, u64::MAX) };
+    pub(crate) const FOREVER: Self = Self { log: u64::MAX, wall: (0, u64::MAX) };
 
-    pub fn overlap(self, other: Self) -> Self {
+    pub(crate) fn overlap(self, other: Self) -> Self {
         let ((since, until), (from, to)) = (self.wall, other.wall);
         Self { log: self.log.min(other.log), wall: (since.max(from), until.min(to)) }
     }
 
     /// The microseconds until the window ends. 0 if it has ended.
-    pub fn remaining(self, now: Now) -> u64 {
+    pub(crate) fn remaining(self, now: Now) -> u64 {
         let (since, until) = self.wall;
         if (since..until).contains(&now.wall) { self.log.saturating_sub(now.log).min(until - now.wall) } else { 0 }
     }
@@ -38,7 +38,7 @@ impl From<Due> for IdleWindow {
 
 /// The idle windows of many things by name, indexed by when they end.
 #[derive(Debug, Default)]
-pub struct IdleWindows {
+pub(crate) struct IdleWindows {
     of: BTreeMap<String, IdleWindow>,
     logs: BTreeSet<(u64, String)>,
     sinces: BTreeSet<(u64, String)>,
@@ -47,7 +47,7 @@ pub struct IdleWindows {
 
 impl IdleWindows {
     /// Sets a window. One that never ends is not stored.
-    pub fn set(&mut self, name: &str, window: IdleWindow) {
+    pub(crate) fn set(&mut self, name: &str, window: IdleWindow) {
         let (before, window) =
             (self.of.get(name).copied(), Some(window).filter(|window| *window != IdleWindow::FOREVER));
         if before == window {
@@ -68,13 +68,13 @@ impl IdleWindows {
         }
     }
 
-    pub fn overlap(&self) -> IdleWindow {
+    pub(crate) fn overlap(&self) -> IdleWindow {
         let first = |ends: &BTreeSet<(u64, String)>| ends.first().map_or(u64::MAX, |(at, _)| *at);
         let since = self.sinces.last().map_or(0, |(at, _)| *at);
         IdleWindow { log: first(&self.logs), wall: (since, first(&self.untils)) }
     }
 
-    pub fn ended(&self, now: Now) -> BTreeSet<String> {
+    pub(crate) fn ended(&self, now: Now) -> BTreeSet<String> {
         // The first key after all keys with this time.
         let behind = |at: u64| (at.saturating_add(1), String::new());
         let (logs, untils) = (self.logs.range(..behind(now.log)), self.untils.range(..behind(now.wall)));

@@ -50,7 +50,7 @@ impl<'a> Deserialize<'a> for JobId {
 
 /// A stored job. Times are in microseconds, by one of the clocks of [`Now`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Job {
+pub(crate) struct Job {
     /// Jobs with equal priorities run in the order of their numbers.
     pub number: u64,
     /// The wall clock's time when the job was added.
@@ -105,7 +105,7 @@ pub struct Job {
 /// How a holder ended its lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Returned {
+pub(crate) enum Returned {
     Completed,
     Failed,
     Snoozed,
@@ -113,7 +113,7 @@ pub enum Returned {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum State {
+pub(crate) enum State {
     /// The job will run once it is due and everything that it waits for is done.
     Open { due: Option<Due> },
     /// The job is leased. With a new leader, the lease starts again, so that none ends early.
@@ -132,7 +132,7 @@ pub enum State {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Due {
+pub(crate) enum Due {
     /// By log time, for durations.
     Log(u64),
     /// By the wall clock, for points in time that a user has named.
@@ -141,7 +141,7 @@ pub enum Due {
 
 impl Due {
     /// The microseconds until then.
-    pub fn within(self, now: Now) -> u64 {
+    pub(crate) fn within(self, now: Now) -> u64 {
         match self {
             Self::Log(at) => at.saturating_sub(now.log),
             Self::Wall(at) => at.saturating_sub(now.wall),
@@ -151,14 +151,14 @@ impl Due {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum End {
+pub(crate) enum End {
     Done,
     Dead,
     Cancelled,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Failure {
+pub(crate) struct Failure {
     pub attempt: u32,
     pub wall: u64,
     pub error: String,
@@ -166,7 +166,7 @@ pub struct Failure {
 
 /// How long finished jobs are kept, in microseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Retention {
+pub(crate) struct Retention {
     pub dead: u64,
     /// For completed and cancelled jobs.
     pub others: u64,
@@ -174,10 +174,10 @@ pub struct Retention {
 
 /// How long finished jobs are kept by default, and at the least. The minimum lets clients that missed an answer repeat
 /// their call.
-pub const KEEP_MS: u64 = 60 * 60 * 1_000;
-pub const MIN_KEEP_MS: u64 = 2 * 60 * 1_000;
+pub(crate) const KEEP_MS: u64 = 60 * 60 * 1_000;
+pub(crate) const MIN_KEEP_MS: u64 = 2 * 60 * 1_000;
 /// How long finished jobs are kept if memory is low.
-pub const MIN_RETENTION: Retention = Retention { dead: KEEP_MS * 1_000, others: MIN_KEEP_MS * 1_000 };
+pub(crate) const MIN_RETENTION: Retention = Retention { dead: KEEP_MS * 1_000, others: MIN_KEEP_MS * 1_000 };
 
 /// How many failures are remembered, and how much of each text.
 const FAILURES: usize = 5;
@@ -185,21 +185,21 @@ const FAILURE_CHARS: usize = 1_000;
 
 impl Job {
     /// Forgets the latest attempt, since it does not count.
-    pub fn forget_attempt(&mut self) {
+    pub(crate) fn forget_attempt(&mut self) {
         (self.started, self.holder) = (0, None);
     }
 
-    pub fn make_ready(&mut self, now: Now) {
+    pub(crate) fn make_ready(&mut self, now: Now) {
         self.state = State::Open { due: None };
         self.ready = now.wall;
     }
 
     /// The wall clock's time since when the job has been ready, if it is.
-    pub fn ready_since(&self) -> u64 {
+    pub(crate) fn ready_since(&self) -> u64 {
         self.added.max(self.ready)
     }
 
-    pub fn state(&self) -> JobState {
+    pub(crate) fn state(&self) -> JobState {
         match self.state {
             State::Open { .. } if !self.after.is_empty() => JobState::Blocked,
             State::Open { due: Some(_) } => JobState::Waiting,
@@ -212,7 +212,7 @@ impl Job {
     }
 
     /// When something is due for the job.
-    pub fn due(&self, keep: Retention) -> Option<Due> {
+    pub(crate) fn due(&self, keep: Retention) -> Option<Due> {
         match self.state {
             State::Open { due } => due.filter(|_| self.after.is_empty()),
             State::Running { until, .. } => Some(Due::Log(until)),
@@ -225,7 +225,7 @@ impl Job {
 
     /// Whether the jobs that wait for this one may continue: true if it is done, false if it never will be. None while
     /// neither is certain.
-    pub fn dependents_continue(&self) -> Option<bool> {
+    pub(crate) fn dependents_continue(&self) -> Option<bool> {
         match self.state {
             State::Over { end: End::Done, .. } => Some(true),
             State::Over { end: End::Cancelled, .. } => Some(false),
@@ -235,20 +235,20 @@ impl Job {
     }
 
     /// Cancels a dead job, so that it cannot run again.
-    pub fn end_for_good(&mut self) {
+    pub(crate) fn end_for_good(&mut self) {
         if let State::Over { end: end @ End::Dead, .. } = &mut self.state {
             *end = End::Cancelled;
         }
     }
 
-    pub fn encoded_bytes(&self) -> usize {
+    pub(crate) fn encoded_bytes(&self) -> usize {
         let failures = self.failures.iter().map(|failure| json_bytes(&failure.error) + 60).sum::<usize>();
         let unique = self.unique.as_ref().map_or(0, |unique| json_bytes(&unique.key));
         let holder = self.holder.as_ref().map_or(0, |holder| json_bytes(holder) + 12);
         330 + failures + unique + holder + 35 * self.after.len()
     }
 
-    pub fn add_failure(&mut self, error: &str, now: Now) {
+    pub(crate) fn add_failure(&mut self, error: &str, now: Now) {
         let error = error.chars().take(FAILURE_CHARS).collect();
         self.failures.push(Failure { attempt: self.attempt, wall: now.wall, error });
         if self.failures.len() > FAILURES {
@@ -257,7 +257,7 @@ impl Job {
     }
 
     /// The job as the HTTP API returns it, without its payload and its result.
-    pub fn info(&self, id: JobId, now: Now) -> JobInfo {
+    pub(crate) fn info(&self, id: JobId, now: Now) -> JobInfo {
         let (mut lease, mut lease_ms, mut run_at, mut finished_at) = (None, None, None, None);
         match self.state {
             State::Running { lease: number, until, .. } => {
@@ -312,7 +312,7 @@ fn json_bytes(text: &str) -> usize {
 }
 
 /// Formats a time of the wall clock, to the millisecond.
-pub fn format_time(wall: u64) -> String {
+pub(crate) fn format_time(wall: u64) -> String {
     let at = i64::try_from(wall / 1_000).ok().and_then(|ms| jiff::Timestamp::from_millisecond(ms).ok());
     at.map_or_else(String::new, |at| format!("{at:.3}"))
 }

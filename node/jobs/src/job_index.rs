@@ -10,7 +10,7 @@ use crate::job::{Due, Job, JobId, MIN_RETENTION, State};
 
 /// The jobs of one queue by state, in the order in which they run.
 #[derive(Debug, Default)]
-pub struct JobIndex {
+pub(crate) struct JobIndex {
     all: BTreeMap<JobState, BTreeSet<(i64, u64, JobId)>>,
     /// Finished jobs by [`kept_until`].
     finished: BTreeMap<JobState, BTreeSet<(u64, JobId)>>,
@@ -42,7 +42,7 @@ fn scheduled_bytes(job: &Job) -> usize {
 }
 
 impl JobIndex {
-    pub fn insert(&mut self, id: JobId, job: &Job) {
+    pub(crate) fn insert(&mut self, id: JobId, job: &Job) {
         let state = job.state();
         if self.all.entry(state).or_default().insert(sort_key(state, id, job)) {
             self.scheduled += scheduled_bytes(job);
@@ -55,7 +55,7 @@ impl JobIndex {
         }
     }
 
-    pub fn remove(&mut self, id: JobId, job: &Job) {
+    pub(crate) fn remove(&mut self, id: JobId, job: &Job) {
         let state = job.state();
         if self.all.get_mut(&state).is_some_and(|jobs| jobs.remove(&sort_key(state, id, job))) {
             self.scheduled -= scheduled_bytes(job);
@@ -69,38 +69,42 @@ impl JobIndex {
     }
 
     /// The finished jobs in this state that may be forgotten if memory is low.
-    pub fn evictable(&self, state: JobState, now: Now) -> impl Iterator<Item = JobId> {
+    pub(crate) fn evictable(&self, state: JobState, now: Now) -> impl Iterator<Item = JobId> {
         let jobs = self.finished.get(&state).into_iter();
         jobs.flat_map(move |jobs| jobs.range(..=(now.log, JobId(u128::MAX)))).map(|(_, id)| *id)
     }
 
-    pub fn count(&self, state: JobState) -> usize {
+    pub(crate) fn count(&self, state: JobState) -> usize {
         self.all.get(&state).map_or(0, BTreeSet::len)
     }
 
     /// About how many bytes of memory the jobs of schedules take that have not started.
-    pub fn scheduled(&self) -> usize {
+    pub(crate) fn scheduled(&self) -> usize {
         self.scheduled
     }
 
     /// The ready job that runs next.
-    pub fn first_ready(&self) -> Option<JobId> {
+    pub(crate) fn first_ready(&self) -> Option<JobId> {
         self.all.get(&JobState::Ready)?.first().map(|(_, _, id)| *id)
     }
 
     /// The wall clock's time since when the oldest ready job has been ready.
-    pub fn ready_since(&self) -> Option<u64> {
+    pub(crate) fn ready_since(&self) -> Option<u64> {
         self.ready.first().map(|(since, _)| *since)
     }
 
     /// The jobs in a state, from the first.
-    pub fn oldest(&self, state: JobState) -> impl Iterator<Item = JobId> {
+    pub(crate) fn oldest(&self, state: JobState) -> impl Iterator<Item = JobId> {
         self.all.get(&state).into_iter().flatten().map(|(_, _, id)| *id)
     }
 
     /// The jobs in a state that come after `after`: finished ones from newest to oldest, others in the order in which
     /// they run.
-    pub fn list<'a>(&'a self, state: JobState, after: Option<(JobId, &Job)>) -> Box<dyn Iterator<Item = JobId> + 'a> {
+    pub(crate) fn list<'a>(
+        &'a self,
+        state: JobState,
+        after: Option<(JobId, &Job)>,
+    ) -> Box<dyn Iterator<Item = JobId> + 'a> {
         let Some(jobs) = self.all.get(&state) else { return Box::new(std::iter::empty()) };
         let from = after.map_or(Bound::Unbounded, |(id, job)| Bound::Excluded(sort_key(state, id, job)));
         let id = |(_, _, id): &(i64, u64, JobId)| *id;
@@ -117,14 +121,14 @@ impl JobIndex {
 
 /// When something is due for each job.
 #[derive(Debug, Default)]
-pub struct Timers {
+pub(crate) struct Timers {
     all: BTreeSet<(Due, JobId)>,
     of: HashMap<JobId, Due>,
 }
 
 impl Timers {
     /// Sets when something is due for the job. This replaces the earlier time.
-    pub fn set(&mut self, id: JobId, due: Option<Due>) {
+    pub(crate) fn set(&mut self, id: JobId, due: Option<Due>) {
         if let Some(before) = self.of.remove(&id) {
             self.all.remove(&(before, id));
         }
@@ -135,12 +139,12 @@ impl Timers {
     }
 
     /// What is due first by each of the two clocks.
-    pub fn firsts(&self) -> impl Iterator<Item = &(Due, JobId)> {
+    pub(crate) fn firsts(&self) -> impl Iterator<Item = &(Due, JobId)> {
         [Due::Log(0), Due::Wall(0)].into_iter().filter_map(move |from| self.all.range((from, JobId(0))..).next())
     }
 
     /// A job for which something is due now.
-    pub fn passed(&self, now: Now) -> Option<JobId> {
+    pub(crate) fn passed(&self, now: Now) -> Option<JobId> {
         self.firsts().find(|(due, _)| due.within(now) == 0).map(|(_, id)| *id)
     }
 }

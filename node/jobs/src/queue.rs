@@ -29,7 +29,7 @@ const MAX_SCHEDULED_BYTES: usize = 16 << 20;
 const MAX_WAIT_MS: u64 = 366 * 24 * 60 * 60 * 1_000;
 
 #[derive(Debug, Default)]
-pub struct Queue {
+pub(crate) struct Queue {
     settings: QueueSettings,
     jobs: HashMap<JobId, Job>,
     index: JobIndex,
@@ -63,7 +63,7 @@ fn micros(ms: u64) -> u64 {
 
 impl Queue {
     /// Takes the changes that are not in the log yet.
-    pub fn take_changes(&mut self) -> Vec<(Record, Option<Bytes>)> {
+    pub(crate) fn take_changes(&mut self) -> Vec<(Record, Option<Bytes>)> {
         self.pending = 0;
         let mut changes = std::mem::take(&mut self.changed_records);
         for id in std::mem::take(&mut self.changed) {
@@ -73,11 +73,11 @@ impl Queue {
     }
 
     /// About how many bytes the changes take that are not in the log yet.
-    pub fn pending(&self) -> usize {
+    pub(crate) fn pending(&self) -> usize {
         self.pending
     }
 
-    pub fn has_changed(&self) -> bool {
+    pub(crate) fn has_changed(&self) -> bool {
         !self.changed.is_empty() || !self.changed_records.is_empty()
     }
 
@@ -92,7 +92,7 @@ impl Queue {
         self.changed_records.push((record, value));
     }
 
-    pub fn load(&mut self, record: Record, value: &[u8], now: Now) {
+    pub(crate) fn load(&mut self, record: Record, value: &[u8], now: Now) {
         match record {
             Record::Job(id) => {
                 let Some(mut job) = stored::decode::<Job>(value) else { return };
@@ -113,7 +113,7 @@ impl Queue {
     }
 
     /// Ends the loading, once [`Self::load`] was called for every record.
-    pub fn finish_load(&mut self) {
+    pub(crate) fn finish_load(&mut self) {
         self.changed.clear();
         self.pending = 0;
         self.totals = JobTotals::default();
@@ -193,19 +193,19 @@ impl Queue {
     }
 
     /// Forgets finished jobs in this state early, as far as one proposal has room for it.
-    pub fn evict(&mut self, state: JobState, now: Now, reserved: usize) {
+    pub(crate) fn evict(&mut self, state: JobState, now: Now, reserved: usize) {
         // The job, its payload and its result.
         let room = MAX_PENDING_BYTES.saturating_sub(self.pending + reserved) / (3 * Record::KEY_BYTES);
         let oldest: Vec<JobId> = self.evictable(state, now).take(room).collect();
         oldest.into_iter().for_each(|id| self.forget(id));
     }
 
-    pub fn evictable(&self, state: JobState, now: Now) -> impl Iterator<Item = JobId> {
+    pub(crate) fn evictable(&self, state: JobState, now: Now) -> impl Iterator<Item = JobId> {
         self.index.evictable(state, now).filter(move |id| !self.dependents.contains_key(id))
     }
 
     /// Does everything that is due, as far as one proposal has room for it beside `reserved` bytes.
-    pub fn tick(&mut self, now: Now, reserved: usize) {
+    pub(crate) fn tick(&mut self, now: Now, reserved: usize) {
         self.forget_leases(now);
         self.forget_answers(now, reserved);
         self.notify_dependents(now, reserved);
@@ -235,13 +235,13 @@ impl Queue {
         self.change(id, |job| job.state = State::Over { end: End::Dead, log: now.log, wall: now.wall });
     }
 
-    pub fn fires(&self, now: Now) -> bool {
+    pub(crate) fn fires(&self, now: Now) -> bool {
         self.schedules_idle.overlap().remaining(now) == 0
     }
 
     /// Adds the jobs of schedules that are due, as far as one proposal has room for them. Jobs with payloads of more
     /// than `largest` bytes wait.
-    pub fn fire(&mut self, name: &str, largest: usize, now: Now, reserved: usize) {
+    pub(crate) fn fire(&mut self, name: &str, largest: usize, now: Now, reserved: usize) {
         for schedule in self.schedules_idle.ended(now) {
             if self.pending + reserved >= MAX_PENDING_BYTES {
                 return;
@@ -271,7 +271,7 @@ impl Queue {
     }
 
     /// Postpones the schedules that may be due, because there is no room for their jobs.
-    pub fn put_off(&mut self, now: Now) {
+    pub(crate) fn put_off(&mut self, now: Now) {
         for schedule in self.schedules_idle.ended(now) {
             self.change_schedule(&schedule, |schedule| schedule.put_off(now));
         }
@@ -289,14 +289,14 @@ impl Queue {
         Some(done)
     }
 
-    pub fn idle_window(&self) -> IdleWindow {
+    pub(crate) fn idle_window(&self) -> IdleWindow {
         let notify = (!self.unnotified.is_empty()).then_some(0);
         let others = notify.into_iter().chain(self.rate_allows()).chain(self.first_expiry()).map(Due::Log);
         let jobs = self.timers.firsts().map(|(due, _)| *due);
         jobs.chain(others).map(IdleWindow::from).fold(self.schedules_idle.overlap(), IdleWindow::overlap)
     }
 
-    pub fn set(&mut self, settings: QueueSettings) -> Result<(), QueueRefusal> {
+    pub(crate) fn set(&mut self, settings: QueueSettings) -> Result<(), QueueRefusal> {
         if settings.rate.is_some_and(|rate| !(1..=10_000).contains(&rate.jobs) || rate.per_ms == 0) {
             return Err(QueueRefusal::Bad("a rate is 1 to 10000 jobs in a millisecond or more".to_owned()));
         }
@@ -314,7 +314,7 @@ impl Queue {
         Ok(())
     }
 
-    pub fn schedule(&mut self, name: String, definition: http::Schedule, now: Now) -> Result<(), QueueRefusal> {
+    pub(crate) fn schedule(&mut self, name: String, definition: http::Schedule, now: Now) -> Result<(), QueueRefusal> {
         check_name(&name).map_err(QueueRefusal::Bad)?;
         self.job_of(&definition.job, None, now)?;
         let schedule = Schedule::create_or_change(self.schedules.get(&name), definition, now)?;
@@ -324,7 +324,7 @@ impl Queue {
         Ok(())
     }
 
-    pub fn unschedule(&mut self, name: String) -> Result<(), QueueRefusal> {
+    pub(crate) fn unschedule(&mut self, name: String) -> Result<(), QueueRefusal> {
         if self.schedules.remove(&name).is_none() {
             return Err(QueueRefusal::NoSuchSchedule(name));
         }
@@ -334,11 +334,11 @@ impl Queue {
         Ok(())
     }
 
-    pub fn job(&self, id: JobId, now: Now) -> Result<JobInfo, QueueRefusal> {
+    pub(crate) fn job(&self, id: JobId, now: Now) -> Result<JobInfo, QueueRefusal> {
         self.jobs.get(&id).map(|job| job.info(id, now)).ok_or(QueueRefusal::NoSuchJob(id))
     }
 
-    pub fn list(
+    pub(crate) fn list(
         &self,
         state: JobState,
         after: Option<JobId>,
@@ -353,7 +353,7 @@ impl Queue {
         Ok(jobs.filter_map(|id| self.jobs.get(&id).map(|job| job.info(id, now))).collect())
     }
 
-    pub fn info(&self, name: &str, now: Now) -> QueueInfo {
+    pub(crate) fn info(&self, name: &str, now: Now) -> QueueInfo {
         let counts = JobState::ALL.map(|state| (state, self.index.count(state) as u64));
         QueueInfo {
             queue: name.to_owned(),
@@ -365,7 +365,7 @@ impl Queue {
         }
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.jobs.is_empty()
             && !self.has_answers()
             && self.schedules.is_empty()

@@ -28,7 +28,7 @@ const MAX_CLOCK_LAG: u64 = 30 * 1_000_000;
 
 /// A schedule. Times are microseconds of the wall clock.
 #[derive(Clone, Debug)]
-pub struct Schedule {
+pub(crate) struct Schedule {
     pub definition: http::Schedule,
     times: Times,
     /// The schedule's times are all after this one.
@@ -54,7 +54,11 @@ struct Stored {
 
 impl Schedule {
     /// Creates a schedule, or changes the earlier one with the same name.
-    pub fn create_or_change(before: Option<&Self>, definition: http::Schedule, now: Now) -> Result<Self, QueueRefusal> {
+    pub(crate) fn create_or_change(
+        before: Option<&Self>,
+        definition: http::Schedule,
+        now: Now,
+    ) -> Result<Self, QueueRefusal> {
         // Stored in the form that every release can read.
         let definition = http::Schedule { cron: definition.cron.as_deref().map(in_fields), ..definition };
         // A zone that an earlier release accepted may stay.
@@ -72,7 +76,7 @@ impl Schedule {
         Ok(schedule)
     }
 
-    pub fn new(definition: http::Schedule, now: Now) -> Result<Self, QueueRefusal> {
+    pub(crate) fn new(definition: http::Schedule, now: Now) -> Result<Self, QueueRefusal> {
         Self::at(definition, now.wall, Vec::new())
     }
 
@@ -111,19 +115,19 @@ impl Schedule {
         Ok(Self { definition, times, since, fired, idle: (0, 0) })
     }
 
-    pub fn encode(&self) -> Vec<u8> {
+    pub(crate) fn encode(&self) -> Vec<u8> {
         stored::encode(&Stored { schedule: self.definition.clone(), since: self.since })
     }
 
-    pub fn encode_fired(&self) -> Vec<u8> {
+    pub(crate) fn encode_fired(&self) -> Vec<u8> {
         stored::encode(&self.fired)
     }
 
-    pub fn load_fired(&mut self, bytes: &[u8]) {
+    pub(crate) fn load_fired(&mut self, bytes: &[u8]) {
         self.fired = stored::decode(bytes).unwrap_or_default();
     }
 
-    pub fn decode(bytes: &[u8]) -> Option<Self> {
+    pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
         let Stored { schedule, since } = stored::decode(bytes)?;
         Self::at(schedule, since, Vec::new()).ok()
     }
@@ -156,7 +160,7 @@ impl Schedule {
 
     /// If a job has to be added now, marks its time as used. Returns the job's period: from the last time before it
     /// that had a job, or the schedule's start, to its own time. So the periods cover every moment exactly once.
-    pub fn fire(&mut self, now: Now) -> Option<(u64, u64)> {
+    pub(crate) fn fire(&mut self, now: Now) -> Option<(u64, u64)> {
         if (self.idle.0..self.idle.1).contains(&now.wall) {
             return None;
         }
@@ -197,7 +201,7 @@ impl Schedule {
     }
 
     /// Postpones the schedule by a second.
-    pub fn put_off(&mut self, now: Now) {
+    pub(crate) fn put_off(&mut self, now: Now) {
         self.idle = (now.wall, now.wall + 1_000_000);
     }
 
@@ -209,11 +213,11 @@ impl Schedule {
     }
 
     /// Until when [`Self::fire`] has nothing to do.
-    pub fn idle_window(&self) -> IdleWindow {
+    pub(crate) fn idle_window(&self) -> IdleWindow {
         IdleWindow { wall: self.idle, ..IdleWindow::FOREVER }
     }
 
-    pub fn info(&self, now: Now) -> ScheduleInfo {
+    pub(crate) fn info(&self, now: Now) -> ScheduleInfo {
         let when = match (&self.definition.cron, self.definition.every_ms) {
             (Some(cron), _) => format!("{cron} {}", self.definition.time_zone.as_deref().unwrap_or("UTC")),
             (None, every) => {

@@ -5,14 +5,14 @@ use serde::de::DeserializeOwned;
 
 const VERSION: u8 = b'1';
 
-pub fn encode(record: &impl Serialize) -> Vec<u8> {
+pub(crate) fn encode(record: &impl Serialize) -> Vec<u8> {
     let mut bytes = vec![VERSION];
     // Serialising text and numbers cannot fail.
     bytes.extend(serde_json::to_vec(record).unwrap_or_default());
     bytes
 }
 
-pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
+pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
     match bytes {
         [VERSION, json @ ..] => serde_json::from_slice(json).ok(),
         _ => None,

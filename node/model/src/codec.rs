@@ -66,7 +66,7 @@ impl Reader {
     }
 
     /// A number in LEB128: one byte for each seven bits, the lowest first.
-    pub fn varint(&mut self, what: &'static str) -> Result<u64, DecodeError> {
+    pub(crate) fn varint(&mut self, what: &'static str) -> Result<u64, DecodeError> {
         let mut number = 0;
         for shift in (0..u64::BITS).step_by(7) {
             let byte = self.u8(what)?;

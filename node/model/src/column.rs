@@ -13,7 +13,7 @@ use crate::ident;
 
 mod parse;
 
-pub use parse::{MAX_NESTING, MAX_TYPE_BYTES, TypeError};
+pub use parse::TypeError;
 
 /// A column's type. [`fmt::Display`] writes DuckDB's text, and [`FromStr`] parses it.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]

@@ -46,7 +46,7 @@ pub const PARTITIONS: u32 = 4_096;
 /// The number of tables of a cluster. Every store gets the whole catalog.
 pub const TABLES: usize = 4_096;
 /// The definition of a table, which is written to partitions' logs in one entry.
-pub const DEFINITION_BYTES: usize = ENTRY_BYTES;
+pub(crate) const DEFINITION_BYTES: usize = ENTRY_BYTES;
 /// The definitions of all tables.
 pub const CATALOG_BYTES: usize = 16 << 20;
 /// The name of a table or column.

@@ -3,5 +3,5 @@
 mod leaders;
 mod plan;
 
-pub use leaders::{GroupLeader, MAX_TRANSFERS, Transfer, spread_leaders};
+pub use leaders::{GroupLeader, Transfer, spread_leaders};
 pub use plan::{StoreObservations, count_groups_on, plan};

@@ -71,7 +71,7 @@ impl Pool {
 }
 
 /// A write's share of its partition's budget and of its store's. It is kept until the write is applied.
-pub struct Admission {
+pub(crate) struct Admission {
     _permits: Vec<OwnedSemaphorePermit>,
 }
 

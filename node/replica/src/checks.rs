@@ -20,10 +20,10 @@ use crate::rows::{InvalidRows, RowStore, TableError};
 use crate::space::may_propose;
 
 /// How long a client should wait before it retries, if this store is overloaded or full.
-pub const RETRY_AFTER_MS: u32 = 250;
+pub(crate) const RETRY_AFTER_MS: u32 = 250;
 
 /// The protocol's message that a command was refused.
-pub fn refused(code: Code, detail: impl Into<String>) -> Refused {
+pub(crate) fn refused(code: Code, detail: impl Into<String>) -> Refused {
     let retry_after_ms = if matches!(code, Code::Busy | Code::DiskFull) { RETRY_AFTER_MS } else { 0 };
     Refused { code: code.into(), detail: detail.into(), retry_after_ms, remembered: 0 }
 }
@@ -35,7 +35,7 @@ impl From<InvalidRows> for Refused {
 }
 
 /// Checks that the cluster has reached the level that a command needs. Below it, an older release may have to apply it.
-pub fn level(meta: &Meta, needed: u32) -> Result<(), Refused> {
+pub(crate) fn level(meta: &Meta, needed: u32) -> Result<(), Refused> {
     if meta.level < needed {
         return Err(refused(Code::Busy, "this store does not know yet that the upgrade has ended"));
     }
@@ -43,7 +43,7 @@ pub fn level(meta: &Meta, needed: u32) -> Result<(), Refused> {
 }
 
 /// Checks rows that are to be appended, and returns them in the form for the log.
-pub fn append(rows: &dyn RowStore, part: RowsPart, table: &Table) -> Result<Part, Refused> {
+pub(crate) fn append(rows: &dyn RowStore, part: RowsPart, table: &Table) -> Result<Part, Refused> {
     let key = key(&part)?;
     if part.data.len() > limits::ENTRY_BYTES {
         let detail = format!("{} bytes of rows for one partition, {} at most", part.data.len(), limits::ENTRY_BYTES);
@@ -54,7 +54,7 @@ pub fn append(rows: &dyn RowStore, part: RowsPart, table: &Table) -> Result<Part
 }
 
 /// Checks which rows a part deletes, and returns them. None if it only appends.
-pub fn rewrite(part: &RowsPart, meta: &Meta) -> Result<Option<RowIds>, Refused> {
+pub(crate) fn rewrite(part: &RowsPart, meta: &Meta) -> Result<Option<RowIds>, Refused> {
     if part.gone.is_empty() {
         return Ok(None);
     }
@@ -70,7 +70,7 @@ pub fn rewrite(part: &RowsPart, meta: &Meta) -> Result<Option<RowIds>, Refused> 
 }
 
 /// Checks that the keys and values of a transaction are within the limits.
-pub fn transaction(transaction: &Transaction) -> Result<(), Refused> {
+pub(crate) fn transaction(transaction: &Transaction) -> Result<(), Refused> {
     let changes = || transaction.then.iter().chain(&transaction.otherwise);
     let mut keys = transaction.compare.iter().map(|compare| &compare.key).chain(changes().map(|change| &change.key));
     let may = |key: &Bytes| match key.strip_prefix(Expiry::PREFIX) {
@@ -85,7 +85,7 @@ pub fn transaction(transaction: &Transaction) -> Result<(), Refused> {
     if fits { Ok(()) } else { Err(refused(Code::Invalid, "the transaction is over the limits")) }
 }
 
-pub fn key(part: &RowsPart) -> Result<KeyDigest, Refused> {
+pub(crate) fn key(part: &RowsPart) -> Result<KeyDigest, Refused> {
     let key = <[u8; 16]>::try_from(&*part.key);
     let key = key.map_err(|_| refused(Code::Invalid, "a key has 16 bytes"))?;
     Ok(KeyDigest(u128::from_le_bytes(key)))
@@ -93,7 +93,7 @@ pub fn key(part: &RowsPart) -> Result<KeyDigest, Refused> {
 
 /// The bytes that a part's rows take once they are unpacked, with the hidden columns that every store adds. Refuses the
 /// part if that is too much: a few kilobytes may be tens of millions of rows.
-pub fn stored_bytes(rows: &dyn RowStore, part: &RowsPart) -> Result<usize, Refused> {
+pub(crate) fn stored_bytes(rows: &dyn RowStore, part: &RowsPart) -> Result<usize, Refused> {
     let unpacked = rows.unpacked_bytes(part)?;
     let stored = unpacked.saturating_add(HIDDEN_BYTES.saturating_mul(part.rows as usize));
     if stored > limits::PART_BYTES {
@@ -105,7 +105,7 @@ pub fn stored_bytes(rows: &dyn RowStore, part: &RowsPart) -> Result<usize, Refus
 
 /// Checks that every replica can hold this version of a table. The gateway checked that before it created the table,
 /// but it may have run another release.
-pub async fn set_schema(
+pub(crate) async fn set_schema(
     rows: &dyn RowStore,
     table: &Arc<Table>,
     space: Space,
@@ -136,7 +136,7 @@ pub async fn set_schema(
 
 /// Which of the tables that a partition knows were dropped from the catalog. This store's copy of the catalog may be
 /// old: a table that it does not have yet was not dropped.
-pub fn drop_table(known: Vec<TableId>, meta: &Meta) -> impl Iterator<Item = TableId> {
+pub(crate) fn drop_table(known: Vec<TableId>, meta: &Meta) -> impl Iterator<Item = TableId> {
     known.into_iter().filter(|table| *table < meta.next_table && !meta.tables.contains_key(table))
 }
 

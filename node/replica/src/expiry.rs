@@ -61,7 +61,7 @@ impl Timers {
 }
 
 /// Deletes expired values until the leadership has ended. Its first entry follows `upto`.
-pub async fn run(context: LeaderContext, upto: LogIndex, ended: CancellationToken) {
+pub(crate) async fn run(context: LeaderContext, upto: LogIndex, ended: CancellationToken) {
     let expire = async {
         // Marks of earlier leaders that are only applied later would count as new.
         if context.group.wait_applied(upto).await.is_ok() {

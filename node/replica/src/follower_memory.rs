@@ -18,7 +18,7 @@ use crate::directory::Directory;
 const MAX_AGE: Duration = Duration::from_secs(1);
 
 #[derive(Clone)]
-pub struct FollowerMemory {
+pub(crate) struct FollowerMemory {
     directory: Arc<Directory>,
     reports: Arc<Mutex<BTreeMap<StoreId, Report>>>,
 }
@@ -30,12 +30,12 @@ struct Report {
 }
 
 impl FollowerMemory {
-    pub fn new(directory: Arc<Directory>) -> Self {
+    pub(crate) fn new(directory: Arc<Directory>) -> Self {
         Self { directory, reports: Arc::default() }
     }
 
     /// The smallest number of free bytes on any of these stores. None if no store has reported it.
-    pub fn least(&self, stores: impl IntoIterator<Item = StoreId>) -> Option<usize> {
+    pub(crate) fn least(&self, stores: impl IntoIterator<Item = StoreId>) -> Option<usize> {
         stores.into_iter().filter_map(|store| self.of(store)).min()
     }
 

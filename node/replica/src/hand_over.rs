@@ -23,7 +23,7 @@ const MAX_PAUSE: Duration = Duration::from_secs(300);
 
 /// Transfers leadership while the volume is so full that this store acknowledges nothing, since other stores may have
 /// room. This repeats, as this store may be elected again. All stores may be as full, so the pauses grow.
-pub async fn when_full(member: Arc<Member>) {
+pub(crate) async fn when_full(member: Arc<Member>) {
     let mut space = member.space.clone();
     while space.wait_for(|space| *space == Space::Spent).await.is_ok() {
         let mut pause = MIN_PAUSE;
@@ -40,7 +40,7 @@ pub async fn when_full(member: Arc<Member>) {
 
 /// Reports that other stores should lead, once some rows here cannot be read: lost replicas could not be rebuilt from
 /// this store. The leader of the meta group then moves the leaders, one by one, to stores whose rows are intact.
-pub async fn when_damaged(member: Arc<Member>) {
+pub(crate) async fn when_damaged(member: Arc<Member>) {
     member.rows.damaged().await;
     member.is_damaged.store(true, Ordering::Relaxed);
     member.groups_changed.send_replace(());

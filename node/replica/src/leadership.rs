@@ -9,11 +9,11 @@
 //! [`Leadership::caught_up`].
 
 mod backlog;
-pub mod clock;
-pub mod context;
+pub(crate) mod clock;
+pub(crate) mod context;
 mod in_flight;
 mod proposer;
-pub mod stall;
+pub(crate) mod stall;
 mod write;
 
 use std::sync::Arc;
@@ -23,8 +23,8 @@ use raftduck_model::{CommandBody, KeyDigest, LogIndex};
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-pub use self::backlog::Backlog;
-pub use self::write::{KnownKey, LeadershipEnded, Write, WriteOutcome};
+pub(crate) use self::backlog::Backlog;
+pub(crate) use self::write::{KnownKey, LeadershipEnded, Write, WriteOutcome};
 
 use self::context::LeaderContext;
 use self::proposer::Proposer;
@@ -37,7 +37,7 @@ const QUEUE_CAPACITY: usize = 4096;
 
 /// A handle to a running leadership, which ends when the last handle is dropped.
 #[derive(Clone)]
-pub struct Leadership(Arc<Inner>);
+pub(crate) struct Leadership(Arc<Inner>);
 
 /// What all handles share. It is behind one pointer, since each write clones a handle.
 struct Inner {
@@ -54,7 +54,7 @@ struct Inner {
 impl Leadership {
     /// Accepts writes for the group and in the term of `context`, until the last handle is dropped. It proposes nothing
     /// in another term, even if a handle still exists. `backlog` has the entries that were committed before.
-    pub fn start(context: LeaderContext, backlog: Backlog) -> Self {
+    pub(crate) fn start(context: LeaderContext, backlog: Backlog) -> Self {
         let (writes, queue) = mpsc::channel(QUEUE_CAPACITY);
         let (lookups, asked) = mpsc::channel(QUEUE_CAPACITY);
         let (queue_calls, calls) = mpsc::channel(QUEUE_CAPACITY);
@@ -83,7 +83,7 @@ impl Leadership {
 
     /// Waits until everything that was committed before this leadership is applied here. False if the replica has
     /// stopped. Waiting does not keep the leadership alive.
-    pub fn caught_up(self) -> impl Future<Output = bool> + Send {
+    pub(crate) fn caught_up(self) -> impl Future<Output = bool> + Send {
         let (group, upto) = (self.0.context.group.clone(), self.0.upto);
         drop(self);
         async move { group.wait_applied(upto).await.is_ok() }
@@ -93,7 +93,7 @@ impl Leadership {
     ///
     /// # Errors
     /// If the leadership ends first.
-    pub async fn look_up(&self, key: KeyDigest) -> Result<Option<KnownKey>, LeadershipEnded> {
+    pub(crate) async fn look_up(&self, key: KeyDigest) -> Result<Option<KnownKey>, LeadershipEnded> {
         let (reply, known) = oneshot::channel();
         self.0.lookups.send(Lookup { key, reply }).await.map_err(|_| LeadershipEnded)?;
         known.await.map_err(|_| LeadershipEnded)
@@ -101,11 +101,11 @@ impl Leadership {
 
     /// Proposes a command whose outcome the state machine decides. The caller gets that outcome when the command is
     /// applied.
-    pub fn propose(&self, body: CommandBody) -> Proposal {
+    pub(crate) fn propose(&self, body: CommandBody) -> Proposal {
         self.0.context.propose(body)
     }
 
-    pub fn value_room(&self) -> usize {
+    pub(crate) fn value_room(&self) -> usize {
         self.0.context.value_room()
     }
 
@@ -113,12 +113,12 @@ impl Leadership {
     ///
     /// # Errors
     /// If the leadership has ended. The call then had no effect.
-    pub async fn call_queue(&self, call: QueueCall) -> Result<(), LeadershipEnded> {
+    pub(crate) async fn call_queue(&self, call: QueueCall) -> Result<(), LeadershipEnded> {
         self.0.queue_calls.send(call).await.map_err(|_| LeadershipEnded)
     }
 
     /// Queues a write. False if the queue is full or the leadership has ended.
-    pub fn submit(&self, write: Write) -> bool {
+    pub(crate) fn submit(&self, write: Write) -> bool {
         self.0.writes.try_send(Box::new(write)).is_ok()
     }
 }

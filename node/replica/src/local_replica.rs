@@ -18,7 +18,7 @@ const HAND_OVER: Duration = Duration::from_secs(1);
 
 /// Why a leader still leads after a transfer.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-pub enum HandOverError {
+pub(crate) enum HandOverError {
     #[error(transparent)]
     Transfer(#[from] TransferError),
     #[error("replica {0} did not become leader in time")]

@@ -24,7 +24,7 @@ use crate::leadership::stall::Stall;
 use crate::rows::{Decision, decided, value_of};
 use crate::space::proposal_bytes;
 
-pub use self::waiting_calls::Claim;
+pub(crate) use self::waiting_calls::Claim;
 use self::waiting_calls::{WaitingCall, WaitingCalls};
 
 mod payloads;
@@ -51,7 +51,7 @@ const LOW_MEMORY: usize = 16 << 20;
 const MEMORY_CHECK: Duration = Duration::from_secs(1);
 
 /// A call on its way to the [`QueueManager`].
-pub struct QueueCall {
+pub(crate) struct QueueCall {
     pub request: Request,
     /// Set for a lease call that waits until there are jobs.
     pub claim: Option<Arc<Claim>>,
@@ -63,7 +63,7 @@ pub struct QueueCall {
 }
 
 #[derive(Debug)]
-pub enum CallOutcome {
+pub(crate) enum CallOutcome {
     /// The reply, with a permit for the memory of its jobs if they are large.
     Reply(Reply, Option<OwnedSemaphorePermit>),
     /// The call had no effect and can be repeated.
@@ -103,7 +103,7 @@ struct Batch {
     decision: Decision,
 }
 
-pub struct QueueManager {
+pub(crate) struct QueueManager {
     context: LeaderContext,
     queues: PartitionQueues,
     waiting_calls: WaitingCalls,
@@ -124,7 +124,7 @@ pub struct QueueManager {
 }
 
 impl QueueManager {
-    pub fn new(context: LeaderContext) -> Self {
+    pub(crate) fn new(context: LeaderContext) -> Self {
         Self {
             context,
             queues: PartitionQueues::default(),
@@ -142,7 +142,7 @@ impl QueueManager {
     }
 
     /// Answers calls until all senders are dropped.
-    pub async fn run(mut self, mut calls: mpsc::Receiver<QueueCall>) {
+    pub(crate) async fn run(mut self, mut calls: mpsc::Receiver<QueueCall>) {
         self.reload().await;
         loop {
             if self.is_stale && self.batches.is_empty() {

@@ -67,7 +67,7 @@ async fn ask(member: &Member, store: StoreId, without: StoreId, within: Duration
 
 /// The answer for the groups that this store leads. If the question is about this store itself, groups whose replica
 /// has halted here count as kept too: they lose nothing without it.
-pub fn led(member: &Member, without: StoreId) -> QuorumsResponse {
+pub(crate) fn led(member: &Member, without: StoreId) -> QuorumsResponse {
     let leads = |local: &LocalReplica| local.group.status().borrow().role == Role::Leader;
     let has_stopped = |local: &LocalReplica| without == member.store && local.group.status().borrow().halted.is_some();
     let asked = member.replicas().into_iter().filter(|local| leads(local) || has_stopped(local));
@@ -87,7 +87,7 @@ fn keeps_quorum(local: &LocalReplica, without: StoreId) -> bool {
 
 /// Whether a replica answers its leader, which is on this store, and has nearly all committed entries. True for the
 /// leader itself.
-pub fn has_caught_up(leader: &LocalReplica, replica: ReplicaId) -> bool {
+pub(crate) fn has_caught_up(leader: &LocalReplica, replica: ReplicaId) -> bool {
     let committed = leader.committed();
     let status = leader.group.status();
     let status = status.borrow();

@@ -9,8 +9,8 @@
 //! reads nor writes have to ask the meta group.
 
 mod request;
-pub mod round;
-pub mod shared_rounds;
+pub(crate) mod round;
+pub(crate) mod shared_rounds;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -127,7 +127,7 @@ async fn stalled(applied: impl Fn() -> u64, deadline: Instant) {
 }
 
 /// The read index of a group that this store leads. None if it does not lead it.
-pub async fn read_index(member: &Member, local: &LocalReplica) -> Option<ReadIndex> {
+pub(crate) async fn read_index(member: &Member, local: &LocalReplica) -> Option<ReadIndex> {
     let index = local.read_index().await?;
     if local.id() == GroupId::META {
         // The catalog version comes from the applied state.
@@ -141,7 +141,7 @@ pub async fn read_index(member: &Member, local: &LocalReplica) -> Option<ReadInd
 ///
 /// Every new leader of a partition calls this again and again until it succeeds. If each asked all stores itself, a
 /// large cluster whose meta group has no leader would be busy with that alone.
-pub async fn catch_up_meta(member: &Member) -> bool {
+pub(crate) async fn catch_up_meta(member: &Member) -> bool {
     member.meta_catch_ups.share(catch_up_meta_any_way(member)).await
 }
 
@@ -164,7 +164,7 @@ async fn catch_up_meta_any_way(member: &Member) -> bool {
 }
 
 /// The same as [`catch_up_meta`], but asks only the meta group's leader.
-pub async fn catch_up_meta_directly(member: &Member) -> bool {
+pub(crate) async fn catch_up_meta_directly(member: &Member) -> bool {
     if let Some(meta) = member.group(GroupId::META)
         && let Ok(Some(_)) = timeout(ATTEMPT, read_index(member, &meta)).await
     {

@@ -19,7 +19,7 @@ use crate::read_index::catch_up_meta;
 const RETRY: Duration = Duration::from_millis(50);
 
 /// Runs until the replica or its store stops.
-pub async fn run(local: LocalReplica, member: Arc<Member>) {
+pub(crate) async fn run(local: LocalReplica, member: Arc<Member>) {
     let mut status = local.group.status();
     let caught_up = async {
         if status.wait_for(|status| status.applied >= local.known).await.is_ok() {

@@ -22,13 +22,13 @@ const MAX_AGE: Duration = Duration::from_secs(1);
 
 /// What was committed when the leader last looked at a group that is being changed.
 #[derive(Default, Debug)]
-pub struct LastCommitted(Option<(Instant, Option<LogIndex>)>);
+pub(crate) struct LastCommitted(Option<(Instant, Option<LogIndex>)>);
 
 impl LastCommitted {
     /// The index that a follower must have reached now: what was committed at the last look. A follower on a slower
     /// disk or in another zone is always some milliseconds behind, which is hundreds of entries under load. If it had
     /// to reach the current index, a change would wait until the load ends.
-    pub fn next(&mut self, committed: Option<LogIndex>, now: Instant) -> Option<LogIndex> {
+    pub(crate) fn next(&mut self, committed: Option<LogIndex>, now: Instant) -> Option<LogIndex> {
         let last = self.0.replace((now, committed));
         let recent = last.filter(|(at, _)| now.saturating_duration_since(*at) <= MAX_AGE);
         recent.map_or(committed, |(_, committed)| committed)
@@ -36,7 +36,7 @@ impl LastCommitted {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub struct GroupView<'a> {
+pub(crate) struct GroupView<'a> {
     /// The leader's own replica.
     pub me: ReplicaId,
     /// The last membership in the leader's log.
@@ -49,13 +49,13 @@ pub struct GroupView<'a> {
 }
 
 impl<'a> GroupView<'a> {
-    pub fn new(me: ReplicaId, members: &'a Members, status: &'a Status) -> Self {
+    pub(crate) fn new(me: ReplicaId, members: &'a Members, status: &'a Status) -> Self {
         Self { me, members, followers: &status.followers, committed: status.committed }
     }
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Action {
+pub(crate) enum Action {
     /// Do nothing yet: a learner is being copied, or the last step is not committed.
     Wait,
     /// Transfer the leadership to this voter, as the leader will be removed.
@@ -65,7 +65,7 @@ pub enum Action {
     Report(Vec<Replica>),
 }
 
-pub fn next_action(change: &Change, view: GroupView<'_>) -> Action {
+pub(crate) fn next_action(change: &Change, view: GroupView<'_>) -> Action {
     let members = view.members;
     if !members.committed {
         return Action::Wait;
@@ -123,18 +123,18 @@ fn finish(members: &Members) -> Action {
     }
 }
 
-pub fn is_responsive(follower: &Follower) -> bool {
+pub(crate) fn is_responsive(follower: &Follower) -> bool {
     follower.silent_millis.is_some_and(|ms| ms < RECENT_MILLIS)
 }
 
 /// The best next leader: of the responsive followers for which `fit` is true, the one with most of the log.
-pub fn successor(followers: &[Follower], fit: impl Fn(&Replica) -> bool) -> Option<Replica> {
+pub(crate) fn successor(followers: &[Follower], fit: impl Fn(&Replica) -> bool) -> Option<Replica> {
     let fit = followers.iter().filter(|follower| is_responsive(follower)).filter(|follower| fit(&follower.replica));
     fit.max_by_key(|follower| follower.matched).map(|follower| follower.replica)
 }
 
 /// Whether a follower is responsive and has nearly all of the log.
-pub fn is_nearly_caught_up(replica: ReplicaId, followers: &[Follower], last: Option<LogIndex>) -> bool {
+pub(crate) fn is_nearly_caught_up(replica: ReplicaId, followers: &[Follower], last: Option<LogIndex>) -> bool {
     let next = |index: Option<LogIndex>| index.map_or(0, |index| index.0 + 1);
     followers.iter().any(|follower| {
         follower.replica.id == replica

@@ -84,11 +84,11 @@ mod pairs {
     use raftduck_model::{GroupId, ReplicaId};
     use serde::{Deserialize, Deserializer, Serializer};
 
-    pub fn serialize<S: Serializer>(map: &BTreeMap<GroupId, ReplicaId>, to: S) -> Result<S::Ok, S::Error> {
+    pub(crate) fn serialize<S: Serializer>(map: &BTreeMap<GroupId, ReplicaId>, to: S) -> Result<S::Ok, S::Error> {
         to.collect_seq(map)
     }
 
-    pub fn deserialize<'d, D: Deserializer<'d>>(from: D) -> Result<BTreeMap<GroupId, ReplicaId>, D::Error> {
+    pub(crate) fn deserialize<'d, D: Deserializer<'d>>(from: D) -> Result<BTreeMap<GroupId, ReplicaId>, D::Error> {
         Ok(Vec::<(GroupId, ReplicaId)>::deserialize(from)?.into_iter().collect())
     }
 }

@@ -11,7 +11,7 @@ use raftduck_model::{Epoch, GroupId, ReplicaId};
 
 use crate::records::{Replicas, VolumeRecords};
 
-pub struct ReplicaRegistry {
+pub(crate) struct ReplicaRegistry {
     records: Arc<dyn VolumeRecords>,
     /// What the record contains. Locked only for moments, since it is read on the runtime's threads.
     replicas: Mutex<Replicas>,
@@ -32,7 +32,7 @@ pub struct ReplicaRegistry {
 
 impl ReplicaRegistry {
     /// Reads the record. `logs` are the groups that have a log here.
-    pub fn read(records: Arc<dyn VolumeRecords>, logs: Vec<GroupId>) -> io::Result<Self> {
+    pub(crate) fn read(records: Arc<dyn VolumeRecords>, logs: Vec<GroupId>) -> io::Result<Self> {
         let found = records.replicas()?;
         let fresh = found.is_none();
         let unowned = if fresh { logs.into_iter().collect() } else { BTreeSet::new() };
@@ -49,26 +49,26 @@ impl ReplicaRegistry {
     }
 
     /// Every group that has data here, with the replica that owns it.
-    pub fn all(&self) -> Vec<(GroupId, ReplicaId)> {
+    pub(crate) fn all(&self) -> Vec<(GroupId, ReplicaId)> {
         self.replicas.lock().replicas.iter().map(|(group, replica)| (*group, *replica)).collect()
     }
 
     /// The replica that owns a group's data. None if that is not recorded.
-    pub fn replica(&self, group: GroupId) -> Option<ReplicaId> {
+    pub(crate) fn replica(&self, group: GroupId) -> Option<ReplicaId> {
         self.replicas.lock().replicas.get(&group).copied()
     }
 
-    pub fn is_fresh(&self) -> bool {
+    pub(crate) fn is_fresh(&self) -> bool {
         self.fresh
     }
 
     /// This store's replicas whose data is missing, damaged or diverged. Their groups replace them.
-    pub fn lost(&self) -> BTreeSet<ReplicaId> {
+    pub(crate) fn lost(&self) -> BTreeSet<ReplicaId> {
         self.lost.lock().clone()
     }
 
     /// Sets which replicas are lost now. Returns whether that is a change.
-    pub fn set_lost(&self, lost: BTreeSet<ReplicaId>) -> bool {
+    pub(crate) fn set_lost(&self, lost: BTreeSet<ReplicaId>) -> bool {
         let mut known = self.lost.lock();
         let changed = *known != lost;
         *known = lost;
@@ -76,24 +76,24 @@ impl ReplicaRegistry {
     }
 
     /// Notes that the replica's data here is damaged or diverged, with the reason.
-    pub fn give_up(&self, replica: ReplicaId, reason: String) {
+    pub(crate) fn give_up(&self, replica: ReplicaId, reason: String) {
         self.given_up.lock().insert(replica, reason);
     }
 
     /// Why the replica was given up, if that happened since the process started.
-    pub fn given_up(&self, replica: ReplicaId) -> Option<String> {
+    pub(crate) fn given_up(&self, replica: ReplicaId) -> Option<String> {
         self.given_up.lock().get(&replica).cloned()
     }
 
     /// The epoch of the newest partition map that this store has followed. Older maps say nothing about the data here.
-    pub fn epoch(&self) -> Epoch {
+    pub(crate) fn epoch(&self) -> Epoch {
         self.replicas.lock().epoch
     }
 
     /// Whether the cluster was recovered by hand between the last map that this store has followed and `now`. A volume
     /// that took part in the recovery has the new map's epoch. Without replicas, nothing can be lost. A record without
     /// an epoch is no evidence.
-    pub fn has_missed_recovery(&self, now: &Meta) -> bool {
+    pub(crate) fn has_missed_recovery(&self, now: &Meta) -> bool {
         let known = self.replicas.lock();
         let Some(newest) = known.replicas.values().max() else { return false };
         let skipped = u64::from(Recovery::ID_GAP);
@@ -104,7 +104,7 @@ impl ReplicaRegistry {
     }
 
     /// Whether the group's data here, if there is any, belongs to this replica.
-    pub fn is_owner(&self, group: GroupId, replica: ReplicaId) -> bool {
+    pub(crate) fn is_owner(&self, group: GroupId, replica: ReplicaId) -> bool {
         match self.replica(group) {
             Some(found) => found == replica,
             None => self.unowned.contains(&group),
@@ -112,7 +112,12 @@ impl ReplicaRegistry {
     }
 
     /// Records which replica owns the group's data, by the map of `epoch`. Returns once that would survive a crash.
-    pub async fn set(self: &Arc<Self>, group: GroupId, replica: Option<ReplicaId>, epoch: Epoch) -> io::Result<()> {
+    pub(crate) async fn set(
+        self: &Arc<Self>,
+        group: GroupId,
+        replica: Option<ReplicaId>,
+        epoch: Epoch,
+    ) -> io::Result<()> {
         let registry = self.clone();
         blocking(move || registry.write(group, replica, epoch)).await?
     }

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 /// The runs of one operation.
 #[derive(Default)]
-pub struct SharedRun {
+pub(crate) struct SharedRun {
     /// How many runs have begun.
     begun: AtomicU64,
     /// The number of the last run that has ended, and its outcome. Locked during a run.
@@ -14,7 +14,7 @@ pub struct SharedRun {
 impl SharedRun {
     /// Returns the outcome of a run that began after this call: of `run`, or of another call's. The caller has to poll
     /// this future until it returns, or drop it, since others wait for it.
-    pub async fn share(&self, run: impl Future<Output = bool>) -> bool {
+    pub(crate) async fn share(&self, run: impl Future<Output = bool>) -> bool {
         let begun = self.begun.load(Ordering::SeqCst);
         let mut last = self.last.lock().await;
         if last.0 <= begun {

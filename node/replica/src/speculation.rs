@@ -34,7 +34,7 @@ impl Speculation {
     ///
     /// # Errors
     /// Those of `read_indexes`.
-    pub async fn run<T, E, F: Future<Output = T>>(
+    pub(crate) async fn run<T, E, F: Future<Output = T>>(
         &self,
         applied: Option<Indexes>,
         read_indexes: impl Future<Output = Result<Indexes, E>>,

@@ -25,14 +25,14 @@ use crate::{
 
 /// Records in memory. They do not include the meta group's state.
 #[derive(Default)]
-pub struct MemoryRecords {
+pub(crate) struct MemoryRecords {
     /// The replicas, and the thread that wrote them.
     replicas: Mutex<Option<(Replicas, ThreadId)>>,
 }
 
 impl MemoryRecords {
     /// The thread that last wrote the replicas.
-    pub fn writer(&self) -> Option<ThreadId> {
+    pub(crate) fn writer(&self) -> Option<ThreadId> {
         self.replicas.lock().as_ref().map(|(_, writer)| *writer)
     }
 }
@@ -68,7 +68,7 @@ impl VolumeRecords for MemoryRecords {
     }
 }
 
-pub struct NoRows;
+pub(crate) struct NoRows;
 
 impl RowStore for NoRows {
     fn partition(&self, _: PartitionId) -> Arc<dyn PartitionRows> {
@@ -159,10 +159,10 @@ impl PartitionRows for NoRows {
 
 /// Counts the warnings and errors that are logged on the threads where it is set.
 #[derive(Clone, Default)]
-pub struct WarningCounter(Arc<AtomicUsize>);
+pub(crate) struct WarningCounter(Arc<AtomicUsize>);
 
 impl WarningCounter {
-    pub fn count(&self) -> usize {
+    pub(crate) fn count(&self) -> usize {
         self.0.load(Ordering::Relaxed)
     }
 }

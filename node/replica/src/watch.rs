@@ -11,24 +11,24 @@ use crate::directory::MetaView;
 use crate::member::Member;
 
 /// One task's subscription. A change that happens while the task is busy ends its next wait at once.
-pub struct Watch {
+pub(crate) struct Watch {
     meta: MetaView,
     groups: watch::Receiver<()>,
 }
 
 impl Watch {
-    pub fn start(member: &Member) -> Self {
+    pub(crate) fn start(member: &Member) -> Self {
         Self { meta: member.meta.clone(), groups: member.groups_changed.subscribe() }
     }
 
     /// The newest cluster state. Look at the groups only after this.
-    pub fn latest(&mut self) -> Arc<Meta> {
+    pub(crate) fn latest(&mut self) -> Arc<Meta> {
         self.groups.borrow_and_update();
         self.meta.borrow_and_update().clone()
     }
 
     /// Waits until something changes, or `at_most` has passed.
-    pub async fn changed(&mut self, at_most: Option<Duration>) {
+    pub(crate) async fn changed(&mut self, at_most: Option<Duration>) {
         let pause = async {
             match at_most {
                 Some(time) => sleep(time).await,

@@ -19,7 +19,7 @@ const PATTERN_BYTES: usize = 1 << 10;
 
 /// Where a function may run.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Rule {
+pub(crate) enum Rule {
     /// On a store, because its output is bounded by its input.
     Store,
     /// Only in a query process.
@@ -29,7 +29,7 @@ pub enum Rule {
 }
 
 /// Where a scalar, aggregate or window function may run. The name is in lower case.
-pub fn rule(name: &str) -> Rule {
+pub(crate) fn rule(name: &str) -> Rule {
     if store::STORE.binary_search(&name).is_ok() {
         Rule::Store
     } else if REFUSED.contains(&name) || REFUSED_PREFIXES.iter().any(|prefix| name.starts_with(prefix)) {

@@ -13,9 +13,9 @@ mod with;
 
 /// The maximum number of words, numbers, strings and symbols in one SQL statement. DuckDB's parser needs up to 10 µs
 /// and 5 KB for each, and cannot be interrupted.
-pub const STATEMENT_TOKENS: usize = 100_000;
+pub(crate) const STATEMENT_TOKENS: usize = 100_000;
 /// The maximum nesting depth of brackets in one SQL statement.
-pub const STATEMENT_BRACKETS: usize = 64;
+pub(crate) const STATEMENT_BRACKETS: usize = 64;
 
 /// A supported statement, split into its parts.
 #[derive(Clone, PartialEq, Eq, Debug)]

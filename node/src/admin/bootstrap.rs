@@ -17,7 +17,7 @@ use crate::cli::{BootstrapOptions, without_empty};
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 const RETRIES: usize = 100;
 
-pub async fn command(options: BootstrapOptions) -> anyhow::Result<()> {
+pub(crate) async fn command(options: BootstrapOptions) -> anyhow::Result<()> {
     let credential = options.secret.credential(true)?;
     let request = BootstrapRequest {
         cluster_uuid: ClusterId(options.cluster_uuid),
@@ -32,7 +32,11 @@ pub async fn command(options: BootstrapOptions) -> anyhow::Result<()> {
 }
 
 /// Asks the first store to create the cluster. With `wait`, also waits until every partition has a leader.
-pub async fn run(request: &BootstrapRequest, credential: Credential, wait: Option<Duration>) -> anyhow::Result<()> {
+pub(crate) async fn run(
+    request: &BootstrapRequest,
+    credential: Credential,
+    wait: Option<Duration>,
+) -> anyhow::Result<()> {
     let Some(first) = request.stores.first() else { bail!("--stores names no store") };
     let client = AdminClient::new(direct_to_workers(&credential).build()?, credential);
     // The store may be about to start, for example if one script starts both. A proxy in front of it may accept the
@@ -74,7 +78,7 @@ async fn are_all_ready(stores: &[String]) -> bool {
     futures::future::join_all(probes).await.into_iter().all(|ready| ready)
 }
 
-pub async fn get_succeeds(url: &str) -> bool {
+pub(crate) async fn get_succeeds(url: &str) -> bool {
     get(url).await.is_ok()
 }
 
@@ -82,7 +86,7 @@ pub async fn get_succeeds(url: &str) -> bool {
 ///
 /// # Errors
 /// If there is no answer, or another status than success.
-pub async fn get(url: &str) -> anyhow::Result<()> {
+pub(crate) async fn get(url: &str) -> anyhow::Result<()> {
     let reply = direct().timeout(Duration::from_secs(2)).build()?.get(url).send().await?;
     ensure!(reply.status().is_success(), "HTTP {}", reply.status());
     Ok(())

@@ -13,7 +13,7 @@ const REGISTRATION_TIMEOUT: Duration = Duration::from_secs(5);
 /// The time between two checks of the registered levels.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-pub async fn run(options: AdminOptions) -> anyhow::Result<()> {
+pub(crate) async fn run(options: AdminOptions) -> anyhow::Result<()> {
     let client = super::client(&options)?;
     let meta = wait_until_registered(&client, &options.worker).await?;
     anyhow::ensure!(meta.cluster.is_some(), "no cluster yet: run raftduck bootstrap");

@@ -16,7 +16,7 @@ use crate::tables::TextTable;
 /// # Errors
 /// If a store with a replica does not answer, or has applied the entry. If the command ended half-way, repeating it
 /// continues there.
-pub async fn run(options: PassOverOptions) -> anyhow::Result<()> {
+pub(crate) async fn run(options: PassOverOptions) -> anyhow::Result<()> {
     let client = admin::client(&options.admin)?;
     let (id, entry) = (PartitionId(options.partition), options.entry);
     let meta = client.cluster(&options.admin.worker).await?;

@@ -12,7 +12,7 @@ use raftduck_worker::recover::{
 use crate::cli::admin::RecoverOptions;
 use crate::tables::{TextTable, print};
 
-pub async fn run(options: RecoverOptions) -> anyhow::Result<()> {
+pub(crate) async fn run(options: RecoverOptions) -> anyhow::Result<()> {
     let volume = match OfflineVolume::open(&options.data, LEVEL) {
         Err(VolumeError::InUse(path)) => bail!("a worker has {} open: end it first", path.display()),
         opened => opened?,

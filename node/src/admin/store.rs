@@ -6,7 +6,7 @@ use raftduck_wire::admin::Order;
 use crate::cli::admin::{StoreCommand, StoreOptions};
 use crate::{admin, exit};
 
-pub async fn run(command: StoreCommand) -> anyhow::Result<()> {
+pub(crate) async fn run(command: StoreCommand) -> anyhow::Result<()> {
     match command {
         StoreCommand::Drain(options) => {
             send_order(&options, Order::Drain, "is being emptied: `raftduck status` shows how far it is").await

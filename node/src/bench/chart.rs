@@ -15,7 +15,7 @@ const LEAST_MS: f64 = 0.001;
 const QUANTILES: [(&str, f64, RGBColor); 2] =
     [("p50", 0.5, RGBColor(0x1f, 0x77, 0xb4)), ("p99", 0.99, RGBColor(0xd6, 0x27, 0x28))];
 
-pub fn draw(path: &Path, workloads: &[Workload]) -> anyhow::Result<()> {
+pub(crate) fn draw(path: &Path, workloads: &[Workload]) -> anyhow::Result<()> {
     let rows = workloads.len().div_ceil(COLUMNS).max(1);
     let root = SVGBackend::new(path, (SIZE.0 * COLUMNS as u32, SIZE.1 * rows as u32)).into_drawing_area();
     root.fill(&WHITE)?;

@@ -50,7 +50,7 @@ fn files_with_extension(folder: &Path, extension: &str) -> anyhow::Result<Vec<(S
 }
 
 /// Loads the rows into both, runs each query on both in turns, and prints the times side by side.
-pub async fn run(options: CompareOptions) -> anyhow::Result<()> {
+pub(crate) async fn run(options: CompareOptions) -> anyhow::Result<()> {
     let stop = shutdown::on_signal()?;
     let folder = tempfile::Builder::new().prefix("raftduck-bench-").tempdir()?;
     let plan = local::plan(&options.local, &folder.path().join("cluster"), "warn", &stop).await?;

@@ -6,7 +6,7 @@ use anyhow::Context;
 use arrow::array::{Float64Array, Int32Array, Int64Array, RecordBatch, StringArray, TimestampMicrosecondArray};
 use arrow::datatypes::{DataType, Field, Schema, TimeUnit};
 
-pub const CREATE: &str =
+pub(crate) const CREATE: &str =
     "CREATE TABLE readings (device INTEGER, id BIGINT, ts TIMESTAMP, celsius DOUBLE, state VARCHAR)";
 
 const DEVICES: u64 = 10_000;
@@ -17,7 +17,7 @@ const WIDE: usize = 16;
 const START: i64 = 1_767_225_600_000_000;
 
 /// The rows `from` to `from + rows`.
-pub fn batch(from: u64, rows: u32) -> anyhow::Result<RecordBatch> {
+pub(crate) fn batch(from: u64, rows: u32) -> anyhow::Result<RecordBatch> {
     let ids = || from..from + u64::from(rows);
     let schema = Schema::new(vec![
         Field::new("device", DataType::Int32, true),
@@ -42,21 +42,21 @@ pub fn batch(from: u64, rows: u32) -> anyhow::Result<RecordBatch> {
 }
 
 /// The statement that creates the wide table.
-pub fn create_wide() -> String {
+pub(crate) fn create_wide() -> String {
     let kinds = ["INTEGER", "BIGINT", "TIMESTAMP", "DOUBLE", "VARCHAR"].into_iter().cycle();
     let columns: Vec<String> = (0..WIDE).zip(kinds).map(|(column, kind)| format!("c{column} {kind}")).collect();
     format!("CREATE TABLE wide ({})", columns.join(", "))
 }
 
 /// The same rows for the wide table, which repeats the columns.
-pub fn wide_batch(from: u64, rows: u32) -> anyhow::Result<RecordBatch> {
+pub(crate) fn wide_batch(from: u64, rows: u32) -> anyhow::Result<RecordBatch> {
     let batch = batch(from, rows)?;
     let columns = (0..WIDE).zip(batch.columns().iter().cycle());
     let columns = columns.map(|(column, values)| (format!("c{column}"), Arc::clone(values), true));
     Ok(RecordBatch::try_from_iter_with_nullable(columns)?)
 }
 
-pub fn json(id: u64) -> String {
+pub(crate) fn json(id: u64) -> String {
     let (device, celsius) = (pseudo_random(id) % DEVICES, pseudo_random(id ^ 1) % 200);
     format!(
         r#"[{{"device": {device}, "id": {id}, "ts": "2026-01-01T00:00:00Z", "celsius": {celsius}, "state": "idle"}}]"#
@@ -64,7 +64,7 @@ pub fn json(id: u64) -> String {
 }
 
 /// A pseudo-random number that depends only on `id` (splitmix64's finaliser, Steele, Lea and Flood, 2014).
-pub fn pseudo_random(id: u64) -> u64 {
+pub(crate) fn pseudo_random(id: u64) -> u64 {
     let mut z = id.wrapping_add(0x9e37_79b9_7f4a_7c15);
     z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);

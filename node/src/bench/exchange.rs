@@ -26,7 +26,7 @@ const SIZE_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Needs more workers than replicas. Otherwise, each has all rows.
-pub async fn run(bench: &Bench<'_>) -> anyhow::Result<()> {
+pub(crate) async fn run(bench: &Bench<'_>) -> anyhow::Result<()> {
     print_line!("\nbeside an exchange of {ROWS} rows, {CONNECTIONS} connections each, {:?} for each line", bench.time);
     create_tables(&bench.client).await?;
     let alone = small_work(bench, 1).await?;

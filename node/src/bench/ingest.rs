@@ -44,7 +44,7 @@ impl LoadResult {
 }
 
 /// Loads the cluster and the plain DuckDB. `compare` also measures a DuckDB without a log, and a wide table.
-pub async fn run(bench: &Bench<'_>, plain: &PlainDuckDb, compare: bool) -> anyhow::Result<()> {
+pub(crate) async fn run(bench: &Bench<'_>, plain: &PlainDuckDb, compare: bool) -> anyhow::Result<()> {
     let options = bench.options;
     print_line!("ingest: {} rows in Arrow batches of {}, {} clients", options.rows, options.batch, options.clients);
     let load = Load { table: "readings", rows: options.rows, clients: options.clients, batch: data::batch };

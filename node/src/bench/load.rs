@@ -9,14 +9,14 @@ use hdrhistogram::Histogram;
 use super::usage;
 
 /// The results for one kind of request under growing load.
-pub struct Workload {
+pub(crate) struct Workload {
     pub name: String,
     /// The results by number of connections.
     pub levels: Vec<LoadLevel>,
 }
 
 /// The result for one number of connections.
-pub struct LoadLevel {
+pub(crate) struct LoadLevel {
     pub connections: u16,
     /// Answered requests per second.
     pub rate: f64,
@@ -27,19 +27,19 @@ pub struct LoadLevel {
 
 impl LoadLevel {
     /// The latency quantile, in milliseconds.
-    pub fn ms(&self, quantile: f64) -> f64 {
+    pub(crate) fn ms(&self, quantile: f64) -> f64 {
         self.times.value_at_quantile(quantile) as f64 / 1e3
     }
 
     /// The rate and two latencies, in columns of a fixed width.
-    pub fn figures(&self) -> String {
+    pub(crate) fn figures(&self) -> String {
         format!("{:>6.0}/s p50 {:>6.1} p99 {:>6.1} ms", self.rate, self.ms(0.5), self.ms(0.99))
     }
 }
 
 /// Sends requests for as long as `time`. `send` gets the connection's number and the request's number on it, both from
 /// 0. `pids` are the cluster's processes.
-pub async fn run_level<F>(
+pub(crate) async fn run_level<F>(
     connections: u16,
     time: Duration,
     pids: &[u32],

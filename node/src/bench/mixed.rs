@@ -36,7 +36,7 @@ enum Kind {
 }
 
 /// Measures each kind of request alone, then all together, and then single rows beside heavy queries.
-pub async fn run(bench: &Bench<'_>) -> anyhow::Result<()> {
+pub(crate) async fn run(bench: &Bench<'_>) -> anyhow::Result<()> {
     print_line!("\nrows, keys, jobs and queries, {CONNECTIONS} connections each, {:?} for each line", bench.time);
     let create = data::CREATE.replacen("readings", TABLE, 1);
     bench.client.ddl(&create).await.context("CREATE TABLE")?;

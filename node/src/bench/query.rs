@@ -35,7 +35,7 @@ const QUERIES: [(&str, &str); 5] = [
 ];
 
 /// Runs every query on both in turns, and prints the medians.
-pub async fn run(bench: &Bench<'_>, plain: &PlainDuckDb) -> anyhow::Result<()> {
+pub(crate) async fn run(bench: &Bench<'_>, plain: &PlainDuckDb) -> anyhow::Result<()> {
     print_line!("\nquery: median of {RUNS}, over {} rows", bench.options.rows);
     let mut is_goal_met = true;
     for (name, sql) in QUERIES {

@@ -18,7 +18,7 @@ use crate::client::measurement::{COLUMN_NAMES, LoadGenerator, Measurement, table
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Runs the measurements, and prints or writes the results.
-pub async fn run(options: RaftOptions) -> anyhow::Result<()> {
+pub(crate) async fn run(options: RaftOptions) -> anyhow::Result<()> {
     let RaftOptions { calls, clients, json, page, server } = options;
     let client = client::connect(&server)?.with_retries(0);
     let cluster = client.cluster().await.with_context(|| format!("{} does not answer", server.url))?;

@@ -30,7 +30,7 @@ const SMALL_TABLE_ROWS: u32 = 15_000;
 /// The time between rows that are written during queries.
 const WRITE_INTERVAL: Duration = Duration::from_millis(50);
 
-pub async fn write(bench: &Bench<'_>, plain: &PlainDuckDb) -> anyhow::Result<Vec<Workload>> {
+pub(crate) async fn write(bench: &Bench<'_>, plain: &PlainDuckDb) -> anyhow::Result<Vec<Workload>> {
     print_line!("\nsmall writes, {:?} for each line", bench.time);
     let mut workloads = Vec::new();
     for (table, partitioned, by) in TABLES {
@@ -64,7 +64,7 @@ pub async fn write(bench: &Bench<'_>, plain: &PlainDuckDb) -> anyhow::Result<Vec
 }
 
 /// Measures setting and reading keys.
-pub async fn keys(bench: &Bench<'_>) -> anyhow::Result<Vec<Workload>> {
+pub(crate) async fn keys(bench: &Bench<'_>) -> anyhow::Result<Vec<Workload>> {
     let bytes = bench.options.value_bytes as usize;
     print_line!("\nkeys with values of {bytes} bytes, {:?} for each line", bench.time);
     let mut workloads = Vec::new();
@@ -82,7 +82,7 @@ pub async fn keys(bench: &Bench<'_>) -> anyhow::Result<Vec<Workload>> {
 }
 
 /// Measures adding jobs, and leasing and completing them one by one.
-pub async fn jobs(bench: &Bench<'_>) -> anyhow::Result<Vec<Workload>> {
+pub(crate) async fn jobs(bench: &Bench<'_>) -> anyhow::Result<Vec<Workload>> {
     let bytes = bench.options.value_bytes as usize;
     print_line!("\njobs with {bytes} bytes, {:?} for each line", bench.time);
     let mut workloads = Vec::new();
@@ -136,7 +136,7 @@ pub(super) async fn insert(client: &Client, table: &str, from: u64, rows: u32) -
 
 /// Measures short queries over a small table, and for one row of the large one. Stores cache small answers until a row
 /// of the table changes, so each query is also measured while rows are written.
-pub async fn query(bench: &Bench<'_>, plain: &PlainDuckDb) -> anyhow::Result<Vec<Workload>> {
+pub(crate) async fn query(bench: &Bench<'_>, plain: &PlainDuckDb) -> anyhow::Result<Vec<Workload>> {
     let (time, pause) = (bench.time, WRITE_INTERVAL);
     print_line!("\nshort queries, {time:?} for each line; beside writes, the table gets a row every {pause:?}");
     let create = data::CREATE.replacen("readings", "few", 1);

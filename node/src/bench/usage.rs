@@ -6,14 +6,14 @@ use raftduck_engine::system_memory::kernel_bytes;
 const TICKS_PER_SECOND: f64 = 100.0;
 
 /// The CPU seconds of the processes, user and system, with all their threads. Processes that have ended count as zero.
-pub fn cpu_seconds(pids: impl IntoIterator<Item = u32>) -> f64 {
+pub(crate) fn cpu_seconds(pids: impl IntoIterator<Item = u32>) -> f64 {
     let stat = |pid: u32| std::fs::read_to_string(format!("/proc/{pid}/stat"));
     let ticks: u64 = pids.into_iter().filter_map(|pid| ticks(&stat(pid).ok()?)).sum();
     ticks as f64 / TICKS_PER_SECOND
 }
 
 /// The peak resident memory of a process. None if it has ended.
-pub fn peak_bytes(pid: u32) -> Option<u64> {
+pub(crate) fn peak_bytes(pid: u32) -> Option<u64> {
     kernel_bytes(&std::fs::read_to_string(format!("/proc/{pid}/status")).ok()?, "VmHWM:")
 }
 

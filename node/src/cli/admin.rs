@@ -9,7 +9,7 @@ use super::secret::ClusterToken;
 
 /// The commands for a store.
 #[derive(Subcommand, Debug)]
-pub enum StoreCommand {
+pub(crate) enum StoreCommand {
     /// Moves all it holds to other stores; its leaders go first.
     Drain(StoreOptions),
     /// Cancels a drain: what has not moved yet stays.
@@ -22,7 +22,7 @@ pub enum StoreCommand {
 
 /// The store, and the worker to which the request is sent.
 #[derive(Args, Clone, Debug)]
-pub struct StoreOptions {
+pub(crate) struct StoreOptions {
     /// The store's UUID, as `raftduck stores` shows it.
     #[arg(value_parser = store_id)]
     pub store: Uuid,
@@ -32,7 +32,7 @@ pub struct StoreOptions {
 
 /// The worker whose admin API is used.
 #[derive(Args, Clone, Debug)]
-pub struct AdminOptions {
+pub(crate) struct AdminOptions {
     /// Any worker of the cluster.
     #[arg(long, env = "RAFTDUCK_WORKER", default_value = "127.0.0.1:8081", value_name = "HOST:PORT")]
     pub worker: String,
@@ -41,7 +41,7 @@ pub struct AdminOptions {
 }
 
 #[derive(Args, Debug)]
-pub struct PassOverOptions {
+pub(crate) struct PassOverOptions {
     /// The partition that is blocked.
     #[arg(long)]
     pub partition: u32,
@@ -56,7 +56,7 @@ pub struct PassOverOptions {
 }
 
 #[derive(Args, Debug)]
-pub struct RecoverOptions {
+pub(crate) struct RecoverOptions {
     /// The volume of a remaining store, whose worker does not run.
     #[arg(long, env = "RAFTDUCK_DATA", value_name = "DIR")]
     pub data: PathBuf,

@@ -8,7 +8,7 @@ use raftduck_worker::Timing;
 
 /// A time with its unit, such as `500ms`, or `0`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Time(pub Duration);
+pub(crate) struct Time(pub Duration);
 
 impl FromStr for Time {
     type Err = &'static str;
@@ -22,7 +22,7 @@ impl FromStr for Time {
 
 /// Raft's timeouts. All workers of a cluster need the same.
 #[derive(Args, Clone, Debug)]
-pub struct Clocks {
+pub(crate) struct Clocks {
     /// How often a leader sends heartbeats.
     #[arg(long, env = "RAFTDUCK_HEARTBEAT", default_value = "100ms", value_name = "TIME", help_heading = "Raft")]
     pub heartbeat: Time,
@@ -36,7 +36,7 @@ pub struct Clocks {
 
 impl Clocks {
     /// The checked timing.
-    pub fn timing(&self) -> anyhow::Result<Timing> {
+    pub(crate) fn timing(&self) -> anyhow::Result<Timing> {
         let [heartbeat, election_min, election_max] =
             [self.heartbeat, self.election_min, self.election_max].map(|time| time.0);
         let is_sound = !heartbeat.is_zero() && 2 * heartbeat <= election_min && election_min < election_max;

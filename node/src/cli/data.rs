@@ -9,7 +9,7 @@ use super::ServerOptions;
 
 /// How results are printed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub enum Format {
+pub(crate) enum Format {
     /// For people: no wider than the screen.
     Table,
     /// One value a line, for rows with many columns or long values.
@@ -29,7 +29,7 @@ pub enum Format {
 }
 
 #[derive(Args, Debug)]
-pub struct SqlOptions {
+pub(crate) struct SqlOptions {
     /// Statements, separated by semicolons; without any, a pipe is read, or a prompt opens.
     pub statement: Option<String>,
     /// Runs the statements in a file.
@@ -58,7 +58,7 @@ pub struct SqlOptions {
 }
 
 /// Checked here, since the error for an invalid HTTP header would not name the key.
-pub fn idempotency_key(text: &str) -> Result<String, String> {
+pub(crate) fn idempotency_key(text: &str) -> Result<String, String> {
     let fits = (1..=limits::KEY_BYTES).contains(&text.len()) && text.bytes().all(|byte| (b' '..=b'~').contains(&byte));
     fits.then(|| text.to_owned()).ok_or_else(|| format!("1 to {} ASCII characters, such as a UUID", limits::KEY_BYTES))
 }
@@ -68,7 +68,7 @@ fn seconds() -> clap::builder::RangedU64ValueParser {
 }
 
 #[derive(Args, Debug)]
-pub struct IngestOptions {
+pub(crate) struct IngestOptions {
     /// CSV, JSON, NDJSON, Parquet or Arrow, plain or in gzip or zstd; `-` is standard input.
     #[arg(required = true, value_name = "FILE")]
     pub files: Vec<PathBuf>,
@@ -100,7 +100,7 @@ pub struct IngestOptions {
 }
 
 #[derive(Args, Debug)]
-pub struct ExportOptions {
+pub(crate) struct ExportOptions {
     /// A table, or a SELECT.
     #[arg(value_name = "TABLE|SELECT")]
     pub what: String,
@@ -114,7 +114,7 @@ pub struct ExportOptions {
 }
 
 #[derive(Args, Debug)]
-pub struct DumpOptions {
+pub(crate) struct DumpOptions {
     /// A new or empty folder. It gets a Parquet file for each table, schema.sql and restore.sh.
     pub folder: PathBuf,
     /// Seconds that each table may take.

@@ -14,7 +14,7 @@ const KEY_COMMANDS: [&str; 4] = ["set", "get", "delete", "benchmark"];
 
 /// The command line for the role that the environment names, with the old settings as flags. If `args` name a command,
 /// or if there is no such role, they are returned as they are, except that `kv` is added before the old key commands.
-pub fn arguments(mut args: Vec<OsString>, var: impl Fn(&str) -> Option<String>) -> Vec<OsString> {
+pub(crate) fn arguments(mut args: Vec<OsString>, var: impl Fn(&str) -> Option<String>) -> Vec<OsString> {
     if args.get(1).is_some_and(|verb| KEY_COMMANDS.iter().any(|old| verb == old)) {
         args.insert(1, "kv".into());
     }

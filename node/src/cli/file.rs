@@ -14,7 +14,7 @@ use super::given::Given;
 
 /// Returns `command` with the file's values as defaults for its flags, and for those of the given subcommands. Settings
 /// of other commands are ignored, since one file, or `RAFTDUCK_CONFIG`, may serve all of them.
-pub fn apply(command: Command, given: &Given, path: &Path) -> anyhow::Result<Command> {
+pub(crate) fn apply(command: Command, given: &Given, path: &Path) -> anyhow::Result<Command> {
     let place = path.display();
     let text = std::fs::read_to_string(path).with_context(|| format!("cannot read the configuration file {place}"))?;
     let table: BTreeMap<String, Value> =

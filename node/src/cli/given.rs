@@ -10,7 +10,7 @@ use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Command, Id};
 
 /// The flags and variables of one command.
-pub struct Given {
+pub(crate) struct Given {
     /// The names of the command and its subcommand.
     pub verbs: Vec<String>,
     matches: ArgMatches,
@@ -19,7 +19,7 @@ pub struct Given {
 impl Given {
     /// Reads them before anything is validated, since the configuration file may contain required options. Returns
     /// nothing if no command is named, or if help is asked for.
-    pub fn read(command: Command, args: &[OsString]) -> Option<Self> {
+    pub(crate) fn read(command: Command, args: &[OsString]) -> Option<Self> {
         let mut matches = command.ignore_errors(true).try_get_matches_from(args).ok()?;
         let mut verbs = Vec::new();
         while let Some((verb, below)) = matches.remove_subcommand() {
@@ -30,12 +30,12 @@ impl Given {
     }
 
     /// The configuration file.
-    pub fn config(&self) -> Option<&PathBuf> {
+    pub(crate) fn config(&self) -> Option<&PathBuf> {
         self.matches.get_one("config")
     }
 
     /// Returns `command` without the variables that do not count. `verbs` are the subcommands below it.
-    pub fn without_excluded_variables(&self, command: Command, verbs: &[String]) -> Command {
+    pub(crate) fn without_excluded_variables(&self, command: Command, verbs: &[String]) -> Command {
         let with_variable = command.get_arguments().filter(|arg| arg.get_env().is_some());
         let excluded = with_variable.filter(|arg| self.excludes_variable(&command, arg));
         let excluded: Vec<Id> = excluded.map(|arg| arg.get_id().clone()).collect();
@@ -48,7 +48,7 @@ impl Given {
     }
 
     /// Whether a flag or variable is given that excludes this flag.
-    pub fn excludes(&self, command: &Command, arg: &Arg) -> bool {
+    pub(crate) fn excludes(&self, command: &Command, arg: &Arg) -> bool {
         let excludes = |rival: &Arg| names(command, rival, arg) || names(command, arg, rival);
         command.get_arguments().any(|rival| excludes(rival) && self.has(rival, ValueSource::EnvVariable))
     }

@@ -10,7 +10,7 @@ use super::data::idempotency_key;
 
 /// The commands for queues.
 #[derive(Subcommand, Debug)]
-pub enum QueueCommand {
+pub(crate) enum QueueCommand {
     /// Shows all queues, or one with its schedules.
     Status {
         /// The queue.
@@ -70,7 +70,7 @@ fn state(text: &str) -> Result<JobState, String> {
 
 /// A queue.
 #[derive(Args, Debug)]
-pub struct QueueOptions {
+pub(crate) struct QueueOptions {
     /// The queue.
     pub queue: String,
 }
@@ -82,7 +82,7 @@ fn trimmed(text: &str) -> Result<String, Infallible> {
 
 /// A job of a queue.
 #[derive(Args, Debug)]
-pub struct JobOptions {
+pub(crate) struct JobOptions {
     /// The queue.
     pub queue: String,
     /// The job's id.
@@ -91,7 +91,7 @@ pub struct JobOptions {
 }
 
 #[derive(Args, Debug)]
-pub struct CancelOptions {
+pub(crate) struct CancelOptions {
     /// The queue.
     pub queue: String,
     /// The job's id.
@@ -103,7 +103,7 @@ pub struct CancelOptions {
 }
 
 #[derive(Args, Debug)]
-pub struct RequeueOptions {
+pub(crate) struct RequeueOptions {
     /// The queue.
     pub queue: String,
     /// The job's id.
@@ -115,7 +115,7 @@ pub struct RequeueOptions {
 }
 
 #[derive(Args, Debug)]
-pub struct SetOptions {
+pub(crate) struct SetOptions {
     /// The queue.
     pub queue: String,
     /// How many jobs may run at once.
@@ -145,7 +145,7 @@ fn rate(text: &str) -> Result<Rate, String> {
 }
 
 #[derive(Args, Debug)]
-pub struct AddOptions {
+pub(crate) struct AddOptions {
     /// The queue, which is created with its first job.
     pub queue: String,
     /// The payload: JSON, or else text; `-` reads it from standard input.
@@ -170,7 +170,7 @@ pub struct AddOptions {
 
 /// How a job runs, also if a schedule adds it.
 #[derive(Args, Debug)]
-pub struct RunOptions {
+pub(crate) struct RunOptions {
     /// Ready jobs with a higher priority go first.
     #[arg(long, default_value_t = 0, allow_negative_numbers = true)]
     pub priority: i32,
@@ -192,7 +192,7 @@ pub struct RunOptions {
 }
 
 #[derive(Args, Debug)]
-pub struct ScheduleOptions {
+pub(crate) struct ScheduleOptions {
     /// The queue.
     pub queue: String,
     /// The schedule's name. An existing schedule is changed.
@@ -207,7 +207,7 @@ pub struct ScheduleOptions {
 }
 
 #[derive(Args, Debug)]
-pub struct StatementOptions {
+pub(crate) struct StatementOptions {
     /// The schedule's name. An existing schedule is changed.
     pub schedule: String,
     /// A statement that writes, or a query with --export. $since and $until in it are its last time and this one.
@@ -225,7 +225,7 @@ pub struct StatementOptions {
 
 /// When a schedule runs.
 #[derive(Args, Debug)]
-pub struct Times {
+pub(crate) struct Times {
     /// Minute, hour, day, month, day of the week, as "0 9 * * MON-FRI".
     #[arg(long, required_unless_present = "every", conflicts_with = "every")]
     pub cron: Option<String>,
@@ -238,7 +238,7 @@ pub struct Times {
 }
 
 #[derive(Args, Debug)]
-pub struct WorkOptions {
+pub(crate) struct WorkOptions {
     /// The queue.
     pub queue: String,
     /// The program and its arguments. It reads a job's payload on standard input, and RAFTDUCK_JOB, RAFTDUCK_QUEUE,
@@ -263,7 +263,7 @@ pub struct WorkOptions {
 
 /// What a program's exit code says about its job. After any other code but 0, the attempt has failed.
 #[derive(Args, Debug)]
-pub struct ExitCodes {
+pub(crate) struct ExitCodes {
     /// The job is dead if the program exits with this code, such as 65: it is not tried again.
     #[arg(long, value_name = "CODE", value_delimiter = ',', value_parser = clap::value_parser!(u8).range(1..))]
     pub dead_on: Vec<u8>,

@@ -5,7 +5,7 @@ use clap::{Args, Subcommand};
 
 /// The commands for keys.
 #[derive(Subcommand, Debug)]
-pub enum KeyCommand {
+pub(crate) enum KeyCommand {
     /// Prints a key's value as it is.
     Get {
         /// The key.
@@ -81,7 +81,7 @@ pub struct When {
 }
 
 #[derive(Args, Clone, Debug)]
-pub struct BenchmarkOptions {
+pub(crate) struct BenchmarkOptions {
     /// Keys to set, to read and to delete.
     #[arg(long, default_value_t = 10_000, value_parser = clap::value_parser!(u64).range(1..))]
     pub operations: u64,

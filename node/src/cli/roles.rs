@@ -35,7 +35,7 @@ const MIN_MEMORY: u64 = 32 << 20;
 
 /// A process's share of the machine. DuckDB alone would take 80 % of the memory, in each process.
 #[derive(Args, Clone, Debug)]
-pub struct Resources {
+pub(crate) struct Resources {
     /// Memory for DuckDB, such as 4GiB [default: a quarter of the machine's or of the control group's].
     #[arg(long, env = "RAFTDUCK_MEMORY", value_parser = memory, value_name = "BYTES", help_heading = "Resources")]
     pub memory: Option<ByteSize>,
@@ -52,7 +52,7 @@ fn memory(text: &str) -> anyhow::Result<ByteSize> {
 }
 
 #[derive(Args, Debug)]
-pub struct WorkerOptions {
+pub(crate) struct WorkerOptions {
     /// The folder for the worker's data. No other worker may use it.
     #[arg(long, env = "RAFTDUCK_DATA", value_name = "DIR")]
     pub data: PathBuf,
@@ -135,7 +135,7 @@ pub struct WorkerOptions {
 }
 
 #[derive(Args, Debug)]
-pub struct ControlOptions {
+pub(crate) struct ControlOptions {
     /// Where to listen for clients.
     #[arg(long, env = "RAFTDUCK_LISTEN", default_value = "0.0.0.0:8080", value_name = "IP:PORT")]
     pub listen: SocketAddr,
@@ -203,7 +203,7 @@ impl Resources {
 
 impl ControlOptions {
     /// The checked configuration.
-    pub fn config(&self) -> anyhow::Result<ControlConfig> {
+    pub(crate) fn config(&self) -> anyhow::Result<ControlConfig> {
         let (memory_bytes, threads) = self.resources.shares();
         // The gateway reads the file itself, and again when it changes. Here the file only has to exist.
         secret("token", self.token.as_deref(), self.token_file.as_deref(), self.insecure)?;
@@ -242,7 +242,7 @@ impl ControlOptions {
 
 impl WorkerOptions {
     /// The checked configuration.
-    pub fn config(&self, stop: &CancellationToken) -> anyhow::Result<WorkerConfig> {
+    pub(crate) fn config(&self, stop: &CancellationToken) -> anyhow::Result<WorkerConfig> {
         let (memory_bytes, threads) = self.resources.shares();
         let apply_delay = self.apply_delay.0;
         anyhow::ensure!(apply_delay <= MAX_APPLY_DELAY, "--apply-delay is 10s at most, such as 50ms");

@@ -12,7 +12,7 @@ const INSECURE_TOKEN: &str = "insecure";
 
 /// The secret that a cluster's stores and gateways share, and their TLS.
 #[derive(Args, Clone, Debug, Default)]
-pub struct ClusterToken {
+pub(crate) struct ClusterToken {
     /// The secret that the cluster's stores and gateways share; visible to others in the process list.
     #[arg(long, env = "RAFTDUCK_CLUSTER_TOKEN", hide_env_values = true, help_heading = "Security")]
     pub cluster_token: Option<String>,
@@ -35,7 +35,7 @@ pub struct ClusterToken {
 
 impl ClusterToken {
     /// The token, or with `insecure` a token that everybody knows.
-    pub fn credential(&self, insecure: bool) -> anyhow::Result<Credential> {
+    pub(crate) fn credential(&self, insecure: bool) -> anyhow::Result<Credential> {
         let token =
             secret("cluster-token", self.cluster_token.as_deref(), self.cluster_token_file.as_deref(), insecure)?;
         Ok(Credential::new(token.as_deref().unwrap_or(INSECURE_TOKEN)).with_tls(self.tls()?))
@@ -51,7 +51,7 @@ impl ClusterToken {
     }
 
     /// The flags with files, for a command that is shown to people.
-    pub fn flag(&self) -> String {
+    pub(crate) fn flag(&self) -> String {
         let flags = [("cluster-token-file", &self.cluster_token_file), ("cluster-tls", &self.cluster_tls)];
         let given =
             flags.into_iter().filter_map(|(flag, path)| Some(format!(" --{flag} {}", path.as_ref()?.display())));
@@ -59,7 +59,7 @@ impl ClusterToken {
     }
 
     /// Updates the credential and the certificate when their files change, for long-running processes.
-    pub fn follow(&self, credential: &Credential) {
+    pub(crate) fn follow(&self, credential: &Credential) {
         if let Some(file) = &self.cluster_token_file {
             tokio::spawn(credential.clone().follow(file.clone()));
         }
@@ -70,7 +70,12 @@ impl ClusterToken {
 }
 
 /// Reads a secret that is given as text or as a file.
-pub fn secret(flag: &str, text: Option<&str>, file: Option<&Path>, insecure: bool) -> anyhow::Result<Option<String>> {
+pub(crate) fn secret(
+    flag: &str,
+    text: Option<&str>,
+    file: Option<&Path>,
+    insecure: bool,
+) -> anyhow::Result<Option<String>> {
     let found = match (text, file) {
         (Some(text), _) => Some(text.to_owned()),
         (None, Some(file)) => Some(

@@ -7,7 +7,7 @@ use raftduck_control::SpillConfig;
 use raftduck_model::ByteSize;
 
 #[derive(Args, Clone, Debug)]
-pub struct SpillOptions {
+pub(crate) struct SpillOptions {
     /// Disk space for statements that exceed their memory: at most a tenth of the volume.
     #[arg(long, env = "RAFTDUCK_SPILL", default_value = "4GiB", value_name = "BYTES", help_heading = "Resources")]
     pub spill: ByteSize,
@@ -17,7 +17,7 @@ pub struct SpillOptions {
 }
 
 impl SpillOptions {
-    pub fn config(&self) -> Option<SpillConfig> {
+    pub(crate) fn config(&self) -> Option<SpillConfig> {
         let folder = self.spill_folder.clone().unwrap_or_else(std::env::temp_dir);
         (self.spill.0 > 0).then_some(SpillConfig { folder, bytes: self.spill.0 })
     }

@@ -7,7 +7,7 @@ use clap::Args;
 use raftduck_control::TlsFiles;
 
 #[derive(Args, Clone, Debug)]
-pub struct TlsOptions {
+pub(crate) struct TlsOptions {
     /// A certificate with those of its issuers (PEM), read again when it changes; clients then have to use https://.
     #[arg(long, env = "RAFTDUCK_TLS_CERT", value_name = "FILE", help_heading = "Security")]
     pub tls_cert: Option<PathBuf>,
@@ -18,7 +18,7 @@ pub struct TlsOptions {
 
 impl TlsOptions {
     /// Both files, if they are given. Clap's `requires` would not see what the configuration file has.
-    pub fn files(&self) -> anyhow::Result<Option<TlsFiles>> {
+    pub(crate) fn files(&self) -> anyhow::Result<Option<TlsFiles>> {
         match (self.tls_cert.clone(), self.tls_key.clone()) {
             (Some(certificate), Some(key)) => Ok(Some(TlsFiles { certificate, key })),
             (None, None) => Ok(None),

@@ -21,7 +21,7 @@ cd "$(dirname "$0")"
 raftduck sql --file schema.sql
 "#;
 
-pub async fn run(DumpOptions { folder, timeout, .. }: DumpOptions, client: Client) -> anyhow::Result<()> {
+pub(crate) async fn run(DumpOptions { folder, timeout, .. }: DumpOptions, client: Client) -> anyhow::Result<()> {
     let place = || format!("cannot write to {}", folder.display());
     fs::create_dir_all(&folder).with_context(place)?;
     let is_empty = fs::read_dir(&folder).with_context(place)?.next().is_none();

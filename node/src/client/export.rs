@@ -17,12 +17,12 @@ use crate::client::shell::{self, Compression, Output};
 /// The most links that are followed, as in Linux, since links may form a loop.
 const MAX_LINKS: usize = 40;
 
-pub async fn run(options: ExportOptions, client: Client) -> anyhow::Result<()> {
+pub(crate) async fn run(options: ExportOptions, client: Client) -> anyhow::Result<()> {
     write(client, &query_for(options.what)?, &options.file, options.timeout).await
 }
 
 /// Writes the rows of a query to the file at `path`, which may take `seconds`.
-pub async fn write(client: Client, sql: &str, path: &Path, seconds: u64) -> anyhow::Result<()> {
+pub(crate) async fn write(client: Client, sql: &str, path: &Path, seconds: u64) -> anyhow::Result<()> {
     let (format, compression) = format_of(path)?;
     let target = resolve_links(path);
     let part = partial_path(&target);

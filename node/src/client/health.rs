@@ -6,7 +6,7 @@ use crate::admin::bootstrap;
 use crate::cli::HealthOptions;
 use crate::exit;
 
-pub async fn run(HealthOptions { path, port, host }: HealthOptions) -> anyhow::Result<()> {
+pub(crate) async fn run(HealthOptions { path, port, host }: HealthOptions) -> anyhow::Result<()> {
     let mut reasons = Vec::new();
     for port in port {
         let address = SocketAddr::new(host, port);

@@ -61,7 +61,7 @@ struct Upload {
 ///
 /// # Errors
 /// If the table refuses a row (the error names its file and line), or if the load cannot continue for another reason.
-pub async fn run(options: IngestOptions, client: Client) -> anyhow::Result<()> {
+pub(crate) async fn run(options: IngestOptions, client: Client) -> anyhow::Result<()> {
     let files = expand(&options.files)?;
     let bad = options.skip_bad.as_deref().map(|path| BadRows::create(path, &files)).transpose()?;
     let bar = progress(&files);

@@ -16,7 +16,7 @@ mod benchmark;
 /// How many keys one request lists.
 const PAGE_KEYS: u32 = 1_000;
 
-pub async fn run(command: KeyCommand, client: Client) -> anyhow::Result<()> {
+pub(crate) async fn run(command: KeyCommand, client: Client) -> anyhow::Result<()> {
     match command {
         KeyCommand::Get { key, json } => {
             let missing = || format!("there is no key {key:?}");

@@ -13,7 +13,7 @@ use uuid::Uuid;
 
 use crate::tables::new_table;
 
-pub struct Measurement {
+pub(crate) struct Measurement {
     pub name: &'static str,
     pub failed: u64,
     pub took: Duration,
@@ -23,11 +23,11 @@ pub struct Measurement {
 
 impl Measurement {
     /// An empty measurement. A call that takes longer than ten minutes counts as ten.
-    pub fn new(name: &'static str) -> anyhow::Result<Self> {
+    pub(crate) fn new(name: &'static str) -> anyhow::Result<Self> {
         Ok(Self { name, failed: 0, took: Duration::ZERO, times: Histogram::new_with_bounds(1, 600_000_000, 3)? })
     }
 
-    pub fn add(&mut self, succeeded: bool, took: Duration) {
+    pub(crate) fn add(&mut self, succeeded: bool, took: Duration) {
         match u64::try_from(took.as_micros()) {
             Ok(micros) if succeeded => self.times.saturating_record(micros.max(1)),
             _ => self.failed += 1,
@@ -35,12 +35,12 @@ impl Measurement {
     }
 
     /// The share of the calls that succeeded, in percent.
-    pub fn success(&self) -> f64 {
+    pub(crate) fn success(&self) -> f64 {
         self.times.len() as f64 * 100.0 / (self.times.len() + self.failed).max(1) as f64
     }
 
     /// The results as JSON, with times in milliseconds.
-    pub fn json(&self) -> Value {
+    pub(crate) fn json(&self) -> Value {
         let ms = |quantile| self.times.value_at_quantile(quantile) as f64 / 1e3;
         json!({
             "name": self.name, "succeeded": self.times.len(), "failed": self.failed, "per_second": self.rate(),
@@ -52,7 +52,7 @@ impl Measurement {
         self.times.len() as f64 / self.took.as_secs_f64().max(f64::MIN_POSITIVE)
     }
 
-    pub fn cells(&self) -> [String; 8] {
+    pub(crate) fn cells(&self) -> [String; 8] {
         let ms = |micros: f64| format!("{:.2} ms", micros / 1e3);
         let at = |quantile| ms(self.times.value_at_quantile(quantile) as f64);
         [
@@ -69,10 +69,10 @@ impl Measurement {
 }
 
 /// The headings of [`Measurement::cells`].
-pub const COLUMN_NAMES: [&str; 8] = ["", "succeeded", "failed", "a second", "mean", "p50", "p99", "slowest"];
+pub(crate) const COLUMN_NAMES: [&str; 8] = ["", "succeeded", "failed", "a second", "mean", "p50", "p99", "slowest"];
 
 /// Clients that send a given number of calls, each with a key of its own.
-pub struct LoadGenerator {
+pub(crate) struct LoadGenerator {
     client: Client,
     clients: u16,
     calls: u64,
@@ -81,13 +81,13 @@ pub struct LoadGenerator {
 
 impl LoadGenerator {
     /// `calls` is the number of calls of each kind, by all clients together.
-    pub fn new(client: Client, clients: u16, calls: u64) -> Self {
+    pub(crate) fn new(client: Client, clients: u16, calls: u64) -> Self {
         Self { client, clients, calls, folder: format!("benchmark-{}", Uuid::new_v4()) }
     }
 
     /// Has all clients send their calls, each client one after the other. `call` gets its key and returns whether it
     /// succeeded. Each kind of call gets the same keys.
-    pub async fn measure<F>(
+    pub(crate) async fn measure<F>(
         &self,
         name: &'static str,
         call: impl Fn(Client, String) -> F + Clone + Send + 'static,
@@ -121,7 +121,7 @@ impl LoadGenerator {
     }
 }
 
-pub fn table(measured: &[Measurement]) -> Table {
+pub(crate) fn table(measured: &[Measurement]) -> Table {
     let mut table = new_table(COLUMN_NAMES);
     table.add_rows(measured.iter().map(Measurement::cells));
     table.column_iter_mut().skip(1).for_each(|column| column.set_cell_alignment(CellAlignment::Right));

@@ -19,7 +19,7 @@ use crate::cli::jobs::{
 use crate::tables::{cells, new_table, print};
 use crate::{client, exit};
 
-pub async fn run(command: QueueCommand, client: Client) -> anyhow::Result<()> {
+pub(crate) async fn run(command: QueueCommand, client: Client) -> anyhow::Result<()> {
     match command {
         QueueCommand::Status { queue } => {
             let queues = match &queue {
@@ -204,7 +204,7 @@ async fn add(client: &Client, options: AddOptions) -> anyhow::Result<()> {
     Ok(())
 }
 
-pub async fn schedule_statement(options: StatementOptions) -> anyhow::Result<()> {
+pub(crate) async fn schedule_statement(options: StatementOptions) -> anyhow::Result<()> {
     let StatementOptions { schedule, sql, export, times, run, server } = options;
     let job = new_job(to_raw_value(&StatementJob { sql, export })?, run)?;
     add_schedule(&client::connect(&server)?, STATEMENTS, &schedule, times, job).await

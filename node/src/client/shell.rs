@@ -26,8 +26,8 @@ mod session;
 mod split;
 mod table;
 
-pub use output::{Compression, Output};
-pub use session::rows;
+pub(crate) use output::{Compression, Output};
+pub(crate) use session::rows;
 
 use dot::DotCommand;
 use session::Session;
@@ -41,7 +41,7 @@ const TABLES_TIMEOUT: Duration = Duration::from_secs(1);
 ///
 /// # Errors
 /// If a statement fails. The statements after it are not run.
-pub async fn run(options: SqlOptions, client: Client) -> anyhow::Result<()> {
+pub(crate) async fn run(options: SqlOptions, client: Client) -> anyhow::Result<()> {
     let text = match (options.statement, options.file) {
         (Some(text), _) => Some(text),
         (None, Some(file)) => Some(read(&file)?),
@@ -67,7 +67,7 @@ fn read(file: &Path) -> anyhow::Result<String> {
 }
 
 /// Runs statements for another command, each with a timeout of `seconds`. Returns the output.
-pub async fn script(
+pub(crate) async fn script(
     client: Client,
     format: Format,
     output: Output,
@@ -222,7 +222,7 @@ fn summary(table: &TableInfo) -> String {
 }
 
 /// The statement that creates the table.
-pub fn definition(table: &TableInfo) -> String {
+pub(crate) fn definition(table: &TableInfo) -> String {
     let columns = table.columns.iter().map(|column| {
         let null = if column.nullable { "" } else { " NOT NULL" };
         let default = column.default.as_ref().map(|text| format!(" DEFAULT {text}")).unwrap_or_default();

@@ -20,13 +20,13 @@ const CLEAR_SCREEN: &str = "\x1b[2J\x1b[H";
 
 /// Which part of the cluster is shown.
 #[derive(Clone, Copy, Debug)]
-pub enum Section {
+pub(crate) enum Section {
     Whole,
     Stores,
     Partitions,
 }
 
-pub async fn run(options: StatusOptions, section: Section) -> anyhow::Result<()> {
+pub(crate) async fn run(options: StatusOptions, section: Section) -> anyhow::Result<()> {
     let client = client::connect(&options.server)?;
     if !options.watch {
         return print(render(&client, section, options.output).await?);

@@ -45,7 +45,7 @@ struct JobRunner {
 }
 
 /// Runs the command `work`. At the first signal, running jobs are finished and no others are started.
-pub async fn run(options: WorkOptions) -> anyhow::Result<()> {
+pub(crate) async fn run(options: WorkOptions) -> anyhow::Result<()> {
     let WorkOptions { queue, program, jobs, lease, until_empty, exit_codes, server } = options;
     let lease = Duration::try_from(lease).unwrap_or_default();
     anyhow::ensure!(lease >= Duration::from_secs(1), "--lease is too short: a job is leased for 1s or more");

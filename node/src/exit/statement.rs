@@ -6,13 +6,13 @@ use raftduck_wire::client::ClientError;
 
 /// An error with the statement that caused it.
 #[derive(Debug)]
-pub struct StatementError {
+pub(crate) struct StatementError {
     statement: String,
     pub source: ClientError,
 }
 
 impl StatementError {
-    pub fn new(statement: &str, source: ClientError) -> Self {
+    pub(crate) fn new(statement: &str, source: ClientError) -> Self {
         Self { statement: statement.to_owned(), source }
     }
 }

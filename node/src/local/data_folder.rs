@@ -28,7 +28,7 @@ struct Identity {
 const VERSION: u32 = 1;
 
 /// An open folder of a local cluster. It is locked until this is dropped.
-pub struct DataFolder {
+pub(crate) struct DataFolder {
     pub path: PathBuf,
     /// The cluster's UUID, which is created at the first start.
     pub cluster: Uuid,
@@ -46,7 +46,7 @@ impl DataFolder {
     /// # Errors
     /// If another process uses the folder, or if its cluster has more workers or another base port. The stores know
     /// each other by their addresses, and the rows of a removed worker would be missing.
-    pub fn open(folder: &Path, workers: u16, base_port: u16) -> anyhow::Result<Self> {
+    pub(crate) fn open(folder: &Path, workers: u16, base_port: u16) -> anyhow::Result<Self> {
         std::fs::create_dir_all(folder).with_context(|| format!("cannot make the folder {}", folder.display()))?;
         let folder = std::path::absolute(folder)?;
         let lock = OpenOptions::new().create(true).truncate(false).write(true).open(folder.join("lock"));
@@ -95,13 +95,13 @@ impl DataFolder {
         Ok(home)
     }
 
-    pub fn volume(&self, number: u16) -> PathBuf {
+    pub(crate) fn volume(&self, number: u16) -> PathBuf {
         self.path.join(format!("store-{number}"))
     }
 
     /// Whether worker 1 has lost its volume, or had its data set aside. It joins the cluster before the others do, so
     /// it should be a member if any of them is.
-    pub fn has_lost_first(&self, workers: u16) -> anyhow::Result<bool> {
+    pub(crate) fn has_lost_first(&self, workers: u16) -> anyhow::Result<bool> {
         for worker in 1..=workers {
             if is_member(&self.volume(worker))? {
                 return Ok(worker > 1);
@@ -111,35 +111,35 @@ impl DataFolder {
     }
 
     /// The folder for exports of scheduled queries.
-    pub fn exports(&self) -> PathBuf {
+    pub(crate) fn exports(&self) -> PathBuf {
         self.path.join("exports")
     }
 
     /// The log file of the child process `name`.
-    pub fn log(&self, name: &str) -> PathBuf {
+    pub(crate) fn log(&self, name: &str) -> PathBuf {
         self.path.join(format!("{name}.log"))
     }
 
     /// The file with the cluster token, which is created at the first start.
-    pub fn token_file(&self) -> PathBuf {
+    pub(crate) fn token_file(&self) -> PathBuf {
         self.path.join("cluster-token")
     }
 
-    pub fn cluster_token(&self) -> anyhow::Result<String> {
+    pub(crate) fn cluster_token(&self) -> anyhow::Result<String> {
         let text = std::fs::read_to_string(self.token_file()).context("cannot read the cluster token")?;
         Ok(text.trim().to_owned())
     }
 }
 
 /// The default folder of `raftduck dev`.
-pub fn default_folder() -> anyhow::Result<PathBuf> {
+pub(crate) fn default_folder() -> anyhow::Result<PathBuf> {
     let data = user_folder("XDG_DATA_HOME", ".local/share", |name| std::env::var_os(name));
     Ok(data.context("neither XDG_DATA_HOME nor HOME is set: pass --data DIR")?.join("raftduck/dev"))
 }
 
 /// The user's folder in the environment variable `name`, or else `below` in the home folder. An empty variable counts
 /// as not set.
-pub fn user_folder(name: &str, below: &str, var: impl Fn(&str) -> Option<OsString>) -> Option<PathBuf> {
+pub(crate) fn user_folder(name: &str, below: &str, var: impl Fn(&str) -> Option<OsString>) -> Option<PathBuf> {
     let set = |name: &str| var(name).filter(|value| !value.is_empty()).map(PathBuf::from);
     set(name).or_else(|| Some(set("HOME")?.join(below)))
 }

@@ -23,7 +23,7 @@ const BATCH_ROWS: usize = 20_000;
 const PLAIN_MEMORY: u64 = 512 << 20;
 
 /// Runs the demo, and keeps serving afterwards unless `--once` is given.
-pub async fn run(options: DemoOptions) -> anyhow::Result<()> {
+pub(crate) async fn run(options: DemoOptions) -> anyhow::Result<()> {
     let stop = shutdown::on_signal()?;
     let folder = tempfile::Builder::new().prefix("raftduck-demo-").tempdir()?;
     let began = Instant::now();

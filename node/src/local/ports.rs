@@ -31,7 +31,7 @@ fn ephemeral_port_hint(port: u16) -> String {
 
 /// Waits a few seconds until every port of the cluster is free, since a cluster that was just stopped may still hold
 /// them.
-pub async fn wait(base: u16, workers: u16) -> anyhow::Result<()> {
+pub(crate) async fn wait(base: u16, workers: u16) -> anyhow::Result<()> {
     let end = Instant::now() + RELEASE_TIMEOUT;
     loop {
         match check(base, workers) {

@@ -26,7 +26,7 @@ use crate::machine::ResourceShares;
 use crate::shutdown;
 
 /// The copies of each partition, if there are as many workers. With more workers, none has all rows.
-pub const REPLICAS: u16 = 3;
+pub(crate) const REPLICAS: u16 = 3;
 /// How long a child may take to shut down before it is killed.
 const STOP_TIMEOUT: Duration = Duration::from_secs(8);
 /// How long a child may take to open its volume, listen and catch up.
@@ -40,7 +40,7 @@ const QUOTED_BYTES: u64 = 2_000;
 const PARTITIONS_PER_WORKER: u32 = 4;
 
 /// The configuration of a local cluster.
-pub struct ClusterPlan {
+pub(crate) struct ClusterPlan {
     /// The folder with the cluster's identity and data.
     pub data_folder: DataFolder,
     /// The gateway's port. Worker `i`, from 1, has the `i`-th port after it.
@@ -56,16 +56,16 @@ pub struct ClusterPlan {
 }
 
 impl ClusterPlan {
-    pub fn url(&self) -> String {
+    pub(crate) fn url(&self) -> String {
         format!("http://127.0.0.1:{}", self.base_port)
     }
 
-    pub fn client(&self) -> Result<Client, ClientError> {
+    pub(crate) fn client(&self) -> Result<Client, ClientError> {
         Client::new(&self.url(), ClientConfig { token: Some(self.token.clone()), ..ClientConfig::default() })
     }
 }
 
-pub struct LocalCluster {
+pub(crate) struct LocalCluster {
     pub plan: ClusterPlan,
     exe: PathBuf,
     /// The child processes, in the order in which they were started.
@@ -80,7 +80,7 @@ struct ChildProcess {
 }
 
 /// A child that ended by itself.
-pub struct ExitedChild {
+pub(crate) struct ExitedChild {
     /// The child's name: `control`, or `worker-` and its number.
     pub name: String,
     /// How long the child ran.
@@ -96,7 +96,7 @@ impl LocalCluster {
     ///
     /// # Errors
     /// If a child ends or is not ready in time, or if `stop` is cancelled. All children have been stopped then.
-    pub async fn start(plan: ClusterPlan, stop: &CancellationToken) -> anyhow::Result<Self> {
+    pub(crate) async fn start(plan: ClusterPlan, stop: &CancellationToken) -> anyhow::Result<Self> {
         let exe = std::env::current_exe().context("cannot find this program's own file")?;
         let mut local = Self { plan, exe, children: Vec::new() };
         match shutdown::unless_stopped(stop, local.start_all()).await {
@@ -136,7 +136,7 @@ impl LocalCluster {
         bootstrap::run(&request, Credential::new(&data_folder.cluster_token()?), Some(START_TIMEOUT)).await
     }
 
-    pub fn partitions(&self) -> u32 {
+    pub(crate) fn partitions(&self) -> u32 {
         u32::from(self.plan.data_folder.first_workers) * PARTITIONS_PER_WORKER
     }
 
@@ -147,17 +147,17 @@ impl LocalCluster {
     }
 
     /// `host:port` of worker `number`, from 1.
-    pub fn worker_address(&self, number: u16) -> String {
+    pub(crate) fn worker_address(&self, number: u16) -> String {
         format!("127.0.0.1:{}", self.plan.base_port + number)
     }
 
     /// The number of the worker at `address`.
-    pub fn worker_at(&self, address: &str) -> Option<u16> {
+    pub(crate) fn worker_at(&self, address: &str) -> Option<u16> {
         (1..=self.plan.workers).find(|number| self.worker_address(*number) == address)
     }
 
     /// Starts worker `number`, from 1, on its volume.
-    pub fn start_worker(&mut self, number: u16) -> anyhow::Result<()> {
+    pub(crate) fn start_worker(&mut self, number: u16) -> anyhow::Result<()> {
         let mut command = self.command("worker", self.plan.shares.worker.0);
         command
             .arg("--listen")
@@ -211,7 +211,7 @@ impl LocalCluster {
     }
 
     /// Ends worker `number` with SIGKILL and reaps it.
-    pub async fn kill_worker(&mut self, number: u16) -> anyhow::Result<()> {
+    pub(crate) async fn kill_worker(&mut self, number: u16) -> anyhow::Result<()> {
         let name = worker_name(number);
         let position = self.children.iter().position(|running| running.name == name);
         let mut running = self.children.remove(position.with_context(|| format!("{name} does not run"))?);
@@ -219,12 +219,12 @@ impl LocalCluster {
     }
 
     /// The names and process ids of all children.
-    pub fn pids(&self) -> Vec<(String, u32)> {
+    pub(crate) fn pids(&self) -> Vec<(String, u32)> {
         self.children.iter().filter_map(|running| Some((running.name.clone(), running.child.id()?))).collect()
     }
 
     /// Removes and returns a child that has ended by itself, if there is one.
-    pub fn take_exited(&mut self) -> Option<ExitedChild> {
+    pub(crate) fn take_exited(&mut self) -> Option<ExitedChild> {
         let mut children = self.children.iter_mut().enumerate();
         let (position, status) =
             children.find_map(|(position, running)| Some((position, running.child.try_wait().ok()??)))?;
@@ -237,7 +237,7 @@ impl LocalCluster {
     }
 
     /// Starts a child again that has ended.
-    pub fn restart(&mut self, ended: &ExitedChild) -> anyhow::Result<()> {
+    pub(crate) fn restart(&mut self, ended: &ExitedChild) -> anyhow::Result<()> {
         match (1..=self.plan.workers).find(|number| worker_name(*number) == ended.name) {
             Some(worker) => self.start_worker(worker),
             None => self.start_control(),
@@ -248,7 +248,7 @@ impl LocalCluster {
     ///
     /// # Errors
     /// If a child ends first, or after a minute.
-    pub async fn wait(&mut self, url: &str) -> anyhow::Result<()> {
+    pub(crate) async fn wait(&mut self, url: &str) -> anyhow::Result<()> {
         let ready = async {
             while !bootstrap::get_succeeds(url).await {
                 if let Some(ended) = self.take_exited() {
@@ -271,7 +271,7 @@ impl LocalCluster {
 
     /// Reports children that ended by themselves, and stops the others. The gateway stops first, so that no request
     /// meets a partly stopped cluster. Children that take too long are killed.
-    pub async fn stop(mut self) {
+    pub(crate) async fn stop(mut self) {
         while let Some(ended) = self.take_exited() {
             eprint_line!("{}", ended.message);
         }

@@ -13,17 +13,17 @@ use crate::segments::Location;
 const COPY_BELOW: usize = 4096;
 
 /// An entry to write again in the current segment, and its CRC.
-pub type Relocation = (EntryRef, Entry, u32);
+pub(crate) type Relocation = (EntryRef, Entry, u32);
 
 /// What one frame contains: requests, and entries that are relocated from an old segment.
 #[derive(Default)]
-pub struct Batch {
+pub(crate) struct Batch {
     pub requests: Vec<Request>,
     pub relocated: Vec<Relocation>,
 }
 
 /// A frame, ready to be written.
-pub struct Encoded<'a> {
+pub(crate) struct Encoded<'a> {
     buffer: &'a [u8],
     /// Payloads that are not copied, and their positions in the buffer.
     large: Vec<(usize, &'a [u8])>,
@@ -49,7 +49,7 @@ impl Batch {
     }
 
     /// Each entry's length, and its location if the frame is written at `offset`.
-    pub fn locations(&self, offset: u64, segment: u32) -> Vec<(EntryRef, u32, Location)> {
+    pub(crate) fn locations(&self, offset: u64, segment: u32) -> Vec<(EntryRef, u32, Location)> {
         let mut at = offset + (frame::HEADER_BYTES + self.record_bytes()) as u64;
         let location = |(entry, payload): (EntryRef, &[u8])| {
             let location = Location { segment, offset: at };
@@ -60,7 +60,7 @@ impl Batch {
     }
 
     /// Encodes the frame for this offset in a segment. `buffer` is passed in only to reuse its memory.
-    pub fn encode<'a>(&'a self, offset: u64, sequence: u64, salt: u64, buffer: &'a mut Vec<u8>) -> Encoded<'a> {
+    pub(crate) fn encode<'a>(&'a self, offset: u64, sequence: u64, salt: u64, buffer: &'a mut Vec<u8>) -> Encoded<'a> {
         buffer.clear();
         buffer.resize(frame::HEADER_BYTES, 0);
         self.requests.iter().filter_map(|request| request.record.as_ref()).for_each(|record| record.encode(buffer));
@@ -104,7 +104,7 @@ impl Batch {
 
 impl Encoded<'_> {
     /// The frame's parts, in order.
-    pub fn slices(&self) -> Vec<IoSlice<'_>> {
+    pub(crate) fn slices(&self) -> Vec<IoSlice<'_>> {
         slices(self.buffer, &self.large, 0)
     }
 }

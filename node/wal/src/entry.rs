@@ -18,21 +18,21 @@ pub struct Entry {
     pub payload: Bytes,
 }
 
-pub struct Source {
+pub(crate) struct Source {
     pub id: LogId,
     pub length: u32,
     pub crc: u32,
     pub at: SourceAt,
 }
 
-pub enum SourceAt {
+pub(crate) enum SourceAt {
     Memory(Bytes),
     Disk(Arc<dyn DiskFile>, Location),
 }
 
 impl Source {
     /// Reads the entry and verifies its checksum.
-    pub fn load(self) -> io::Result<Entry> {
+    pub(crate) fn load(self) -> io::Result<Entry> {
         let payload = match self.at {
             SourceAt::Memory(payload) => payload,
             SourceAt::Disk(file, location) => {

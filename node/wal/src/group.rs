@@ -14,7 +14,7 @@ use crate::table::GroupRow;
 const MIN_WEIGHT: u64 = 512;
 
 #[derive(Clone, Debug)]
-pub struct Slot {
+pub(crate) struct Slot {
     pub id: LogId,
     pub length: u32,
     pub crc: u32,
@@ -27,14 +27,14 @@ pub struct Slot {
 
 impl Slot {
     /// What the entry counts for in [`Group::bytes`].
-    pub fn weight(&self) -> u64 {
+    pub(crate) fn weight(&self) -> u64 {
         u64::from(self.length).max(MIN_WEIGHT)
     }
 }
 
 /// One group's log. `row` includes requests that still wait in the queue.
 #[derive(Debug, Default)]
-pub struct Group {
+pub(crate) struct Group {
     pub row: GroupRow,
     /// The entries' index, without gaps.
     pub slots: VecDeque<Slot>,
@@ -50,12 +50,12 @@ impl Group {
         usize::try_from(index.checked_sub(first)?).ok().filter(|position| *position < self.slots.len())
     }
 
-    pub fn slot(&self, index: u64) -> Option<&Slot> {
+    pub(crate) fn slot(&self, index: u64) -> Option<&Slot> {
         self.slots.get(self.position(index)?)
     }
 
     /// The entry at `index`, if it is still the one that was appended by this request.
-    pub fn slot_mut(&mut self, index: u64, request_id: RequestId) -> Option<&mut Slot> {
+    pub(crate) fn slot_mut(&mut self, index: u64, request_id: RequestId) -> Option<&mut Slot> {
         let position = self.position(index)?;
         self.slots.get_mut(position).filter(|slot| slot.request_id == request_id)
     }
@@ -63,7 +63,7 @@ impl Group {
     /// Removes and returns the entries up to `index`. Copies the shorter part, unless most of the space is unused: the
     /// longer part may have 400 MB, and everybody else waits meanwhile. While a follower catches up, the log is purged
     /// every second.
-    pub fn remove_until(&mut self, index: u64) -> VecDeque<Slot> {
+    pub(crate) fn remove_until(&mut self, index: u64) -> VecDeque<Slot> {
         let gone = self.slots.partition_point(|slot| slot.id.index <= index);
         if gone < self.slots.len() / 2 && self.slots.capacity() <= 4 * self.slots.len() {
             return self.slots.drain(..gone).collect();
@@ -73,7 +73,7 @@ impl Group {
     }
 
     /// The entry here that cannot be in the same log as `id`, if one is known.
-    pub fn conflicting_entry(&self, id: LogId) -> Option<LogId> {
+    pub(crate) fn conflicting_entry(&self, id: LogId) -> Option<LogId> {
         let here = match self.slot(id.index) {
             Some(slot) => slot.id,
             None => self.row.purged.filter(|purged| id.index <= purged.index)?,
@@ -84,7 +84,7 @@ impl Group {
     }
 
     /// The existing entries of `from..to`.
-    pub fn range(&self, from: u64, to: u64) -> impl Iterator<Item = &Slot> {
+    pub(crate) fn range(&self, from: u64, to: u64) -> impl Iterator<Item = &Slot> {
         let first = self.slots.front().map_or(0, |slot| slot.id.index);
         let clamp =
             |index: u64| usize::try_from(index.saturating_sub(first)).unwrap_or(usize::MAX).min(self.slots.len());

@@ -43,7 +43,7 @@ struct OpenedLog {
 }
 
 /// Opens the log. The caller starts the log thread.
-pub fn open(
+pub(crate) fn open(
     disk: Arc<dyn Disk>,
     folder: &Path,
     options: Options,

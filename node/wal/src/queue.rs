@@ -15,18 +15,18 @@ pub type DurableCallback = Box<dyn FnOnce() + Send>;
 /// The number of a request, in order. An entry keeps the id of the request that appended it. So an entry that was
 /// truncated while it was being written is not confused with a later one at the same index.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
-pub struct RequestId(pub u64);
+pub(crate) struct RequestId(pub u64);
 
 /// Identifies an entry, which may have been truncated or purged since.
 #[derive(Clone, Copy, Debug)]
-pub struct EntryRef {
+pub(crate) struct EntryRef {
     pub group: GroupId,
     pub index: u64,
     pub request_id: RequestId,
 }
 
 /// One record to write. Without a record, only a callback after all earlier requests.
-pub struct Request {
+pub(crate) struct Request {
     pub id: RequestId,
     pub record: Option<Record>,
     pub payload: Bytes,
@@ -35,7 +35,7 @@ pub struct Request {
 
 impl Request {
     /// How many bytes the request adds to a frame.
-    pub fn bytes(&self) -> u64 {
+    pub(crate) fn bytes(&self) -> u64 {
         (self.record.as_ref().map_or(0, Record::encoded_bytes) + self.payload.len()) as u64
     }
 
@@ -47,7 +47,7 @@ impl Request {
 }
 
 #[derive(Default)]
-pub struct Queue {
+pub(crate) struct Queue {
     requests: VecDeque<Request>,
     next: RequestId,
     urgent: usize,
@@ -57,11 +57,11 @@ pub struct Queue {
 }
 
 impl Queue {
-    pub fn starting_at(next: RequestId) -> Self {
+    pub(crate) fn starting_at(next: RequestId) -> Self {
         Self { next, ..Self::default() }
     }
 
-    pub fn push(&mut self, record: Option<Record>, payload: Bytes, done: Option<DurableCallback>) -> RequestId {
+    pub(crate) fn push(&mut self, record: Option<Record>, payload: Bytes, done: Option<DurableCallback>) -> RequestId {
         let request = Request { id: self.next, record, payload, done };
         self.next.0 += 1;
         self.bytes += request.bytes();
@@ -71,32 +71,32 @@ impl Queue {
     }
 
     /// The newest id given out, whether its request still waits or not.
-    pub fn newest(&self) -> RequestId {
+    pub(crate) fn newest(&self) -> RequestId {
         RequestId(self.next.0.saturating_sub(1))
     }
 
     /// The request, if it still waits.
-    pub fn waiting(&mut self, request_id: RequestId) -> Option<&mut Request> {
+    pub(crate) fn waiting(&mut self, request_id: RequestId) -> Option<&mut Request> {
         let front = self.requests.front()?.id.0;
         self.requests.get_mut(usize::try_from(request_id.0.checked_sub(front)?).ok()?)
     }
 
-    pub fn has_urgent(&self) -> bool {
+    pub(crate) fn has_urgent(&self) -> bool {
         self.urgent > 0
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.requests.is_empty()
     }
 
     /// Removes all requests, which will never be written.
-    pub fn clear(&mut self) -> VecDeque<Request> {
+    pub(crate) fn clear(&mut self) -> VecDeque<Request> {
         self.urgent = 0;
         std::mem::take(&mut self.requests)
     }
 
     /// Takes requests from the front, up to `budget` bytes. The first may be larger, up to `room`.
-    pub fn take(&mut self, budget: u64, room: u64) -> Vec<Request> {
+    pub(crate) fn take(&mut self, budget: u64, room: u64) -> Vec<Request> {
         let mut taken = Vec::new();
         let mut bytes = 0;
         loop {

@@ -28,27 +28,27 @@ use crate::segments::Location;
 use crate::table::GroupTable;
 
 /// The content of a segment's file.
-pub struct LoadedSegment {
+pub(crate) struct LoadedSegment {
     pub number: u32,
     pub file: Arc<dyn DiskFile>,
     pub bytes: Bytes,
 }
 
 impl LoadedSegment {
-    pub fn read(number: u32, file: Arc<dyn DiskFile>) -> io::Result<Self> {
+    pub(crate) fn read(number: u32, file: Arc<dyn DiskFile>) -> io::Result<Self> {
         let mut bytes = vec![0; file.length()? as usize];
         file.read(0, &mut bytes)?;
         Ok(Self { number, file, bytes: bytes.into() })
     }
 
-    pub fn damaged(&self, offset: u64, why: impl Into<String>) -> OpenError {
+    pub(crate) fn damaged(&self, offset: u64, why: impl Into<String>) -> OpenError {
         OpenError::Damaged { segment: self.number, offset, why: why.into() }
     }
 }
 
 /// The log's state after the records that were replayed so far.
 #[derive(Default)]
-pub struct Replay {
+pub(crate) struct Replay {
     pub table: GroupTable,
     /// The entries' index, already in its final form, since there may be millions. A relocated entry is read after
     /// later ones. Until then, its slot is empty and has no location.
@@ -59,7 +59,7 @@ pub struct Replay {
 }
 
 /// Where a segment's frames end.
-pub struct SegmentEnd {
+pub(crate) struct SegmentEnd {
     pub offset: u64,
     /// The byte range of the last frame, or of the header if there is no frame.
     pub last: (u64, u64),
@@ -70,7 +70,12 @@ pub struct SegmentEnd {
 impl Replay {
     /// Takes in a segment's header. The oldest segment's header gives the initial state; all others have to agree with
     /// what was replayed so far.
-    pub fn apply_header(&mut self, segment: &LoadedSegment, header: &Header, oldest: bool) -> Result<(), OpenError> {
+    pub(crate) fn apply_header(
+        &mut self,
+        segment: &LoadedSegment,
+        header: &Header,
+        oldest: bool,
+    ) -> Result<(), OpenError> {
         let (found, made) = (segment.bytes.len() as u64, header.segment_bytes);
         if found != made {
             let why = format!(
@@ -89,7 +94,7 @@ impl Replay {
         Ok(())
     }
 
-    pub fn apply_frames(&mut self, segment: &LoadedSegment, header: &Header) -> Result<SegmentEnd, OpenError> {
+    pub(crate) fn apply_frames(&mut self, segment: &LoadedSegment, header: &Header) -> Result<SegmentEnd, OpenError> {
         let mut end = SegmentEnd { offset: header.frames_at(), last: (0, header.frames_at()), why: None };
         while end.offset + (frame::HEADER_BYTES as u64) < segment.bytes.len() as u64 {
             match frame::decode(&segment.bytes, end.offset as usize, self.sequence, self.salt) {
@@ -138,7 +143,7 @@ impl Replay {
     }
 
     /// Checks that exactly the entries exist that the groups' states require.
-    pub fn check_complete(&self) -> Result<(), OpenError> {
+    pub(crate) fn check_complete(&self) -> Result<(), OpenError> {
         let none = VecDeque::new();
         for (group, row) in &self.table.rows {
             let slots = self.entries.get(group).unwrap_or(&none);
@@ -186,7 +191,7 @@ fn insert_slot(slots: &mut VecDeque<Slot>, slot: Slot) -> Result<(), &'static st
 }
 
 /// Checks that the newest segment's frames end in a way that a crash can explain.
-pub fn check_end(segment: &LoadedSegment, end: &SegmentEnd, replay: &Replay) -> Result<(), OpenError> {
+pub(crate) fn check_end(segment: &LoadedSegment, end: &SegmentEnd, replay: &Replay) -> Result<(), OpenError> {
     match end.why {
         None => Ok(()),
         Some(FrameError::Damaged(why)) => Err(segment.damaged(end.offset, why)),
@@ -206,7 +211,7 @@ pub fn check_end(segment: &LoadedSegment, end: &SegmentEnd, replay: &Replay) -> 
 
 /// Fills a segment with zeros from `from` on. Returns whether anything else was there. A crash in the middle leaves
 /// more zeros than before, so a torn frame stays torn.
-pub fn wipe(segment: &LoadedSegment, from: u64) -> io::Result<bool> {
+pub(crate) fn wipe(segment: &LoadedSegment, from: u64) -> io::Result<bool> {
     const STEP: usize = 1 << 16;
     let end = length_without_trailing_zeros(&segment.bytes);
     let torn = segment.bytes.get(from as usize..end).unwrap_or_default();
@@ -228,7 +233,7 @@ pub fn wipe(segment: &LoadedSegment, from: u64) -> io::Result<bool> {
 /// Writes the log's last frame again and syncs it. The previous process may have ended between writing and syncing, or
 /// because of a failed sync. Then the kernel shows bytes that are on no disk, and treats them as clean. All earlier
 /// frames are known to be durable.
-pub fn rewrite_last_frame(segment: &LoadedSegment, last: (u64, u64)) -> io::Result<()> {
+pub(crate) fn rewrite_last_frame(segment: &LoadedSegment, last: (u64, u64)) -> io::Result<()> {
     let bytes = segment.bytes.get(last.0 as usize..last.1 as usize).unwrap_or_default();
     segment.file.write(last.0, &[IoSlice::new(bytes)])?;
     segment.file.sync()

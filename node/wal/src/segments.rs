@@ -8,19 +8,19 @@ use crate::disk::DiskFile;
 use crate::format::record::ENTRY_RECORD_BYTES;
 use crate::queue::RequestId;
 
-pub fn segment_path(folder: &Path, number: u32) -> PathBuf {
+pub(crate) fn segment_path(folder: &Path, number: u32) -> PathBuf {
     folder.join(format!("{number:08}.wal"))
 }
 
 /// Where an entry's payload is in the log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Location {
+pub(crate) struct Location {
     pub segment: u32,
     pub offset: u64,
 }
 
 #[derive(Debug)]
-pub struct Segment {
+pub(crate) struct Segment {
     pub number: u32,
     pub file: Arc<dyn DiskFile>,
     pub bytes: u64,
@@ -34,10 +34,10 @@ pub struct Segment {
 
 /// All segments in use, the oldest first. Their numbers have no gaps.
 #[derive(Debug, Default)]
-pub struct Segments(VecDeque<Segment>);
+pub(crate) struct Segments(VecDeque<Segment>);
 
 impl Segments {
-    pub fn push(&mut self, number: u32, file: Arc<dyn DiskFile>, bytes: u64) {
+    pub(crate) fn push(&mut self, number: u32, file: Arc<dyn DiskFile>, bytes: u64) {
         let segment =
             Segment { number, file, bytes, live_entries: 0, live_bytes: 0, released_by: RequestId::default() };
         self.0.push_back(segment);
@@ -48,13 +48,13 @@ impl Segments {
         self.0.get_mut(number.checked_sub(first)? as usize)
     }
 
-    pub fn file(&self, number: u32) -> Option<Arc<dyn DiskFile>> {
+    pub(crate) fn file(&self, number: u32) -> Option<Arc<dyn DiskFile>> {
         let first = self.0.front()?.number;
         self.0.get(number.checked_sub(first)? as usize).map(|segment| segment.file.clone())
     }
 
     /// An entry of `length` was written to the segment.
-    pub fn add_entry(&mut self, number: u32, length: u32) {
+    pub(crate) fn add_entry(&mut self, number: u32, length: u32) {
         if let Some(segment) = self.get_mut(number) {
             segment.live_entries += 1;
             segment.live_bytes += entry_bytes(length);
@@ -62,7 +62,7 @@ impl Segments {
     }
 
     /// An entry of `length` in the segment is no longer needed once `by` is durable.
-    pub fn release_entry(&mut self, number: u32, length: u32, by: RequestId) {
+    pub(crate) fn release_entry(&mut self, number: u32, length: u32, by: RequestId) {
         if let Some(segment) = self.get_mut(number) {
             segment.live_entries = segment.live_entries.saturating_sub(1);
             segment.live_bytes = segment.live_bytes.saturating_sub(entry_bytes(length));
@@ -71,36 +71,36 @@ impl Segments {
     }
 
     /// The segment got an entry that was removed while it was being written, by the request `by` or an earlier one.
-    pub fn note_release(&mut self, number: u32, by: RequestId) {
+    pub(crate) fn note_release(&mut self, number: u32, by: RequestId) {
         if let Some(segment) = self.get_mut(number) {
             segment.released_by = segment.released_by.max(by);
         }
     }
 
-    pub fn iter(&self) -> impl Iterator<Item = &Segment> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &Segment> {
         self.0.iter()
     }
 
-    pub fn count(&self) -> usize {
+    pub(crate) fn count(&self) -> usize {
         self.0.len()
     }
 
     /// The oldest segment, unless it is the current one.
-    pub fn oldest(&self) -> Option<&Segment> {
+    pub(crate) fn oldest(&self) -> Option<&Segment> {
         (self.0.len() > 1).then(|| self.0.front()).flatten()
     }
 
     /// The oldest segment, if it can be removed. `durable` is the newest durable request.
-    pub fn removable(&self, durable: RequestId) -> Option<&Segment> {
+    pub(crate) fn removable(&self, durable: RequestId) -> Option<&Segment> {
         self.oldest().filter(|segment| segment.live_entries == 0 && segment.released_by <= durable)
     }
 
-    pub fn remove_oldest(&mut self) {
+    pub(crate) fn remove_oldest(&mut self) {
         self.0.pop_front();
     }
 }
 
 /// How many bytes an entry takes on the volume.
-pub fn entry_bytes(length: u32) -> u64 {
+pub(crate) fn entry_bytes(length: u32) -> u64 {
     ENTRY_RECORD_BYTES as u64 + u64::from(length)
 }

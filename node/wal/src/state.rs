@@ -23,7 +23,7 @@ const SCANNED_ENTRIES: usize = 1 << 16;
 
 /// Whether the log is open.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub enum Phase {
+pub(crate) enum Phase {
     #[default]
     Open,
     /// Waiting requests are still written; new ones are ignored.
@@ -32,13 +32,13 @@ pub enum Phase {
     Ended,
 }
 
-pub struct Shared {
+pub(crate) struct Shared {
     pub state: Mutex<State>,
     pub wake: Condvar,
 }
 
 #[derive(Default)]
-pub struct State {
+pub(crate) struct State {
     pub options: Options,
     pub groups: BTreeMap<GroupId, Group>,
     pub queue: Queue,
@@ -60,14 +60,14 @@ pub struct State {
 
 /// A search for the live entries of `segment`, and the entry at which it continues.
 #[derive(Clone, Copy, Debug)]
-pub struct SegmentScan {
+pub(crate) struct SegmentScan {
     pub segment: u32,
     pub group: GroupId,
     pub index: u64,
 }
 
 #[derive(Clone, Copy, Debug)]
-pub struct FailedRead {
+pub(crate) struct FailedRead {
     entry: EntryRef,
     /// A second attempt has failed too.
     retried: bool,
@@ -92,7 +92,13 @@ impl State {
         self.queue.fatal.get_or_insert(Fatal::Misused { group, why });
     }
 
-    pub fn append(&mut self, id: GroupId, entries: Vec<Entry>, crcs: Vec<u32>, mut done: Option<DurableCallback>) {
+    pub(crate) fn append(
+        &mut self,
+        id: GroupId,
+        entries: Vec<Entry>,
+        crcs: Vec<u32>,
+        mut done: Option<DurableCallback>,
+    ) {
         let Some(first) = entries.first().map(|entry| entry.id.index) else {
             self.queue.push(None, Bytes::new(), done);
             return;
@@ -139,7 +145,7 @@ impl State {
         Ok(())
     }
 
-    pub fn truncate_after(&mut self, id: GroupId, last: Option<LogId>) {
+    pub(crate) fn truncate_after(&mut self, id: GroupId, last: Option<LogId>) {
         let end = self.groups.get(&id).and_then(|group| group.row.last);
         if end.is_some_and(|end| last.is_none_or(|last| end.index > last.index)) {
             self.truncate_from(id, last.map_or(0, |last| last.index + 1));
@@ -157,7 +163,7 @@ impl State {
         self.release(id, removed, request_id);
     }
 
-    pub fn purge(&mut self, id: GroupId, upto: LogId) {
+    pub(crate) fn purge(&mut self, id: GroupId, upto: LogId) {
         let group = self.groups.entry(id).or_default();
         if group.row.purged.is_some_and(|purged| upto.index <= purged.index) {
             return;
@@ -168,7 +174,7 @@ impl State {
         self.release(id, removed, request_id);
     }
 
-    pub fn save_vote(&mut self, id: GroupId, vote: Bytes, done: Option<DurableCallback>) {
+    pub(crate) fn save_vote(&mut self, id: GroupId, vote: Bytes, done: Option<DurableCallback>) {
         if vote.len() > VOTE_BYTES {
             return self.misused(id, "a vote is longer than 256 bytes");
         }
@@ -179,7 +185,7 @@ impl State {
     /// Saves the commit position without a sync: it is written with the next frame. It must not become durable before
     /// the entries that it covers. So a waiting position is only replaced if the group has requested nothing else
     /// since.
-    pub fn save_committed(&mut self, id: GroupId, committed: LogId) {
+    pub(crate) fn save_committed(&mut self, id: GroupId, committed: LogId) {
         let group = self.groups.entry(id).or_default();
         // A replica that was just started may first learn of a lower commit index.
         if group.row.committed >= Some(committed) {
@@ -195,7 +201,7 @@ impl State {
         self.push(id, Change::Committed(committed), Bytes::new(), None);
     }
 
-    pub fn remove_group(&mut self, id: GroupId) {
+    pub(crate) fn remove_group(&mut self, id: GroupId) {
         let Some(group) = self.groups.remove(&id) else { return };
         let request_id = self.push(id, Change::Removed, Bytes::new(), None);
         self.release(id, group.slots, request_id);
@@ -219,7 +225,7 @@ impl State {
     }
 
     /// Records that an entry is durable at `location`. If it was relocated, its old segment no longer needs it.
-    pub fn set_location(&mut self, entry: EntryRef, length: u32, location: Location) {
+    pub(crate) fn set_location(&mut self, entry: EntryRef, length: u32, location: Location) {
         let newest = self.queue.newest();
         match slot_mut(&mut self.groups, entry) {
             Some(slot) => {
@@ -235,7 +241,7 @@ impl State {
     }
 
     /// Drops the oldest durable payloads from memory until the cache is within its limit.
-    pub fn trim_cache(&mut self) {
+    pub(crate) fn trim_cache(&mut self) {
         let groups = &mut self.groups;
         while let Some(front) = self.cache.order.front().copied() {
             if let Some(slot) = slot_mut(groups, front) {
@@ -253,7 +259,7 @@ impl State {
     }
 
     /// Where to read the entries of `from..to`, up to `max_bytes` bytes but at least one entry.
-    pub fn sources(&self, id: GroupId, from: u64, to: u64, max_bytes: usize) -> Vec<Source> {
+    pub(crate) fn sources(&self, id: GroupId, from: u64, to: u64, max_bytes: usize) -> Vec<Source> {
         let Some(group) = self.groups.get(&id) else { return Vec::new() };
         let mut bytes = 0;
         let mut sources: Vec<Source> = Vec::new();
@@ -279,7 +285,7 @@ impl State {
 
     /// Visits the next [`SCANNED_ENTRIES`] entries, and adds those in the segment to `found`. Returns where to continue
     /// if there are more entries.
-    pub fn scan(&self, from: SegmentScan, found: &mut VecDeque<EntryRef>) -> Option<SegmentScan> {
+    pub(crate) fn scan(&self, from: SegmentScan, found: &mut VecDeque<EntryRef>) -> Option<SegmentScan> {
         let slots = self.groups.range(from.group..).flat_map(|(id, group)| {
             let index = if *id == from.group { from.index } else { 0 };
             group.range(index, u64::MAX).map(move |slot| (*id, slot))
@@ -301,19 +307,19 @@ impl State {
     }
 
     /// Where to read an entry, unless it was truncated or purged since.
-    pub fn source_of(&self, entry: EntryRef) -> Option<Source> {
+    pub(crate) fn source_of(&self, entry: EntryRef) -> Option<Source> {
         self.source(self.slot(entry)?)
     }
 
     /// Records that an entry could not be read. Returns whether this was the second attempt.
-    pub fn note_unreadable(&mut self, entry: EntryRef) -> bool {
+    pub(crate) fn note_unreadable(&mut self, entry: EntryRef) -> bool {
         let retried = self.failed_read.is_some_and(|failed| failed.entry.request_id == entry.request_id);
         self.failed_read = Some(FailedRead { entry, retried });
         retried
     }
 
     /// The index of the group's entry that could not be read in two attempts, if it still exists.
-    pub fn unreadable(&self, id: GroupId) -> Option<u64> {
+    pub(crate) fn unreadable(&self, id: GroupId) -> Option<u64> {
         let failed_read = self.failed_read.filter(|failed| failed.retried && failed.entry.group == id)?;
         self.slot(failed_read.entry).map(|slot| slot.id.index)
     }

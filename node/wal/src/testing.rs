@@ -98,7 +98,8 @@ impl MemDisk {
     }
 
     /// Makes new files empty, as on a file system that cannot allocate blocks. They grow when they are written.
-    pub fn refuse_allocation(&self) {
+    #[cfg(test)]
+    pub(crate) fn refuse_allocation(&self) {
         self.0.lock().refuse_allocation = true;
     }
 

@@ -16,7 +16,7 @@ use crate::queue::{EntryRef, Request, RequestId};
 use crate::state::{Phase, SegmentScan, Shared};
 use crate::table::GroupTable;
 
-pub struct CurrentSegment {
+pub(crate) struct CurrentSegment {
     pub number: u32,
     pub file: Arc<dyn DiskFile>,
     /// Where the next frame starts.
@@ -26,14 +26,14 @@ pub struct CurrentSegment {
 
 impl CurrentSegment {
     /// How many bytes of records and payloads fit into one more frame.
-    pub fn room(&self) -> u64 {
+    pub(crate) fn room(&self) -> u64 {
         let overhead = (frame::HEADER_BYTES + frame::TRAILER_BYTES + frame::ALIGN) as u64;
         (self.bytes - self.offset).saturating_sub(overhead)
     }
 }
 
 /// The state that only the log thread uses.
-pub struct Writer {
+pub(crate) struct Writer {
     pub(crate) shared: Arc<Shared>,
     pub(crate) disk: Arc<dyn Disk>,
     pub(crate) folder: PathBuf,
@@ -56,7 +56,7 @@ pub struct Writer {
 
 /// What [`Writer::maintain`] remembers between frames.
 #[derive(Default)]
-pub struct Maintenance {
+pub(crate) struct Maintenance {
     /// The next segment, allocated and zero-filled.
     pub spare: Option<Arc<dyn DiskFile>>,
     /// The file that becomes the spare segment once enough zeros were written.
@@ -81,7 +81,7 @@ impl Maintenance {
 
 impl Writer {
     /// Runs until the log is closed or fails.
-    pub fn run(self) {
+    pub(crate) fn run(self) {
         let mut guard = WriterGuard(self);
         while guard.round(WhenIdle::Wait) != Round::Ended {}
     }

@@ -71,7 +71,7 @@ impl Credential {
     }
 
     /// The secret that calls are sent with.
-    pub fn outgoing_secret(&self) -> String {
+    pub(crate) fn outgoing_secret(&self) -> String {
         self.secrets.read().first().cloned().unwrap_or_default()
     }
 

@@ -19,7 +19,7 @@ pub async fn follow(file: PathBuf, mut take: impl FnMut(Result<&str, &str>)) {
 }
 
 /// Like [`follow`], for whatever `read` reads, such as several files that belong together.
-pub async fn follow_with<T: Clone + PartialEq + Send + 'static>(
+pub(crate) async fn follow_with<T: Clone + PartialEq + Send + 'static>(
     read: impl Fn() -> io::Result<T> + Clone + Send + 'static,
     mut take: impl FnMut(Result<&T, &str>),
 ) {

@@ -82,7 +82,7 @@ impl ClusterTls {
     }
 
     /// The settings for an HTTP client that calls workers.
-    pub fn client_config(&self) -> ClientConfig {
+    pub(crate) fn client_config(&self) -> ClientConfig {
         ClientConfig::clone(&self.certificate.settings().connect)
     }
 

@@ -51,7 +51,7 @@ impl AdminState {
 }
 
 /// All endpoints. Those below `/admin` require the cluster's credential.
-pub fn router(worker: Arc<Worker>) -> Router {
+pub(crate) fn router(worker: Arc<Worker>) -> Router {
     let admin = AdminState { worker, has_caught_up: Arc::default() };
     let guarded = Router::new()
         .route(path::IDENTITY, get(identity))

@@ -27,11 +27,11 @@ use tokio::time::timeout;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
-pub use sender::deliver;
+pub(crate) use sender::deliver;
 
 /// How many queries may exchange rows at the same time. Others are refused at once: if they waited here while they are
 /// served elsewhere, two of them could wait for each other. Their gateways then collect the rows.
-pub const MAX_EXCHANGES: usize = 2;
+pub(crate) const MAX_EXCHANGES: usize = 2;
 /// All of them together may take this fraction of `--memory`, in addition to DuckDB: half.
 const MEMORY_FRACTION: u64 = 2;
 /// The least memory with which a query process can start.
@@ -43,7 +43,7 @@ const WAITING_FRAMES: usize = 2;
 type Receiving = Arc<Mutex<HashMap<String, Arc<tokio::sync::Mutex<Incoming>>>>>;
 
 /// The exchanges in which this store takes part.
-pub struct Exchanges {
+pub(crate) struct Exchanges {
     receiving: Receiving,
     turns: Arc<Semaphore>,
     limits: ProcessLimits,
@@ -74,7 +74,7 @@ impl Drop for Turn {
 
 impl Exchanges {
     /// `memory_bytes` and `threads` are DuckDB's in this store.
-    pub fn new(memory_bytes: u64, threads: usize, spill: Option<SpillFolder>) -> Self {
+    pub(crate) fn new(memory_bytes: u64, threads: usize, spill: Option<SpillFolder>) -> Self {
         let memory_bytes = (memory_bytes / MEMORY_FRACTION / MAX_EXCHANGES as u64).max(MIN_MEMORY_BYTES);
         let threads = StoreOptions::threads_within(memory_bytes, threads);
         Self {
@@ -89,7 +89,7 @@ impl Exchanges {
     ///
     /// # Errors
     /// If other exchanges have all turns, or if no process can be started.
-    pub async fn begin(&self, request: ExchangeRequest) -> Result<BoxStream<'static, QueryFrame>, Status> {
+    pub(crate) async fn begin(&self, request: ExchangeRequest) -> Result<BoxStream<'static, QueryFrame>, Status> {
         let busy = |_| Status::failed_precondition("other queries exchange rows here");
         let failed = |error: ProcessError| Status::failed_precondition(error.to_string());
         let permit = self.turns.clone().try_acquire_owned().map_err(busy)?;
@@ -137,7 +137,7 @@ impl Exchanges {
     ///
     /// # Errors
     /// If the exchange has ended, or if a message was lost. Its answer then has the reason.
-    pub async fn take(&self, request: DeliverRequest) -> Result<(), Status> {
+    pub(crate) async fn take(&self, request: DeliverRequest) -> Result<(), Status> {
         let exchange = self.receiving.lock().get(&request.exchange).cloned();
         let exchange = exchange.ok_or_else(|| Status::aborted("the exchange has ended"))?;
         let mut incoming = exchange.lock().await;

@@ -1,7 +1,7 @@
 //! How a worker becomes a member of a cluster, when it starts or when a bootstrap request arrives.
 
-pub mod bootstrap;
-pub mod invite;
+pub(crate) mod bootstrap;
+pub(crate) mod invite;
 mod moved;
 
 use std::sync::{Arc, OnceLock};
@@ -19,7 +19,7 @@ use crate::volume::{Volume, clear_retired};
 
 /// A worker process: its volume and configuration, and its store once the volume belongs to a cluster. It joins a
 /// cluster only once, however often it is asked to.
-pub struct Worker {
+pub(crate) struct Worker {
     volume: Volume,
     /// The options that this worker was started with.
     pub config: WorkerConfig,
@@ -30,36 +30,36 @@ pub struct Worker {
 }
 
 impl Worker {
-    pub fn new(volume: Volume, config: WorkerConfig, stop: CancellationToken) -> Self {
+    pub(crate) fn new(volume: Volume, config: WorkerConfig, stop: CancellationToken) -> Self {
         Self { volume, config, opened: OnceLock::new(), stop, opening: Mutex::default() }
     }
 
-    pub fn store(&self) -> StoreId {
+    pub(crate) fn store(&self) -> StoreId {
         self.volume.store()
     }
 
     /// The store of this process, once its volume belongs to a cluster.
-    pub fn opened(&self) -> Option<&Arc<Store>> {
+    pub(crate) fn opened(&self) -> Option<&Arc<Store>> {
         self.opened.get()
     }
 
     /// The cluster that this store is a member of.
-    pub fn membership(&self) -> Option<&Membership> {
+    pub(crate) fn membership(&self) -> Option<&Membership> {
         self.opened().map(|store| &store.member.membership)
     }
 
     /// The membership that the volume records. It is known even while the log and the rows are being opened.
-    pub fn recorded(&self) -> Option<Membership> {
+    pub(crate) fn recorded(&self) -> Option<Membership> {
         self.membership().cloned().or_else(|| self.volume.membership().ok().flatten())
     }
 
     /// The cluster that the volume belongs to.
-    pub fn cluster(&self) -> Option<ClusterId> {
+    pub(crate) fn cluster(&self) -> Option<ClusterId> {
         self.recorded().map(|membership| membership.cluster)
     }
 
     /// Rejoins the cluster that the volume records, if there is one.
-    pub async fn resume(self: &Arc<Self>) -> anyhow::Result<Option<Arc<Store>>> {
+    pub(crate) async fn resume(self: &Arc<Self>) -> anyhow::Result<Option<Arc<Store>>> {
         match self.volume.membership()? {
             Some(membership) => self.join(membership).await.map(Some),
             None => Ok(None),
@@ -71,7 +71,7 @@ impl Worker {
     ///
     /// # Errors
     /// If the volume belongs to another cluster, or if its log or rows cannot be opened.
-    pub async fn join(self: &Arc<Self>, membership: Membership) -> anyhow::Result<Arc<Store>> {
+    pub(crate) async fn join(self: &Arc<Self>, membership: Membership) -> anyhow::Result<Arc<Store>> {
         tokio::spawn(self.clone().open(membership)).await.context("the store was not opened")?
     }
 

@@ -142,7 +142,7 @@ pub(crate) fn is_leader(local: &LocalReplica) -> bool {
 ///
 /// # Errors
 /// If Prometheus rejects one of the definitions above.
-pub fn text(store: Option<&Store>, queues: &[QueueInfo]) -> prometheus::Result<String> {
+pub(crate) fn text(store: Option<&Store>, queues: &[QueueInfo]) -> prometheus::Result<String> {
     // A new registry for each scrape, so that groups that have left the store are not reported.
     let registry = Registry::new();
     let mut samples = vec![Sample::new(UP, [], 1.0)];

@@ -17,7 +17,8 @@ mod survey;
 use std::path::Path;
 
 use apply::ApplyError;
-pub use plan::{GroupPlan, PlanError, RecoveryPlan, missed_recovery, plan};
+pub(crate) use plan::missed_recovery;
+pub use plan::{GroupPlan, PlanError, RecoveryPlan, plan};
 pub use probe::{StoreProbe, probe_stores};
 pub use report::Report;
 use survey::SurveyError;

@@ -1,7 +1,7 @@
 //! The [`RowStore`] of a store, kept in DuckDB.
 
 mod answers;
-pub mod given;
+pub(crate) mod given;
 mod partition;
 mod query;
 mod schemas;
@@ -24,7 +24,7 @@ use self::answers::AnswerCache;
 use self::partition::EnginePartition;
 use self::schemas::SchemaCache;
 
-pub struct EngineRows {
+pub(crate) struct EngineRows {
     engine: Store,
     answer_cache: AnswerCache,
     schemas: SchemaCache,
@@ -33,7 +33,7 @@ pub struct EngineRows {
 
 impl EngineRows {
     /// `answer_bytes` limits the cache of answers. `space` says how full the volume is.
-    pub fn new(engine: Store, answer_bytes: usize, space: watch::Receiver<Space>) -> Self {
+    pub(crate) fn new(engine: Store, answer_bytes: usize, space: watch::Receiver<Space>) -> Self {
         Self { engine, answer_cache: AnswerCache::new(answer_bytes), schemas: SchemaCache::default(), space }
     }
 }

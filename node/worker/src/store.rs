@@ -28,7 +28,7 @@ const IN_FLIGHT_BYTES: usize = 128 << 20;
 /// How often the volume's record is checked for the cluster's new level.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-pub struct Store {
+pub(crate) struct Store {
     pub member: Arc<Member>,
     pub engine: Engine,
     pub records: Records,
@@ -38,7 +38,7 @@ pub struct Store {
 
 impl Store {
     /// Opens the volume's log and rows, but no Raft group yet.
-    pub fn open(
+    pub(crate) fn open(
         volume: &Volume,
         membership: Membership,
         config: &WorkerConfig,
@@ -120,13 +120,13 @@ fn log_cache_bytes(memory: u64) -> usize {
 }
 
 /// Microseconds since the Unix epoch by this machine's clock, or 0 if the clock is set before the epoch.
-pub fn wall_clock() -> u64 {
+pub(crate) fn wall_clock() -> u64 {
     UNIX_EPOCH.elapsed().map_or(0, |elapsed| u64::try_from(elapsed.as_micros()).unwrap_or(u64::MAX))
 }
 
 /// Raises the engine's level when the cluster's level rises, but only after the volume has a record of the new level.
 /// From then on, older releases refuse the volume.
-pub async fn follow_level(member: Arc<Member>, engine: Engine, records: Records) {
+pub(crate) async fn follow_level(member: Arc<Member>, engine: Engine, records: Records) {
     let mut meta = member.meta.clone();
     loop {
         let level = meta.borrow_and_update().level;

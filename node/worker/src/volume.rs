@@ -17,10 +17,10 @@ use rustix::fs::FlockOperation;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use uuid::Uuid;
 
-pub mod clear_retired;
+pub(crate) mod clear_retired;
 mod meta;
 mod retired;
-pub mod space;
+pub(crate) mod space;
 
 const FORMAT: u32 = 1;
 const LOCK_FILE: &str = "lock";
@@ -32,11 +32,11 @@ const PASSED_FILE: &str = "passed.json";
 const RECOVERY_FILE: &str = "recovery.json";
 /// The file names of finished recovery plans begin with this, followed by the plan's id.
 const RECOVERED_PREFIX: &str = "recovered-";
-pub const LOG_FOLDER: &str = "log";
-pub const ROWS_FOLDER: &str = "rows";
-pub const SPILL_FOLDER: &str = "spill";
-pub const INCOMING_FOLDER: &str = "incoming";
-pub const EXCHANGE_FOLDER: &str = "exchange";
+pub(crate) const LOG_FOLDER: &str = "log";
+pub(crate) const ROWS_FOLDER: &str = "rows";
+pub(crate) const SPILL_FOLDER: &str = "spill";
+pub(crate) const INCOMING_FOLDER: &str = "incoming";
+pub(crate) const EXCHANGE_FOLDER: &str = "exchange";
 const META_FOLDER: &str = "meta";
 /// Everything that a store creates here besides its lock and its identity. It is set aside when the store is retired.
 /// Other files in the folder do not belong to the store.
@@ -92,14 +92,14 @@ pub enum VolumeError {
 
 /// Log entries that this volume's replicas pass over, see `pass_over`.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-pub struct PassedOver {
+pub(crate) struct PassedOver {
     /// Each entry's group and log id.
     pub entries: BTreeSet<(GroupId, LogId)>,
 }
 
 /// An open volume. Its lock is held until this is dropped.
 #[derive(Debug)]
-pub struct Volume {
+pub(crate) struct Volume {
     folder: PathBuf,
     store: StoreId,
     level: u32,
@@ -108,7 +108,7 @@ pub struct Volume {
 
 /// Access to the records of an open volume, for tasks that end before the volume is unlocked.
 #[derive(Clone, Debug)]
-pub struct Records {
+pub(crate) struct Records {
     pub folder: PathBuf,
 }
 
@@ -134,7 +134,7 @@ impl Volume {
     /// Opens the folder. If it holds no store, a new store is created there.
     ///
     /// A volume whose level is above `level` is refused: a newer release has finalised an upgrade on it.
-    pub fn open(folder: &Path, level: u32) -> Result<Self, VolumeError> {
+    pub(crate) fn open(folder: &Path, level: u32) -> Result<Self, VolumeError> {
         fs::create_dir_all(folder).map_err(|source| failed("cannot create", folder, source))?;
         let lock = lock(folder)?;
         check_record_exists(folder, STORE_FILE)?;
@@ -156,7 +156,7 @@ impl Volume {
     }
 
     /// Opens the volume of an existing store for manual recovery, also if a recovery was begun and not finished.
-    pub fn open_to_recover(folder: &Path, level: u32) -> Result<Self, VolumeError> {
+    pub(crate) fn open_to_recover(folder: &Path, level: u32) -> Result<Self, VolumeError> {
         let none = || VolumeError::NoStore(folder.to_owned());
         let path = folder.join(STORE_FILE);
         // The remains of a store must not be reported as an empty folder, since people would throw them away.
@@ -170,20 +170,20 @@ impl Volume {
         Ok(Self { folder: folder.to_owned(), store, level, _lock: lock })
     }
 
-    pub fn store(&self) -> StoreId {
+    pub(crate) fn store(&self) -> StoreId {
         self.store
     }
 
-    pub fn records(&self) -> Records {
+    pub(crate) fn records(&self) -> Records {
         Records { folder: self.folder.clone() }
     }
 
-    pub fn subfolder(&self, name: &str) -> Result<PathBuf, VolumeError> {
+    pub(crate) fn subfolder(&self, name: &str) -> Result<PathBuf, VolumeError> {
         self.records().subfolder(name)
     }
 
     /// The cluster that this store belongs to. None if the store is empty.
-    pub fn membership(&self) -> Result<Option<Membership>, VolumeError> {
+    pub(crate) fn membership(&self) -> Result<Option<Membership>, VolumeError> {
         let record = self.records().membership()?;
         record.iter().try_for_each(|record| self.check_level(record))?;
         Ok(record)
@@ -197,7 +197,7 @@ impl Volume {
     }
 
     /// Records the cluster that this store joins. Afterwards, only the same cluster is accepted.
-    pub fn join(&self, membership: &Membership) -> Result<Membership, VolumeError> {
+    pub(crate) fn join(&self, membership: &Membership) -> Result<Membership, VolumeError> {
         self.check_level(membership)?;
         match self.membership()? {
             Some(found) if found.cluster == membership.cluster => Ok(found),
@@ -212,46 +212,46 @@ impl Volume {
 
 impl Records {
     /// A subfolder of the volume, which is created if it does not exist.
-    pub fn subfolder(&self, name: &str) -> Result<PathBuf, VolumeError> {
+    pub(crate) fn subfolder(&self, name: &str) -> Result<PathBuf, VolumeError> {
         let path = self.folder.join(name);
         fs::create_dir_all(&path).map_err(|source| failed("cannot create", &path, source))?;
         Ok(path)
     }
 
     /// The recorded cluster membership, whatever its level.
-    pub fn membership(&self) -> Result<Option<Membership>, VolumeError> {
+    pub(crate) fn membership(&self) -> Result<Option<Membership>, VolumeError> {
         read(&self.folder.join(CLUSTER_FILE))
     }
 
     /// Records the cluster's current membership and the addresses of its stores.
-    pub fn set_membership(&self, membership: &Membership) -> Result<(), VolumeError> {
+    pub(crate) fn set_membership(&self, membership: &Membership) -> Result<(), VolumeError> {
         write(&self.folder, CLUSTER_FILE, membership)
     }
 
     /// The replicas whose data is on this volume. None if the volume is older than this record.
-    pub fn replicas(&self) -> Result<Option<Replicas>, VolumeError> {
+    pub(crate) fn replicas(&self) -> Result<Option<Replicas>, VolumeError> {
         read(&self.folder.join(REPLICAS_FILE))
     }
 
     /// The manual recovery that was begun here and not finished.
-    pub fn recovery<P: DeserializeOwned>(&self) -> Result<Option<P>, VolumeError> {
+    pub(crate) fn recovery<P: DeserializeOwned>(&self) -> Result<Option<P>, VolumeError> {
         read(&self.folder.join(RECOVERY_FILE))
     }
 
     /// Records that a recovery begins. From now on, no worker opens the volume.
-    pub fn begin_recovery(&self, plan: &impl Serialize) -> Result<(), VolumeError> {
+    pub(crate) fn begin_recovery(&self, plan: &impl Serialize) -> Result<(), VolumeError> {
         write(&self.folder, RECOVERY_FILE, plan)
     }
 
     /// Records that the recovery with this id is finished. Its plan is kept under a name of its own.
-    pub fn end_recovery(&self, id: &str) -> Result<(), VolumeError> {
+    pub(crate) fn end_recovery(&self, id: &str) -> Result<(), VolumeError> {
         let path = self.folder.join(RECOVERY_FILE);
         let renamed = fs::rename(&path, self.recovered_file(id)).and_then(|()| File::open(&self.folder)?.sync_all());
         renamed.map_err(|source| failed("cannot rename", &path, source))
     }
 
     /// The plan of the recovery with this id, if it was finished here.
-    pub fn recovered<P: DeserializeOwned>(&self, id: &str) -> Result<Option<P>, VolumeError> {
+    pub(crate) fn recovered<P: DeserializeOwned>(&self, id: &str) -> Result<Option<P>, VolumeError> {
         read(&self.recovered_file(id))
     }
 
@@ -260,15 +260,15 @@ impl Records {
     }
 
     /// The log entries that are passed over here.
-    pub fn passed(&self) -> Result<PassedOver, VolumeError> {
+    pub(crate) fn passed(&self) -> Result<PassedOver, VolumeError> {
         Ok(read(&self.folder.join(PASSED_FILE))?.unwrap_or_default())
     }
 
-    pub fn set_passed(&self, passed: &PassedOver) -> Result<(), VolumeError> {
+    pub(crate) fn set_passed(&self, passed: &PassedOver) -> Result<(), VolumeError> {
         write(&self.folder, PASSED_FILE, passed)
     }
 
-    pub fn set_replicas(&self, replicas: &Replicas) -> Result<(), VolumeError> {
+    pub(crate) fn set_replicas(&self, replicas: &Replicas) -> Result<(), VolumeError> {
         write(&self.folder, REPLICAS_FILE, replicas)
     }
 }
@@ -351,7 +351,10 @@ fn replace_file(folder: &Path, name: &str, content: &[u8]) -> io::Result<()> {
 
 /// Calls `open` until it succeeds, for as long as `is_in_use` says that the error is a lock of another process, up to a
 /// limit. A killed process of the same store may still have its files locked.
-pub fn retry_while_locked<T, E>(open: impl FnMut() -> Result<T, E>, is_in_use: impl FnMut(&E) -> bool) -> Result<T, E> {
+pub(crate) fn retry_while_locked<T, E>(
+    open: impl FnMut() -> Result<T, E>,
+    is_in_use: impl FnMut(&E) -> bool,
+) -> Result<T, E> {
     open.retry(lock_retry()).when(is_in_use).call()
 }
 

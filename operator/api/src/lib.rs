@@ -2,6 +2,7 @@
 //!
 //! No field is an unsigned integer, since the API server does not support them. There is no field for the cluster's
 //! phase, since conditions describe its state. `raftduck-operator crd` prints the definition, which is also in `crds/`.
+#![allow(unreachable_pub, reason = "`KubeSchema` derives a private copy of each type")]
 
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
     CustomResourceDefinition, JSONSchemaProps, JSONSchemaPropsOrArray, JSONSchemaPropsOrBool,

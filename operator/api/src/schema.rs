@@ -29,7 +29,7 @@ fn quantities(_: &mut SchemaGenerator) -> Schema {
 }
 
 /// A list that is always replaced as a whole. Its items have Kubernetes' own schema.
-pub fn tolerations(_: &mut SchemaGenerator) -> Schema {
+pub(crate) fn tolerations(_: &mut SchemaGenerator) -> Schema {
     json_schema!({
         "type": "array",
         "x-kubernetes-list-type": "atomic",
@@ -47,7 +47,7 @@ pub fn tolerations(_: &mut SchemaGenerator) -> Schema {
 }
 
 /// Kubernetes' own conditions, at most one of each type.
-pub fn conditions(_: &mut SchemaGenerator) -> Schema {
+pub(crate) fn conditions(_: &mut SchemaGenerator) -> Schema {
     json_schema!({
         "type": "array",
         "x-kubernetes-list-type": "map",

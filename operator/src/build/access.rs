@@ -20,7 +20,7 @@ const EVICT_UNREADY: &str = "AlwaysAllow";
 const KEEP_UNREADY: &str = "IfHealthyBudget";
 
 /// Allows the eviction of one worker, or none while copies are missing, and of one gateway.
-pub fn budgets(builder: &Builder) -> [PodDisruptionBudget; 2] {
+pub(crate) fn budgets(builder: &Builder) -> [PodDisruptionBudget; 2] {
     let (workers, unready) = match builder.context.evictions {
         Evictions::OneReady => (1, EVICT_UNREADY),
         Evictions::OnlyUnready => (0, EVICT_UNREADY),
@@ -44,7 +44,7 @@ fn budget(builder: &Builder, component: Component, pods: i32, unready: &str) -> 
 
 /// Only the cluster, the operator and scrapers can connect to workers. All clients can connect to gateways. Outgoing
 /// connections are not restricted.
-pub fn policies(builder: &Builder) -> [NetworkPolicy; 2] {
+pub(crate) fn policies(builder: &Builder) -> [NetworkPolicy; 2] {
     let scrapers = || builder.cluster.monitoring.scraper_namespace.as_deref().map(pods_of);
     let cluster = NetworkPolicyPeer { pod_selector: Some(builder.pod_selector(None)), ..NetworkPolicyPeer::default() };
     let mut allowed_peers = vec![cluster, operator(&builder.context.operator_namespace)];

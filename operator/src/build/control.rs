@@ -32,7 +32,7 @@ const LIVE: ProbeTimings = ProbeTimings { period: 10, timeout: 5, failures: 6 };
 const READY: ProbeTimings = ProbeTimings { period: 2, timeout: 2, failures: 2 };
 
 /// Gateways have no state, so Kubernetes may replace their pods at any time, as long as enough of them are ready.
-pub fn deployment(builder: &Builder) -> Deployment {
+pub(crate) fn deployment(builder: &Builder) -> Deployment {
     let replicas = match builder.cluster.desired_state {
         DesiredState::Running => builder.cluster.control.replicas,
         DesiredState::Stopped => 0,
@@ -153,7 +153,7 @@ fn protocol(cluster: &Cluster) -> &'static str {
 }
 
 /// The Service for clients.
-pub fn service(builder: &Builder) -> Service {
+pub(crate) fn service(builder: &Builder) -> Service {
     let service = &builder.cluster.control.service;
     let kind = match service.kind {
         ServiceType::ClusterIP => "ClusterIP",
@@ -179,7 +179,7 @@ pub fn service(builder: &Builder) -> Service {
 }
 
 /// The Ingress for clients outside of Kubernetes, if the spec has one.
-pub fn ingress(builder: &Builder) -> Option<Ingress> {
+pub(crate) fn ingress(builder: &Builder) -> Option<Ingress> {
     let spec = builder.cluster.control.ingress.as_ref()?;
     let port = ServiceBackendPort { name: Some(protocol(builder.cluster).to_owned()), number: None };
     let service = IngressServiceBackend { name: builder.cluster.name.client(), port: Some(port) };

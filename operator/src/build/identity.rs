@@ -8,10 +8,10 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use super::Builder;
 use super::labels::{ADOPTED, ARGO_CD, Component, KEEP, RESOURCE_UID};
 
-pub const UUID_KEY: &str = "cluster-uuid";
+pub(crate) const UUID_KEY: &str = "cluster-uuid";
 
 /// The ConfigMap is immutable, so that nobody can assign existing volumes to another cluster by mistake.
-pub fn config_map(builder: &Builder) -> ConfigMap {
+pub(crate) fn config_map(builder: &Builder) -> ConfigMap {
     ConfigMap {
         metadata: ObjectMeta {
             labels: Some(builder.labels_with_uuid(None)),
@@ -29,7 +29,7 @@ pub fn config_map(builder: &Builder) -> ConfigMap {
 }
 
 /// The accounts have no token, since no process of a cluster calls the API server.
-pub fn accounts(builder: &Builder) -> [ServiceAccount; 2] {
+pub(crate) fn accounts(builder: &Builder) -> [ServiceAccount; 2] {
     [Component::Worker, Component::Control].map(|component| ServiceAccount {
         metadata: builder.component_metadata(component),
         automount_service_account_token: Some(false),

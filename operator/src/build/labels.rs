@@ -8,32 +8,32 @@ use super::Builder;
 use crate::names::ClusterName;
 
 /// Label of claims and of the identity's ConfigMap: the UUID of the cluster whose data this is.
-pub const CLUSTER_UUID: &str = "raftduck.io/cluster-uuid";
+pub(crate) const CLUSTER_UUID: &str = "raftduck.io/cluster-uuid";
 /// Annotation of the identity's ConfigMap: the UID of the resource that it was created for.
-pub const RESOURCE_UID: &str = "raftduck.io/resource-uid";
+pub(crate) const RESOURCE_UID: &str = "raftduck.io/resource-uid";
 /// Annotation of the identity's ConfigMap: the cluster was created from its stores.
-pub const BOOTSTRAPPED: &str = "raftduck.io/bootstrapped";
+pub(crate) const BOOTSTRAPPED: &str = "raftduck.io/bootstrapped";
 /// Annotation of the identity's ConfigMap: whether the cluster's volumes existed before it.
-pub const ADOPTED: &str = "raftduck.io/adopted";
+pub(crate) const ADOPTED: &str = "raftduck.io/adopted";
 /// Annotation of a claim whose store was retired.
-pub const RETIRED: &str = "raftduck.io/retired";
+pub(crate) const RETIRED: &str = "raftduck.io/retired";
 /// Annotation of every object: the hash of what was last applied.
 pub const APPLIED: &str = "raftduck.io/applied";
 /// Annotation of a pod: the revision of the template that it was created from.
-pub const TEMPLATE: &str = "raftduck.io/template-revision";
+pub(crate) const TEMPLATE: &str = "raftduck.io/template-revision";
 /// Annotation of a pod: its local volumes that do not keep the cluster autoscaler from removing its node.
-pub const EXPENDABLE_VOLUMES: &str = "cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes";
+pub(crate) const EXPENDABLE_VOLUMES: &str = "cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes";
 /// Annotation of what outlives the resource, and its value: Argo CD must not delete it. If Argo CD tracks resources by
 /// label, it takes all objects whose instance label is the name of an application for that application's, in any
 /// namespace.
-pub const ARGO_CD: &str = "argocd.argoproj.io/sync-options";
-pub const KEEP: &str = "Prune=false,Delete=false";
+pub(crate) const ARGO_CD: &str = "argocd.argoproj.io/sync-options";
+pub(crate) const KEEP: &str = "Prune=false,Delete=false";
 /// Label of nodes: the node's host name.
-pub const NODE: &str = "kubernetes.io/hostname";
+pub(crate) const NODE: &str = "kubernetes.io/hostname";
 /// Label of nodes: the node's zone.
 pub const ZONE: &str = "topology.kubernetes.io/zone";
 /// Label of namespaces: the namespace's name.
-pub const NAMESPACE_NAME: &str = "kubernetes.io/metadata.name";
+pub(crate) const NAMESPACE_NAME: &str = "kubernetes.io/metadata.name";
 /// The name in the labels of the operator's own pods.
 pub const OPERATOR: &str = "raftduck-operator";
 
@@ -61,7 +61,7 @@ pub fn of_workers(cluster: &ClusterName) -> String {
 }
 
 /// The label selector of one component's objects, as text.
-pub fn of_component(cluster: &ClusterName, component: Component) -> String {
+pub(crate) fn of_component(cluster: &ClusterName, component: Component) -> String {
     let labels = selector(cluster, Some(component));
     labels.iter().map(|(key, value)| format!("{key}={value}")).collect::<Vec<_>>().join(",")
 }
@@ -81,7 +81,7 @@ pub fn matching(labels: BTreeMap<String, String>) -> LabelSelector {
 }
 
 impl Builder<'_> {
-    pub fn labels(&self, component: Option<Component>) -> BTreeMap<String, String> {
+    pub(crate) fn labels(&self, component: Option<Component>) -> BTreeMap<String, String> {
         let mut labels = selector(&self.cluster.name, component);
         labels.insert("app.kubernetes.io/managed-by".to_owned(), OPERATOR.to_owned());
         labels.insert("app.kubernetes.io/part-of".to_owned(), "raftduck".to_owned());
@@ -89,12 +89,12 @@ impl Builder<'_> {
     }
 
     /// The selector of one component's pods, or of all pods.
-    pub fn pod_selector(&self, component: Option<Component>) -> LabelSelector {
+    pub(crate) fn pod_selector(&self, component: Option<Component>) -> LabelSelector {
         matching(selector(&self.cluster.name, component))
     }
 
     /// Metadata for an object that exists once per component. Kubernetes deletes it with the resource.
-    pub fn component_metadata(&self, component: Component) -> ObjectMeta {
+    pub(crate) fn component_metadata(&self, component: Component) -> ObjectMeta {
         let name = match component {
             Component::Worker => self.cluster.name.workers(),
             Component::Control => self.cluster.name.control(),
@@ -103,7 +103,7 @@ impl Builder<'_> {
     }
 
     /// Metadata for an object that Kubernetes deletes with the resource.
-    pub fn owned_metadata(&self, name: String, component: Option<Component>) -> ObjectMeta {
+    pub(crate) fn owned_metadata(&self, name: String, component: Option<Component>) -> ObjectMeta {
         ObjectMeta {
             owner_references: Some(vec![self.context.owner.clone()]),
             ..self.unowned_metadata(name, component)
@@ -111,7 +111,7 @@ impl Builder<'_> {
     }
 
     /// Metadata for an object that outlives the resource.
-    pub fn unowned_metadata(&self, name: String, component: Option<Component>) -> ObjectMeta {
+    pub(crate) fn unowned_metadata(&self, name: String, component: Option<Component>) -> ObjectMeta {
         ObjectMeta {
             name: Some(name),
             namespace: Some(self.cluster.namespace.to_string()),
@@ -121,7 +121,7 @@ impl Builder<'_> {
     }
 
     /// The object's labels, and the UUID of the cluster whose data it has.
-    pub fn labels_with_uuid(&self, component: Option<Component>) -> BTreeMap<String, String> {
+    pub(crate) fn labels_with_uuid(&self, component: Option<Component>) -> BTreeMap<String, String> {
         let mut labels = self.labels(component);
         labels.insert(CLUSTER_UUID.to_owned(), self.context.cluster_uuid.to_string());
         labels

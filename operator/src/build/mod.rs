@@ -22,9 +22,9 @@ pub mod secrets;
 pub mod template;
 
 pub use control::endpoint;
-pub use identity::UUID_KEY;
+pub(crate) use identity::UUID_KEY;
 pub use monitor::kind as pod_monitor_kind;
-pub use pod::{CLUSTER_TLS, CREDENTIAL};
+pub(crate) use pod::{CLUSTER_TLS, CREDENTIAL};
 
 mod access;
 mod control;
@@ -89,7 +89,7 @@ pub type ApiObject = (ApiResource, Value);
 
 impl Objects {
     /// All objects except the identity and the PodMonitor, in the order in which they are needed.
-    pub fn to_api_objects(&self) -> serde_json::Result<Vec<ApiObject>> {
+    pub(crate) fn to_api_objects(&self) -> serde_json::Result<Vec<ApiObject>> {
         let access = self.accounts.iter().map(to_api_object).chain(self.policies.iter().map(to_api_object));
         let services = [to_api_object(&self.workers_service), to_api_object(&self.client_service)];
         let processes = [to_api_object(&self.stateful_set), to_api_object(&self.deployment)];
@@ -99,7 +99,7 @@ impl Objects {
 }
 
 /// Converts an object of a built-in kind to JSON.
-pub fn to_api_object<K: Resource<DynamicType = ()> + Serialize>(object: &K) -> serde_json::Result<ApiObject> {
+pub(crate) fn to_api_object<K: Resource<DynamicType = ()> + Serialize>(object: &K) -> serde_json::Result<ApiObject> {
     Ok((ApiResource::erase::<K>(&()), serde_json::to_value(object)?))
 }
 

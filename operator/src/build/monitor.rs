@@ -14,7 +14,7 @@ pub fn kind() -> ApiResource {
 }
 
 /// Scrapes workers and gateways, each on the port that it has.
-pub fn pod_monitor(builder: &Builder) -> Option<DynamicObject> {
+pub(crate) fn pod_monitor(builder: &Builder) -> Option<DynamicObject> {
     if builder.cluster.monitoring.pod_monitor == PodMonitoring::Never {
         return None;
     }

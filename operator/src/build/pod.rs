@@ -19,13 +19,13 @@ use crate::quantity::Bytes;
 use crate::validate::Placement;
 
 /// The name of a worker's port.
-pub const STORE: &str = "store";
+pub(crate) const STORE: &str = "store";
 /// The port on which gateways serve clients.
-pub const HTTP_PORT: u16 = 8080;
-pub const HTTP: &str = "http";
+pub(crate) const HTTP_PORT: u16 = 8080;
+pub(crate) const HTTP: &str = "http";
 /// The port on which gateways serve metrics without a token.
-pub const METRICS_PORT: u16 = 9090;
-pub const METRICS: &str = "metrics";
+pub(crate) const METRICS_PORT: u16 = 9090;
+pub(crate) const METRICS: &str = "metrics";
 
 /// The user ID, which must equal the one in the Dockerfile.
 const USER: i64 = 10_001;
@@ -36,16 +36,16 @@ const SEEDS: u8 = 3;
 /// The folder in which the cluster's credential is mounted.
 const CREDENTIAL_DIR: &str = "/etc/raftduck/credential";
 /// The credential's key in its Secret, and its file name.
-pub const CREDENTIAL: &str = "credential";
+pub(crate) const CREDENTIAL: &str = "credential";
 /// The volume with the certificate for traffic between processes, and the folder in which it is mounted.
-pub const CLUSTER_TLS: &str = "cluster-tls";
+pub(crate) const CLUSTER_TLS: &str = "cluster-tls";
 const CLUSTER_TLS_DIR: &str = "/etc/raftduck/cluster-tls";
 /// The name of the volume of /tmp.
 const TMP: &str = "tmp";
 
 impl Builder<'_> {
     /// The settings of every pod, including those of Kubernetes' restricted security standard.
-    pub fn base_pod_spec(&self, component: Component, placement: &Placement) -> PodSpec {
+    pub(crate) fn base_pod_spec(&self, component: Component, placement: &Placement) -> PodSpec {
         let pull_secrets = &self.cluster.image.pull_secrets;
         let reference = |secret: &SecretName| LocalObjectReference { name: secret.to_string() };
         PodSpec {
@@ -72,7 +72,7 @@ impl Builder<'_> {
     }
 
     /// The pod template of a component's StatefulSet or Deployment.
-    pub fn pod_template(&self, component: Component, spec: PodSpec) -> PodTemplateSpec {
+    pub(crate) fn pod_template(&self, component: Component, spec: PodSpec) -> PodTemplateSpec {
         let mut annotations = BTreeMap::from([(TEMPLATE.to_owned(), self.context.template.to_string())]);
         if self.context.template > 2 {
             annotations.insert(EXPENDABLE_VOLUMES.to_owned(), TMP.to_owned());
@@ -102,7 +102,7 @@ impl Builder<'_> {
     }
 
     /// The image's pull policy, as text for a container.
-    pub fn pull_policy(&self) -> Option<String> {
+    pub(crate) fn pull_policy(&self) -> Option<String> {
         let policy = match self.cluster.image.pull? {
             PullPolicy::Always => "Always",
             PullPolicy::IfNotPresent => "IfNotPresent",
@@ -112,14 +112,14 @@ impl Builder<'_> {
     }
 
     /// Has Kubernetes keep the last output of a process, so that the resource's status can say why it does not start.
-    pub fn termination_message_policy(&self) -> Option<String> {
+    pub(crate) fn termination_message_policy(&self) -> Option<String> {
         (self.context.template > 1).then(|| "FallbackToLogsOnError".to_owned())
     }
 
     /// The flag for DuckDB's memory, if the spec sets it. Otherwise, a process takes a quarter of its container's
     /// limit, which can be lower than the one in the spec, for example with a VerticalPodAutoscaler. The first
     /// templates had a quarter of the latter.
-    pub fn memory_flag(&self, set: Option<Bytes>, resources: &ResourceRequirements) -> Option<String> {
+    pub(crate) fn memory_flag(&self, set: Option<Bytes>, resources: &ResourceRequirements) -> Option<String> {
         let limit = resources.limits.as_ref().filter(|_| self.context.template < 3);
         let share = || Some(limit?.get("memory")?.0.parse::<Bytes>().ok()?.duckdb_share());
         set.or_else(share).map(|bytes| format!("--memory={bytes}"))
@@ -127,23 +127,23 @@ impl Builder<'_> {
 
     /// The seeds' addresses, and the one that resolves to all workers. After a manual recovery, it is possible that
     /// only workers that are not seeds know the cluster.
-    pub fn seeds(&self) -> String {
+    pub(crate) fn seeds(&self) -> String {
         let all = (self.context.template > 1).then(|| self.cluster.workers_address());
         (0..SEEDS).map(|ordinal| self.cluster.worker_address(ordinal)).chain(all).collect::<Vec<_>>().join(",")
     }
 
     /// The volume with the certificate for traffic between processes, and its mount.
-    pub fn cluster_tls(&self) -> Option<(Volume, VolumeMount)> {
+    pub(crate) fn cluster_tls(&self) -> Option<(Volume, VolumeMount)> {
         self.cluster.tls.as_ref().map(|tls| certificate(CLUSTER_TLS, &tls.secret, CLUSTER_TLS_DIR))
     }
 
     /// The flag for it. An older release does not start with it, so the rollout stops at the first pod.
-    pub fn cluster_tls_flag(&self) -> Option<String> {
+    pub(crate) fn cluster_tls_flag(&self) -> Option<String> {
         self.cluster.tls.as_ref().map(|_| format!("--cluster-tls={CLUSTER_TLS_DIR}"))
     }
 
     /// The variables for it, which also hold for commands that are run in the pod.
-    pub fn cluster_tls_env(&self) -> impl Iterator<Item = EnvVar> {
+    pub(crate) fn cluster_tls_env(&self) -> impl Iterator<Item = EnvVar> {
         let tls = self.cluster.tls.as_ref();
         let is_optional = tls.is_some_and(|tls| tls.optional || self.context.lacks_tls);
         let folder = tls.map(|_| env_var("RAFTDUCK_CLUSTER_TLS", CLUSTER_TLS_DIR.to_owned()));
@@ -151,21 +151,21 @@ impl Builder<'_> {
         folder.into_iter().chain(optional)
     }
 
-    pub fn credential_volume(&self) -> Volume {
+    pub(crate) fn credential_volume(&self) -> Volume {
         secret_volume(CREDENTIAL, &self.cluster.name.credential(), CREDENTIAL)
     }
 }
 
-pub fn credential_flag() -> String {
+pub(crate) fn credential_flag() -> String {
     format!("--cluster-token-file={CREDENTIAL_DIR}/{CREDENTIAL}")
 }
 
-pub fn credential_mount() -> VolumeMount {
+pub(crate) fn credential_mount() -> VolumeMount {
     secret_mount(CREDENTIAL, CREDENTIAL_DIR)
 }
 
 /// Mounts one key of a Secret as a file with the volume's name.
-pub fn secret_volume(name: &str, secret: &SecretName, key: &str) -> Volume {
+pub(crate) fn secret_volume(name: &str, secret: &SecretName, key: &str) -> Volume {
     Volume {
         name: name.to_owned(),
         secret: Some(SecretVolumeSource {
@@ -179,7 +179,7 @@ pub fn secret_volume(name: &str, secret: &SecretName, key: &str) -> Volume {
 }
 
 /// The volume with a certificate and its key, and its mount.
-pub fn certificate(name: &str, secret: &SecretName, folder: &str) -> (Volume, VolumeMount) {
+pub(crate) fn certificate(name: &str, secret: &SecretName, folder: &str) -> (Volume, VolumeMount) {
     let source = SecretVolumeSource {
         secret_name: Some(secret.to_string()),
         default_mode: Some(0o440),
@@ -189,7 +189,7 @@ pub fn certificate(name: &str, secret: &SecretName, folder: &str) -> (Volume, Vo
 }
 
 /// Mounts the whole folder, since a single mounted file would not be updated with its Secret.
-pub fn secret_mount(name: &str, folder: &str) -> VolumeMount {
+pub(crate) fn secret_mount(name: &str, folder: &str) -> VolumeMount {
     VolumeMount {
         name: name.to_owned(),
         mount_path: folder.to_owned(),
@@ -199,7 +199,7 @@ pub fn secret_mount(name: &str, folder: &str) -> VolumeMount {
 }
 
 /// The volume and mount of /tmp, the only other writable folder.
-pub fn tmp_volume() -> (Volume, VolumeMount) {
+pub(crate) fn tmp_volume() -> (Volume, VolumeMount) {
     let name = TMP.to_owned();
     let empty_dir = Some(EmptyDirVolumeSource::default());
     (
@@ -210,12 +210,12 @@ pub fn tmp_volume() -> (Volume, VolumeMount) {
 
 /// A setting that older releases do not have, as an environment variable, which they ignore. An unknown flag would keep
 /// them from starting, so the image could not be rolled back.
-pub fn env_var(name: &str, value: String) -> EnvVar {
+pub(crate) fn env_var(name: &str, value: String) -> EnvVar {
     EnvVar { name: name.to_owned(), value: Some(value), value_from: None }
 }
 
 /// Removes all privileges, since no container of a cluster needs any.
-pub fn restricted_security_context() -> SecurityContext {
+pub(crate) fn restricted_security_context() -> SecurityContext {
     SecurityContext {
         allow_privilege_escalation: Some(false),
         capabilities: Some(Capabilities { add: None, drop: Some(vec!["ALL".to_owned()]) }),
@@ -226,9 +226,9 @@ pub fn restricted_security_context() -> SecurityContext {
 
 /// A port's protocol. It must be set although it is the default, because server-side apply identifies a port by number
 /// and protocol.
-pub const TCP: &str = "TCP";
+pub(crate) const TCP: &str = "TCP";
 
-pub fn port(name: &str, number: u16) -> ContainerPort {
+pub(crate) fn port(name: &str, number: u16) -> ContainerPort {
     ContainerPort {
         name: Some(name.to_owned()),
         container_port: i32::from(number),
@@ -237,7 +237,7 @@ pub fn port(name: &str, number: u16) -> ContainerPort {
     }
 }
 
-pub fn service_port(name: &str, number: u16) -> ServicePort {
+pub(crate) fn service_port(name: &str, number: u16) -> ServicePort {
     ServicePort {
         name: Some(name.to_owned()),
         port: i32::from(number),
@@ -248,7 +248,7 @@ pub fn service_port(name: &str, number: u16) -> ServicePort {
 }
 
 /// The timing of a probe, in seconds.
-pub struct ProbeTimings {
+pub(crate) struct ProbeTimings {
     /// The time between two probes.
     pub period: i32,
     /// The time limit of one probe.
@@ -257,7 +257,7 @@ pub struct ProbeTimings {
     pub failures: i32,
 }
 
-pub fn probe(path: &str, port: &str, timings: ProbeTimings) -> Probe {
+pub(crate) fn probe(path: &str, port: &str, timings: ProbeTimings) -> Probe {
     Probe {
         http_get: Some(HTTPGetAction {
             path: Some(path.to_owned()),

@@ -33,7 +33,7 @@ const READY: ProbeTimings = ProbeTimings { period: 2, timeout: 2, failures: 3 };
 
 /// Gives each worker a host name, even if it is not ready. The stores have to find each other before they can become
 /// ready.
-pub fn service(builder: &Builder) -> Service {
+pub(crate) fn service(builder: &Builder) -> Service {
     Service {
         metadata: builder.component_metadata(Component::Worker),
         spec: Some(ServiceSpec {
@@ -49,7 +49,7 @@ pub fn service(builder: &Builder) -> Service {
 
 /// All pods start at the same time. A pod is replaced only after it was deleted, which the operator does under a
 /// restart permit. Kubernetes' own rolling update would wait forever for a worker that is not ready.
-pub fn stateful_set(builder: &Builder) -> StatefulSet {
+pub(crate) fn stateful_set(builder: &Builder) -> StatefulSet {
     let keep = || Some("Retain".to_owned());
     StatefulSet {
         metadata: builder.component_metadata(Component::Worker),

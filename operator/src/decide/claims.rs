@@ -8,14 +8,14 @@ use super::{Decision, Step};
 use crate::observe::{Growth, Observed};
 use crate::validate::Cluster;
 
-pub fn decide(cluster: &Cluster, observed: &Observed, decision: &mut Decision) {
+pub(crate) fn decide(cluster: &Cluster, observed: &Observed, decision: &mut Decision) {
     decide_stopped(cluster, observed, decision);
     reuse_or_retire(cluster, observed, decision);
     replace_lost(cluster, observed, decision);
 }
 
 /// The steps that also apply to the volumes of a stopped cluster.
-pub fn decide_stopped(cluster: &Cluster, observed: &Observed, decision: &mut Decision) {
+pub(crate) fn decide_stopped(cluster: &Cluster, observed: &Observed, decision: &mut Decision) {
     delete_with_resource(cluster, observed, decision);
     let exposed = observed.claims.iter().filter(|(_, claim)| !claim.protected && !claim.deleting);
     let exposed = exposed.filter(|(_, claim)| observed.is_ours(claim));
@@ -24,7 +24,7 @@ pub fn decide_stopped(cluster: &Cluster, observed: &Observed, decision: &mut Dec
 }
 
 /// Keeps the volumes when the resource is deleted, if the spec says so.
-pub fn keep_volumes(cluster: &Cluster, observed: &Observed) -> Vec<Step> {
+pub(crate) fn keep_volumes(cluster: &Cluster, observed: &Observed) -> Vec<Step> {
     match cluster.workers.storage.when_deleted {
         ClaimPolicy::Retain => set_owned(cluster, observed, false),
         ClaimPolicy::Delete => Vec::new(),
@@ -32,7 +32,7 @@ pub fn keep_volumes(cluster: &Cluster, observed: &Observed) -> Vec<Step> {
 }
 
 /// The number of volumes that only exist as long as their pods, because their claims were deleted.
-pub fn held_by_pods(observed: &Observed) -> usize {
+pub(crate) fn held_by_pods(observed: &Observed) -> usize {
     let deleted = observed.claims.iter().filter(|(_, claim)| claim.deleting && claim.lost_node.is_none());
     deleted.filter(|(ordinal, _)| observed.pods.get(*ordinal).is_some_and(|pod| !pod.deleting)).count()
 }

@@ -10,7 +10,7 @@ use crate::validate::Cluster;
 
 /// The cluster with the settings that were fixed at its creation, and a problem to report for each that differs from
 /// the spec.
-pub fn keep_fixed_settings(spec: &Cluster, meta: &Meta) -> (Cluster, Vec<ManualAction>) {
+pub(crate) fn keep_fixed_settings(spec: &Cluster, meta: &Meta) -> (Cluster, Vec<ManualAction>) {
     let mut cluster = spec.clone();
     let mut manual_actions = Vec::new();
     let again = |field: &str, found: u32, now: u32| {

@@ -15,7 +15,7 @@ use super::{Decision, Step};
 use crate::observe::{DOWN_AFTER, Observed, Pod};
 use crate::validate::Cluster;
 
-pub fn decide(cluster: &Cluster, observed: &Observed, decision: &mut Decision) {
+pub(crate) fn decide(cluster: &Cluster, observed: &Observed, decision: &mut Decision) {
     let Some(revision) = observed.stateful_set.as_ref().and_then(|set| set.revision.as_deref()) else {
         decision.waits.push("Kubernetes has not processed the StatefulSet's newest template yet".to_owned());
         return;

@@ -21,7 +21,7 @@ use super::{Decision, EARLY_IDENTITY_LEVEL, PodCount, Step};
 use crate::observe::{Claim, Observed};
 use crate::validate::Cluster;
 
-pub fn decide(cluster: &Cluster, observed: &Observed) -> Decision {
+pub(crate) fn decide(cluster: &Cluster, observed: &Observed) -> Decision {
     let wanted = cluster.workers.replicas;
     let stores = observed.stores_by_ordinal(cluster);
     let needed = if can_bootstrap_with_remaining(cluster, observed) { 0 } else { needed_pods(observed, &stores) };

@@ -18,7 +18,7 @@ const CUT_OFF_HINT: &str = "; if their containers run, something keeps the opera
 
 /// Creates the cluster, once. Every volume that may belong to it must be present, and either empty or already part of
 /// this cluster.
-pub fn bootstrap(cluster: &Cluster, uuid: Uuid, observed: &Observed, decision: &mut Decision) {
+pub(crate) fn bootstrap(cluster: &Cluster, uuid: Uuid, observed: &Observed, decision: &mut Decision) {
     let pods = decision.pods.count;
     let silent = (0..pods).filter(|ordinal| !observed.stores.identities.contains_key(ordinal)).count();
     let counts = |(ordinal, claim): (&u8, &Claim)| *ordinal >= pods && !claim.retired && !claim.is_empty();
@@ -68,7 +68,7 @@ pub fn bootstrap(cluster: &Cluster, uuid: Uuid, observed: &Observed, decision: &
     decision.after.push(Step::Bootstrap { through, request });
 }
 
-pub fn decide(cluster: &Cluster, observed: &Observed, decision: &mut Decision) {
+pub(crate) fn decide(cluster: &Cluster, observed: &Observed, decision: &mut Decision) {
     let Some(meta) = &observed.stores.meta else { return };
     if observed.identity.as_ref().is_some_and(|identity| !identity.bootstrapped) && meta.cluster.is_some() {
         decision.before.push(Step::MarkBootstrapped);
@@ -113,7 +113,7 @@ fn raise_level(level: u32, observed: &Observed, meta: &Meta, decision: &mut Deci
     }
 }
 
-pub fn report_foreign_volumes(cluster: &Cluster, observed: &Observed, decision: &mut Decision) {
+pub(crate) fn report_foreign_volumes(cluster: &Cluster, observed: &Observed, decision: &mut Decision) {
     for (ordinal, other) in &observed.stores.foreign_volumes {
         let (claim, pod) = (cluster.name.claim(*ordinal), cluster.name.worker(*ordinal));
         let message = format!(

@@ -37,7 +37,7 @@ const CLAIMS_PAGE: u32 = 500;
 
 impl Kubernetes<'_> {
     /// Reads the cluster's objects from Kubernetes. Does not ask the stores.
-    pub async fn objects(&self) -> kube::Result<Observed> {
+    pub(crate) async fn objects(&self) -> kube::Result<Observed> {
         let name = &self.cluster.name;
         let (identity, set, deployment) = tokio::try_join!(
             async { self.api::<ConfigMap>().get_opt(&name.identity()).await },
@@ -67,7 +67,7 @@ impl Kubernetes<'_> {
     }
 
     /// The cluster's credential, if its Secret exists.
-    pub async fn credential(&self) -> kube::Result<Option<String>> {
+    pub(crate) async fn credential(&self) -> kube::Result<Option<String>> {
         let secret = self.api::<Secret>().get_opt(&self.cluster.name.credential().to_string()).await?;
         let bytes = secret.and_then(|secret| secret.data).and_then(|mut data| data.remove(CREDENTIAL));
         Ok(bytes.and_then(|bytes| String::from_utf8(bytes.0).ok()))

@@ -8,7 +8,7 @@ use crate::observe::Observed;
 use crate::validate::Cluster;
 
 /// A condition without its transition time.
-pub struct UndatedCondition {
+pub(crate) struct UndatedCondition {
     pub kind: &'static str,
     pub holds: bool,
     pub reason: &'static str,
@@ -25,7 +25,7 @@ impl UndatedCondition {
     }
 }
 
-pub fn conditions(
+pub(crate) fn conditions(
     report: &Report,
     map: Option<&PartitionMapStatus>,
     was: Option<&AnalyticsClusterStatus>,

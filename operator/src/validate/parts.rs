@@ -11,12 +11,17 @@ use crate::names::{ClaimName, Namespace, SecretName};
 use crate::quantity::{Bytes, is_quantity};
 
 /// Checks a number's range, and converts it to a type that fits it.
-pub fn in_range<T: TryFrom<i32>>(field: &'static str, found: i32, least: i32, most: i32) -> Result<T, InvalidResource> {
+pub(crate) fn in_range<T: TryFrom<i32>>(
+    field: &'static str,
+    found: i32,
+    least: i32,
+    most: i32,
+) -> Result<T, InvalidResource> {
     let fits = (least..=most).contains(&found);
     T::try_from(found).ok().filter(|_| fits).ok_or(InvalidResource::Range { field, found, least, most })
 }
 
-pub fn image(spec: &api::AnalyticsClusterSpec) -> Result<Image, InvalidResource> {
+pub(crate) fn image(spec: &api::AnalyticsClusterSpec) -> Result<Image, InvalidResource> {
     let name = &spec.image;
     if name.is_empty() || name.chars().any(|c| c.is_whitespace() || c.is_control()) {
         let rule = "name an image as `docker pull` takes it, such as registry.example.com/raftduck:0.1.0";
@@ -30,7 +35,7 @@ pub fn image(spec: &api::AnalyticsClusterSpec) -> Result<Image, InvalidResource>
     })
 }
 
-pub fn workers(spec: &api::Workers) -> Result<Workers, InvalidResource> {
+pub(crate) fn workers(spec: &api::Workers) -> Result<Workers, InvalidResource> {
     let settings = &spec.settings;
     let apply_delay = |ms| in_range("spec.workers.settings.applyDelayMilliseconds", ms, 0, 10_000);
     Ok(Workers {
@@ -60,7 +65,7 @@ fn replace_after(text: &str) -> Result<String, InvalidResource> {
     fits.then(|| text.to_owned()).ok_or_else(error)
 }
 
-pub fn control(spec: &api::Control) -> Result<Control, InvalidResource> {
+pub(crate) fn control(spec: &api::Control) -> Result<Control, InvalidResource> {
     let busy_wait = |ms| in_range("spec.control.busyWaitMilliseconds", ms, 100, 30_000);
     Ok(Control {
         replicas: in_range("spec.control.replicas", spec.replicas, 1, 64)?,
@@ -103,7 +108,7 @@ fn exports(spec: &api::Exports) -> Result<api::Exports, InvalidResource> {
     Ok(spec.clone())
 }
 
-pub fn origin(spec: Option<&api::Bootstrap>) -> Result<Origin, InvalidResource> {
+pub(crate) fn origin(spec: Option<&api::Bootstrap>) -> Result<Origin, InvalidResource> {
     let Some(spec) = spec else { return Ok(Origin::ExistingOrNew) };
     if spec.restore.is_some() {
         return Err(InvalidResource::Reserved { field: "spec.bootstrap.restore" });
@@ -127,7 +132,7 @@ pub fn origin(spec: Option<&api::Bootstrap>) -> Result<Origin, InvalidResource> 
     }
 }
 
-pub fn tokens(spec: &api::Auth) -> Result<Tokens, InvalidResource> {
+pub(crate) fn tokens(spec: &api::Auth) -> Result<Tokens, InvalidResource> {
     let Some(given) = &spec.token_secret else { return Ok(Tokens::Generated) };
     let inner = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
     if given.key.is_empty() || given.key.len() > 253 || !given.key.chars().all(inner) {
@@ -137,11 +142,11 @@ pub fn tokens(spec: &api::Auth) -> Result<Tokens, InvalidResource> {
     Ok(Tokens::Provided { secret: secret_name("spec.auth.tokenSecret.name", &given.name)?, key: given.key.clone() })
 }
 
-pub fn tls(spec: &api::ClusterTls) -> Result<Tls, InvalidResource> {
+pub(crate) fn tls(spec: &api::ClusterTls) -> Result<Tls, InvalidResource> {
     Ok(Tls { secret: secret_name("spec.tls.secretName", &spec.secret_name)?, optional: spec.optional })
 }
 
-pub fn monitoring(spec: &api::Monitoring) -> Result<api::Monitoring, InvalidResource> {
+pub(crate) fn monitoring(spec: &api::Monitoring) -> Result<api::Monitoring, InvalidResource> {
     let field = "spec.monitoring.scraperNamespace";
     if let Some(name) = &spec.scraper_namespace {
         Namespace::new(name).map_err(|source| InvalidResource::Name { field, source })?;

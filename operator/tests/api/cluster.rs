@@ -22,7 +22,7 @@ use crate::stores::Stores;
 /// The time limit for reaching an expected state.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-pub struct Cluster {
+pub(crate) struct Cluster {
     pub client: Client,
     pub namespace: String,
     pub name: String,
@@ -40,12 +40,12 @@ impl Drop for Cluster {
 }
 
 /// The smallest spec with this many workers.
-pub fn spec(workers: u8) -> Value {
+pub(crate) fn spec(workers: u8) -> Value {
     json!({"image": "raftduck:1", "partitions": 6, "workers": {"replicas": workers, "storage": {"size": "1Gi"}}})
 }
 
 /// Creates a namespace for one test, and installs the definition of the resource.
-pub async fn namespace(name: &str) -> (Client, String) {
+pub(crate) async fn namespace(name: &str) -> (Client, String) {
     let client = Client::try_default().await.unwrap();
     let definition = raftduck_operator_api::definition();
     let definitions = Api::<CustomResourceDefinition>::all(client.clone());
@@ -61,7 +61,7 @@ pub async fn namespace(name: &str) -> (Client, String) {
 }
 
 /// Repeats `look` until it returns a value.
-pub async fn until<T>(what: &str, mut look: impl AsyncFnMut() -> Option<T>) -> T {
+pub(crate) async fn until<T>(what: &str, mut look: impl AsyncFnMut() -> Option<T>) -> T {
     let end = Instant::now() + PATIENCE;
     loop {
         if let Some(found) = look().await {
@@ -75,7 +75,7 @@ pub async fn until<T>(what: &str, mut look: impl AsyncFnMut() -> Option<T>) -> T
 impl Cluster {
     /// Creates a cluster in its own namespace, and waits until it is as specified. `number` keeps its stores' addresses
     /// apart from those of other clusters.
-    pub async fn settled(test: &str, number: u8, spec: Value) -> Self {
+    pub(crate) async fn settled(test: &str, number: u8, spec: Value) -> Self {
         let (client, namespace) = namespace(test).await;
         let cluster = Self::start(client, &namespace, "flights", number, spec).await;
         cluster.wait_until_settled().await;
@@ -83,7 +83,7 @@ impl Cluster {
     }
 
     /// Applies a resource and starts its operator.
-    pub async fn start(client: Client, namespace: &str, name: &str, number: u8, spec: Value) -> Self {
+    pub(crate) async fn start(client: Client, namespace: &str, name: &str, number: u8, spec: Value) -> Self {
         let mut cluster = Self::scripted(client, namespace, name, number, 0, spec).await;
         cluster.restart_operator().await;
         cluster
@@ -91,12 +91,19 @@ impl Cluster {
 
     /// Applies another resource in this namespace, which this cluster's operator reconciles too. An operator of its own
     /// would watch the same namespace without a Lease, and the two would overwrite each other's status.
-    pub async fn neighbour(&self, name: &str, number: u8, spec: Value) -> Self {
+    pub(crate) async fn neighbour(&self, name: &str, number: u8, spec: Value) -> Self {
         Self::scripted(self.client.clone(), &self.namespace, name, number, self.port, spec).await
     }
 
     /// Applies a resource without starting an operator. Its stores listen at `port`, or at any free port if that is 0.
-    pub async fn scripted(client: Client, namespace: &str, name: &str, number: u8, port: u16, spec: Value) -> Self {
+    pub(crate) async fn scripted(
+        client: Client,
+        namespace: &str,
+        name: &str,
+        number: u8,
+        port: u16,
+        spec: Value,
+    ) -> Self {
         let stores = Arc::new(Mutex::new(Stores::new()));
         let budget = Budget::default();
         let mut resource = AnalyticsCluster::new(name, serde_json::from_value(spec.clone()).unwrap());
@@ -119,30 +126,30 @@ impl Cluster {
     }
 
     /// Stops the simulated controllers and kubelets. All objects remain.
-    pub fn stop_kubernetes(&self) {
+    pub(crate) fn stop_kubernetes(&self) {
         self.kubernetes.abort();
     }
 
-    pub async fn restart_operator(&mut self) {
+    pub(crate) async fn restart_operator(&mut self) {
         self.change_operator(1).await;
     }
 
     /// Replaces the operator with one whose newest revision of the pods' template is `newest_template`.
-    pub async fn change_operator(&mut self, newest_template: i32) {
+    pub(crate) async fn change_operator(&mut self, newest_template: i32) {
         self.operator = None;
         self.operator = Some(Operator::start(&self.namespace, self.port, newest_template, &self.budget).await);
     }
 
-    pub fn resources(&self) -> Api<AnalyticsCluster> {
+    pub(crate) fn resources(&self) -> Api<AnalyticsCluster> {
         self.api()
     }
 
-    pub fn api<K: Resource<DynamicType = (), Scope = k8s_openapi::NamespaceResourceScope>>(&self) -> Api<K> {
+    pub(crate) fn api<K: Resource<DynamicType = (), Scope = k8s_openapi::NamespaceResourceScope>>(&self) -> Api<K> {
         Api::namespaced(self.client.clone(), &self.namespace)
     }
 
     /// Like `kubectl apply`.
-    pub async fn apply(&self, spec: Value) -> kube::Result<()> {
+    pub(crate) async fn apply(&self, spec: Value) -> kube::Result<()> {
         let resource = json!({
             "apiVersion": AnalyticsCluster::api_version(&()),
             "kind": AnalyticsCluster::kind(&()),
@@ -154,32 +161,32 @@ impl Cluster {
     }
 
     /// Like `kubectl edit`.
-    pub async fn edit(&self, spec: Value) -> kube::Result<()> {
+    pub(crate) async fn edit(&self, spec: Value) -> kube::Result<()> {
         let patch = json!({ "spec": spec });
         self.resources().patch(&self.name, &PatchParams::default(), &Patch::Merge(patch)).await.map(drop)
     }
 
     /// Like `kubectl scale`.
-    pub async fn scale(&self, replicas: i32) -> kube::Result<()> {
+    pub(crate) async fn scale(&self, replicas: i32) -> kube::Result<()> {
         let patch = json!({"spec": {"replicas": replicas}});
         self.resources().patch_scale(&self.name, &PatchParams::default(), &Patch::Merge(patch)).await.map(drop)
     }
 
     /// The UIDs of the workers' pods.
-    pub async fn pods(&self) -> BTreeSet<String> {
+    pub(crate) async fn pods(&self) -> BTreeSet<String> {
         let pods = self.api::<Pod>().list(&ListParams::default()).await.unwrap();
         pods.items.iter().filter_map(ResourceExt::uid).collect()
     }
 
     /// Whether a condition is true, its reason and its message.
-    pub async fn condition(&self, kind: &str) -> Option<(bool, String, String)> {
+    pub(crate) async fn condition(&self, kind: &str) -> Option<(bool, String, String)> {
         let resource = self.resources().get(&self.name).await.unwrap();
         let found = resource.status?.conditions.into_iter().find(|one| one.type_ == kind)?;
         Some((found.status == "True", found.reason, found.message))
     }
 
     /// Waits until the status says that the cluster is as specified in the newest spec.
-    pub async fn wait_until_settled(&self) {
+    pub(crate) async fn wait_until_settled(&self) {
         until("the cluster settles", async || {
             assert!(
                 !self.kubernetes.is_finished(),
@@ -190,7 +197,7 @@ impl Cluster {
         .await;
     }
 
-    pub async fn is_settled(&self) -> bool {
+    pub(crate) async fn is_settled(&self) -> bool {
         let resource = self.resources().get(&self.name).await.unwrap();
         let Some(status) = resource.status else { return false };
         let is = |kind: &str, holds: &str| {
@@ -208,7 +215,7 @@ impl Cluster {
     }
 
     /// Asserts that every partition has all its copies, on registered stores.
-    pub fn assert_replicated(&self) {
+    pub(crate) fn assert_replicated(&self) {
         let stores = self.stores.lock();
         for partition in &stores.meta.partitions {
             assert_eq!(partition.replicas.len(), stores.meta.replication as usize);

@@ -16,7 +16,7 @@ use crate::plane::ip;
 use crate::stores::Stores;
 
 /// The simulated controllers and kubelets of one cluster.
-pub struct Kubernetes {
+pub(crate) struct Kubernetes {
     pub client: Client,
     pub cluster: Arc<Cluster>,
     /// Keeps this cluster's worker addresses apart from those of other clusters.
@@ -35,7 +35,7 @@ impl Kubernetes {
     }
 
     /// Runs until the task is aborted.
-    pub async fn run(self) {
+    pub(crate) async fn run(self) {
         loop {
             // A conflict with the operator is resolved in the next turn.
             if let Err(error) = self.turn().await

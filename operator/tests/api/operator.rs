@@ -22,7 +22,7 @@ use tower::layer::layer_fn;
 
 /// The number of writes that an operator can still make.
 #[derive(Clone, Default)]
-pub struct Budget(Arc<Inner>);
+pub(crate) struct Budget(Arc<Inner>);
 
 #[derive(Default)]
 struct Inner {
@@ -33,23 +33,23 @@ struct Inner {
 
 impl Budget {
     /// Sets the number of further writes. None stands for no limit.
-    pub fn grant(&self, writes: Option<usize>) {
+    pub(crate) fn grant(&self, writes: Option<usize>) {
         *self.0.left.lock() = writes;
         *self.0.last.lock() = None;
     }
 
     /// The write after which the operator ended.
-    pub fn last(&self) -> Option<String> {
+    pub(crate) fn last(&self) -> Option<String> {
         self.0.last.lock().clone()
     }
 
     /// Waits until all writes are used.
-    pub async fn over(&self) {
+    pub(crate) async fn over(&self) {
         self.0.over.notified().await;
     }
 
     /// Counts a write. Never returns if it was the last one.
-    pub async fn wrote(&self, what: &str) {
+    pub(crate) async fn wrote(&self, what: &str) {
         let over = self.0.left.lock().as_mut().is_some_and(|left| {
             *left = left.saturating_sub(1);
             *left == 0
@@ -99,7 +99,7 @@ where
     }
 }
 
-pub struct Operator {
+pub(crate) struct Operator {
     task: JoinHandle<()>,
     _end: watch::Sender<bool>,
 }
@@ -107,7 +107,7 @@ pub struct Operator {
 impl Operator {
     /// Starts an operator for one namespace. `newest_template` is the newest revision of the pods' template that it
     /// knows.
-    pub async fn start(namespace: &str, store_port: u16, newest_template: i32, budget: &Budget) -> Self {
+    pub(crate) async fn start(namespace: &str, store_port: u16, newest_template: i32, budget: &Budget) -> Self {
         let config = Config::infer().await.unwrap();
         let builder = ClientBuilder::try_from(config).unwrap();
         let counted = layer_fn(|inner| Counted { inner, budget: budget.clone() });

@@ -21,7 +21,7 @@ use crate::operator::Budget;
 use crate::stores::Stores;
 
 /// The maximum number of workers in a simulated cluster.
-pub const WORKERS: u8 = 8;
+pub(crate) const WORKERS: u8 = 8;
 
 #[derive(Clone)]
 struct Worker {
@@ -32,12 +32,12 @@ struct Worker {
 }
 
 /// The IP address of a worker. `number` is the cluster's number.
-pub fn ip(number: u8, ordinal: u8) -> Ipv4Addr {
+pub(crate) fn ip(number: u8, ordinal: u8) -> Ipv4Addr {
     Ipv4Addr::new(127, 0, number, ordinal + 1)
 }
 
 /// Serves at `port`, or at any free port if that is 0, until the runtime ends. Returns the port.
-pub async fn serve(
+pub(crate) async fn serve(
     number: u8,
     mut port: u16,
     cluster: Arc<Cluster>,

@@ -18,7 +18,7 @@ use serde_json::{Value, json};
 use crate::world::{OperatorEnded, RESOURCE, World};
 
 /// Lets an operator read and change the simulation.
-pub struct SimulatedEffects<'a> {
+pub(crate) struct SimulatedEffects<'a> {
     pub world: &'a mut World,
     pub cluster: &'a Cluster,
 }

@@ -16,7 +16,7 @@ struct Volume {
 }
 
 #[derive(Clone, Debug, Default)]
-pub struct Stores {
+pub(crate) struct Stores {
     /// The state of the meta group.
     pub meta: Meta,
     volumes: BTreeMap<u8, Volume>,
@@ -31,12 +31,12 @@ pub struct Stores {
 }
 
 impl Stores {
-    pub fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self { level: 1, ..Self::default() }
     }
 
     /// Starts a worker on its existing volume, or else on a new one.
-    pub fn start(&mut self, ordinal: u8) {
+    pub(crate) fn start(&mut self, ordinal: u8) {
         if self.volumes.get(&ordinal).is_none_or(|volume| self.meta.retired.contains(&volume.store)) {
             self.made += 1;
             self.volumes.insert(ordinal, Volume { store: StoreId(Uuid::from_u128(self.made)), cluster: None });
@@ -45,7 +45,7 @@ impl Stores {
     }
 
     /// Registers a running worker's store with its address.
-    pub fn join(&mut self, ordinal: u8, address: &str) {
+    pub(crate) fn join(&mut self, ordinal: u8, address: &str) {
         let store = self.volumes[&ordinal].store;
         let known = self.meta.stores.get(&store).is_some_and(|info| info.address == address);
         if !known && self.meta.cluster.is_some() && self.has_quorum() {
@@ -54,21 +54,21 @@ impl Stores {
         }
     }
 
-    pub fn stop(&mut self, ordinal: u8) {
+    pub(crate) fn stop(&mut self, ordinal: u8) {
         self.running.remove(&ordinal);
     }
 
     /// Deletes a worker's volume.
-    pub fn lose(&mut self, ordinal: u8) {
+    pub(crate) fn lose(&mut self, ordinal: u8) {
         self.volumes.remove(&ordinal);
     }
 
-    pub fn runs(&self, ordinal: u8) -> bool {
+    pub(crate) fn runs(&self, ordinal: u8) -> bool {
         self.running.contains(&ordinal)
     }
 
     /// The store on a worker's volume.
-    pub fn store_on(&self, ordinal: u8) -> Option<StoreId> {
+    pub(crate) fn store_on(&self, ordinal: u8) -> Option<StoreId> {
         self.volumes.get(&ordinal).map(|volume| volume.store)
     }
 
@@ -81,12 +81,12 @@ impl Stores {
     }
 
     /// Whether a majority of the meta group is running.
-    pub fn has_quorum(&self) -> bool {
+    pub(crate) fn has_quorum(&self) -> bool {
         is_majority(&self.meta.replicas, &self.reachable())
     }
 
     /// Runs the planner, then completes at most `moves` membership changes.
-    pub fn work(&mut self, moves: usize) {
+    pub(crate) fn work(&mut self, moves: usize) {
         if self.meta.cluster.is_none() || !self.has_quorum() {
             return;
         }
@@ -115,7 +115,7 @@ impl Stores {
     }
 
     /// A worker's response about itself.
-    pub fn identity(&self, ordinal: u8) -> Option<Identity> {
+    pub(crate) fn identity(&self, ordinal: u8) -> Option<Identity> {
         let volume = self.volumes.get(&ordinal).filter(|_| self.runs(ordinal))?;
         let reachable = self.reachable();
         // Each group is led by the first of its voters that runs, if a majority runs.
@@ -139,7 +139,7 @@ impl Stores {
     }
 
     /// The effect of `POST bootstrap`, which can be repeated.
-    pub fn bootstrap(&mut self, request: &BootstrapRequest, ordinal_at: impl Fn(&str) -> u8) {
+    pub(crate) fn bootstrap(&mut self, request: &BootstrapRequest, ordinal_at: impl Fn(&str) -> u8) {
         let ordinals: Vec<u8> = request.stores.iter().map(|address| ordinal_at(address)).collect();
         assert!(ordinals.iter().all(|ordinal| self.runs(*ordinal)), "bootstrap with a store that does not answer");
         let members = ordinals.iter().zip(&request.stores);
@@ -163,22 +163,22 @@ impl Stores {
     }
 
     /// Applies a command to the meta group. None if it has no quorum.
-    pub fn command(&mut self, command: MetaCommand) -> Option<Result<MetaReply, MetaError>> {
+    pub(crate) fn command(&mut self, command: MetaCommand) -> Option<Result<MetaReply, MetaError>> {
         self.has_quorum().then(|| self.meta.apply(command))
     }
 
     /// The number of groups that have a replica on the store.
-    pub fn replica_count(&self, store: StoreId) -> usize {
+    pub(crate) fn replica_count(&self, store: StoreId) -> usize {
         count_groups_on(&self.meta, store)
     }
 
     /// Whether every group keeps a majority of running voters without the store.
-    pub fn has_quorum_without(&self, store: StoreId) -> bool {
+    pub(crate) fn has_quorum_without(&self, store: StoreId) -> bool {
         self.meta.groups().all(|group| self.keeps_majority(group, store))
     }
 
     /// Whether any group with a voter on the store would lose its majority of running voters without it.
-    pub fn is_needed(&self, store: StoreId) -> bool {
+    pub(crate) fn is_needed(&self, store: StoreId) -> bool {
         let votes = |group: GroupId| self.meta.group(group).unwrap().0.iter().any(|voter| voter.store == store);
         self.meta.groups().any(|group| votes(group) && !self.keeps_majority(group, store))
     }

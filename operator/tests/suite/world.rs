@@ -21,10 +21,10 @@ use serde_json::{Value, json};
 use crate::effects::SimulatedEffects;
 use crate::stores::Stores;
 
-pub const RESOURCE: &str = "7d5f8f3c-0000-4000-8000-000000000001";
+pub(crate) const RESOURCE: &str = "7d5f8f3c-0000-4000-8000-000000000001";
 
 /// The smallest cluster, which has three workers, with `change` merged into its spec.
-pub fn cluster(change: Value) -> Cluster {
+pub(crate) fn cluster(change: Value) -> Cluster {
     let mut spec = json!({"image": "raftduck:1", "workers": {"storage": {"size": "10Gi"}}});
     json_patch::merge(&mut spec, &change);
     let spec: AnalyticsClusterSpec = serde_json::from_value(spec).unwrap();
@@ -34,12 +34,12 @@ pub fn cluster(change: Value) -> Cluster {
 }
 
 /// Whether a condition is true, its reason and its message.
-pub fn condition(status: &AnalyticsClusterStatus, kind: &str) -> (bool, String, String) {
+pub(crate) fn condition(status: &AnalyticsClusterStatus, kind: &str) -> (bool, String, String) {
     let found = status.conditions.iter().find(|one| one.type_ == kind).unwrap();
     (found.status == "True", found.reason.clone(), found.message.clone())
 }
 
-pub fn sized(workers: u8) -> Cluster {
+pub(crate) fn sized(workers: u8) -> Cluster {
     cluster(json!({"workers": {"replicas": workers}, "partitions": 6}))
 }
 
@@ -48,7 +48,7 @@ static BEGIN: LazyLock<Instant> = LazyLock::new(Instant::now);
 
 /// The simulated Kubernetes objects and stores of one cluster.
 #[derive(Default)]
-pub struct World {
+pub(crate) struct World {
     pub stores: Stores,
     /// The outdated cluster state that stores report. None if they know the newest.
     pub stale_meta: Option<Meta>,
@@ -105,24 +105,24 @@ pub struct World {
 pub struct OperatorEnded;
 
 impl World {
-    pub fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self { stores: Stores::new(), grows: true, ..Self::default() }
     }
 
     /// Creates a cluster, and runs the simulation until it is as specified. Returns both.
-    pub fn settled(cluster: Cluster) -> (Self, Cluster) {
+    pub(crate) fn settled(cluster: Cluster) -> (Self, Cluster) {
         let mut world = Self::new();
         world.settle(&cluster);
         (world, cluster)
     }
 
-    pub fn uid(&mut self) -> String {
+    pub(crate) fn uid(&mut self) -> String {
         self.made += 1;
         format!("uid-{}", self.made)
     }
 
     /// Counts a change. Fails if the operator ends instead of making it.
-    pub fn change(&mut self) -> Result<(), OperatorEnded> {
+    pub(crate) fn change(&mut self) -> Result<(), OperatorEnded> {
         if let Some(left) = &mut self.ends_after {
             *left = left.checked_sub(1).ok_or(OperatorEnded)?;
         }
@@ -130,11 +130,11 @@ impl World {
     }
 
     /// The current state, including what the stores report to a client with the credential in the Secret.
-    pub fn observed(&self) -> Observed {
+    pub(crate) fn observed(&self) -> Observed {
         Observed { stores: self.view(self.secret.as_deref().unwrap_or_default()), ..self.objects() }
     }
 
-    pub fn objects(&self) -> Observed {
+    pub(crate) fn objects(&self) -> Observed {
         Observed {
             identity: self.identity.clone(),
             pending_deletion: self.pending_deletion.clone(),
@@ -148,7 +148,7 @@ impl World {
         }
     }
 
-    pub fn view(&self, credential: &str) -> StoresView {
+    pub(crate) fn view(&self, credential: &str) -> StoresView {
         let identity = |(ordinal, pod): (&u8, &Pod)| {
             let heard = !self.unreachable.contains(ordinal)
                 && self.known_credentials.get(ordinal).is_some_and(|one| one == credential);
@@ -165,7 +165,7 @@ impl World {
     }
 
     /// Runs one reconcile, in the order of the real operator.
-    pub fn reconcile(&mut self, cluster: &Cluster) -> Result<(), OperatorEnded> {
+    pub(crate) fn reconcile(&mut self, cluster: &Cluster) -> Result<(), OperatorEnded> {
         let owner = OwnerReference { uid: RESOURCE.into(), ..OwnerReference::default() };
         let operator_namespace = &Namespace::new("operators").unwrap();
         let (now, order_time_limit) = (*BEGIN + self.now, if self.is_slow { Duration::ZERO } else { ORDER_TIME_LIMIT });
@@ -186,12 +186,12 @@ impl World {
     }
 
     /// How many steps were done whose description starts with these words.
-    pub fn times(&self, words: &str) -> usize {
+    pub(crate) fn times(&self, words: &str) -> usize {
         self.done.iter().filter(|step| step.starts_with(words)).count()
     }
 
     #[track_caller]
-    pub fn reconcile_times(&mut self, cluster: &Cluster, times: usize) {
+    pub(crate) fn reconcile_times(&mut self, cluster: &Cluster, times: usize) {
         for _ in 0..times {
             assert!(self.reconcile(cluster).is_ok());
             self.advance(cluster);
@@ -199,44 +199,44 @@ impl World {
     }
 
     /// The status that results from the last reconcile.
-    pub fn published(&self) -> AnalyticsClusterStatus {
+    pub(crate) fn published(&self) -> AnalyticsClusterStatus {
         status(self.report.as_ref().unwrap(), Some(1), None)
     }
 
     /// Asserts that the status reports a problem with this reason first, and all of these words in the message.
     #[track_caller]
-    pub fn assert_degraded(&self, reason: &str, words: &[&str]) {
+    pub(crate) fn assert_degraded(&self, reason: &str, words: &[&str]) {
         let (holds, found, message) = condition(&self.published(), "Degraded");
         let is_said = holds && found == reason && words.iter().all(|part| message.contains(part));
         assert!(is_said, "{reason}, {words:?}: {found}: {message}");
     }
 
     /// Deletes the resource, with its pods and its StatefulSet.
-    pub fn delete(&mut self) {
+    pub(crate) fn delete(&mut self) {
         let pods: Vec<u8> = self.pods.keys().copied().collect();
         pods.into_iter().for_each(|ordinal| self.end_pod(ordinal));
         (self.set, self.gateway_tokens) = (None, None);
     }
 
-    pub fn end_pod(&mut self, ordinal: u8) {
+    pub(crate) fn end_pod(&mut self, ordinal: u8) {
         self.pods.remove(&ordinal);
         self.known_credentials.remove(&ordinal);
         self.stores.stop(ordinal);
     }
 
-    pub fn lose_volume(&mut self, ordinal: u8) {
+    pub(crate) fn lose_volume(&mut self, ordinal: u8) {
         self.end_pod(ordinal);
         self.stores.lose(ordinal);
     }
 
     /// Deletes the node that a worker's volume is bound to.
-    pub fn lose_node(&mut self, ordinal: u8) {
+    pub(crate) fn lose_node(&mut self, ordinal: u8) {
         self.end_pod(ordinal);
         self.claims.get_mut(&ordinal).unwrap().lost_node = Some(format!("node{ordinal}"));
     }
 
     /// Returns all deleted nodes. Their unschedulable pods are created again.
-    pub fn restore_nodes(&mut self) {
+    pub(crate) fn restore_nodes(&mut self) {
         for (ordinal, claim) in &mut self.claims {
             if claim.lost_node.take().is_some() {
                 self.pods.remove(ordinal);
@@ -245,7 +245,7 @@ impl World {
     }
 
     /// Lets time pass for Kubernetes and the stores.
-    pub fn advance(&mut self, cluster: &Cluster) {
+    pub(crate) fn advance(&mut self, cluster: &Cluster) {
         self.now += Duration::from_secs(2);
         // A gateway keeps what it has read if the Secret is deleted.
         self.gateway_tokens = self.tokens.clone().or(self.gateway_tokens.take());
@@ -301,14 +301,14 @@ impl World {
     }
 
     /// Reconciles once, lets another operator take over if this one ends, and lets time pass.
-    pub fn reconcile_and_advance(&mut self, cluster: &Cluster) {
+    pub(crate) fn reconcile_and_advance(&mut self, cluster: &Cluster) {
         if self.reconcile(cluster).is_err() {
             self.ends_after = None;
         }
         self.advance(cluster);
     }
 
-    pub fn settle(&mut self, cluster: &Cluster) {
+    pub(crate) fn settle(&mut self, cluster: &Cluster) {
         for _ in 0..400 {
             self.reconcile_and_advance(cluster);
             if self.is_settled(cluster) {
@@ -320,7 +320,7 @@ impl World {
 
     /// Runs until the cluster is as specified, and checks that all copies exist.
     #[track_caller]
-    pub fn settle_and_check(&mut self, cluster: &Cluster) {
+    pub(crate) fn settle_and_check(&mut self, cluster: &Cluster) {
         self.settle(cluster);
         self.assert_replicated(cluster);
     }
@@ -349,7 +349,7 @@ impl World {
 
     /// Asserts that every partition has all its copies, on workers that will remain.
     #[track_caller]
-    pub fn assert_replicated(&self, cluster: &Cluster) {
+    pub(crate) fn assert_replicated(&self, cluster: &Cluster) {
         let meta = &self.stores.meta;
         assert_eq!(meta.stores.len(), usize::from(cluster.workers.replicas), "{:?}", self.done);
         let there: BTreeSet<_> =

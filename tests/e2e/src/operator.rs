@@ -7,7 +7,7 @@ use kube::{Client, ResourceExt};
 
 use crate::shell::run;
 
-pub const NAMESPACE: &str = "raftduck-system";
+pub(crate) const NAMESPACE: &str = "raftduck-system";
 
 /// The repository and the tag of the image under test.
 pub fn image() -> Result<(String, String)> {

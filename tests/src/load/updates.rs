@@ -13,7 +13,7 @@ use super::{Progress, Totals};
 
 /// Queries whose results have the bounds of [`Updates::progress`]. The second joins a table on its partition key. In
 /// the third, all rows of the replicated table have the same `n`, so two rows in a result come from two of its states.
-pub const OF_UPDATES: [&str; 3] = [
+pub(crate) const OF_UPDATES: [&str; 3] = [
     "SELECT count(*), sum(n) FROM updated",
     "SELECT count(*), sum(a.n) FROM updated a JOIN updated b ON a.id = b.id",
     "SELECT count(*), sum(u.n) FROM updated u JOIN everywhere e ON u.id = e.id GROUP BY e.n",

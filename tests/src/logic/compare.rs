@@ -8,14 +8,14 @@ use super::value::Type;
 
 /// The values of a query's result.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Answer {
+pub(crate) struct Answer {
     pub types: Vec<Type>,
     /// All rows' values as the tests write them, row after row.
     pub values: Vec<String>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Comparison {
+pub(crate) enum Comparison {
     Equal,
     /// The expected rows, but in another order.
     Reordered,
@@ -28,7 +28,7 @@ impl Answer {
     }
 
     /// One line per row, as the tests write them.
-    pub fn lines(&self) -> Vec<String> {
+    pub(crate) fn lines(&self) -> Vec<String> {
         self.values.chunks(self.types.len().max(1)).map(|row| row.join("\t")).collect()
     }
 
@@ -43,7 +43,7 @@ impl Answer {
         format!("{} values hashing to {digest}", self.values.len())
     }
 
-    pub fn compare(&self, expected: &Rows) -> Comparison {
+    pub(crate) fn compare(&self, expected: &Rows) -> Comparison {
         if let [line] = expected.lines.as_slice()
             && line.contains(" values hashing to ")
         {

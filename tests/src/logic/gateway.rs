@@ -15,7 +15,7 @@ use super::value::{Type, text};
 const TIME: Duration = Duration::from_secs(60);
 
 /// The gateway to which all statements go.
-pub struct Gateway(pub Client);
+pub(crate) struct Gateway(pub Client);
 
 #[derive(Deserialize)]
 struct Body {
@@ -50,12 +50,12 @@ impl Gateway {
     }
 
     /// Runs a statement that returns no rows.
-    pub async fn run(&self, sql: &str) -> Result<Result<(), Problem>> {
+    pub(crate) async fn run(&self, sql: &str) -> Result<Result<(), Problem>> {
         Ok(self.send(sql, None).await?.map(drop))
     }
 
     /// Runs a query. None if it has too many rows for one response.
-    pub async fn ask(&self, sql: &str) -> Result<Result<Option<Answer>, Problem>> {
+    pub(crate) async fn ask(&self, sql: &str) -> Result<Result<Option<Answer>, Problem>> {
         Ok(self.rows(sql, None).await?.map(|body| {
             let types: Vec<Type> = body.columns.iter().map(|column| Type::parse(&column.kind)).collect();
             let rows = body.rows.iter().flat_map(|row| row.iter().zip(&types));
@@ -64,11 +64,11 @@ impl Gateway {
         }))
     }
 
-    pub async fn columns(&self, sql: &str) -> Result<Result<Vec<String>, Problem>> {
+    pub(crate) async fn columns(&self, sql: &str) -> Result<Result<Vec<String>, Problem>> {
         Ok(self.rows(sql, Some(1)).await?.map(|body| body.columns.into_iter().map(|column| column.name).collect()))
     }
 
-    pub async fn tables(&self) -> Result<Vec<String>> {
+    pub(crate) async fn tables(&self) -> Result<Vec<String>> {
         let answer = self.ask("SHOW TABLES").await?.map_err(|problem| anyhow::anyhow!("{problem:?}"))?;
         let answer = answer.context("there are too many tables")?;
         Ok(answer.values.chunks(answer.types.len().max(1)).filter_map(|row| row.first().cloned()).collect())

@@ -12,7 +12,7 @@ const MOST_RECORDS: usize = 4_000;
 
 /// One statement or query, and its expected outcome.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Record {
+pub(crate) struct Record {
     /// The number of its first line in the file.
     pub line: usize,
     /// One or more statements.
@@ -21,7 +21,7 @@ pub struct Record {
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Expected {
+pub(crate) enum Expected {
     Done,
     Failure,
     Anything,
@@ -32,7 +32,7 @@ pub enum Expected {
 
 /// The expected result of a query.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Rows {
+pub(crate) struct Rows {
     /// How values are sorted before they are compared.
     pub sort: Sort,
     /// Queries with the same label must have the same result.
@@ -43,7 +43,7 @@ pub struct Rows {
 
 /// How values are sorted before they are compared.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub enum Sort {
+pub(crate) enum Sort {
     /// Not at all.
     #[default]
     No,
@@ -54,7 +54,7 @@ pub enum Sort {
 }
 
 /// Reads a test file. `root` is the folder of DuckDB's repository.
-pub fn read(root: &Path, file: &str) -> Result<Vec<Record>> {
+pub(crate) fn read(root: &Path, file: &str) -> Result<Vec<Record>> {
     let mut reader = Reader { root, records: Vec::new(), skipped: 0, has_database: false };
     reader.file(file)?;
     Ok(reader.records)

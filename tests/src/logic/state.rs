@@ -22,7 +22,7 @@ pub enum PartitionKey {
 }
 
 /// The tables and settings of one test file.
-pub struct TestState<'a> {
+pub(crate) struct TestState<'a> {
     gateway: &'a Gateway,
     key: PartitionKey,
     /// The existing tables, by their lower-case names.
@@ -43,7 +43,7 @@ const IDLE_SETTINGS: &str = "verif debug_ threads threshold optimizer explain pr
     dynamic_or storage log perfect_ht scheduler allocator home_dir join_filter";
 
 impl<'a> TestState<'a> {
-    pub fn new(gateway: &'a Gateway, key: PartitionKey) -> Self {
+    pub(crate) fn new(gateway: &'a Gateway, key: PartitionKey) -> Self {
         Self {
             gateway,
             key,
@@ -56,28 +56,28 @@ impl<'a> TestState<'a> {
     }
 
     /// Why the statement has to be skipped. None if it can be checked.
-    pub fn skip_reason(&self, sql: &str) -> Option<String> {
+    pub(crate) fn skip_reason(&self, sql: &str) -> Option<String> {
         let named = || tokens(sql).iter().find_map(|token| self.missing.get(&name_of(token)).cloned());
         self.over.clone().or_else(named)
     }
 
     /// Whether the statement names one of the tables.
-    pub fn reads(&self, sql: &str) -> bool {
+    pub(crate) fn reads(&self, sql: &str) -> bool {
         tokens(sql).iter().any(|token| self.tables.contains(&name_of(token)))
     }
 
     /// Why a different result is no error: the file changed a setting that the cluster does not have.
-    pub fn excuse(&self) -> Option<String> {
+    pub(crate) fn excuse(&self) -> Option<String> {
         self.settings.first().map(|name| format!("SET {name}"))
     }
 
     /// Skips the rest of the file.
-    pub fn end(&mut self, why: &str) {
+    pub(crate) fn end(&mut self, why: &str) {
         self.over.get_or_insert_with(|| why.to_owned());
     }
 
     /// Executes one statement that is not a query.
-    pub async fn change(&mut self, sql: &str) -> Result<()> {
+    pub(crate) async fn change(&mut self, sql: &str) -> Result<()> {
         let words = tokens(sql);
         let first = words.first().map(|word| word.text.to_uppercase()).unwrap_or_default();
         match first.as_str() {
@@ -212,7 +212,7 @@ impl<'a> TestState<'a> {
         Ok(())
     }
 
-    pub async fn clear(&mut self) -> Result<()> {
+    pub(crate) async fn clear(&mut self) -> Result<()> {
         while let Some(name) = self.tables.first().cloned() {
             self.remove(&name).await?;
         }
@@ -229,7 +229,7 @@ fn changed(words: &[Token<'_>]) -> String {
 }
 
 /// Describes a problem without the names and numbers in it, so that similar ones are counted together.
-pub fn reason(what: &str, problem: &Problem) -> String {
+pub(crate) fn reason(what: &str, problem: &Problem) -> String {
     const LONGEST: usize = 110;
     let mut text = String::new();
     for token in tokens(&problem.detail) {

@@ -3,19 +3,19 @@
 use raftduck_sql::token::{Kind, Token};
 
 /// The tokens of a statement, without comments and whitespace.
-pub fn tokens(sql: &str) -> Vec<Token<'_>> {
+pub(crate) fn tokens(sql: &str) -> Vec<Token<'_>> {
     let mut tokens = raftduck_sql::token::tokens(sql);
     tokens.retain(|token| token.kind != Kind::Blank);
     tokens
 }
 
 /// The name that the token may stand for, in lower case. Functions take names as string literals.
-pub fn name_of(token: &Token<'_>) -> String {
+pub(crate) fn name_of(token: &Token<'_>) -> String {
     token.text.trim_matches(['"', '\'']).replace("\"\"", "\"").to_lowercase()
 }
 
 /// The statements of a text, without their semicolons.
-pub fn statements(sql: &str) -> Vec<&str> {
+pub(crate) fn statements(sql: &str) -> Vec<&str> {
     let (mut found, mut from) = (Vec::new(), 0);
     let ends = tokens(sql).into_iter().filter(|token| token.text == ";").map(|token| token.offset);
     for end in ends.chain([sql.len()]) {
@@ -29,7 +29,7 @@ pub fn statements(sql: &str) -> Vec<&str> {
 }
 
 /// The names in a column list that begins with the token at `open`.
-pub fn columns(tokens: &[Token<'_>], open: usize) -> Vec<String> {
+pub(crate) fn columns(tokens: &[Token<'_>], open: usize) -> Vec<String> {
     let (mut names, mut depth) = (Vec::new(), 0);
     for (at, token) in tokens.iter().enumerate().skip(open) {
         match token.text {

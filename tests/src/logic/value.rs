@@ -10,7 +10,7 @@ use serde_yaml::Value;
 
 /// A column's type, as far as the text of its values depends on it.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Type {
+pub(crate) enum Type {
     /// A type without nested types, by its name.
     Plain(String),
     /// A list, or an array of a fixed length.
@@ -22,7 +22,7 @@ pub enum Type {
 }
 
 impl Type {
-    pub fn parse(text: &str) -> Self {
+    pub(crate) fn parse(text: &str) -> Self {
         Self::read(&tokens(text), text)
     }
 
@@ -56,12 +56,12 @@ impl Type {
     }
 
     /// Whether the values are numbers, including floating-point numbers.
-    pub fn is_number(&self) -> bool {
+    pub(crate) fn is_number(&self) -> bool {
         const NAMES: &[&str] = &["INT", "BIGNUM", "DOUBLE", "FLOAT", "DECIMAL"];
         matches!(self, Self::Plain(name) if name != "INTERVAL" && NAMES.iter().any(|number| name.contains(number)))
     }
 
-    pub fn is_float(&self) -> bool {
+    pub(crate) fn is_float(&self) -> bool {
         matches!(self, Self::Plain(name) if name == "DOUBLE" || name == "FLOAT")
     }
 }
@@ -85,7 +85,7 @@ fn parts<'a, 'b>(tokens: &'b [Token<'a>]) -> Vec<&'b [Token<'a>]> {
 }
 
 /// A value in a result's row, as the tests write it.
-pub fn text(value: &Value, kind: &Type) -> String {
+pub(crate) fn text(value: &Value, kind: &Type) -> String {
     match value {
         Value::Bool(value) => u8::from(*value).to_string(),
         Value::String(text) if text.is_empty() => "(empty)".to_owned(),

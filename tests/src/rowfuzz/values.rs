@@ -25,7 +25,7 @@ pub(super) struct Table {
 }
 
 impl Table {
-    pub fn random(random: &mut StdRng) -> Self {
+    pub(crate) fn random(random: &mut StdRng) -> Self {
         let columns: Vec<(String, ColumnType)> =
             (0..random.random_range(1..8)).map(|place| (format!("c {place}"), kind(random, 0))).collect();
         let row = |random: &mut StdRng| columns.iter().map(|(_, kind)| value(kind, random)).collect();
@@ -33,23 +33,23 @@ impl Table {
         Self { columns, rows }
     }
 
-    pub fn rows(&self) -> usize {
+    pub(crate) fn rows(&self) -> usize {
         self.rows.len()
     }
 
-    pub fn create(&self) -> String {
+    pub(crate) fn create(&self) -> String {
         let columns: Vec<String> = self.columns.iter().map(|(name, kind)| format!("\"{name}\" {kind}")).collect();
         format!("CREATE TABLE f (sent_as VARCHAR, id BIGINT, {}) PARTITIONED BY (id)", columns.join(", "))
     }
 
     /// SQL expressions for the text of every column.
-    pub fn texts(&self) -> String {
+    pub(crate) fn texts(&self) -> String {
         let texts: Vec<String> = self.columns.iter().map(|(name, _)| format!("CAST(\"{name}\" AS VARCHAR)")).collect();
         texts.join(", ")
     }
 
     /// The rows in a text format, whose name is in the column `source`.
-    pub fn body(&self, format: &str) -> String {
+    pub(crate) fn body(&self, format: &str) -> String {
         let objects = self.rows.iter().enumerate().map(|(id, row)| {
             let cells = self.columns.iter().zip(row).map(|((name, _), value)| (name.clone(), value.clone()));
             let head = [("sent_as".to_owned(), format.into()), ("id".to_owned(), id.into())];

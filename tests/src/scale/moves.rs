@@ -14,23 +14,23 @@ use tokio::task::JoinSet;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A membership change in progress: the partition, the store that gets a replica, and the store that loses one.
-pub type Move = (u32, Option<String>, Option<String>);
+pub(crate) type Move = (u32, Option<String>, Option<String>);
 
 /// The partitions' membership changes in progress.
-pub fn under_way(status: &ClusterAnswer) -> BTreeSet<Move> {
+pub(crate) fn under_way(status: &ClusterAnswer) -> BTreeSet<Move> {
     let changing = status.partitions.iter().filter_map(|partition| Some((partition.id, partition.change.as_ref()?)));
     changing.map(|(id, change)| (id, change.add.clone(), change.remove.clone())).collect()
 }
 
 /// The stores that have, get or lose a replica of a partition that is changing.
-pub fn involved(status: &ClusterAnswer) -> BTreeSet<&str> {
+pub(crate) fn involved(status: &ClusterAnswer) -> BTreeSet<&str> {
     let changing = status.partitions.iter().filter(|partition| partition.change.is_some());
     changing.flat_map(|partition| partition.replicas.iter().map(|replica| replica.store.as_str())).collect()
 }
 
 /// Whether no group is changing, every partition has three replicas, and the numbers of replicas on these stores differ
 /// by at most one.
-pub fn is_balanced(status: &ClusterAnswer, stores: usize) -> bool {
+pub(crate) fn is_balanced(status: &ClusterAnswer, stores: usize) -> bool {
     let copies = copies(status);
     let (least, most) = (copies.iter().min().copied(), copies.iter().max().copied());
     let settled = groups(status).all(|group| group.change.is_none());
@@ -44,14 +44,14 @@ pub fn is_balanced(status: &ClusterAnswer, stores: usize) -> bool {
 }
 
 /// The number of partitions with a replica on each store, in the order of the response.
-pub fn copies(status: &ClusterAnswer) -> Vec<usize> {
+pub(crate) fn copies(status: &ClusterAnswer) -> Vec<usize> {
     let has = |partition: &&PartitionStatus, store: &str| partition.replicas.iter().any(|copy| copy.store == store);
     let on = |store: &str| status.partitions.iter().filter(|partition| has(partition, store)).count();
     status.stores.iter().map(|store| on(&store.id)).collect()
 }
 
 /// Stores, replicas and changes in brief, for error messages.
-pub fn summary(status: &ClusterAnswer) -> String {
+pub(crate) fn summary(status: &ClusterAnswer) -> String {
     let stores = status.stores.iter().map(|store| {
         format!(
             "{} {} connected={} draining={} groups={}",
@@ -71,20 +71,20 @@ fn groups(status: &ClusterAnswer) -> impl Iterator<Item = &PartitionStatus> {
 
 /// Counts the replicas that are created. It ends when dropped.
 #[derive(Debug)]
-pub struct ReplicaCounter {
+pub(crate) struct ReplicaCounter {
     seen: Arc<Mutex<BTreeSet<(u32, u64)>>>,
     _task: JoinSet<()>,
 }
 
 impl ReplicaCounter {
     /// Starts counting. Existing replicas count too.
-    pub fn start(client: Client) -> Self {
+    pub(crate) fn start(client: Client) -> Self {
         let seen = Arc::new(Mutex::default());
         Self { _task: JoinSet::from_iter([look(client, seen.clone())]), seen }
     }
 
     /// The number of replicas of any group, including the meta group, that have existed so far.
-    pub fn copies(&self) -> usize {
+    pub(crate) fn copies(&self) -> usize {
         self.seen.lock().len()
     }
 }

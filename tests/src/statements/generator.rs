@@ -19,7 +19,7 @@ const KINDS: &str = include_str!("kinds.sql");
 const PARAMETERS_BYTES: usize = 32 << 20;
 
 /// A generator of statements. The same seed gives the same statements.
-pub struct Generator {
+pub(crate) struct Generator {
     random: StdRng,
     functions: Vec<(&'static str, &'static str, Vec<&'static str>)>,
     kinds: Vec<&'static str>,
@@ -28,7 +28,7 @@ pub struct Generator {
 }
 
 impl Generator {
-    pub fn new(seed: u64, client: usize) -> Self {
+    pub(crate) fn new(seed: u64, client: usize) -> Self {
         let functions = FUNCTIONS.lines().filter_map(|line| line.split_once(": ")).flat_map(|(form, names)| {
             let (place, types) = form.split_once(' ').unwrap_or((form, ""));
             let types: Vec<&str> = types.split("; ").filter(|kind| !kind.is_empty()).collect();
@@ -44,7 +44,7 @@ impl Generator {
     }
 
     /// A statement, and a parameter for each `?` in it.
-    pub fn generate(&mut self) -> (String, Vec<String>) {
+    pub(crate) fn generate(&mut self) -> (String, Vec<String>) {
         let sql = match self.kinds.get(self.next) {
             Some(kind) => {
                 self.next += 1;

@@ -9,7 +9,7 @@ use anyhow::{Context, Result, bail, ensure};
 use crate::run::{cache, cargo, root, triple};
 
 /// The manifest of the fuzz targets, which have a workspace of their own.
-pub const MANIFEST: &str = "tests/fuzz/Cargo.toml";
+pub(crate) const MANIFEST: &str = "tests/fuzz/Cargo.toml";
 const TARGETS: [&str; 5] = ["log", "consensus", "command", "meta", "protobuf"];
 /// Coverage counters and traced comparisons, as cargo-fuzz 0.13 sets them. These are code generation options, so stable
 /// Rust accepts them.
@@ -21,7 +21,7 @@ const FLAGS: &str = "-Cpasses=sancov-module -Cllvm-args=-sanitizer-coverage-leve
 const AT_ONCE: usize = 2;
 
 /// Builds the targets and runs each for this many seconds.
-pub fn fuzz(seconds: u32, only: Option<&str>) -> Result<()> {
+pub(crate) fn fuzz(seconds: u32, only: Option<&str>) -> Result<()> {
     let targets: Vec<&str> = TARGETS.into_iter().filter(|target| only.is_none_or(|only| only == *target)).collect();
     ensure!(!targets.is_empty(), "there is no such target; there are {}", TARGETS.join(", "));
     without_duckdb()?;

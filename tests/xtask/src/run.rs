@@ -8,45 +8,45 @@ use anyhow::{Context, Result, bail};
 
 /// The repository's root, from cargo's environment. It is not compiled in: several clones may share a target folder,
 /// and one may run a program that another has built.
-pub fn root() -> PathBuf {
+pub(crate) fn root() -> PathBuf {
     std::env::var_os("CARGO_MANIFEST_DIR").map_or_else(|| ".".into(), |package| Path::new(&package).join("../.."))
 }
 
 /// The target folder of the root workspace.
-pub fn target_folder() -> PathBuf {
+pub(crate) fn target_folder() -> PathBuf {
     std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| root().join("target"), PathBuf::from)
 }
 
 /// A cache folder outside of the repository, which all clones share.
-pub fn cache(name: &str) -> Result<PathBuf> {
+pub(crate) fn cache(name: &str) -> Result<PathBuf> {
     let home = std::env::var_os("HOME").context("HOME is not set")?;
     Ok(PathBuf::from(home).join(".cache/raftduck").join(name))
 }
 
 /// The machine's target triple.
-pub fn triple() -> Result<String> {
+pub(crate) fn triple() -> Result<String> {
     Ok(CommandLine::new("rustc").args(["--print", "host-tuple"]).output()?.trim().to_owned())
 }
 
-pub struct CommandLine(Command);
+pub(crate) struct CommandLine(Command);
 
 /// The cargo that runs this program.
-pub fn cargo<A: AsRef<OsStr>>(arguments: impl IntoIterator<Item = A>) -> CommandLine {
+pub(crate) fn cargo<A: AsRef<OsStr>>(arguments: impl IntoIterator<Item = A>) -> CommandLine {
     CommandLine::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into())).args(arguments)
 }
 
 /// Builds all programs of the workspace. Building only one package could give its dependencies other features.
-pub fn build_programs() -> Result<()> {
+pub(crate) fn build_programs() -> Result<()> {
     cargo(["build", "--release", "--workspace", "--bins"]).run()
 }
 
 /// A cargo command as it is written in documentation, such as README.
-pub fn documented_command(line: &str) -> CommandLine {
+pub(crate) fn documented_command(line: &str) -> CommandLine {
     cargo(line.split_whitespace().skip(1))
 }
 
 impl CommandLine {
-    pub fn new(program: impl AsRef<OsStr>) -> Self {
+    pub(crate) fn new(program: impl AsRef<OsStr>) -> Self {
         let mut command = Command::new(program);
         command.current_dir(root());
         // Removes what cargo has told this program about its package. Some build scripts depend on these variables.
@@ -61,18 +61,18 @@ impl CommandLine {
         Self(command)
     }
 
-    pub fn args<A: AsRef<OsStr>>(mut self, arguments: impl IntoIterator<Item = A>) -> Self {
+    pub(crate) fn args<A: AsRef<OsStr>>(mut self, arguments: impl IntoIterator<Item = A>) -> Self {
         self.0.args(arguments);
         self
     }
 
     /// Adds a flag and its value.
-    pub fn arg(self, flag: &str, value: impl AsRef<OsStr>) -> Self {
+    pub(crate) fn arg(self, flag: &str, value: impl AsRef<OsStr>) -> Self {
         self.args([OsStr::new(flag), value.as_ref()])
     }
 
     /// Removes the environment variables that set flags of the product.
-    pub fn without_settings(mut self) -> Self {
+    pub(crate) fn without_settings(mut self) -> Self {
         for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("RAFTDUCK_")) {
             self.0.env_remove(name);
         }
@@ -80,24 +80,24 @@ impl CommandLine {
     }
 
     /// Runs in this folder instead of the root.
-    pub fn current_dir(mut self, folder: &Path) -> Self {
+    pub(crate) fn current_dir(mut self, folder: &Path) -> Self {
         self.0.current_dir(folder);
         self
     }
 
-    pub fn env(mut self, name: &str, value: impl AsRef<OsStr>) -> Self {
+    pub(crate) fn env(mut self, name: &str, value: impl AsRef<OsStr>) -> Self {
         self.0.env(name, value);
         self
     }
 
     /// Runs the command. Fails unless it succeeds.
-    pub fn run(mut self) -> Result<()> {
+    pub(crate) fn run(mut self) -> Result<()> {
         let status = self.0.status().with_context(|| format!("starting {:?}", self.0))?;
         if status.success() { Ok(()) } else { bail!("{status}: {:?}", self.0) }
     }
 
     /// Runs the command and returns what it prints.
-    pub fn output(mut self) -> Result<String> {
+    pub(crate) fn output(mut self) -> Result<String> {
         let output = self.0.output().with_context(|| format!("starting {:?}", self.0))?;
         if !output.status.success() {
             bail!("{}: {:?}\n{}", output.status, self.0, String::from_utf8_lossy(&output.stderr));

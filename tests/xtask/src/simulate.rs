@@ -5,7 +5,7 @@ use anyhow::Result;
 use crate::run::{CommandLine, cache, cargo};
 
 /// The manifest of the simulation.
-pub const MANIFEST: &str = "tests/simulation/Cargo.toml";
+pub(crate) const MANIFEST: &str = "tests/simulation/Cargo.toml";
 
 fn cargo_simulation(command: &str, more: &[&str]) -> Result<CommandLine> {
     let run = cargo([command, "--release", "--manifest-path", MANIFEST]).args(more);
@@ -13,17 +13,17 @@ fn cargo_simulation(command: &str, more: &[&str]) -> Result<CommandLine> {
 }
 
 /// Runs one seed, or several from `seed` on.
-pub fn run(seed: u64, seeds: Option<u64>) -> Result<()> {
+pub(crate) fn run(seed: u64, seeds: Option<u64>) -> Result<()> {
     let seed = seed.to_string();
     let many = seeds.map(|seeds| vec!["--seeds".to_owned(), seeds.to_string()]).unwrap_or_default();
     cargo_simulation("run", &["--quiet", "--", "--seed", &seed])?.args(many).run()
 }
 
 /// Runs the simulation's tests, as CI does.
-pub fn test() -> Result<()> {
+pub(crate) fn test() -> Result<()> {
     cargo_simulation("test", &[])?.run()
 }
 
-pub fn clippy() -> Result<()> {
+pub(crate) fn clippy() -> Result<()> {
     cargo_simulation("clippy", &["--lib", "--bins", "--test", "seeds", "--", "-D", "warnings"])?.run()
 }

@@ -34,11 +34,11 @@ pub(crate) struct HostInner {
 }
 
 impl HostInner {
-    pub fn group(&self, group: GroupId) -> Option<Group> {
+    pub(crate) fn group(&self, group: GroupId) -> Option<Group> {
         self.groups.read().get(&group)?.clone()
     }
 
-    pub fn groups(&self) -> Vec<Group> {
+    pub(crate) fn groups(&self) -> Vec<Group> {
         self.groups.read().values().flatten().cloned().collect()
     }
 }
@@ -48,15 +48,15 @@ impl HostInner {
 pub(crate) struct ControlStreams(Mutex<HashMap<StoreId, usize>>);
 
 impl ControlStreams {
-    pub fn begin(&self, peer: StoreId) {
+    pub(crate) fn begin(&self, peer: StoreId) {
         *self.0.lock().entry(peer).or_default() += 1;
     }
 
-    pub fn end(&self, peer: StoreId) {
+    pub(crate) fn end(&self, peer: StoreId) {
         self.0.lock().entry(peer).and_modify(|open| *open -= 1);
     }
 
-    pub fn is_disconnected(&self, peer: StoreId) -> bool {
+    pub(crate) fn is_disconnected(&self, peer: StoreId) -> bool {
         self.0.lock().get(&peer).is_none_or(|open| *open == 0)
     }
 }

@@ -20,7 +20,7 @@ pub(super) struct RefusedEntries(HashMap<GroupId, (Option<RaftLogId>, Instant)>)
 
 impl RefusedEntries {
     /// Whether to accept entries that are too large. After that, the next ones have to wait for as long again.
-    pub fn must_accept(&mut self, group: GroupId, committed: Option<RaftLogId>, now: Instant) -> bool {
+    pub(crate) fn must_accept(&mut self, group: GroupId, committed: Option<RaftLogId>, now: Instant) -> bool {
         let (then, since) = *self.0.entry(group).or_insert((committed, now));
         let must_accept = then == committed && now.duration_since(since) >= ACCEPT_AFTER;
         if then != committed || must_accept {

@@ -35,7 +35,7 @@ pub(super) struct SnapshotInFlight<'a> {
 
 impl Purges {
     /// Requests that the log be purged up to and including `upto`.
-    pub fn request(&self, upto: LogIndex) {
+    pub(crate) fn request(&self, upto: LogIndex) {
         let next = upto.0.saturating_add(1);
         let before = self.next.fetch_max(next, Ordering::Relaxed);
         if next >= before {
@@ -45,13 +45,13 @@ impl Purges {
 
     /// Whether the entry is about to be purged. If a follower lacks it, as far as openraft knows, the follower gets a
     /// snapshot.
-    pub fn covers(&self, entry: u64) -> bool {
+    pub(crate) fn covers(&self, entry: u64) -> bool {
         entry < self.next.load(Ordering::Relaxed)
     }
 
     /// Whether the purge of this entry was requested more than once. A follower that was only a moment behind has the
     /// entry by then, and needs no snapshot.
-    pub fn is_overdue(&self, entry: u64) -> bool {
+    pub(crate) fn is_overdue(&self, entry: u64) -> bool {
         entry < self.repeated.load(Ordering::Relaxed)
     }
 
@@ -61,19 +61,19 @@ impl Purges {
         SnapshotInFlight { purges: self, to }
     }
 
-    pub fn copies(&self) -> BTreeMap<ReplicaId, CatchUp> {
+    pub(crate) fn copies(&self) -> BTreeMap<ReplicaId, CatchUp> {
         self.copies.lock().clone()
     }
 
     /// Removes a follower that has caught up or is given up, unless another snapshot is being sent to it.
-    pub fn end_copy(&self, of: ReplicaId) {
+    pub(crate) fn end_copy(&self, of: ReplicaId) {
         self.copies.lock().retain(|replica, copy| *replica != of || copy.under_way);
     }
 }
 
 impl SnapshotInFlight<'_> {
     /// Records that the follower has installed the snapshot, and needs the log after it.
-    pub fn installed(self) {
+    pub(crate) fn installed(self) {
         self.purges.copies.lock().entry(self.to).and_modify(|copy| copy.under_way = false);
     }
 }

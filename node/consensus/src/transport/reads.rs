@@ -19,23 +19,23 @@ pub(crate) struct PendingRead<'a>(&'a PendingReads);
 
 impl PendingReads {
     /// Registers a waiting read. Has to be called before openraft gets the read.
-    pub fn begin(&self) -> PendingRead<'_> {
+    pub(crate) fn begin(&self) -> PendingRead<'_> {
         self.waiting.fetch_add(1, Ordering::SeqCst);
         self.request_commit_index();
         PendingRead(self)
     }
 
-    pub fn any_waiting(&self) -> bool {
+    pub(crate) fn any_waiting(&self) -> bool {
         self.waiting.load(Ordering::SeqCst) > 0
     }
 
     /// Records that another store is about to read, so its replica has to learn the commit index.
-    pub fn request_commit_index(&self) {
+    pub(crate) fn request_commit_index(&self) {
         self.last_request.send_replace(Some(Instant::now()));
     }
 
     /// Watches when a reader last asked for the commit index.
-    pub fn last_request(&self) -> watch::Receiver<Option<Instant>> {
+    pub(crate) fn last_request(&self) -> watch::Receiver<Option<Instant>> {
         self.last_request.subscribe()
     }
 }

@@ -32,13 +32,13 @@ pub(crate) struct Refusals {
 }
 
 impl Refusals {
-    pub fn follow(&self, status: watch::Receiver<Status>) {
+    pub(crate) fn follow(&self, status: watch::Receiver<Status>) {
         // A replica starts only once.
         let _ = self.status.set(status);
     }
 
     /// Records that a follower has refused entries for lack of disk space.
-    pub fn add(&self) {
+    pub(crate) fn add(&self) {
         if let Some(status) = self.status.get() {
             let (committed, last) = {
                 let status = status.borrow();
@@ -60,7 +60,7 @@ impl Refusals {
     }
 
     /// Whether entries recently could not get a majority because followers lack disk space.
-    pub fn is_blocked(&self, now: Instant) -> bool {
+    pub(crate) fn is_blocked(&self, now: Instant) -> bool {
         self.late.lock().is_some_and(|late| now.duration_since(late) < BLOCKED_FOR)
     }
 }

@@ -87,7 +87,7 @@ pub(super) struct Upload<'a> {
 
 impl Upload<'_> {
     /// Writes the rows to `target`, which is asked again if this gateway's catalog turns out to be outdated.
-    pub async fn write<F>(&self, target: impl Fn() -> F) -> Result<RowsAnswer, Problem>
+    pub(crate) async fn write<F>(&self, target: impl Fn() -> F) -> Result<RowsAnswer, Problem>
     where
         F: Future<Output = Result<Target, Problem>>,
     {

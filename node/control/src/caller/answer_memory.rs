@@ -21,7 +21,7 @@ use super::limits::CallerLimits;
 use crate::problem::{Code, Problem};
 
 /// Shorter answers are not counted. There are at most as many of them as connections.
-pub const SHORT_BYTES: usize = 64 << 10;
+pub(crate) const SHORT_BYTES: usize = 64 << 10;
 /// How long a request waits for others to finish reading.
 const MAX_WAIT: Duration = Duration::from_secs(5);
 
@@ -66,7 +66,7 @@ fn permits(bytes: usize, total: u32) -> u32 {
 
 impl AnswerMemory {
     /// Each part gets an eighth of the memory for request bodies.
-    pub fn new(bodies_bytes: usize) -> Self {
+    pub(crate) fn new(bodies_bytes: usize) -> Self {
         let total = u32::try_from(bodies_bytes / 8).unwrap_or(u32::MAX);
         let free = || Semaphore::new(total as usize);
         Self {
@@ -77,13 +77,13 @@ impl AnswerMemory {
     }
 
     /// The memory that reads from stores have in all, in bytes.
-    pub fn most_for_reads(&self) -> usize {
+    pub(crate) fn most_for_reads(&self) -> usize {
         self.total as usize
     }
 
     /// Reads up to `bytes` from stores. If memory is short, `ask` is first called with a limit for the answer's size,
     /// and only an answer that exceeds it waits for memory. So requests to a partition that is down take none.
-    pub async fn read<T, F>(&self, bytes: usize, ask: impl Fn(Option<usize>) -> F) -> Result<T, Problem>
+    pub(crate) async fn read<T, F>(&self, bytes: usize, ask: impl Fn(Option<usize>) -> F) -> Result<T, Problem>
     where
         F: Future<Output = Result<T, Problem>>,
     {
@@ -108,7 +108,7 @@ impl AnswerMemory {
     }
 
     /// Waits for memory to read this much from stores, and reserves it until the permit is dropped.
-    pub async fn reserve_for_read(&self, bytes: usize) -> Result<SemaphorePermit<'_>, Problem> {
+    pub(crate) async fn reserve_for_read(&self, bytes: usize) -> Result<SemaphorePermit<'_>, Problem> {
         let reserved = timeout(MAX_WAIT, self.reading.acquire_many(permits(bytes, self.total))).await;
         reserved.ok().and_then(Result::ok).ok_or_else(|| Problem::busy("too many long values are being read"))
     }
@@ -117,7 +117,7 @@ impl AnswerMemory {
     ///
     /// # Errors
     /// If there is not enough memory.
-    pub async fn reserve_until_sent(&self, caller: Caller, answer: Response) -> Result<Response, Problem> {
+    pub(crate) async fn reserve_until_sent(&self, caller: Caller, answer: Response) -> Result<Response, Problem> {
         // Answers of unknown length are streamed, see [`Self::reserve_long_chunks`].
         let length = answer.body().size_hint().exact().and_then(|length| usize::try_from(length).ok());
         let Some(length) = length.filter(|length| *length > SHORT_BYTES) else { return Ok(answer) };
@@ -137,7 +137,7 @@ impl AnswerMemory {
     ///
     /// # Errors
     /// If there is not enough memory for the first chunk.
-    pub async fn reserve_long_chunks(
+    pub(crate) async fn reserve_long_chunks(
         &self,
         caller: Caller,
         usual: usize,

@@ -26,13 +26,13 @@ use tracing::{info, warn};
 use super::Caller;
 use crate::problem::{Code, Problem};
 
-pub use bounds::TokenLimits;
+pub(crate) use bounds::TokenLimits;
 use scope::Scope;
-pub use scope::Target;
+pub(crate) use scope::Target;
 
 /// The rights of a token. Each role includes the rights of those before it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum Role {
+pub(crate) enum Role {
     /// SELECT, and read access to tables, the cluster's state and metrics.
     Read,
     /// Write rows.
@@ -52,7 +52,7 @@ impl Role {
     }
 
     /// Refuses a request with 403 if its role is lower than `needed`.
-    pub fn require(self, needed: Self) -> Result<(), Problem> {
+    pub(crate) fn require(self, needed: Self) -> Result<(), Problem> {
         if self >= needed {
             return Ok(());
         }
@@ -63,7 +63,7 @@ impl Role {
 
 /// Why the tokens cannot be loaded. No message contains a token.
 #[derive(Debug, thiserror::Error)]
-pub enum TokensError {
+pub(crate) enum TokensError {
     #[error("the tokens file {file} cannot be read")]
     Read {
         file: String,
@@ -79,7 +79,7 @@ pub enum TokensError {
 
 /// The tokens that are valid now.
 #[derive(Clone)]
-pub struct Auth {
+pub(crate) struct Auth {
     /// `None` if no tokens are configured, so that every client has all rights.
     tokens: Arc<watch::Sender<Option<Tokens>>>,
     fixed: Option<String>,
@@ -90,7 +90,7 @@ type Tokens = Vec<(String, Bearer)>;
 
 /// The sender of an authenticated request, with its rights.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Bearer {
+pub(crate) struct Bearer {
     pub caller: Caller,
     pub role: Role,
     pub bounds: TokenLimits,
@@ -100,7 +100,7 @@ pub struct Bearer {
 
 impl Bearer {
     /// A bearer that only its role limits.
-    pub fn new(caller: Caller, role: Role) -> Self {
+    pub(crate) fn new(caller: Caller, role: Role) -> Self {
         Self { caller, role, bounds: TokenLimits::default(), scope: None }
     }
 
@@ -111,7 +111,7 @@ impl Bearer {
 
 impl Auth {
     /// Loads an admin token, a file of tokens, or both. Without either, every client has all rights.
-    pub fn load(token: Option<&str>, file: Option<&Path>) -> Result<Self, TokensError> {
+    pub(crate) fn load(token: Option<&str>, file: Option<&Path>) -> Result<Self, TokensError> {
         // Tokens from environment variables often end in a newline, which no header can contain.
         let fixed = token.map(|token| token.trim().to_owned());
         let mut tokens = None;
@@ -134,12 +134,12 @@ impl Auth {
     }
 
     /// Whether every client has all rights, because no tokens are configured.
-    pub fn is_open(&self) -> bool {
+    pub(crate) fn is_open(&self) -> bool {
         self.tokens.borrow().is_none()
     }
 
     /// The sender of a request, or 401 if it has no valid token.
-    pub fn bearer(&self, headers: &HeaderMap) -> Result<Bearer, Problem> {
+    pub(crate) fn bearer(&self, headers: &HeaderMap) -> Result<Bearer, Problem> {
         let tokens = self.tokens.borrow();
         let Some(tokens) = tokens.as_ref() else {
             return Ok(Bearer::new(Caller::Anonymous, Role::Admin));
@@ -163,7 +163,7 @@ impl Auth {
 
     /// Waits until the bearer's token is removed, or limited to other keys and queues. This ends responses that would
     /// otherwise continue for ever.
-    pub async fn until_removed(self, bearer: Bearer) {
+    pub(crate) async fn until_removed(self, bearer: Bearer) {
         let is_same = |now: &Bearer| now.caller == bearer.caller && now.scope == bearer.scope;
         let is_removed =
             |tokens: &Option<Tokens>| tokens.as_ref().is_some_and(|tokens| !tokens.iter().any(|(_, now)| is_same(now)));
@@ -172,7 +172,7 @@ impl Auth {
     }
 
     /// Reads the file again whenever it changes. If the new file is invalid, the tokens stay as they are.
-    pub async fn follow(self) {
+    pub(crate) async fn follow(self) {
         let Some(file) = self.file.clone() else { return };
         let mut first = true;
         follow(file, |text| {
@@ -197,7 +197,7 @@ impl Auth {
 
 /// Whether a browser may have sent the credentials by itself, at the request of any web page: browsers remember
 /// passwords, but not bearer tokens.
-pub fn has_ambient_credentials(headers: &HeaderMap) -> bool {
+pub(crate) fn has_ambient_credentials(headers: &HeaderMap) -> bool {
     authorization(headers).is_some_and(|value| of_scheme(value, b"basic ").is_some())
 }
 

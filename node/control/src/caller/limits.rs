@@ -17,13 +17,13 @@ pub(crate) struct CallerLimits {
 
 impl CallerLimits {
     /// Waits for one of the caller's `each` places. Dropping the permit frees the place.
-    pub async fn take(&self, caller: Caller, each: usize) -> Option<OwnedSemaphorePermit> {
+    pub(crate) async fn take(&self, caller: Caller, each: usize) -> Option<OwnedSemaphorePermit> {
         // This never returns none, because the semaphores are not closed.
         self.of(caller, each).acquire_owned().await.ok()
     }
 
     /// Takes `count` of the caller's `each` places at once. Returns none if fewer are free.
-    pub fn try_take(&self, caller: Caller, each: usize, count: u32) -> Option<OwnedSemaphorePermit> {
+    pub(crate) fn try_take(&self, caller: Caller, each: usize, count: u32) -> Option<OwnedSemaphorePermit> {
         self.of(caller, each).try_acquire_many_owned(count).ok()
     }
 

@@ -27,7 +27,7 @@ const CHANGE_ONCE_LEVEL: u32 = 2;
 
 /// Why the catalog was not changed, or may not have been.
 #[derive(Debug, thiserror::Error)]
-pub enum ChangeError {
+pub(crate) enum ChangeError {
     #[error(transparent)]
     Refused(MetaError),
     /// No leader accepted the command before the deadline. Nothing was changed.
@@ -59,7 +59,7 @@ fn list(partitions: &BTreeSet<PartitionId>) -> String {
 ///
 /// # Errors
 /// See [`ChangeError`]. If an answer is lost, the change is sent again under the same number, and made only once.
-pub async fn change(
+pub(crate) async fn change(
     control: &Control,
     request: Option<Uuid>,
     change: MetaCommand,

@@ -77,7 +77,7 @@ pub(super) fn typed(body: &[u8], found: &mut [(String, ColumnType)]) {
 }
 
 impl QueryResult<'_> {
-    pub fn read(&self, sink: &mut impl RowSink) -> Result<(), IngestError> {
+    pub(crate) fn read(&self, sink: &mut impl RowSink) -> Result<(), IngestError> {
         if self.columns.len() > limits::COLUMNS {
             let reason = format!("the answer has more than {} columns", limits::COLUMNS);
             return Err(IngestError::Syntax { row: 0, reason });

@@ -3,7 +3,7 @@
 use raftduck_model::ColumnType;
 
 #[derive(Clone, Copy, PartialEq, Debug)]
-pub enum Cell<'a> {
+pub(crate) enum Cell<'a> {
     /// JSON's `null`, or an empty CSV cell.
     Null,
     Bool(bool),
@@ -25,7 +25,7 @@ const EXCERPT_CHARS: usize = 60;
 impl Cell<'_> {
     /// The value of the cell in a column, whose type may not be known yet. Spaces around an unquoted cell only count in
     /// text columns, and `""` is a value only where an empty text is one.
-    pub fn in_column(self, kind: Option<&ColumnType>) -> Self {
+    pub(crate) fn in_column(self, kind: Option<&ColumnType>) -> Self {
         match self {
             Cell::EmptyQuotes if matches!(kind, Some(ColumnType::Varchar | ColumnType::Blob)) => Cell::Text(""),
             Cell::EmptyQuotes => Cell::Null,
@@ -39,7 +39,7 @@ impl Cell<'_> {
     }
 
     /// The value for an error message: shortened, and with quotes if it is text.
-    pub fn excerpt(&self) -> String {
+    pub(crate) fn excerpt(&self) -> String {
         let cut = |text: &str| match text.char_indices().nth(EXCERPT_CHARS) {
             Some((end, _)) => format!("{}…", text.get(..end).unwrap_or_default()),
             None => text.to_owned(),

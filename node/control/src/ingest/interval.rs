@@ -7,19 +7,19 @@ const MICROS_PER_SECOND: i64 = 1_000_000;
 const END_NANOS: u64 = 2_562_047 * 3_600 * 1_000_000_000;
 
 /// Whether results can contain the time part of an interval. Otherwise, one row would make the whole column unreadable.
-pub fn is_representable(nanoseconds: i64) -> bool {
+pub(crate) fn is_representable(nanoseconds: i64) -> bool {
     nanoseconds.unsigned_abs() < END_NANOS
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Interval {
+pub(crate) struct Interval {
     pub months: i32,
     pub days: i32,
     pub micros: i64,
 }
 
 /// `-1 month 00:00:00.000001`, `3 days 2 hours`, `1.5 hours ago`, or `P3DT2H`.
-pub fn interval(text: &str) -> Option<Interval> {
+pub(crate) fn interval(text: &str) -> Option<Interval> {
     if text.starts_with(['P', 'p', '+']) || text.starts_with("-P") {
         return duration(text);
     }

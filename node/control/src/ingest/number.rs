@@ -6,7 +6,7 @@ const EXPONENT_LIMIT: i64 = 1_000;
 
 /// What happens to digits below the scale.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum ExtraDigits {
+pub(crate) enum ExtraDigits {
     /// They are rounded half away from zero, as in DuckDB's casts to DECIMAL.
     Rounds,
     /// They must be zeros.
@@ -15,7 +15,7 @@ pub enum ExtraDigits {
 
 /// `text` times 10^`scale` as an integer, for texts such as `12`, `-0.5` and `1e3`. `None` if it is not a number or
 /// does not fit.
-pub fn scaled(text: &str, scale: u8, rest: ExtraDigits) -> Option<i128> {
+pub(crate) fn scaled(text: &str, scale: u8, rest: ExtraDigits) -> Option<i128> {
     let (negative, unsigned) = match text.as_bytes().first()? {
         b'-' => (true, text.get(1..)?),
         b'+' => (false, text.get(1..)?),
@@ -57,14 +57,14 @@ pub fn scaled(text: &str, scale: u8, rest: ExtraDigits) -> Option<i128> {
 }
 
 /// A DECIMAL's value times 10^`scale`. `None` if it has more than `precision` digits.
-pub fn decimal(text: &str, precision: u8, scale: u8) -> Option<i128> {
+pub(crate) fn decimal(text: &str, precision: u8, scale: u8) -> Option<i128> {
     let value = scaled(text, scale, ExtraDigits::Rounds)?;
     let bound = 10_u128.checked_pow(precision.into())?;
     (value.unsigned_abs() < bound).then_some(value)
 }
 
 /// Replaces a decimal comma by a point: `-1.234,56` becomes `-1234.56`. `None` for any other text.
-pub fn with_point(text: &str) -> Option<String> {
+pub(crate) fn with_point(text: &str) -> Option<String> {
     let (whole, fraction) = text.split_once(',')?;
     let (sign, whole) = match whole.strip_prefix('-') {
         Some(whole) => ("-", whole),

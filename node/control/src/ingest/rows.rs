@@ -16,7 +16,7 @@ use super::{IngestError, MemoryReserver, ROWS_BYTES, RowSink};
 const LISTED_COLUMNS: usize = 20;
 
 /// The rows of a table that were parsed so far.
-pub struct Rows<'a> {
+pub(crate) struct Rows<'a> {
     table: &'a Table,
     schema: SchemaRef,
     columns: Vec<Column>,
@@ -37,7 +37,7 @@ pub struct Rows<'a> {
 const FIRST_ROWS: u64 = 1_024;
 
 impl<'a> Rows<'a> {
-    pub fn new(table: &'a Table) -> Self {
+    pub(crate) fn new(table: &'a Table) -> Self {
         let schema = arrow_schema::of_table(table);
         let columns: Vec<Column> = table.columns.iter().map(|column| Column::new(&column.kind, false)).collect();
         let row_bytes = schema.fields().iter().map(|field| width(field.data_type())).sum();
@@ -47,7 +47,7 @@ impl<'a> Rows<'a> {
     }
 
     /// Limits the memory of the rows to what `room` allows.
-    pub fn within(self, room: &MemoryReserver) -> Self {
+    pub(crate) fn within(self, room: &MemoryReserver) -> Self {
         Self { room: Some(room.clone()), ..self }
     }
 
@@ -84,7 +84,7 @@ impl<'a> Rows<'a> {
         }
     }
 
-    pub fn finish(self) -> Result<RecordBatch, IngestError> {
+    pub(crate) fn finish(self) -> Result<RecordBatch, IngestError> {
         let rows = self.row - 1;
         let malformed = |error: ArrowError| IngestError::Syntax { row: rows, reason: error.to_string() };
         let arrays = self.columns.into_iter().map(Column::finish).collect::<Result<_, _>>().map_err(malformed)?;
@@ -184,7 +184,7 @@ impl RowSink for Rows<'_> {
 
 /// Whether this module parses a column's default to the same value as DuckDB. DuckDB has other notations for BLOBs,
 /// lists and structs, and casts texts that are not accepted as values.
-pub fn reads_default(column: &raftduck_model::Column) -> bool {
+pub(crate) fn reads_default(column: &raftduck_model::Column) -> bool {
     let Some(text) = column.default.as_deref() else { return true };
     match &column.kind {
         ColumnType::Blob | ColumnType::List(_) | ColumnType::Struct(_) => false,

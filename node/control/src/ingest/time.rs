@@ -8,11 +8,11 @@ const MICROS_PER_SECOND: i64 = 1_000_000;
 const MICROS_PER_DAY: i64 = 86_400 * MICROS_PER_SECOND;
 
 /// The hint if a number is sent for a timestamp: seconds and milliseconds look alike.
-pub const EPOCH_ADVICE: &str = "a number is not accepted as a time: send text such as \"2026-01-31T12:00:00Z\"";
+pub(crate) const EPOCH_ADVICE: &str = "a number is not accepted as a time: send text such as \"2026-01-31T12:00:00Z\"";
 
 /// Microseconds since 1970-01-01 00:00:00 UTC, from `2026-01-31 12:00:00`, with any offset, or `2026-01-31`. Digits
 /// below a microsecond are cut off, as in DuckDB.
-pub fn timestamp(text: &str) -> Option<i64> {
+pub(crate) fn timestamp(text: &str) -> Option<i64> {
     if let Some(days) = special(text) {
         return Some(match days {
             i32::MAX => i64::MAX,
@@ -33,7 +33,7 @@ pub fn timestamp(text: &str) -> Option<i64> {
 }
 
 /// Days since 1970-01-01.
-pub fn date(text: &str) -> Option<i32> {
+pub(crate) fn date(text: &str) -> Option<i32> {
     if let Some(days) = special(text) {
         return Some(days);
     }
@@ -43,7 +43,7 @@ pub fn date(text: &str) -> Option<i32> {
 }
 
 /// Microseconds since midnight. Without a date, no offset except UTC's is accepted.
-pub fn time(text: &str) -> Option<i64> {
+pub(crate) fn time(text: &str) -> Option<i64> {
     let mut rest = text;
     let micros = clock(&mut rest)?;
     (offset(rest)? == 0).then_some(micros)

@@ -43,7 +43,7 @@ struct Changes {
 
 impl Changes {
     /// The changes after the revision `after`, or from now on.
-    pub fn new(control: Arc<Control>, partition: PartitionId, prefix: Bytes, after: Option<u64>) -> Self {
+    pub(crate) fn new(control: Arc<Control>, partition: PartitionId, prefix: Bytes, after: Option<u64>) -> Self {
         Self { control, partition, prefix, after, stream: None, turn: 0, forgotten: 0, newest: None }
     }
 
@@ -52,7 +52,7 @@ impl Changes {
     /// # Errors
     /// If the next changes are in no replica's history, or if no replica answers before the deadline: the next call
     /// then continues with the other replicas. Also after `raftduck recover`.
-    pub async fn next(&mut self, deadline: Option<Instant>) -> Result<KeysChanged, Problem> {
+    pub(crate) async fn next(&mut self, deadline: Option<Instant>) -> Result<KeysChanged, Problem> {
         loop {
             if self.was_recovered() && self.after.is_some() {
                 return Err(revision_gone(

@@ -23,7 +23,7 @@ pub(super) struct Listing {
 }
 
 impl Listing {
-    pub fn add(&mut self, answer: KeysResponse) {
+    pub(crate) fn add(&mut self, answer: KeysResponse) {
         if let Some(last) = answer.keys.last().filter(|_| answer.more) {
             self.end_at(Bytes::copy_from_slice(&last.key));
         }

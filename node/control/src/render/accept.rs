@@ -5,10 +5,10 @@ use crate::Format;
 /// The client accepts none of our formats.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("no answer in {0}: there are {known}", known = Format::ALL.map(Format::media_type).join(", "))]
-pub struct NotAcceptable(pub String);
+pub(crate) struct NotAcceptable(pub String);
 
 /// The format that an `Accept` header prefers. JSON if the header is empty.
-pub fn negotiate(accept: &str) -> Result<Format, NotAcceptable> {
+pub(crate) fn negotiate(accept: &str) -> Result<Format, NotAcceptable> {
     if accept.trim().is_empty() {
         return Ok(Format::Json);
     }

@@ -12,7 +12,7 @@ pub(super) struct ArrowStream {
 }
 
 impl ArrowStream {
-    pub fn new(schema: SchemaRef) -> Result<Self, RenderError> {
+    pub(crate) fn new(schema: SchemaRef) -> Result<Self, RenderError> {
         Ok(Self { writer: StreamWriter::try_new(Vec::new(), &schema)?, schema })
     }
 }

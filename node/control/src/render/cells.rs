@@ -57,7 +57,7 @@ fn integers<T: ArrowPrimitiveType<Native: Display>>(array: &ArrayRef) -> Written
 
 impl Column {
     /// The column `name`, which error messages mention.
-    pub fn new(name: &str, given: &ArrayRef) -> Result<Self, RenderError> {
+    pub(crate) fn new(name: &str, given: &ArrayRef) -> Result<Self, RenderError> {
         let array = normalised(given)?;
         let kind = match array.data_type() {
             DataType::Null => Kind::Null,
@@ -129,11 +129,11 @@ impl Column {
         Ok(Self { array, kind })
     }
 
-    pub fn is_null(&self, row: usize) -> bool {
+    pub(crate) fn is_null(&self, row: usize) -> bool {
         matches!(self.kind, Kind::Null) || self.array.is_null(row)
     }
 
-    pub fn json(&self, row: usize, numbers: Numbers, out: &mut Vec<u8>) {
+    pub(crate) fn json(&self, row: usize, numbers: Numbers, out: &mut Vec<u8>) {
         if self.is_null(row) {
             return out.extend(b"null");
         }
@@ -173,7 +173,7 @@ impl Column {
     }
 
     /// Writes a row's value as unquoted text for CSV. Nested values are written as JSON.
-    pub fn text(&self, row: usize, out: &mut Vec<u8>) {
+    pub(crate) fn text(&self, row: usize, out: &mut Vec<u8>) {
         match &self.kind {
             _ if self.is_null(row) => {}
             Kind::Text(array) => out.extend(array.value(row).as_bytes()),
@@ -182,7 +182,7 @@ impl Column {
         }
     }
 
-    pub fn string(&self, row: usize) -> String {
+    pub(crate) fn string(&self, row: usize) -> String {
         let mut text = Vec::new();
         self.text(row, &mut text);
         // Everything that is written is UTF-8.

@@ -74,7 +74,7 @@ pub(super) struct Ndjson {
 }
 
 impl Ndjson {
-    pub fn new(schema: &SchemaRef, numbers: Numbers) -> Self {
+    pub(crate) fn new(schema: &SchemaRef, numbers: Numbers) -> Self {
         let name = |name: &str| {
             let mut out = Vec::new();
             quoted(name, &mut out);

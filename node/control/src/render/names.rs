@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 /// Appends numbers to repeated names: `a, a, A` becomes `a, a_1, A_2`, as in DuckDB
 /// (`QueryResult::DeduplicateColumns`).
-pub fn distinct<'a>(names: impl IntoIterator<Item = &'a str>) -> Vec<String> {
+pub(crate) fn distinct<'a>(names: impl IntoIterator<Item = &'a str>) -> Vec<String> {
     let mut seen: HashMap<String, u64> = HashMap::new();
     let distinct = names.into_iter().map(|name| {
         let lower = name.to_ascii_lowercase();

@@ -43,7 +43,7 @@ pub(super) struct Parquet {
 }
 
 impl Parquet {
-    pub fn new(schema: &SchemaRef) -> Result<Self, RenderError> {
+    pub(crate) fn new(schema: &SchemaRef) -> Result<Self, RenderError> {
         let schema = Arc::new(Schema::new(schema.fields().iter().map(|field| written(field)).collect::<Vec<_>>()));
         let properties = WriterProperties::builder()
             .set_compression(Compression::ZSTD(ZstdLevel::default()))

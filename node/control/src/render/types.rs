@@ -8,7 +8,7 @@ use raftduck_model::ident::quote;
 use raftduck_rows::arrow_schema::{TYPE_KEY, UUID_EXTENSION};
 
 /// The column's type, as DuckDB writes it.
-pub fn name(field: &Field) -> String {
+pub(crate) fn name(field: &Field) -> String {
     if let Some(known) = field.metadata().get(TYPE_KEY) {
         return known.clone();
     }

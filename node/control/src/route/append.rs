@@ -38,7 +38,7 @@ const CALL_BYTES: usize = rpc::MESSAGE_BYTES / 4;
 
 /// When the parts of a request are sent.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Order {
+pub(crate) enum Order {
     AtOnce,
     /// The others wait until the first part is written, because it may be refused on behalf of the whole request.
     FirstAlone,
@@ -106,7 +106,7 @@ impl Router {
     ///
     /// New rows are given up early if stores have room for none of them. Other parts wait until the deadline: changes
     /// of rows may have to wait until a new leader has applied its log, and those without rows belong to larger writes.
-    pub async fn append(
+    pub(crate) async fn append(
         &self,
         table: &Table,
         mut parts: Vec<Part>,
@@ -126,14 +126,19 @@ impl Router {
     }
 
     /// Writes the part without rows that precedes a request's new rows. It is given up as early as these.
-    pub async fn register(&self, table: &Table, marker: Part, deadline: Instant) -> Result<Appended, AppendError> {
+    pub(crate) async fn register(
+        &self,
+        table: &Table,
+        marker: Part,
+        deadline: Instant,
+    ) -> Result<Appended, AppendError> {
         let now = Instant::now();
         let tracks = vec![PendingPart::new(marker, State::Due(now))];
         summarise(self.drive(Some(table), tracks, Some(now + self.busy_wait), deadline).await)
     }
 
     /// Sends a transaction on keys to its partition, where it is decided exactly once.
-    pub async fn transact(&self, transaction: Part, deadline: Instant) -> Result<WrittenPart, AppendError> {
+    pub(crate) async fn transact(&self, transaction: Part, deadline: Instant) -> Result<WrittenPart, AppendError> {
         let track = PendingPart::new(transaction, State::Due(Instant::now()));
         let tracks = self.drive(None, vec![track], None, deadline).await;
         match tracks.first().map(|track| &track.state) {

@@ -101,7 +101,7 @@ impl Router {
 }
 
 /// The time limit that a store gets for a call with the timeout `allowed`.
-pub fn store_time(allowed: Duration) -> Duration {
+pub(crate) fn store_time(allowed: Duration) -> Duration {
     allowed.saturating_sub(ANSWER_TIME).max(allowed / 2)
 }
 

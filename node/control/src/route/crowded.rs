@@ -22,12 +22,12 @@ const MEMORY: Duration = Duration::from_secs(5);
 pub(super) struct CrowdedPartitions(Mutex<HashMap<PartitionId, Instant>>);
 
 impl CrowdedPartitions {
-    pub fn record(&self, partition: PartitionId, now: Instant) {
+    pub(crate) fn record(&self, partition: PartitionId, now: Instant) {
         self.0.lock().insert(partition, now);
     }
 
     /// The position of the part whose partition has refused rows last, unless that was long ago.
-    pub fn most_crowded(&self, parts: &[Part], now: Instant) -> Option<usize> {
+    pub(crate) fn most_crowded(&self, parts: &[Part], now: Instant) -> Option<usize> {
         let refused = self.0.lock();
         let times = parts.iter().enumerate().filter_map(|(place, part)| Some((*refused.get(&part.partition)?, place)));
         times.max().filter(|(time, _)| now.saturating_duration_since(*time) < MEMORY).map(|(_, place)| place)

@@ -7,7 +7,7 @@ use raftduck_wire::proto::store::refused::Code;
 
 /// Why a part was refused permanently: no retry within this request would succeed.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-pub enum PermanentFailure {
+pub(crate) enum PermanentFailure {
     #[error("the key was used for another body")]
     KeyReused {
         /// The body digest that is recorded under the key, if the store reports it.
@@ -32,7 +32,7 @@ pub enum PermanentFailure {
 
 /// Why a part is not written yet.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-pub enum NotWrittenReason {
+pub(crate) enum NotWrittenReason {
     /// The time was up before, or another part failed first.
     #[error("the rows were not sent")]
     Unsent,
@@ -49,7 +49,7 @@ pub enum NotWrittenReason {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct WrittenPart {
+pub(crate) struct WrittenPart {
     /// An earlier attempt or request has written it.
     pub duplicate: bool,
     /// For a transaction: whether its conditions were met.

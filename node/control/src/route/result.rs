@@ -8,7 +8,7 @@ use super::outcome::{NotWrittenReason, PermanentFailure};
 
 /// All rows of a request are durable on a quorum.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Appended {
+pub(crate) struct Appended {
     pub rows: u64,
     /// An earlier attempt or request has written some part.
     pub duplicate: bool,
@@ -17,7 +17,7 @@ pub struct Appended {
 /// Not all rows are known to be written.
 #[derive(Clone, PartialEq, Eq, Debug, Default, thiserror::Error)]
 #[error("{} of {} partitions are known to have all of their rows", written.len(), written.len() + failed.len())]
-pub struct AppendError {
+pub(crate) struct AppendError {
     /// Partitions of which all rows are written.
     pub written: Vec<PartitionId>,
     pub failed: BTreeMap<PartitionId, Failure>,
@@ -29,13 +29,13 @@ pub struct AppendError {
 
 impl AppendError {
     /// Whether any row is written, or perhaps written.
-    pub fn may_have_rows(&self) -> bool {
+    pub(crate) fn may_have_rows(&self) -> bool {
         let unknown = self.failed.values().any(|failure| *failure == Failure::Unknown);
         unknown || !self.written.is_empty() || !self.partly.is_empty()
     }
 
     /// The body digest that is recorded under a part's key, if the part was refused because of it.
-    pub fn remembered(&self) -> Option<BodyDigest> {
+    pub(crate) fn remembered(&self) -> Option<BodyDigest> {
         self.failed.values().find_map(|failure| match failure {
             Failure::Final(PermanentFailure::KeyReused { remembered }) => *remembered,
             _ => None,
@@ -44,18 +44,18 @@ impl AppendError {
 
     /// Whether the table was dropped before any row was written to it. The rows may then go to a new table with the
     /// same name, because nobody can have read them before.
-    pub fn is_of_a_dropped_table(&self) -> bool {
+    pub(crate) fn is_of_a_dropped_table(&self) -> bool {
         self.table_was_dropped() && !self.may_have_rows()
     }
 
-    pub fn table_was_dropped(&self) -> bool {
+    pub(crate) fn table_was_dropped(&self) -> bool {
         self.failed.values().any(|failure| *failure == Failure::Final(PermanentFailure::TableDropped))
     }
 }
 
 /// Why one partition's rows are not known to be written.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Failure {
+pub(crate) enum Failure {
     /// They are not written, and repeating the request would not change that.
     Final(PermanentFailure),
     /// They were not written before the deadline.

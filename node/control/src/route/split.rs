@@ -28,13 +28,13 @@ use raftduck_wire::proto::store::RowsPart;
 const PART_BYTES: u64 = limits::ENTRY_BYTES as u64 / 4 * 3;
 /// The largest row, uncompressed, that stays within [`limits::PART_BYTES`] however small its values are: a value of one
 /// byte may count as three there.
-pub const MOST_ROW_BYTES: u64 = limits::PART_BYTES as u64 / 3;
+pub(crate) const MOST_ROW_BYTES: u64 = limits::PART_BYTES as u64 / 3;
 /// The size that a row has in addition to its values.
 const ROW_BYTES: u64 = 8;
 
 /// The rows of one partition for one log entry, without a request's key.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Chunk {
+pub(crate) struct Chunk {
     pub partition: PartitionId,
     /// Its index among the partition's chunks.
     pub ordinal: u32,
@@ -46,7 +46,7 @@ pub struct Chunk {
 
 /// The rows of one partition for one log entry, with a key that identifies them.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Part {
+pub(crate) struct Part {
     pub partition: PartitionId,
     /// Identifies the part. It is never used for other rows.
     pub key: KeyDigest,
@@ -62,12 +62,12 @@ pub struct Part {
 
 impl Part {
     /// Its size in a request.
-    pub fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         self.data.len() + self.gone.len()
     }
 
     /// The part as a protobuf message. Without a table, it is a transaction on keys.
-    pub fn on_wire(&self, table: Option<&Table>) -> RowsPart {
+    pub(crate) fn on_wire(&self, table: Option<&Table>) -> RowsPart {
         RowsPart {
             partition: self.partition.0,
             table: table.map_or(0, |table| table.id.0),
@@ -86,7 +86,7 @@ impl Part {
 impl Chunk {
     /// The part of the request with this `Idempotency-Key`, either the client's or a generated one. `body` is the
     /// digest of the request's body after decompression.
-    pub fn part_of(self, key: &str, body: BodyDigest, table: TableId) -> Part {
+    pub(crate) fn part_of(self, key: &str, body: BodyDigest, table: TableId) -> Part {
         let key = match self.ordinal {
             0 => key_digest(table, key),
             // No header contains a NUL, so this differs from every other request's key.
@@ -109,7 +109,7 @@ impl Chunk {
 
 /// The partitions to which a request may write.
 #[derive(Clone, Copy, Debug)]
-pub struct Spread {
+pub(crate) struct Spread {
     /// The number of partitions of the cluster.
     partitions: NonZeroU32,
     /// The partition of rows that have no partition key.
@@ -118,7 +118,7 @@ pub struct Spread {
 
 impl Spread {
     /// The partitions of a request whose home partition is the hash of `home`.
-    pub fn of(home: &str, partitions: NonZeroU32) -> Self {
+    pub(crate) fn of(home: &str, partitions: NonZeroU32) -> Self {
         Self { partitions, home: partition_of(KeyValue::Text(home), partitions) }
     }
 
@@ -130,7 +130,7 @@ impl Spread {
 }
 
 #[derive(Debug, thiserror::Error)]
-pub enum SplitError {
+pub(crate) enum SplitError {
     #[error("row {row} takes more than {} MiB{}", most >> 20, if *most == MOST_ROW_BYTES { "" } else { " compressed" })]
     RowTooLarge {
         /// The row's number, from 1.
@@ -152,7 +152,7 @@ type Encoded = (u32, Bytes);
 
 /// Splits `batch`, which has the table's columns, into chunks. Without a partition key, the first chunk is for the home
 /// partition.
-pub fn split(batch: &RecordBatch, table: &Table, spread: Spread) -> Result<Vec<Chunk>, SplitError> {
+pub(crate) fn split(batch: &RecordBatch, table: &Table, spread: Spread) -> Result<Vec<Chunk>, SplitError> {
     let sizes = row_sizes(batch);
     if let Some(row) = sizes.iter().position(|size| *size > MOST_ROW_BYTES) {
         return Err(SplitError::RowTooLarge { row: row as u64 + 1, most: MOST_ROW_BYTES });
@@ -180,7 +180,7 @@ pub fn split(batch: &RecordBatch, table: &Table, spread: Spread) -> Result<Vec<C
 }
 
 /// Whether no row takes more than [`MOST_ROW_BYTES`].
-pub fn all_fit(batch: &RecordBatch) -> bool {
+pub(crate) fn all_fit(batch: &RecordBatch) -> bool {
     row_sizes(batch).iter().all(|size| *size <= MOST_ROW_BYTES)
 }
 

@@ -26,11 +26,11 @@ use crate::testkit;
 use crate::view::{ClusterView, Leader, Stores};
 
 /// Longer than by default: fake stores are to be asked several times, also on a busy machine.
-pub const BUSY_WAIT: Duration = Duration::from_secs(2);
+pub(crate) const BUSY_WAIT: Duration = Duration::from_secs(2);
 
 /// How a store misbehaves at its next append.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub enum Fault {
+pub(crate) enum Fault {
     /// Writes, and then the reply is lost.
     LoseReply,
     /// Writes, but never replies.
@@ -46,7 +46,7 @@ pub enum Fault {
 
 /// The state that all fake stores share, as if Raft replicated it.
 #[derive(Default)]
-pub struct SharedState {
+pub(crate) struct SharedState {
     leaders: HashMap<u32, StoreId>,
     /// The digest and the number of rows under each key.
     pub written: HashMap<(u32, Vec<u8>), (u64, u32)>,
@@ -64,7 +64,7 @@ pub struct SharedState {
 }
 
 impl SharedState {
-    pub fn rows(&self) -> u32 {
+    pub(crate) fn rows(&self) -> u32 {
         self.written.values().map(|(_, rows)| rows).sum()
     }
 
@@ -171,7 +171,7 @@ impl Service for Fake {
     }
 }
 
-pub struct Cluster {
+pub(crate) struct Cluster {
     pub truth: Arc<Mutex<SharedState>>,
     pub router: Router,
     pub stores: Vec<StoreId>,
@@ -180,7 +180,7 @@ pub struct Cluster {
 }
 
 /// Three stores and three partitions. Store `n` leads partition `n`, and the view contains that.
-pub async fn cluster() -> Cluster {
+pub(crate) async fn cluster() -> Cluster {
     let truth: Arc<Mutex<SharedState>> = Arc::default();
     let stores: Vec<StoreId> = (1..=3).map(testkit::store).collect();
     let mut addresses = BTreeMap::new();
@@ -205,27 +205,27 @@ pub async fn cluster() -> Cluster {
 }
 
 impl Cluster {
-    pub fn control(&self) -> Control {
+    pub(crate) fn control(&self) -> Control {
         Control::scripted(self.publish.subscribe(), self.connections.clone())
     }
 
     /// Adds the table to the view.
-    pub fn tell(&self, table: &Table) {
+    pub(crate) fn tell(&self, table: &Table) {
         self.publish.send_modify(|view| {
             let meta = Arc::make_mut(&mut Arc::make_mut(view).meta);
             meta.tables.insert(table.id, table.clone());
         });
     }
 
-    pub fn inject(&self, store: usize, faults: impl IntoIterator<Item = Fault>) {
+    pub(crate) fn inject(&self, store: usize, faults: impl IntoIterator<Item = Fault>) {
         self.truth.lock().faults.insert(self.stores[store], faults.into_iter().collect());
     }
 
-    pub fn always(&self, store: usize, fault: Fault) {
+    pub(crate) fn always(&self, store: usize, fault: Fault) {
         self.truth.lock().always.insert(self.stores[store], fault);
     }
 
-    pub fn lead(&self, partition: u32, store: usize) {
+    pub(crate) fn lead(&self, partition: u32, store: usize) {
         self.truth.lock().leaders.insert(partition, self.stores[store]);
     }
 }

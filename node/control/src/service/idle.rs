@@ -28,7 +28,7 @@ struct IdleQueue {
 
 impl IdleConnections {
     /// Closes the connection that has been idle for longest, if any may be closed.
-    pub fn end_oldest(&self, now: Instant) {
+    pub(crate) fn end_oldest(&self, now: Instant) {
         let mut resting = self.0.lock();
         let mut all = resting.connections.iter();
         let oldest = all.find(|(_, (from, _))| from.is_none_or(|from| from <= now)).map(|(number, _)| *number);
@@ -64,7 +64,7 @@ impl Connection {
     }
 
     /// Marks the connection as busy until the returned value is dropped.
-    pub fn work(self: &Arc<Self>) -> ActiveRequest {
+    pub(crate) fn work(self: &Arc<Self>) -> ActiveRequest {
         self.has_worked.store(true, Ordering::Relaxed);
         self.leave();
         ActiveRequest(self.clone())

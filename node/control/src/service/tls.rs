@@ -45,7 +45,7 @@ pub(crate) struct Tls {
 }
 
 impl Tls {
-    pub fn new(certificate: Certificate, without_tls: Router) -> Self {
+    pub(crate) fn new(certificate: Certificate, without_tls: Router) -> Self {
         Self { certificate, without_tls, patience: HANDSHAKE_TIME }
     }
 

@@ -48,13 +48,13 @@ struct Entry<V> {
 }
 
 impl<V: MemorySize> Cache<V> {
-    pub fn new(limit_bytes: usize) -> Self {
+    pub(crate) fn new(limit_bytes: usize) -> Self {
         let inner = Inner { entries: HashMap::new(), order: BTreeMap::new(), clock: 0, bytes: 0 };
         Self { limit_bytes, inner: Mutex::new(inner) }
     }
 
     /// Returns the value for the text, if it was cached for this version of the catalog.
-    pub fn get(&self, text: &str, catalog_version: u64) -> Option<Arc<V>> {
+    pub(crate) fn get(&self, text: &str, catalog_version: u64) -> Option<Arc<V>> {
         let inner = &mut *self.inner.lock();
         let entry = inner.entries.get_mut(text).filter(|entry| entry.catalog_version == catalog_version)?;
         let key = inner.order.remove(&entry.used)?;
@@ -65,7 +65,7 @@ impl<V: MemorySize> Cache<V> {
     }
 
     /// Caches a value, unless it alone exceeds the limit.
-    pub fn put(&self, text: &str, catalog_version: u64, value: Arc<V>) {
+    pub(crate) fn put(&self, text: &str, catalog_version: u64, value: Arc<V>) {
         let bytes = ENTRY_OVERHEAD + text.len() + value.bytes();
         let mut inner = self.inner.lock();
         inner.remove(text);

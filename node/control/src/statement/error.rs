@@ -18,7 +18,7 @@ mod problem;
 /// Why a statement failed. Except after [`StatementError::Write`], it has written nothing. `offset` is the error's
 /// place in the request's SQL, in bytes, if it is known.
 #[derive(Debug, thiserror::Error)]
-pub enum StatementError {
+pub(crate) enum StatementError {
     /// The request is invalid, apart from the statement itself.
     #[error("{0}")]
     Request(String),
@@ -87,7 +87,7 @@ pub enum StatementError {
 }
 
 impl StatementError {
-    pub fn offset(&self) -> Option<usize> {
+    pub(crate) fn offset(&self) -> Option<usize> {
         match self {
             Self::Statement { offset, .. } | Self::Refused { offset, .. } => *offset,
             Self::TooLarge { offset, .. } | Self::NoSuchTable { offset, .. } => *offset,

@@ -68,7 +68,7 @@ pub(super) struct EarlyStep {
 
 impl EarlyStep {
     /// The line of EXPLAIN.
-    pub fn line(&self) -> String {
+    pub(crate) fn line(&self) -> String {
         format!("First: constants replace the result of {}", self.sql)
     }
 }

@@ -302,7 +302,7 @@ fn refusal(asked: &StatementRequest, error: QueryError, query: &StoreQuery<'_>) 
 
 impl OpenAnswer {
     /// The rows as the store encoded them, and the end.
-    pub fn frames(self) -> BoxStream<'static, Result<Frame, ResultError>> {
+    pub(crate) fn frames(self) -> BoxStream<'static, Result<Frame, ResultError>> {
         let has_more = matches!(self.first, Frame::Rows(_));
         let state = has_more.then_some((self.frames, self.quarantine, self.stats));
         let rest = stream::unfold(state, |state| async move {
@@ -337,7 +337,10 @@ impl OpenAnswer {
     }
 
     /// The decoded rows, and the end.
-    pub fn pieces(self, deadline: Instant) -> Result<(arrow::datatypes::SchemaRef, ResultStream), StatementError> {
+    pub(crate) fn pieces(
+        self,
+        deadline: Instant,
+    ) -> Result<(arrow::datatypes::SchemaRef, ResultStream), StatementError> {
         let schema = batch::decode_schema(&self.start.schema)
             .map_err(|error| StatementError::Internal(format!("a store's answer cannot be read: {error}")))?;
         let of = schema.clone();

@@ -31,7 +31,7 @@ const USUAL_TIME: Duration = Duration::from_secs(60);
 /// The body of `POST /v1/sql`: [`raftduck_wire::http::SqlRequest`], but with the numbers in its parameters as written.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub struct StatementBody {
+pub(crate) struct StatementBody {
     pub sql: Option<String>,
     /// The id of a prepared statement, instead of its text.
     pub statement: Option<String>,
@@ -45,7 +45,7 @@ pub struct StatementBody {
 
 /// What a statement runs with besides its body: the caller, the idempotency key and the limits.
 #[derive(Clone)]
-pub struct RequestContext {
+pub(crate) struct RequestContext {
     /// The client's `Idempotency-Key`.
     pub key: Option<String>,
     /// An earlier attempt under the key was cut short, or may have been. This holds even if no partition remembers the
@@ -65,14 +65,14 @@ pub struct RequestContext {
 
 /// The sender of a request, and the meter that measures it.
 #[derive(Clone)]
-pub struct RequestOrigin {
+pub(crate) struct RequestOrigin {
     pub bearer: Bearer,
     pub meter: Meter,
 }
 
 impl RequestContext {
     /// The context of a query that this gateway makes itself for a request. It writes nothing.
-    pub fn own(format: Format, RequestOrigin { bearer, meter }: RequestOrigin) -> Self {
+    pub(crate) fn own(format: Format, RequestOrigin { bearer, meter }: RequestOrigin) -> Self {
         let room: MemoryReserver = Arc::new(|_| Err(ReserveError::TooLarge));
         let Bearer { caller, bounds, .. } = bearer;
         Self { key: None, cut_short: false, cancelled: CancellationToken::new(), format, meter, caller, bounds, room }
@@ -81,7 +81,7 @@ impl RequestContext {
 
 /// A statement to run: the body and its [`RequestContext`], checked and with defaults filled in.
 #[derive(Clone)]
-pub struct StatementRequest {
+pub(crate) struct StatementRequest {
     pub(super) sql: String,
     /// Identifies the statement's writes: the client's idempotency key, or a random one.
     pub(super) name: String,
@@ -105,18 +105,18 @@ pub struct StatementRequest {
 
 impl StatementBody {
     /// A statement that this gateway runs itself. Its parameters are a list, an object or null, as in a request.
-    pub fn own(sql: String, params: &Value) -> Result<Self, StatementError> {
+    pub(crate) fn own(sql: String, params: &Value) -> Result<Self, StatementError> {
         let params = (!params.is_null()).then(|| to_raw_value(params)).transpose().map_err(internal)?;
         Ok(Self { sql: Some(sql), params, ..Self::default() })
     }
 
-    pub fn from_json(body: &[u8]) -> Result<Self, StatementError> {
+    pub(crate) fn from_json(body: &[u8]) -> Result<Self, StatementError> {
         serde_json::from_slice(body).map_err(|error| {
             StatementError::Request(format!("the body is not a request such as {{\"sql\": \"SELECT 1\"}}: {error}"))
         })
     }
 
-    pub fn from_text(body: &[u8]) -> Result<Self, StatementError> {
+    pub(crate) fn from_text(body: &[u8]) -> Result<Self, StatementError> {
         let sql = std::str::from_utf8(body).map_err(|error| {
             StatementError::Request(format!("the statement is not valid UTF-8 from byte {} on", error.valid_up_to()))
         })?;
@@ -124,14 +124,14 @@ impl StatementBody {
     }
 
     /// Adds the text of the prepared statement that the request names.
-    pub fn with_text(self, sql: String) -> Result<Self, StatementError> {
+    pub(crate) fn with_text(self, sql: String) -> Result<Self, StatementError> {
         if self.sql.is_some() {
             return Err(StatementError::Request("a request has one of sql and statement, not both".into()));
         }
         Ok(Self { sql: Some(sql), ..self })
     }
 
-    pub fn check(self, call: RequestContext) -> Result<StatementRequest, StatementError> {
+    pub(crate) fn check(self, call: RequestContext) -> Result<StatementRequest, StatementError> {
         let sql = self.sql.ok_or_else(|| StatementError::Request("the body has neither sql nor statement".into()))?;
         let timeout = self.timeout_ms.map_or(USUAL_TIME, Duration::from_millis);
         if timeout.is_zero() || timeout > limits::STATEMENT_TIME {
@@ -177,11 +177,11 @@ impl StatementRequest {
         digest.finish()
     }
 
-    pub fn sql(&self) -> &str {
+    pub(crate) fn sql(&self) -> &str {
         &self.sql
     }
 
-    pub fn call(&self) -> &RequestContext {
+    pub(crate) fn call(&self) -> &RequestContext {
         &self.call
     }
 

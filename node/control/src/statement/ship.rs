@@ -230,7 +230,7 @@ pub(super) struct Reduction {
 
 impl Reduction {
     /// Keeps the original statement, and has the stores send all rows of its tables.
-    pub fn none(tables: Vec<Shipment>, everywhere: bool, why: Option<String>) -> Self {
+    pub(crate) fn none(tables: Vec<Shipment>, everywhere: bool, why: Option<String>) -> Self {
         let refused = why.into_iter().collect();
         let valid_until = Instant::now() + size::MAX_AGE;
         Self { tables, statement: None, refused, everywhere, is_by_store: false, valid_until }

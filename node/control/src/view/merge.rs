@@ -13,7 +13,7 @@ use super::{ClusterView, GroupView, Leader, StoreView};
 
 /// Everything that the stores have reported so far.
 #[derive(Clone, Debug, Default)]
-pub struct Merge {
+pub(crate) struct Merge {
     meta: Arc<Meta>,
     /// `meta` as it was received. Every store sends each new state, and parsing a large catalog takes long.
     text: Bytes,
@@ -26,7 +26,7 @@ pub struct Merge {
 }
 
 #[derive(Debug, thiserror::Error)]
-pub enum UpdateError {
+pub(crate) enum UpdateError {
     #[error("{0:?} is not the id of a store")]
     Store(String),
     #[error("the cluster state cannot be read")]
@@ -35,7 +35,7 @@ pub enum UpdateError {
 
 impl Merge {
     /// Adds a store's report, and returns that store's id.
-    pub fn update(&mut self, update: &WatchUpdate) -> Result<StoreId, UpdateError> {
+    pub(crate) fn update(&mut self, update: &WatchUpdate) -> Result<StoreId, UpdateError> {
         let store: StoreId = update.store.parse().map_err(|_| UpdateError::Store(update.store.clone()))?;
         if !update.meta.is_empty() {
             let told = match &update.meta {
@@ -74,7 +74,7 @@ impl Merge {
     }
 
     /// Marks a store as disconnected. Its last report is kept for now.
-    pub fn lost(&mut self, store: StoreId) {
+    pub(crate) fn lost(&mut self, store: StoreId) {
         self.told.remove(&store);
         if let Some(entry) = self.stores.get_mut(&store) {
             entry.connected = false;
@@ -83,20 +83,20 @@ impl Merge {
 
     /// Discards the last report about a store's groups, because the store has been disconnected for long. The map
     /// stays.
-    pub fn forget(&mut self, store: StoreId) {
+    pub(crate) fn forget(&mut self, store: StoreId) {
         if let Some(entry) = self.stores.get_mut(&store).filter(|entry| !entry.connected) {
             entry.groups.clear();
         }
     }
 
     /// The newest map that any store has reported.
-    pub fn meta(&self) -> &Meta {
+    pub(crate) fn meta(&self) -> &Meta {
         &self.meta
     }
 
     /// The newest state, if the cluster may have lost it: no connected store reports it any more, although most of the
     /// catalog's voters are connected.
-    pub fn possibly_lost(&self) -> Option<&Arc<Meta>> {
+    pub(crate) fn possibly_lost(&self) -> Option<&Arc<Meta>> {
         let is_told = self.told.values().any(|told| !is_behind(*told, &self.meta));
         (!is_told && self.has_voter_majority()).then_some(&self.meta)
     }
@@ -108,7 +108,7 @@ impl Merge {
         2 * connected > voters.len()
     }
 
-    pub fn view(&self) -> ClusterView {
+    pub(crate) fn view(&self) -> ClusterView {
         let mut leaders: BTreeMap<GroupId, Leader> = BTreeMap::new();
         for (store, said) in &self.stores {
             for (group, status) in &said.groups {

@@ -38,10 +38,10 @@ enum Event {
 }
 
 /// The task that updates the view. It ends with an error if the cluster returns to an older state.
-pub type ViewTask = tokio::task::JoinHandle<Result<(), StateLost>>;
+pub(crate) type ViewTask = tokio::task::JoinHandle<Result<(), StateLost>>;
 
 /// Follows the cluster to which the addresses in `seeds` (`host:port`) belong, until `stop`.
-pub fn watch(
+pub(crate) fn watch(
     seeds: Vec<String>,
     stores: Arc<Stores>,
     running: Arc<RunningQueries>,

@@ -28,7 +28,7 @@ pub(super) struct Fingerprint(pub u64);
 
 impl Fingerprint {
     /// The fingerprint of a body that was parsed by the table at `version`, and split into `chunks`.
-    pub fn new(version: SchemaVersion, body: BodyDigest, chunks: &[Chunk]) -> Self {
+    pub(crate) fn new(version: SchemaVersion, body: BodyDigest, chunks: &[Chunk]) -> Self {
         let mut layout = BodyHasher::new();
         for chunk in chunks {
             layout.update(&chunk.partition.0.to_le_bytes());
@@ -41,12 +41,12 @@ impl Fingerprint {
     }
 
     /// The table's version by which the rows were parsed.
-    pub fn version(self) -> SchemaVersion {
+    pub(crate) fn version(self) -> SchemaVersion {
         SchemaVersion((self.0 >> (BODY_BITS + LAYOUT_BITS)) as u32 & ((1 << VERSION_BITS) - 1))
     }
 
     /// Whether the fingerprint belongs to this body, however that was split.
-    pub fn is_of(self, body: BodyDigest) -> bool {
+    pub(crate) fn is_of(self, body: BodyDigest) -> bool {
         self.0 >> LAYOUT_BITS & ((1 << BODY_BITS) - 1) == Self::body_bits(body)
     }
 
@@ -56,12 +56,12 @@ impl Fingerprint {
 
     /// The key of a request without a client's key. It contains the fingerprint, so no partition has to remember that.
     /// `name` is from [`name`](super::name::name).
-    pub fn generate_key(self, name: &str) -> String {
+    pub(crate) fn generate_key(self, name: &str) -> String {
         format!("{name}-{:016x}", self.0)
     }
 
     /// The fingerprint in a key that [`Self::generate_key`] made; `None` for a client's own key.
-    pub fn of_key(key: &str) -> Option<Self> {
+    pub(crate) fn of_key(key: &str) -> Option<Self> {
         let (id, fingerprint) = key.strip_prefix(GENERATED_PREFIX)?.split_once('-')?;
         let made = Uuid::try_parse(id).is_ok() && fingerprint.len() == 16;
         made.then(|| u64::from_str_radix(fingerprint, 16).ok().map(Self)).flatten()

@@ -42,7 +42,7 @@ impl KeyedRequest<'_> {
     ///
     /// # Errors
     /// If the key belongs to another request, or `now`'s error if the key is free. Nothing was written then.
-    pub async fn original_split<E: From<WriteError>, F: Future<Output = SplitResult<E>>>(
+    pub(crate) async fn original_split<E: From<WriteError>, F: Future<Output = SplitResult<E>>>(
         &self,
         table: Arc<Table>,
         now: SplitResult<E>,
@@ -67,7 +67,7 @@ impl KeyedRequest<'_> {
     }
 
     /// Returns the request's rows as they were split when the key was registered, and the table as it was then.
-    pub async fn split_as_registered<E: From<WriteError>, F: Future<Output = SplitResult<E>>>(
+    pub(crate) async fn split_as_registered<E: From<WriteError>, F: Future<Output = SplitResult<E>>>(
         &self,
         table: &Table,
         registered: Fingerprint,
@@ -91,7 +91,7 @@ impl KeyedRequest<'_> {
 
     /// The fingerprint that was registered before, if the first rows were refused because of it. If any rows are
     /// written, another partition refused its own rows, and the digest that it remembers is no fingerprint.
-    pub fn registered_before(&self, table: &Table, refused: &AppendError) -> Option<Fingerprint> {
+    pub(crate) fn registered_before(&self, table: &Table, refused: &AppendError) -> Option<Fingerprint> {
         registered_in(refused).filter(|_| first_rows_register(self.key, table) && !refused.may_have_rows())
     }
 
@@ -104,7 +104,7 @@ impl KeyedRequest<'_> {
     }
 
     /// The part without rows that registers the key.
-    pub fn marker(&self, table: &Table, fingerprint: Fingerprint) -> Result<Part, SplitError> {
+    pub(crate) fn marker(&self, table: &Table, fingerprint: Fingerprint) -> Result<Part, SplitError> {
         let data = batch::encode(&RecordBatch::new_empty(arrow_schema::of_table(table)))?;
         Ok(Part { digest: BodyDigest(fingerprint.0), data, ..self.lookup_part(table) })
     }
@@ -145,7 +145,7 @@ impl KeyedRequest<'_> {
 }
 
 /// Where a client's key is registered: the partition, and the key of the part that registers it.
-pub fn partition_of_key(key: &str, table: &Table, partitions: NonZeroU32) -> (PartitionId, KeyDigest) {
+pub(crate) fn partition_of_key(key: &str, table: &Table, partitions: NonZeroU32) -> (PartitionId, KeyDigest) {
     (Spread::of(home(&name(Some(key))), partitions).home, marker_key(key, table))
 }
 
@@ -170,7 +170,7 @@ fn registered_in(error: &AppendError) -> Option<Fingerprint> {
 }
 
 /// The error of a marker. Even if the marker's outcome is unknown, none of the request's rows are written.
-pub fn nothing_written(mut error: AppendError) -> AppendError {
+pub(crate) fn nothing_written(mut error: AppendError) -> AppendError {
     for failure in error.failed.values_mut().filter(|failure| **failure == Failure::Unknown) {
         *failure = Failure::NotWritten(NotWrittenReason::Unanswered);
     }

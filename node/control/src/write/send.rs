@@ -31,7 +31,7 @@ impl Sender<'_> {
     ///
     /// # Errors
     /// If the table's columns cannot be encoded. Nothing was sent then.
-    pub async fn send(&self, table: &Table, chunks: Vec<Chunk>) -> Result<Sent, SplitError> {
+    pub(crate) async fn send(&self, table: &Table, chunks: Vec<Chunk>) -> Result<Sent, SplitError> {
         let mut partitions: Vec<_> = chunks.iter().map(|chunk| chunk.partition).collect();
         partitions.sort_unstable();
         partitions.dedup();

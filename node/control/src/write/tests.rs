@@ -15,13 +15,13 @@ use crate::route::testkit::{Cluster, Fault, cluster};
 use crate::testkit;
 
 /// A table with as many columns as its version number.
-pub fn table(version: u32) -> Arc<Table> {
+pub(crate) fn table(version: u32) -> Arc<Table> {
     let columns = (1..=version).map(|number| testkit::column(&format!("c{number}"), ColumnType::BigInt)).collect();
     Arc::new(Table { version: SchemaVersion(version), ..testkit::table(columns) })
 }
 
 /// 12 rows of partition 2, in as many chunks as the table has columns.
-pub fn cut(version: u32) -> Vec<Chunk> {
+pub(crate) fn cut(version: u32) -> Vec<Chunk> {
     cut_for(&[2], version)
 }
 

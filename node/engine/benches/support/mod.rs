@@ -11,11 +11,11 @@ use raftduck_model::{
 use raftduck_rows::{arrow_schema, batch};
 
 /// The numbers on the command line, without the flag that `cargo bench` adds.
-pub fn arguments() -> impl Iterator<Item = u64> {
+pub(crate) fn arguments() -> impl Iterator<Item = u64> {
     std::env::args().skip(1).filter(|word| word != "--bench").map(|word| word.parse().expect("a number"))
 }
 
-pub fn table() -> Table {
+pub(crate) fn table() -> Table {
     let column = |name: &str, kind| Column { name: name.into(), kind, nullable: true, default: None };
     let columns = vec![
         column("id", ColumnType::BigInt),
@@ -27,7 +27,7 @@ pub fn table() -> Table {
 }
 
 /// Entry `index` of a partition: the first creates the table, and the others insert `count` rows each.
-pub fn entry(partition: u32, index: u64, count: i64) -> Bytes {
+pub(crate) fn entry(partition: u32, index: u64, count: i64) -> Bytes {
     let body = match index {
         1 => CommandBody::SetSchema(table()),
         _ => {

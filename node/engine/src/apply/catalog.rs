@@ -38,7 +38,7 @@ pub(crate) struct PhysicalTable {
 }
 
 impl PhysicalTable {
-    pub fn new(definition: Table, defaults: Vec<Option<ArrayRef>>) -> Self {
+    pub(crate) fn new(definition: Table, defaults: Vec<Option<ArrayRef>>) -> Self {
         let schema = arrow_schema::of_table(&definition);
         let default_bytes = schema.fields().iter().enumerate().map(|(place, field)| {
             let value = defaults.get(place).cloned().flatten().unwrap_or_else(|| new_null_array(field.data_type(), 1));
@@ -47,7 +47,7 @@ impl PhysicalTable {
         Self { default_bytes: default_bytes.collect(), schema, definition: Arc::new(definition), defaults }
     }
 
-    pub fn schema_at(&self, version: SchemaVersion) -> SchemaRef {
+    pub(crate) fn schema_at(&self, version: SchemaVersion) -> SchemaRef {
         match self.definition.width_at(version) {
             width if width == self.schema.fields().len() => Arc::clone(&self.schema),
             width => Arc::new(Schema::new(self.schema.fields().iter().take(width).cloned().collect::<Fields>())),
@@ -55,12 +55,12 @@ impl PhysicalTable {
     }
 
     /// The size of the columns that a row lacks if it has only the first `width`, in bytes: their defaults and NULLs.
-    pub fn missing_bytes(&self, width: usize) -> usize {
+    pub(crate) fn missing_bytes(&self, width: usize) -> usize {
         self.default_bytes.iter().skip(width).sum()
     }
 
     /// Adds the missing columns to rows of an older version.
-    pub fn widen(&self, batch: &RecordBatch) -> Result<Vec<ArrayRef>, ArrowError> {
+    pub(crate) fn widen(&self, batch: &RecordBatch) -> Result<Vec<ArrayRef>, ArrowError> {
         let rows = batch.num_rows();
         let missing =
             self.schema.fields().iter().enumerate().skip(batch.num_columns()).map(|(place, field)| {
@@ -90,22 +90,22 @@ pub(crate) struct KnownSchemas {
 }
 
 impl KnownSchemas {
-    pub fn knows(&self, part: PartitionId, table: TableId, version: SchemaVersion) -> bool {
+    pub(crate) fn knows(&self, part: PartitionId, table: TableId, version: SchemaVersion) -> bool {
         self.versions.read().get(&(part, table)).is_some_and(|versions| versions.contains(&version))
     }
 
     /// The newest version of the table that the partition has learned.
-    pub fn newest(&self, part: PartitionId, table: TableId) -> Option<SchemaVersion> {
+    pub(crate) fn newest(&self, part: PartitionId, table: TableId) -> Option<SchemaVersion> {
         self.versions.read().get(&(part, table)).and_then(|versions| versions.last().copied())
     }
 
-    pub fn tables(&self, part: PartitionId) -> Vec<TableId> {
+    pub(crate) fn tables(&self, part: PartitionId) -> Vec<TableId> {
         self.versions.read().range(all_of(part)).map(|((_, table), _)| *table).collect()
     }
 
     /// The tables that the partition has learned, each at its newest version there, and all versions that the partition
     /// has learned.
-    pub fn known(&self, part: PartitionId) -> (Vec<Table>, BTreeSet<(TableId, SchemaVersion)>) {
+    pub(crate) fn known(&self, part: PartitionId) -> (Vec<Table>, BTreeSet<(TableId, SchemaVersion)>) {
         let definitions = self.definitions.read();
         let (mut tables, mut known) = (Vec::new(), BTreeSet::new());
         for ((_, table), versions) in self.versions.read().range(all_of(part)) {
@@ -117,27 +117,27 @@ impl KnownSchemas {
     }
 
     /// The cluster's level. It determines which kinds of rows and tables the file may contain.
-    pub fn level(&self) -> u32 {
+    pub(crate) fn level(&self) -> u32 {
         self.pads.level.load(Relaxed)
     }
 
-    pub fn set_level(&self, level: u32) {
+    pub(crate) fn set_level(&self, level: u32) {
         self.pads.level.store(level, Relaxed);
     }
 
     /// Records how wide a table is, or is about to become. The next checkpoint makes row groups small enough for that.
-    pub fn set_weight(&self, definition: &Table) {
+    pub(crate) fn set_weight(&self, definition: &Table) {
         let weight = definition.columns.iter().map(|column| column_weight(&column.kind)).sum();
         self.weights.write().insert(definition.id, weight);
     }
 
     /// The width of the widest table, in units of [`column_weight`].
-    pub fn widest(&self) -> usize {
+    pub(crate) fn widest(&self) -> usize {
         self.weights.read().values().copied().max().unwrap_or_default()
     }
 
     /// The number of columns of the physical table, without the hidden ones. None if there is no physical table.
-    pub fn width(&self, table: TableId) -> Option<usize> {
+    pub(crate) fn width(&self, table: TableId) -> Option<usize> {
         self.definitions.read().get(&table).map(|definition| definition.columns.len())
     }
 }
@@ -181,18 +181,18 @@ pub(crate) fn column_weight(kind: &ColumnType) -> usize {
 
 impl Catalog {
     /// An empty catalog for a store with these options.
-    pub fn of(options: &StoreOptions) -> Self {
+    pub(crate) fn of(options: &StoreOptions) -> Self {
         let learned = KnownSchemas { pads: PaddedTables::at(options.level), ..KnownSchemas::default() };
         let (memory_bytes, spill_bytes) = (options.memory_bytes, options.spill_bytes);
         Self { learned: Arc::new(learned), memory_bytes, spill_bytes, ..Self::default() }
     }
 
     /// Whether the partition has learned of the table and not dropped it.
-    pub fn knows(&self, part: PartitionId, table: TableId) -> bool {
+    pub(crate) fn knows(&self, part: PartitionId, table: TableId) -> bool {
         self.learned.versions.read().contains_key(&(part, table))
     }
 
-    pub fn others_know(&self, part: PartitionId, table: TableId) -> bool {
+    pub(crate) fn others_know(&self, part: PartitionId, table: TableId) -> bool {
         let versions = self.learned.versions.read();
         // Jump from partition to partition: each may know thousands of tables, and each calls this when a table is
         // dropped.
@@ -202,26 +202,26 @@ impl Catalog {
         partitions.any(|other| other != part && versions.contains_key(&(other, table)))
     }
 
-    pub fn physical(&self, table: TableId) -> Option<&PhysicalTable> {
+    pub(crate) fn physical(&self, table: TableId) -> Option<&PhysicalTable> {
         self.physical.get(&table)
     }
 
-    pub fn tables(&self) -> impl Iterator<Item = TableId> {
+    pub(crate) fn tables(&self) -> impl Iterator<Item = TableId> {
         self.physical.keys().copied()
     }
 
-    pub fn set_physical(&mut self, physical: PhysicalTable) {
+    pub(crate) fn set_physical(&mut self, physical: PhysicalTable) {
         let definition = &physical.definition;
         self.learned.set_weight(definition);
         self.learned.definitions.write().insert(definition.id, Arc::clone(definition));
         self.physical.insert(definition.id, physical);
     }
 
-    pub fn learn(&mut self, part: PartitionId, table: TableId, version: SchemaVersion) {
+    pub(crate) fn learn(&mut self, part: PartitionId, table: TableId, version: SchemaVersion) {
         self.learned.versions.write().entry((part, table)).or_default().insert(version);
     }
 
-    pub fn forget(&mut self, part: PartitionId, table: TableId) {
+    pub(crate) fn forget(&mut self, part: PartitionId, table: TableId) {
         self.learned.versions.write().remove(&(part, table));
         if !self.others_know(part, table) {
             self.physical.remove(&table);
@@ -230,7 +230,7 @@ impl Catalog {
         }
     }
 
-    pub fn forget_partition(&mut self, part: PartitionId) {
+    pub(crate) fn forget_partition(&mut self, part: PartitionId) {
         for table in self.learned.tables(part) {
             self.forget(part, table);
         }

@@ -41,7 +41,7 @@ impl EncodedRows {
     ///
     /// The leader has checked all of this before it proposed the entry. So an error here means that a leader with
     /// another build treated the data differently. It is the same error on every replica.
-    pub fn read(&self, table: &PhysicalTable) -> Result<RecordBatch, String> {
+    pub(crate) fn read(&self, table: &PhysicalTable) -> Result<RecordBatch, String> {
         let rows = batch::decode(self.data.clone(), &table.schema_at(self.version)).map_err(|error| match error {
             batch::DecodeError::Rows(inner) => format!("the rows are not of the table's schema: {inner}"),
             error => error.to_string(),
@@ -76,7 +76,7 @@ pub(crate) enum Action {
 
 impl Action {
     /// The decoded size of its rows with their hidden columns, or the size of its keys and values, in bytes.
-    pub fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         match self {
             Self::Transaction(transaction) | Self::Maintenance(transaction) => transaction.bytes(),
             Self::Rows(rows) => {
@@ -86,7 +86,7 @@ impl Action {
         }
     }
 
-    pub fn table(&self) -> Option<TableId> {
+    pub(crate) fn table(&self) -> Option<TableId> {
         match self {
             Self::ChangeTable(table) => Some(*table),
             Self::Rows(rows) => Some(rows.table),

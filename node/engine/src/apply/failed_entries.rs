@@ -99,7 +99,7 @@ struct Span {
 
 impl Attempt {
     /// The entries must be in log order for each partition.
-    pub fn of(entries: impl IntoIterator<Item = (PartitionId, LogId, Option<TableId>)>) -> Self {
+    pub(crate) fn of(entries: impl IntoIterator<Item = (PartitionId, LogId, Option<TableId>)>) -> Self {
         let mut parts = BTreeMap::new();
         for (partition, entry, table) in entries {
             parts.entry(partition).or_insert(Span { first: entry, last: entry.index, table }).last = entry.index;
@@ -140,7 +140,7 @@ pub(crate) struct FailedEntries {
 
 impl FailedEntries {
     /// Reads what the last process recorded. If that fails, only the count of failures is lost.
-    pub fn open(folder: &Path, memory_bytes: u64) -> Self {
+    pub(crate) fn open(folder: &Path, memory_bytes: u64) -> Self {
         let under = format!("{}, {memory_bytes} bytes of memory", crate::build());
         let unreadable = |error: io::Error| {
             if error.kind() != io::ErrorKind::NotFound {
@@ -176,12 +176,12 @@ impl FailedEntries {
     }
 
     /// The entry that blocks the partition, if one does.
-    pub fn blocked(&self, partition: PartitionId) -> Option<BlockedEntry> {
+    pub(crate) fn blocked(&self, partition: PartitionId) -> Option<BlockedEntry> {
         let unrecorded = self.unrecorded.lock().get(&partition).cloned();
         unrecorded.or_else(|| self.known.lock().get(&partition).and_then(FailedRange::blocked))
     }
 
-    pub fn all_blocked(&self) -> Vec<BlockedEntry> {
+    pub(crate) fn all_blocked(&self) -> Vec<BlockedEntry> {
         let unrecorded = self.unrecorded.lock().clone();
         let known = self.known.lock().values().filter_map(FailedRange::blocked).collect::<Vec<_>>();
         let others = known.into_iter().filter(|blocked| !unrecorded.contains_key(&blocked.partition));
@@ -195,7 +195,7 @@ impl FailedEntries {
     /// In most cases, the process was only killed, possibly while thousands of entries shared the transaction. A
     /// transaction with one entry takes as long as one with a thousand, so the replicas would lag behind for long if
     /// each entry had its own.
-    pub fn piece(&self, partition: PartitionId, index: u64) -> Option<u64> {
+    pub(crate) fn piece(&self, partition: PartitionId, index: u64) -> Option<u64> {
         let known = self.known.lock();
         let range = known.get(&partition)?;
         let (first, last) = (range.first.index, range.last);
@@ -204,14 +204,14 @@ impl FailedEntries {
     }
 
     /// Blocks the partition at this entry until a snapshot includes it, or until the process ends.
-    pub fn block(&self, partition: PartitionId, entry: LogId, reason: String) {
+    pub(crate) fn block(&self, partition: PartitionId, entry: LogId, reason: String) {
         let blocked = BlockedEntry { partition, entry, table: None, reason };
         tracing::error!(%blocked, "a partition is blocked");
         self.unrecorded.lock().insert(partition, blocked);
     }
 
     /// Records that these entries are being applied, in case this process ends before they are.
-    pub fn begin(&self, attempt: &Attempt) {
+    pub(crate) fn begin(&self, attempt: &Attempt) {
         let Some(in_progress) = &self.in_progress else { return };
         let entries = self.failed_ranges(attempt, "the process ended while it was applied");
         let Ok(record) = serde_json::to_vec(&Record { format: FORMAT, entries }) else { return };
@@ -223,13 +223,13 @@ impl FailedEntries {
     }
 
     /// Records that nothing is being applied.
-    pub fn end(&self) {
+    pub(crate) fn end(&self) {
         let _ = self.in_progress.as_ref().map(|in_progress| in_progress.write_all_at(&[0], 0));
     }
 
     /// Records that the store failed to apply these entries. Returns the fault with their positions in its text. If the
     /// volume has no room for a checkpoint, nothing is recorded: only checkpoints free memory, so any entry would fail.
-    pub fn failed(&self, attempt: &Attempt, fault: Fault, has_room: bool) -> Fault {
+    pub(crate) fn failed(&self, attempt: &Attempt, fault: Fault, has_room: bool) -> Fault {
         let (Fault::Storage(reason) | Fault::Memory(reason)) = &fault else { return fault };
         if has_room && !is_disk_failure(reason) {
             let ranges = self.failed_ranges(attempt, reason);
@@ -253,7 +253,7 @@ impl FailedEntries {
     }
 
     /// Forgets the partition's failed entries up to `index`. They are applied now, or a snapshot has replaced them.
-    pub fn applied(&self, partition: PartitionId, index: u64) {
+    pub(crate) fn applied(&self, partition: PartitionId, index: u64) {
         self.unrecorded.lock().retain(|other, blocked| *other != partition || blocked.entry.index > index);
         let mut known = self.known.lock();
         if known.get(&partition).is_some_and(|range| range.last <= index) {
@@ -264,14 +264,14 @@ impl FailedEntries {
 
     /// Call this when the log has a blank entry at this position. If the entry there blocked the partition, an operator
     /// has skipped it, and it no longer counts as failed.
-    pub fn passed_over(&self, partition: PartitionId, entry: LogId) {
+    pub(crate) fn passed_over(&self, partition: PartitionId, entry: LogId) {
         let blocked = self.known.lock().get(&partition).and_then(FailedRange::blocked);
         if blocked.is_some_and(|blocked| blocked.entry == entry) {
             self.applied(partition, entry.index);
         }
     }
 
-    pub fn forget(&self, partition: PartitionId) {
+    pub(crate) fn forget(&self, partition: PartitionId) {
         self.applied(partition, u64::MAX);
     }
 

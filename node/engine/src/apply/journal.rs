@@ -31,7 +31,7 @@ pub(crate) struct Journal {
 
 impl Journal {
     /// Adds the changes of a transaction. Call this before the next one begins.
-    pub fn note(&mut self, plan: &TransactionPlan) {
+    pub(crate) fn note(&mut self, plan: &TransactionPlan) {
         self.keys.extend_from_slice(&plan.keys);
         for (part, changes) in &plan.values {
             self.values.entry(*part).or_default().extend(changes.clone());
@@ -45,14 +45,14 @@ impl Journal {
 
     /// Discards the partition's changes, because it was removed, or replaced together with its rows in the system
     /// tables.
-    pub fn forget(&mut self, part: PartitionId) {
+    pub(crate) fn forget(&mut self, part: PartitionId) {
         self.keys.retain(|key| key.part != part);
         self.values.remove(&part);
         self.advances.remove(&part);
     }
 
     /// Writes everything to the file in one transaction, and empties the journal. After an error, nothing has changed.
-    pub fn flush(&mut self, connection: &Connection, form: ValueLayout) -> Result<(), Fault> {
+    pub(crate) fn flush(&mut self, connection: &Connection, form: ValueLayout) -> Result<(), Fault> {
         if self.advances.is_empty() {
             return Ok(());
         }

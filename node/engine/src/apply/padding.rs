@@ -26,7 +26,7 @@ use crate::fault::Fault;
 
 /// The first cluster level with padding rows, since older releases would show them to users. From this level on, the
 /// values of keys are also stored in pieces.
-pub const LEVEL: u32 = 5;
+pub(crate) const LEVEL: u32 = 5;
 
 /// The most bytes that 2,048 rows take together, not counting the last one.
 const VECTOR_BYTES: usize = 32 << 20;
@@ -50,12 +50,12 @@ pub(crate) struct PaddedTables {
 
 impl PaddedTables {
     /// For a cluster of this level. No table has padding rows yet.
-    pub fn at(level: u32) -> Self {
+    pub(crate) fn at(level: u32) -> Self {
         Self { level: AtomicU32::new(level), tables: Mutex::default() }
     }
 
     /// Checks whether the table has padding rows, and remembers it.
-    pub fn look(&self, connection: &Connection, table: TableId) -> Result<(), Fault> {
+    pub(crate) fn look(&self, connection: &Connection, table: TableId) -> Result<(), Fault> {
         let sql = format!("SELECT EXISTS (FROM store.main.{} WHERE _part >= {PADDING})", table.physical_name());
         if connection.query_row(&sql, [], |row| row.get(0))? {
             self.tables.lock().insert(table);
@@ -64,16 +64,16 @@ impl PaddedTables {
     }
 
     /// Forgets a physical table that was dropped.
-    pub fn forget(&self, table: TableId) {
+    pub(crate) fn forget(&self, table: TableId) {
         self.tables.lock().remove(&table);
     }
 
-    pub fn are_in(&self, table: TableId) -> bool {
+    pub(crate) fn are_in(&self, table: TableId) -> bool {
         self.tables.lock().contains(&table)
     }
 
     /// Adds padding rows after each long row. The rows have the columns of a physical table.
-    pub fn pad(&self, table: TableId, rows: RecordBatch) -> Result<RecordBatch, ArrowError> {
+    pub(crate) fn pad(&self, table: TableId, rows: RecordBatch) -> Result<RecordBatch, ArrowError> {
         let is_allowed = self.level.load(Relaxed) >= LEVEL;
         let Some(shares) = is_allowed.then(|| shares(&rows)).flatten() else { return Ok(rows) };
         self.tables.lock().insert(table);

@@ -64,7 +64,7 @@ pub(crate) struct TransactionPlan {
 
 impl TransactionPlan {
     /// The size of the unpacked rows, and of the changed keys and values, in bytes.
-    pub fn bytes(&self) -> u64 {
+    pub(crate) fn bytes(&self) -> u64 {
         let changed = |(key, (_, value)): (&Bytes, &(LogIndex, Option<Bytes>))| {
             (key.len() + value.as_ref().map_or(0, Bytes::len)) as u64
         };

@@ -30,11 +30,11 @@ pub(super) struct ReplacedValues {
 
 impl ReplacedValues {
     /// The replaced values that were found when the store was opened. They may be in any of these partitions.
-    pub fn new(extent: StoredSize, partitions: BTreeSet<PartitionId>) -> Self {
+    pub(crate) fn new(extent: StoredSize, partitions: BTreeSet<PartitionId>) -> Self {
         Self { extent, partitions, unpruned: BTreeSet::new() }
     }
 
-    pub fn note(&mut self, part: PartitionId, changes: &Changes) {
+    pub(crate) fn note(&mut self, part: PartitionId, changes: &Changes) {
         self.extent += values::changed(changes);
         self.partitions.insert(part);
     }

@@ -25,7 +25,7 @@ pub(crate) enum CatalogChange {
 }
 
 impl CatalogChange {
-    pub fn apply_to(self, catalog: &mut Catalog, part: PartitionId) {
+    pub(crate) fn apply_to(self, catalog: &mut Catalog, part: PartitionId) {
         match self {
             Self::Nothing => {}
             Self::Learned { table, physical } => {

@@ -52,24 +52,24 @@ pub(crate) struct Sweep {
 
 impl Sweep {
     /// All rows of the partition in these tables, including their padding rows.
-    pub fn of(part: PartitionId, tables: Vec<TableId>) -> Self {
+    pub(crate) fn of(part: PartitionId, tables: Vec<TableId>) -> Self {
         let rows = format!("_part IN ({}, {})", part.0, padding::partition_of(part).0);
         Self { rows, tables, left: None, span: MIN_SPAN, deleted: 0 }
     }
 
-    pub fn is_done(&self) -> bool {
+    pub(crate) fn is_done(&self) -> bool {
         self.tables.is_empty()
     }
 
     /// The state from which the next transaction starts. Each attempt covers fewer rows at first, as memory may be
     /// short.
-    pub fn next(&mut self) -> Self {
+    pub(crate) fn next(&mut self) -> Self {
         self.span = (self.span / 2).max(MIN_SPAN);
         self.clone()
     }
 
     /// Skips tables that have been dropped.
-    pub fn retain(&mut self, exists: impl Fn(TableId) -> bool) {
+    pub(crate) fn retain(&mut self, exists: impl Fn(TableId) -> bool) {
         let last = self.tables.last().copied();
         self.tables.retain(|table| exists(*table));
         if self.tables.last().copied() != last {
@@ -79,7 +79,7 @@ impl Sweep {
 
     /// Deletes rows in the current transaction until none are left or `must_pause` returns true. That is called after
     /// each DELETE with the bytes that DuckDB holds until the next checkpoint.
-    pub fn resume(
+    pub(crate) fn resume(
         &mut self,
         shared: &Shared,
         connection: &Connection,

@@ -16,18 +16,18 @@ pub(crate) struct Waiters {
 
 impl Waiters {
     /// Adds a caller. Returns whether to wake the apply thread, since it may be holding entries back.
-    pub fn add(&self) -> bool {
+    pub(crate) fn add(&self) -> bool {
         self.count.fetch_add(1, SeqCst);
         self.holds_back.load(SeqCst)
     }
 
-    pub fn remove(&self) {
+    pub(crate) fn remove(&self) {
         self.count.fetch_sub(1, SeqCst);
     }
 
     /// Holds entries back during `wait`, which has to end when the thread is woken. If a caller waits, this returns
     /// None at once. Only the apply thread may call this.
-    pub fn hold_back<T>(&self, wait: impl FnOnce() -> Option<T>) -> Option<T> {
+    pub(crate) fn hold_back<T>(&self, wait: impl FnOnce() -> Option<T>) -> Option<T> {
         self.holds_back.store(true, SeqCst);
         let found = if self.count.load(SeqCst) == 0 { wait() } else { None };
         self.holds_back.store(false, SeqCst);

@@ -80,12 +80,12 @@ pub(super) struct ArrowView {
 impl ArrowView {
     /// Whether a view can stand for this table. Some values have to be cast from text. DuckDB takes a cast of a list or
     /// a struct for reversible, so it might compare these texts instead.
-    pub fn can_show(table: &Table) -> bool {
+    pub(crate) fn can_show(table: &Table) -> bool {
         table.columns.iter().all(|column| !matches!(column.kind, ColumnType::List(_) | ColumnType::Struct(_)))
     }
 
     /// Creates an empty view with the table's name and columns.
-    pub fn create(connection: &Connection, table: &Table) -> Result<Self, Fault> {
+    pub(crate) fn create(connection: &Connection, table: &Table) -> Result<Self, Fault> {
         let schema = appendable::schema(arrow_schema::of_answer(table))?;
         let rows = Arc::new(Rows { schema, pieces: RwLock::default() });
         let number = VIEWS.with_borrow_mut(|views| {
@@ -105,14 +105,14 @@ impl ArrowView {
     }
 
     /// Adds rows, which have the schema in which a store returns them.
-    pub fn add(&self, rows: &RecordBatch) -> Result<(), Fault> {
+    pub(crate) fn add(&self, rows: &RecordBatch) -> Result<(), Fault> {
         let pieces = appendable::pieces(rows)?;
         self.rows.pieces.write().extend(pieces);
         Ok(())
     }
 
     /// Removes all rows.
-    pub fn clear(&self) {
+    pub(crate) fn clear(&self) {
         *self.rows.pieces.write() = Vec::new();
     }
 }

@@ -23,7 +23,7 @@ pub(super) struct CheckedStatements {
 
 impl CheckedStatements {
     /// Refuses a text that is not exactly one SELECT. Returns its [`arrow_view::max_bytes`].
-    pub fn check(&mut self, connection: &Connection, sql: &str) -> Result<usize, QueryError> {
+    pub(crate) fn check(&mut self, connection: &Connection, sql: &str) -> Result<usize, QueryError> {
         if let Some(known) = self.results.get(sql) {
             return Ok(*known);
         }
@@ -39,7 +39,7 @@ impl CheckedStatements {
     }
 
     /// Lets a statement begin with tables from now on, since its rows were too many for views.
-    pub fn needs_tables(&mut self, sql: &str) {
+    pub(crate) fn needs_tables(&mut self, sql: &str) {
         if let Some(max_view_bytes) = self.results.get_mut(sql) {
             *max_view_bytes = 0;
         }

@@ -25,7 +25,7 @@ pub(super) struct KeySource {
 }
 
 impl KeySource {
-    pub fn add(&mut self, rows: &Bytes) -> Result<(), ChildError> {
+    pub(crate) fn add(&mut self, rows: &Bytes) -> Result<(), ChildError> {
         self.count += batch::row_count(rows).map_err(broken)?;
         self.unpacked_bytes += batch::unpacked_bytes(rows).map_err(broken)?;
         self.rows.push(rows.clone());
@@ -37,12 +37,17 @@ impl KeySource {
 
     /// Whether the rows are too many to be kept here. For few, DuckDB would take far longer to plan than to read them,
     /// and a query may wait for the keys of several tables in a row.
-    pub fn needs_duckdb(&self) -> bool {
+    pub(crate) fn needs_duckdb(&self) -> bool {
         self.unpacked_bytes > MAX_KEYS_BYTES
     }
 
     /// A column's distinct values as an encoded batch, or `None` if there are too many.
-    pub fn distinct(&self, connection: &Connection, table: &Table, column: &str) -> Result<Option<Bytes>, ChildError> {
+    pub(crate) fn distinct(
+        &self,
+        connection: &Connection,
+        table: &Table,
+        column: &str,
+    ) -> Result<Option<Bytes>, ChildError> {
         let keys = if self.count > MAX_ROWS {
             None
         } else if self.needs_duckdb() {

@@ -67,15 +67,15 @@ struct Process {
 }
 
 impl ScratchProcess {
-    pub fn new(exe: PathBuf, memory_bytes: u64) -> Self {
+    pub(crate) fn new(exe: PathBuf, memory_bytes: u64) -> Self {
         Self { exe, memory_bytes, process: Mutex::new(None) }
     }
 
-    pub fn ask<T: DeserializeOwned>(&self, request: &ScratchRequest) -> Result<T, ScratchError> {
+    pub(crate) fn ask<T: DeserializeOwned>(&self, request: &ScratchRequest) -> Result<T, ScratchError> {
         self.exchange(request, Process::read_json)
     }
 
-    pub fn rows(&self, request: &ScratchRequest) -> Result<RecordBatch, QueryError> {
+    pub(crate) fn rows(&self, request: &ScratchRequest) -> Result<RecordBatch, QueryError> {
         let read = |process: &mut Process| -> io::Result<Result<(Bytes, Bytes), QueryError>> {
             match process.read_json()? {
                 Ok(()) => Ok(Ok((process.frame(response_tag::SCHEMA)?, process.frame(response_tag::ROWS)?))),

@@ -84,7 +84,7 @@ impl IncomingTable {
 }
 
 impl<'a> StatementTables<'a> {
-    pub fn new(connection: &'a Connection) -> Result<Self, Fault> {
+    pub(crate) fn new(connection: &'a Connection) -> Result<Self, Fault> {
         arrow_view::register(connection)?;
         Ok(Self {
             connection,
@@ -97,7 +97,7 @@ impl<'a> StatementTables<'a> {
 
     /// Receives the tables of a statement until the parent asks to run it, and answers requests for distinct values.
     /// Returns the statement, if it was prepared meanwhile. The rows of all views may take `max_view_bytes`.
-    pub fn load(
+    pub(crate) fn load(
         &mut self,
         sql: &str,
         max_view_bytes: usize,
@@ -135,7 +135,7 @@ impl<'a> StatementTables<'a> {
     }
 
     /// Removes the rows of the statement.
-    pub fn clear(&mut self) -> Result<(), Fault> {
+    pub(crate) fn clear(&mut self) -> Result<(), Fault> {
         let mut drops = Vec::new();
         for IncomingTable { table, view, .. } in self.incoming.drain(..) {
             match view {

@@ -30,12 +30,12 @@ pub(crate) struct AllocationLimit {
 
 impl AllocationLimit {
     /// `available` returns how many more bytes the process can take, or `None` if that is unknown.
-    pub fn new(available: fn() -> Option<u64>) -> Self {
+    pub(crate) fn new(available: fn() -> Option<u64>) -> Self {
         Self { available, is_set: false }
     }
 
     /// Allows half of what is available now: other processes may take memory too until the next call.
-    pub fn update(&mut self) {
+    pub(crate) fn update(&mut self) {
         let Some((available, held)) = (self.available)().zip(held_bytes(std::process::id())) else { return };
         let headroom = (available.saturating_sub(RESERVE_BYTES) / 2).max(MIN_HEADROOM_BYTES);
         let original = ORIGINAL.get_or_init(|| getrlimit(Resource::Data));
@@ -45,7 +45,7 @@ impl AllocationLimit {
     }
 
     /// Restores the limit with which the process was started.
-    pub fn lift(&mut self) {
+    pub(crate) fn lift(&mut self) {
         if let Some(original) = ORIGINAL.get().filter(|_| self.is_set) {
             set(*original);
             self.is_set = false;

@@ -52,7 +52,7 @@ pub(super) struct Admitted {
 }
 
 impl Admitted {
-    pub fn query(&self) -> &Arc<Query> {
+    pub(crate) fn query(&self) -> &Arc<Query> {
         &self.registered.0
     }
 }

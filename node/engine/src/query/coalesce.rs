@@ -25,13 +25,13 @@ pub(crate) struct BatchCoalescer {
 }
 
 impl BatchCoalescer {
-    pub fn new(schema: SchemaRef, max_rows: Option<u64>) -> Self {
+    pub(crate) fn new(schema: SchemaRef, max_rows: Option<u64>) -> Self {
         let left = max_rows.unwrap_or(u64::MAX);
         Self { schema, batches: Vec::new(), rows: 0, bytes: 0, left, truncated: false }
     }
 
     /// Adds a batch. Returns all collected rows as one batch if they are enough.
-    pub fn add(&mut self, mut batch: RecordBatch) -> Result<Option<RecordBatch>, QueryError> {
+    pub(crate) fn add(&mut self, mut batch: RecordBatch) -> Result<Option<RecordBatch>, QueryError> {
         if batch.num_rows() as u64 > self.left {
             self.truncated = true;
             batch = batch.slice(0, self.left as usize);
@@ -47,7 +47,7 @@ impl BatchCoalescer {
         if self.rows < BATCH_ROWS && self.bytes < BATCH_BYTES { Ok(None) } else { self.take() }
     }
 
-    pub fn take(&mut self) -> Result<Option<RecordBatch>, QueryError> {
+    pub(crate) fn take(&mut self) -> Result<Option<RecordBatch>, QueryError> {
         (self.rows, self.bytes) = (0, 0);
         let batches = std::mem::take(&mut self.batches);
         if batches.len() < 2 {

@@ -10,11 +10,11 @@ const CROWDED: Duration = Duration::from_secs(60);
 /// The greatest number of queries that waited recently, and since when. With the current number instead, the last
 /// waiting query would wait longest for each result that nobody reads.
 #[derive(Default)]
-pub struct RecentPeak(Mutex<Option<(usize, Instant)>>);
+pub(crate) struct RecentPeak(Mutex<Option<(usize, Instant)>>);
 
 impl RecentPeak {
     /// Records how many queries wait now, and returns the recent peak.
-    pub fn record(&self, waiting: usize) -> usize {
+    pub(crate) fn record(&self, waiting: usize) -> usize {
         let mut known = self.0.lock();
         match *known {
             Some((most, since)) if most >= waiting && since.elapsed() < CROWDED => most,

@@ -19,7 +19,7 @@ type Job = Box<dyn FnOnce() + Send>;
 pub(crate) struct ThreadPool(mpsc::Sender<Job>);
 
 impl ThreadPool {
-    pub fn start(name: &str, priority: Priority, threads: usize) -> io::Result<Self> {
+    pub(crate) fn start(name: &str, priority: Priority, threads: usize) -> io::Result<Self> {
         let (sender, receiver) = mpsc::channel::<Job>();
         let receiver = Arc::new(Mutex::new(receiver));
         for _ in 0..threads {
@@ -30,7 +30,7 @@ impl ThreadPool {
     }
 
     /// Runs the job on one of the threads: at once if one is free, else when one becomes free.
-    pub fn run(&self, job: impl FnOnce() + Send + 'static) {
+    pub(crate) fn run(&self, job: impl FnOnce() + Send + 'static) {
         // Sending cannot fail, since the threads outlive this value.
         let _ = self.0.send(Box::new(job));
     }

@@ -74,27 +74,27 @@ pub(crate) struct Query {
 
 impl Query {
     /// Why the query must end, or `None` if it may continue.
-    pub fn ended(&self) -> Option<EndReason> {
+    pub(crate) fn ended(&self) -> Option<EndReason> {
         self.ended.get().copied().or_else(|| (Instant::now() >= self.deadline).then_some(EndReason::Deadline))
     }
 
-    pub fn deadline(&self) -> Instant {
+    pub(crate) fn deadline(&self) -> Instant {
         self.deadline
     }
 
     /// Sets the connection on which the query runs, so that it can be interrupted from now on.
-    pub fn runs_on(&self, connection: &Connection) {
+    pub(crate) fn runs_on(&self, connection: &Connection) {
         self.interrupt.get_or_init(|| connection.interrupt_handle());
     }
 
     /// Does the same as [`Self::runs_on`], for a connection that has a transaction on the store's file.
-    pub fn reads_on(&self, connection: &Connection) {
+    pub(crate) fn reads_on(&self, connection: &Connection) {
         self.runs_on(connection);
         self.reads.store(true, Ordering::Release);
     }
 
     /// Records whether the query waits for its reader now.
-    pub fn waits_for_reader(&self, waits: bool) {
+    pub(crate) fn waits_for_reader(&self, waits: bool) {
         if waits {
             // If it waits already, the earlier time stays.
             let now = self.age_ms().max(1);
@@ -106,7 +106,7 @@ impl Query {
 
     /// Records that the reader took this many bytes of rows. The reader itself calls this: on a busy machine, the
     /// query's thread may notice it seconds later.
-    pub fn reader_took(&self, bytes: usize) {
+    pub(crate) fn reader_took(&self, bytes: usize) {
         self.waits_for_reader(false);
         self.reader_took_at(self.age_ms(), bytes);
     }
@@ -136,7 +136,11 @@ impl Query {
     }
 
     /// Runs the query's work on a connection that nobody else uses. The query is not interrupted after that.
-    pub fn on<T, E>(&self, connection: &Connection, work: impl FnOnce(&Connection) -> Result<T, E>) -> Result<T, E> {
+    pub(crate) fn on<T, E>(
+        &self,
+        connection: &Connection,
+        work: impl FnOnce(&Connection) -> Result<T, E>,
+    ) -> Result<T, E> {
         let done = work(connection);
         // Interrupting is useless while the connection closes.
         self.work_done.store(true, Ordering::Relaxed);
@@ -145,7 +149,7 @@ impl Query {
 
     /// Whether nothing has ended the query. If this is true after [`Self::on`], no interrupt can reach its connection
     /// any more, and another query may use it.
-    pub fn was_not_ended(&self) -> bool {
+    pub(crate) fn was_not_ended(&self) -> bool {
         // Of this thread and the watch thread, at least one sees what the other wrote: see `must_interrupt`.
         fence(Ordering::SeqCst);
         self.ended().is_none()
@@ -187,29 +191,29 @@ impl Drop for RegisteredQuery {
 
 impl RunningQueries {
     /// Creates an empty list, and starts its watch thread, which ends with it.
-    pub fn start() -> io::Result<Arc<Self>> {
+    pub(crate) fn start() -> io::Result<Arc<Self>> {
         Self::start_limited(AllocationLimit::new(|| None))
     }
 
     /// Does the same as [`Self::start`], and limits what the process allocates while queries run.
-    pub fn start_limited(limit: AllocationLimit) -> io::Result<Arc<Self>> {
+    pub(crate) fn start_limited(limit: AllocationLimit) -> io::Result<Arc<Self>> {
         let running = Arc::new(Self::default());
         let watched = Arc::downgrade(&running);
         std::thread::Builder::new().name("query-watch".into()).spawn(move || watch(&watched, limit))?;
         Ok(running)
     }
 
-    pub fn register(&self, deadline: Instant) -> RegisteredQuery {
+    pub(crate) fn register(&self, deadline: Instant) -> RegisteredQuery {
         self.register_of(0, deadline)
     }
 
-    pub fn register_of(&self, caller: u64, deadline: Instant) -> RegisteredQuery {
+    pub(crate) fn register_of(&self, caller: u64, deadline: Instant) -> RegisteredQuery {
         self.register_begun(caller, Instant::now(), deadline)
     }
 
     /// Registers a query whose reader took this many bytes of rows that long ago, and none since.
     #[cfg(test)]
-    pub fn register_unread(&self, ago: Duration, bytes: usize) -> RegisteredQuery {
+    pub(crate) fn register_unread(&self, ago: Duration, bytes: usize) -> RegisteredQuery {
         let now = Instant::now();
         let registered = self.register_begun(0, now - ago, now + Duration::from_secs(600));
         registered.0.reader_took_at(0, bytes);
@@ -241,22 +245,22 @@ impl RunningQueries {
         RegisteredQuery(query)
     }
 
-    pub fn count(&self) -> usize {
+    pub(crate) fn count(&self) -> usize {
         self.queries.lock().iter().filter(|query| query.is_registered()).count()
     }
 
     /// The number of queries that may have a transaction on the store's file.
-    pub fn reading(&self) -> usize {
+    pub(crate) fn reading(&self) -> usize {
         self.queries.lock().iter().filter(|query| query.is_reading()).count()
     }
 
     /// Whether a query has been reading the store's file for longer than this.
-    pub fn reads_for(&self, time: Duration) -> bool {
+    pub(crate) fn reads_for(&self, time: Duration) -> bool {
         self.queries.lock().iter().any(|query| query.is_reading() && query.begun.elapsed() > time)
     }
 
     /// Has the watch thread interrupt the query, and does not wait for that.
-    pub fn end(&self, query: &Query, why: EndReason) {
+    pub(crate) fn end(&self, query: &Query, why: EndReason) {
         query.end(why);
         // The watch thread checks the queries under this lock. So it either has not checked them yet, or waits already
         // and is notified.
@@ -266,13 +270,13 @@ impl RunningQueries {
 
     /// Ends the query that has run longest, to free memory. DuckDB does not say how much memory each query holds, so
     /// the oldest stands for the largest. Returns whether there was one to end.
-    pub fn interrupt_longest(&self) -> bool {
+    pub(crate) fn interrupt_longest(&self) -> bool {
         self.end_longest(EndReason::Memory)
     }
 
     /// Ends the query that has read longest. One that has not begun to read is left alone. Returns whether there was
     /// one to end.
-    pub fn end_longest(&self, why: EndReason) -> bool {
+    pub(crate) fn end_longest(&self, why: EndReason) -> bool {
         let queries = self.queries.lock().clone();
         let reading = queries.iter().filter(|query| query.is_reading() && query.ended.get().is_none());
         reading.min_by_key(|query| query.begun).inspect(|query| self.end(query, why)).is_some()
@@ -281,7 +285,7 @@ impl RunningQueries {
     /// Ends the queries whose readers stopped reading longest ago, as many as wait for a slot. Queries that were ended
     /// for this reason and still hold their slots count. `crowd` returns the recent peak of the number of waiting
     /// queries, or 0 if this caller's queries need not end for them. The higher it was, the less time a reader has.
-    pub fn end_unread(&self, waiting: usize, crowd: impl Fn(u64) -> usize) {
+    pub(crate) fn end_unread(&self, waiting: usize, crowd: impl Fn(u64) -> usize) {
         let mut queries = self.queries.lock().clone();
         queries.retain(|query| query.is_registered());
         let ending = queries.iter().filter(|query| query.ended.get() == Some(&EndReason::Unread)).count();
@@ -297,7 +301,7 @@ impl RunningQueries {
         }
     }
 
-    pub fn end_all(&self) {
+    pub(crate) fn end_all(&self) {
         let queries = self.queries.lock().clone();
         queries.iter().for_each(|query| self.end(query, EndReason::Closing));
     }

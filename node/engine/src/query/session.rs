@@ -72,7 +72,7 @@ impl QuerySession {
 
     /// Prepares the session for a query: creates the tables sent with it, and sets the memory that the query and they
     /// may take. That is `most_bytes`, or less if the query says so.
-    pub fn with(mut self, spec: &QuerySpec, most_bytes: u64, query: &Query) -> Result<Self, Fault> {
+    pub(crate) fn with(mut self, spec: &QuerySpec, most_bytes: u64, query: &Query) -> Result<Self, Fault> {
         let (given, memory_bytes) = (&spec.query_tables, spec.memory_bytes.unwrap_or(most_bytes).min(most_bytes));
         if self.memory_bytes != memory_bytes {
             self.connection.execute_batch(&format!("SET operator_memory_limit = '{memory_bytes}B'"))?;
@@ -110,13 +110,18 @@ pub(crate) struct IdleSessions {
 
 impl IdleSessions {
     /// Keeps up to `most` sessions, whose queries may each take up to `memory_bytes`.
-    pub fn new(most: usize, memory_bytes: u64) -> Self {
+    pub(crate) fn new(most: usize, memory_bytes: u64) -> Self {
         Self { idle: Mutex::default(), most, memory_bytes }
     }
 
     /// Returns a session with these views: preferably an idle one that has the tables in `given` too, else any idle
     /// one, else a new one.
-    pub fn take(&self, connector: &Connector, views: &Views, given: &[QueryTable]) -> Result<QuerySession, Fault> {
+    pub(crate) fn take(
+        &self,
+        connector: &Connector,
+        views: &Views,
+        given: &[QueryTable],
+    ) -> Result<QuerySession, Fault> {
         let kept = {
             let mut idle = self.idle.lock();
             let place = idle.iter().rposition(|session| session.views == *views && session.given == given);
@@ -126,7 +131,7 @@ impl IdleSessions {
     }
 
     /// Ends the session's transaction and keeps the session. Closes the least recently used ones if there are too many.
-    pub fn put(&self, session: QuerySession) {
+    pub(crate) fn put(&self, session: QuerySession) {
         if transaction::end_read(&session.connection).is_err() {
             return;
         }
@@ -143,7 +148,7 @@ impl IdleSessions {
     }
 
     #[cfg(test)]
-    pub fn idle(&self) -> usize {
+    pub(crate) fn idle(&self) -> usize {
         self.idle.lock().len()
     }
 }

@@ -58,7 +58,7 @@ impl Slot {
 }
 
 impl Slots {
-    pub fn new(options: &StoreOptions) -> io::Result<Self> {
+    pub(crate) fn new(options: &StoreOptions) -> io::Result<Self> {
         let unread_bytes = (options.memory_bytes / UNREAD_FRACTION).min(MAX_UNREAD_BYTES) as usize;
         let sessions = SESSIONS_PER_QUERY * options.concurrent_queries;
         let slots = options.slots();
@@ -71,7 +71,12 @@ impl Slots {
     }
 
     /// Waits for a slot until the deadline. Meanwhile, it ends queries of `queries` whose readers have stopped reading.
-    pub async fn acquire(&self, caller: u64, queries: &RunningQueries, deadline: Instant) -> Result<Slot, QueryError> {
+    pub(crate) async fn acquire(
+        &self,
+        caller: u64,
+        queries: &RunningQueries,
+        deadline: Instant,
+    ) -> Result<Slot, QueryError> {
         // Queries of unknown callers count as those of a single one, so that they leave a slot to others too.
         let mut permit = pin!(self.queue.take(Some(caller)));
         loop {

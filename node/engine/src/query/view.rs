@@ -36,7 +36,7 @@ pub(crate) enum Shown {
 impl Shown {
     /// The form with the cheaper condition, for a store that has `others` besides the `wanted` partitions and no
     /// further rows. DuckDB checks the condition against the statistics of each row group, one comparison at a time.
-    pub fn cheapest(wanted: Vec<PartitionId>, others: Vec<PartitionId>) -> Self {
+    pub(crate) fn cheapest(wanted: Vec<PartitionId>, others: Vec<PartitionId>) -> Self {
         let comparisons = 2 * ranges_of(&wanted).len().min(MAX_RANGES / 2);
         if others.len() < comparisons { Self::Except(others) } else { Self::Only(wanted) }
     }

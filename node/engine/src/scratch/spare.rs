@@ -15,7 +15,7 @@ pub(crate) struct SpareInstance(Mutex<Option<Connection>>);
 impl SpareInstance {
     /// Runs the work with a deadline, on an instance that nothing else uses meanwhile. The work may leave nothing there
     /// that outlives its connection. If it fails, the instance is not reused.
-    pub fn run<T: Send, E: Send + From<ScratchError>>(
+    pub(crate) fn run<T: Send, E: Send + From<ScratchError>>(
         &self,
         running: &Arc<RunningQueries>,
         work: impl FnOnce(&Connection) -> Result<T, E> + Send,

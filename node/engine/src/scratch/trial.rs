@@ -36,7 +36,7 @@ const NOT_ALLOCATED: &str = "Failed to allocate";
 
 impl LocalScratch {
     /// See [`Scratch::try_table`](crate::scratch::Scratch::try_table).
-    pub fn try_table(&self, table: &Table) -> Result<(), CreateError> {
+    pub(crate) fn try_table(&self, table: &Table) -> Result<(), CreateError> {
         check_text(table)?;
         run(&self.spare, &self.running, table).map_err(|error| match error {
             // Nothing else uses this process' memory, so the definition is the reason.
@@ -69,7 +69,7 @@ const MAX_REMEMBERED: usize = 16_384;
 
 impl TableValidator {
     /// Does the same as [`LocalScratch::try_table`]. For a remembered definition, it costs next to nothing.
-    pub async fn try_table(
+    pub(crate) async fn try_table(
         self: &Arc<Self>,
         running: &Arc<RunningQueries>,
         table: &Arc<Table>,

@@ -84,14 +84,14 @@ pub(crate) struct Exporter {
 
 impl Exporter {
     /// Exports go into new folders inside `folder`, which is emptied first.
-    pub fn new(folder: PathBuf) -> io::Result<Self> {
+    pub(crate) fn new(folder: PathBuf) -> io::Result<Self> {
         recreate_folder(&folder)?;
         let thread = ThreadPool::start("export", Priority::Foreground, 1)?;
         Ok(Self { folder, next: AtomicU64::new(0), turn: Arc::new(Semaphore::new(1)), thread })
     }
 
     /// Refuses further exports.
-    pub fn close(&self) {
+    pub(crate) fn close(&self) {
         self.turn.close();
     }
 }

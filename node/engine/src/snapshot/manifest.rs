@@ -71,7 +71,7 @@ pub(crate) enum Content {
 
 impl DataFile {
     /// The file's name. It is derived from the content, so a manifest cannot name a file outside of the folder.
-    pub fn name(&self) -> String {
+    pub(crate) fn name(&self) -> String {
         format!("{}-{}.parquet", self.content, self.number)
     }
 }
@@ -88,7 +88,7 @@ impl fmt::Display for Content {
 
 impl Manifest {
     /// Every version of every table, older versions first, in the form for a cluster of this level: see [`older`].
-    pub fn every_version(&self, level: u32) -> impl Iterator<Item = Table> {
+    pub(crate) fn every_version(&self, level: u32) -> impl Iterator<Item = Table> {
         self.versions.iter().filter_map(move |(id, version)| {
             let newest = self.tables.iter().find(|table| table.id == *id)?;
             Some(if *version < newest.version { older(newest, *version, level) } else { newest.clone() })
@@ -96,7 +96,7 @@ impl Manifest {
     }
 
     /// The number of values in the rows of all tables.
-    pub fn values(&self) -> u64 {
+    pub(crate) fn values(&self) -> u64 {
         let values = self.tables.iter().map(|table| {
             let files = self.files.iter().filter(|file| file.content == Content::Rows(table.id));
             files.map(|file| file.rows).sum::<u64>().saturating_mul(table.columns.len() as u64)
@@ -104,7 +104,7 @@ impl Manifest {
         values.sum()
     }
 
-    pub fn encode(&self, level: u32) -> Result<Vec<u8>, serde_json::Error> {
+    pub(crate) fn encode(&self, level: u32) -> Result<Vec<u8>, serde_json::Error> {
         let mut out = Vec::new();
         out.put_slice(MAGIC);
         out.put_u8(VERSION);
@@ -134,7 +134,7 @@ impl Manifest {
         Ok(out)
     }
 
-    pub fn decode(bytes: Bytes) -> Result<Self, DecodeError> {
+    pub(crate) fn decode(bytes: Bytes) -> Result<Self, DecodeError> {
         let split = bytes.len().saturating_sub(HASH_BYTES);
         let (content, mut hash) = (bytes.slice(..split), Reader::new(bytes.slice(split..)));
         // Check the version first, since another version may have its hash elsewhere.

@@ -29,14 +29,14 @@ pub(super) struct FileColumn {
 pub(super) struct Parquet(Connection);
 
 impl Parquet {
-    pub fn open() -> Result<Self, Fault> {
+    pub(crate) fn open() -> Result<Self, Fault> {
         let connection = instance::open(&InstanceLimits { memory_bytes: MEMORY_BYTES, threads: 1, spill: None })?;
         connection.execute_batch("SET lock_configuration = true")?;
         Ok(Self(connection))
     }
 
     /// Writes the batches to one file. They have these columns, in the types that DuckDB returns.
-    pub fn write(&self, path: &Path, columns: &[FileColumn], batches: Vec<RecordBatch>) -> Result<(), Fault> {
+    pub(crate) fn write(&self, path: &Path, columns: &[FileColumn], batches: Vec<RecordBatch>) -> Result<(), Fault> {
         let declare = |column: &FileColumn| format!("{} {}", view::quoted(&column.name), stored_type(&column.kind));
         let columns: Vec<_> = columns.iter().map(declare).collect();
         self.0.execute_batch(&format!("CREATE OR REPLACE TABLE rows ({})", columns.join(", ")))?;
@@ -53,7 +53,11 @@ impl Parquet {
     }
 
     /// Passes the file's batches to `take` in order. Returns the number of rows.
-    pub fn read(&self, path: &Path, mut take: impl FnMut(RecordBatch) -> Result<(), Fault>) -> Result<u64, Fault> {
+    pub(crate) fn read(
+        &self,
+        path: &Path,
+        mut take: impl FnMut(RecordBatch) -> Result<(), Fault>,
+    ) -> Result<u64, Fault> {
         // If a verified file cannot be read, the snapshot is at fault, not the store.
         let damaged = |error: duckdb::Error| Fault::Statement(format!("{}: {error}", path.display()));
         let select = format!("SELECT * FROM read_parquet({}, hive_partitioning = false)", quoted(path));

@@ -73,7 +73,7 @@ pub(crate) type QueryPause<'a> = RwLockWriteGuard<'a, ()>;
 impl Attachment {
     /// Attaches the file with row groups that suit its widest table. Call this before the file is changed: it may have
     /// to be attached twice, which loses changes that no checkpoint contains.
-    pub fn new(connection: &Connection, file: &Path, memory_bytes: u64) -> Result<Self, Fault> {
+    pub(crate) fn new(connection: &Connection, file: &Path, memory_bytes: u64) -> Result<Self, Fault> {
         let attachment = Self {
             path: file.to_string_lossy().replace('\'', "''"),
             memory_bytes,
@@ -97,13 +97,13 @@ impl Attachment {
     }
 
     /// Updates the number of free bytes. DuckDB returns only the free space at the end of the file to the file system.
-    pub fn update_free_bytes(&self, connection: &Connection) {
+    pub(crate) fn update_free_bytes(&self, connection: &Connection) {
         let free = "SELECT free_blocks * block_size FROM pragma_database_size() WHERE database_name = 'store'";
         self.free.store(connection.query_row(free, [], |row| row.get(0)).unwrap_or_default(), Relaxed);
     }
 
     /// How many bytes can be written before the file grows, as of the last checkpoint.
-    pub fn free_bytes(&self) -> u64 {
+    pub(crate) fn free_bytes(&self) -> u64 {
         self.free.load(Relaxed)
     }
 
@@ -114,12 +114,12 @@ impl Attachment {
     }
 
     /// The file stays attached while the guard is held.
-    pub fn keep_attached(&self) -> RwLockReadGuard<'_, ()> {
+    pub(crate) fn keep_attached(&self) -> RwLockReadGuard<'_, ()> {
         self.attached.read()
     }
 
     /// Prevents queries from beginning. None if a query that is just beginning takes too long.
-    pub fn pause_queries(&self) -> Option<QueryPause<'_>> {
+    pub(crate) fn pause_queries(&self) -> Option<QueryPause<'_>> {
         self.attached.try_write_for(URGENT_WAIT)
     }
 
@@ -130,7 +130,7 @@ impl Attachment {
     /// While queries read, DuckDB neither frees the space of deleted rows nor merges small row groups. If queries
     /// overlapped all the time, the volume would fill up. So after [`PATIENT_TRIES`], those that take longer are ended.
     /// Another store can answer them.
-    pub fn wait_for_readers<'a>(
+    pub(crate) fn wait_for_readers<'a>(
         &'a self,
         mut held: Option<QueryPause<'a>>,
         running: &RunningQueries,
@@ -153,16 +153,16 @@ impl Attachment {
     }
 
     /// Counts written values: rows times columns.
-    pub fn count_written(&self, values: u64) {
+    pub(crate) fn count_written(&self, values: u64) {
         self.values.fetch_add(values, Relaxed);
     }
 
     /// The most rows that a new row group may have. Older ones may have more.
-    pub fn max_group_rows(&self) -> u64 {
+    pub(crate) fn max_group_rows(&self) -> u64 {
         self.rows.load(Relaxed) as u64
     }
 
-    pub fn reattachments(&self) -> u64 {
+    pub(crate) fn reattachments(&self) -> u64 {
         self.reattachments.load(Relaxed)
     }
 
@@ -177,18 +177,18 @@ impl Attachment {
     }
 
     /// Whether the file should be re-attached, given the width of the widest table.
-    pub fn should_reattach(&self, widest: usize) -> bool {
+    pub(crate) fn should_reattach(&self, widest: usize) -> bool {
         self.object_bytes() > self.object_bytes_limit() || self.is_too_wide(widest)
     }
 
     /// Whether a checkpoint may lack the memory to write a row group of the widest table.
-    pub fn is_too_wide(&self, widest: usize) -> bool {
+    pub(crate) fn is_too_wide(&self, widest: usize) -> bool {
         row_group_rows(self.memory_bytes, widest) < self.rows.load(Relaxed)
     }
 
     /// Re-attaches the file if the running queries end soon. Call this right after a checkpoint, and apply nothing
     /// until it returns, since changes that no checkpoint contains would be lost.
-    pub fn try_reattach(
+    pub(crate) fn try_reattach(
         &self,
         _query_pause: &QueryPause<'_>,
         connection: &Connection,

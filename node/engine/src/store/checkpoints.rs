@@ -84,7 +84,7 @@ impl PendingWork {
 
 impl Checkpoints {
     /// `marker` is the path of the write-ahead log that DuckDB would create for the store's file.
-    pub fn new(marker: PathBuf, applies_during: bool) -> Self {
+    pub(crate) fn new(marker: PathBuf, applies_during: bool) -> Self {
         Self {
             due: Mutex::default(),
             changed: Condvar::new(),
@@ -102,7 +102,7 @@ impl Checkpoints {
     /// (`ActiveCheckpointWrapper::GetCheckpointTransaction` in its `checkpoint_manager.cpp`). After a commit between
     /// the two, the file could have its rows without its applied index, or the reverse. DuckDB's write-ahead log has a
     /// lock against that, but a store's transactions do not write one. The marker file appears after both steps.
-    pub fn journal(&self) -> MappedMutexGuard<'_, Journal> {
+    pub(crate) fn journal(&self) -> MappedMutexGuard<'_, Journal> {
         loop {
             let gate = self.gate.lock();
             if !gate.is_checkpointing || gate.applies_during && self.marker.exists() {
@@ -116,7 +116,7 @@ impl Checkpoints {
     /// Writes a checkpoint: `flush` writes the journal to the file, and `work` does the rest. From the start of
     /// `flush`, no transaction is written until the checkpoint has begun, or until `work` has ended if `alone` is set.
     /// If `flush` fails, there is no checkpoint.
-    pub fn write<T>(
+    pub(crate) fn write<T>(
         &self,
         alone: bool,
         flush: impl FnOnce(&mut Journal) -> Result<(), Fault>,
@@ -131,14 +131,14 @@ impl Checkpoints {
     }
 
     /// Records the size of a commit of the apply thread.
-    pub fn note(&self, options: &StoreOptions, bytes: u64, rows: u64) {
+    pub(crate) fn note(&self, options: &StoreOptions, bytes: u64, rows: u64) {
         if self.due.lock().add(options, bytes, rows) {
             self.changed.notify_one();
         }
     }
 
     /// Requests a checkpoint without waiting for it. It is complete once `completed` has reached the returned number.
-    pub fn request(&self) -> u64 {
+    pub(crate) fn request(&self) -> u64 {
         let mut due = self.due.lock();
         due.requests += 1;
         self.changed.notify_one();
@@ -147,14 +147,14 @@ impl Checkpoints {
 
     /// The number of requests so far.
     #[cfg(test)]
-    pub fn requests(&self) -> u64 {
+    pub(crate) fn requests(&self) -> u64 {
         self.due.lock().requests
     }
 
     /// Whether to continue waiting for a request that was made at `asked`: until `patience` has passed, and after that
     /// as long as a checkpoint is being written. Readers may prevent a checkpoint from beginning. But once it has
     /// begun, it completes by itself, however much it has to write.
-    pub fn should_wait(&self, request: u64, asked: Instant, patience: Duration) -> bool {
+    pub(crate) fn should_wait(&self, request: u64, asked: Instant, patience: Duration) -> bool {
         let is_completed = *self.completed.borrow() >= request;
         !is_completed && (asked.elapsed() < patience || self.is_writing())
     }
@@ -165,7 +165,7 @@ impl Checkpoints {
     }
 
     /// Requests a checkpoint that begins after this call, and waits until it is complete.
-    pub async fn request_and_wait(&self) -> Result<(), CheckpointError> {
+    pub(crate) async fn request_and_wait(&self) -> Result<(), CheckpointError> {
         if self.due.lock().stop {
             return Err(CheckpointError);
         }
@@ -173,7 +173,7 @@ impl Checkpoints {
     }
 
     /// Waits until the checkpoint that [`Self::request`] requested is complete.
-    pub async fn wait_for_request(&self, request: u64) -> Result<(), CheckpointError> {
+    pub(crate) async fn wait_for_request(&self, request: u64) -> Result<(), CheckpointError> {
         match self.completed.subscribe().wait_for(|completed| *completed >= request).await {
             Ok(completed) if *completed != u64::MAX => Ok(()),
             _ => Err(CheckpointError),
@@ -182,14 +182,14 @@ impl Checkpoints {
 
     /// Stops the checkpoint thread. If there are changes to write, it first writes a last checkpoint, except after a
     /// halt.
-    pub fn stop(&self) {
+    pub(crate) fn stop(&self) {
         self.due.lock().stop = true;
         self.changed.notify_one();
     }
 
     /// Waits until the volume has space for a checkpoint. Returns false if the thread should end instead. That loses
     /// nothing, since the Raft logs have everything that the file lacks.
-    pub fn wait_for_room(&self) -> bool {
+    pub(crate) fn wait_for_room(&self) -> bool {
         let mut is_reported = false;
         while self.lacks_room() {
             if !std::mem::replace(&mut is_reported, true) {
@@ -206,7 +206,7 @@ impl Checkpoints {
 
     /// Whether the volume is too full for a checkpoint. If the file system does not report its free space, a checkpoint
     /// has to try.
-    pub fn lacks_room(&self) -> bool {
+    pub(crate) fn lacks_room(&self) -> bool {
         let folder = self.marker.parent().unwrap_or(Path::new("."));
         statvfs(folder)
             .is_ok_and(|volume| volume.f_blocks > 0 && volume.f_bavail.saturating_mul(volume.f_frsize) < MIN_FREE_BYTES)
@@ -214,7 +214,7 @@ impl Checkpoints {
 
     /// Waits until a checkpoint is due, and returns the number of requests that it completes. None if the thread should
     /// end.
-    pub fn wait(&self, options: &StoreOptions) -> Option<u64> {
+    pub(crate) fn wait(&self, options: &StoreOptions) -> Option<u64> {
         let mut due = self.due.lock();
         loop {
             let age = due.since.map(|since| since.elapsed());

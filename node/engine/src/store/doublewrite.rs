@@ -47,7 +47,7 @@ fn copy_path(file: &Path) -> PathBuf {
 
 impl Doublewrite {
     /// Prepares the copy for a file that is attached.
-    pub fn new(file: &Path) -> Result<Self, Fault> {
+    pub(crate) fn new(file: &Path) -> Result<Self, Fault> {
         let open = || -> io::Result<Self> {
             let copy = File::options().create(true).truncate(false).write(true).open(copy_path(file))?;
             File::open(file.parent().unwrap_or(Path::new(".")))?.sync_all()?;
@@ -57,7 +57,7 @@ impl Doublewrite {
     }
 
     /// Copies the blocks that the next checkpoint overwrites, unless that was done since the last one.
-    pub fn copy(&self, connection: &Connection) -> Result<(), Fault> {
+    pub(crate) fn copy(&self, connection: &Connection) -> Result<(), Fault> {
         let mut copied = self.copied.lock();
         let headers = read_headers(&self.file, 0).map_err(copy_failed)?;
         if copied.as_ref() == Some(&headers) {

@@ -70,12 +70,12 @@ pub(crate) fn harden(connection: &Connection) -> Result<(), Fault> {
 pub(crate) struct Connector(Arc<Mutex<Connection>>);
 
 impl Connector {
-    pub fn new(connection: &Connection) -> Result<Self, Fault> {
+    pub(crate) fn new(connection: &Connection) -> Result<Self, Fault> {
         Ok(Self(Arc::new(Mutex::new(connection.try_clone()?))))
     }
 
     /// Opens a connection with default settings.
-    pub fn connect(&self) -> Result<Connection, Fault> {
+    pub(crate) fn connect(&self) -> Result<Connection, Fault> {
         Ok(self.0.lock().try_clone()?)
     }
 }
@@ -86,7 +86,7 @@ impl Connector {
 pub(crate) struct WholeBlocks(Connection);
 
 impl WholeBlocks {
-    pub fn begin(connection: &Connection) -> Result<Self, Fault> {
+    pub(crate) fn begin(connection: &Connection) -> Result<Self, Fault> {
         // Use a separate connection: after an error in a transaction, its connection accepts only a ROLLBACK.
         let whole = Self(connection.try_clone()?);
         whole.set(BLOCK_BYTES)?;

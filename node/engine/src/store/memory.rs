@@ -54,7 +54,7 @@ const COLUMN_BYTES: u64 = 4 << 10;
 
 impl Shared {
     /// Does the work of a transaction. If memory is short, this ends queries, requests a checkpoint and tries again.
-    pub fn with_retries<T>(&self, mut work: impl FnMut() -> Result<T, Fault>) -> Result<T, Fault> {
+    pub(crate) fn with_retries<T>(&self, mut work: impl FnMut() -> Result<T, Fault>) -> Result<T, Fault> {
         let mut tries = 0;
         loop {
             match work() {
@@ -82,7 +82,7 @@ impl Shared {
     ///
     /// # Errors
     /// [`Fault::Memory`] if there may be too little.
-    pub fn check_memory(&self, connection: &Connection, bytes: u64) -> Result<(), Fault> {
+    pub(crate) fn check_memory(&self, connection: &Connection, bytes: u64) -> Result<(), Fault> {
         if bytes < FEW_BYTES {
             return Ok(());
         }
@@ -106,7 +106,7 @@ impl Shared {
 
     /// Ends queries until there is enough memory for a checkpoint, since the store halts if a checkpoint fails. While
     /// the guard is held, no new query takes the memory.
-    pub fn free_memory(&self, connection: &Connection) -> Option<QueryPause<'_>> {
+    pub(crate) fn free_memory(&self, connection: &Connection) -> Option<QueryPause<'_>> {
         let mut query_pause = None;
         for _ in 0..MEMORY_TRIES {
             query_pause = query_pause.or_else(|| self.attachment.pause_queries());
@@ -123,20 +123,20 @@ impl Shared {
     }
 
     /// The number of rows in a full row group. Row groups stay small after the widest table is dropped.
-    pub fn row_group_rows(&self) -> u64 {
+    pub(crate) fn row_group_rows(&self) -> u64 {
         let fitting = row_group_rows(self.options.memory_bytes, self.schemas.widest()) as u64;
         fitting.min(self.attachment.max_group_rows())
     }
 
     /// The memory that a transaction on this table takes until the next checkpoint, in addition to its rows.
-    pub fn table_bytes(&self, table: TableId) -> u64 {
+    pub(crate) fn table_bytes(&self, table: TableId) -> u64 {
         self.schemas.width(table).unwrap_or_default() as u64 * COLUMN_BYTES + BLOCK_BYTES
     }
 
     /// Adds `more` bytes to the estimate of what DuckDB holds until the next checkpoint, and returns the sum. It is an
     /// upper bound for small changes. After a large change, or if the sum is too much, DuckDB is asked for the actual
     /// size.
-    pub fn add_uncheckpointed(&self, connection: &Connection, more: u64) -> Result<u64, Fault> {
+    pub(crate) fn add_uncheckpointed(&self, connection: &Connection, more: u64) -> Result<u64, Fault> {
         let sum = self.uncheckpointed.fetch_add(more, Relaxed).saturating_add(more);
         if more <= self.options.memory_bytes / 64 && !self.is_full(sum) {
             return Ok(sum);
@@ -147,27 +147,27 @@ impl Shared {
     }
 
     /// Makes the next transaction ask DuckDB for its memory usage, since no estimate includes what added columns take.
-    pub fn force_memory_check(&self) {
+    pub(crate) fn force_memory_check(&self) {
         self.uncheckpointed.fetch_max(self.options.memory_bytes, Relaxed);
     }
 
     /// Whether this is so much that the next transaction has to wait for a checkpoint.
-    pub fn is_full(&self, uncheckpointed: u64) -> bool {
+    pub(crate) fn is_full(&self, uncheckpointed: u64) -> bool {
         uncheckpointed > self.options.memory_bytes / 2
     }
 
     /// Whether a change may be split into several transactions.
-    pub fn may_split(&self) -> bool {
+    pub(crate) fn may_split(&self) -> bool {
         self.schemas.level() >= SPLIT_LEVEL
     }
 
     /// Whether a change has to stop here, and continue in another transaction after a checkpoint.
-    pub fn must_split(&self, uncheckpointed: u64) -> bool {
+    pub(crate) fn must_split(&self, uncheckpointed: u64) -> bool {
         self.may_split() && self.is_full(uncheckpointed)
     }
 
     /// Waits until there is enough memory for a transaction. The caller must not hold a lock that a checkpoint needs.
-    pub fn wait_for_memory(&self, connection: &Connection) -> Result<(), Fault> {
+    pub(crate) fn wait_for_memory(&self, connection: &Connection) -> Result<(), Fault> {
         let is_full = || Ok::<_, Fault>(self.is_full(self.add_uncheckpointed(connection, 0)?));
         while is_full()? {
             let (asked, request) = (Instant::now(), self.checkpoints.request());

@@ -71,7 +71,7 @@ pub(crate) struct Shared {
 
 impl Shared {
     /// The shared state of a store in `folder` that was just opened.
-    pub fn new(folder: &Path, options: StoreOptions, running: Arc<RunningQueries>, found: LoadedState) -> Self {
+    pub(crate) fn new(folder: &Path, options: StoreOptions, running: Arc<RunningQueries>, found: LoadedState) -> Self {
         Self {
             partitions: Partitions::new(found.partitions, options.keys_per_partition),
             schemas: found.learned,
@@ -97,7 +97,7 @@ impl Shared {
 
     /// Does the work in one transaction, which commits all of it or nothing. Hold the returned guard of `commits` until
     /// the state in memory includes the changes.
-    pub fn commit<T>(
+    pub(crate) fn commit<T>(
         &self,
         connection: &Connection,
         work: impl FnOnce() -> Result<T, Fault>,
@@ -106,7 +106,7 @@ impl Shared {
     }
 
     /// Halts the store for good. Only the first reason is kept.
-    pub fn halt(&self, reason: &str) {
+    pub(crate) fn halt(&self, reason: &str) {
         if self.halted.set(reason.to_owned()).is_ok() {
             tracing::error!(reason, "the store has halted");
             self.checkpoints.stop();
@@ -115,11 +115,11 @@ impl Shared {
     }
 
     /// Returns an error if the store has halted. What its file seems to contain means nothing then.
-    pub fn check_halted(&self) -> Result<(), Fault> {
+    pub(crate) fn check_halted(&self) -> Result<(), Fault> {
         self.halted.get().map_or(Ok(()), |reason| Err(Fault::Storage(reason.clone())))
     }
 
-    pub fn halted(&self) -> StoreHalted {
+    pub(crate) fn halted(&self) -> StoreHalted {
         StoreHalted(self.halted.get().cloned().unwrap_or_else(|| "it is closed".into()))
     }
 }

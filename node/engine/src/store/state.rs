@@ -60,16 +60,16 @@ pub(crate) struct LastChanges {
 }
 
 impl LastChanges {
-    pub fn since(since: LogIndex) -> Self {
+    pub(crate) fn since(since: LogIndex) -> Self {
         Self { since, tables: BTreeMap::new() }
     }
 
-    pub fn note(&mut self, table: TableId, index: LogIndex) {
+    pub(crate) fn note(&mut self, table: TableId, index: LogIndex) {
         self.tables.insert(table, index);
     }
 
     /// Forgets a dropped table. No statement can read it any more, since ids are never reused.
-    pub fn forget(&mut self, table: TableId) {
+    pub(crate) fn forget(&mut self, table: TableId) {
         self.tables.remove(&table);
     }
 
@@ -195,7 +195,7 @@ pub(crate) struct Partitions {
 }
 
 impl Partitions {
-    pub fn new(map: BTreeMap<PartitionId, Partition>, keys_per_partition: usize) -> Self {
+    pub(crate) fn new(map: BTreeMap<PartitionId, Partition>, keys_per_partition: usize) -> Self {
         let partitions = Self { map: RwLock::new(map), keys_per_partition, value_bytes: AtomicUsize::new(0) };
         partitions.count_value_bytes();
         partitions
@@ -203,18 +203,18 @@ impl Partitions {
 
     /// The memory that the keys and values of all partitions take, in bytes. Every put asks for it, so it is not summed
     /// up each time.
-    pub fn value_bytes(&self) -> usize {
+    pub(crate) fn value_bytes(&self) -> usize {
         self.value_bytes.load(Relaxed)
     }
 
     /// Sums it up again. The apply thread calls this after it has replaced all values of a partition.
-    pub fn count_value_bytes(&self) {
+    pub(crate) fn count_value_bytes(&self) {
         let sum = self.map.read().values().map(Partition::value_bytes).sum();
         self.value_bytes.store(sum, Relaxed);
     }
 
     /// Changes values of a partition. Only the apply thread may call this.
-    pub fn change_values(&self, id: PartitionId, changes: &Changes) {
+    pub(crate) fn change_values(&self, id: PartitionId, changes: &Changes) {
         let partition = self.get(id);
         let mut values = partition.0.values.lock();
         let before = values.bytes();
@@ -224,7 +224,7 @@ impl Partitions {
     }
 
     /// The partition's state. It is empty if this store has never had the partition.
-    pub fn get(&self, id: PartitionId) -> Partition {
+    pub(crate) fn get(&self, id: PartitionId) -> Partition {
         if let Some(found) = self.map.read().get(&id) {
             return found.clone();
         }
@@ -232,12 +232,12 @@ impl Partitions {
         self.map.write().entry(id).or_insert_with(new).clone()
     }
 
-    pub fn count(&self) -> usize {
+    pub(crate) fn count(&self) -> usize {
         self.map.read().len()
     }
 
     /// The last applied entry of each partition that has one.
-    pub fn indexes(&self) -> BTreeMap<PartitionId, LogIndex> {
+    pub(crate) fn indexes(&self) -> BTreeMap<PartitionId, LogIndex> {
         let index = |(id, partition): (&PartitionId, &Partition)| {
             let last = partition.0.applied.borrow().last?;
             Some((*id, LogIndex(last.index)))
@@ -247,7 +247,7 @@ impl Partitions {
 
     /// For each of these partitions, the last entry that may have changed the rows of any of these tables. Partitions
     /// without an applied entry are omitted. Empty if there are no tables.
-    pub fn last_changes(
+    pub(crate) fn last_changes(
         &self,
         tables: &[TableId],
         partitions: impl Iterator<Item = PartitionId>,
@@ -265,7 +265,7 @@ impl Partitions {
         partitions.filter_map(last).collect()
     }
 
-    pub fn all(&self) -> Vec<(PartitionId, Partition)> {
+    pub(crate) fn all(&self) -> Vec<(PartitionId, Partition)> {
         self.map.read().iter().map(|(id, partition)| (*id, partition.clone())).collect()
     }
 }

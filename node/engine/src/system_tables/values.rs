@@ -43,11 +43,11 @@ pub(crate) type Row<'a> = (PartitionId, LogIndex, &'a [u8], Option<&'a [u8]>);
 
 impl ValueLayout {
     /// The layout for a cluster of this level.
-    pub fn at(level: u32) -> Self {
+    pub(crate) fn at(level: u32) -> Self {
         if level >= padding::LEVEL { Self::Pieces } else { Self::Whole }
     }
 
-    pub fn table(self) -> &'static str {
+    pub(crate) fn table(self) -> &'static str {
         match self {
             Self::Whole => "kv",
             Self::Pieces => "kv_pieces",
@@ -55,7 +55,7 @@ impl ValueLayout {
     }
 
     /// The changes as rows of that table.
-    pub fn rows<'a>(self, changes: impl Iterator<Item = Row<'a>>) -> Result<RecordBatch, ArrowError> {
+    pub(crate) fn rows<'a>(self, changes: impl Iterator<Item = Row<'a>>) -> Result<RecordBatch, ArrowError> {
         let mut pieces: Vec<(Row<'a>, u32)> = Vec::new();
         for change in changes {
             let (part, index, key, value) = change;

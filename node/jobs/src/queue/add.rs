@@ -24,7 +24,7 @@ const MAX_DEPENDENCIES: usize = 100;
 impl Queue {
     /// Adds all of the jobs, or none. `body` is the digest of the request's body, if the client sent an idempotency
     /// key. A retry with the same key adds nothing.
-    pub fn add(
+    pub(crate) fn add(
         &mut self,
         request: JobId,
         body: Option<u64>,
@@ -77,7 +77,7 @@ impl Queue {
     }
 
     /// Repeats the answer to a remembered request, whose jobs may be forgotten.
-    pub fn added_before(&self, request: JobId, jobs: usize) -> Vec<AddedJob> {
+    pub(crate) fn added_before(&self, request: JobId, jobs: usize) -> Vec<AddedJob> {
         let ids = (0..jobs).map(|place| AddedJob { id: request.at(place).to_string(), duplicate: false });
         self.answered(request).map_or_else(|| ids.collect(), |answer| answer.jobs.clone())
     }
@@ -96,7 +96,7 @@ impl Queue {
     }
 
     /// Adds the job of a schedule. Its id depends on the time that it is for.
-    pub fn add_scheduled(&mut self, id: JobId, job: &NewJob, period: (u64, u64), now: Now) {
+    pub(crate) fn add_scheduled(&mut self, id: JobId, job: &NewJob, period: (u64, u64), now: Now) {
         // This cannot fail, since it was checked when the schedule was created.
         if let Ok(record) = self.job_of(job, None, now) {
             self.put(id, job, Job { period: Some(period), ..record }, now);
@@ -104,7 +104,7 @@ impl Queue {
     }
 
     /// Checks a job and returns the record for it, without its number.
-    pub fn job_of(&self, job: &NewJob, body: Option<u64>, now: Now) -> Result<Job, QueueRefusal> {
+    pub(crate) fn job_of(&self, job: &NewJob, body: Option<u64>, now: Now) -> Result<Job, QueueRefusal> {
         let bad = |detail: String| Err(QueueRefusal::Bad(detail));
         check_json("payload", &job.payload)?;
         let attempts = job.attempts.unwrap_or(DEFAULT_ATTEMPTS);

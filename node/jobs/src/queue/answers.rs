@@ -13,7 +13,7 @@ use crate::record::{MAX_PENDING_BYTES, Record};
 use crate::{Now, stored};
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct StoredAnswer {
+pub(crate) struct StoredAnswer {
     /// The log time until which it is remembered.
     until: u64,
     pub body: u64,
@@ -21,13 +21,13 @@ pub struct StoredAnswer {
 }
 
 #[derive(Debug, Default)]
-pub struct Answers {
+pub(crate) struct Answers {
     all: HashMap<JobId, StoredAnswer>,
     by_time: BTreeSet<(u64, JobId)>,
 }
 
 impl Queue {
-    pub fn answered(&self, request: JobId) -> Option<&StoredAnswer> {
+    pub(crate) fn answered(&self, request: JobId) -> Option<&StoredAnswer> {
         self.answers.all.get(&request)
     }
 
@@ -57,11 +57,11 @@ impl Queue {
     }
 
     /// Whether there are answers that may be forgotten if memory is low.
-    pub fn has_evictable_answers(&self, now: Now) -> bool {
+    pub(crate) fn has_evictable_answers(&self, now: Now) -> bool {
         self.first_expiry().is_some_and(|until| until <= early_expiry_time(now).log)
     }
 
-    pub fn evict_answers(&mut self, now: Now, reserved: usize) {
+    pub(crate) fn evict_answers(&mut self, now: Now, reserved: usize) {
         self.forget_answers(early_expiry_time(now), reserved);
     }
 

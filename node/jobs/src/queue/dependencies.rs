@@ -71,7 +71,7 @@ impl Queue {
         }
     }
 
-    pub fn cancel(&mut self, id: JobId, now: Now, reserved: usize) -> Result<(), QueueRefusal> {
+    pub(crate) fn cancel(&mut self, id: JobId, now: Now, reserved: usize) -> Result<(), QueueRefusal> {
         match self.jobs.get(&id).ok_or(QueueRefusal::NoSuchJob(id))?.state {
             State::Over { end: End::Cancelled, .. } => return Ok(()),
             State::Over { end: End::Done, .. } => return Err(QueueRefusal::Bad(format!("job {id} is done already"))),
@@ -85,7 +85,12 @@ impl Queue {
     }
 
     /// Cancels the jobs in a state, as many as one proposal has room for.
-    pub fn cancel_all(&mut self, state: JobState, now: Now, reserved: usize) -> Result<CancelJobsAnswer, QueueRefusal> {
+    pub(crate) fn cancel_all(
+        &mut self,
+        state: JobState,
+        now: Now,
+        reserved: usize,
+    ) -> Result<CancelJobsAnswer, QueueRefusal> {
         if matches!(state, JobState::Done | JobState::Cancelled) {
             return Err(QueueRefusal::Bad(format!("a job that is {} cannot be cancelled", state.as_str())));
         }
@@ -112,7 +117,7 @@ impl Queue {
     }
 
     /// Deletes a job with its payload and its result. Others must not wait for it, since they would never start.
-    pub fn delete(&mut self, id: JobId) -> Result<(), QueueRefusal> {
+    pub(crate) fn delete(&mut self, id: JobId) -> Result<(), QueueRefusal> {
         let state = self.jobs.get(&id).ok_or(QueueRefusal::NoSuchJob(id))?.state();
         // Cancelled dependents do not wait any more.
         let waits = |other: &JobId| self.jobs.get(other).is_some_and(|other| other.state() == JobState::Blocked);
@@ -129,7 +134,7 @@ impl Queue {
     }
 
     /// Has a job run now, in whatever state it is. A running job stays as it is.
-    pub fn requeue(&mut self, id: JobId, now: Now) -> Result<(), QueueRefusal> {
+    pub(crate) fn requeue(&mut self, id: JobId, now: Now) -> Result<(), QueueRefusal> {
         let job = self.jobs.get(&id).ok_or(QueueRefusal::NoSuchJob(id))?;
         if let Some(key) = self.lost_key(id, now) {
             return Err(QueueRefusal::Bad(format!("another job has its key {key:?} by now")));
@@ -155,7 +160,12 @@ impl Queue {
 
     /// Requeues the jobs in a state, the oldest first, as many as one proposal has room for. A job stays as it is if
     /// another one has its unique key.
-    pub fn requeue_all(&mut self, state: JobState, now: Now, reserved: usize) -> Result<RequeueAnswer, QueueRefusal> {
+    pub(crate) fn requeue_all(
+        &mut self,
+        state: JobState,
+        now: Now,
+        reserved: usize,
+    ) -> Result<RequeueAnswer, QueueRefusal> {
         if matches!(state, JobState::Ready | JobState::Running) {
             return Err(QueueRefusal::Bad(format!("a job that is {} need not be requeued", state.as_str())));
         }

@@ -49,7 +49,7 @@ impl Queue {
     }
 
     /// Leases the next jobs under the number `lease`, as many as one proposal has room for beside `reserved` bytes.
-    pub fn lease(&mut self, request: &LeaseRequest, lease: u64, now: Now, reserved: usize) -> Vec<JobId> {
+    pub(crate) fn lease(&mut self, request: &LeaseRequest, lease: u64, now: Now, reserved: usize) -> Vec<JobId> {
         let allowed = self.allowed(now).min(request.max as usize);
         let (mut leased, mut bytes) = (Vec::new(), 0);
         while leased.len() < allowed {
@@ -74,7 +74,7 @@ impl Queue {
 
     /// Takes back a lease whose holder was gone before it got the job. It counts neither as an attempt nor for the rate
     /// limit.
-    pub fn give_back(&mut self, id: JobId, lease: u64) {
+    pub(crate) fn give_back(&mut self, id: JobId, lease: u64) {
         let began = match self.jobs.get(&id).map(|job| &job.state) {
             Some(State::Running { lease: held, began, .. }) if *held == lease => *began,
             _ => return,
@@ -105,7 +105,7 @@ impl Queue {
         self.jobs.get(&id).is_some_and(|job| job.returned == Some((lease, how)))
     }
 
-    pub fn extend(&mut self, id: JobId, request: &ExtendRequest, now: Now) -> Result<(), QueueRefusal> {
+    pub(crate) fn extend(&mut self, id: JobId, request: &ExtendRequest, now: Now) -> Result<(), QueueRefusal> {
         self.held(id, request.lease, now)?;
         self.change(id, |job| {
             let timeout = job.timeout_ms;
@@ -118,7 +118,7 @@ impl Queue {
     }
 
     /// Completes a job. `dropped` says that the holder sent a result for which there was no room.
-    pub fn complete(
+    pub(crate) fn complete(
         &mut self,
         id: JobId,
         request: CompleteRequest,
@@ -147,7 +147,7 @@ impl Queue {
         Ok(())
     }
 
-    pub fn fail(&mut self, id: JobId, request: &FailRequest, now: Now) -> Result<(), QueueRefusal> {
+    pub(crate) fn fail(&mut self, id: JobId, request: &FailRequest, now: Now) -> Result<(), QueueRefusal> {
         if self.is_repeated(id, request.lease, Returned::Failed) {
             return Ok(());
         }
@@ -183,7 +183,7 @@ impl Queue {
         self.mark_dead_if_exhausted(id, now);
     }
 
-    pub fn snooze(&mut self, id: JobId, request: &SnoozeRequest, now: Now) -> Result<(), QueueRefusal> {
+    pub(crate) fn snooze(&mut self, id: JobId, request: &SnoozeRequest, now: Now) -> Result<(), QueueRefusal> {
         if self.is_repeated(id, request.lease, Returned::Snoozed) {
             return Ok(());
         }

@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use crate::column::ColumnType;
 
 /// How deep lists and structs may be nested.
-pub const MAX_NESTING: usize = 16;
+pub(crate) const MAX_NESTING: usize = 16;
 /// The longest text of a type in bytes. It also limits the number of a struct's fields.
-pub const MAX_TYPE_BYTES: usize = 64 << 10;
+pub(crate) const MAX_TYPE_BYTES: usize = 64 << 10;
 
 /// Why a text is not a column type.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]

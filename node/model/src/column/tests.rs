@@ -1,5 +1,6 @@
 use proptest::prelude::*;
 
+use super::parse::{MAX_NESTING, MAX_TYPE_BYTES};
 use super::*;
 
 fn read(text: &str) -> String {

@@ -7,7 +7,7 @@ use crate::meta::{Meta, Partition};
 
 /// The largest number of transfers that one call returns. Each stops its group's writes for about 13 ms (measured),
 /// which is not noticeable if there are only a few at a time.
-pub const MAX_TRANSFERS: usize = 4;
+pub(crate) const MAX_TRANSFERS: usize = 4;
 
 /// The leader of a group, as reported by its store.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -26,7 +26,7 @@ use crate::space::{may_propose, space_for};
 const INLINE_CHECK_BYTES: usize = 64 << 10;
 
 /// Appends every part. Each gets its own outcome, in order.
-pub async fn append(member: &Member, request: AppendRequest) -> AppendResponse {
+pub(crate) async fn append(member: &Member, request: AppendRequest) -> AppendResponse {
     let deadline = deadline_after(request.timeout_ms);
     let admit_by = if request.admit_ms == 0 { deadline } else { deadline.min(deadline_after(request.admit_ms)) };
     let bytes = request.parts.iter().map(|part| part.data.len() + part.gone.len()).sum();

@@ -102,7 +102,7 @@ fn takes_more(rows: &dyn PartitionRows, Change { key, value }: &Change) -> bool 
 ///
 /// # Errors
 /// If the partition is not here, or cannot catch up in time. Another replica may answer.
-pub async fn keys(member: &Member, request: KeysRequest) -> Result<KeysResponse, Status> {
+pub(crate) async fn keys(member: &Member, request: KeysRequest) -> Result<KeysResponse, Status> {
     let stale = request.consistency() == Consistency::Stale;
     let KeysRequest { partition, prefix, after, limit, exact, timeout_ms, keys_only, .. } = request;
     let deadline = deadline_after(timeout_ms);

@@ -20,7 +20,7 @@ use crate::{quorum, read_index as reads};
 const READ_INDEX_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The read indexes of the groups that this store leads. A read that starts now has to see all entries up to them.
-pub async fn read_index(member: &Member, request: ReadIndexRequest) -> ReadIndexResponse {
+pub(crate) async fn read_index(member: &Member, request: ReadIndexRequest) -> ReadIndexResponse {
     let ReadIndexRequest { groups, catalog_version, look, relay } = request;
     if look {
         let outcomes = join_all(groups.into_iter().map(|group| group_standing(member, GroupId(group)))).await;
@@ -73,7 +73,7 @@ pub fn quorums(member: &Member, request: &QuorumsRequest) -> Result<QuorumsRespo
 
 /// Transfers a group's leadership to another voter, if that one has caught up. If it has not, the group would elect a
 /// different one, and the replica would have to be sent what it lacks from the beginning.
-pub async fn transfer_leader(member: &Member, request: TransferLeaderRequest) -> TransferLeaderResponse {
+pub(crate) async fn transfer_leader(member: &Member, request: TransferLeaderRequest) -> TransferLeaderResponse {
     let TransferLeaderRequest { group, to_replica } = request;
     let to = ReplicaId(to_replica);
     let outcome = match member.group(GroupId(group)) {

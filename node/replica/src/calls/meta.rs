@@ -12,7 +12,7 @@ use crate::meta::MetaHereError;
 ///
 /// # Errors
 /// If the command cannot be parsed.
-pub async fn meta(member: &Member, request: MetaRequest) -> Result<MetaResponse, Status> {
+pub(crate) async fn meta(member: &Member, request: MetaRequest) -> Result<MetaResponse, Status> {
     let command =
         serde_json::from_slice(&request.command).map_err(|error| Status::invalid_argument(error.to_string()))?;
     let outcome = match member.meta_here(&command).await {

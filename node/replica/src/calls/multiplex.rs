@@ -11,7 +11,7 @@ use super::{append, keys, queue, read_index};
 use crate::member::Member;
 
 /// Answers each call as soon as it is done. Takes no more calls once the store stops.
-pub fn multiplex(
+pub(crate) fn multiplex(
     member: Arc<Member>,
     requests: impl Stream<Item = Result<MultiplexRequest, Status>> + Send + 'static,
 ) -> impl Stream<Item = MultiplexResponse> + Send {
@@ -19,7 +19,7 @@ pub fn multiplex(
     serve(requests, move |call| answer(member.clone(), call))
 }
 
-pub async fn answer(member: Arc<Member>, call: Option<Call>) -> Option<Answer> {
+pub(crate) async fn answer(member: Arc<Member>, call: Option<Call>) -> Option<Answer> {
     Some(match call? {
         Call::Append(request) => Answer::Append(append(&member, request).await),
         Call::Keys(request) => Answer::Keys(keys(&member, request).await.ok().filter(is_short)?),

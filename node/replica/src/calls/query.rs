@@ -21,7 +21,7 @@ use crate::speculation::Indexes;
 const CATCH_UP: Duration = Duration::from_secs(2);
 
 /// The frames of the answer: a start, batches and an end. An error may come at any point.
-pub async fn query(member: &Member, request: QueryRequest) -> BoxStream<'static, QueryFrame> {
+pub(crate) async fn query(member: &Member, request: QueryRequest) -> BoxStream<'static, QueryFrame> {
     match start(member, request).await {
         Ok(answer) => answer.frames,
         Err(error) => stream::iter([QueryFrame { frame: Some(query_frame::Frame::Error(error)) }]).boxed(),

@@ -30,7 +30,7 @@ const REASON_CHARS: usize = 128;
 const JOB_BYTES: usize = 2 << 10;
 
 /// Passes a call to the queue's partition, if this store leads it.
-pub async fn queue(member: &Member, request: QueueRequest) -> QueueResponse {
+pub(crate) async fn queue(member: &Member, request: QueueRequest) -> QueueResponse {
     let deadline = deadline_after(request.timeout_ms);
     let outcome = match answer(member, request, deadline).await {
         // The permit is released once the reply is serialised.
@@ -166,7 +166,7 @@ fn check_room(space: Space, local: &LocalReplica, bytes: usize) -> Result<(), Fa
 const LIST_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The state of the queues whose partitions this store leads.
-pub async fn led_queues(member: &Member) -> Vec<QueueInfo> {
+pub(crate) async fn led_queues(member: &Member) -> Vec<QueueInfo> {
     let lists = member.replicas().into_iter().filter_map(|local| local.leadership()).map(|leadership| async move {
         let (reply, answer) = oneshot::channel();
         let request = Request { queue: String::new(), call: Call::Queues };

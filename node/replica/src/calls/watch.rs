@@ -23,7 +23,7 @@ use crate::watch::Watch;
 const INDEX_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The stream of one watcher. A slow watcher gets fewer updates, but never an outdated one.
-pub fn watch(
+pub(crate) fn watch(
     member: Arc<Member>,
     request: WatchRequest,
 ) -> impl Stream<Item = Result<WatchUpdate, Status>> + Send + use<> {

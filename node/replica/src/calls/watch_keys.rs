@@ -44,7 +44,7 @@ struct Watcher {
 ///
 /// # Errors
 /// If the partition is not here.
-pub fn watch_keys(
+pub(crate) fn watch_keys(
     member: Arc<Member>,
     request: WatchKeysRequest,
 ) -> Result<impl Stream<Item = Result<KeysChanged, Status>> + Send + use<>, Status> {

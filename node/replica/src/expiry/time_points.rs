@@ -23,7 +23,7 @@ const VALUES_AT_ONCE: usize = 10_000;
 pub(super) struct TimePoints(BTreeMap<LogIndex, LogTime>);
 
 impl TimePoints {
-    pub async fn read(rows: &dyn PartitionRows) -> Self {
+    pub(crate) async fn read(rows: &dyn PartitionRows) -> Self {
         let mut points = BTreeMap::new();
         read_all(rows, TimePoint::PREFIX, |key, stored| {
             points.extend(TimePoint::read(&key, &stored.value).map(|point| (point.entry, point.time)));
@@ -33,13 +33,13 @@ impl TimePoints {
     }
 
     /// The time that has passed at least since this entry was written. Zero if that is unknown.
-    pub fn least_age(&self, entry: LogIndex, now: LogTime) -> Duration {
+    pub(crate) fn least_age(&self, entry: LogIndex, now: LogTime) -> Duration {
         let written = self.0.range(entry..).next().map_or(now, |(_, time)| *time);
         Duration::from_micros(now.0.saturating_sub(written.0))
     }
 
     /// The entries of points that no value with one of these revisions needs.
-    pub async fn unneeded(&self, revisions: Vec<LogIndex>) -> Vec<LogIndex> {
+    pub(crate) async fn unneeded(&self, revisions: Vec<LogIndex>) -> Vec<LogIndex> {
         let mut needed = HashSet::new();
         for revisions in revisions.chunks(VALUES_AT_ONCE) {
             let points = revisions.iter().filter_map(|revision| self.0.range(*revision..).next());

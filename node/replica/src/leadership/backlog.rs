@@ -11,7 +11,7 @@ use raftduck_model::{Command, CommandBody, KeyDigest, LogIndex, LogTime, Part, l
 
 use super::write::KnownKey;
 
-pub struct Backlog {
+pub(crate) struct Backlog {
     keys: HashMap<KeyDigest, KnownKey>,
     /// The newest entry's time.
     pub time: LogTime,
@@ -24,7 +24,7 @@ impl Backlog {
     ///
     /// # Errors
     /// If the log cannot be read, or changes meanwhile. Another attempt may succeed.
-    pub async fn read(group: &Group, upto: LogIndex) -> io::Result<Self> {
+    pub(crate) async fn read(group: &Group, upto: LogIndex) -> io::Result<Self> {
         // More keys than this would not be remembered after applying either.
         let (mut newest, mut time) = (VecDeque::new(), LogTime(0));
         let note = |index: LogIndex, bytes| {
@@ -48,12 +48,12 @@ impl Backlog {
     }
 
     /// What a key was used for, if it is in an entry of an earlier term.
-    pub fn key(&self, key: KeyDigest) -> Option<KnownKey> {
+    pub(crate) fn key(&self, key: KeyDigest) -> Option<KnownKey> {
         self.keys.get(&key).copied()
     }
 
     /// The whole backlog is applied: the partition's rows know the keys now.
-    pub fn clear(&mut self) {
+    pub(crate) fn clear(&mut self) {
         self.keys = HashMap::new();
     }
 }

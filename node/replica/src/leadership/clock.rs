@@ -8,7 +8,7 @@ use tokio::time::Instant;
 /// Idempotency keys expire by log time, so its pace must not depend on a wall clock: a wrong one, on any store, would
 /// make a partition forget keys whose requests are still retried. Time without a leader does not count.
 #[derive(Clone, Copy, Debug)]
-pub struct LogClock {
+pub(crate) struct LogClock {
     from: LogTime,
     since: Instant,
 }
@@ -16,12 +16,12 @@ pub struct LogClock {
 impl LogClock {
     /// Continues from `last`, the newest applied entry's time. A partition's first entry gets the wall clock's time,
     /// `now`: no key exists yet that it could expire.
-    pub fn start(last: LogTime, now: u64) -> Self {
+    pub(crate) fn start(last: LogTime, now: u64) -> Self {
         let from = if last == LogTime(0) { LogTime(now) } else { last };
         Self { from, since: Instant::now() }
     }
 
-    pub fn at(&self, now: Instant) -> LogTime {
+    pub(crate) fn at(&self, now: Instant) -> LogTime {
         let elapsed = now.saturating_duration_since(self.since).as_micros();
         LogTime(self.from.0.saturating_add(u64::try_from(elapsed).unwrap_or(u64::MAX)))
     }

@@ -15,7 +15,7 @@ use crate::rows::PartitionRows;
 use crate::space::{SpaceNow, space_for};
 
 #[derive(Clone)]
-pub struct LeaderContext {
+pub(crate) struct LeaderContext {
     pub group: Group,
     pub term: u64,
     pub rows: Arc<dyn PartitionRows>,
@@ -30,19 +30,19 @@ pub struct LeaderContext {
 
 impl LeaderContext {
     /// Proposes a command, in this term only.
-    pub fn propose(&self, body: CommandBody) -> Proposal {
+    pub(crate) fn propose(&self, body: CommandBody) -> Proposal {
         let command = Command { time: self.clock.at(Instant::now()), body };
         self.group.propose_in(self.term, |entry| command.encode_to(entry))
     }
 
     /// How full the fullest volume is that the next entry needs.
-    pub fn space(&self) -> Space {
+    pub(crate) fn space(&self) -> Space {
         space_for(&self.group, &self.space)
     }
 
     /// Bytes of memory that are left for keys and jobs on every store that has this partition, as far as the stores
     /// have reported.
-    pub fn value_room(&self) -> usize {
+    pub(crate) fn value_room(&self) -> usize {
         let status = self.group.status();
         let followers = status.borrow().followers.iter().map(|follower| follower.replica.store).collect::<Vec<_>>();
         let room = self.rows.value_room();

@@ -10,7 +10,7 @@ use crate::admission::Admission;
 use crate::rows::Decision;
 
 #[derive(Default)]
-pub struct InFlightEntries {
+pub(crate) struct InFlightEntries {
     entries: HashMap<u64, InFlightEntry>,
     keys: HashMap<KeyDigest, HeldKey>,
     /// How many entries are not known to be committed.
@@ -62,12 +62,12 @@ impl InFlightEntry {
 }
 
 impl InFlightEntries {
-    pub fn uncommitted(&self) -> usize {
+    pub(crate) fn uncommitted(&self) -> usize {
         self.uncommitted
     }
 
     /// Begins an entry without writes, and returns its id.
-    pub fn begin(&mut self) -> u64 {
+    pub(crate) fn begin(&mut self) -> u64 {
         let entry_id = self.next;
         self.next += 1;
         self.uncommitted += 1;
@@ -78,7 +78,7 @@ impl InFlightEntries {
 
     /// Answers a write whose key is in flight, or is `known` from earlier entries. For any other write, returns the
     /// rows, which the caller has to add to the entry `entry_id`.
-    pub fn admit(&mut self, entry_id: u64, write: Write, known: Option<KnownKey>) -> Option<Part> {
+    pub(crate) fn admit(&mut self, entry_id: u64, write: Write, known: Option<KnownKey>) -> Option<Part> {
         let Write { part, reply, admission, .. } = write;
         if let Some(held) = self.keys.get(&part.key) {
             match self.entries.get_mut(&held.entry_id) {
@@ -107,7 +107,7 @@ impl InFlightEntries {
     }
 
     /// What a key in flight is used for.
-    pub fn key(&self, key: KeyDigest) -> Option<KnownKey> {
+    pub(crate) fn key(&self, key: KeyDigest) -> Option<KnownKey> {
         let held = self.keys.get(&key)?;
         let index = match self.entries.get(&held.entry_id).map(|entry| &entry.stage) {
             Some(Stage::Committed(index)) => Some(*index),
@@ -117,7 +117,7 @@ impl InFlightEntries {
     }
 
     /// The entry is committed. Its outcome follows with [`Self::decided`], once it is applied.
-    pub fn deciding(&mut self, entry_id: u64, index: u64) {
+    pub(crate) fn deciding(&mut self, entry_id: u64, index: u64) {
         let Some(entry) = self.entries.get_mut(&entry_id) else { return };
         if let Stage::Proposed(waiters) = &mut entry.stage {
             entry.stage = Stage::Deciding(index, std::mem::take(waiters));
@@ -126,7 +126,7 @@ impl InFlightEntries {
     }
 
     /// The entry was applied, with this outcome.
-    pub fn decided(&mut self, entry_id: u64, decision: Decision) {
+    pub(crate) fn decided(&mut self, entry_id: u64, decision: Decision) {
         let Some(entry) = self.entries.get_mut(&entry_id) else { return };
         let Stage::Deciding(index, waiters) = &mut entry.stage else { return };
         for Waiter { reply, duplicate } in waiters.drain(..) {
@@ -142,7 +142,7 @@ impl InFlightEntries {
         }
     }
 
-    pub fn committed(&mut self, entry_id: u64, index: u64) {
+    pub(crate) fn committed(&mut self, entry_id: u64, index: u64) {
         let Some(entry) = self.entries.get_mut(&entry_id) else { return };
         if let Stage::Proposed(waiters) = std::mem::replace(&mut entry.stage, Stage::Committed(index)) {
             self.uncommitted -= 1;
@@ -153,12 +153,12 @@ impl InFlightEntries {
     }
 
     /// Removes an entry that is applied, or will not be under this leadership.
-    pub fn remove(&mut self, entry_id: u64) {
+    pub(crate) fn remove(&mut self, entry_id: u64) {
         self.give_up(entry_id, WriteOutcome::Unknown);
     }
 
     /// Removes an entry, and gives this answer to the writes that still wait for it.
-    pub fn give_up(&mut self, entry_id: u64, outcome: WriteOutcome) {
+    pub(crate) fn give_up(&mut self, entry_id: u64, outcome: WriteOutcome) {
         if let Some(entry) = self.entries.remove(&entry_id) {
             self.uncommitted -= usize::from(matches!(entry.stage, Stage::Proposed(_)));
             for key in &entry.keys {
@@ -169,12 +169,12 @@ impl InFlightEntries {
     }
 
     /// Tells all writes that still wait that their outcome is unknown.
-    pub fn end(self) {
+    pub(crate) fn end(self) {
         self.entries.into_values().for_each(|entry| entry.give_up(WriteOutcome::Unknown));
     }
 }
 
 /// The receiver may be gone, if the request timed out.
-pub fn answer(reply: oneshot::Sender<WriteOutcome>, outcome: WriteOutcome) {
+pub(crate) fn answer(reply: oneshot::Sender<WriteOutcome>, outcome: WriteOutcome) {
     let _ = reply.send(outcome);
 }

@@ -24,7 +24,7 @@ const MAX_UNCOMMITTED: usize = 3;
 /// The limit while the next write cannot share an entry with others, and would gain nothing by waiting.
 const MAX_UNCOMMITTED_UNMERGED: usize = 64;
 
-pub struct Proposer {
+pub(crate) struct Proposer {
     context: LeaderContext,
     backlog: Backlog,
     in_flight: InFlightEntries,
@@ -65,7 +65,7 @@ enum Event {
 }
 
 impl Proposer {
-    pub fn new(context: LeaderContext, backlog: Backlog) -> Self {
+    pub(crate) fn new(context: LeaderContext, backlog: Backlog) -> Self {
         let events = FuturesUnordered::<BoxFuture<'static, Event>>::new();
         let (applying, upto) = (context.group.clone(), backlog.upto);
         events.push(Box::pin(async move {
@@ -90,7 +90,7 @@ impl Proposer {
     }
 
     /// Runs until all senders of writes are dropped.
-    pub async fn run(mut self, mut writes: mpsc::Receiver<Box<Write>>, mut lookups: mpsc::Receiver<Lookup>) {
+    pub(crate) async fn run(mut self, mut writes: mpsc::Receiver<Box<Write>>, mut lookups: mpsc::Receiver<Lookup>) {
         loop {
             let has_room = self.has_room();
             if has_room && let Some(write) = self.deferred.take() {

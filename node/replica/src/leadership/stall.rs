@@ -13,7 +13,7 @@ const CHECK: Duration = Duration::from_secs(1);
 const PATIENCE: u32 = 10;
 
 /// Measures for how long a task's proposals have had no outcome.
-pub struct Stall {
+pub(crate) struct Stall {
     checks: Interval,
     passed: u32,
 }
@@ -28,23 +28,23 @@ impl Default for Stall {
 
 impl Stall {
     /// Notes that a proposal has an outcome, or that no request has to wait for one.
-    pub fn end(&mut self) {
+    pub(crate) fn end(&mut self) {
         self.passed = 0;
     }
 
     /// Whether further requests should be refused.
-    pub fn is_long(&self) -> bool {
+    pub(crate) fn is_long(&self) -> bool {
         self.passed >= PATIENCE
     }
 
     /// Waits until it is time to ask [`Self::is_long`] again. Call this only while requests wait. It may be cancelled.
-    pub async fn check(&mut self) {
+    pub(crate) async fn check(&mut self) {
         self.checks.tick().await;
         self.passed += 1;
     }
 
     #[cfg(test)]
-    pub fn long() -> Self {
+    pub(crate) fn long() -> Self {
         Self { passed: PATIENCE, ..Self::default() }
     }
 }

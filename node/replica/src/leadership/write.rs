@@ -8,7 +8,7 @@ use tokio::sync::oneshot;
 use crate::admission::Admission;
 
 /// One request's rows for this partition.
-pub struct Write {
+pub(crate) struct Write {
     /// The table, at the version of the rows.
     pub table: Arc<Table>,
     /// The rows and their idempotency key.
@@ -23,7 +23,7 @@ pub struct Write {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum WriteOutcome {
+pub(crate) enum WriteOutcome {
     /// The rows are committed, at this index.
     Written {
         index: u64,
@@ -44,14 +44,14 @@ pub enum WriteOutcome {
 }
 
 /// Asks what an idempotency key was used for.
-pub struct Lookup {
+pub(crate) struct Lookup {
     pub key: KeyDigest,
     pub reply: oneshot::Sender<Option<KnownKey>>,
 }
 
 /// What a leader knows about an idempotency key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct KnownKey {
+pub(crate) struct KnownKey {
     /// The digest of what was sent with the key.
     pub body: BodyDigest,
     /// The entry with the key. None if it is not committed yet, or if its outcome is not known yet.
@@ -60,4 +60,4 @@ pub struct KnownKey {
 
 /// The leadership ended before it answered.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct LeadershipEnded;
+pub(crate) struct LeadershipEnded;

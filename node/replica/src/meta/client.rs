@@ -89,7 +89,7 @@ impl Member {
 
 /// Why this store's replica of the meta group returned no outcome for a command.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum MetaHereError {
+pub(crate) enum MetaHereError {
     /// The command was not proposed. The leader is given if it is known.
     NotLeader(Option<StoreId>),
     /// The command may have been applied, or may still be.

@@ -11,11 +11,11 @@ use super::{Caller, JobDetail, PendingReply};
 
 /// Settles whether a waiting call times out or gets jobs: whichever side takes the claim first.
 #[derive(Default)]
-pub struct Claim(AtomicBool);
+pub(crate) struct Claim(AtomicBool);
 
 impl Claim {
     /// Takes the claim. False if the other side has it.
-    pub fn try_take(&self) -> bool {
+    pub(crate) fn try_take(&self) -> bool {
         !self.0.swap(true, Ordering::Relaxed)
     }
 }
@@ -35,7 +35,7 @@ pub(super) struct WaitingCalls {
 }
 
 impl WaitingCalls {
-    pub fn count(&mut self, queue: &str) -> usize {
+    pub(crate) fn count(&mut self, queue: &str) -> usize {
         let Some(calls) = self.waiting.get_mut(queue) else { return 0 };
         while calls.front().is_some_and(|call| call.caller.reply.is_closed()) {
             calls.pop_front();
@@ -43,24 +43,24 @@ impl WaitingCalls {
         calls.len()
     }
 
-    pub fn push(&mut self, queue: String, call: WaitingCall) {
+    pub(crate) fn push(&mut self, queue: String, call: WaitingCall) {
         self.woken.insert(queue.clone());
         self.waiting.entry(queue).or_default().push_back(call);
     }
 
     /// Has the queue looked at again, since it has changed.
-    pub fn wake(&mut self, queue: &str) {
+    pub(crate) fn wake(&mut self, queue: &str) {
         if self.waiting.contains_key(queue) {
             self.woken.insert(queue.to_owned());
         }
     }
 
-    pub fn wake_all(&mut self) {
+    pub(crate) fn wake_all(&mut self) {
         self.woken = self.waiting.keys().cloned().collect();
     }
 
     /// Removes calls whose callers are gone.
-    pub fn sweep(&mut self) {
+    pub(crate) fn sweep(&mut self) {
         self.waiting.retain(|_, calls| {
             calls.retain(|call| !call.caller.reply.is_closed());
             !calls.is_empty()
@@ -69,7 +69,7 @@ impl WaitingCalls {
 
     /// Gives jobs to waiting calls. Once more than `most` bytes of changes wait for a proposal, the other calls wait
     /// for the next one.
-    pub fn serve(
+    pub(crate) fn serve(
         &mut self,
         queues: &mut PartitionQueues,
         most: usize,

@@ -12,7 +12,7 @@ use crate::directory::Directory;
 
 /// A read index, as a group's leader returned it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct ReadIndex {
+pub(crate) struct ReadIndex {
     /// The last entry that a read that begins now has to see.
     pub index: LogIndex,
     /// The catalog version that the leader's store knows. None if its release does not report it.

@@ -26,7 +26,7 @@ use crate::member::Member;
 const ROUND_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// This store's answer for one group.
-pub async fn group_standing(member: &Member, group: GroupId) -> ReadIndexOutcome {
+pub(crate) async fn group_standing(member: &Member, group: GroupId) -> ReadIndexOutcome {
     let none = ReadIndexOutcome { group: group.0, ..ReadIndexOutcome::default() };
     let Some(local) = member.group(group) else { return none };
     // The leader's state must be read before the vote. If the vote is still for this leader then, no later leader had
@@ -54,7 +54,10 @@ fn outcome(replica: ReplicaId, lead: Option<LeaderState>, (term, leader): (u64, 
 
 /// Runs a round: asks all stores about these groups, and streams the read indexes as they are confirmed. Groups that
 /// the answers do not confirm are left out.
-pub fn run_round(member: &Member, groups: BTreeSet<GroupId>) -> impl Stream<Item = BTreeMap<GroupId, ReadIndex>> {
+pub(crate) fn run_round(
+    member: &Member,
+    groups: BTreeSet<GroupId>,
+) -> impl Stream<Item = BTreeMap<GroupId, ReadIndex>> {
     let mut elsewhere: BTreeMap<StoreId, Vec<u32>> = BTreeMap::new();
     for local in groups.iter().filter_map(|group| member.group(*group)) {
         for voter in local.group.status().borrow().voters.iter().filter(|voter| voter.store != member.store) {

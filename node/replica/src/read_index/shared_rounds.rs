@@ -18,7 +18,7 @@ type ReadIndexes = BTreeMap<GroupId, ReadIndex>;
 
 /// The waiting reads, and the lock for running a round.
 #[derive(Default)]
-pub struct SharedRounds {
+pub(crate) struct SharedRounds {
     turn: tokio::sync::Mutex<()>,
     waiting: Mutex<Vec<WaitingRead>>,
 }
@@ -33,7 +33,7 @@ impl SharedRounds {
     /// wait: `run` gets the groups of all of them, and streams its results. Groups without a result are left out.
     ///
     /// Other calls wait for the round, so the caller has to poll this future until it returns, or drop it.
-    pub async fn share<L: Stream<Item = ReadIndexes>>(
+    pub(crate) async fn share<L: Stream<Item = ReadIndexes>>(
         &self,
         groups: Vec<GroupId>,
         run: impl FnOnce(BTreeSet<GroupId>) -> L,

@@ -20,7 +20,7 @@ use crate::watch::Watch;
 /// again.
 const INTERVAL: Duration = Duration::from_secs(10);
 
-pub async fn run(member: Arc<Member>) {
+pub(crate) async fn run(member: Arc<Member>) {
     let mut watch = Watch::start(&member);
     loop {
         let now = watch.latest();

@@ -13,7 +13,7 @@ use crate::member::Member;
 const ATTEMPT: Duration = Duration::from_secs(5);
 
 /// Runs until the process stops. Without a configured zone, only the operator sets this store's location.
-pub async fn run(member: Arc<Member>) {
+pub(crate) async fn run(member: Arc<Member>) {
     let Some(zone) = member.config.zone.clone() else { return pending().await };
     let elsewhere = |meta: &Arc<Meta>| corrected(meta, member.store, &zone).is_some();
     let (mut meta, mut notice) = (member.meta.clone(), LogThrottle::default());

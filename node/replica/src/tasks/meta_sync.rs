@@ -17,7 +17,7 @@ const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a store may send nothing before another one is asked. It may know no more than this store.
 const STREAM_TIMEOUT: Duration = Duration::from_secs(30);
 
-pub async fn run(member: Arc<Member>) {
+pub(crate) async fn run(member: Arc<Member>) {
     loop {
         for store in others(&member) {
             wait_for_contact(&member, false).await;

@@ -34,7 +34,7 @@ const FOLLOWER_TAIL_BYTES: u64 = 8 << 20;
 /// The number of entries in the meta group's log after which its state is saved.
 const META_ENTRIES: u64 = 1_000;
 
-pub async fn run(member: Arc<Member>) {
+pub(crate) async fn run(member: Arc<Member>) {
     let (mut unwritten, mut written) = (LogThrottle::default(), None);
     let mut copying = BTreeMap::<GroupId, BTreeMap<ReplicaId, CopyProgress>>::new();
     loop {

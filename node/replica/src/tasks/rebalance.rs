@@ -46,7 +46,7 @@ struct Report {
     deposed: Option<Instant>,
 }
 
-pub async fn run(member: Arc<Member>) {
+pub(crate) async fn run(member: Arc<Member>) {
     let mut groups = member.groups_changed.subscribe();
     loop {
         while !leads_meta(&member) {

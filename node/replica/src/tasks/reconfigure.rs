@@ -35,7 +35,7 @@ impl Progress {
     }
 }
 
-pub async fn run(member: Arc<Member>) {
+pub(crate) async fn run(member: Arc<Member>) {
     let (mut watch, mut progress) = (Watch::start(&member), BTreeMap::<GroupId, Progress>::new());
     loop {
         let now = watch.latest();

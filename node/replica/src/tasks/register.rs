@@ -11,7 +11,7 @@ use crate::member::Member;
 
 const ATTEMPT: Duration = Duration::from_secs(5);
 
-pub async fn run(member: Arc<Member>) {
+pub(crate) async fn run(member: Arc<Member>) {
     let known = member.config.level;
     // The cluster's level rises by one at a time, and stores that claim more than the next one are refused.
     let info = |meta: &Meta| StoreInfo {

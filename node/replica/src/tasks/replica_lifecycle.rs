@@ -56,7 +56,7 @@ impl Drop for GroupLock<'_> {
     }
 }
 
-pub async fn run(member: Arc<Member>) {
+pub(crate) async fn run(member: Arc<Member>) {
     let locks = GroupLocks::default();
     let opening = async {
         let (mut watch, mut notices) = (Watch::start(&member), Notices::default());

@@ -12,7 +12,7 @@ use crate::records::Membership;
 /// The pause after a failed write. The volume may be full.
 const RETRY: Duration = Duration::from_secs(10);
 
-pub async fn run(member: Arc<Member>) {
+pub(crate) async fn run(member: Arc<Member>) {
     let mut meta = member.meta.clone();
     let mut written = member.membership.clone();
     loop {

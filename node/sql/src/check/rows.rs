@@ -36,13 +36,13 @@ pub(super) struct RowReferences {
 
 impl RowReferences {
     /// Adds a query with the tables whose columns it can name, and returns the query's number.
-    pub fn query(&mut self, tables: Vec<TableId>) -> usize {
+    pub(crate) fn query(&mut self, tables: Vec<TableId>) -> usize {
         self.tables.push(tables);
         self.tables.len() - 1
     }
 
     /// Adds a relation of a FROM clause.
-    pub fn relation(&mut self, node: &Value) {
+    pub(crate) fn relation(&mut self, node: &Value) {
         let [alias, name] = ["alias", "table_name"].map(|field| text(node, field).to_ascii_lowercase());
         if matches!(text(node, "type"), "BASE_TABLE" | "SUBQUERY") {
             self.relations.extend([alias, name]);
@@ -52,24 +52,24 @@ impl RowReferences {
     }
 
     /// Adds the names of a table in a FROM clause.
-    pub fn table(&mut self, node: &Value, table: TableId) {
+    pub(crate) fn table(&mut self, node: &Value, table: TableId) {
         let names = ["alias", "table_name"].map(|field| text(node, field).to_ascii_lowercase());
         self.called.extend(names.map(|name| (name, Some(table))));
     }
 
     /// Adds a name by its last part.
-    pub fn name(&mut self, last_part: String, at: Position) {
+    pub(crate) fn name(&mut self, last_part: String, at: Position) {
         self.named.entry(last_part).or_default().insert(at);
     }
 
     /// Whether a name may refer to a whole row of a relation that was added so far.
-    pub fn may_be_row(&self, name: &str) -> bool {
+    pub(crate) fn may_be_row(&self, name: &str) -> bool {
         let name = name.to_ascii_lowercase();
         self.relations.contains(&name) || self.called.contains(&(name, None))
     }
 
     /// The tables of which whole rows may be read. Contains `None` if these may be rows of any table.
-    pub fn read(&self, catalog: &Meta) -> BTreeSet<Option<TableId>> {
+    pub(crate) fn read(&self, catalog: &Meta) -> BTreeSet<Option<TableId>> {
         self.called.iter().filter(|(name, _)| self.is_read(name, catalog)).map(|(_, table)| *table).collect()
     }
 

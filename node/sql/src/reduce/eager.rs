@@ -56,7 +56,7 @@ pub(super) struct JoinedTables<'a> {
 impl<'a> JoinedTables<'a> {
     /// None if the FROM clause contains anything except such tables and joins, or if a condition reads more than their
     /// columns.
-    pub fn of(table_refs: &'a TableRefs<'a>, query: &'a Value) -> Option<Self> {
+    pub(crate) fn of(table_refs: &'a TableRefs<'a>, query: &'a Value) -> Option<Self> {
         let (mut from, mut outer) = (query.get("from_table")?, Vec::new());
         while is_left_join(from) {
             outer.insert(0, from);
@@ -96,7 +96,7 @@ impl<'a> JoinedTables<'a> {
     }
 
     /// The tables on the right sides of LEFT JOINs. Only a single one can be grouped, alone.
-    pub fn outer_tables(&self) -> Range<usize> {
+    pub(crate) fn outer_tables(&self) -> Range<usize> {
         self.nodes.len() - self.outer.len()..self.nodes.len()
     }
 
@@ -105,18 +105,18 @@ impl<'a> JoinedTables<'a> {
     }
 
     /// The names of the tables in the statement.
-    pub fn names(&self) -> impl Iterator<Item = &'a str> {
+    pub(crate) fn names(&self) -> impl Iterator<Item = &'a str> {
         self.nodes.iter().map(|node| text(node, "table_name"))
     }
 
     /// Whether a condition connects `table` with one of `some` tables.
-    pub fn are_connected(&self, some: &BTreeSet<usize>, table: usize) -> bool {
+    pub(crate) fn are_connected(&self, some: &BTreeSet<usize>, table: usize) -> bool {
         self.conditions.iter().any(|(_, read)| read.contains(&table) && !read.is_disjoint(some))
     }
 
     /// Whether the other tables connect two of `some` tables in another way than these are joined. Without the others,
     /// that join may then have far more rows than the whole one.
-    pub fn have_cycle_through_others(&self, some: &BTreeSet<usize>) -> bool {
+    pub(crate) fn have_cycle_through_others(&self, some: &BTreeSet<usize>) -> bool {
         let others = || (0..self.nodes.len()).filter(|table| !some.contains(table));
         others().any(|start| {
             let mut linked = BTreeSet::from([start]);
@@ -129,7 +129,7 @@ impl<'a> JoinedTables<'a> {
 
     /// A query that only joins `some` tables, to find out whether stores can run it. The selected value does not
     /// matter.
-    pub fn alone(&self, some: &BTreeSet<usize>) -> Option<Value> {
+    pub(crate) fn alone(&self, some: &BTreeSet<usize>) -> Option<Value> {
         self.select(some, vec![integer(1)], &[])
     }
 
@@ -163,7 +163,7 @@ impl<'a> JoinedTables<'a> {
     /// Whether most rows of `some` tables probably have a match in the other tables. This is assumed if the others are
     /// joined to them by equality, and have no `=` or `IN` conditions of their own. If few rows have a match, sending
     /// those rows is better than sending all groups.
-    pub fn probably_match(&self, some: &BTreeSet<usize>) -> bool {
+    pub(crate) fn probably_match(&self, some: &BTreeSet<usize>) -> bool {
         self.conditions.iter().all(|(condition, read)| {
             let is_equality = text(condition, "type") == "COMPARE_EQUAL";
             match read.len() {

@@ -52,7 +52,7 @@ impl<'a> Grouping<'a> {
 
     /// The expressions by which the query groups, without aliases, each once. None if one of them is not a single value
     /// for each row.
-    pub fn keys(&self) -> Option<Vec<Value>> {
+    pub(crate) fn keys(&self) -> Option<Vec<Value>> {
         let all: Vec<Value> = if self.is_by_all() {
             let keys: Vec<_> =
                 self.items().iter().filter(|item| is_plain(item) && has(item, "COLUMN_REF")).cloned().collect();
@@ -104,7 +104,7 @@ impl<'a> Grouping<'a> {
 
     /// The query over the groups. The caller has to set its FROM and WHERE. `names` are the names of the query's
     /// columns, and `keys` are the replacements for [`Self::keys`].
-    pub fn over(&self, groups: &mut dyn Groups, names: &[String], keys: Vec<Value>) -> Option<Value> {
+    pub(crate) fn over(&self, groups: &mut dyn Groups, names: &[String], keys: Vec<Value>) -> Option<Value> {
         if names.len() != self.items().len() {
             return None;
         }

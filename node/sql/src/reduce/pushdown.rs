@@ -41,7 +41,7 @@ pub(super) struct Pushdown<'a> {
 
 impl<'a> Pushdown<'a> {
     /// None if all rows of the table are needed. `tree` is the statement that will run, without parameters.
-    pub fn find(tree: &'a Tree, table: &'a Table, answers: &SubqueryType<'_>) -> Option<Self> {
+    pub(crate) fn find(tree: &'a Tree, table: &'a Table, answers: &SubqueryType<'_>) -> Option<Self> {
         let source = TableQuery::find(tree, table)?;
         let with_known = |condition| (condition, known(condition, answers, true));
         let conditions: Vec<(&Value, Cow<'_, Value>)> = source.conditions.iter().copied().map(with_known).collect();
@@ -74,14 +74,14 @@ impl<'a> Pushdown<'a> {
     }
 
     /// Whether stores do more than filter and order rows by expressions over their own columns.
-    pub fn is_complex(&self) -> bool {
+    pub(crate) fn is_complex(&self) -> bool {
         self.qualify.is_some()
             || self.modifiers.iter().any(is_distinct_on)
             || self.own.iter().any(|condition| has(condition, "SUBQUERY"))
     }
 
     /// The query that returns the rows to send.
-    pub fn ask(&self, columns: &[Column]) -> Tree {
+    pub(crate) fn ask(&self, columns: &[Column]) -> Tree {
         // Equal rows may still differ, such as `0.0` and `-0.0`. In that case, DISTINCT would lose a row that the
         // statement needs.
         let may_merge = columns.iter().all(|column| are_interchangeable(&column.kind));

@@ -32,7 +32,7 @@ pub(super) struct Relation {
 
 impl Relation {
     /// A table in a FROM clause. `first` is the id of its first column.
-    pub fn of(table: &Table, node: &Value, first: usize) -> Self {
+    pub(crate) fn of(table: &Table, node: &Value, first: usize) -> Self {
         let columns = table.columns.iter().zip(first..);
         let columns =
             columns.map(|(column, id)| Column { name: column.name.to_ascii_lowercase(), id, unqualified: true });
@@ -42,7 +42,7 @@ impl Relation {
     }
 
     /// Renames the columns as in `AS x(a, b)`.
-    pub fn renamed(&mut self, names: &[Value]) {
+    pub(crate) fn renamed(&mut self, names: &[Value]) {
         for (column, name) in self.columns.iter_mut().zip(names) {
             column.name = name.as_str().unwrap_or_default().to_ascii_lowercase();
         }
@@ -103,7 +103,7 @@ pub(super) struct Scope {
 
 impl Scope {
     /// The names in a query, given the relations of its FROM clause.
-    pub fn of(query: &Value, relations: Vec<Relation>) -> Self {
+    pub(crate) fn of(query: &Value, relations: Vec<Relation>) -> Self {
         let items = list(query, "select_list").iter().map(|item| text(item, "alias"));
         let aliases = items.filter(|alias| !alias.is_empty()).map(str::to_ascii_lowercase).collect();
         Self { relations, aliases }
@@ -114,7 +114,7 @@ impl Scope {
     ///
     /// Returns each name with its two columns, or with `None` if a side has no such column or several. In that case,
     /// and in a FULL JOIN, the unqualified name refers to neither side's column.
-    pub fn join_using(&mut self, join: &Value, middle: usize) -> Vec<(String, Option<[usize; 2]>)> {
+    pub(crate) fn join_using(&mut self, join: &Value, middle: usize) -> Vec<(String, Option<[usize; 2]>)> {
         let stays = match text(join, "join_type") {
             "INNER" | "LEFT" | "SEMI" | "ANTI" => Some(0),
             "RIGHT" => Some(1),
@@ -140,7 +140,7 @@ impl Scope {
     }
 
     /// What a column reference refers to. Columns have precedence over aliases.
-    pub fn find(&self, reference: &Value) -> Resolved {
+    pub(crate) fn find(&self, reference: &Value) -> Resolved {
         let names: Vec<String> = texts(reference, "column_names").map(str::to_ascii_lowercase).collect();
         let is_open = self.relations.iter().any(|relation| relation.open);
         let nowhere = if is_open { Resolved::Ambiguous } else { Resolved::NotFound };
@@ -175,7 +175,7 @@ impl Scope {
     }
 
     /// The column to which a reference refers, if that is certain.
-    pub fn column(&self, reference: &Value) -> Option<usize> {
+    pub(crate) fn column(&self, reference: &Value) -> Option<usize> {
         match self.find(reference) {
             Resolved::Column(id) if text(reference, "class") == "COLUMN_REF" => Some(id),
             _ => None,
@@ -184,7 +184,7 @@ impl Scope {
 
     /// The column to which an unqualified name refers in ORDER BY, if it refers to another one in the rest of the
     /// query, or is ambiguous there. If the query selects exactly one column with this name, ORDER BY uses that one.
-    pub fn ordered_by(&self, items: &[Value], reference: &Value) -> Option<usize> {
+    pub(crate) fn ordered_by(&self, items: &[Value], reference: &Value) -> Option<usize> {
         let [Value::String(name)] = list(reference, "column_names") else { return None };
         let lower = name.to_ascii_lowercase();
         let name = lower.as_str();
@@ -203,7 +203,7 @@ impl Scope {
     }
 
     /// The columns that a star selects: all, or those of one relation.
-    pub fn columns_of_star(&self, star: &Value) -> Vec<&Column> {
+    pub(crate) fn columns_of_star(&self, star: &Value) -> Vec<&Column> {
         let of = text(star, "relation_name").to_ascii_lowercase();
         let relations = self.relations.iter().filter(|relation| of.is_empty() || relation.alias == of);
         let columns = relations.flat_map(|relation| &relation.columns);
@@ -211,18 +211,18 @@ impl Scope {
     }
 
     /// Whether an unqualified name refers to a column.
-    pub fn has(&self, name: &str) -> bool {
+    pub(crate) fn has(&self, name: &str) -> bool {
         !self.unqualified(&name.to_ascii_lowercase()).is_empty()
     }
 
     /// Whether an expression reads only these columns, and has the same value on a store as in the statement.
-    pub fn can_evaluate(&self, value: &Value) -> bool {
+    pub(crate) fn can_evaluate(&self, value: &Value) -> bool {
         can_evaluate(value, &|reference| self.column(reference).is_some())
     }
 
     /// Whether two expressions have the same value. Their positions and the way in which they name a column do not
     /// matter.
-    pub fn are_equivalent(&self, one: &Value, other: &Value) -> bool {
+    pub(crate) fn are_equivalent(&self, one: &Value, other: &Value) -> bool {
         match (one, other) {
             (Value::Array(one), Value::Array(other)) => {
                 one.len() == other.len() && one.iter().zip(other).all(|(one, other)| self.are_equivalent(one, other))
@@ -252,7 +252,7 @@ impl Scope {
     /// Replaces aliases in a part of a query's WHERE with the selected expressions. If the query selects `a + 1 AS b`,
     /// then `b > 5` becomes `a + 1 > 5`. Only the query itself can use such aliases. None if an expression cannot be
     /// inserted.
-    pub fn expand_aliases(&self, items: &[Value], value: &Value) -> Option<Value> {
+    pub(crate) fn expand_aliases(&self, items: &[Value], value: &Value) -> Option<Value> {
         let is_item = |node: &Value| self.find(node) == Resolved::Alias;
         if text(value, "class") == "COLUMN_REF" && is_item(value) {
             let [Value::String(name)] = list(value, "column_names") else { return None };

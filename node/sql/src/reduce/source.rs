@@ -29,7 +29,7 @@ pub(super) struct TableQuery<'a> {
 impl<'a> TableQuery<'a> {
     /// None if all rows of the table are needed, or if the statement reads the table several times, because each time
     /// it may need different rows.
-    pub fn find(tree: &'a Tree, table: &'a Table) -> Option<Self> {
+    pub(crate) fn find(tree: &'a Tree, table: &'a Table) -> Option<Self> {
         let is_it = |name: &str| name.eq_ignore_ascii_case(&table.name);
         let names = |node: &Value| text(node, "type") == "BASE_TABLE" && is_it(text(node, "table_name"));
         // The query with the table in its FROM clause, and the query of an EXISTS or IN that reads it.
@@ -58,19 +58,19 @@ impl<'a> TableQuery<'a> {
     }
 
     /// Whether the query reads only this table, has no GROUP BY, and selects rows only by its WHERE.
-    pub fn selects_by_where_only(&self) -> bool {
+    pub(crate) fn selects_by_where_only(&self) -> bool {
         self.query["from_table"] == *self.relation
             && ["having", "qualify", "sample"].into_iter().all(|field| self.query[field].is_null())
             && ["group_expressions", "group_sets"].into_iter().all(|field| list(self.query, field).is_empty())
     }
 
     /// Whether an expression reads only the table's columns, and has the same value on a store as in the statement.
-    pub fn can_evaluate(&self, value: &Value) -> bool {
+    pub(crate) fn can_evaluate(&self, value: &Value) -> bool {
         can_evaluate(value, &|reference| self.column(reference).is_some())
     }
 
     /// The column to which a name refers, if that is certain. An unqualified name refers to this table's column first.
-    pub fn column(&self, reference: &Value) -> Option<&'a str> {
+    pub(crate) fn column(&self, reference: &Value) -> Option<&'a str> {
         let names: Vec<&str> = texts(reference, "column_names").collect();
         let name = |column: &str| self.table.column(column).map(|(_, column)| column.name.as_str());
         let alias = alias(self.relation, &self.table.name);
@@ -83,7 +83,7 @@ impl<'a> TableQuery<'a> {
     }
 
     /// The type of the column to which a name refers, if that is certain.
-    pub fn kind(&self, reference: &Value) -> Option<&'a ColumnType> {
+    pub(crate) fn kind(&self, reference: &Value) -> Option<&'a ColumnType> {
         self.table.column(self.column(reference)?).map(|(_, column)| &column.kind)
     }
 }
@@ -165,7 +165,7 @@ impl<'a> FilterableTable<'a> {
     }
 
     /// The name of the column to which a reference refers, if it is a column of this subquery.
-    pub fn column<'v>(&self, reference: &'v Value) -> Option<&'v str> {
+    pub(crate) fn column<'v>(&self, reference: &'v Value) -> Option<&'v str> {
         match texts(reference, "column_names").collect::<Vec<_>>().as_slice() {
             [column] if !self.others.iter().any(|other| other.eq_ignore_ascii_case(column)) => Some(*column),
             [of, column] if of.eq_ignore_ascii_case(text(self.relation, "alias")) => Some(*column),

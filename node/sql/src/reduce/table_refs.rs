@@ -34,7 +34,7 @@ pub(super) struct TableRefs<'a> {
 impl<'a> TableRefs<'a> {
     /// Renames the table references in the tree. The first reference to a table keeps the table's name. None if a name
     /// could be ambiguous, or if the tables have too many columns.
-    pub fn assign_names(tree: &mut Tree, catalog: &'a Meta) -> Option<Self> {
+    pub(crate) fn assign_names(tree: &mut Tree, catalog: &'a Meta) -> Option<Self> {
         leave_out_schema(&mut tree.0, catalog);
         let ctes = clause_names_in(&tree.0).into_iter().collect();
         let (given, taken) = Default::default();
@@ -43,23 +43,23 @@ impl<'a> TableRefs<'a> {
     }
 
     /// The table to which a reference refers, with the reference's name.
-    pub fn table(&self, name: &str) -> Option<&Table> {
+    pub(crate) fn table(&self, name: &str) -> Option<&Table> {
         self.tables.get(&name.to_ascii_lowercase())
     }
 
-    pub fn catalog_name(&self, name: &str) -> Option<&'a str> {
+    pub(crate) fn catalog_name(&self, name: &str) -> Option<&'a str> {
         let id = self.table(name)?.id;
         self.catalog.tables.get(&id).map(|table| table.name.as_str())
     }
 
     /// The tables of the catalog that a part of the tree reads.
-    pub fn read(&self, value: &Value) -> Vec<Table> {
+    pub(crate) fn read(&self, value: &Value) -> Vec<Table> {
         let ids: BTreeSet<_> = table_names_in(value).iter().filter_map(|name| Some(self.table(name)?.id)).collect();
         ids.into_iter().filter_map(|id| self.catalog.tables.get(&id).cloned()).collect()
     }
 
     /// Lets queries refer to a table that is computed and given to every store. Returns its name.
-    pub fn add_given(&mut self, table: Table) -> String {
+    pub(crate) fn add_given(&mut self, table: Table) -> String {
         let name = table.name.clone();
         self.given.insert(name.to_ascii_lowercase());
         self.tables.insert(name.to_ascii_lowercase(), Table { id: TableId(0), ..table });
@@ -67,23 +67,23 @@ impl<'a> TableRefs<'a> {
     }
 
     /// Whether a reference is to a table of [`Self::add_given`].
-    pub fn is_given(&self, name: &str) -> bool {
+    pub(crate) fn is_given(&self, name: &str) -> bool {
         self.given.contains(&name.to_ascii_lowercase())
     }
 
     /// The tables of [`Self::add_given`] that a part of the tree reads.
-    pub fn given_in(&self, value: &Value) -> Vec<Table> {
+    pub(crate) fn given_in(&self, value: &Value) -> Vec<Table> {
         let names: BTreeSet<String> = table_names_in(value).into_iter().collect();
         names.intersection(&self.given).filter_map(|name| self.table(name).cloned()).collect()
     }
 
     /// Whether the statement reads a table only through these references, whose names are in lower case.
-    pub fn is_read_only_at(&self, table: TableId, table_refs: &[String]) -> bool {
+    pub(crate) fn is_read_only_at(&self, table: TableId, table_refs: &[String]) -> bool {
         self.tables.iter().all(|(name, other)| other.id != table || table_refs.contains(name))
     }
 
     /// A name that is not used in the statement or the catalog: the given one, with a number if necessary.
-    pub fn unused_name(&self, name: &str) -> String {
+    pub(crate) fn unused_name(&self, name: &str) -> String {
         let is_free = |name: &String| {
             let lower = name.to_ascii_lowercase();
             self.catalog.table(name).is_none() && !self.ctes.contains(&lower) && !self.taken.contains(&lower)
@@ -93,13 +93,13 @@ impl<'a> TableRefs<'a> {
     }
 
     /// Reserves a name, so that [`Self::unused_name`] no longer returns it.
-    pub fn reserve_name(&mut self, name: &str) {
+    pub(crate) fn reserve_name(&mut self, name: &str) {
         self.taken.insert(name.to_ascii_lowercase());
     }
 
     /// Renames the tables in a part of the tree to their names on the stores. Tables that stores get as input have
     /// their names in `given`, by the reference's name in lower case. All others have their names in the catalog.
-    pub fn for_stores(&self, value: &mut Value, given: &BTreeMap<String, String>) {
+    pub(crate) fn for_stores(&self, value: &mut Value, given: &BTreeMap<String, String>) {
         rename(value, &|name| {
             given.get(&name.to_ascii_lowercase()).cloned().or_else(|| self.catalog_name(name).map(str::to_owned))
         });

@@ -6,7 +6,7 @@ use crate::cli::keys::BenchmarkOptions;
 use crate::client::measurement::{LoadGenerator, table};
 
 /// Sets, reads and deletes keys with a prefix of its own, and prints how long that took.
-pub async fn run(options: BenchmarkOptions, client: Client) -> anyhow::Result<()> {
+pub(crate) async fn run(options: BenchmarkOptions, client: Client) -> anyhow::Result<()> {
     let BenchmarkOptions { operations, clients, size } = options;
     let calls = LoadGenerator::new(client, clients, operations);
     let value = "x".repeat(size as usize);

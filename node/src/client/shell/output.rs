@@ -31,14 +31,14 @@ impl Format {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Compression {
+pub(crate) enum Compression {
     None,
     Gzip,
     Zstd,
 }
 
 /// The destination of results: standard output or a file.
-pub struct Output {
+pub(crate) struct Output {
     writer: Writer,
     terminal: bool,
 }
@@ -60,7 +60,7 @@ impl Output {
     }
 
     /// Writes to an empty file.
-    pub fn to(file: File, compression: Compression) -> anyhow::Result<Self> {
+    pub(crate) fn to(file: File, compression: Compression) -> anyhow::Result<Self> {
         let file = BufWriter::new(file);
         let writer = match compression {
             Compression::None => Writer::Plain(file),
@@ -80,7 +80,7 @@ impl Output {
     }
 
     /// Finishes the compression and syncs the file. Only then do some file systems report that it does not fit.
-    pub fn finish(self) -> io::Result<()> {
+    pub(crate) fn finish(self) -> io::Result<()> {
         let file = match self.writer {
             Writer::Stdout(_) => return Ok(()),
             Writer::Plain(file) => file,

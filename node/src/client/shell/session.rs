@@ -161,7 +161,7 @@ fn stages(statistics: &Statistics) -> String {
 }
 
 /// `1 row`, `1,234 rows`.
-pub fn rows(count: u64) -> String {
+pub(crate) fn rows(count: u64) -> String {
     format!("{} {}", indicatif::HumanCount(count), if count == 1 { "row" } else { "rows" })
 }
 

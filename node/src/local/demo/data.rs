@@ -8,13 +8,13 @@ const COMPRESSED: &[u8] = include_bytes!("../../../data/flights.csv.zst");
 /// Bounds the decompressed text; it is 15.7 MB.
 const MAX_BYTES: usize = 32 << 20;
 
-pub fn csv() -> anyhow::Result<Bytes> {
+pub(crate) fn csv() -> anyhow::Result<Bytes> {
     let text = zstd::bulk::decompress(COMPRESSED, MAX_BYTES).context("the built-in data set is damaged")?;
     Ok(text.into())
 }
 
 /// Splits the CSV into parts of at most `rows` rows, each with the header. Returns each part with its number of rows.
-pub fn batches(csv: &Bytes, rows: usize) -> Vec<(Bytes, usize)> {
+pub(crate) fn batches(csv: &Bytes, rows: usize) -> Vec<(Bytes, usize)> {
     let mut lines = csv.split_inclusive(|byte| *byte == b'\n');
     let header = lines.next().unwrap_or_default();
     let lines: Vec<&[u8]> = lines.collect();

@@ -25,7 +25,7 @@ struct Acknowledged {
 }
 
 /// Runs the test. Returns whether every acknowledged row is in the table exactly once.
-pub async fn run(local: &mut LocalCluster, client: &Client) -> anyhow::Result<bool> {
+pub(crate) async fn run(local: &mut LocalCluster, client: &Client) -> anyhow::Result<bool> {
     client.ddl("CREATE TABLE probes (id BIGINT, written TIMESTAMP)").await.context("CREATE TABLE")?;
     let (target, leads, partitions) = busiest_worker(local, &client.cluster().await?)?;
     print_line!("\n── Worker {target} leads {leads} of {partitions} partitions: kill -9 while {WRITERS} clients write");

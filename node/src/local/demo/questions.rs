@@ -1,13 +1,13 @@
 //! The demo's queries over a year of flights.
 
-pub const CREATE: &str = "CREATE TABLE flights (
+pub(crate) const CREATE: &str = "CREATE TABLE flights (
     scheduled TIMESTAMP, carrier VARCHAR, flight INTEGER, origin VARCHAR, dest VARCHAR,
     dep_delay INTEGER, arr_delay INTEGER, air_time INTEGER, distance INTEGER
 )";
 
 /// Five questions in words and in SQL. The last one compares the days after today with the same days of 2013, `{years}`
 /// years ago.
-pub const QUESTIONS: [(&str, &str); 5] = [
+pub(crate) const QUESTIONS: [(&str, &str); 5] = [
     (
         "Which destinations are reached latest?",
         "SELECT dest, count(*) AS flights, round(avg(arr_delay), 1) AS mean_delay_min, \
@@ -46,6 +46,6 @@ pub const QUESTIONS: [(&str, &str); 5] = [
 ];
 
 /// `sql` for a plain DuckDB without time zones, which cannot calculate with `now()`.
-pub fn for_plain(sql: &str, now: &str) -> String {
+pub(crate) fn for_plain(sql: &str, now: &str) -> String {
     sql.replace("now()", &format!("TIMESTAMP '{now}'"))
 }

@@ -42,7 +42,7 @@ pub trait DiskFile: Send + Sync + Debug {
 }
 
 /// Writes zeros at the end of a file that is shorter than this, and syncs them.
-pub fn extend(file: &dyn DiskFile, bytes: u64) -> io::Result<()> {
+pub(crate) fn extend(file: &dyn DiskFile, bytes: u64) -> io::Result<()> {
     let mut length = file.length()?;
     if length >= bytes {
         return Ok(());

@@ -27,7 +27,7 @@ pub const HEADER_BYTES: usize = 32;
 /// The size of a frame's trailer: a CRC and a mark.
 pub const TRAILER_BYTES: usize = 8;
 /// Frames start at multiples of this.
-pub const ALIGN: usize = 32;
+pub(crate) const ALIGN: usize = 32;
 
 const MAGIC: [u8; 3] = *b"RDF";
 /// The version that this build writes and reads.

@@ -5,10 +5,10 @@ use raftduck_model::codec::{DecodeError, Reader, Write};
 use raftduck_model::{GroupId, LogId};
 
 /// The maximum size of a saved vote, whose content the log does not interpret.
-pub const VOTE_BYTES: usize = 256;
+pub(crate) const VOTE_BYTES: usize = 256;
 
 /// The size of an entry's record, without its payload.
-pub const ENTRY_RECORD_BYTES: usize = 1 + 4 + 24 + 4 + 4;
+pub(crate) const ENTRY_RECORD_BYTES: usize = 1 + 4 + 24 + 4 + 4;
 
 const TAG_ENTRY: u8 = 1;
 const TAG_RELOCATED: u8 = 2;

@@ -5,7 +5,7 @@
 //! are all zero; if there are more, bytes are missing.
 
 /// The unit in which a device writes: 512 bytes, or a multiple of that.
-pub const SECTOR: u64 = 512;
+pub(crate) const SECTOR: u64 = 512;
 
 /// Counts the all-zero sectors of a byte range that may start anywhere in a file.
 #[derive(Debug)]
@@ -22,7 +22,7 @@ impl ZeroSectors {
         Self { position: offset, blank: true, started: false, count: 0 }
     }
 
-    pub fn feed(&mut self, mut bytes: &[u8]) {
+    pub(crate) fn feed(&mut self, mut bytes: &[u8]) {
         while !bytes.is_empty() {
             let left = (SECTOR - self.position % SECTOR) as usize;
             let (part, rest) = bytes.split_at(left.min(bytes.len()));
@@ -57,7 +57,7 @@ pub fn is_zero(bytes: &[u8]) -> bool {
 }
 
 /// The length of `bytes` without the zeros at their end.
-pub fn length_without_trailing_zeros(bytes: &[u8]) -> usize {
+pub(crate) fn length_without_trailing_zeros(bytes: &[u8]) -> usize {
     let mut end = bytes.len();
     while let Some(block) = bytes.get(end.saturating_sub(4096)..end).filter(|block| !block.is_empty()) {
         if let Some(last) = block.iter().rposition(|byte| *byte != 0) {

@@ -24,7 +24,7 @@ use super::{checksum, record};
 use crate::table::{GroupRow, GroupTable};
 
 /// The first frame starts at a multiple of this.
-pub const FRAMES_ALIGN: u64 = 4096;
+pub(crate) const FRAMES_ALIGN: u64 = 4096;
 /// The size of the header without its table.
 const FIXED_BYTES: usize = 40;
 const MAGIC: [u8; 3] = *b"RDS";

@@ -10,34 +10,34 @@ use raftduck_model::{GroupId, LogId, ReplicaId};
 use raftduck_wal::testing::MemDisk;
 use raftduck_wal::{DurableCallback, Entry, Fatal, FatalHook, GroupLog, GroupState, OpenError, Options, Wal};
 
-pub const FOLDER: &str = "/log";
+pub(crate) const FOLDER: &str = "/log";
 
 /// Small sizes, so that tests use many segments.
-pub const SMALL: Options =
+pub(crate) const SMALL: Options =
     Options { segment_bytes: 32 << 10, batch_bytes: 8 << 10, cache_bytes: 4 << 10, queue_bytes: 64 << 10 };
 
 /// A fatal hook for tests in which nothing may fail.
-pub fn must_not_fail() -> FatalHook {
+pub(crate) fn must_not_fail() -> FatalHook {
     Box::new(|fatal| panic!("the log cannot continue: {fatal:?}"))
 }
 
-pub fn open(disk: &MemDisk) -> Wal {
+pub(crate) fn open(disk: &MemDisk) -> Wal {
     try_open(disk, SMALL).unwrap()
 }
 
-pub fn try_open(disk: &MemDisk, options: Options) -> Result<Wal, OpenError> {
+pub(crate) fn try_open(disk: &MemDisk, options: Options) -> Result<Wal, OpenError> {
     Wal::open(Arc::new(disk.clone()), Path::new(FOLDER), options, must_not_fail())
 }
 
 /// A log, and the failures that it reports.
-pub fn open_reporting(disk: &MemDisk, options: Options) -> (Wal, mpsc::Receiver<Fatal>) {
+pub(crate) fn open_reporting(disk: &MemDisk, options: Options) -> (Wal, mpsc::Receiver<Fatal>) {
     let (sender, fatals) = mpsc::channel();
     let hook: FatalHook = Box::new(move |fatal| sender.send(fatal).unwrap());
     (Wal::open(Arc::new(disk.clone()), Path::new(FOLDER), options, hook).unwrap(), fatals)
 }
 
 /// An empty disk, a log on it, and the log of group 1.
-pub fn new_log() -> (MemDisk, Wal, GroupLog) {
+pub(crate) fn new_log() -> (MemDisk, Wal, GroupLog) {
     let disk = MemDisk::new();
     let wal = open(&disk);
     let log = wal.group(GroupId(1));
@@ -45,7 +45,7 @@ pub fn new_log() -> (MemDisk, Wal, GroupLog) {
 }
 
 /// Closes the log, opens it again, and checks that its content is the same.
-pub fn reopen(wal: &Wal, disk: &MemDisk) -> Wal {
+pub(crate) fn reopen(wal: &Wal, disk: &MemDisk) -> Wal {
     let before = read_all(wal);
     wal.close();
     let again = open(disk);
@@ -53,42 +53,42 @@ pub fn reopen(wal: &Wal, disk: &MemDisk) -> Wal {
     again
 }
 
-pub fn log_id(term: u64, index: u64) -> LogId {
+pub(crate) fn log_id(term: u64, index: u64) -> LogId {
     LogId { term, leader: ReplicaId(7), index }
 }
 
-pub fn entry(term: u64, index: u64, payload: impl Into<Bytes>) -> Entry {
+pub(crate) fn entry(term: u64, index: u64, payload: impl Into<Bytes>) -> Entry {
     Entry { id: log_id(term, index), payload: payload.into() }
 }
 
 /// A callback, and a channel on which to wait for it.
-pub fn done() -> (DurableCallback, mpsc::Receiver<()>) {
+pub(crate) fn done() -> (DurableCallback, mpsc::Receiver<()>) {
     let (sender, receiver) = mpsc::channel();
     (Box::new(move || sender.send(()).unwrap_or_default()), receiver)
 }
 
 /// Appends entries and waits until they are durable.
-pub fn append(log: &GroupLog, entries: Vec<Entry>) {
+pub(crate) fn append(log: &GroupLog, entries: Vec<Entry>) {
     let (done, receiver) = done();
     log.append(entries, done);
     receiver.recv().expect("the log thread ended");
 }
 
 /// Appends an entry of this size at each index, one after the other.
-pub fn append_each(log: &GroupLog, indexes: RangeInclusive<u64>, bytes: usize) {
+pub(crate) fn append_each(log: &GroupLog, indexes: RangeInclusive<u64>, bytes: usize) {
     for index in indexes {
         append(log, vec![entry(1, index, vec![index as u8; bytes])]);
     }
 }
 
-pub fn save_vote(log: &GroupLog, vote: &'static [u8]) {
+pub(crate) fn save_vote(log: &GroupLog, vote: &'static [u8]) {
     let (done, receiver) = done();
     log.save_vote(Bytes::from_static(vote), done);
     receiver.recv().expect("the log thread ended");
 }
 
 /// The whole content of the log, for each group.
-pub fn read_all(wal: &Wal) -> Vec<(GroupId, GroupState, Vec<Entry>)> {
+pub(crate) fn read_all(wal: &Wal) -> Vec<(GroupId, GroupState, Vec<Entry>)> {
     let all = |group| {
         let log = wal.group(group);
         (group, log.state(), log.read(0, u64::MAX, usize::MAX).unwrap())

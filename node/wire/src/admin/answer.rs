@@ -12,17 +12,21 @@ use crate::http::Problem;
 use crate::tls::explain;
 
 /// Size limit, in bytes, of refusals and of responses about one store. Both may name each of 4,096 groups.
-pub const SMALL_BYTES: usize = 128 << 10;
+pub(crate) const SMALL_BYTES: usize = 128 << 10;
 /// Size limit of the cluster's state without tables, where 4,096 partitions with five replicas take 2 MB, and of the
 /// report on a log entry, which may quote the entry.
-pub const LARGE_BYTES: usize = 4 << 20;
+pub(crate) const LARGE_BYTES: usize = 4 << 20;
 /// How many characters of an unexpected response an error quotes.
 const EXCERPT_CHARS: usize = 300;
 /// The member of the cluster's state that holds the tables.
 const TABLES: &[u8] = b"\"tables\":";
 
 /// Reads a successful response of the store at `at`, and drops the tables from the cluster's state.
-pub async fn read_json<T: DeserializeOwned>(at: &str, response: Response, max_bytes: usize) -> Result<T, AdminError> {
+pub(crate) async fn read_json<T: DeserializeOwned>(
+    at: &str,
+    response: Response,
+    max_bytes: usize,
+) -> Result<T, AdminError> {
     let text = read_body(at, response, max_bytes).await?;
     serde_json::from_slice(&text).map_err(|error| {
         let why = excerpt(&error.to_string());
@@ -31,7 +35,7 @@ pub async fn read_json<T: DeserializeOwned>(at: &str, response: Response, max_by
 }
 
 /// Reads the reason from an error response.
-pub async fn error_response(at: &str, response: Response) -> AdminError {
+pub(crate) async fn error_response(at: &str, response: Response) -> AdminError {
     let status = response.status();
     let text = match read_body(at, response, SMALL_BYTES).await {
         Ok(text) => text,
@@ -46,7 +50,7 @@ pub async fn error_response(at: &str, response: Response) -> AdminError {
     AdminError::Refused(Box::new(problem))
 }
 
-pub fn transport_error(at: &str, error: &reqwest::Error) -> AdminError {
+pub(crate) fn transport_error(at: &str, error: &reqwest::Error) -> AdminError {
     // Only the innermost error is informative.
     let cause = successors(error.source(), |&error| error.source()).last();
     let tls = cause.and_then(explain);

@@ -13,7 +13,7 @@ use super::extract::JsonBody;
 use super::{AdminState, no_cluster, problem};
 use crate::admin::pass_over::PassOverError;
 
-pub fn router() -> Router<AdminState> {
+pub(crate) fn router() -> Router<AdminState> {
     Router::new().route(path::ENTRY, get(describe)).route(path::PASS_OVER, post(pass_over))
 }
 

@@ -10,7 +10,7 @@ use serde::de::DeserializeOwned;
 
 use super::problem;
 
-pub struct JsonBody<T>(pub T);
+pub(crate) struct JsonBody<T>(pub T);
 
 impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for JsonBody<T> {
     type Rejection = Response;
@@ -24,7 +24,7 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for JsonBody<T> {
 }
 
 /// The id of a store, from the request's path.
-pub struct StorePath(pub StoreId);
+pub(crate) struct StorePath(pub StoreId);
 
 impl<S: Send + Sync> FromRequestParts<S> for StorePath {
     type Rejection = Response;

@@ -23,7 +23,7 @@ const DESCRIBED_KEYS: usize = 5;
 
 /// Why an entry was not passed over. Nothing has changed, except perhaps after [`PassOverError::Unknown`].
 #[derive(Debug, thiserror::Error)]
-pub enum PassOverError {
+pub(crate) enum PassOverError {
     #[error("this store has no replica of partition {0}")]
     NoReplica(PartitionId),
     #[error("this store has applied entry {0}: the others can too, or their replicas have to be rebuilt from this one")]
@@ -53,7 +53,7 @@ impl Store {
     ///
     /// # Errors
     /// If there is no replica, or if its log cannot be read.
-    pub fn describe_entry(&self, partition: PartitionId, index: u64) -> Result<EntryReport, PassOverError> {
+    pub(crate) fn describe_entry(&self, partition: PartitionId, index: u64) -> Result<EntryReport, PassOverError> {
         let group = partition.group();
         // Partition 0 would be the meta group. A store that skipped one of its entries would have another catalog and
         // another partition map than the others.
@@ -76,7 +76,7 @@ impl Store {
 
     /// Passes over the entry from now on, so that the replica continues with the next one. `asked` is the number of the
     /// entry that the administrator looked at.
-    pub async fn pass_over(
+    pub(crate) async fn pass_over(
         self: &Arc<Self>,
         partition: PartitionId,
         index: u64,

@@ -24,7 +24,7 @@ const IDENTIFY_TIMEOUT: Duration = Duration::from_secs(1);
 /// How many microseconds a restart may take before another store may restart.
 const RESTART_MICROS: u64 = 600_000_000;
 
-pub fn router() -> Router<AdminState> {
+pub(crate) fn router() -> Router<AdminState> {
     Router::new()
         .route(path::DRAIN, put(drain).delete(undrain))
         .route(path::SAFE_TO_REMOVE, get(safe_to_remove))

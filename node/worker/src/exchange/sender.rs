@@ -45,7 +45,11 @@ struct Sender {
 }
 
 /// Sends all rows of an answer as `delivery` says. Returns the answer without them.
-pub async fn deliver(own: Arc<Store>, delivery: Delivery, frames: BoxStream<'static, QueryFrame>) -> Vec<QueryFrame> {
+pub(crate) async fn deliver(
+    own: Arc<Store>,
+    delivery: Delivery,
+    frames: BoxStream<'static, QueryFrame>,
+) -> Vec<QueryFrame> {
     let failed =
         |error: anyhow::Error| vec![Frame::Error(failure(Code::Resources, Resource::Unknown, &format!("{error:#}")))];
     deliver_all(own, delivery, frames).await.unwrap_or_else(failed).into_iter().map(frame).collect()

@@ -29,7 +29,7 @@ const META_REPLICA_COUNTS: [usize; 3] = [5, 3, 1];
 
 /// Why the cluster was not created, or only in part.
 #[derive(Debug, thiserror::Error)]
-pub enum BootstrapError {
+pub(crate) enum BootstrapError {
     #[error("{0}")]
     Invalid(String),
     #[error("the store at {address} refuses: {reason}")]
@@ -45,7 +45,7 @@ pub enum BootstrapError {
 }
 
 /// Creates the cluster. What was done before an error stays done, and the next call continues from there.
-pub async fn bootstrap(worker: &Arc<Worker>, request: BootstrapRequest) -> Result<(), BootstrapError> {
+pub(crate) async fn bootstrap(worker: &Arc<Worker>, request: BootstrapRequest) -> Result<(), BootstrapError> {
     let deadline = Instant::now() + BOOTSTRAP_TIMEOUT;
     check_request(&request)?;
     let (mut stores, mut member) = (Vec::new(), None);

@@ -32,7 +32,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// # Errors
 /// If the volume cannot be read or written, if another process runs on a copy of it, or if the cluster was recovered by
 /// hand without this volume.
-pub async fn set_aside_if_retired(volume: &mut Volume, config: &WorkerConfig) -> anyhow::Result<Vec<String>> {
+pub(crate) async fn set_aside_if_retired(volume: &mut Volume, config: &WorkerConfig) -> anyhow::Result<Vec<String>> {
     let mut cluster_addresses = config.join.clone();
     let Some(Membership { cluster, seeds, meta, .. }) = volume.membership()? else { return Ok(cluster_addresses) };
     let store = volume.store();
@@ -102,7 +102,7 @@ pub async fn set_aside_if_retired(volume: &mut Volume, config: &WorkerConfig) ->
 /// # Errors
 /// If the cluster has retired this store or already has one with its id, or if the volume, its log or its rows cannot
 /// be opened.
-pub async fn join(worker: Arc<Worker>, cluster_addresses: Vec<String>) -> anyhow::Result<()> {
+pub(crate) async fn join(worker: Arc<Worker>, cluster_addresses: Vec<String>) -> anyhow::Result<()> {
     let store = worker.store();
     tracing::info!(
         cluster_addresses = cluster_addresses.join(","),

@@ -19,7 +19,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(3);
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Searches for as long as the store runs.
-pub async fn find_moved_stores(member: Arc<Member>, addresses: Vec<String>, credential: Credential) {
+pub(crate) async fn find_moved_stores(member: Arc<Member>, addresses: Vec<String>, credential: Credential) {
     loop {
         sleep(POLL_INTERVAL).await;
         for store in member.directory.relocated_stores() {

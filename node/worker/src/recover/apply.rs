@@ -39,7 +39,7 @@ pub enum ApplyError {
 
 /// The steps, in their order.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Step {
+pub(crate) enum Step {
     /// Record the plan on the volume. From then on, no other plan is accepted.
     Record,
     /// Write the logs of the groups that begin again on this volume.
@@ -54,9 +54,9 @@ pub enum Step {
     Finish,
 }
 
-pub const STEPS: [Step; 6] = [Step::Record, Step::Logs, Step::Meta, Step::Replicas, Step::Cluster, Step::Finish];
+pub(crate) const STEPS: [Step; 6] = [Step::Record, Step::Logs, Step::Meta, Step::Replicas, Step::Cluster, Step::Finish];
 
-pub fn apply(volume: &Volume, plan: &RecoveryPlan) -> Result<(), ApplyError> {
+pub(crate) fn apply(volume: &Volume, plan: &RecoveryPlan) -> Result<(), ApplyError> {
     if volume.membership()?.is_none_or(|found| found.cluster != plan.cluster) {
         return Err(ApplyError::OtherCluster(plan.cluster));
     }
@@ -73,7 +73,7 @@ pub fn apply(volume: &Volume, plan: &RecoveryPlan) -> Result<(), ApplyError> {
     done
 }
 
-pub fn run_step(step: Step, volume: &Volume, wal: &Wal, plan: &RecoveryPlan) -> Result<(), ApplyError> {
+pub(crate) fn run_step(step: Step, volume: &Volume, wal: &Wal, plan: &RecoveryPlan) -> Result<(), ApplyError> {
     let records = volume.records();
     match step {
         Step::Record => records.begin_recovery(plan)?,

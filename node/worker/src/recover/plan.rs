@@ -226,7 +226,7 @@ fn is_half_done(state: &Meta, reports: &[&Report]) -> bool {
 
 /// Whether a volume missed a recovery of its cluster. `own` are the meta group's replicas that it knows, and `told`
 /// those that others know. Only a recovery skips so many replica ids.
-pub fn missed_recovery(own: &[Replica], told: &[Replica]) -> bool {
+pub(crate) fn missed_recovery(own: &[Replica], told: &[Replica]) -> bool {
     let newest_id = |replicas: &[Replica]| replicas.iter().map(|replica| replica.id.0).max();
     newest_id(own)
         .zip(newest_id(told))

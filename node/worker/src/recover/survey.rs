@@ -36,7 +36,7 @@ pub enum SurveyError {
     Rows(#[from] raftduck_engine::OpenError),
 }
 
-pub fn open_log(volume: &Volume) -> Result<Wal, LogError> {
+pub(crate) fn open_log(volume: &Volume) -> Result<Wal, LogError> {
     let folder = volume.subfolder(LOG_FOLDER)?;
     Ok(Wal::open(Arc::new(RealDisk), &folder, Options::default(), abort_process())?)
 }
@@ -50,7 +50,7 @@ pub enum LogError {
     Log(#[from] raftduck_wal::OpenError),
 }
 
-pub fn survey(volume: &Volume) -> Result<Report, SurveyError> {
+pub(crate) fn survey(volume: &Volume) -> Result<Report, SurveyError> {
     let membership = volume.membership()?.ok_or(SurveyError::NoCluster)?;
     if let Some(begun) = volume.records().recovery::<RecoveryPlan>()? {
         return Err(SurveyError::Begun(begun.id));
@@ -114,7 +114,7 @@ fn replica_by_membership(standing: &ReplicaLogState, store: StoreId) -> Option<R
 }
 
 /// The meta group's state machine with its whole log applied, in memory. Writes nothing.
-pub fn replay(volume: &Volume, log: &GroupLog) -> io::Result<(MetaMachine, ReplicaLogState)> {
+pub(crate) fn replay(volume: &Volume, log: &GroupLog) -> io::Result<(MetaMachine, ReplicaLogState)> {
     // The level is not limited here, since the plan is refused if the cluster's level is too new.
     let machine = MetaMachine::open(Arc::new(volume.records()), watch::Sender::default(), u32::MAX)?;
     let standing = recover::read(log, &machine.applied_now(), |entry| machine.apply_now(vec![entry]))?;

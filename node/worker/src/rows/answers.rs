@@ -63,7 +63,7 @@ struct Slot {
 type Slots = HashMap<CacheKey, Arc<Slot>>;
 
 #[derive(Clone)]
-pub struct AnswerCache {
+pub(crate) struct AnswerCache {
     slots: Arc<Mutex<Slots>>,
     /// Free memory, in bytes. The memory of a removed answer is released once no reader uses it any more.
     free_bytes: Arc<Semaphore>,
@@ -71,13 +71,13 @@ pub struct AnswerCache {
 
 impl AnswerCache {
     /// A cache with a limit of `bytes`, keys included. When it is full, statements that were not repeated are removed.
-    pub fn new(bytes: usize) -> Self {
+    pub(crate) fn new(bytes: usize) -> Self {
         Self { slots: Arc::default(), free_bytes: Arc::new(Semaphore::new(bytes.min(Semaphore::MAX_PERMITS))) }
     }
 
     /// Locks the statement's slot once no equal statement holds it. None if the answer cannot be cached, or if locking
     /// takes too long.
-    pub async fn lock(&self, statement: &Statement) -> Option<LockedSlot> {
+    pub(crate) async fn lock(&self, statement: &Statement) -> Option<LockedSlot> {
         let slot = self.slot(CacheKey::of(statement)?)?;
         let max_wait = *slot.max_wait.lock();
         // A statement that waits in vain needs the rest of its time to run.
@@ -119,7 +119,7 @@ impl AnswerCache {
 }
 
 /// A locked slot, for the caller that runs its statement.
-pub struct LockedSlot {
+pub(crate) struct LockedSlot {
     cached: OwnedMutexGuard<Option<CachedAnswer>>,
     slot: Arc<Slot>,
     began: Instant,
@@ -136,7 +136,7 @@ impl Drop for LockedSlot {
 
 impl LockedSlot {
     /// The cached answer, if it is still valid. Otherwise it is removed.
-    pub fn valid_answer(&mut self, engine: &Store, statement: &Statement) -> Option<QueryAnswer> {
+    pub(crate) fn valid_answer(&mut self, engine: &Store, statement: &Statement) -> Option<QueryAnswer> {
         let cached = self.cached.take()?;
         let sees = |(partition, least): (&PartitionId, &LogIndex)| {
             cached.applied.get(partition).is_some_and(|applied| applied >= least)
@@ -157,7 +157,7 @@ impl LockedSlot {
     }
 
     /// Passes an answer's frames on, and caches the answer if it is small and complete.
-    pub fn record(
+    pub(crate) fn record(
         self,
         applied: BTreeMap<PartitionId, LogIndex>,
         changed: BTreeMap<PartitionId, LogIndex>,

@@ -17,7 +17,7 @@ const MIN_TABLE_BYTES: usize = 32 << 10;
 
 /// A request names a table that was never sent, or is not kept any more.
 #[derive(PartialEq, Eq, Debug)]
-pub struct NotKept;
+pub(crate) struct NotKept;
 
 struct Kept {
     id: Bytes,
@@ -26,19 +26,19 @@ struct Kept {
 }
 
 /// The rows of given tables by their ids. Rows under one id never change.
-pub struct KeptTables {
+pub(crate) struct KeptTables {
     /// Ordered by last use, the most recent last.
     tables: Mutex<VecDeque<Kept>>,
     max_bytes: usize,
 }
 
 impl KeptTables {
-    pub fn new(memory_bytes: u64) -> Self {
+    pub(crate) fn new(memory_bytes: u64) -> Self {
         Self { tables: Mutex::default(), max_bytes: (memory_bytes / MEMORY_FRACTION).min(MAX_BYTES) as usize }
     }
 
     /// Adds the tables that a request only names to those that it gives, and keeps those of the latter that have an id.
-    pub fn complete(&self, request: &mut QueryRequest) -> Result<(), NotKept> {
+    pub(crate) fn complete(&self, request: &mut QueryRequest) -> Result<(), NotKept> {
         let named = std::mem::take(&mut request.kept).into_iter();
         let named = named.map(|table| Some(GivenTable { rows: self.rows(&table.id)?, ..table }));
         let named: Vec<GivenTable> = named.collect::<Option<_>>().ok_or(NotKept)?;

@@ -16,7 +16,7 @@ use tokio::sync::watch;
 /// The delay after a snapshot failed, since the next one is requested at once.
 const RETRY_DELAY: Duration = Duration::from_secs(5);
 
-pub struct EnginePartition {
+pub(crate) struct EnginePartition {
     pub engine: Store,
     pub partition: PartitionId,
     /// How full the volume is.

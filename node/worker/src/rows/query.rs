@@ -16,7 +16,7 @@ use super::answers::AnswerCache;
 use super::{bounds, frame};
 
 /// Runs the statement. Its rows are read from DuckDB as the caller takes them.
-pub async fn query(
+pub(crate) async fn query(
     engine: &Store,
     cache: &AnswerCache,
     mut statement: Statement,

@@ -14,7 +14,7 @@ const MAX_BYTES: usize = 4 << 20;
 
 /// The cached schemas. When they would take too much memory, all are removed, and those in use soon return.
 #[derive(Default)]
-pub struct SchemaCache(Mutex<Cached>);
+pub(crate) struct SchemaCache(Mutex<Cached>);
 
 #[derive(Default)]
 struct Cached {
@@ -24,7 +24,7 @@ struct Cached {
 
 impl SchemaCache {
     /// The same as [`arrow_schema::of_table`].
-    pub fn of_table(&self, table: &Table) -> SchemaRef {
+    pub(crate) fn of_table(&self, table: &Table) -> SchemaRef {
         let key = (table.id, table.version);
         if let Some(schema) = self.0.lock().schemas.get(&key) {
             return Arc::clone(schema);

@@ -7,7 +7,7 @@ use crate::store::Store;
 use crate::volume::space;
 
 /// The current statistics. Blocks while the file system is asked for its free space.
-pub fn figures(store: &Store) -> FiguresResponse {
+pub(crate) fn figures(store: &Store) -> FiguresResponse {
     let engine = store.engine.stats();
     // If the file system does not answer, the other statistics are still useful.
     let (volume_bytes, free_bytes) = space::bytes(&store.records.folder).unwrap_or_default();

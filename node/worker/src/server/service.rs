@@ -32,14 +32,14 @@ use crate::store::Store;
 const CANCEL_BUFFER: usize = 64;
 
 #[derive(Clone)]
-pub struct StoreService {
+pub(crate) struct StoreService {
     worker: Arc<Worker>,
     /// Cancellations, from the gateway that got the request to the gateway that runs the query.
     cancels: broadcast::Sender<CancelQuery>,
 }
 
 impl StoreService {
-    pub fn new(worker: Arc<Worker>) -> Self {
+    pub(crate) fn new(worker: Arc<Worker>) -> Self {
         Self { worker, cancels: broadcast::Sender::new(CANCEL_BUFFER) }
     }
 

@@ -33,7 +33,7 @@ enum ClearError {
 }
 
 /// Deletes such data whenever that is possible, until the process stops.
-pub async fn run(member: Arc<Member>, records: Records) {
+pub(crate) async fn run(member: Arc<Member>, records: Records) {
     let mut complete_since = None;
     loop {
         let is_whole = member.meta.borrow().is_fully_replicated();

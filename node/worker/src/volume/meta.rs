@@ -66,7 +66,7 @@ impl raftduck_replica::VolumeRecords for Records {
 
 impl Records {
     /// Deletes the snapshots that were being sent when the last process ended.
-    pub fn delete_unsent_snapshots(&self) -> io::Result<()> {
+    pub(crate) fn delete_unsent_snapshots(&self) -> io::Result<()> {
         for entry in fs::read_dir(self.meta_folder()?)? {
             let entry = entry?;
             if entry.file_name().to_string_lossy().starts_with(OUTGOING_PREFIX) {

@@ -18,14 +18,14 @@ const DELETED_PREFIX: &str = "deleted-";
 
 /// A retired store whose data is on this volume.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct RetiredStore {
+pub(crate) struct RetiredStore {
     pub store: StoreId,
     /// Whether the store had given all its replicas away before it was retired. Then nobody needs its data.
     pub was_emptied: bool,
 }
 
 #[derive(Debug, thiserror::Error)]
-pub enum DeleteRetiredError {
+pub(crate) enum DeleteRetiredError {
     #[error("store {0} was not retired by this cluster")]
     NotRetired(StoreId),
     #[error("the cluster does not have all of its copies: the data of store {0} may be needed")]
@@ -37,7 +37,7 @@ pub enum DeleteRetiredError {
 impl Volume {
     /// Moves the store's data to `retired-UUID/`, and gives this volume a new identity as an empty store. If the
     /// process is killed meanwhile, the next start finds a folder with the store's own id, and finishes the work.
-    pub fn set_aside(&mut self) -> Result<PathBuf, VolumeError> {
+    pub(crate) fn set_aside(&mut self) -> Result<PathBuf, VolumeError> {
         let aside = self.subfolder(&format!("{RETIRED_PREFIX}{}", self.store))?;
         sync_folder(&self.folder)?;
         self.finish_setting_aside()?;
@@ -66,7 +66,7 @@ impl Volume {
 
 impl Records {
     /// The retired stores whose data is on this volume.
-    pub fn retired(&self) -> Result<Vec<RetiredStore>, VolumeError> {
+    pub(crate) fn retired(&self) -> Result<Vec<RetiredStore>, VolumeError> {
         let stores =
             file_names(&self.folder)?.into_iter().filter_map(|name| name.strip_prefix(RETIRED_PREFIX)?.parse().ok());
         stores
@@ -85,7 +85,7 @@ impl Records {
     ///
     /// # Errors
     /// If the cluster has not retired the store, or may still need its data.
-    pub fn delete_retired(&self, retired: &RetiredStore, meta: &Meta) -> Result<(), DeleteRetiredError> {
+    pub(crate) fn delete_retired(&self, retired: &RetiredStore, meta: &Meta) -> Result<(), DeleteRetiredError> {
         let store = retired.store;
         if !meta.retired.contains(&store) {
             return Err(DeleteRetiredError::NotRetired(store));
@@ -101,7 +101,7 @@ impl Records {
     }
 
     /// Finishes deletions that a crash interrupted.
-    pub fn finish_deleting(&self) -> Result<(), VolumeError> {
+    pub(crate) fn finish_deleting(&self) -> Result<(), VolumeError> {
         for name in file_names(&self.folder)?.into_iter().filter(|name| name.starts_with(DELETED_PREFIX)) {
             let path = self.folder.join(name);
             fs::remove_dir_all(&path).map_err(|source| failed("cannot delete", &path, source))?;

@@ -23,7 +23,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Checks the volume's free space again and again, and sends the level to `sender`. Calls `changed` when the level
 /// changes. `reusable` returns how many free bytes the store's own file has for new rows.
-pub async fn watch(
+pub(crate) async fn watch(
     folder: std::path::PathBuf,
     reusable: impl Fn() -> u64,
     sender: watch::Sender<Space>,
@@ -66,7 +66,7 @@ pub async fn watch(
 }
 
 /// The total and the free bytes of the file system that has the folder.
-pub fn bytes(folder: &Path) -> rustix::io::Result<(u64, u64)> {
+pub(crate) fn bytes(folder: &Path) -> rustix::io::Result<(u64, u64)> {
     let found = rustix::fs::statvfs(folder)?;
     Ok((found.f_blocks.saturating_mul(found.f_frsize), found.f_bavail.saturating_mul(found.f_frsize)))
 }

@@ -9,14 +9,14 @@ use kube::ResourceExt;
 use crate::observe::DOWN_AFTER;
 
 /// Whether the pod should have ended a while ago. Kubernetes sets the time of deletion to when the grace period ends.
-pub fn is_overdue(pod: &Pod) -> bool {
+pub(crate) fn is_overdue(pod: &Pod) -> bool {
     let due = pod.metadata.deletion_timestamp.as_ref();
     let late = due.and_then(|due| Duration::try_from(Timestamp::now().duration_since(due.0)).ok());
     late.is_some_and(|late| late >= DOWN_AFTER)
 }
 
 /// Why a pod that should have ended still exists. Until it is gone, Kubernetes does not start a worker in its place.
-pub fn held_back(pod: &Pod) -> Option<String> {
+pub(crate) fn held_back(pod: &Pod) -> Option<String> {
     if !is_overdue(pod) {
         return None;
     }

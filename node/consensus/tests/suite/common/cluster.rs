@@ -26,13 +26,13 @@ use super::machine::{MemoryMachine, State};
 use super::proxy::Proxy;
 
 /// How long anything may take before a test fails.
-pub const TIMEOUT: Duration = Duration::from_secs(60);
-pub const TOKEN: &str = "the cluster's token";
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
+pub(crate) const TOKEN: &str = "the cluster's token";
 /// The group for tests that need only one.
-pub const GROUP: GroupId = GroupId(1);
+pub(crate) const GROUP: GroupId = GroupId(1);
 
 #[derive(Default)]
-pub struct Addresses(pub Mutex<HashMap<StoreId, String>>);
+pub(crate) struct Addresses(pub Mutex<HashMap<StoreId, String>>);
 
 impl AddressBook for Addresses {
     fn address(&self, store: StoreId) -> Option<String> {
@@ -41,13 +41,13 @@ impl AddressBook for Addresses {
 }
 
 /// Timeouts that are three times longer than a store's, because a machine that runs tests is busy.
-pub fn slow_timing() -> Timing {
+pub(crate) fn slow_timing() -> Timing {
     slower(3)
 }
 
 /// Timeouts so long that no election happens unless a test causes it, however busy the machine is. Unexpected elections
 /// would fail most tests.
-pub fn very_slow_timing() -> Timing {
+pub(crate) fn very_slow_timing() -> Timing {
     slower(8)
 }
 
@@ -63,18 +63,18 @@ fn slower(times: u32) -> Timing {
 
 /// Derives a cluster id from the folder. A store may get a port that a store of another test has just used, so clusters
 /// need different ids.
-pub fn cluster_id(folder: &Path) -> ClusterId {
+pub(crate) fn cluster_id(folder: &Path) -> ClusterId {
     ClusterId(Uuid::from_u128(xxh3_128(folder.as_os_str().as_encoded_bytes())))
 }
 
-pub struct Cluster {
+pub(crate) struct Cluster {
     pub folder: TempDir,
     pub addresses: Arc<Addresses>,
     pub nodes: BTreeMap<usize, Node>,
     pub timing: Timing,
 }
 
-pub struct Node {
+pub(crate) struct Node {
     pub host: Host,
     pub wal: Wal,
     pub groups: BTreeMap<GroupId, (Group, Arc<MemoryMachine>)>,
@@ -83,26 +83,26 @@ pub struct Node {
     server: JoinHandle<()>,
 }
 
-pub fn store(number: usize) -> StoreId {
+pub(crate) fn store(number: usize) -> StoreId {
     StoreId(Uuid::from_u128(0x500 + number as u128))
 }
 
-pub fn replica(group: GroupId, number: usize) -> Replica {
+pub(crate) fn replica(group: GroupId, number: usize) -> Replica {
     Replica { id: ReplicaId(u64::from(group.0) * 100 + number as u64), store: store(number) }
 }
 
 impl Cluster {
-    pub fn new(timing: Timing) -> Self {
+    pub(crate) fn new(timing: Timing) -> Self {
         let folder = tempfile::tempdir().unwrap();
         Self { folder, addresses: Arc::default(), nodes: BTreeMap::new(), timing }
     }
 
     /// Three stores with `groups` groups, initialised, each with a leader.
-    pub async fn start(groups: u32) -> Self {
+    pub(crate) async fn start(groups: u32) -> Self {
         Self::start_with(groups, very_slow_timing()).await
     }
 
-    pub async fn start_with(groups: u32, timing: Timing) -> Self {
+    pub(crate) async fn start_with(groups: u32, timing: Timing) -> Self {
         let mut cluster = Self::new(timing);
         for number in 1..=3 {
             cluster.open(number, groups).await;
@@ -112,7 +112,7 @@ impl Cluster {
     }
 
     /// Like [`Cluster::start_with`], with a [`Proxy`] in front of each store.
-    pub async fn start_behind_proxies(groups: u32, timing: Timing) -> (Self, BTreeMap<usize, Proxy>) {
+    pub(crate) async fn start_behind_proxies(groups: u32, timing: Timing) -> (Self, BTreeMap<usize, Proxy>) {
         let mut cluster = Self::new(timing);
         let mut proxies = BTreeMap::new();
         for number in 1..=3 {
@@ -135,24 +135,29 @@ impl Cluster {
     }
 
     /// Puts a proxy in front of a store, for new connections.
-    pub async fn insert_proxy(&self, number: usize) -> Proxy {
+    pub(crate) async fn insert_proxy(&self, number: usize) -> Proxy {
         let direct = self.addresses.0.lock()[&store(number)].clone();
         let proxy = Proxy::start(direct).await;
         self.addresses.0.lock().insert(store(number), proxy.address.clone());
         proxy
     }
 
-    pub fn path(&self, number: usize, name: &str) -> PathBuf {
+    pub(crate) fn path(&self, number: usize, name: &str) -> PathBuf {
         self.folder.path().join(format!("store-{number}")).join(name)
     }
 
     /// Opens a store on its own port, with its existing log and new, empty state machines.
-    pub async fn open(&mut self, number: usize, groups: u32) {
+    pub(crate) async fn open(&mut self, number: usize, groups: u32) {
         self.open_with(number, groups, HashMap::new()).await;
     }
 
     /// Like [`Cluster::open`], with state machines that kept their state.
-    pub async fn open_with(&mut self, number: usize, groups: u32, mut kept: HashMap<GroupId, Arc<MemoryMachine>>) {
+    pub(crate) async fn open_with(
+        &mut self,
+        number: usize,
+        groups: u32,
+        mut kept: HashMap<GroupId, Arc<MemoryMachine>>,
+    ) {
         let wal = open_log(&self.path(number, "log"));
         let accepts = Arc::new(AtomicUsize::new(usize::MAX));
         let says = accepts.clone();
@@ -181,7 +186,7 @@ impl Cluster {
     }
 
     /// Stops a store, and returns its state machines.
-    pub async fn stop(&mut self, number: usize) -> HashMap<GroupId, Arc<MemoryMachine>> {
+    pub(crate) async fn stop(&mut self, number: usize) -> HashMap<GroupId, Arc<MemoryMachine>> {
         let node = self.nodes.remove(&number).unwrap();
         node.server.abort();
         node.host.shutdown().await;
@@ -189,16 +194,16 @@ impl Cluster {
         node.groups.into_iter().map(|(group, (_, machine))| (group, machine)).collect()
     }
 
-    pub fn group(&self, number: usize, group: GroupId) -> Group {
+    pub(crate) fn group(&self, number: usize, group: GroupId) -> Group {
         self.nodes[&number].groups[&group].0.clone()
     }
 
-    pub fn machine(&self, number: usize, group: GroupId) -> Arc<MemoryMachine> {
+    pub(crate) fn machine(&self, number: usize, group: GroupId) -> Arc<MemoryMachine> {
         self.nodes[&number].groups[&group].1.clone()
     }
 
     /// The store whose replica leads `group`, confirmed by a read index.
-    pub async fn leader(&self, group: GroupId) -> usize {
+    pub(crate) async fn leader(&self, group: GroupId) -> usize {
         let search = async {
             loop {
                 for number in self.nodes.keys() {
@@ -215,17 +220,17 @@ impl Cluster {
     }
 
     /// Like [`Cluster::leader`], with the leading replica.
-    pub async fn leading(&self, group: GroupId) -> (usize, Group) {
+    pub(crate) async fn leading(&self, group: GroupId) -> (usize, Group) {
         let leader = self.leader(group).await;
         (leader, self.group(leader, group))
     }
 
-    pub fn statuses(&self, group: GroupId) -> Vec<Status> {
+    pub(crate) fn statuses(&self, group: GroupId) -> Vec<Status> {
         self.nodes.keys().map(|number| self.group(*number, group).status().borrow().clone()).collect()
     }
 
     /// Writes a command through the leader of `group`, and repeats that until it is committed.
-    pub async fn write(&self, group: GroupId, command: &[u8]) -> LogIndex {
+    pub(crate) async fn write(&self, group: GroupId, command: &[u8]) -> LogIndex {
         let write = async {
             loop {
                 let (_, leader) = self.leading(group).await;
@@ -241,7 +246,7 @@ impl Cluster {
     }
 
     /// Writes until the leader has not heard from a store for `millis`. Each write updates the leader's status.
-    pub async fn until_silent(&self, leader: &Group, number: usize, millis: u64) {
+    pub(crate) async fn until_silent(&self, leader: &Group, number: usize, millis: u64) {
         let silent = replica(GROUP, number);
         let is_silent = |status: &Status| {
             let follower = status.followers.iter().find(|follower| follower.replica == silent);
@@ -257,7 +262,7 @@ impl Cluster {
 
     /// Stops the leader while one of its followers accepts no entries. So the other one leads, and has its own first
     /// entry alone. Returns its replica, and the limit of what the third store accepts.
-    pub async fn lead_without_commit(&mut self) -> (Group, Arc<AtomicUsize>) {
+    pub(crate) async fn lead_without_commit(&mut self) -> (Group, Arc<AtomicUsize>) {
         let old = self.leader(GROUP).await;
         let (full, next) = (1 + old % 3, 1 + (old + 1) % 3);
         let accepts = self.nodes[&full].accepts.clone();
@@ -270,7 +275,7 @@ impl Cluster {
     }
 
     /// Waits until the files of all snapshots that were sent to a store are removed.
-    pub async fn until_nothing_incoming(&self, number: usize) {
+    pub(crate) async fn until_nothing_incoming(&self, number: usize) {
         let left = || std::fs::read_dir(self.path(number, "incoming")).map_or(0, |files| files.count());
         let gone = async {
             while left() > 0 {
@@ -281,7 +286,7 @@ impl Cluster {
     }
 
     /// Waits until all running stores have applied everything that is committed. Returns their common state.
-    pub async fn settled(&self, group: GroupId) -> State {
+    pub(crate) async fn settled(&self, group: GroupId) -> State {
         let index = loop {
             if let Ok(id) = self.leading(group).await.1.read_index().await {
                 break LogIndex(id.index);
@@ -316,11 +321,11 @@ impl Drop for Cluster {
     }
 }
 
-pub fn open_log(folder: &Path) -> Wal {
+pub(crate) fn open_log(folder: &Path) -> Wal {
     open_folder(folder, Options { segment_bytes: 16 << 20, ..Options::default() }).unwrap()
 }
 
-pub async fn serve(host: Host, listener: TcpListener) {
+pub(crate) async fn serve(host: Host, listener: TcpListener) {
     // The server's own `tcp_nodelay` affects only listeners that it creates itself.
     let incoming = TcpIncoming::from(listener).with_nodelay(Some(true));
     tonic::transport::Server::builder()
@@ -333,7 +338,7 @@ pub async fn serve(host: Host, listener: TcpListener) {
 }
 
 /// Waits until the group's status fulfils a condition.
-pub async fn until(group: &Group, what: &str, is_so: impl FnMut(&Status) -> bool) -> Status {
+pub(crate) async fn until(group: &Group, what: &str, is_so: impl FnMut(&Status) -> bool) -> Status {
     let mut status = group.status();
     let seen = timeout(TIMEOUT, status.wait_for(is_so)).await;
     match seen {

@@ -13,10 +13,10 @@ use tokio::sync::RwLock;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// Marks the middle of a snapshot's padding, so that a proxy can find it in the traffic.
-pub const MARK: &[u8; 16] = b"\xF0ballast-middle\x0F";
+pub(crate) const MARK: &[u8; 16] = b"\xF0ballast-middle\x0F";
 
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
-pub struct State {
+pub(crate) struct State {
     pub last: Option<LogId>,
     pub membership: Bytes,
     pub commands: u64,
@@ -24,7 +24,7 @@ pub struct State {
 }
 
 #[derive(Default)]
-pub struct MemoryMachine {
+pub(crate) struct MemoryMachine {
     folder: PathBuf,
     state: Mutex<State>,
     /// The number of snapshots made so far.
@@ -47,16 +47,16 @@ pub struct MemoryMachine {
 }
 
 impl MemoryMachine {
-    pub fn new(folder: &Path) -> Self {
+    pub(crate) fn new(folder: &Path) -> Self {
         Self { folder: folder.to_owned(), ..Self::default() }
     }
 
     #[allow(dead_code, reason = "for `src/conformance.rs`")]
-    pub fn with_gaps(folder: &Path) -> Self {
+    pub(crate) fn with_gaps(folder: &Path) -> Self {
         Self { allows_gaps: true, ..Self::new(folder) }
     }
 
-    pub fn state(&self) -> State {
+    pub(crate) fn state(&self) -> State {
         self.state.lock().clone()
     }
 

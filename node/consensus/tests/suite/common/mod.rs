@@ -1,5 +1,5 @@
 //! Code that the integration tests share.
-pub mod cluster;
-pub mod machine;
-pub mod process;
-pub mod proxy;
+pub(crate) mod cluster;
+pub(crate) mod machine;
+pub(crate) mod process;
+pub(crate) mod proxy;

@@ -27,7 +27,7 @@ const CONFIG: &str = "RAFTDUCK_TEST_PLACE";
 
 /// The configuration of all stores.
 #[derive(Clone)]
-pub struct LoadPlan {
+pub(crate) struct LoadPlan {
     pub folder: PathBuf,
     pub groups: u32,
     pub clients: u32,
@@ -37,7 +37,7 @@ pub struct LoadPlan {
 
 /// One line that a store reported, and when it was received.
 #[derive(Clone, Debug)]
-pub struct Event {
+pub(crate) struct Event {
     #[allow(dead_code, reason = "for `benches/failover.rs`")]
     pub at: Instant,
     pub store: usize,
@@ -45,34 +45,34 @@ pub struct Event {
 }
 
 impl Event {
-    pub fn is(&self, first: &str, group: u32) -> bool {
+    pub(crate) fn is(&self, first: &str, group: u32) -> bool {
         self.words[0] == first && self.words[1] == group.to_string()
     }
 
-    pub fn number(&self, word: usize) -> u64 {
+    pub(crate) fn number(&self, word: usize) -> u64 {
         self.words[word].parse().unwrap()
     }
 }
 
 /// Everything that the stores have reported, in the order in which it was received.
 #[derive(Default)]
-pub struct EventLog {
+pub(crate) struct EventLog {
     seen: Mutex<Vec<Event>>,
     more: Condvar,
 }
 
 impl EventLog {
     /// The number of events so far.
-    pub fn now(&self) -> usize {
+    pub(crate) fn now(&self) -> usize {
         self.seen.lock().len()
     }
 
-    pub fn since(&self, from: usize) -> Vec<Event> {
+    pub(crate) fn since(&self, from: usize) -> Vec<Event> {
         self.seen.lock()[from..].to_vec()
     }
 
     /// Waits until `enough` accepts the events since `from`.
-    pub fn until(&self, what: &str, from: usize, enough: impl Fn(&[Event]) -> bool) {
+    pub(crate) fn until(&self, what: &str, from: usize, enough: impl Fn(&[Event]) -> bool) {
         let deadline = Instant::now() + TIMEOUT;
         let mut seen = self.seen.lock();
         while !enough(&seen[from..]) {
@@ -82,12 +82,12 @@ impl EventLog {
     }
 }
 
-pub struct Store {
+pub(crate) struct Store {
     child: Child,
 }
 
 impl Store {
-    pub fn start(number: usize, plan: &LoadPlan, arguments: &[&str], events: &Arc<EventLog>) -> Self {
+    pub(crate) fn start(number: usize, plan: &LoadPlan, arguments: &[&str], events: &Arc<EventLog>) -> Self {
         let LoadPlan { folder, groups, clients, bytes, slow_timing } = plan;
         let timing = if *slow_timing { "slow" } else { "usual" };
         let config_text = format!("{} {groups} {clients} {bytes} {timing}", folder.display());
@@ -112,21 +112,21 @@ impl Store {
         Self { child }
     }
 
-    pub fn ask(&mut self, what: &str) {
+    pub(crate) fn ask(&mut self, what: &str) {
         writeln!(self.child.stdin.as_mut().unwrap(), "{what}").unwrap();
     }
 
     /// Kills the process with SIGKILL, and waits for its end.
-    pub fn kill(mut self) {
+    pub(crate) fn kill(mut self) {
         self.child.kill().unwrap();
         self.child.wait().unwrap();
     }
 
-    pub fn freeze(&self) {
+    pub(crate) fn freeze(&self) {
         self.signal("-STOP");
     }
 
-    pub fn resume(&self) {
+    pub(crate) fn resume(&self) {
         self.signal("-CONT");
     }
 
@@ -144,7 +144,7 @@ impl Drop for Store {
 }
 
 /// If this process was started as a store, runs that store until its standard input ends.
-pub fn run_store_if_requested() {
+pub(crate) fn run_store_if_requested() {
     let (Ok(number), Ok(config_text)) = (std::env::var(STORE), std::env::var(CONFIG)) else { return };
     let words: Vec<&str> = config_text.split(' ').collect();
     let plan = LoadPlan {
@@ -283,7 +283,7 @@ async fn write(group: Group, client: String, bytes: usize, paused: Arc<AtomicBoo
 }
 
 /// The last role that each store reported for a group, with its term.
-pub fn roles(seen: &[Event], group: u32) -> HashMap<usize, (u64, String)> {
+pub(crate) fn roles(seen: &[Event], group: u32) -> HashMap<usize, (u64, String)> {
     let roles = seen.iter().filter(|event| event.is("role", group));
     roles.map(|event| (event.store, (event.number(2), event.words[3].clone()))).collect()
 }

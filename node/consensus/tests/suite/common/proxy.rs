@@ -11,7 +11,7 @@ use tokio::sync::watch;
 use super::machine::MARK;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Fault {
+pub(crate) enum Fault {
     /// Flips a bit shortly after [`MARK`].
     Flip,
     /// Closes the connection shortly after [`MARK`].
@@ -19,7 +19,7 @@ pub enum Fault {
 }
 
 /// Forwards connections from [`Proxy::address`] to a store.
-pub struct Proxy {
+pub(crate) struct Proxy {
     pub address: String,
     /// While false, connections are accepted and nothing is forwarded in either direction.
     pub forwards: watch::Sender<bool>,
@@ -34,7 +34,7 @@ struct State {
 }
 
 impl Proxy {
-    pub async fn start(target: String) -> Self {
+    pub(crate) async fn start(target: String) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let (forwards, forwarding) = watch::channel(true);
@@ -59,15 +59,15 @@ impl Proxy {
         Self { address, forwards, state }
     }
 
-    pub fn fail(&self, faults: &[Fault]) {
+    pub(crate) fn fail(&self, faults: &[Fault]) {
         self.state.lock().faults.extend(faults.iter().rev());
     }
 
-    pub fn has_failed(&self) -> bool {
+    pub(crate) fn has_failed(&self) -> bool {
         self.state.lock().faults.is_empty()
     }
 
-    pub fn connections(&self) -> usize {
+    pub(crate) fn connections(&self) -> usize {
         self.state.lock().connections
     }
 }

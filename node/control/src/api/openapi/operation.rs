@@ -80,7 +80,7 @@ fn of_media(media_type: &str) -> Describe {
 
 impl Operation {
     /// An operation that requires no token.
-    pub fn new(summary: &'static str) -> Self {
+    pub(crate) fn new(summary: &'static str) -> Self {
         Self {
             summary,
             role: None,
@@ -94,22 +94,22 @@ impl Operation {
     }
 
     /// An operation that requires a token of this role, or a higher one.
-    pub fn of(role: Role, summary: &'static str) -> Self {
+    pub(crate) fn of(role: Role, summary: &'static str) -> Self {
         Self { role: Some(role), ..Self::new(summary) }.fails(&[Code::Unauthorized, Code::Forbidden, Code::Busy])
     }
 
     /// Adds a name in the path.
-    pub fn name(self, name: &'static str, example: &'static str, description: &'static str) -> Self {
+    pub(crate) fn name(self, name: &'static str, example: &'static str, description: &'static str) -> Self {
         self.required("path", name, example, description)
     }
 
     /// Adds an optional parameter in the query string, of a JSON type.
-    pub fn query(self, name: &'static str, kind: &'static str, description: &'static str) -> Self {
+    pub(crate) fn query(self, name: &'static str, kind: &'static str, description: &'static str) -> Self {
         self.optional("query", name, json!({"type": kind}), description)
     }
 
     /// Adds a required text parameter.
-    pub fn required(mut self, place: &str, name: &str, example: &str, description: &str) -> Self {
+    pub(crate) fn required(mut self, place: &str, name: &str, example: &str, description: &str) -> Self {
         let schema = json!({"type": "string", "minLength": 1});
         self.parameters.push(json!({
             "name": name, "in": place, "required": true, "schema": schema, "description": description, "example": example
@@ -117,25 +117,25 @@ impl Operation {
         self
     }
 
-    pub fn optional(mut self, place: &str, name: &str, schema: Value, description: &str) -> Self {
+    pub(crate) fn optional(mut self, place: &str, name: &str, schema: Value, description: &str) -> Self {
         let parameter =
             json!({"name": name, "in": place, "required": false, "schema": schema, "description": description});
         self.parameters.push(parameter);
         self
     }
 
-    pub fn takes<T: JsonSchema>(mut self) -> Self {
+    pub(crate) fn takes<T: JsonSchema>(mut self) -> Self {
         self.takes.push((media::JSON, schema::<T>));
         self.fails(OF_BODIES)
     }
 
     /// Adds a text or binary body.
-    pub fn takes_as(mut self, media_type: &'static str) -> Self {
+    pub(crate) fn takes_as(mut self, media_type: &'static str) -> Self {
         self.takes.push((media_type, of_media(media_type)));
         self.fails(OF_BODIES)
     }
 
-    pub fn takes_rows(mut self) -> Self {
+    pub(crate) fn takes_rows(mut self) -> Self {
         // A row is an object, and an array contains any number of them.
         let json: Describe = |_| schemars::json_schema!({"type": ["array", "object"], "items": {"type": "object"}});
         self.takes.extend(Format::ALL.map(|format| match format {
@@ -146,34 +146,34 @@ impl Operation {
     }
 
     /// Makes the body optional.
-    pub fn or_nothing(self) -> Self {
+    pub(crate) fn or_nothing(self) -> Self {
         Self { needs_body: false, ..self }
     }
 
-    pub fn answers<T: JsonSchema>(self, description: &'static str) -> Self {
+    pub(crate) fn answers<T: JsonSchema>(self, description: &'static str) -> Self {
         self.answers_with::<T>(200, description)
     }
 
-    pub fn answers_with<T: JsonSchema>(mut self, status: u16, description: &'static str) -> Self {
+    pub(crate) fn answers_with<T: JsonSchema>(mut self, status: u16, description: &'static str) -> Self {
         self.answers.insert(status, (description, vec![(media::JSON, schema::<T>)]));
         self
     }
 
     /// Adds a text or binary response.
-    pub fn answers_as(mut self, media_type: &'static str, description: &'static str) -> Self {
+    pub(crate) fn answers_as(mut self, media_type: &'static str, description: &'static str) -> Self {
         let (_, content) = self.answers.entry(200).or_insert((description, Vec::new()));
         content.push((media_type, of_media(media_type)));
         self
     }
 
     /// Adds a response without a body.
-    pub fn answers_nothing(mut self, status: u16, description: &'static str) -> Self {
+    pub(crate) fn answers_nothing(mut self, status: u16, description: &'static str) -> Self {
         self.answers.insert(status, (description, Vec::new()));
         self
     }
 
     /// Adds responses with rows in all formats except JSON.
-    pub fn answers_rows(mut self) -> Self {
+    pub(crate) fn answers_rows(mut self) -> Self {
         let others = Format::ALL.into_iter().filter(|format| *format != Format::Json);
         if let Some((_, content)) = self.answers.get_mut(&200) {
             content.extend(others.map(|format| (format.media_type(), of_media(format.media_type()))));
@@ -181,23 +181,23 @@ impl Operation {
         self.fails(&[Code::NotAcceptable])
     }
 
-    pub fn fails(mut self, codes: &[Code]) -> Self {
+    pub(crate) fn fails(mut self, codes: &[Code]) -> Self {
         self.codes.extend(codes);
         self
     }
 
     /// For operations that change keys or a queue.
-    pub fn changes_values(self) -> Self {
+    pub(crate) fn changes_values(self) -> Self {
         self.fails(OF_VALUES)
     }
 
     /// For operations that read tables.
-    pub fn reads(self) -> Self {
+    pub(crate) fn reads(self) -> Self {
         self.fails(OF_QUERIES)
     }
 
     /// Adds the headers with conditions on the key.
-    pub fn if_match(self) -> Self {
+    pub(crate) fn if_match(self) -> Self {
         let some = json!({"type": "string", "pattern": "^(\\*|\"[0-9]{1,19}\")$"});
         let none = json!({"type": "string", "enum": ["*"]});
         self.optional("header", "if-match", some, "The `ETag` that the key was read with, or `*`: it has a value")
@@ -205,12 +205,12 @@ impl Operation {
     }
 
     /// For operations that write rows or change tables, and can be repeated under an idempotency key.
-    pub fn writes(self) -> Self {
+    pub(crate) fn writes(self) -> Self {
         self.repeatable().fails(OF_WRITES)
     }
 
     /// Adds the idempotency key.
-    pub fn repeatable(self) -> Self {
+    pub(crate) fn repeatable(self) -> Self {
         let key = json!({"type": "string", "minLength": 1, "maxLength": 255, "pattern": "^[!-~]([ -~]*[!-~])?$"});
         self.optional("header", IDEMPOTENCY_KEY, key, "Identifies the write, so that a repetition writes nothing more")
     }

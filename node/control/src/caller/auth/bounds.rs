@@ -14,7 +14,7 @@ const LEAST_MEMORY: u64 = 64 << 20;
 
 /// The limits that follow a token's role in the tokens file. Without them, only the general limits apply.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct TokenLimits {
+pub(crate) struct TokenLimits {
     /// Statements that run at the same time on each gateway. Others wait for their turn.
     pub statements: Option<NonZeroUsize>,
     /// The longest time of a statement, if that is shorter than the gateway's own limit.

@@ -10,7 +10,7 @@ use crate::problem::{Code, Problem};
 
 /// The only keys and queues that a token may use. It may use nothing else: no tables, and no state of the cluster.
 #[derive(PartialEq, Eq, Debug, Default)]
-pub struct Scope {
+pub(crate) struct Scope {
     keys: Vec<Pattern>,
     queues: Vec<Pattern>,
     /// As in the tokens file, for errors.
@@ -19,7 +19,7 @@ pub struct Scope {
 
 /// What a request uses.
 #[derive(Clone, Copy, Debug)]
-pub enum Target<'a> {
+pub(crate) enum Target<'a> {
     Key(&'a str),
     /// All keys with this prefix.
     Prefix(&'a str),
@@ -97,7 +97,7 @@ impl Scope {
 
 impl Bearer {
     /// Refuses a request with 403 if its token is limited to keys and queues without this target.
-    pub fn check(&self, target: Target<'_>) -> Result<(), Problem> {
+    pub(crate) fn check(&self, target: Target<'_>) -> Result<(), Problem> {
         let Some(scope) = &self.scope else { return Ok(()) };
         let (what, name, is_named) = match target {
             Target::Key(key) => ("the key ", key, scope.keys.iter().any(|keys| keys.includes(key))),

@@ -9,7 +9,7 @@ const FEW: usize = 16;
 
 /// Remembers the last position and an index between lookups in a list of names.
 #[derive(Default)]
-pub struct NameLookup {
+pub(crate) struct NameLookup {
     /// The position after the last match: most bodies have the names in the list's order.
     next: usize,
     /// Positions by lower-case name. Filled once a body has the names in another order.
@@ -18,7 +18,7 @@ pub struct NameLookup {
 
 impl NameLookup {
     /// The position of the first item in `all` with this name, ignoring case.
-    pub fn find<T>(&mut self, name: &str, all: &[T], name_of: impl Fn(&T) -> &str) -> Option<usize> {
+    pub(crate) fn find<T>(&mut self, name: &str, all: &[T], name_of: impl Fn(&T) -> &str) -> Option<usize> {
         // Most names have the same case as in the list, and comparing that is faster.
         let is = |one: &T| name_of(one) == name || name_of(one).eq_ignore_ascii_case(name);
         let next = self.next % all.len().max(1);

@@ -15,13 +15,13 @@ pub(super) struct Fields {
 }
 
 impl Fields {
-    pub fn add(&mut self, name: String, seen: InferredType) {
+    pub(crate) fn add(&mut self, name: String, seen: InferredType) {
         self.count += 1 + seen.fields();
         self.all.push((name, seen));
     }
 
     /// Adds the fields of another value, which are mostly in the same order.
-    pub fn join(&mut self, more: Self) {
+    pub(crate) fn join(&mut self, more: Self) {
         for (place, (name, seen)) in more.all.into_iter().enumerate() {
             let found = self.find(place, &name);
             match found.and_then(|place| self.all.get_mut(place)) {

@@ -65,7 +65,7 @@ impl Drop for PartialFile {
 impl File {
     /// The file of this name in the gateway's folder, if it has one. `{until}` in the name stands for the end of the
     /// job's period, or for the time when the job was added.
-    pub fn new(folder: Option<&Path>, name: &str, job: &JobInfo) -> Result<Self, Problem> {
+    pub(crate) fn new(folder: Option<&Path>, name: &str, job: &JobInfo) -> Result<Self, Problem> {
         let until = job.period.as_ref().map_or(&job.added_at, |period| &period.until);
         // Some file systems do not allow colons.
         let name = name.replace("{until}", &until.replace(':', "-"));
@@ -81,7 +81,7 @@ impl File {
         Ok(Self { path, part: PartialFile(part.into()), name, format })
     }
 
-    pub async fn write(self, answer: Answer) -> Result<Value, Problem> {
+    pub(crate) async fn write(self, answer: Answer) -> Result<Value, Problem> {
         let response = render::respond(answer, self.format, Numbers::Number, Meter::default()).await;
         let response = response.map_err(|error| Problem::new(Code::NotSupported, error.to_string()))?;
         let mut rows = response.into_body().into_data_stream();

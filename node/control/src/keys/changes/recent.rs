@@ -15,11 +15,11 @@ pub(crate) struct KeyFilter {
 }
 
 impl KeyFilter {
-    pub fn prefix(prefix: impl Into<Bytes>) -> Self {
+    pub(crate) fn prefix(prefix: impl Into<Bytes>) -> Self {
         Self { prefix: prefix.into(), exact: false }
     }
 
-    pub fn matches(&self, key: &[u8]) -> bool {
+    pub(crate) fn matches(&self, key: &[u8]) -> bool {
         if self.exact { *key == self.prefix[..] } else { key.starts_with(&self.prefix) }
     }
 }
@@ -32,12 +32,12 @@ pub(super) struct RecentChanges {
 
 impl RecentChanges {
     /// An empty buffer, which begins after this revision.
-    pub fn since(revision: LogIndex) -> Self {
+    pub(crate) fn since(revision: LogIndex) -> Self {
         Self { changes: History::since(revision), upto: revision }
     }
 
     /// Adds all changes up to a revision. The oldest ones are removed if the buffer exceeds `most` bytes.
-    pub fn extend(&mut self, changes: Vec<KeyEvent>, upto: LogIndex, most: usize) {
+    pub(crate) fn extend(&mut self, changes: Vec<KeyEvent>, upto: LogIndex, most: usize) {
         // The history uses half of its memory for users' keys and half for internal ones, and this one has only one
         // kind.
         self.changes.extend(changes, 2 * most);
@@ -46,7 +46,7 @@ impl RecentChanges {
 
     /// The next changes after `after` to these keys, in whole revisions, and the revision up to which they are
     /// complete. `None` if some of them were removed.
-    pub fn next(&self, after: LogIndex, keys: &KeyFilter) -> Option<(Vec<KeyEvent>, LogIndex)> {
+    pub(crate) fn next(&self, after: LogIndex, keys: &KeyFilter) -> Option<(Vec<KeyEvent>, LogIndex)> {
         let wanted = self.changes.after(after, &keys.prefix)?.filter(|change| keys.matches(&change.key));
         let (changes, cut) = page(wanted, TOLD_BYTES);
         Some((changes, cut.unwrap_or(self.upto.max(after))))

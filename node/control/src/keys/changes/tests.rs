@@ -16,11 +16,11 @@ use crate::caller::Caller;
 use crate::testkit;
 use crate::view::{ClusterView, Leader};
 
-pub const PARTITION: PartitionId = PartitionId(1);
+pub(crate) const PARTITION: PartitionId = PartitionId(1);
 
 /// The store's changes, and the revision up to which they are complete.
 #[derive(Clone)]
-pub struct SingleStore(watch::Sender<(History, u64)>);
+pub(crate) struct SingleStore(watch::Sender<(History, u64)>);
 
 impl SingleStore {
     fn change(&self, revision: u64, key: &'static str) {
@@ -54,7 +54,7 @@ impl Store for SingleStore {
 }
 
 /// The store, whose history begins after revision 1, and a gateway that knows it.
-pub async fn cluster() -> (SingleStore, Arc<Control>) {
+pub(crate) async fn cluster() -> (SingleStore, Arc<Control>) {
     let (only, control, _) = cluster_in_view().await;
     (only, control)
 }

@@ -145,7 +145,7 @@ impl Watcher {
     /// # Errors
     /// If the changes right after the revision are in no replica's history, or if no replica answers in time. Also if
     /// the revision is newer than the newest one.
-    pub async fn begin(
+    pub(crate) async fn begin(
         streams: &Streams,
         control: &Arc<Control>,
         caller: Caller,
@@ -172,7 +172,7 @@ impl Watcher {
     }
 
     /// The revision up to which all changes were returned.
-    pub fn after(&self) -> u64 {
+    pub(crate) fn after(&self) -> u64 {
         self.after.0
     }
 
@@ -180,7 +180,7 @@ impl Watcher {
     ///
     /// # Errors
     /// If they are in no replica's history.
-    pub async fn next(&mut self) -> Result<Vec<KeyEvent>, Problem> {
+    pub(crate) async fn next(&mut self) -> Result<Vec<KeyEvent>, Problem> {
         self.alone = None;
         let until = Instant::now() + QUIET_TIME;
         loop {

@@ -32,7 +32,7 @@ impl Statements {
     ///
     /// # Errors
     /// If no DuckDB process is free before `deadline`, or if it cannot evaluate them.
-    pub async fn with_defaults(
+    pub(crate) async fn with_defaults(
         &self,
         control: &Control,
         deadline: Instant,

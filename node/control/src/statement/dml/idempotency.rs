@@ -58,7 +58,7 @@ pub(super) enum PriorAttempt {
 }
 
 impl<'a> IdempotencyRecord<'a> {
-    pub fn new(work: Execution<'a>, table: &'a Table, partitions: NonZeroU32) -> Self {
+    pub(crate) fn new(work: Execution<'a>, table: &'a Table, partitions: NonZeroU32) -> Self {
         Self { work, table, partitions, failed_attempts: 0, own_mark: None }
     }
 
@@ -66,7 +66,7 @@ impl<'a> IdempotencyRecord<'a> {
     ///
     /// # Errors
     /// If the key belongs to another request, or if no leader answers.
-    pub async fn prior_attempt(&mut self) -> Result<PriorAttempt, StatementError> {
+    pub(crate) async fn prior_attempt(&mut self) -> Result<PriorAttempt, StatementError> {
         let Some(key) = self.work.asked.call.key.as_deref() else { return Ok(PriorAttempt::None) };
         loop {
             let (mark, end) =
@@ -98,7 +98,7 @@ impl<'a> IdempotencyRecord<'a> {
     /// # Errors
     /// [`WriteError::Unfinished`] if an earlier attempt was cut short and is forgotten. There is also an error if no
     /// leader answers.
-    pub async fn check_not_forgotten(&mut self) -> Result<(), StatementError> {
+    pub(crate) async fn check_not_forgotten(&mut self) -> Result<(), StatementError> {
         match self.prior_attempt().await {
             Ok(PriorAttempt::Forgotten) => Err(WriteError::Unfinished.into()),
             // Rows register the key in another way than a statement that finds its rows.
@@ -112,7 +112,7 @@ impl<'a> IdempotencyRecord<'a> {
     ///
     /// # Errors
     /// Returns `error`, the reason for the refusal, if no earlier attempt has completed the statement.
-    pub async fn rows_if_done(&mut self, error: StatementError) -> Result<u64, StatementError> {
+    pub(crate) async fn rows_if_done(&mut self, error: StatementError) -> Result<u64, StatementError> {
         match self.prior_attempt().await? {
             PriorAttempt::Done(rows) => Ok(rows),
             PriorAttempt::Begun | PriorAttempt::Forgotten | PriorAttempt::None => Err(error),
@@ -124,7 +124,7 @@ impl<'a> IdempotencyRecord<'a> {
     /// # Errors
     /// [`WriteError::Unfinished`] if an earlier attempt has begun. There is also an error if the key belongs to another
     /// request, or if no leader answers. In all of these cases, the statement has written nothing.
-    pub async fn begin(&mut self) -> Result<(), StatementError> {
+    pub(crate) async fn begin(&mut self) -> Result<(), StatementError> {
         let own = u64::from(rand::random::<u32>());
         match self.mark_begun(own).await {
             Ok(Some(_)) => {
@@ -150,7 +150,7 @@ impl<'a> IdempotencyRecord<'a> {
     ///
     /// # Errors
     /// If the key belongs to another request, or if no leader answers.
-    pub async fn begin_or_resume(&self) -> Result<bool, StatementError> {
+    pub(crate) async fn begin_or_resume(&self) -> Result<bool, StatementError> {
         // All attempts use the same mark, also those of older gateways.
         Ok(self.mark_begun(0).await?.is_none_or(|marked| marked.duplicate))
     }
@@ -160,7 +160,7 @@ impl<'a> IdempotencyRecord<'a> {
     ///
     /// # Errors
     /// [`WriteError::Unfinished`] if an attempt has begun to write other rows. Otherwise as for `begin`.
-    pub async fn begin_stored(&self, rows: BodyDigest) -> Result<(), StatementError> {
+    pub(crate) async fn begin_stored(&self, rows: BodyDigest) -> Result<(), StatementError> {
         let marked = self.mark_begun(rows_of(rows.0)).await?;
         marked.map(|_| ()).ok_or_else(|| WriteError::Unfinished.into())
     }
@@ -180,7 +180,7 @@ impl<'a> IdempotencyRecord<'a> {
     }
 
     /// Reports that the statement failed. If it certainly wrote nothing, it may begin again under its key.
-    pub async fn mark_failed(&self, error: &StatementError) {
+    pub(crate) async fn mark_failed(&self, error: &StatementError) {
         let (Some(key), Some(own)) = (self.work.asked.call.key.as_deref(), self.own_mark) else { return };
         let may_have_rows =
             matches!(error, StatementError::Write(WriteError::Append { error, .. }) if error.may_have_rows());
@@ -195,7 +195,7 @@ impl<'a> IdempotencyRecord<'a> {
     ///
     /// # Errors
     /// If it is unknown whether the rows were written.
-    pub async fn write_in_one_entry(&self, rows: u32, data: Bytes) -> Result<Option<u64>, StatementError> {
+    pub(crate) async fn write_in_one_entry(&self, rows: u32, data: Bytes) -> Result<Option<u64>, StatementError> {
         let Some(key) = self.work.asked.call.key.as_deref() else { return Ok(None) };
         let error = match self.send(self.begun_key(key), DONE | u64::from(rows), rows, data).await {
             // Another attempt that found the same number of rows has the same mark.
@@ -217,7 +217,7 @@ impl<'a> IdempotencyRecord<'a> {
     ///
     /// # Errors
     /// If no leader confirms it.
-    pub async fn mark_done(&self, rows: u64, is_repeatable: bool) -> Result<Option<u64>, StatementError> {
+    pub(crate) async fn mark_done(&self, rows: u64, is_repeatable: bool) -> Result<Option<u64>, StatementError> {
         let Some(key) = self.work.asked.call.key.as_deref() else { return Ok(None) };
         let mark = DONE | rows.min(u32::MAX.into());
         let Err(error) = self.send(self.done_key(key), mark, 0, self.no_rows()?).await else { return Ok(None) };
@@ -232,7 +232,7 @@ impl<'a> IdempotencyRecord<'a> {
 
     /// Waits for another attempt that may be about to end, and returns its number of rows. Returns none after
     /// [`REPORT_TIME`], or earlier if this attempt needs the time to report its own changes.
-    pub async fn wait_for_other_attempt(&self) -> Option<u64> {
+    pub(crate) async fn wait_for_other_attempt(&self) -> Option<u64> {
         let key = self.work.asked.call.key.as_deref()?;
         let ended = async {
             loop {

@@ -90,7 +90,7 @@ pub(in crate::statement) struct InsertSelect<'a> {
 impl InsertSelect<'_> {
     /// Refuses a client's key if some store may be unable to say which request it belongs to. Then nothing could ensure
     /// that the rows are written only once.
-    pub fn check_key(&self) -> Result<(), StatementError> {
+    pub(crate) fn check_key(&self) -> Result<(), StatementError> {
         let Execution { control, asked, .. } = self.work;
         if asked.call.key.is_none() || control.view().meta.level >= KEY_LOOKUP_LEVEL {
             return Ok(());
@@ -198,7 +198,7 @@ impl InsertSelect<'_> {
     }
 
     /// Writes the query's rows, and only once if the client sent a key. `rows` are those rows, if it has already run.
-    pub async fn write(
+    pub(crate) async fn write(
         &self,
         table: Arc<Table>,
         positions: &[usize],

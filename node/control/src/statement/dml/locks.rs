@@ -28,7 +28,7 @@ pub(in crate::statement) enum Lock {
 }
 
 impl TableLocks {
-    pub async fn take(&self, table: TableId, access: Access) -> Lock {
+    pub(crate) async fn take(&self, table: TableId, access: Access) -> Lock {
         let lock = self.of(table);
         match access {
             Access::Shared => Lock::Shared { _guard: lock.read_owned().await },

@@ -45,7 +45,7 @@ pub(super) struct RowRewrite {
 
 impl RowRewrite {
     /// The changes for each partition, with their numbers of rows.
-    pub fn parts(&self, found: &[RecordBatch]) -> Result<Vec<(Part, u64)>, StatementError> {
+    pub(crate) fn parts(&self, found: &[RecordBatch]) -> Result<Vec<(Part, u64)>, StatementError> {
         let mut parts = Vec::new();
         let Some(first) = found.first() else { return Ok(parts) };
         let rows = concat_batches(&first.schema(), found).map_err(internal)?;

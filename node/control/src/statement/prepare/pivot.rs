@@ -25,12 +25,12 @@ pub(in crate::statement) struct ExpandedPivots {
 
 impl ExpandedPivots {
     /// The expanded query; none if nothing was added.
-    pub fn text(&self) -> Option<&str> {
+    pub(crate) fn text(&self) -> Option<&str> {
         self.steps.last().map(|last| last.text.as_str())
     }
 
     /// The offset in the user's query for an offset in the expanded one; none within an added list.
-    pub fn user_offset(&self, offset: usize) -> Option<usize> {
+    pub(crate) fn user_offset(&self, offset: usize) -> Option<usize> {
         self.steps.iter().rev().try_fold(offset, |offset, step| step.user_offset(offset))
     }
 }

@@ -11,19 +11,19 @@ pub(in crate::statement) struct SplicedSql {
 
 impl SplicedSql {
     /// Appends generated text.
-    pub fn push(&mut self, sql: &str) -> &mut Self {
+    pub(crate) fn push(&mut self, sql: &str) -> &mut Self {
         self.text.push_str(sql);
         self
     }
 
     /// Appends a part of the user's statement.
-    pub fn push_user(&mut self, statement: &str, part: &Range<usize>) -> &mut Self {
+    pub(crate) fn push_user(&mut self, statement: &str, part: &Range<usize>) -> &mut Self {
         self.parts.push((self.text.len(), part.clone()));
         self.push(statement.get(part.clone()).unwrap_or_default())
     }
 
     /// The offset in the user's statement for an offset in `text`; none if that text was generated.
-    pub fn user_offset(&self, offset: usize) -> Option<usize> {
+    pub(crate) fn user_offset(&self, offset: usize) -> Option<usize> {
         let (from, part) = self.parts.iter().rfind(|(from, _)| *from <= offset)?;
         Some(part.start + (offset - from)).filter(|place| *place <= part.end)
     }

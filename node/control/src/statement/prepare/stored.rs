@@ -24,7 +24,7 @@ impl Statements {
     ///
     /// # Errors
     /// If the statement cannot be parsed or stored, or if the request has options, which would not be stored.
-    pub async fn keep(&self, control: &Control, asked: &StatementRequest) -> Result<String, Problem> {
+    pub(crate) async fn keep(&self, control: &Control, asked: &StatementRequest) -> Result<String, Problem> {
         if has_options(asked)? {
             let detail = "a statement is prepared without parameters and options: they are sent each time it runs";
             return Err(Problem::new(Code::BadRequest, detail));
@@ -48,7 +48,7 @@ impl Statements {
     ///
     /// # Errors
     /// If there is none with this id, or if it cannot be read in time.
-    pub async fn text(&self, control: &Control, id: &str, deadline: Instant) -> Result<String, Problem> {
+    pub(crate) async fn text(&self, control: &Control, id: &str, deadline: Instant) -> Result<String, Problem> {
         if let Some(text) = self.texts.get(id, ANY_CATALOG) {
             return Ok(String::clone(&text));
         }

@@ -18,7 +18,7 @@ pub(in crate::statement) struct Holdings {
 
 impl Holdings {
     /// Reads the partitions from the view. `turn` selects the store to begin with.
-    pub fn of(view: &ClusterView, turn: usize) -> Self {
+    pub(crate) fn of(view: &ClusterView, turn: usize) -> Self {
         let mut all: Vec<StorePartitions> = view
             .stores
             .iter()
@@ -40,18 +40,18 @@ impl Holdings {
         Self { preferred: without_late(&all, view), all }
     }
 
-    pub fn list(&self) -> &[StorePartitions] {
+    pub(crate) fn list(&self) -> &[StorePartitions] {
         &self.preferred
     }
 
     /// Notes that the store was behind others with the partition. It is asked for the partition again only if no other
     /// store can answer.
-    pub fn pass_over(&mut self, store: StoreId, partition: PartitionId) {
+    pub(crate) fn pass_over(&mut self, store: StoreId, partition: PartitionId) {
         take(&mut self.preferred, store, &[partition]);
     }
 
     /// Notes that the store cannot answer for these partitions, or for any if none are given.
-    pub fn refuse(&mut self, store: StoreId, partitions: &[PartitionId]) {
+    pub(crate) fn refuse(&mut self, store: StoreId, partitions: &[PartitionId]) {
         take(&mut self.preferred, store, partitions);
         take(&mut self.all, store, partitions);
         if held(&self.preferred) != held(&self.all) {

@@ -49,11 +49,11 @@ pub(in crate::statement) struct QuarantineHandle {
 }
 
 impl QuarantineHandle {
-    pub fn new(quarantine: Arc<Quarantine>, statement: BodyDigest) -> Self {
+    pub(crate) fn new(quarantine: Arc<Quarantine>, statement: BodyDigest) -> Self {
         Self { quarantine, statement }
     }
 
-    pub fn permission(&self, now: Instant) -> Permission {
+    pub(crate) fn permission(&self, now: Instant) -> Permission {
         match self.quarantine.0.lock().get(&self.statement).filter(|entry| now < entry.until) {
             None => Permission::Anywhere,
             Some(entry) if entry.refused => Permission::Refused(entry.until - now),
@@ -62,7 +62,7 @@ impl QuarantineHandle {
     }
 
     /// Reports that a store's connection broke while it ran the statement.
-    pub fn store_ended(&self, now: Instant) {
+    pub(crate) fn store_ended(&self, now: Instant) {
         let statement = self.statement;
         let mut entries = self.quarantine.0.lock();
         // All queries that were sent to the store report the same failure.
@@ -84,7 +84,7 @@ impl QuarantineHandle {
 
     /// Reports that the query process ended as well, for example by its limits. Returns the time until the statement
     /// may be sent again.
-    pub fn process_ended(&self, now: Instant) -> Duration {
+    pub(crate) fn process_ended(&self, now: Instant) -> Duration {
         let mut entries = self.quarantine.0.lock();
         let Some(entry) = entries.get_mut(&self.statement) else { return Duration::ZERO };
         entry.refused = true;

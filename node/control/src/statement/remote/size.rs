@@ -19,7 +19,7 @@ use crate::statement::StatementRequest;
 use crate::view::{ClusterView, Stores};
 
 /// The size of a table on all volumes together; none if a store does not answer in time.
-pub async fn table_bytes(control: &Control, table: TableId, patience: Duration) -> Option<u64> {
+pub(crate) async fn table_bytes(control: &Control, table: TableId, patience: Duration) -> Option<u64> {
     let stores: Vec<_> =
         control.view().meta.stores.keys().map(|store| control.stores.client(*store)).collect::<Option<_>>()?;
     join_all(stores.into_iter().map(|store| ask(store, table, patience))).await.into_iter().sum()
@@ -100,7 +100,7 @@ impl Size {
 impl TableSizes {
     /// Estimates a table's size from the answers of the connected stores. Returns none if it is not known in time. An
     /// old estimate is still returned, while the stores are asked for a new one for later statements.
-    pub async fn of(&self, control: &Control, table: TableId, patience: Duration) -> Option<Size> {
+    pub(crate) async fn of(&self, control: &Control, table: TableId, patience: Duration) -> Option<Size> {
         let (known, mut size) = {
             let mut sizes = self.0.lock();
             if sizes.len() >= limits::TABLES && !sizes.contains_key(&table) {

@@ -52,11 +52,16 @@ pub(super) struct Attempts<'a> {
 }
 
 impl<'a> Attempts<'a> {
-    pub fn new(work: Execution<'a>, holdings: Holdings) -> Self {
+    pub(crate) fn new(work: Execution<'a>, holdings: Holdings) -> Self {
         Self { work, holdings, last_refusal: None, means: Means::default(), reduction_error: None }
     }
 
-    pub async fn plan(&self, view: &ClusterView, query: &Query, is_quarantined: bool) -> Result<Plan, StatementError> {
+    pub(crate) async fn plan(
+        &self,
+        view: &ClusterView,
+        query: &Query,
+        is_quarantined: bool,
+    ) -> Result<Plan, StatementError> {
         let plan = match (plan(&query.facts, &view.meta, self.holdings.list()), &self.last_refusal) {
             (Err(PlanError::Unavailable), Some(why)) => return Err(StatementError::NoQuorum(why.clone())),
             (plan, _) => plan?,
@@ -71,7 +76,7 @@ impl<'a> Attempts<'a> {
 
     /// Remembers not to reduce the statement any more, if it succeeded only without that. Errors for lack of memory are
     /// not remembered: the next attempt may have enough, and sending all rows costs far more.
-    pub fn remember_reduction_error(&self, view: &ClusterView, query: &Query, plan: &Plan) {
+    pub(crate) fn remember_reduction_error(&self, view: &ClusterView, query: &Query, plan: &Plan) {
         let Execution { statements, asked, .. } = self.work;
         if let (Some(why), Plan::Ship { tables, from, .. }) = (&self.reduction_error, plan)
             && !matches!(why, StatementError::Resources(_))
@@ -87,7 +92,7 @@ impl<'a> Attempts<'a> {
     ///
     /// # Errors
     /// The query's error, if no other attempt can succeed.
-    pub fn handle_refusal(
+    pub(crate) fn handle_refusal(
         &mut self,
         refusal: StoreRefusal,
         plan: &Plan,

@@ -70,7 +70,12 @@ impl MemorySize for EarlyQueries {
 
 impl EarlyQueries {
     /// Finds the subqueries of a statement over these tables.
-    pub fn find(scratch: &Scratch, sql: String, tables: Vec<Table>, catalog: &Meta) -> Result<Self, StatementError> {
+    pub(crate) fn find(
+        scratch: &Scratch,
+        sql: String,
+        tables: Vec<Table>,
+        catalog: &Meta,
+    ) -> Result<Self, StatementError> {
         let mut tree = Tree::parse(&scratch.parse(&sql)?)?;
         tree.forget_positions();
         let EarlySubqueries { subqueries, compared } = early_subqueries(&mut tree, catalog);
@@ -87,7 +92,7 @@ impl EarlyQueries {
     }
 
     /// Each subquery, and the query that returns its rows as texts.
-    pub fn as_texts(&self) -> BTreeMap<String, String> {
+    pub(crate) fn as_texts(&self) -> BTreeMap<String, String> {
         let as_texts = |EarlyQuery { sql, columns, .. }: &EarlyQuery| {
             let names: Vec<String> = (0..columns.len()).map(|place| format!("c{place}")).collect();
             let items: Vec<String> = names.iter().map(|name| format!("CAST({name} AS VARCHAR) AS {name}")).collect();
@@ -97,7 +102,7 @@ impl EarlyQueries {
     }
 
     /// The statement with the results of its subqueries. None if constants cannot replace them.
-    pub fn with_results(
+    pub(crate) fn with_results(
         &self,
         scratch: &Scratch,
         results: &BTreeMap<String, TextRows>,

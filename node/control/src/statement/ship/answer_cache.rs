@@ -34,12 +34,12 @@ pub(in crate::statement) struct Question<'a> {
 /// The answers are found by query, tables, partitions and given rows. Only the store knows whether an answer is
 /// still valid.
 impl Cache<CachedAnswer> {
-    pub fn find(&self, question: Question<'_>) -> Option<Arc<CachedAnswer>> {
+    pub(crate) fn find(&self, question: Question<'_>) -> Option<Arc<CachedAnswer>> {
         question.shipment.is_cached().then(|| self.get(&question.key(), question.version()))?
     }
 
     /// Caches a new answer, if the store has said how to check later whether it is still valid.
-    pub fn keep(&self, question: Question<'_>, mut answer: CachedAnswer) -> Arc<CachedAnswer> {
+    pub(crate) fn keep(&self, question: Question<'_>, mut answer: CachedAnswer) -> Arc<CachedAnswer> {
         // The rows are slices of the received messages, which would stay in memory with them.
         answer.rows.iter_mut().for_each(|rows| *rows = Bytes::copy_from_slice(rows));
         let answer = Arc::new(answer);

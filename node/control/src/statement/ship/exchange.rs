@@ -20,7 +20,7 @@ const OTHERS_PATIENCE: Duration = Duration::from_millis(500);
 
 impl Transfer<'_> {
     /// The tables whose rows stores exchange for this query.
-    pub fn exchanged_inputs(&self, shipment: &Shipment) -> Vec<&Shipment> {
+    pub(crate) fn exchanged_inputs(&self, shipment: &Shipment) -> Vec<&Shipment> {
         let is_input = |other: &&Shipment| {
             matches!(other.destination, Destination::Exchange { .. }) && shipment.inputs.contains(&other.table.name)
         };
@@ -29,7 +29,7 @@ impl Transfer<'_> {
 
     /// Has the stores exchange the rows of `inputs` and run a query on them. The process gets the result, for the table
     /// that it knows by `number`.
-    pub async fn exchange(
+    pub(crate) async fn exchange(
         &self,
         shipment: &Shipment,
         number: Option<u32>,

@@ -24,7 +24,7 @@ struct Pool {
 
 impl ProcessPool {
     /// Returns an idle process with these limits, or starts a new one.
-    pub async fn take(
+    pub(crate) async fn take(
         &self,
         limits: &ProcessLimits,
         sql: &str,
@@ -45,7 +45,7 @@ impl ProcessPool {
     }
 
     /// Returns the process of a completed answer to the pool, or a new one in its place.
-    pub fn keep(&self, answer: ProcessAnswer, limits: ProcessLimits) {
+    pub(crate) fn keep(&self, answer: ProcessAnswer, limits: ProcessLimits) {
         let Some(process) = answer.into_idle() else { return };
         let pool = Arc::downgrade(&self.0);
         tokio::spawn(async move {

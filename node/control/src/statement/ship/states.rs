@@ -22,14 +22,14 @@ struct State {
 impl States {
     /// Adds a store's answer, for which it had applied the log up to `applied`. No entry after `changed` had changed
     /// the table.
-    pub fn add(&mut self, table: TableId, store: StoreId, changed: LogIndex, applied: LogIndex) {
+    pub(crate) fn add(&mut self, table: TableId, store: StoreId, changed: LogIndex, applied: LogIndex) {
         let applied = (applied, store);
         let state = self.0.entry(table).or_insert(State { changed, applied });
         *state = State { changed: state.changed.max(changed), applied: state.applied.min(applied) };
     }
 
     /// If the answers are based on different states of a table, returns the store that is furthest behind.
-    pub fn behind(&self) -> Option<StoreId> {
+    pub(crate) fn behind(&self) -> Option<StoreId> {
         let apart = self.0.values().find(|state| state.changed > state.applied.0);
         apart.map(|state| state.applied.1)
     }

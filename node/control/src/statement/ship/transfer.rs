@@ -84,7 +84,7 @@ impl<'a> Transfer<'a> {
     }
 
     /// Makes sure that all answers are based on the same state of each replicated table.
-    pub fn check_same_state(&self) -> Result<(), StoreRefusal> {
+    pub(crate) fn check_same_state(&self) -> Result<(), StoreRefusal> {
         let Some(store) = self.states.lock().behind() else { return Ok(()) };
         let why = "a table that every store has was changed between their answers".to_owned();
         let stores = self.shipped.from.iter().filter(|one| self.has_replicated(one)).count();
@@ -131,7 +131,7 @@ impl<'a> Transfer<'a> {
 
     /// Sends all stores' answers for one table to the process. If the table is to be given to other stores, returns it
     /// instead.
-    pub async fn fetch_table(
+    pub(crate) async fn fetch_table(
         &self,
         shipment: &Shipment,
         given: Vec<GivenTable>,

@@ -17,18 +17,18 @@ const FOLDER: &str = "RAFTDUCK_CRASH_TEST_FOLDER";
 const PATIENCE: Duration = Duration::from_secs(120);
 
 /// The folder that the parent gave this process, or `None` if this process is no such child.
-pub fn folder() -> Option<PathBuf> {
+pub(crate) fn folder() -> Option<PathBuf> {
     std::env::var_os(FOLDER).map(PathBuf::from)
 }
 
-pub struct ChildProcess {
+pub(crate) struct ChildProcess {
     child: Child,
     lines: Receiver<String>,
 }
 
 impl ChildProcess {
     /// Runs the test `body` of this program in a process of its own.
-    pub fn start(body: &str, folder: &Path) -> Self {
+    pub(crate) fn start(body: &str, folder: &Path) -> Self {
         let mut child = Command::new(std::env::current_exe().unwrap())
             .args([body, "--exact", "--nocapture", "--test-threads=1"])
             .env(FOLDER, folder)
@@ -48,7 +48,7 @@ impl ChildProcess {
     }
 
     /// Waits until it prints `word`, and returns how long that took.
-    pub fn wait_for_line(&self, word: &str) -> Duration {
+    pub(crate) fn wait_for_line(&self, word: &str) -> Duration {
         let begun = Instant::now();
         while self.lines.recv_timeout(PATIENCE).unwrap_or_else(|_| panic!("it never said {word:?}")) != word {}
         begun.elapsed()
@@ -56,7 +56,7 @@ impl ChildProcess {
 
     /// Kills it (SIGKILL) once it has printed `word`, or after `at_most`. Returns all lines that it has printed since
     /// this call.
-    pub fn kill_after(mut self, word: &str, at_most: Duration) -> Vec<String> {
+    pub(crate) fn kill_after(mut self, word: &str, at_most: Duration) -> Vec<String> {
         let end = Instant::now() + at_most;
         let mut said = Vec::new();
         loop {
@@ -83,7 +83,7 @@ impl ChildProcess {
 /// Runs the test `body` of this program in copies of these folders, and kills it at different points of its work, which
 /// ends when it prints `word`. What `found` returns for its store must then be `before` or `after`, and `after` if
 /// `word` was printed.
-pub async fn check_kills(
+pub(crate) async fn check_kills(
     body: &str,
     word: &str,
     folders: &[(&Path, &str)],

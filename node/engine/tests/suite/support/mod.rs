@@ -1,9 +1,9 @@
 //! Helpers for tests: stores in temporary folders, a simple table, and calls that wait for their results.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
-pub mod crash;
-pub mod snapshot;
-pub mod types;
+pub(crate) mod crash;
+pub(crate) mod snapshot;
+pub(crate) mod types;
 
 use std::ops::RangeInclusive;
 use std::path::Path;
@@ -25,19 +25,19 @@ use raftduck_model::{
 use raftduck_rows::{arrow_schema, batch};
 use tempfile::TempDir;
 
-pub fn options(folder: &Path) -> StoreOptions {
+pub(crate) fn options(folder: &Path) -> StoreOptions {
     StoreOptions::new(512 << 20, 2, folder.join("spill"), Arc::new(|reason| eprintln!("halted: {reason}")))
 }
 
-pub fn open(folder: &Path) -> Store {
+pub(crate) fn open(folder: &Path) -> Store {
     Store::open(&folder.join("rows"), options(folder)).unwrap()
 }
 
-pub fn fresh() -> (TempDir, Store) {
+pub(crate) fn fresh() -> (TempDir, Store) {
     fresh_with(|_| {})
 }
 
-pub fn fresh_with(change: impl FnOnce(&mut StoreOptions)) -> (TempDir, Store) {
+pub(crate) fn fresh_with(change: impl FnOnce(&mut StoreOptions)) -> (TempDir, Store) {
     let folder = tempfile::tempdir().unwrap();
     let mut options = options(folder.path());
     change(&mut options);
@@ -45,28 +45,28 @@ pub fn fresh_with(change: impl FnOnce(&mut StoreOptions)) -> (TempDir, Store) {
     (folder, store)
 }
 
-pub fn close(store: Store) {
+pub(crate) fn close(store: Store) {
     store.close();
 }
 
-pub fn reopen(store: Store, folder: &Path) -> Store {
+pub(crate) fn reopen(store: Store, folder: &Path) -> Store {
     close(store);
     open(folder)
 }
 
-pub fn change_file(folder: &Path, sql: &str) {
+pub(crate) fn change_file(folder: &Path, sql: &str) {
     let file = duckdb::Connection::open(folder.join("rows/store.duckdb")).unwrap();
     file.execute_batch(&format!("{sql}; CHECKPOINT")).unwrap();
 }
 
 /// Makes the next store that is opened here block at this entry of partition 1, as if applying it had failed before.
-pub fn block_at(folder: &Path, index: u64) {
+pub(crate) fn block_at(folder: &Path, index: u64) {
     record_failures(folder, index..=index, 3);
 }
 
 /// Records, for the next store that is opened here, that applying these entries of partition 1 has failed. `failures`
 /// is how often a single entry has failed.
-pub fn record_failures(folder: &Path, entries: RangeInclusive<u64>, failures: u32) {
+pub(crate) fn record_failures(folder: &Path, entries: RangeInclusive<u64>, failures: u32) {
     let (first, last) = entries.into_inner();
     let under = format!("{}, {} bytes of memory", raftduck_engine::build(), options(folder).memory_bytes);
     let failed = format!(
@@ -78,81 +78,81 @@ pub fn record_failures(folder: &Path, entries: RangeInclusive<u64>, failures: u3
 }
 
 /// A store with little memory. The test fails if it halts.
-pub fn small(folder: &Path, memory_mib: u64) -> Store {
+pub(crate) fn small(folder: &Path, memory_mib: u64) -> Store {
     let on_halt = Arc::new(|reason: &str| panic!("{reason}"));
     Store::open(&folder.join("rows"), StoreOptions::new(memory_mib << 20, 1, folder.join("spill"), on_halt)).unwrap()
 }
 
-pub fn fresh_small(memory_mib: u64) -> (TempDir, Store) {
+pub(crate) fn fresh_small(memory_mib: u64) -> (TempDir, Store) {
     let folder = tempfile::tempdir().unwrap();
     let store = small(folder.path(), memory_mib);
     (folder, store)
 }
 
-pub fn column(name: &str, kind: ColumnType) -> Column {
+pub(crate) fn column(name: &str, kind: ColumnType) -> Column {
     Column { name: name.into(), kind, nullable: true, default: None }
 }
 
 /// `events(k BIGINT, v VARCHAR)`, table 1.
-pub fn events() -> Table {
+pub(crate) fn events() -> Table {
     let columns = vec![column("k", ColumnType::BigInt), column("v", ColumnType::Varchar)];
     Table { id: TableId(1), name: "events".into(), version: SchemaVersion(1), columns, key: Some(0) }
 }
 
-pub fn rows(from: i64, count: i64) -> RecordBatch {
+pub(crate) fn rows(from: i64, count: i64) -> RecordBatch {
     let keys: ArrayRef = Arc::new(Int64Array::from_iter_values(from..from + count));
     let values: ArrayRef =
         Arc::new((from..from + count).map(|key| (key % 7 > 0).then(|| format!("v{key}"))).collect::<StringArray>());
     RecordBatch::try_new(arrow_schema::of_table(&events()), vec![keys, values]).unwrap()
 }
 
-pub fn part(key: u128, data: &RecordBatch) -> Part {
+pub(crate) fn part(key: u128, data: &RecordBatch) -> Part {
     let (body, rows) = (BodyDigest(key as u64 ^ 0xabc), data.num_rows() as u32);
     Part { key: KeyDigest(key), body, rows, data: batch::encode(data).unwrap() }
 }
 
-pub fn append(table: &Table, parts: Vec<Part>) -> CommandBody {
+pub(crate) fn append(table: &Table, parts: Vec<Part>) -> CommandBody {
     CommandBody::Append(Append { table: table.id, version: table.version, parts })
 }
 
 /// Deletes the rows at these positions (entry, order within it), and inserts the part's rows.
-pub fn rewrite(part: Part, gone: Vec<(u64, u32)>) -> CommandBody {
+pub(crate) fn rewrite(part: Part, gone: Vec<(u64, u32)>) -> CommandBody {
     let (table, version) = (events().id, events().version);
     CommandBody::Rewrite(Rewrite { table, version, part, gone: RowIds::new(gone) })
 }
 
-pub fn id(index: u64) -> LogId {
+pub(crate) fn id(index: u64) -> LogId {
     LogId { term: 1, leader: ReplicaId(1), index }
 }
 
-pub fn command(time: u64, body: CommandBody) -> Payload {
+pub(crate) fn command(time: u64, body: CommandBody) -> Payload {
     Payload::Command(Command { time: LogTime(time), body }.encode())
 }
 
-pub fn set_schema(table: &Table) -> Payload {
+pub(crate) fn set_schema(table: &Table) -> Payload {
     command(1, CommandBody::SetSchema(table.clone()))
 }
 
-pub fn change_keys(request: u64, then: Vec<Change>) -> CommandBody {
+pub(crate) fn change_keys(request: u64, then: Vec<Change>) -> CommandBody {
     let (request, body) = (KeyDigest(request.into()), BodyDigest(1));
     CommandBody::Transaction(Transaction { request, body, compare: Vec::new(), then, otherwise: Vec::new() })
 }
 
-pub fn insert(table: &Table, key: u128, rows: &RecordBatch) -> Payload {
+pub(crate) fn insert(table: &Table, key: u128, rows: &RecordBatch) -> Payload {
     command(1, append(table, vec![part(key, rows)]))
 }
 
 /// The outcome of an entry that wrote this many rows under one key.
-pub fn written(rows: u32) -> ApplyOutcome {
+pub(crate) fn written(rows: u32) -> ApplyOutcome {
     ApplyOutcome::Parts(vec![PartOutcome::Written { rows }])
 }
 
-pub async fn apply(store: &Store, partition: u32, index: u64, payload: Payload) -> ApplyOutcome {
+pub(crate) async fn apply(store: &Store, partition: u32, index: u64, payload: Payload) -> ApplyOutcome {
     apply_all(store, partition, index, vec![payload]).await.pop().unwrap()
 }
 
 /// Applies entries, of which the first has the index `first`, and returns their outcomes.
-pub async fn apply_all(store: &Store, partition: u32, first: u64, payloads: Vec<Payload>) -> Vec<ApplyOutcome> {
+pub(crate) async fn apply_all(store: &Store, partition: u32, first: u64, payloads: Vec<Payload>) -> Vec<ApplyOutcome> {
     let outcomes = Arc::new(Mutex::new(Vec::new()));
     let entries = payloads.into_iter().enumerate().map(|(place, payload)| {
         let outcomes = Arc::clone(&outcomes);
@@ -164,17 +164,17 @@ pub async fn apply_all(store: &Store, partition: u32, first: u64, payloads: Vec<
     std::mem::take(&mut *outcomes.lock().unwrap())
 }
 
-pub async fn wait_applied(store: &Store, partition: PartitionId, is_there: impl Fn(&Applied) -> bool) {
+pub(crate) async fn wait_applied(store: &Store, partition: PartitionId, is_there: impl Fn(&Applied) -> bool) {
     while !is_there(&store.partition(partition).applied()) {
         tokio::task::yield_now().await;
     }
 }
 
-pub fn spec(sql: &str, tables: &[Table]) -> QuerySpec {
+pub(crate) fn spec(sql: &str, tables: &[Table]) -> QuerySpec {
     QuerySpec::new(sql, tables.to_vec(), Duration::from_secs(60))
 }
 
-pub async fn run(store: &Store, spec: QuerySpec) -> Result<(SchemaRef, Vec<RecordBatch>), QueryError> {
+pub(crate) async fn run(store: &Store, spec: QuerySpec) -> Result<(SchemaRef, Vec<RecordBatch>), QueryError> {
     let mut stream = store.query(spec).await?;
     let mut batches = Vec::new();
     while let Some(batch) = stream.next().await? {
@@ -184,7 +184,7 @@ pub async fn run(store: &Store, spec: QuerySpec) -> Result<(SchemaRef, Vec<Recor
 }
 
 /// Reads the result to its end. Returns its number of rows, and whether it was truncated.
-pub async fn read_on(mut reader: QueryStream) -> (usize, bool) {
+pub(crate) async fn read_on(mut reader: QueryStream) -> (usize, bool) {
     let mut rows = 0;
     while let Some(batch) = reader.next().await.unwrap() {
         rows += batch.num_rows();
@@ -193,7 +193,7 @@ pub async fn read_on(mut reader: QueryStream) -> (usize, bool) {
 }
 
 /// The result's rows as text, in order.
-pub async fn text(store: &Store, sql: &str, tables: &[Table]) -> Vec<String> {
+pub(crate) async fn text(store: &Store, sql: &str, tables: &[Table]) -> Vec<String> {
     let (_, batches) = run(store, spec(sql, tables)).await.unwrap_or_else(|error| panic!("{sql}: {error}"));
     let options = FormatOptions::default().with_null("NULL");
     let mut lines = Vec::new();
@@ -207,7 +207,7 @@ pub async fn text(store: &Store, sql: &str, tables: &[Table]) -> Vec<String> {
     lines
 }
 
-pub async fn number(store: &Store, sql: &str, tables: &[Table]) -> i64 {
+pub(crate) async fn number(store: &Store, sql: &str, tables: &[Table]) -> i64 {
     let (_, batches) = run(store, spec(sql, tables)).await.unwrap();
     batches[0].column(0).as_primitive::<Int64Type>().value(0)
 }

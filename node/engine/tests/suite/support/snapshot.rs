@@ -18,10 +18,10 @@ use super::{
     append, apply, apply_all, column, command, events, fresh, fresh_small, insert, part, rows, set_schema, text,
 };
 
-pub const ONE: PartitionId = PartitionId(1);
+pub(crate) const ONE: PartitionId = PartitionId(1);
 
 /// `events` with a third column, which is 1.50 in older rows.
-pub fn wider() -> Table {
+pub(crate) fn wider() -> Table {
     let mut table = events();
     table.version = SchemaVersion(2);
     let mut added = column("w", ColumnType::Decimal { precision: 9, scale: 2 });
@@ -30,7 +30,7 @@ pub fn wider() -> Table {
     table
 }
 
-pub fn wide_rows(from: i64, count: i64) -> RecordBatch {
+pub(crate) fn wide_rows(from: i64, count: i64) -> RecordBatch {
     let values = Decimal128Array::from_iter_values((from..from + count).map(|key| i128::from(key) % 1_000));
     let added: ArrayRef = Arc::new(values.with_precision_and_scale(9, 2).unwrap());
     let columns = rows(from, count).columns().iter().cloned().chain([added]).collect();
@@ -38,7 +38,7 @@ pub fn wide_rows(from: i64, count: i64) -> RecordBatch {
 }
 
 /// Everything that a store holds of a partition, as text: its rows with their positions, and its metadata.
-pub async fn state(store: &Store, partition: u32) -> Vec<String> {
+pub(crate) async fn state(store: &Store, partition: u32) -> Vec<String> {
     let id = PartitionId(partition);
     // The system tables lack the latest changes until a checkpoint.
     store.checkpoint().await.unwrap();
@@ -59,7 +59,7 @@ pub async fn state(store: &Store, partition: u32) -> Vec<String> {
 }
 
 /// A store whose partition 1 has a table of all types, an `events` of two versions, a membership and keys.
-pub async fn source() -> (TempDir, Store, Table) {
+pub(crate) async fn source() -> (TempDir, Store, Table) {
     let (folder, store) = fresh();
     let (table, batch) = all_types();
     let with_duplicate = vec![part(2, &rows(0, 3_000)), part(3, &rows(3_000, 5)), part(2, &rows(0, 3_000))];
@@ -83,19 +83,19 @@ pub async fn source() -> (TempDir, Store, Table) {
 }
 
 /// Copies partition 1 of a store into a new store with little memory.
-pub async fn moved(from: &Store) -> (TempDir, Store) {
+pub(crate) async fn moved(from: &Store) -> (TempDir, Store) {
     let exported = from.export(ONE).await.unwrap();
     let (folder, store) = fresh_small(128);
     store.install(ONE, &exported.folder).await.unwrap();
     (folder, store)
 }
 
-pub fn copy(exported: &Exported, to: &Path) -> PathBuf {
+pub(crate) fn copy(exported: &Exported, to: &Path) -> PathBuf {
     copy_folder(&exported.folder, to);
     to.to_owned()
 }
 
-pub fn files(folder: &Path) -> Vec<String> {
+pub(crate) fn files(folder: &Path) -> Vec<String> {
     let mut names: Vec<_> =
         fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect();
     names.sort();
@@ -103,7 +103,7 @@ pub fn files(folder: &Path) -> Vec<String> {
 }
 
 /// Fills a partition with `entries` entries: the table, then 50,000 rows of `events` each. A membership follows.
-pub async fn fill(store: &Store, partition: u32, entries: u64, offset: i64) {
+pub(crate) async fn fill(store: &Store, partition: u32, entries: u64, offset: i64) {
     apply(store, partition, 1, set_schema(&events())).await;
     for index in 2..=entries {
         let key = u128::from(index) << 32 | offset as u128;
@@ -114,7 +114,7 @@ pub async fn fill(store: &Store, partition: u32, entries: u64, offset: i64) {
 }
 
 /// The state of such a partition as text: applied state, number of keys, and a digest of the rows.
-pub async fn digest(store: &Store, partition: u32) -> String {
+pub(crate) async fn digest(store: &Store, partition: u32) -> String {
     let state = store.partition(PartitionId(partition));
     let applied = state.applied();
     let rows = "SELECT count(*), bit_xor(hash(_idx, _ord, c0, c1)) FROM store.main.t1 WHERE _part =";
@@ -122,7 +122,7 @@ pub async fn digest(store: &Store, partition: u32) -> String {
     format!("{:?} {:?} {} keys {rows:?}", applied.last, applied.membership, state.keys())
 }
 
-pub fn copy_folder(from: &Path, to: &Path) {
+pub(crate) fn copy_folder(from: &Path, to: &Path) {
     fs::create_dir_all(to).unwrap();
     for entry in fs::read_dir(from).unwrap() {
         let entry = entry.unwrap();

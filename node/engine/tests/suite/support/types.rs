@@ -10,7 +10,7 @@ use raftduck_rows::arrow_schema;
 use super::column;
 
 /// `"all types"`, table 3: a row number, then one column of each type. It has 6,000 rows, some of them with NULLs.
-pub fn all_types() -> (Table, RecordBatch) {
+pub(crate) fn all_types() -> (Table, RecordBatch) {
     use ColumnType::*;
     let kinds: Vec<(ColumnType, [&str; 4])> = vec![
         (Boolean, ["true", "false", "true", "false"]),

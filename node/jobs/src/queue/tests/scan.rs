@@ -12,7 +12,7 @@ use crate::schedule::Schedule;
 
 impl Queue {
     /// The expected result of [`Self::idle_window`].
-    pub fn scanned_idle_window(&self) -> IdleWindow {
+    pub(crate) fn scanned_idle_window(&self) -> IdleWindow {
         let keep = self.retention();
         let jobs = self.jobs.values().filter_map(|job| job.due(keep));
         let notify = (!self.unnotified.is_empty()).then_some(0);
@@ -22,7 +22,7 @@ impl Queue {
     }
 
     /// The expected result of [`Self::evictable`].
-    pub fn scanned_evictable(&self, state: JobState, now: Now) -> BTreeSet<JobId> {
+    pub(crate) fn scanned_evictable(&self, state: JobState, now: Now) -> BTreeSet<JobId> {
         let is_needless = |(id, job): &(&JobId, &Job)| {
             let is_kept = matches!(job.due(MIN_RETENTION), Some(Due::Log(until)) if until > now.log);
             job.state() == state && !is_kept && !self.dependents.contains_key(*id)

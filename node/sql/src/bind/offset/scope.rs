@@ -19,7 +19,7 @@ pub(super) enum KnownType<'a> {
 }
 
 impl<'a> KnownType<'a> {
-    pub fn of_literal(literal: &Value) -> Self {
+    pub(crate) fn of_literal(literal: &Value) -> Self {
         match text(literal, "kind") {
             "STRING" => Self::Of(&ColumnType::Varchar),
             "NULL_LITERAL" => Self::Null,
@@ -28,7 +28,7 @@ impl<'a> KnownType<'a> {
     }
 
     /// Decides between different types: the common type is the one with the highest weight.
-    pub fn weight(&self) -> u8 {
+    pub(crate) fn weight(&self) -> u8 {
         match self {
             Self::Null => 0,
             Self::Of(ColumnType::Timestamp) => 4,
@@ -39,7 +39,7 @@ impl<'a> KnownType<'a> {
     }
 
     /// The type of a STRUCT's field, or of a list's items.
-    pub fn part(self, name: &str) -> Self {
+    pub(crate) fn part(self, name: &str) -> Self {
         match self {
             Self::Of(ColumnType::List(item)) => Self::Of(item),
             Self::Of(ColumnType::Struct(fields)) => {
@@ -52,7 +52,7 @@ impl<'a> KnownType<'a> {
     }
 
     /// The type of a UNION's column that contains values of both types.
-    pub fn and(self, other: Self) -> Self {
+    pub(crate) fn and(self, other: Self) -> Self {
         match (self, other) {
             (Self::Null, kind) | (kind, Self::Null) => kind,
             (one, other) if one == other => one,
@@ -84,17 +84,17 @@ pub(super) struct Relation<'a> {
 }
 
 impl<'a> Relation<'a> {
-    pub fn add(&mut self, name: &'a str, kind: KnownType<'a>) {
+    pub(crate) fn add(&mut self, name: &'a str, kind: KnownType<'a>) {
         self.columns.push(Column { name, kind, unqualified: Some(kind) });
     }
 
     /// The type of the relation if it is used as a value: that of its only column.
-    pub fn value(&self) -> KnownType<'a> {
+    pub(crate) fn value(&self) -> KnownType<'a> {
         self.columns.first().filter(|_| !self.open).map_or(KnownType::Unknown, |column| column.kind)
     }
 
     /// The same relation with the names of `AS name(a, b)`.
-    pub fn renamed(mut self, name: &'a str, columns: &'a [Value]) -> Self {
+    pub(crate) fn renamed(mut self, name: &'a str, columns: &'a [Value]) -> Self {
         self.name = name;
         if self.open && !columns.is_empty() {
             // It is unknown which columns get these names.
@@ -107,7 +107,7 @@ impl<'a> Relation<'a> {
     }
 
     /// The columns of a UNION of this query with another one.
-    pub fn union_with(mut self, other: Self, by_name: bool) -> Self {
+    pub(crate) fn union_with(mut self, other: Self, by_name: bool) -> Self {
         if self.open || other.open {
             return Self { open: true, ..Self::default() };
         }
@@ -155,7 +155,7 @@ pub(super) struct Scope<'a, 's> {
 
 impl<'a> Scope<'a, '_> {
     /// The type of the column to which a reference refers.
-    pub fn column(&self, reference: &Value) -> KnownType<'a> {
+    pub(crate) fn column(&self, reference: &Value) -> KnownType<'a> {
         let names: Vec<&str> = texts(reference, "column_names").collect();
         let in_schema = || match names.as_slice() {
             [schema, names @ ..] if names.len() > 1 && schema.eq_ignore_ascii_case("main") => self.find(names),
@@ -173,13 +173,13 @@ impl<'a> Scope<'a, '_> {
     }
 
     /// The WITH clause with this name.
-    pub fn clause(&self, name: &str) -> Option<&Relation<'a>> {
+    pub(crate) fn clause(&self, name: &str) -> Option<&Relation<'a>> {
         let own = self.clauses.iter().rfind(|clause| clause.name.eq_ignore_ascii_case(name));
         own.or_else(|| self.around?.clause(name))
     }
 
     /// Adds the right side of a join.
-    pub fn join(&mut self, join: &'a Value, mut right: Vec<Relation<'a>>) {
+    pub(crate) fn join(&mut self, join: &'a Value, mut right: Vec<Relation<'a>>) {
         let names: Vec<&str> = if text(join, "ref_type") == "NATURAL" {
             let columns = right.iter().flat_map(|relation| &relation.columns).map(|column| column.name);
             columns.filter(|name| unqualified(&mut self.relations, name).is_some()).collect()

@@ -21,7 +21,7 @@ pub(super) struct Siblings {
 }
 
 impl Siblings {
-    pub fn new(before: u64) -> Self {
+    pub(crate) fn new(before: u64) -> Self {
         Self { before, names: BTreeSet::new() }
     }
 

@@ -29,7 +29,7 @@ pub(super) struct CacheKey {
 
 impl CacheKey {
     /// The statement's key. None if its answer cannot be cached.
-    pub fn of(statement: &Statement) -> Option<Self> {
+    pub(crate) fn of(statement: &Statement) -> Option<Self> {
         let given_bytes = statement.temporary_tables.iter().flat_map(|(_, rows)| rows).map(Bytes::len).sum::<usize>();
         let is_short = statement.sql.len() <= TEXT_BYTES && given_bytes <= GIVEN_BYTES;
         if statement.tables.is_empty() || !is_short || !may_be_cached(statement) || is_volatile(&statement.sql) {
@@ -46,7 +46,7 @@ impl CacheKey {
     }
 
     /// The memory that the key and its cache entry need, in bytes.
-    pub fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         let given = |(table, rows): &(String, Vec<Vec<u8>>)| {
             ENTRY_BYTES + table.len() + rows.iter().map(|rows| size_of::<Vec<u8>>() + rows.len()).sum::<usize>()
         };

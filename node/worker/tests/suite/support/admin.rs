@@ -7,12 +7,12 @@ use super::{TOKEN, Workers, eventually};
 
 impl Workers {
     /// Calls an admin endpoint of a store. Returns the status and the body.
-    pub async fn admin(&self, store: usize, method: reqwest::Method, path: &str) -> (u16, String) {
+    pub(crate) async fn admin(&self, store: usize, method: reqwest::Method, path: &str) -> (u16, String) {
         self.admin_with(store, method, path, None).await
     }
 
     /// Like [`Self::admin`], with a JSON body.
-    pub async fn admin_with(
+    pub(crate) async fn admin_with(
         &self,
         store: usize,
         method: reqwest::Method,
@@ -24,7 +24,7 @@ impl Workers {
     }
 
     /// Like [`Self::admin`], with or without the cluster's token. Returns the status, the content type and the body.
-    pub async fn call(
+    pub(crate) async fn call(
         &self,
         store: usize,
         method: reqwest::Method,
@@ -46,14 +46,14 @@ impl Workers {
         (response.status().as_u16(), kind.unwrap_or_default(), response.text().await.unwrap())
     }
 
-    pub async fn metrics(&self, store: usize) -> String {
+    pub(crate) async fn metrics(&self, store: usize) -> String {
         let url = format!("http://{}/metrics", self.0[store].address);
         direct().build().unwrap().get(url).send().await.unwrap().text().await.unwrap()
     }
 
     /// Repeats the request until the store is permitted to restart, since a new leader has not heard from every
     /// follower yet.
-    pub async fn permit(&self, through: usize, store: StoreId) {
+    pub(crate) async fn permit(&self, through: usize, store: StoreId) {
         let path = format!("stores/{store}/restart-permit");
         eventually(async || match self.admin(through, reqwest::Method::POST, &path).await {
             (204, _) => Ok(()),

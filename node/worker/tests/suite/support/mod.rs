@@ -1,7 +1,7 @@
 //! Workers that run in the test's process, and the requests that a gateway would send them.
 
 mod admin;
-pub mod rows;
+pub(crate) mod rows;
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -25,10 +25,10 @@ use tokio_util::sync::CancellationToken;
 const TIMEOUT: Duration = Duration::from_secs(90);
 /// The interval at which a state is checked.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
-pub const TOKEN: &str = "a cluster token";
+pub(crate) const TOKEN: &str = "a cluster token";
 
 /// Repeats `attempt` until it succeeds. At the time limit, the test fails with the last error.
-pub async fn eventually<T, E: Display>(attempt: impl AsyncFn() -> Result<T, E>) -> T {
+pub(crate) async fn eventually<T, E: Display>(attempt: impl AsyncFn() -> Result<T, E>) -> T {
     let deadline = Instant::now() + TIMEOUT;
     loop {
         match attempt().await {
@@ -96,17 +96,17 @@ impl Worker {
     }
 }
 
-pub struct Workers(Vec<Worker>);
+pub(crate) struct Workers(Vec<Worker>);
 
 impl Workers {
     /// Starts workers that belong to no cluster yet.
-    pub fn start_empty(stores: usize) -> Self {
+    pub(crate) fn start_empty(stores: usize) -> Self {
         let begin = |address| Worker::start_on(tempfile::tempdir().unwrap(), address, Vec::new());
         Self(free_addresses(stores).into_iter().map(begin).collect())
     }
 
     /// Starts a cluster and waits until every partition takes writes.
-    pub async fn start(stores: usize, partitions: u32) -> Self {
+    pub(crate) async fn start(stores: usize, partitions: u32) -> Self {
         let workers = Self::start_empty(stores);
         workers.bootstrap(partitions, stores.min(3)).await;
         workers.wait(|leaders| leaders.len() == partitions as usize).await;
@@ -125,7 +125,7 @@ impl Workers {
     }
 
     /// Starts another worker on an empty volume, which joins the cluster. Returns its number.
-    pub async fn add(&mut self) -> usize {
+    pub(crate) async fn add(&mut self) -> usize {
         let join = self.0.iter().map(|worker| worker.address.to_string()).collect();
         self.0.push(Worker::start_on(tempfile::tempdir().unwrap(), free_addresses(1)[0], join));
         let store = self.0.len() - 1;
@@ -134,23 +134,23 @@ impl Workers {
     }
 
     /// Starts another worker on an empty volume, which does not join the cluster by itself. Returns its number.
-    pub fn add_empty(&mut self) -> usize {
+    pub(crate) fn add_empty(&mut self) -> usize {
         self.0.push(Worker::start_on(tempfile::tempdir().unwrap(), free_addresses(1)[0], Vec::new()));
         self.0.len() - 1
     }
 
     /// The store's volume.
-    pub fn folder(&self, store: usize) -> &Path {
+    pub(crate) fn folder(&self, store: usize) -> &Path {
         self.0[store].folder.path()
     }
 
-    pub async fn id(&self, store: usize) -> StoreId {
+    pub(crate) async fn id(&self, store: usize) -> StoreId {
         let answer = eventually(async || self.client(store).identify(IdentifyRequest {}).await).await;
         answer.into_inner().store.parse().unwrap()
     }
 
     /// The cluster's state as the store knows it.
-    pub async fn meta(&self, store: usize) -> Meta {
+    pub(crate) async fn meta(&self, store: usize) -> Meta {
         let update = eventually(async || {
             let mut updates = self.client(store).watch(WatchRequest::default()).await?.into_inner();
             let update = updates.message().await?.filter(|update| !update.meta.is_empty());
@@ -160,7 +160,7 @@ impl Workers {
     }
 
     /// Waits until the cluster's state, as the store knows it, meets the condition `wanted`.
-    pub async fn wait_meta(&self, store: usize, wanted: impl Fn(&Meta) -> bool) -> Meta {
+    pub(crate) async fn wait_meta(&self, store: usize, wanted: impl Fn(&Meta) -> bool) -> Meta {
         eventually(async || {
             let meta = self.meta(store).await;
             if wanted(&meta) { Ok(meta) } else { Err(format!("{meta:?}")) }
@@ -169,18 +169,18 @@ impl Workers {
     }
 
     /// The store's `host:port`.
-    pub fn address(&self, store: usize) -> String {
+    pub(crate) fn address(&self, store: usize) -> String {
         self.0[store].address.to_string()
     }
 
-    pub async fn stop(&mut self, store: usize) {
+    pub(crate) async fn stop(&mut self, store: usize) {
         let worker = &mut self.0[store];
         worker.stop.cancel();
         timeout(TIMEOUT, worker.running.take().unwrap()).await.unwrap().unwrap().unwrap();
     }
 
     /// Stops all workers, and starts them at new addresses. Each gets the others' new addresses as `--join`.
-    pub async fn move_all(&mut self) {
+    pub(crate) async fn move_all(&mut self) {
         for store in 0..self.0.len() {
             self.stop(store).await;
         }
@@ -195,13 +195,13 @@ impl Workers {
     }
 
     /// Starts the worker again, as a release with another level.
-    pub async fn restart_at(&mut self, store: usize, level: u32) {
+    pub(crate) async fn restart_at(&mut self, store: usize, level: u32) {
         self.0[store].level = level;
         self.restart(store).await;
     }
 
     /// Starts the worker as a release that the cluster refuses, and returns the error with which it ended.
-    pub async fn start_refused(&mut self, store: usize, level: u32) -> String {
+    pub(crate) async fn start_refused(&mut self, store: usize, level: u32) -> String {
         let deadline = Instant::now() + TIMEOUT;
         self.0[store].level = level;
         loop {
@@ -218,7 +218,7 @@ impl Workers {
 
     /// Starts another worker on a copy of the volume's records, in which the store's address is `was_at`. Returns the
     /// error with which it ended.
-    pub async fn start_copy(&mut self, store: usize, was_at: &str) -> String {
+    pub(crate) async fn start_copy(&mut self, store: usize, was_at: &str) -> String {
         let folder = tempfile::tempdir().unwrap();
         for name in ["store.json", "cluster.json"] {
             let text = std::fs::read_to_string(self.folder(store).join(name)).unwrap();
@@ -229,7 +229,7 @@ impl Workers {
     }
 
     /// Waits until a record on the store's volume contains `wanted`.
-    pub async fn wait_record(&self, store: usize, name: &str, wanted: &str) {
+    pub(crate) async fn wait_record(&self, store: usize, name: &str, wanted: &str) {
         let path = self.folder(store).join(name);
         eventually(async || match std::fs::read_to_string(&path) {
             Ok(text) if text.contains(wanted) => Ok(()),
@@ -239,7 +239,7 @@ impl Workers {
     }
 
     /// Stops a worker and takes its volume away.
-    pub async fn lose(&mut self, store: usize) {
+    pub(crate) async fn lose(&mut self, store: usize) {
         self.stop(store).await;
         let away = tempfile::tempdir().unwrap();
         std::fs::rename(self.folder(store), away.path().join("volume")).unwrap();
@@ -247,21 +247,21 @@ impl Workers {
     }
 
     /// Starts the worker on the volume that was taken away. Returns once it knows its cluster.
-    pub async fn bring_back(&mut self, store: usize) {
+    pub(crate) async fn bring_back(&mut self, store: usize) {
         let away = self.0[store].away.take().unwrap();
         std::fs::rename(away.path().join("volume"), self.folder(store)).unwrap();
         self.restart(store).await;
     }
 
     /// Waits until the worker ends by itself, and returns its error.
-    pub async fn wait_for_exit(&mut self, store: usize) -> String {
+    pub(crate) async fn wait_for_exit(&mut self, store: usize) -> String {
         let ended = timeout(TIMEOUT, self.0[store].running.take().unwrap()).await.unwrap().unwrap();
         format!("{:#}", ended.unwrap_err())
     }
 
     /// Starts the worker, and again if it ends, as Kubernetes would. Since the process continues, a worker that ended
     /// with an error releases its port and its volume a little later.
-    pub async fn restart(&mut self, store: usize) {
+    pub(crate) async fn restart(&mut self, store: usize) {
         let deadline = Instant::now() + TIMEOUT;
         let mut why = "nothing".to_owned();
         self.0[store].start();
@@ -275,7 +275,7 @@ impl Workers {
         }
     }
 
-    pub fn client(&self, store: usize) -> rpc::Store {
+    pub(crate) fn client(&self, store: usize) -> rpc::Store {
         rpc::store(&self.0[store].address.to_string(), &Credential::new(TOKEN)).unwrap()
     }
 
@@ -297,7 +297,7 @@ impl Workers {
     }
 
     /// Waits until the partitions' leaders (partition to store) meet the condition `wanted`.
-    pub async fn wait(&self, wanted: impl Fn(&BTreeMap<u32, usize>) -> bool) {
+    pub(crate) async fn wait(&self, wanted: impl Fn(&BTreeMap<u32, usize>) -> bool) {
         eventually(async || {
             let leaders = self.leaders().await;
             if wanted(&leaders) { Ok(()) } else { Err(format!("leaders: {leaders:?}")) }
@@ -311,6 +311,6 @@ impl Workers {
     }
 }
 
-pub fn key(partition: u32, number: u32) -> KeyDigest {
+pub(crate) fn key(partition: u32, number: u32) -> KeyDigest {
     KeyDigest(u128::from(partition) << 64 | u128::from(number))
 }

@@ -18,12 +18,12 @@ use super::{Workers, eventually};
 
 impl Workers {
     /// Creates a table with one BIGINT column that is NOT NULL.
-    pub async fn create_table(&self, name: &str) -> Arc<Table> {
+    pub(crate) async fn create_table(&self, name: &str) -> Arc<Table> {
         self.create_table_by(name, Some(0)).await
     }
 
     /// Like [`Self::create_table`], with another [`Table::key`].
-    pub async fn create_table_by(&self, name: &str, key: Option<usize>) -> Arc<Table> {
+    pub(crate) async fn create_table_by(&self, name: &str, key: Option<usize>) -> Arc<Table> {
         let columns = vec![Column { name: "v".into(), kind: ColumnType::BigInt, nullable: false, default: None }];
         let command = MetaCommand::CreateTable { name: name.into(), columns, key, if_not_exists: true };
         let request = MetaRequest { command: serde_json::to_vec(&command).unwrap().into() };
@@ -39,7 +39,7 @@ impl Workers {
         .await
     }
 
-    pub fn part(&self, table: &Table, partition: PartitionId, key: KeyDigest, values: &[i64]) -> RowsPart {
+    pub(crate) fn part(&self, table: &Table, partition: PartitionId, key: KeyDigest, values: &[i64]) -> RowsPart {
         let values: Vec<Option<i64>> = values.iter().copied().map(Some).collect();
         RowsPart {
             partition: partition.0,
@@ -54,7 +54,7 @@ impl Workers {
     }
 
     /// Sends one part to one store, without retries.
-    pub async fn try_send(&self, store: usize, part: RowsPart, wait: Duration) -> part_outcome::Outcome {
+    pub(crate) async fn try_send(&self, store: usize, part: RowsPart, wait: Duration) -> part_outcome::Outcome {
         let request = AppendRequest { parts: vec![part], timeout_ms: wait.as_millis() as u32, admit_ms: 0 };
         let response = self.client(store).append(request).await.unwrap().into_inner();
         response.outcomes.into_iter().next().unwrap().outcome.unwrap()
@@ -62,7 +62,7 @@ impl Workers {
 
     /// Sends one part to its partition's leader, and repeats it with the same key until it is written or refused for a
     /// lasting reason.
-    pub async fn send(&self, part: RowsPart) -> part_outcome::Outcome {
+    pub(crate) async fn send(&self, part: RowsPart) -> part_outcome::Outcome {
         eventually(async || {
             for store in (0..self.0.len()).filter(|store| self.0[*store].running.is_some()) {
                 let outcome = self.try_send(store, part.clone(), Duration::from_secs(1)).await;
@@ -83,7 +83,13 @@ impl Workers {
         .await
     }
 
-    pub async fn append(&self, table: &Table, partition: PartitionId, key: KeyDigest, values: &[i64]) -> Written {
+    pub(crate) async fn append(
+        &self,
+        table: &Table,
+        partition: PartitionId,
+        key: KeyDigest,
+        values: &[i64],
+    ) -> Written {
         match self.send(self.part(table, partition, key, values)).await {
             part_outcome::Outcome::Written(written) => written,
             other => panic!("{other:?}"),
@@ -91,7 +97,7 @@ impl Workers {
     }
 
     /// Waits until the store counts this many rows over all partitions.
-    pub async fn wait_rows(&self, store: usize, table: &Table, rows: i64) {
+    pub(crate) async fn wait_rows(&self, store: usize, table: &Table, rows: i64) {
         eventually(async || match self.count_and_sum(store, table).await.0 {
             found if found == rows => Ok(()),
             found => Err(format!("store {store} counts {found} rows of {}, not {rows}", table.name)),
@@ -100,18 +106,18 @@ impl Workers {
     }
 
     /// `count(*)` and `sum(v)` over all partitions, as one store answers them.
-    pub async fn count_and_sum(&self, store: usize, table: &Table) -> (i64, i64) {
+    pub(crate) async fn count_and_sum(&self, store: usize, table: &Table) -> (i64, i64) {
         let partitions = (1..=self.partitions().await).map(PartitionId);
         self.query(store, &count_and_sum(table, partitions)).await.0
     }
 
     /// `count(*)` of one partition, as one store answers it.
-    pub async fn count_of(&self, store: usize, table: &Table, partition: PartitionId) -> i64 {
+    pub(crate) async fn count_of(&self, store: usize, table: &Table, partition: PartitionId) -> i64 {
         self.query(store, &count_and_sum(table, [partition])).await.0.0
     }
 
     /// Sends a query whose result has two BIGINT columns. Returns the first row of the last batch, and the final frame.
-    pub async fn query(&self, store: usize, request: &QueryRequest) -> ((i64, i64), QueryEnd) {
+    pub(crate) async fn query(&self, store: usize, request: &QueryRequest) -> ((i64, i64), QueryEnd) {
         eventually(async || self.try_query(store, request).await.ok_or(format!("store {store} does not answer"))).await
     }
 
@@ -135,7 +141,7 @@ impl Workers {
 }
 
 /// The query for `count(*)` and `sum(v)` over these partitions.
-pub fn count_and_sum(table: &Table, partitions: impl IntoIterator<Item = PartitionId>) -> QueryRequest {
+pub(crate) fn count_and_sum(table: &Table, partitions: impl IntoIterator<Item = PartitionId>) -> QueryRequest {
     QueryRequest {
         sql: format!("SELECT count(*), coalesce(sum(v), 0)::BIGINT FROM {}", table.name),
         tables: vec![serde_json::to_vec(table).unwrap().into()],
@@ -146,7 +152,7 @@ pub fn count_and_sum(table: &Table, partitions: impl IntoIterator<Item = Partiti
 }
 
 /// Encodes rows for the table that [`Workers::create_table`] creates.
-pub fn rows(table: &Table, values: &[Option<i64>]) -> Bytes {
+pub(crate) fn rows(table: &Table, values: &[Option<i64>]) -> Bytes {
     let schema = arrow_schema::of_table(table);
     let batch = RecordBatch::try_new(schema, vec![Arc::new(Int64Array::from(values.to_vec()))]).unwrap();
     batch::encode(&batch).unwrap()

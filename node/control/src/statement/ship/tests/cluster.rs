@@ -36,7 +36,7 @@ pub(super) struct Cluster {
 
 impl Cluster {
     /// Creates a cluster without rows. `bytes` are the table sizes that the planner sees.
-    pub fn of(catalog: Meta, bytes: &BTreeMap<TableId, u64>) -> Self {
+    pub(crate) fn of(catalog: Meta, bytes: &BTreeMap<TableId, u64>) -> Self {
         let plain = PlainDuckDb::open_in_memory(512 << 20, 1).unwrap();
         for table in catalog.tables.values() {
             plain.execute(&format!("CREATE TABLE {}", definition(table))).unwrap();
@@ -46,7 +46,7 @@ impl Cluster {
     }
 
     /// Runs statements that insert rows, and distributes these over the stores.
-    pub fn fill(&self, sql: &str) {
+    pub(crate) fn fill(&self, sql: &str) {
         self.plain.execute(sql).unwrap();
         for store in 0..STORES {
             let mut views = format!("CREATE OR REPLACE SCHEMA store{store}; ");
@@ -66,12 +66,12 @@ impl Cluster {
     }
 
     /// The statement as a gateway runs it, after [`keep_limits`].
-    pub fn with_limits_kept(&self, sql: &str) -> String {
+    pub(crate) fn with_limits_kept(&self, sql: &str) -> String {
         let Ok(mut tree) = Tree::parse(&self.scratch.parse(sql).unwrap()) else { return sql.to_owned() };
         if keep_limits(&mut tree) { self.scratch.unparse(&tree.to_json()).unwrap() } else { sql.to_owned() }
     }
 
-    pub fn reduction(&self, sql: &str) -> Reduction {
+    pub(crate) fn reduction(&self, sql: &str) -> Reduction {
         let Self { catalog, bytes, everywhere, min_exchange_bytes, .. } = self;
         let (everywhere, min_exchange_bytes) = (*everywhere, *min_exchange_bytes);
         let known = SplitContext {
@@ -86,7 +86,7 @@ impl Cluster {
     }
 
     /// The statement with the results of the subqueries that run before it, if there are any.
-    pub fn with_early_results(&self, sql: &str) -> Option<String> {
+    pub(crate) fn with_early_results(&self, sql: &str) -> Option<String> {
         let tables = self.catalog.tables.values().cloned().collect();
         let early = EarlyQueries::find(&self.scratch, sql.to_owned(), tables, &self.catalog).unwrap();
         // If one of them fails, the statement runs as it is written.
@@ -98,14 +98,14 @@ impl Cluster {
 
     /// Compares a statement's result on the stores with DuckDB's, row by row. So the statement needs an order, or has a
     /// single row. Returns whether the stores did more than send rows; none if DuckDB refuses the statement.
-    pub fn compare(&self, sql: &str) -> Option<bool> {
+    pub(crate) fn compare(&self, sql: &str) -> Option<bool> {
         let compared = self.compare_as(sql, &|rows| format!("{rows:?}"));
         compared.unwrap_or_else(|why| panic!("{why}")).map(|reduction| has_answers(&reduction))
     }
 
     /// Like [`Self::compare`], after `read` has turned both results into something that can be compared. The error says
     /// how they differ.
-    pub fn compare_as<T: Debug + PartialEq>(
+    pub(crate) fn compare_as<T: Debug + PartialEq>(
         &self,
         sql: &str,
         read: &dyn Fn(&[RecordBatch]) -> T,
@@ -135,7 +135,7 @@ impl Cluster {
     }
 
     /// Runs what a reduction leaves of a statement on the rows that the stores send for it.
-    pub fn run(&self, sql: &str, reduction: &Reduction) -> Result<Vec<RecordBatch>, Fault> {
+    pub(crate) fn run(&self, sql: &str, reduction: &Reduction) -> Result<Vec<RecordBatch>, Fault> {
         self.plain.execute("CREATE SCHEMA sent; CREATE SCHEMA given").unwrap();
         reduction.tables.iter().for_each(|shipment| self.send(shipment, &reduction.tables));
         self.plain.execute("USE sent").unwrap();
@@ -145,7 +145,7 @@ impl Cluster {
     }
 
     /// The rows of all stores, if each runs the whole statement on its own rows.
-    pub fn run_by_store(&self, sql: &str) -> Result<Vec<RecordBatch>, Fault> {
+    pub(crate) fn run_by_store(&self, sql: &str) -> Result<Vec<RecordBatch>, Fault> {
         let run = |store: usize| {
             self.plain.execute(&format!("USE store{store}")).unwrap();
             let answer = self.plain.query(sql);
@@ -156,7 +156,7 @@ impl Cluster {
     }
 
     /// Compares the rows that all stores return with DuckDB's, if each store runs the whole statement on its own rows.
-    pub fn compare_by_store(&self, sql: &str) {
+    pub(crate) fn compare_by_store(&self, sql: &str) {
         self.plain.execute(&format!("CREATE TABLE together AS SELECT * FROM ({sql}) LIMIT 0")).unwrap();
         for store in 0..STORES {
             self.plain.execute(&format!("USE store{store}; INSERT INTO main.together {sql}; USE main")).unwrap();

@@ -10,7 +10,7 @@ fn led_to(meta: &Meta, group: GroupId) -> Vec<Replica> {
 }
 
 /// Reports the end of the group's change, complete or undone.
-pub fn end_change(meta: &mut Meta, group: GroupId, done: bool) {
+pub(crate) fn end_change(meta: &mut Meta, group: GroupId, done: bool) {
     let (voters, change) = meta.group(group).unwrap();
     let Some(change) = change else { return };
     let voters = if done { led_to(meta, group) } else { voters.to_vec() };
@@ -19,10 +19,10 @@ pub fn end_change(meta: &mut Meta, group: GroupId, done: bool) {
 
 /// SplitMix64, from Steele, Lea and Flood, "Fast splittable pseudorandom number generators" (2014).
 #[derive(Clone)]
-pub struct Random(pub u64);
+pub(crate) struct Random(pub u64);
 
 impl Random {
-    pub fn below(&mut self, bound: usize) -> usize {
+    pub(crate) fn below(&mut self, bound: usize) -> usize {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut mixed = self.0;
         mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -32,7 +32,7 @@ impl Random {
 }
 
 #[derive(Clone)]
-pub struct Simulation {
+pub(crate) struct Simulation {
     pub meta: Meta,
     pub seen: StoreObservations,
     pub random: Random,
@@ -45,12 +45,12 @@ pub struct Simulation {
 }
 
 impl Simulation {
-    pub fn new(meta: Meta, seen: StoreObservations, seed: u64) -> Self {
+    pub(crate) fn new(meta: Meta, seen: StoreObservations, seed: u64) -> Self {
         Simulation { meta, seen, random: Random(seed), pace: 2, rounds: 0, copied: 0, cancelled: 0 }
     }
 
     /// Runs rounds until no change is planned or in progress. Fails if there are too many.
-    pub fn run(mut self) -> Self {
+    pub(crate) fn run(mut self) -> Self {
         let replicas: usize = self.meta.groups().map(|group| self.meta.group(group).unwrap().0.len() + 5).sum();
         let bound = self.rounds + 50 + 4 * replicas;
         while self.round() {
@@ -59,18 +59,18 @@ impl Simulation {
         self
     }
 
-    pub fn stores(&self) -> StoreView<'_> {
+    pub(crate) fn stores(&self) -> StoreView<'_> {
         StoreView::new(&self.meta, &self.seen)
     }
 
     /// Whether the group can change at all while the stores are in their current state.
-    pub fn is_able(&self, group: GroupId) -> bool {
+    pub(crate) fn is_able(&self, group: GroupId) -> bool {
         let creating = group.partition().and_then(|id| self.meta.partition(id)).map(|found| found.state);
         let (voters, _) = self.meta.group(group).unwrap();
         creating != Some(PartitionState::Creating) && self.stores().has_majority(voters)
     }
 
-    pub fn copies(&self, group: GroupId) -> usize {
+    pub(crate) fn copies(&self, group: GroupId) -> usize {
         Planner::new(&self.meta, &self.seen).copies(group, self.meta.group(group).unwrap().0)
     }
 
@@ -81,7 +81,7 @@ impl Simulation {
     }
 
     /// Plans and begins changes, and ends some of those in progress. Returns false if there was nothing to do.
-    pub fn round(&mut self) -> bool {
+    pub(crate) fn round(&mut self) -> bool {
         self.rounds += 1;
         let commands = plan(&self.meta, &self.seen);
         let coming = |group: GroupId| self.meta.group(group)?.1?.add;
@@ -173,7 +173,7 @@ impl Simulation {
     }
 
     /// The number of partitions' replicas on the store.
-    pub fn load(&self, store: StoreId) -> usize {
+    pub(crate) fn load(&self, store: StoreId) -> usize {
         let replicas = self.meta.partitions.iter().flat_map(|partition| &partition.replicas);
         replicas.filter(|replica| replica.store == store).count()
     }

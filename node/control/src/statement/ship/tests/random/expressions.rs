@@ -116,7 +116,7 @@ fn templates(of: Templates, kind: char) -> &'static [&'static str] {
 
 impl Generator {
     /// Whether an expression of this kind can depend on the rows here.
-    pub fn has(&self, kind: char) -> bool {
+    pub(crate) fn has(&self, kind: char) -> bool {
         let kind = match kind {
             // There are aggregates with such results.
             'r' if self.groups.is_some() => 'i',
@@ -129,7 +129,7 @@ impl Generator {
     }
 
     /// Fills one of the templates. If possible, it depends on the rows.
-    pub fn one_of(&mut self, templates: &[&'static str], depth: u32) -> String {
+    pub(crate) fn one_of(&mut self, templates: &[&'static str], depth: u32) -> String {
         let is_useful = |template: &&&'static str| {
             template.split('{').skip(1).all(|gap| gap.starts_with(|kind: char| self.has(kind)))
         };
@@ -160,12 +160,12 @@ impl Generator {
         text
     }
 
-    pub fn constant(&mut self, kind: char) -> String {
+    pub(crate) fn constant(&mut self, kind: char) -> String {
         self.one(templates(CONSTANTS, kind.to_ascii_lowercase())).to_owned()
     }
 
     /// An expression of this kind. `depth` limits how deeply it is nested.
-    pub fn value(&mut self, kind: char, depth: u32) -> String {
+    pub(crate) fn value(&mut self, kind: char, depth: u32) -> String {
         let around = templates(VALUES, kind);
         if depth > 0 && !around.is_empty() && self.chance(40) {
             return self.one_of(around, depth - 1);
@@ -176,7 +176,7 @@ impl Generator {
         self.leaf(kind)
     }
 
-    pub fn condition(&mut self, depth: u32) -> String {
+    pub(crate) fn condition(&mut self, depth: u32) -> String {
         if self.left > 0 && self.chance(15) {
             return self.condition_with_subquery();
         }
@@ -226,7 +226,7 @@ impl Generator {
     }
 
     /// A value to group or sort by, and its kind.
-    pub fn key(&mut self) -> (String, char) {
+    pub(crate) fn key(&mut self) -> (String, char) {
         let kinds: Vec<char> = "iiittdsn".chars().filter(|kind| self.has(*kind)).collect();
         let kind = if kinds.is_empty() { 'i' } else { self.one(&kinds) };
         let columns = if self.groups.is_some() { Vec::new() } else { self.columns(kind) };
@@ -234,7 +234,7 @@ impl Generator {
         (key, kind)
     }
 
-    pub fn aggregate(&mut self, kind: char) -> String {
+    pub(crate) fn aggregate(&mut self, kind: char) -> String {
         let groups = self.groups.take();
         let depth = self.one(&[0, 0, 1]);
         let mut call = self.one_of(templates(AGGREGATES, kind), depth);
@@ -245,7 +245,7 @@ impl Generator {
         call
     }
 
-    pub fn window(&mut self) -> String {
+    pub(crate) fn window(&mut self) -> String {
         let unique = if self.groups.is_some() { String::new() } else { unique(self.scopes.last().unwrap()) };
         let by = if self.chance(65) { format!("PARTITION BY {} ", self.key().0) } else { String::new() };
         let order = format!("ORDER BY {}{}", self.key().0, self.one(&["", " DESC", " NULLS FIRST"]));
@@ -262,7 +262,7 @@ impl Generator {
     }
 
     /// Begins a subquery that may use the rows here: its FROM and WHERE. The caller restores the scopes and groups.
-    pub fn subquery(&mut self) -> String {
+    pub(crate) fn subquery(&mut self) -> String {
         self.left -= 1;
         if self.groups.take().is_some() {
             // It could only use the columns by which the outer query groups.

@@ -13,7 +13,7 @@ use super::sources::Relation;
 /// The tables: their columns with types, the columns' kinds (see `expressions.rs`), and a column without duplicates if
 /// there is one. The first column is the partition key.
 #[rustfmt::skip]
-pub const TABLES: [(&str, &str, &str, &str); 5] = [
+pub(crate) const TABLES: [(&str, &str, &str, &str); 5] = [
     (
         "orders",
         "id BIGINT, customer BIGINT, day DATE, placed TIMESTAMP, weight DOUBLE, note VARCHAR, number INTEGER",
@@ -35,14 +35,14 @@ pub const TABLES: [(&str, &str, &str, &str); 5] = [
 ];
 
 /// A random statement.
-pub struct Statement {
+pub(crate) struct Statement {
     pub sql: String,
     /// Whether the order of its rows is defined.
     pub is_ordered: bool,
 }
 
 /// A random condition, and the rows that it is for.
-pub struct Filter {
+pub(crate) struct Filter {
     /// A FROM clause and the beginning of its WHERE.
     pub rows: String,
     pub condition: String,
@@ -51,7 +51,7 @@ pub struct Filter {
 }
 
 /// Makes the same statements from the same seed.
-pub struct Generator {
+pub(crate) struct Generator {
     pub random: StdRng,
     /// The tables and WITH clauses that a FROM clause can read.
     pub tables: Vec<Relation>,
@@ -64,7 +64,7 @@ pub struct Generator {
 }
 
 impl Generator {
-    pub fn new(seed: u64) -> Self {
+    pub(crate) fn new(seed: u64) -> Self {
         let tables = TABLES.map(|(name, columns, kinds, unique)| {
             let names = columns.split(", ").filter_map(|column| column.split(' ').next());
             Relation::new(name, names.zip(kinds.chars()), unique)
@@ -74,19 +74,19 @@ impl Generator {
         Self { random, tables: tables.into(), scopes: Vec::new(), groups: None, left }
     }
 
-    pub fn below(&mut self, end: u32) -> u32 {
+    pub(crate) fn below(&mut self, end: u32) -> u32 {
         self.random.random_range(0..end)
     }
 
-    pub fn chance(&mut self, percent: u32) -> bool {
+    pub(crate) fn chance(&mut self, percent: u32) -> bool {
         self.below(100) < percent
     }
 
-    pub fn one<T: Clone>(&mut self, of: &[T]) -> T {
+    pub(crate) fn one<T: Clone>(&mut self, of: &[T]) -> T {
         of.choose(&mut self.random).unwrap().clone()
     }
 
-    pub fn statement(&mut self) -> Statement {
+    pub(crate) fn statement(&mut self) -> Statement {
         let mut clauses = Vec::new();
         if self.left > 0 && self.chance(25) {
             // A clause may have the name of a table, and its query then still reads the table.
@@ -111,7 +111,7 @@ impl Generator {
         Statement { sql: with + &query.sql, is_ordered: query.order == Order::Total }
     }
 
-    pub fn filter(&mut self) -> Filter {
+    pub(crate) fn filter(&mut self) -> Filter {
         let joins = self.one(&[0, 0, 1, 1, 2]);
         let from = self.sources(joins);
         let and = if from.conditions.is_empty() { "WHERE" } else { "AND" };

@@ -7,14 +7,14 @@ use super::sources::{GROUPABLE, Sources, all, unambiguous, unique};
 
 /// What is defined about the order of a query's rows.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Order {
+pub(crate) enum Order {
     /// The query has no ORDER BY.
     None,
     Partial,
     Total,
 }
 
-pub struct Query {
+pub(crate) struct Query {
     pub sql: String,
     /// The names and kinds of the columns. In the outermost query, a name may be empty.
     pub columns: Vec<(String, char)>,
@@ -41,7 +41,7 @@ fn columns(items: Vec<Item>) -> Vec<(String, char)> {
 
 impl Generator {
     /// If the query is nested, all of its columns get names. `kinds` are the kinds of its columns, if they are given.
-    pub fn query(&mut self, is_nested: bool, kinds: Option<&[char]>) -> Query {
+    pub(crate) fn query(&mut self, is_nested: bool, kinds: Option<&[char]>) -> Query {
         if kinds.is_none() && self.left > 0 && self.chance(15) {
             return self.set_operation(is_nested);
         }

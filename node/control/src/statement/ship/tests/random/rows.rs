@@ -11,7 +11,7 @@ const TOLERANCE: f64 = 1e-9;
 /// How many rows a message contains.
 const SHOWN: usize = 30;
 
-pub struct Rows {
+pub(crate) struct Rows {
     columns: Vec<(String, DataType)>,
     /// For each row, its DOUBLE values, and the text of all others.
     rows: Vec<(String, Vec<f64>)>,
@@ -19,7 +19,7 @@ pub struct Rows {
 
 impl Rows {
     /// Reads a result, which has at least one batch. Without `is_ordered`, its rows are sorted.
-    pub fn of(batches: &[RecordBatch], is_ordered: bool) -> Self {
+    pub(crate) fn of(batches: &[RecordBatch], is_ordered: bool) -> Self {
         let schema = batches[0].schema();
         let columns = schema.fields().iter().map(|field| (field.name().clone(), field.data_type().clone())).collect();
         let options = FormatOptions::default().with_null("NULL");

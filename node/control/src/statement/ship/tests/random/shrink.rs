@@ -7,7 +7,7 @@ use serde_json::{Map, Value};
 const ATTEMPTS: usize = 200;
 
 /// Leaves out parts of a statement for as long as it fails.
-pub fn shrink(scratch: &Scratch, sql: &str, fails: &dyn Fn(&str) -> bool) -> String {
+pub(crate) fn shrink(scratch: &Scratch, sql: &str, fails: &dyn Fn(&str) -> bool) -> String {
     let mut smallest = sql.to_owned();
     let mut attempts = 0;
     loop {

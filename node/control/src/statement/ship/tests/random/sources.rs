@@ -8,7 +8,7 @@ use super::generator::Generator;
 use super::queries::Query;
 
 /// The kinds of values that are grouped, sorted and joined by.
-pub const GROUPABLE: &str = "intds";
+pub(crate) const GROUPABLE: &str = "intds";
 
 /// Relations that are no tables, with the names and kinds of their columns.
 #[rustfmt::skip]
@@ -30,7 +30,7 @@ const JOINS: &[&str] = &[
 
 /// A relation in a FROM clause, or one that can be used there.
 #[derive(Clone)]
-pub struct Relation {
+pub(crate) struct Relation {
     pub alias: String,
     /// The names and kinds of the columns, at least one.
     pub columns: Vec<(String, char)>,
@@ -41,7 +41,7 @@ pub struct Relation {
 }
 
 impl Relation {
-    pub fn new<'c>(alias: &str, columns: impl Iterator<Item = (&'c str, char)>, unique: &str) -> Self {
+    pub(crate) fn new<'c>(alias: &str, columns: impl Iterator<Item = (&'c str, char)>, unique: &str) -> Self {
         let columns = columns.map(|(name, kind)| (name.to_owned(), kind)).collect();
         let unique = unique.split_whitespace().map(str::to_owned).collect();
         Self { alias: alias.to_owned(), columns, unique, is_whole: true }
@@ -65,21 +65,21 @@ impl From<Query> for Relation {
 }
 
 /// All columns of some relations: the relation, the column's name and its kind.
-pub fn all(relations: &[Relation]) -> impl Iterator<Item = (&Relation, &str, char)> {
+pub(crate) fn all(relations: &[Relation]) -> impl Iterator<Item = (&Relation, &str, char)> {
     relations
         .iter()
         .flat_map(|relation| relation.columns.iter().map(move |(name, kind)| (relation, name.as_str(), *kind)))
 }
 
 /// The columns that can be used without the name of their relation.
-pub fn unambiguous(relations: &[Relation]) -> Vec<(String, char)> {
+pub(crate) fn unambiguous(relations: &[Relation]) -> Vec<(String, char)> {
     let times = |name: &str| all(relations).filter(|(_, other, _)| *other == name).count();
     let columns = all(relations).filter(|(_, name, _)| times(name) == 1);
     columns.map(|(_, name, kind)| (name.to_owned(), kind)).collect()
 }
 
 /// References to columns that together are different in each of the joined rows. Empty if there are none.
-pub fn unique(relations: &[Relation]) -> String {
+pub(crate) fn unique(relations: &[Relation]) -> String {
     if relations.iter().any(|relation| relation.unique.is_empty()) {
         return String::new();
     }
@@ -91,7 +91,7 @@ pub fn unique(relations: &[Relation]) -> String {
 }
 
 /// A FROM clause, and conditions for its rows.
-pub struct Sources {
+pub(crate) struct Sources {
     text: String,
     /// The relations that the rest of the query can use.
     pub relations: Vec<Relation>,
@@ -108,7 +108,7 @@ impl fmt::Display for Sources {
 }
 
 impl Generator {
-    pub fn sources(&mut self, joins: usize) -> Sources {
+    pub(crate) fn sources(&mut self, joins: usize) -> Sources {
         let mut aliases = Vec::new();
         let (text, first) = self.relation(&mut aliases);
         let mut from = Sources { text, relations: vec![first], conditions: Vec::new(), aliases };
@@ -226,7 +226,7 @@ impl Generator {
     }
 
     /// A condition that joins relations, mostly by columns with the same name or by partition keys.
-    pub fn equality(&mut self, left: &[Relation], right: &[Relation]) -> Option<String> {
+    pub(crate) fn equality(&mut self, left: &[Relation], right: &[Relation]) -> Option<String> {
         let mut pairs = Vec::new();
         for (one, name, kind) in all(left) {
             for (other, with, of) in all(right) {
