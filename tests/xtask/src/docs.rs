@@ -9,7 +9,7 @@ use std::path::PathBuf;
 
 use anyhow::{Context, Result, bail, ensure};
 
-use crate::run::{cargo, root};
+use crate::run::{self, root};
 
 mod fields;
 mod help;
@@ -41,6 +41,7 @@ const GENERATED_PARTS: &[(&str, Generator)] = &[
 
 /// Writes the generated parts. With `check`, fails if one is not up to date.
 pub(crate) fn docs(check: bool) -> Result<()> {
+    run::build_programs()?;
     let mut written = BTreeSet::new();
     let mut files = vec![(root().join(OPENAPI), program_output("raftduck", "openapi")?)];
     for path in pages()? {
@@ -101,7 +102,7 @@ fn fill(page: &str, mut make: impl FnMut(&str) -> Result<String>) -> Result<Stri
 
 /// Returns what a program's command prints.
 fn program_output(program: &str, command: &str) -> Result<String> {
-    cargo(["run", "--release", "--quiet", "--bin", program, "--"]).args(command.split(' ')).output()
+    run::program(program).args(command.split(' ')).output()
 }
 
 #[cfg(test)]

@@ -15,6 +15,7 @@ const CONTENTS: &[(&str, &[&str])] = &[
         "Checks that GitHub runs, and `ci` here",
         &["ci", "fmt", "build", "clippy", "rustdoc", "deny", "test", "random", "simulate", "fuzz", "demo", "e2e"],
     ),
+    ("A part of `e2e`", &["alerts"]),
     ("Checks that only GitHub runs", &["compose", "http"]),
     ("Files that are generated from the code (--check only compares)", &["docs", "charts", "console"]),
     ("Long tests", &["chaos", "logic", "rows", "scale", "statements"]),

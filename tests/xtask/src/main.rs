@@ -22,6 +22,8 @@ use crate::run::cargo;
 const DEMO_COMMAND: &str = "cargo run --release -- demo";
 /// README's second command, which runs all tests.
 const TEST_COMMAND: &str = "cargo test --release --workspace";
+/// Tests of clusters wait for elections and timeouts more than half of their time, so two of them leave two cores idle.
+const MIN_TEST_THREADS: usize = 4;
 /// The script that creates a Kubernetes cluster and runs the end-to-end tests. Its header lists the requirements.
 const E2E_SCRIPT: &str = "tests/e2e/run";
 
@@ -101,6 +103,8 @@ enum Task {
         #[arg(long)]
         check: bool,
     },
+    /// Tests the chart's alerts (needs helm and promtool, which `e2e` installs).
+    Alerts,
     /// Kills, freezes and disconnects real processes under load, then checks that no row is lost or duplicated, and no
     /// read wrong.
     Chaos(Arguments),
@@ -168,7 +172,7 @@ fn main() -> Result<()> {
             let checks: &[&str] = if advisories { &[] } else { &["bans", "licenses", "sources"] };
             cargo(["deny", "--workspace", "check"]).args(checks).run()
         }
-        Task::Test => run::documented_command(TEST_COMMAND).run(),
+        Task::Test => test(),
         Task::Simulate { test: true, .. } => simulate::test(),
         Task::Simulate { seed, seeds, .. } => simulate::run(seed, seeds),
         Task::Fuzz { seconds, target } => fuzz::fuzz(seconds, target.as_deref()),
@@ -182,6 +186,7 @@ fn main() -> Result<()> {
         Task::Docs { check } => docs::docs(check),
         Task::Console { check } => console::console(check),
         Task::Charts { check } => run::CommandLine::new("charts/render").args(check.then_some("--check")).run(),
+        Task::Alerts => run::CommandLine::new("charts/check-alerts").run(),
         Task::Chaos(arguments) => run_real_processes("chaos", arguments),
         Task::Rows(arguments) => run_real_processes("rows", arguments),
         Task::Scale(arguments) => run_real_processes("scale", arguments),
@@ -199,6 +204,12 @@ fn main() -> Result<()> {
         Task::Tpc { which, scale, arguments } => tpc::tpc(which, scale, &arguments),
         Task::Package => package::package(),
     }
+}
+
+fn test() -> Result<()> {
+    let threads = std::thread::available_parallelism().map_or(1, usize::from).max(MIN_TEST_THREADS);
+    let threads = std::env::var_os("RUST_TEST_THREADS").unwrap_or_else(|| threads.to_string().into());
+    run::documented_command(TEST_COMMAND).env("RUST_TEST_THREADS", threads).run()
 }
 
 /// Runs a check of the workspace with a target folder of its own. Builds cannot reuse what it compiles, and this way,

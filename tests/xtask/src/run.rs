@@ -40,6 +40,11 @@ pub(crate) fn build_programs() -> Result<()> {
     cargo(["build", "--release", "--workspace", "--bins"]).run()
 }
 
+/// A program that [`build_programs`] has built.
+pub(crate) fn program(name: &str) -> CommandLine {
+    CommandLine::new(target_folder().join("release").join(name))
+}
+
 /// A cargo command as it is written in documentation, such as README.
 pub(crate) fn documented_command(line: &str) -> CommandLine {
     cargo(line.split_whitespace().skip(1))

@@ -66,9 +66,9 @@ pub(super) const STEPS: &[Step] = &[
     step(Side, "operator", "e2e --api", minutes(3, 7, 15)).after(&["docs", "demo"]).unless(no_time_for_operator),
     step(Background, "deny", "deny", minutes(1, 1, 5)).after(&["build"]).unless(no_cargo_deny),
     step(Background, "clippy", "clippy", minutes(3, 12, 45)).after(&["build"]),
-    // The following steps do not run beside the tests. Those count elections, and a compiler slows down the stores'
-    // disk.
-    step(Background, "rustdoc", "rustdoc", minutes(2, 4, 20)).after(&["test"]),
+    step(Background, "rustdoc", "rustdoc", minutes(2, 4, 40)).after(&["build"]),
+    // The following steps do not run beside the tests. Those count elections, and generating code slows down the
+    // stores' disk. And a search that ends after a fixed time would get too little of the processor.
     step(Background, "random", "random --seconds 120", minutes(3, 3, 15)).after(&["test"]),
     // This compiles the stores' core again, with overflow checks and assertions.
     step(Background, "simulate", "simulate --test", minutes_or_skipped(4, 35, 35))
