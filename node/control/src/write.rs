@@ -1,5 +1,6 @@
-//! Writes rows to a table, whatever their format. Every write takes this path: the rows are parsed by the table's
-//! columns, split into parts, sent to their partitions' leaders and counted.
+//! Writes rows to a table, whatever their format. All rows that clients send take this path: they are parsed by the
+//! table's columns, split into parts, sent to their partitions' leaders and counted. Statements whose retry would find
+//! other rows make their own parts, and join the path at `Router::append`.
 
 use std::sync::Arc;
 
