@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use raftduck_model::meta::{Meta, MetaCommand};
 use raftduck_model::{StoreId, Table};
-use raftduck_replica::meta::{Outcome, publish, send};
+use raftduck_replica::meta::{MetaOutcome, publish, send};
 use raftduck_replica::{Directory, Membership, MetaView};
 use raftduck_wire::proto::store::{AppendRequest, NotLeader, RowsPart, WatchRequest, part_outcome};
 use raftduck_wire::rope::grpc::append_request;
@@ -95,7 +95,7 @@ impl Gateway {
     }
 
     /// Sends a command to the meta group until it is answered.
-    pub async fn command(&self, command: &MetaCommand) -> Outcome {
+    pub async fn command(&self, command: &MetaCommand) -> MetaOutcome {
         loop {
             if let Ok(outcome) = send(&self.directory, command, Instant::now() + COMMAND_TIMEOUT).await {
                 return outcome;
