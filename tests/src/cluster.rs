@@ -18,7 +18,8 @@ use crate::wait;
 
 mod config;
 
-pub use config::{ClusterConfig, Role};
+pub use crate::process::Role;
+pub use config::ClusterConfig;
 
 /// How long to wait for a state on a busy machine. Only a limit: no measurement depends on it.
 pub const TIMEOUT: Duration = Duration::from_secs(60);

@@ -5,8 +5,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result, bail};
 use uuid::Uuid;
 
-use crate::cluster::Role;
-use crate::process::CommandLine;
+use crate::process::{CommandLine, Role};
 
 /// The environment variable that names the binary under test.
 pub const BINARY: &str = "RAFTDUCK_BIN";

@@ -1,5 +1,6 @@
 //! A real process that tests can start, kill, freeze and observe. It is always reaped.
 
+use std::fmt;
 use std::fs::{self, File, OpenOptions};
 use std::io::{BufRead, BufReader, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
@@ -12,6 +13,24 @@ use rustix::process::{Pid, Signal, kill_process};
 /// Linux reports CPU times in `/proc/<id>/stat` in hundredths of a second, whatever the kernel's own tick is
 /// (`USER_HZ`).
 const MILLIS_PER_TICK: u64 = 10;
+
+/// Which process of a cluster.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+pub enum Role {
+    /// A worker, numbered from 0.
+    Worker(usize),
+    /// A gateway, numbered from 0.
+    Control(usize),
+}
+
+impl fmt::Display for Role {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Worker(number) => write!(f, "worker-{number}"),
+            Self::Control(number) => write!(f, "control-{number}"),
+        }
+    }
+}
 
 /// A command line that can be run again after its process ended.
 #[derive(Clone, Debug)]

@@ -4,10 +4,12 @@
 //! `tests/suite/golden.rs` checks the bytes. Decoders accept any input: they never panic, and never allocate more than
 //! a small multiple of the input's length.
 
+pub(crate) mod header;
 mod rpc;
 mod snapshot;
 mod state;
 
+pub use header::VERSION;
 pub(crate) use rpc::append_rope;
 pub use rpc::{
     Refusal, RefusalCode, decode_append, decode_append_answer, decode_refusal, decode_transfer, decode_transfer_answer,
@@ -28,13 +30,6 @@ use std::io;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use raftduck_model::codec::{DecodeError, Reader};
-
-/// The first byte of every value.
-pub const VERSION: u8 = 1;
-/// The second byte of a log entry's payload.
-const PAYLOAD_BLANK: u8 = 0;
-pub(crate) const PAYLOAD_COMMAND: u8 = 1;
-const PAYLOAD_MEMBERSHIP: u8 = 2;
 
 /// A buffer that begins with the version.
 fn start(capacity: usize) -> BytesMut {

@@ -11,7 +11,7 @@ use raftduck_model::{LogId, ReplicaId, StoreId};
 use tokio::sync::oneshot;
 use uuid::Uuid;
 
-use crate::codec::{PAYLOAD_COMMAND, VERSION};
+use crate::codec::header::{PAYLOAD_COMMAND, VERSION};
 use crate::runtime::Runtime;
 
 /// The type configuration of every group.

@@ -27,14 +27,10 @@ use crate::write::WriteError;
 
 pub(crate) mod changes;
 mod listing;
+pub(crate) mod prefixes;
 
 use listing::{Listing, share};
 
-/// The prefix of the keys with the texts of prepared statements.
-pub(crate) const STATEMENT_KEYS: &str = "statements/";
-/// The prefix of the keys with rows that jobs are about to write to several partitions. A release that changes their
-/// format has to use another one.
-pub(crate) const INSERT_KEYS: &str = "inserts/";
 /// The shortest timeout of an attempt at a replica, and the pause between two attempts.
 const ATTEMPT: Duration = Duration::from_secs(2);
 const PAUSE: Duration = Duration::from_millis(25);

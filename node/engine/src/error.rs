@@ -1,5 +1,7 @@
 //! Errors that several modules return.
 
+use std::borrow::Cow;
+
 use raftduck_rows::batch::PieceError;
 use serde::{Deserialize, Serialize};
 
@@ -81,6 +83,29 @@ impl From<ScratchError> for QueryError {
     fn from(error: ScratchError) -> Self {
         error.0.into()
     }
+}
+
+/// Why a statement could not be converted to its syntax tree, or back.
+#[derive(Debug, thiserror::Error, Serialize, Deserialize)]
+pub enum ParseError {
+    /// The statement is wrong.
+    #[error("{0}")]
+    Statement(String),
+    #[error(transparent)]
+    Scratch(#[from] ScratchError),
+}
+
+/// Why a CREATE TABLE is refused.
+#[derive(Debug, thiserror::Error, Serialize, Deserialize)]
+pub enum CreateError {
+    /// DuckDB refuses it.
+    #[error("{0}")]
+    Statement(String),
+    /// It has a part that a replicated table cannot have.
+    #[error("{what} is not supported: {advice}")]
+    Refused { what: String, advice: Cow<'static, str> },
+    #[error(transparent)]
+    Scratch(#[from] ScratchError),
 }
 
 #[cfg(test)]

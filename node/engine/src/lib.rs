@@ -28,7 +28,7 @@ pub use apply::entry::{ApplyBatch, EngineEntry, OnApplied};
 pub use apply::failed_entries::BlockedEntry;
 pub use apply::keys::KeyRecord;
 pub use apply::reply::{ApplyOutcome, PartOutcome};
-pub use error::{CheckpointError, QueryError, ScratchError, StoreHalted};
+pub use error::{CheckpointError, CreateError, ParseError, QueryError, ScratchError, StoreHalted};
 pub use fault::Fault;
 pub use process::{
     IdleProcess, ParquetFile, ProcessAnswer, ProcessError, ProcessLimits, QueryProcess, parquet_rows, program,
@@ -39,8 +39,8 @@ pub use query::given::QueryTable;
 pub use query::scanned::ScanStats;
 pub use query::spec::QuerySpec;
 pub use query::{QueryStream, ResultInfo};
+pub use scratch::Scratch;
 pub use scratch::literal::cast_sql;
-pub use scratch::{CreateError, ParseError, Scratch};
 pub use snapshot::{ExportError, Exported, InstallError};
 pub use spill::{SpillFolder, is_in_memory, spill_limit};
 pub use store::damage::Damage;

@@ -34,7 +34,6 @@ pub(crate) use scratch_client::{ScratchProcess, ScratchRequest};
 use crate::error::QueryError;
 use crate::fault::Fault;
 use crate::spill::SpillFolder;
-use crate::system_memory::kernel_bytes;
 use raftduck_rows::batch;
 
 const VERSION: u32 = 7;
@@ -148,12 +147,6 @@ mod response_tag {
     pub(crate) const JSON: u8 = 7;
     /// The child is ready for the next statement, or for a scratch's first request.
     pub(crate) const READY: u8 = 8;
-}
-
-/// The private writable memory of a process, which is what the operating system limits. `None` if it cannot be read.
-pub(crate) fn held_bytes(process: u32) -> Option<u64> {
-    let status = std::fs::read_to_string(format!("/proc/{process}/status")).ok()?;
-    kernel_bytes(&status, "VmData:")
 }
 
 /// The path of the running program, which is valid even if its file was replaced since the start.

@@ -48,6 +48,12 @@ pub(crate) fn available_bytes() -> Option<u64> {
     Some(own_groups().filter_map(|group| group.available()).fold(available, u64::min))
 }
 
+/// The private writable memory of a process, which is what the operating system limits. `None` if it cannot be read.
+pub(crate) fn held_bytes(process: u32) -> Option<u64> {
+    let status = fs::read_to_string(format!("/proc/{process}/status")).ok()?;
+    kernel_bytes(&status, "VmData:")
+}
+
 /// The value, in bytes, of the line that begins with `begins` in one of the kernel's text files with values in kB.
 pub fn kernel_bytes(text: &str, begins: &str) -> Option<u64> {
     let line = text.lines().find_map(|line| line.strip_prefix(begins))?;

@@ -25,7 +25,7 @@ use crate::follower_memory::FollowerMemory;
 use crate::leadership::clock::LogClock;
 use crate::leadership::context::LeaderContext;
 use crate::local_replica::LocalReplica;
-use crate::meta::{MetaMachine, publish};
+use crate::meta::machine::{MetaMachine, publish};
 use crate::queues::REPLY_BYTES;
 use crate::read_index::shared_rounds::SharedRounds;
 use crate::records::{Membership, VolumeRecords};

@@ -1,7 +1,7 @@
 //! The meta group: its state machine, and commands to its leader.
 
 mod client;
-mod machine;
+pub(crate) mod machine;
 
 pub(crate) use client::MetaHereError;
 pub use client::{NoMetaLeader, send};

@@ -5,7 +5,7 @@
 //! ([`sender`]), so that each process can run the query on its share. A process limits its own memory, and continues on
 //! disk beyond that.
 
-mod sender;
+pub(crate) mod sender;
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -26,8 +26,6 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::time::timeout;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
-
-pub(crate) use sender::deliver;
 
 /// How many queries may exchange rows at the same time. Others are refused at once: if they waited here while they are
 /// served elsewhere, two of them could wait for each other. Their gateways then collect the rows.

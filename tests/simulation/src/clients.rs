@@ -19,11 +19,15 @@ use tokio::time::{sleep, timeout};
 use uuid::Uuid;
 
 use crate::check::Checker;
-use crate::counters::Counters;
 use crate::gateway::{Gateway, TABLE, leader};
-use crate::jobs::Jobs;
 use crate::machine::{InjectedBug, cluster};
 use crate::random::Random;
+
+mod counters;
+mod jobs;
+
+use counters::Counters;
+use jobs::Jobs;
 
 pub const READ_TIMEOUT: Duration = Duration::from_millis(1000);
 /// The longest pause between two writes of a writer.

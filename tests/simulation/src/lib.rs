@@ -7,10 +7,8 @@
 mod check;
 mod clients;
 mod clock;
-mod counters;
 mod faults;
 mod gateway;
-mod jobs;
 mod machine;
 mod network;
 mod process;

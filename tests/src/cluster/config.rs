@@ -1,7 +1,5 @@
 //! The configuration of a test cluster.
 
-use std::fmt;
-
 #[derive(Clone, Copy, Debug)]
 pub struct ClusterConfig {
     /// The number of workers. With three or fewer, each has a replica of every partition.
@@ -42,23 +40,6 @@ impl Default for ClusterConfig {
             worker_flags: &[],
             control_flags: &[],
             apply_settings: &[],
-        }
-    }
-}
-
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub enum Role {
-    /// A worker, numbered from 0.
-    Worker(usize),
-    /// A gateway, numbered from 0.
-    Control(usize),
-}
-
-impl fmt::Display for Role {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Worker(number) => write!(f, "worker-{number}"),
-            Self::Control(number) => write!(f, "control-{number}"),
         }
     }
 }

@@ -6,7 +6,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
-use crate::cluster::Role;
+use crate::process::Role;
 
 /// The kernel returns its table of sockets in pieces, and may skip one while others are opened and closed. If the owner
 /// is not found, the connection counts as external and is never cut.

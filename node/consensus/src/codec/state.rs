@@ -8,7 +8,8 @@ use raftduck_model::StoreId;
 use raftduck_model::codec::{DecodeError, Reader, Write};
 use uuid::Uuid;
 
-use super::{PAYLOAD_BLANK, PAYLOAD_COMMAND, PAYLOAD_MEMBERSHIP, VERSION, decode, open, read_flag, start};
+use super::header::{PAYLOAD_BLANK, PAYLOAD_COMMAND, PAYLOAD_MEMBERSHIP, VERSION};
+use super::{decode, open, read_flag, start};
 use crate::types::{Command, LeaderId, Membership, Node, RaftLogId, StoredMembership, Vote, from_raft, to_raft};
 
 type Payload = EntryPayload<Command, u64, Node>;

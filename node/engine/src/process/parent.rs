@@ -196,7 +196,7 @@ impl QueryProcess {
     }
 
     fn held_bytes(&self) -> Option<u64> {
-        super::held_bytes(self.child.id()?)
+        crate::system_memory::held_bytes(self.child.id()?)
     }
 
     async fn send_json(&mut self, tag: u8, value: &impl Serialize) -> Result<(), ProcessError> {

@@ -14,9 +14,10 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::parent::command;
-use super::{VERSION, held_bytes, read_frame, request_tag, response_tag, write_frame};
+use super::{VERSION, read_frame, request_tag, response_tag, write_frame};
 use crate::error::{QueryError, ScratchError};
 use crate::fault::Fault;
+use crate::system_memory::held_bytes;
 use raftduck_rows::batch;
 
 /// The CPU time that a request may take. The parser and the binder ignore interrupts. A limit of elapsed time alone

@@ -13,7 +13,7 @@ use super::confine::{confine, start_watchdog};
 use super::scratch_client::{CPU_TIME_LIMIT, Head, ScratchRequest, TIME_LIMIT};
 use super::{VERSION, read_frame, request_tag, response_tag, write_frame};
 use crate::error::QueryError;
-use crate::scratch::LocalScratch;
+use crate::scratch::local::LocalScratch;
 use raftduck_rows::batch;
 
 /// When a request began, by the clock and by the CPU time of this process.

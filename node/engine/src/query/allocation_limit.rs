@@ -11,7 +11,7 @@ use std::sync::OnceLock;
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-use crate::process::held_bytes;
+use crate::system_memory::held_bytes;
 
 /// Memory that is left to other threads and processes: their allocations must not fail because of a query.
 const RESERVE_BYTES: u64 = 64 << 20;

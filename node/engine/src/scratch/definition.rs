@@ -6,8 +6,8 @@ use raftduck_model::table::HIDDEN_COLUMNS;
 use raftduck_model::{Column, ColumnType};
 
 use super::literal::{self, LiteralError};
-use super::{CreateError, ScratchError};
 use crate::apply::padding;
+use crate::error::{CreateError, ScratchError};
 use crate::fault::Fault;
 
 /// The longest default value.

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use duckdb::Connection;
 use parking_lot::Mutex;
 
-use super::{ScratchError, open_instance, with_deadline};
+use super::limits::{open_instance, with_deadline};
+use crate::error::ScratchError;
 use crate::query::running::RunningQueries;
 
 /// An idle instance, if there is one.

@@ -21,12 +21,12 @@ use crate::apply::decode::{self, Action};
 use crate::apply::keys::KeyIndex;
 use crate::apply::plan::{self, DecodedEntry, StateBefore};
 use crate::apply::{schema_change, write};
-use crate::error::ScratchError;
+use crate::error::{CreateError, ScratchError};
 use crate::fault::Fault;
 use crate::query::running::RunningQueries;
 use crate::query::view::{self, Shown};
+use crate::scratch::local::LocalScratch;
 use crate::scratch::spare::SpareInstance;
-use crate::scratch::{CreateError, LocalScratch};
 use crate::system_tables;
 use raftduck_rows::{arrow_schema, batch};
 

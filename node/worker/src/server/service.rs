@@ -118,7 +118,7 @@ impl store_server::Store for StoreService {
         let delivery = request.deliver.take();
         let frames = calls::query(&store.member, request).await;
         let Some(delivery) = delivery else { return Ok(Response::new(frames.map(Ok).boxed())) };
-        let delivered = exchange::deliver(store.clone(), delivery, frames);
+        let delivered = exchange::sender::deliver(store.clone(), delivery, frames);
         Ok(Response::new(stream::once(delivered).flat_map(stream::iter).map(Ok).boxed()))
     }
 

@@ -5,7 +5,7 @@ use raftduck_jobs::check_name;
 use raftduck_wire::http::STATEMENTS;
 
 use super::Bearer;
-use crate::keys::{INSERT_KEYS, STATEMENT_KEYS};
+use crate::keys::prefixes::{INSERT_KEYS, STATEMENT_KEYS};
 use crate::problem::{Code, Problem};
 
 /// The only keys and queues that a token may use. It may use nothing else: no tables, and no state of the cluster.

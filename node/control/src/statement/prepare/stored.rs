@@ -14,7 +14,8 @@ use tokio::time::Instant;
 
 use crate::catalog;
 use crate::control::Control;
-use crate::keys::{self, KeyTransaction, STATEMENT_KEYS};
+use crate::keys::prefixes::STATEMENT_KEYS;
+use crate::keys::{self, KeyTransaction};
 use crate::problem::{Code, Problem};
 use crate::statement::cache::ANY_CATALOG;
 use crate::statement::{Execution, StatementBody, StatementError, StatementRequest, Statements};

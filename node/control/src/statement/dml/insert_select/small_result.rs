@@ -24,7 +24,8 @@ use tokio::time::Instant;
 
 use super::InsertSelect;
 use crate::caller::Caller;
-use crate::keys::{self, INSERT_KEYS, KeyReader, KeyTransaction};
+use crate::keys::prefixes::INSERT_KEYS;
+use crate::keys::{self, KeyReader, KeyTransaction};
 use crate::route::{Failure, Order, Part, PermanentFailure, Spread, split};
 use crate::statement::dml::idempotency::IdempotencyRecord;
 use crate::statement::error::internal;

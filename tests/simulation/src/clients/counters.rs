@@ -13,7 +13,7 @@ use raftduck_model::{BodyDigest, KeyDigest};
 use raftduck_wire::proto::store::{KeysRequest, RowsPart, part_outcome, refused};
 use tokio::time::{sleep, timeout};
 
-use crate::clients::{Clients, PAUSE, READ_TIMEOUT};
+use super::{Clients, PAUSE, READ_TIMEOUT};
 use crate::gateway::{Gateway, leader};
 
 const KEY: Bytes = Bytes::from_static(b"n");

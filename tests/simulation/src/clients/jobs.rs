@@ -13,7 +13,7 @@ use raftduck_wire::proto::store::queue_response::Outcome;
 use serde_json::value::RawValue;
 use tokio::time::{sleep, timeout};
 
-use crate::clients::{Clients, PAUSE};
+use super::{Clients, PAUSE};
 use crate::clock;
 use crate::gateway::{CALL_TIMEOUT, leader};
 
