@@ -21,6 +21,7 @@ jobs:
     steps:
     - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
     - run: cargo xtask fmt
+    - run: cargo xtask cycles
   deny:
     runs-on: ubuntu-24.04
     timeout-minutes: 15

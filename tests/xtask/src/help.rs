@@ -13,7 +13,10 @@ use crate::run::CommandLine;
 const CONTENTS: &[(&str, &[&str])] = &[
     (
         "Checks that GitHub runs, and `ci` here",
-        &["ci", "fmt", "build", "clippy", "rustdoc", "deny", "test", "random", "simulate", "fuzz", "demo", "e2e"],
+        &[
+            "ci", "fmt", "cycles", "build", "clippy", "rustdoc", "deny", "test", "random", "simulate", "fuzz", "demo",
+            "e2e",
+        ],
     ),
     ("A part of `e2e`", &["alerts"]),
     ("Checks that only GitHub runs", &["compose", "http"]),

@@ -2,6 +2,7 @@
 
 mod ci;
 mod console;
+mod cycles;
 mod docs;
 mod fuzz;
 mod help;
@@ -42,6 +43,8 @@ enum Task {
     Ci { steps: Vec<String> },
     /// Checks that all files are formatted.
     Fmt,
+    /// Checks that no files of a crate import each other.
+    Cycles,
     /// Compiles everything, including the tests.
     Build,
     /// Lints everything.
@@ -158,6 +161,7 @@ fn main() -> Result<()> {
             cargo(["fmt", "--check", "--manifest-path", simulate::MANIFEST]).run()?;
             cargo(["fmt", "--all", "--check", "--manifest-path", fuzz::MANIFEST]).run()
         }
+        Task::Cycles => cycles::check(),
         Task::Build => cargo(["build", "--release", "--workspace", "--lib", "--bins", "--tests"]).run(),
         Task::Clippy => {
             simulate::clippy()?;

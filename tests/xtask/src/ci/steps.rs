@@ -55,6 +55,7 @@ impl Step {
 
 pub(super) const STEPS: &[Step] = &[
     step(Main, "fmt", "fmt", minutes(1, 1, 5)),
+    step(Main, "cycles", "cycles", minutes(1, 1, 5)),
     step(Main, "build", "build", minutes(3, 12, 75)).after(&["fmt"]),
     // One of these tests is a minute of chaos.
     step(Main, "test", "test", minutes(10, 14, 45)).after(&["build"]),

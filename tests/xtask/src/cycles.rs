@@ -1,0 +1,97 @@
+//! Checks that the files of a crate do not import each other, directly or through others.
+//!
+//! A module may use the items of the modules that contain it: it is a part of them. Tests are left out.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+
+use anyhow::{Context, Result, ensure};
+
+use crate::run::{CommandLine, root};
+
+/// A module's path within its crate, such as `["apply", "plan"]`.
+type Module<'a> = Vec<&'a str>;
+
+pub(crate) fn check() -> Result<()> {
+    let mut crates = BTreeMap::<String, BTreeMap<String, String>>::new();
+    let listed = CommandLine::new("find").args(["node", "operator", "tests", "-path", "*/src/*.rs"]).output()?;
+    for path in listed.lines().filter(|path| !path.contains("/target/") && !path.ends_with("/tests.rs")) {
+        let Some((folder, file)) = path.split_once("/src/").filter(|(_, file)| !file.contains("tests/")) else {
+            continue;
+        };
+        let text = fs::read_to_string(root().join(path)).with_context(|| format!("reading {path}"))?;
+        crates.entry(folder.to_owned()).or_default().insert(file.to_owned(), text);
+    }
+    for (folder, files) in &crates {
+        let found = in_cycles(files).join(", ");
+        ensure!(found.is_empty(), "in {folder}, these import each other: {found}. Move what they share out of them");
+    }
+    Ok(())
+}
+
+/// The modules that import themselves through others. `files` has the texts by their paths below `src`.
+fn in_cycles(files: &BTreeMap<String, String>) -> Vec<String> {
+    let texts: BTreeMap<Module, &str> = files.iter().map(|(file, text)| (module_of(file), text.as_str())).collect();
+    let imports: BTreeMap<_, _> = texts.keys().map(|module| (module, imports(module, &texts))).collect();
+    let reaches_itself = |start: &&Module| {
+        let (mut seen, mut open) = (BTreeSet::new(), vec![*start]);
+        while let Some(module) = open.pop() {
+            open.extend(imports.get(module).into_iter().flatten().filter(|next| seen.insert(*next)));
+        }
+        seen.contains(start)
+    };
+    texts.keys().filter(reaches_itself).map(|module| module.join("::")).collect()
+}
+
+fn module_of(file: &str) -> Module<'_> {
+    file.trim_end_matches(".rs").split('/').filter(|name| !["lib", "main", "mod"].contains(name)).collect()
+}
+
+/// The modules that a module's `use` declarations name, without those that contain it.
+fn imports<'a>(module: &Module<'a>, texts: &BTreeMap<Module<'a>, &'a str>) -> BTreeSet<Module<'a>> {
+    let mut found = BTreeSet::new();
+    let text: &str = texts.get(module).copied().unwrap_or_default();
+    // Those of inline modules, such as tests, are indented.
+    for start in ["\nuse ", "\npub use ", "\npub(crate) use ", "\npub(super) use "] {
+        for tree in text.split(start).skip(1).filter_map(|rest| rest.split(';').next()) {
+            let (prefix, items) = tree.split_once('{').unwrap_or((tree, ""));
+            for item in items.split(',') {
+                let names = prefix.split("::").chain(item.split("::")).map(|name| name.trim_matches([' ', '\n', '}']));
+                let mut path = module.clone();
+                for name in names.filter(|name| !name.is_empty()) {
+                    match name {
+                        "crate" => path.clear(),
+                        "super" => path.truncate(path.len().saturating_sub(1)),
+                        _ if texts.contains_key(&[path.as_slice(), &[name]].concat()) => path.push(name),
+                        _ => break,
+                    }
+                }
+                found.insert(path);
+            }
+        }
+    }
+    found.retain(|other| !module.starts_with(other));
+    found
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn cycles(files: &[(&str, &str)]) -> Vec<String> {
+        in_cycles(&files.iter().map(|(file, text)| ((*file).to_owned(), format!("//! About.\n{text}"))).collect())
+    }
+
+    #[test]
+    fn a_cycle_through_a_reexport_is_found() {
+        let (a, part) = (("a.rs", "pub use part::X;"), ("a/part.rs", "use crate::{\n    b::Y,\n    c,\n};"));
+        assert_eq!(cycles(&[a, part, ("b.rs", "use crate::a::X;"), ("c.rs", "")]), ["a", "a::part", "b"]);
+    }
+
+    #[test]
+    fn parts_of_a_module_may_use_it_but_not_each_other() {
+        let (a, one) = (("a.rs", "use one::X;"), ("a/one.rs", "use super::{Y, two};"));
+        assert!(cycles(&[a, one, ("a/two.rs", "use super::Y;\nmod tests {\n    use crate::a::one;\n}")]).is_empty());
+        assert_eq!(cycles(&[a, one, ("a/two.rs", "use super::one::X;")]), ["a::one", "a::two"]);
+    }
+}
