@@ -6,7 +6,7 @@ pub(crate) mod rows;
 use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::iter::repeat_with;
-use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
@@ -17,6 +17,7 @@ use raftduck_wire::credential::Credential;
 use raftduck_wire::proto::store::{IdentifyRequest, Role, WatchRequest};
 use raftduck_wire::rpc;
 use raftduck_worker::{Timing, WorkerConfig, run};
+use tokio::net::TcpSocket;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -45,7 +46,13 @@ fn free_addresses(count: usize) -> Vec<SocketAddr> {
     static GIVEN: AtomicU32 = AtomicU32::new(0);
     let next = || 12_000 + (std::process::id() * 64 + GIVEN.fetch_add(1, Ordering::Relaxed)) % 20_000;
     let addresses = repeat_with(|| SocketAddr::from((Ipv4Addr::LOCALHOST, next() as u16)));
-    addresses.filter(|address| TcpListener::bind(address).is_ok()).take(count).collect()
+    addresses.filter(is_free).take(count).collect()
+}
+
+/// Binds without listening: a child process that another test is starting has a copy of the socket for a moment.
+fn is_free(address: &SocketAddr) -> bool {
+    let socket = TcpSocket::new_v4().unwrap();
+    socket.set_reuseaddr(true).and_then(|()| socket.bind(*address)).is_ok()
 }
 
 struct Worker {
