@@ -14,8 +14,9 @@ type Module<'a> = Vec<&'a str>;
 
 pub(crate) fn check() -> Result<()> {
     let mut crates = BTreeMap::<String, BTreeMap<String, String>>::new();
-    let listed = CommandLine::new("find").args(["node", "operator", "tests", "-path", "*/src/*.rs"]).output()?;
-    for path in listed.lines().filter(|path| !path.contains("/target/") && !path.ends_with("/tests.rs")) {
+    let sources = "node operator tests -name target -prune -o -name node_modules -prune -o -path */src/*.rs -print";
+    let listed = CommandLine::new("find").args(sources.split(' ')).output()?;
+    for path in listed.lines().filter(|path| !path.ends_with("/tests.rs")) {
         let Some((folder, file)) = path.split_once("/src/").filter(|(_, file)| !file.contains("tests/")) else {
             continue;
         };
@@ -56,10 +57,11 @@ fn imports<'a>(module: &Module<'a>, texts: &BTreeMap<Module<'a>, &'a str>) -> BT
         for tree in text.split(start).skip(1).filter_map(|rest| rest.split(';').next()) {
             let (prefix, items) = tree.split_once('{').unwrap_or((tree, ""));
             for item in items.split(',') {
-                let names = prefix.split("::").chain(item.split("::")).map(|name| name.trim_matches([' ', '\n', '}']));
+                let names = [prefix, item].into_iter().flat_map(|part| part.split([':', ' ', '\n', '}']));
                 let mut path = module.clone();
                 for name in names.filter(|name| !name.is_empty()) {
                     match name {
+                        "self" => {}
                         "crate" => path.clear(),
                         "super" => path.truncate(path.len().saturating_sub(1)),
                         _ if texts.contains_key(&[path.as_slice(), &[name]].concat()) => path.push(name),
@@ -84,8 +86,8 @@ mod tests {
 
     #[test]
     fn a_cycle_through_a_reexport_is_found() {
-        let (a, part) = (("a.rs", "pub use part::X;"), ("a/part.rs", "use crate::{\n    b::Y,\n    c,\n};"));
-        assert_eq!(cycles(&[a, part, ("b.rs", "use crate::a::X;"), ("c.rs", "")]), ["a", "a::part", "b"]);
+        let (a, part) = (("a.rs", "pub use self::part::X;"), ("a/part.rs", "use crate::{\n    b::Y,\n    c,\n};"));
+        assert_eq!(cycles(&[a, part, ("b.rs", "use crate::a as other;"), ("c.rs", "")]), ["a", "a::part", "b"]);
     }
 
     #[test]
