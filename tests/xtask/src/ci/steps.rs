@@ -56,26 +56,26 @@ impl Step {
 pub(super) const STEPS: &[Step] = &[
     step(Main, "fmt", "fmt", minutes(1, 1, 5)),
     step(Main, "cycles", "cycles", minutes(1, 1, 5)),
-    step(Main, "build", "build", minutes(3, 12, 75)).after(&["fmt"]),
+    step(Main, "build", "build", minutes(5, 22, 75)).after(&["fmt"]),
     // One of these tests is a minute of chaos.
-    step(Main, "test", "test", minutes(10, 14, 45)).after(&["build"]),
+    step(Main, "test", "test", minutes(12, 14, 45)).after(&["build"]),
     step(Main, "docs", "docs --check", minutes(1, 1, 5)).after(&["test"]),
     step(Main, "demo", "demo", minutes(1, 1, 5)).after(&["test"]),
-    step(Main, "e2e", "e2e", minutes(9, 15, 30)).after(&["test"]).unless(no_time_for_e2e),
+    step(Main, "e2e", "e2e", minutes(8, 12, 30)).after(&["test"]).unless(no_time_for_e2e),
     step(Side, "console", "console --check", minutes(2, 5, 25)).after(&["build"]).unless(no_node),
     // This step compiles, and locks the target folder meanwhile. So short steps that need a program run first.
-    step(Side, "operator", "e2e --api", minutes(3, 7, 15)).after(&["docs", "demo"]).unless(no_time_for_operator),
+    step(Side, "operator", "e2e --api", minutes(4, 7, 15)).after(&["docs", "demo"]).unless(no_time_for_operator),
     step(Background, "deny", "deny", minutes(1, 1, 5)).after(&["build"]).unless(no_cargo_deny),
     step(Background, "clippy", "clippy", minutes(3, 12, 45)).after(&["build"]),
-    step(Background, "rustdoc", "rustdoc", minutes(2, 4, 40)).after(&["build"]),
+    step(Background, "rustdoc", "rustdoc", minutes(4, 6, 40)).after(&["build"]),
     // The following steps do not run beside the tests. Those count elections, and generating code slows down the
     // stores' disk. And a search that ends after a fixed time would get too little of the processor.
     step(Background, "random", "random --seconds 120", minutes(3, 3, 15)).after(&["test"]),
     // This compiles the stores' core again, with overflow checks and assertions.
-    step(Background, "simulate", "simulate --test", minutes_or_skipped(4, 35, 35))
+    step(Background, "simulate", "simulate --test", minutes_or_skipped(4, 12, 35))
         .after(&["test"])
         .unless(|elapsed| out_of_time(elapsed, 50)),
-    step(Background, "fuzz", "fuzz --seconds 60", minutes(5, 15, 30))
+    step(Background, "fuzz", "fuzz --seconds 60", minutes(4, 9, 30))
         .after(&["simulate"])
         .unless(|elapsed| out_of_time(elapsed, 50)),
 ];
@@ -109,7 +109,7 @@ fn no_kubernetes() -> Option<String> {
         .or_else(|| reason_unless(namespaces, "Kubernetes' nodes need root and cgroup v1"))
 }
 
-/// CI has a limit of 90 minutes. A new machine compiles for most of the first hour.
+/// CI has a limit of 90 minutes, and a slow machine may compile for most of the first hour.
 fn out_of_time(elapsed: Duration, minutes: u64) -> Option<String> {
     (elapsed > Duration::from_secs(minutes * 60))
         .then(|| format!("more than {minutes} minutes have passed: run this again, now that more is compiled"))
