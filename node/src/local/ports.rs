@@ -48,7 +48,7 @@ fn check(base: u16, workers: u16) -> anyhow::Result<()> {
         let port = base.checked_add(number);
         let port =
             port.with_context(|| format!("--base-port {base} leaves no port for worker {number}: ports end at 65535"))?;
-        let user = if number == 0 { "control".to_owned() } else { format!("worker {number}") };
+        let user = if number == 0 { "the gateway".to_owned() } else { format!("worker {number}") };
         let user = format!("{user} of --base-port {base}");
         match TcpListener::bind((Ipv4Addr::LOCALHOST, port)) {
             Ok(listener) => listeners.push(listener),
@@ -72,11 +72,11 @@ mod tests {
         let port = busy.local_addr().unwrap().port();
         let error = check(port, 0).unwrap_err().to_string();
         assert!(
-            error.contains(&port.to_string()) && error.contains("control") && error.contains("another --base-port")
+            error.contains(&port.to_string()) && error.contains("gateway") && error.contains("another --base-port")
         );
         let error = check(port - 1, 1).unwrap_err().to_string();
         // The port below may be busy too, on a machine where other tests run.
-        assert!(error.contains("worker 1") || error.contains("control"), "{error}");
+        assert!(error.contains("worker 1") || error.contains("gateway"), "{error}");
     }
 
     #[test]
