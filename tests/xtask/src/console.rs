@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 
-use crate::run::{CommandLine, root, target_folder};
+use crate::run::{CommandLine, program_path, root};
 
 /// Builds the page. With `check`, only compares the committed page with its source, and runs the console's tests.
 pub(crate) fn console(check: bool) -> Result<()> {
@@ -14,7 +14,7 @@ pub(crate) fn console(check: bool) -> Result<()> {
     console_command("node").args(["build.mjs", "--check"]).run()?;
     console_command("node_modules/.bin/tsc").run()?;
     let tests = console_command("node").args(["test.mjs"]);
-    let program = target_folder().join("release/raftduck");
+    let program = program_path("raftduck");
     // Without the program, the tests on a real cluster report that they are skipped.
     if program.is_file() { tests.env("RAFTDUCK", program).run() } else { tests.run() }
 }

@@ -9,7 +9,7 @@ use std::path::PathBuf;
 
 use anyhow::{Context, Result, bail, ensure};
 
-use crate::run::{self, root};
+use crate::run::{self, CommandLine, root};
 
 mod fields;
 mod help;
@@ -102,7 +102,7 @@ fn fill(page: &str, mut make: impl FnMut(&str) -> Result<String>) -> Result<Stri
 
 /// Returns what a program's command prints.
 fn program_output(program: &str, command: &str) -> Result<String> {
-    run::program(program).args(command.split(' ')).output()
+    CommandLine::new(run::program_path(program)).args(command.split(' ')).output()
 }
 
 #[cfg(test)]

@@ -225,7 +225,7 @@ fn run_in_own_target(check: run::CommandLine) -> Result<()> {
 /// Runs a test or measurement with real processes. The program's help lists the arguments of each.
 fn run_real_processes(run: &str, Arguments { arguments }: Arguments) -> Result<()> {
     if help::is_wanted(&arguments) {
-        return help::print(run, &run::target_folder().join("release/raftduck-tests"), &[run, "--help"]);
+        return help::print(run, &run::program_path("raftduck-tests"), &[run, "--help"]);
     }
     run::build_programs()?;
     cargo(["run", "--release", "--bin", "raftduck-tests", "--", run]).args(arguments).run()

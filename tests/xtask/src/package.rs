@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
 
-use crate::run::{CommandLine, cargo, root, target_folder, triple};
+use crate::run::{CommandLine, cargo, program_path, root, target_folder, triple};
 
 const PROGRAMS: [&str; 2] = ["raftduck", "raftduck-operator"];
 /// Other files in the archive.
@@ -28,7 +28,7 @@ pub(crate) fn package() -> Result<()> {
     }
     let mut binaries = Vec::new();
     for program in PROGRAMS {
-        binaries.push(copy(&target_folder().join("release").join(program), &folder.join("bin"))?);
+        binaries.push(copy(&program_path(program), &folder.join("bin"))?);
     }
     for file in fs::read_dir(&library).context("listing DuckDB's library")? {
         let file = file.context("listing DuckDB's library")?;

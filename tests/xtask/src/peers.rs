@@ -4,7 +4,7 @@
 use anyhow::{Context, Result};
 
 use crate::help;
-use crate::run::{CommandLine, build_programs, root, target_folder};
+use crate::run::{CommandLine, build_programs, program_path, root, target_folder};
 
 /// The build tag `no` + name leaves out a peer whose module is unavailable.
 const PEERS: [&str; 3] = ["etcd", "nats", "postgres"];
@@ -27,6 +27,6 @@ pub(crate) fn peers(arguments: &[String]) -> Result<()> {
         build(&available).context("the program cannot be built (Go is needed)")?;
     }
     let data = std::env::temp_dir();
-    let run = CommandLine::new(program).arg("--raftduck", target_folder().join("release/raftduck")).arg("--data", data);
+    let run = CommandLine::new(program).arg("--raftduck", program_path("raftduck")).arg("--data", data);
     run.args(arguments).run()
 }

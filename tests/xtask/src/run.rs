@@ -40,9 +40,9 @@ pub(crate) fn build_programs() -> Result<()> {
     cargo(["build", "--release", "--workspace", "--bins"]).run()
 }
 
-/// A program that [`build_programs`] has built.
-pub(crate) fn program(name: &str) -> CommandLine {
-    CommandLine::new(target_folder().join("release").join(name))
+/// Where [`build_programs`] puts a program.
+pub(crate) fn program_path(name: &str) -> PathBuf {
+    target_folder().join("release").join(name)
 }
 
 /// A cargo command as it is written in documentation, such as README.

@@ -2,7 +2,7 @@
 
 use anyhow::{Context, Result};
 
-use crate::run;
+use crate::run::{CommandLine, program_path};
 
 /// The help of a program and of each of its commands, in Markdown.
 pub(super) fn markdown(program: &str) -> Result<String> {
@@ -22,7 +22,7 @@ fn add(program: &str, command: &[&str], above: &str, text: &mut String) -> Resul
 }
 
 fn help(program: &str, command: &[&str]) -> Result<String> {
-    let run = run::program(program).args(command).args(["-h"]);
+    let run = CommandLine::new(program_path(program)).args(command).args(["-h"]);
     // The help would show the current values of these variables.
     run.without_settings().output().with_context(|| format!("asking {program} for help"))
 }
