@@ -115,7 +115,8 @@ impl Relay {
 
     async fn connect(self, caller: TcpStream, peer: SocketAddr) {
         let processes = self.processes.borrow().clone();
-        let from = tokio::task::spawn_blocking(move || owner::process_of(peer, &processes)).await.ok().flatten();
+        let Ok(relay) = caller.local_addr() else { return };
+        let from = tokio::task::spawn_blocking(move || owner::process_of(peer, relay, &processes)).await.ok().flatten();
         // If the process refuses the connection, the caller sees one that is closed immediately.
         let Ok(process) = TcpStream::connect(&self.address).await else { return };
         let _ = (caller.set_nodelay(true), process.set_nodelay(true));
