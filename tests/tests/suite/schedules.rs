@@ -7,7 +7,7 @@ use parquet::file::reader::SerializedFileReader;
 use parquet::record::RowAccessor;
 use raftduck_tests::cluster::{Cluster, ClusterConfig, Role, TIMEOUT};
 use raftduck_tests::content::rows;
-use raftduck_tests::wait;
+use raftduck_tests::{replica, wait};
 use raftduck_wire::client::{Client, ClientError};
 use raftduck_wire::http::{JobState, NewJob, RowsAnswer, STATEMENTS, Schedule, SqlRequest, StatementJob};
 use serde_json::json;
@@ -71,7 +71,7 @@ async fn a_rollup_counts_every_row_once_while_gateways_and_workers_are_killed() 
 /// Regression: the table kept a part of the rows, and all further attempts failed.
 #[tokio::test(flavor = "multi_thread")]
 async fn another_gateway_writes_the_missing_rows_of_a_job_whose_gateway_was_killed() -> Result<()> {
-    const ROWS: i64 = 600;
+    const ROWS: u64 = 600;
     let config = ClusterConfig { controls: 2, fault_injection: true, ..ClusterConfig::default() };
     let mut cluster = Cluster::start_with(config).await?;
     cluster.wait_for_balanced_leaders().await?;
@@ -79,12 +79,18 @@ async fn another_gateway_writes_the_missing_rows_of_a_job_whose_gateway_was_kill
     cluster.process(Role::Control(1))?.kill()?;
     let client = cluster.client_of(0, TIMEOUT)?;
     client.ddl("CREATE TABLE numbers (job BIGINT, n BIGINT) PARTITIONED BY (n)").await?;
-    // What the first gateway sends to the partitions of one worker arrives a second later than the rest.
+    // What the first gateway sends to the partitions of one worker arrives later than the rest. With a delay of a
+    // second, the gateway's pings would time out and end the connection.
     let (gateway, worker) = (Role::Control(0), Role::Worker(2));
-    cluster.network()?.delay(gateway, worker, Duration::from_secs(1));
+    cluster.network()?.delay(gateway, worker, Duration::from_millis(500));
+    // A store counts the rows. The gateway might ask the slow worker, and then take as long as the rest of the rows.
+    let (table, store) = (client.table("numbers").await?, &cluster.worker_addresses()[0]);
     let count = async |job: usize| {
-        let sql = format!("SELECT count(*) FROM numbers WHERE job = {job}");
-        rows(&client, &sql).await.ok()?[0][0].as_i64().filter(|count| *count > 0)
+        wait::until("there are rows", TIMEOUT, async || {
+            let count = replica::count(store, &table, cluster.partitions(), &format!("job = {job}")).await;
+            count.ok().filter(|count| *count > 0)
+        })
+        .await
     };
     let mut jobs = 0;
     loop {
@@ -93,13 +99,14 @@ async fn another_gateway_writes_the_missing_rows_of_a_job_whose_gateway_was_kill
         let sql = format!("INSERT INTO numbers SELECT {jobs}, n FROM range({ROWS}) r(n)");
         let payload = to_raw_value(&StatementJob { sql, export: None })?;
         client.add_jobs(STATEMENTS, &[NewJob::new(payload)], None).await?;
-        let begun = wait::until("there are rows", TIMEOUT, async || count(jobs).await).await?;
-        // It may have written the rest by the second look.
-        if begun < ROWS && count(jobs).await < Some(ROWS) {
+        count(jobs).await?;
+        cluster.network()?.cut(gateway, worker, true);
+        // On a busy machine, the rest may have arrived before the cut.
+        if count(jobs).await? < ROWS {
             break;
         }
+        cluster.network()?.cut(gateway, worker, false);
     }
-    cluster.network()?.cut(gateway, worker, true);
     cluster.process(gateway)?.kill()?;
     // Both start again. The first stays cut off from the worker, so it has to leave the job to the second.
     cluster.restart_ended()?;
