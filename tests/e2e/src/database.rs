@@ -243,12 +243,18 @@ impl Database {
         Ok(pods.items.iter().map(|pod| (pod.name_any(), pod.uid().unwrap_or_default())).collect())
     }
 
-    /// Deletes pods, as somebody might do by mistake.
+    /// Deletes pods, as somebody might do by mistake, and waits until they are gone. Until then, they still serve
+    /// clients and are listed beside the pods that replace them.
     pub async fn delete_pods(&self, names: &[&str]) -> Result<()> {
+        let (pods, mut deleted) = (self.api::<Pod>(), Vec::new());
         for name in names {
-            self.api::<Pod>().delete(name, &DeleteParams::default()).await?;
+            deleted.extend(pods.delete(name, &DeleteParams::default()).await?.left().and_then(|pod| pod.uid()));
         }
-        Ok(())
+        until("the deleted pods are gone", async || {
+            let now = pods.list(&ListParams::default()).await.ok()?;
+            now.iter().filter_map(Pod::uid).all(|uid| !deleted.contains(&uid)).then_some(())
+        })
+        .await
     }
 
     /// Deletes the namespace, and waits until it is gone.

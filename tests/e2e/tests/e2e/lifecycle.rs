@@ -129,11 +129,6 @@ async fn pods_are_lost_and_everything_is_stopped_and_started() -> Result<()> {
     let (workers, controls) = (database.pods("worker").await?, database.pods("control").await?);
     let all: Vec<&str> = workers.iter().chain(&controls).map(|pod| pod.0.as_str()).collect();
     database.delete_pods(&all).await?;
-    until("they are gone", async || {
-        let now = database.pods("worker").await.ok()?;
-        now.iter().all(|pod| !workers.contains(pod)).then_some(())
-    })
-    .await?;
     database.wait_settled().await?;
     writers.wait_for_writes().await?;
 
