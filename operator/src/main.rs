@@ -93,7 +93,7 @@ fn namespaces(names: &[String]) -> anyhow::Result<Vec<Namespace>> {
     names.iter().filter(|name| !name.is_empty()).map(namespace).collect()
 }
 
-#[tokio::main]
+#[tokio::main(worker_threads = 2)]
 async fn run_check(arguments: Check) -> anyhow::Result<()> {
     let client = client().await?;
     let watched = namespaces(&arguments.watch_namespaces)?;
@@ -118,7 +118,8 @@ fn with_read_timeout(mut config: Config, timeout: Duration) -> Config {
     config
 }
 
-#[tokio::main]
+// A thread for each CPU of a large node would not fit the pod's memory.
+#[tokio::main(worker_threads = 2)]
 async fn run_operator(arguments: Run) -> anyhow::Result<()> {
     let log = tracing_subscriber::fmt().with_env_filter(arguments.log).with_writer(std::io::stderr);
     match arguments.log_format {

@@ -60,6 +60,8 @@ pub struct RecordedIdentity {
     pub resource: Option<String>,
     /// Whether the cluster's volumes existed before the identity was recorded.
     pub adopted: bool,
+    /// Whether the cluster was created with default requests and memory limits.
+    pub default_resources: bool,
     /// Whether the cluster was created. That happens only once.
     pub bootstrapped: bool,
     /// Whether Kubernetes deletes the ConfigMap with the resource.

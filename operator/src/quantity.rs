@@ -30,6 +30,10 @@ const UNITS: [(&str, u64); 12] = [
 ];
 
 impl Bytes {
+    pub(crate) fn mebibytes(self) -> u64 {
+        self.0.div_ceil(1 << 20)
+    }
+
     /// DuckDB's memory in a container with this limit: a quarter, but at least the 32 MiB that a process needs.
     pub(crate) fn duckdb_share(self) -> Self {
         Self((self.0 / 4).max(32 << 20))
@@ -64,6 +68,11 @@ fn read(text: &str) -> Option<u64> {
 /// Whether two texts stand for the same amount of anything. Kubernetes stores `1.5` as `1500m`, and `1024Mi` as `1Gi`.
 pub(crate) fn are_equal(one: &str, other: &str) -> bool {
     one == other || billionths(one).is_some_and(|amount| billionths(other) == Some(amount))
+}
+
+/// Whether `one` is known to be a smaller amount than `other`.
+pub(crate) fn is_less(one: &str, other: &str) -> bool {
+    billionths(one).zip(billionths(other)).is_some_and(|(one, other)| one < other)
 }
 
 /// The amount in billionths, the smallest unit that Kubernetes distinguishes.

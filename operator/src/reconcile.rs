@@ -150,10 +150,12 @@ pub async fn reconcile(
     };
     let uuid = existing.unwrap_or_else(Uuid::new_v4);
     let adopted = existing.is_some() && observed.identity.is_none();
+    let default_resources = observed.identity.as_ref().map_or(!adopted, |identity| identity.default_resources);
     let lacks_tls = observed.lacks_tls;
     let context = |worker_pods, evictions| BuildContext {
         cluster_uuid: uuid,
         adopted,
+        default_resources,
         template: request.template,
         owner: request.owner.clone(),
         operator_namespace: request.operator_namespace.clone(),
@@ -237,6 +239,7 @@ impl<E: Effects> Reconciler<'_, E> {
             cluster: context.cluster_uuid,
             resource: Some(context.owner.uid.clone()),
             adopted: context.adopted,
+            default_resources: context.default_resources,
             bootstrapped: false,
             owned: false,
         }))

@@ -81,7 +81,7 @@ fn pod_spec(builder: &Builder) -> PodSpec {
             // DuckDB spills to a folder in its working directory.
             working_dir: Some(tmp_mount.mount_path),
             ports: Some(vec![pod::port(HTTP, HTTP_PORT), pod::port(METRICS, METRICS_PORT)]),
-            resources: Some(control.resources.clone()),
+            resources: Some(builder.resources(Component::Control)),
             liveness_probe: Some(pod::probe("/livez", probed, LIVE)),
             readiness_probe: Some(pod::probe("/readyz", probed, READY)),
             lifecycle: Some(Lifecycle { pre_stop: Some(sleep), ..Lifecycle::default() }),

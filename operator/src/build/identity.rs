@@ -6,7 +6,7 @@ use k8s_openapi::api::core::v1::{ConfigMap, ServiceAccount};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use super::Builder;
-use super::labels::{ADOPTED, ARGO_CD, Component, KEEP, RESOURCE_UID};
+use super::labels::{ADOPTED, ARGO_CD, Component, DEFAULT_RESOURCES, KEEP, RESOURCE_UID};
 
 pub(crate) const UUID_KEY: &str = "cluster-uuid";
 
@@ -18,6 +18,7 @@ pub(crate) fn config_map(builder: &Builder) -> ConfigMap {
             annotations: Some(BTreeMap::from([
                 (RESOURCE_UID.to_owned(), builder.context.owner.uid.clone()),
                 (ADOPTED.to_owned(), builder.context.adopted.to_string()),
+                (DEFAULT_RESOURCES.to_owned(), builder.context.default_resources.to_string()),
                 (ARGO_CD.to_owned(), KEEP.to_owned()),
             ])),
             ..builder.unowned_metadata(builder.cluster.name.identity(), None)

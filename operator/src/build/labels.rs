@@ -15,6 +15,8 @@ pub(crate) const RESOURCE_UID: &str = "raftduck.io/resource-uid";
 pub(crate) const BOOTSTRAPPED: &str = "raftduck.io/bootstrapped";
 /// Annotation of the identity's ConfigMap: whether the cluster's volumes existed before it.
 pub(crate) const ADOPTED: &str = "raftduck.io/adopted";
+/// Annotation of the identity's ConfigMap: whether the cluster's pods have default requests and memory limits.
+pub(crate) const DEFAULT_RESOURCES: &str = "raftduck.io/default-resources";
 /// Annotation of a claim whose store was retired.
 pub(crate) const RETIRED: &str = "raftduck.io/retired";
 /// Annotation of every object: the hash of what was last applied.

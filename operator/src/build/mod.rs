@@ -31,6 +31,7 @@ mod control;
 mod identity;
 mod monitor;
 mod pod;
+mod resources;
 mod workers;
 
 /// Everything that the objects depend on besides the spec.
@@ -39,6 +40,8 @@ pub struct BuildContext {
     pub cluster_uuid: Uuid,
     /// Whether the cluster's volumes existed before its identity was recorded.
     pub adopted: bool,
+    /// Whether the cluster was created with default requests and memory limits.
+    pub default_resources: bool,
     /// The reference to the resource that the cluster's objects have as their owner.
     pub owner: OwnerReference,
     /// The operator's namespace. Its pods must be able to connect to the workers.

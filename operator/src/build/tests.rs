@@ -15,6 +15,7 @@ fn read(text: &str) -> (Cluster, BuildContext) {
     let cluster = Cluster::read(&resource).unwrap();
     let context = BuildContext {
         adopted: false,
+        default_resources: false,
         template: template::NEWEST,
         cluster_uuid: "01890a5d-ac96-774b-bcce-b302099a8057".parse().unwrap(),
         owner: resource.controller_owner_ref(&()).unwrap(),

@@ -116,7 +116,7 @@ fn pod_spec(builder: &Builder) -> PodSpec {
             args: Some(args(builder)),
             env: Some(env.collect()),
             ports: Some(vec![pod::port(STORE, STORE_PORT)]),
-            resources: Some(workers.resources.clone()),
+            resources: Some(builder.resources(Component::Worker)),
             startup_probe: Some(pod::probe("/livez", STORE, START)),
             liveness_probe: Some(pod::probe("/livez", STORE, LIVE)),
             readiness_probe: Some(pod::probe("/readyz", STORE, READY)),

@@ -18,7 +18,8 @@ use raftduck_model::ClusterId;
 
 use super::{Claim, ControlStatus, DOWN_AFTER, Growth, Observed, Pod, RecordedIdentity, StatefulSet, StoresView};
 use crate::build::labels::{
-    ADOPTED, ARGO_CD, BOOTSTRAPPED, CLUSTER_UUID, Component, NODE, RESOURCE_UID, RETIRED, ZONE, of_component,
+    ADOPTED, ARGO_CD, BOOTSTRAPPED, CLUSTER_UUID, Component, DEFAULT_RESOURCES, NODE, RESOURCE_UID, RETIRED, ZONE,
+    of_component,
 };
 use crate::build::{CLUSTER_TLS, CREDENTIAL, UUID_KEY};
 use crate::dataplane::DataPlane;
@@ -200,6 +201,7 @@ fn recorded_identity(map: &ConfigMap, resource: &str) -> Option<RecordedIdentity
         cluster: map.data.as_ref()?.get(UUID_KEY)?.parse().ok()?,
         resource: annotation(RESOURCE_UID),
         adopted: annotation(ADOPTED).is_some_and(|text| text == "true"),
+        default_resources: annotation(DEFAULT_RESOURCES).is_some_and(|text| text == "true"),
         bootstrapped: annotation(BOOTSTRAPPED).is_some(),
         owned: is_owned(&map.metadata, resource),
     })

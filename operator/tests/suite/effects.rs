@@ -87,6 +87,7 @@ impl Effects for SimulatedEffects<'_> {
                 cluster: map.data.unwrap()["cluster-uuid"].parse().unwrap(),
                 resource: Some(RESOURCE.into()),
                 adopted: annotations["raftduck.io/adopted"] == "true",
+                default_resources: annotations["raftduck.io/default-resources"] == "true",
                 bootstrapped: false,
                 owned: false,
             });

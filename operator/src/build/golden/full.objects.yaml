@@ -8,6 +8,7 @@ metadata:
   annotations:
     argocd.argoproj.io/sync-options: Prune=false,Delete=false
     raftduck.io/adopted: 'false'
+    raftduck.io/default-resources: 'false'
     raftduck.io/resource-uid: 7d5f8f3c-0000-4000-8000-000000000001
   labels:
     app.kubernetes.io/instance: flights

@@ -276,3 +276,15 @@ fn the_times_of_the_write_path_reach_their_processes() {
         assert!(env.contains(&pod::env_var(name, value.to_owned())), "{env:?}");
     }
 }
+
+#[test]
+fn only_clusters_that_were_created_with_default_limits_have_them() {
+    let (cluster, context) = read(MINIMAL);
+    let limits = |default_resources| {
+        let built = objects(&cluster, &BuildContext { default_resources, ..context.clone() });
+        [worker(&built), control(&built)]
+            .map(|pod| Some(pod.containers[0].resources.clone()?.limits?["memory"].0.clone()))
+    };
+    assert_eq!(limits(true), [Some("4096Mi".to_owned()), Some("2048Mi".to_owned())]);
+    assert_eq!(limits(false), [None, None]);
+}
