@@ -47,6 +47,9 @@ pub(crate) struct KeyTransaction {
     pub compare: Vec<Compare>,
     pub then: Vec<Change>,
     pub otherwise: Vec<Change>,
+    /// The client's own conditions, if `compare` was derived from them and from a read. A retry may derive others, so
+    /// it is recognised by these.
+    pub derived_from: Option<Vec<u8>>,
 }
 
 impl KeyTransaction {
@@ -109,13 +112,19 @@ pub(crate) async fn transact(
         return Err(Problem::new(Code::BadRequest, "a transaction has conditions or changes"));
     };
     let partition = kv::partition_of(first, partitions);
-    let KeyTransaction { compare, then, otherwise } = wanted;
+    let KeyTransaction { compare, then, otherwise, derived_from } = wanted;
     let mut transaction = Transaction { request: KeyDigest(0), body: BodyDigest(0), compare, then, otherwise };
     if transaction.bytes() > limits::TRANSACTION_BYTES {
         let detail = format!("a transaction's keys and values have up to {} bytes", limits::TRANSACTION_BYTES);
         return Err(Problem::new(Code::TooLarge, detail));
     }
-    transaction.body = body_digest(&transaction.to_bytes());
+    transaction.body = match derived_from {
+        None => body_digest(&transaction.to_bytes()),
+        Some(stated) => {
+            let changes = Transaction { compare: Vec::new(), ..transaction.clone() }.to_bytes();
+            body_digest(&[&changes[..], &stated].concat())
+        }
+    };
     // If the outcome is unknown, the client learns the generated key.
     let name = key.map_or_else(|| format!("raftduck-{}", Uuid::new_v4().simple()), str::to_owned);
     transaction.request = key_digest(TableId::OF_KEYS, &name);

@@ -34,6 +34,30 @@ impl PlainClient {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn reads_and_writes_take_lists_of_entity_tags() -> Result<()> {
+    let cluster = Cluster::start().await?;
+    let plain = PlainClient { http: direct().build()?, base: cluster.url().to_owned() };
+    let put = async |headers: &[(&str, &str)], value| plain.ask(Method::PUT, "/v1/kv/a", headers, value).await;
+    let others = r#""999999", "other""#;
+    let listed = &*format!("{others}, \"{}\"", put(&[], "1").await?.1["revision"]);
+    for (name, statuses) in [("if-match", [200, 200, 412, 200]), ("if-none-match", [304, 304, 200, 200])] {
+        for (tags, wanted) in ["*", listed, others, "malformed"].into_iter().zip(statuses) {
+            let (status, body) = plain.ask(Method::GET, "/v1/kv/a", &[(name, tags)], "").await?;
+            ensure!(status == wanted, "{name}: {tags}: {status} {body}");
+        }
+    }
+    ensure!(put(&[("if-match", others)], "2").await?.0 == 412);
+    ensure!(put(&[("if-none-match", listed)], "2").await?.0 == 412);
+    let once = [("if-match", listed), ("idempotency-key", "once")];
+    let (first, retry) = (put(&once, "3").await?, put(&once, "3").await?);
+    ensure!(first.0 == 200 && retry == first, "{first:?} {retry:?}");
+    ensure!(put(&[("if-match", listed)], "4").await?.0 == 412);
+    ensure!(plain.ask(Method::GET, "/v1/kv/a", &[], "").await?.1 == 3);
+    ensure!(put(&[("if-none-match", listed)], "5").await?.0 == 200);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn keys_are_read_and_written_in_every_way_that_is_documented() -> Result<()> {
     let mut cluster = Cluster::start().await?;
     let plain = PlainClient { http: direct().build()?, base: cluster.url().to_owned() };

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use axum::extract::{Request, State};
-use axum::http::{HeaderMap, HeaderName, HeaderValue, header};
+use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use axum::response::IntoResponse;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -26,6 +26,10 @@ use crate::caller::{Role, Target};
 use crate::keys::{self, KeyTransaction};
 use crate::problem::{Code, Problem};
 
+mod preconditions;
+
+use preconditions::Preconditions;
+
 const BYTES: &str = "application/octet-stream";
 /// The default and the largest number of keys in an answer.
 const DEFAULT_LIMIT: u32 = 1_000;
@@ -34,28 +38,6 @@ const MAX_LIMIT: u32 = 10_000;
 const TTL_MS: u64 = 366 * 24 * 60 * 60 * 1_000;
 /// How much larger than its values a transaction's body may be: values may be in base64, and text is escaped.
 const ENCODING_FACTOR: usize = 6;
-
-/// The revision in an `ETag`. Proxies that compress responses change it to `W/"7"` or `"7-gzip"`.
-fn revision_of(etag: &str) -> Option<u64> {
-    let quoted = etag.strip_prefix("W/").unwrap_or(etag).strip_prefix('"')?.strip_suffix('"')?;
-    quoted.split_once('-').map_or(quoted, |(revision, _)| revision).parse().ok()
-}
-
-/// The conditions on the key in `If-Match` and `If-None-Match`: a revision in quotes, or `*`.
-fn conditions(key: &Bytes, headers: &HeaderMap) -> Result<Vec<Compare>, Problem> {
-    let of = |name: HeaderName, any: Expected| -> Result<Option<Compare>, Problem> {
-        let Some(value) = headers.get(&name) else { return Ok(None) };
-        let text = value.to_str().unwrap_or_default().trim();
-        let expected = match (text, revision_of(text)) {
-            ("*", _) => any,
-            (_, Some(revision)) if name == header::IF_MATCH => Expected::Revision(LogIndex(revision)),
-            _ => return Err(bad(format!("{name} is *, or for If-Match the ETag that a key was read with"))),
-        };
-        Ok(Some(Compare { key: key.clone(), expected }))
-    };
-    let both = [of(header::IF_MATCH, Expected::Present)?, of(header::IF_NONE_MATCH, Expected::Absent)?];
-    Ok(both.into_iter().flatten().collect())
-}
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -99,11 +81,21 @@ fn with_expiry(change: Change, ttl_ms: Option<u64>, lease: Option<String>) -> Re
 
 async fn change(app: &App, name: String, then: Vec<Change>, headers: &HeaderMap) -> Answered {
     let request_key = body::idempotency_key(headers)?;
-    let compare = conditions(&name.clone().into(), headers)?;
+    let (preconditions, deadline) = (Preconditions::read(headers)?, app.control.deadline());
+    let (expected, derived_from) = match preconditions.expected() {
+        Some(expected) => (expected, None),
+        None => {
+            let reader = keys::KeyReader { control: &app.control, consistency: Consistency::Linearizable, deadline };
+            let revision = reader.get(&name).await?.0.map(|found| found.revision);
+            let stated = serde_json::to_vec(&preconditions).map_err(|error| Problem::internal(&error))?;
+            (preconditions.expected_after(revision), Some(stated))
+        }
+    };
+    let compare = expected.into_iter().map(|expected| Compare { key: name.clone().into(), expected }).collect();
     let lease = then.iter().find_map(kv::lease_of).map(String::from_utf8_lossy);
     let or_lease = lease.map(|lease| format!(", or cannot have the lease {lease:?}")).unwrap_or_default();
-    let wanted = KeyTransaction { compare, then, otherwise: Vec::new() };
-    let taken = keys::transact(&app.control, wanted, request_key.as_deref(), app.control.deadline()).await?;
+    let wanted = KeyTransaction { compare, then, otherwise: Vec::new(), derived_from };
+    let taken = keys::transact(&app.control, wanted, request_key.as_deref(), deadline).await?;
     if !taken.held {
         let detail = format!("key {name:?} does not meet the request's conditions{or_lease}");
         let problem = Problem::new(Code::ConditionFailed, detail);
@@ -136,6 +128,15 @@ pub(super) async fn get(State(app): State<App>, Names(name): Names<String>, requ
             .hint("GET /v1/kv?prefix= lists the existing keys");
         return Ok((headers, problem).into_response());
     };
+    // A read changes nothing, so it ignores malformed conditions.
+    let preconditions = Preconditions::read(request.headers()).unwrap_or_default();
+    if !preconditions.if_match_holds(Some(found.revision)) {
+        let problem = Problem::new(Code::ConditionFailed, format!("key {name:?} has no revision that If-Match names"));
+        return Ok((headers, problem).into_response());
+    }
+    if !preconditions.if_none_match_holds(Some(found.revision)) {
+        return Ok((StatusCode::NOT_MODIFIED, headers, etag(found.revision)).into_response());
+    }
     // The type keeps browsers from rendering the value as a page.
     let kind = [(header::CONTENT_TYPE, HeaderValue::from_static(BYTES))];
     Ok((headers, etag(found.revision), kind, found.value).into_response())
@@ -205,6 +206,7 @@ pub(super) async fn transact(State(app): State<App>, mut request: Request) -> An
         compare: asked.conditions.into_iter().map(condition).collect::<Result<_, _>>()?,
         then: changed(asked.then)?,
         otherwise: changed(asked.otherwise)?,
+        derived_from: None,
     };
     wanted.keys().try_for_each(|key| bearer.check(Target::Key(&String::from_utf8_lossy(key))))?;
     let request_key = body::idempotency_key(request.headers())?;
@@ -285,7 +287,9 @@ pub(super) fn about_get() -> Operation {
             "The value; its revision is the `ETag`. `x-raftduck-applied` and, for a stale one, \
              `x-raftduck-leader-heard-ms` are as the fields of a listing",
         )
-        .fails(&[Code::NoSuchKey, Code::NotReady, Code::NoLeader])
+        .if_match()
+        .answers_nothing(304, "The value has a revision that `If-None-Match` names")
+        .fails(&[Code::NoSuchKey, Code::ConditionFailed, Code::NotReady, Code::NoLeader])
 }
 
 pub(super) fn about_list() -> Operation {
@@ -311,16 +315,6 @@ pub(super) fn about_transact() -> Operation {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_revision_is_known_that_a_proxy_has_marked() {
-        for etag in ["\"7\"", "W/\"7\"", "\"7-gzip\"", "W/\"7-br\""] {
-            assert_eq!(revision_of(etag), Some(7), "{etag}");
-        }
-        for other in ["7", "\"\"", "\"-7\"", "\"seven\"", "\"7\", \"8\""] {
-            assert_eq!(revision_of(other), None, "{other}");
-        }
-    }
 
     #[test]
     fn parts_are_counted_before_they_are_read() {

@@ -198,10 +198,9 @@ impl Operation {
 
     /// Adds the headers with conditions on the key.
     pub(crate) fn if_match(self) -> Self {
-        let some = json!({"type": "string", "pattern": "^(\\*|\"[0-9]{1,19}\")$"});
-        let none = json!({"type": "string", "enum": ["*"]});
-        self.optional("header", "if-match", some, "The `ETag` that the key was read with, or `*`: it has a value")
-            .optional("header", "if-none-match", none, "`*`: it has no value")
+        let tags = json!({"type": "string", "pattern": "^(\\*|\"[0-9]{1,19}\"(, ?\"[0-9]{1,19}\")*)$"});
+        self.optional("header", "if-match", tags.clone(), "The key has one of these `ETag`s, or with `*`, any value")
+            .optional("header", "if-none-match", tags, "The key has none of these `ETag`s, or with `*`, no value")
     }
 
     /// For operations that write rows or change tables, and can be repeated under an idempotency key.

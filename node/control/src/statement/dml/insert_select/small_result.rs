@@ -98,7 +98,7 @@ impl InsertSelect<'_> {
         // By then, the partitions have forgotten which of them they have.
         let expiry = Expiry { key: key.clone(), after: limits::KEY_AGE }.change();
         let then = vec![Change { key, value: Some(rows.clone()) }, expiry];
-        let wanted = KeyTransaction { compare, then, otherwise: Vec::new() };
+        let wanted = KeyTransaction { compare, then, ..KeyTransaction::default() };
         match keys::transact(control, wanted, None, asked.deadline).await {
             Ok(stored) if stored.held => Ok(Some(rows)),
             Ok(_) => self.stored_rows(table).await,
