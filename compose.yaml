@@ -3,7 +3,6 @@ name: raftduck
 
 x-container: &container
   image: raftduck
-  build: {context: ., target: runtime}
   volumes: [data:/var/lib/raftduck:ro]
   read_only: true
   cap_drop: [ALL]
@@ -11,6 +10,8 @@ x-container: &container
 
 x-process: &process
   <<: *container
+  # The service `network` builds the image. Several builds of one tag at once can fail with "image already exists".
+  pull_policy: never
   network_mode: service:network
   environment: &environment
     # Everybody knows this token, so with it the ports are open to this machine only.
@@ -28,6 +29,7 @@ services:
   # All others share its network: a worker keeps its address in whatever container it runs, and has the same one outside.
   network:
     <<: *container
+    build: {context: ., target: runtime}
     entrypoint: [sleep, infinity]
     stop_signal: SIGKILL
     ports: ["${RAFTDUCK_PUBLISH:-127.0.0.1}:8080-8085:8080-8085"]
