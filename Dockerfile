@@ -19,7 +19,7 @@ RUN apt-get update \
 COPY . .
 RUN --mount=type=cache,target=/usr/local/cargo/registry \
     --mount=type=cache,target=/src/target \
-    cargo build --release --locked --package raftduck --package raftduck-operator \
+    RAFTDUCK_LIB_HOME= cargo build --release --locked --package raftduck --package raftduck-operator \
     && install -D --strip --target-directory=/out/bin target/release/raftduck target/release/raftduck-operator \
     && install -D --strip --target-directory=/out/lib "$(ldd target/release/raftduck | awk '/duckdb/ { print $3 }')"
 

@@ -15,7 +15,9 @@ const TEXTS: [&str; 2] = ["LICENSE", "README.md"];
 /// Writes `raftduck-VERSION-TARGET.tar.gz` and its SHA-256 into the target folder's `package/`.
 pub(crate) fn package() -> Result<()> {
     let build = ["build", "--release", "--locked", "--workspace", "--bins"];
-    let messages = cargo(build).args(["--message-format", "json-render-diagnostics"]).output()?;
+    // Programs for other machines must not look for libraries in a directory of this one.
+    let messages =
+        cargo(build).env("RAFTDUCK_LIB_HOME", "").args(["--message-format", "json-render-diagnostics"]).output()?;
     let library = library_folder(&messages).context("the engine's build script names no folder of DuckDB's library")?;
     let name = format!("raftduck-{}-{}", env!("CARGO_PKG_VERSION"), triple()?);
     let package = target_folder().join("package");
