@@ -196,6 +196,7 @@ pub(crate) struct BootstrapOptions {
 pub(crate) struct ServerOptions {
     /// A gateway's address.
     #[arg(long, global = true, env = "RAFTDUCK_URL", default_value = "http://127.0.0.1:8080", value_name = "URL")]
+    #[arg(alias = "address")]
     pub url: String,
     /// The bearer token.
     #[arg(long, global = true, env = "RAFTDUCK_TOKEN", default_value = LOCAL_TOKEN, hide_env_values = true)]
@@ -231,11 +232,14 @@ pub(crate) struct HealthOptions {
     /// The path to request. By default it says whether the process serves, and /livez only whether it runs.
     #[arg(default_value = "/health")]
     pub path: String,
+    /// The address of a worker or gateway, instead of --host and --port.
+    #[arg(long, alias = "address", env = "RAFTDUCK_URL", value_name = "URL")]
+    pub url: Option<String>,
     /// The port. If there are several, one has to answer.
-    #[arg(long, env = "PORT", value_delimiter = ',', default_values_t = [8080, 8081])]
+    #[arg(long, env = "PORT", value_delimiter = ',', default_values_t = [8080, 8081], conflicts_with = "url")]
     pub port: Vec<u16>,
     /// The address, if it listens on only one.
-    #[arg(long, default_value_t = Ipv4Addr::LOCALHOST.into())]
+    #[arg(long, default_value_t = Ipv4Addr::LOCALHOST.into(), conflicts_with = "url")]
     pub host: IpAddr,
 }
 

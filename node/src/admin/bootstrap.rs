@@ -79,15 +79,15 @@ async fn are_all_ready(stores: &[String]) -> bool {
 }
 
 pub(crate) async fn get_succeeds(url: &str) -> bool {
-    get(url).await.is_ok()
+    get(direct(), url).await.is_ok()
 }
 
 /// Makes one short attempt to GET `url`.
 ///
 /// # Errors
 /// If there is no answer, or another status than success.
-pub(crate) async fn get(url: &str) -> anyhow::Result<()> {
-    let reply = direct().timeout(Duration::from_secs(2)).build()?.get(url).send().await?;
+pub(crate) async fn get(http: reqwest::ClientBuilder, url: &str) -> anyhow::Result<()> {
+    let reply = http.timeout(Duration::from_secs(2)).build()?.get(url).send().await?;
     ensure!(reply.status().is_success(), "HTTP {}", reply.status());
     Ok(())
 }

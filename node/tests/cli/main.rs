@@ -354,3 +354,26 @@ fn recovery_of_a_folder_without_a_store_is_refused_and_makes_none() {
     assert!(error.contains("holds no store"), "{error}");
     assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 0);
 }
+
+#[test]
+fn health_takes_an_address_and_a_port_wins_over_the_variable() {
+    let asked = |args: &[&str]| {
+        let output = command(args).env("RAFTDUCK_URL", "http://127.0.0.1:1/").env_remove("PORT").output().unwrap();
+        let error = String::from_utf8(output.stderr).unwrap();
+        (1..=3).filter(|port| error.contains(&format!("127.0.0.1:{port}"))).collect::<Vec<_>>()
+    };
+    assert_eq!(asked(&["health"]), [1]);
+    assert_eq!(asked(&["health", "--address", "http://127.0.0.1:2"]), [2]);
+    assert_eq!(asked(&["health", "--port", "3"]), [3]);
+    assert_eq!(asked(&["status", "--address", "http://127.0.0.1:2"]), [2]);
+}
+
+/// `cargo install` keeps only the program.
+#[test]
+fn the_program_starts_outside_the_target_directory() {
+    let folder = tempfile::tempdir().unwrap();
+    // A file that this process wrote could still be open in another test's child, and would then not run.
+    assert!(Command::new("cp").arg(env!("CARGO_BIN_EXE_raftduck")).arg(folder.path()).status().unwrap().success());
+    let output = Command::new(folder.path().join("raftduck")).arg("--version").env_clear().output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+}

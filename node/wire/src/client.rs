@@ -134,12 +134,7 @@ impl Client {
     pub fn new(base: &str, config: ClientConfig) -> Result<Self, ClientError> {
         let bad = || ClientError::BadAddress(base.to_owned());
         let base = Url::parse(base).map_err(|_| bad())?;
-        let http = match base.scheme() {
-            "http" => without_tls(),
-            "https" => builder(),
-            _ => return Err(bad()),
-        };
-        let http = if is_local(&base) { http.no_proxy() } else { http };
+        let http = builder_for(&base).ok_or_else(bad)?;
         // A redirected request would arrive without its token.
         let http = http.redirect(Policy::none()).connect_timeout(Duration::from_secs(2));
         let http = http.timeout(config.attempt_timeout).tcp_nodelay(true);
@@ -296,6 +291,16 @@ impl Client {
             .with_jitter();
         attempt.retry(waits).when(is_retryable).await
     }
+}
+
+/// A builder for clients of a gateway that the user has named. None unless the scheme is HTTP or HTTPS.
+pub fn builder_for(url: &Url) -> Option<reqwest::ClientBuilder> {
+    let http = match url.scheme() {
+        "http" => without_tls(),
+        "https" => builder(),
+        _ => return None,
+    };
+    Some(if is_local(url) { http.no_proxy() } else { http })
 }
 
 /// A builder for clients of processes that speak plain HTTP, on this machine or in the cluster. It ignores the proxy
