@@ -18,6 +18,10 @@ use crate::fault::Fault;
 use crate::query::running::{EndReason, RunningQueries};
 use crate::store::options::row_group_rows;
 
+/// The format of the file. A later DuckDB would default to its own, which the release before could not open after a
+/// rollback. Raising this needs a new feature level.
+const STORAGE_VERSION: &str = "v2.0.0";
+
 /// The size of the object of one column in one row group, measured in stores with wide and with narrow tables.
 const OBJECT_BYTES: u64 = 4 << 10;
 /// The most memory that all objects may take, however much there is. Freeing this many takes a few hundred
@@ -109,7 +113,9 @@ impl Attachment {
 
     fn attach(&self, connection: &Connection) -> Result<(), Fault> {
         let (path, rows) = (&self.path, self.rows.load(Relaxed));
-        let attach = format!("ATTACH '{path}' AS store (RECOVERY_MODE no_wal_writes, ROW_GROUP_SIZE {rows})");
+        let options =
+            format!("RECOVERY_MODE no_wal_writes, ROW_GROUP_SIZE {rows}, STORAGE_VERSION '{STORAGE_VERSION}'");
+        let attach = format!("ATTACH '{path}' AS store ({options})");
         Ok(connection.execute_batch(&attach)?)
     }
 

@@ -133,3 +133,12 @@ async fn a_snapshot_may_widen_a_table_after_row_groups_became_smaller() {
     store.install(PartitionId(2), &exported.folder).await.unwrap();
     assert_eq!(number(&store, "SELECT count(*) FROM events WHERE w = 1.5", &[wider()]).await, 5_007);
 }
+
+#[tokio::test]
+async fn a_new_file_has_the_storage_version_of_all_releases() {
+    let (folder, store) = fresh_with(|_| {});
+    close(store);
+    let file = duckdb::Connection::open(folder.path().join("rows/store.duckdb")).unwrap();
+    let version = "SELECT tags['storage_version'] FROM duckdb_databases() WHERE database_name = 'store'";
+    assert_eq!(file.query_row(version, [], |row| row.get::<_, String>(0)).unwrap(), "v2.0.0+");
+}
