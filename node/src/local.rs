@@ -10,7 +10,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::bail;
-use raftduck_engine::system_memory;
+use raftduck_engine::resources::Machine;
 use raftduck_model::meta::LEVEL;
 use tokio_util::sync::CancellationToken;
 
@@ -34,7 +34,7 @@ pub(crate) async fn plan(
     stop: &CancellationToken,
 ) -> anyhow::Result<ClusterPlan> {
     shutdown::unless_stopped(stop, ports::wait(options.base_port, options.workers)).await?;
-    let budget = options.memory.map_or_else(|| system_memory::total_bytes() / 2, |memory| memory.0);
+    let budget = options.memory.map_or_else(|| Machine::current().memory_bytes / 2, |memory| memory.0);
     Ok(ClusterPlan {
         data_folder: DataFolder::open(folder, options.workers, options.base_port)?,
         base_port: options.base_port,
@@ -69,7 +69,7 @@ fn print_summary(plan: &ClusterPlan) -> anyhow::Result<()> {
     print_line!("{} cluster in {folder}", if data_folder.new { "New" } else { "Found the" });
     print_line!("Logs: {folder}/*.log");
     print_line!(
-        "Memory: {} per worker, {} for the gateway; {} threads each",
+        "Memory: {} per worker, {} for the gateway; up to {} threads each",
         shares.worker,
         shares.control,
         shares.threads

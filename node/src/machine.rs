@@ -2,14 +2,14 @@
 
 use std::num::NonZeroU16;
 
+use raftduck_engine::resources::Machine;
 use raftduck_model::ByteSize;
 
 /// The smallest share. With less, a process cannot do useful work with DuckDB.
 const MIN_SHARE: u64 = 128 << 20;
 
 pub(crate) fn cores() -> NonZeroU16 {
-    let cores = std::thread::available_parallelism().map_or(1, |cores| cores.get());
-    u16::try_from(cores).ok().and_then(NonZeroU16::new).unwrap_or(NonZeroU16::MIN)
+    u16::try_from(Machine::current().cpus).ok().and_then(NonZeroU16::new).unwrap_or(NonZeroU16::MIN)
 }
 
 /// How much of the machine each process of a local cluster may use.

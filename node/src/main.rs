@@ -25,7 +25,9 @@ use cli::{Cli, Command};
 use client::status::{self, Section};
 use client::{dump, export, health, ingest, kv, queue, shell, work};
 use mimalloc::MiMalloc;
+use raftduck_engine::resources::Machine;
 use tables::print;
+use tokio::runtime::{Builder, Runtime};
 
 /// Also allocates DuckDB's memory. glibc's allocator grows and shrinks its arenas with `mprotect`, under the lock of
 /// the whole address space. When a low-priority query thread was descheduled there, the runtime's threads waited for
@@ -42,7 +44,7 @@ fn main() -> ExitCode {
     }
     // These commands call their own gateway, and have no flags for another one.
     let is_local = matches!(cli.command, Command::Demo(_) | Command::Dev(_) | Command::Bench(_));
-    match logs::start(&cli.log).and_then(|()| run(cli)) {
+    match logs::start(&cli.log).and_then(|()| runtime()?.block_on(run(cli))) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             if !exit::is_broken_pipe(&error) {
@@ -54,7 +56,10 @@ fn main() -> ExitCode {
     }
 }
 
-#[tokio::main]
+fn runtime() -> std::io::Result<Runtime> {
+    Builder::new_multi_thread().worker_threads(Machine::current().runtime_threads()).enable_all().build()
+}
+
 async fn run(cli: Cli) -> anyhow::Result<()> {
     match cli.command {
         Command::Demo(options) => local::demo::run(options).await,

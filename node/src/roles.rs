@@ -1,6 +1,9 @@
 //! `raftduck worker` and `raftduck control`: read the options, prepare the process, and run the worker's or the
 //! gateway's crate.
 
+use raftduck_engine::resources::{Machine, engine_threads, query_processes};
+use raftduck_engine::{StoreOptions, missing_protections, program};
+use raftduck_model::ByteSize;
 use rustix::fs::Mode;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit, umask};
 use tokio_util::sync::CancellationToken;
@@ -23,6 +26,7 @@ pub(crate) async fn worker(options: WorkerOptions) -> anyhow::Result<()> {
     let stop = prepare_process(options.end_with_stdin)?;
     let config = options.config(&stop)?;
     options.secret.follow(&config.credential);
+    log_resources(config.memory_bytes, StoreOptions::threads_within(config.memory_bytes, config.threads), None);
     raftduck_worker::run(config, stop).await
 }
 
@@ -31,7 +35,27 @@ pub(crate) async fn control(options: ControlOptions) -> anyhow::Result<()> {
     let mut config = options.config()?;
     config.limits.connections = connections(config.limits.connections, getrlimit(Resource::Nofile).current);
     options.secret.follow(&config.credential);
+    let processes = query_processes(config.memory_bytes);
+    let threads = engine_threads(config.memory_bytes / processes as u64, config.threads);
+    log_resources(config.memory_bytes, threads, Some(processes));
     raftduck_control::run(config, stop).await
+}
+
+/// Logs what was found and chosen, and soon after, which protections the system lacks.
+fn log_resources(duckdb_bytes: u64, query_threads: usize, query_processes: Option<usize>) {
+    let machine = Machine::current();
+    let [memory, duckdb_memory] = [machine.memory_bytes, duckdb_bytes].map(|bytes| ByteSize(bytes >> 20 << 20));
+    let (cpus, runtime_threads) = (machine.cpus, machine.runtime_threads());
+    tracing::info!(cpus, %memory, %duckdb_memory, query_threads, query_processes, runtime_threads, "resources");
+    if duckdb_bytes > machine.memory_bytes / 2 {
+        tracing::warn!("--memory is more than half of the memory: the system may kill this process under load");
+    }
+    tokio::spawn(async {
+        match missing_protections(&program()).await {
+            Ok(warnings) => warnings.iter().for_each(|warning| tracing::warn!("{warning}")),
+            Err(error) => tracing::warn!(%error, "the protections of query processes could not be checked"),
+        }
+    });
 }
 
 /// How many connections each of a gateway's two ports may have: `most`, or fewer if the process may only open so many

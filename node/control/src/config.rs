@@ -7,11 +7,6 @@ use std::time::Duration;
 use raftduck_model::limits;
 use raftduck_wire::credential::Credential;
 
-/// The most query processes at once. They share the gateway's memory, so more of them would leave less for each.
-pub(crate) const MAX_PROCESSES: usize = 4;
-/// If the share of each would be smaller than this, there are fewer processes, but at least two.
-const MIN_PROCESS_BYTES: u64 = 256 << 20;
-
 #[derive(Clone, Debug)]
 pub struct ControlConfig {
     /// Where to listen for clients.
@@ -104,11 +99,6 @@ pub struct TlsFiles {
     pub key: PathBuf,
 }
 
-/// The number of query processes that may run at once if the gateway has this much memory.
-pub(crate) fn max_processes(memory_bytes: u64) -> usize {
-    usize::try_from(memory_bytes / MIN_PROCESS_BYTES).unwrap_or(MAX_PROCESSES).clamp(2, MAX_PROCESSES)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -117,11 +107,5 @@ mod tests {
     fn a_gateway_that_ends_answers_the_writes_under_way() {
         let limits = Limits::default();
         assert!(limits.drain_time > limits.append_time);
-    }
-
-    /// With only two, a caller with a token can use one at a time.
-    #[test]
-    fn the_number_of_query_processes_depends_on_the_memory() {
-        assert_eq!([0_u64, 512 << 20, 800 << 20, 8 << 30].map(max_processes), [2, 2, 3, 4]);
     }
 }

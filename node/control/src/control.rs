@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::Context;
+use raftduck_engine::resources::query_processes;
 use raftduck_engine::{SpillFolder, is_in_memory, spill_limit};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -12,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 use crate::caller::AnswerMemory;
-use crate::config::{ControlConfig, Limits, SpillConfig, max_processes};
+use crate::config::{ControlConfig, Limits, SpillConfig};
 use crate::metrics::Metrics;
 use crate::route::Router;
 use crate::running::RunningQueries;
@@ -112,7 +113,7 @@ fn spill_folder(SpillConfig { folder, bytes }: &SpillConfig, config: &ControlCon
         info!(folder = %folder.display(), "statements must fit into memory: files in this folder take memory too");
         return None;
     }
-    let process_bytes = spill_limit(folder, *bytes) / max_processes(config.memory_bytes) as u64;
+    let process_bytes = spill_limit(folder, *bytes) / query_processes(config.memory_bytes) as u64;
     let spill = SpillFolder::create(own_folder(folder, config.listen), process_bytes);
     spill.inspect_err(|error| warn!(folder = %folder.display(), %error, "statements must fit into memory")).ok()
 }

@@ -3,19 +3,13 @@
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use raftduck_engine::resources::Machine;
 use raftduck_engine::{FairQueue, Scratch, program};
 use tokio::time::{Instant, timeout_at};
 
 use crate::caller::Caller;
 
 pub(crate) use raftduck_engine::ScratchError;
-
-/// The least and the most processes. There are at least two, so that no caller can occupy all of them: parsing takes
-/// well under a millisecond.
-const MIN_PROCESSES: usize = 2;
-const MAX_PROCESSES: usize = 4;
-/// The memory limit of each process. The parser takes 5 KB for each word of a statement, and the planner as much again.
-const MEMORY_BYTES: u64 = 512 << 20;
 
 /// Callers wait in turn for a free process.
 pub(crate) struct ScratchPool {
@@ -29,10 +23,10 @@ pub(crate) struct ScratchPool {
 pub(crate) struct NoFreeProcess;
 
 impl ScratchPool {
-    /// Opens one process per thread, but at least `MIN_PROCESSES` and at most `MAX_PROCESSES`.
     pub(crate) fn open(threads: usize) -> Result<Self, ScratchError> {
-        let count = threads.clamp(MIN_PROCESSES, MAX_PROCESSES);
-        let all: Vec<_> = (0..count).map(|_| Scratch::in_child_process(program(), MEMORY_BYTES)).collect();
+        let machine = Machine::current();
+        let count = machine.parsers(threads);
+        let all: Vec<_> = (0..count).map(|_| Scratch::in_child_process(program(), machine.parser_bytes())).collect();
         if let Some(first) = all.first() {
             first.try_plan("SELECT 1", &[])?;
         }

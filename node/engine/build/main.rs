@@ -39,6 +39,8 @@ fn main() -> Result<()> {
     println!("cargo::rerun-if-changed=build");
     println!("cargo::rerun-if-env-changed=DUCKDB_LIB_DIR");
     println!("cargo::rerun-if-env-changed=RAFTDUCK_DUCKDB");
+    // The whole archive: only DuckDB's library refers to it, so a linker would leave it out.
+    cc::Build::new().file("build/jemalloc.c").link_lib_modifier("+whole-archive").try_compile("raftduck_jemalloc")?;
     if let Some(folder) = env::var_os("DUCKDB_LIB_DIR") {
         println!("cargo::metadata={FOLDER}={}", Path::new(&folder).display());
         println!("cargo::rustc-env={VERSION}=2.0.x");

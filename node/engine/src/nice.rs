@@ -1,28 +1,27 @@
-//! Thread priorities: keep processor time for the log and for the apply thread.
+//! Thread priorities: keep CPU time for the log and for the apply thread.
+//!
+//! A lower priority also ranks a thread below every other program of the machine. So a query begins at the normal one,
+//! and is demoted once it has proved to be long. Only a privileged process can raise a priority again, so a demoted
+//! thread or process is replaced after its query.
 
 use std::cell::Cell;
-use std::io;
-use std::thread;
+use std::time::Duration;
+use std::{io, thread};
+
+use rustix::process::{Pid, getpriority_process, setpriority_pgrp, setpriority_process};
+
+/// A query that has run for this long is demoted.
+pub(crate) const LONG_QUERY: Duration = Duration::from_millis(500);
 
 /// A thread's niceness, as in `nice(1)`: a higher value gets a smaller share of a busy processor.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Priority {
-    /// For work that no writer waits for. This is the smallest share.
-    Lowest = 19,
-    /// For work of a single thread that a caller waits for: reading and planning statements, trying a table before its
-    /// first rows, exporting a partition for a store that lacks it. At 19, reading and planning a statement took
-    /// seconds beside a few programs of normal priority. At 10, copying 7 MB took 26 s beside writers that kept two
-    /// processors busy.
-    Foreground = 5,
-    /// For DuckDB's own threads, for threads that share their work, and for the thread that opens an instance, since
-    /// DuckDB's threads inherit its priority. This is a ninth of the normal share.
-    ///
-    /// Writers wait for DuckDB's threads too. It splits checkpoints, and appends of more than 2048 rows, among all of
-    /// them, and the calling thread spins until the others are done. At 19, on two processors that other programs kept
-    /// busy, a checkpoint of 90,000 rows took up to 6.2 s; at 5, up to 0.4 s. But at 5, the threads of the Raft groups
-    /// were delayed under eight heavy queries on two processors: five elections in 15 s. At 10, 50 s passed without
-    /// any.
-    Engine = 10,
+    /// A third of the normal share, for work that short queries and writers wait for: DuckDB's own threads, which take
+    /// part in every query and checkpoint, trying a table, and exporting a partition.
+    Engine = 5,
+    /// A ninth of the normal share, for long queries. With less, a thread that is descheduled while it holds the
+    /// kernel's address-space lock delays heartbeats for long enough to cause elections.
+    Demoted = 10,
 }
 
 /// Lowers the priority of the calling thread, and of all threads that it starts later, for good.
@@ -32,10 +31,33 @@ pub(crate) enum Priority {
 pub(crate) fn lower_this_thread(priority: Priority) {
     // On Linux, `setpriority` without a process id changes the calling thread. Elsewhere, it changes the whole process.
     if cfg!(target_os = "linux")
-        && let Err(error) = rustix::process::setpriority_process(None, priority as i32)
+        && let Err(error) = setpriority_process(None, priority as i32)
     {
         tracing::warn!(%error, "queries keep the normal priority and may delay writes");
     }
+}
+
+/// The calling thread, on systems where each has a priority of its own.
+pub(crate) fn this_thread() -> Option<Pid> {
+    #[cfg(target_os = "linux")]
+    return Some(rustix::thread::gettid());
+    #[cfg(not(target_os = "linux"))]
+    None
+}
+
+pub(crate) fn demote_thread(thread: Pid) {
+    // This fails if its priority is lower already.
+    let _ = setpriority_process(Some(thread), Priority::Demoted as i32);
+}
+
+/// Demotes all threads of this process, which has to lead its process group.
+pub(crate) fn demote_this_process() {
+    let _ = setpriority_pgrp(Some(rustix::process::getpid()), Priority::Demoted as i32);
+}
+
+/// Whether a child process has a lower priority than the calling thread.
+pub(crate) fn is_demoted(child: u32) -> bool {
+    getpriority_process(Pid::from_raw(child.cast_signed())).ok() > getpriority_process(None).ok()
 }
 
 /// The stack size of a thread that runs clients' statements.
@@ -46,14 +68,12 @@ pub(crate) fn lower_this_thread(priority: Priority) {
 /// and unused stack takes no memory.
 pub(crate) const STATEMENT_STACK_BYTES: usize = 64 << 20;
 
-/// Starts a named thread of this priority that runs clients' statements.
+/// Starts a named thread that runs clients' statements.
 pub(crate) fn spawn_for_statements<T: Send + 'static>(
     name: &str,
-    priority: Priority,
     body: impl FnOnce() -> T + Send + 'static,
 ) -> io::Result<thread::JoinHandle<T>> {
     thread::Builder::new().name(name.to_owned()).stack_size(STATEMENT_STACK_BYTES).spawn(move || {
-        lower_this_thread(priority);
         FOR_STATEMENTS.set(true);
         body()
     })

@@ -28,7 +28,8 @@ impl PlainDuckDb {
     pub fn open_in_memory(memory_bytes: u64, threads: usize) -> Result<Self, Fault> {
         let config = Config::default()
             .with("memory_limit", format!("{memory_bytes}B"))?
-            .with("threads", threads.max(1).to_string())?;
+            .with("threads", threads.max(1).to_string())?
+            .with("async_threads", crate::resources::io_threads(threads).to_string())?;
         Ok(Self { connection: Connection::open_in_memory_with_flags(config)? })
     }
 

@@ -22,14 +22,17 @@ mod keys;
 mod parent;
 mod parquet_file;
 mod parquet_reader;
+mod probe;
 mod scratch_client;
 mod scratch_server;
 mod tables;
+mod watchdog;
 
 pub use child::run_child;
 pub use parent::{IdleProcess, ProcessAnswer, QueryProcess};
 pub use parquet_file::{ParquetFile, parquet_rows};
-pub(crate) use scratch_client::{ScratchProcess, ScratchRequest};
+pub use probe::missing_protections;
+pub(crate) use scratch_client::{RequestError, ScratchProcess, ScratchRequest};
 
 use crate::error::QueryError;
 use crate::fault::Fault;
@@ -132,6 +135,8 @@ mod request_tag {
     pub(crate) const STATEMENT: u8 = 9;
     /// All tables of the statement were announced, so it can be planned while their rows are being sent.
     pub(crate) const PLAN: u8 = 10;
+    /// Sent instead of HEAD: the child is to try its protections.
+    pub(crate) const PROBE: u8 = 11;
 }
 
 /// The tags of frames from the child to the parent.

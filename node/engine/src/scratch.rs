@@ -19,7 +19,7 @@ use raftduck_model::{Column, Table};
 use serde::de::DeserializeOwned;
 
 use crate::error::{CreateError, ParseError, QueryError, ScratchError};
-use crate::process::{ScratchProcess, ScratchRequest};
+use crate::process::{RequestError, ScratchProcess, ScratchRequest};
 use local::LocalScratch;
 
 /// Longer trees are not kept for the next request.
@@ -111,14 +111,14 @@ impl Scratch {
         self.ask(|local| local.columns_of_create(sql), || ScratchRequest::Columns(sql.into()))
     }
 
-    fn ask<T: DeserializeOwned, E: DeserializeOwned + From<ScratchError>>(
+    fn ask<T: DeserializeOwned, E: RequestError>(
         &self,
         local: impl FnOnce(&LocalScratch) -> Result<T, E>,
         request: impl FnOnce() -> ScratchRequest,
     ) -> Result<T, E> {
         match &self.backend {
             Backend::Local(scratch) => local(scratch),
-            Backend::Process(process) => process.ask(&request())?,
+            Backend::Process(process) => process.ask(&request()),
         }
     }
 }

@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 const GROUPS: &str = "/sys/fs/cgroup";
 /// What a process may assume where the system does not say how much there is.
@@ -35,7 +36,7 @@ struct Group {
 
 /// The memory that this process can use, in bytes: the machine's, or the limit of its control groups if that is less.
 pub fn total_bytes() -> u64 {
-    let total = machine().and_then(|text| kernel_bytes(&text, "MemTotal:")).unwrap_or(UNKNOWN_TOTAL);
+    let total = machine().and_then(|text| kernel_bytes(&text, "MemTotal:")).or_else(mac_bytes).unwrap_or(UNKNOWN_TOTAL);
     own_groups().filter_map(|group| group.limit()).fold(total, u64::min)
 }
 
@@ -54,6 +55,12 @@ pub(crate) fn held_bytes(process: u32) -> Option<u64> {
     kernel_bytes(&status, "VmData:")
 }
 
+/// The memory of this process that the kernel cannot reclaim. gVisor only reports it together with mapped files.
+pub(crate) fn resident_bytes() -> Option<u64> {
+    let status = fs::read_to_string("/proc/self/status").ok()?;
+    kernel_bytes(&status, "RssAnon:").or_else(|| kernel_bytes(&status, "VmRSS:"))
+}
+
 /// The value, in bytes, of the line that begins with `begins` in one of the kernel's text files with values in kB.
 pub fn kernel_bytes(text: &str, begins: &str) -> Option<u64> {
     let line = text.lines().find_map(|line| line.strip_prefix(begins))?;
@@ -62,6 +69,11 @@ pub fn kernel_bytes(text: &str, begins: &str) -> Option<u64> {
 
 fn machine() -> Option<String> {
     fs::read_to_string("/proc/meminfo").ok()
+}
+
+fn mac_bytes() -> Option<u64> {
+    let output = Command::new("/usr/sbin/sysctl").args(["-n", "hw.memsize"]).output().ok()?;
+    str::from_utf8(&output.stdout).ok()?.trim().parse().ok()
 }
 
 fn own_groups() -> impl Iterator<Item = Group> {

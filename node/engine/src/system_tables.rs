@@ -289,7 +289,9 @@ mod tests {
     #[test]
     fn definitions_without_padding_may_take_more_than_the_memory_limit() {
         let folder = tempfile::tempdir().unwrap();
-        let connection = instance::open(&InstanceLimits { memory_bytes: 512 << 20, threads: 1, spill: None }).unwrap();
+        let connection =
+            instance::open(&InstanceLimits { memory_bytes: 512 << 20, threads: 1, io_threads: 0, spill: None })
+                .unwrap();
         let file = folder.path().join("store.duckdb");
         connection.execute_batch(&format!("ATTACH '{}' AS store", file.display())).unwrap();
         prepare(&connection).unwrap();

@@ -61,6 +61,7 @@ fn main() -> ExitCode {
     check!(a_scratch_in_a_child_process_answers_like_one_in_this_process);
     check!(a_statement_that_ends_its_scratch_is_refused_and_the_next_is_answered);
     check!(memory_kept_by_a_scratch_does_not_reduce_that_of_the_next_statement);
+    check!(a_scratch_that_has_gone_bad_is_replaced);
     ExitCode::SUCCESS
 }
 
@@ -339,9 +340,13 @@ fn a_child_has_no_environment_and_no_open_files() {
     // The system ends it before others.
     assert_eq!(std::fs::read_to_string(format!("/proc/{child}/oom_score_adj")).unwrap().trim(), "1000");
     for open in std::fs::read_dir(format!("/proc/{child}/fd")).unwrap() {
-        let file = std::fs::read_link(open.unwrap().path()).unwrap();
+        // The watchdog may have closed it meanwhile.
+        let Ok(file) = std::fs::read_link(open.unwrap().path()) else { continue };
         let file = file.to_string_lossy();
-        assert!(file.starts_with("pipe:") || file == "/dev/null", "{file}");
+        let own = [format!("/proc/{child}/cgroup"), format!("/proc/{child}/status")];
+        let limits = ["/proc/meminfo", "/sys/devices/system/cpu", &own[0], &own[1]];
+        let is_limit = limits.contains(&&*file) || file.starts_with("/sys/fs/cgroup");
+        assert!(file.starts_with("pipe:") || file == "/dev/null" || is_limit, "{file}");
     }
 }
 
@@ -390,4 +395,15 @@ fn memory_kept_by_a_scratch_does_not_reduce_that_of_the_next_statement() {
     assert!(tree.starts_with("{\"error\":false"), "{}", tree.get(..200).unwrap_or(&tree));
     let rows: Vec<String> = (0..25_000).map(|row| format!("({row},'v{row}')")).collect();
     assert_eq!(apart.evaluate_values(&format!("VALUES {}", rows.join(","))).unwrap().num_rows(), 25_000);
+}
+
+fn a_scratch_that_has_gone_bad_is_replaced() {
+    use rustix::process::{Pid, Resource, Rlimit, prlimit};
+    let apart = Scratch::in_child_process(std::env::current_exe().unwrap(), 512 << 20);
+    apart.parse("SELECT 1").unwrap();
+    // It still parses, but cannot open the second DuckDB in which tables are tried.
+    let child = Pid::from_raw(youngest_child().to_string().parse().unwrap());
+    prlimit(child, Resource::Nofile, Rlimit { current: Some(0), maximum: Some(0) }).unwrap();
+    apart.try_table(&events()).unwrap_err();
+    apart.try_table(&events()).unwrap();
 }

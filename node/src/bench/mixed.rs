@@ -1,6 +1,8 @@
 //! Measures rows, keys, jobs and queries at the same time, and rows beside heavy queries, to show how much they slow
 //! each other down.
 
+use std::time::Instant;
+
 use anyhow::Context;
 use futures::future::{BoxFuture, try_join_all};
 use raftduck_wire::http::SqlRequest;
@@ -50,9 +52,28 @@ pub(crate) async fn run(bench: &Bench<'_>) -> anyhow::Result<()> {
     for ((name, _), (alone, together)) in KINDS.iter().zip(alone.iter().zip(&together)) {
         print_line!("  {name:<28} alone {}   beside the others {}", alone.figures(), together.figures());
     }
+    query_beside_busy_programs(bench, round + 2).await?;
     let row = write_beside_heavy_queries(bench, round + 1).await?;
     print_line!("  one row beside {HEAVY_QUERIES} heavy queries {}, longest {:.1} ms", row.figures(), row.ms(1.0));
     print_goal(row.ms(1.0) <= 100.0, "no row takes longer than 100 ms")
+}
+
+/// Measures one client's short queries, alone and while this process keeps every CPU busy.
+async fn query_beside_busy_programs(bench: &Bench<'_>, round: u64) -> anyhow::Result<()> {
+    let measure = |round| run_level(1, bench.time, &bench.pids, send(bench, Kind::Queries, round));
+    let alone = measure(round).await?;
+    let end = Instant::now() + bench.time;
+    for _ in 0..bench.threads {
+        std::thread::Builder::new().spawn(move || while Instant::now() < end {})?;
+    }
+    let beside = measure(round + 1).await?;
+    print_line!(
+        "  {:<28} alone {}   on busy CPUs      {}",
+        "one client's short queries",
+        alone.figures(),
+        beside.figures()
+    );
+    print_goal(alone.rate <= 3.0 * beside.rate, "at most 3 times as long on busy CPUs")
 }
 
 /// Measures one client that writes a row at a time.

@@ -8,7 +8,8 @@ use std::time::Duration;
 use anyhow::bail;
 use clap::Args;
 use raftduck_control::{ControlConfig, Limits};
-use raftduck_engine::{MAX_GATHER_BYTES, system_memory};
+use raftduck_engine::MAX_GATHER_BYTES;
+use raftduck_engine::resources::{MIN_ENGINE_BYTES, Machine};
 use raftduck_model::ByteSize;
 use raftduck_model::meta::LEVEL;
 use raftduck_wire::credential::Credential;
@@ -20,7 +21,6 @@ use super::secret::{ClusterToken, secret};
 use super::spill::SpillOptions;
 use super::tls::TlsOptions;
 use super::{address, without_empty};
-use crate::machine;
 
 /// Memory for requests to the plain endpoints on a worker's port.
 const PLAIN_GATEWAY_BYTES: u64 = 64 << 20;
@@ -30,8 +30,6 @@ const HISTORY_BYTES: u64 = 96 << 20;
 const MAX_APPLY_DELAY: Duration = Duration::from_secs(10);
 /// The least `--busy-wait`. Statements that compute rows send them again after this time, until their own is over.
 const MIN_BUSY_WAIT: Duration = Duration::from_millis(100);
-/// The least memory for DuckDB, which opens a small file with half of it.
-const MIN_MEMORY: u64 = 32 << 20;
 
 /// A process's share of the machine. DuckDB alone would take 80 % of the memory, in each process.
 #[derive(Args, Clone, Debug)]
@@ -39,7 +37,7 @@ pub(crate) struct Resources {
     /// Memory for DuckDB, such as 4GiB [default: a quarter of the machine's or of the control group's].
     #[arg(long, env = "RAFTDUCK_MEMORY", value_parser = memory, value_name = "BYTES", help_heading = "Resources")]
     pub memory: Option<ByteSize>,
-    /// Threads for queries [default: the machine's cores].
+    /// Threads for queries, as far as the memory allows [default: the CPUs that the process may use].
     #[arg(long, env = "RAFTDUCK_THREADS", value_name = "N", help_heading = "Resources")]
     pub threads: Option<NonZeroU16>,
 }
@@ -47,7 +45,7 @@ pub(crate) struct Resources {
 /// Checked here, since DuckDB's error would name settings that only DuckDB has.
 fn memory(text: &str) -> anyhow::Result<ByteSize> {
     let memory: ByteSize = text.parse()?;
-    anyhow::ensure!(memory.0 >= MIN_MEMORY, "{text} is too little: use 32MiB or more, such as 4GiB");
+    anyhow::ensure!(memory.0 >= MIN_ENGINE_BYTES, "{text} is too little: use 32MiB or more, such as 4GiB");
     Ok(memory)
 }
 
@@ -196,8 +194,9 @@ pub(crate) struct ControlOptions {
 impl Resources {
     /// Memory in bytes, and threads. The defaults depend on the machine.
     fn shares(&self) -> (u64, usize) {
-        let memory = self.memory.map_or_else(|| (system_memory::total_bytes() / 4).max(MIN_MEMORY), |memory| memory.0);
-        (memory, usize::from(self.threads.unwrap_or_else(machine::cores).get()))
+        let machine = Machine::current();
+        let memory = self.memory.map_or(machine.engine_bytes(), |memory| memory.0);
+        (memory, self.threads.map_or(machine.cpus, |threads| threads.get().into()))
     }
 }
 

@@ -5,13 +5,14 @@ use std::time::{Duration, Instant};
 use anyhow::Context;
 use indicatif::{ProgressBar, ProgressStyle};
 use raftduck_engine::plain::PlainDuckDb;
+use raftduck_engine::resources::{Machine, engine_threads};
 use raftduck_wire::client::{Client, Rows, RowsOptions};
 use raftduck_wire::http::{SqlRequest, media};
 
 use crate::cli::DemoOptions;
 use crate::local::supervisor::LocalCluster;
 use crate::tables::TextTable;
-use crate::{exit, local, machine, shutdown};
+use crate::{exit, local, shutdown};
 
 mod data;
 mod outage;
@@ -50,7 +51,7 @@ async fn tour(local: &mut LocalCluster) -> anyhow::Result<()> {
     let client = local.plan.client()?;
     let csv = data::csv()?;
     load(&client, &csv).await?;
-    let plain = PlainDuckDb::open_in_memory(PLAIN_MEMORY, usize::from(machine::cores().get()))?;
+    let plain = PlainDuckDb::open_in_memory(PLAIN_MEMORY, engine_threads(PLAIN_MEMORY, Machine::current().cpus))?;
     load_plain(&plain, &csv)?;
     let are_correct = check_answers(&client, &plain).await?;
     let whole = outage::run(local, &client).await?;

@@ -14,7 +14,8 @@ use std::time::Duration;
 use futures::StreamExt;
 use futures::stream::BoxStream;
 use parking_lot::Mutex;
-use raftduck_engine::{ProcessError, ProcessLimits, QueryProcess, SpillFolder, StoreOptions, program};
+use raftduck_engine::resources::engine_threads;
+use raftduck_engine::{ProcessError, ProcessLimits, QueryProcess, SpillFolder, program};
 use raftduck_model::{Table, limits};
 use raftduck_rows::batch;
 use raftduck_wire::proto::store::query_error::{Code, Resource};
@@ -74,7 +75,7 @@ impl Exchanges {
     /// `memory_bytes` and `threads` are DuckDB's in this store.
     pub(crate) fn new(memory_bytes: u64, threads: usize, spill: Option<SpillFolder>) -> Self {
         let memory_bytes = (memory_bytes / MEMORY_FRACTION / MAX_EXCHANGES as u64).max(MIN_MEMORY_BYTES);
-        let threads = StoreOptions::threads_within(memory_bytes, threads);
+        let threads = engine_threads(memory_bytes, threads);
         Self {
             receiving: Arc::default(),
             turns: Arc::new(Semaphore::new(MAX_EXCHANGES)),

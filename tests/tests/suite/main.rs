@@ -14,6 +14,7 @@ mod http;
 mod key_values;
 mod keys;
 mod lost_store;
+mod machines;
 mod many_workers;
 mod memory;
 mod plain_endpoints;

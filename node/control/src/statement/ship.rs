@@ -7,9 +7,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::StreamExt;
 use futures::stream::{self, FuturesUnordered};
-use raftduck_engine::{
-    FairQueue, ProcessAnswer, ProcessError, ProcessLimits, QueryProcess, QueuePermit, Scratch, StoreOptions,
-};
+use raftduck_engine::resources::{engine_threads, query_processes};
+use raftduck_engine::{FairQueue, ProcessAnswer, ProcessError, ProcessLimits, QueryProcess, QueuePermit, Scratch};
 use raftduck_model::{Column, PartitionId, StoreId, Table};
 use raftduck_sql::token::shape;
 use raftduck_sql::{Cut, Destination, Shipment, SplitContext, Tree, cut, unsplit_reason};
@@ -22,7 +21,6 @@ use super::prepare::{MAX_LIST_TREE_BYTES, PlanCheck, is_reducible};
 use super::remote::{QuarantineHandle, StoreRefusal, size};
 use super::{Execution, StatementError};
 use crate::answer::{Answer, Coverage, ResultError, ResultItem, ResultStream};
-use crate::config::max_processes;
 use crate::meter::Stage;
 use crate::scratch::ScratchError;
 
@@ -142,7 +140,7 @@ impl Execution<'_> {
     }
 
     fn turns(&self) -> &FairQueue {
-        self.statements.process_turns.get_or_init(|| FairQueue::new(max_processes(self.control.memory_bytes), 1))
+        self.statements.process_turns.get_or_init(|| FairQueue::new(query_processes(self.control.memory_bytes), 1))
     }
 
     async fn spawn(self, sql: &str) -> Result<LeasedProcess, StatementError> {
@@ -151,11 +149,11 @@ impl Execution<'_> {
         let turn = timeout_at(asked.deadline, self.turns().take(asked.call.caller.number())).await;
         asked.call.meter.enter(Stage::Run);
         let turn = turn.ok().flatten().ok_or(StatementError::Busy)?;
-        let share = control.memory_bytes / max_processes(control.memory_bytes) as u64;
+        let share = control.memory_bytes / query_processes(control.memory_bytes) as u64;
         let memory_bytes = asked.call.bounds.memory.map_or(share, |memory| memory.0.min(share));
         let limits = ProcessLimits {
             memory_bytes,
-            threads: StoreOptions::threads_within(memory_bytes, control.threads),
+            threads: engine_threads(memory_bytes, control.threads),
             time: asked.time_left(),
             spill: control.spill.clone(),
         };

@@ -3,24 +3,22 @@
 
 use std::io::{self, Read, Write};
 use std::process::ExitCode;
-use std::sync::Arc;
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use arrow::array::RecordBatch;
 use duckdb::Connection;
-use parking_lot::Mutex;
 
 use super::checked::CheckedStatements;
-use super::confine::{confine, start_watchdog};
+use super::confine::confine;
 use super::tables::StatementTables;
 use super::{
-    ChildError, Head, Statement, VERSION, broken, parquet_file, read_frame, request_tag, response_tag, scratch_server,
-    write_frame,
+    ChildError, Head, Statement, VERSION, broken, parquet_file, probe, read_frame, request_tag, response_tag,
+    scratch_server, write_frame,
 };
 use crate::error::QueryError;
 use crate::fault::is_volume_full;
-use crate::nice::{self, Priority};
+use crate::nice;
 use crate::query::arrow_result::{self, MAX_CACHED_SQL_BYTES, Prepared};
 use crate::query::coalesce::BatchCoalescer;
 use crate::store::instance::{self, InstanceLimits};
@@ -37,9 +35,8 @@ const VIEWS_SHARE: u64 = 5;
 /// Call it before anything else in the process, since it lowers the process' limits for good.
 pub fn run_child() -> ExitCode {
     let Ok((tag, head)) = read_frame(&mut io::stdin()) else { return ExitCode::FAILURE };
-    let priority = if tag == request_tag::HEAD { Priority::Lowest } else { Priority::Foreground };
     let body = move || answer_one(tag, &head, io::stdin().lock(), io::BufWriter::new(io::stdout().lock()));
-    match nice::spawn_for_statements("statement", priority, body).map(thread::JoinHandle::join) {
+    match nice::spawn_for_statements("statement", body).map(thread::JoinHandle::join) {
         Ok(Ok(Ok(()))) => ExitCode::SUCCESS,
         // The parent has closed the pipes, or the process could not start.
         _ => ExitCode::FAILURE,
@@ -52,6 +49,7 @@ fn answer_one(tag: u8, head: &[u8], mut input: impl Read, mut output: impl Write
     }
     let result = match tag {
         request_tag::PARQUET => parquet_file::serve(head, &mut input, &mut output),
+        request_tag::PROBE => probe::serve(&mut output),
         _ => serve(tag, head, &mut input, &mut output),
     };
     match result {
@@ -78,13 +76,10 @@ fn serve(tag: u8, head: &[u8], input: &mut impl Read, output: &mut impl Write) -
     if tag != request_tag::HEAD || head.version != VERSION {
         return Err(broken("the request is from another build"));
     }
-    let end = Arc::new(Mutex::new(None));
-    let watched = Arc::clone(&end);
     let spill = head.spill.as_ref().map(|(folder, bytes)| (folder.as_path(), *bytes));
-    let connection = confine(head.memory_bytes, spill.map(|(folder, _)| folder), || {
-        start_watchdog(move || watched.lock().is_some_and(|end| Instant::now() >= end))?;
+    let (connection, confinement) = confine(head.memory_bytes, spill.map(|(folder, _)| folder), || {
         let memory_bytes = head.memory_bytes / 100 * ENGINE_SHARE;
-        let connection = instance::open(&InstanceLimits { memory_bytes, threads: head.threads, spill })?;
+        let connection = instance::open(&InstanceLimits { memory_bytes, threads: head.threads, io_threads: 0, spill })?;
         instance::harden(&connection)?;
         Ok::<_, ChildError>(connection)
     })?;
@@ -102,7 +97,7 @@ fn serve(tag: u8, head: &[u8], input: &mut impl Read, output: &mut impl Write) -
             return Err(broken("another frame came before the statement"));
         }
         let statement: Statement = serde_json::from_slice(&statement).map_err(broken)?;
-        *end.lock() = Some(Instant::now() + Duration::from_millis(statement.time_millis));
+        confinement.watchdog.begin(Duration::from_millis(statement.time_millis), None);
         // This check runs while the statement's rows are being sent.
         let max_view_bytes = checked.check(&connection, &statement.sql)?.min(views_share);
         let planned = tables.load(&statement.sql, max_view_bytes, input, output)?;
@@ -112,7 +107,7 @@ fn serve(tag: u8, head: &[u8], input: &mut impl Read, output: &mut impl Write) -
         answer_with(&connection, &statement, planned, output)?;
         output.flush()?;
         tables.clear()?;
-        *end.lock() = None;
+        confinement.watchdog.end();
     }
 }
 

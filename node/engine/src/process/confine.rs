@@ -1,21 +1,34 @@
 //! Limits what a query process can use: its pipes, the folder for what exceeds its memory, and the kernel's information
 //! about its own limits, but no other file and no network address.
+//!
+//! A process runs without any protection that the system lacks. [`super::missing_protections`] reports these.
 
-use std::fs::File;
+use std::fs::{self, File};
+use std::io;
 use std::path::Path;
-use std::time::Duration;
-use std::{io, thread};
+use std::sync::Arc;
 
-use rustix::process::{Resource, Rlimit, Signal, getpid, getppid, kill_process, setrlimit};
+use rustix::process::{Resource, Rlimit, setrlimit};
 
+use super::watchdog::Watchdog;
 use crate::nice;
+use crate::resources::Machine;
 use crate::system_memory::kernel_bytes;
 
-/// How often the child checks whether its parent still runs and its time is not over.
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// The watchdog and DuckDB read the container's limits here. DuckDB fails if these files exist but cannot be read.
+const READABLE: [&str; 5] =
+    ["/proc/self/cgroup", "/proc/self/status", "/proc/meminfo", "/sys/fs/cgroup", "/sys/devices/system/cpu"];
 /// The untouched part of the allocator's pages, of which it has one of up to 4 MiB for each size of allocation.
 /// Measured: 30 to 40 MiB, however large the tables are.
 const PAGE_SLACK_BYTES: u64 = 40 << 20;
+
+/// What a confined process has to keep for as long as it runs.
+pub(super) struct Confinement {
+    pub watchdog: Arc<Watchdog>,
+    /// A Landlock rule names an inode. Unless a file of procfs is open, it gets a new one when the kernel shrinks its
+    /// caches, and is denied from then on.
+    _readable: Vec<File>,
+}
 
 /// Lowers the limits of this process for good: denies connections, and files except those in `folder`, before `open`
 /// runs, and limits memory after it.
@@ -26,42 +39,27 @@ pub(super) fn confine<T, E: From<io::Error>>(
     memory_bytes: u64,
     folder: Option<&Path>,
     open: impl FnOnce() -> Result<T, E>,
-) -> Result<T, E> {
+) -> Result<(T, Confinement), E> {
     // If the machine has no memory left, Linux ends this process, and not the one that serves others. Other systems
     // have no such file.
-    let _ = std::fs::write("/proc/self/oom_score_adj", "1000");
-    // This file cannot be opened once access is denied.
-    let status = File::open("/proc/self/status");
-    setrlimit(Resource::Core, Rlimit { current: Some(0), maximum: Some(0) }).map_err(io::Error::from)?;
+    let _ = fs::write("/proc/self/oom_score_adj", "1000");
+    let _ = setrlimit(Resource::Core, Rlimit { current: Some(0), maximum: Some(0) });
+    let machine = Machine::current();
+    let readable = READABLE.into_iter().flat_map(File::open).collect();
     deny_access(folder)?;
+    let watchdog = Watchdog::start(memory_bytes, machine)?;
     let opened = open()?;
-    let untouched = match status {
-        Ok(status) => untouched_bytes(&io::read_to_string(status)?),
-        Err(_) => None,
-    };
-    let untouched = untouched.unwrap_or(nice::STATEMENT_STACK_BYTES as u64) + PAGE_SLACK_BYTES;
+    let untouched = untouched_bytes().unwrap_or(nice::STATEMENT_STACK_BYTES as u64) + PAGE_SLACK_BYTES;
     let bytes = Some(memory_bytes.saturating_add(untouched));
-    setrlimit(Resource::Data, Rlimit { current: bytes, maximum: bytes }).map_err(io::Error::from)?;
-    Ok(opened)
+    // macOS rejects any limit below the size of the address space, which is hundreds of GiB.
+    let _ = setrlimit(Resource::Data, Rlimit { current: bytes, maximum: bytes });
+    Ok((opened, Confinement { watchdog, _readable: readable }))
 }
 
 /// The part of the private writable memory that takes no page yet.
-fn untouched_bytes(status: &str) -> Option<u64> {
-    kernel_bytes(status, "VmData:")?.checked_sub(kernel_bytes(status, "RssAnon:")?)
-}
-
-/// Starts a thread that kills the process when it is late or its parent has ended.
-pub(super) fn start_watchdog(late: impl Fn() -> bool + Send + 'static) -> io::Result<()> {
-    let parent = getppid();
-    let watch = move || {
-        while !late() && getppid() == parent {
-            thread::sleep(POLL_INTERVAL);
-        }
-        // A normal exit would wait for the other threads.
-        let _ = kill_process(getpid(), Signal::KILL);
-    };
-    thread::Builder::new().name("watch".into()).spawn(watch)?;
-    Ok(())
+fn untouched_bytes() -> Option<u64> {
+    let status = fs::read_to_string("/proc/self/status").ok()?;
+    kernel_bytes(&status, "VmData:")?.checked_sub(kernel_bytes(&status, "RssAnon:")?)
 }
 
 /// Denies files outside `folder`, and connections, to this thread and to all threads that it starts later, for good. A
@@ -72,15 +70,13 @@ fn deny_access(folder: Option<&Path>) -> io::Result<()> {
         ABI, Access, AccessFs, AccessNet, Ruleset, RulesetAttr, RulesetCreatedAttr, RulesetError, path_beneath_rules,
     };
 
-    /// DuckDB reads the container's limits here, and fails if these files exist but cannot be read.
-    const READ: [&str; 3] = ["/proc/self/cgroup", "/sys/fs/cgroup", "/sys/devices/system/cpu"];
     const KNOWN: ABI = ABI::V5;
     let restrict = || -> Result<(), RulesetError> {
         Ruleset::default()
             .handle_access(AccessFs::from_all(KNOWN))?
             .handle_access(AccessNet::from_all(KNOWN))?
             .create()?
-            .add_rules(path_beneath_rules(READ, AccessFs::from_read(KNOWN)))?
+            .add_rules(path_beneath_rules(READABLE, AccessFs::from_read(KNOWN)))?
             .add_rules(path_beneath_rules(folder, AccessFs::from_all(KNOWN)))?
             .restrict_self()?;
         Ok(())

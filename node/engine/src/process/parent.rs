@@ -1,6 +1,7 @@
 //! The parent's side of a query process. The child is killed when it is late or nobody needs its result.
 
 use std::io;
+use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
@@ -47,6 +48,8 @@ pub(super) fn command(exe: &Path) -> std::process::Command {
     let mut command = std::process::Command::new(exe);
     command
         .arg(SUBCOMMAND)
+        // Only as a group can all of its threads be demoted at once.
+        .process_group(0)
         .env_clear()
         .envs(std::env::var_os(LIBRARY_PATH).map(|path| (LIBRARY_PATH, path)))
         // The limit counts writable memory, touched or not. By default, both allocators take it far ahead of their
@@ -113,6 +116,11 @@ impl IdleProcess {
         let QueryProcess { initial_bytes, limits, .. } = &self.process;
         let grown = initial_bytes.zip(self.process.held_bytes()).map(|(first, now)| now.saturating_sub(first));
         grown.is_some_and(|grown| grown <= limits.memory_bytes / GROWTH_FRACTION)
+    }
+
+    /// Whether a long statement has cost it its priority.
+    pub fn is_demoted(&self) -> bool {
+        self.process.child.id().is_some_and(crate::nice::is_demoted)
     }
 
     /// Gives it one SELECT, whose tables are sent afterwards, and the time that it may take.
@@ -241,7 +249,7 @@ impl QueryProcess {
     }
 
     /// Reads the next frame, which has to have this tag.
-    async fn frame(&mut self, wanted: u8) -> Result<Bytes, ProcessError> {
+    pub(super) async fn frame(&mut self, wanted: u8) -> Result<Bytes, ProcessError> {
         match self.read().await? {
             (tag, bytes) if tag == wanted => Ok(bytes),
             (tag, bytes) => Err(self.failure(tag, &bytes)),

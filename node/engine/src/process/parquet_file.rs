@@ -7,7 +7,7 @@ use std::collections::HashMap;
 use std::io::{self, BufWriter, Read, Write};
 use std::path::Path;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use arrow::array::{RecordBatch, RecordBatchIterator, RecordBatchOptions, RecordBatchReader};
 use arrow::datatypes::{Field, Schema, SchemaRef};
@@ -21,7 +21,7 @@ use parquet::file::reader::ChunkReader;
 use parquet::schema::types::SchemaDescriptor;
 use serde::{Deserialize, Serialize};
 
-use super::confine::{confine, start_watchdog};
+use super::confine::confine;
 use super::parent::QueryProcess;
 use super::parquet_reader::parquet_reader;
 use super::{
@@ -79,8 +79,8 @@ pub(super) fn serve(head: &[u8], input: &mut impl Read, output: &mut impl Write)
     if head.version != VERSION {
         return Err(broken("the request is from another build"));
     }
-    let end = Instant::now() + Duration::from_millis(head.time_millis);
-    confine(head.memory_bytes, None, || start_watchdog(move || Instant::now() >= end))?;
+    let ((), confinement) = confine(head.memory_bytes, None, || Ok::<_, ChildError>(()))?;
+    confinement.watchdog.begin(Duration::from_millis(head.time_millis), None);
     let mut file = Vec::with_capacity(head.file_bytes);
     loop {
         match read_frame(input)? {

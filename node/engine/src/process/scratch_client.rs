@@ -15,8 +15,9 @@ use serde::{Deserialize, Serialize};
 
 use super::parent::command;
 use super::{VERSION, read_frame, request_tag, response_tag, write_frame};
-use crate::error::{QueryError, ScratchError};
+use crate::error::{CreateError, ParseError, QueryError, ScratchError};
 use crate::fault::Fault;
+use crate::nice;
 use crate::system_memory::held_bytes;
 use raftduck_rows::batch;
 
@@ -43,6 +44,36 @@ pub(crate) enum ScratchRequest {
     Table(Table),
 }
 
+/// The error with which a scratch responds to a request.
+pub(crate) trait RequestError: DeserializeOwned + From<ScratchError> {
+    /// Whether the cause may lie in the process, and not in the request. The process is then replaced.
+    fn blames_process(&self) -> bool;
+}
+
+impl RequestError for ScratchError {
+    fn blames_process(&self) -> bool {
+        matches!(self.0, Fault::Storage(_) | Fault::Memory(_))
+    }
+}
+
+impl RequestError for ParseError {
+    fn blames_process(&self) -> bool {
+        matches!(self, Self::Scratch(error) if error.blames_process())
+    }
+}
+
+impl RequestError for CreateError {
+    fn blames_process(&self) -> bool {
+        matches!(self, Self::Scratch(error) if error.blames_process())
+    }
+}
+
+impl RequestError for QueryError {
+    fn blames_process(&self) -> bool {
+        matches!(self, Self::Store(_) | Self::Memory(_))
+    }
+}
+
 #[derive(Serialize, Deserialize)]
 pub(super) struct Head {
     pub version: u32,
@@ -53,7 +84,7 @@ pub(super) struct Head {
 pub(crate) struct ScratchProcess {
     exe: PathBuf,
     memory_bytes: u64,
-    /// `None` before the first request, and after a request that ended the process or left it little memory.
+    /// `None` before the first request, and after a request that ended the process, found it faulty or left it little memory.
     process: Mutex<Option<Process>>,
 }
 
@@ -72,7 +103,7 @@ impl ScratchProcess {
         Self { exe, memory_bytes, process: Mutex::new(None) }
     }
 
-    pub(crate) fn ask<T: DeserializeOwned>(&self, request: &ScratchRequest) -> Result<T, ScratchError> {
+    pub(crate) fn ask<T: DeserializeOwned, E: RequestError>(&self, request: &ScratchRequest) -> Result<T, E> {
         self.exchange(request, Process::read_json)
     }
 
@@ -83,16 +114,16 @@ impl ScratchProcess {
                 Err(error) => Ok(Err(error)),
             }
         };
-        let (schema, rows) = self.exchange(request, read)??;
+        let (schema, rows) = self.exchange(request, read)?;
         let schema = batch::decode_schema(&schema).map_err(|error| QueryError::Store(error.to_string()))?;
         batch::decode(rows, &schema).map_err(|error| QueryError::Store(error.to_string()))
     }
 
-    fn exchange<T>(
+    fn exchange<T, E: RequestError>(
         &self,
         request: &ScratchRequest,
-        read: impl FnOnce(&mut Process) -> io::Result<T>,
-    ) -> Result<T, ScratchError> {
+        read: impl FnOnce(&mut Process) -> io::Result<Result<T, E>>,
+    ) -> Result<T, E> {
         let failed = |error: io::Error| ScratchError(Fault::Storage(format!("its process cannot be used: {error}")));
         let mut place = self.process.lock();
         // A process that ended while it was idle did not end because of this request, so it is replaced.
@@ -104,8 +135,9 @@ impl ScratchProcess {
         match process.write(request).and_then(|()| read(&mut process)) {
             Ok(told) => {
                 process.unchecked += start.elapsed();
-                *place = process.has_room(self.memory_bytes).then_some(process);
-                Ok(told)
+                let is_sound = !told.as_ref().is_err_and(E::blames_process) && !nice::is_demoted(process.child.id());
+                *place = (is_sound && process.has_room(self.memory_bytes)).then_some(process);
+                told
             }
             // The process failed during the request. Dropping it ends what is left of it.
             Err(error) => {
@@ -115,7 +147,8 @@ impl ScratchProcess {
                     CPU_TIME_LIMIT.as_secs(),
                     TIME_LIMIT.as_secs(),
                     self.memory_bytes >> 20
-                ))))
+                )))
+                .into())
             }
         }
     }

@@ -11,10 +11,9 @@ use std::sync::OnceLock;
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
+use crate::resources::Machine;
 use crate::system_memory::held_bytes;
 
-/// Memory that is left to other threads and processes: their allocations must not fail because of a query.
-const RESERVE_BYTES: u64 = 64 << 20;
 /// How much may always be allocated until the next [`AllocationLimit::update`], since other threads need a little too.
 const MIN_HEADROOM_BYTES: u64 = 2 << 20;
 
@@ -37,7 +36,7 @@ impl AllocationLimit {
     /// Allows half of what is available now: other processes may take memory too until the next call.
     pub(crate) fn update(&mut self) {
         let Some((available, held)) = (self.available)().zip(held_bytes(std::process::id())) else { return };
-        let headroom = (available.saturating_sub(RESERVE_BYTES) / 2).max(MIN_HEADROOM_BYTES);
+        let headroom = (available.saturating_sub(Machine::current().reserve_bytes()) / 2).max(MIN_HEADROOM_BYTES);
         let original = ORIGINAL.get_or_init(|| getrlimit(Resource::Data));
         let bytes = original.current.unwrap_or(u64::MAX).min(held.saturating_add(headroom));
         set(Rlimit { current: Some(bytes), maximum: original.maximum });

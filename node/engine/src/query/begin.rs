@@ -70,8 +70,7 @@ pub(super) async fn with_given(
     let (session, admitted) = connect.await.map_err(|error| QueryError::Store(error.to_string()))?;
     let (sender, made) = oneshot::channel();
     let most_bytes = slots.sessions.memory_bytes;
-    // On a thread of low priority: DuckDB's threads help to write the tables, and the caller spins until they are done.
-    // At normal priority, it took the processors from them, and 200,000 rows took five times as long.
+    // On a thread that is demoted if this takes long: it spins until DuckDB's threads have helped to write the tables.
     slots.threads.run(move || {
         let made = session.and_then(|session| session.with(&admitted.spec, most_bytes, admitted.query()));
         let _ = sender.send((made, admitted));

@@ -2,7 +2,7 @@
 //!
 //! Only the watch thread interrupts queries, and it holds no lock meanwhile. An interrupt waits while its connection is
 //! being closed, which frees a heavy query's memory and takes hundreds of milliseconds. Other threads that end a query
-//! may be needed for heartbeats, so they only record the reason. A query's own thread has the lowest priority and may
+//! may be needed for heartbeats, so they only record the reason. A query's own thread may be demoted, and then
 //! be descheduled at any point, so it takes none of the locks here.
 
 use std::cmp::Reverse;
@@ -59,7 +59,7 @@ pub(crate) struct Query {
     interrupt: OnceLock<Arc<InterruptHandle>>,
     /// Whether it has a transaction on the store's file, for which others may have to wait or which they may end.
     reads: AtomicBool,
-    /// Why the query was ended. Only other threads set this: the query's own thread has a low priority, and they might
+    /// Why the query was ended. Only other threads set this: the query's own thread may be demoted, and they might
     /// have to wait for it.
     ended: OnceLock<EndReason>,
     /// Since when the query has waited for its reader, in milliseconds after its beginning, or 0 if it does not wait.

@@ -10,7 +10,6 @@ use tokio::sync::{Semaphore, oneshot};
 use tokio::time::timeout;
 
 use crate::error::QueryError;
-use crate::nice::Priority;
 use crate::query::fair_queue::{FairQueue, QueuePermit};
 use crate::query::pool::ThreadPool;
 use crate::query::running::RunningQueries;
@@ -44,7 +43,7 @@ pub(crate) struct Slot {
 }
 
 impl Slot {
-    /// Has a thread of the runtime release the slot. A query's own thread has the lowest priority: if it were suspended
+    /// Has a thread of the runtime release the slot. A query's own thread may have been demoted: if it were suspended
     /// while it holds the queue's lock, it would stop the threads that take a slot.
     fn new(permit: QueuePermit) -> Self {
         let (in_use, dropped) = oneshot::channel();
@@ -65,7 +64,7 @@ impl Slots {
         Ok(Self {
             queue: FairQueue::bounded(slots, slots - options.concurrent_queries, options.waiting_queries),
             unread_budget: Arc::new(Semaphore::new(unread_bytes >> 10)),
-            threads: ThreadPool::start("query", Priority::Lowest, slots)?,
+            threads: ThreadPool::demoting("query", slots)?,
             sessions: Arc::new(IdleSessions::new(sessions, options.query_memory_bytes)),
         })
     }

@@ -16,7 +16,7 @@ const MEMORY_BYTES: u64 = 256 << 20;
 const TIME_LIMIT: Duration = Duration::from_secs(30);
 
 pub(super) fn open_instance() -> Result<Connection, ScratchError> {
-    let shares = InstanceLimits { memory_bytes: MEMORY_BYTES, threads: 1, spill: None };
+    let shares = InstanceLimits { memory_bytes: MEMORY_BYTES, threads: 1, io_threads: 0, spill: None };
     let connection = instance::open(&shares).map_err(ScratchError)?;
     instance::harden(&connection).map_err(ScratchError)?;
     Ok(connection)
@@ -42,14 +42,14 @@ pub(super) fn with_deadline_on<T: Send, E: Send + From<ScratchError>>(
     let registered = running.register(Instant::now() + TIME_LIMIT);
     registered.0.runs_on(connection);
     if nice::is_for_statements() {
-        // Another thread of low priority would have to wait for a processor again.
+        // Another thread would have to wait for a processor again.
         return work(connection);
     }
     std::thread::scope(|scope| {
         let body = move || {
             // Stores check new tables this way, and writers wait for that. At the lowest priority, on two processors
             // that others kept busy, such a call got less than one of its thirty seconds.
-            nice::lower_this_thread(Priority::Foreground);
+            nice::lower_this_thread(Priority::Engine);
             work(connection)
         };
         let thread = std::thread::Builder::new().name("scratch".into()).stack_size(nice::STATEMENT_STACK_BYTES);

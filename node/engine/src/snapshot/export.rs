@@ -86,7 +86,7 @@ impl Exporter {
     /// Exports go into new folders inside `folder`, which is emptied first.
     pub(crate) fn new(folder: PathBuf) -> io::Result<Self> {
         recreate_folder(&folder)?;
-        let thread = ThreadPool::start("export", Priority::Foreground, 1)?;
+        let thread = ThreadPool::single("export", Priority::Engine)?;
         Ok(Self { folder, next: AtomicU64::new(0), turn: Arc::new(Semaphore::new(1)), thread })
     }
 

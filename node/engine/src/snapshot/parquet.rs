@@ -30,7 +30,8 @@ pub(super) struct Parquet(Connection);
 
 impl Parquet {
     pub(crate) fn open() -> Result<Self, Fault> {
-        let connection = instance::open(&InstanceLimits { memory_bytes: MEMORY_BYTES, threads: 1, spill: None })?;
+        let connection =
+            instance::open(&InstanceLimits { memory_bytes: MEMORY_BYTES, threads: 1, io_threads: 0, spill: None })?;
         connection.execute_batch("SET lock_configuration = true")?;
         Ok(Self(connection))
     }

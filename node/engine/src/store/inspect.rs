@@ -7,7 +7,7 @@ use std::path::Path;
 use raftduck_model::{PartitionId, Table, TableId};
 
 use crate::fault::Fault;
-use crate::nice::{self, Priority};
+use crate::nice;
 use crate::store::instance::{self, InstanceLimits};
 use crate::store::opening::{self, FILE, OpenError};
 use crate::store::state::Applied;
@@ -36,13 +36,14 @@ pub fn inspect(folder: &Path) -> Result<StoreContents, OpenError> {
     if !file.try_exists().map_err(io)? {
         return Ok(StoreContents::default());
     }
-    let reading = nice::spawn_for_statements("engine-inspect", Priority::Lowest, move || read(&file));
+    let reading = nice::spawn_for_statements("engine-inspect", move || read(&file));
     let read = reading.map_err(io)?.join().map_err(|_| io(io::Error::other("looking ended by a panic")))?;
     read.map_err(OpenError::Engine)
 }
 
 fn read(file: &Path) -> Result<StoreContents, Fault> {
-    let connection = instance::open(&InstanceLimits { memory_bytes: MEMORY_BYTES, threads: 1, spill: None })?;
+    let connection =
+        instance::open(&InstanceLimits { memory_bytes: MEMORY_BYTES, threads: 1, io_threads: 0, spill: None })?;
     let path = file.to_string_lossy().replace('\'', "''");
     connection.execute_batch(&format!("ATTACH '{path}' AS store (READ_ONLY)"))?;
     instance::harden(&connection)?;

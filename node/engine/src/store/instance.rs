@@ -13,6 +13,8 @@ use crate::store::options::{BLOCK_BYTES, SEGMENT_BYTES};
 pub(crate) struct InstanceLimits<'a> {
     pub memory_bytes: u64,
     pub threads: usize,
+    /// The threads that read ahead of scans. Only an instance with a large file needs any.
+    pub io_threads: usize,
     /// The spill folder and its size limit in bytes. None if the instance may not spill.
     pub spill: Option<(&'a Path, u64)>,
 }
@@ -25,6 +27,9 @@ pub(crate) fn open(shares: &InstanceLimits<'_>) -> Result<Connection, Fault> {
     let settings = [
         ("memory_limit", format!("{}B", shares.memory_bytes)),
         ("threads", shares.threads.max(1).to_string()),
+        ("async_threads", shares.io_threads.to_string()),
+        // Beyond 64 CPUs, DuckDB pins its threads by default, those of all processes to the same first CPUs.
+        ("pin_threads", "off".into()),
         ("temp_directory", shares.spill.map_or(String::new(), |(folder, _)| folder.to_string_lossy().into_owned())),
         ("autoload_known_extensions", "false".into()),
         ("autoinstall_known_extensions", "false".into()),

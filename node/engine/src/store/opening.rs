@@ -15,6 +15,7 @@ use crate::apply::schema_change;
 use crate::fault::Fault;
 use crate::nice::{self, Priority};
 use crate::query::view;
+use crate::resources;
 use crate::store::attachment::Attachment;
 use crate::store::checkpoint_marker;
 use crate::store::damage;
@@ -126,7 +127,12 @@ fn open_instance(options: &StoreOptions) -> Result<Connection, Fault> {
     let open = || {
         nice::lower_this_thread(Priority::Engine);
         let spill = Some((options.spill.as_path(), options.spill_bytes));
-        instance::open(&InstanceLimits { memory_bytes: options.memory_bytes, threads: options.threads, spill })
+        instance::open(&InstanceLimits {
+            memory_bytes: options.memory_bytes,
+            threads: options.threads,
+            io_threads: resources::io_threads(options.threads),
+            spill,
+        })
     };
     let not_opened = |why: &dyn Display| Fault::Storage(format!("DuckDB was not opened: {why}"));
     thread::scope(|scope| {

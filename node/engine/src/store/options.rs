@@ -7,7 +7,7 @@ use std::time::Duration;
 use raftduck_model::limits;
 use raftduck_model::meta::LEVEL;
 
-use crate::system_memory;
+use crate::{resources, system_memory};
 
 /// The most bytes of entries that are taken from the queue at once.
 pub const MAX_GATHER_BYTES: usize = 32 << 20;
@@ -86,7 +86,7 @@ impl StoreOptions {
             memory_bytes,
             // One more query may run, see `slots`. All together leave half of the memory.
             query_memory_bytes: memory_bytes / 2 / (concurrent_queries as u64 + 1),
-            threads: if is_small { 1 } else { Self::threads_within(memory_bytes, threads) },
+            threads: Self::threads_within(memory_bytes, threads),
             spill,
             spill_bytes: 4 << 30,
             unpacked_bytes: (memory_bytes / 8).min(64 << 20) as usize,
@@ -115,16 +115,11 @@ impl StoreOptions {
         self.concurrent_queries + 1
     }
 
-    /// How many of `threads` a DuckDB with this much memory can use, at least one. In joins and GROUP BY, each thread
-    /// has buffers of its own for every partition. With too many threads, these alone take all the memory.
+    /// How many of `threads` a store with this much memory uses.
     pub fn threads_within(memory_bytes: u64, threads: usize) -> usize {
-        let fitting = usize::try_from(memory_bytes / THREAD_BYTES).unwrap_or(threads);
-        threads.min(fitting).max(1)
+        if memory_bytes < SMALL_BYTES { 1 } else { resources::engine_threads(memory_bytes, threads) }
     }
 }
-
-/// The memory for each of DuckDB's threads.
-const THREAD_BYTES: u64 = 64 << 20;
 
 /// A store with less memory does one thing at a time.
 const SMALL_BYTES: u64 = 512 << 20;
@@ -157,7 +152,7 @@ mod tests {
     #[test]
     fn many_cores_do_not_take_all_the_memory() {
         for (memory_bytes, threads, wanted) in [(1 << 30, 128, 16), (1 << 30, 4, 4), (300 << 20, 64, 4), (0, 64, 1)] {
-            assert_eq!(StoreOptions::threads_within(memory_bytes, threads), wanted, "{threads} in {memory_bytes}");
+            assert_eq!(resources::engine_threads(memory_bytes, threads), wanted, "{threads} in {memory_bytes}");
         }
         assert_eq!(StoreOptions::new(1 << 30, 128, PathBuf::new(), Arc::new(|_| {})).threads, 16);
     }

@@ -4,9 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use raftduck_engine::resources::MAX_QUERY_PROCESSES;
 use raftduck_engine::{IdleProcess, ProcessAnswer, ProcessError, ProcessLimits, QueryProcess, program};
-
-use crate::config::MAX_PROCESSES;
 
 /// How long a process stays idle before it is ended. It takes about 30 MiB.
 const MAX_IDLE: Duration = Duration::from_secs(60);
@@ -50,7 +49,7 @@ impl ProcessPool {
         let pool = Arc::downgrade(&self.0);
         tokio::spawn(async move {
             let process = match process.ready().await {
-                Ok(process) if process.has_free_memory() => process,
+                Ok(process) if process.has_free_memory() && !process.is_demoted() => process,
                 // If none can be started, the next statement reports the error.
                 _ => match IdleProcess::start(&program(), limits).await {
                     Ok(process) => process,
@@ -60,7 +59,7 @@ impl ProcessPool {
             let number = {
                 let Some(pool) = pool.upgrade() else { return };
                 let mut pool = pool.lock();
-                if pool.processes.len() >= MAX_PROCESSES {
+                if pool.processes.len() >= MAX_QUERY_PROCESSES {
                     // The limits that were used last are the most likely to be needed again.
                     pool.processes.remove(0);
                 }

@@ -15,7 +15,7 @@ const RUN: Frame = (request_tag::RUN, Vec::new());
 const VIEW_BYTES: usize = 4 << 20;
 
 fn open() -> Connection {
-    instance::open(&InstanceLimits { memory_bytes: 256 << 20, threads: 4, spill: None }).unwrap()
+    instance::open(&InstanceLimits { memory_bytes: 256 << 20, threads: 4, io_threads: 0, spill: None }).unwrap()
 }
 
 /// A table with the column `a`.

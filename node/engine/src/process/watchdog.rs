@@ -1,0 +1,136 @@
+//! A thread that kills its child process when that is late, has lost its parent, or takes memory that others need.
+//! It also demotes the process if a request takes long.
+//!
+//! The limits of all children together may exceed their container's, since few statements come near them. The kernel
+//! must not be the one to notice: under Kubernetes with cgroup v2, it kills all processes of the container.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use std::{io, thread};
+
+use parking_lot::{Condvar, Mutex};
+use rustix::process::{Signal, getpid, getppid, kill_process};
+use rustix::time::{ClockId, clock_gettime};
+
+use crate::nice::{self, LONG_QUERY};
+use crate::resources::Machine;
+use crate::system_memory::{available_bytes, resident_bytes};
+
+/// The time between two checks during a request. A CPU fills some 20 MiB meanwhile.
+const BUSY_INTERVAL: Duration = Duration::from_millis(10);
+const IDLE_INTERVAL: Duration = Duration::from_millis(100);
+/// What a process takes for DuckDB itself and for small statements. It is never killed for that.
+const BASE_BYTES: u64 = 64 << 20;
+
+#[derive(Clone, Copy)]
+struct Request {
+    begun: Instant,
+    /// The CPU time that this process had taken before.
+    cpu_before: Duration,
+    time_limit: Duration,
+    cpu_limit: Option<Duration>,
+}
+
+impl Request {
+    fn is_late(self, time: Duration, cpu: Duration) -> bool {
+        time > self.time_limit || self.cpu_limit.is_some_and(|limit| cpu > limit)
+    }
+}
+
+#[derive(Clone, Copy)]
+struct MemoryLimit {
+    /// The process' own limit, for systems that do not enforce `RLIMIT_DATA`.
+    own_bytes: u64,
+    /// See [`Machine::reserve_bytes`].
+    reserve_bytes: u64,
+}
+
+impl MemoryLimit {
+    /// A process gives way once less is `available` than it has taken itself, so the largest ones go first.
+    fn is_exceeded(self, resident: u64, available: impl FnOnce() -> Option<u64>) -> bool {
+        let Some(taken) = resident.checked_sub(BASE_BYTES) else { return false };
+        taken > self.own_bytes || available().is_some_and(|available| available < resident.min(self.reserve_bytes))
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Watchdog {
+    request: Mutex<Option<Request>>,
+    begun: Condvar,
+}
+
+impl Watchdog {
+    pub(super) fn start(memory_bytes: u64, machine: Machine) -> io::Result<Arc<Self>> {
+        let watchdog = Arc::new(Self::default());
+        let (watched, parent) = (Arc::clone(&watchdog), getppid());
+        let limit = MemoryLimit { own_bytes: memory_bytes, reserve_bytes: machine.reserve_bytes() };
+        let is_too_large = move || resident_bytes().is_some_and(|bytes| limit.is_exceeded(bytes, available_bytes));
+        thread::Builder::new().name("watch".into()).spawn(move || {
+            while getppid() == parent && watched.check_time() && !is_too_large() {
+                watched.pause();
+            }
+            // A normal exit would wait for the other threads.
+            let _ = kill_process(getpid(), Signal::KILL);
+        })?;
+        Ok(watchdog)
+    }
+
+    /// Begins a request with these limits.
+    pub(super) fn begin(&self, time_limit: Duration, cpu_limit: Option<Duration>) {
+        *self.request.lock() = Some(Request { begun: Instant::now(), cpu_before: cpu_time(), time_limit, cpu_limit });
+        self.begun.notify_one();
+    }
+
+    pub(super) fn end(&self) {
+        *self.request.lock() = None;
+    }
+
+    /// Demotes the process if its request is long. Returns whether that is within its limits.
+    fn check_time(&self) -> bool {
+        let Some(request) = *self.request.lock() else { return true };
+        let (time, cpu) = (request.begun.elapsed(), cpu_time().saturating_sub(request.cpu_before));
+        if time.min(cpu) > LONG_QUERY {
+            nice::demote_this_process();
+        }
+        !request.is_late(time, cpu)
+    }
+
+    fn pause(&self) {
+        let mut request = self.request.lock();
+        if request.is_none() && self.begun.wait_for(&mut request, IDLE_INTERVAL).timed_out() {
+            return;
+        }
+        drop(request);
+        thread::sleep(BUSY_INTERVAL);
+    }
+}
+
+fn cpu_time() -> Duration {
+    Duration::try_from(clock_gettime(ClockId::ProcessCPUTime)).unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_request_is_late_by_its_cpu_time_and_also_if_it_hangs() {
+        let (time, cpu) = (Duration::from_secs(120), Duration::from_secs(5));
+        let request = Request { begun: Instant::now(), cpu_before: cpu, time_limit: time, cpu_limit: Some(cpu) };
+        assert!(!request.is_late(time, cpu));
+        assert!(request.is_late(time, cpu * 2));
+        assert!(request.is_late(time * 2, Duration::ZERO));
+    }
+
+    #[test]
+    fn the_largest_processes_give_way_first_and_small_ones_never() {
+        let limit = MemoryLimit { own_bytes: 512 << 20, reserve_bytes: 256 << 20 };
+        let killed = |available: Option<u64>| {
+            [40, 100, 500, 600].map(|mib| limit.is_exceeded(mib << 20, || available.map(|mib| mib << 20)))
+        };
+        assert_eq!(killed(None), [false, false, false, true]);
+        assert_eq!(killed(Some(300)), [false, false, false, true]);
+        assert_eq!(killed(Some(200)), [false, false, true, true]);
+        assert_eq!(killed(Some(0)), [false, true, true, true]);
+    }
+}
