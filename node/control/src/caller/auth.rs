@@ -2,8 +2,8 @@
 //!
 //! Each line of a tokens file has the form `token role`. The role is `read`, `write` or `admin`. Limits for the token
 //! may follow: `statements=4 time=30s memory=512MiB`, or the only keys and queues that it may use:
-//! `keys=users/ queues=emails`. There is no default role, because a partly written file would then give somebody more
-//! rights than before. Blank lines and lines that begin with `#` are ignored.
+//! `keys=users/ queues=emails`. A token alone is an admin's, with a warning: the first release allowed that. Blank
+//! lines and lines that begin with `#` are ignored.
 //!
 //! The file is read again when it changes, so a token can be replaced without a restart: add the new token, change the
 //! clients, and remove the old one.
@@ -13,6 +13,7 @@ mod scope;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use axum::http::{HeaderMap, header};
 use base64::Engine;
@@ -84,9 +85,18 @@ pub(crate) struct Auth {
     tokens: Arc<watch::Sender<Option<Tokens>>>,
     fixed: Option<String>,
     file: Option<PathBuf>,
+    /// Whether the file in use has a token without a role.
+    omits_roles: Arc<AtomicBool>,
 }
 
 type Tokens = Vec<(String, Bearer)>;
+
+#[derive(Debug)]
+struct TokensFile {
+    tokens: Tokens,
+    /// The numbers of the lines that have only a token.
+    without_role: Vec<usize>,
+}
 
 /// The sender of an authenticated request, with its rights.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -120,12 +130,15 @@ impl Auth {
             let text = read.map_err(|source| TokensError::Read { file: file.display().to_string(), source })?;
             tokens = Some(parse(&text)?);
         }
-        let auth = Self { tokens: Arc::new(watch::Sender::new(None)), fixed, file: file.map(Path::to_owned) };
+        let file = file.map(Path::to_owned);
+        let auth = Self { tokens: Arc::new(watch::Sender::new(None)), fixed, file, omits_roles: Arc::default() };
         auth.set(tokens);
         Ok(auth)
     }
 
-    fn set(&self, tokens: Option<Tokens>) {
+    fn set(&self, file: Option<TokensFile>) {
+        self.omits_roles.store(file.as_ref().is_some_and(|file| !file.without_role.is_empty()), Ordering::Relaxed);
+        let tokens = file.map(|file| file.tokens);
         let fixed = self.fixed.iter().map(|token| (token.clone(), Bearer::of(token, Role::Admin)));
         self.tokens.send_replace(match (tokens, &self.fixed) {
             (None, None) => None,
@@ -183,15 +196,28 @@ impl Auth {
     }
 
     fn take(&self, text: Result<&str, &str>, first: bool) {
-        match text.map_err(str::to_owned).and_then(|text| parse(text).map_err(|error| error.to_string())) {
-            Ok(tokens) => {
+        match text.map_err(str::to_owned).and_then(|text| self.parse_changed(text).map_err(|error| error.to_string())) {
+            Ok(file) => {
                 if !first {
-                    info!(tokens = tokens.len(), "the tokens file changed");
+                    info!(tokens = file.tokens.len(), "the tokens file changed");
                 }
-                self.set(Some(tokens));
+                if !file.without_role.is_empty() {
+                    warn!(lines = ?file.without_role, "tokens without a role have all rights: write `token role`");
+                }
+                self.set(Some(file));
             }
             Err(error) => warn!(%error, "the tokens file cannot be used: the tokens stay as they were"),
         }
+    }
+
+    /// Where all tokens had roles so far, a file that ends before a role is half written. Accepting it would make an
+    /// admin of a reader, or of the first letters of a token.
+    fn parse_changed(&self, text: &str) -> Result<TokensFile, TokensError> {
+        let (file, line) = (parse(text)?, text.split('\n').count());
+        if file.without_role.contains(&line) && !self.omits_roles.load(Ordering::Relaxed) {
+            return Err(TokensError::Line { line, reason: "the file ends before this token's role" });
+        }
+        Ok(file)
     }
 }
 
@@ -225,14 +251,23 @@ fn of_scheme<'a>(value: &'a [u8], scheme: &[u8]) -> Option<&'a [u8]> {
     found.eq_ignore_ascii_case(scheme).then(|| rest.trim_ascii())
 }
 
-fn parse(text: &str) -> Result<Tokens, TokensError> {
-    let mut tokens = Tokens::new();
+fn parse(text: &str) -> Result<TokensFile, TokensError> {
+    let role_named = |word| [Role::Read, Role::Write, Role::Admin].into_iter().find(|role| role.name() == word);
+    let (mut tokens, mut without_role) = (Tokens::new(), Vec::new());
     for (line, text) in (1..).zip(text.lines()) {
         let mut words = text.split_whitespace();
         let Some(token) = words.next().filter(|word| !word.starts_with('#')) else { continue };
-        let (word, roles) = (words.next(), [Role::Read, Role::Write, Role::Admin]);
+        let is_limit = || Scope::is_part(token) || TokenLimits::parse([token].into_iter()).is_some();
+        let role = match words.next() {
+            Some(word) => role_named(word),
+            // The rest of a wrapped line, or of `$TOKEN read` with an empty variable, is no secret.
+            None if role_named(token).is_some() || is_limit() => None,
+            None => {
+                without_role.push(line);
+                Some(Role::Admin)
+            }
+        };
         let reason = "write `token role`, the role being read, write or admin";
-        let role = roles.into_iter().find(|role| word == Some(role.name()));
         let role = role.ok_or(TokensError::Line { line, reason })?;
         let reason = "behind the role may stand `statements=4`, `time=30s` and `memory=512MiB`, each once, of memory \
                       64MiB or more, and `keys=…` and `queues=…`";
@@ -247,7 +282,12 @@ fn parse(text: &str) -> Result<Tokens, TokensError> {
         }
         tokens.push((token.to_owned(), Bearer { bounds, scope, ..Bearer::of(token, role) }));
     }
-    if tokens.is_empty() { Err(TokensError::Empty) } else { Ok(tokens) }
+    // No release that knew limits allowed omitting the role, so here it was forgotten.
+    let has_limits = tokens.iter().any(|(_, bearer)| bearer.scope.is_some() || bearer.bounds != TokenLimits::default());
+    if let Some(&line) = without_role.first().filter(|_| has_limits) {
+        return Err(TokensError::Line { line, reason: "in a file with limits, every token needs a role" });
+    }
+    if tokens.is_empty() { Err(TokensError::Empty) } else { Ok(TokensFile { tokens, without_role }) }
 }
 
 #[cfg(test)]

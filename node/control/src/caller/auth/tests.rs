@@ -39,6 +39,21 @@ fn each_token_has_its_role_and_others_have_none() {
 }
 
 #[test]
+fn a_token_without_a_role_is_an_admins_and_can_be_replaced() {
+    // Secrets that are made from literals have no line break at their end.
+    let auth = Auth::load(None, Some(written("reader read\nold==").path())).unwrap();
+    let roles = || ["reader", "old==", "new"].map(|token| code(auth.bearer(&headers(&format!("Bearer {token}")))).ok());
+    assert_eq!(roles(), [Some(Role::Read), Some(Role::Admin), None]);
+    auth.take(Ok("new"), false);
+    assert_eq!(roles(), [None, None, Some(Role::Admin)]);
+    auth.take(Ok("reader read\n"), false);
+    auth.take(Ok("reader "), false);
+    assert_eq!(roles(), [Some(Role::Read), None, None]);
+    auth.take(Ok("reader read\nnew\n"), false);
+    assert_eq!(roles(), [Some(Role::Read), None, Some(Role::Admin)]);
+}
+
+#[test]
 fn the_process_own_token_may_end_in_a_newline_and_an_empty_one_lets_nobody_in() {
     let auth = Auth::load(Some("alpha\n"), None).unwrap();
     assert_eq!(code(auth.bearer(&headers("Bearer alpha"))), Ok(Role::Admin));
@@ -63,7 +78,7 @@ fn without_any_token_everybody_may_do_anything() {
 
 #[test]
 fn behind_its_role_stands_what_a_tokens_bearer_may_take() {
-    let tokens = parse("a read time=1m30s memory=1GiB statements=4\nb write\n").unwrap();
+    let tokens = parse("a read time=1m30s memory=1GiB statements=4\nb write\n").unwrap().tokens;
     let bounds: Vec<_> = tokens.iter().map(|(_, bearer)| bearer.bounds).collect();
     let all = TokenLimits {
         statements: 4.try_into().ok(),
@@ -93,8 +108,9 @@ fn an_invalid_tokens_file_is_refused_and_the_error_contains_no_token() {
         "queues=raftduck.sql",
     ];
     let wrong = bounds.map(|bounds| format!("secret read {bounds}\n"));
-    let others = ["", "# only\n", "secret\n", "secret king\n", "secret read\nsecret write\n"];
-    for text in wrong.iter().map(String::as_str).chain(others) {
+    let others = ["", "# only\n", "secret king\n", "secret read\nsecret write\n"];
+    let without_role = [" read\n", "secret read\nkeys=a/\n", "secret read\ntime=1s\n", "a read time=1s\nsecret\n"];
+    for text in wrong.iter().map(String::as_str).chain(others).chain(without_role) {
         let error = parse(text).unwrap_err().to_string();
         assert!(!error.contains("secret"), "{error}");
     }
