@@ -31,19 +31,22 @@ const OPENRAFT_FILTER: &str = "openraft=error,openraft::raft::raft_inner=off";
 
 /// Starts logging. Called once in a process.
 pub(crate) fn start(options: &LogOptions) -> anyhow::Result<()> {
-    let builder = tracing_subscriber::fmt().with_env_filter(filter(&options.log_level)?).with_writer(std::io::stderr);
+    let (filter, modules) = filter(&options.log_level)?;
+    let builder = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr);
     // It would report on standard error that standard error is closed, and panic.
     let builder = builder.log_internal_errors(false);
     match options.log_format {
         LogFormat::Text => builder.with_ansi(std::io::IsTerminal::is_terminal(&std::io::stderr())).init(),
         LogFormat::Json => builder.json().flatten_event(true).init(),
     }
+    for word in modules {
+        tracing::warn!(word, "--log-level has a word that is no level: it is taken as a module to log everything of");
+    }
     Ok(())
 }
 
-/// The filter for `--log-level`. `EnvFilter` alone would accept any unknown word as a module's name, and log nothing
-/// else.
-fn filter(levels: &str) -> anyhow::Result<EnvFilter> {
+/// The filter for `--log-level`, and the words in it that count as modules without a level.
+fn filter(levels: &str) -> anyhow::Result<(EnvFilter, Vec<&str>)> {
     // An empty variable counts as not set.
     let levels = if levels.is_empty() { "info" } else { levels };
     let parts = levels.split(',').map(|part| match part.trim() {
@@ -51,11 +54,19 @@ fn filter(levels: &str) -> anyhow::Result<EnvFilter> {
         part if part.eq_ignore_ascii_case("warning") => "warn",
         part => part,
     });
-    let parts: Vec<&str> = parts.collect();
+    let mut parts: Vec<&str> = parts.collect();
+    let is_module = |part: &&str| !part.contains('=') && part.parse::<LevelFilter>().is_err();
+    let modules: Vec<&str> = parts.iter().copied().filter(is_module).collect();
+    if !modules.is_empty() {
+        // It may be a misspelt level, which would turn all logs off.
+        parts.insert(0, "info");
+    }
     // A later directive for the same crate overrides an earlier one, so the user's wins.
     match EnvFilter::try_new(format!("{OPENRAFT_FILTER},{}", parts.join(","))) {
-        Ok(filter) if parts.iter().all(|part| part.contains('=') || part.parse::<LevelFilter>().is_ok()) => Ok(filter),
-        _ => bail!("--log-level {levels:?}: it is off, error, warn, info, debug or trace; of a module, MODULE=LEVEL"),
+        Ok(filter) => Ok((filter, modules)),
+        Err(_) => {
+            bail!("--log-level {levels:?}: it is off, error, warn, info, debug or trace; of a module, MODULE=LEVEL")
+        }
     }
 }
 
@@ -64,18 +75,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_unknown_level_is_refused_and_not_used_as_a_module_name() {
+    fn an_unknown_level_never_turns_the_logs_off() {
         for (levels, most) in [
             ("warn", LevelFilter::WARN),
             ("Warning", LevelFilter::WARN),
             ("", LevelFilter::INFO),
             ("info, request=debug", LevelFilter::DEBUG),
         ] {
-            assert_eq!(filter(levels).unwrap().max_level_hint(), Some(most), "{levels:?}");
+            assert_eq!(filter(levels).unwrap().0.max_level_hint(), Some(most), "{levels:?}");
         }
-        for levels in ["bogus", "info,request", "request=bogus"] {
-            let error = filter(levels).unwrap_err().to_string();
-            assert!(error.contains(levels) && error.contains("error, warn, info"), "{error}");
+        for (levels, module, others) in [("bogus", "bogus", "info"), ("warn,request", "request", "warn")] {
+            let (filter, modules) = filter(levels).unwrap();
+            assert_eq!(modules, [module]);
+            assert!(filter.to_string().ends_with(&format!("{module}=trace,{others}")), "{filter}");
         }
+        let error = filter("request=bogus").unwrap_err().to_string();
+        assert!(error.contains("request=bogus") && error.contains("error, warn, info"), "{error}");
     }
 }

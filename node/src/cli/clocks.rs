@@ -14,9 +14,29 @@ impl FromStr for Time {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let signed = if text == "0" { Some(jiff::SignedDuration::ZERO) } else { text.parse().ok() };
-        let time = signed.and_then(|time| Duration::try_from(time).ok());
-        time.map(Self).ok_or("a time has a unit up to hours and is not negative, such as 500ms, 5s, 10m or 2h")
+        Duration::try_from(text.parse::<SignedTime>()?.0).map(Self).map_err(|_| "a time is not negative")
+    }
+}
+
+/// A [`Time`] whose sign is ignored, as the first release did for `--replace-after`.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct SignedTime(jiff::SignedDuration);
+
+impl FromStr for SignedTime {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let signed = if text == "0" { Ok(jiff::SignedDuration::ZERO) } else { text.parse() };
+        signed.map(Self).map_err(|_| "a time has a unit up to hours, such as 500ms, 5s, 10m or 2h")
+    }
+}
+
+impl SignedTime {
+    pub(crate) fn without_sign(self, flag: &str) -> Duration {
+        if self.0.is_negative() {
+            tracing::warn!(flag, "the sign of a negative time is ignored");
+        }
+        self.0.unsigned_abs()
     }
 }
 
@@ -54,5 +74,11 @@ mod tests {
         let millis = |text: &str| text.parse::<Time>().ok().map(|time| time.0.as_millis());
         assert_eq!(["0", "0s", "30000ms", "1m 30s"].map(millis), [Some(0), Some(0), Some(30_000), Some(90_000)]);
         assert_eq!(["5", "-1s", "1s ago", "1d", ""].map(millis), [None; 5]);
+    }
+
+    #[test]
+    fn a_signed_time_loses_its_sign() {
+        let seconds = |text: &str| text.parse::<SignedTime>().unwrap().without_sign("--flag").as_secs();
+        assert_eq!(["1m", "-1m", "1m ago"].map(seconds), [60; 3]);
     }
 }

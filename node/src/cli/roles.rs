@@ -15,7 +15,7 @@ use raftduck_wire::credential::Credential;
 use raftduck_worker::WorkerConfig;
 use tokio_util::sync::CancellationToken;
 
-use super::clocks::{Clocks, Time};
+use super::clocks::{Clocks, SignedTime, Time};
 use super::secret::{ClusterToken, secret};
 use super::spill::SpillOptions;
 use super::tls::TlsOptions;
@@ -71,7 +71,7 @@ pub(crate) struct WorkerOptions {
     pub zone: Option<String>,
     /// How long a store may be silent before its replicas are recreated on others, such as 10m.
     #[arg(long, env = "RAFTDUCK_REPLACE_AFTER", default_value = "10m", value_name = "TIME")]
-    pub replace_after: Time,
+    pub replace_after: SignedTime,
     #[command(flatten)]
     pub secret: ClusterToken,
     /// Disk space for queries that exceed their memory: at most a tenth of the volume.
@@ -260,7 +260,7 @@ impl WorkerOptions {
             advertise: address,
             join: without_empty(&self.join),
             zone: self.zone.clone(),
-            replace_after: self.replace_after.0,
+            replace_after: self.replace_after.without_sign("--replace-after"),
             credential,
             memory_bytes,
             threads,
