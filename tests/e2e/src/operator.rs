@@ -88,11 +88,9 @@ pub async fn kill(kube: &Client) -> Result<()> {
     Ok(())
 }
 
-/// Whether the tests run on a cluster created by testcluster. If not, prints what is skipped.
-pub fn on_test_cluster(what: &str) -> bool {
-    let there = kind() == "testcluster";
-    if !there {
-        println!("NOT TRIED HERE: it takes the cluster that testcluster makes, for {what}");
-    }
-    there
+/// Fails unless testcluster has created the cluster. The names of tests that call this end in `_on_testcluster`, by
+/// which `tests/e2e/run` leaves them out elsewhere.
+pub fn require_test_cluster(what: &str) -> Result<()> {
+    anyhow::ensure!(kind() == "testcluster", "this test needs the cluster that testcluster makes, for {what}");
+    Ok(())
 }

@@ -29,10 +29,8 @@ async fn wait_for_node(database: &Database, name: &str, ready: &str) -> Result<(
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs a Kubernetes: tests/e2e/run"]
-async fn a_node_is_cut_off_for_a_minute() -> Result<()> {
-    if !operator::on_test_cluster("cables that can be pulled") {
-        return Ok(());
-    }
+async fn a_node_is_cut_off_for_a_minute_on_testcluster() -> Result<()> {
+    operator::require_test_cluster("cables that can be pulled")?;
     let (database, writers) = Database::loaded("e2e-cut", json!({})).await?;
     let before = database.restarts().await?;
     run("testcluster", &["cut", "node2"]).await?;
@@ -51,10 +49,8 @@ async fn a_node_is_cut_off_for_a_minute() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs a Kubernetes: tests/e2e/run"]
-async fn the_quorum_is_gone_for_a_while_and_comes_back_by_itself() -> Result<()> {
-    if !operator::on_test_cluster("cables that can be pulled") {
-        return Ok(());
-    }
+async fn the_quorum_is_gone_for_a_while_and_comes_back_by_itself_on_testcluster() -> Result<()> {
+    operator::require_test_cluster("cables that can be pulled")?;
     let (database, writers) = Database::loaded("e2e-quorum", json!({"control": {"replicas": 3}})).await?;
     let before = database.restarts().await?;
     let begun = Instant::now();
@@ -139,10 +135,8 @@ async fn a_volume_is_lost_and_made_anew_from_the_others() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs a Kubernetes: tests/e2e/run"]
-async fn a_node_that_never_comes_back_takes_its_volume_along() -> Result<()> {
-    if !operator::on_test_cluster("cables that can be pulled") {
-        return Ok(());
-    }
+async fn a_node_that_never_comes_back_takes_its_volume_along_on_testcluster() -> Result<()> {
+    operator::require_test_cluster("cables that can be pulled")?;
     let spec = json!({"workers": {"storage": {"replaceLost": "AfterNodeDeleted"}}});
     let (database, writers) = Database::loaded("e2e-gone", spec).await?;
     let members = database.members().await.unwrap_or_default();

@@ -20,10 +20,8 @@ async fn edit_and_kill_operator(least: u64, what: &str, database: &Database, cha
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs a Kubernetes: tests/e2e/run"]
-async fn an_operator_that_is_killed_in_the_middle_goes_on_from_there() -> Result<()> {
-    if !operator::on_test_cluster("processes of pods that can be killed from outside") {
-        return Ok(());
-    }
+async fn an_operator_that_is_killed_in_the_middle_goes_on_from_there_on_testcluster() -> Result<()> {
+    operator::require_test_cluster("processes of pods that can be killed from outside")?;
     let (database, writers) = Database::loaded("e2e-kills", json!({})).await?;
     let mut random = StdRng::seed_from_u64(SEED);
     println!("seed {SEED}");

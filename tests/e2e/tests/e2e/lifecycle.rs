@@ -163,10 +163,8 @@ async fn a_token_is_rotated_without_a_restart() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs a Kubernetes: tests/e2e/run"]
-async fn volumes_grow_under_pods_that_stay() -> Result<()> {
-    if !operator::on_test_cluster("its storage class that grows") {
-        return Ok(());
-    }
+async fn volumes_grow_under_pods_that_stay_on_testcluster() -> Result<()> {
+    operator::require_test_cluster("its storage class that grows")?;
     let storage = |size: &str| json!({"workers": {"storage": {"size": size, "className": "growable"}}});
     let (database, writers) = Database::loaded("e2e-grow", storage("1Gi")).await?;
     let before = database.pods("worker").await?;
@@ -184,10 +182,8 @@ async fn volumes_grow_under_pods_that_stay() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs a Kubernetes: tests/e2e/run"]
-async fn clients_outside_come_through_the_ingress() -> Result<()> {
-    if !operator::on_test_cluster("its Ingress controller") {
-        return Ok(());
-    }
+async fn clients_outside_come_through_the_ingress_on_testcluster() -> Result<()> {
+    operator::require_test_cluster("its Ingress controller")?;
     let ingress = json!({"control": {"ingress": {"host": "flights.example.com", "className": "standin"}}});
     let database = Database::ready("e2e-ingress", ingress).await?;
     let token = database.token("read").await?;
