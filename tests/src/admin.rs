@@ -40,11 +40,25 @@ pub async fn stopped(worker: &str) -> Option<Vec<GroupId>> {
 
 /// Succeeds if the worker is ready and may be restarted now. The restart permit is given back.
 pub async fn may_restart(worker: &str) -> Option<()> {
-    let answer = direct().build().ok()?.get(format!("http://{worker}/readyz")).send().await.ok()?;
-    answer.error_for_status().ok()?;
+    ready(worker).await?;
     let store = client().identity(worker).await.ok()?.store;
     client().order(worker, &Order::PermitRestart(store)).await.ok()?;
     client().order(worker, &Order::EndRestart(store)).await.ok()
+}
+
+/// Restarts a worker as an operator does: under a restart permit, which is returned once the worker is ready again.
+pub(crate) async fn with_restart_permit(worker: &str, restart: impl FnOnce() -> Result<()>) -> Result<()> {
+    let store = client().identity(worker).await?.store;
+    let permit = async || client().order(worker, &Order::PermitRestart(store)).await.ok();
+    wait::until("the worker may restart", TIMEOUT, permit).await?;
+    restart()?;
+    wait::until("the worker is ready", TIMEOUT, async || ready(worker).await).await?;
+    done(worker, Order::EndRestart(store)).await
+}
+
+async fn ready(worker: &str) -> Option<()> {
+    let answer = direct().build().ok()?.get(format!("http://{worker}/readyz")).send().await.ok()?;
+    answer.status().is_success().then_some(())
 }
 
 /// Sends an order, and retries server errors: the meta group's leader may just have been killed.

@@ -13,7 +13,7 @@ use crate::check::list;
 use crate::cluster::{Cluster, ClusterConfig, Role, TIMEOUT};
 use crate::counters::Counters;
 use crate::fault::Fault;
-use crate::history::{self, HistoryConfig, Recorder, Verdict};
+use crate::history::{self, HistoryConfig, Recorder};
 use crate::jobs::{JobLoad, JobsDone};
 use crate::load::{Load, LoadConfig, OF_UPDATES, Updates};
 use crate::probe::Probe;
@@ -159,7 +159,7 @@ pub async fn run(config: ChaosConfig) -> Result<()> {
     println!("leader deaths: {}; gap median {median} (aim 1 s), worst {worst} (aim 2 s)", gaps.len());
     let ReadStats { complete, partial, errors, reasons, .. } = &reads;
     println!("reads meanwhile: {complete} right, {partial} partial, {errors} without an answer: {reasons:?}");
-    let verdict = verdict.as_ref().map_or("wrong".to_owned(), Verdict::to_string);
+    let verdict = verdict.as_deref().unwrap_or("not accepted");
     println!("history of {} calls: {verdict}", operations.len());
     if let Some(JobsDone { jobs, leases }) = jobs {
         println!("{jobs} jobs done, each once, under {leases} leases");

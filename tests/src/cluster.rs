@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, ensure};
+use raftduck_model::meta::LEVEL;
 use raftduck_wire::client::{Client, ClientConfig};
 use raftduck_wire::http::ClusterAnswer;
 use tempfile::TempDir;
@@ -35,6 +36,8 @@ pub struct Cluster {
     addresses: Vec<String>,
     urls: Vec<String>,
     config: ClusterConfig,
+    /// The `raftduck` that new processes run.
+    program: PathBuf,
     injection: Option<FaultInjection>,
     // Declared after the processes, so that the folder is deleted after they have ended.
     folder: TempDir,
@@ -63,7 +66,16 @@ impl Cluster {
         config: ClusterConfig,
         data_folder: impl Fn(usize) -> Option<PathBuf>,
     ) -> Result<Self> {
-        let mut cluster = Self::launch(config, data_folder)?;
+        Self::start_program(launch::binary()?, config, data_folder).await
+    }
+
+    /// Like [`Cluster::start_with_data`], with any release of `raftduck`.
+    pub(crate) async fn start_program(
+        program: PathBuf,
+        config: ClusterConfig,
+        data_folder: impl Fn(usize) -> Option<PathBuf>,
+    ) -> Result<Self> {
+        let mut cluster = Self::launch(program, config, data_folder)?;
         cluster.bootstrap()?;
         cluster.wait_ready().await?;
         Ok(cluster)
@@ -73,12 +85,12 @@ impl Cluster {
     /// of partitions that the volume has.
     pub async fn reopen(volume: &Path, partitions: u32) -> Result<Self> {
         let config = ClusterConfig { workers: 1, partitions, ..ClusterConfig::default() };
-        let mut cluster = Self::launch(config, |_| Some(volume.to_owned()))?;
+        let mut cluster = Self::launch(launch::binary()?, config, |_| Some(volume.to_owned()))?;
         cluster.wait_ready().await?;
         Ok(cluster)
     }
 
-    fn launch(config: ClusterConfig, data_folder: impl Fn(usize) -> Option<PathBuf>) -> Result<Self> {
+    fn launch(program: PathBuf, config: ClusterConfig, data_folder: impl Fn(usize) -> Option<PathBuf>) -> Result<Self> {
         let folder = tempfile::tempdir().context("making the cluster's folder")?;
         let injection = if config.fault_injection {
             Some(FaultInjection { network: Network::default(), clocks: Clocks::new(folder.path())? })
@@ -94,6 +106,7 @@ impl Cluster {
             addresses: Vec::new(),
             urls: Vec::new(),
             config,
+            program,
             injection,
             folder,
         };
@@ -152,7 +165,7 @@ impl Cluster {
             network.add_process(role, listen);
             line.environment.extend(clocks.environment(&role.to_string())?);
         }
-        Process::start(line, self.folder.path())
+        Process::start(CommandLine { program: self.program.clone(), ..line }, self.folder.path())
     }
 
     /// The network between the processes, if the cluster was configured with `fault_injection`.
@@ -183,9 +196,23 @@ impl Cluster {
 
     fn bootstrap(&self) -> Result<()> {
         let line = launch::bootstrap(&self.addresses, self.config.partitions, self.config.workers.min(3))?;
+        let line = CommandLine { program: self.program.clone(), ..line };
         let (status, output) = process::run(line, self.folder.path(), TIMEOUT)?;
         ensure!(status.success(), "bootstrap ended with {status}:\n{output}\n{}", self.logs());
         Ok(())
+    }
+
+    /// Raises the cluster's level to this build's.
+    pub async fn finalise(&self) -> Result<()> {
+        let line = launch::finalise(self.addresses.first().context("there is no worker")?)?;
+        let done = format!("the cluster is at level {LEVEL}");
+        // A store reports its release's level a little after it is ready.
+        let raised = async || match process::run(line.clone(), self.folder(), TIMEOUT) {
+            Ok((status, output)) if status.success() => output.contains(&done).then_some(Ok(())),
+            Ok((status, output)) => Some(Err(anyhow!("finalise ended with {status}:\n{output}"))),
+            Err(error) => Some(Err(error)),
+        };
+        wait::until(&done, TIMEOUT, raised).await?
     }
 
     pub fn partitions(&self) -> u32 {

@@ -19,7 +19,7 @@ mod checker;
 mod keys;
 mod table;
 
-pub use checker::{Verdict, check_reads, porcupine};
+pub use checker::{check_reads, porcupine};
 pub use table::Flaw;
 use table::TableClient;
 

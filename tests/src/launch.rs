@@ -89,6 +89,11 @@ pub fn finalise(worker: &str) -> Result<CommandLine> {
     line("finalise", &["finalise", "--worker", worker])
 }
 
+/// Runs a statement through a gateway, and prints its result as CSV.
+pub(crate) fn sql(url: &str, statement: &str) -> Result<CommandLine> {
+    line("sql", &["sql", "--url", url, "--format", "csv", statement])
+}
+
 /// Runs the demo once, and ends.
 pub fn demo_once(base_port: u16) -> Result<CommandLine> {
     line("demo", &["demo", "--once", "--base-port", &base_port.to_string()])

@@ -31,5 +31,6 @@ pub mod rowfuzz;
 pub mod scale;
 pub mod statements;
 pub mod types;
+pub mod upgrade;
 pub mod volume;
 pub mod wait;

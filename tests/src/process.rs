@@ -79,6 +79,11 @@ impl Process {
         Ok(())
     }
 
+    /// Sets the program for the next start.
+    pub(crate) fn set_program(&mut self, program: &Path) {
+        self.line.program = program.to_owned();
+    }
+
     /// Sets an environment variable for the next start.
     pub fn set_variable(&mut self, name: &str, value: &str) {
         self.line.environment.push((name.to_owned(), value.to_owned()));

@@ -29,6 +29,8 @@ const HEALTH_CHECK_TIMEOUT: Duration = Duration::from_secs(5);
 const ROWS: u32 = 5_000;
 /// How many clients send statements.
 const CLIENTS: usize = 4;
+/// How many variations each client sends after the unchanged statements, even if the time is over.
+const MIN_VARIATIONS: usize = 25;
 
 #[derive(Default)]
 struct ClientReports {
@@ -96,7 +98,8 @@ async fn run_client(
     reports: &Mutex<ClientReports>,
 ) -> Result<()> {
     let http = direct().timeout(RESPONSE_TIMEOUT).build()?;
-    while Instant::now() < end {
+    let least = generator.unchanged() + MIN_VARIATIONS;
+    for _ in (0..).take_while(|sent| *sent < least || Instant::now() < end) {
         let (sql, params) = generator.generate();
         let shown = shown(&sql);
         reports.lock().under_way.insert(client, shown.clone());

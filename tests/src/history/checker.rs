@@ -1,9 +1,8 @@
 //! Checks a history, in two ways: with Porcupine, which searches for an order of the calls that explains all responses,
-//! and with a simpler check of our own that needs nothing installed.
+//! and with a simpler check of our own.
 
-use std::fmt;
 use std::fs::File;
-use std::io::{self, BufWriter, Write};
+use std::io::{BufWriter, Write};
 use std::path::Path;
 use std::time::Duration;
 
@@ -15,41 +14,14 @@ use crate::process::{self, CommandLine};
 /// Allows for a compiler that downloads a small module, and for the search through a long history.
 const LIMIT: Duration = Duration::from_secs(300);
 
-/// Porcupine's result if it found no error.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Verdict {
-    /// With Porcupine's output.
-    Linearizable(String),
-    /// Go or the module is not available, for this reason.
-    NotChecked(String),
-}
-
-impl fmt::Display for Verdict {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Linearizable(words) => write!(f, "{words}"),
-            Self::NotChecked(reason) => {
-                write!(f, "NOT CHECKED with Porcupine, which needs Go and its module: {reason}")
-            }
-        }
-    }
-}
-
-/// Builds Porcupine's program in `folder`, and runs it. A history that is not linearizable is an error, which says
-/// where.
-pub fn porcupine(history: &[Operation], folder: &Path) -> Result<Verdict> {
+/// Builds Porcupine's program in `folder`, runs it, and returns its output. A history that is not linearizable is an
+/// error, which says where.
+pub fn porcupine(history: &[Operation], folder: &Path) -> Result<String> {
     let source = Path::new(&std::env::var("CARGO_MANIFEST_DIR").context("not run by cargo")?).join("linearizable");
     let (source, program) = (source.to_string_lossy(), folder.join("linearizable"));
-    let go = |name: &str, arguments: &[&str]| {
-        let arguments = [&["-C", &source], arguments].concat();
-        run(name, Path::new("go"), &arguments, folder)
-    };
-    match go("go-download", &["mod", "download"]) {
-        Ok((true, _)) => {}
-        Ok((false, reason)) => return Ok(not_checked(reason)),
-        Err(error) => return Ok(not_checked(format!("{error:#}"))),
-    }
-    let (built, output) = go("go-build", &["build", "-o", &program.to_string_lossy(), "."])?;
+    let build = ["-C", &source, "build", "-o", &program.to_string_lossy(), "."];
+    let (built, output) = run("go-build", Path::new("go"), &build, folder)
+        .context("Porcupine, which checks the history, is built with Go: is that installed?")?;
     ensure!(built, "the checker does not compile:\n{output}");
     let file = folder.join("history.jsonl");
     let mut lines = BufWriter::new(File::create(&file).context("writing the history")?);
@@ -60,7 +32,7 @@ pub fn porcupine(history: &[Operation], folder: &Path) -> Result<Verdict> {
     lines.into_inner().context("writing the history")?;
     let (passed, words) = run("linearizable", &program, &[&file.to_string_lossy()], folder)?;
     ensure!(passed, "{words}");
-    Ok(Verdict::Linearizable(words.trim().to_owned()))
+    Ok(words.trim().to_owned())
 }
 
 fn run(name: &str, program: &Path, arguments: &[&str], folder: &Path) -> Result<(bool, String)> {
@@ -68,13 +40,6 @@ fn run(name: &str, program: &Path, arguments: &[&str], folder: &Path) -> Result<
     let line = CommandLine { name: name.to_owned(), program: program.to_owned(), arguments, environment: Vec::new() };
     let (status, output) = process::run(line, folder, LIMIT)?;
     Ok((status.success(), output))
-}
-
-fn not_checked(reason: String) -> Verdict {
-    let verdict = Verdict::NotChecked(reason);
-    // Written directly to stderr, because the test harness hides what passing tests print.
-    let _ = writeln!(io::stderr(), "{verdict}");
-    verdict
 }
 
 /// Checks every read by itself. No row may be there twice or before it was sent. Every row that was acknowledged before
@@ -141,9 +106,7 @@ mod tests {
     fn accepted(history: &[Operation]) -> [bool; 2] {
         let folder = tempfile::tempdir().unwrap();
         let porcupine = match porcupine(history, folder.path()) {
-            Ok(Verdict::Linearizable(_)) => true,
-            // Without Porcupine, the other check's result is used for both.
-            Ok(Verdict::NotChecked(_)) => check_reads(history).is_ok(),
+            Ok(_) => true,
             Err(error) => {
                 assert!(error.to_string().contains("NOT LINEARIZABLE"), "{error:#}");
                 false
@@ -194,9 +157,7 @@ mod tests {
             vec![put, swap, get(&[8, 0])],
             [&leased[..], &[get(&[0, 9])]].concat(),
         ] {
-            let folder = tempfile::tempdir().unwrap();
-            let verdict = porcupine(&sequence(wrong), folder.path());
-            assert!(!matches!(verdict, Ok(Verdict::Linearizable(_))), "{verdict:?}");
+            assert!(!accepted(&sequence(wrong))[1]);
         }
     }
 }

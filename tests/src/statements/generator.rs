@@ -43,6 +43,11 @@ impl Generator {
         }
     }
 
+    /// How many statements come before the first random one.
+    pub(crate) fn unchanged(&self) -> usize {
+        self.kinds.len()
+    }
+
     /// A statement, and a parameter for each `?` in it.
     pub(crate) fn generate(&mut self) -> (String, Vec<String>) {
         let sql = match self.kinds.get(self.next) {

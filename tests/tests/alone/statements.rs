@@ -8,5 +8,5 @@ use raftduck_tests::statements;
 #[tokio::test(flavor = "multi_thread")]
 async fn no_statement_ends_or_stops_a_process() -> Result<()> {
     let _turn = crate::turn().await;
-    statements::run(Duration::from_secs(30), 1).await
+    statements::run(Duration::ZERO, 1).await
 }

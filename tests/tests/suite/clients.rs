@@ -1,9 +1,6 @@
 //! Runs other programs against a cluster: the clients in docs/examples, and Schemathesis, which tests the API against
 //! its description.
-//!
-//! `cargo xtask http` installs what they need. Without it, the tests print what they skip.
 
-use std::io::Write;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
@@ -11,30 +8,20 @@ use anyhow::{Context, Result, ensure};
 use raftduck_tests::cluster::Cluster;
 use raftduck_tests::launch::TOKEN;
 
-/// The environment variable with the folder of programs that `cargo xtask http` installed.
+/// The environment variable with the folder of programs that the task installed.
 const TOOLS: &str = "RAFTDUCK_HTTP_TOOLS";
 const EXAMPLES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/examples");
 
-/// A client program, its arguments, and the arguments with which the program shows that its dependencies are installed.
-struct Client {
-    program: &'static str,
-    arguments: &'static [&'static str],
-    needs: &'static [&'static str],
-}
-
-const CLIENTS: [Client; 5] = [
-    Client {
-        program: "python3",
-        arguments: &["client.py"],
-        needs: &["-c", "import pandas, polars, pyarrow, requests"],
-    },
-    Client { program: "python3", arguments: &["worker.py"], needs: &["-c", "import requests"] },
-    Client { program: "node", arguments: &["client.mjs"], needs: &["--eval", "fetch"] },
-    Client { program: "go", arguments: &["run", "client.go"], needs: &["version"] },
-    Client { program: "sh", arguments: &["client.sh"], needs: &["-c", "curl --version"] },
+/// Each client's program and arguments.
+const CLIENTS: [(&str, &[&str]); 5] = [
+    ("python3", &["client.py"]),
+    ("python3", &["worker.py"]),
+    ("node", &["client.mjs"]),
+    ("go", &["run", "client.go"]),
+    ("sh", &["client.sh"]),
 ];
 
-/// A program installed by `cargo xtask http`, or else the system's.
+/// A program installed by the task, or else the system's.
 fn program(name: &str) -> Command {
     let ours = std::env::var_os(TOOLS).map(|folder| PathBuf::from(folder).join(name)).filter(|path| path.is_file());
     let mut command = Command::new(ours.unwrap_or_else(|| name.into()));
@@ -42,26 +29,15 @@ fn program(name: &str) -> Command {
     command
 }
 
-fn runs(name: &str, arguments: &[&str]) -> bool {
-    program(name).args(arguments).output().is_ok_and(|output| output.status.success())
-}
-
-/// Written to stderr, where it is visible although the test passes.
-fn skipped(what: &str) {
-    let _ = writeln!(std::io::stderr(), "SKIPPED: {what} (`cargo xtask http` installs it)");
-}
-
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Node and packages of Python: cargo xtask clients"]
 async fn every_published_client_writes_and_reads() -> Result<()> {
     let cluster = Cluster::start().await?;
-    for Client { program: name, arguments, needs } in CLIENTS {
+    for (name, arguments) in CLIENTS {
         let example = arguments.last().context("a client without a file")?;
-        if !runs(name, needs) {
-            skipped(&format!("{example}, as `{name} {}` fails", needs.join(" ")));
-            continue;
-        }
         let mut client = program(name);
-        let output = client.args(arguments).env("RAFTDUCK_URL", cluster.url()).env("RAFTDUCK_TOKEN", TOKEN).output()?;
+        let output = client.args(arguments).env("RAFTDUCK_URL", cluster.url()).env("RAFTDUCK_TOKEN", TOKEN).output();
+        let output = output.with_context(|| format!("starting {name}"))?;
         let printed = String::from_utf8_lossy(&output.stdout);
         ensure!(output.status.success(), "{example}: {printed}{}", String::from_utf8_lossy(&output.stderr));
         // The averages of both sensors.
@@ -71,11 +47,8 @@ async fn every_published_client_writes_and_reads() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Schemathesis: cargo xtask http"]
 async fn the_api_does_what_its_description_says() -> Result<()> {
-    if !runs("schemathesis", &["--version"]) {
-        skipped("Schemathesis");
-        return Ok(());
-    }
     let mut cluster = Cluster::start().await?;
     let ids = cluster.process_ids();
     let folder = tempfile::tempdir()?;

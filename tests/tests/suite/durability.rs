@@ -45,17 +45,13 @@ async fn what_was_acknowledged_survives_kill_9_of_everything_at_any_moment() -> 
 struct SmallVolume(tempfile::TempDir);
 
 impl SmallVolume {
-    /// Mounts a file system of half a gibibyte. None if mounting is not permitted here.
-    fn mount() -> Result<Option<Self>> {
+    /// Mounts a file system of half a gibibyte.
+    fn mount() -> Result<Self> {
         let folder = tempfile::tempdir()?;
         let mut mount = Command::new("mount");
-        let mounted = mount.args(["-t", "tmpfs", "-o", "size=512m", "tmpfs"]).arg(folder.path()).output();
-        if matches!(mounted, Ok(output) if output.status.success()) {
-            return Ok(Some(Self(folder)));
-        }
-        // Written directly to stderr, because the test harness hides what passing tests print.
-        let _ = writeln!(std::io::stderr(), "SKIPPED: a full disk, as mounting a tmpfs is not permitted here");
-        Ok(None)
+        let mounted = mount.args(["-t", "tmpfs", "-o", "size=512m", "tmpfs"]).arg(folder.path()).output()?;
+        ensure!(mounted.status.success(), "{}", String::from_utf8_lossy(&mounted.stderr));
+        Ok(Self(folder))
     }
 
     fn path(&self) -> &Path {
@@ -71,8 +67,9 @@ impl Drop for SmallVolume {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_store_whose_disk_is_full_loses_nothing_and_comes_back() -> Result<()> {
-    let Some(small) = SmallVolume::mount()? else { return Ok(()) };
+#[ignore = "mounts: cargo xtask privileged"]
+async fn privileged_a_store_whose_disk_is_full_loses_nothing_and_comes_back() -> Result<()> {
+    let small = SmallVolume::mount()?;
     let data = small.path().join("data");
     // Declared after `small`, so that the processes end before their file system is unmounted.
     let mut cluster =
@@ -96,12 +93,9 @@ async fn a_store_whose_disk_is_full_loses_nothing_and_comes_back() -> Result<()>
 /// When a volume is 85 % full, its store stops accepting rows long before space runs out, and its leaders move to
 /// stores with more space.
 #[tokio::test(flavor = "multi_thread")]
-async fn rows_are_refused_while_all_volumes_are_nearly_full_and_taken_again_once_one_has_room() -> Result<()> {
-    let Some(first) = SmallVolume::mount()? else { return Ok(()) };
-    let volumes: Vec<SmallVolume> = [Ok(Some(first)), SmallVolume::mount(), SmallVolume::mount()]
-        .into_iter()
-        .flat_map(Result::transpose)
-        .collect::<Result<_>>()?;
+#[ignore = "mounts: cargo xtask privileged"]
+async fn privileged_rows_are_refused_while_all_volumes_are_nearly_full_and_taken_once_one_has_room() -> Result<()> {
+    let volumes = [SmallVolume::mount()?, SmallVolume::mount()?, SmallVolume::mount()?];
     let cluster =
         Cluster::start_with_data(ClusterConfig::default(), |number| Some(volumes.get(number)?.path().join("data")))
             .await?;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use raftduck_tests::cluster::{Cluster, TIMEOUT};
-use raftduck_tests::history::{self, Action, Flaw, HistoryConfig, Operation, Recorder, Verdict};
+use raftduck_tests::history::{self, Action, Flaw, HistoryConfig, Operation, Recorder};
 use raftduck_tests::wait;
 use raftduck_wire::client::KeyIs;
 
@@ -32,11 +32,10 @@ async fn stale_reads_and_retries_under_new_keys_are_noticed() -> Result<()> {
     let config = HistoryConfig { schema_clients: 0, ..HistoryConfig::default() };
     let right = record(&cluster, config).await?;
     history::check_reads(&right)?;
-    let verdict = history::porcupine(&right, cluster.folder())?;
+    history::porcupine(&right, cluster.folder())?;
     let is_noticed = |wrong: &[Operation]| {
         let found = history::porcupine(wrong, cluster.folder());
         found.is_err_and(|error| error.to_string().contains("NOT LINEARIZABLE"))
-            || matches!(verdict, Verdict::NotChecked(_))
     };
     ensure!(is_noticed(&with_stale_key(right)), "Porcupine did not notice a stale read of a key");
     for flaw in [Flaw::StaleReads, Flaw::UnkeyedRetries] {

@@ -12,7 +12,7 @@ use raftduck_model::meta::LEVEL;
 use raftduck_model::table::REPLICATED_LEVEL;
 use raftduck_tests::cluster::{Cluster, ClusterConfig, Role, TIMEOUT};
 use raftduck_tests::content::rows;
-use raftduck_tests::{launch, process, volume, wait};
+use raftduck_tests::{volume, wait};
 use raftduck_wire::client::{Client, KeyIs, Rows, RowsOptions};
 use raftduck_wire::http::{RowsAnswer, SqlRequest, media};
 use serde_json::{Value, json};
@@ -97,6 +97,7 @@ async fn check_volume_of(level: u32) {
     volume::unpack(&fixture(level).join("volume"), &data).unwrap();
     let mut cluster = Cluster::reopen(&data, PARTITIONS).await.unwrap();
     let client = cluster.retrying_client().unwrap();
+    assert_eq!(cluster.status().await.unwrap().level, level, "the fixture is of another level");
     let expected: Value = serde_json::from_slice(&std::fs::read(fixture(level).join("answers.json")).unwrap()).unwrap();
     if level >= kv::LEVEL {
         assert_eq!(client.value("before/checkpoint").await.unwrap().unwrap().0, "1");
@@ -127,7 +128,7 @@ async fn check_volume_of(level: u32) {
     client.ddl("ALTER TABLE many ADD COLUMN later BIGINT DEFAULT 4").await.unwrap();
     let update = SqlRequest::new("UPDATE many SET word = 'since' WHERE n = 8");
     assert_eq!(client.insert_sql(&update, None).await.is_ok(), level >= REWRITE_LEVEL);
-    finalise(&cluster).await;
+    cluster.finalise().await.unwrap();
     assert_eq!(client.insert_sql(&update, None).await.unwrap().rows, 1);
     client.ddl("CREATE TABLE new (a BIGINT) WITH (replicated)").await.unwrap();
     client.put("since", "3", KeyIs::Absent).await.unwrap();
@@ -137,19 +138,6 @@ async fn check_volume_of(level: u32) {
     assert_eq!(counted, json!([[3 * ROWS, (12 * ROWS).to_string()]]));
     assert_eq!(client.value("since").await.unwrap().unwrap().0, "3");
     client.ddl("DROP TABLE new").await.unwrap();
-}
-
-/// Raises the cluster's level from that of its volume to this build's.
-async fn finalise(cluster: &Cluster) {
-    let done = format!("the cluster is at level {LEVEL}");
-    // The store reports its release's level a little after it is ready.
-    let raised = async || {
-        let line = launch::finalise(&cluster.worker_addresses()[0]).unwrap();
-        let (status, output) = process::run(line, cluster.folder(), TIMEOUT).unwrap();
-        assert!(status.success(), "{output}");
-        output.contains(&done).then_some(())
-    };
-    wait::until(&done, TIMEOUT, raised).await.unwrap();
 }
 
 #[tokio::test]

@@ -239,17 +239,13 @@ async fn the_space_of_deleted_rows_is_freed_although_a_query_does_not_end() {
 struct SmallVolume(tempfile::TempDir);
 
 impl SmallVolume {
-    /// Mounts one of 200 MiB. Returns `None` if mounting is not permitted here.
-    fn mount() -> Option<Self> {
+    /// Mounts one of 200 MiB.
+    fn mount() -> Self {
         let folder = tempfile::tempdir().unwrap();
         let mounted =
             Command::new("mount").args(["-t", "tmpfs", "-o", "size=200m", "tmpfs"]).arg(folder.path()).status();
-        if mounted.is_ok_and(|status| status.success()) {
-            return Some(Self(folder));
-        }
-        // Written directly to standard error, since the test harness hides what a passing test prints.
-        let _ = writeln!(std::io::stderr(), "SKIPPED: a full volume, as mounting a tmpfs is not permitted here");
-        None
+        assert!(mounted.unwrap().success(), "a tmpfs cannot be mounted");
+        Self(folder)
     }
 }
 
@@ -262,8 +258,9 @@ impl Drop for SmallVolume {
 /// Regression: another program had filled the volume. DuckDB invalidated the database, and nothing could be read until
 /// there was room.
 #[tokio::test]
-async fn a_checkpoint_waits_for_room_on_a_full_volume_and_rows_are_read_meanwhile() {
-    let Some(small) = SmallVolume::mount() else { return };
+#[ignore = "mounts: cargo xtask privileged"]
+async fn privileged_a_checkpoint_waits_for_room_on_a_full_volume_and_rows_are_read_meanwhile() {
+    let small = SmallVolume::mount();
     let (folder, spill) = (small.0.path(), tempfile::tempdir().unwrap());
     let store = Store::open(&folder.join("rows"), options(spill.path())).unwrap();
     let table = events();

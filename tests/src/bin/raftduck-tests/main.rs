@@ -4,12 +4,13 @@
 mod chaos;
 mod logic;
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::Result;
 use clap::Parser;
 use raftduck_tests::scale::{self, ScaleConfig};
-use raftduck_tests::{idle, opening, rowfuzz, statements};
+use raftduck_tests::{idle, opening, rowfuzz, statements, upgrade};
 
 /// Checks and measures clusters of real processes.
 #[derive(Parser)]
@@ -43,6 +44,12 @@ enum Run {
         #[arg(long, default_value_t = 1)]
         seed: u64,
     },
+    /// Upgrades a cluster of an earlier release under load, one process after the other.
+    Upgrade {
+        /// The earlier release's `raftduck`.
+        #[arg(long)]
+        from: PathBuf,
+    },
     /// Measures what idle clusters cost.
     Idle {
         /// For how long each cluster is measured.
@@ -70,6 +77,7 @@ async fn main() -> Result<()> {
             scale::run(config).await?;
         }
         Run::Statements { seconds, seed } => statements::run(Duration::from_secs(seconds), seed).await?,
+        Run::Upgrade { from } => upgrade::run(&from).await?,
         Run::Idle { seconds } => idle::run(Duration::from_secs(seconds)).await?,
         Run::Opening { gigabytes } => opening::measure(gigabytes * 1_000_000_000).await?,
     }

@@ -1,0 +1,160 @@
+//! A rolling upgrade from an earlier release's program, under load: rows, updates, queries, keys and jobs.
+
+use std::fs;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+use raftduck_wire::client::Client;
+use raftduck_wire::http::SqlRequest;
+
+use crate::check::{self, list};
+use crate::cluster::{Cluster, ClusterConfig, Role, TIMEOUT};
+use crate::counters::Counters;
+use crate::jobs::JobLoad;
+use crate::load::{Load, LoadConfig, OF_UPDATES, Updates};
+use crate::process::{self, CommandLine};
+use crate::reader::{OF_LOAD, READ_TIMEOUT, Reader};
+use crate::{admin, content, launch, wait};
+
+/// With more than three, no store has all rows, so both releases work on one query.
+const WORKERS: u16 = 4;
+/// How much each kind of client must get done after a step.
+const PROGRESS: u64 = 5;
+
+/// Upgrades a cluster that the program `released` has created to the program under test. Prints a line for each step.
+pub async fn run(released: &Path) -> Result<()> {
+    let current = launch::binary()?;
+    let read = |program: &Path| fs::read(program).with_context(|| format!("reading {}", program.display()));
+    ensure!(read(released)? != read(&current)?, "{} is the program under test", released.display());
+    let config =
+        ClusterConfig { workers: WORKERS, controls: 2, control_memory: check::CONTROL_MEMORY, ..Default::default() };
+    let mut cluster = Cluster::start_program(released.to_owned(), config, |_| None).await?;
+    let upgraded = upgrade(&mut cluster, released, &current).await;
+    upgraded.inspect_err(|_| eprintln!("{}", cluster.logs()))
+}
+
+async fn upgrade(cluster: &mut Cluster, released: &Path, current: &Path) -> Result<()> {
+    let clients = Clients::start(cluster).await?;
+    clients.wait_for_progress("all processes run the release").await?;
+    // Until the upgrade is finalised, a worker can go back, with what the new program has written to its volume.
+    let trial = [(Role::Worker(0), current, "upgraded"), (Role::Worker(0), released, "rolled back")];
+    for (role, program, done) in trial.into_iter().chain(cluster.roles().map(|role| (role, current, "upgraded"))) {
+        replace(cluster, role, program).await.with_context(|| format!("{role} is not {done}"))?;
+        clients.wait_for_progress(&format!("{role} is {done}")).await?;
+    }
+    cluster.finalise().await?;
+    clients.wait_for_progress("the upgrade is finalised").await?;
+    let rows = clients.stop_and_verify(cluster).await?;
+
+    cluster.kill_all()?;
+    cluster.restart().await?;
+    let counted = count_rows(cluster, released)?;
+    ensure!(counted == rows, "after a crash, the released command line counts {counted} of {rows} rows");
+    Ok(())
+}
+
+/// Stops a process, and starts it again with another program.
+async fn replace(cluster: &mut Cluster, role: Role, program: &Path) -> Result<()> {
+    let addresses = cluster.worker_addresses().to_vec();
+    let process = cluster.process(role)?;
+    process.set_program(program);
+    let mut restart = || process.terminate().and_then(|()| process.restart());
+    match role {
+        Role::Worker(number) => admin::with_restart_permit(&addresses[number], restart).await?,
+        Role::Control(_) => restart()?,
+    }
+    cluster.wait_ready().await?;
+    // So that each release both leads and follows.
+    cluster.wait_for_balanced_leaders().await
+}
+
+/// Counts the load's rows with a program's command `sql`.
+fn count_rows(cluster: &Cluster, program: &Path) -> Result<u64> {
+    let line = launch::sql(cluster.url(), "SELECT count(*) FROM load")?;
+    let (status, output) =
+        process::run(CommandLine { program: program.to_owned(), ..line }, cluster.folder(), TIMEOUT)?;
+    ensure!(status.success(), "{output}");
+    output.lines().find_map(|line| line.parse().ok()).with_context(|| format!("no number in {output:?}"))
+}
+
+/// Clients of both gateways.
+struct Clients {
+    controls: [Client; 2],
+    load: Load,
+    updates: Updates,
+    readers: [Reader; 2],
+    counters: Counters,
+    jobs: JobLoad,
+    started: Instant,
+}
+
+impl Clients {
+    async fn start(cluster: &Cluster) -> Result<Self> {
+        let attempt = READ_TIMEOUT + Duration::from_secs(5);
+        let controls = [cluster.client_of(0, attempt)?, cluster.client_of(1, attempt)?];
+        cluster.retrying_client()?.ddl(content::CREATE).await?;
+        let updates = Updates::start(cluster.retrying_client()?).await?;
+        let load = Load::start(controls.to_vec(), LoadConfig { clients: 2, ..LoadConfig::default() });
+        load.wait_for_rows(1, "rows are written", TIMEOUT).await?;
+        let queries = OF_LOAD.into_iter().map(|sql| (sql, load.progress.clone()));
+        let queries: Vec<_> = queries.chain(OF_UPDATES.map(|sql| (sql, updates.progress.clone()))).collect();
+        Ok(Self {
+            counters: Counters::start(&controls),
+            jobs: JobLoad::start(&controls, 1, 6).await?,
+            readers: controls.clone().map(|control| Reader::start(control, queries.clone())),
+            controls,
+            load,
+            updates,
+            started: Instant::now(),
+        })
+    }
+
+    fn progress(&self) -> [(&'static str, u64); 6] {
+        [
+            ("rows", self.load.rows()),
+            ("updated rows", self.updates.progress.acknowledged().ordinals),
+            ("queries at control-0", self.readers[0].stats().complete),
+            ("queries at control-1", self.readers[1].stats().complete),
+            ("transactions", self.counters.steps()),
+            ("jobs", self.jobs.completed()),
+        ]
+    }
+
+    /// Waits until every kind of client has succeeded with the releases that run now.
+    async fn wait_for_progress(&self, state: &str) -> Result<()> {
+        for (place, (what, before)) in self.progress().into_iter().enumerate() {
+            let has_grown = async || (self.progress()[place].1 >= before + PROGRESS).then_some(());
+            wait::until(&format!("there are more {what} after {state}"), 2 * TIMEOUT, has_grown).await?;
+        }
+        // Readers tolerate errors, so they would not notice a kind of query that always fails.
+        for control in &self.controls {
+            for sql in OF_LOAD.into_iter().chain(OF_UPDATES) {
+                let is_whole = async || control.query(&SqlRequest::new(sql)).await.ok().filter(|rows| !rows.is_partial);
+                wait::until(&format!("`{sql}` is answered after {state}"), TIMEOUT, is_whole).await?;
+            }
+        }
+        let counts = self.progress().map(|(what, count)| format!("{count} {what}"));
+        println!("{:>3} s: {state}: {}", self.started.elapsed().as_secs(), counts.join(", "));
+        Ok(())
+    }
+
+    /// Checks all that the clients wrote and read. Returns the number of the load's rows.
+    async fn stop_and_verify(mut self, cluster: &Cluster) -> Result<u64> {
+        drop(self.updates);
+        for reads in self.readers.map(|reader| reader.stats()) {
+            println!(
+                "reads: {} right, {} partial, without an answer: {:?}",
+                reads.complete, reads.partial, reads.reasons
+            );
+            ensure!(reads.violations.is_empty(), list("wrong results of reads", &reads.violations));
+        }
+        let steps = self.counters.stop().await?;
+        let checked = check::stop_and_verify(cluster, self.load).await?;
+        ensure!(checked.unknown == 0, "{} batches were never acknowledged", checked.unknown);
+        let jobs = self.jobs.stop().await?.jobs;
+        check::replicas_are_equal(cluster, "updated").await?;
+        println!("exactly once: {} rows stored, {jobs} jobs done, {steps} transactions watched", checked.rows);
+        Ok(checked.rows)
+    }
+}
