@@ -22,6 +22,7 @@ jobs:
     - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
     - run: cargo xtask fmt
     - run: cargo xtask cycles
+    - run: cargo xtask lint
   deny:
     runs-on: ubuntu-24.04
     timeout-minutes: 15
@@ -42,12 +43,17 @@ jobs:
         - clippy
         - rustdoc
         - test
+        - privileged
+        - surface
+        - upgrade
         - random --seconds 120
         - simulate --test
         - fuzz --seconds 60
         - docs --check
         - console --check
         - demo
+        - tutorial
+        - clients
         - http
     steps:
     # A runner's disk may have as little as 14 GB free, and stores refuse rows on one that is nearly full.
@@ -61,7 +67,7 @@ jobs:
         path: |
           ~/.cache/raftduck
           ~/.cargo/registry
-        key: ${{ matrix.chore }}-${{ runner.os }}-${{ hashFiles('**/Cargo.lock', 'node/engine/build/**') }}
+        key: ${{ matrix.chore }}-${{ runner.os }}-${{ hashFiles('**/Cargo.lock', 'node/engine/build/**', 'tests/fixtures/released/commit') }}
     # What the fuzz targets have found grows from run to run.
     - uses: actions/cache@27d5ce7f107fe9357f9df03efb73ab90386fccae # v5.0.5
       if: startsWith(matrix.chore, 'fuzz')
@@ -71,7 +77,10 @@ jobs:
         restore-keys: corpora-
     # The tests of real processes need the programs.
     - run: cargo xtask build
-      if: matrix.chore == 'test'
+      if: matrix.chore == 'test' || startsWith(matrix.chore, 'console')
+    # Ubuntu lets nobody but root mount in a user namespace.
+    - run: sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
+      if: matrix.chore == 'privileged'
     - run: cargo xtask ${{ matrix.chore }}
     - uses: actions/cache/save@27d5ce7f107fe9357f9df03efb73ab90386fccae # v5.0.5
       if: github.ref == 'refs/heads/main' && steps.cache.outputs.cache-hit != 'true'

@@ -4,11 +4,11 @@
 //! lanes at once, one after the other in each: the main lane has the steps that depend on timing, the side lane those
 //! that mostly wait, and the background lane those that only compute. The latter have the lowest priority, so they use
 //! what the others leave. A step waits for the steps that it names. The first failure ends everything, and the last
-//! line of the output names it.
+//! line of the output names it. A step that cannot run on this machine lets the others go on, and fails the run.
 
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, bail};
+use anyhow::{Result, bail, ensure};
 
 mod process;
 mod steps;
@@ -28,25 +28,32 @@ enum Lane {
 enum State {
     Waiting,
     Running(StepProcess),
-    Passed { time: Duration, cpu: Duration },
-    Skipped(String),
+    Passed {
+        time: Duration,
+        cpu: Duration,
+    },
+    /// The user has left it out.
+    Skipped,
+    /// The machine lacks something.
+    NotRun(&'static str),
     Failed,
 }
 
 /// Runs all steps, or only those named, and prints how long each took compared to its budget.
-pub(crate) fn run(only: &[String]) -> Result<()> {
-    if let Some(unknown) = only.iter().find(|name| STEPS.iter().all(|step| step.name != name.as_str())) {
+pub(crate) fn run(only: &[String], skip: &[String]) -> Result<()> {
+    if let Some(unknown) = only.iter().chain(skip).find(|name| STEPS.iter().all(|step| step.name != name.as_str())) {
         let names: Vec<_> = STEPS.iter().map(|step| step.name).collect();
         bail!("there is no step `{unknown}`; there are {}", names.join(", "));
     }
     let started = Instant::now();
     let chosen = STEPS.iter().filter(|step| only.is_empty() || only.iter().any(|name| name == step.name));
-    let mut steps: Vec<(&Step, State)> = chosen.map(|step| (step, State::Waiting)).collect();
+    let state = |step: &Step| if skip.iter().any(|name| name == step.name) { State::Skipped } else { State::Waiting };
+    let mut steps: Vec<(&Step, State)> = chosen.map(|step| (step, state(step))).collect();
     while steps.iter().any(|(_, state)| matches!(state, State::Waiting | State::Running(_))) {
         for place in 0..steps.len() {
             if can_start(&steps, place) {
                 let step = steps[place].0;
-                steps[place].1 = start(step, started)?;
+                steps[place].1 = start(step)?;
             }
         }
         std::thread::sleep(process::POLL_INTERVAL);
@@ -62,6 +69,13 @@ pub(crate) fn run(only: &[String]) -> Result<()> {
         }
     }
     print_table(&steps, started);
+    ensure_all_ran(&steps)
+}
+
+fn ensure_all_ran(steps: &[(&Step, State)]) -> Result<()> {
+    let not_run = steps.iter().filter(|(_, state)| matches!(state, State::NotRun(_)));
+    let names = not_run.map(|(step, _)| step.name).collect::<Vec<_>>().join(",");
+    ensure!(names.is_empty(), "CI FAILED: {names} cannot run here; to do without, add --skip {names}");
     Ok(())
 }
 
@@ -74,12 +88,12 @@ fn can_start(steps: &[(&Step, State)], place: usize) -> bool {
         && !steps.iter().any(|(other, state)| step.after.contains(&other.name) && open(state))
 }
 
-fn start(step: &'static Step, started: Instant) -> Result<State> {
-    match (step.skip_reason)(started.elapsed()) {
+fn start(step: &'static Step) -> Result<State> {
+    match (step.obstacle)() {
         None => Ok(State::Running(StepProcess::start(step)?)),
         Some(reason) => {
-            println!("\n== {} SKIPPED: {reason}", step.name);
-            Ok(State::Skipped(reason))
+            println!("\n== {} NOT RUN: {reason}", step.name);
+            Ok(State::NotRun(reason))
         }
     }
 }
@@ -92,8 +106,7 @@ fn update_states(steps: &mut [(&'static Step, State)]) -> Result<Option<(&'stati
         process.print_output()?;
         match outcome {
             Outcome::Passed { time, cpu } => *state = State::Passed { time, cpu },
-            Outcome::TimedOut(reason) if step.budget.skip_if_late => *state = State::Skipped(reason),
-            Outcome::Failed(reason) | Outcome::TimedOut(reason) => {
+            Outcome::Failed(reason) => {
                 *state = State::Failed;
                 return Ok(Some((step, reason)));
             }
@@ -114,10 +127,35 @@ fn print_table(steps: &[(&Step, State)], started: Instant) {
                     budget.used, budget.fresh
                 );
             }
-            State::Skipped(reason) => println!("{name:<12} SKIPPED: {reason}"),
+            State::Skipped => println!("{name:<12} NOT RUN: left out by --skip"),
+            State::NotRun(reason) => println!("{name:<12} NOT RUN: {reason}"),
             State::Failed => println!("{name:<12} FAILED"),
             State::Waiting | State::Running(_) => println!("{name:<12} did not end"),
         }
     }
     println!("total {} s (aims: 20 min on a used machine, 45 on a fresh one)", started.elapsed().as_secs());
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+
+    use super::*;
+    use crate::Task;
+
+    #[test]
+    fn a_step_that_cannot_run_fails_the_run_unless_it_was_left_out() {
+        assert!(ensure_all_ran(&[(&STEPS[0], State::Skipped)]).is_ok());
+        let error = ensure_all_ran(&[(&STEPS[0], State::NotRun("no tool"))]).unwrap_err();
+        assert!(error.to_string().ends_with("--skip fmt"), "{error}");
+    }
+
+    #[test]
+    fn every_step_is_a_task_and_waits_only_for_earlier_steps() {
+        for (place, step) in STEPS.iter().enumerate() {
+            assert!(Task::try_parse_from(["xtask"].into_iter().chain(step.task.split(' '))).is_ok(), "{}", step.task);
+            let is_earlier = |name: &&str| STEPS[..place].iter().any(|earlier| earlier.name == *name);
+            assert!(step.after.iter().all(is_earlier), "{}", step.name);
+        }
+    }
 }

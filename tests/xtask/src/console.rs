@@ -1,6 +1,9 @@
 //! The web console. Its page is built with Node and committed, so that the Rust crates do not need Node.
 
-use anyhow::Result;
+use std::env;
+use std::path::PathBuf;
+
+use anyhow::{Context, Result, ensure};
 
 use crate::run::{CommandLine, program_path, root};
 
@@ -13,10 +16,18 @@ pub(crate) fn console(check: bool) -> Result<()> {
     }
     console_command("node").args(["build.mjs", "--check"]).run()?;
     console_command("node_modules/.bin/tsc").run()?;
-    let tests = console_command("node").args(["test.mjs"]);
+    // Without the program or a browser, tests would be skipped, and the task would pass.
     let program = program_path("raftduck");
-    // Without the program, the tests on a real cluster report that they are skipped.
-    if program.is_file() { tests.env("RAFTDUCK", program).run() } else { tests.run() }
+    ensure!(program.is_file(), "the console's tests need {}: run `cargo xtask build`", program.display());
+    console_command("node").args(["test.mjs"]).env("RAFTDUCK", program).env("CHROMIUM", browser()?).run()
+}
+
+fn browser() -> Result<PathBuf> {
+    let path = env::var_os("PATH").unwrap_or_default();
+    let names = ["chromium", "chromium-browser", "google-chrome"];
+    let mut candidates = env::split_paths(&path).flat_map(|folder| names.map(|name| folder.join(name)));
+    let browser = env::var_os("CHROMIUM").map(PathBuf::from).or_else(|| candidates.find(|file| file.is_file()));
+    browser.context("the console's tests need Chromium: install it, or name one in CHROMIUM")
 }
 
 fn console_command(program: &str) -> CommandLine {

@@ -20,8 +20,17 @@ const FLAGS: &str = "-Cpasses=sancov-module -Cllvm-args=-sanitizer-coverage-leve
 /// How many targets run at once.
 const AT_ONCE: usize = 2;
 
-/// Builds the targets and runs each for this many seconds.
-pub(crate) fn fuzz(seconds: u32, only: Option<&str>) -> Result<()> {
+/// How long each target runs.
+#[derive(Clone, Copy)]
+pub(crate) enum Length {
+    /// A search, which continues from the corpus of earlier ones.
+    Seconds(u32),
+    /// This many inputs, from a fixed seed and an empty corpus.
+    Runs(u32),
+}
+
+/// Builds the targets and runs each.
+pub(crate) fn fuzz(length: Length, only: Option<&str>) -> Result<()> {
     let targets: Vec<&str> = TARGETS.into_iter().filter(|target| only.is_none_or(|only| only == *target)).collect();
     ensure!(!targets.is_empty(), "there is no such target; there are {}", TARGETS.join(", "));
     without_duckdb()?;
@@ -33,7 +42,7 @@ pub(crate) fn fuzz(seconds: u32, only: Option<&str>) -> Result<()> {
     let programs = folder.join(&triple).join("release");
     println!("{:<12} {:>12} {:>9} {:>9} {:>9}", "target", "executions", "per s", "edges", "features");
     for some in targets.chunks(AT_ONCE) {
-        let running = some.iter().map(|target| Target::start(target, &programs, &folder, seconds));
+        let running = some.iter().map(|target| Target::start(target, &programs, &folder, length));
         for target in running.collect::<Result<Vec<_>>>()? {
             target.finish()?;
         }
@@ -58,14 +67,21 @@ struct Target {
 }
 
 impl Target {
-    fn start(name: &str, programs: &Path, folder: &Path, seconds: u32) -> Result<Self> {
-        let (corpus, artifacts) = (folder.join("corpus").join(name), folder.join("artifacts").join(name));
+    fn start(name: &str, programs: &Path, folder: &Path, length: Length) -> Result<Self> {
+        let (corpus, limits) = match length {
+            Length::Seconds(seconds) => ("corpus", vec![format!("-max_total_time={seconds}")]),
+            Length::Runs(runs) => ("seeded", vec![format!("-runs={runs}"), "-seed=1".to_owned()]),
+        };
+        let (corpus, artifacts) = (folder.join(corpus).join(name), folder.join("artifacts").join(name));
+        if matches!(length, Length::Runs(_)) && corpus.exists() {
+            fs::remove_dir_all(&corpus).context("emptying the corpus")?;
+        }
         fs::create_dir_all(&corpus).context("making the corpus' folder")?;
         fs::create_dir_all(&artifacts).context("making the findings' folder")?;
         let log = folder.join(format!("{name}.log"));
         let output = fs::File::create(&log).context("making the target's log")?;
         let child = Command::new(programs.join(name))
-            .arg(format!("-max_total_time={seconds}"))
+            .args(limits)
             // One input may take 10 seconds, and the whole process 1 GiB.
             .args(["-timeout=10", "-rss_limit_mb=1024", "-max_len=65536", "-print_final_stats=1"])
             .arg(format!("-artifact_prefix={}/", artifacts.display()))

@@ -18,6 +18,8 @@ const CONTENTS: &[(&str, &[&str])] = &[
             "e2e",
         ],
     ),
+    ("More checks of `ci` and GitHub", &["lint", "privileged", "clients"]),
+    ("Compatibility with the last release, which both check too", &["surface", "upgrade"]),
     ("A part of `e2e`", &["alerts"]),
     ("Checks that only GitHub runs", &["compose", "http"]),
     ("Files that are generated from the code (--check only compares)", &["docs", "charts", "console"]),

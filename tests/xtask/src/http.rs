@@ -2,16 +2,21 @@
 
 use anyhow::Result;
 
-use crate::python;
-use crate::run::{build_programs, cargo};
+use crate::{ignored, python};
 
-const PACKAGES: &[&str] =
-    &["pandas==3.1.2", "polars==2.2.0", "pyarrow==26.0.1", "requests==2.34.2", "schemathesis==4.32.5"];
+const CLIENT_PACKAGES: &[&str] = &["pandas==3.1.2", "polars==2.2.0", "pyarrow==26.0.1", "requests==2.34.2"];
 
-/// Runs the clients of docs/examples, and Schemathesis.
+/// Runs the clients of docs/examples.
+pub(crate) fn clients() -> Result<()> {
+    test("clients::every_published_client", "clients", CLIENT_PACKAGES)
+}
+
+/// Runs Schemathesis.
 pub(crate) fn http() -> Result<()> {
-    let tools = python::environment("python", PACKAGES)?;
-    build_programs()?;
-    let test = cargo(["test", "--release", "--workspace", "--test", "suite", "clients::"]);
-    test.env("RAFTDUCK_HTTP_TOOLS", tools.join("bin")).run()
+    test("clients::the_api_does", "schemathesis", &["schemathesis==4.32.5"])
+}
+
+fn test(name: &str, environment: &str, packages: &[&str]) -> Result<()> {
+    let tools = python::environment(environment, packages)?;
+    ignored::tests(name)?.env("RAFTDUCK_HTTP_TOOLS", tools.join("bin")).run()
 }

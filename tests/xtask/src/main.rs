@@ -7,12 +7,18 @@ mod docs;
 mod fuzz;
 mod help;
 mod http;
+mod ignored;
+mod lint;
 mod package;
 mod peers;
 mod python;
+mod released;
 mod run;
 mod simulate;
+mod surface;
 mod tpc;
+
+use std::path::PathBuf;
 
 use anyhow::Result;
 use clap::{Args, CommandFactory, FromArgMatches, Parser};
@@ -23,8 +29,6 @@ use crate::run::cargo;
 const DEMO_COMMAND: &str = "cargo run --release -- demo";
 /// README's second command, which runs all tests.
 const TEST_COMMAND: &str = "cargo test --release --workspace";
-/// Tests of clusters wait for elections and timeouts more than half of their time, so two of them leave two cores idle.
-const MIN_TEST_THREADS: usize = 4;
 /// The script that creates a Kubernetes cluster and runs the end-to-end tests. Its header lists the requirements.
 const E2E_SCRIPT: &str = "tests/e2e/run";
 
@@ -40,15 +44,22 @@ struct Arguments {
 #[derive(Parser)]
 enum Task {
     /// Runs all checks that must pass, in parallel where possible. With names of steps, runs only those.
-    Ci { steps: Vec<String> },
+    Ci {
+        steps: Vec<String>,
+        /// Leaves these steps out. Otherwise, a step that cannot run on this machine counts as failed.
+        #[arg(long, value_delimiter = ',', value_name = "STEP,…")]
+        skip: Vec<String>,
+    },
     /// Checks that all files are formatted.
     Fmt,
     /// Checks that no files of a crate import each other.
     Cycles,
     /// Compiles everything, including the tests.
     Build,
-    /// Lints everything.
+    /// Lints the Rust code.
     Clippy,
+    /// Lints and type-checks Python, Go, TypeScript and shell files (needs Python, Go, Node and shellcheck).
+    Lint,
     /// Checks the API documentation for broken links and other problems.
     Rustdoc,
     /// Checks the dependencies against deny.toml: licences, sources, duplicates, advisories (needs cargo-deny).
@@ -59,6 +70,23 @@ enum Task {
     },
     /// Runs README's test command.
     Test,
+    /// Runs the tests that mount file systems (needs root, or user namespaces).
+    Privileged,
+    /// Checks that the programs still offer the routes, errors, flags, metrics and fields of the last release.
+    Surface {
+        /// After the check, records what they offer now, for a release.
+        #[arg(long)]
+        record: bool,
+        /// Asks the programs in this folder, instead of building them.
+        #[arg(long, value_name = "DIR")]
+        programs: Option<PathBuf>,
+    },
+    /// Builds the last release, and upgrades a cluster from it under load, one process after the other.
+    Upgrade {
+        /// Starts from this `raftduck` instead.
+        #[arg(long, value_name = "PROGRAM")]
+        from: Option<PathBuf>,
+    },
     /// Simulates clusters under faults, each from its seed, and checks the rules under "What must stay true".
     Simulate {
         /// The seed, or the first of several.
@@ -76,6 +104,9 @@ enum Task {
         /// How many seconds to run each target.
         #[arg(long, default_value_t = 60)]
         seconds: u32,
+        /// Tries this many inputs from a fixed seed instead, without what earlier runs have found.
+        #[arg(long, conflicts_with = "seconds")]
+        runs: Option<u32>,
         /// Runs only this target.
         #[arg(long)]
         target: Option<String>,
@@ -86,7 +117,9 @@ enum Task {
     E2e(Arguments),
     /// Tests compose.yaml and the image with Docker.
     Compose,
-    /// Runs the clients of docs/examples against a cluster, and tests the HTTP API with Schemathesis (needs Python).
+    /// Runs the clients of docs/examples against a cluster (needs Python, Node and Go).
+    Clients,
+    /// Tests the HTTP API against its description with Schemathesis (needs Python).
     Http,
     /// Writes the parts of docs/ that are generated from the code: flags, metrics, error codes, the resource's fields.
     Docs {
@@ -154,7 +187,7 @@ enum Task {
 fn main() -> Result<()> {
     let task = Task::from_arg_matches(&help::with_contents(Task::command()).get_matches())?;
     match task {
-        Task::Ci { steps } => ci::run(&steps),
+        Task::Ci { steps, skip } => ci::run(&steps, &skip),
         Task::Fmt => {
             cargo(["fmt", "--all", "--check"]).run()?;
             // With --all, cargo would also format the root workspace's packages, on which this one depends.
@@ -168,6 +201,7 @@ fn main() -> Result<()> {
             let clippy = cargo(["clippy", "--release", "--workspace", "--all-targets", "--", "-D", "warnings"]);
             run_in_own_target(clippy)
         }
+        Task::Lint => lint::lint(),
         Task::Rustdoc => {
             let doc = cargo(["doc", "--release", "--workspace", "--no-deps", "--document-private-items"]);
             run_in_own_target(doc.env("RUSTDOCFLAGS", "-D warnings -A rustdoc::private-intra-doc-links"))
@@ -176,16 +210,22 @@ fn main() -> Result<()> {
             let checks: &[&str] = if advisories { &[] } else { &["bans", "licenses", "sources"] };
             cargo(["deny", "--workspace", "check"]).args(checks).run()
         }
-        Task::Test => test(),
+        Task::Test => run::documented_command(TEST_COMMAND).run(),
+        Task::Privileged => ignored::privileged(),
+        Task::Surface { record, programs } => surface::check(record, programs),
+        Task::Upgrade { from } => released::upgrade(from),
         Task::Simulate { test: true, .. } => simulate::test(),
         Task::Simulate { seed, seeds, .. } => simulate::run(seed, seeds),
-        Task::Fuzz { seconds, target } => fuzz::fuzz(seconds, target.as_deref()),
+        Task::Fuzz { seconds, runs, target } => {
+            fuzz::fuzz(runs.map_or(fuzz::Length::Seconds(seconds), fuzz::Length::Runs), target.as_deref())
+        }
         Task::Demo => run::documented_command(DEMO_COMMAND).args(["--once", "--base-port", "18080"]).run(),
         Task::E2e(Arguments { arguments }) => run::CommandLine::new(E2E_SCRIPT).args(arguments).run(),
         Task::Compose => {
             run::build_programs()?;
             run::CommandLine::new("tests/e2e/compose").env("CARGO_TARGET_DIR", run::target_folder()).run()
         }
+        Task::Clients => http::clients(),
         Task::Http => http::http(),
         Task::Docs { check } => docs::docs(check),
         Task::Console { check } => console::console(check),
@@ -208,12 +248,6 @@ fn main() -> Result<()> {
         Task::Tpc { which, scale, arguments } => tpc::tpc(which, scale, &arguments),
         Task::Package => package::package(),
     }
-}
-
-fn test() -> Result<()> {
-    let threads = std::thread::available_parallelism().map_or(1, usize::from).max(MIN_TEST_THREADS);
-    let threads = std::env::var_os("RUST_TEST_THREADS").unwrap_or_else(|| threads.to_string().into());
-    run::documented_command(TEST_COMMAND).env("RUST_TEST_THREADS", threads).run()
 }
 
 /// Runs a check of the workspace with a target folder of its own. Builds cannot reuse what it compiles, and this way,

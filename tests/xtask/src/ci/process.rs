@@ -22,13 +22,8 @@ const TICKS_PER_SECOND: u64 = 100;
 
 /// How a step ended.
 pub(super) enum Outcome {
-    Passed {
-        time: Duration,
-        cpu: Duration,
-    },
+    Passed { time: Duration, cpu: Duration },
     Failed(String),
-    /// The step was ended because of its time limit.
-    TimedOut(String),
 }
 
 /// A running step.
@@ -89,7 +84,7 @@ impl StepProcess {
             return Ok(None);
         };
         let outcome = match (status.success(), self.signalled_at) {
-            (_, Some(_)) => Outcome::TimedOut(format!("it did not end within {} minutes", self.step.budget.limit)),
+            (_, Some(_)) => Outcome::Failed(format!("it did not end within {} minutes", self.step.budget.limit)),
             (true, None) => Outcome::Passed { time, cpu },
             (false, None) => Outcome::Failed(status.to_string()),
         };

@@ -1,7 +1,6 @@
 //! The steps of CI, in the order in which each lane runs them.
 
 use std::process::{Command, Stdio};
-use std::time::Duration;
 
 use super::Lane::{self, Background, Main, Side};
 use crate::E2E_SCRIPT;
@@ -14,8 +13,8 @@ pub(super) struct Step {
     /// Steps that have to end before this one.
     pub(super) after: &'static [&'static str],
     pub(super) budget: Budget,
-    /// Returns why the step cannot run here, if so. The argument is how long CI has been running.
-    pub(super) skip_reason: fn(Duration) -> Option<String>,
+    /// Returns why the step cannot run here, if so.
+    pub(super) obstacle: fn() -> Option<&'static str>,
 }
 
 /// How long a step may take, in minutes.
@@ -24,23 +23,16 @@ pub(super) struct Budget {
     pub(super) used: u64,
     /// On a new machine.
     pub(super) fresh: u64,
-    /// The step is ended after this time.
+    /// The step fails after this time.
     pub(super) limit: u64,
-    /// Whether to report a step that exceeds its limit as skipped, not as failed. Such a step mostly compiles, and the
-    /// next run continues from there.
-    pub(super) skip_if_late: bool,
 }
 
 const fn minutes(used: u64, fresh: u64, limit: u64) -> Budget {
-    Budget { used, fresh, limit, skip_if_late: false }
-}
-
-const fn minutes_or_skipped(used: u64, fresh: u64, limit: u64) -> Budget {
-    Budget { used, fresh, limit, skip_if_late: true }
+    Budget { used, fresh, limit }
 }
 
 const fn step(lane: Lane, name: &'static str, task: &'static str, budget: Budget) -> Step {
-    Step { name, lane, task, after: &[], budget, skip_reason: |_| None }
+    Step { name, lane, task, after: &[], budget, obstacle: || None }
 }
 
 impl Step {
@@ -48,8 +40,8 @@ impl Step {
         Self { after, ..self }
     }
 
-    const fn unless(self, skip_reason: fn(Duration) -> Option<String>) -> Self {
-        Self { skip_reason, ..self }
+    const fn unless(self, obstacle: fn() -> Option<&'static str>) -> Self {
+        Self { obstacle, ..self }
     }
 }
 
@@ -57,27 +49,29 @@ pub(super) const STEPS: &[Step] = &[
     step(Main, "fmt", "fmt", minutes(1, 1, 5)),
     step(Main, "cycles", "cycles", minutes(1, 1, 5)),
     step(Main, "build", "build", minutes(5, 22, 75)).after(&["fmt"]),
-    // One of these tests is a minute of chaos.
-    step(Main, "test", "test", minutes(12, 14, 45)).after(&["build"]),
-    step(Main, "docs", "docs --check", minutes(1, 1, 5)).after(&["test"]),
-    step(Main, "demo", "demo", minutes(1, 1, 5)).after(&["test"]),
-    step(Main, "e2e", "e2e", minutes(8, 12, 30)).after(&["test"]).unless(no_time_for_e2e),
-    step(Side, "console", "console --check", minutes(2, 5, 25)).after(&["build"]).unless(no_node),
-    // This step compiles, and locks the target folder meanwhile. So short steps that need a program run first.
-    step(Side, "operator", "e2e --api", minutes(4, 7, 15)).after(&["docs", "demo"]).unless(no_time_for_operator),
-    step(Background, "deny", "deny", minutes(1, 1, 5)).after(&["build"]).unless(no_cargo_deny),
-    step(Background, "clippy", "clippy", minutes(3, 12, 45)).after(&["build"]),
-    step(Background, "rustdoc", "rustdoc", minutes(4, 6, 40)).after(&["build"]),
+    step(Main, "surface", "surface", minutes(1, 1, 10)).after(&["build"]),
+    // Includes the short forms of `chaos`, `scale`, `statements`, `rows` and `random`.
+    step(Main, "test", "test", minutes(10, 12, 45)).after(&["build"]),
+    step(Main, "privileged", "privileged", minutes(1, 1, 15)).after(&["test"]),
+    step(Main, "clients", "clients", minutes(1, 2, 15)).after(&["test"]),
+    step(Main, "docs", "docs --check", minutes(1, 1, 10)).after(&["test"]),
+    step(Main, "demo", "demo", minutes(1, 1, 10)).after(&["test"]),
+    step(Main, "tutorial", "tutorial", minutes(1, 1, 10)).after(&["test"]),
+    step(Main, "console", "console --check", minutes(3, 5, 25)).after(&["build"]).unless(no_node),
+    step(Main, "upgrade", "upgrade", minutes(1, 6, 40)).after(&["test"]),
+    step(Main, "e2e", "e2e", minutes(8, 12, 30)).after(&["test"]).unless(|| no_kubernetes().or_else(no_room)),
+    step(Side, "lint", "lint", minutes(1, 2, 15)),
+    step(Side, "deny", "deny", minutes(1, 1, 15)).after(&["build"]).unless(no_cargo_deny),
+    step(Side, "operator", "e2e --api", minutes(4, 7, 25)).after(&["test", "upgrade"]).unless(no_kubernetes),
+    // The limits of this lane include the time in which the others leave it no processor.
+    step(Background, "clippy", "clippy", minutes(3, 12, 60)).after(&["build"]),
+    step(Background, "rustdoc", "rustdoc", minutes(4, 6, 60)).after(&["build"]),
     // The following steps do not run beside the tests. Those count elections, and generating code slows down the
-    // stores' disk. And a search that ends after a fixed time would get too little of the processor.
-    step(Background, "random", "random --seconds 120", minutes(3, 3, 15)).after(&["test"]),
+    // stores' disk.
     // This compiles the stores' core again, with overflow checks and assertions.
-    step(Background, "simulate", "simulate --test", minutes_or_skipped(4, 12, 35))
-        .after(&["test"])
-        .unless(|elapsed| out_of_time(elapsed, 50)),
-    step(Background, "fuzz", "fuzz --seconds 60", minutes(4, 9, 30))
-        .after(&["simulate"])
-        .unless(|elapsed| out_of_time(elapsed, 50)),
+    step(Background, "simulate", "simulate --test", minutes(4, 12, 60)).after(&["test"]),
+    // A process that gets no processor would exceed the fuzzer's time limit for an input.
+    step(Background, "fuzz", "fuzz --runs 20000", minutes(1, 6, 60)).after(&["upgrade", "console"]),
 ];
 
 fn runs(program: &str, arguments: &[&str]) -> bool {
@@ -87,20 +81,20 @@ fn runs(program: &str, arguments: &[&str]) -> bool {
 }
 
 /// The reason, unless `available`.
-fn reason_unless(available: bool, reason: &str) -> Option<String> {
-    (!available).then(|| reason.to_owned())
+fn reason_unless(available: bool, reason: &'static str) -> Option<&'static str> {
+    (!available).then_some(reason)
 }
 
-fn no_cargo_deny(_: Duration) -> Option<String> {
+fn no_cargo_deny() -> Option<&'static str> {
     reason_unless(runs("cargo", &["deny", "--version"]), "cargo-deny is not installed: `cargo install cargo-deny`")
 }
 
-fn no_node(_: Duration) -> Option<String> {
+fn no_node() -> Option<&'static str> {
     let is_installed = runs("node", &["--version"]) && runs("npm", &["--version"]);
     reason_unless(is_installed, "without Node, the console's page cannot be compared with its source")
 }
 
-fn no_kubernetes() -> Option<String> {
+fn no_kubernetes() -> Option<&'static str> {
     let namespaces = rustix::process::geteuid().is_root() && std::path::Path::new("/sys/fs/cgroup/freezer").is_dir();
     reason_unless(runs("go", &["version"]), "Go is not installed, which builds the test cluster")
         .or_else(|| {
@@ -109,17 +103,6 @@ fn no_kubernetes() -> Option<String> {
         .or_else(|| reason_unless(namespaces, "Kubernetes' nodes need root and cgroup v1"))
 }
 
-/// CI has a limit of 90 minutes, and a slow machine may compile for most of the first hour.
-fn out_of_time(elapsed: Duration, minutes: u64) -> Option<String> {
-    (elapsed > Duration::from_secs(minutes * 60))
-        .then(|| format!("more than {minutes} minutes have passed: run this again, now that more is compiled"))
-}
-
-fn no_time_for_operator(elapsed: Duration) -> Option<String> {
-    no_kubernetes().or_else(|| out_of_time(elapsed, 75))
-}
-
-fn no_time_for_e2e(elapsed: Duration) -> Option<String> {
-    let no_room = || reason_unless(runs(E2E_SCRIPT, &["--room"]), "not enough disk space");
-    no_kubernetes().or_else(|| out_of_time(elapsed, 55)).or_else(no_room)
+fn no_room() -> Option<&'static str> {
+    reason_unless(runs(E2E_SCRIPT, &["--room"]), "not enough disk space")
 }
