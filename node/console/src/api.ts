@@ -121,7 +121,7 @@ export class Problem extends Error {
   constructor(body: { status: number; code?: string; detail?: string; hint?: string; row?: number; column?: string; offset?: number; idempotency_key?: string }) {
     // The message leaves the position out, since the page marks it in the statement.
     const positionPrefix = /^at byte (\d+): /.exec(body.detail ?? "");
-    super(body.detail?.slice(positionPrefix?.[0].length ?? 0) || `The gateway answered with HTTP status ${body.status}.`);
+    super(body.detail?.slice(positionPrefix?.[0].length ?? 0) || `The gateway responded with HTTP status ${body.status}.`);
     this.status = body.status;
     this.code = body.code ?? "";
     this.hint = body.hint;
@@ -143,7 +143,7 @@ export function asProblem(error: unknown): Problem {
   if (error instanceof TypeError || (error instanceof DOMException && error.name === "TimeoutError")) {
     // fetch throws these errors if it cannot connect, if the connection breaks, and after a timeout.
     const hint = "Check that the gateway is running and that this page may reach it, then run it again: nothing is written twice.";
-    return new Problem({ status: 0, code: "unreachable", detail: "The gateway does not answer.", hint });
+    return new Problem({ status: 0, code: "unreachable", detail: "The gateway is unreachable.", hint });
   }
   return new Problem({ status: 0, detail: String(error) });
 }
@@ -254,7 +254,7 @@ async function readResult<T>(text: string, response: Response, read: () => Promi
     if (!(error instanceof TypeError) || !isReadOnly(text)) throw error;
     const id = response.headers.get("x-request-id");
     const where = id ? `, under the request id ${id}` : "";
-    const detail = "The result broke off: the statement failed at a later row, or a store or the gateway ended.";
+    const detail = "The result is incomplete: the statement failed at a later row, or a worker or the gateway crashed.";
     const hint = `If it casts text, TRY_CAST gives NULL for what does not fit. The gateway's log says why${where}.`;
     throw new Problem({ status: 0, code: "broken_off", detail, hint });
   }

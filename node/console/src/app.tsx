@@ -48,7 +48,7 @@ export function App() {
 }
 
 const THEMES: Record<Theme, [Theme, string]> = {
-  system: ["light", "Colours: as the system has them"],
+  system: ["light", "Colours: system"],
   light: ["dark", "Colours: light"],
   dark: ["system", "Colours: dark"],
 };

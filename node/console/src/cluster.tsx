@@ -20,7 +20,7 @@ export function ClusterPage() {
           {clusterProblem.value ? <h1 class="bad">This is how it was at {clockTime(clusterStateTime.value)}.</h1> : <Health cluster={cluster} />}
           <LeaderlessPartitions cluster={cluster} />
           <PartitionMoves cluster={cluster} />
-          <section aria-label="Stores" class="stores">
+          <section aria-label="Workers" class="stores">
             {[...cluster.stores].sort(byAddress).map((store) => (
               <StoreCard key={store.id} store={store} partitions={cluster.partitions} stats={storeStats.value.get(store.id)} />
             ))}
@@ -39,7 +39,7 @@ function Health({ cluster }: { cluster: Cluster }) {
   const unreachable = cluster.stores.filter((store) => !store.connected).length;
   const leaderless = cluster.partitions.filter((partition) => !partition.leader).length;
   const isHealthy = unreachable === 0 && leaderless === 0 && cluster.meta.leader !== null;
-  const stores = unreachable === 0 ? `All ${cluster.stores.length} stores answer` : `${unreachable} of ${cluster.stores.length} stores do not answer`;
+  const stores = unreachable === 0 ? `All ${cluster.stores.length} workers are reachable` : `${unreachable} of ${cluster.stores.length} workers are unreachable`;
   const partitions = leaderless === 0 ? "every partition has a leader" : `${leaderless} of ${cluster.partitions.length} partitions have no leader`;
   return (
     <h1 class={isHealthy ? "good" : "bad"}>
@@ -50,7 +50,7 @@ function Health({ cluster }: { cluster: Cluster }) {
 
 /** The store's name for users. Stores of one cluster often differ only in their ports or first labels. */
 function storeAddress(cluster: Cluster, id: string | null): string {
-  return cluster.stores.find((store) => store.id === id)?.address ?? "another store";
+  return cluster.stores.find((store) => store.id === id)?.address ?? "another worker";
 }
 
 /** Lists the partitions that accept no writes, and says how to recover them. */
@@ -62,14 +62,14 @@ function LeaderlessPartitions({ cluster }: { cluster: Cluster }) {
   const unreachable = cluster.stores.filter((store) => !store.connected && holds(store)).sort(byAddress);
   return (
     <section class="moves" aria-label="Without a leader">
-      <h2>Without a leader: {groups.map(({ id }) => (id === 0 ? "the list of tables" : `partition ${id}`)).join(", ")}</h2>
+      <h2>Without a leader: {groups.map(({ id }) => (id === 0 ? "the catalog" : `partition ${id}`)).join(", ")}</h2>
       {unreachable.length === 0 ? (
-        <p>Nothing can be written there. All of their stores answer, so this should end within seconds: if not, the stores' logs say why.</p>
+        <p>Nothing can be written there. All of their workers are reachable, so a leader should be elected within seconds: if not, the workers' logs say why.</p>
       ) : (
         <>
-          <p>Nothing can be written there until most of the copies answer. Start these stores again, on their own volumes:</p>
+          <p>Nothing can be written there until a majority of the replicas is reachable. Restart these workers on their own volumes:</p>
           <ul>{unreachable.map((store) => <li key={store.id}><code>{store.address}</code></li>)}</ul>
-          <p class="dim">Only if most of the volumes are lost for good, <code>raftduck recover</code> goes on with those that are left.</p>
+          <p class="dim">Only if most of the volumes are lost for good, <code>raftduck recover</code> continues with those that are left.</p>
         </>
       )}
     </section>
@@ -80,7 +80,7 @@ function PartitionMoves({ cluster }: { cluster: Cluster }) {
   const moving = cluster.partitions.filter((partition) => partition.change);
   if (moving.length === 0) return null;
   return (
-    <section class="moves" aria-label="Moves under way">
+    <section class="moves" aria-label="Moves in progress">
       <h2>{moving.length} {moving.length === 1 ? "partition moves" : "partitions move"}</h2>
       <ul>
         {moving.slice(0, 8).map(({ id, change }) => (
@@ -109,16 +109,16 @@ function StoreCard({ store, partitions, stats }: { store: Store; partitions: Par
     <article class={store.connected ? "" : "away"}>
       <header>
         <h2><Address address={store.address} /></h2>
-        {!store.connected && <span class="badge bad">does not answer</span>}
-        {store.connected && !stats && <span class="badge">slow: no figures within a second</span>}
-        {store.draining && <span class="badge">is being emptied</span>}
+        {!store.connected && <span class="badge bad">unreachable</span>}
+        {store.connected && !stats && <span class="badge">slow: no statistics within a second</span>}
+        {store.draining && <span class="badge">draining</span>}
         {behind > 0 && <span class="badge">{formatCount(behind)} behind</span>}
       </header>
       <ul class={`cells ${partitions.length > 99 ? "many" : ""}`} style={{ "--partitions": String(partitions.length) }} aria-label={`Partitions of ${store.address}`}>
         {partitions.map((partition) => <PartitionCell key={partition.id} partition={partition} store={store} lag={stats?.lag[partition.id]} />)}
       </ul>
       <p class="dim">
-        Leads {store.leads} of {held} copies
+        Leads {store.leads} of {held} replicas
         {stats && `, ${formatCount(stats.queries)} ${stats.queries === 1 ? "query" : "queries"} running`}
       </p>
       {stats && <DiskUsage {...stats} />}
@@ -130,7 +130,7 @@ function PartitionCell({ partition, store, lag }: { partition: Partition; store:
   const replica = partition.replicas.find((replica) => replica.store === store.id);
   const isLeaving = partition.change?.remove === store.id;
   const role = !replica ? "none" : isLeaving ? "leaving" : replica.role;
-  const description = { none: "no copy", leaving: "copy being removed", learner: "copy being added", unknown: "copy, state unknown" }[role as string] ?? role;
+  const description = { none: "no replica", leaving: "replica being removed", learner: "replica being added", unknown: "replica, state unknown" }[role as string] ?? role;
   const label = `Partition ${partition.id}: ${description}${lag ? `, ${formatCount(lag)} entries behind` : ""}`;
   return (
     <li class={`cell ${role} ${lag ? "lagging" : ""}`} title={label}>
@@ -147,7 +147,7 @@ function Legend() {
       <li><span class="cell follower" /> follower</li>
       <li><span class="cell learner" /> being added</li>
       <li><span class="cell leaving" /> being removed</li>
-      <li><span class="cell follower lagging" /> is behind</li>
+      <li><span class="cell follower lagging" /> lagging</li>
       <li><span class="cell unknown" /> unknown</li>
     </ul>
   );
@@ -178,9 +178,9 @@ const clockTime = (millis: number) => new Date(millis).toTimeString().slice(0, 8
 const formatTicks: uPlot.Axis.Values = (_, splits) => splits.map((at) => clockTime(at * 1000).replace(/:00$/, ""));
 
 const GRAPHS: { title: string; unit: string; lines: [string, (rates: GatewayRates) => number | null][] }[] = [
-  { title: "Statements", unit: "a second", lines: [["statements", (rates) => rates.statements], ["errors", (rates) => rates.errors]] },
-  { title: "Rows written", unit: "a second", lines: [["rows", (rates) => rates.rows]] },
-  { title: "Time to the first row", unit: "ms", lines: [["median", (rates) => rates.median], ["99 %", (rates) => rates.p99]] },
+  { title: "Statements", unit: "per second", lines: [["statements", (rates) => rates.statements], ["errors", (rates) => rates.errors]] },
+  { title: "Rows written", unit: "per second", lines: [["rows", (rates) => rates.rows]] },
+  { title: "Time to the first row", unit: "ms", lines: [["median", (rates) => rates.median], ["p99", (rates) => rates.p99]] },
 ];
 
 function GatewayGraphs() {

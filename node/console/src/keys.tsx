@@ -62,7 +62,7 @@ export function KeysPage() {
       </div>
       {problem && <ProblemBox problem={problem} />}
       {found?.keys.length === 0 && (
-        <p class="dim">There is none. <code>raftduck kv set {prefix || "users/ada"} '&#123;"age": 36&#125;'</code> makes one.</p>
+        <p class="dim">There is none. <code>raftduck kv set {prefix || "users/ada"} '&#123;"age": 36&#125;'</code> creates one.</p>
       )}
       {found && found.keys.length > 0 && <KeyTable keys={found.keys} onOpen={(key) => void openKey(key)} />}
       {found && <Pager before={before} last={found.more ? found.keys.at(-1)?.key : undefined} onTurn={setBefore} />}

@@ -146,7 +146,7 @@ function FileDialog({ file, waiting, onRows, onChart }: Props & { file: File; wa
   );
 }
 
-const RESUME_HINT = "Load the file again to go on: rows that are in already are not doubled.";
+const RESUME_HINT = "Load the file again to resume: rows that are already loaded are not duplicated.";
 const findTable = (name: string) => catalog.value?.find((table) => table.name.toLowerCase() === name.toLowerCase());
 const toProblem = (error: unknown) =>
   error instanceof FileError ? new Problem({ status: 0, detail: error.message, hint: error.hint }) : asProblem(error);

@@ -118,7 +118,7 @@ export function QueuesPage() {
               ))}
             </div>
             {canWrite.value && open.state === "dead" && listedJobs.value.length > 0 && (
-              <button type="button" onClick={() => void runAction(changeJobs(open.queue, "dead", "requeue"))}>Do all dead jobs again</button>
+              <button type="button" onClick={() => void runAction(changeJobs(open.queue, "dead", "requeue"))}>Retry all dead jobs</button>
             )}
             {canWrite.value && !["done", "cancelled"].includes(open.state) && listedJobs.value.length > 0 && (
               <button type="button" onClick={() => cancelJobs(open.queue, open.state)}>Cancel all {open.state} jobs</button>
@@ -150,7 +150,7 @@ function QueueTable({ queues }: { queues: Queue[] }) {
             <th scope="col">Queue</th>
             {STATES.map((state) => <th key={state} scope="col" class="count">{state}</th>)}
             <th scope="col" class="count">oldest ready</th>
-            <th scope="col"><span class="sr">What to do</span></th>
+            <th scope="col"><span class="sr">Actions</span></th>
           </tr>
         </thead>
         <tbody>{queues.map((queue) => <QueueRow key={queue.queue} {...queue} />)}</tbody>
@@ -165,7 +165,7 @@ function QueueRow({ queue, jobs, oldest_ready_ms, settings }: Queue) {
   return (
     <tr aria-current={selection.value?.queue === queue || undefined}>
       <th scope="row">
-        {queue} {paused && <span class="badge">paused</span>} {draining && <span class="badge">takes no jobs</span>}
+        {queue} {paused && <span class="badge">paused</span>} {draining && <span class="badge">draining</span>}
       </th>
       {STATES.map((state) => (
         <td key={state} class="count">
@@ -177,7 +177,7 @@ function QueueRow({ queue, jobs, oldest_ready_ms, settings }: Queue) {
       <td class="count">{age}</td>
       <td class="count">
         {canWrite.value && draining && (
-          <button type="button" aria-label={`Take jobs for ${queue}`} onClick={() => void runAction(changeQueueSettings(queue, { draining: false }))}>Take jobs</button>
+          <button type="button" aria-label={`Accept jobs for ${queue}`} onClick={() => void runAction(changeQueueSettings(queue, { draining: false }))}>Accept jobs</button>
         )}
         {canWrite.value && (
           <button type="button" aria-label={`${paused ? "Resume" : "Pause"} ${queue}`} onClick={() => void runAction(changeQueueSettings(queue, { paused: !paused }))}>
@@ -226,7 +226,7 @@ function Jobs({ jobs, onShow }: { jobs: Job[]; onShow(id: string): void }) {
               <td class="count">{job.priority}</td>
               <td class="count">{job.attempt} of {job.attempts}</td>
               <td>{formatTime((areRunning && job.started_at) || job.added_at)}</td>
-              <td class="samples">{areRunning ? job.holder : job.failures?.at(-1)?.error}</td>
+              <td class="samples">{areRunning ? job.holder : job.failures?.at(-1)?.error.trimStart().split("\n", 1)[0]}</td>
             </tr>
           ))}
         </tbody>
@@ -257,7 +257,7 @@ function JobDetails({ job, queue, onDone }: { job: Job; queue: string; onDone():
       <footer hidden={!canWrite.value}>
         {job.state !== "running" && <button type="button" onClick={() => act(deleteJob(queue, job.id))}>Delete the job</button>}
         {(!isFinished || job.state === "dead") && <button type="button" onClick={() => act(changeJob(queue, job.id, "cancel"))}>Cancel the job</button>}
-        {job.state !== "running" && <button type="button" class="primary" onClick={() => act(changeJob(queue, job.id, "requeue"))}>{isFinished ? "Do it again" : "Do it now"}</button>}
+        {job.state !== "running" && <button type="button" class="primary" onClick={() => act(changeJob(queue, job.id, "requeue"))}>{isFinished ? "Run again" : "Run now"}</button>}
       </footer>
     </div>
   );

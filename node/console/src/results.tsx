@@ -155,7 +155,7 @@ function ChangeResult({ answer }: { answer: Exclude<StatementResult, QueryResult
     return <p class="empty">{answer.done}: done in {formatMillis(answer.elapsed_ms)}.</p>;
   }
   const known = answer.duplicate
-    ? " An earlier attempt had done this or a part of it, and nothing was doubled. If that was undone since, run it once more."
+    ? " An earlier attempt had done this or a part of it, and nothing was duplicated. If that was undone since, run it once more."
     : "";
   const rows = formatQuantity(answer.rows, "row");
   const done = answer.change ? `${answer.change}: ${rows} of` : `${rows} into`;
@@ -199,7 +199,7 @@ function RowsResult({ tab, answer, sql }: { tab: Tab; answer: QueryResult; sql: 
       {problem && <ProblemBox problem={problem} />}
       {answer.is_partial && (
         <p class="note">
-          {answer.missing_partitions?.length ?? "Some"} partitions did not answer: their rows are missing here.
+          {answer.missing_partitions?.length ?? "Some"} partitions did not respond: their rows are missing here.
         </p>
       )}
       {answer.truncated && (

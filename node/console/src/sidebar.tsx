@@ -23,14 +23,14 @@ export function Sidebar(props: Props) {
     <aside class="sidebar" aria-label="Tables">
       <header>
         <h2>Tables</h2>
-        <button type="button" class="quiet" title="List again" aria-label="List the tables again" onClick={() => void refreshCatalog()}><Icon name="refresh" /></button>
+        <button type="button" class="quiet" title="Refresh" aria-label="Refresh the tables" onClick={() => void refreshCatalog()}><Icon name="refresh" /></button>
         <FileButton label="Load" />
       </header>
       {catalogProblem.value && <ProblemBox problem={catalogProblem.value} />}
       {tables && tables.length > 5 && (
         <input type="search" placeholder="Find a table or column" aria-label="Find a table or column" value={search} onInput={(event) => setSearch(event.currentTarget.value)} />
       )}
-      {tables?.length === 0 ? <p class="dim none">None yet. Drop a file anywhere on this page to make one.</p> : (
+      {tables?.length === 0 ? <p class="dim none">None yet. Drop a file anywhere on this page to create one.</p> : (
         <ul>
           {tables?.filter(has).map((table) => <TableEntry key={table.id} table={table} {...props} />)}
         </ul>
@@ -53,8 +53,8 @@ function TableEntry({ table, onInsert, onRows, onChart }: Props & { table: Table
           <button type="button" onClick={() => onRows(table)}><Icon name="table" /> Rows</button>
           <button type="button" onClick={() => onChart(table)}><Icon name="chart" /> Chart</button>
           <span class="dim" title="The partition key decides which partition holds a row; without one a request's rows stay together">
-            {bytes ? `${formatBytes(bytes)} with its copies, ` : ""}
-            {table.replicated ? "on every store" : `in ${formatQuantity(table.partitions, "partition")}`}
+            {bytes ? `${formatBytes(bytes)} including replicas, ` : ""}
+            {table.replicated ? "replicated to every worker" : `in ${formatQuantity(table.partitions, "partition")}`}
             {table.partition_key && ` by ${table.partition_key}`}
           </span>
         </div>

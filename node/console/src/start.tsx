@@ -32,7 +32,7 @@ function FirstUse() {
   return (
     <div class="first-use">
       <Icon name="upload" />
-      <h2>Drop a file here to make the first table</h2>
+      <h2>Drop a file here to create the first table</h2>
       <p>CSV, JSON, Parquet or Arrow. You see the columns and their types before anything is stored.</p>
       <div>
         <FileButton label="Choose a file" primary />

@@ -148,7 +148,7 @@ test("a partial result says what is missing", { skip }, async () => {
   const { page } = await openConsole(browser, gateway.url);
   await signIn(page);
   await runStatement(page, "SELECT carrier FROM flights -- partial");
-  await page.getByText("2 partitions did not answer").waitFor();
+  await page.getByText("2 partitions did not respond").waitFor();
 });
 
 test("a dropped file shows its columns first, and is loaded twice only on request", { skip }, async () => {
@@ -208,12 +208,12 @@ test("the cluster page follows the state of the cluster", { skip }, async () => 
   const { page, errors } = await openConsole(browser, gateway.url);
   await signIn(page);
   await page.getByRole("link", { name: "Cluster" }).click();
-  await page.getByRole("heading", { name: "All 4 stores answer, and every partition has a leader." }).waitFor();
-  await page.getByRole("region", { name: "Moves under way" }).getByText("Partition 5").waitFor();
+  await page.getByRole("heading", { name: "All 4 workers are reachable, and every partition has a leader." }).waitFor();
+  await page.getByRole("region", { name: "Moves in progress" }).getByText("Partition 5").waitFor();
   await page.getByText("1,280 behind", { exact: true }).waitFor();
   await assertAccessible(page, "cluster");
   gateway.unreachableStore = 1;
-  await page.getByRole("heading", { name: "1 of 4 stores do not answer, and every partition has a leader." }).waitFor();
+  await page.getByRole("heading", { name: "1 of 4 workers are unreachable, and every partition has a leader." }).waitFor();
   gateway.unreachableStore = undefined;
   assert.deepEqual(errors, []);
 });
@@ -327,7 +327,7 @@ test("a phone shows every page without horizontal scrolling", { skip }, async ()
   await fits("chart");
   await assertAccessible(page, "chart on a phone");
   await page.getByRole("link", { name: "Cluster" }).tap();
-  await page.getByRole("heading", { name: /stores answer/ }).waitFor();
+  await page.getByRole("heading", { name: /workers are reachable/ }).waitFor();
   await fits("cluster");
   await page.getByRole("link", { name: "Queues" }).tap();
   await page.getByRole("button", { name: /ready jobs of emails/ }).tap();

@@ -143,7 +143,7 @@ test("closing the dialog of a running load stops it, and says how to resume", { 
     await dialog.getByRole("button", { name: index === 0 ? "Create table and load" : "Add the rows" }).click();
     await sent;
     await close();
-    await dialog.getByRole("alert").filter({ hasText: /The load was stopped.*Load the file again to go on/ }).waitFor();
+    await dialog.getByRole("alert").filter({ hasText: /The load was stopped.*Load the file again to resume/ }).waitFor();
   }
   await dialog.getByRole("button", { name: "Add the rows" }).click();
   await dialog.getByRole("heading", { name: "Loaded stopped.csv" }).waitFor();
@@ -258,7 +258,7 @@ test("the tables are listed again once an unreachable gateway answers", { skip }
   const { page } = await openConsole(browser, gateway.url);
   await signIn(page);
   await page.route("**/v1/tables", (route) => route.abort());
-  await page.getByRole("button", { name: "List the tables again" }).click();
+  await page.getByRole("button", { name: "Refresh the tables" }).click();
   const alert = page.locator(".sidebar").getByRole("alert");
   await alert.waitFor();
   await page.unroute("**/v1/tables");
@@ -274,7 +274,7 @@ test("a load whose token becomes invalid reports that before it asks for another
   await page.route(/v1\/tables(\/refused\/rows)?$/, (route) => route.fulfill(refusal));
   const dialog = page.getByRole("dialog");
   await dialog.getByRole("button", { name: "Create table and load" }).click();
-  await dialog.getByRole("alert").filter({ hasText: "Load the file again to go on" }).waitFor();
+  await dialog.getByRole("alert").filter({ hasText: "Load the file again to resume" }).waitFor();
   await dialog.getByRole("button", { name: "Enter another token" }).click();
   await page.getByLabel("Token").waitFor();
 });
@@ -286,7 +286,7 @@ test("a token that becomes invalid also discards what was read with it", { skip 
   await page.getByRole("gridcell", { name: "42", exact: true }).waitFor();
   const refusal = { status: 401, code: "unauthorized", detail: "the token is not known here" };
   await page.route("**/v1/tables", (route) => route.fulfill({ status: 401, json: refusal }), { times: 1 });
-  await page.getByRole("button", { name: "List the tables again" }).click();
+  await page.getByRole("button", { name: "Refresh the tables" }).click();
   await page.getByRole("region", { name: "Begin" }).waitFor();
 });
 
@@ -304,7 +304,7 @@ test("a write without a response is recognised after the page was reloaded", { s
   await page.reload();
   await page.getByRole("link", { name: "Cluster" }).waitFor();
   await page.getByRole("button", { name: "Run" }).click();
-  await page.getByText("nothing was doubled").waitFor();
+  await page.getByText("nothing was duplicated").waitFor();
   assert.ok(keys[0]);
   assert.deepEqual(keys, [keys[0], keys[0]]);
 });
@@ -319,7 +319,7 @@ test("the cluster is not reported as healthy while the gateway hangs", { skip },
   await page.evaluate(() => {
     AbortSignal.timeout = () => AbortSignal.abort(new DOMException("late", "TimeoutError"));
   });
-  await page.getByRole("alert").filter({ hasText: "The gateway does not answer." }).waitFor();
+  await page.getByRole("alert").filter({ hasText: "The gateway is unreachable." }).waitFor();
   await page.getByRole("heading", { name: "This is how it was at" }).waitFor();
   assert.equal(await well.count(), 0);
 });

@@ -17,7 +17,7 @@ test("a dead job can be found, inspected and requeued", { skip }, async () => {
   const dialog = page.getByRole("dialog");
   await dialog.getByText("user-7@example.org").waitFor();
   await assertAccessible(page, "job");
-  await dialog.getByRole("button", { name: "Do it again" }).click();
+  await dialog.getByRole("button", { name: "Run again" }).click();
   await page.getByText("No job is dead.").waitFor();
   await page.getByRole("button", { name: "Resume reports" }).click();
   await page.getByRole("button", { name: "Pause reports" }).waitFor();
@@ -44,7 +44,7 @@ test("all dead jobs can be requeued, and a queue shows its totals", { skip }, as
   await page.getByText("1,234 completed, 3 failed attempts since its leader was elected").waitFor();
   own.queues.queues[0]!.totals = { added: 1310, completed: 1244, failed: 3 };
   await page.getByText("; 10 completed, 0 failed attempts in the last").waitFor();
-  await page.getByRole("button", { name: "Do all dead jobs again" }).click();
+  await page.getByRole("button", { name: "Retry all dead jobs" }).click();
   await page.getByText("No job is dead.").waitFor();
   await page.getByRole("button", { name: "7 ready jobs of emails" }).waitFor();
   assert.deepEqual(errors, []);
@@ -108,8 +108,8 @@ test("a queue shows its limits, and keeps them when it takes jobs again", { skip
   await page.getByText("At most 100 jobs started in 1 min 0 s").waitFor();
   // The page does not know of this change.
   own.queues.queues[1]!.settings.concurrency = 2;
-  await page.getByRole("button", { name: "Take jobs for reports" }).click();
-  await page.getByText("takes no jobs").waitFor({ state: "detached" });
+  await page.getByRole("button", { name: "Accept jobs for reports" }).click();
+  await page.getByText("draining").waitFor({ state: "detached" });
   assert.deepEqual(own.queues.queues[1]!.settings, { paused: true, draining: false, concurrency: 2 });
   assert.deepEqual(errors, []);
   own.server.closeAllConnections();

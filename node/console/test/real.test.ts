@@ -109,7 +109,7 @@ test("the cluster page shows the disks", { skip }, async () => {
   const { page, errors } = await openConsole(browser, url);
   await signIn(page);
   await page.getByRole("link", { name: "Cluster" }).click();
-  await page.getByRole("heading", { name: "All 3 stores answer, and every partition has a leader." }).waitFor();
+  await page.getByRole("heading", { name: "All 3 workers are reachable, and every partition has a leader." }).waitFor();
   await page.getByText(/B free$/).nth(2).waitFor();
   assert.deepEqual(errors, []);
 });

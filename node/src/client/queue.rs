@@ -261,7 +261,7 @@ fn job_table(jobs: &[JobInfo]) -> Table {
     let (time, about) = if are_running { ("started", "holder") } else { ("added", "last failure") };
     let mut table = new_table(["job", "priority", "attempt", time, about]);
     for job in jobs {
-        let failure = job.failures.last().map(|failure| failure.error.lines().next_back().unwrap_or_default());
+        let failure = job.failures.last().and_then(|failure| failure.error.trim_start().lines().next());
         let failure: String = failure.unwrap_or_default().chars().take(60).collect();
         let attempt = format!("{} of {}", job.attempt, job.attempts);
         let (time, about) = if are_running {
@@ -292,6 +292,14 @@ mod tests {
             "added_at":"","started_at":"2027-01-15T08:00:00.000Z"}"#;
         let table = job_table(&[serde_json::from_str(job).unwrap()]).to_string();
         assert!(table.contains("worker-7/1") && table.contains("08:00:00"), "{table}");
+    }
+
+    #[test]
+    fn a_list_of_failed_jobs_shows_the_first_line_of_an_error() {
+        let job = r#"{"id":"1","state":"dead","priority":0,"attempt":1,"attempts":1,"added_at":"",
+            "failures":[{"attempt":1,"at":"","error":"\nno column x\nLINE 1: SELECT x\n  ^"}]}"#;
+        let table = job_table(&[serde_json::from_str(job).unwrap()]).to_string();
+        assert!(table.contains("no column x") && !table.contains('^'), "{table}");
     }
 
     #[test]
