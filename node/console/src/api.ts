@@ -304,10 +304,18 @@ async function readLimited(response: Response): Promise<string> {
   return new Blob(parts).text();
 }
 
-/** Fetches the whole result, of any length, as a file of the given media type. */
-export async function fetchResultFile(text: string, accept: string): Promise<Blob> {
-  const headers = { "content-type": "application/json", accept };
-  const body = JSON.stringify({ sql: text, timeout_ms: MAX_QUERY_MILLIS });
+const RESULT_MEDIA_TYPES = {
+  csv: "text/csv",
+  xlsx: "application/vnd.openxmlformats-officedocument.spreadsheetml.sheet",
+  parquet: "application/vnd.apache.parquet",
+};
+
+export type FileKind = keyof typeof RESULT_MEDIA_TYPES;
+
+/** Fetches the whole result as a file. */
+export async function fetchResultFile(text: string, kind: FileKind): Promise<Blob> {
+  const headers = { "content-type": "application/json", accept: RESULT_MEDIA_TYPES[kind] };
+  const body = JSON.stringify({ sql: text, timeout_ms: MAX_QUERY_MILLIS, ...(kind === "csv" && { spreadsheet: true }) });
   const response = await request("v1/sql", { method: "POST", headers, body });
   return readResult(text, response, () => response.blob());
 }

@@ -1,29 +1,50 @@
-// CSV as the gateway reads and writes it: RFC 4180, where an empty cell is NULL, and a quoted one is empty text.
+// Results as text for spreadsheets. The CSV follows the gateway's with the option `spreadsheet`.
 
 import type { Column, Value } from "./api.ts";
-import { MEDIA_TYPES } from "./file-reader.ts";
-import { formatJson, formatValue } from "./values.ts";
+import { formatJson, formatValue, kindOf } from "./values.ts";
 
-const cell = (value: Value, type = "VARCHAR"): string => {
+/** Some spreadsheets drop leading spaces and control characters first. */
+const FORMULA = /^[\0- ]*[=+\-@]/;
+
+/** Puts an apostrophe before anything but a number that a spreadsheet would evaluate. Quotes do not prevent that. */
+function escapeFormula(text: string, type: string): string {
+  const isNumber = kindOf(type) === "number" && text !== "-Infinity";
+  return !isNumber && FORMULA.test(text) ? `'${text}` : text;
+}
+
+const quote = (text: string) => `"${text.replaceAll('"', '""')}"`;
+const csvCell = (text: string) => (/^$|^ | $|[",;|\t\r\n]/.test(text) ? quote(text) : text);
+const tsvCell = (text: string) => (/^"|[\t\r\n]/.test(text) ? quote(text) : text);
+
+/** A value as the gateway sent it, and empty for NULL. */
+export function exactText(value: Value, type: string): string {
   if (value === null) return "";
-  const text = typeof value === "object" ? formatJson(value, type) : String(value);
-  return text === "" || /[",\r\n]/.test(text) ? `"${text.replaceAll('"', '""')}"` : text;
-};
+  return typeof value === "object" ? formatJson(value, type) : String(value);
+}
+
+/** The cells of the header and of each row. */
+function toCells(columns: Column[], rows: Value[][], format: typeof exactText, cell: (text: string) => string): string[][] {
+  const write = (value: Value, type: string) => (value === null ? "" : cell(escapeFormula(format(value, type), type)));
+  return [columns.map(({ name }) => write(name, "VARCHAR")), ...rows.map((row) => row.map((value, index) => write(value, columns[index]!.type)))];
+}
 
 export function toCsv(columns: Column[], rows: Value[][]): string {
-  const line = (values: Value[]) => values.map((value, index) => cell(value, columns[index]!.type)).join(",") + "\r\n";
-  return line(columns.map((column) => column.name)) + rows.map(line).join("");
+  return toCells(columns, rows, exactText, csvCell).map((cells) => `${cells.join(",")}\r\n`).join("");
 }
 
 /** A CSV file with a byte order mark. Without it, Excel on Windows assumes an older encoding. */
-export const csvFile = (content: string | Blob) => new Blob(["\ufeff", content], { type: MEDIA_TYPES.csv });
+export const csvFile = (content: string) => new Blob(["\ufeff", content], { type: "text/csv" });
 
 /** Tab-separated rows for spreadsheets, with times formatted for people: spreadsheets recognise no others. */
 export function toTsv(columns: Column[], rows: Value[][]): string {
-  const quoted = (text: string) => (/^"|[\t\r\n]/.test(text) ? `"${text.replaceAll('"', '""')}"` : text);
-  const cell = (value: Value, index: number) => (value === null ? "" : quoted(formatValue(value, columns[index]!.type)));
-  const lines = [columns.map(({ name }) => quoted(name)), ...rows.map((row) => row.map(cell))];
-  return lines.map((cells) => cells.join("\t")).join("\n");
+  return toCells(columns, rows, formatValue, tsvCell).map((cells) => cells.join("\t")).join("\n");
+}
+
+/** One value for the clipboard. It is unchanged unless pasting it, which splits at tabs and lines, gives a formula. */
+export function cellText(value: Value, type: string): string {
+  const text = exactText(value, type);
+  const hasFormula = text.replaceAll('"', "").split(/[\t\r\n]/).some((part) => FORMULA.test(part));
+  return hasFormula ? tsvCell(escapeFormula(text, type)) : text;
 }
 
 /** Saves a file on the user's machine. */

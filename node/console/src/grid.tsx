@@ -3,6 +3,7 @@
 import { useEffect, useMemo, useRef, useState } from "preact/hooks";
 import type { Column, Value } from "./api.ts";
 import { copyToClipboard } from "./clipboard.ts";
+import { cellText, exactText } from "./csv.ts";
 import { Icon } from "./icon.tsx";
 import { comparatorFor, formatCount, formatJson, formatValue, kindOf, longestText, prettyPrintJson } from "./values.ts";
 
@@ -112,7 +113,7 @@ export function Grid({ columns, rows, label, displayedRows }: Props) {
       setActiveCell(next);
       scrollToCell(next);
     } else if (event.key === "c" && hasModifier && activeCell && getSelection()?.isCollapsed !== false) {
-      void copyToClipboard(copiedText(sorted[activeCell.row]![activeCell.column]!, columns[activeCell.column]!.type));
+      void copyToClipboard(cellText(sorted[activeCell.row]![activeCell.column]!, columns[activeCell.column]!.type));
     } else if (event.key === "s" && !hasModifier && activeCell) {
       sortBy(activeCell.column);
     } else if (event.key === "Escape" && activeCell) {
@@ -229,6 +230,7 @@ function Cell({ id, value, column, index, active, style, onClick }: CellProps) {
 /** Shows the whole value of the selected cell. */
 function CellDetail({ column, value, row }: { column: Column; value: Value; row: number }) {
   const whole = typeof value === "object" && value !== null ? formatJson(value, column.type, "\n") : prettyPrintJson(formatValue(value, column.type));
+  const [safe, exact] = [cellText(value, column.type), exactText(value, column.type)];
   return (
     <div class="detail">
       <span>
@@ -237,17 +239,14 @@ function CellDetail({ column, value, row }: { column: Column; value: Value; row:
       <pre class={value === null ? "null" : ""} tabIndex={0}>
         {value === "" ? <i>empty text</i> : whole.slice(0, 100_000)}
       </pre>
-      <button type="button" class="quiet" onClick={() => void copyToClipboard(copiedText(value, column.type))}>
+      <button type="button" class="quiet" onClick={() => void copyToClipboard(safe)}>
         <Icon name="copy" /> Copy
       </button>
+      {safe !== exact && (
+        <button type="button" class="quiet" title="A spreadsheet may run this as a formula" onClick={() => void copyToClipboard(exact)}>Copy unescaped</button>
+      )}
     </div>
   );
-}
-
-/** A value for the clipboard: as the gateway sent it, and empty for NULL. */
-function copiedText(value: Value, type: string): string {
-  if (value === null) return "";
-  return typeof value === "object" ? formatJson(value, type) : String(value);
 }
 
 function sort(rows: Value[][], columns: Column[], order: SortOrder | undefined): Value[][] {

@@ -1,7 +1,7 @@
 // Shows the outcome of a tab's last run.
 
 import { useEffect, useRef, useState } from "preact/hooks";
-import type { Problem, QueryResult, StatementResult, Value } from "./api.ts";
+import type { FileKind, Problem, QueryResult, StatementResult, Value } from "./api.ts";
 import { asProblem, fetchResultFile, forgetWrite, RESULT_TOO_LARGE } from "./api.ts";
 import { Chart } from "./chart.tsx";
 import { copyToClipboard } from "./clipboard.ts";
@@ -9,7 +9,6 @@ import { csvFile, download, toCsv, toTsv } from "./csv.ts";
 import { Grid } from "./grid.tsx";
 import { Icon } from "./icon.tsx";
 import { ProblemBox } from "./problem.tsx";
-import { MEDIA_TYPES } from "./file-reader.ts";
 import { isReadOnly, isRemoval } from "./statements.ts";
 import { Summary } from "./summary.tsx";
 import { cancel, type Outcome, setView, type Tab, title, type View, views } from "./tabs.ts";
@@ -113,12 +112,11 @@ function SaveOnly({ tab, sql }: { tab: Tab; sql: string }) {
   );
 }
 
-type FileKind = "csv" | "parquet";
-
 function SaveButtons({ save }: { save(kind: FileKind): Promise<void> }) {
   return (
     <>
       <button type="button" class="quiet" onClick={() => void save("csv")}><Icon name="download" /> CSV</button>
+      <button type="button" class="quiet" onClick={() => void save("xlsx")}><Icon name="download" /> Excel</button>
       <button type="button" class="quiet" onClick={() => void save("parquet")}><Icon name="download" /> Parquet</button>
     </>
   );
@@ -137,8 +135,7 @@ function useSave(tab: Tab, sql: string, loadedCsv?: () => string) {
     if (saving) return;
     setSaving(true);
     await attempt(async () => {
-      const made = () => fetchResultFile(sql, MEDIA_TYPES[kind]);
-      const file = kind === "csv" ? csvFile(loadedCsv?.() ?? (await made())) : await made();
+      const file = kind === "csv" && loadedCsv ? csvFile(loadedCsv()) : await fetchResultFile(sql, kind);
       download(file, `${title(tab)}.${kind}`);
     });
     setSaving(false);
