@@ -49,6 +49,8 @@ export interface WriteResult {
   /** Set if existing rows were changed: UPDATE or DELETE. */
   change?: string;
   duplicate: boolean;
+  /** What the gateway has skipped or converted in a file. */
+  notes?: string[];
   elapsed_ms: number;
 }
 
@@ -117,8 +119,11 @@ export class Problem extends Error {
   readonly offset?: number;
   /** With this key, the same request completes a write that was only partly done. */
   readonly idempotency_key?: string;
+  /** The option that decides how an ambiguous file is read, and its possible values. */
+  readonly option?: string;
+  readonly choices?: string[];
 
-  constructor(body: { status: number; code?: string; detail?: string; hint?: string; row?: number; column?: string; offset?: number; idempotency_key?: string }) {
+  constructor(body: { status: number; code?: string; detail?: string; hint?: string; row?: number; column?: string; offset?: number; idempotency_key?: string; option?: string; choices?: string[] }) {
     // The message leaves the position out, since the page marks it in the statement.
     const positionPrefix = /^at byte (\d+): /.exec(body.detail ?? "");
     super(body.detail?.slice(positionPrefix?.[0].length ?? 0) || `The gateway responded with HTTP status ${body.status}.`);
@@ -129,6 +134,13 @@ export class Problem extends Error {
     this.column = body.column;
     this.offset = body.offset ?? (positionPrefix ? Number(positionPrefix[1]) : undefined);
     this.idempotency_key = body.idempotency_key;
+    this.option = body.option;
+    this.choices = body.choices;
+  }
+
+  /** Whether the same request may succeed later. */
+  get isTransient(): boolean {
+    return this.code === "unreachable" || [429, 502, 503, 504].includes(this.status);
   }
 }
 

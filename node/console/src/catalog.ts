@@ -41,3 +41,5 @@ export async function loadTableSize(name: string) {
   const found = await fetchTable(name).catch(() => undefined);
   if (found) tableSizes.value = new Map(tableSizes.value).set(found.id, found);
 }
+
+export const findTable = (name: string) => catalog.value?.find((table) => table.name.toLowerCase() === name.toLowerCase());

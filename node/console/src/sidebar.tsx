@@ -80,7 +80,6 @@ export function FileButton({ label, primary }: { label: string; primary?: boolea
       <input
         type="file"
         multiple
-        accept=".csv,.tsv,.txt,.json,.ndjson,.jsonl,.parquet,.arrows,.gz"
         onChange={(event) => {
           queueFiles(event.currentTarget.files ?? []);
           // Otherwise the same file could not be chosen again.

@@ -33,7 +33,7 @@ function FirstUse() {
     <div class="first-use">
       <Icon name="upload" />
       <h2>Drop a file here to create the first table</h2>
-      <p>CSV, JSON, Parquet or Arrow. You see the columns and their types before anything is stored.</p>
+      <p>CSV, Excel, JSON, Parquet or Arrow, also in an archive. You see the columns and their types before anything is stored.</p>
       <div>
         <FileButton label="Choose a file" primary />
         <button type="button" onClick={() => queueFiles([sampleFile()])}>Try sample data</button>

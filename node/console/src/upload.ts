@@ -1,7 +1,8 @@
 // Uploads the rows of a file into a table. Retries write no row twice.
 
 import { asProblem, type Column, isCancelled, KEY_REUSED, Problem, quoteIdentifier, request, runStatement, type Table, type WriteResult } from "./api.ts";
-import { type Chunk, type FileSource, isUnsplittable, MEDIA_TYPES, readChunks, tooLarge } from "./file-reader.ts";
+import type { Chunk } from "./file-reader.ts";
+import { withQuery } from "./load-options.ts";
 
 export interface Progress {
   /** Position in the uncompressed file. */
@@ -9,19 +10,7 @@ export interface Progress {
   rows: number;
   /** Rows that an earlier load of the same file had already written. */
   duplicates: number;
-}
-
-/** Infers the columns of a table for this file from its first rows. */
-export async function inferColumns(source: FileSource): Promise<{ columns: Column[]; head: Chunk }> {
-  for await (const head of readChunks(source, source.names, 2 << 20)) {
-    const headers = { "content-type": MEDIA_TYPES[source.format] };
-    const response = await request("v1/infer", { method: "POST", headers, body: head.body }).catch((error: unknown) => {
-      // A small Parquet file can have any number of rows.
-      throw isUnsplittable(source.format) && error instanceof Problem && error.code === "too_large" ? tooLarge(source.file) : error;
-    });
-    return { columns: (await response.json()).columns, head };
-  }
-  throw new Problem({ status: 0, detail: "The file has no rows." });
+  notes: string[];
 }
 
 export async function createTable(name: string, columns: Column[], key?: string): Promise<Table> {
@@ -40,25 +29,25 @@ const MAX_WAIT_MILLIS = 60_000;
  * refer to the whole file.
  */
 export async function uploadFile(
-  source: FileSource,
-  names: string[],
+  chunks: AsyncIterable<Chunk>,
   table: Table,
   keySuffix: string,
   signal: AbortSignal,
   onProgress: (progress: Progress) => void,
 ) {
-  const progress = { bytes: 0, rows: 0, duplicates: 0 };
-  for await (const { body, firstRow, end } of readChunks(source, names)) {
+  const progress: Progress = { bytes: 0, rows: 0, duplicates: 0, notes: [] };
+  for await (const chunk of chunks) {
     try {
       // Chunks with the same table, position and first row have the same key. So the gateway recognises a repeated
       // chunk, and refuses it if the file has changed since. No row is written twice.
-      const key = `console-${table.id}${keySuffix}-${progress.bytes}-${fingerprint(firstRow)}`;
-      const written = await retry(() => sendChunk(source, table, body, key, signal), signal);
+      const key = `console-${table.id}${keySuffix}-${progress.bytes}-${fingerprint(chunk.firstRow)}`;
+      const written = await retry(() => sendChunk(chunk, table, key, signal), signal);
       progress.rows += written.rows;
       progress.duplicates += written.duplicate ? written.rows : 0;
+      progress.notes = [...new Set([...progress.notes, ...(written.notes ?? [])])];
     } catch (error) {
       if (error instanceof Problem && error.code === KEY_REUSED) {
-        const detail = "Some of the rows from here on were loaded before, and the file or its columns have changed since.";
+        const detail = "Some of the rows from here on were loaded before, and the file or the way it is read has changed since.";
         const hint = "Load what is new from a file of its own. To have all rows written, those that are in already too, load this one again.";
         throw new Problem({ ...error, detail, hint, row: progress.rows + 1 });
       }
@@ -68,15 +57,16 @@ export async function uploadFile(
       }
       throw error;
     }
-    progress.bytes = end;
+    progress.bytes = chunk.end;
     onProgress({ ...progress });
   }
   return progress;
 }
 
-async function sendChunk(source: FileSource, table: Table, body: Uint8Array<ArrayBuffer>, key: string, signal: AbortSignal): Promise<WriteResult> {
-  const headers = { "content-type": MEDIA_TYPES[source.format], "idempotency-key": key };
-  return (await request(`v1/tables/${encodeURIComponent(table.name)}/rows`, { method: "POST", headers, body, signal })).json();
+async function sendChunk({ body, mediaType, options }: Chunk, table: Table, key: string, signal: AbortSignal): Promise<WriteResult> {
+  const headers = { "content-type": mediaType, "idempotency-key": key };
+  const path = withQuery(`v1/tables/${encodeURIComponent(table.name)}/rows`, options);
+  return (await request(path, { method: "POST", headers, body, signal })).json();
 }
 
 /** Retries after transient errors. Because of the idempotency key, this writes nothing twice. */
@@ -87,9 +77,8 @@ async function retry<T>(attempt: () => Promise<T>, signal: AbortSignal): Promise
     } catch (error) {
       if (isCancelled(error)) throw error;
       const problem = asProblem(error);
-      const isTransient = problem.status === 0 || [429, 502, 503, 504].includes(problem.status);
       waited += wait;
-      if (!isTransient || waited > MAX_WAIT_MILLIS) throw problem;
+      if (!problem.isTransient || waited > MAX_WAIT_MILLIS) throw problem;
     }
     await new Promise((done) => setTimeout(done, wait));
     signal.throwIfAborted();

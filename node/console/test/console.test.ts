@@ -168,13 +168,15 @@ test("a dropped file shows its columns first, and is loaded twice only on reques
   await dialog.getByRole("textbox", { name: "Name of column 3" }).fill("degrees");
   assert.equal(await dialog.getByLabel("Table").inputValue(), "room_temps");
   assert.equal(await dialog.getByLabel("Type of time").inputValue(), "TIMESTAMP");
-  assert.ok(await dialog.getByLabel("room is the partition key").isChecked());
+  assert.equal(await dialog.getByLabel("Partition key").inputValue(), "time");
+  await dialog.getByLabel("Partition key").selectOption("room");
   await dialog.getByLabel("Type of degrees").selectOption("FLOAT");
   await assertAccessible(page, "columns of a file");
   await dialog.getByRole("button", { name: "Create table and load" }).click();
-  await dialog.getByText("600 rows").waitFor();
+  await dialog.getByText("600 rows written").waitFor();
   const made = gateway.tables.find(({ table }) => table.name === "room_temps")!;
   assert.deepEqual(made.table.columns.map(({ name, type }) => `${name} ${type}`), ["time TIMESTAMP", "room VARCHAR", "degrees FLOAT"]);
+  assert.equal(made.table.partition_key, "room");
   assert.deepEqual(made.rows[1]!.slice(1), ["room, 1", "0.5"]);
 
   await drop(lines);
@@ -183,7 +185,7 @@ test("a dropped file shows its columns first, and is loaded twice only on reques
   await dialog.getByText("600 were loaded from this file before").waitFor();
   assert.equal(made.rows.length, 600);
   await dialog.getByRole("button", { name: "Load all of them once more" }).click();
-  await dialog.getByText("600 rows").waitFor();
+  await dialog.getByText("600 rows written").waitFor();
   assert.equal(made.rows.length, 1200);
   assert.deepEqual(errors, []);
 });
@@ -197,9 +199,9 @@ test("a file without a suitable column for a partition key creates a table witho
     for (const type of ["dragover", "drop"]) document.body.dispatchEvent(new DragEvent(type, { dataTransfer: data, bubbles: true, cancelable: true }));
   });
   const dialog = page.getByRole("dialog");
-  assert.ok(await dialog.getByLabel("No partition key").isChecked());
+  assert.equal(await dialog.getByLabel("Partition key").inputValue(), "");
   await dialog.getByRole("button", { name: "Create table and load" }).click();
-  await dialog.getByText("2 rows").waitFor();
+  await dialog.getByText("2 rows written").waitFor();
   assert.ok(gateway.statements.includes("CREATE TABLE range (low DOUBLE, high DOUBLE)"));
   assert.deepEqual(errors, []);
 });

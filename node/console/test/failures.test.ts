@@ -39,7 +39,7 @@ test("a failed load does not drop a table to which others have written", { skip 
   };
   await load("own");
   assert.equal(findTable("own"), undefined);
-  await page.route("**/v1/tables/shared/rows", async (route) => {
+  await page.route("**/v1/tables/shared/rows?*", async (route) => {
     findTable("shared")!.rows.push(["7"]);
     await route.continue();
   });
@@ -110,7 +110,7 @@ test("a dropped file is visible on every page, and keeps its dialog until it is 
     }, names);
   let answer = () => {};
   const answered = new Promise<void>((done) => (answer = done));
-  await page.route("**/v1/tables/dropped/rows", async (route) => {
+  await page.route("**/v1/tables/dropped/rows?*", async (route) => {
     await answered;
     await route.continue();
   });
@@ -136,10 +136,10 @@ test("closing the dialog of a running load stops it, and says how to resume", { 
   const dialog = page.getByRole("dialog");
   const closings = [() => page.keyboard.press("Escape"), () => dialog.getByRole("button", { name: "Close" }).click()];
   // No rows arrive until both ways of closing have been tried.
-  await page.route("**/v1/tables/stopped/rows", () => undefined, { times: closings.length });
+  await page.route("**/v1/tables/stopped/rows?*", () => undefined, { times: closings.length });
   await chooseFile(page, "stopped.csv", ["n", "1", "2"]);
   for (const [index, close] of closings.entries()) {
-    const sent = page.waitForRequest("**/v1/tables/stopped/rows");
+    const sent = page.waitForRequest("**/v1/tables/stopped/rows?*");
     await dialog.getByRole("button", { name: index === 0 ? "Create table and load" : "Add the rows" }).click();
     await sent;
     await close();
@@ -271,7 +271,7 @@ test("a load whose token becomes invalid reports that before it asks for another
   await signIn(page);
   await chooseFile(page, "refused.csv", ["n", "1"]);
   const refusal = { status: 401, json: { status: 401, code: "unauthorized", detail: "the token is not known here" } };
-  await page.route(/v1\/tables(\/refused\/rows)?$/, (route) => route.fulfill(refusal));
+  await page.route(/v1\/tables(\/refused\/rows.*)?$/, (route) => route.fulfill(refusal));
   const dialog = page.getByRole("dialog");
   await dialog.getByRole("button", { name: "Create table and load" }).click();
   await dialog.getByRole("alert").filter({ hasText: "Load the file again to resume" }).waitFor();
@@ -378,11 +378,4 @@ test("a page reads the current value from the browser's storage, not the one in 
     return localStorage.getItem(key);
   });
   assert.match(kept!, /newer/);
-});
-
-test("the samples of a file keep all digits", { skip }, async () => {
-  const { page } = await openConsole(browser, gateway.url);
-  await signIn(page);
-  await chooseFile(page, "ids.ndjson", ['{"id": 9007199254740993}', '{"id": 9007199254740995}']);
-  await page.getByRole("dialog").getByText("9007199254740993 · 9007199254740995").waitFor();
 });

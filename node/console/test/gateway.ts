@@ -108,10 +108,10 @@ export async function startFakeGateway({ port = 0, prefix = "", empty = false } 
     const named = /^\/v1\/tables\/([^/]+)(\/rows)?$/.exec(path);
     const held = named && gateway.tables.find(({ table }) => table.name === named[1]);
     if (path === "/v1/sql") return statement(JSON.parse(body.toString()), response);
-    if (path === "/v1/infer") return json(response, { columns: infer(String(request.headers["content-type"]), body.toString()) });
+    if (path === "/v1/infer") return json(response, infer(body.toString(), url.searchParams));
     if (path === "/v1/tables") return json(response, { tables: gateway.tables.map(({ table }) => table) });
     if (named && !held) return problem(response, 404, "no_such_table", `there is no table "${named[1]}"`);
-    if (held && named[2]) return insert(held, request, body.toString(), response);
+    if (held && named[2]) return insert(held, request, parse(body.toString(), url.searchParams), response);
     if (held) return json(response, { ...held.table, rows: held.rows.length, bytes: held.rows.length * 300 });
     if (path.startsWith("/v1/queues")) {
       const told = handleQueues(gateway.queues, request.method!, path, url.searchParams, body.toString());
@@ -171,9 +171,8 @@ export async function startFakeGateway({ port = 0, prefix = "", empty = false } 
     });
   }
 
-  function insert({ table, rows }: FakeTable, request: IncomingMessage, text: string, response: ServerResponse) {
+  function insert({ table, rows }: FakeTable, request: IncomingMessage, read: Record<string, Value>[], response: ServerResponse) {
     const key = String(request.headers["idempotency-key"]);
-    const read = parse(String(request.headers["content-type"]), text);
     for (const [index, row] of read.entries()) {
       for (const { name, type } of table.columns) {
         if (type === "BIGINT" && row[name] != null && !/^-?\d+$/.test(String(row[name]))) {
@@ -262,24 +261,29 @@ function select(sql: string, tables: FakeTable[]): { columns: Column[]; rows: Va
   return { columns, rows: made.slice(0, limit) };
 }
 
-function parse(type: string, text: string): Record<string, Value>[] {
-  if (type === "application/json") return JSON.parse(text);
-  const [line, separator = ","] = /^sep=(.)\n/.exec(text) ?? [""];
-  const lines = text.slice(line.length).trim().split(/\r?\n/);
-  if (type === "application/x-ndjson") return lines.map((line) => JSON.parse(line));
+const separatorOf = (text: string, options: URLSearchParams) => options.get("separator") ?? /[,;]/.exec(text)?.[0] ?? ",";
+const assigned = (options: URLSearchParams, option: string, column: string) =>
+  options.getAll(option).find((pair) => pair.startsWith(`${column}=`))?.slice(column.length + 1);
+
+/** Reads simple CSV. Other files are tested with a real gateway. */
+function parse(text: string, options: URLSearchParams): Record<string, Value>[] {
+  const separator = separatorOf(text, options);
+  const lines = text.trim().split(/\r?\n/);
   const cells = (line: string) => [...line.matchAll(new RegExp(`(?:^|[${separator}])("[^"]*"|[^${separator}]*)`, "g"))].map(([, cell]) => cell!.replace(/^"|"$/g, ""));
-  const names = cells(lines[0]!);
+  const names = cells(lines[0]!).map((name) => assigned(options, "rename", name) ?? name);
   return lines.slice(1).map((line) => Object.fromEntries(cells(line).map((cell, index) => [names[index]!, cell || null])));
 }
 
-function infer(type: string, text: string): Column[] {
-  const rows = parse(type, text).slice(0, 5000);
-  return Object.keys(rows[0] ?? {}).map((name) => {
+function infer(text: string, options: URLSearchParams) {
+  const rows = parse(text, options).slice(0, 5000);
+  const columns = Object.keys(rows[0] ?? {}).map((name) => {
     const values = rows.map((row) => row[name]).filter((value) => value != null).map(String);
     const all = (pattern: RegExp) => values.length > 0 && values.every((value) => pattern.test(value));
     const found = all(/^-?\d+$/) ? "BIGINT" : all(/^-?\d+(\.\d+)?$/) ? "DOUBLE" : all(/^\d{4}-\d\d-\d\d$/) ? "DATE" : all(/^\d{4}-\d\d-\d\dT/) ? "TIMESTAMP" : "VARCHAR";
-    return { name, type: found };
+    return { name, type: assigned(options, "types", name) ?? found };
   });
+  const dialect = { name: "", format: "csv", options: [["separator", separatorOf(text, options)]], header_lines: 1 };
+  return { columns, rows: rows.slice(0, 10).map(Object.values), row_count: rows.length, files: [dialect] };
 }
 
 const storeId = (index: number) => `018f0000-0000-7000-8000-00000000000${index}`;

@@ -1,11 +1,11 @@
-// Tests without a browser: splitting statements and files, values, charts and rates.
+// Tests without a browser: splitting statements, values, charts and rates.
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { buildChartData, isolatedPoints, suggestChart } from "../src/chart-data.ts";
 import { csvFile, toCsv, toTsv } from "../src/csv.ts";
 import { parseMetrics, quantiles, total } from "../src/metrics.ts";
-import { openFile, readChunks } from "../src/file-reader.ts";
+import { wholeFile } from "../src/file-reader.ts";
 import { findErrorSpan, splitStatements, statementAt } from "../src/statements.ts";
 import { comparatorFor, formatBytes, formatExactJson, formatHex, formatJson, formatRounded, formatValue, longestText, parseExactJson, prettyPrintJson, shorten, tickLabels } from "../src/values.ts";
 
@@ -42,90 +42,6 @@ test("an error's position is an offset in bytes, or the name in its message", ()
   assert.deepEqual(findErrorSpan(sql, "", 9999), { from: sql.length, to: sql.length });
 });
 
-/** The request bodies for a file that is read in chunks of `size` bytes. */
-async function bodies(name: string, content: string, size: number): Promise<string[]> {
-  const source = await openFile(new File([content], name));
-  const sent: string[] = [];
-  for await (const piece of readChunks(source, source.names, size)) sent.push(new TextDecoder().decode(piece.body));
-  return sent;
-}
-
-test("chunks of CSV contain whole rows, whatever is in quotes", async () => {
-  const rows = Array.from({ length: 50 }, (_, index) => `${index},"line ""one""\nand, ${"x".repeat(index)}",`);
-  for (const end of ["\n", "\r\n"]) {
-    for (const size of [1, 17, 200, 1e6]) {
-      const sent = await bodies("a.csv", `\ufeffid,text,rest${end}${rows.join(end)}`, size);
-      const again = sent.map((body) => {
-        assert.ok(body.startsWith('"id","text","rest"\n'), body);
-        return body.slice(body.indexOf("\n") + 1);
-      });
-      assert.equal(again.join(""), rows.join(end), `pieces of ${size} bytes`);
-    }
-  }
-  for (const said of ["", "sep=;\r\n"]) {
-    assert.deepEqual(await bodies("b.csv", `${said}a;b\n1,5;"x;y"\n`, 1e6), ['sep=;\n"a";"b"\n1,5;"x;y"\n']);
-  }
-});
-
-test("chunks of JSON contain whole objects", async () => {
-  const objects = Array.from({ length: 30 }, (_, index) => ({ index, text: `]}"\\ {[${"y".repeat(index)}`, list: [{ a: [1] }] }));
-  for (const size of [1, 64, 1e6]) {
-    const array = await bodies("a.json", ` [ ${objects.map((one) => JSON.stringify(one, null, 1)).join(" ,\n")} ] `, size);
-    assert.deepEqual(array.flatMap((body) => JSON.parse(body) as unknown), objects);
-    const lines = await bodies("a.json", objects.map((one) => JSON.stringify(one)).join("\n"), size);
-    assert.deepEqual(lines.flatMap((body) => body.trim().split("\n").map((line) => JSON.parse(line) as unknown)), objects);
-  }
-});
-
-test("a first object of any length, with any characters, is recognised as one line", async () => {
-  const lines = [JSON.stringify({ text: "x".repeat(200_000) }), JSON.stringify({ text: "\u2028" })];
-  for (const rows of [lines, lines.toReversed()]) {
-    const text = rows.join("\n");
-    assert.deepEqual(await bodies("a.json", text, 1e6), [text]);
-  }
-});
-
-test("a file that cannot be read is reported as such, and not as an unreachable gateway", async () => {
-  const text = `n\n${"1\n".repeat(40_000)}`;
-  const file = new File([text], "a.csv");
-  const source = await openFile(file);
-  const stream = () =>
-    new ReadableStream({
-      pull(controller) {
-        controller.error(new TypeError("Junk found after end of compressed data."));
-      },
-    });
-  Object.assign(file, { stream });
-  await assert.rejects(async () => { for await (const _ of readChunks(source)); }, /cannot be read to its end: Junk/);
-  await assert.rejects(openFile(file), /cannot be read to its end/);
-});
-
-test("a file is split at the same positions however it is read", async () => {
-  const text = `a,b\n${Array.from({ length: 500 }, (_, index) => `${index},"${"x".repeat(index % 50)}"`).join("\n")}`;
-  const ends = async (chunk: number) => {
-    const bytes = new TextEncoder().encode(text);
-    const stream = () =>
-      new ReadableStream({
-        start(controller) {
-          for (let from = 0; from < bytes.length; from += chunk) controller.enqueue(bytes.slice(from, from + chunk));
-          controller.close();
-        },
-      });
-    const found: number[] = [];
-    const source = await openFile(Object.assign(new File([text], "a.csv"), { stream }));
-    for await (const { end } of readChunks(source, source.names, 1000)) found.push(end);
-    return found;
-  };
-  const wanted = await ends(64);
-  assert.ok(wanted.length > 10 && wanted.at(-1) === text.length);
-  for (const chunk of [1, 999, 4096, 1e6]) assert.deepEqual(await ends(chunk), wanted, `chunks of ${chunk} bytes`);
-});
-
-test("text in another encoding is refused if it would have to be encoded again", async () => {
-  const latin = new Uint8Array([...new TextEncoder().encode("Gr"), 0xf6, ...new TextEncoder().encode("sse;ort\n1;K\n")]);
-  await assert.rejects(openFile(new File([latin], "a.csv")), /UTF-8/);
-});
-
 test("integers in nested values are shown as numbers", () => {
   assert.equal(formatValue(["1", "9007199254740993"], "BIGINT[]"), "[1,9007199254740993]");
   assert.equal(formatValue(["1", null], "VARCHAR[]"), '["1",null]');
@@ -138,28 +54,6 @@ test("integers in nested values are shown as numbers", () => {
 test("a job's payload keeps all digits", () => {
   const text = '{\n  "id": 9007199254740993,\n  "7\\"8": [\n    -1.10,\n    "2",\n    1e400,\n    null\n  ]\n}';
   assert.equal(formatExactJson(parseExactJson(text)), text);
-});
-
-test("files that cannot be loaded say what to do", async () => {
-  for (const [content, wanted] of [["ARROW1…", /Arrow/], ["", /empty/], ["a\0b", /no text/], ["PK\x03\x04…", /Excel/], ["a\r1\r", /old Macs/]] as const) {
-    await assert.rejects(openFile(new File([content], "f")), wanted);
-  }
-  await assert.rejects(openFile(new File([new Uint8Array([0xff, 0xfe, 0x61, 0])], "f")), /UTF-8/);
-});
-
-test("each column of a CSV file gets a unique name, and empty lines before the header are ignored", async () => {
-  const sent = await bodies("a.csv", "\r\n\n,id,ID, x ,Ä,ä,\n0,1,2,3,4,5,6\n", 1e6);
-  assert.deepEqual(sent, ['"column0","id","ID_1","x","Ä","ä","column6"\n0,1,2,3,4,5,6\n']);
-});
-
-test("a CSV whose lines end with two carriage returns keeps its last column", async () => {
-  assert.deepEqual(await bodies("a.csv", "a,b\r\r\n1,2\r\r\n", 1e6), ['"a","b"\n1,2\r\r\n']);
-  assert.deepEqual(await bodies("a.csv", "a;b\r\r\n1;2\r\r\n3;4\r\r\n", 1e6), ['sep=;\n"a";"b"\n1;2\r\r\n3;4\r\r\n']);
-});
-
-test("a Parquet file is sent whole", async () => {
-  assert.equal((await openFile(new File(["PAR1…"], "a.parquet"))).format, "parquet");
-  assert.deepEqual(await bodies("a.parquet", "PAR1\n1\n2\n", 1), ["PAR1\n1\n2\n"]);
 });
 
 test("rows for a spreadsheet have readable times, and the same number of cells", () => {
@@ -197,10 +91,9 @@ test("long names that start alike remain distinguishable", () => {
   assert.deepEqual(["Oslo", "a very long name number 1", "a very long name number 2"].map(shorten), ["Oslo", "a very…umber 1", "a very…umber 2"]);
 });
 
-test("a saved CSV file is marked as UTF-8, and can be loaded again", async () => {
+test("a saved CSV file is marked as UTF-8", async () => {
   const saved = new Uint8Array(await csvFile("Grüße\r\n1\r\n").arrayBuffer());
   assert.deepEqual([...saved.subarray(0, 4)], [0xef, 0xbb, 0xbf, 0x47]);
-  assert.deepEqual((await openFile(new File([saved], "a.csv"))).names, ["Grüße"]);
 });
 
 test("an error names its row once, in the gateway's message or before it", async () => {
@@ -275,9 +168,9 @@ test("a load continues after a slow attempt, or one interrupted by sleep, has fa
     now += 3_600_000;
     return answers[asked++]!();
   });
-  const source = await openFile(new File(["n\n1\n2\n"], "a.csv"));
+  const chunks = wholeFile(new File(["n\n1\n2\n"], "a.csv"), []);
   const table = { name: "t", id: 1, version: 1, partitions: 1, columns: [] };
-  const { rows } = await uploadFile(source, source.names, table, "", new AbortController().signal, () => undefined);
+  const { rows } = await uploadFile(chunks, table, "", new AbortController().signal, () => undefined);
   assert.deepEqual([rows, asked], [2, 3]);
 });
 
@@ -338,7 +231,7 @@ test("a result that breaks off is not reported as an unreachable gateway", async
   });
   const wanted = { code: "broken_off", hint: /TRY_CAST.* r-7\.$/ };
   await assert.rejects(runStatement("SELECT a::INTEGER FROM t"), wanted);
-  await assert.rejects(fetchResultFile("SELECT a::INTEGER FROM t", "text/csv"), wanted);
+  await assert.rejects(fetchResultFile("SELECT a::INTEGER FROM t", "csv"), wanted);
   // A write keeps the original error, after which it can be sent again.
   await assert.rejects(runStatement("DELETE FROM t"), TypeError);
 });

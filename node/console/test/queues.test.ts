@@ -11,7 +11,7 @@ test("a dead job can be found, inspected and requeued", { skip }, async () => {
   await signIn(page);
   await page.getByRole("link", { name: "Queues" }).click();
   await page.getByRole("button", { name: "1 dead jobs of emails" }).click();
-  await page.getByText("550 no such address").waitFor();
+  await page.getByText("550 no such address", { exact: true }).waitFor();
   await assertAccessible(page, "queues");
   await page.getByRole("button", { name: "00000000000000000000000000000007" }).click();
   const dialog = page.getByRole("dialog");
