@@ -61,10 +61,9 @@ export const readWhole = (file: File): Promise<Bytes> => readBytes(file.stream()
 export async function isSplittable(file: File, dialects: Dialect[]): Promise<boolean> {
   const [dialect] = dialects;
   if (!dialect || dialect.name || !TEXT_MEDIA_TYPES[dialect.format]) return false;
-  const isWrapped = optionValues(dialect.options, "json_path").some((path) => path !== ".");
-  const isUtf32 = optionValues(dialect.options, "encoding").some((name) => /^utf-32/i.test(name));
+  const isWrapped = dialect.format !== "csv" && dialect.options.some(([name, value]) => (name === "json_path" && value !== ".") || (name === "skip" && value !== "0"));
   const isZstd = await beginsWith(file, 0x28, 0xb5, 0x2f, 0xfd);
-  if (isWrapped || isUtf32 || isZstd) return false;
+  if (isWrapped || isZstd) return false;
   // Browsers fail at the second member of a gzip file. If one request can hold such a file, the gateway reads it.
   return file.size > MAX_BODY_BYTES || (await open(file)).pipeTo(new WritableStream()).then(() => true, () => false);
 }

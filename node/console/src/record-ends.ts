@@ -51,7 +51,7 @@ function lastCsvRowEnd(bytes: Uint8Array, options: LoadOptions): number {
       state = "start";
     } else if (byte === quote && state !== "plain") {
       state = "quoted";
-    } else if (!(trims && state === "start" && (byte === SPACE || byte === TAB))) {
+    } else if (!(trims && state === "start" && byte === SPACE)) {
       state = "plain";
     }
   }
