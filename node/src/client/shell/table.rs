@@ -71,7 +71,7 @@ pub(super) fn lines(answer: &SqlAnswer, most: Option<usize>) -> String {
 
 pub(super) fn markdown(answer: &SqlAnswer) -> String {
     let line = |cells: Vec<String>| format!("| {} |\n", cells.join(" | "));
-    let escaped = |text: String| text.replace('\\', "\\\\").replace('|', "\\|").replace(['\n', '\r'], " ");
+    let escaped = |text: String| escape_markdown(&text);
     let names = cells(answer.columns.iter().map(|column| &column.name));
     let mut out = line(names.into_iter().map(escaped).collect());
     let rules = answer.columns.iter().map(|column| match alignment(column) {
@@ -83,6 +83,27 @@ pub(super) fn markdown(answer: &SqlAnswer) -> String {
         out.push_str(&line(row.iter().map(|value| escaped(text(Some(value)))).collect()));
     }
     out
+}
+
+/// Escapes what Markdown takes for markup within a table's cell.
+fn escape_markdown(text: &str) -> String {
+    let mut escaped = String::with_capacity(text.len());
+    for (at, character) in text.char_indices() {
+        match character {
+            // Entities, since not every dialect accepts a backslash before these.
+            '<' => escaped.push_str("&lt;"),
+            '>' => escaped.push_str("&gt;"),
+            '&' => escaped.push_str("&amp;"),
+            '\n' | '\r' => escaped.push(' '),
+            // Within a word, as in `user_id`, an underscore is not emphasis.
+            '_' if text[..at].ends_with(char::is_alphanumeric) && text[at + 1..].starts_with(char::is_alphanumeric) => {
+                escaped.push('_');
+            }
+            '\\' | '|' | '`' | '*' | '_' | '~' | '[' | ']' | '$' => escaped.extend(['\\', character]),
+            _ => escaped.push(character),
+        }
+    }
+    escaped
 }
 
 /// A value as text: NULL, text without quotes, and anything else as in JSON. Control characters are escaped for the
@@ -193,6 +214,19 @@ mod tests {
 └─────────┴────────┘";
         assert_eq!(table, expected);
         assert_eq!(markdown(&answer), "| city | n |\n| --- | ---: |\n| Köln | 7 |\n| NULL | 1234 |\n");
+    }
+
+    #[test]
+    fn markdown_escapes_markup_in_names_and_values() {
+        for (text, escaped) in [
+            ("<b>x</b> &lt;", "&lt;b&gt;x&lt;/b&gt; &amp;lt;"),
+            ("![a](b) `c` *d* ~e~", r"!\[a\](b) \`c\` \*d\* \~e\~"),
+            (r"_user_id_ \|", r"\_user_id\_ \\\|"),
+            ("-1.5", "-1.5"),
+        ] {
+            let table = markdown(&answer(&[(text, "VARCHAR")], vec![vec![json!(text)]]));
+            assert_eq!(table, format!("| {escaped} |\n| --- |\n| {escaped} |\n"));
+        }
     }
 
     #[test]
