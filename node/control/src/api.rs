@@ -45,6 +45,7 @@ mod sql;
 mod stores;
 mod tables;
 mod uri;
+mod workbook;
 
 use middleware::Access;
 use openapi::Routes;

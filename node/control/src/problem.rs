@@ -9,7 +9,7 @@ use raftduck_wire::http::plain::Failure;
 use raftduck_wire::http::{self, media};
 use serde::Serialize;
 
-use crate::Format;
+use crate::ResultFormat;
 
 mod from;
 mod write;
@@ -227,7 +227,7 @@ impl Problem {
     pub(crate) fn no_such_table(name: &str) -> Self {
         let ending = name.rsplit_once('.').map(|(_, ending)| ending.to_ascii_lowercase()).unwrap_or_default();
         // DuckDB's own shell reads files in this way.
-        let is_file = Format::of_extension(&ending).is_some() || matches!(ending.as_str(), "gz" | "zst");
+        let is_file = ResultFormat::of_extension(&ending).is_some() || matches!(ending.as_str(), "gz" | "zst");
         Self::new(Code::NoSuchTable, format!("there is no table {:?}", shortened(name))).hint(if is_file {
             "statements read only tables: `raftduck ingest FILE --table NAME --create` makes one of a file"
         } else {

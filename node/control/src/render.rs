@@ -1,8 +1,9 @@
-//! Writes the rows of a result as JSON, NDJSON, CSV, an Arrow stream or a Parquet file, batch by batch.
+//! Writes the rows of a result as JSON, NDJSON, CSV, an Arrow stream, a Parquet file or a workbook, batch by batch.
 //!
 //! `docs/data-types.md` describes how each type is written, and `golden` contains a result with all of them. The output
 //! can be sent back to `POST /v1/tables/{t}/rows` and gives the same rows.
 
+use std::error::Error;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,9 +20,10 @@ use parking_lot::Mutex;
 use raftduck_wire::http::{self, Numbers};
 use tokio::time::{Instant, timeout_at};
 
-use crate::Format;
+use crate::ResultFormat;
 use crate::answer::{Answer, Coverage, ResultItem, ResultStream};
 use crate::meter::Meter;
+use crate::problem::{Code, Problem};
 use names::distinct;
 
 mod accept;
@@ -33,6 +35,7 @@ pub(crate) mod names;
 mod parquet;
 mod text;
 mod types;
+mod xlsx;
 
 pub(crate) use accept::negotiate;
 
@@ -47,6 +50,30 @@ pub enum RenderError {
     Arrow(#[from] arrow::error::ArrowError),
     #[error("a row takes more than {} MiB as text: select less of it, or ask for Arrow", text::MOST_BYTES >> 20)]
     LongRow,
+    #[error(transparent)]
+    Excel(#[from] xlsx::ExcelLimit),
+    #[error("the workbook cannot be compressed")]
+    Zip(#[from] io::Error),
+}
+
+/// What to do about a result that does not fit into a workbook.
+pub(crate) const EXCEL_HINT: &str = "select less, or use CSV or Parquet, which have no such limit";
+
+impl From<&RenderError> for Problem {
+    fn from(error: &RenderError) -> Self {
+        match error {
+            RenderError::Type { .. } | RenderError::Parquet(_) => Self::new(Code::NotSupported, error.to_string()),
+            RenderError::LongRow => Self::new(Code::TooLarge, error.to_string()),
+            RenderError::Excel(_) => Self::new(Code::TooLarge, error.to_string()).hint(EXCEL_HINT),
+            RenderError::Arrow(_) | RenderError::Zip(_) => Self::internal(error),
+        }
+    }
+}
+
+/// The error of type `E` that ended a body of [`respond`], if it was one.
+pub(crate) fn cause<'a, E: Error + 'static>(error: &'a (dyn Error + 'static)) -> Option<&'a E> {
+    let mut chain = std::iter::successors(Some(error), |error| (*error).source());
+    chain.find_map(|error| error.downcast_ref::<io::Error>()?.get_ref()?.downcast_ref())
 }
 
 /// The progress of a result, or its end.
@@ -84,20 +111,20 @@ const WHOLE_BYTES: usize = 64 << 10;
 /// If the format cannot represent a column's type or one of the first rows. Nothing was sent then.
 pub(crate) async fn respond(
     answer: Answer,
-    format: Format,
+    format: ResultFormat,
     numbers: Numbers,
     meter: Meter,
 ) -> Result<Response, RenderError> {
     let Answer { schema, coverage, pieces } = answer;
     let mut headers = HeaderMap::new();
     headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(format.content_type()));
-    if format != Format::Json && coverage.is_partial() {
+    if format != ResultFormat::Json && coverage.is_partial() {
         let missing: Vec<String> = coverage.missing.iter().map(ToString::to_string).collect();
         if let Ok(value) = HeaderValue::from_str(&missing.join(",")) {
             headers.insert(HeaderName::from_static(http::header::MISSING_PARTITIONS), value);
         }
     }
-    let counted = (format == Format::Parquet).then(parquet::count);
+    let counted = (format == ResultFormat::Parquet).then(parquet::count);
     let mut writer = writer(&schema, coverage, format, numbers, meter.clone())?;
     let mut first = Vec::new();
     writer.begin(&mut first)?;
@@ -114,7 +141,7 @@ pub(crate) async fn respond(
         Err(Err(error)) => Err(error),
     };
     // The JSON body itself states how the result ended. The other formats need headers or trailers for that.
-    let is_json = format == Format::Json;
+    let is_json = format == ResultFormat::Json;
     if matches!(gathered, Ok(false)) {
         if !is_json {
             headers.extend(summary_headers(&written, None));
@@ -176,7 +203,7 @@ pub fn ndjson(rows: &RecordBatch) -> Result<Vec<u8>, RenderError> {
 fn writer(
     schema: &SchemaRef,
     coverage: Coverage,
-    format: Format,
+    format: ResultFormat,
     numbers: Numbers,
     meter: Meter,
 ) -> Result<Box<dyn Writer>, RenderError> {
@@ -187,11 +214,13 @@ fn writer(
     };
     let mut writer: Box<dyn Writer> = match format {
         // JSON rows are arrays, so columns may have equal names, as in DuckDB.
-        Format::Json => Box::new(json::Json { schema: schema.clone(), coverage, numbers, meter, any: false }),
-        Format::Ndjson => Box::new(json::Ndjson::new(&told_apart(), numbers)),
-        Format::Csv => Box::new(csv::Csv { schema: told_apart() }),
-        Format::Arrow => return Ok(Box::new(arrow_stream::ArrowStream::new(told_apart())?)),
-        Format::Parquet => return Ok(Box::new(parquet::Parquet::new(&told_apart())?)),
+        ResultFormat::Json => Box::new(json::Json { schema: schema.clone(), coverage, numbers, meter, any: false }),
+        ResultFormat::Ndjson => Box::new(json::Ndjson::new(&told_apart(), numbers)),
+        ResultFormat::Csv => Box::new(csv::Csv { schema: told_apart(), for_spreadsheet: false }),
+        ResultFormat::SpreadsheetCsv => Box::new(csv::Csv { schema: told_apart(), for_spreadsheet: true }),
+        ResultFormat::Xlsx => Box::new(xlsx::Xlsx::new(&told_apart())?),
+        ResultFormat::Arrow => return Ok(Box::new(arrow_stream::ArrowStream::new(told_apart())?)),
+        ResultFormat::Parquet => return Ok(Box::new(parquet::Parquet::new(&told_apart())?)),
     };
     // Writes no rows, but detects types without a text representation while an error response is still possible.
     writer.rows(&RecordBatch::new_empty(schema.clone()), &mut Vec::new())?;
@@ -199,9 +228,9 @@ fn writer(
 }
 
 /// The largest size of a response's chunk, unless a single row is longer.
-pub(crate) fn usual_chunk_bytes(format: Format) -> usize {
+pub(crate) fn usual_chunk_bytes(format: ResultFormat) -> usize {
     // A row group may exceed its limit by the last rows. All rows come in pieces of up to 4 MiB.
-    if format == Format::Parquet { 2 * parquet::GROUP_BYTES } else { 5 << 20 }
+    if format == ResultFormat::Parquet { 2 * parquet::GROUP_BYTES } else { 5 << 20 }
 }
 
 /// The state of a result that is being written.

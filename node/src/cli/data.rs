@@ -20,12 +20,17 @@ pub(crate) enum Format {
     Ndjson,
     /// With a header.
     Csv,
+    /// CSV with `--spreadsheet`.
+    #[value(skip)]
+    SpreadsheetCsv,
     /// An Arrow IPC stream.
     Arrow,
     /// A Parquet file.
     Parquet,
     /// A table for documents.
     Markdown,
+    /// An Excel workbook.
+    Xlsx,
 }
 
 #[derive(Args, Debug)]
@@ -38,6 +43,9 @@ pub(crate) struct SqlOptions {
     /// How results are printed.
     #[arg(long, value_enum, default_value = "table")]
     pub format: Format,
+    /// Writes CSV for a spreadsheet: with a byte order mark, and an apostrophe before text that looks like a formula.
+    #[arg(long)]
+    pub spreadsheet: bool,
     /// Where results go, instead of standard output.
     #[arg(long, short, value_name = "FILE")]
     pub output: Option<PathBuf>,
@@ -104,8 +112,11 @@ pub(crate) struct ExportOptions {
     /// A table, or a SELECT.
     #[arg(value_name = "TABLE|SELECT")]
     pub what: String,
-    /// The file; its name says how it is written: .csv, .json, .ndjson, .arrow, .parquet or .md, with .gz or .zst.
+    /// The file; its name sets the format: .csv, .json, .ndjson, .arrow, .parquet, .xlsx or .md, with .gz or .zst.
     pub file: PathBuf,
+    /// Writes CSV for a spreadsheet: with a byte order mark, and an apostrophe before text that looks like a formula.
+    #[arg(long)]
+    pub spreadsheet: bool,
     /// Seconds that it may take.
     #[arg(long, value_name = "SECONDS", default_value_t = limits::STATEMENT_TIME.as_secs(), value_parser = seconds())]
     pub timeout: u64,

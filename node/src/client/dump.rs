@@ -6,8 +6,9 @@ use anyhow::{Context, ensure};
 use raftduck_model::ident;
 use raftduck_wire::client::Client;
 
-use crate::cli::data::DumpOptions;
-use crate::client::{export, shell};
+use crate::cli::data::{DumpOptions, Format};
+use crate::client::export;
+use crate::client::shell::{self, Compression};
 
 const SCHEMA: &str = "schema.sql";
 /// Written last, so that a folder without it is known to be incomplete.
@@ -30,7 +31,8 @@ pub(crate) async fn run(DumpOptions { folder, timeout, .. }: DumpOptions, client
     let mut script = SCRIPT_BEGIN.to_owned();
     for table in &tables {
         let (file, sql) = (file_name(&table.name), format!("SELECT * FROM {}", ident::quote(&table.name)));
-        let written = export::write(client.clone(), &sql, &folder.join(&file), timeout).await;
+        let written =
+            export::write(client.clone(), &sql, &folder.join(&file), Format::Parquet, Compression::None, timeout).await;
         written.with_context(|| format!("table {:?}", table.name))?;
         script += &format!("raftduck ingest ./{} --table={}\n", quoted(&file), quoted(&table.name));
     }

@@ -18,12 +18,21 @@ use crate::client::shell::{self, Compression, Output};
 const MAX_LINKS: usize = 40;
 
 pub(crate) async fn run(options: ExportOptions, client: Client) -> anyhow::Result<()> {
-    write(client, &query_for(options.what)?, &options.file, options.timeout).await
+    let sql = query_for(options.what)?;
+    let (format, compression) = format_of(&options.file)?;
+    let format = format.for_spreadsheet(options.spreadsheet)?;
+    write(client, &sql, &options.file, format, compression, options.timeout).await
 }
 
 /// Writes the rows of a query to the file at `path`, which may take `seconds`.
-pub(crate) async fn write(client: Client, sql: &str, path: &Path, seconds: u64) -> anyhow::Result<()> {
-    let (format, compression) = format_of(path)?;
+pub(crate) async fn write(
+    client: Client,
+    sql: &str,
+    path: &Path,
+    format: Format,
+    compression: Compression,
+    seconds: u64,
+) -> anyhow::Result<()> {
     let target = resolve_links(path);
     let part = partial_path(&target);
     let began = Instant::now();
@@ -94,9 +103,10 @@ fn format_of(file: &Path) -> anyhow::Result<(Format, Compression)> {
         "ndjson" | "jsonl" => Format::Ndjson,
         "arrow" | "arrows" => Format::Arrow,
         "parquet" => Format::Parquet,
+        "xlsx" => Format::Xlsx,
         "md" => Format::Markdown,
         _ => bail!(
-            "{}: the name has to end with .csv, .json, .ndjson, .arrow, .parquet or .md, and .gz or .zst where it is to be compressed",
+            "{}: the name has to end with .csv, .json, .ndjson, .arrow, .parquet, .xlsx or .md, and .gz or .zst where it is to be compressed",
             file.display()
         ),
     };
@@ -130,7 +140,7 @@ mod tests {
         assert_eq!(format_of(Path::new("a/b.csv.GZ")).unwrap(), (Format::Csv, Compression::Gzip));
         assert_eq!(format_of(Path::new("b.jsonl")).unwrap(), (Format::Ndjson, Compression::None));
         assert_eq!(format_of(Path::new("b.parquet")).unwrap(), (Format::Parquet, Compression::None));
-        assert!(format_of(Path::new("b.xlsx")).unwrap_err().to_string().contains(".parquet"));
+        assert!(format_of(Path::new("b.xls")).unwrap_err().to_string().contains(".parquet"));
         assert_eq!(partial_path(Path::new("a/b.csv")), Path::new("a/b.csv.part"));
     }
 

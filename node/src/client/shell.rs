@@ -48,9 +48,14 @@ pub(crate) async fn run(options: SqlOptions, client: Client) -> anyhow::Result<(
         (None, None) if std::io::stdin().is_terminal() => None,
         (None, None) => Some(std::io::read_to_string(std::io::stdin()).context("cannot read standard input")?),
     };
+    let format = options.format.for_spreadsheet(options.spreadsheet)?;
+    if let (Format::Xlsx | Format::SpreadsheetCsv, Some(text)) = (format, &text) {
+        let queries = split::statements(text).iter().filter(|statement| session::is_read_only(statement)).count();
+        ensure!(queries <= 1, "a spreadsheet holds the result of one query, not of {queries}: nothing was run");
+    }
     // Not opened before the statements are known, since that empties the file.
     let output = Output::open(options.output.as_deref())?;
-    let (format, timing, timeout_ms) = (options.format, options.timing, options.timeout * 1_000);
+    let (timing, timeout_ms) = (options.timing, options.timeout * 1_000);
     let params = options.params.into_iter().map(Value::String).collect();
     let mut session = Session { client, format, output, timing, timeout_ms, params };
     let Some(text) = text else {

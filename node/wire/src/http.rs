@@ -139,6 +139,8 @@ pub mod media {
     pub const ARROW: &str = "application/vnd.apache.arrow.stream";
     /// A Parquet file.
     pub const PARQUET: &str = "application/vnd.apache.parquet";
+    /// An Excel workbook.
+    pub const XLSX: &str = "application/vnd.openxmlformats-officedocument.spreadsheetml.sheet";
     /// A problem as in RFC 9457.
     pub const PROBLEM: &str = "application/problem+json";
     /// An SQL statement as plain text.
@@ -208,6 +210,9 @@ pub struct SqlRequest {
     /// How 64-bit integers appear in JSON.
     #[serde(default)]
     pub numbers: Numbers,
+    /// Writes CSV for a spreadsheet: with a byte order mark, and an apostrophe before text that looks like a formula.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub spreadsheet: bool,
 }
 
 /// The parameters of a statement, as the gateway accepts them.

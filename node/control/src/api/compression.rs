@@ -13,7 +13,7 @@ use tower_http::compression::Compression;
 use tower_http::compression::predicate::SizeAbove;
 
 use super::body;
-use crate::Format;
+use crate::ResultFormat;
 
 /// Shorter responses fit into the ten packets that TCP sends at once (RFC 6928), so they would not arrive sooner. Each
 /// compressed one costs 400 KB of memory, most of which gzip has to zero first. A response of unknown length is always
@@ -51,13 +51,13 @@ impl AcceptedEncodings {
     }
 }
 
-/// Whether compressing rows in this format takes longer than sending them over most networks: Parquet is compressed
-/// already, and gzip is slower than writing and reading Arrow.
-pub(super) fn compression_is_slow(format: Format, headers: &HeaderMap) -> bool {
+/// Whether compressing rows in this format takes longer than sending them over most networks: Parquet and xlsx are
+/// compressed already, and gzip is slower than writing and reading Arrow.
+pub(super) fn compression_is_slow(format: ResultFormat, headers: &HeaderMap) -> bool {
     match format {
-        Format::Parquet => true,
-        Format::Arrow => !body::listed(headers, header::ACCEPT_ENCODING).any(|name| name.starts_with("zstd")),
-        Format::Json | Format::Ndjson | Format::Csv => false,
+        ResultFormat::Parquet | ResultFormat::Xlsx => true,
+        ResultFormat::Arrow => !body::listed(headers, header::ACCEPT_ENCODING).any(|name| name.starts_with("zstd")),
+        ResultFormat::Json | ResultFormat::Ndjson | ResultFormat::Csv | ResultFormat::SpreadsheetCsv => false,
     }
 }
 

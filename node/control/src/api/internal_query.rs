@@ -8,7 +8,7 @@ use raftduck_rows::batch::value_bytes;
 use serde_json::Value;
 
 use super::App;
-use crate::Format;
+use crate::ResultFormat;
 use crate::answer::{Coverage, ResultItem};
 use crate::ingest::{MemoryReserver, ReserveError};
 use crate::problem::{Code, Problem, SOON};
@@ -57,7 +57,7 @@ pub(super) async fn run_query(
 ) -> Result<Rows, Problem> {
     let room = sender.bearer.bounds.within(app.bodies.growing(sender.bearer.caller, 0)?);
     // With the format JSON, a result may be partial and states that. So do the answers that are made from it.
-    let call = RequestContext::own(Format::Json, sender);
+    let call = RequestContext::own(ResultFormat::Json, sender);
     let mut asked = StatementBody::own(sql, &params.into())?.check(call)?;
     asked.led_by = led_by;
     let StatementOutcome::Answer(mut answer) = statement::run(&app.control, &app.statements, &asked).await? else {

@@ -15,12 +15,12 @@ use super::compression::{self, Uncompressed};
 use super::openapi::Operation;
 use super::request::RequestId;
 use super::uri::query;
-use super::{Answered, App, bad, bearer, body, json, meter, sender};
-use crate::Format;
+use super::{Answered, App, bad, bearer, body, json, meter, sender, workbook};
+use crate::ResultFormat;
 use crate::answer::Answer;
 use crate::caller::{Bearer, ExemptFromLimit, Reservation, Role};
 use crate::problem::{Code, Problem};
-use crate::render::{self, RenderError};
+use crate::render;
 use crate::running::RunningQuery;
 use crate::service::RequestPlace;
 use crate::statement::{
@@ -38,6 +38,7 @@ pub(super) async fn run(State(app): State<App>, request: Request) -> Answered {
     let key = body::idempotency_key(request.headers())?;
     let place = request.extensions().get::<RequestPlace>().cloned();
     let (mut body, reservation) = read(&app, request).await?;
+    let options = options.for_spreadsheet(body.spreadsheet)?;
     if let Some(id) = body.statement.take() {
         body = body.with_text(app.statements.text(&app.control, &id, app.control.deadline()).await?)?;
     }
@@ -70,6 +71,8 @@ struct QueryParameters {
     sql: String,
     format: Option<String>,
     #[serde(default)]
+    spreadsheet: bool,
+    #[serde(default)]
     consistency: Consistency,
     max_rows: Option<u64>,
     timeout_ms: Option<u64>,
@@ -78,15 +81,15 @@ struct QueryParameters {
 /// Runs a query for programs that can only open an address. Statements that write are refused: browsers may open an
 /// address again, and web pages of others can make them open it.
 pub(super) async fn open(State(app): State<App>, request: Request) -> Answered {
-    let QueryParameters { sql, format, consistency, max_rows, timeout_ms } = query(&request)?;
-    let unknown = |name: &str| bad(format!("format is json, ndjson, csv, arrow or parquet, not {name:.20}"));
-    let format = format.map(|name| Format::of_extension(&name).ok_or_else(|| unknown(&name))).transpose()?;
-    let options = ResponseOptions::of(&request, format)?;
+    let QueryParameters { sql, format, spreadsheet, consistency, max_rows, timeout_ms } = query(&request)?;
+    let unknown = |name: &str| bad(format!("format is json, ndjson, csv, arrow, parquet or xlsx, not {name:.20}"));
+    let format = format.map(|name| ResultFormat::of_extension(&name).ok_or_else(|| unknown(&name))).transpose()?;
+    let options = ResponseOptions::of(&request, format)?.for_spreadsheet(spreadsheet)?;
     if required_role(&classify(&sql).map_err(StatementError::from)?) != Role::Read {
         return Err(Problem::new(Code::NotSupported, "a GET runs only queries").hint("send the statement by POST"));
     }
     let body = StatementBody { sql: Some(sql), consistency, max_rows, timeout_ms, ..StatementBody::default() };
-    // The values of a PIVOT are in memory here while they are queried.
+    // For a workbook, and for the values of a PIVOT while they are queried.
     let Bearer { caller, bounds, .. } = bearer(&request);
     let room = bounds.within(app.bodies.growing(caller, 0)?);
     let call = RequestContext { room, ..RequestContext::own(options.format, sender(&request)) };
@@ -97,13 +100,13 @@ pub(super) async fn open(State(app): State<App>, request: Request) -> Answered {
 /// How to answer a request with rows.
 struct ResponseOptions {
     id: RequestId,
-    format: Format,
+    format: ResultFormat,
     /// Compressing the response would take more time than it saves.
     is_uncompressed: bool,
 }
 
 impl ResponseOptions {
-    fn of(request: &Request, format: Option<Format>) -> Result<Self, Problem> {
+    fn of(request: &Request, format: Option<ResultFormat>) -> Result<Self, Problem> {
         let format = format.map_or_else(|| render::negotiate(&body::accepted(request.headers())), Ok);
         let format = format.map_err(|error| {
             Problem::new(Code::NotAcceptable, error.to_string()).hint("send Accept: application/json")
@@ -113,6 +116,17 @@ impl ResponseOptions {
             format,
             is_uncompressed: compression::compression_is_slow(format, request.headers()),
         })
+    }
+
+    /// Applies the request's option `spreadsheet`.
+    fn for_spreadsheet(self, spreadsheet: bool) -> Result<Self, Problem> {
+        match (spreadsheet, self.format) {
+            (false, _) | (true, ResultFormat::Xlsx) => Ok(self),
+            (true, ResultFormat::Csv) => Ok(Self { format: ResultFormat::SpreadsheetCsv, ..self }),
+            (true, _) => {
+                Err(bad("spreadsheet is an option of CSV").hint("send Accept: text/csv, or format=csv in a GET"))
+            }
+        }
     }
 
     /// Lists a statement that reads, so that it can be cancelled.
@@ -136,11 +150,10 @@ impl ResponseOptions {
 
     async fn respond(self, app: &App, answer: Answer, asked: &StatementRequest) -> Answered {
         let response = render::respond(answer, self.format, asked.numbers, asked.call().meter.clone()).await;
-        let response = response.map_err(|error| match error {
-            RenderError::Type { .. } | RenderError::Parquet(_) => Problem::new(Code::NotSupported, error.to_string()),
-            RenderError::LongRow => Problem::new(Code::TooLarge, error.to_string()),
-            RenderError::Arrow(_) => Problem::internal(&error),
-        })?;
+        let mut response = response.map_err(|error| Problem::from(&error))?;
+        if self.format == ResultFormat::Xlsx {
+            response = workbook::complete(response, asked).await?;
+        }
         let (caller, usual) = (asked.call().caller, render::usual_chunk_bytes(self.format));
         let mut response = app.control.answers.reserve_long_chunks(caller, usual, response).await?;
         if self.is_uncompressed {
@@ -194,7 +207,7 @@ async fn read(app: &App, mut request: Request) -> Result<(StatementBody, Reserva
 /// Stores a statement, so that clients can run it by its id.
 pub(super) async fn prepare(State(app): State<App>, request: Request) -> Answered {
     bearer(&request).role.require(Role::Write)?;
-    let call = RequestContext::own(Format::Json, sender(&request));
+    let call = RequestContext::own(ResultFormat::Json, sender(&request));
     let (body, _reservation) = read(&app, request).await?;
     if body.statement.is_some() {
         return Err(bad("this is prepared already").hint("send the text of another one as `sql`"));
@@ -217,7 +230,8 @@ pub(super) fn about() -> Operation {
 pub(super) fn about_open() -> Operation {
     Operation::of(Role::Read, "Runs a query, for programs that can only open an address")
         .required("query", "sql", "SELECT 1", "The query")
-        .query("format", "string", "`json`, `ndjson`, `csv`, `arrow` or `parquet`, whatever `Accept` says")
+        .query("format", "string", "`json`, `ndjson`, `csv`, `arrow`, `parquet` or `xlsx`, whatever `Accept` says")
+        .query("spreadsheet", "boolean", "Writes CSV in which a spreadsheet takes no text for a formula")
         .query("consistency", "string", "`linearizable` or `stale`")
         .query("max_rows", "integer", "The most rows to return")
         .query("timeout_ms", "integer", "The query is cancelled after this time")

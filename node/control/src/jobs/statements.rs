@@ -26,7 +26,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use crate::Format;
+use crate::ResultFormat;
 use crate::caller::{Bearer, Bodies, Caller, Role};
 use crate::control::Control;
 use crate::jobs;
@@ -259,7 +259,7 @@ pub(crate) async fn check_query(control: &Control, statements: &Statements, quer
     let timeout_ms = PLAN_TIMEOUT.as_millis() as u64;
     let params = params(&sql, Some(&period));
     let body = StatementBody { timeout_ms: Some(timeout_ms), ..StatementBody::own(sql, &params)? };
-    let asked = body.check(context(Format::Json))?;
+    let asked = body.check(context(ResultFormat::Json))?;
     let Err(mut error) = statement::run(control, statements, &asked).await else { return Ok(()) };
     match &mut error {
         // The offset is not one in the user's statement.
@@ -291,7 +291,7 @@ async fn run_statement(runner: &Runner, job: &JobInfo, cancelled: CancellationTo
         cut_short: is_partly_done(job),
         cancelled,
         room: runner.bodies.growing(Caller::Jobs, 0)?,
-        ..context(export.as_ref().map_or(Format::Json, |file| file.format))
+        ..context(export.as_ref().map_or(ResultFormat::Json, |file| file.format))
     };
     let asked = body.check(call)?;
     let answer = match (statement::run(&runner.control, &runner.statements, &asked).await?, export) {
@@ -305,7 +305,7 @@ async fn run_statement(runner: &Runner, job: &JobInfo, cancelled: CancellationTo
 }
 
 /// The context of a statement that the gateway runs as a job. No token's limits apply to it.
-fn context(format: Format) -> RequestContext {
+fn context(format: ResultFormat) -> RequestContext {
     let bearer = Bearer::new(Caller::Jobs, Role::Write);
     RequestContext::own(format, RequestOrigin { bearer, meter: Meter::default() })
 }

@@ -1,24 +1,25 @@
 //! Selects the response's format by the `Accept` header.
 
-use crate::Format;
+use crate::ResultFormat;
 
 /// The client accepts none of our formats.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-#[error("no answer in {0}: there are {known}", known = Format::ALL.map(Format::media_type).join(", "))]
+#[error("no answer in {0}: there are {known}", known = ResultFormat::ALL.map(ResultFormat::media_type).join(", "))]
 pub(crate) struct NotAcceptable(pub String);
 
 /// The format that an `Accept` header prefers. JSON if the header is empty.
-pub(crate) fn negotiate(accept: &str) -> Result<Format, NotAcceptable> {
+pub(crate) fn negotiate(accept: &str) -> Result<ResultFormat, NotAcceptable> {
     if accept.trim().is_empty() {
-        return Ok(Format::Json);
+        return Ok(ResultFormat::Json);
     }
     let ranges: Vec<(&str, f32)> = accept.split(',').map(range).collect();
-    let quality = |format: Format| {
+    let quality = |format: ResultFormat| {
         // RFC 9110 section 12.5.1: the most specific range that matches a type decides.
         let fitting = ranges.iter().filter_map(|(range, quality)| Some((fits(range, format)?, *quality)));
         fitting.max_by(|a, b| a.0.cmp(&b.0).then(a.1.total_cmp(&b.1))).map_or(0.0, |(_, quality)| quality)
     };
-    let wanted = Format::ALL.into_iter().map(|format| (format, quality(format))).filter(|(_, quality)| *quality > 0.0);
+    let wanted =
+        ResultFormat::ALL.into_iter().map(|format| (format, quality(format))).filter(|(_, quality)| *quality > 0.0);
     // The first of equal preferences wins.
     let best = wanted.reduce(|best, next| if next.1 > best.1 { next } else { best });
     best.map(|(format, _)| format).ok_or_else(|| NotAcceptable(accept.chars().take(200).collect()))
@@ -33,13 +34,13 @@ fn range(text: &str) -> (&str, f32) {
 }
 
 /// How specifically a range matches a format. `None` if it does not match.
-fn fits(range: &str, format: Format) -> Option<u8> {
+fn fits(range: &str, format: ResultFormat) -> Option<u8> {
     let known = format.media_type();
     let (kind, _) = known.split_once('/')?;
     match range.split_once('/')? {
         ("*", "*") => Some(0),
         (wanted, "*") if wanted.eq_ignore_ascii_case(kind) => Some(1),
-        _ if Format::of_media_type(&range.to_ascii_lowercase()) == Some(format) => Some(2),
+        _ if ResultFormat::of_media_type(&range.to_ascii_lowercase()) == Some(format) => Some(2),
         _ => None,
     }
 }
@@ -53,19 +54,19 @@ mod tests {
     #[test]
     fn the_header_decides_and_json_is_for_those_who_do_not_care() {
         for (accept, format) in [
-            ("", Format::Json),
-            ("*/*", Format::Json),
-            ("text/html, application/xml;q=0.9, */*;q=0.8", Format::Json),
-            ("text/*", Format::Csv),
-            ("TEXT/CSV; charset=utf-8", Format::Csv),
-            ("application/json;q=0.5, application/x-ndjson", Format::Ndjson),
-            ("application/vnd.apache.arrow.stream", Format::Arrow),
-            ("application/vnd.apache.parquet", Format::Parquet),
-            ("application/X-Parquet", Format::Parquet),
-            ("application/jsonl", Format::Ndjson),
-            ("application/ndjson", Format::Ndjson),
-            ("application/json;q=0, */*;q=0.1", Format::Ndjson),
-            ("text/csv;q=0.4, application/json;q=0.4", Format::Json),
+            ("", ResultFormat::Json),
+            ("*/*", ResultFormat::Json),
+            ("text/html, application/xml;q=0.9, */*;q=0.8", ResultFormat::Json),
+            ("text/*", ResultFormat::Csv),
+            ("TEXT/CSV; charset=utf-8", ResultFormat::Csv),
+            ("application/json;q=0.5, application/x-ndjson", ResultFormat::Ndjson),
+            ("application/vnd.apache.arrow.stream", ResultFormat::Arrow),
+            ("application/vnd.apache.parquet", ResultFormat::Parquet),
+            ("application/X-Parquet", ResultFormat::Parquet),
+            ("application/jsonl", ResultFormat::Ndjson),
+            ("application/ndjson", ResultFormat::Ndjson),
+            ("application/json;q=0, */*;q=0.1", ResultFormat::Ndjson),
+            ("text/csv;q=0.4, application/json;q=0.4", ResultFormat::Json),
         ] {
             assert_eq!(negotiate(accept).unwrap(), format, "{accept:?}");
         }

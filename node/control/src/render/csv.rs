@@ -10,11 +10,32 @@ use super::{RenderError, Writer};
 
 pub(super) struct Csv {
     pub schema: SchemaRef,
+    pub for_spreadsheet: bool,
+}
+
+impl Csv {
+    /// Writes a cell that is not a number. Quotes do not keep a spreadsheet from evaluating it, but an apostrophe does.
+    fn text_cell(&self, text: &[u8], out: &mut Vec<u8>) {
+        if self.for_spreadsheet && looks_like_formula(text) {
+            cell(&[b"'", text].concat(), out);
+        } else {
+            cell(text, out);
+        }
+    }
+}
+
+/// Some spreadsheets drop leading spaces and control characters first.
+fn looks_like_formula(text: &[u8]) -> bool {
+    matches!(text.iter().find(|byte| **byte > b' '), Some(b'=' | b'+' | b'-' | b'@'))
 }
 
 impl Writer for Csv {
     fn begin(&mut self, out: &mut Vec<u8>) -> Result<(), RenderError> {
-        separated(self.schema.fields(), out, |field, out| cell(field.name().as_bytes(), out));
+        if self.for_spreadsheet {
+            // Without a byte order mark, Excel assumes the system's legacy encoding.
+            out.extend("\u{feff}".as_bytes());
+        }
+        separated(self.schema.fields(), out, |field, out| self.text_cell(field.name().as_bytes(), out));
         out.extend(b"\r\n");
         Ok(())
     }
@@ -23,11 +44,12 @@ impl Writer for Csv {
         let columns = columns(rows)?;
         let mut text = Vec::new();
         write_rows(rows.num_rows(), out, |row, out| {
-            separated(&columns, out, |column, out| {
+            separated(columns.iter().zip(self.schema.fields()), out, |(column, field), out| {
                 if !column.is_null(row) {
                     text.clear();
                     column.text(row, &mut text);
-                    cell(&text, out);
+                    let is_number = field.data_type().is_numeric() && text != b"-Infinity";
+                    if is_number { cell(&text, out) } else { self.text_cell(&text, out) }
                 }
             });
             out.extend(b"\r\n");

@@ -117,7 +117,7 @@ fn answer(batches: Vec<RecordBatch>, end: Option<Result<ResultItem, ResultError>
 const END: Option<Result<ResultItem, ResultError>> = Some(Ok(ResultItem::End { truncated: false }));
 
 /// The body's bytes, its trailers, its headers, and whether it ended without an error.
-async fn body(answer: Answer, format: Format, numbers: Numbers) -> (Vec<u8>, HeaderMap, bool) {
+async fn body(answer: Answer, format: ResultFormat, numbers: Numbers) -> (Vec<u8>, HeaderMap, bool) {
     let response = respond(answer, format, numbers, Meter::default()).await.unwrap();
     let (head, mut body) = response.into_parts();
     let (mut bytes, mut told) = (Vec::new(), head.headers);
@@ -153,15 +153,29 @@ fn timeless(json: Vec<u8>) -> Vec<u8> {
 #[tokio::test]
 async fn every_type_has_its_golden_text() {
     for (name, format, numbers) in [
-        ("answer.json", Format::Json, Numbers::Number),
-        ("answer-strings.json", Format::Json, Numbers::String),
-        ("answer.ndjson", Format::Ndjson, Numbers::Number),
-        ("answer.csv", Format::Csv, Numbers::Number),
+        ("answer.json", ResultFormat::Json, Numbers::Number),
+        ("answer-strings.json", ResultFormat::Json, Numbers::String),
+        ("answer.ndjson", ResultFormat::Ndjson, Numbers::Number),
+        ("answer.csv", ResultFormat::Csv, Numbers::Number),
     ] {
         let (bytes, _, whole) = body(answer(vec![every_type()], END, &[]), format, numbers).await;
         assert!(whole);
-        let bytes = if format == Format::Json { timeless(bytes) } else { bytes };
+        let bytes = if format == ResultFormat::Json { timeless(bytes) } else { bytes };
         golden(name, &bytes);
+    }
+}
+
+#[tokio::test]
+async fn only_csv_for_spreadsheets_marks_formulas_as_text() {
+    let texts: ArrayRef = Arc::new(StringArray::from(vec!["=1+1", "-2", " @A1,", "a+b"]));
+    let numbers: ArrayRef = Arc::new(Float64Array::from(vec![Some(-1.5), Some(f64::NEG_INFINITY), None, Some(2.0)]));
+    let rows = RecordBatch::try_from_iter([("+t", texts), ("n", numbers)]).unwrap();
+    for (format, expected) in [
+        (ResultFormat::Csv, "+t,n\r\n=1+1,-1.5\r\n-2,-Infinity\r\n\" @A1,\",\r\na+b,2.0\r\n"),
+        (ResultFormat::SpreadsheetCsv, "\u{feff}'+t,n\r\n'=1+1,-1.5\r\n'-2,'-Infinity\r\n\"' @A1,\",\r\na+b,2.0\r\n"),
+    ] {
+        let (bytes, _, _) = body(answer(vec![rows.clone()], END, &[]), format, Numbers::Number).await;
+        assert_eq!(String::from_utf8(bytes).unwrap(), expected);
     }
 }
 
@@ -170,7 +184,7 @@ async fn the_json_is_the_api_s_answer_whatever_the_batches() {
     let rows = every_type();
     let (head, tail) = (rows.slice(0, 1), rows.slice(1, 3));
     let empty = rows.slice(0, 0);
-    let (bytes, _, _) = body(answer(vec![empty, head, tail], END, &[4, 7]), Format::Json, Numbers::Number).await;
+    let (bytes, _, _) = body(answer(vec![empty, head, tail], END, &[4, 7]), ResultFormat::Json, Numbers::Number).await;
     let read: SqlAnswer = serde_json::from_slice(&bytes).unwrap();
     assert_eq!((read.row_count, read.rows.len(), read.columns.len()), (4, 4, rows.num_columns()));
     assert_eq!((read.is_partial, read.total_nodes, read.responding_nodes), (true, 3, 2));
@@ -183,7 +197,7 @@ async fn the_json_is_the_api_s_answer_whatever_the_batches() {
 async fn an_answer_without_rows_is_whole_and_says_when_it_was_cut_short() {
     let none = every_type().slice(0, 0);
     let end = Some(Ok(ResultItem::End { truncated: true }));
-    let (bytes, _, whole) = body(answer(vec![none], end, &[]), Format::Json, Numbers::Number).await;
+    let (bytes, _, whole) = body(answer(vec![none], end, &[]), ResultFormat::Json, Numbers::Number).await;
     let read: SqlAnswer = serde_json::from_slice(&bytes).unwrap();
     assert!(whole && read.truncated && read.rows.is_empty());
 }
@@ -191,7 +205,7 @@ async fn an_answer_without_rows_is_whole_and_says_when_it_was_cut_short() {
 #[tokio::test]
 async fn the_arrow_stream_holds_the_very_rows_and_a_header_their_number() {
     let rows = every_type();
-    let (bytes, told, whole) = body(answer(vec![rows.clone()], END, &[]), Format::Arrow, Numbers::Number).await;
+    let (bytes, told, whole) = body(answer(vec![rows.clone()], END, &[]), ResultFormat::Arrow, Numbers::Number).await;
     assert!(whole);
     let mut reader = StreamReader::try_new(bytes.as_slice(), None).unwrap();
     let read = reader.next().unwrap().unwrap();
@@ -200,7 +214,7 @@ async fn the_arrow_stream_holds_the_very_rows_and_a_header_their_number() {
     assert_eq!(told[http::header::ROW_COUNT], "4");
     assert!(!told.contains_key(http::header::TRUNCATED));
     let cut = answer(vec![rows], Some(Ok(ResultItem::End { truncated: true })), &[]);
-    assert_eq!(body(cut, Format::Csv, Numbers::Number).await.1[http::header::TRUNCATED], "true");
+    assert_eq!(body(cut, ResultFormat::Csv, Numbers::Number).await.1[http::header::TRUNCATED], "true");
 }
 
 /// Its rows come in a separate stream, so that the first are sent before the last have arrived.
@@ -212,7 +226,7 @@ async fn an_answer_that_takes_longer_is_sent_as_it_comes() {
         stream::once(async { ends.await.map(|()| ResultItem::End { truncated: false }).map_err(|_| unreachable!()) });
     let pieces = stream::iter([Ok(ResultItem::Rows(rows.clone()))]).chain(late).boxed();
     let answer = Answer { schema: rows.schema(), coverage: coverage(&[]), pieces };
-    let response = respond(answer, Format::Csv, Numbers::Number, Meter::default()).await.unwrap();
+    let response = respond(answer, ResultFormat::Csv, Numbers::Number, Meter::default()).await.unwrap();
     assert!(!response.headers().contains_key(http::header::ROW_COUNT));
     assert_eq!(response.headers()["x-accel-buffering"], "no");
     let mut body = response.into_body();
@@ -226,7 +240,7 @@ async fn an_answer_that_takes_longer_is_sent_as_it_comes() {
 #[tokio::test]
 async fn a_parquet_file_holds_every_type() {
     let rows = every_type();
-    let (bytes, told, whole) = body(answer(vec![rows.clone()], END, &[]), Format::Parquet, Numbers::Number).await;
+    let (bytes, told, whole) = body(answer(vec![rows.clone()], END, &[]), ResultFormat::Parquet, Numbers::Number).await;
     assert!(whole && told[http::header::ROW_COUNT] == "4");
     let reader = parquet_reader::ParquetRecordBatchReaderBuilder::try_new(Bytes::from(bytes)).unwrap();
     let read = reader.build().unwrap().next().unwrap().unwrap();
@@ -249,12 +263,12 @@ async fn the_more_parquet_files_are_under_way_the_smaller_are_their_row_groups()
     };
     let batches: Vec<_> = (0..4).map(random).collect();
     let groups = async || {
-        let (bytes, _, _) = body(answer(batches.clone(), END, &[]), Format::Parquet, Numbers::Number).await;
+        let (bytes, _, _) = body(answer(batches.clone(), END, &[]), ResultFormat::Parquet, Numbers::Number).await;
         let reader = parquet_reader::ParquetRecordBatchReaderBuilder::try_new(Bytes::from(bytes)).unwrap();
         reader.metadata().num_row_groups()
     };
     let endless = || Answer { schema: batches[0].schema(), coverage: coverage(&[]), pieces: stream::pending().boxed() };
-    let begin = |_| respond(endless(), Format::Parquet, Numbers::Number, Meter::default());
+    let begin = |_| respond(endless(), ResultFormat::Parquet, Numbers::Number, Meter::default());
     let under_way = join_all((0..256).map(begin)).await;
     assert!(groups().await > 1);
     drop(under_way);
@@ -264,7 +278,7 @@ async fn the_more_parquet_files_are_under_way_the_smaller_are_their_row_groups()
 #[tokio::test]
 async fn an_answer_that_breaks_off_never_ends_as_if_it_were_whole() {
     for end in [Some(Err(ResultError::Lost("the store was lost".to_owned()))), None] {
-        for format in Format::ALL {
+        for format in ResultFormat::ALL {
             let (_, told, whole) = body(answer(vec![every_type()], end.clone(), &[]), format, Numbers::Number).await;
             assert!(!whole && !told.contains_key(http::header::ROW_COUNT), "{format:?}");
         }
@@ -273,7 +287,7 @@ async fn an_answer_that_breaks_off_never_ends_as_if_it_were_whole() {
 
 #[tokio::test]
 async fn missing_partitions_stand_in_a_header_where_the_body_cannot_say_them() {
-    let (_, told, _) = body(answer(vec![every_type()], END, &[2, 3]), Format::Csv, Numbers::Number).await;
+    let (_, told, _) = body(answer(vec![every_type()], END, &[2, 3]), ResultFormat::Csv, Numbers::Number).await;
     assert_eq!(told[http::header::MISSING_PARTITIONS], "2,3");
     assert!(told[header::CONTENT_TYPE].to_str().unwrap().starts_with(media::CSV));
 }
@@ -296,10 +310,10 @@ async fn rows_sent_back_are_the_same_rows() {
     let conformed = table.columns.iter().zip(rows.columns());
     let conformed = conformed.map(|(c, array)| arrow_schema::conform(array, &c.kind).unwrap());
     let conformed = RecordBatch::try_new(arrow_schema::of_table(&table), conformed.collect()).unwrap();
-    for format in [Format::Ndjson, Format::Csv] {
+    for (format, input) in [(ResultFormat::Ndjson, crate::Format::Ndjson), (ResultFormat::Csv, crate::Format::Csv)] {
         for sent in [&rows, &conformed] {
             let (bytes, _, _) = body(answer(vec![sent.clone()], END, &[]), format, Numbers::Number).await;
-            let read = ingest::read(format, &bytes.into(), &table).unwrap();
+            let read = ingest::read(input, &bytes.into(), &table).unwrap();
             assert_eq!(format!("{read:?}"), format!("{conformed:?}"), "{format:?}");
         }
     }
@@ -311,7 +325,7 @@ async fn rows_with_long_names_are_written_a_few_at_a_time() {
     let (name, values) = ("n".repeat(1 << 20), Int8Array::from(vec![7; 20]));
     let rows = RecordBatch::try_from_iter([(name.as_str(), Arc::new(values) as ArrayRef)]).unwrap();
     let answer = answer(vec![rows], END, &[]);
-    let response = respond(answer, Format::Ndjson, Numbers::Number, Meter::default()).await.unwrap();
+    let response = respond(answer, ResultFormat::Ndjson, Numbers::Number, Meter::default()).await.unwrap();
     let mut chunks = response.into_body().into_data_stream();
     let mut lines = 0;
     while let Some(chunk) = chunks.next().await {
@@ -329,7 +343,7 @@ async fn a_row_with_too_long_a_text_is_an_error_before_anything_is_sent() {
     let item = Arc::new(Field::new("l", items.data_type().clone(), true));
     let lists = ListArray::new(item, OffsetBuffer::from_lengths([200]), Arc::new(items), None);
     let rows = RecordBatch::try_from_iter([("l", Arc::new(lists) as ArrayRef)]).unwrap();
-    for format in [Format::Json, Format::Csv] {
+    for format in [ResultFormat::Json, ResultFormat::Csv] {
         let answer = answer(vec![rows.clone()], END, &[]);
         let error = respond(answer, format, Numbers::Number, Meter::default()).await.unwrap_err();
         assert!(matches!(error, RenderError::LongRow), "{error}");
@@ -344,6 +358,6 @@ async fn a_type_without_a_text_is_an_error_before_anything_is_sent() {
     );
     let schema = Arc::new(Schema::new(vec![Field::new("odd", kind, true)]));
     let answer = Answer { schema, coverage: coverage(&[]), pieces: stream::empty().boxed() };
-    let error = respond(answer, Format::Json, Numbers::Number, Meter::default()).await.unwrap_err();
+    let error = respond(answer, ResultFormat::Json, Numbers::Number, Meter::default()).await.unwrap_err();
     assert!(error.to_string().contains("odd"), "{error}");
 }

@@ -14,7 +14,7 @@ use super::RenderError;
 pub(super) const MOST_BYTES: usize = 2 * limits::PART_BYTES;
 /// Once rows have taken this many bytes, they are sent before others are written. They are in memory until the client
 /// has read them, and other requests wait while they are written.
-const CHUNK_BYTES: usize = 512 << 10;
+pub(super) const CHUNK_BYTES: usize = 512 << 10;
 
 const MICROS_PER_SECOND: i64 = 1_000_000;
 const SECONDS_PER_DAY: i64 = 86_400;

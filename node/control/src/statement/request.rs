@@ -18,7 +18,7 @@ use uuid::Uuid;
 use super::StatementError;
 use super::error::internal;
 use super::prepare::clock;
-use crate::Format;
+use crate::ResultFormat;
 use crate::answer::ResultError;
 use crate::caller::{Bearer, Caller, TokenLimits};
 use crate::control::Control;
@@ -41,6 +41,7 @@ pub(crate) struct StatementBody {
     pub max_rows: Option<u64>,
     pub timeout_ms: Option<u64>,
     pub numbers: Numbers,
+    pub spreadsheet: bool,
 }
 
 /// What a statement runs with besides its body: the caller, the idempotency key and the limits.
@@ -54,7 +55,7 @@ pub(crate) struct RequestContext {
     /// Ends a statement that writes, while it waits or reads. Queries end when they are dropped.
     pub cancelled: CancellationToken,
     /// The format of an answer that has rows.
-    pub format: Format,
+    pub format: ResultFormat,
     /// Measures the request from its arrival on.
     pub meter: Meter,
     pub caller: Caller,
@@ -72,7 +73,7 @@ pub(crate) struct RequestOrigin {
 
 impl RequestContext {
     /// The context of a query that this gateway makes itself for a request. It writes nothing.
-    pub(crate) fn own(format: Format, RequestOrigin { bearer, meter }: RequestOrigin) -> Self {
+    pub(crate) fn own(format: ResultFormat, RequestOrigin { bearer, meter }: RequestOrigin) -> Self {
         let room: MemoryReserver = Arc::new(|_| Err(ReserveError::TooLarge));
         let Bearer { caller, bounds, .. } = bearer;
         Self { key: None, cut_short: false, cancelled: CancellationToken::new(), format, meter, caller, bounds, room }
@@ -146,8 +147,8 @@ impl StatementBody {
         // Formats that cannot say in the body that partitions are missing do not leave any out, unless the client asks
         // for it.
         let partial = self.partial.unwrap_or(match call.format {
-            Format::Json => Partial::Allow,
-            Format::Ndjson | Format::Csv | Format::Arrow | Format::Parquet => Partial::Deny,
+            ResultFormat::Json => Partial::Allow,
+            _ => Partial::Deny,
         });
         Ok(StatementRequest {
             sql,

@@ -6,7 +6,7 @@ use raftduck_model::meta::{Meta, StoreInfo};
 use raftduck_model::{Column, ColumnType, Table, TableId};
 
 use super::{RequestContext, RequestOrigin, StatementBody, StatementRequest};
-use crate::Format;
+use crate::ResultFormat;
 use crate::caller::{Bearer, Caller, Role};
 use crate::meter::Meter;
 use crate::testkit::{self, column, partition, store};
@@ -15,7 +15,7 @@ use crate::view::{ClusterView, StoreView};
 /// The context of a request without a token, limits or an idempotency key.
 pub(super) fn call() -> RequestContext {
     let origin = RequestOrigin { bearer: Bearer::new(Caller::Anonymous, Role::Admin), meter: Meter::default() };
-    RequestContext { room: Arc::new(|_| Ok(())), ..RequestContext::own(Format::Json, origin) }
+    RequestContext { room: Arc::new(|_| Ok(())), ..RequestContext::own(ResultFormat::Json, origin) }
 }
 
 /// The request to run `sql`, with default options.

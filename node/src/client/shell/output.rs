@@ -19,14 +19,24 @@ impl Format {
         match self {
             Self::Table | Self::Line | Self::Markdown => None,
             Self::Json | Self::Ndjson => Some(media::NDJSON),
-            Self::Csv => Some(media::CSV),
+            Self::Csv | Self::SpreadsheetCsv => Some(media::CSV),
             Self::Arrow => Some(media::ARROW),
             Self::Parquet => Some(media::PARQUET),
+            Self::Xlsx => Some(media::XLSX),
         }
     }
 
     fn is_text(self) -> bool {
-        !matches!(self, Self::Arrow | Self::Parquet)
+        !matches!(self, Self::Arrow | Self::Parquet | Self::Xlsx)
+    }
+
+    /// Applies the option `--spreadsheet`.
+    pub(crate) fn for_spreadsheet(self, spreadsheet: bool) -> anyhow::Result<Self> {
+        match (spreadsheet, self) {
+            (false, _) | (true, Self::Xlsx) => Ok(self),
+            (true, Self::Csv) => Ok(Self::SpreadsheetCsv),
+            (true, _) => bail!("--spreadsheet is an option of the format csv"),
+        }
     }
 }
 

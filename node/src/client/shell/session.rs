@@ -58,6 +58,7 @@ impl Session {
         let request = SqlRequest { timeout_ms: Some(self.timeout_ms), params, ..SqlRequest::new(sql) };
         let statistics = match self.format.media_type().filter(|_| is_query) {
             Some(media) => {
+                let request = SqlRequest { spreadsheet: self.format == Format::SpreadsheetCsv, ..request };
                 let body = client.stream(&request, media).await.map_err(with_statement)?;
                 drop(indicator);
                 // The statistics at the time of the first rows.

@@ -8,9 +8,9 @@ use raftduck_wire::http::{Problem, media};
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde_json::{Map, Value, json};
 
-use crate::Format;
 use crate::caller::Role;
 use crate::problem::Code;
+use crate::{Format, ResultFormat};
 
 /// Errors of every request with a body.
 const OF_BODIES: &[Code] =
@@ -174,7 +174,7 @@ impl Operation {
 
     /// Adds responses with rows in all formats except JSON.
     pub(crate) fn answers_rows(mut self) -> Self {
-        let others = Format::ALL.into_iter().filter(|format| *format != Format::Json);
+        let others = ResultFormat::ALL.into_iter().filter(|format| *format != ResultFormat::Json);
         if let Some((_, content)) = self.answers.get_mut(&200) {
             content.extend(others.map(|format| (format.media_type(), of_media(format.media_type()))));
         }

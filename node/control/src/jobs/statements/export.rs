@@ -9,30 +9,33 @@ use serde_json::{Value, json};
 use tokio::fs;
 use tokio::io::AsyncWriteExt;
 
-use crate::Format;
+use crate::ResultFormat;
 use crate::answer::Answer;
 use crate::meter::Meter;
 use crate::problem::{Code, Problem};
-use crate::render;
+use crate::render::{self, RenderError};
 
 /// The file to write. It appears only when it is complete, and replaces the file of an earlier attempt.
 pub(super) struct File {
     name: String,
     path: PathBuf,
     part: PartialFile,
-    pub format: Format,
+    pub format: ResultFormat,
 }
 
 /// The format of an export's file, by its name. Refuses names that no gateway would write.
-pub(crate) fn export_format(name: &str) -> Result<Format, Problem> {
+pub(crate) fn export_format(name: &str) -> Result<ResultFormat, Problem> {
     let path = Path::new(name);
     if name.is_empty() || !path.components().all(|part| matches!(part, Component::Normal(_))) {
         let detail = "a file below the gateway's folder for exports is named, such as flights/{until}.parquet";
         return Err(Problem::new(Code::BadRequest, format!("export {name:?}: {detail}")));
     }
     let extension = path.extension().and_then(|extension| extension.to_str()).unwrap_or_default();
-    Format::of_extension(extension).ok_or_else(|| {
-        Problem::new(Code::BadRequest, format!("export {name:?}: it ends in .parquet, .csv, .ndjson, .json or .arrow"))
+    ResultFormat::of_extension(extension).ok_or_else(|| {
+        Problem::new(
+            Code::BadRequest,
+            format!("export {name:?}: it ends in .parquet, .csv, .ndjson, .json, .arrow or .xlsx"),
+        )
     })
 }
 
@@ -83,7 +86,8 @@ impl File {
 
     pub(crate) async fn write(self, answer: Answer) -> Result<Value, Problem> {
         let response = render::respond(answer, self.format, Numbers::Number, Meter::default()).await;
-        let response = response.map_err(|error| Problem::new(Code::NotSupported, error.to_string()))?;
+        let unsupported = |error: &RenderError| Problem::new(Code::NotSupported, error.to_string());
+        let response = response.map_err(|error| unsupported(&error))?;
         let mut rows = response.into_body().into_data_stream();
         let write = async {
             if let Some(folder) = self.path.parent() {
@@ -113,7 +117,11 @@ impl File {
         };
         match write.await {
             Ok(bytes) => Ok(json!({"export": self.name, "bytes": bytes})),
-            Err(error) => Err(Problem::new(Code::Busy, format!("{} could not be written: {error}", self.name))),
+            Err(error) => Err(match render::cause(&error) {
+                // A retry would fail at the same row.
+                Some(cause) => unsupported(cause),
+                None => Problem::new(Code::Busy, format!("{} could not be written: {error}", self.name)),
+            }),
         }
     }
 }
@@ -137,7 +145,7 @@ mod tests {
         .unwrap()
     }
 
-    fn file(folder: Option<&str>, name: &str) -> Result<(PathBuf, Format), Problem> {
+    fn file(folder: Option<&str>, name: &str) -> Result<(PathBuf, ResultFormat), Problem> {
         File::new(folder.map(Path::new), name, &job()).map(|file| (file.path, file.format))
     }
 
@@ -181,7 +189,7 @@ mod tests {
     fn a_files_name_stays_within_the_folder_and_determines_the_format() {
         let file = |name: &str| file(Some("/exports"), name);
         let day = PathBuf::from("/exports/flights/2026-01-02T00-00-00.000Z.parquet");
-        assert_eq!(file("flights/{until}.parquet").unwrap(), (day, Format::Parquet));
+        assert_eq!(file("flights/{until}.parquet").unwrap(), (day, ResultFormat::Parquet));
         for name in ["", "/etc/passwd.csv", "../up.csv", "a/../../up.csv", "a.exe", "a", "."] {
             assert_eq!(file(name).unwrap_err().code(), Code::BadRequest, "{name}");
         }
