@@ -49,6 +49,8 @@ export interface WriteResult {
   /** Set if existing rows were changed: UPDATE or DELETE. */
   change?: string;
   duplicate: boolean;
+  /** What the gateway has skipped or converted in a file. */
+  notes?: string[];
   elapsed_ms: number;
 }
 
@@ -117,11 +119,14 @@ export class Problem extends Error {
   readonly offset?: number;
   /** With this key, the same request completes a write that was only partly done. */
   readonly idempotency_key?: string;
+  /** The option that decides how an ambiguous file is read, and its possible values. */
+  readonly option?: string;
+  readonly choices?: string[];
 
-  constructor(body: { status: number; code?: string; detail?: string; hint?: string; row?: number; column?: string; offset?: number; idempotency_key?: string }) {
+  constructor(body: { status: number; code?: string; detail?: string; hint?: string; row?: number; column?: string; offset?: number; idempotency_key?: string; option?: string; choices?: string[] }) {
     // The message leaves the position out, since the page marks it in the statement.
     const positionPrefix = /^at byte (\d+): /.exec(body.detail ?? "");
-    super(body.detail?.slice(positionPrefix?.[0].length ?? 0) || `The gateway answered with HTTP status ${body.status}.`);
+    super(body.detail?.slice(positionPrefix?.[0].length ?? 0) || `The gateway responded with HTTP status ${body.status}.`);
     this.status = body.status;
     this.code = body.code ?? "";
     this.hint = body.hint;
@@ -129,6 +134,13 @@ export class Problem extends Error {
     this.column = body.column;
     this.offset = body.offset ?? (positionPrefix ? Number(positionPrefix[1]) : undefined);
     this.idempotency_key = body.idempotency_key;
+    this.option = body.option;
+    this.choices = body.choices;
+  }
+
+  /** Whether the same request may succeed later. */
+  get isTransient(): boolean {
+    return this.code === "unreachable" || [429, 502, 503, 504].includes(this.status);
   }
 }
 
@@ -143,7 +155,7 @@ export function asProblem(error: unknown): Problem {
   if (error instanceof TypeError || (error instanceof DOMException && error.name === "TimeoutError")) {
     // fetch throws these errors if it cannot connect, if the connection breaks, and after a timeout.
     const hint = "Check that the gateway is running and that this page may reach it, then run it again: nothing is written twice.";
-    return new Problem({ status: 0, code: "unreachable", detail: "The gateway does not answer.", hint });
+    return new Problem({ status: 0, code: "unreachable", detail: "The gateway is unreachable.", hint });
   }
   return new Problem({ status: 0, detail: String(error) });
 }
@@ -254,7 +266,7 @@ async function readResult<T>(text: string, response: Response, read: () => Promi
     if (!(error instanceof TypeError) || !isReadOnly(text)) throw error;
     const id = response.headers.get("x-request-id");
     const where = id ? `, under the request id ${id}` : "";
-    const detail = "The result broke off: the statement failed at a later row, or a store or the gateway ended.";
+    const detail = "The result is incomplete: the statement failed at a later row, or a worker or the gateway crashed.";
     const hint = `If it casts text, TRY_CAST gives NULL for what does not fit. The gateway's log says why${where}.`;
     throw new Problem({ status: 0, code: "broken_off", detail, hint });
   }
@@ -304,10 +316,18 @@ async function readLimited(response: Response): Promise<string> {
   return new Blob(parts).text();
 }
 
-/** Fetches the whole result, of any length, as a file of the given media type. */
-export async function fetchResultFile(text: string, accept: string): Promise<Blob> {
-  const headers = { "content-type": "application/json", accept };
-  const body = JSON.stringify({ sql: text, timeout_ms: MAX_QUERY_MILLIS });
+const RESULT_MEDIA_TYPES = {
+  csv: "text/csv",
+  xlsx: "application/vnd.openxmlformats-officedocument.spreadsheetml.sheet",
+  parquet: "application/vnd.apache.parquet",
+};
+
+export type FileKind = keyof typeof RESULT_MEDIA_TYPES;
+
+/** Fetches the whole result as a file. */
+export async function fetchResultFile(text: string, kind: FileKind): Promise<Blob> {
+  const headers = { "content-type": "application/json", accept: RESULT_MEDIA_TYPES[kind] };
+  const body = JSON.stringify({ sql: text, timeout_ms: MAX_QUERY_MILLIS, ...(kind === "csv" && { spreadsheet: true }) });
   const response = await request("v1/sql", { method: "POST", headers, body });
   return readResult(text, response, () => response.blob());
 }

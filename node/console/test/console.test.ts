@@ -148,7 +148,7 @@ test("a partial result says what is missing", { skip }, async () => {
   const { page } = await openConsole(browser, gateway.url);
   await signIn(page);
   await runStatement(page, "SELECT carrier FROM flights -- partial");
-  await page.getByText("2 partitions did not answer").waitFor();
+  await page.getByText("2 partitions did not respond").waitFor();
 });
 
 test("a dropped file shows its columns first, and is loaded twice only on request", { skip }, async () => {
@@ -168,13 +168,15 @@ test("a dropped file shows its columns first, and is loaded twice only on reques
   await dialog.getByRole("textbox", { name: "Name of column 3" }).fill("degrees");
   assert.equal(await dialog.getByLabel("Table").inputValue(), "room_temps");
   assert.equal(await dialog.getByLabel("Type of time").inputValue(), "TIMESTAMP");
-  assert.ok(await dialog.getByLabel("room is the partition key").isChecked());
+  assert.equal(await dialog.getByLabel("Partition key").inputValue(), "time");
+  await dialog.getByLabel("Partition key").selectOption("room");
   await dialog.getByLabel("Type of degrees").selectOption("FLOAT");
   await assertAccessible(page, "columns of a file");
   await dialog.getByRole("button", { name: "Create table and load" }).click();
-  await dialog.getByText("600 rows").waitFor();
+  await dialog.getByText("600 rows written").waitFor();
   const made = gateway.tables.find(({ table }) => table.name === "room_temps")!;
   assert.deepEqual(made.table.columns.map(({ name, type }) => `${name} ${type}`), ["time TIMESTAMP", "room VARCHAR", "degrees FLOAT"]);
+  assert.equal(made.table.partition_key, "room");
   assert.deepEqual(made.rows[1]!.slice(1), ["room, 1", "0.5"]);
 
   await drop(lines);
@@ -183,7 +185,7 @@ test("a dropped file shows its columns first, and is loaded twice only on reques
   await dialog.getByText("600 were loaded from this file before").waitFor();
   assert.equal(made.rows.length, 600);
   await dialog.getByRole("button", { name: "Load all of them once more" }).click();
-  await dialog.getByText("600 rows").waitFor();
+  await dialog.getByText("600 rows written").waitFor();
   assert.equal(made.rows.length, 1200);
   assert.deepEqual(errors, []);
 });
@@ -197,9 +199,9 @@ test("a file without a suitable column for a partition key creates a table witho
     for (const type of ["dragover", "drop"]) document.body.dispatchEvent(new DragEvent(type, { dataTransfer: data, bubbles: true, cancelable: true }));
   });
   const dialog = page.getByRole("dialog");
-  assert.ok(await dialog.getByLabel("No partition key").isChecked());
+  assert.equal(await dialog.getByLabel("Partition key").inputValue(), "");
   await dialog.getByRole("button", { name: "Create table and load" }).click();
-  await dialog.getByText("2 rows").waitFor();
+  await dialog.getByText("2 rows written").waitFor();
   assert.ok(gateway.statements.includes("CREATE TABLE range (low DOUBLE, high DOUBLE)"));
   assert.deepEqual(errors, []);
 });
@@ -208,12 +210,12 @@ test("the cluster page follows the state of the cluster", { skip }, async () => 
   const { page, errors } = await openConsole(browser, gateway.url);
   await signIn(page);
   await page.getByRole("link", { name: "Cluster" }).click();
-  await page.getByRole("heading", { name: "All 4 stores answer, and every partition has a leader." }).waitFor();
-  await page.getByRole("region", { name: "Moves under way" }).getByText("Partition 5").waitFor();
+  await page.getByRole("heading", { name: "All 4 workers are reachable, and every partition has a leader." }).waitFor();
+  await page.getByRole("region", { name: "Moves in progress" }).getByText("Partition 5").waitFor();
   await page.getByText("1,280 behind", { exact: true }).waitFor();
   await assertAccessible(page, "cluster");
   gateway.unreachableStore = 1;
-  await page.getByRole("heading", { name: "1 of 4 stores do not answer, and every partition has a leader." }).waitFor();
+  await page.getByRole("heading", { name: "1 of 4 workers are unreachable, and every partition has a leader." }).waitFor();
   gateway.unreachableStore = undefined;
   assert.deepEqual(errors, []);
 });
@@ -327,7 +329,7 @@ test("a phone shows every page without horizontal scrolling", { skip }, async ()
   await fits("chart");
   await assertAccessible(page, "chart on a phone");
   await page.getByRole("link", { name: "Cluster" }).tap();
-  await page.getByRole("heading", { name: /stores answer/ }).waitFor();
+  await page.getByRole("heading", { name: /workers are reachable/ }).waitFor();
   await fits("cluster");
   await page.getByRole("link", { name: "Queues" }).tap();
   await page.getByRole("button", { name: /ready jobs of emails/ }).tap();
