@@ -62,6 +62,13 @@ pub(crate) fn advise(error: anyhow::Error, advice: &str, is_safe: bool) -> anyho
     WithCode { text: format!("{}\n  {advice}", text(&error)), code }.into()
 }
 
+/// The error in other words, with the same exit code.
+pub(crate) fn reworded(error: anyhow::Error, reword: impl Fn(&str) -> String) -> anyhow::Error {
+    let (before, code) = (text(&error), code(&error));
+    let text = reword(&before);
+    if text == before { error } else { WithCode { text, code }.into() }
+}
+
 /// The error of a single write, with `advice` if it may be done. See [`advise`].
 pub(crate) fn of_write(error: ClientError, advice: &str, is_safe: bool) -> anyhow::Error {
     if error.may_be_written() { advise(error.into(), advice, is_safe) } else { error.into() }

@@ -28,6 +28,7 @@ mod compression;
 mod console;
 mod cors;
 mod events;
+mod files;
 mod infer;
 mod internal_query;
 mod keys;

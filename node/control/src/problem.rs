@@ -75,6 +75,8 @@ raftduck_wire::codes! {
     UnsupportedMediaType = 415 "unsupported_media_type",
     /// A value that its column does not accept.
     BadValue = 422 "bad_value",
+    /// A file can be read in several ways: `option` and `choices` say what decides.
+    AmbiguousFile = 422 "ambiguous_file",
     /// A column that the table does not have.
     NoSuchColumn = 422 "no_such_column",
     /// The table's definition is invalid.
@@ -162,6 +164,12 @@ impl Problem {
 
     pub(crate) fn column(mut self, column: impl Into<String>) -> Self {
         self.body.column = Some(column.into());
+        self
+    }
+
+    /// Adds the query parameter that decides how a file is read, and its values that fit.
+    fn choices(mut self, option: &str, choices: Vec<String>) -> Self {
+        (self.body.option, self.body.choices) = (Some(option.to_owned()), choices);
         self
     }
 

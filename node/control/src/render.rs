@@ -22,14 +22,13 @@ use tokio::time::{Instant, timeout_at};
 use crate::Format;
 use crate::answer::{Answer, Coverage, ResultItem, ResultStream};
 use crate::meter::Meter;
-use names::distinct;
+use raftduck_formats::names::distinct;
 
 mod accept;
 mod arrow_stream;
 mod cells;
 mod csv;
 mod json;
-pub(crate) mod names;
 mod parquet;
 mod text;
 mod types;

@@ -161,6 +161,7 @@ where
         change: None,
         duplicate,
         created,
+        notes: Vec::new(),
         elapsed_ms: meter.elapsed_ms(),
     })
 }

@@ -3,6 +3,8 @@
 use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
+use raftduck_formats::ReadOptions;
+use raftduck_model::ByteSize;
 use raftduck_model::limits;
 
 use super::ServerOptions;
@@ -69,21 +71,25 @@ fn seconds() -> clap::builder::RangedU64ValueParser {
 
 #[derive(Args, Debug)]
 pub(crate) struct IngestOptions {
-    /// CSV, JSON, NDJSON, Parquet or Arrow, plain or in gzip or zstd; `-` is standard input.
+    /// CSV, JSON, NDJSON, Parquet, Arrow or xlsx, plain or in gzip, zstd, zip or tar, or folders of them; `-` is standard input.
     #[arg(required = true, value_name = "FILE")]
     pub files: Vec<PathBuf>,
     /// The table.
-    #[arg(long, short)]
-    pub table: String,
-    /// Creates the table if it does not exist, with columns inferred from the first rows.
+    #[arg(long, short, required_unless_present = "dry_run")]
+    pub table: Option<String>,
+    /// Creates the table if it does not exist, with columns that hold all rows.
     #[arg(long)]
     pub create: bool,
     /// The new table's partition key [default: none, and the rows of a request stay together].
     #[arg(long, value_name = "COLUMN", requires = "create")]
     pub partition_key: Option<String>,
-    /// The columns' names, such as `city,people`, for CSV files whose first line is a row.
-    #[arg(long, value_name = "NAMES")]
-    pub header: Option<String>,
+    /// Prints how the files would be read, the columns and the first rows, and writes nothing. Without a table, this
+    /// needs no server.
+    #[arg(long)]
+    pub dry_run: bool,
+    /// The most that an archive or a workbook may unpack to [default: 100 times its size, and at least 256MiB].
+    #[arg(long, value_name = "BYTES")]
+    pub max_unpacked: Option<ByteSize>,
     /// Writes rows that the table refuses to this file, and continues.
     #[arg(long, value_name = "FILE")]
     pub skip_bad: Option<PathBuf>,
@@ -97,6 +103,8 @@ pub(crate) struct IngestOptions {
     pub clients: u16,
     #[command(flatten)]
     pub server: ServerOptions,
+    #[command(flatten)]
+    pub read: Box<ReadOptions>,
 }
 
 #[derive(Args, Debug)]

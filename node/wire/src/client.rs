@@ -119,6 +119,8 @@ pub struct RowsOptions {
     pub partition_key: Option<String>,
     /// `gzip` or `zstd`, if the body is compressed.
     pub encoding: Option<&'static str>,
+    /// How the body is read, as query parameters such as `separator`.
+    pub dialect: Vec<(&'static str, String)>,
 }
 
 /// A client of one gateway, or of a Service in front of several. Clones share its connections.
@@ -172,13 +174,19 @@ impl Client {
             if let Some(column) = &options.partition_key {
                 call = call.query(&[("partition_key", column)]);
             }
-            call
+            call.query(&options.dialect)
         })
         .await
     }
 
     pub async fn tables(&self) -> Result<TablesAnswer, ClientError> {
         self.get(self.url(path::TABLES)).await
+    }
+
+    /// One table, if it exists. Unlike [`Self::table`], this needs no answer from its partitions.
+    pub async fn definition(&self, name: &str) -> Result<Option<TableInfo>, ClientError> {
+        self.url_below(path::TABLES, [name])?;
+        Ok(self.tables().await?.tables.into_iter().find(|table| table.name.eq_ignore_ascii_case(name)))
     }
 
     /// One table, with its row count and size.

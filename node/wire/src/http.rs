@@ -289,6 +289,9 @@ pub struct RowsAnswer {
     /// Whether this request created the table.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub created: bool,
+    /// What was skipped or interpreted in the body, for people.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub notes: Vec<String>,
     /// Milliseconds since the arrival of the request.
     pub elapsed_ms: f64,
 }
@@ -361,6 +364,36 @@ pub struct TablesAnswer {
 pub struct InferAnswer {
     /// The columns, in the order in which the rows name them.
     pub columns: Vec<ColumnInfo>,
+    /// The first rows as they would be stored, with each value as text.
+    #[serde(default)]
+    pub rows: Vec<Vec<Option<String>>>,
+    /// The number of rows in the body, if they were counted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub row_count: Option<u64>,
+    /// Why the table would refuse the first rows.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub refusal: Option<String>,
+    /// What would be skipped or interpreted, for people.
+    #[serde(default)]
+    pub notes: Vec<String>,
+    /// How the body is read, or each file of an archive.
+    #[serde(default)]
+    pub files: Vec<FileInfo>,
+}
+
+/// How a file is read.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct FileInfo {
+    /// The file's name within an archive. Otherwise empty.
+    pub name: String,
+    /// `csv`, `json`, `ndjson`, `arrow`, `parquet` or `xlsx`.
+    pub format: String,
+    /// The given and the detected options, as names and values of query parameters.
+    pub options: Vec<(String, String)>,
+    /// The number of lines before the first row of CSV.
+    pub header_lines: u64,
+    /// The sheets of a workbook.
+    pub sheets: Vec<String>,
 }
 
 #[cfg(test)]

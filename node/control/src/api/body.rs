@@ -4,6 +4,7 @@
 use std::error::Error;
 use std::io;
 use std::iter::successors;
+use std::panic::resume_unwind;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -15,7 +16,7 @@ use axum::body::{Body, HttpBody};
 use axum::extract::Request;
 use axum::http::{HeaderMap, HeaderName, StatusCode, header};
 use bytes::{Bytes, BytesMut};
-use futures::TryStreamExt;
+use futures::{StreamExt, TryStreamExt};
 use http_body_util::{BodyExt, LengthLimitError, Limited};
 use hyper::body::{Frame, SizeHint};
 use parking_lot::Mutex;
@@ -39,6 +40,8 @@ const BODY_TIME: Duration = Duration::from_secs(60);
 /// Another second is allowed for each of this many bytes that have arrived, so that a body that keeps arriving over a
 /// slow connection is not cut off.
 const BYTES_A_SECOND: usize = 128 << 10;
+/// The largest window that zstd itself accepts by default, as a power of two.
+const LONG_WINDOW_LOG: u32 = 27;
 
 /// Decompresses the body while it is read, and limits its size. Refuses unknown encodings.
 pub(super) async fn decompress(app: &App, request: &mut Request) -> Result<(), Problem> {
@@ -49,19 +52,38 @@ pub(super) async fn decompress(app: &App, request: &mut Request) -> Result<(), P
         return Err(Problem::too_large(limits::BODY_BYTES, "the body"));
     }
     let body = Body::new(Limited::new(body, limits::BODY_BYTES));
-    let mut body = match encoding {
-        Some(encoding) => encoding.unpack(body),
+    let body = match encoding {
+        Some(Encoding::Zstd) => unpack_zstd(app, bearer(request).caller, body).await?,
+        Some(encoding) => encoding.unpack(body, ZSTD_WINDOW_LOG),
         None => body,
     };
-    if matches!(encoding, Some(Encoding::Zstd)) {
-        let caller = bearer(request).caller;
-        let window = timeout(BODY_TIME, app.bodies.windows.take(caller.number())).await;
-        let window = window.ok().flatten().ok_or_else(|| Problem::busy("too many bodies are unpacked at once"))?;
-        // Holds the permit until the body is dropped.
-        body = Body::new(body.inspect_frame(move |_| _ = &window));
-    }
     *request.body_mut() = body;
     Ok(())
+}
+
+/// A window beyond the usual one, as from `zstd --long`, counts as a part of the body.
+async fn unpack_zstd(app: &App, caller: Caller, body: Body) -> Result<Body, Problem> {
+    let turn = timeout(BODY_TIME, app.bodies.windows.take(caller.number())).await;
+    let turn = turn.ok().flatten().ok_or_else(|| Problem::busy("too many bodies are unpacked at once"))?;
+    let mut packed = body.into_data_stream().peekable();
+    let log = match timeout(BODY_TIME, Pin::new(&mut packed).peek()).await {
+        Ok(Some(Ok(first))) => window_log(first).unwrap_or(0).clamp(ZSTD_WINDOW_LOG, LONG_WINDOW_LOG),
+        _ => ZSTD_WINDOW_LOG,
+    };
+    let mut window = app.bodies.reserve_none(Caller::Anonymous)?;
+    window.grow_to((1 << log) - (1 << ZSTD_WINDOW_LOG))?;
+    // Holds both until the body is dropped.
+    Ok(Body::new(Encoding::Zstd.unpack(Body::from_stream(packed), log).inspect_frame(move |_| _ = (&turn, &window))))
+}
+
+/// The window of a zstd frame without a dictionary, as a power of two (RFC 8878, section 3.1.1.1).
+fn window_log(frame: &[u8]) -> Option<u32> {
+    match *frame.get(4..)? {
+        [flags, window, ..] if flags & 0x20 == 0 => Some(10 + u32::from(window).div_ceil(8)),
+        // A single segment, whose window is its content.
+        [0x80..=0xff, a, b, c, d, ..] => Some(u32::from_le_bytes([a, b, c, d]).checked_next_power_of_two()?.ilog2()),
+        _ => None,
+    }
 }
 
 /// What a handler leaves of a request's body. None if the request has no body.
@@ -152,7 +174,7 @@ impl Encoding {
     }
 
     /// A body may consist of several compressed files, as log shippers and `cat a.gz b.gz` create them.
-    fn unpack(self, body: Body) -> Body {
+    fn unpack(self, body: Body, window_log: u32) -> Body {
         let packed = StreamReader::new(TryStreamExt::map_err(body.into_data_stream(), io::Error::other));
         match self {
             Self::Gzip => {
@@ -161,7 +183,7 @@ impl Encoding {
                 Body::from_stream(ReaderStream::with_capacity(decoder, STEP_BYTES))
             }
             Self::Zstd => {
-                let mut decoder = ZstdDecoder::with_params(packed, &[DParameter::window_log_max(ZSTD_WINDOW_LOG)]);
+                let mut decoder = ZstdDecoder::with_params(packed, &[DParameter::window_log_max(window_log)]);
                 decoder.multiple_members(true);
                 Body::from_stream(ReaderStream::with_capacity(decoder, STEP_BYTES))
             }
@@ -215,6 +237,25 @@ pub(super) async fn parsing_turn(app: &App, caller: Caller, deadline: Instant) -
     turn.ok().flatten().ok_or_else(busy)
 }
 
+/// Runs `work` on a thread that may block, as soon as fewer than the allowed number of bodies are being parsed.
+pub(super) async fn run_blocking<T: Send + 'static>(
+    app: &App,
+    caller: Caller,
+    deadline: Instant,
+    work: impl FnOnce() -> Result<T, Problem> + Send + 'static,
+) -> Result<T, Problem> {
+    let turn = parsing_turn(app, caller, deadline).await?;
+    let done = tokio::task::spawn_blocking(move || {
+        let _turn = turn;
+        work()
+    });
+    match done.await {
+        Ok(done) => done,
+        Err(error) if error.is_panic() => resume_unwind(error.into_panic()),
+        Err(error) => Err(Problem::internal(&error)),
+    }
+}
+
 pub(super) fn busy() -> Problem {
     Problem::busy("too many request bodies are being read")
 }
@@ -264,11 +305,12 @@ pub(super) fn media_type(headers: &HeaderMap) -> Option<String> {
     Some(value.split(';').next()?.trim().to_ascii_lowercase())
 }
 
-/// Whether a CSV body begins with a row instead of column names (RFC 4180, section 3).
-pub(super) fn lacks_names(headers: &HeaderMap) -> bool {
-    let value = headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or_default();
-    let mut parameters = value.split(';').skip(1).map(|parameter| parameter.trim().replace('"', ""));
-    parameters.any(|parameter| parameter.eq_ignore_ascii_case("header=absent"))
+/// A parameter of the body's media type, in lower case.
+pub(super) fn media_parameter(headers: &HeaderMap, name: &str) -> Option<String> {
+    let mut parameters =
+        headers.get(header::CONTENT_TYPE)?.to_str().ok()?.split(';').filter_map(|pair| pair.split_once('='));
+    let (_, value) = parameters.find(|(given, _)| given.trim().eq_ignore_ascii_case(name))?;
+    Some(value.trim().trim_matches('"').to_ascii_lowercase())
 }
 
 /// The items of a list in a request header, with their parameters.
@@ -331,10 +373,10 @@ mod tests {
         // `{"id":1}` and `{"id":2}`, each on a line of its own and compressed by gzip.
         let first = b"\x1f\x8b\x08\0\0\0\0\0\x02\x03\xabV\xcaLQ\xb22\xac\xe5\x02\0Tm\x9d\xd9\t\0\0\0";
         let second = b"\x1f\x8b\x08\0\0\0\0\0\x02\x03\xabV\xcaLQ\xb22\xaa\xe5\x02\0\r\xd3\xdb\xdb\t\0\0\0";
-        let body = Encoding::Gzip.unpack(Body::from([first.as_slice(), second].concat()));
+        let body = Encoding::Gzip.unpack(Body::from([first.as_slice(), second].concat()), 0);
         assert_eq!(body.collect().await.unwrap().to_bytes(), "{\"id\":1}\n{\"id\":2}\n");
 
-        let cut = Encoding::Gzip.unpack(Body::from([first.as_slice(), &second[..20]].concat()));
+        let cut = Encoding::Gzip.unpack(Body::from([first.as_slice(), &second[..20]].concat()), 0);
         assert!(cut.collect().await.is_err());
     }
 }

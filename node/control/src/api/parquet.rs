@@ -7,24 +7,20 @@ use tokio::time::Instant;
 
 use super::App;
 use super::body::{busy, parsing_turn};
-use crate::Format;
 use crate::caller::Reservation;
 use crate::problem::{Code, Problem};
 
 /// The memory for reading a file, in addition to the file itself: a decompressed page of each column, and some rows.
 const MEMORY_BYTES: u64 = 512 << 20;
 
-/// Converts a Parquet body to the Arrow stream of its rows. Other bodies are returned unchanged.
+/// Converts a Parquet file to the Arrow stream of its rows. The request's other files take `beside` bytes.
 pub(super) async fn to_arrow(
     app: &App,
-    format: Format,
     body: Bytes,
+    beside: usize,
     reservation: &mut Reservation,
     deadline: Instant,
-) -> Result<(Format, Bytes), Problem> {
-    if format != Format::Parquet {
-        return Ok((format, body));
-    }
+) -> Result<Bytes, Problem> {
     let begun = Instant::now();
     let _turn = parsing_turn(app, reservation.caller(), deadline).await?;
     let limits = ProcessLimits {
@@ -38,14 +34,14 @@ pub(super) async fn to_arrow(
     let mut file = ParquetFile::open(&program(), limits, &body).await.map_err(unread)?;
     let mut rows = BytesMut::new();
     while let Some(bytes) = file.next().await.map_err(unread)? {
-        let length = rows.len() + bytes.len();
+        let length = beside + rows.len() + bytes.len();
         if length > INFLATED_BODY_BYTES {
             return Err(Problem::too_large(INFLATED_BODY_BYTES, "the Parquet file, unpacked,"));
         }
         reservation.grow_to(body.len() + length)?;
         rows.extend_from_slice(&bytes);
     }
-    Ok((Format::Arrow, rows.freeze()))
+    Ok(rows.freeze())
 }
 
 /// The error of a file that was not read. If the request had `waited` for most of its time, the rest may have been too

@@ -15,7 +15,7 @@ const KIB: usize = 1024;
 /// The smallest amount that is reserved while a body arrives. Shorter bodies reserve nothing: there are no more of them
 /// than connections, so they can be read however much memory others use.
 pub(crate) const STEP_BYTES: usize = 64 * KIB;
-/// The largest window of zstd bodies, as a power of two. RFC 9659 requires recipients to support 8 MiB, and allows
+/// The usual window of zstd bodies, as a power of two. RFC 9659 requires recipients to support 8 MiB, and allows
 /// senders no more.
 pub(crate) const ZSTD_WINDOW_LOG: u32 = 23;
 

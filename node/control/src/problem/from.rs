@@ -13,12 +13,24 @@ impl From<IngestError> for Problem {
         let detail = error.to_string();
         match error {
             IngestError::Value { row, column, .. } => Self::new(Code::BadValue, detail).row(row).column(column),
-            IngestError::UnknownColumn { row, column, .. } => Self::no_such_column(detail, column).row(row),
+            IngestError::UnknownColumn { row, column, .. } => {
+                let hint = format!(
+                    "leave it out (`exclude={column}`), load it into another (`rename={column}=NAME`), or add it with ALTER TABLE … ADD COLUMN"
+                );
+                Self::no_such_column(detail, column).row(row).hint(hint)
+            }
             IngestError::Syntax { row, .. } => Self::new(Code::BadBody, detail).row(row),
             // The row is not named: the client may leave out the named rows, and this row is not at fault.
             IngestError::TooLarge { .. } => Self::new(Code::TooLarge, detail),
             IngestError::Busy { .. } => Self::busy(detail),
             IngestError::Unsupported { column, .. } => Self::new(Code::BadValue, detail).column(column),
+            IngestError::Ambiguous { option, choices, .. } => {
+                Self::new(Code::AmbiguousFile, detail).choices(option, choices)
+            }
+            IngestError::File(_) => Self::new(Code::BadBody, detail),
+            IngestError::Option(_) => Self::new(Code::BadRequest, detail),
+            IngestError::Unpacked { .. } => Self::new(Code::TooLarge, detail).hint("load it with `raftduck ingest`"),
+            IngestError::Member { error, .. } => Self::from(*error).detail(detail),
             IngestError::Several { first, rows } => Self::from(*first).refused_rows(rows),
         }
     }

@@ -213,7 +213,15 @@ impl StatementRequest {
 
     pub(super) fn rows_answer(&self, table: &Table, rows: u64, duplicate: bool) -> RowsAnswer {
         let elapsed_ms = self.call.meter.elapsed_ms();
-        RowsAnswer { table: table.name.clone(), rows, change: None, duplicate, created: false, elapsed_ms }
+        RowsAnswer {
+            table: table.name.clone(),
+            rows,
+            change: None,
+            duplicate,
+            created: false,
+            notes: Vec::new(),
+            elapsed_ms,
+        }
     }
 
     /// Records in the meter and the metrics how the statement was run, once it has succeeded.

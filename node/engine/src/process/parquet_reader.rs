@@ -20,8 +20,9 @@ pub(super) fn parquet_reader<R: ChunkReader + 'static>(
     options: ArrowReaderOptions,
 ) -> Result<ParquetRecordBatchReaderBuilder<R>, ParquetError> {
     let mut found = ArrowReaderMetadata::load(&file, options.clone())?;
-    if found.parquet_schema().columns().iter().any(|leaf| is_text(leaf.converted_type())) {
-        found = ArrowReaderMetadata::try_new(Arc::new(with_strings(found.metadata())?), options)?;
+    let is_miscounted = found.metadata().file_metadata().num_rows() != row_count(found.metadata());
+    if is_miscounted || found.parquet_schema().columns().iter().any(|leaf| is_text(leaf.converted_type())) {
+        found = ArrowReaderMetadata::try_new(Arc::new(corrected(found.metadata())?), options)?;
     }
     let leaves = found.parquet_schema().columns();
     if let Some(leaf) = leaves.iter().find(|leaf| leaf.converted_type() == ConvertedType::INTERVAL) {
@@ -45,13 +46,18 @@ fn is_text(kind: ConvertedType) -> bool {
     matches!(kind, ConvertedType::ENUM | ConvertedType::JSON)
 }
 
-/// The file's metadata, with strings in place of such texts.
-fn with_strings(found: &ParquetMetaData) -> Result<ParquetMetaData, ParquetError> {
+/// The rows of all row groups. Some writers leave the footer's own count at 0, and the crate then reads no rows.
+fn row_count(found: &ParquetMetaData) -> i64 {
+    found.row_groups().iter().map(|group| group.num_rows()).fold(0, i64::saturating_add)
+}
+
+/// The file's metadata, with strings in place of such texts, and with the right number of rows.
+fn corrected(found: &ParquetMetaData) -> Result<ParquetMetaData, ParquetError> {
     let file = found.file_metadata();
     let schema = SchemaDescriptor::new(as_string(&file.schema_descr().root_schema_ptr())?);
     let told = FileMetaData::new(
         file.version(),
-        file.num_rows(),
+        row_count(found),
         file.created_by().map(str::to_owned),
         file.key_value_metadata().cloned(),
         Arc::new(schema),
@@ -145,6 +151,19 @@ mod tests {
             assert_eq!(rows.column(0).as_struct().column(0).as_string::<i32>().value(0), "true", "{kind}");
             assert!(read(b"\xff").is_err(), "{kind}");
         }
+    }
+
+    #[test]
+    fn rows_are_read_although_the_footer_counts_none() {
+        let mut file = file::<parquet::data_type::Int32Type>("message m { required int32 n; }", &[7, 8, 9]).to_vec();
+        // In Thrift: the count 3, and the head of the list of one row group.
+        let count = file.windows(4).position(|bytes| bytes == [0x16, 6, 0x19, 0x1c]).unwrap();
+        file[count + 1] = 0;
+        let file = Bytes::from(file);
+        let footer = ArrowReaderMetadata::load(&file, ArrowReaderOptions::new()).unwrap();
+        assert_eq!(footer.metadata().file_metadata().num_rows(), 0);
+        let reader = parquet_reader(file, ArrowReaderOptions::new()).unwrap().build().unwrap();
+        assert_eq!(reader.map(|rows| rows.unwrap().num_rows()).sum::<usize>(), 3);
     }
 
     #[test]

@@ -4,12 +4,11 @@ use std::collections::{HashMap, HashSet};
 
 use arrow::array::RecordBatch;
 use arrow::compute::filter_record_batch;
-use bytes::Bytes;
+use raftduck_formats::{Format, Records, TextFormat};
 use raftduck_wire::client;
-use raftduck_wire::http::{Problem, media};
+use raftduck_wire::http::Problem;
 use xxhash_rust::xxh3::{Xxh3Default, xxh3_128};
 
-use super::records::{Records, TextFormat};
 use crate::tables;
 
 /// The rows of one request, in the file's format.
@@ -25,15 +24,11 @@ pub(super) enum Chunk {
 
 impl Chunk {
     pub(super) fn body(&self) -> anyhow::Result<client::Rows> {
-        let (body, content_type) = match self {
-            Self::Text(records) if records.text.is_csv() => {
-                (Bytes::from([&records.header[..], &records.data[..]].concat()), media::CSV)
-            }
-            Self::Text(records) if records.text == TextFormat::Answer => (records.data.clone(), media::JSON),
-            Self::Text(records) => (records.data.clone(), media::NDJSON),
-            Self::Batch { batch, .. } => (tables::encode_ipc(batch)?, media::ARROW),
+        let (format, body) = match self {
+            Self::Text(records) => records.body(),
+            Self::Batch { batch, .. } => (Format::Arrow, tables::encode_ipc(batch)?),
         };
-        Ok(client::Rows { body, content_type })
+        Ok(client::Rows { body, content_type: format.media_type() })
     }
 
     /// The chunk's idempotency key within `load`. It is derived from the first row, and from how many chunks before it
@@ -41,7 +36,7 @@ impl Chunk {
     /// the server refuses the key, so no row is written twice.
     pub(super) fn key(&self, load: &str, seen_rows: &mut HashMap<u128, u64>) -> anyhow::Result<String> {
         let first = match self {
-            Self::Text(records) => records.data.slice(records.record_ranges().next().unwrap_or_default()),
+            Self::Text(records) => records.identifying_record(),
             Self::Batch { batch, first } => {
                 let row = Self::Batch { batch: batch.slice(0, batch.num_rows().min(1)), first: *first };
                 row.body()?.body
@@ -67,7 +62,7 @@ impl Chunk {
             // The server counts the rows within this single line.
             Self::Text(records) if records.text == TextFormat::Answer => None,
             Self::Text(records) => {
-                let is_text = std::str::from_utf8(&records.data).is_ok();
+                let is_text = !refused.detail.contains("is not UTF-8") || std::str::from_utf8(&records.data).is_ok();
                 let (mut bad, mut others) = (Vec::new(), Vec::new());
                 let (mut first, mut end) = (None, 0);
                 for (row, place) in (1..).zip(records.record_ranges()) {
@@ -115,10 +110,7 @@ impl Chunk {
     /// The position of the first row in the file, for people.
     pub(super) fn place(&self) -> String {
         match self {
-            Self::Text(records) => {
-                let blank = records.record_ranges().next().map_or(0, |first| first.start);
-                records.text.place(records.slice(blank..records.data.len()).line)
-            }
+            Self::Text(records) => records.place(1),
             Self::Batch { first, .. } => format!("row {}", first + 1),
         }
     }
@@ -159,7 +151,13 @@ mod tests {
     }
 
     fn text(data: &'static [u8]) -> Chunk {
-        Chunk::Text(Records { text: TextFormat::CSV, header: "n,name\n".into(), data: data.into(), line: 2 })
+        Chunk::Text(Records {
+            text: TextFormat::Csv(raftduck_formats::Syntax::standard(b',')),
+            has_one_column: false,
+            header: "n,name\n".into(),
+            data: data.into(),
+            line: 2,
+        })
     }
 
     #[test]
@@ -174,7 +172,8 @@ mod tests {
 
     #[test]
     fn where_rows_are_not_text_only_those_are_taken_out() {
-        let (bad, others) = text(b"1,a\n2,M\xfcller\n3,c\n4,M\xf6ller\n").without(&refused(&[1])).unwrap();
+        let problem = Problem { detail: "row 1: the body is not UTF-8".to_owned(), ..refused(&[1]) };
+        let (bad, others) = text(b"1,a\n2,M\xfcller\n3,c\n4,M\xf6ller\n").without(&problem).unwrap();
         assert_eq!(bad.to_text().unwrap(), b"2,M\xfcller\n4,M\xf6ller\n");
         assert_eq!(others.body().unwrap().body, "n,name\n1,a\n3,c\n");
     }

@@ -2,18 +2,66 @@
 //!
 //! The folders are not read by the crate `glob`, since that skips names that are not UTF-8.
 
+use std::collections::HashSet;
 use std::fs;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
-use anyhow::Context;
+use anyhow::{Context, ensure};
 use glob::{MatchOptions, Pattern};
+use raftduck_formats::is_auxiliary;
 
 /// As in a shell, `*` does not match hidden files. Programs that copy files use such names for unfinished ones.
 const OPTIONS: MatchOptions =
     MatchOptions { case_sensitive: true, require_literal_separator: true, require_literal_leading_dot: true };
 
-pub(super) fn is_pattern(text: &str) -> bool {
+/// The files that these names, patterns and folders stand for.
+pub(super) fn expand(patterns: &[PathBuf]) -> anyhow::Result<Vec<PathBuf>> {
+    let mut files = Vec::new();
+    for pattern in patterns {
+        if pattern.exists() || !is_pattern(&pattern.to_string_lossy()) {
+            add(pattern.clone(), &mut files)?;
+            continue;
+        }
+        let found = self::files(pattern).with_context(|| format!("{}", pattern.display()))?;
+        ensure!(!found.is_empty(), "no file matches {}", pattern.display());
+        found.into_iter().try_for_each(|path| add(path, &mut files))?;
+    }
+    // A file that is named twice is loaded once.
+    let mut seen = HashSet::new();
+    files.retain(|file| seen.insert(file.canonicalize().unwrap_or_else(|_| file.clone())));
+    Ok(files)
+}
+
+/// Adds a file, or the files at any depth of a folder.
+fn add(path: PathBuf, files: &mut Vec<PathBuf>) -> anyhow::Result<()> {
+    if !path.is_dir() {
+        files.push(path);
+        return Ok(());
+    }
+    // Files of earlier versions stay in such a folder, and only its log says which ones count.
+    let is_versioned =
+        ["_delta_log", ".hoodie", "metadata/version-hint.text"].iter().any(|log| path.join(log).exists());
+    ensure!(
+        !is_versioned,
+        "{} is a table of Delta Lake, Hudi or Iceberg: export its rows, or name its files",
+        path.display()
+    );
+    let mut found = below(path.clone(), Path::new("**/*"))?;
+    found.retain(|file| !file.is_dir() || file.is_symlink());
+    let is_data =
+        |file: &PathBuf| file.is_file() && !is_auxiliary(&file.strip_prefix(&path).unwrap_or(file).to_string_lossy());
+    let (data, others): (Vec<_>, Vec<_>) = found.into_iter().partition(is_data);
+    others
+        .iter()
+        .filter(|file| !file.ends_with("_SUCCESS"))
+        .for_each(|file| eprint_line!("{file:?} is not loaded, unless you name it"));
+    ensure!(!data.is_empty(), "the folder {} has no file to load", path.display());
+    files.extend(data);
+    Ok(())
+}
+
+fn is_pattern(text: &str) -> bool {
     text.contains(['*', '?', '['])
 }
 
@@ -21,8 +69,12 @@ pub(super) fn is_pattern(text: &str) -> bool {
 ///
 /// # Errors
 /// If the pattern is invalid, or if a folder that may contain matching files cannot be read.
-pub(super) fn files(pattern: &Path) -> anyhow::Result<Vec<PathBuf>> {
-    let mut found = vec![PathBuf::new()];
+fn files(pattern: &Path) -> anyhow::Result<Vec<PathBuf>> {
+    below(PathBuf::new(), pattern)
+}
+
+fn below(folder: PathBuf, pattern: &Path) -> anyhow::Result<Vec<PathBuf>> {
+    let mut found = vec![folder];
     for part in pattern {
         let text = part.to_string_lossy();
         if text == "**" {

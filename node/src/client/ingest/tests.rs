@@ -1,4 +1,5 @@
 use std::ffi::OsStr;
+use std::fs::File;
 use std::io::{BufRead, BufReader, Read, pipe};
 use std::net::{Ipv4Addr, TcpListener};
 use std::os::fd::AsRawFd;
@@ -8,16 +9,18 @@ use std::thread;
 use std::time::Duration;
 
 use flate2::read::GzDecoder;
+use raftduck_formats::{Records, Syntax, TextFormat};
 use raftduck_wire::client::ClientConfig;
 
-use super::records::{Records, TextFormat};
+use super::chunk::Chunk;
 use super::*;
 use crate::cli::ServerOptions;
 
 /// The keys of all chunks of the files, with or without `--load`.
 fn keys(files: &[PathBuf], load: Option<&str>) -> Vec<String> {
     let (sender, mut chunks) = mpsc::channel(9);
-    read_files(&expand(files).unwrap(), load, None, &ProgressBar::hidden(), &sender);
+    let plan = Planner::default().plan(&expand(files).unwrap()).unwrap();
+    read_files(plan.parts, load, &ProgressBar::hidden(), &sender).unwrap();
     std::iter::from_fn(|| chunks.try_recv().ok()).map(|upload| upload.unwrap().key).collect()
 }
 
@@ -89,29 +92,34 @@ fn what_failed_is_said_while_more_input_may_come() {
     let (input, mut output) = pipe().unwrap();
     let options = IngestOptions {
         files: vec![format!("/proc/self/fd/{}", input.as_raw_fd()).into()],
-        // This name is refused before any request is sent.
-        table: "..".to_owned(),
-        create: false,
-        partition_key: None,
-        header: None,
+        table: Some("t".to_owned()),
+        create: true,
+        // This is refused before any rows are sent.
+        partition_key: Some("other".to_owned()),
+        dry_run: false,
+        max_unpacked: None,
+        read: Box::default(),
         skip_bad: None,
         load: None,
         clients: 1,
         server: ServerOptions { url: String::new(), token: String::new(), token_file: None },
     };
+    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
+    let server = format!("http://{}", listener.local_addr().unwrap());
     let (told, ended) = channel();
     thread::spawn(move || {
         let runtime = tokio::runtime::Runtime::new().unwrap();
-        let client = Client::new("http://127.0.0.1:1", ClientConfig::default()).unwrap();
+        let client = Client::new(&server, ClientConfig::default()).unwrap();
         let outcome = runtime.block_on(run(options, client));
         // Like the program's runtime at its end.
         drop(runtime);
         told.send(outcome).unwrap();
     });
+    answer(&listener, "200 OK");
     // One chunk, and the beginning of another.
-    output.write_all(&b"1\n".repeat(5 << 19)).unwrap();
+    output.write_all(&b"n\n".repeat(5 << 19)).unwrap();
     let outcome = ended.recv_timeout(Duration::from_secs(30)).unwrap();
-    assert!(format!("{:#}", outcome.unwrap_err()).contains("cannot be used as a name"));
+    assert!(format!("{:#}", outcome.unwrap_err()).contains("which no row has"));
 }
 
 fn loader(server: &str, loaded: u64, created: bool) -> Loader {
@@ -119,6 +127,7 @@ fn loader(server: &str, loaded: u64, created: bool) -> Loader {
         client: Client::new(server, ClientConfig::default()).unwrap(),
         table: "t".to_owned(),
         bad: None,
+        notes: Arc::default(),
         loaded: AtomicU64::new(loaded),
         duplicates: AtomicU64::new(0),
         created: AtomicBool::new(created),
@@ -134,11 +143,12 @@ fn answer(listener: &TcpListener, status: &str) -> (Vec<String>, Vec<u8>) {
     let mut input = BufReader::new(socket.try_clone().unwrap());
     let lines = input.by_ref().lines().map(Result::unwrap);
     let head: Vec<_> = lines.take_while(|line| !line.is_empty()).collect();
-    let length = head.iter().find_map(|line| line.strip_prefix("content-length: ")).unwrap();
+    let length = head.iter().find_map(|line| line.strip_prefix("content-length: ")).unwrap_or("0");
     let mut body = vec![0; length.parse().unwrap()];
     input.read_exact(&mut body).unwrap();
-    // This text is valid both as a problem and as the answer to written rows.
-    let text = r#"{"status":408,"code":"request_timeout","table":"t","rows":1,"duplicate":false,"elapsed_ms":1}"#;
+    // This text is valid as a problem, as a list of tables and as the answer to written rows.
+    let text =
+        r#"{"status":408,"code":"request_timeout","tables":[],"table":"t","rows":1,"duplicate":false,"elapsed_ms":1}"#;
     let length = text.len();
     write!(socket, "HTTP/1.1 {status}\r\ncontent-length: {length}\r\nconnection: close\r\n\r\n{text}").unwrap();
     (head, body)
@@ -149,9 +159,15 @@ async fn rows_that_come_too_late_are_sent_again_compressed() {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
     let loader = loader(&format!("http://{}", listener.local_addr().unwrap()), 0, false);
     let server = thread::spawn(move || ["408 Request Timeout", "200 OK"].map(|status| answer(&listener, status)));
-    let rows = Records { text: TextFormat::CSV, header: "n\n".into(), data: "1\n".into(), line: 2 };
-    let upload = Upload { file: Path::new("a.csv").into(), key: "key".to_owned(), chunk: Chunk::Text(rows) };
-    loader.send(upload, &RowsOptions::default()).await.unwrap();
+    let rows = Records {
+        text: TextFormat::Csv(Syntax::standard(b',')),
+        has_one_column: true,
+        header: "n\n".into(),
+        data: "1\n".into(),
+        line: 2,
+    };
+    let upload = Upload { file: Arc::default(), key: "key".to_owned(), chunk: Chunk::Text(rows) };
+    loader.send(upload).await.unwrap();
     let [(_, first), (head, second)] = server.join().unwrap();
     assert!(head.iter().any(|line| line == "content-encoding: gzip"), "{head:?}");
     let mut text = Vec::new();
@@ -166,7 +182,7 @@ fn a_value_may_be_right_where_the_load_has_guessed_its_type() {
         loader.advice(&Problem { code: code.to_owned(), column: Some("a b".to_owned()), ..Problem::default() })
     };
     let said = advice(true, BAD_VALUE);
-    assert!(said.contains("\"a b\" VARCHAR"), "{said}");
+    assert!(said.contains("types=a b=VARCHAR"), "{said}");
     assert_eq!((advice(false, BAD_VALUE), advice(true, "no_such_column")), (String::new(), String::new()));
 }
 

@@ -34,6 +34,12 @@ pub struct Problem {
     /// The numbers of all invalid rows that were found, counted from 1, if there are several.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub refused_rows: Vec<u64>,
+    /// If a file can be read in several ways: the query parameter that decides.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub option: Option<String>,
+    /// The values of that parameter that fit the file.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub choices: Vec<String>,
     /// The position of the error in the request's SQL, in bytes from its start.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub offset: Option<u64>,

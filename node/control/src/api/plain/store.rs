@@ -3,6 +3,7 @@
 use axum::extract::Request;
 use bytes::Bytes;
 use jiff::Timestamp;
+use raftduck_formats::{Body, ReadOptions};
 use raftduck_model::hash::{KeyValue, body_digest, partition_of};
 use raftduck_model::{Column, ColumnType};
 use serde::ser::SerializeMap;
@@ -108,7 +109,8 @@ impl PlainTable {
             })
         };
         let (key, meter) = (key.as_deref(), meter.clone());
-        let upload = Upload { app, format: Format::Json, body, reservation, digest, key, meter, deadline };
+        let body = Body::exact(Format::Json, body, ReadOptions::default()).into();
+        let upload = Upload { app, body, reservation, digest, key, meter, deadline };
         upload.write(target).await.map(drop)
     }
 

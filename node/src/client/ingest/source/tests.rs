@@ -1,4 +1,3 @@
-use std::cell::Cell;
 use std::io::Write;
 use std::os::fd::AsRawFd;
 use std::sync::Arc;
@@ -10,10 +9,16 @@ use arrow::array::{
 };
 use arrow::datatypes::{DataType, Field, Schema};
 use arrow::ipc::writer::{FileWriter, StreamWriter};
+use bytes::Bytes;
 use parquet::arrow::ArrowWriter;
 use raftduck_wire::http::{Problem, media};
 
+use super::super::plan::Planner;
 use super::*;
+
+fn open(path: &std::path::Path, on_read: impl Fn(u64) + 'static) -> anyhow::Result<Source> {
+    Planner::default().plan(&[path.to_owned()])?.parts[0].source(on_read)
+}
 
 fn batch(rows: std::ops::Range<i64>) -> RecordBatch {
     let schema = Schema::new(vec![Field::new("n", DataType::Int64, true)]);
@@ -24,7 +29,7 @@ fn batch(rows: std::ops::Range<i64>) -> RecordBatch {
 fn source(content: &[u8]) -> anyhow::Result<Source> {
     let mut file = tempfile::NamedTempFile::new().unwrap();
     file.write_all(content).unwrap();
-    Source::open(file.path(), |_| ())
+    open(file.path(), |_| ())
 }
 
 fn stream(batches: &[RecordBatch]) -> Vec<u8> {
@@ -46,10 +51,11 @@ fn read(bytes: &[u8]) -> Vec<u64> {
     file.write_all(bytes).unwrap();
     let seen = Arc::new(AtomicU64::new(0));
     let count = seen.clone();
-    let mut source = Source::open(file.path(), move |bytes| _ = count.fetch_add(bytes, Ordering::Relaxed)).unwrap();
+    let mut plan = Planner::default().plan(&[file.path().to_owned()]).unwrap();
+    let mut source = plan.parts[0].source(move |bytes| _ = count.fetch_add(bytes, Ordering::Relaxed)).unwrap();
     let chunks = std::iter::from_fn(|| source.next().unwrap());
     let rows = chunks.map(|chunk| chunk.count()).collect();
-    assert_eq!(seen.load(Ordering::Relaxed), bytes.len() as u64);
+    assert_eq!(seen.load(Ordering::Relaxed), plan.parts[0].file.input.size());
     rows
 }
 
@@ -86,11 +92,7 @@ fn files_that_cannot_be_read_are_refused_with_advice() {
     for (bytes, said) in [
         (&b"BZh91AY&SY\x0d\xfe"[..], "bunzip2"),
         (&b"\xfd7zXZ\0\0\x04"[..], "unxz"),
-        (&b"PK\x03\x04\x14\0"[..], "ZIP"),
-        (&b"\xff\xfen\0\n\0"[..], "iconv"),
-        (&b"\xfe\xff\0n\0\n"[..], "iconv"),
-        // Latin-1.
-        (&b"gr\xf6\xdfe\n"[..], "line 1: the header is not UTF-8"),
+        (&b"PK\x03\x04\x14\0"[..], "archive"),
     ] {
         let read = source(bytes).and_then(|mut source| source.next());
         let error = read.map(|chunk| chunk.is_some()).unwrap_err();
@@ -103,14 +105,15 @@ fn files_that_cannot_be_read_are_refused_with_advice() {
 #[test]
 fn a_format_is_told_however_a_pipe_brings_it() {
     let (input, mut output) = io::pipe().unwrap();
-    output.write_all(BYTE_ORDER_MARK).unwrap();
-    let output = Cell::new(Some(output));
-    let seen = move |_: u64| {
-        if let Some(mut output) = output.take() {
-            output.write_all(b"{\"n\":1}\n").unwrap();
+    output.write_all("\u{feff}".as_bytes()).unwrap();
+    let unread = input.try_clone().unwrap();
+    std::thread::spawn(move || {
+        while rustix::io::ioctl_fionread(&unread).unwrap() > 0 {
+            std::thread::yield_now();
         }
-    };
-    let mut source = Source::open(format!("/dev/fd/{}", input.as_raw_fd()).as_ref(), seen).unwrap();
+        output.write_all(b"{\"n\":1}\n").unwrap();
+    });
+    let mut source = open(format!("/dev/fd/{}", input.as_raw_fd()).as_ref(), |_| ()).unwrap();
     let chunk = source.next().unwrap().unwrap();
     assert_eq!(chunk.body().unwrap().content_type, media::NDJSON);
 }
@@ -191,11 +194,4 @@ fn rows_are_gathered_however_the_batches_are_cut() {
     assert_eq!(chunks, read(&stream(&[batch(0..120_000)])));
     assert!(chunks.len() < 6 && chunks.iter().all(|rows| *rows <= 50_000), "{chunks:?}");
     assert_eq!(chunks.iter().sum::<u64>(), 120_000);
-}
-
-#[test]
-fn a_full_temporary_folder_is_not_taken_for_an_unreadable_input() {
-    let mut full = File::options().write(true).open("/dev/full").unwrap();
-    let error = copy(PARQUET_MAGIC, &mut full).unwrap_err();
-    assert!(format!("{error:#}").contains("TMPDIR"), "{error:#}");
 }

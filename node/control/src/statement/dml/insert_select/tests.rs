@@ -170,8 +170,15 @@ async fn renamed(written: Result<RowsAnswer, StatementError>) -> (Code, Vec<Meta
 
 #[tokio::test]
 async fn a_partition_without_a_leader_does_not_hide_whether_the_table_exists() {
-    let answer =
-        RowsAnswer { table: "t".to_owned(), rows: 1, change: None, duplicate: false, created: false, elapsed_ms: 0.0 };
+    let answer = RowsAnswer {
+        table: "t".to_owned(),
+        rows: 1,
+        change: None,
+        duplicate: false,
+        created: false,
+        notes: Vec::new(),
+        elapsed_ms: 0.0,
+    };
     let failed = StatementError::from(ChangeError::Unsettled([PartitionId(1)].into()));
     let (full, dropped) = tokio::join!(renamed(Ok(answer)), renamed(Err(failed)));
     let rename = MetaCommand::RenameTable { table: "u".to_owned(), to: "t".to_owned() };

@@ -1,0 +1,348 @@
+//! Decides how a whole file is read.
+//!
+//! The beginning of a text shows its layout. Then all of it is surveyed under the options so far. If that reveals more
+//! of them, such as the encoding or the decimal mark, the survey is repeated, so a clean file is read once. Options
+//! that the user gave never change. Where two readings fit, the error names the option that decides.
+
+mod column;
+mod footer;
+pub(crate) mod infer;
+mod json;
+mod layout;
+mod sample;
+mod survey;
+mod values;
+
+use std::io::{BufRead, Read};
+
+use arrow::array::RecordBatch;
+use arrow::datatypes::{DataType, Field, Schema};
+use arrow::error::ArrowError;
+use raftduck_model::{ColumnType, Table};
+
+use crate::encoding;
+use crate::error::IngestError;
+use crate::format::Format;
+use crate::hive;
+use crate::input::Content;
+use crate::options::{Character, Charset, Pair, ReadOptions};
+use crate::parse::cell::Cell;
+use crate::parse::{arrow_types, stream};
+use crate::records::{ChunkReader, TextFormat};
+use crate::syntax::{self, Syntax};
+use crate::unpack::DataFile;
+pub(crate) use column::Guess;
+use survey::Survey;
+
+/// How much of a text shows its layout. The longest header fits into it.
+const HEAD_BYTES: usize = 1 << 20;
+
+/// What is known before a file is read.
+#[derive(Clone, Copy)]
+pub struct Request<'a> {
+    pub options: &'a ReadOptions,
+    /// The table, if it exists. Its names and types settle much.
+    pub table: Option<&'a Table>,
+    /// The format that a client has stated.
+    pub format: Option<Format>,
+    /// The file's path, whose folders may name columns.
+    pub path: &'a str,
+    /// Whether the file is only the beginning of a text, cut anywhere.
+    pub is_partial: bool,
+    pub threads: usize,
+}
+
+impl<'a> Request<'a> {
+    pub fn new(options: &'a ReadOptions, table: Option<&'a Table>) -> Self {
+        Self { options, table, format: None, path: "", is_partial: false, threads: 1 }
+    }
+
+    /// The type of a column, unless it is to be inferred.
+    fn target(&self, name: &str) -> Option<&'a ColumnType> {
+        match self.table {
+            Some(table) => Some(table.column(name).map_or(&ColumnType::Varchar, |(_, column)| &column.kind)),
+            None => {
+                self.options.given_types().find(|(given, _)| given.eq_ignore_ascii_case(name)).map(|(_, kind)| kind)
+            }
+        }
+    }
+}
+
+/// How a file is read, and what it contains.
+#[derive(Clone, Debug)]
+pub struct Detected {
+    /// The format and the options for parsing the file as one body.
+    pub format: Format,
+    pub options: ReadOptions,
+    /// What is skipped or interpreted, for people.
+    pub notes: Vec<String>,
+    /// The number of rows, if all were surveyed. Otherwise, later rows may need more options.
+    pub rows: Option<u64>,
+    /// The number of lines above the first row of CSV.
+    pub header_lines: u64,
+    /// The first row that does not follow the format.
+    pub malformed: Option<Malformed>,
+    pub(crate) text: Option<TextFormat>,
+    pub(crate) is_partial: bool,
+    pub(crate) columns: Vec<(String, Guess)>,
+}
+
+#[derive(Clone, Debug)]
+pub struct Malformed {
+    /// The row's number, from 1, and its position for people.
+    pub row: u64,
+    pub place: String,
+    pub reason: String,
+}
+
+impl Detected {
+    fn new(format: Format, options: &ReadOptions) -> Self {
+        let (options, notes, columns) = (options.clone(), Vec::new(), Vec::new());
+        Self {
+            format,
+            options,
+            notes,
+            rows: None,
+            header_lines: 0,
+            malformed: None,
+            text: None,
+            is_partial: false,
+            columns,
+        }
+    }
+
+    /// Cuts the file's text, which `input` reads decompressed, into bodies.
+    pub fn chunks(&self, input: Box<dyn BufRead>) -> ChunkReader<Box<dyn Read>> {
+        let text = match self.text {
+            Some(TextFormat::Csv(_)) | None => TextFormat::Csv(self.syntax()),
+            Some(json) => json,
+        };
+        ChunkReader::open(input, text, &self.options)
+    }
+
+    /// The query parameters for the chunks of the file, whose options are `body`.
+    pub fn parameters(&self, mut body: ReadOptions) -> Vec<(&'static str, String)> {
+        (body.types, body.member, body.sheet) = (Vec::new(), None, None);
+        if self.rows.is_some() {
+            return [body.pairs(), vec![("detect", "false".to_owned())]].concat();
+        }
+        if self.format == Format::Csv {
+            // The gateway may still detect notations, but has to find the same rows.
+            (body.skip, body.skip_footer, body.header_rows) = (Some(0), Some(0), Some(body.header_row_count()));
+            body.escape.get_or_insert(Character(None));
+            body.comment.get_or_insert(Character(None));
+            body.trim.get_or_insert(false);
+        }
+        body.pairs()
+    }
+
+    /// The options for people, with the main defaults.
+    pub fn dialect(&self, file: &DataFile) -> Vec<(&'static str, String)> {
+        let mut options = self.options.clone();
+        if self.text.is_some() {
+            options.encoding.get_or_insert(Charset(encoding_rs::UTF_8));
+        }
+        if self.format == Format::Csv {
+            (options.quote, options.header_rows) =
+                (Some(Character(self.syntax().quote)), Some(options.header_row_count()));
+        }
+        if file.sheet.is_some() {
+            (options.encoding, options.separator, options.quote) = (None, None, None);
+        }
+        options.pairs()
+    }
+
+    /// The name of the file's format, for people.
+    pub fn format_name(&self, file: &DataFile) -> &'static str {
+        match (file.content, self.text) {
+            _ if file.sheet.is_some() => "xlsx",
+            (Content::Parquet, _) => "parquet",
+            (_, None) => "arrow",
+            (_, Some(TextFormat::Csv(_))) => "csv",
+            (_, Some(TextFormat::Ndjson)) => "ndjson",
+            (_, Some(TextFormat::Array | TextFormat::Answer)) => "json",
+        }
+    }
+
+    fn syntax(&self) -> Syntax {
+        Syntax::of(&self.options, b',')
+    }
+
+    /// Adds the columns that the folders' names and the option `set` supply.
+    fn with_constants(mut self, file: &DataFile, request: Request<'_>) -> Result<Self, IngestError> {
+        let is_own = |name: &str| self.columns.iter().any(|(own, _)| own.eq_ignore_ascii_case(name));
+        if let Some(Pair { name, .. }) = self.options.set.iter().find(|pair| is_own(&pair.name)) {
+            let reason = format!("`set` names the column {name:?}, which the file has: also set `exclude={name}`");
+            return Err(IngestError::Option(reason));
+        }
+        let folder = request.path.rsplit_once('/').unwrap_or_default().0;
+        for Pair { name, value } in hive::columns(&format!("{folder}/{}", file.member)) {
+            let Some(name) = request.options.column_name(&name) else { continue };
+            if is_own(name) || self.options.set.iter().any(|given| given.name.eq_ignore_ascii_case(name)) {
+                continue;
+            }
+            if request.table.is_some_and(|table| table.column(name).is_none()) {
+                self.notes.push(format!("the folders name a column {name:?}, which the table lacks: it is not loaded"));
+            } else {
+                self.notes.push(format!("the column {name:?} comes from the names of the folders"));
+                self.options.set.push(Pair { name: name.to_owned(), value });
+            }
+        }
+        for Pair { name, value } in &self.options.set {
+            let kind = infer::infer_type(Cell::Unquoted(value).in_column(None), true);
+            // As a number, `1.10` would be the same folder as `1.1`.
+            let kind = if kind == infer::InferredType::Double { infer::InferredType::Text } else { kind };
+            self.columns.push((name.clone(), Guess { kind, ..Guess::default() }));
+        }
+        if let Some(table) = request.table {
+            self.columns = Vec::new();
+            let is_other = |(name, kind): &&(String, ColumnType)| {
+                table.column(name).is_none_or(|(_, column)| column.kind != *kind)
+            };
+            if let Some((name, kind)) = self.options.given_types().find(is_other) {
+                let reason =
+                    format!("`types={name}={kind}` is for a new table, but the table exists without such a column");
+                return Err(IngestError::Option(reason));
+            }
+        }
+        self.notes.splice(0..0, file.notes.iter().cloned());
+        Ok(self)
+    }
+}
+
+/// Detects how a text is read. Of Arrow in memory, it reads the schema; for larger files, see [`detect_batches`].
+///
+/// # Errors
+/// If the file cannot be read, or can be read in several ways.
+pub fn detect(file: &DataFile, request: Request<'_>) -> Result<Detected, IngestError> {
+    if file.content != Content::Text {
+        return detect_batches(file, &*stream::schema(file.input.bytes()?)?, std::iter::empty(), request);
+    }
+    let head = file.input.head(HEAD_BYTES)?;
+    let mut known = Detected { is_partial: request.is_partial, ..Detected::new(Format::Csv, request.options) };
+    known.options.encoding = known.options.encoding.or_else(|| encoding::utf_16(&head));
+    if file.sheet.is_some() {
+        let separator = Some(Character(Some(crate::workbook::SEPARATOR)));
+        known.options = ReadOptions {
+            separator,
+            encoding: None,
+            quote: Some(Character(Some(b'"'))),
+            escape: None,
+            ..known.options
+        };
+    }
+    let (mut found, mut survey) = loop {
+        let text = encoding::lossy(&head, known.options.encoding);
+        let mut found = known.clone();
+        if !json::detect(&text, request, &mut found)? {
+            layout::detect(&text, request.is_partial || head.len() == HEAD_BYTES, request, &mut found)?;
+        }
+        let survey = Survey::of(file, &found, request)?;
+        // JSON that a program sends is UTF-8 by definition.
+        let may_guess = known.options.encoding.is_none() && request.format.is_none_or(|format| format == Format::Csv);
+        if let Some((charset, word)) = may_guess.then(|| survey.encoding.guess()).flatten() {
+            known.notes.push(format!("it is not UTF-8, and is read with `encoding={charset}`, as in {word:?}"));
+            known.options.encoding = Some(charset);
+        } else if !survey.mend_syntax(&found, &mut known, request)? {
+            break (found, survey);
+        }
+    };
+    if footer::detect(&survey, &mut found)? {
+        survey = Survey::of(file, &found, request)?;
+    }
+    if values::detect(&survey.columns, file.sheet.is_some(), &mut found)? && request.table.is_none() {
+        survey = Survey::of(file, &found, request)?;
+    }
+    conclude(survey, request, &mut found);
+    if head.trim_ascii().is_empty() {
+        if request.format == Some(Format::Csv) {
+            return Err(IngestError::File("the body has no header row with column names".to_owned()));
+        }
+        found.notes.push("it is empty".to_owned());
+    }
+    let has_one_line = syntax::end_of_line(&head) == head.len() && !matches!(head.last(), Some(b'\n' | b'\r'));
+    if request.format == Some(Format::Csv) && request.table.is_none() && found.rows == Some(0) && has_one_line {
+        // With `-d`, curl makes one long header of a file.
+        let reason = "the body has no rows and no line end; with curl, send a file by --data-binary instead of -d";
+        return Err(IngestError::File(reason.to_owned()));
+    }
+    found.with_constants(file, request)
+}
+
+/// Records what the last survey has found.
+fn conclude(survey: Survey<'_>, request: Request<'_>, found: &mut Detected) {
+    if request.options.skip_empty.is_none() {
+        found.options.skip_empty =
+            (survey.empty_rows > 0 || !survey.is_complete && found.syntax().skip_empty).then_some(true);
+        if survey.empty_rows > 0 {
+            found.notes.push(format!(
+                "rows without any value are skipped: {} (`skip_empty=false` keeps them)",
+                survey.empty_rows
+            ));
+        }
+    }
+    if !survey.is_complete {
+        // Later rows may have more such words, and a given list would end the search for them.
+        found.options.missing.clone_from(&request.options.missing);
+    }
+    let is_csv = found.format == Format::Csv;
+    for (place, column) in survey.columns.into_iter().enumerate() {
+        // A separator at the end of each line, or a margin of a sheet.
+        let is_unnamed = is_csv && column.name == format!("column{place}") && found.options.header_row_count() > 0;
+        let is_wanted = request.table.is_some_and(|table| table.column(&column.name).is_some());
+        if is_unnamed && !is_wanted && column.values == 0 && survey.is_complete && survey.rows > 0 {
+            found.notes.push(format!("column {} has neither a name nor values, and is left out", place + 1));
+            found.options.exclude.push(column.name);
+        } else if !column.is_excluded {
+            found.notes.extend(values::remarks(&column, &found.options));
+            let guess = column.final_guess();
+            found.columns.push((column.name, guess));
+        }
+    }
+    found.rows = survey.is_complete.then_some(survey.rows);
+    found.header_lines = survey.header_lines;
+    found.malformed = survey.malformed.map(|(first, _)| first);
+}
+
+/// Like [`detect`] for Arrow and Parquet. It reads `batches` until each column has had a value: programs give a column
+/// without values any type, which should not count beside other files.
+pub fn detect_batches(
+    file: &DataFile,
+    schema: &Schema,
+    mut batches: impl Iterator<Item = Result<RecordBatch, ArrowError>>,
+    request: Request<'_>,
+) -> Result<Detected, IngestError> {
+    let mut are_empty: Option<Vec<bool>> = None;
+    while request.table.is_none()
+        && are_empty.as_ref().is_none_or(|empty| empty.contains(&true))
+        && let Some(batch) = batches.next()
+    {
+        let batch = batch.map_err(|error| IngestError::File(format!("it cannot be read to its end: {error}")))?;
+        for (is_empty, values) in
+            are_empty.get_or_insert_with(|| vec![true; batch.num_columns()]).iter_mut().zip(batch.columns())
+        {
+            *is_empty &= values.logical_null_count() == values.len();
+        }
+    }
+    let mut found = Detected::new(Format::Arrow, request.options);
+    for (place, field) in schema.fields().iter().enumerate() {
+        let Some(name) = request.options.column_name(field.name()) else { continue };
+        let mut guess = Guess::default();
+        if request.target(name).is_none() && *field.data_type() != DataType::Null {
+            let is_empty = are_empty.as_ref().is_some_and(|empty| empty.get(place) == Some(&true));
+            *(if is_empty { &mut guess.if_empty } else { &mut guess.stated }) =
+                Some(stated_type(&arrow_types::with_entry_names(field))?);
+        }
+        found.columns.push((name.to_owned(), guess));
+    }
+    found.with_constants(file, request)
+}
+
+fn stated_type(field: &Field) -> Result<ColumnType, IngestError> {
+    let unsupported = |reason| IngestError::Unsupported { column: field.name().clone(), reason };
+    let kind = arrow_types::column_type(field);
+    let kind = kind.ok_or_else(|| unsupported(format!("no column type holds Arrow's {}", field.data_type())))?;
+    // Arrow's structs may have duplicate or empty names, which a table's cannot.
+    kind.to_string().parse::<ColumnType>().map_err(|error| unsupported(error.to_string()))?;
+    Ok(kind)
+}

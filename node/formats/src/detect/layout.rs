@@ -1,0 +1,377 @@
+//! Finds the separator and the header of CSV in its first records.
+
+use raftduck_model::Table;
+
+use super::sample::{Look, Record, Sample};
+use super::{Detected, Request};
+use crate::error::IngestError;
+use crate::options::{Character, Pair, ReadOptions};
+use crate::parse::cell::Cell;
+use crate::parse::{csv, local_number, notation};
+use crate::records::TextFormat;
+use crate::syntax::{self, Syntax};
+
+/// The last one is Hive's.
+const SEPARATORS: [u8; 5] = [b',', b';', b'\t', b'|', 1];
+/// Among how many records the header is looked for.
+const HEADER_RECORDS: usize = 100;
+
+pub(super) fn detect(head: &str, is_cut: bool, request: Request<'_>, found: &mut Detected) -> Result<(), IngestError> {
+    let given = found.options.clone();
+    let skipped = syntax::end_of_lines(head.as_bytes(), given.skip.unwrap_or(0));
+    let (suggested, stated) = syntax::separator(head.as_bytes().get(skipped..).unwrap_or_default());
+    let text = head.get(skipped + stated..).unwrap_or_default();
+    let suggested =
+        given.header.as_ref().filter(|_| stated == 0).map_or(suggested, |names| syntax::separator(names.as_bytes()).0);
+    let layout = Layout { text, is_cut, given: &given, table: request.table };
+    let is_fixed = given.separator.is_some() || stated > 0;
+    let (mut sample, index) = layout.choose(suggested, is_fixed)?;
+    if !is_fixed && layout.has_decimal_commas_only(&sample, index) {
+        sample = layout.sample(b';');
+    }
+    found.text = Some(TextFormat::Csv(sample.syntax));
+    found.options.separator = Some(Character(Some(sample.syntax.separator)));
+    found.options.trim = given.trim.or(sample.syntax.trim.then_some(true));
+    if given.quote.is_none() && sample.syntax.quote == Some(b'\'') {
+        found.options.quote = Some(Character(sample.syntax.quote));
+        found.notes.push("cells are in single quotes (`quote='`)".to_owned());
+    }
+    let Some(first) = sample.records.get(index) else { return Ok(()) };
+    if index > 0 {
+        let lines = syntax::line_count(head.as_bytes().get(..stated).unwrap_or_default()) + first.line;
+        let top = sample.records.iter().take(index).find(|record| record.filled() > 0).map_or("", |record| record.text);
+        found
+            .notes
+            .push(format!("the lines above the table are skipped (`skip={lines}`): {}", Cell::Text(top).excerpt()));
+        found.options.skip = u32::try_from(lines).ok();
+    }
+    if first.filled() > 0 || given.header.is_some() {
+        found.options.skip_empty.get_or_insert(true);
+    }
+    if given.header.is_none() {
+        layout.read_header(&sample, index, first, found)?;
+    }
+    Ok(())
+}
+
+struct Layout<'a> {
+    text: &'a str,
+    is_cut: bool,
+    given: &'a ReadOptions,
+    table: Option<&'a Table>,
+}
+
+impl<'a> Layout<'a> {
+    /// The sample with this separator, and with the padding and the quotes that it shows.
+    fn sample(&self, separator: u8) -> Sample<'a> {
+        let of = |syntax| Sample::of(self.text, self.is_cut, syntax);
+        let mut sample = of(Syntax::of(self.given, separator));
+        let lines = || sample.records.iter().filter(|record| !record.is_comment());
+        let later_cells = |lines_above| {
+            lines()
+                .skip(lines_above)
+                .flat_map(|record| record.cells.iter().skip(1))
+                .filter(|cell| !cell.quoted && !cell.text.is_empty())
+        };
+        let mut above =
+            lines().find(|record| record.cells.len() > 1).into_iter().flat_map(|record| record.cells.iter().skip(1));
+        let is_padded = above.clone().any(|cell| !cell.quoted && cell.text.starts_with(' '))
+            && above.all(|cell| cell.quoted || cell.text.is_empty() || cell.text.starts_with(' '))
+            || later_cells(0).any(|cell| cell.text.starts_with(" \""));
+        let mostly = later_cells(1).filter(|cell| cell.text.starts_with(' ')).count() * 2 >= later_cells(1).count();
+        if self.given.trim.is_none() && is_padded && mostly {
+            sample = of(Syntax { trim: true, ..sample.syntax });
+        }
+        if self.given.quote.is_none() && sample.records.first().is_some_and(|first| first.text.contains('\'')) {
+            let single = of(Syntax { quote: Some(b'\''), ..sample.syntax });
+            let is_quoted = |record: &Record<'_>| {
+                record.cells.iter().zip(&record.looks).all(|(cell, look)| cell.quoted || *look != Look::Text)
+            };
+            let is_known = sample.records.first().is_some_and(|first| self.names_only_columns(first));
+            if !is_known
+                && single.records.first().is_some_and(is_quoted)
+                && !single.records.iter().any(|record| record.is_malformed)
+            {
+                return single;
+            }
+        }
+        sample
+    }
+
+    /// The sample with the right separator, and the index of the table's first record in it.
+    fn choose(&self, suggested: u8, is_fixed: bool) -> Result<(Sample<'a>, usize), IngestError> {
+        let plain = self.sample(suggested);
+        // What fits the table as it stands is never reinterpreted. So a repeated load is cut as the first one was.
+        if self.given.header.is_none() && plain.records.first().is_none_or(|first| self.names_only_columns(first)) {
+            return Ok((plain, 0));
+        }
+        let others = SEPARATORS
+            .into_iter()
+            .filter(|other| !is_fixed && *other != suggested && self.text.as_bytes().contains(other));
+        let mut samples: Vec<_> = others.map(|separator| self.sample(separator)).collect();
+        if !is_fixed && plain.width == 1 {
+            let spaced = self.sample(b' ');
+            let is_even = spaced.records.iter().all(|record| record.cells.len() == spaced.width);
+            let numbers = spaced.typed_columns(0).iter().filter(|(_, look)| *look == Look::Number).count();
+            samples.extend(
+                (is_even && spaced.width > 2 && numbers > 0 && plain.typed_columns(0).is_empty()).then_some(spaced),
+            );
+        }
+        let rank = |sample: &Sample<'_>| {
+            let names = match &self.given.header {
+                Some(names) => usize::from(
+                    csv::given_names(names, sample.syntax.separator).is_ok_and(|names| names.len() == sample.width),
+                ),
+                None => self.find_by_names(sample).map_or(0, |(count, _)| count),
+            };
+            (names, sample.fit())
+        };
+        let is_one_name =
+            self.given.header.as_ref().is_some_and(|names| !names.bytes().any(|byte| SEPARATORS.contains(&byte)));
+        let best = samples.into_iter().max_by_key(rank).filter(|other| rank(other) > rank(&plain) && !is_one_name);
+        let sample = best.as_ref().unwrap_or(&plain);
+        let index = match self.find_by_names(sample) {
+            _ if self.given.skip.is_some() || self.given.header.is_some() => 0,
+            Some((_, index)) => index,
+            None => find_by_shape(sample)?,
+        };
+        // Below a single name, separators are text.
+        let is_one_column =
+            self.given.header.is_none() && sample.records.get(index).is_some_and(|first| first.cells.len() == 1);
+        Ok((best.filter(|_| !is_one_column).unwrap_or(plain), index))
+    }
+
+    /// Whether the file is one column of numbers such as `1,5`.
+    fn has_decimal_commas_only(&self, sample: &Sample<'_>, index: usize) -> bool {
+        let Some([name]) = sample.records.get(index).map(|first| first.cells.as_slice()) else { return false };
+        let takes_them = |table: &Table| {
+            table
+                .column(name.text.trim())
+                .is_some_and(|(_, column)| notation::is_numeric(&column.kind) && !column.kind.is_integer())
+        };
+        self.table.is_none_or(takes_them)
+            && sample.below(index).any(|row| row.cells.len() == 2)
+            && sample.below(index).all(|row| Look::of(row.text) == Look::Number)
+    }
+
+    fn names_only_columns(&self, record: &Record<'_>) -> bool {
+        let has =
+            |table: &Table, name: &str| self.given.column_name(name).is_none_or(|name| table.column(name).is_some());
+        !record.is_malformed
+            && self.table.is_some_and(|table| csv::names(&record.cells).iter().all(|name| has(table, name)))
+    }
+
+    /// The first record with the most names of the table's columns: their number, and its index.
+    fn find_by_names(&self, sample: &Sample<'_>) -> Option<(usize, usize)> {
+        let columns: std::collections::HashSet<String> =
+            self.table?.columns.iter().map(|column| loosely(&column.name)).collect();
+        let count = |(index, record): (usize, &Record<'_>)| {
+            let names = record.cells.iter().map(|cell| cell.text.trim()).filter(|name| !name.is_empty());
+            let known = names
+                .filter(|name| self.given.column_name(name).is_none_or(|name| columns.contains(&loosely(name))))
+                .count();
+            // A row may have a column's name as a value.
+            (known * 2 > record.filled() || index == 0 && known > 1).then_some((known, index))
+        };
+        sample.records.iter().take(HEADER_RECORDS).enumerate().filter_map(count).rev().max_by_key(|(known, _)| *known)
+    }
+
+    /// Decides whether the table's first record has names, and which.
+    fn read_header(
+        &self,
+        sample: &Sample<'_>,
+        index: usize,
+        first: &Record<'_>,
+        found: &mut Detected,
+    ) -> Result<(), IngestError> {
+        let is_row = match self.given.header_rows {
+            Some(rows) => rows == 0,
+            None => {
+                !self.names_only_columns(first) && self.find_by_names(sample).is_none() && is_row(sample, index, first)?
+            }
+        };
+        if is_row {
+            return self.name_by_position(first, found);
+        }
+        if self.given.header_rows.is_none()
+            && let Some(second) = sample.records.get(index + 1).filter(|second| self.has_units(sample, index, second))
+        {
+            let detail =
+                format!("{} below the names may be a row or a part of the header", Cell::Text(second.text).excerpt());
+            return Err(IngestError::ambiguous(detail, "header_rows", [1, 2]));
+        }
+        // Only the header, or only the rows, end with a separator.
+        let named = first.looks.iter().rposition(|look| *look != Look::Empty).map_or(0, |last| last + 1);
+        let differs_by_padding = |row: &Record<'_>| {
+            row.cells.len() != first.cells.len()
+                && row.cells.len() >= named
+                && row.looks.iter().skip(first.cells.len()).all(|look| *look == Look::Empty)
+        };
+        if sample.below(index).filter(|row| differs_by_padding(row)).count() * 2 > sample.below(index).count() {
+            found.options.ragged.get_or_insert(true);
+        }
+        self.match_names(first, found);
+        Ok(())
+    }
+
+    fn name_by_position(&self, first: &Record<'_>, found: &mut Detected) -> Result<(), IngestError> {
+        let mut names: Vec<String> = (0..first.cells.len()).map(|place| format!("column{place}")).collect();
+        let lacks =
+            |table: &Table, name: &str| self.given.column_name(name).is_some_and(|name| table.column(name).is_none());
+        if let Some(table) = self.table.filter(|table| names.iter().any(|name| lacks(table, name))) {
+            if self.given.header_rows.is_none() {
+                let detail =
+                    "it has no header. Name its columns with `header=NAMES`, or if they are in the table's order";
+                return Err(IngestError::ambiguous(detail.to_owned(), "header_rows", [0]));
+            }
+            for (name, column) in names.iter_mut().zip(&table.columns) {
+                *name = format!("\"{}\"", column.name.replace('"', "\"\""));
+            }
+        }
+        if self.given.header_rows.is_none() {
+            let note = "it has no header, so its columns are numbered (`header=NAMES` names them; `header_rows=1` takes the first line)";
+            found.notes.push(note.to_owned());
+        }
+        found.options.header = Some(names.join(","));
+        Ok(())
+    }
+
+    /// Whether the record below the names at `index` looks like units, or like a rule.
+    fn has_units(&self, sample: &Sample<'_>, index: usize, second: &Record<'_>) -> bool {
+        if second.filled() == 0 || second.looks.iter().any(|look| look.is_value()) {
+            return false;
+        }
+        let mut typed = sample.typed_columns(index + 1);
+        if let (Some(table), Some(names)) = (self.table, sample.records.get(index)) {
+            let column = |place: usize| table.column(names.cells.get(place)?.text.trim());
+            typed.retain(|(place, _)| column(*place).is_some_and(|(_, column)| notation::is_numeric(&column.kind)));
+        }
+        let count = |look: Look| typed.iter().filter(|(place, _)| second.look(*place) == look).count();
+        let is_rule = second.cells.iter().all(|cell| cell.text.contains("--"));
+        second.look(0) == Look::Empty && count(Look::Text) + count(Look::Missing) == second.filled()
+            || self.table.is_none() && (is_rule || count(Look::Text) >= 2)
+    }
+
+    /// Renames columns that the table has in another spelling, such as `Order Id` for `order_id`.
+    fn match_names(&self, header: &Record<'_>, found: &mut Detected) {
+        let names = csv::names(&header.cells);
+        let mut spellings = None;
+        for (name, cell) in
+            names.iter().zip(&header.cells).filter(|(name, _)| self.given.column_name(name) == Some(name))
+        {
+            if !cell.text.trim().is_empty() && !cell.text.contains(name.as_str()) {
+                found.notes.push(format!("the header repeats a name: that column is called {name:?}"));
+            }
+            let Some(table) = self.table.filter(|table| table.column(name).is_none() && !name.contains('=')) else {
+                continue;
+            };
+            let spellings: &Vec<_> = spellings.get_or_insert_with(|| {
+                table.columns.iter().map(|column| (loosely(&column.name), &column.name)).collect()
+            });
+            let wanted = loosely(name);
+            let mut alike = spellings.iter().filter(|(spelling, _)| *spelling == wanted).map(|(_, column)| *column);
+            if let (Some(column), None) = (alike.next(), alike.next())
+                && !names.iter().any(|other| other.eq_ignore_ascii_case(column))
+            {
+                found.notes.push(format!("{name:?} is loaded into the column {column:?}"));
+                found.options.rename.push(Pair { name: name.clone(), value: column.clone() });
+            }
+        }
+    }
+}
+
+/// A name without its case, and without what only separates its words.
+fn loosely(name: &str) -> String {
+    let letters =
+        name.chars().map(local_number::narrow).filter(|next| !next.is_whitespace() && !"_-.()[]".contains(*next));
+    letters.flat_map(char::to_lowercase).collect()
+}
+
+/// Whether a record has a name above a column of values. In a pivot table, names are years or dates.
+fn heads_values(sample: &Sample<'_>, index: usize, record: &Record<'_>) -> bool {
+    let typed = sample.typed_columns(index);
+    let is_year = |place: usize| {
+        record.is_year(place)
+            && sample.below(index).filter(|row| row.is_year(place)).count() * 2 < sample.below(index).count()
+    };
+    let is_name = |(place, look): &&(usize, Look)| {
+        is_year(*place) || ![*look, Look::Empty, Look::Missing].contains(&record.look(*place))
+    };
+    let is_value = |(place, look): &&(usize, Look)| !is_year(*place) && record.look(*place) == *look;
+    // As in `day,1,2,3`, a few names may be numbers. But in `7,unknown,2.5`, one value is a word.
+    let begins_with_name = typed.first().is_some_and(|first| is_name(&first) && record.look(first.0) == Look::Text);
+    begins_with_name || typed.iter().filter(is_name).count() > typed.iter().filter(is_value).count()
+}
+
+/// Whether the table's first record is a row.
+fn is_row(sample: &Sample<'_>, index: usize, first: &Record<'_>) -> Result<bool, IngestError> {
+    if !first.looks.iter().any(|look| look.is_value()) || heads_values(sample, index, first) {
+        return Ok(false);
+    }
+    let typed = sample.typed_columns(index);
+    let is_like_rows = typed.iter().any(|(place, look)| first.look(*place) == *look)
+        && typed.iter().all(|(place, _)| first.look(*place) != Look::Text);
+    // Pandas numbers its columns from 0, and people number months or years.
+    let numbers: Vec<i32> = first.cells.iter().filter_map(|cell| cell.text.trim().parse().ok()).collect();
+    let is_count = numbers.len() > 1
+        && numbers.len() == first.looks.iter().filter(|look| look.is_value()).count()
+        && numbers.windows(2).all(|pair| matches!(pair, [one, next] if one.checked_add(1) == Some(*next)));
+    if is_like_rows && !is_count {
+        return Ok(true);
+    }
+    let detail = format!(
+        "{} may be a row, whose columns `header=NAMES` can name, or the header",
+        Cell::Text(first.text).excerpt()
+    );
+    Err(IngestError::ambiguous(detail, "header_rows", [0, 1]))
+}
+
+/// The index of the table's first record. Titles and details above it have fewer cells than the header.
+fn find_by_shape(sample: &Sample<'_>) -> Result<usize, IngestError> {
+    let is_remark = |(index, record): &(usize, &Record<'_>)| {
+        let precedes_names = || {
+            sample.below(*index).next().is_some_and(|next| next.is_comment() || heads_values(sample, index + 1, next))
+        };
+        record.filled() == 0
+            || record.is_comment()
+                && (record.cells.len() != sample.width || record.text.starts_with("# ") && precedes_names())
+    };
+    let mut records = sample.records.iter().enumerate().skip_while(is_remark).take(HEADER_RECORDS);
+    let Some((top, title)) = records.next() else { return Ok(0) };
+    let mut fullest = title.filled();
+    let mut best = (top, title);
+    for (index, record) in records {
+        let (above, is_wide) = (best.1, record.cells.len().abs_diff(sample.width) <= 1);
+        let is_fuller = record.filled() > fullest;
+        // Details such as `Account,123` may be as full as a narrow table's header.
+        let is_apart =
+            record.follows_blank && record.filled() == fullest && !record.looks.iter().any(|look| look.is_value());
+        if is_wide && (is_fuller || is_apart && index < 10) {
+            let is_words = record.looks.iter().all(|look| matches!(look, Look::Text | Look::Empty));
+            let is_heading = above.filled() == 1 && (above.look(0) != Look::Empty || sample.width > 2);
+            let is_set_off = record.follows_blank && (is_heading || above.cells.len() + 1 < sample.width);
+            let has_rows_between = || {
+                sample.records.iter().take(index).skip(best.0 + 1).any(|row| {
+                    row.cells.len() == sample.width && row.filled() > 2 && row.looks.iter().any(|look| look.is_value())
+                })
+            };
+            if is_fuller && (is_set_off || is_heading && is_words && above.cells.len() > 2)
+                || heads_values(sample, index, record)
+                    && (is_fuller || above.looks.iter().any(|look| look.is_value()))
+                    && !has_rows_between()
+            {
+                best = (index, record);
+            } else if is_fuller
+                && is_words
+                && above.cells.len() == 1
+                && sample.below(index).all(|row| row.cells.len() == sample.width)
+            {
+                let detail =
+                    format!("{} may be the name of the only column, or a title", Cell::Text(above.text).excerpt());
+                return Err(IngestError::ambiguous(detail, "skip", [above.line, record.line]));
+            }
+        }
+        fullest = fullest.max(record.filled());
+    }
+    Ok(best.0)
+}

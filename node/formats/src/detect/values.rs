@@ -1,0 +1,215 @@
+//! Decides how a file writes numbers, dates and missing values. It has one way for each, so a column that shows the way
+//! settles the others.
+
+use raftduck_model::ColumnType;
+
+use super::Detected;
+use super::column::{Column, Sign, is_time_name};
+use super::infer::InferredType;
+use crate::error::IngestError;
+use crate::format::Format;
+use crate::options::{DateFormat, DateOrder, Decimal, ReadOptions};
+use crate::parse::local_number;
+use crate::parse::local_time::Moment;
+use crate::parse::notation::is_numeric;
+
+/// Returns whether any option was added.
+pub(super) fn detect(columns: &[Column<'_>], is_sheet: bool, found: &mut Detected) -> Result<bool, IngestError> {
+    let before = found.options.clone();
+    let is_csv = found.format == Format::Csv;
+    // A string of JSON stays one, unless its column has another type.
+    let typed: Vec<_> =
+        columns.iter().filter(|column| column.is_typed() && (is_csv || column.target.is_some())).collect();
+    if before.decimal.is_none() {
+        let numbers: Vec<_> = typed.iter().copied().filter(|column| column.target.is_none_or(is_numeric)).collect();
+        let decimal = decimal(&numbers, found.syntax().separator, is_sheet, is_csv)?;
+        // The rest of a partial text has to be read in the same way.
+        let is_proven = found.is_partial && is_csv && first(&numbers, Sign::Point).is_some();
+        let decorated = first(&numbers, Sign::Decorated);
+        found.options.decimal = (decorated.is_some() || is_proven).then_some(decimal);
+        let unclear = first(&numbers, Sign::UnclearPoint).or(first(&numbers, Sign::UnclearComma));
+        if let Some((_, text)) = unclear.filter(|_| decorated.is_some() && decimal != Decimal::Point).or(decorated)
+            && let Some(number) = local_number::standard(text, decimal)
+        {
+            found.notes.push(format!("numbers are read with `decimal={decimal}`: {text:?} is {number}"));
+        }
+    }
+    if before.date_format.is_none()
+        && let Some((_, text)) = first(&typed, Sign::UnclearDate).or(first(&typed, Sign::OrderedDate))
+    {
+        let order = date_order(&typed)?;
+        let date = Moment::parse(text, Some(order)).map(|moment| moment.date.to_string()).unwrap_or_default();
+        found.notes.push(format!("dates are read with `date_format={order}`: {text:?} is on {date}"));
+        found.options.date_format = Some(DateFormat::Order(order));
+    }
+    if before.missing.is_empty() && before.null.is_empty() {
+        missing(columns, &typed, found);
+    }
+    Ok(found.options != before)
+}
+
+/// The first column with such a value, and the value.
+fn first<'a>(columns: &[&'a Column<'_>], sign: Sign) -> Option<(&'a str, &'a str)> {
+    columns.iter().find_map(|column| Some((column.name.as_str(), column.example(sign)?)))
+}
+
+fn decimal(columns: &[&Column<'_>], separator: u8, is_sheet: bool, is_csv: bool) -> Result<Decimal, IngestError> {
+    // Fails if a column for which `is_open` holds has such a value.
+    let ask = |sign: Sign, is_open: &dyn Fn(&Column<'_>) -> bool| {
+        let open: Vec<_> = columns.iter().copied().filter(|column| is_open(column)).collect();
+        let Some((name, text)) = first(&open, sign) else { return Ok(()) };
+        let [point, comma] =
+            [Decimal::Point, Decimal::Comma].map(|mark| local_number::standard(text, mark).unwrap_or_default());
+        let detail =
+            format!("column {name:?}: {text:?} is {point} with a decimal point and {comma} with a decimal comma");
+        Err(IngestError::ambiguous(detail, "decimal", [Decimal::Point, Decimal::Comma]))
+    };
+    let has = |sign| first(columns, sign).is_some();
+    let is_integer = |column: &Column<'_>| column.target.is_some_and(ColumnType::is_integer);
+    // Spreadsheets write semicolons where the comma is the decimal mark.
+    let has_semicolons = separator == b';';
+    Ok(match (has(Sign::Point), has(Sign::Comma)) {
+        (true, true) if separator != b',' => {
+            ask(Sign::UnclearPoint, &|column| !column.has(Sign::Point) || column.has(Sign::Comma))?;
+            ask(Sign::UnclearComma, &|column| !column.has(Sign::Comma) || column.has(Sign::Point))?;
+            Decimal::Both
+        }
+        (true, has_comma) => {
+            // Beside a workbook's own numbers, which always have a point, text may have any notation.
+            let is_doubted = has_comma || has_semicolons;
+            ask(Sign::UnclearComma, &|column| {
+                is_doubted && !column.has(Sign::Point) && !is_integer(column) && !has_thousands_commas(columns)
+            })?;
+            ask(Sign::UnclearPoint, &|column| is_sheet && !column.has(Sign::Point))?;
+            ask(Sign::PaddedPoint, &|column| has_semicolons && !column.has(Sign::Point) && column.has(Sign::Integer))?;
+            Decimal::Point
+        }
+        (false, true) => {
+            // Where commas separate cells, `1,2` may also be a list.
+            ask(Sign::UnclearPoint, &|_| separator == b',' && !has(Sign::CommaAndPoint))?;
+            Decimal::Comma
+        }
+        (false, false) => {
+            ask(Sign::UnclearPoint, &|column| has_semicolons || separator != b',' && is_integer(column))?;
+            ask(Sign::PaddedPoint, &|column| {
+                is_csv
+                    && column.has(Sign::Integer)
+                    && (column.target.is_none() || is_integer(column) || separator != b',')
+            })?;
+            // Elsewhere, only thousands fit an integer.
+            ask(Sign::UnclearComma, &|column| {
+                if has_semicolons && !is_sheet {
+                    is_integer(column) || column.target.is_none() && column.has(Sign::Integer)
+                } else {
+                    !is_integer(column)
+                }
+            })?;
+            if has_semicolons && !is_sheet && has(Sign::UnclearComma) { Decimal::Comma } else { Decimal::Point }
+        }
+    })
+}
+
+fn has_thousands_commas(columns: &[&Column<'_>]) -> bool {
+    columns
+        .iter()
+        .filter_map(|column| column.example(Sign::Decorated))
+        .any(|text| text.contains(',') && local_number::standard(text, Decimal::Comma).is_none())
+}
+
+fn date_order(columns: &[&Column<'_>]) -> Result<DateOrder, IngestError> {
+    let fits = |place: &usize| columns.iter().all(|column| column.orders.get(*place) == Some(&true));
+    let orders: Vec<_> =
+        DateOrder::ALL.into_iter().enumerate().filter(|(place, _)| fits(place)).map(|(_, order)| order).collect();
+    // Those who write dates with points begin with the day.
+    let has_points = |text: &str| text.trim_start_matches(|digit: char| digit.is_ascii_digit()).starts_with('.');
+    let mut unclear = columns.iter().filter_map(|column| column.example(Sign::UnclearDate));
+    match (orders.as_slice(), first(columns, Sign::UnclearDate)) {
+        ([order], _) | ([order, ..], None) => Ok(*order),
+        ([DateOrder::Dmy, ..], _) if unclear.all(has_points) => Ok(DateOrder::Dmy),
+        ([], _) => {
+            let detail = "its dates do not all have day and month in the same order".to_owned();
+            Err(IngestError::ambiguous(detail, "date_format", [DateOrder::Dmy, DateOrder::Mdy]))
+        }
+        (_, Some((name, text))) => {
+            let dates = orders.iter().filter_map(|order| Moment::parse(text, Some(*order)));
+            let dates = dates.map(|moment| moment.date.to_string()).collect::<Vec<_>>().join(" or ");
+            Err(IngestError::ambiguous(format!("column {name:?}: {text:?} can be {dates}"), "date_format", orders))
+        }
+    }
+}
+
+fn missing(all: &[Column<'_>], typed: &[&Column<'_>], found: &mut Detected) {
+    let count = |column: &Column<'_>, word: &str| {
+        column.missing.iter().find(|(known, _)| known == word).map_or(0, |(_, count)| *count)
+    };
+    let mut words: Vec<&str> = typed.iter().flat_map(|column| &column.missing).map(|(word, _)| word.as_str()).collect();
+    if found.syntax().separator == b'\t' && all.iter().any(|column| count(column, "\\N") > 0) {
+        words.push("\\N");
+    }
+    words.sort_unstable();
+    words.dedup();
+    for word in words {
+        // Databases write these in all columns. Others, such as NA for Namibia, may be meant in a text.
+        let (option, list, cells): (_, _, u64) = if matches!(word, "\\N" | "NULL") && found.format == Format::Csv {
+            ("null", &mut found.options.null, all.iter().map(|column| count(column, word)).sum())
+        } else {
+            ("missing", &mut found.options.missing, typed.iter().map(|column| count(column, word)).sum())
+        };
+        list.push(word.to_owned());
+        let place = if option == "null" { "" } else { ", except in text columns" };
+        let cells = if cells == 1 { "1 cell".to_owned() } else { format!("{cells} cells") };
+        found.notes.push(format!("{word:?} is read as NULL{place}: {cells} (`{option}={word}`)"));
+    }
+}
+
+/// What may surprise people about a column.
+pub(super) fn remarks(column: &Column<'_>, options: &ReadOptions) -> Option<String> {
+    let name = &column.name;
+    let example = |sign| column.example(sign);
+    let remark = match (column.target, &column.final_guess().kind) {
+        (Some(ColumnType::Timestamp), _) | (None, InferredType::Timestamp) => {
+            format!("keeps microseconds, and not all digits of {:?}", example(Sign::Nanos)?)
+        }
+        (Some(kind), _) if is_numeric(kind) => match (example(Sign::Code), example(Sign::Currency), kind) {
+            (Some(code), ..) if options.lossless != Some(true) => {
+                format!("is {kind}, so {code:?} loses its leading zero (`lossless=true` refuses it)")
+            }
+            (_, Some(amount), _) => format!("is {kind}, so {amount:?} loses its currency"),
+            (.., ColumnType::Decimal { scale, .. })
+                if options.decimal.is_none() && column.guess.scale > usize::from(*scale) =>
+            {
+                format!("is {kind}, so longer fractions are rounded")
+            }
+            _ => return None,
+        },
+        (None, InferredType::Text) if column.words * 2 <= column.values => {
+            match (example(Sign::Word).or(example(Sign::Code)), example(Sign::LocalDate)) {
+                (Some(word), _)
+                    if column.values > column.words + column.missing.iter().map(|(_, count)| count).sum::<u64>() =>
+                {
+                    format!("is text because of {word:?}")
+                }
+                (Some(_), _) => return None,
+                (None, Some(date)) => format!("is text; for {date:?} to be a date, set `date_format=FORMAT`"),
+                (None, None) => match example(Sign::Currency).or(example(Sign::Decorated)) {
+                    Some(number) => format!("is text because of {number:?}; `types={name}=DOUBLE` reads numbers"),
+                    None => {
+                        let (word, _) = column.missing.first().filter(|(_, count)| *count < column.values)?;
+                        format!("is text because of {word:?}; `missing={word}` makes that NULL")
+                    }
+                },
+            }
+        }
+        (None, InferredType::Integer { .. } | InferredType::Double) if is_time_name(name) => {
+            let unit = match example(Sign::Integer).or(example(Sign::Point))?.parse::<f64>().ok()? {
+                2e4..8e4 => "excel",
+                5e8..5e9 => "s",
+                5e11..5e12 => "ms",
+                _ => return None,
+            };
+            format!("has numbers; if they are times, set `epoch={unit}`")
+        }
+        _ => return None,
+    };
+    Some(format!("column {name:?} {remark}"))
+}

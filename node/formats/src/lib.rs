@@ -1,0 +1,39 @@
+//! Reads rows from files as people save them, for the command line and for the gateway.
+//!
+//! Path of a file: [`unpack`] opens archives and workbooks. [`detect`] decides each file's dialect, which is a set of
+//! [`ReadOptions`], and [`NewTable`] joins the types that it saw. [`ChunkReader`] cuts a long text into bodies, and
+//! [`read_within`] parses a body by those options. Only detection guesses.
+
+mod body;
+mod detect;
+mod encoding;
+mod error;
+mod format;
+mod hive;
+mod input;
+mod json_lines;
+mod json_path;
+pub mod names;
+mod new_table;
+mod options;
+mod parse;
+mod preview;
+mod records;
+mod syntax;
+#[cfg(test)]
+mod tests;
+mod unpack;
+mod workbook;
+
+pub use body::{Body, Plan};
+pub use detect::{Detected, Malformed, Request, detect, detect_batches};
+pub use error::{IngestError, MemoryReserver, ReserveError};
+pub use format::Format;
+pub use input::{Content, Input, Storage, decompressed};
+pub use new_table::NewTable;
+pub use options::ReadOptions;
+pub use parse::{MESSAGE_BYTES, ROWS_BYTES, check, read, read_within, reads_default};
+pub use preview::{PREVIEW_ROWS, preview};
+pub use records::{ChunkReader, Records, TextFormat};
+pub use syntax::Syntax;
+pub use unpack::{DataFile, is_auxiliary, unpack};

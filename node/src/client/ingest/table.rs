@@ -1,0 +1,36 @@
+//! The table of a load, at the gateway.
+
+use anyhow::ensure;
+use raftduck_model::{Column, SchemaVersion, Table, TableId, ident};
+use raftduck_wire::client::Client;
+use raftduck_wire::http::TableColumn;
+
+/// The table's columns, if it exists.
+pub(super) async fn find(client: &Client, name: &str) -> anyhow::Result<Option<Table>> {
+    let Some(table) = client.definition(name).await? else { return Ok(None) };
+    let column =
+        |TableColumn { name, kind, nullable, default }| Ok(Column { name, kind: kind.parse()?, nullable, default });
+    let columns = table.columns.into_iter().map(column).collect::<anyhow::Result<_>>()?;
+    Ok(Some(Table {
+        id: TableId(table.id),
+        name: table.name,
+        version: SchemaVersion(table.version),
+        columns,
+        key: None,
+    }))
+}
+
+/// Creates the table, unless another load has just done that.
+pub(super) async fn create(client: &Client, table: &Table, key: Option<&str>) -> anyhow::Result<()> {
+    ensure!(!table.columns.is_empty(), "no table was made: no row has a column");
+    if let Some(key) = key {
+        ensure!(table.column(key).is_some(), "--partition-key names {key:?}, which no row has");
+    }
+    let columns: Vec<_> =
+        table.columns.iter().map(|column| format!("{} {}", ident::quote(&column.name), column.kind)).collect();
+    let by = key.map(|key| format!(" PARTITIONED BY ({})", ident::quote(key))).unwrap_or_default();
+    client
+        .ddl(&format!("CREATE TABLE IF NOT EXISTS {} ({}){by}", ident::quote(&table.name), columns.join(", ")))
+        .await?;
+    Ok(())
+}
