@@ -17,6 +17,7 @@ use bytes::Bytes;
 use futures::{Stream, StreamExt, TryStreamExt, stream};
 use http_body_util::BodyExt;
 use parking_lot::Mutex;
+use raftduck_formats::names::distinct;
 use raftduck_wire::http::{self, Numbers};
 use tokio::time::{Instant, timeout_at};
 
@@ -24,14 +25,12 @@ use crate::ResultFormat;
 use crate::answer::{Answer, Coverage, ResultItem, ResultStream};
 use crate::meter::Meter;
 use crate::problem::{Code, Problem};
-use names::distinct;
 
 mod accept;
 mod arrow_stream;
 mod cells;
 mod csv;
 mod json;
-pub(crate) mod names;
 mod parquet;
 mod text;
 mod types;
