@@ -6,7 +6,11 @@ use raftduck_model::limits::STATEMENT_BYTES;
 
 use crate::token::{Kind, Token, tokens};
 
+mod alter;
 mod change;
+mod create;
+mod drop;
+mod insert;
 mod parse;
 mod parser;
 mod with;

@@ -115,4 +115,32 @@ impl<'a> Parser<'a> {
     pub(super) fn refuse(&self, what: &str, advice: &'static str) -> HeadError {
         HeadError::Refused { what: what.to_owned(), advice, offset: self.offset() }
     }
+
+    /// The current word, if it is in the table, and the advice for it.
+    pub(super) fn refused(&self, table: &[(&str, &'static str)]) -> Option<(String, &'static str)> {
+        let word = self.peek()?;
+        let (_, advice) = table.iter().find(|(words, _)| words.split(' ').any(|known| word.is_word(known)))?;
+        Some((word.text.to_ascii_uppercase(), *advice))
+    }
+
+    /// Parses a table's name, which may have the schema `main`.
+    pub(super) fn table(&mut self) -> Result<String, HeadError> {
+        let at = self.at;
+        let name = self.name("a table's name")?;
+        if !self.take_symbol('.') {
+            return Ok(name);
+        }
+        let inner = self.name("a table's name")?;
+        if !name.eq_ignore_ascii_case("main") || self.take_symbol('.') {
+            self.at = at;
+            return Err(self.refuse("another schema", "all tables are in schema main: leave the schema out"));
+        }
+        Ok(inner)
+    }
+
+    pub(super) fn is_query(&self) -> bool {
+        let bare = self.tokens.iter().skip(self.at).find(|token| !token.is_symbol('('));
+        let words = ["SELECT", "WITH", "FROM", "VALUES", "TABLE", "PIVOT", "UNPIVOT"];
+        bare.is_some_and(|token| words.iter().any(|word| token.is_word(word)))
+    }
 }

@@ -1,0 +1,92 @@
+//! Parses CREATE TABLE.
+
+use raftduck_model::ident::quote;
+
+use super::parser::Parser;
+use super::{CreateTable, HeadError, ParsedStatement, Placement};
+
+/// Words after CREATE that are not supported, with advice on what to do instead.
+const NOT_CREATED: &[(&str, &str)] = &[
+    ("OR", "DROP TABLE first, then CREATE TABLE"),
+    ("TEMP TEMPORARY", "tables are kept; a WITH clause names a query's part"),
+    ("VIEW", "put the query in a WITH clause"),
+    ("INDEX UNIQUE", "columns keep minima and maxima by themselves"),
+    ("SEQUENCE", "let the client make the ids, a UUID for example"),
+    ("SCHEMA", "all tables are in one schema"),
+    ("MACRO FUNCTION", "write the expression out"),
+    ("TYPE", "use a STRUCT, or VARCHAR in the place of an ENUM"),
+    ("SECRET PERSISTENT", "there is no external access"),
+    ("TRIGGER", "let the client do it"),
+    ("DATABASE", "all tables are in one catalog"),
+];
+
+impl Parser<'_> {
+    /// Parses the rest of a CREATE after its first word.
+    pub(super) fn create(&mut self) -> Result<ParsedStatement, HeadError> {
+        if let Some((word, advice)) = self.refused(NOT_CREATED) {
+            return Err(self.refuse(&format!("CREATE {word}"), advice));
+        }
+        self.expect_word("TABLE")?;
+        let if_not_exists = self.take_words(&["IF", "NOT", "EXISTS"]);
+        let name = self.table()?;
+        let Some(columns) = self.peek().filter(|token| token.is_symbol('(')) else {
+            return self.create_as(name, if_not_exists);
+        };
+        let (columns_from, columns_to) = (columns.offset, self.skip_brackets()?);
+        let columns = self.text.get(columns_from..columns_to).unwrap_or_default();
+        let placement = self.placement()?;
+        if self.is("AS") {
+            return Err(self.refuse("CREATE TABLE (…) AS", "leave the columns out: the query names them"));
+        }
+        if self.peek().is_some() {
+            return Err(self.syntax_error("PARTITIONED BY (column), WITH (replicated) or the end of the statement"));
+        }
+        let sql = format!("CREATE TABLE {} {columns}", quote(&name));
+        Ok(ParsedStatement::CreateTable(CreateTable { sql, name, if_not_exists, placement }))
+    }
+
+    /// Parses the rest of a CREATE TABLE without columns.
+    fn create_as(&mut self, name: String, if_not_exists: bool) -> Result<ParsedStatement, HeadError> {
+        let placement = self.placement()?;
+        if !self.take("AS") {
+            return Err(self.syntax_error("'(' and the columns, or AS and a query"));
+        }
+        if self.is_query() {
+            Ok(ParsedStatement::CreateTableAs(CreateTable { sql: self.rest(), name, if_not_exists, placement }))
+        } else {
+            Err(self.syntax_error("a query"))
+        }
+    }
+
+    /// Parses PARTITIONED BY or WITH, if one of them follows.
+    fn placement(&mut self) -> Result<Placement, HeadError> {
+        let placement = if self.take("PARTITIONED") || self.take("PARTITION") {
+            Placement::By(self.partitioned_by()?)
+        } else if self.take("WITH") {
+            self.expect_symbol('(', "'('")?;
+            if !self.take("REPLICATED") {
+                return Err(self.refuse("this option of a table", "WITH (replicated) is all there is"));
+            }
+            self.expect_symbol(')', "')' after replicated")?;
+            Placement::Everywhere
+        } else {
+            return Ok(Placement::Unsaid);
+        };
+        if self.is("PARTITIONED") || self.is("PARTITION") || self.is("WITH") {
+            const ADVICE: &str = "a table is partitioned by one column or replicated: leave this clause out";
+            return Err(self.refuse("PARTITIONED BY or WITH behind another", ADVICE));
+        }
+        Ok(placement)
+    }
+
+    fn partitioned_by(&mut self) -> Result<String, HeadError> {
+        self.expect_word("BY")?;
+        self.expect_symbol('(', "'('")?;
+        let column = self.name("a column's name")?;
+        if self.take_symbol(',') {
+            return Err(self.refuse("a partition key of several columns", "name one column"));
+        }
+        self.expect_symbol(')', "')' after one column's name")?;
+        Ok(column)
+    }
+}
