@@ -133,10 +133,8 @@ impl CheckError {
 /// Returns what a statement reads and where it may run, or refuses it.
 pub fn check(tree: &Tree, catalog: &Meta) -> Result<StatementInfo, CheckError> {
     size::check(tree, catalog)?;
-    let mut walk = walk::Walk::new(catalog, &tree.0);
-    for statement in crate::tree::list(&tree.0, "statements") {
-        walk.value(&statement["node"])?;
-    }
+    let mut walk = walk::Walk::new(catalog, tree);
+    walk.part(tree)?;
     Ok(walk.facts())
 }
 

@@ -3,10 +3,9 @@
 use std::collections::BTreeSet;
 
 use raftduck_model::calendar::CivilDate;
-use serde_json::Value;
 
+use crate::ast::{Expr, ExprKind, LiteralKind};
 use crate::node::{cast, constant};
-use crate::tree::{list, text};
 
 const MICROS_PER_DAY: i64 = 86_400_000_000;
 
@@ -20,7 +19,7 @@ impl Clock {
 
     /// The value of a function without arguments or of a keyword. None if it does not read the clock. With `zoned`, the
     /// value has a time zone if DuckDB's own result has one.
-    pub(crate) fn reading(self, name: &str, zoned: bool) -> Option<Value> {
+    pub(crate) fn reading(self, name: &str, zoned: bool) -> Option<Expr> {
         let (days, time) = (self.0.div_euclid(MICROS_PER_DAY), self.0.rem_euclid(MICROS_PER_DAY));
         let now = || format!("{} {}", date(days), time_text(time));
         let (text, kind) = match name {
@@ -33,35 +32,35 @@ impl Clock {
             "current_time" | "get_current_time" | "localtime" | "current_localtime" => (time_text(time), "TIME"),
             _ => return None,
         };
-        Some(cast(constant("STRING", &text), kind))
+        Some(cast(constant(LiteralKind::String, &text), kind))
     }
 }
 
 /// For a function relative to the current time: the function that takes the time as an argument, and the name of that
 /// time.
-pub(crate) fn from_now(node: &Value) -> Option<(&'static str, &'static str)> {
-    let name = text(node, "function_name").to_ascii_lowercase();
-    match (text(node, "class"), name.as_str(), list(node, "arguments")) {
-        ("FUNCTION", "age", [_]) => Some(("age", "midnight")),
-        ("FUNCTION", "ago", [_]) => Some(("-", "now")),
+pub(crate) fn from_now(node: &Expr) -> Option<(&'static str, &'static str)> {
+    let call = &node.as_function()?.call;
+    match (call.lower_name().as_str(), call.arguments.len()) {
+        ("age", 1) => Some(("age", "midnight")),
+        ("ago", 1) => Some(("-", "now")),
         _ => None,
     }
 }
 
 /// Whether a call depends on the current time, so that a constant replaces it or is added to it before anything runs.
-pub(crate) fn is_clock(call: &Value) -> bool {
+pub(crate) fn is_clock(call: &Expr) -> bool {
     from_now(call).is_some() || clock_name(call, &BTreeSet::new()).is_some()
 }
 
 /// The name of the function or keyword with which a node reads the current time, in lower case. The column names
 /// in `defined` hide keywords.
-pub(crate) fn clock_name(node: &Value, defined: &BTreeSet<String>) -> Option<String> {
-    let name = match (text(node, "class"), list(node, "column_names")) {
-        ("FUNCTION", _) if list(node, "arguments").is_empty() => text(node, "function_name").to_ascii_lowercase(),
-        ("COLUMN_REF", [name]) => {
+pub(crate) fn clock_name(node: &Expr, defined: &BTreeSet<String>) -> Option<String> {
+    let name = match &node.kind {
+        ExprKind::Function(function) if function.call.arguments.is_empty() => function.call.lower_name(),
+        ExprKind::Column(_) => {
             const WORDS: [&str; 5] =
                 ["current_date", "current_timestamp", "current_time", "localtimestamp", "localtime"];
-            let name = name.as_str()?.to_ascii_lowercase();
+            let name = node.unqualified_name()?.to_ascii_lowercase();
             Some(name).filter(|name| WORDS.contains(&name.as_str()) && !defined.contains(name))?
         }
         _ => return None,

@@ -5,9 +5,7 @@
 //! in the statement (`bounded.rs`). A function that is new in a later version of DuckDB runs in a query process, which
 //! the operating system limits.
 
-use serde_json::Value;
-
-use crate::tree::{arguments, list, names_arguments, nodes, text};
+use crate::ast::{Call, Expr, ExprKind, Visit};
 
 pub(crate) mod bounded;
 pub(crate) mod listed;
@@ -40,8 +38,8 @@ pub(crate) fn rule(name: &str) -> Rule {
 }
 
 /// Where a call may run. With constants as arguments, stores may run some more functions.
-pub(crate) fn rule_of_call(call: &Value) -> Rule {
-    match rule(&text(call, "function_name").to_ascii_lowercase()) {
+pub(crate) fn rule_of_call(call: &Call) -> Rule {
+    match rule(&call.lower_name()) {
         Rule::Process if bounded::growth(call).is_some() => Rule::Store,
         rule => rule,
     }
@@ -124,22 +122,22 @@ pub(crate) fn combines_arguments(name: &str) -> bool {
 }
 
 /// Whether a value is at most as long as its text in the statement.
-pub(crate) fn is_literal(value: &Value) -> bool {
-    nodes(value).all(|node| match text(node, "class") {
-        "FUNCTION" => matches!(text(node, "function_name"), "list_value" | "struct_pack" | "row" | "-"),
-        class => matches!(class, "" | "CONSTANT" | "CAST" | "TYPE"),
+pub(crate) fn is_literal(value: &Expr) -> bool {
+    value.exprs().all(|node| match &node.kind {
+        ExprKind::Function(function) => matches!(&*function.call.name, "list_value" | "struct_pack" | "row" | "-"),
+        kind => matches!(kind, ExprKind::Constant(_) | ExprKind::Cast(_) | ExprKind::Type(_)),
     })
 }
 
 /// Whether the first argument is before the function's name: `column.function()`. Other schemas are refused.
-pub(crate) fn is_called_on_column(call: &Value) -> bool {
-    !matches!(text(call, "schema").to_ascii_lowercase().as_str(), "" | "main" | "pg_catalog")
+pub(crate) fn is_called_on_column(call: &Call) -> bool {
+    !matches!(call.schema.to_ascii_lowercase().as_str(), "" | "main" | "pg_catalog")
 }
 
 /// Whether the result of a call may contain texts from its arguments in a list, a STRUCT or a MAP.
-pub(crate) fn holds_texts(call: &Value) -> bool {
-    let count = list(call, "arguments").len() + usize::from(is_called_on_column(call));
-    match text(call, "function_name").to_ascii_lowercase().as_str() {
+pub(crate) fn holds_texts(call: &Call) -> bool {
+    let count = call.arguments.len() + usize::from(is_called_on_column(call));
+    match call.lower_name().as_str() {
         "list_value" | "list_pack" | "struct_pack" | "struct_insert" | "row" | "map" => true,
         "list" | "array_agg" | "histogram" => true,
         // With a number as a further argument, they return a list of that many values.
@@ -156,43 +154,50 @@ pub(crate) fn converts_to_text(name: &str) -> bool {
     names.into_iter().any(|one| one.eq_ignore_ascii_case(name))
 }
 
-pub(crate) fn is_text_type(node: &Value) -> bool {
+pub(crate) fn is_text_type(node: &Expr) -> bool {
     let names = ["varchar", "text", "string", "char", "bpchar", "nvarchar", "json"];
-    text(node, "class") == "TYPE" && names.into_iter().any(|name| name.eq_ignore_ascii_case(text(node, "type_name")))
+    node.as_type().is_some_and(|own| names.into_iter().any(|name| name.eq_ignore_ascii_case(&own.name)))
 }
 
 /// Whether an expression may read parts of a JSON value. The tree has `->` as a lambda.
-pub(crate) fn reads_json(node: &Value) -> bool {
-    match text(node, "function_name").to_ascii_lowercase().as_str() {
-        "->" | "->>" | "json_array_length" | "json_exists" | "json_extract" | "json_extract_path" => true,
-        "json_extract_path_text" | "json_extract_string" | "json_keys" | "json_type" | "json_value" => true,
-        _ => text(node, "class") == "LAMBDA",
-    }
+pub(crate) fn reads_json(node: &Expr) -> bool {
+    let Some(call) = node.as_call() else { return matches!(node.kind, ExprKind::Lambda(_)) };
+    matches!(
+        call.lower_name().as_str(),
+        "->" | "->>"
+            | "json_array_length"
+            | "json_exists"
+            | "json_extract"
+            | "json_extract_path"
+            | "json_extract_path_text"
+            | "json_extract_string"
+            | "json_keys"
+            | "json_type"
+            | "json_value"
+    )
 }
 
 /// The paths with which an expression reads parts of a JSON value.
-pub(crate) fn paths(node: &Value) -> Vec<&Value> {
-    if !reads_json(node) {
-        Vec::new()
-    } else if text(node, "class") == "LAMBDA" {
-        vec![&node["expr"]]
-    } else {
-        let is_first_json = !is_called_on_column(node) && !names_arguments(node);
-        arguments(node).skip(usize::from(is_first_json)).collect()
+pub(crate) fn paths(node: &Expr) -> Vec<&Expr> {
+    if let ExprKind::Lambda(lambda) = &node.kind {
+        return vec![&lambda.body];
     }
+    let Some(call) = node.as_call().filter(|_| reads_json(node)) else { return Vec::new() };
+    let is_first_json = !is_called_on_column(call) && !call.names_arguments();
+    call.values().skip(usize::from(is_first_json)).collect()
 }
 
 /// Whether a path consists of constants and parameters, and no constant in it is a deep path (see [`is_deep_path`]).
-pub(crate) fn is_plain_path(path: &Value) -> bool {
+pub(crate) fn is_plain_path(path: &Expr) -> bool {
     // The tree has `b->'x'->>'y'` as `b->('x'->>'y')`. If 'x' contains no quotes, the inner expression cannot result in
     // another path.
-    let has_texts = |node| nodes(node).any(|part| text(&part["literal"], "text").contains('"'));
-    nodes(path).all(|node| match text(node, "class") {
-        "FUNCTION" if text(node, "function_name") == "->>" => !has_texts(node),
-        "LAMBDA" => !has_texts(node),
-        "FUNCTION" => matches!(text(node, "function_name"), "list_value" | "-"),
-        "CONSTANT" => !is_deep_path(text(&node["literal"], "text")),
-        class => matches!(class, "" | "CAST" | "TYPE" | "PARAMETER"),
+    let has_texts = |node: &Expr| node.exprs().filter_map(Expr::text).any(|text| text.contains('"'));
+    path.exprs().all(|node| match &node.kind {
+        ExprKind::Function(function) if function.call.name == "->>" => !has_texts(node),
+        ExprKind::Lambda(_) => !has_texts(node),
+        ExprKind::Function(function) => matches!(&*function.call.name, "list_value" | "-"),
+        ExprKind::Constant(constant) => !is_deep_path(&constant.literal.text),
+        kind => matches!(kind, ExprKind::Cast(_) | ExprKind::Type(_) | ExprKind::Parameter(_)),
     })
 }
 
@@ -202,19 +207,19 @@ pub(crate) fn is_deep_path(text: &str) -> bool {
 }
 
 /// Whether an argument contains no column and no long text.
-pub(crate) fn is_short_pattern(value: &Value) -> bool {
-    nodes(value).all(|node| match text(node, "class") {
-        "COLUMN_REF" | "POSITIONAL_REFERENCE" | "SUBQUERY" | "STAR" => false,
-        "CONSTANT" => text(&node["literal"], "text").len() <= PATTERN_BYTES,
+pub(crate) fn is_short_pattern(value: &Expr) -> bool {
+    value.exprs().all(|node| match &node.kind {
+        ExprKind::Column(_) | ExprKind::Positional(_) | ExprKind::Subquery(_) | ExprKind::Star(_) => false,
+        ExprKind::Constant(constant) => constant.literal.text.len() <= PATTERN_BYTES,
         _ => true,
     })
 }
 
 /// Whether an argument is a parameter, or a regular expression that is short (see [`is_short_regex`]).
-pub(crate) fn is_plain_regex(value: &Value) -> bool {
-    nodes(value).all(|node| match text(node, "class") {
-        "CONSTANT" => is_short_regex(text(&node["literal"], "text")),
-        class => matches!(class, "" | "CAST" | "TYPE" | "PARAMETER"),
+pub(crate) fn is_plain_regex(value: &Expr) -> bool {
+    value.exprs().all(|node| match &node.kind {
+        ExprKind::Constant(constant) => is_short_regex(&constant.literal.text),
+        kind => matches!(kind, ExprKind::Cast(_) | ExprKind::Type(_) | ExprKind::Parameter(_)),
     })
 }
 

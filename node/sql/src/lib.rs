@@ -8,7 +8,10 @@
 //!    (`json_deserialize_sql`). Only that text is run, never the user's. The same holds if [`keep_limits`] changes it.
 //! 4. [`plan::plan`] decides where the statement runs.
 //! 5. If stores have to send rows, [`reduce`] finds out which work they can do first, so that they send fewer rows.
+//!
+//! From the second step on, the statement is a [`Tree`] of the types in [`ast`].
 
+pub mod ast;
 mod bind;
 mod check;
 mod clock;

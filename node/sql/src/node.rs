@@ -1,147 +1,137 @@
-//! Builds nodes of a syntax tree, in the form that DuckDB's parser gives them. Parts are moved into the nodes, since
-//! `json!` would copy them, with all that they contain.
+//! Builds nodes of a syntax tree, in the form that DuckDB's parser gives them.
 
-use serde_json::{Value, json};
+use crate::ast::{
+    Argument, BaseTable, Cast, ColumnRef, CompareOp, Comparison, Conjunction, Constant, DerivedTable, Distinct, Expr,
+    Function, Limit, Literal, LiteralKind, LogicalOp, Modifier, Op, Operator, QualifiedName, Query, Select, Statement,
+    Subquery, SubqueryKind, TableKind, TableRef, TypeName,
+};
+use crate::tree::Tree;
 
-use crate::tree::{Tree, list, set, text, with};
-
-/// A query with these items and this FROM clause. `parts` sets further fields.
-pub(crate) fn select(items: Vec<Value>, from: Value, parts: impl IntoIterator<Item = (&'static str, Value)>) -> Value {
-    let query = json!({
-        "type": "SELECT_NODE", "modifiers": [], "cte_map": {"map": []}, "where_clause": null, "group_expressions": [],
-        "group_sets": [], "aggregate_handling": "STANDARD_HANDLING", "having": null, "sample": null, "qualify": null,
-    });
-    with(with(query, [("select_list", items.into()), ("from_table", from)]), parts)
+/// A query with these items and this FROM clause.
+pub(crate) fn select(items: Vec<Expr>, from: TableRef) -> Select {
+    Select { items, from, ..Select::default() }
 }
 
 /// The modifier DISTINCT of a query.
-pub(crate) fn distinct() -> Value {
-    json!({"type": "DISTINCT_MODIFIER", "distinct_on_targets": []})
+pub(crate) fn distinct() -> Modifier {
+    Distinct::default().into()
 }
 
 /// The modifier `LIMIT rows OFFSET offset` of a query.
-pub(crate) fn limit(rows: Option<usize>, offset: Option<usize>) -> Value {
-    let (rows, offset) = (rows.map(integer), offset.map(integer));
-    json!({"type": "LIMIT_MODIFIER", "limit": rows, "offset": offset, "limit_type": "ROW_COUNT"})
+pub(crate) fn limit(rows: Option<usize>, offset: Option<usize>) -> Modifier {
+    Limit { count: rows.map(integer), offset: offset.map(integer), ..Limit::default() }.into()
 }
 
 /// A statement that consists of a query.
-pub(crate) fn statement(query: Value) -> Tree {
-    let statement = with(json!({"named_param_map": []}), [("node", query)]);
-    Tree(with(json!({"error": false}), [("statements", vec![statement].into())]))
+pub(crate) fn statement(query: impl Into<Query>) -> Tree {
+    Tree(Statement::of(query))
 }
 
 /// A table in a FROM clause.
-pub(crate) fn table(name: &str) -> Value {
-    json!({
-        "type": "BASE_TABLE", "alias": "", "sample": null, "query_location": 0, "schema_name": "", "table_name": name,
-        "column_name_alias": [], "catalog_name": "", "at_clause": null, "qualified_name": {"path": [name]},
-    })
+pub(crate) fn table(name: &str) -> TableRef {
+    TableRef::new(BaseTable { name: name.to_owned(), qualified_name: QualifiedName::of(name), ..BaseTable::default() })
 }
 
 /// Renames a table in a FROM clause. If it has no alias, its old name becomes the alias, so that the rest of the
 /// statement still finds it.
-pub(crate) fn rename_table(node: &mut Value, name: &str) {
-    let old = text(node, "table_name").to_owned();
-    if old.eq_ignore_ascii_case(name) {
+pub(crate) fn rename_table(node: &mut TableRef, name: &str) {
+    let TableKind::Base(table) = &mut node.kind else { return };
+    if table.name.eq_ignore_ascii_case(name) {
         return;
     }
-    if text(node, "alias").is_empty() {
-        set(node, "alias", old);
+    let old = std::mem::replace(&mut table.name, name.to_owned());
+    if node.alias.is_empty() {
+        node.alias = old;
     }
     // An alias that equals the name is superfluous, unless names of columns follow it: `t(a)` would be a function.
-    if text(node, "alias").eq_ignore_ascii_case(name) && list(node, "column_name_alias").is_empty() {
-        set(node, "alias", "");
+    if node.alias.eq_ignore_ascii_case(name) && table.column_aliases.is_empty() {
+        node.alias.clear();
     }
-    set(node, "schema_name", "");
-    set(node, "catalog_name", "");
-    set(node, "qualified_name", json!({"path": [name]}));
-    set(node, "table_name", name);
+    table.schema.clear();
+    table.catalog.clear();
+    table.qualified_name = QualifiedName::of(name);
 }
 
 /// A subquery in a FROM clause, with an alias and column names.
-pub(crate) fn subquery(query: Value, alias: &str, names: Value) -> Value {
-    let inner = with(json!({"named_param_map": []}), [("node", query)]);
-    let node = json!({"type": "SUBQUERY", "alias": alias, "sample": null, "query_location": 0});
-    with(node, [("column_name_alias", names), ("subquery", inner)])
-}
-
-/// Adds the fields that all expressions have.
-pub(crate) fn expression(mut node: Value) -> Value {
-    set(&mut node, "alias", "");
-    set(&mut node, "query_location", u64::MAX);
-    set(&mut node, "query_location_length", 0);
-    node
+pub(crate) fn subquery(query: impl Into<Query>, alias: &str, column_aliases: Vec<String>) -> TableRef {
+    let derived = DerivedTable { column_aliases, statement: Statement::of(query), ..DerivedTable::default() };
+    TableRef { alias: alias.to_owned(), ..TableRef::new(derived) }
 }
 
 /// A reference to a column by its unqualified name.
-pub(crate) fn reference(column: &str) -> Value {
-    expression(json!({"class": "COLUMN_REF", "type": "COLUMN_REF", "column_names": [column]}))
+pub(crate) fn reference(column: &str) -> Expr {
+    Expr::new(ColumnRef { names: vec![column.to_owned()], ..ColumnRef::default() })
+}
+
+/// The reference `relation.column`.
+pub(crate) fn qualified_reference(relation: &str, column: &str) -> Expr {
+    Expr::new(ColumnRef { names: vec![relation.to_owned(), column.to_owned()], ..ColumnRef::default() })
 }
 
 /// A constant of a kind that DuckDB's parser knows.
-pub(crate) fn constant(kind: &str, text: &str) -> Value {
-    let literal = json!({"kind": kind, "text": text});
-    expression(json!({"class": "CONSTANT", "type": "VALUE_CONSTANT", "literal": literal}))
+pub(crate) fn constant(kind: LiteralKind, text: &str) -> Expr {
+    let literal = Literal { kind, text: text.to_owned(), ..Literal::default() };
+    Expr::new(Constant { literal, ..Constant::default() })
 }
 
 /// An integer literal. In ORDER BY, it is the number of a result column.
-pub(crate) fn integer(number: usize) -> Value {
-    constant("INTEGER", &number.to_string())
+pub(crate) fn integer(number: usize) -> Expr {
+    constant(LiteralKind::Integer, &number.to_string())
 }
 
 /// An operator with an expression class of its own, such as `COALESCE`.
-pub(crate) fn operator(class: &str, kind: &str, children: Vec<Value>) -> Value {
-    expression(with(json!({"class": class, "type": kind}), [("children", children.into())]))
+pub(crate) fn operator(op: Op, children: Vec<Expr>) -> Expr {
+    Expr::new(Operator { op, children, ..Operator::default() })
+}
+
+pub(crate) fn comparison(left: Expr, op: CompareOp, right: Expr) -> Expr {
+    Expr::new(Comparison { left, op, right, ..Comparison::default() })
 }
 
 /// The condition `value IN (query)`.
-pub(crate) fn is_in(value: Value, query: Value) -> Value {
-    let inner = with(json!({"named_param_map": []}), [("node", query)]);
-    let node =
-        json!({"class": "SUBQUERY", "type": "SUBQUERY", "subquery_type": "ANY", "comparison_type": "COMPARE_EQUAL"});
-    expression(with(node, [("child", value), ("subquery", inner)]))
+pub(crate) fn is_in(value: Expr, query: Select) -> Expr {
+    let (child, statement) = (Some(value), Statement::of(query));
+    Expr::new(Subquery { child, op: CompareOp::Equal, kind: SubqueryKind::Any, statement, ..Subquery::default() })
 }
 
-/// Combines conditions with AND.
-pub(crate) fn conjunction(mut conditions: Vec<Value>) -> Value {
+/// Combines conditions with AND. None if there are none.
+pub(crate) fn conjunction(mut conditions: Vec<Expr>) -> Option<Expr> {
     match conditions.len() {
-        0 | 1 => conditions.pop().unwrap_or_default(),
-        _ => operator("CONJUNCTION", "CONJUNCTION_AND", conditions),
+        0 | 1 => conditions.pop(),
+        _ => Some(Expr::new(Conjunction { op: LogicalOp::And, children: conditions, ..Conjunction::default() })),
     }
 }
 
+/// Combines conditions with OR.
+pub(crate) fn disjunction(conditions: Vec<Expr>) -> Expr {
+    Expr::new(Conjunction { op: LogicalOp::Or, children: conditions, ..Conjunction::default() })
+}
+
 /// A cast to the type with this name.
-pub(crate) fn cast(child: Value, kind: &str) -> Value {
+pub(crate) fn cast(child: Expr, kind: &str) -> Expr {
     cast_to(child, type_node(kind, Vec::new()))
 }
 
 /// A cast to a type from [`type_node`].
-pub(crate) fn cast_to(child: Value, kind: Value) -> Value {
-    let node = json!({"class": "CAST", "type": "OPERATOR_CAST", "try_cast": false});
-    expression(with(node, [("child", child), ("type_expr", kind)]))
+pub(crate) fn cast_to(child: Expr, to: Expr) -> Expr {
+    Expr::new(Cast { child, to, ..Cast::default() })
 }
 
 /// A type with this name, which may contain other types.
-pub(crate) fn type_node(kind: &str, parts: Vec<Value>) -> Value {
-    expression(json!({
-        "class": "TYPE", "type": "TYPE", "catalog": "", "schema": "", "type_name": kind, "children": parts,
-        "qualified_name": {"path": [kind]},
-    }))
+pub(crate) fn type_node(kind: &str, children: Vec<Expr>) -> Expr {
+    let (name, qualified_name) = (kind.to_owned(), QualifiedName::of(kind));
+    Expr::new(TypeName { name, qualified_name, children, ..TypeName::default() })
 }
 
 /// A call of a function or of an operator.
-pub(crate) fn function(name: &str, arguments: Vec<Value>) -> Value {
+pub(crate) fn function(name: &str, arguments: Vec<Expr>) -> Expr {
     let is_operator = !name.starts_with(|first: char| first.is_ascii_alphabetic());
-    let call = expression(json!({
-        "class": "FUNCTION", "type": "FUNCTION", "function_name": name, "schema": "", "catalog": "", "filter": null,
-        "order_bys": {"type": "ORDER_MODIFIER", "orders": []}, "distinct": false, "is_operator": is_operator,
-        "export_state": false, "qualified_name": {"path": [name]},
-    }));
-    with_arguments(call, arguments)
+    let mut function = Function { is_operator, ..Function::default() };
+    function.call.rename(name);
+    Expr::new(with_arguments(function, arguments))
 }
 
-pub(crate) fn with_arguments(call: Value, arguments: Vec<Value>) -> Value {
-    let arguments = arguments.into_iter().map(|argument| with(json!({"name": ""}), [("expression", argument)]));
-    with(call, [("arguments", arguments.collect::<Value>())])
+pub(crate) fn with_arguments(mut function: Function, arguments: Vec<Expr>) -> Function {
+    function.call.arguments = arguments.into_iter().map(Argument::from).collect();
+    function
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use serde_json::value::RawValue;
 
+use crate::ast::{Literal, LiteralKind};
 use crate::head::STATEMENT_TOKENS;
 
 /// The maximum number of parameters in a statement. Any two of them are separated by another token.
@@ -13,13 +14,6 @@ const MOST: usize = STATEMENT_TOKENS / 2;
 /// case. Numbers are kept as text.
 #[derive(Clone, Debug, Default)]
 pub struct Params(pub(crate) BTreeMap<String, Literal>);
-
-/// A constant, as in DuckDB's syntax tree.
-#[derive(Clone, Debug)]
-pub(crate) struct Literal {
-    pub kind: &'static str,
-    pub text: String,
-}
 
 /// Why values cannot be inserted into a statement.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
@@ -84,12 +78,12 @@ impl Params {
 fn literal(json: &str) -> Option<Literal> {
     let json = json.trim();
     let (kind, text) = match json.as_bytes().first()? {
-        b'"' => ("STRING", serde_json::from_str(json).ok()?),
-        b't' | b'f' => ("BOOLEAN", json.to_owned()),
-        b'n' => ("NULL_LITERAL", String::new()),
-        b'-' | b'0'..=b'9' if json.contains(['.', 'e', 'E']) => ("NUMERIC", json.to_owned()),
-        b'-' | b'0'..=b'9' => ("INTEGER", json.to_owned()),
+        b'"' => (LiteralKind::String, serde_json::from_str(json).ok()?),
+        b't' | b'f' => (LiteralKind::Boolean, json.to_owned()),
+        b'n' => (LiteralKind::Null, String::new()),
+        b'-' | b'0'..=b'9' if json.contains(['.', 'e', 'E']) => (LiteralKind::Numeric, json.to_owned()),
+        b'-' | b'0'..=b'9' => (LiteralKind::Integer, json.to_owned()),
         _ => return None,
     };
-    Some(Literal { kind, text })
+    Some(Literal { kind, text, ..Literal::default() })
 }

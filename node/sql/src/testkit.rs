@@ -1,6 +1,7 @@
 //! Shared by the tests of several modules: recorded syntax trees and a small catalog.
 
 use std::collections::BTreeMap;
+use std::sync::OnceLock;
 
 use raftduck_model::ids::{ClusterId, ReplicaId, SchemaVersion, StoreId, TableId};
 use raftduck_model::meta::{Meta, MetaCommand, Replica, StoreInfo};
@@ -10,13 +11,19 @@ use crate::tree::Tree;
 
 /// The syntax tree that `tests/trees/record.py` recorded for a statement.
 pub(crate) fn tree(sql: &str) -> Tree {
-    let recorded = include_str!("../tests/trees/trees.jsonl");
-    let trees: BTreeMap<String, String> = recorded
-        .lines()
-        .map(|line| serde_json::from_str::<BTreeMap<String, String>>(line).unwrap())
-        .map(|mut entry| (entry.remove("sql").unwrap(), entry.remove("tree").unwrap()))
-        .collect();
-    Tree::parse(trees.get(sql).unwrap_or_else(|| panic!("not recorded: {sql}"))).unwrap()
+    Tree::parse(recorded().get(sql).unwrap_or_else(|| panic!("not recorded: {sql}"))).unwrap()
+}
+
+/// The JSON of all recorded trees, by their statements.
+pub(crate) fn recorded() -> &'static BTreeMap<String, String> {
+    static TREES: OnceLock<BTreeMap<String, String>> = OnceLock::new();
+    TREES.get_or_init(|| {
+        include_str!("../tests/trees/trees.jsonl")
+            .lines()
+            .map(|line| serde_json::from_str::<BTreeMap<String, String>>(line).unwrap())
+            .map(|mut entry| (entry.remove("sql").unwrap(), entry.remove("tree").unwrap()))
+            .collect()
+    })
 }
 
 pub(crate) fn store(number: u128) -> StoreId {

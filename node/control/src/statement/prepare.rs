@@ -117,7 +117,7 @@ impl Execution<'_> {
         let sql = match parsed.tree.clone() {
             None => {
                 // There is nothing to bind, but this reports unused parameters as an error.
-                bind(&mut Tree::parse(EMPTY)?, &facts, asked.clock, &asked.params)?;
+                bind(&mut Tree::default(), &facts, asked.clock, &asked.params)?;
                 parsed.text.clone().unwrap_or_else(|| text.to_owned())
             }
             Some(json) => {
@@ -184,9 +184,6 @@ impl Execution<'_> {
         done
     }
 }
-
-/// A tree without anything to bind.
-const EMPTY: &str = r#"{"error":false,"statements":[{}]}"#;
 
 fn parse(scratch: &Scratch, sql: &str, catalog: &Meta) -> Result<Parsed, StatementError> {
     let json = scratch.parse(sql)?;

@@ -1,13 +1,12 @@
 //! Names result columns. DuckDB names them after the text of their expressions. If a constant or an OFFSET will be
 //! inserted into an expression, the column gets its original name first.
 
-use serde_json::{Value, json};
-
 use super::{from_now, offset, result_name};
+use crate::ast::{Expr, LiteralKind, TableRef, Visit};
 use crate::check::StatementInfo;
 use crate::limits;
 use crate::node::{constant, select, statement};
-use crate::tree::{Tree, any_outside_subqueries, nodes, set, text, visit_mut};
+use crate::tree::Tree;
 
 /// Separates the texts of two expressions.
 const MARK: &str = "end of the expression";
@@ -16,12 +15,11 @@ const MARK: &str = "end of the expression";
 /// None if there are no such expressions.
 pub fn unnamed_expressions(tree: &Tree, facts: &StatementInfo) -> Option<Tree> {
     let mut items = Vec::new();
-    visit_unnamed(&mut tree.0.clone(), facts, &mut |item| {
+    visit_unnamed(&mut tree.clone(), facts, &mut |item| {
         items.push(item.clone());
-        items.push(constant("STRING", MARK));
+        items.push(constant(LiteralKind::String, MARK));
     });
-    let nothing = json!({"type": "EMPTY", "alias": "", "sample": null, "query_location": u64::MAX});
-    (!items.is_empty()).then(|| statement(select(items, nothing, [])))
+    (!items.is_empty()).then(|| statement(select(items, TableRef::default())))
 }
 
 /// Sets the aliases of the expressions in [`unnamed_expressions`], given DuckDB's text for that SELECT.
@@ -29,21 +27,21 @@ pub fn name(tree: &mut Tree, facts: &StatementInfo, select: &str) {
     let mark = format!(", '{MARK}'");
     let texts: Vec<&str> = select.trim_start_matches("SELECT ").split(&mark).collect();
     let mut count = 0;
-    visit_unnamed(&mut tree.0.clone(), facts, &mut |_| count += 1);
+    visit_unnamed(&mut tree.clone(), facts, &mut |_| count += 1);
     // The last part is the end of the text. With any other number of parts, the statement itself contains the mark.
     if texts.len() != count + 1 {
         return;
     }
     let mut texts = texts.into_iter().map(|text| text.strip_prefix(", ").unwrap_or(text));
-    visit_unnamed(&mut tree.0, facts, &mut |item| set(item, "alias", texts.next().unwrap_or_default()));
+    visit_unnamed(tree, facts, &mut |item| item.alias = texts.next().unwrap_or_default().to_owned());
 }
 
 /// Visits these expressions, always in the same order.
-fn visit_unnamed(value: &mut Value, facts: &StatementInfo, visit: &mut impl FnMut(&mut Value)) {
-    visit_mut(value, &mut |query| {
-        for item in query.get_mut("select_list").and_then(Value::as_array_mut).into_iter().flatten() {
+fn visit_unnamed(tree: &mut Tree, facts: &StatementInfo, visit: &mut impl FnMut(&mut Expr)) {
+    tree.visit_selects(|query| {
+        for item in &mut query.items {
             // An item that consists only of a parameter or a clock function gets its name when it is bound.
-            if text(item, "alias").is_empty() && result_name(item, facts).is_none() && changes_name(item, facts) {
+            if item.alias.is_empty() && result_name(item, facts).is_none() && changes_name(item, facts) {
                 visit(item);
             }
         }
@@ -52,10 +50,8 @@ fn visit_unnamed(value: &mut Value, facts: &StatementInfo, visit: &mut impl FnMu
 
 /// Whether binding would change an item's name. An item with a star is several columns, which DuckDB names after the
 /// table's.
-fn changes_name(item: &Value, facts: &StatementInfo) -> bool {
-    !any_outside_subqueries(item, &|node| text(node, "class") == "STAR")
-        && nodes(item).any(|node| {
-            let is_replaced = result_name(node, facts).is_some() || from_now(node).is_some();
-            is_replaced || offset::has_offset(node) || limits::may_change(node)
-        })
+fn changes_name(item: &Expr, facts: &StatementInfo) -> bool {
+    let is_replaced =
+        |node: &Expr| result_name(node, facts).is_some() || from_now(node).is_some() || offset::has_offset(node);
+    !item.has_outside_subqueries(Expr::is_star) && (item.has(is_replaced) || item.nodes().any(limits::may_change))
 }

@@ -5,13 +5,13 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::ptr;
 
 use raftduck_model::ColumnType;
-use serde_json::Value;
 
 use self::scope::{KnownType, Relation, Scope};
+use crate::ast::{Call, Expr, ExprKind, Lambda, Literal, LiteralKind, Op, Subquery, SubqueryKind, TypeName, Visit};
 use crate::check::StatementInfo;
 use crate::node::cast;
 use crate::params::BindError;
-use crate::tree::{arguments, column_name, field, list, nodes, offset, set, text, visit_mut};
+use crate::tree::Tree;
 
 mod from;
 mod scope;
@@ -26,10 +26,10 @@ pub(super) const KEEPS_TIMESTAMP: [&str; 20] = [
 const CONVERTS_ARGUMENTS: [&str; 4] = ["greatest", "least", "nullif", "if"];
 
 /// Converts such texts to UTC where the statement casts them to a TIMESTAMP, or combines or compares them with one.
-pub(super) fn to_utc(tree: &mut Value, facts: &StatementInfo) -> Result<(), BindError> {
-    if nodes(tree).any(has_offset) {
+pub(super) fn to_utc(tree: &mut Tree, facts: &StatementInfo) -> Result<(), BindError> {
+    if tree.has(has_offset) {
         let found = find(tree, facts)?;
-        visit_mut(tree, &mut |node| {
+        tree.visit_exprs(|node| {
             if found.contains(&ptr::from_mut(node).cast_const()) {
                 in_utc(node);
             }
@@ -39,11 +39,9 @@ pub(super) fn to_utc(tree: &mut Value, facts: &StatementInfo) -> Result<(), Bind
 }
 
 /// The memory addresses of the nodes with such texts.
-fn find(tree: &Value, facts: &StatementInfo) -> Result<HashSet<*const Value>, BindError> {
+fn find(tree: &Tree, facts: &StatementInfo) -> Result<HashSet<*const Expr>, BindError> {
     let mut times = OffsetTexts { columns: &facts.columns, kinds: HashMap::new(), texts: HashSet::new() };
-    for statement in list(tree, "statements") {
-        times.query(&statement["node"], &Scope::default())?;
-    }
+    times.query(tree.query(), &Scope::default())?;
     Ok(times.texts)
 }
 
@@ -52,24 +50,19 @@ struct OffsetTexts<'a> {
     /// See [`StatementInfo::columns`].
     columns: &'a BTreeMap<String, Vec<(String, ColumnType)>>,
     /// The types of expressions, as far as they are known, by the memory address of the expression.
-    kinds: HashMap<*const Value, KnownType<'a>>,
-    texts: HashSet<*const Value>,
+    kinds: HashMap<*const Expr, KnownType<'a>>,
+    texts: HashSet<*const Expr>,
 }
 
 impl<'a> OffsetTexts<'a> {
     /// Determines the types of all expressions in a part of a query. Children come before their parents.
-    fn expressions(&mut self, part: &'a Value, scope: &Scope<'a, '_>) -> Result<(), BindError> {
-        let (mut left, mut found) = (vec![part], Vec::new());
+    fn expressions(&mut self, part: &'a impl Visit, scope: &Scope<'a, '_>) -> Result<(), BindError> {
+        let (mut left, mut found): (Vec<&Expr>, Vec<&Expr>) = (part.root_exprs().collect(), Vec::new());
         while let Some(value) = left.pop() {
-            match value {
-                Value::Array(items) => left.extend(items),
-                Value::Object(fields) => {
-                    found.push(value);
-                    // Names have a different meaning in these, see `type_of`.
-                    let has_names = |field: &str| field == "subquery" || text(value, "class") == "LAMBDA";
-                    left.extend(fields.iter().filter(|(name, _)| !has_names(name)).map(|(_, field)| field));
-                }
-                _ => {}
+            found.push(value);
+            // Names have a different meaning in a lambda, as in a subquery. See `type_of`.
+            if !matches!(value.kind, ExprKind::Lambda(_)) {
+                left.extend(value.operands());
             }
         }
         for value in found.into_iter().rev() {
@@ -80,31 +73,38 @@ impl<'a> OffsetTexts<'a> {
     }
 
     /// The type of an expression. The types of its parts have to be known.
-    fn type_of(&mut self, value: &'a Value, scope: &Scope<'a, '_>) -> Result<KnownType<'a>, BindError> {
-        match (text(value, "class"), text(value, "type")) {
-            ("COLUMN_REF", _) => Ok(scope.column(value)),
-            ("CONSTANT", _) => Ok(KnownType::of_literal(&value["literal"])),
-            ("CAST", _) if is_timestamp(&value["type_expr"]) => {
-                self.convert_to(KnownType::Of(&ColumnType::Timestamp), &[&value["child"]])
+    fn type_of(&mut self, value: &'a Expr, scope: &Scope<'a, '_>) -> Result<KnownType<'a>, BindError> {
+        let operands = || value.operands().collect::<Vec<_>>();
+        match &value.kind {
+            ExprKind::Column(column) => Ok(scope.column(column)),
+            ExprKind::Constant(constant) => Ok(KnownType::of_literal(&constant.literal)),
+            ExprKind::Cast(cast) if cast.to.as_type().is_some_and(is_timestamp) => {
+                self.convert_to(KnownType::Of(&ColumnType::Timestamp), &[&cast.child])
             }
-            ("CASE", _) | ("OPERATOR", "OPERATOR_COALESCE") => self.unify(&parts(value)),
-            ("COMPARISON" | "BETWEEN", _) | ("OPERATOR", "COMPARE_IN" | "COMPARE_NOT_IN") => {
-                self.unify(&parts(value)).map(|_| KnownType::Other)
+            ExprKind::Case(case) => {
+                let choices = case.branches.iter().map(|branch| &branch.then);
+                self.unify(&[&case.otherwise].into_iter().chain(choices).collect::<Vec<_>>())
             }
-            ("OPERATOR", "ARRAY_EXTRACT" | "STRUCT_EXTRACT") => match list(value, "children") {
-                [whole, part] => Ok(self.kind(whole).part(text(&part["literal"], "text"))),
+            ExprKind::Comparison(_) | ExprKind::Between(_) => self.unify(&operands()).map(|_| KnownType::Other),
+            ExprKind::Operator(operator) => match (&operator.op, operator.children.as_slice()) {
+                (Op::Coalesce, _) => self.unify(&operands()),
+                (Op::In, _) => self.unify(&operands()).map(|_| KnownType::Other),
+                (Op::ArrayExtract | Op::StructExtract, [whole, part]) => {
+                    Ok(self.kind(whole).part(part.text().unwrap_or_default()))
+                }
                 _ => Ok(KnownType::Other),
             },
-            ("FUNCTION" | "WINDOW", _) => self.call(value),
-            ("SUBQUERY", _) => self.subquery(value, scope),
-            ("LAMBDA", _) => self.lambda(value, scope),
+            ExprKind::Function(function) => self.call(&function.call),
+            ExprKind::Window(window) => self.call(&window.call),
+            ExprKind::Subquery(subquery) => self.subquery(subquery, scope),
+            ExprKind::Lambda(lambda) => self.lambda(lambda, scope),
             _ => Ok(KnownType::Other),
         }
     }
 
-    fn call(&mut self, call: &'a Value) -> Result<KnownType<'a>, BindError> {
-        let values: Vec<&Value> = arguments(call).collect();
-        match text(call, "function_name").to_ascii_lowercase().as_str() {
+    fn call(&mut self, call: &'a Call) -> Result<KnownType<'a>, BindError> {
+        let values: Vec<&Expr> = call.values().collect();
+        match call.lower_name().as_str() {
             name if CONVERTS_ARGUMENTS.contains(&name) => self.unify(&values),
             name if KEEPS_TIMESTAMP.contains(&name) => Ok(self.common(&values)),
             // Their result is a value of the first argument.
@@ -116,95 +116,83 @@ impl<'a> OffsetTexts<'a> {
         }
     }
 
-    fn subquery(&mut self, value: &'a Value, scope: &Scope<'a, '_>) -> Result<KnownType<'a>, BindError> {
-        let kind = self.query(&value["subquery"]["node"], scope)?.value();
-        if text(value, "subquery_type") == "SCALAR" {
+    fn subquery(&mut self, value: &'a Subquery, scope: &Scope<'a, '_>) -> Result<KnownType<'a>, BindError> {
+        let kind = self.query(value.query(), scope)?.value();
+        if value.kind == SubqueryKind::Scalar {
             return Ok(kind);
         }
         // `… IN (SELECT …)`. An EXISTS compares nothing.
-        self.convert_to(kind, &[&value["child"]]).map(|_| KnownType::Other)
+        self.convert_to(kind, value.child.as_ref().as_slice()).map(|_| KnownType::Other)
     }
 
     /// A lambda function. Only DuckDB knows the types of its arguments.
-    fn lambda(&mut self, value: &'a Value, scope: &Scope<'a, '_>) -> Result<KnownType<'a>, BindError> {
+    fn lambda(&mut self, value: &'a Lambda, scope: &Scope<'a, '_>) -> Result<KnownType<'a>, BindError> {
         let mut names = Relation::default();
-        nodes(&value["lhs"]).for_each(|name| names.add(column_name(name), KnownType::Unknown));
+        value.left.exprs().for_each(|name| names.add(name.column_name(), KnownType::Unknown));
         let within = Scope { relations: vec![names], around: Some(scope), ..Scope::default() };
         // If this is not a lambda but JSON's `->`, the left side is an expression.
-        self.expressions(&value["lhs"], scope)?;
-        self.expressions(&value["expr"], &within)?;
+        self.expressions(&value.left, scope)?;
+        self.expressions(&value.body, &within)?;
         Ok(KnownType::Other)
     }
 
     /// Records the texts among values that DuckDB converts to a common type, and returns that type. Row values are
     /// compared field by field.
-    fn unify(&mut self, values: &[&'a Value]) -> Result<KnownType<'a>, BindError> {
-        let rows: Vec<Vec<&'a Value>> = values.iter().copied().map(fields_of_row).collect();
+    fn unify(&mut self, values: &[&'a Expr]) -> Result<KnownType<'a>, BindError> {
+        let rows: Vec<Vec<&'a Expr>> = values.iter().copied().map(fields_of_row).collect();
         for place in 0..rows.iter().map(Vec::len).min().unwrap_or(0) {
-            let column: Vec<&'a Value> = rows.iter().filter_map(|row| row.get(place).copied()).collect();
+            let column: Vec<&'a Expr> = rows.iter().filter_map(|row| row.get(place).copied()).collect();
             self.unify(&column)?;
         }
         self.convert_to(self.common(values), values)
     }
 
     /// Records the texts among values that are converted to this type, and returns the type.
-    fn convert_to(&mut self, kind: KnownType<'a>, values: &[&Value]) -> Result<KnownType<'a>, BindError> {
+    fn convert_to(&mut self, kind: KnownType<'a>, values: &[&Expr]) -> Result<KnownType<'a>, BindError> {
         let mut texts = values.iter().copied().filter(|value| has_offset(value));
         if kind == KnownType::Of(&ColumnType::Timestamp) {
             self.texts.extend(texts.map(ptr::from_ref));
         } else if kind == KnownType::Unknown
             && let Some(value) = texts.find(|value| !is_utc(value))
         {
-            return Err(BindError::Offset(text(&value["literal"], "text").to_owned(), offset(value)));
+            return Err(BindError::Offset(value.text().unwrap_or_default().to_owned(), value.location.offset()));
         }
         Ok(kind)
     }
 
     /// The common type of several values. DuckDB never combines TIMESTAMPs with text from rows.
-    fn common(&self, values: &[&Value]) -> KnownType<'a> {
+    fn common(&self, values: &[&Expr]) -> KnownType<'a> {
         values.iter().map(|value| self.kind(value)).max_by_key(KnownType::weight).unwrap_or(KnownType::Null)
     }
 
-    fn kind(&self, value: &Value) -> KnownType<'a> {
+    fn kind(&self, value: &Expr) -> KnownType<'a> {
         self.kinds.get(&ptr::from_ref(value)).copied().unwrap_or(KnownType::Other)
     }
 }
 
 /// Whether a type is TIMESTAMP, by any of its names. The tree has `TIMESTAMP_MS` for `TIMESTAMP(3)`.
-fn is_timestamp(kind: &Value) -> bool {
-    text(kind, "type_name").parse::<ColumnType>().is_ok_and(|kind| kind == ColumnType::Timestamp)
-}
-
-/// The values that a node compares or chooses from. For a CASE, these are the ones after THEN and ELSE.
-fn parts(node: &Value) -> Vec<&Value> {
-    let sides = ["left", "right", "input", "lower", "upper", "else_expr"];
-    let sides = sides.into_iter().filter_map(|side| field(node, side));
-    let choices = list(node, "case_checks").iter().filter_map(|check| check.get("then_expr"));
-    sides.chain(list(node, "children")).chain(choices).collect()
+fn is_timestamp(kind: &TypeName) -> bool {
+    kind.name.parse::<ColumnType>().is_ok_and(|kind| kind == ColumnType::Timestamp)
 }
 
 /// The values in `(a, b)`. Empty for anything else.
-fn fields_of_row(value: &Value) -> Vec<&Value> {
-    if text(value, "function_name") == "row" { arguments(value).collect() } else { Vec::new() }
+fn fields_of_row(value: &Expr) -> Vec<&Expr> {
+    value.as_call().filter(|call| call.name == "row").into_iter().flat_map(Call::values).collect()
 }
 
-fn in_utc(node: &mut Value) {
-    let alias = text(node, "alias").to_owned();
-    set(node, "alias", "");
-    *node = cast(cast(node.take(), "TIMESTAMPTZ"), "TIMESTAMP");
-    set(node, "alias", alias);
+fn in_utc(node: &mut Expr) {
+    *node = cast(cast(node.unnamed(), "TIMESTAMPTZ"), "TIMESTAMP").named(&node.alias);
 }
 
 /// Whether the text's offset is zero, so that ignoring it changes nothing.
-fn is_utc(node: &Value) -> bool {
-    text(&node["literal"], "text").trim_end().trim_end_matches(['0', ':']).ends_with(['+', '-'])
+fn is_utc(node: &Expr) -> bool {
+    node.text().is_some_and(|text| text.trim_end().trim_end_matches(['0', ':']).ends_with(['+', '-']))
 }
 
 /// Whether a node is a text with a time offset, such as `2026-04-29T14:38:00+02:00`.
-pub(super) fn has_offset(node: &Value) -> bool {
-    let literal = &node["literal"];
-    let instant = text(literal, "text").trim().split_once(['T', 't', ' ']);
-    let Some((date, time)) = instant.filter(|_| text(literal, "kind") == "STRING") else { return false };
+pub(super) fn has_offset(node: &Expr) -> bool {
+    let Some(Literal { kind: LiteralKind::String, text, .. }) = node.as_literal() else { return false };
+    let Some((date, time)) = text.trim().split_once(['T', 't', ' ']) else { return false };
     let is_date = date.len() >= 10 && date.bytes().all(|byte| byte.is_ascii_digit() || byte == b'-');
     let end = time.find(['+', '-']).and_then(|place| time.split_at_checked(place));
     is_date

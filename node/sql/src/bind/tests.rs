@@ -6,29 +6,30 @@ use crate::testkit::{catalog, tree};
 
 const CLOCK: Clock = Clock(1_795_264_496_123_456); // 2026-11-21 12:34:56.123456
 
-fn bound(sql: &str, params: &str) -> Result<Value, BindError> {
+fn bound(sql: &str, params: &str) -> Result<Tree, BindError> {
     let mut tree = tree(sql);
     let facts = check(&tree, &catalog()).unwrap();
     let params = Params::parse(&RawValue::from_string(params.to_owned()).unwrap())?;
     bind(&mut tree, &facts, CLOCK, &params)?;
-    Ok(tree.0)
+    Ok(tree)
 }
 
 /// Checks how many texts with an offset become times in each statement. They replace each `?`.
 fn assert_times(cases: &[(&str, usize)]) {
     for (sql, times) in cases {
-        let json = bound(&sql.replace('?', "'2026-04-29T14:38:00+02:00'"), "null").unwrap().to_string();
+        let json = bound(&sql.replace('?', "'2026-04-29T14:38:00+02:00'"), "null").unwrap().to_json();
         assert_eq!(json.matches(r#""type_name":"TIMESTAMPTZ""#).count(), *times, "{sql}");
     }
 }
 
 /// `name=text:type` for each constant in the outermost select list.
-fn constants(tree: &Value) -> Vec<String> {
-    let items = tree.pointer("/statements/0/node/select_list").and_then(Value::as_array).unwrap();
-    let shown = items.iter().map(|item| {
-        let literal = item.pointer("/child/literal").or(item.get("literal")).unwrap_or(&Value::Null);
-        let kind = item.pointer("/type_expr/type_name").and_then(Value::as_str);
-        format!("{}={}:{}", text(item, "alias"), text(literal, "text"), kind.unwrap_or(text(literal, "kind")))
+fn constants(tree: &Tree) -> Vec<String> {
+    let shown = tree.query().items().iter().map(|item| {
+        let (value, kind) = match &item.kind {
+            ExprKind::Cast(cast) => (&cast.child, cast.plain_type()),
+            _ => (item, item.as_literal().map(|literal| literal.kind.word())),
+        };
+        format!("{}={}:{}", item.alias, value.text().unwrap_or_default(), kind.unwrap_or_default())
     });
     shown.collect()
 }
@@ -42,7 +43,7 @@ fn the_clock_is_read_once_as_utc() {
     assert_eq!(constants[1], "d=2026-11-21:DATE");
     assert_eq!(constants[3], "today()=2026-11-21:DATE");
     assert_eq!(constants[4], "localtimestamp=2026-11-21 12:34:56.123456:TIMESTAMP");
-    assert!(!tree.to_string().contains(r#""function_name":"now""#));
+    assert!(!tree.to_json().contains(r#""function_name":"now""#));
 }
 
 #[test]
@@ -53,7 +54,7 @@ fn the_current_time_has_a_zone_if_the_statement_converts_zones() {
         // Rows are compared with a value of their own type.
         ("SELECT k AT TIME ZONE 'Europe/Berlin' FROM t WHERE k > date_trunc('day', now() - INTERVAL 1 DAY)", 0, 1),
     ] {
-        let json = bound(sql, "null").unwrap().to_string();
+        let json = bound(sql, "null").unwrap().to_json();
         let times = |kind: &str| json.matches(&format!(r#""type_name":"{kind}""#)).count();
         assert_eq!((times("TIMESTAMPTZ"), times("TIMESTAMP")), (zoned, plain), "{sql}");
     }
@@ -61,14 +62,14 @@ fn the_current_time_has_a_zone_if_the_statement_converts_zones() {
 
 #[test]
 fn age_and_ago_count_from_the_bound_clock() {
-    let json = bound("SELECT age(k), ago(INTERVAL 1 HOUR) FROM t", "null").unwrap().to_string();
+    let json = bound("SELECT age(k), ago(INTERVAL 1 HOUR) FROM t", "null").unwrap().to_json();
     assert!(json.contains("2026-11-21 00:00:00") && json.contains("2026-11-21 12:34:56.123456"), "{json}");
     assert!(!json.contains(r#""function_name":"ago""#));
 }
 
 #[test]
 fn a_column_hides_the_clock() {
-    let json = bound("SELECT current_date FROM v", "null").unwrap().to_string();
+    let json = bound("SELECT current_date FROM v", "null").unwrap().to_json();
     assert!(json.contains(r#""column_names":["current_date"]"#), "{json}");
 }
 
@@ -102,12 +103,12 @@ fn text_with_an_offset_is_converted_to_utc_for_timestamps() {
     let sql = "SELECT k > ?, max(k) < ? FROM t WHERE k BETWEEN ? AND ? AND ? = k AND k IN (?, ?) AND b = ?";
     let same = format!("[{}]", vec![format!("{TEXT:?}"); 8].join(","));
     // All except the last one, which is compared with text.
-    assert_eq!(in_utc(&bound(sql, &same).unwrap().to_string()), 7);
-    assert_eq!(in_utc(&bound(sql, &same.replace("+02:00", "Z")).unwrap().to_string()), 0);
+    assert_eq!(in_utc(&bound(sql, &same).unwrap().to_json()), 7);
+    assert_eq!(in_utc(&bound(sql, &same.replace("+02:00", "Z")).unwrap().to_json()), 0);
     let sql = "SELECT TIMESTAMP '2026-04-29T14:38:00+02:00', '2026-04-29T14:38:00+02:00'";
-    assert_eq!(in_utc(&bound(sql, "null").unwrap().to_string()), 1);
+    assert_eq!(in_utc(&bound(sql, "null").unwrap().to_json()), 1);
     let sql = "SELECT k < CAST(? AS TIMESTAMP(3)), datetrunc('minute', k) = ?, if(a > 1, k, ?) FROM t";
-    assert_eq!(in_utc(&bound(sql, &format!("[{TEXT:?}, {TEXT:?}, {TEXT:?}]")).unwrap().to_string()), 3);
+    assert_eq!(in_utc(&bound(sql, &format!("[{TEXT:?}, {TEXT:?}, {TEXT:?}]")).unwrap().to_json()), 3);
 }
 
 #[test]
@@ -175,7 +176,7 @@ fn text_with_an_offset_is_refused_if_the_other_type_is_unknown() {
 
 #[test]
 fn a_nul_in_a_parameter_does_not_end_it() {
-    let json = bound("SELECT ?, ?", r#"["a\u0000\\é", 1]"#).unwrap().to_string();
+    let json = bound("SELECT ?, ?", r#"["a\u0000\\é", 1]"#).unwrap().to_json();
     assert!(json.contains(r#""function_name":"decode""#) && json.contains(r"a\\x00\\x5C\\xC3\\xA9"), "{json}");
 }
 
@@ -184,9 +185,9 @@ fn expressions_keep_their_names_when_constants_are_inserted() {
     let mut tree = tree("SELECT now() - INTERVAL 1 DAY, ?, ? + 1 AS n, a + ? FROM t");
     let facts = check(&tree, &catalog()).unwrap();
     let select = unnamed_expressions(&tree, &facts).unwrap();
-    assert_eq!(list(select.query(), "select_list").len(), 4);
+    assert_eq!(select.query().items().len(), 4);
     name(&mut tree, &facts, "SELECT (now() - 1), 'end of the expression', (a + $3), 'end of the expression'");
-    let names: Vec<&str> = list(tree.query(), "select_list").iter().map(|item| text(item, "alias")).collect();
+    let names: Vec<&str> = tree.query().items().iter().map(|item| item.alias.as_str()).collect();
     assert_eq!(names, ["(now() - 1)", "", "n", "(a + $3)"]);
     assert!(unnamed_expressions(&tree, &facts).is_none());
 }

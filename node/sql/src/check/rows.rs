@@ -5,9 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use raftduck_model::ids::TableId;
 use raftduck_model::meta::Meta;
-use serde_json::Value;
 
-use crate::tree::text;
+use crate::ast::{TableKind, TableRef};
 
 /// The position of a name, which determines what else it may refer to.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
@@ -42,9 +41,9 @@ impl RowReferences {
     }
 
     /// Adds a relation of a FROM clause.
-    pub(crate) fn relation(&mut self, node: &Value) {
-        let [alias, name] = ["alias", "table_name"].map(|field| text(node, field).to_ascii_lowercase());
-        if matches!(text(node, "type"), "BASE_TABLE" | "SUBQUERY") {
+    pub(crate) fn relation(&mut self, node: &TableRef) {
+        let [alias, name] = [node.alias.as_str(), node.table_name().unwrap_or_default()].map(str::to_ascii_lowercase);
+        if matches!(node.kind, TableKind::Base(_) | TableKind::Subquery(_)) {
             self.relations.extend([alias, name]);
         } else {
             self.called.insert((alias, None));
@@ -52,8 +51,8 @@ impl RowReferences {
     }
 
     /// Adds the names of a table in a FROM clause.
-    pub(crate) fn table(&mut self, node: &Value, table: TableId) {
-        let names = ["alias", "table_name"].map(|field| text(node, field).to_ascii_lowercase());
+    pub(crate) fn table(&mut self, node: &TableRef, table: TableId) {
+        let names = [node.alias.as_str(), node.table_name().unwrap_or_default()].map(str::to_ascii_lowercase);
         self.called.extend(names.map(|name| (name, Some(table))));
     }
 

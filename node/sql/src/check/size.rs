@@ -7,11 +7,11 @@
 use std::collections::HashMap;
 
 use raftduck_model::meta::Meta;
-use serde_json::{Map, Value};
 
 use super::CheckError;
+use crate::ast::{BaseTable, Expr, ExprKind, Materialized, Node, Query, Select, TableKind, TableRef, Visit};
 use crate::functions;
-use crate::tree::{Tree, bare_name, list, text, with_clauses};
+use crate::tree::Tree;
 
 /// The maximum number of expressions that the binder may add to the written ones. It takes up to 0.2 ms for each.
 /// (DuckDB 2.0.0; the worst cases were NULLIF in NULLIF, BETWEEN in BETWEEN, and columns that each use the previous
@@ -24,7 +24,7 @@ const MAX_DEPTH: u64 = 250;
 /// Refuses a statement that the binder would expand too much.
 pub(super) fn check(tree: &Tree, catalog: &Meta) -> Result<(), CheckError> {
     let mut measure = SizeEstimator { catalog, ctes: Vec::new(), named: HashMap::new(), starred: false };
-    let whole = measure.estimate(&tree.0);
+    let whole = measure.estimate(tree);
     let (what, most) = if whole.depth > MAX_DEPTH {
         ("queries, joins and WITH clauses that use each other", MAX_DEPTH)
     } else if whole.bound.saturating_sub(whole.written) > MAX_ADDED {
@@ -86,126 +86,126 @@ struct SizeEstimator<'a> {
 
 impl SizeEstimator<'_> {
     /// Estimates any part of the tree. [`Tree::parse`] limits the recursion.
-    fn estimate(&mut self, value: &Value) -> SizeEstimate {
-        match value {
-            // These are loops because closures would take more stack at each level.
-            Value::Array(items) => {
-                let mut whole = SizeEstimate::default();
-                for item in items {
-                    whole = whole.and(self.estimate(item));
-                }
-                whole
-            }
-            Value::Object(fields) => match (text(value, "class"), text(value, "type")) {
-                ("", "SELECT_NODE" | "SET_OPERATION_NODE" | "RECURSIVE_CTE_NODE") => self.query(value, fields),
-                ("", "BASE_TABLE") => self.table(value),
-                ("", "JOIN") => self.fields(fields).deeper(),
-                ("", "EXPRESSION_LIST") => {
-                    let row = list(value, "values").first().and_then(Value::as_array);
-                    SizeEstimate { columns: row.map_or(1, Vec::len) as u64, ..self.fields(fields) }
-                }
-                ("", _) => self.fields(fields),
-                (class, _) => self.expression(class, value, fields),
-            },
-            _ => SizeEstimate::default(),
-        }
-    }
-
-    fn fields(&mut self, fields: &Map<String, Value>) -> SizeEstimate {
+    fn estimate(&mut self, part: &impl Visit) -> SizeEstimate {
         let mut whole = SizeEstimate::default();
-        for value in fields.values() {
-            whole = whole.and(self.estimate(value));
+        // This is a loop because closures would take more stack at each level.
+        for node in part.roots() {
+            whole = whole.and(match node {
+                Node::Query(query) => self.query(query),
+                Node::Table(table) => self.relation(table),
+                Node::Expr(expr) => self.expression(expr),
+            });
         }
         whole
     }
 
-    fn query(&mut self, node: &Value, fields: &Map<String, Value>) -> SizeEstimate {
+    fn query(&mut self, node: &Query) -> SizeEstimate {
         let outer = self.ctes.len();
         let (named, starred) = (std::mem::take(&mut self.named), std::mem::take(&mut self.starred));
         let mut whole = SizeEstimate::default();
-        for entry in with_clauses(node) {
-            let value = &entry["value"];
-            let size = self.estimate(value);
-            let repeated = text(value, "materialized") == "CTE_MATERIALIZE_NEVER";
-            self.ctes.push(Cte { name: text(entry, "key").to_ascii_lowercase(), size, repeated });
+        for clause in node.with_clauses() {
+            let size = self.estimate(clause);
+            let repeated = clause.body.materialized == Materialized::Never;
+            self.ctes.push(Cte { name: clause.name.to_ascii_lowercase(), size, repeated });
             // The depth counts where the clause is used.
             whole = whole.and(SizeEstimate { depth: 0, ..size });
         }
-        let from = self.estimate(&node["from_table"]);
-        let mut columns = 0_u64;
-        for item in list(node, "select_list") {
+        let own = match node {
+            Query::Select(select) => self.select(select),
+            Query::SetOperation(set) => {
+                let rest = self.estimate(&set.modifiers).and(self.estimate(&set.unknown));
+                self.union(&set.parts, rest)
+            }
+            Query::Recursive(query) => {
+                let rest = self.estimate(&query.using_key).and(self.estimate(&query.modifiers));
+                let rest = rest.and(self.estimate(&query.unknown));
+                self.union([&query.first, &query.step], rest)
+            }
+            Query::Other(other) => self.estimate(&other.unknown),
+        };
+        self.ctes.truncate(outer);
+        (self.named, self.starred) = (named, starred);
+        SizeEstimate { columns: own.columns.max(1), ..whole.and(own) }.deeper()
+    }
+
+    fn select(&mut self, node: &Select) -> SizeEstimate {
+        let from = self.estimate(&node.from);
+        let (mut whole, mut columns) = (from, 0_u64);
+        for item in &node.items {
             let size = self.repeated(item, from.columns);
-            columns = columns.saturating_add(if text(item, "class") == "STAR" { from.columns } else { 1 });
-            let alias = text(item, "alias");
-            if !alias.is_empty() {
-                self.named.insert(alias.to_ascii_lowercase(), size.bound);
+            columns = columns.saturating_add(if item.is_star() { from.columns } else { 1 });
+            if !item.alias.is_empty() {
+                self.named.insert(item.alias.to_ascii_lowercase(), size.bound);
             }
             whole = whole.and(size);
         }
-        for (name, value) in fields {
-            match name.as_str() {
-                "cte_map" | "from_table" | "select_list" => {}
-                // The queries of a set operation or of a recursive query. Each of them has all columns.
-                "children" | "left" | "right" => {
-                    let parts = value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice);
-                    for part in parts {
-                        let size = self.estimate(part);
-                        columns = columns.max(size.columns);
-                        whole = whole.and(size);
-                    }
-                }
-                _ => whole = whole.and(self.repeated(value, from.columns)),
-            }
+        for condition in [&node.where_clause, &node.having, &node.qualify] {
+            whole = whole.and(self.repeated(condition, from.columns));
         }
-        self.ctes.truncate(outer);
-        (self.named, self.starred) = (named, starred);
-        SizeEstimate { columns: columns.max(1), ..whole.and(from) }.deeper()
+        whole = whole.and(self.repeated(&node.group_by, from.columns));
+        whole = whole.and(self.repeated(&node.modifiers, from.columns));
+        whole = whole.and(self.repeated(&node.unknown, from.columns));
+        SizeEstimate { columns, ..whole }
+    }
+
+    /// Adds the queries of a set operation or of a recursive query to the `rest` of it. Each of them has all columns.
+    fn union<'q>(&mut self, parts: impl IntoIterator<Item = &'q Query>, rest: SizeEstimate) -> SizeEstimate {
+        let mut whole = SizeEstimate { columns: 0, ..rest };
+        for part in parts {
+            let size = self.query(part);
+            whole = SizeEstimate { columns: whole.columns.max(size.columns), ..whole.and(size) };
+        }
+        whole
+    }
+
+    fn relation(&mut self, node: &TableRef) -> SizeEstimate {
+        match &node.kind {
+            TableKind::Base(table) => self.table(table),
+            TableKind::Join(_) => self.estimate(&node.kind).deeper(),
+            TableKind::Values(values) => {
+                SizeEstimate { columns: values.rows.first().map_or(1, Vec::len) as u64, ..self.estimate(&node.kind) }
+            }
+            kind => self.estimate(kind),
+        }
     }
 
     /// Estimates a part that is repeated for every column if it contains a star.
-    fn repeated(&mut self, value: &Value, columns: u64) -> SizeEstimate {
+    fn repeated(&mut self, value: &impl Visit, columns: u64) -> SizeEstimate {
         self.starred = false;
         let size = self.estimate(value);
         size.times(if self.starred { columns.max(1) } else { 1 })
     }
 
-    fn table(&self, node: &Value) -> SizeEstimate {
-        let is_it = |cte: &&Cte| bare_name(node).is_some_and(|name| name.eq_ignore_ascii_case(&cte.name));
+    fn table(&self, node: &BaseTable) -> SizeEstimate {
+        let is_it = |cte: &&Cte| node.bare_name().is_some_and(|name| name.eq_ignore_ascii_case(&cte.name));
         if let Some(cte) = self.ctes.iter().rev().find(is_it) {
             let bound = if cte.repeated { cte.size.bound } else { 0 };
             return SizeEstimate { written: 0, bound, ..cte.size };
         }
-        let columns = self.catalog.table(text(node, "table_name")).map_or(1, |table| table.columns.len() as u64);
+        let columns = self.catalog.table(&node.name).map_or(1, |table| table.columns.len() as u64);
         SizeEstimate { columns, ..SizeEstimate::default() }
     }
 
-    fn expression(&mut self, class: &str, node: &Value, fields: &Map<String, Value>) -> SizeEstimate {
+    fn expression(&mut self, node: &Expr) -> SizeEstimate {
         let own = |bound| SizeEstimate { written: 1, bound, ..SizeEstimate::default() };
-        match class {
-            "STAR" => {
-                self.starred = true;
-                self.fields(fields).and(own(1))
-            }
-            "COLUMN_REF" => match list(node, "column_names") {
+        self.starred |= node.is_star();
+        match &node.kind {
+            ExprKind::Column(column) => match column.names.as_slice() {
                 // `alias.a` refers to the item with the alias a.
-                [before @ .., Value::String(name)] if before.iter().all(is_alias) => {
+                [before @ .., name] if before.iter().all(|part| part.eq_ignore_ascii_case("alias")) => {
                     own(self.named.get(&name.to_ascii_lowercase()).copied().unwrap_or(1))
                 }
                 _ => own(1),
             },
-            "BETWEEN" => {
-                let input = self.estimate(&node["input"]).times(2);
-                input.and(self.estimate(&node["lower"])).and(self.estimate(&node["upper"])).and(own(1))
+            ExprKind::Between(between) => {
+                let input = self.estimate(&between.input).times(2);
+                input.and(self.estimate(&between.lower)).and(self.estimate(&between.upper)).and(own(1))
             }
-            "FUNCTION" => {
-                let copies = functions::copies(&text(node, "function_name").to_ascii_lowercase());
-                self.fields(fields).times(copies).and(own(1))
+            ExprKind::Function(function) => {
+                let copies = functions::copies(&function.call.lower_name());
+                self.estimate(&node.kind).times(copies).and(own(1))
             }
-            _ => self.fields(fields).and(own(1)),
+            kind => self.estimate(kind).and(own(1)),
         }
     }
-}
-
-fn is_alias(name: &Value) -> bool {
-    name.as_str().is_some_and(|name| name.eq_ignore_ascii_case("alias"))
 }

@@ -1,6 +1,5 @@
-use serde_json::json;
-
 use super::*;
+use crate::ast::{Expr, ExprKind, Parameter, Visit};
 use crate::testkit::{catalog, tree};
 
 /// The result as text: `store t(a,b) u(*)`, `process t(a): reason` or `refused: reason`.
@@ -193,7 +192,7 @@ fn padding_counts_as_text_that_a_row_gets() {
 #[test]
 fn the_growth_of_the_values_in_one_row_is_added() {
     let mut tree = tree("VALUES ([a, a, a, a, a, a])");
-    let row = tree.rows_mut()[0].as_array_mut().unwrap();
+    let row = &mut tree.rows_mut()[0];
     let list = row[0].clone();
     row.resize(300, list);
     assert!(check(&tree, &catalog()).unwrap().process.is_some());
@@ -202,13 +201,11 @@ fn the_growth_of_the_values_in_one_row_is_added() {
 #[test]
 fn a_long_list_of_numbers_is_only_as_long_as_it_is_written() {
     let mut tree = tree("VALUES ([-0.25])");
-    let numbers = tree.rows_mut()[0][0]["arguments"].as_array_mut().unwrap();
-    let number = numbers[0].clone();
-    numbers.resize(4_096, number);
+    resize_lists(&mut tree, 4_096);
     assert!(check(&tree, &catalog()).unwrap().process.is_none());
     // A parameter may be long.
-    let numbers = tree.rows_mut()[0][0]["arguments"].as_array_mut().unwrap();
-    numbers.iter_mut().for_each(|number| *number = json!({"class": "PARAMETER", "identifier": "1"}));
+    let parameter = Expr::new(Parameter { name: "1".to_owned(), ..Parameter::default() });
+    tree.rows_mut()[0][0].operands_mut().for_each(|number| *number = parameter.clone());
     assert!(check(&tree, &catalog()).unwrap().process.is_some());
 }
 
@@ -224,13 +221,7 @@ fn a_value_grows_by_each_path_group_or_quantile() {
     ] {
         let with_items = |count: usize| {
             let mut tree = tree(sql);
-            crate::tree::visit_mut(&mut tree.0, &mut |node| {
-                if node["function_name"] == "list_value" {
-                    let items = node["arguments"].as_array_mut().unwrap();
-                    let item = items[0].clone();
-                    items.resize(count, item);
-                }
-            });
+            resize_lists(&mut tree, count);
             check(&tree, &catalog()).unwrap()
         };
         assert!(with_items(100).needs_process(&Params::default()).is_none(), "{sql}");
@@ -266,6 +257,18 @@ fn an_unknown_kind_of_node_is_refused() {
 fn an_error_has_a_position() {
     let error = check(&tree("SELECT * FROM t1"), &catalog()).unwrap_err();
     assert_eq!(error.offset(), Some(14));
+}
+
+/// Fills each `[…]` with copies of its first item.
+fn resize_lists(tree: &mut Tree, count: usize) {
+    tree.visit_exprs(|node| {
+        if let ExprKind::Function(list) = &mut node.kind
+            && list.call.name == "list_value"
+        {
+            let item = list.call.arguments[0].clone();
+            list.call.arguments.resize(count, item);
+        }
+    });
 }
 
 /// The statements below a heading in statements.sql.

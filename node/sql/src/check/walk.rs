@@ -4,19 +4,21 @@ use std::collections::BTreeSet;
 
 use raftduck_model::ids::TableId;
 use raftduck_model::meta::Meta;
-use serde_json::{Map, Value};
 
 use super::rows::{Position, RowReferences};
+use crate::ast::{
+    BaseTable, Call, Expr, ExprKind, Location, Node, Op, ShowKind, SubqueryKind, TableFunction, TableKind, TableRef,
+    TypeName, Visit,
+};
 use crate::check::{CheckError, Columns, StatementInfo};
 use crate::clock::is_clock;
 use crate::functions::{self, Rule};
-use crate::tree::{
-    defines_alias, is_select_star, is_unmodified_star, list, names_arguments, offset, text, texts, with_clauses,
-};
+use crate::tree::{Tree, defines_alias};
 
 mod from;
 mod growth;
 mod path;
+mod query;
 mod quote;
 
 use growth::Siblings;
@@ -70,7 +72,7 @@ pub(super) struct Walk<'a> {
 }
 
 impl<'a> Walk<'a> {
-    pub(super) fn new(catalog: &'a Meta, tree: &Value) -> Self {
+    pub(super) fn new(catalog: &'a Meta, tree: &Tree) -> Self {
         Self {
             catalog,
             defines_rowid: defines_alias(tree, "rowid"),
@@ -124,201 +126,140 @@ impl<'a> Walk<'a> {
     }
 
     /// Checks any part of the tree.
-    pub(super) fn value(&mut self, value: &Value) -> Result<(), CheckError> {
-        match value {
-            Value::Array(items) => items.iter().try_for_each(|item| self.value(item)),
-            Value::Object(fields) => match (fields.contains_key("class"), text(value, "type")) {
-                (true, _) if self.depth == 0 => self.outermost(value, fields),
-                (true, _) => self.expression(value, fields),
-                (false, "SELECT_NODE" | "SET_OPERATION_NODE" | "RECURSIVE_CTE_NODE") => self.query(value, fields),
-                (false, "") => self.fields(fields),
-                (false, _) => self.relation(value, fields),
-            },
-            _ => Ok(()),
+    pub(super) fn part(&mut self, part: &impl Visit) -> Result<(), CheckError> {
+        for node in part.roots() {
+            match node {
+                Node::Query(query) => self.query(query),
+                Node::Table(table) => self.relation(table),
+                Node::Expr(expr) if self.depth == 0 => self.outermost(expr),
+                Node::Expr(expr) => self.expression(expr),
+            }?;
         }
-    }
-
-    fn fields(&mut self, fields: &Map<String, Value>) -> Result<(), CheckError> {
-        fields.values().try_for_each(|value| self.value(value))
-    }
-
-    /// Checks a query and its WITH clauses.
-    fn query(&mut self, node: &Value, fields: &Map<String, Value>) -> Result<(), CheckError> {
-        let outer = self.ctes.len();
-        // If only the existence of rows matters, the selected columns do not.
-        let only_existence = std::mem::take(&mut self.only_existence) && is_select_star(node);
-        let star = std::mem::take(&mut self.star_here);
-        let (depth, joined) = (std::mem::take(&mut self.depth), std::mem::replace(&mut self.joined, 1));
-        let (siblings, nested) = (self.siblings.take(), self.nested);
-        self.nested |= depth > 0;
-        for entry in with_clauses(node) {
-            // A WITH clause can use those before it, but not itself. A recursive one has a node that adds its own name.
-            self.value(&entry["value"])?;
-            self.ctes.push(text(entry, "key").to_ascii_lowercase());
-        }
-        let recursive = text(node, "type") == "RECURSIVE_CTE_NODE";
-        if recursive {
-            self.needs_process("it is recursive".to_owned());
-        }
-        if text(node, "setop_type").contains("BY_NAME") {
-            self.star = true;
-        }
-        self.facts.defined.extend(texts(node, "aliases").map(str::to_ascii_lowercase));
-        let number = self.rows.query(self.tables_in(&node["from_table"], true));
-        self.whole.extend(self.unnamed_in(&node["from_table"]));
-        let around = self.current_query;
-        self.current_query = None;
-        self.value(&node["from_table"])?;
-        self.current_query = Some(number);
-        self.independent(list(node, "children"))?;
-        let adds_up = text(node, "type") == "SELECT_NODE" && !self.nested;
-        self.siblings = adds_up.then(|| Siblings::new(self.growth));
-        // All other parts may use the selected expressions.
-        if !only_existence {
-            self.value(&node["select_list"])?;
-        }
-        let is_left = |field: &str| !matches!(field, "cte_map" | "from_table" | "children" | "select_list" | "right");
-        for (_, value) in fields.iter().filter(|(field, _)| is_left(field)) {
-            self.value(value)?;
-        }
-        self.current_query = around;
-        if recursive {
-            self.ctes.push(text(node, "cte_name").to_ascii_lowercase());
-        }
-        self.value(&node["right"])?;
-        if std::mem::replace(&mut self.star_here, star) {
-            // Columns that a subquery there returns are named in the subquery.
-            self.whole.extend(self.tables_in(&node["from_table"], false));
-        }
-        self.ctes.truncate(outer);
-        (self.depth, self.joined) = (depth, joined);
-        (self.siblings, self.nested) = (siblings, nested);
         Ok(())
     }
 
-    /// Checks a relation in a FROM clause, or a modifier of a query such as ORDER BY.
-    fn relation(&mut self, node: &Value, fields: &Map<String, Value>) -> Result<(), CheckError> {
+    /// Checks a relation in a FROM clause.
+    fn relation(&mut self, node: &TableRef) -> Result<(), CheckError> {
         self.rows.relation(node);
-        self.facts.defined.extend(texts(node, "column_name_alias").map(str::to_ascii_lowercase));
-        match text(node, "type") {
-            "BASE_TABLE" => self.table(node)?,
-            "TABLE_FUNCTION" => {
-                let function = &node["function"];
-                self.call(function, functions::table_rule)?;
-                // The function itself was checked above. Its arguments are normal expressions.
-                self.value(&function["arguments"])?;
-                return self.value(&node["sample"]);
-            }
-            "JOIN" => self.mentioned.extend(texts(node, "using_columns").map(str::to_ascii_lowercase)),
-            "PIVOT" => self.star = true,
-            "SHOW_REF" => {
-                if !matches!(text(node, "show_type"), "DESCRIBE" | "SUMMARY") || node["query"].is_null() {
-                    return Err(unsupported("this SHOW", ": SHOW TABLES and DESCRIBE are", node));
+        self.facts.defined.extend(node.column_aliases().iter().map(|name| name.to_ascii_lowercase()));
+        self.part(&node.sample)?;
+        match &node.kind {
+            TableKind::Base(table) => self.table(node, table)?,
+            TableKind::Function(table) => return self.table_function(table),
+            TableKind::Join(join) => self.mentioned.extend(join.using.iter().map(|name| name.to_ascii_lowercase())),
+            TableKind::Pivot(_) => self.star = true,
+            TableKind::Show(show) => {
+                if !matches!(show.kind, ShowKind::Describe | ShowKind::Summarize) || show.query.is_none() {
+                    return Err(unsupported("this SHOW", ": SHOW TABLES and DESCRIBE are", node.location));
                 }
                 self.star = true;
             }
-            "EXPRESSION_LIST" => return self.rows_of_values(node),
-            "SUBQUERY" | "EMPTY" => {}
-            // The star of `ORDER BY ALL` stands for the result's columns. Within an aggregate, it is the tables'.
-            "ORDER_MODIFIER"
-                if self.depth == 0 && matches!(list(node, "orders"), [by] if is_unmodified_star(&by["expression"])) =>
-            {
-                return Ok(());
-            }
-            "ORDER_MODIFIER" | "LIMIT_MODIFIER" | "LIMIT_PERCENT_MODIFIER" | "DISTINCT_MODIFIER" => {}
-            "ORDER_DEFAULT" | "ASCENDING" | "DESCENDING" => {}
-            "DELETE_QUERY_NODE" | "INSERT_QUERY_NODE" | "UPDATE_QUERY_NODE" | "MERGE_QUERY_NODE"
-            | "COPY_QUERY_NODE" => {
-                return Err(unsupported("a change of data inside a query", ": a query only reads", node));
-            }
-            other => return Err(unsupported(&format!("{other} in a query"), "", node)),
+            TableKind::Values(values) => return self.rows_of_values(values),
+            TableKind::Subquery(_) | TableKind::Empty(_) => {}
+            TableKind::Other(other) => return Err(unknown_in_query(&other.kind, node.location)),
         }
-        self.fields(fields)
+        self.part(&node.kind)
     }
 
-    fn table(&mut self, node: &Value) -> Result<(), CheckError> {
-        let (catalog, schema, name) = (text(node, "catalog_name"), text(node, "schema_name"), text(node, "table_name"));
-        if !node["at_clause"].is_null() {
-            return Err(unsupported("AT (…) of a table", ": tables have one version", node));
+    fn table_function(&mut self, table: &TableFunction) -> Result<(), CheckError> {
+        let TableFunction { function, unknown, column_aliases: _ } = table;
+        let call = function.as_call().ok_or_else(|| unknown_in_query(function.kind.word(), function.location))?;
+        self.call(function, call, functions::table_rule(&call.lower_name()))?;
+        // The function itself was checked above. Its arguments are normal expressions.
+        self.part(&function.kind)?;
+        self.part(unknown)
+    }
+
+    fn table(&mut self, node: &TableRef, base: &BaseTable) -> Result<(), CheckError> {
+        let (catalog, schema, name) = (base.catalog.as_str(), base.schema.as_str(), base.name.as_str());
+        if base.at.is_some() {
+            return Err(unsupported("AT (…) of a table", ": tables have one version", node.location));
         }
-        if self.is_clause(node) {
+        if self.is_clause(base) {
             return Ok(());
         }
         if !catalog.is_empty() || !(schema.is_empty() || schema.eq_ignore_ascii_case("main")) {
             let parts = [catalog, schema, name].into_iter().filter(|part| !part.is_empty());
             let name = parts.collect::<Vec<_>>().join(".");
             let why = format!("{name:?} is not here: information_schema.tables lists all tables");
-            return Err(CheckError::Refused(why, offset(node)));
+            return Err(CheckError::Refused(why, node.location.offset()));
         }
         let table = self.catalog.table(name);
-        let table = table.ok_or_else(|| CheckError::NoSuchTable(name.to_owned(), offset(node)))?;
+        let table = table.ok_or_else(|| CheckError::NoSuchTable(name.to_owned(), node.location.offset()))?;
         self.tables.insert(table.id);
         self.rows.table(node, table.id);
         Ok(())
     }
 
-    fn expression(&mut self, node: &Value, fields: &Map<String, Value>) -> Result<(), CheckError> {
-        let alias = text(node, "alias");
-        if !alias.is_empty() {
-            self.facts.defined.insert(alias.to_ascii_lowercase());
-        }
+    fn expression(&mut self, node: &Expr) -> Result<(), CheckError> {
+        let compares = matches!(node.kind, ExprKind::Comparison(_)) || node.op() == Some(&Op::In);
+        self.without_operands(node)?;
         self.depth += 1;
-        let compares = matches!(text(node, "type"), "COMPARE_IN" | "COMPARE_NOT_IN");
-        let compared = std::mem::replace(&mut self.compared, compares || text(node, "class") == "COMPARISON");
-        match text(node, "class") {
-            "COLUMN_REF" => self.column(node)?,
-            "CONSTANT" if !compared => {
-                self.texts = self.texts.saturating_add(text(&node["literal"], "text").len() as u64);
-            }
-            "TYPE" if text(node, "type_name").eq_ignore_ascii_case("VARIANT") => {
-                self.needs_process("making a VARIANT takes stack for each level of a value".to_owned());
-            }
-            // An array that is too large causes an internal error, after which DuckDB on that store answers no more
-            // queries.
-            "TYPE" if text(node, "type_name").eq_ignore_ascii_case("ARRAY") => {
-                self.needs_process("a value of a fixed-size array type takes its whole size in memory".to_owned());
-            }
-            "TYPE" if matches!(text(node, "type_name").to_ascii_lowercase().as_str(), "bit" | "bitstring") => {
-                self.needs_process("a BIT value has a digit for each bit as a text".to_owned());
-            }
-            "FUNCTION" | "WINDOW" => self.function(node)?,
-            // `b -> 'x'` is parsed as a lambda.
-            "LAMBDA" => self.paths(node),
-            // `t.*`, where t is a relation of this query or of an outer one, or a STRUCT.
-            "STAR" if !text(node, "relation_name").is_empty() => {
-                self.named(text(node, "relation_name"), Position::Other)
-            }
-            "STAR" | "POSITIONAL_REFERENCE" => self.star_here = true,
-            "SUBQUERY" => self.only_existence = matches!(text(node, "subquery_type"), "EXISTS" | "NOT_EXISTS"),
-            "PARAMETER" => drop(self.facts.parameters.insert(text(node, "identifier").to_ascii_lowercase())),
-            "BETWEEN" | "CASE" | "CAST" | "COLLATE" | "COMPARISON" | "CONJUNCTION" | "CONSTANT" | "OPERATOR"
-            | "TYPE" => {}
-            "DEFAULT" => {
-                return Err(unsupported("DEFAULT as a value", ": name the other columns and leave this one out", node));
-            }
-            other => return Err(unsupported(&format!("{other} in an expression"), "", node)),
-        }
-        self.fields(fields)?;
+        let compared = std::mem::replace(&mut self.compared, compares);
+        self.part(&node.kind)?;
         self.texts = self.texts.saturating_sub(functions::listed::path_bytes(node));
         self.compared = compared;
         self.depth -= 1;
         Ok(())
     }
 
-    fn column(&mut self, node: &Value) -> Result<(), CheckError> {
-        for part in texts(node, "column_names").map(str::to_ascii_lowercase) {
+    /// Checks an expression, but not the nodes within it.
+    fn without_operands(&mut self, node: &Expr) -> Result<(), CheckError> {
+        if !node.alias.is_empty() {
+            self.facts.defined.insert(node.alias.to_ascii_lowercase());
+        }
+        match &node.kind {
+            ExprKind::Column(_) => self.column(node)?,
+            ExprKind::Constant(constant) if !self.compared => {
+                self.texts = self.texts.saturating_add(constant.literal.text.len() as u64);
+            }
+            ExprKind::Type(name) => self.type_name(name),
+            ExprKind::Function(function) => self.function(node, &function.call)?,
+            ExprKind::Window(window) => self.function(node, &window.call)?,
+            // `b -> 'x'` is parsed as a lambda.
+            ExprKind::Lambda(_) => self.paths(node),
+            // `t.*`, where t is a relation of this query or of an outer one, or a STRUCT.
+            ExprKind::Star(star) if !star.relation.is_empty() => self.named(&star.relation, Position::Other),
+            ExprKind::Star(_) | ExprKind::Positional(_) => self.star_here = true,
+            ExprKind::Subquery(subquery) => self.only_existence = subquery.kind == SubqueryKind::Exists,
+            ExprKind::Parameter(parameter) => drop(self.facts.parameters.insert(parameter.name.to_ascii_lowercase())),
+            ExprKind::Between(_) | ExprKind::Case(_) | ExprKind::Cast(_) | ExprKind::Collate(_) => {}
+            ExprKind::Comparison(_) | ExprKind::Conjunction(_) | ExprKind::Constant(_) | ExprKind::Operator(_) => {}
+            ExprKind::Default(_) => {
+                let advice = ": name the other columns and leave this one out";
+                return Err(unsupported("DEFAULT as a value", advice, node.location));
+            }
+            ExprKind::Other(other) => {
+                return Err(unsupported(&format!("{} in an expression", other.kind), "", node.location));
+            }
+        }
+        Ok(())
+    }
+
+    fn type_name(&mut self, node: &TypeName) {
+        let reason = match node.name.to_ascii_lowercase().as_str() {
+            "variant" => "making a VARIANT takes stack for each level of a value",
+            // An array that is too large causes an internal error, after which DuckDB on that store answers no more
+            // queries.
+            "array" => "a value of a fixed-size array type takes its whole size in memory",
+            "bit" | "bitstring" => "a BIT value has a digit for each bit as a text",
+            _ => return,
+        };
+        self.needs_process(reason.to_owned());
+    }
+
+    fn column(&mut self, node: &Expr) -> Result<(), CheckError> {
+        for part in node.column_names().iter().map(|name| name.to_ascii_lowercase()) {
             // DuckDB has this column in a query process, where its values mean nothing.
             let is_own = || self.catalog.tables.values().any(|table| table.column(&part).is_some());
             if part == "rowid" && !self.defines_rowid && !is_own() {
-                return Err(unsupported("a column named rowid", ": there is none", node));
+                return Err(unsupported("a column named rowid", ": there is none", node.location));
             }
             self.mentioned.insert(part);
         }
-        match list(node, "column_names") {
-            [.., Value::String(of), Value::String(last)] => {
-                self.named(last, Position::Qualified(of.to_ascii_lowercase()))
-            }
-            [Value::String(name)] => self.named(name, self.current_query.map_or(Position::Other, Position::Query)),
+        match node.column_names() {
+            [.., of, last] => self.named(last, Position::Qualified(of.to_ascii_lowercase())),
+            [name] => self.named(name, self.current_query.map_or(Position::Other, Position::Query)),
             _ => {}
         }
         Ok(())
@@ -331,46 +272,42 @@ impl<'a> Walk<'a> {
         self.mentioned.insert(name);
     }
 
-    fn function(&mut self, node: &Value) -> Result<(), CheckError> {
-        self.call(node, |_| functions::rule_of_call(node))?;
-        let name = text(node, "function_name").to_ascii_lowercase();
-        let arguments = list(node, "arguments");
+    fn function(&mut self, node: &Expr, call: &Call) -> Result<(), CheckError> {
+        self.call(node, call, functions::rule_of_call(call))?;
+        let name = call.lower_name();
         // The first argument may be before the function's name. Named arguments may be in any order.
-        let before = usize::from(functions::is_called_on_column(node));
+        let before = usize::from(functions::is_called_on_column(call));
         let argument = |place: usize| {
             let place = place.checked_sub(before)?;
-            arguments.get(place).filter(|_| !names_arguments(node))
+            call.values().nth(place).filter(|_| !call.names_arguments())
         };
         self.paths(node);
-        self.growth = self.growth.saturating_mul(self.growth_factor(&name, node));
+        self.growth = self.growth.saturating_mul(self.growth_factor(&name, call));
         if functions::combines_arguments(&name) {
             // Each may be a copy of the same column. Constants count as text, but a separator is copied for each value.
-            let is_copy = |argument: &Value| name == "concat_ws" || !functions::is_literal(argument);
-            let copies = arguments.iter().filter(|argument| is_copy(argument)).count() as u64;
+            let is_copy = |argument: &Expr| name == "concat_ws" || !functions::is_literal(argument);
+            let copies = call.values().filter(|argument| is_copy(argument)).count() as u64;
             self.joined = self.joined.saturating_add(copies.saturating_sub(1));
         }
         self.pattern(&name, argument(1));
         let separator = match name.as_str() {
-            "string_agg" | "group_concat" | "listagg" if before + arguments.len() > 1 => Some(argument(1)),
+            "string_agg" | "group_concat" | "listagg" if before + call.arguments.len() > 1 => Some(argument(1)),
             "concat_ws" => Some(argument(0)),
             _ => None,
         };
-        if let Some(separator) = separator {
-            let literal = separator.and_then(|argument| argument.pointer("/expression/literal"));
-            if literal.is_none_or(|literal| text(literal, "text").len() > SEPARATOR_BYTES) {
-                self.needs_process(format!("the separator of {name} is not a short text"));
-            }
+        if separator.is_some_and(|given| given.and_then(Expr::text).is_none_or(|text| text.len() > SEPARATOR_BYTES)) {
+            self.needs_process(format!("the separator of {name} is not a short text"));
         }
         Ok(())
     }
 
     /// Checks whether a function may be called, according to `rule`.
-    fn call(&mut self, node: &Value, rule: impl Fn(&str) -> Rule) -> Result<(), CheckError> {
-        let name = text(node, "function_name").to_ascii_lowercase();
-        match (text(node, "catalog"), text(node, "schema").to_ascii_lowercase().as_str()) {
+    fn call(&mut self, node: &Expr, call: &Call, rule: Rule) -> Result<(), CheckError> {
+        let name = call.lower_name();
+        match (call.catalog.as_str(), call.schema.to_ascii_lowercase().as_str()) {
             ("", "" | "main" | "pg_catalog") => {}
             (_, "main" | "pg_catalog" | "information_schema") => {
-                return Err(unsupported("a function's schema", ": name the function alone", node));
+                return Err(unsupported("a function's schema", ": name the function alone", node.location));
             }
             // There are no other schemas, so this is `column.function()`, perhaps qualified with a table or a STRUCT.
             (before, column) => {
@@ -378,21 +315,25 @@ impl<'a> Walk<'a> {
                 self.named(column, Position::Other);
             }
         }
-        if node["export_state"] == true {
-            return Err(unsupported("EXPORT_STATE", "", node));
+        if node.as_function().is_some_and(|function| function.export_state) {
+            return Err(unsupported("EXPORT_STATE", "", node.location));
         }
-        match rule(&name) {
+        match rule {
             Rule::Store => Ok(()),
             Rule::Process if is_clock(node) => Ok(()),
             Rule::Process => {
                 self.needs_process(format!("the output of {name} is not bounded by its input"));
                 Ok(())
             }
-            Rule::Refused => Err(CheckError::Refused(functions::refusal(&name), offset(node))),
+            Rule::Refused => Err(CheckError::Refused(functions::refusal(&name), node.location.offset())),
         }
     }
 }
 
-fn unsupported(what: &str, advice: &'static str, node: &Value) -> CheckError {
-    CheckError::Unsupported { what: what.to_owned(), advice, offset: offset(node) }
+fn unsupported(what: &str, advice: &'static str, at: Location) -> CheckError {
+    CheckError::Unsupported { what: what.to_owned(), advice, offset: at.offset() }
+}
+
+fn unknown_in_query(kind: &str, at: Location) -> CheckError {
+    unsupported(&format!("{kind} in a query"), "", at)
 }

@@ -4,10 +4,8 @@
 //! Functions with a lambda are not among them. It runs for each item of a list, which may have millions of them, and
 //! nothing interrupts that.
 
-use serde_json::Value;
-
 use super::{PATTERN_BYTES, is_called_on_column};
-use crate::tree::{arguments, names_arguments, text};
+use crate::ast::{Call, Expr, Literal, LiteralKind};
 
 /// The maximum length of a DOUBLE with all of its digits, and with separators between them.
 const DOUBLE_BYTES: u64 = 414;
@@ -20,12 +18,12 @@ pub(crate) struct Growth {
 }
 
 /// The growth of a call to one of these functions. None for all other calls, and if the growth has no bound.
-pub(crate) fn growth(call: &Value) -> Option<Growth> {
-    let name = text(call, "function_name").to_ascii_lowercase();
+pub(crate) fn growth(call: &Call) -> Option<Growth> {
+    let name = call.lower_name();
     let is_on_column = is_called_on_column(call);
-    let arguments: Vec<&Value> = arguments(call).collect();
+    let arguments: Vec<&Expr> = call.values().collect();
     // The first argument may be before the function's name. Named arguments may be in any order.
-    let others = arguments.get(usize::from(!is_on_column)..).filter(|_| !names_arguments(call))?;
+    let others = arguments.get(usize::from(!is_on_column)..).filter(|_| !call.names_arguments())?;
     let times = |factor: usize| Some(Growth { factor: factor.max(1) as u64, bytes: 0 });
     match (name.as_str(), others) {
         // Each item gets a separator.
@@ -55,15 +53,16 @@ pub(crate) fn growth(call: &Value) -> Option<Growth> {
 }
 
 /// The text of a short constant.
-fn constant(value: &Value) -> Option<String> {
-    let written = |value: &Value| {
-        let [kind, constant] = ["kind", "text"].map(|field| text(&value["literal"], field));
-        (matches!(kind, "INTEGER" | "STRING") && constant.len() <= PATTERN_BYTES).then(|| constant.to_owned())
+fn constant(value: &Expr) -> Option<String> {
+    let written = |value: &Expr| {
+        let Literal { kind, text, .. } = value.as_literal()?;
+        (matches!(kind, LiteralKind::Integer | LiteralKind::String) && text.len() <= PATTERN_BYTES)
+            .then(|| text.clone())
     };
-    match arguments(value).collect::<Vec<_>>().as_slice() {
+    match value.as_call().map(|call| call.arguments.as_slice()) {
         // Line feeds are often written as `chr(10)`.
-        [code] if text(value, "function_name").eq_ignore_ascii_case("chr") => {
-            let code = written(code)?.parse::<u8>().ok().filter(u8::is_ascii)?;
+        Some([code]) if value.calls("chr") => {
+            let code = written(&code.expr)?.parse::<u8>().ok().filter(u8::is_ascii)?;
             Some(char::from(code).to_string())
         }
         _ => written(value),
@@ -71,7 +70,7 @@ fn constant(value: &Value) -> Option<String> {
 }
 
 /// A constant number. A larger one would make a text too long for a store.
-fn number(value: &Value) -> Option<u16> {
+fn number(value: &Expr) -> Option<u16> {
     constant(value)?.parse().ok()
 }
 
@@ -116,7 +115,6 @@ fn growth_of_format(format: &str, is_printf: bool) -> Option<Growth> {
 mod tests {
     use super::*;
     use crate::testkit::tree;
-    use crate::tree::list;
 
     #[test]
     fn constants_show_by_how_much_a_text_can_grow() {
@@ -141,7 +139,7 @@ mod tests {
             ),
         ] {
             let tree = tree(sql);
-            let growths = list(tree.query(), "select_list").iter().map(|item| growth(item).unwrap());
+            let growths = tree.query().items().iter().map(|item| growth(item.as_call().unwrap()).unwrap());
             assert_eq!(growths.map(|growth| (growth.factor, growth.bytes)).collect::<Vec<_>>(), expected, "{sql}");
         }
     }

@@ -4,7 +4,8 @@ use raftduck_model::meta::Meta;
 use raftduck_model::{PartitionId, StoreId, Table};
 
 use super::{Destination, Plan, SemiJoin, all_read_replicated};
-use crate::tree::{Tree, nodes, text, with_clauses};
+use crate::ast::{Query, TableKind, Visit};
+use crate::tree::Tree;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PlanLine {
@@ -23,11 +24,10 @@ impl From<String> for PlanLine {
 
 /// Why [`crate::cut`] does not split a statement.
 pub fn unsplit_reason(tree: &Tree, catalog: &Meta) -> String {
-    let has_relation = |kind: &str| nodes(&tree.0).any(|node| text(node, "type") == kind);
-    let mut clauses = nodes(&tree.0).flat_map(with_clauses).map(|clause| text(clause, "key"));
-    if has_relation("PIVOT") {
+    let mut clauses = tree.queries().flat_map(Query::with_clauses).map(|clause| &clause.name);
+    if tree.relations().any(|relation| matches!(relation.kind, TableKind::Pivot(_))) {
         "it has a PIVOT or UNPIVOT".to_owned()
-    } else if has_relation("SHOW_REF") {
+    } else if tree.relations().any(|relation| matches!(relation.kind, TableKind::Show(_))) {
         "it has a SUMMARIZE or DESCRIBE".to_owned()
     } else if let Some(name) = clauses.find(|name| catalog.table(name).is_some()) {
         format!("its WITH clause {name:?} has the name of a table")

@@ -4,31 +4,31 @@
 use raftduck_model::table::Table;
 
 use super::source::TableQuery;
-use crate::tree::{Tree, any_outside_subqueries, is_unnest, list, text};
+use crate::ast::{Expr, Visit};
+use crate::tree::Tree;
 
 /// Whether the statement handles each row of this table independently. If it is run again, it returns the same for
 /// every row that has not changed.
 pub fn is_by_row(tree: &Tree, table: &Table) -> bool {
     let Some(source) = TableQuery::find(tree, table) else { return false };
     source.selects_by_where_only()
-        && list(source.query, "modifiers").is_empty()
-        && source.can_evaluate(&source.query["where_clause"])
-        && list(source.query, "select_list").iter().all(|item| source.can_evaluate(item))
+        && source.query.modifiers.is_empty()
+        && source.can_evaluate(&source.query.where_clause)
+        && source.query.items.iter().all(|item| source.can_evaluate(item))
 }
 
 /// Why the selected items cannot be the new values of a row, as DuckDB words it. None if they can. An UPDATE needs
 /// exactly one value for each column, but an item in a query can become several rows or columns, or read other rows.
 pub fn not_a_row_value(tree: &Tree) -> Option<&'static str> {
-    let items = &tree.query()["select_list"];
-    let has = |class: &str| any_outside_subqueries(items, &|part| text(part, "class") == class);
-    if any_outside_subqueries(items, &is_unnest) {
+    let items = tree.query().items();
+    if items.has_outside_subqueries(Expr::is_unnest) {
         return Some("UNNEST not supported here");
     }
     // `COLUMNS(u.*)` returns as many values as u has columns, so the excess ones would be assigned to the next columns.
-    if has("STAR") {
+    if items.has_outside_subqueries(Expr::is_star) {
         return Some("STAR expression is not supported here");
     }
-    has("WINDOW").then_some("window functions are not allowed in UPDATE")
+    items.has_outside_subqueries(Expr::is_window).then_some("window functions are not allowed in UPDATE")
 }
 
 #[cfg(test)]

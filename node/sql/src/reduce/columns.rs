@@ -6,17 +6,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use raftduck_model::table::Table;
-use serde_json::{Value, json};
 
 use super::local::groups;
 use super::table_refs::TableRefs;
-use crate::node::{integer, reference};
-use crate::tree::{
-    alias, any_outside_subqueries, column_name, has, is_plain_star, list, nodes, set, text, texts, with,
+use crate::ast::{
+    Expr, ExprKind, JoinKind, Matching, Modifier, NodeMut, Query, Select, Star, TableKind, TableRef, Visit, WithClause,
 };
+use crate::node::{integer, qualified_reference};
+use crate::tree::Tree;
 
 /// Replaces these stars in a statement.
-pub(super) fn name_columns(table_refs: &TableRefs<'_>, tree: &mut Value) {
+pub(super) fn name_columns(table_refs: &TableRefs<'_>, tree: &mut Tree) {
     let named = names(tree);
     let tables = table_refs.read(tree);
     // DuckDB renames the second of two columns `a` to `a_1`, even if the statement names neither.
@@ -24,23 +24,29 @@ pub(super) fn name_columns(table_refs: &TableRefs<'_>, tree: &mut Value) {
         let numbered = name.rsplit_once('_').filter(|(_, number)| number.parse::<u32>().is_ok());
         numbered.is_some_and(|(name, _)| tables.iter().any(|table| table.column(name).is_some()))
     };
-    if has(tree, "STAR") && !named.keys().any(may_be_renamed) {
-        StarNamer { table_refs, named, clauses: BTreeMap::new() }.visit(tree);
+    if tree.has(Expr::is_star) && !named.keys().any(may_be_renamed) {
+        StarNamer { table_refs, named, clauses: BTreeMap::new() }.visit(tree.roots_mut());
     }
 }
 
 /// All names in a part of the tree that may refer to columns, in lower case, and how often each one occurs.
-fn names(value: &Value) -> BTreeMap<String, usize> {
+fn names(part: &impl Visit) -> BTreeMap<String, usize> {
+    let using = part.relations().filter_map(TableRef::as_join).flat_map(|join| &join.using);
     let mut found = BTreeMap::new();
-    for node in nodes(value) {
-        let names = texts(node, "column_names").chain(texts(node, "using_columns"));
-        // In `column.function()`, the tree has the column as the function's schema, and in `column.field.function()` as
-        // its catalog.
-        for name in names.chain(["catalog", "schema"].map(|field| text(node, field))) {
-            *found.entry(name.to_ascii_lowercase()).or_default() += 1;
-        }
+    for name in part.exprs().flat_map(Expr::possible_columns).chain(using) {
+        *found.entry(name.to_ascii_lowercase()).or_default() += 1;
     }
     found
+}
+
+/// The name in an expression that is a whole row if it is that of a relation, in lower case.
+fn possible_row(expr: &Expr) -> Option<String> {
+    let name = match &expr.kind {
+        ExprKind::Column(column) => column.names.last()?,
+        ExprKind::Star(star) => &star.relation,
+        _ => &expr.as_call()?.schema,
+    };
+    (!name.is_empty()).then(|| name.to_ascii_lowercase())
 }
 
 struct StarNamer<'a> {
@@ -62,86 +68,88 @@ struct Starred<'a> {
 
 impl<'a> StarNamer<'a> {
     /// Visits any part of the statement except a FROM clause. The columns of queries there are used by their positions.
-    fn visit(&mut self, value: &mut Value) {
-        let kind = text(value, "type");
-        let (is_query, is_table) = (kind.ends_with("_NODE"), kind == "BASE_TABLE");
-        match value {
-            _ if is_query => self.query(value, false),
-            _ if is_table => self.relation(value, false, &BTreeSet::new()),
-            Value::Array(items) => items.iter_mut().for_each(|item| self.visit(item)),
-            Value::Object(fields) => fields.values_mut().for_each(|field| self.visit(field)),
-            _ => {}
+    fn visit(&mut self, nodes: Vec<NodeMut<'_>>) {
+        for node in nodes {
+            match node {
+                NodeMut::Query(query) => self.query(query, false),
+                NodeMut::Table(table) => self.relation(table, false, &BTreeSet::new()),
+                NodeMut::Expr(_) => self.visit(node.into_children()),
+            }
         }
     }
 
     /// Visits a query. `by_name`: whether the columns of its result are only used by their names.
-    fn query(&mut self, query: &mut Value, by_name: bool) {
+    fn query(&mut self, query: &mut Query, by_name: bool) {
+        let (by_name, rows) = match query {
+            Query::Select(select) => self.select(select, by_name),
+            _ => (false, BTreeSet::new()),
+        };
+        // Those who read these clauses come first.
+        let mut clauses = query.replace_with_clauses(Vec::new());
+        for part in NodeMut::Query(query).into_children() {
+            match part {
+                NodeMut::Table(from) => self.relation(from, by_name, &rows),
+                _ => self.visit(vec![part]),
+            }
+        }
+        for WithClause { name, body, .. } in clauses.iter_mut().rev() {
+            let is_read_by_name = self.clauses.get(&name.to_ascii_lowercase()) == Some(&true);
+            self.query(&mut body.query, is_read_by_name && body.column_aliases.is_empty());
+        }
+        query.replace_with_clauses(clauses);
+    }
+
+    /// Replaces a query's own stars. Returns how it uses its FROM clause, as the arguments for [`Self::relation`].
+    fn select(&self, query: &mut Select, by_name: bool) -> (bool, BTreeSet<String>) {
         let passes_on = by_name && passes_columns_on(query);
         if passes_on {
             self.name_stars(query);
         }
-        let items = list(query, "select_list").iter().filter(|item| !(passes_on && is_plain_star(item)));
-        let others = ["where_clause", "group_expressions", "having", "qualify", "modifiers"];
-        let parts: Vec<&Value> = items.chain(others.into_iter().filter_map(|part| query.get(part))).collect();
-        let is_nameless = |node: &Value| matches!(text(node, "class"), "STAR" | "POSITIONAL_REFERENCE");
-        let by_name = !parts.iter().any(|part| any_outside_subqueries(part, &is_nameless));
-        // Such a name is a whole row if it is that of a relation.
-        let rows = parts.into_iter().chain(query.get("from_table")).flat_map(nodes);
-        let rows = rows.flat_map(|node| [column_name(node), text(node, "relation_name"), text(node, "schema")]);
-        let rows: BTreeSet<String> = rows.filter(|name| !name.is_empty()).map(str::to_ascii_lowercase).collect();
-
-        for (name, part) in query.as_object_mut().into_iter().flatten() {
-            match name.as_str() {
-                "from_table" => self.relation(part, by_name, &rows),
-                // Those who read these clauses come first.
-                "cte_map" => {}
-                _ => self.visit(part),
-            }
-        }
-        let clauses = query.pointer_mut("/cte_map/map").and_then(Value::as_array_mut);
-        for clause in clauses.into_iter().flatten().rev() {
-            let is_read_by_name = self.clauses.get(&text(clause, "key").to_ascii_lowercase()) == Some(&true);
-            let by_name = is_read_by_name && list(&clause["value"], "aliases").is_empty();
-            if let Some(own) = clause.pointer_mut("/value/query_node") {
-                self.query(own, by_name);
-            }
-        }
+        let items = query.items.iter().filter(|item| !(passes_on && item.as_star().is_some_and(Star::is_plain)));
+        let conditions = [&query.where_clause, &query.having, &query.qualify].into_iter().flatten();
+        let parts: Vec<&Expr> =
+            items.chain(conditions).chain(&query.group_by).chain(query.modifiers.root_exprs()).collect();
+        let by_name = !parts.iter().any(|part| part.has_outside_subqueries(Expr::is_nameless));
+        let all = parts.into_iter().flat_map(Expr::exprs).chain(query.from.exprs());
+        (by_name, all.filter_map(possible_row).collect())
     }
 
     /// Visits a relation in a FROM clause. `by_name`: whether the query uses its columns only by their names. `rows`
     /// are the names that may refer to a whole row.
-    fn relation(&mut self, node: &mut Value, by_name: bool, rows: &BTreeSet<String>) {
-        let called = alias(node, text(node, "table_name"));
+    fn relation(&mut self, node: &mut TableRef, by_name: bool, rows: &BTreeSet<String>) {
+        let called = node.exposed_name().to_ascii_lowercase();
         let is_row = |name: &String| *name == called || called.is_empty() && name.starts_with("unnamed_subquery");
-        let by_name = by_name
-            && text(node, "ref_type") != "NATURAL"
-            && list(node, "column_name_alias").is_empty()
-            && !rows.iter().any(is_row);
-        let kind = text(node, "type").to_owned();
-        if kind == "BASE_TABLE" {
-            *self.clauses.entry(text(node, "table_name").to_ascii_lowercase()).or_insert(true) &= by_name;
-        }
-        for (name, part) in node.as_object_mut().into_iter().flatten() {
-            match (kind.as_str(), name.as_str()) {
-                ("JOIN", "left" | "right") => self.relation(part, by_name, rows),
-                ("SUBQUERY", "subquery") => {
-                    part.get_mut("node").into_iter().for_each(|query| self.query(query, by_name));
+        let by_name = by_name && node.column_aliases().is_empty() && !rows.iter().any(is_row);
+        match &mut node.kind {
+            TableKind::Base(table) => *self.clauses.entry(table.name.to_ascii_lowercase()).or_insert(true) &= by_name,
+            TableKind::Subquery(derived) => self.query(&mut derived.statement.query, by_name),
+            TableKind::Join(join) => {
+                let by_name = by_name && join.matching != Matching::Natural;
+                for part in join.roots_mut() {
+                    match part {
+                        NodeMut::Table(side) => self.relation(side, by_name, rows),
+                        _ => self.visit(vec![part]),
+                    }
                 }
-                _ => self.visit(part),
             }
+            other => self.visit(other.roots_mut()),
         }
     }
 
-    fn name_stars(&self, query: &mut Value) {
-        let Some(relations) = self.starred(&query["from_table"]) else { return };
+    fn name_stars(&self, query: &mut Select) {
+        let Some(relations) = self.starred(&query.from) else { return };
         let own = names(query);
         let mut items = Vec::new();
-        for item in list(query, "select_list") {
-            let of = text(item, "relation_name").to_ascii_lowercase();
+        for item in &query.items {
+            let Some(star) = item.as_star().filter(|star| star.is_plain()) else {
+                items.push(item.clone());
+                continue;
+            };
+            let of = star.relation.to_ascii_lowercase();
             let own_relations = relations.iter().filter(|relation| of.is_empty() || relation.alias == of);
             let own_relations: Vec<&Starred<'_>> = own_relations.collect();
             // `s.*` can also be the fields of a STRUCT.
-            if !is_plain_star(item) || own_relations.is_empty() {
+            if own_relations.is_empty() {
                 items.push(item.clone());
                 continue;
             }
@@ -149,14 +157,13 @@ impl<'a> StarNamer<'a> {
             let mut seen = BTreeSet::new();
             for Starred { alias, table } in own_relations {
                 let Some(table) = table else {
-                    items.push(with(item.clone(), [("relation_name", json!(alias))]));
+                    items.push(Expr::new(Star { relation: alias.clone(), ..star.clone() }).named(&item.alias));
                     continue;
                 };
                 for column in &table.columns {
                     let lower = column.name.to_ascii_lowercase();
                     if self.named.get(&lower) > own.get(&lower) && seen.insert(lower) {
-                        let names = json!([alias, column.name]);
-                        items.push(with(reference(&column.name), [("column_names", names)]));
+                        items.push(qualified_reference(alias, &column.name));
                     }
                 }
             }
@@ -165,30 +172,25 @@ impl<'a> StarNamer<'a> {
         if items.is_empty() {
             items.push(integer(1));
         }
-        set(query, "select_list", items);
+        query.items = items;
     }
 
     /// The relations that `*` stands for in a query with this FROM clause. None if it may have other columns than
     /// these, or if a name may mean another one than the first with this name.
-    fn starred(&self, from: &Value) -> Option<Vec<Starred<'a>>> {
-        let called = text(from, "alias");
-        match (text(from, "type"), text(from, "join_type"), text(from, "ref_type")) {
-            ("JOIN", kind, "REGULAR" | "CROSS") if called.is_empty() => {
+    fn starred(&self, from: &TableRef) -> Option<Vec<Starred<'a>>> {
+        match &from.kind {
+            TableKind::Join(join) if join.is_plain() && from.alias.is_empty() => {
+                let mut relations = self.starred(&join.left)?;
+                if join.is_semi_or_anti() {
+                    return Some(relations);
+                }
+                relations.extend(self.starred(&join.right)?);
                 // USING merges columns into those of the left side, except in a RIGHT or FULL JOIN.
-                let is_half = matches!(kind, "SEMI" | "ANTI");
-                if !is_half && !matches!(kind, "INNER" | "LEFT") && !list(from, "using_columns").is_empty() {
-                    return None;
-                }
-                let mut relations = self.starred(&from["left"])?;
-                if !is_half {
-                    relations.extend(self.starred(&from["right"])?);
-                }
-                Some(relations)
+                (join.using.is_empty() || matches!(join.kind, JoinKind::Inner | JoinKind::Left)).then_some(relations)
             }
-            ("BASE_TABLE" | "SUBQUERY", ..) if list(from, "column_name_alias").is_empty() => {
-                let name = text(from, "table_name");
-                let alias = alias(from, name);
-                (!alias.is_empty()).then(|| vec![Starred { alias, table: self.table_refs.table(name) }])
+            TableKind::Base(_) | TableKind::Subquery(_) if from.column_aliases().is_empty() => {
+                let alias = from.exposed_name().to_ascii_lowercase();
+                (!alias.is_empty()).then(|| vec![Starred { alias, table: self.table_refs.table_of(from) }])
             }
             _ => None,
         }
@@ -196,16 +198,13 @@ impl<'a> StarNamer<'a> {
 }
 
 /// Whether a query's stars only pass columns on, so that nothing else in the query depends on which ones.
-fn passes_columns_on(query: &Value) -> bool {
-    let is_independent = |modifier: &Value| match text(modifier, "type") {
+fn passes_columns_on(query: &Select) -> bool {
+    let is_independent = |modifier: &Modifier| match modifier {
         // It could contain the number of a column, or a name that is an alias too.
-        "ORDER_MODIFIER" => {
-            let mut orders = list(modifier, "orders").iter();
-            list(query, "select_list").len() == 1 && orders.all(|order| has(&order["expression"], "COLUMN_REF"))
-        }
-        kind => kind.starts_with("LIMIT"),
+        Modifier::Order(order) => query.items.len() == 1 && order.items.iter().all(|by| by.has(Expr::is_column)),
+        _ => modifier.is_limit(),
     };
-    text(query, "type") == "SELECT_NODE" && !groups(query) && list(query, "modifiers").iter().all(is_independent)
+    !groups(query) && query.modifiers.iter().all(is_independent)
 }
 
 #[cfg(test)]
@@ -231,9 +230,9 @@ mod tests {
         ] {
             let mut tree = tree(sql);
             let table_refs = TableRefs::assign_names(&mut tree, &catalog).unwrap();
-            name_columns(&table_refs, &mut tree.0);
-            let items = list(&tree.query()["from_table"]["subquery"]["node"], "select_list").iter();
-            let name = |item: &Value| if has(item, "STAR") { "*".to_owned() } else { alias(item, column_name(item)) };
+            name_columns(&table_refs, &mut tree);
+            let items = tree.selects().nth(1).unwrap().items.iter();
+            let name = |item: &Expr| if item.has(Expr::is_star) { "*".to_owned() } else { item.item_name().to_owned() };
             assert_eq!(items.map(name).collect::<Vec<_>>().join(" "), expected, "{sql}");
         }
     }

@@ -20,7 +20,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use raftduck_model::ids::{SchemaVersion, TableId};
 use raftduck_model::meta::Meta;
 use raftduck_model::table::{Column, Table};
-use serde_json::Value;
 
 use self::inputs::Inputs;
 use super::columns::name_columns;
@@ -34,12 +33,13 @@ use super::source::conditions;
 use super::states::without_states;
 use super::table_refs::{TableRefs, clause_names_in, rename, table_names_in};
 use super::whole::whole;
+use crate::ast::{Expr, LiteralKind, Node, NodeMut, Query, Select, TableKind, Visit};
 use crate::check::check;
 use crate::limits::{keep_limits, remove_zero_offsets};
 use crate::node::{conjunction, constant, reference, select, statement, table};
 use crate::params::Params;
 use crate::plan::{Destination, Shipment, as_sent};
-use crate::tree::{Tree, has, text, without_positions};
+use crate::tree::Tree;
 
 /// What is known about the tables and the stores when a statement is split.
 pub struct SplitContext<'a> {
@@ -68,40 +68,32 @@ pub struct Cut {
     pub refused: Vec<String>,
 }
 
+/// The passes that simplify a statement, in their order. Each leaves its result the same.
+const SIMPLIFYING_PASSES: &[fn(&mut Tree)] =
+    &[remove_zero_offsets, inline, set_order::order_by_number, unused_order::remove_unused_orders];
+
+/// The passes that follow once each table reference has its own name and its columns are known.
+const RESOLVING_PASSES: &[fn(&TableRefs<'_>, &mut Tree)] = &[expand_where_aliases, name_columns];
+
+/// The last passes, which move queries to the stores and leave what reads their answers.
+const SPLITTING_PASSES: &[fn(&mut Splitter<'_, '_>, &mut Tree)] =
+    &[|splitter, tree| splitter.run_local_queries(tree), |splitter, tree| splitter.exchange_large_tables(tree)];
+
 /// Splits a statement. Returns `None` if it has to run on its tables as they are.
 pub fn cut(mut tree: Tree, known: &SplitContext<'_>, describe: &mut Describe<'_>) -> Option<Cut> {
     if !names::alias_subqueries(&mut tree, known.catalog, describe) {
         return None;
     }
     // A WITH clause that is inlined can see other clauses there. So a clause that DuckDB refuses could become valid.
-    if !clause_names_in(&tree.0).is_empty() && !names::is_accepted(&tree, known.catalog, describe) {
+    if !clause_names_in(&tree).is_empty() && !names::is_accepted(&tree, known.catalog, describe) {
         return None;
     }
-    remove_zero_offsets(&mut tree);
-    inline(&mut tree.0);
-    set_order::order_by_number(&mut tree.0);
-    unused_order::remove_unused_orders(&mut tree.0);
+    SIMPLIFYING_PASSES.iter().for_each(|pass| pass(&mut tree));
     let table_refs = TableRefs::assign_names(&mut tree, known.catalog)?;
-    expand_where_aliases(&table_refs, &mut tree.0);
-    name_columns(&table_refs, &mut tree.0);
+    RESOLVING_PASSES.iter().for_each(|pass| pass(&table_refs, &mut tree));
     let mut splitter =
         Splitter { table_refs, known, describe, answers: Vec::new(), steps: Vec::new(), refused: Vec::new() };
-    let mut left = Vec::new();
-    queries(&tree.0, "", &mut left);
-    let outermost = left.clone();
-    while let Some(at) = left.pop() {
-        let is_set = duplicates::are_ignored(&tree.0, &at);
-        let query = tree.0.pointer_mut(&at)?;
-        match splitter.run_on_stores(query, is_set) {
-            Ok(rest) => *query = rest,
-            // The reasons for inner queries are mostly the same, so they are not reported.
-            Err(why) if outermost.contains(&at) => splitter.refused.extend(why),
-            Err(_) => {}
-        }
-        let fields = query.as_object().into_iter().flatten();
-        fields.for_each(|(name, value)| queries(value, &format!("{at}/{name}"), &mut left));
-    }
-    splitter.exchange_large_tables(&mut tree);
+    SPLITTING_PASSES.iter().for_each(|pass| pass(&mut splitter, &mut tree));
     let mut statement = splitter.ship_rest(tree)?;
     for tree in splitter.steps.iter_mut().map(|(_, query)| query).chain([&mut statement]) {
         keep_limits(tree);
@@ -109,18 +101,33 @@ pub fn cut(mut tree: Tree, known: &SplitContext<'_>, describe: &mut Describe<'_>
     Some(Cut { steps: splitter.steps, statement, refused: splitter.refused })
 }
 
-/// Finds the outermost queries in a part of the tree. Appends their JSON pointers, beginning with the last query.
-fn queries(value: &Value, at: &str, found: &mut Vec<String>) {
-    match value {
-        Value::Array(items) => {
-            items.iter().enumerate().rev().for_each(|(index, item)| queries(item, &format!("{at}/{index}"), found));
+/// The outermost SELECTs in a part of the tree, beginning with the last one. Each comes with whether its reader ignores
+/// duplicate rows.
+fn queries(part: &mut impl Visit) -> Vec<(&mut Select, bool)> {
+    let mut left: Vec<_> = part.roots_mut().into_iter().map(|node| (node, false)).collect();
+    let mut found = Vec::new();
+    while let Some((node, is_set)) = left.pop() {
+        match node {
+            NodeMut::Query(Query::Select(query)) => found.push((&mut **query, is_set)),
+            node => left.extend(duplicates::children(node)),
         }
-        Value::Object(_) if text(value, "type") == "SELECT_NODE" => found.push(at.to_owned()),
-        Value::Object(fields) => {
-            fields.iter().rev().for_each(|(name, value)| queries(value, &format!("{at}/{name}"), found));
-        }
-        _ => {}
     }
+    found
+}
+
+/// The [`queries`] in each clause of a query. The clauses' order decides how the tables with answers are numbered.
+fn inner_queries(query: &mut Select) -> Vec<(&mut Select, bool)> {
+    let clauses = [
+        queries(&mut query.with),
+        queries(&mut query.from),
+        queries(&mut query.group_by),
+        queries(&mut query.having),
+        queries(&mut query.modifiers),
+        queries(&mut query.qualify),
+        queries(&mut query.items),
+        queries(&mut query.where_clause),
+    ];
+    clauses.into_iter().flatten().collect()
 }
 
 /// What the stores send, and the query that they run for it.
@@ -145,17 +152,31 @@ struct Needed<'t> {
     /// Each table, with a filter for its rows if there is one.
     tables: Vec<(&'t Table, Option<Pushdown<'t>>)>,
     /// The tree without the conditions that the stores check.
-    rest: Value,
+    rest: Tree,
 }
 
 impl Splitter<'_, '_> {
+    /// Replaces the queries that stores can run on their own partitions, from the outermost inwards.
+    fn run_local_queries(&mut self, tree: &mut Tree) {
+        let mut left: Vec<_> = queries(tree).into_iter().map(|query| (query, true)).collect();
+        while let Some(((query, is_set), is_outermost)) = left.pop() {
+            match self.run_on_stores(query, is_set) {
+                Ok(rest) => *query = rest,
+                // The reasons for inner queries are mostly the same, so they are not reported.
+                Err(why) if is_outermost => self.refused.extend(why),
+                Err(_) => {}
+            }
+            left.extend(inner_queries(query).into_iter().map(|query| (query, false)));
+        }
+    }
+
     /// Makes the stores run a query, and returns the rest of it, which reads their answers. With `is_set`, its reader
     /// ignores duplicate rows.
-    fn run_on_stores(&mut self, query: &Value, is_set: bool) -> Result<Value, Obstacle> {
+    fn run_on_stores(&mut self, query: &Select, is_set: bool) -> Result<Select, Obstacle> {
         // If a query reads a single table and does not group, the stores would send the same rows as for the table
         // alone.
-        let is_simple = table_names_in(query).len() < 2 && !groups(query) && !has(query, "WINDOW");
-        if is_simple && !matches!(text(&query["from_table"], "type"), "SUBQUERY" | "JOIN") {
+        let is_simple = table_names_in(query).len() < 2 && !groups(query) && !query.has(Expr::is_window);
+        if is_simple && !matches!(query.from.kind, TableKind::Subquery(_) | TableKind::Join(_)) {
             return Err(None);
         }
         let tables_to_send = self.tables_to_send(query);
@@ -182,7 +203,7 @@ impl Splitter<'_, '_> {
     }
 
     /// Makes stores return the rows of a query, or groups of them, and returns the rest of the query, which reads that.
-    fn ask(&mut self, query: &Value, given: &BTreeSet<String>, local_query: &LocalQuery) -> Result<Value, Obstacle> {
+    fn ask(&mut self, query: &Select, given: &BTreeSet<String>, local_query: &LocalQuery) -> Result<Select, Obstacle> {
         let names = result_names(&self.table_refs, self.describe, query).ok_or(None)?;
         let answers = self.table_refs.unused_name("answers");
         let split = self.split(query, local_query, &names, &answers);
@@ -194,15 +215,15 @@ impl Splitter<'_, '_> {
     }
 
     /// The tables of a query that stores read from their own partitions, and not from `inputs`.
-    fn own_tables(&self, query: &Value, inputs: &Inputs) -> Vec<Table> {
-        let named = table_names_in(&inputs.query.0);
+    fn own_tables(&self, query: &Select, inputs: &Inputs) -> Vec<Table> {
+        let named = table_names_in(&inputs.query);
         let is_named = |table: &Table| named.contains(&table.name.to_ascii_lowercase());
         self.table_refs.read(query).into_iter().filter(is_named).collect()
     }
 
     /// Splits a query into one for the stores, and the rest of it, which reads the table `answers`. `names` are the
     /// names of its columns.
-    fn split(&self, query: &Value, local_query: &LocalQuery, names: &[String], answers: &str) -> Option<SplitQuery> {
+    fn split(&self, query: &Select, local_query: &LocalQuery, names: &[String], answers: &str) -> Option<SplitQuery> {
         let whole = if local_query.is_whole { whole(&local_query.scope, query, names, answers) } else { None };
         // Once all groups are there, they can also be ordered by expressions over their aggregates, for example.
         let halves = || split_groups(&self.table_refs, &local_query.scope, query, names, answers);
@@ -216,8 +237,8 @@ impl Splitter<'_, '_> {
         answers: &str,
         inputs: Inputs,
         reads: Vec<Table>,
-        mut rest: Value,
-    ) -> Result<Value, Obstacle> {
+        mut rest: Select,
+    ) -> Result<Select, Obstacle> {
         if let Some(sent) = find_same_query(self.steps.iter(), &inputs.query, Destination::Process) {
             rename(&mut rest, &|known| known.eq_ignore_ascii_case(answers).then(|| sent.name.clone()));
             return Ok(rest);
@@ -249,7 +270,7 @@ impl Splitter<'_, '_> {
     fn needed<'t>(&self, tree: &'t Tree, tables: Vec<&'t Table>) -> Needed<'t> {
         let pushdowns: Vec<Option<Pushdown<'t>>> =
             tables.iter().copied().map(|table| self.pushdown(tree, table)).collect();
-        let rest = without(&tree.0, &pushdowns);
+        let rest = without(tree, &pushdowns);
         let left = table_names_in(&rest);
         let tables = tables.into_iter().zip(pushdowns);
         let tables = tables.filter(|(table, _)| left.contains(&table.name.to_ascii_lowercase())).collect();
@@ -259,12 +280,12 @@ impl Splitter<'_, '_> {
     /// A filter for the rows of a table that a tree needs, if a store may run it.
     fn pushdown<'t>(&self, tree: &'t Tree, table: &'t Table) -> Option<Pushdown<'t>> {
         Pushdown::find(tree, table, &|query, is_left| self.type_of_answer(table, query, is_left)).filter(|pushdown| {
-            may_run(&self.with_catalog_names(pushdown.ask(&table.columns)), &self.table_refs.read(&tree.0))
+            may_run(&self.with_catalog_names(pushdown.ask(&table.columns)), &self.table_refs.read(tree))
         })
     }
 
     fn with_catalog_names(&self, mut query: Tree) -> Tree {
-        self.table_refs.for_stores(&mut query.0, &BTreeMap::new());
+        self.table_refs.for_stores(&mut query, &BTreeMap::new());
         query
     }
 
@@ -275,7 +296,7 @@ impl Splitter<'_, '_> {
             Some(pushdown) => pushdown.ask(&sent.columns),
             None => all_rows(name, &sent.columns),
         };
-        let reads = self.table_refs.read(&query.0);
+        let reads = self.table_refs.read(&query);
         // A table with another name is sent more than once, perhaps with changes in between.
         let is_reduced = name != table.name || pushdown.is_some_and(Pushdown::is_complex);
         Some((Shipment { is_reduced, ..Shipment::of(sent, reads) }, self.with_catalog_names(query)))
@@ -289,9 +310,7 @@ fn find_same_query<'s>(
     query: &Tree,
     destination: Destination,
 ) -> Option<&'s Table> {
-    let asked = without_positions(&query.0);
-    let (sent, _) =
-        steps.find(|(sent, other)| sent.destination == destination && without_positions(&other.0) == asked)?;
+    let (sent, _) = steps.find(|(sent, other)| sent.destination == destination && other == query)?;
     Some(&sent.table)
 }
 
@@ -323,33 +342,35 @@ fn table_of(name: &str, columns: Vec<Column>) -> Table {
 }
 
 fn all_rows(name: &str, columns: &[Column]) -> Tree {
-    statement(select(columns.iter().map(|column| reference(&column.name)).collect(), table(name), []))
+    statement(select(columns.iter().map(|column| reference(&column.name)).collect(), table(name)))
 }
 
 /// The tree without the conditions that the stores check.
-fn without(value: &Value, pushdowns: &[Option<Pushdown<'_>>]) -> Value {
-    let done: Vec<&Value> = pushdowns.iter().flatten().flat_map(|pushdown| pushdown.done.iter().copied()).collect();
-    if done.is_empty() { value.clone() } else { remove_conditions(value, &done) }
+fn without(tree: &Tree, pushdowns: &[Option<Pushdown<'_>>]) -> Tree {
+    let done: Vec<&Expr> = pushdowns.iter().flatten().flat_map(|pushdown| pushdown.done.iter().copied()).collect();
+    let mut rest = tree.clone();
+    if !done.is_empty() {
+        let is_done = |expr: &Expr| done.iter().any(|condition| std::ptr::eq(*condition, expr));
+        remove_conditions(Node::Query(tree.query()), NodeMut::Query(rest.query_mut()), &is_done);
+    }
+    rest
 }
 
-fn remove_conditions(value: &Value, done: &[&Value]) -> Value {
-    let is_done = |value: &Value| done.iter().any(|condition| std::ptr::eq(*condition, value));
-    match value {
-        _ if is_done(value) => constant("BOOLEAN", "true"),
-        Value::Array(items) => items.iter().map(|item| remove_conditions(item, done)).collect(),
-        Value::Object(fields) => {
-            let left = fields.iter().map(|(name, value)| {
-                let left = if name == "where_clause" {
-                    // Without these conditions, the rest is easier to read.
-                    let left = conditions(value).into_iter().filter(|condition| !is_done(condition));
-                    conjunction(left.map(|condition| remove_conditions(condition, done)).collect())
-                } else {
-                    remove_conditions(value, done)
-                };
-                (name.clone(), left)
-            });
-            Value::Object(left.collect())
+/// Removes conditions from the copy of a node. `is_done` recognises them in the original.
+fn remove_conditions(original: Node<'_>, mut copy: NodeMut<'_>, is_done: &dyn Fn(&Expr) -> bool) {
+    for (original, copy) in original.children().into_iter().zip(copy.children()) {
+        remove_conditions(original, copy, is_done);
+    }
+    match (original, copy) {
+        (Node::Expr(original), NodeMut::Expr(copy)) if is_done(original) => {
+            *copy = constant(LiteralKind::Boolean, "true")
         }
-        _ => value.clone(),
+        // Without these constants, the rest is easier to read.
+        (Node::Query(Query::Select(original)), NodeMut::Query(Query::Select(copy))) => {
+            let pairs = conditions(&original.where_clause).into_iter().zip(conditions(&copy.where_clause));
+            let left = pairs.filter(|(original, _)| !is_done(original)).map(|(_, copy)| copy.clone());
+            copy.where_clause = conjunction(left.collect());
+        }
+        _ => {}
     }
 }

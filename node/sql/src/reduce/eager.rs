@@ -16,7 +16,6 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use raftduck_model::ColumnType;
-use serde_json::{Value, json};
 
 use super::grouping::{
     Grouping, Groups, depends_on_argument_names, generated_name, index_of, is_generated_name, merge_groups,
@@ -28,8 +27,8 @@ use super::source::conditions;
 use super::states::has_large_state;
 use super::table_refs::TableRefs;
 use super::values::{are_interchangeable, may_fail};
+use crate::ast::{Expr, Function, Join, JoinKind, Matching, Op, Select, TableKind, TableRef, Visit};
 use crate::node::{conjunction, integer, reference, select, subquery, with_arguments};
-use crate::tree::{arguments, field, list, nodes, text, try_map, with, with_clauses};
 
 /// The maximum number of tables in a query for which this is tried. The time grows with the square of this number.
 const MAX_TABLES: usize = 16;
@@ -38,16 +37,16 @@ const MAX_TABLES: usize = 16;
 /// conditions. Further tables may be joined to them with LEFT JOINs.
 pub(super) struct JoinedTables<'a> {
     table_refs: &'a TableRefs<'a>,
-    query: &'a Value,
+    query: &'a Select,
     /// The nodes of the tables in the FROM clause.
-    nodes: Vec<&'a Value>,
+    nodes: Vec<&'a TableRef>,
     /// One of the joins without its condition, as a template for other joins of these tables.
-    join: Value,
+    join: Join,
     /// All conditions of the FROM clause and of the WHERE, each with the tables that it reads. If the last one of these
     /// is on the right side of a LEFT JOIN, the condition belongs to that join.
-    conditions: Vec<(&'a Value, BTreeSet<usize>)>,
+    conditions: Vec<(&'a Expr, BTreeSet<usize>)>,
     /// The LEFT JOINs in their order. The tables on their right sides are the last ones.
-    outer: Vec<&'a Value>,
+    outer: Vec<&'a Join>,
     scope: Scope,
     /// For each column, by its id: the number of its table, and its type.
     columns: Vec<(usize, &'a ColumnType)>,
@@ -56,36 +55,35 @@ pub(super) struct JoinedTables<'a> {
 impl<'a> JoinedTables<'a> {
     /// None if the FROM clause contains anything except such tables and joins, or if a condition reads more than their
     /// columns.
-    pub(crate) fn of(table_refs: &'a TableRefs<'a>, query: &'a Value) -> Option<Self> {
-        let (mut from, mut outer) = (query.get("from_table")?, Vec::new());
-        while is_left_join(from) {
-            outer.insert(0, from);
-            from = from.get("left")?;
+    pub(crate) fn of(table_refs: &'a TableRefs<'a>, query: &'a Select) -> Option<Self> {
+        let (mut from, mut outer) = (&query.from, Vec::new());
+        while let Some(join) = left_join(from) {
+            outer.insert(0, join);
+            from = &join.left;
         }
         let (mut nodes, mut conditions, mut join) = (Vec::new(), Vec::new(), None);
         gather(from, &mut nodes, &mut conditions, &mut join)?;
-        conditions.extend(self::conditions(&query["where_clause"]));
-        nodes.extend(outer.iter().copied().map(|outer| &outer["right"]));
+        conditions.extend(self::conditions(&query.where_clause));
+        nodes.extend(outer.iter().copied().map(|outer| &outer.right));
         let (mut relations, mut columns) = (Vec::new(), Vec::new());
         for (number, node) in nodes.iter().enumerate() {
-            let table = table_refs.table(text(node, "table_name"))?;
+            let table = table_refs.table_of(node)?;
             relations.push(Relation::of(table, node, columns.len()));
             columns.extend(table.columns.iter().map(|column| (number, &column.kind)));
         }
-        let is_plain = query["sample"].is_null() && with_clauses(query).is_empty();
+        let is_plain = query.sample.is_none() && query.with.clauses.is_empty();
         let join = join.or(outer.first().copied());
         let join = join.filter(|_| nodes.len() <= MAX_TABLES && is_plain)?.clone();
-        let inner = [("join_type", json!("INNER")), ("ref_type", json!("CROSS"))];
-        let join = with(with(join, inner), [("alias", json!("")), ("condition", Value::Null)]);
+        let join = Join { kind: JoinKind::Inner, matching: Matching::Cross, condition: None, ..join };
         let scope = Scope::of(query, relations);
         let mut tables = Self { table_refs, query, nodes, join, conditions: Vec::new(), outer, scope, columns };
-        let read = |condition: &'a Value| Some((condition, tables.read(condition)?));
+        let read = |condition: &'a Expr| Some((condition, tables.read(condition)?));
         let mut all: Vec<_> = conditions.into_iter().map(read).collect::<Option<_>>()?;
         if all.iter().any(|(_, read)| tables.has_outer(read)) {
             return None;
         }
         for (table, outer) in tables.outer_tables().zip(tables.outer.iter().copied()) {
-            let on: Vec<_> = self::conditions(&outer["condition"]).into_iter().map(read).collect::<Option<_>>()?;
+            let on: Vec<_> = self::conditions(&outer.condition).into_iter().map(read).collect::<Option<_>>()?;
             if !on.iter().all(|(_, read)| read.last() == Some(&table)) {
                 return None;
             }
@@ -106,7 +104,7 @@ impl<'a> JoinedTables<'a> {
 
     /// The names of the tables in the statement.
     pub(crate) fn names(&self) -> impl Iterator<Item = &'a str> {
-        self.nodes.iter().map(|node| text(node, "table_name"))
+        self.nodes.iter().filter_map(|node| node.table_name())
     }
 
     /// Whether a condition connects `table` with one of `some` tables.
@@ -129,34 +127,34 @@ impl<'a> JoinedTables<'a> {
 
     /// A query that only joins `some` tables, to find out whether stores can run it. The selected value does not
     /// matter.
-    pub(crate) fn alone(&self, some: &BTreeSet<usize>) -> Option<Value> {
+    pub(crate) fn alone(&self, some: &BTreeSet<usize>) -> Option<Select> {
         self.select(some, vec![integer(1)], &[])
     }
 
     /// A query over `some` tables, with the conditions that read only these.
-    fn select(&self, some: &BTreeSet<usize>, items: Vec<Value>, groups: &[Value]) -> Option<Value> {
+    fn select(&self, some: &BTreeSet<usize>, items: Vec<Expr>, groups: &[Expr]) -> Option<Select> {
         let from = self.joined(some.iter().filter_map(|table| self.nodes.get(*table).copied().cloned()))?;
         let own = self.conditions.iter().filter(|(_, read)| reads_only(read, some));
-        let parts = [
-            ("where_clause", conjunction(own.map(|(condition, _)| Value::clone(condition)).collect())),
-            ("group_expressions", Value::Array(groups.to_vec())),
-            ("group_sets", single_grouping_set(groups.len())),
-        ];
-        Some(select(items, from, parts))
+        Some(Select {
+            where_clause: conjunction(own.map(|(condition, _)| Expr::clone(condition)).collect()),
+            group_by: groups.to_vec(),
+            group_sets: single_grouping_set(groups.len()),
+            ..select(items, from)
+        })
     }
 
-    fn joined(&self, nodes: impl IntoIterator<Item = Value>) -> Option<Value> {
-        nodes.into_iter().reduce(|left, right| with(self.join.clone(), [("left", left), ("right", right)]))
+    fn joined(&self, nodes: impl IntoIterator<Item = TableRef>) -> Option<TableRef> {
+        nodes.into_iter().reduce(|left, right| TableRef::new(Join { left, right, ..self.join.clone() }))
     }
 
     /// The table and the type of the column to which a reference refers.
-    fn column(&self, reference: &Value) -> Option<(usize, &'a ColumnType)> {
+    fn column(&self, reference: &Expr) -> Option<(usize, &'a ColumnType)> {
         self.columns.get(self.scope.column(reference)?).copied()
     }
 
     /// The tables that an expression reads. None if it reads anything else, or if its value can change between calls.
-    fn read(&self, value: &Value) -> Option<BTreeSet<usize>> {
-        let tables = nodes(value).filter_map(|node| self.column(node)).map(|(table, _)| table);
+    fn read(&self, value: &Expr) -> Option<BTreeSet<usize>> {
+        let tables = value.exprs().filter_map(|node| self.column(node)).map(|(table, _)| table);
         self.scope.can_evaluate(value).then(|| tables.collect())
     }
 
@@ -165,42 +163,44 @@ impl<'a> JoinedTables<'a> {
     /// those rows is better than sending all groups.
     pub(crate) fn probably_match(&self, some: &BTreeSet<usize>) -> bool {
         self.conditions.iter().all(|(condition, read)| {
-            let is_equality = text(condition, "type") == "COMPARE_EQUAL";
+            let is_equality = condition.as_equality().is_some();
             match read.len() {
                 _ if read.is_subset(some) => true,
                 // It belongs to a LEFT JOIN, which keeps all rows of `some` tables.
                 _ if self.has_outer(read) && read.is_disjoint(some) => true,
-                1 => !is_equality && text(condition, "type") != "COMPARE_IN",
+                1 => !is_equality && condition.op() != Some(&Op::In),
                 _ => is_equality,
             }
         })
     }
 }
 
-/// Whether a FROM clause is a LEFT JOIN with a table.
-fn is_left_join(from: &Value) -> bool {
-    let right = &from["right"];
-    matches!((text(from, "type"), text(from, "join_type"), text(from, "ref_type")), ("JOIN", "LEFT", "REGULAR"))
-        && text(right, "type") == "BASE_TABLE"
-        && list(from, "using_columns").is_empty()
-        && [from, right].into_iter().all(|part| part["sample"].is_null())
+/// The FROM clause, if it is a LEFT JOIN with a table.
+fn left_join(from: &TableRef) -> Option<&Join> {
+    from.as_join().filter(|join| {
+        matches!(join, Join { kind: JoinKind::Left, matching: Matching::Regular, .. })
+            && join.right.as_base().is_some()
+            && join.using.is_empty()
+            && from.sample.is_none()
+            && join.right.sample.is_none()
+    })
 }
 
 /// Collects the tables and conditions of a FROM clause. None if it contains anything except tables and inner joins.
 fn gather<'a>(
-    node: &'a Value,
-    nodes: &mut Vec<&'a Value>,
-    all: &mut Vec<&'a Value>,
-    join: &mut Option<&'a Value>,
+    node: &'a TableRef,
+    nodes: &mut Vec<&'a TableRef>,
+    all: &mut Vec<&'a Expr>,
+    last: &mut Option<&'a Join>,
 ) -> Option<()> {
-    let is_plain = node["sample"].is_null();
-    match (text(node, "type"), text(node, "join_type"), text(node, "ref_type")) {
-        ("BASE_TABLE", ..) if is_plain => nodes.push(node),
-        ("JOIN", "INNER", "REGULAR" | "CROSS") if is_plain && list(node, "using_columns").is_empty() => {
-            *join = Some(node);
-            all.extend(conditions(&node["condition"]));
-            gather(&node["left"], nodes, all, join)?;
-            gather(&node["right"], nodes, all, join)?;
+    match &node.kind {
+        _ if node.sample.is_some() => return None,
+        TableKind::Base(_) => nodes.push(node),
+        TableKind::Join(join) if join.kind == JoinKind::Inner && join.is_plain() && join.using.is_empty() => {
+            *last = Some(join);
+            all.extend(conditions(&join.condition));
+            gather(&join.left, nodes, all, last)?;
+            gather(&join.right, nodes, all, last)?;
         }
         _ => return None,
     }
@@ -223,7 +223,7 @@ pub(super) fn group_eagerly(
     some: &BTreeSet<usize>,
     names: &[String],
     called: &str,
-) -> Option<Value> {
+) -> Option<Select> {
     let columns = tables.scope.relations.iter().flat_map(|relation| &relation.columns).map(|column| &column.name);
     if names.iter().chain(columns).any(|name| is_generated_name([KEY_PREFIX, AGGREGATE_PREFIX], name)) {
         return None;
@@ -244,17 +244,16 @@ pub(super) fn group_eagerly(
         return None;
     }
     let items = [named_items(KEY_PREFIX, &eager.by), named_items(AGGREGATE_PREFIX, &eager.made)].concat();
-    let grouped = subquery(tables.select(some, items, &eager.by)?, called, json!([]));
+    let grouped = subquery(tables.select(some, items, &eager.by)?, called, Vec::new());
     let node = |table: usize| tables.nodes.get(table).copied().cloned();
     let inner = (0..outer.start).filter(|table| !some.contains(table)).filter_map(node);
     let first = Some(grouped.clone()).filter(|_| !tables.has_outer(some));
     let mut from = tables.joined(first.into_iter().chain(inner))?;
     for ((table, join), on) in outer.zip(&tables.outer).zip(on) {
         let right = if some.contains(&table) { grouped.clone() } else { node(table)? };
-        let condition = Some(conjunction(on)).filter(|condition| !condition.is_null())?;
-        from = with(Value::clone(join), [("left", from), ("right", right), ("condition", condition)]);
+        from = TableRef::new(Join { left: from, right, condition: Some(conjunction(on)?), ..Join::clone(join) });
     }
-    Some(with(rest, [("where_clause", conjunction(others)), ("from_table", from)]))
+    Some(Select { where_clause: conjunction(others), from, ..rest })
 }
 
 /// Aggregates with one argument that ignore how often each value occurs.
@@ -268,15 +267,15 @@ struct EagerGroups<'a> {
     tables: &'a JoinedTables<'a>,
     some: &'a BTreeSet<usize>,
     /// The expressions by which the query groups.
-    wanted: Vec<Value>,
+    wanted: Vec<Expr>,
     /// The expressions by which the subquery groups.
-    by: Vec<Value>,
+    by: Vec<Expr>,
     /// The aggregates that the subquery computes.
-    made: Vec<Value>,
+    made: Vec<Expr>,
 }
 
 impl Groups for EagerGroups<'_> {
-    fn key(&mut self, expression: &Value) -> Option<Value> {
+    fn key(&mut self, expression: &Expr) -> Option<Expr> {
         // The expression is compared as written, because an unqualified name refers to a column in GROUP BY, but to a
         // result column in ORDER BY.
         self.wanted
@@ -285,43 +284,43 @@ impl Groups for EagerGroups<'_> {
             .then(|| self.grouped(expression))?
     }
 
-    fn aggregate(&mut self, call: &Value) -> Option<Value> {
-        let filter = field(call, "filter");
-        let is_ordered = !list(&call["order_bys"], "orders").is_empty();
-        let parts = || arguments(call).chain(filter);
+    fn aggregate(&mut self, aggregate: &Expr) -> Option<Expr> {
+        let function @ Function { call, filter, order, .. } = aggregate.as_function()?;
+        let is_ordered = !order.items.is_empty();
+        let parts = || call.values().chain(filter);
         if is_ordered || !parts().all(|part| is_plain(part) && self.tables.scope.can_evaluate(part)) {
             return None;
         }
-        let is_distinct = call["distinct"] == true || has_large_state(call);
-        let name = text(call, "function_name").to_ascii_lowercase();
+        let is_distinct = call.distinct || has_large_state(call);
+        let name = call.lower_name();
         let may_merge = !self.tables.has_outer(self.some) || IGNORE_NULL.contains(&name.as_str());
         if !is_distinct && may_merge && parts().all(|part| self.can_precede_join(part)) {
-            return merge_groups(call, AGGREGATE_PREFIX, &mut self.made, &self.tables.scope);
+            return merge_groups(aggregate, AGGREGATE_PREFIX, &mut self.made, &self.tables.scope);
         }
-        if !is_distinct && (arguments(call).count() != 1 || !IGNORE_DUPLICATES.contains(&name.as_str())) {
+        if !is_distinct && (call.arguments.len() != 1 || !IGNORE_DUPLICATES.contains(&name.as_str())) {
             return None;
         }
-        let filter = filter.map_or(Some(Value::Null), |filter| self.by_columns(filter))?;
-        let own = arguments(call).map(|part| if is_distinct { self.grouped(part) } else { self.by_columns(part) });
-        let own = with_arguments(call.clone(), own.collect::<Option<_>>()?);
-        Some(with(own, [("filter", filter)]))
+        let filter = filter.as_ref().map_or(Some(None), |filter| self.by_columns(filter).map(Some))?;
+        let own = call.values().map(|part| if is_distinct { self.grouped(part) } else { self.by_columns(part) });
+        let own = with_arguments(function.clone(), own.collect::<Option<_>>()?);
+        Some(Expr::new(Function { filter, ..own }).named(&aggregate.alias))
     }
 }
 
 impl EagerGroups<'_> {
     /// Whether an expression can be evaluated before the other tables are joined.
-    fn can_precede_join(&self, expression: &Value) -> bool {
+    fn can_precede_join(&self, expression: &Expr) -> bool {
         let read = self.tables.read(expression);
         read.is_some_and(|read| read.is_subset(self.some))
             && !may_fail(expression, &|column| Some(self.tables.column(column)?.1))
             // If no row matches a LEFT JOIN, `coalesce(a, 0)` has a value, but its column in the groups is NULL.
-            && (!self.tables.has_outer(self.some) || text(expression, "class") == "COLUMN_REF")
+            && (!self.tables.has_outer(self.some) || expression.is_column())
     }
 
     /// Rewrites an expression that is only used to distinguish rows. If possible, the subquery groups by the whole
     /// expression.
-    fn grouped(&mut self, expression: &Value) -> Option<Value> {
-        let is_row = text(expression, "function_name").eq_ignore_ascii_case("row");
+    fn grouped(&mut self, expression: &Expr) -> Option<Expr> {
+        let is_row = expression.calls("row");
         if is_row || self.tables.read(expression)?.is_empty() || !self.can_precede_join(expression) {
             return self.by_columns(expression);
         }
@@ -330,21 +329,26 @@ impl EagerGroups<'_> {
 
     /// Rewrites any expression to read the groups and the other tables. The subquery groups by each column that it
     /// reads.
-    fn by_columns(&mut self, expression: &Value) -> Option<Value> {
-        match text(expression, "class") {
-            "COLUMN_REF" => {
-                let (table, kind) = self.tables.column(expression)?;
-                if !self.some.contains(&table) {
-                    return Some(expression.clone());
-                }
-                are_interchangeable(kind).then(|| self.by(expression))
-            }
-            _ if depends_on_argument_names(expression) => None,
-            _ => try_map(expression, |_, part| self.by_columns(part)),
-        }
+    fn by_columns(&mut self, expression: &Expr) -> Option<Expr> {
+        let mut rewritten = expression.clone();
+        self.replace_columns(&mut rewritten).map(|()| rewritten)
     }
 
-    fn by(&mut self, expression: &Value) -> Value {
+    fn replace_columns(&mut self, expression: &mut Expr) -> Option<()> {
+        if depends_on_argument_names(expression) {
+            return None;
+        }
+        if !expression.is_column() {
+            return expression.operands_mut().try_for_each(|part| self.replace_columns(part));
+        }
+        let (table, kind) = self.tables.column(expression)?;
+        if self.some.contains(&table) {
+            *expression = are_interchangeable(kind).then(|| self.by(expression))?;
+        }
+        Some(())
+    }
+
+    fn by(&mut self, expression: &Expr) -> Expr {
         reference(&generated_name(KEY_PREFIX, index_of(&mut self.by, &self.tables.scope, expression)))
     }
 }

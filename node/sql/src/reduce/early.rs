@@ -13,13 +13,13 @@ use raftduck_model::ident::quote;
 use raftduck_model::ids::TableId;
 use raftduck_model::meta::Meta;
 use raftduck_model::table::Table;
-use serde_json::Value;
 
 use super::inline::{inline, is_repeatable};
 use super::local::groups;
 use super::table_refs::{clause_names_in, table_names_in};
+use crate::ast::{Expr, GroupMode, Node, NodeMut, Op, Query, Select, SubqueryKind, TableKind, TableRef, Visit};
 use crate::node::{operator, statement};
-use crate::tree::{Tree, list, nodes, number, set, text, with_clauses, without_positions};
+use crate::tree::Tree;
 
 /// The maximum number of rows that replace a subquery.
 pub const MAX_EARLY_ROWS: usize = 100;
@@ -40,8 +40,8 @@ pub struct EarlySubquery {
     /// The subquery alone.
     pub query: Tree,
     position: Position,
-    /// Its JSON pointer in the statement's tree.
-    at: String,
+    /// The path to its node in the statement's tree.
+    at: Vec<usize>,
 }
 
 /// The position of a subquery in the statement.
@@ -56,32 +56,28 @@ enum Position {
 }
 
 pub fn has_early_subqueries(tree: &Tree, catalog: &Meta) -> bool {
-    let mut queries = nodes(&tree.0).filter(|node| text(node, "type") == "SELECT_NODE");
-    queries.nth(1).is_some() && !early_subqueries(&mut tree.clone(), catalog).subqueries.is_empty()
+    tree.selects().nth(1).is_some() && !early_subqueries(&mut tree.clone(), catalog).subqueries.is_empty()
 }
 
 /// Finds these subqueries in a statement that DuckDB accepts. Inlines WITH clauses, since subqueries may be there.
 pub fn early_subqueries(tree: &mut Tree, catalog: &Meta) -> EarlySubqueries {
-    inline(&mut tree.0);
-    let clauses = clause_names_in(&tree.0);
-    let mut search = Search { catalog, clauses, tables: BTreeSet::new(), found: EarlySubqueries::default() };
-    search.query(tree.query(), "/statements/0/node");
-    let mut found = search.found;
-    if found.subqueries.len() > MAX_CONSIDERED {
+    inline(tree);
+    let (tables, found, compared) = Default::default();
+    let mut search = Search { catalog, clauses: clause_names_in(tree), tables, found, compared };
+    search.query(tree.query());
+    let Search { found, compared, .. } = search;
+    if found.len() > MAX_CONSIDERED {
         return EarlySubqueries::default();
     }
-    // If the statement has several copies of a subquery, all of them need the same result.
-    let early: Vec<Value> = found.subqueries.iter().map(|one| without_positions(one.query.query())).collect();
-    let mut copies = vec![0_usize; early.len()];
-    for other in nodes(&tree.0).map(|node| &node["subquery"]["node"]).filter(|other| other.is_object()) {
-        let other = without_positions(other);
-        early.iter().zip(&mut copies).filter(|(query, _)| **query == other).for_each(|(_, count)| *count += 1);
-    }
-    let mut counted = early.iter().zip(copies);
-    found.subqueries.retain(|_| {
-        counted.next().is_some_and(|(query, all)| all == early.iter().filter(|other| *other == query).count())
+    let all: Vec<&Query> = tree.nodes().filter_map(Node::subquery).collect();
+    let early: Vec<&Query> = found.iter().filter_map(|(node, _)| node.subquery()).collect();
+    let subqueries = found.iter().filter_map(|&(node, position)| {
+        let (query, at) = (node.subquery()?, Node::Query(tree.query()).path_to(node)?);
+        // If the statement has several copies of a subquery, all of them need the same result.
+        let copies = |among: &[&Query]| among.iter().filter(|other| **other == query).count();
+        (copies(&all) == copies(&early)).then(|| EarlySubquery { query: statement(query.clone()), position, at })
     });
-    found
+    EarlySubqueries { subqueries: subqueries.collect(), compared }
 }
 
 struct Search<'a> {
@@ -90,69 +86,59 @@ struct Search<'a> {
     clauses: Vec<String>,
     /// The tables whose rows the current query reads.
     tables: BTreeSet<TableId>,
-    found: EarlySubqueries,
+    /// The nodes with the subqueries.
+    found: Vec<(Node<'a>, Position)>,
+    /// See [`EarlySubqueries::compared`].
+    compared: BTreeSet<TableId>,
 }
 
-impl Search<'_> {
-    fn query(&mut self, query: &Value, at: &str) {
-        if !matches!(text(query, "type"), "SELECT_NODE" | "SET_OPERATION_NODE") {
-            return;
+impl<'a> Search<'a> {
+    fn query(&mut self, query: &'a Query) {
+        match query {
+            Query::Select(select) => {
+                select.with.clauses.iter().for_each(|clause| self.query(&clause.body.query));
+                let mut tables = BTreeSet::new();
+                self.add_tables(&select.from, &mut tables);
+                let around = std::mem::replace(&mut self.tables, tables);
+                // The other parts may determine the names of result columns.
+                self.from(&select.from, false);
+                select.where_clause.iter().for_each(|condition| self.condition(condition));
+                self.tables = around;
+            }
+            Query::SetOperation(set) => {
+                let clauses = set.with.clauses.iter().map(|clause| &clause.body.query);
+                clauses.chain(&set.parts).for_each(|part| self.query(part));
+            }
+            Query::Recursive(_) | Query::Other(_) => {}
         }
-        let mut tables = BTreeSet::new();
-        self.add_tables(&query["from_table"], &mut tables);
-        let around = std::mem::replace(&mut self.tables, tables);
-        for (place, clause) in with_clauses(query).iter().enumerate() {
-            self.query(&clause["value"]["query_node"], &format!("{at}/cte_map/map/{place}/value/query_node"));
-        }
-        for (place, part) in list(query, "children").iter().enumerate() {
-            self.query(part, &format!("{at}/children/{place}"));
-        }
-        // The other parts may determine the names of result columns.
-        self.from(&query["from_table"], &format!("{at}/from_table"), false);
-        self.condition(&query["where_clause"], &format!("{at}/where_clause"));
-        self.tables = around;
     }
 
-    fn from(&mut self, node: &Value, at: &str, is_joined: bool) {
-        match text(node, "type") {
-            "JOIN" => {
-                let is_plain = matches!(text(node, "ref_type"), "REGULAR" | "CROSS");
-                for side in ["left", "right"] {
-                    self.from(&node[side], &format!("{at}/{side}"), is_plain);
-                }
-                self.condition(&node["condition"], &format!("{at}/condition"));
+    fn from(&mut self, node: &'a TableRef, is_joined: bool) {
+        match &node.kind {
+            TableKind::Join(join) => {
+                join.sides().into_iter().for_each(|side| self.from(side, join.is_plain()));
+                join.condition.iter().for_each(|condition| self.condition(condition));
             }
-            "SUBQUERY" if is_joined && self.take(Position::Relation, node, at) => {}
-            "SUBQUERY" => self.query(&node["subquery"]["node"], &format!("{at}/subquery/node")),
+            TableKind::Subquery(_) if is_joined && self.take(Position::Relation, Node::Table(node)) => {}
+            TableKind::Subquery(derived) => self.query(&derived.statement.query),
             _ => {}
         }
     }
 
-    fn condition(&mut self, value: &Value, at: &str) {
-        match value {
-            Value::Array(items) => {
-                items.iter().enumerate().for_each(|(place, item)| self.condition(item, &format!("{at}/{place}")));
-            }
-            Value::Object(_) if text(value, "class") == "SUBQUERY" => {
-                let position = match (text(value, "subquery_type"), text(value, "comparison_type")) {
-                    ("SCALAR", _) => Some(Position::Value),
-                    ("ANY", "COMPARE_EQUAL") => Some(Position::List),
-                    _ => None,
-                };
-                if !position.is_some_and(|position| self.take(position, value, at)) {
-                    self.query(&value["subquery"]["node"], &format!("{at}/subquery/node"));
-                }
-            }
-            Value::Object(fields) => {
-                fields.iter().for_each(|(name, field)| self.condition(field, &format!("{at}/{name}")));
-            }
-            _ => {}
+    fn condition(&mut self, value: &'a Expr) {
+        let Some(subquery) = value.as_subquery() else { return value.operands().for_each(|part| self.condition(part)) };
+        let position = match subquery.kind {
+            SubqueryKind::Scalar => Some(Position::Value),
+            _ => subquery.is_in().then_some(Position::List),
+        };
+        if !position.is_some_and(|position| self.take(position, Node::Expr(value))) {
+            self.query(subquery.query());
         }
     }
 
     /// Records the subquery of this node, if it may run first.
-    fn take(&mut self, position: Position, node: &Value, at: &str) -> bool {
-        let query = &node["subquery"]["node"];
+    fn take(&mut self, position: Position, node: Node<'a>) -> bool {
+        let Some(query) = node.subquery() else { return false };
         let tables = table_names_in(query);
         let may_run = !self.tables.is_empty()
             && !tables.is_empty()
@@ -160,9 +146,8 @@ impl Search<'_> {
             && is_repeatable(query)
             && (position == Position::Value || returns_few_rows(query));
         if may_run {
-            let query = statement(query.clone());
-            self.found.subqueries.push(EarlySubquery { query, position, at: at.to_owned() });
-            self.found.compared.extend(&self.tables);
+            self.found.push((node, position));
+            self.compared.extend(&self.tables);
         }
         may_run
     }
@@ -175,15 +160,16 @@ impl Search<'_> {
     }
 
     /// Adds the tables whose rows a relation consists of, if they are neither grouped nor limited.
-    fn add_tables(&self, relation: &Value, tables: &mut BTreeSet<TableId>) {
-        match text(relation, "type") {
-            "BASE_TABLE" => tables.extend(self.table(text(relation, "table_name")).map(|table| table.id)),
-            "JOIN" => ["left", "right"].into_iter().for_each(|side| self.add_tables(&relation[side], tables)),
-            "SUBQUERY" => {
-                let query = &relation["subquery"]["node"];
-                if list(query, "modifiers").is_empty() && !groups(query) {
-                    let parts = list(query, "children").iter().chain([query]);
-                    parts.for_each(|part| self.add_tables(&part["from_table"], tables));
+    fn add_tables(&self, relation: &TableRef, tables: &mut BTreeSet<TableId>) {
+        match &relation.kind {
+            TableKind::Base(table) => tables.extend(self.table(&table.name).map(|table| table.id)),
+            TableKind::Join(join) => join.sides().into_iter().for_each(|side| self.add_tables(side, tables)),
+            TableKind::Subquery(derived) => {
+                if let Query::Select(query) = &derived.statement.query
+                    && query.modifiers.is_empty()
+                    && !groups(query)
+                {
+                    self.add_tables(&query.from, tables);
                 }
             }
             _ => {}
@@ -192,15 +178,12 @@ impl Search<'_> {
 }
 
 /// Whether a query probably returns few rows, because of its LIMIT, or as it aggregates all rows.
-fn returns_few_rows(query: &Value) -> bool {
-    let limit = list(query, "modifiers").iter().find(|modifier| text(modifier, "type") == "LIMIT_MODIFIER");
-    let is_one_group = || {
-        let has_keys = !list(query, "group_expressions").is_empty();
-        text(query, "aggregate_handling") == "STANDARD_HANDLING" && !has_keys && groups(query)
-    };
-    match limit {
-        Some(limit) => number(&limit["limit"]).is_some_and(|rows| rows <= MAX_EARLY_ROWS),
-        None => text(query, "type") == "SELECT_NODE" && is_one_group(),
+fn returns_few_rows(query: &Query) -> bool {
+    let is_one_group =
+        |query: &Select| query.group_mode == GroupMode::Standard && query.group_by.is_empty() && groups(query);
+    match query.limit() {
+        Some(limit) => limit.count.as_ref().and_then(Expr::number).is_some_and(|rows| rows <= MAX_EARLY_ROWS),
+        None => query.as_select().is_some_and(is_one_group),
     }
 }
 
@@ -249,19 +232,16 @@ impl EarlySubquery {
 
     /// Replaces the subquery in its statement's tree with [`Self::constants`].
     pub fn replace(&self, tree: &mut Tree, constants: &Tree) {
-        let Some(node) = tree.0.pointer_mut(&self.at) else { return };
-        let mut values = list(constants.query(), "select_list").iter().cloned();
-        match self.position {
-            Position::Value => *node = values.next_back().unwrap_or_default(),
-            Position::List => {
-                let child = node.get_mut("child").map(Value::take);
-                *node = operator("OPERATOR", "COMPARE_IN", child.into_iter().chain(values).collect());
+        match (NodeMut::Query(tree.query_mut()).follow(&self.at), constants.query().items()) {
+            (Some(NodeMut::Expr(node)), [value]) if self.position == Position::Value => node.clone_from(value),
+            (Some(NodeMut::Expr(node)), values) if self.position == Position::List => {
+                let children = node.operands().chain(values).cloned().collect();
+                *node = operator(Op::In, children);
             }
-            Position::Relation => {
-                if let Some(subquery) = node.get_mut("subquery") {
-                    set(subquery, "node", constants.query().clone());
-                }
+            (Some(NodeMut::Table(TableRef { kind: TableKind::Subquery(derived), .. })), _) => {
+                derived.statement.query.clone_from(constants.query());
             }
+            _ => {}
         }
     }
 }

@@ -5,8 +5,6 @@
 //! other aggregate they compute a partial one, if these can be merged ([`super::merge`]). The rest of the query then
 //! reads the stores' columns instead of the tables' ([`super::grouping`]).
 
-use serde_json::{Value, json};
-
 use super::eager::IGNORE_NULL;
 use super::grouping::{
     Grouping, Groups, generated_name, index_of, is_generated_name, merge_groups, named_items, single_grouping_set,
@@ -15,15 +13,16 @@ use super::merge::is_plain;
 use super::scope::Scope;
 use super::states::has_large_state;
 use super::table_refs::TableRefs;
+use crate::ast::{Expr, Function, LiteralKind, Select, Visit, With};
 use crate::node::{constant, function, reference, select, statement, table, with_arguments};
-use crate::tree::{Tree, arguments, field, has, list, nodes, text, with};
+use crate::tree::Tree;
 
 /// A query that was split into two steps.
 pub(super) struct SplitQuery {
     /// The query that each store runs. Its columns have generated names.
     pub stores: Tree,
     /// The rest of the query, which reads the table with the stores' answers.
-    pub rest: Value,
+    pub rest: Select,
 }
 
 /// Prefixes for the names of the columns that the stores group by, and of their aggregates.
@@ -36,7 +35,7 @@ const PART_PREFIX: &str = "part";
 pub(super) fn split_groups(
     table_refs: &TableRefs<'_>,
     scope: &Scope,
-    query: &Value,
+    query: &Select,
     names: &[String],
     answers: &str,
 ) -> Option<SplitQuery> {
@@ -47,21 +46,20 @@ pub(super) fn split_groups(
     let grouping = Grouping { table_refs, scope, query };
     let own = grouping.keys()?;
     let keys = (0..own.len()).map(|key| reference(&generated_name(KEY_PREFIX, key))).collect();
-    let is_one_group = own.is_empty() && !nodes(query).any(|node| node["distinct"] == true);
+    let is_one_group = own.is_empty() && !query.exprs().filter_map(Expr::as_call).any(|call| call.distinct);
     let mut store_groups = StoreGroups { scope, is_one_group, groups: own.len(), keys: own, parts: Vec::new() };
     let rest = grouping.over(&mut store_groups, names, keys)?;
     // The rest of the query no longer needs these parts.
-    let read = [("cte_map", json!({"map": []})), ("where_clause", Value::Null), ("from_table", table(answers))];
-    Some(SplitQuery { stores: store_groups.stores(query)?, rest: with(rest, read) })
+    let rest = Select { with: With::default(), where_clause: None, from: table(answers), ..rest };
+    Some(SplitQuery { stores: store_groups.stores(query)?, rest })
 }
 
 /// The same aggregate without its filter: in rows that fail it, the argument is NULL, which the aggregate ignores.
-fn without_filter(call: &Value, filter: &Value) -> Option<Value> {
-    let ignores_null = IGNORE_NULL.contains(&text(call, "function_name").to_ascii_lowercase().as_str());
-    let arguments: Vec<&Value> = arguments(call).filter(|_| ignores_null).collect();
-    let [argument] = arguments.as_slice() else { return None };
-    let argument = function("if", vec![filter.clone(), Value::clone(argument), constant("NULL_LITERAL", "")]);
-    Some(with(with_arguments(call.clone(), vec![argument]), [("filter", Value::Null)]))
+fn without_filter(aggregate: &Function, filter: &Expr) -> Option<Function> {
+    let ignores_null = IGNORE_NULL.contains(&aggregate.call.lower_name().as_str());
+    let [argument] = aggregate.call.arguments.as_slice() else { return None };
+    let argument = function("if", vec![filter.clone(), argument.expr.clone(), constant(LiteralKind::Null, "")]);
+    ignores_null.then(|| Function { filter: None, ..with_arguments(aggregate.clone(), vec![argument]) })
 }
 
 /// The columns that the stores return. They are collected while the query is rewritten.
@@ -73,71 +71,71 @@ struct StoreGroups<'a> {
     groups: usize,
     /// The expressions by which the stores group: those of the query's GROUP BY, followed by the arguments of DISTINCT
     /// aggregates.
-    keys: Vec<Value>,
+    keys: Vec<Expr>,
     /// The partial aggregates that the stores compute.
-    parts: Vec<Value>,
+    parts: Vec<Expr>,
 }
 
 impl Groups for StoreGroups<'_> {
-    fn key(&mut self, expression: &Value) -> Option<Value> {
+    fn key(&mut self, expression: &Expr) -> Option<Expr> {
         let place =
             self.keys.iter().take(self.groups).position(|known| self.scope.are_equivalent(known, expression))?;
         Some(reference(&generated_name(KEY_PREFIX, place)))
     }
 
-    fn aggregate(&mut self, call: &Value) -> Option<Value> {
-        let filter = field(call, "filter");
-        let is_ordered = !list(&call["order_bys"], "orders").is_empty();
-        if call["distinct"] == true || has_large_state(call) && !self.is_one_group {
+    fn aggregate(&mut self, aggregate: &Expr) -> Option<Expr> {
+        let function @ Function { call, filter, order, .. } = aggregate.as_function()?;
+        let is_ordered = !order.items.is_empty();
+        if call.distinct || has_large_state(call) && !self.is_one_group {
             // With only constants, the stores would return a group even if there are no rows.
-            if is_ordered || !has(call, "COLUMN_REF") {
+            if is_ordered || !aggregate.has(Expr::is_column) {
                 return None;
             }
             return match filter {
-                Some(filter) => self.distinct(&without_filter(call, filter)?),
-                None => self.distinct(call),
+                Some(filter) => self.distinct(&without_filter(function, filter)?, &aggregate.alias),
+                None => self.distinct(function, &aggregate.alias),
             };
         }
-        let is_own = arguments(call).chain(filter).all(|part| self.scope.can_evaluate(part) && is_plain(part));
+        let is_own = call.values().chain(filter).all(|part| self.scope.can_evaluate(part) && is_plain(part));
         if is_ordered || !is_own {
             return None;
         }
-        merge_groups(call, PART_PREFIX, &mut self.parts, self.scope)
+        merge_groups(aggregate, PART_PREFIX, &mut self.parts, self.scope)
     }
 }
 
 impl StoreGroups<'_> {
     /// Rewrites an aggregate with DISTINCT. The stores group by its arguments, and the statement computes it from the
     /// groups.
-    fn distinct(&mut self, call: &Value) -> Option<Value> {
-        let own = arguments(call).map(|argument| {
-            if text(argument, "class") == "CONSTANT" {
+    fn distinct(&mut self, function: &Function, alias: &str) -> Option<Expr> {
+        let own = function.call.values().map(|argument| {
+            if argument.is_constant() {
                 return Some(argument.clone());
             }
             if !self.scope.can_evaluate(argument) || !is_plain(argument) {
                 return None;
             }
             // `GROUP BY row(a, b)` has the same meaning as GROUP BY a, b.
-            if text(argument, "function_name").eq_ignore_ascii_case("row") {
-                return self.distinct(argument);
+            if argument.calls("row") {
+                return self.distinct(argument.as_function()?, &argument.alias);
             }
             Some(reference(&generated_name(KEY_PREFIX, index_of(&mut self.keys, self.scope, argument))))
         });
-        Some(with_arguments(call.clone(), own.collect::<Option<_>>()?))
+        Some(Expr::new(with_arguments(function.clone(), own.collect::<Option<_>>()?)).named(alias))
     }
 
     /// The query that each store runs.
-    fn stores(&self, query: &Value) -> Option<Tree> {
+    fn stores(&self, query: &Select) -> Option<Tree> {
         let items = [named_items(KEY_PREFIX, &self.keys), named_items(PART_PREFIX, &self.parts)].concat();
         if items.is_empty() {
             return None;
         }
-        let parts = [
-            ("cte_map", query["cte_map"].clone()),
-            ("where_clause", self.scope.expand_aliases(list(query, "select_list"), &query["where_clause"])?),
-            ("group_expressions", Value::Array(self.keys.clone())),
-            ("group_sets", single_grouping_set(self.keys.len())),
-        ];
-        Some(statement(select(items, query["from_table"].clone(), parts)))
+        Some(statement(Select {
+            with: query.with.clone(),
+            where_clause: self.scope.expand_aliases(&query.items, &query.where_clause)?,
+            group_by: self.keys.clone(),
+            group_sets: single_grouping_set(self.keys.len()),
+            ..select(items, query.from.clone())
+        }))
     }
 }

@@ -6,20 +6,21 @@
 
 use std::collections::BTreeSet;
 
-use serde_json::{Value, json};
+use raftduck_model::json_depth;
 
 use super::source::is_deterministic;
 use super::table_refs::clause_names_in;
+use crate::ast::{BaseTable, Expr, Materialized, Query, Select, TableKind, TableRef, Visit, WithBody};
 use crate::node::{select, subquery};
-use crate::tree::{bare_name, is_plain_star, list, nodes, text, visit_mut, with, with_clauses};
+use crate::tree::Tree;
 
 /// The maximum number of clauses for which this is done. The time grows with the square of this number.
 const MAX_CLAUSES: usize = 64;
-/// The maximum depth of the resulting tree. If it would be deeper, no clause is inlined.
+/// The maximum depth of the resulting tree's JSON. If it would be deeper, no clause is inlined.
 const DEPTH: usize = 120;
 
 /// Inlines the clauses of a statement's outermost queries, which cannot use names of other queries.
-pub(super) fn inline(tree: &mut Value) {
+pub(super) fn inline(tree: &mut Tree) {
     let names = clause_names_in(tree);
     // Each name has to have the same meaning everywhere.
     let are_clear = names.iter().collect::<BTreeSet<_>>().len() == names.len();
@@ -27,125 +28,110 @@ pub(super) fn inline(tree: &mut Value) {
         return;
     }
     let mut inlined = tree.clone();
-    if let Some(query) = inlined.pointer_mut("/statements/0/node") {
-        visit(query);
-    }
-    if depth(&inlined) <= DEPTH {
+    visit(inlined.query_mut());
+    if json_depth(&inlined.to_json()) <= DEPTH {
         *tree = inlined;
     }
 }
 
 /// Whether the name of each clause refers to that clause everywhere in the statement. An exception is the clause's own
 /// query, which may read a table with this name.
-fn mean_no_table(whole: &Value) -> bool {
-    nodes(whole).all(|query| {
-        with_clauses(query).iter().enumerate().all(|(place, clause)| {
-            let name = text(clause, "key");
-            let before = with_clauses(query).iter().take(place).map(|other| times_read(other, name)).sum::<usize>();
+fn mean_no_table(whole: &Tree) -> bool {
+    whole.queries().all(|query| {
+        query.with_clauses().iter().enumerate().all(|(place, clause)| {
+            let name = &clause.name;
+            let before = query.with_clauses().iter().take(place).map(|other| times_read(other, name)).sum::<usize>();
             times_read(query, name) - before == times_read(whole, name)
         })
     })
 }
 
-fn depth(value: &Value) -> usize {
-    let deepest = match value {
-        Value::Array(items) => items.iter().map(depth).max(),
-        Value::Object(fields) => fields.values().map(depth).max(),
-        _ => return 0,
-    };
-    1 + deepest.unwrap_or_default()
-}
-
-fn visit(query: &mut Value) {
-    for part in query.get_mut("children").and_then(Value::as_array_mut).into_iter().flatten() {
-        visit(part);
+fn visit(query: &mut Query) {
+    if let Query::SetOperation(set) = query {
+        set.parts.iter_mut().for_each(visit);
     }
-    let Some(map) = query.pointer_mut("/cte_map/map").and_then(Value::as_array_mut) else { return };
-    let (mut left, mut kept) = (std::mem::take(map), Vec::new());
+    let (mut left, mut kept) = (query.replace_with_clauses(Vec::new()), Vec::new());
     while !left.is_empty() {
         let mut clause = left.remove(0);
-        if let Some(own) = clause.pointer_mut("/value/query_node") {
-            visit(own);
-        }
+        visit(&mut clause.body.query);
         // A clause can be used by those after it.
-        let name = text(&clause, "key");
-        let times: usize = left.iter().chain([&*query]).map(|reader| times_read(reader, name)).sum();
-        if left.iter().chain([&*query]).any(|reader| is_shown(reader, name)) {
+        let name = &clause.name;
+        let times = times_read(&left, name) + times_read(query, name);
+        if is_shown(&left, name) || is_shown(query, name) {
             kept.push(clause);
             continue;
         }
-        match moved(&clause, times) {
+        match moved(&clause.body, times) {
             _ if times == 0 => {}
-            Some(relation) => left.iter_mut().chain([&mut *query]).for_each(|reader| put(reader, name, &relation)),
+            Some(relation) => {
+                put(&mut left, name, &relation);
+                put(query, name, &relation);
+            }
             None => kept.push(clause),
         }
     }
-    if let Some(map) = query.pointer_mut("/cte_map/map") {
-        *map = Value::Array(kept);
-    }
+    query.replace_with_clauses(kept);
 }
 
 /// Whether a relation in a FROM clause refers to a WITH clause with this name.
-fn is_read(node: &Value, name: &str) -> bool {
-    text(node, "type") == "BASE_TABLE" && bare_name(node).is_some_and(|own| own.eq_ignore_ascii_case(name))
+fn is_read(node: &TableRef, name: &str) -> bool {
+    node.as_base().and_then(BaseTable::bare_name).is_some_and(|own| own.eq_ignore_ascii_case(name))
 }
 
-fn times_read(value: &Value, name: &str) -> usize {
-    nodes(value).filter(|node| is_read(node, name)).count()
+fn times_read(part: &impl Visit, name: &str) -> usize {
+    part.relations().filter(|node| is_read(node, name)).count()
 }
 
 /// Whether a result column without an alias has an expression that reads the clause. Inlining would change the column's
 /// name.
-fn is_shown(value: &Value, name: &str) -> bool {
-    nodes(value).any(|query| {
-        let mut unnamed = list(query, "select_list").iter().filter(|item| text(item, "alias").is_empty());
-        unnamed.any(|item| times_read(item, name) > 0)
-    })
+fn is_shown(part: &impl Visit, name: &str) -> bool {
+    part.queries().flat_map(Query::items).any(|item| item.alias.is_empty() && times_read(item, name) > 0)
 }
 
 /// The relation that replaces a reference to the clause. None if the clause cannot be inlined.
-fn moved(clause: &Value, times: usize) -> Option<Value> {
-    let own = clause.get("value")?;
-    let (query, names) = (own.get("query_node")?, list(own, "aliases"));
-    if let Some(table) = table_of(query).filter(|_| names.is_empty()) {
+fn moved(clause: &WithBody, times: usize) -> Option<TableRef> {
+    let WithBody { query, column_aliases, .. } = clause;
+    if let Some(table) = query.as_select().and_then(table_of).filter(|_| column_aliases.is_empty()) {
         return Some(table.clone());
     }
     let may_move = times == 1
-        && matches!(text(query, "type"), "SELECT_NODE" | "SET_OPERATION_NODE")
+        && matches!(query, Query::Select(_) | Query::SetOperation(_))
         && is_repeatable(query)
-        && text(own, "materialized") != "CTE_MATERIALIZE_ALWAYS";
-    may_move.then(|| subquery(query.clone(), "", json!(names)))
+        && clause.materialized != Materialized::Always;
+    may_move.then(|| subquery(query.clone(), "", column_aliases.clone()))
 }
 
 /// Whether a query returns the same result each time. After inlining, it may run once per row.
-pub(super) fn is_repeatable(value: &Value) -> bool {
-    nodes(value).all(|node| text(node, "class") != "FUNCTION" || is_deterministic(node))
+pub(super) fn is_repeatable(part: &impl Visit) -> bool {
+    part.exprs().filter_map(Expr::as_function).all(|function| is_deterministic(&function.call))
 }
 
 /// The table, if a query only selects all of its columns and rows.
-fn table_of(query: &Value) -> Option<&Value> {
-    let (from, [star]) = (&query["from_table"], list(query, "select_list")) else { return None };
-    let is_table = text(from, "type") == "BASE_TABLE"
-        && list(from, "column_name_alias").is_empty()
-        && ["sample", "at_clause"].into_iter().all(|part| from[part].is_null());
-    let is_plain = is_plain_star(star) && select(vec![star.clone()], from.clone(), []) == *query;
+fn table_of(query: &Select) -> Option<&TableRef> {
+    let (from, [star]) = (&query.from, query.items.as_slice()) else { return None };
+    let table = from.as_base()?;
+    let is_table = table.column_aliases.is_empty() && table.at.is_none() && from.sample.is_none();
+    let is_plain = star.as_star()?.is_plain() && select(vec![star.clone()], from.clone()) == *query;
     (is_table && is_plain).then_some(from)
 }
 
 /// Replaces references to a clause with a relation, which keeps the alias of each reference.
-fn put(value: &mut Value, name: &str, relation: &Value) {
-    visit_mut(value, &mut |node| {
-        if is_read(node, name) {
-            let alias = Some(text(node, "alias")).filter(|alias| !alias.is_empty()).unwrap_or(name);
-            // Column aliases at the reference have precedence over those of the clause.
-            let mut columns = list(node, "column_name_alias").to_vec();
-            columns.extend(list(relation, "column_name_alias").iter().skip(columns.len()).cloned());
-            let own = [
-                ("alias", json!(alias)),
-                ("column_name_alias", Value::Array(columns)),
-                ("sample", node["sample"].clone()),
-            ];
-            *node = with(relation.clone(), own);
+fn put(part: &mut impl Visit, name: &str, relation: &TableRef) {
+    part.visit_relations(|node| {
+        if !is_read(node, name) {
+            return;
+        }
+        if node.alias.is_empty() {
+            node.alias = name.to_owned();
+        }
+        // Column aliases at the reference have precedence over those of the clause.
+        let mut columns = node.column_aliases().to_vec();
+        columns.extend(relation.column_aliases().iter().skip(columns.len()).cloned());
+        node.kind = relation.kind.clone();
+        match &mut node.kind {
+            TableKind::Base(table) => table.column_aliases = columns,
+            TableKind::Subquery(derived) => derived.column_aliases = columns,
+            _ => {}
         }
     });
 }

@@ -5,13 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use raftduck_model::ColumnType;
 use raftduck_model::table::{Column as TableColumn, Table};
-use serde_json::Value;
 
 use super::scope::{Column, Relation, Scope, column_in};
-use super::source::{conditions, is_natural, may_filter_rows};
+use super::source::{RowFilter, conditions, is_natural, may_filter_rows};
 use super::table_refs::TableRefs;
+use crate::ast::{Expr, Join, Matching, Node, Query, Select, SubqueryKind, TableKind, TableRef, Visit};
 use crate::plan::SemiJoin;
-use crate::tree::{Tree, alias, arguments, column_name, has, is_unnest, list, nodes, text};
+use crate::tree::Tree;
 
 /// The semi-joins that follow from the statement's conditions, each with the name of the table whose rows it filters.
 /// `answers` are the tables that will contain the stores' answers.
@@ -25,7 +25,7 @@ pub(super) fn semi_joins(table_refs: &TableRefs<'_>, answers: &[Table], tree: &T
         seen: BTreeSet::new(),
         extremes: BTreeMap::new(),
     };
-    search.any(&tree.0);
+    search.any(tree.roots());
     let column = |id: usize| search.columns.get(id).and_then(Option::as_ref);
     let meeting = |(own, with): &(usize, usize)| {
         let ((table_ref, own), (table, with)) = (column(*own)?, column(*with)?);
@@ -59,66 +59,60 @@ struct SemiJoinSearch<'a> {
     /// Pairs of column ids. A row is needed only if the second column contains the first column's value.
     found: Vec<(usize, usize)>,
     /// Queries that were already visited. Visiting them again would double the work at each nesting level.
-    seen: BTreeSet<*const Value>,
+    seen: BTreeSet<*const Select>,
     /// For each id of a column that is the MAX or MIN of another column: the id of that column.
     extremes: BTreeMap<usize, usize>,
 }
 
 impl SemiJoinSearch<'_> {
     /// Visits any part of the statement except a query's FROM clause.
-    fn any(&mut self, value: &Value) {
-        match value {
-            Value::Array(items) => items.iter().for_each(|item| self.any(item)),
-            // This query was already visited together with the condition that contains it.
-            Value::Object(_) if self.seen.remove(&std::ptr::from_ref(value)) => {}
-            Value::Object(_) if text(value, "type") == "SELECT_NODE" => drop(self.query(value)),
-            Value::Object(fields) => fields.values().for_each(|field| self.any(field)),
-            _ => {}
+    fn any(&mut self, nodes: Vec<Node<'_>>) {
+        for node in nodes {
+            match node {
+                // This query was already visited together with the condition that contains it.
+                Node::Query(Query::Select(query)) if self.seen.remove(&std::ptr::from_ref(&**query)) => {}
+                Node::Query(Query::Select(query)) => drop(self.query(query)),
+                _ => self.any(node.children()),
+            }
         }
     }
 
     /// Visits a query, and returns its result columns.
-    fn query(&mut self, query: &Value) -> Vec<Column> {
+    fn query(&mut self, query: &Select) -> Vec<Column> {
         let around = std::mem::take(&mut self.scopes);
         // WITH clauses cannot use names of outer queries.
-        self.any(&query["cte_map"]);
+        self.any(query.with.roots());
         let mut relations = Vec::new();
-        self.from(query, &query["from_table"], &mut relations);
+        self.from(query, &query.from, &mut relations);
         self.scopes = around;
         self.scopes.push(Scope::of(query, relations));
 
-        self.visit_conditions(query, &query["where_clause"]);
-        let fields = query.as_object().into_iter().flatten();
-        for (_, field) in fields.filter(|(name, _)| !matches!(name.as_str(), "cte_map" | "from_table")) {
-            self.any(field);
-        }
-        let columns = list(query, "select_list").iter().map(|item| self.shown(item)).collect();
+        self.visit_conditions(query, &query.where_clause);
+        self.any(query.roots().into_iter().filter(|node| matches!(node, Node::Expr(_))).collect());
+        let columns = query.items.iter().map(|item| self.shown(item)).collect();
         self.scopes.pop();
         columns
     }
 
     /// Finds semi-joins in the conditions of a clause, in the current scope.
-    fn visit_conditions(&mut self, query: &Value, clause: &Value) {
+    fn visit_conditions(&mut self, query: &Select, clause: &Option<Expr>) {
         for condition in conditions(clause) {
-            match text(condition, "type") {
-                "COMPARE_EQUAL" => {
-                    let sides = ["left", "right"].map(|side| self.column_of(&condition[side]));
-                    if let [Some(left), Some(right)] = sides {
-                        self.record(query, left, right, Some(condition));
-                        self.record(query, right, left, Some(condition));
-                    }
-                }
-                "SUBQUERY" if text(condition, "subquery_type") == "ANY" => self.is_in(query, condition),
-                _ => {}
+            let Some(sides) = condition.as_equality() else {
+                self.is_in(query, condition);
+                continue;
+            };
+            if let [Some(left), Some(right)] = sides.map(|side| self.column_of(side)) {
+                self.record(query, left, right, RowFilter::Condition(condition));
+                self.record(query, right, left, RowFilter::Condition(condition));
             }
         }
     }
 
     /// A column that contains the expression's value in one of its rows. The expression may be the column itself, its
     /// MAX or MIN, or a subquery that returns one of these.
-    fn column_of(&mut self, value: &Value) -> Option<usize> {
-        let inner = &value["subquery"]["node"];
-        let id = if text(value, "subquery_type") == "SCALAR" && text(inner, "type") == "SELECT_NODE" {
+    fn column_of(&mut self, value: &Expr) -> Option<usize> {
+        let scalar = value.as_subquery().filter(|subquery| subquery.kind == SubqueryKind::Scalar);
+        let id = if let Some(inner) = scalar.and_then(|subquery| subquery.query().as_select()) {
             let shown = self.query(inner);
             self.seen.insert(inner);
             let [Column { id, .. }] = shown.as_slice() else { return None };
@@ -129,41 +123,35 @@ impl SemiJoinSearch<'_> {
         Some(self.extremes.get(&id).copied().unwrap_or(id))
     }
 
-    /// Finds the semi-joins of a condition `column IN (SELECT …)`.
-    fn is_in(&mut self, query: &Value, condition: &Value) {
-        let inner = &condition["subquery"]["node"];
-        let child = column_in(&self.scopes, &condition["child"]);
-        let (Some(child), "COMPARE_EQUAL", "SELECT_NODE") =
-            (child, text(condition, "comparison_type"), text(inner, "type"))
-        else {
-            return;
-        };
+    /// Finds the semi-joins of a condition, if it is `column IN (SELECT …)`.
+    fn is_in(&mut self, query: &Select, condition: &Expr) {
+        let Some(subquery) = condition.as_subquery().filter(|subquery| subquery.is_in()) else { return };
+        let child = subquery.child.as_ref().and_then(|child| column_in(&self.scopes, child));
+        let (Some(child), Some(inner)) = (child, subquery.query().as_select()) else { return };
         let shown = self.query(inner);
         self.seen.insert(inner);
         let [Column { id, .. }] = shown.as_slice() else { return };
-        self.record(query, child, *id, Some(condition));
+        self.record(query, child, *id, RowFilter::Condition(condition));
         // The subquery returns each of its rows independently of the others.
-        if list(inner, "modifiers").is_empty() && inner["qualify"].is_null() {
-            self.record(inner, *id, child, None);
+        if inner.modifiers.is_empty() && inner.qualify.is_none() {
+            self.record(inner, *id, child, RowFilter::Reader);
         }
     }
 
     /// Records that a query needs only rows whose value in `column` also occurs in the column `with`, because of
-    /// `condition`. Nothing is recorded if the query does not read the column's table itself, or needs all of its rows.
-    fn record(&mut self, query: &Value, column: usize, with: usize, condition: Option<&Value>) {
+    /// `filter`. Nothing is recorded if the query does not read the column's table itself, or needs all of its rows.
+    fn record(&mut self, query: &Select, column: usize, with: usize, filter: RowFilter<'_>) {
         let table_ref = self.columns.get(column).and_then(Option::as_ref).map(|(table_ref, _)| table_ref.as_str());
         let pair = (column, with);
-        if table_ref.is_some_and(|table_ref| may_filter_rows(query, table_ref, condition))
-            && !self.found.contains(&pair)
-        {
+        if table_ref.is_some_and(|table_ref| may_filter_rows(query, table_ref, filter)) && !self.found.contains(&pair) {
             self.found.push(pair);
         }
     }
 
-    fn from(&mut self, query: &Value, node: &Value, relations: &mut Vec<Relation>) {
-        match text(node, "type") {
-            "BASE_TABLE" => {
-                let name = text(node, "table_name");
+    fn from(&mut self, query: &Select, node: &TableRef, relations: &mut Vec<Relation>) {
+        match &node.kind {
+            TableKind::Base(base) => {
+                let name = &base.name;
                 let answers = || self.answers.iter().find(|table| table.name.eq_ignore_ascii_case(name));
                 relations.push(match self.table_refs.table(name).or_else(answers) {
                     Some(table) => {
@@ -172,77 +160,81 @@ impl SemiJoinSearch<'_> {
                         self.columns.extend(own);
                         Relation::of(table, node, first)
                     }
-                    None => Relation { alias: alias(node, name), columns: Vec::new(), open: true },
+                    None => {
+                        Relation { alias: node.exposed_name().to_ascii_lowercase(), columns: Vec::new(), open: true }
+                    }
                 });
             }
-            "SUBQUERY" => relations.push(self.visit_subquery(node)),
-            "JOIN" => self.join(query, node, relations),
+            TableKind::Subquery(derived) => relations.push(self.visit_subquery(node, &derived.statement.query)),
+            TableKind::Join(join) => self.join(query, join, relations),
             _ => {
-                self.any(node);
-                relations.push(Relation { alias: alias(node, ""), columns: Vec::new(), open: true });
+                self.any(node.roots());
+                relations.push(Relation {
+                    alias: node.exposed_name().to_ascii_lowercase(),
+                    columns: Vec::new(),
+                    open: true,
+                });
             }
         }
     }
 
     /// Visits a subquery in a FROM clause.
-    fn visit_subquery(&mut self, node: &Value) -> Relation {
-        let query = &node["subquery"]["node"];
+    fn visit_subquery(&mut self, node: &TableRef, query: &Query) -> Relation {
         let mut columns = Vec::new();
-        if text(query, "type") == "SELECT_NODE" {
+        if let Query::Select(query) = query {
             columns = self.query(query);
         } else {
-            self.any(query);
+            self.any(query.roots());
         }
         // If two columns have the same name, DuckDB renames the second one. Some items are several columns, and some
         // have names that only DuckDB knows.
-        let items = &query["select_list"];
         let mut names = BTreeSet::new();
         let are_told_apart = columns.iter().all(|column| column.name.is_empty() || names.insert(&column.name));
-        let are_known = are_told_apart
-            && !["STAR", "POSITIONAL_REFERENCE"].iter().any(|class| has(items, class))
-            && !nodes(items).any(is_unnest);
+        let are_known = are_told_apart && !query.items().has(|part| part.is_nameless() || part.is_unnest());
         if !are_known {
             columns.clear();
         }
         let open = columns.is_empty() || columns.iter().any(|column| column.name.is_empty());
-        let mut relation = Relation { alias: alias(node, ""), columns, open };
-        relation.renamed(list(node, "column_name_alias"));
+        let mut relation = Relation { alias: node.exposed_name().to_ascii_lowercase(), columns, open };
+        relation.renamed(node.column_aliases());
         relation
     }
 
     /// Visits a join, and adds its relations.
-    fn join(&mut self, query: &Value, node: &Value, relations: &mut Vec<Relation>) {
-        let (left, right) = (&node["left"], &node["right"]);
+    fn join(&mut self, query: &Select, node: &Join, relations: &mut Vec<Relation>) {
+        let (left, right) = (&node.left, &node.right);
         let first = relations.len();
         self.from(query, left, relations);
         let middle = relations.len();
         self.from(query, right, relations);
 
         let mut both = Scope { relations: relations.split_off(first), ..Scope::default() };
-        if is_natural(left) || is_natural(right) {
+        let has_natural_side = is_natural(left) || is_natural(right);
+        let is_natural = has_natural_side || node.matching == Matching::Natural;
+        if has_natural_side {
             require_qualified_names(&mut both.relations);
         }
         let mut merged = Vec::new();
         for (name, joined) in both.join_using(node, middle - first) {
             if let Some([left, right]) = joined {
-                self.record(query, left, right, Some(node));
-                self.record(query, right, left, Some(node));
+                self.record(query, left, right, RowFilter::Using(node));
+                self.record(query, right, left, RowFilter::Using(node));
             }
             if !both.has(&name) {
                 merged.push(Column { name, id: self.unknown(), unqualified: true });
             }
         }
         self.scopes.push(both);
-        self.visit_conditions(query, &node["condition"]);
+        self.visit_conditions(query, &node.condition);
         relations.extend(self.scopes.pop().into_iter().flat_map(|scope| scope.relations));
-        if matches!(text(node, "join_type"), "SEMI" | "ANTI") {
+        if node.is_semi_or_anti() {
             relations.truncate(middle);
         }
-        if is_natural(node) {
+        if is_natural {
             require_qualified_names(relations.get_mut(first..).unwrap_or_default());
         }
-        if !merged.is_empty() || is_natural(node) {
-            relations.push(Relation { alias: String::new(), columns: merged, open: is_natural(node) });
+        if !merged.is_empty() || is_natural {
+            relations.push(Relation { alias: String::new(), columns: merged, open: is_natural });
         }
     }
 
@@ -253,14 +245,15 @@ impl SemiJoinSearch<'_> {
     }
 
     /// The result column for a selected item.
-    fn shown(&mut self, item: &Value) -> Column {
+    fn shown(&mut self, item: &Expr) -> Column {
         let scope = self.scopes.last();
         let id = match scope.and_then(|scope| scope.column(item)) {
             Some(id) => id,
             None => {
-                let name = text(item, "function_name").to_ascii_lowercase();
-                let of = match arguments(item).collect::<Vec<_>>().as_slice() {
-                    [only] if matches!(name.as_str(), "max" | "min") => scope.and_then(|scope| scope.column(only)),
+                let of = match item.as_call().map(|call| call.arguments.as_slice()) {
+                    Some([only]) if item.calls("max") || item.calls("min") => {
+                        scope.and_then(|scope| scope.column(&only.expr))
+                    }
                     _ => None,
                 };
                 let id = self.unknown();
@@ -268,7 +261,7 @@ impl SemiJoinSearch<'_> {
                 id
             }
         };
-        Column { name: alias(item, column_name(item)), id, unqualified: true }
+        Column { name: item.item_name().to_ascii_lowercase(), id, unqualified: true }
     }
 }
 

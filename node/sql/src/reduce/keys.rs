@@ -7,14 +7,14 @@ use raftduck_model::calendar::CivilDate;
 use raftduck_model::hash::{KeyValue, key_hash};
 use raftduck_model::meta::Meta;
 use raftduck_model::table::{Column, Table};
-use serde_json::Value;
 
 use super::inline::inline;
 use super::join::semi_joins;
 use super::source::TableQuery;
 use super::table_refs::{TableRefs, table_names_in};
+use crate::ast::{CompareOp, Comparison, Expr, ExprKind, LiteralKind, LogicalOp, Op};
 use crate::plan::SemiJoin;
-use crate::tree::{Tree, list, text};
+use crate::tree::Tree;
 
 /// The maximum number of table references in a statement for which keys are searched. Each one requires a search
 /// through the whole statement, and a statement with parameters is searched again for each call.
@@ -26,9 +26,9 @@ const MAX_RANGE_KEYS: i128 = 64;
 /// Replicated tables are ignored. `tree` is the statement that will run, without parameters.
 pub fn keys(tree: &Tree, catalog: &Meta) -> Option<BTreeSet<u64>> {
     let mut tree = tree.clone();
-    inline(&mut tree.0);
+    inline(&mut tree);
     let table_refs = TableRefs::assign_names(&mut tree, catalog)?;
-    let all = table_names_in(&tree.0);
+    let all = table_names_in(&tree);
     if all.len() > MAX_TABLE_REFS {
         return None;
     }
@@ -62,13 +62,13 @@ fn keys_of_table(tree: &Tree, table: &Table) -> Option<BTreeSet<u64>> {
 }
 
 /// The keys with which all conditions can be true. None if they can be true with any key.
-fn keys_of_all(source: &TableQuery<'_>, key: &Column, conditions: &[&Value]) -> Option<BTreeSet<u64>> {
+fn keys_of_all(source: &TableQuery<'_>, key: &Column, conditions: &[&Expr]) -> Option<BTreeSet<u64>> {
     let found = conditions.iter().filter_map(|condition| keys_of_condition(source, key, condition));
     found.chain(keys_in_range(source, key, conditions)).min_by_key(BTreeSet::len)
 }
 
 /// The integers between the bounds that the conditions set for the key, if they are few.
-fn keys_in_range(source: &TableQuery<'_>, key: &Column, conditions: &[&Value]) -> Option<BTreeSet<u64>> {
+fn keys_in_range(source: &TableQuery<'_>, key: &Column, conditions: &[&Expr]) -> Option<BTreeSet<u64>> {
     let bounds = conditions.iter().filter_map(|condition| bounds_of(source, key, condition));
     let (first, last) = bounds.reduce(|(first, last), (from, to)| (first.max(from), last.min(to)))?;
     let keys = (first..=last).map(|number| key_hash(KeyValue::Integer(number)));
@@ -76,19 +76,25 @@ fn keys_in_range(source: &TableQuery<'_>, key: &Column, conditions: &[&Value]) -
 }
 
 /// The first and the last integer key with which a comparison can be true.
-fn bounds_of(source: &TableQuery<'_>, key: &Column, condition: &Value) -> Option<(i128, i128)> {
-    let is_key = |part: &str| source.column(&condition[part]).is_some_and(|name| name == key.name);
-    let number = |part: &str| match value(&key.kind, &condition[part])? {
+fn bounds_of(source: &TableQuery<'_>, key: &Column, condition: &Expr) -> Option<(i128, i128)> {
+    let is_key = |part: &Expr| source.column(part).is_some_and(|name| name == key.name);
+    let number = |part: &Expr| match value(&key.kind, part)? {
         KeyValue::Integer(number) => Some(number),
         _ => None,
     };
-    let (smaller, larger, step) = match text(condition, "type") {
+    let Comparison { left, op, right, .. } = match &condition.kind {
         // If one bound were a DOUBLE, the other one and the key would be rounded too.
-        "COMPARE_BETWEEN" => return number("lower").zip(number("upper")).filter(|_| is_key("input")),
-        "COMPARE_LESSTHAN" => ("left", "right", 1),
-        "COMPARE_LESSTHANOREQUALTO" => ("left", "right", 0),
-        "COMPARE_GREATERTHAN" => ("right", "left", 1),
-        "COMPARE_GREATERTHANOREQUALTO" => ("right", "left", 0),
+        ExprKind::Between(range) => {
+            return number(&range.lower).zip(number(&range.upper)).filter(|_| is_key(&range.input));
+        }
+        ExprKind::Comparison(comparison) => &**comparison,
+        _ => return None,
+    };
+    let (smaller, larger, step) = match op {
+        CompareOp::Less => (left, right, 1),
+        CompareOp::LessOrEqual => (left, right, 0),
+        CompareOp::Greater => (right, left, 1),
+        CompareOp::GreaterOrEqual => (right, left, 0),
         _ => return None,
     };
     if is_key(smaller) {
@@ -99,49 +105,48 @@ fn bounds_of(source: &TableQuery<'_>, key: &Column, condition: &Value) -> Option
 }
 
 /// The keys with which a condition can be true. None if it can be true with any key.
-fn keys_of_condition(source: &TableQuery<'_>, key: &Column, condition: &Value) -> Option<BTreeSet<u64>> {
-    let is_key = |value: &Value| source.column(value).is_some_and(|name| name == key.name);
-    let hash = |constant: &Value| value(&key.kind, constant).map(key_hash);
-    let parts = list(condition, "children");
-    match text(condition, "type") {
-        "COMPARE_EQUAL" => {
-            let (left, right) = (&condition["left"], &condition["right"]);
+fn keys_of_condition(source: &TableQuery<'_>, key: &Column, condition: &Expr) -> Option<BTreeSet<u64>> {
+    let is_key = |value: &Expr| source.column(value).is_some_and(|name| name == key.name);
+    let hash = |constant: &Expr| value(&key.kind, constant).map(key_hash);
+    match &condition.kind {
+        ExprKind::Comparison(_) => {
+            let [left, right] = condition.as_equality()?;
             let constant = if is_key(left) { right } else { Some(left).filter(|_| is_key(right))? };
             Some(BTreeSet::from([hash(constant)?]))
         }
-        "COMPARE_IN" => {
-            let (first, constants) = parts.split_first()?;
+        ExprKind::Operator(list) if list.op == Op::In => {
+            let (first, constants) = list.children.split_first()?;
             is_key(first).then(|| constants.iter().map(hash).collect())?
         }
-        "CONJUNCTION_OR" => {
-            let each: Vec<_> = parts.iter().map(|part| keys_of_all(source, key, &[part])).collect::<Option<_>>()?;
+        ExprKind::Conjunction(any) if any.op == LogicalOp::Or => {
+            let each: Vec<_> =
+                any.children.iter().map(|part| keys_of_all(source, key, &[part])).collect::<Option<_>>()?;
             Some(each.into_iter().flatten().collect())
         }
-        "CONJUNCTION_AND" => keys_of_all(source, key, &parts.iter().collect::<Vec<_>>()),
+        ExprKind::Conjunction(all) if all.op == LogicalOp::And => {
+            keys_of_all(source, key, &all.children.iter().collect::<Vec<_>>())
+        }
         _ => None,
     }
 }
 
 /// The only key that equals a constant. None if DuckDB could find several keys that equal it: the texts `'5'` and
 /// `'05'` both equal the number 5.
-fn value<'a>(kind: &ColumnType, constant: &'a Value) -> Option<KeyValue<'a>> {
-    let to = &constant["type_expr"];
-    let (constant, cast) = match text(constant, "class") {
-        "CAST" if constant["try_cast"] == false && list(to, "children").is_empty() => {
-            (&constant["child"], text(to, "type_name").parse::<ColumnType>().ok()?)
-        }
+fn value<'a>(kind: &ColumnType, constant: &'a Expr) -> Option<KeyValue<'a>> {
+    let (constant, cast) = match &constant.kind {
+        ExprKind::Cast(cast) if !cast.is_try => (&cast.child, cast.plain_type()?.parse::<ColumnType>().ok()?),
         _ => (constant, kind.clone()),
     };
-    if text(constant, "class") != "CONSTANT" || cast != *kind && !(cast.is_integer() && kind.is_integer()) {
+    if cast != *kind && !(cast.is_integer() && kind.is_integer()) {
         return None;
     }
-    let literal = &constant["literal"];
-    let (written, is_text) = (text(literal, "text"), text(literal, "kind") == "STRING");
+    let literal = constant.as_literal()?;
+    let (written, is_text) = (literal.text.as_str(), literal.kind == LiteralKind::String);
     Some(match kind {
         ColumnType::Varchar if is_text => KeyValue::Text(written),
         ColumnType::Uuid if is_text => KeyValue::Uuid(written.parse().ok()?),
         ColumnType::Date if is_text => KeyValue::Date(date(written)?),
-        kind if kind.is_integer() && (is_text || text(literal, "kind") == "INTEGER") => {
+        kind if kind.is_integer() && (is_text || literal.kind == LiteralKind::Integer) => {
             KeyValue::Integer(written.parse().ok()?)
         }
         _ => return None,

@@ -21,14 +21,12 @@ mod union;
 use std::collections::{BTreeMap, BTreeSet};
 
 use raftduck_model::ColumnType;
-use serde_json::Value;
 
 use super::scope::{Column, Resolved, Scope, column_in};
 use super::source::conditions;
 use super::table_refs::{TableRefs, table_names_in};
-use crate::tree::{
-    any_outside_subqueries, column_name, index_of_alias, is_plain_star, list, number, text, with_clauses,
-};
+use crate::ast::{Expr, ExprKind, GroupMode, Modifier, Query, Select, Visit, WithClause};
+use crate::tree::index_of_alias;
 pub(super) use aggregation::{groups, is_order_independent};
 use aggregation::{has_renamed_duplicate, may_unnest_struct};
 
@@ -58,7 +56,7 @@ pub(super) struct Placement {
 pub(super) fn check_local(
     table_refs: &TableRefs<'_>,
     placement: &Placement,
-    query: &Value,
+    query: &Select,
 ) -> Result<LocalQuery, String> {
     let mut checker = LocalChecker::new(table_refs, Some(placement));
     let partitioning = checker.rows(query)?.ok_or("it reads no large table")?;
@@ -83,21 +81,21 @@ pub(super) fn check_local(
 
 /// Whether the union of the stores' answers is the result of an uncorrelated query, in any order. No table is assumed
 /// to be replicated.
-pub(super) fn is_union(table_refs: &TableRefs<'_>, query: &Value) -> bool {
+pub(super) fn is_union(table_refs: &TableRefs<'_>, query: &Query) -> bool {
     let placement = Placement::default();
     let answer = LocalChecker::new(table_refs, Some(&placement)).answer(query);
     answer.is_ok_and(|answer| answer.partitioning.is_some())
 }
 
 /// Whether a query is uncorrelated, and returns the same result on every store.
-pub(super) fn is_self_contained(table_refs: &TableRefs<'_>, query: &Value) -> bool {
+pub(super) fn is_self_contained(table_refs: &TableRefs<'_>, query: &Query) -> bool {
     let mut checker = LocalChecker::new(table_refs, None);
     checker.answer(query).is_ok()
 }
 
 /// The [`types::simplified`] type of the only column of an uncorrelated query over replicated tables. None if stores
 /// could return different results, unless `is_alone` says that one store answers for all.
-pub(super) fn type_of_answer(table_refs: &TableRefs<'_>, query: &Value, is_alone: bool) -> Option<ColumnType> {
+pub(super) fn type_of_answer(table_refs: &TableRefs<'_>, query: &Query, is_alone: bool) -> Option<ColumnType> {
     let placement = Placement { replicated: table_names_in(query).into_iter().collect(), ..Placement::default() };
     let mut checker = LocalChecker { is_alone, ..LocalChecker::new(table_refs, Some(&placement)) };
     let answer = checker.answer(query).ok()?;
@@ -110,6 +108,10 @@ pub(super) fn type_of_answer(table_refs: &TableRefs<'_>, query: &Value, is_alone
 pub(super) fn kind(column: &ColumnType) -> Option<ColumnType> {
     let kind = if column.is_integer() { &ColumnType::BigInt } else { column };
     kind.is_key().then(|| kind.clone())
+}
+
+fn plain_select(query: &Query) -> Result<&Select, &'static str> {
+    query.as_select().ok_or("a part of it is not a plain SELECT")
 }
 
 /// Describes what determines the partition of a relation's rows.
@@ -146,7 +148,7 @@ struct LocalChecker<'a> {
     /// The partitioning columns of the rows for which correlated subqueries are run.
     outer_columns: Vec<usize>,
     /// The WITH clauses in scope. Each one can use those before it.
-    clauses: Vec<&'a Value>,
+    clauses: Vec<&'a WithClause>,
     /// How many references to WITH clauses were checked.
     read: usize,
     /// How many of the replicated tables read so far may have their rows in a different order on each store, as those of
@@ -183,18 +185,15 @@ impl<'a> LocalChecker<'a> {
     ///
     /// The query's scope, WITH clauses and partitioning columns stay on their stacks, because checking the rest of the
     /// query needs them. The caller has to remove them.
-    fn rows(&mut self, query: &'a Value) -> Result<Option<Partitioning>, String> {
-        if text(query, "type") != "SELECT_NODE" {
-            return Err("a part of it is not a plain SELECT".to_owned());
-        }
-        if !query["sample"].is_null() {
+    fn rows(&mut self, query: &'a Select) -> Result<Option<Partitioning>, String> {
+        if query.sample.is_some() {
             return Err("it takes a sample".to_owned());
         }
-        self.clauses.extend(with_clauses(query));
+        self.clauses.extend(&query.with.clauses);
         let mut relations = Vec::new();
-        let joined = self.from(&query["from_table"], &mut relations)?;
+        let joined = self.from(&query.from, &mut relations)?;
         self.scopes.push(Scope::of(query, relations));
-        let conditions = conditions(&query["where_clause"]);
+        let conditions = conditions(&query.where_clause);
         let equal: Vec<_> = conditions.iter().filter_map(|condition| self.equality(condition)).collect();
         self.equal.extend(equal);
         let partitionings = self.partitionings(&joined)?;
@@ -207,36 +206,31 @@ impl<'a> LocalChecker<'a> {
     }
 
     /// Checks what a query computes from its rows: the selected items, groups, order and limit.
-    fn output(&mut self, query: &'a Value) -> Result<(), String> {
-        for item in list(query, "select_list") {
-            if text(item, "class") != "STAR" {
-                self.expression(item, false)?;
-            } else if !is_plain_star(item) {
-                return Err("it chooses columns by a pattern".to_owned());
+    fn output(&mut self, query: &'a Select) -> Result<(), String> {
+        for item in &query.items {
+            match item.as_star() {
+                None => self.expression(item, false)?,
+                Some(star) if star.is_plain() => {}
+                Some(_) => return Err("it chooses columns by a pattern".to_owned()),
             }
         }
-        for part in ["group_expressions", "having", "qualify"] {
-            self.expression(&query[part], false)?;
-        }
-        for modifier in list(query, "modifiers") {
-            for order in list(modifier, "orders").iter().filter_map(|order| order.get("expression")) {
-                // ORDER BY ALL is a star.
-                if text(order, "class") != "STAR" {
-                    self.expression(order, false)?;
-                }
-            }
-            for part in ["limit", "offset", "distinct_on_targets"] {
-                self.expression(&modifier[part], false)?;
-            }
+        self.expressions(&query.group_by)?;
+        self.expressions(&query.having)?;
+        self.expressions(&query.qualify)?;
+        for modifier in &query.modifiers {
+            // ORDER BY ALL is a star.
+            let mut parts = modifier.root_exprs().filter(|part| !(modifier.is_order() && part.is_star()));
+            parts.try_for_each(|part| self.expression(part, false))?;
         }
         Ok(())
     }
 
     /// Checks an uncorrelated query whose result is used as a relation.
-    fn answer(&mut self, query: &'a Value) -> Result<QueryOutput, String> {
-        if text(query, "type") == "SET_OPERATION_NODE" {
-            return self.union(query);
+    fn answer(&mut self, query: &'a Query) -> Result<QueryOutput, String> {
+        if let Query::SetOperation(set) = query {
+            return self.union(set);
         }
+        let query = plain_select(query)?;
         let around = (std::mem::take(&mut self.scopes), std::mem::take(&mut self.outer_columns));
         let (clauses, own_copies) = (self.clauses.len(), self.own_copies);
         let partitioning = self.rows(query)?;
@@ -252,13 +246,12 @@ impl<'a> LocalChecker<'a> {
     }
 
     /// Refuses a query if the union of the stores' answers is not its result. `columns` are its result columns.
-    fn check_partitioned(&self, query: &Value, columns: &[Column], partitioning: &Partitioning) -> Result<(), String> {
-        let modifiers = list(query, "modifiers");
-        let kinds: Vec<&str> = modifiers.iter().map(|modifier| text(modifier, "type")).collect();
-        if kinds.iter().any(|kind| kind.starts_with("LIMIT")) {
+    fn check_partitioned(&self, query: &Select, columns: &[Column], partitioning: &Partitioning) -> Result<(), String> {
+        let modifiers = &query.modifiers;
+        if modifiers.iter().any(Modifier::is_limit) {
             return Err("a part of it has a LIMIT".to_owned());
         }
-        if kinds.contains(&"ORDER_MODIFIER") {
+        if modifiers.iter().any(Modifier::is_order) {
             return Err("a part of it has an ORDER BY, on which the rest may depend".to_owned());
         }
         if self.has_wide_window(query, partitioning) {
@@ -267,73 +260,71 @@ impl<'a> LocalChecker<'a> {
         if groups(query) && !self.groups_by_partition(query, partitioning) {
             return Err(format!("a part of it does not group {} by its partition key", partitioning.name));
         }
-        let is_distinct = kinds.contains(&"DISTINCT_MODIFIER");
+        let is_distinct = modifiers.iter().any(Modifier::is_distinct);
         if is_distinct && !columns.iter().any(|column| self.any_equal(&[column.id], &partitioning.columns, &[])) {
             return Err(format!("a part of it has a DISTINCT over {} without its partition key", partitioning.name));
         }
-        if modifiers.iter().any(|modifier| !list(modifier, "distinct_on_targets").is_empty()) {
+        if modifiers.iter().any(Modifier::is_distinct_on) {
             return Err("a part of it has DISTINCT ON".to_owned());
         }
         Ok(())
     }
 
     /// Whether a window function of the innermost query needs rows from several partitions.
-    fn has_wide_window(&self, query: &Value, partitioning: &Partitioning) -> bool {
-        let is_column = |expression: &Value| self.is_partitioning_column(expression, partitioning);
-        let is_wide = |part: &Value| text(part, "class") == "WINDOW" && !list(part, "partitions").iter().any(is_column);
-        ["select_list", "qualify", "modifiers"].into_iter().any(|part| any_outside_subqueries(&query[part], &is_wide))
+    fn has_wide_window(&self, query: &Select, partitioning: &Partitioning) -> bool {
+        let is_column = |expression: &Expr| self.is_partitioning_column(expression, partitioning);
+        let is_wide = |part: &Expr| part.as_window().is_some_and(|window| !window.partitions.iter().any(is_column));
+        let mut parts = query.items.iter().chain(&query.qualify).chain(query.modifiers.root_exprs());
+        parts.any(|part| part.has_outside_subqueries(is_wide))
     }
 
     /// Whether each group of the innermost query has all of its rows in one partition.
-    fn groups_by_partition(&self, query: &Value, partitioning: &Partitioning) -> bool {
-        let items = list(query, "select_list");
-        let is_column = |expression: &Value| self.is_partitioning_column(expression, partitioning);
-        // GROUP BY ALL.
-        if text(query, "aggregate_handling") == "FORCE_AGGREGATES" {
+    fn groups_by_partition(&self, query: &Select, partitioning: &Partitioning) -> bool {
+        let items = &query.items;
+        let is_column = |expression: &Expr| self.is_partitioning_column(expression, partitioning);
+        if query.group_mode == GroupMode::All {
             return items.iter().any(is_column);
         }
         let scope = self.scopes.last();
-        let is_grouped = |group: &Value| match (text(group, "class"), list(group, "column_names")) {
-            ("CONSTANT", _) => number(group)
+        let is_grouped = |group: &Expr| match group.unqualified_name() {
+            None if group.is_constant() => group
+                .number()
                 .and_then(|place| items.get(place.checked_sub(1)?))
-                .is_some_and(|item| text(item, "class") != "STAR" && is_column(item)),
-            ("COLUMN_REF", [Value::String(name)])
-                if scope.is_some_and(|scope| scope.find(group) == Resolved::Alias) =>
-            {
+                .is_some_and(|item| !item.is_star() && is_column(item)),
+            Some(name) if scope.is_some_and(|scope| scope.find(group) == Resolved::Alias) => {
                 index_of_alias(items, name).and_then(|place| items.get(place)).is_some_and(is_column)
             }
             _ => is_column(group),
         };
         // With several grouping sets, each one would need a partitioning column.
-        list(query, "group_sets").len() == 1 && list(query, "group_expressions").iter().any(is_grouped)
+        query.group_sets.len() == 1 && query.group_by.iter().any(is_grouped)
     }
 
     /// Whether an expression of the innermost query is one of its partitioning columns.
-    fn is_partitioning_column(&self, expression: &Value, partitioning: &Partitioning) -> bool {
+    fn is_partitioning_column(&self, expression: &Expr, partitioning: &Partitioning) -> bool {
         let column = self.scopes.last().and_then(|scope| scope.column(expression));
         column.is_some_and(|column| self.any_equal(&[column], &partitioning.columns, &[]))
     }
 
     /// The result columns of the innermost query, with the names that an outer query uses.
-    fn columns(&mut self, query: &Value) -> Result<Vec<Column>, String> {
+    fn columns(&mut self, query: &Select) -> Result<Vec<Column>, String> {
         let mut columns: Vec<Column> = Vec::new();
-        if list(query, "select_list").iter().any(|item| may_unnest_struct(item, self.scopes.last(), &self.lists)) {
+        if query.items.iter().any(|item| may_unnest_struct(item, self.scopes.last(), &self.lists)) {
             return Err("a part of it takes a value apart into columns".to_owned());
         }
-        for item in list(query, "select_list") {
-            let alias = text(item, "alias").to_ascii_lowercase();
+        for item in &query.items {
+            let name = item.item_name().to_ascii_lowercase();
             let scope = self.scopes.last();
-            match text(item, "class") {
-                "STAR" => {
-                    let shown = scope.into_iter().flat_map(|scope| scope.columns_of_star(item));
+            match &item.kind {
+                ExprKind::Star(star) => {
+                    let shown = scope.into_iter().flat_map(|scope| scope.columns_of_star(star));
                     columns.extend(shown.map(|column| Column {
                         unqualified: true,
                         name: column.name.clone(),
                         ..*column
                     }));
                 }
-                "COLUMN_REF" => {
-                    let name = if alias.is_empty() { column_name(item).to_ascii_lowercase() } else { alias };
+                ExprKind::Column(_) => {
                     let id = match scope.and_then(|scope| scope.column(item)) {
                         Some(id) => id,
                         None => self.new_column(None),
@@ -344,7 +335,7 @@ impl<'a> LocalChecker<'a> {
                     let known = self.type_of(item);
                     let id = self.new_column(None);
                     self.types.extend(known.map(|known| (id, known)));
-                    columns.push(Column { name: alias, id, unqualified: true });
+                    columns.push(Column { name, id, unqualified: true });
                 }
             }
         }
@@ -359,11 +350,9 @@ impl<'a> LocalChecker<'a> {
     }
 
     /// The two columns of a condition `one = other`, if equal values of them are in the same partition.
-    fn equality(&self, condition: &Value) -> Option<(usize, usize)> {
-        if text(condition, "type") != "COMPARE_EQUAL" {
-            return None;
-        }
-        self.colocated_pair([self.column(&condition["left"])?, self.column(&condition["right"])?])
+    fn equality(&self, condition: &Expr) -> Option<(usize, usize)> {
+        let [left, right] = condition.as_equality()?;
+        self.colocated_pair([self.column(left)?, self.column(right)?])
     }
 
     /// The two columns, if equal values of them are in the same partition.
@@ -373,7 +362,7 @@ impl<'a> LocalChecker<'a> {
     }
 
     /// The column to which a reference refers, searched from the innermost query outwards. None if it is ambiguous.
-    fn column(&self, reference: &Value) -> Option<usize> {
+    fn column(&self, reference: &Expr) -> Option<usize> {
         column_in(&self.scopes, reference)
     }
 }

@@ -1,9 +1,7 @@
 //! Combines partial aggregates into the aggregate of all rows.
 
-use serde_json::{Value, json};
-
+use crate::ast::{Expr, ExprKind, Function, Op, Visit};
 use crate::node::{cast, conjunction, function, integer, operator, with_arguments};
-use crate::tree::{arguments, field, is_unnest, nodes, text, with};
 
 /// All aggregates, and the macros that contain one. Sorted. A test compares the list with DuckDB's own.
 #[rustfmt::skip]
@@ -26,34 +24,34 @@ pub(super) fn is_aggregate(name: &str) -> bool {
 }
 
 /// Whether a selected item returns one value for each row, and depends only on that row.
-pub(super) fn is_plain(value: &Value) -> bool {
-    nodes(value).all(|node| match text(node, "class") {
-        "FUNCTION" => !is_aggregate(text(node, "function_name")) && !is_unnest(node),
-        "" | "BETWEEN" | "CASE" | "CAST" | "COLUMN_REF" | "COMPARISON" | "CONJUNCTION" | "CONSTANT" | "LAMBDA"
-        | "OPERATOR" | "STAR" | "TYPE" => true,
-        _ => false,
+pub(super) fn is_plain(value: &Expr) -> bool {
+    value.exprs().all(|node| match &node.kind {
+        ExprKind::Function(function) => !is_aggregate(&function.call.name) && !node.is_unnest(),
+        ExprKind::Column(_) | ExprKind::Lambda(_) | ExprKind::Star(_) => true,
+        _ => node.is_builtin(),
     })
 }
 
 /// An aggregate that is computed in two steps.
 pub(super) struct Merge {
     /// The partial aggregates that each store computes for its rows.
-    pub parts: Vec<Value>,
+    pub parts: Vec<Expr>,
     /// Builds the final aggregate from the call and the columns with the partial aggregates.
-    pub whole: fn(&Value, &[Value]) -> Option<Value>,
+    pub whole: fn(&Function, &[Expr]) -> Option<Expr>,
 }
 
 /// The two steps of an aggregate without DISTINCT and ORDER BY. None if partial aggregates do not lead to exactly the
 /// same result, apart from the last digits of a DOUBLE. [`super::states`] has the aggregates that need a whole state.
-pub(super) fn merge(call: &Value) -> Option<Merge> {
-    let name = text(call, "function_name").to_ascii_lowercase();
-    let arguments: Vec<&Value> = arguments(call).collect();
+pub(super) fn merge(call: &Expr) -> Option<Merge> {
+    let aggregate = call.as_function()?;
+    let name = aggregate.call.lower_name();
+    let arguments: Vec<&Expr> = aggregate.call.values().collect();
     Some(match (name.as_str(), arguments.as_slice()) {
         ("count_star", []) | ("count", [_]) => {
             // There are no counts if no store had a row.
-            let whole = |_: &Value, parts: &[Value]| {
+            let whole = |_: &Function, parts: &[Expr]| {
                 let counts = vec![function("sum", parts.to_vec()), integer(0)];
-                Some(cast(operator("OPERATOR", "OPERATOR_COALESCE", counts), "BIGINT"))
+                Some(cast(operator(Op::Coalesce, counts), "BIGINT"))
             };
             Merge { parts: vec![call.clone()], whole }
         }
@@ -68,8 +66,8 @@ pub(super) fn merge(call: &Value) -> Option<Merge> {
         ) => Merge { parts: vec![call.clone()], whole: of_parts },
         ("avg" | "mean", [_]) => {
             // If the type has no sum, such as a date, DuckDB reports that when it is asked for the column types.
-            let parts = vec![renamed(call, "sum"), renamed(call, "count")];
-            let whole = |_: &Value, parts: &[Value]| {
+            let parts = vec![renamed(aggregate, "sum"), renamed(aggregate, "count")];
+            let whole = |_: &Function, parts: &[Expr]| {
                 let [sum, count] = parts else { return None };
                 let sum = cast(function("sum", vec![sum.clone()]), "DOUBLE");
                 Some(function("/", vec![sum, function("sum", vec![count.clone()])]))
@@ -78,21 +76,23 @@ pub(super) fn merge(call: &Value) -> Option<Merge> {
         }
         ("arg_max" | "argmax" | "max_by" | "arg_min" | "argmin" | "min_by", [value, by]) => {
             // Rows in which either value is NULL do not count.
-            let is_there = operator("OPERATOR", "OPERATOR_IS_NOT_NULL", vec![Value::clone(value)]);
-            let filter = conjunction(field(call, "filter").cloned().into_iter().chain([is_there]).collect());
-            let best = with_arguments(with(call.clone(), [("filter", filter)]), vec![Value::clone(by); 2]);
-            Merge { parts: vec![call.clone(), best], whole: of_parts }
+            let is_there = operator(Op::IsNotNull, vec![Expr::clone(value)]);
+            let filter = conjunction(aggregate.filter.iter().cloned().chain([is_there]).collect());
+            let best = with_arguments(Function { filter, ..aggregate.clone() }, vec![Expr::clone(by); 2]);
+            Merge { parts: vec![call.clone(), Expr::new(best)], whole: of_parts }
         }
         _ => return None,
     })
 }
 
 /// The same aggregate of the partial aggregates.
-fn of_parts(call: &Value, parts: &[Value]) -> Option<Value> {
-    Some(function(text(call, "function_name"), parts.to_vec()))
+fn of_parts(aggregate: &Function, parts: &[Expr]) -> Option<Expr> {
+    Some(function(&aggregate.call.name, parts.to_vec()))
 }
 
 /// The same call with another function.
-fn renamed(call: &Value, name: &str) -> Value {
-    with(call.clone(), [("function_name", json!(name)), ("qualified_name", json!({"path": [name]}))])
+fn renamed(aggregate: &Function, name: &str) -> Expr {
+    let mut renamed = aggregate.clone();
+    renamed.call.rename(name);
+    Expr::new(renamed)
 }

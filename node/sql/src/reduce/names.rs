@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 
 use raftduck_model::meta::Meta;
 use raftduck_model::table::{Column, Table};
-use serde_json::{Value, json};
 
 use super::table_refs::{TableRefs, table_names_in};
+use crate::ast::{Expr, Node, NodeMut, Query, Select, SetOp, Visit};
 use crate::node::{integer, select, statement, subquery};
-use crate::tree::{Tree, any_outside_subqueries, has, is_unnest, list, nodes, set, text};
+use crate::tree::Tree;
 
 /// Returns the columns of a query over these tables, or `None` if DuckDB refuses it.
 pub type Describe<'a> = dyn FnMut(&Tree, &[Table]) -> Option<Vec<Column>> + 'a;
@@ -18,7 +18,7 @@ pub type Describe<'a> = dyn FnMut(&Tree, &[Table]) -> Option<Vec<Column>> + 'a;
 pub(super) fn result_names(
     table_refs: &TableRefs<'_>,
     describe: &mut Describe<'_>,
-    query: &Value,
+    query: &Select,
 ) -> Option<Vec<String>> {
     Some(result_columns(table_refs, describe, query)?.into_iter().map(|column| column.name).collect())
 }
@@ -27,46 +27,38 @@ pub(super) fn result_names(
 pub(super) fn result_columns(
     table_refs: &TableRefs<'_>,
     describe: &mut Describe<'_>,
-    query: &Value,
+    query: &Select,
 ) -> Option<Vec<Column>> {
     let mut alone = statement(query.clone());
-    table_refs.for_stores(&mut alone.0, &BTreeMap::new());
+    table_refs.for_stores(&mut alone, &BTreeMap::new());
     describe(&alone, &[table_refs.read(query), table_refs.given_in(query)].concat())
 }
 
 /// Whether DuckDB accepts a statement as it is written, whatever types its columns have.
 pub(super) fn is_accepted(tree: &Tree, catalog: &Meta, describe: &mut Describe<'_>) -> bool {
-    let one = statement(select(vec![integer(1)], subquery(tree.query().clone(), "", json!([])), []));
+    let one = statement(select(vec![integer(1)], subquery(tree.query().clone(), "", Vec::new())));
     describe(&one, &tables_of(tree, catalog)).is_some()
 }
 
 /// The tables of the catalog that a statement reads.
 fn tables_of(tree: &Tree, catalog: &Meta) -> Vec<Table> {
-    let read = table_names_in(&tree.0);
+    let read = table_names_in(tree);
     catalog.tables.values().filter(|table| read.contains(&table.name.to_ascii_lowercase())).cloned().collect()
 }
 
 /// Adds an alias to each result column that DuckDB would name after the text of a subquery, because stores run parts of
 /// the subquery and so change its text. Returns false if another part of the statement could refer to such a name.
 pub(super) fn alias_subqueries(tree: &mut Tree, catalog: &Meta, describe: &mut Describe<'_>) -> bool {
-    if has(&tree.0, "SUBQUERY") && nodes(&tree.0).any(|query| text(query, "setop_type") == "UNION_BY_NAME") {
+    let is_by_name = |query: &Query| query.as_set_operation().is_some_and(|set| set.op == SetOp::UnionByName);
+    if tree.has(Expr::is_subquery) && tree.queries().any(is_by_name) {
         return false;
     }
-    let mut at = "/statements/0/node".to_owned();
-    // A UNION takes its column names from its first query.
-    while tree.0.pointer(&at).is_some_and(|query| text(query, "type") == "SET_OPERATION_NODE") {
-        at += "/children/0";
-    }
-    let outermost = tree.0.pointer(&at);
-    let items = outermost.map(|query| list(query, "select_list")).unwrap_or_default();
-    let is_changed = |item: &Value| text(item, "alias").is_empty() && has(item, "SUBQUERY");
+    let outermost = naming_query(tree.query());
+    let items = outermost.items();
+    let is_changed = |item: &Expr| item.alias.is_empty() && item.has(Expr::is_subquery);
     // A star may select columns from inner queries, and only DuckDB knows which.
-    let is_within = |query: &Value| {
-        !outermost.is_some_and(|outermost| std::ptr::eq(outermost, query))
-            && text(query, "type") == "SELECT_NODE"
-            && list(query, "select_list").iter().any(is_changed)
-    };
-    if has(&tree.0, "STAR") && nodes(&tree.0).any(is_within) {
+    let is_within = |query: &Query| !std::ptr::eq(outermost, query) && query.items().iter().any(is_changed);
+    if tree.has(Expr::is_star) && tree.queries().any(is_within) {
         return false;
     }
     let changed: Vec<usize> =
@@ -80,21 +72,29 @@ pub(super) fn alias_subqueries(tree: &mut Tree, catalog: &Meta, describe: &mut D
     let first_star = items.iter().position(may_be_several_columns).unwrap_or(count);
     let behind_stars = items.iter().rposition(may_be_several_columns).map_or(count, |last| last + 1);
     let Some(columns) = describe(tree, &tables_of(tree, catalog)) else { return true };
+    let path = Node::Query(tree.query()).path_to(Node::Query(outermost));
+    let outermost = path.and_then(|path| NodeMut::Query(tree.query_mut()).follow(&path));
+    let Some(NodeMut::Query(Query::Select(outermost))) = outermost else { return true };
     for place in changed {
         let column = match place {
             _ if place < first_star => Some(place),
             _ if place >= behind_stars => columns.len().checked_sub(count - place),
             _ => None,
         };
-        let item = tree.0.pointer_mut(&format!("{at}/select_list/{place}"));
+        let item = outermost.items.get_mut(place);
         if let (Some(item), Some(column)) = (item, column.and_then(|column| columns.get(column))) {
-            set(item, "alias", column.name.as_str());
+            item.alias.clone_from(&column.name);
         }
     }
     true
 }
 
 /// Whether an item may be several columns, because it contains a star or unnests a STRUCT.
-pub(super) fn may_be_several_columns(item: &Value) -> bool {
-    any_outside_subqueries(item, &|part| text(part, "class") == "STAR" || is_unnest(part))
+pub(super) fn may_be_several_columns(item: &Expr) -> bool {
+    item.has_outside_subqueries(|part| part.is_star() || part.is_unnest())
+}
+
+/// The query that names the result columns. A UNION takes them from its first query.
+fn naming_query(query: &Query) -> &Query {
+    query.as_set_operation().and_then(|set| set.parts.first()).map_or(query, naming_query)
 }

@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 
 use raftduck_model::table::Table;
-use serde_json::{Value, json};
 
 use super::merge::is_plain;
 use super::source::can_evaluate;
 use super::table_refs::TableRefs;
-use crate::tree::{alias, column_name, index_of_alias, list, nodes, set, text, texts, try_map, visit_mut, with};
+use crate::ast::{Expr, ExprKind, Field, Join, JoinKind, Select, Star, TableRef, Visit};
+use crate::tree::{Tree, index_of_alias};
 
 pub(super) struct Column {
     /// In lower case. Empty if the column has no name that could be used without its relation.
@@ -32,19 +32,20 @@ pub(super) struct Relation {
 
 impl Relation {
     /// A table in a FROM clause. `first` is the id of its first column.
-    pub(crate) fn of(table: &Table, node: &Value, first: usize) -> Self {
+    pub(crate) fn of(table: &Table, node: &TableRef, first: usize) -> Self {
         let columns = table.columns.iter().zip(first..);
         let columns =
             columns.map(|(column, id)| Column { name: column.name.to_ascii_lowercase(), id, unqualified: true });
-        let mut relation = Self { alias: alias(node, &table.name), columns: columns.collect(), open: false };
-        relation.renamed(list(node, "column_name_alias"));
+        let mut relation =
+            Self { alias: node.exposed_name().to_ascii_lowercase(), columns: columns.collect(), open: false };
+        relation.renamed(node.column_aliases());
         relation
     }
 
     /// Renames the columns as in `AS x(a, b)`.
-    pub(crate) fn renamed(&mut self, names: &[Value]) {
+    pub(crate) fn renamed(&mut self, names: &[String]) {
         for (column, name) in self.columns.iter_mut().zip(names) {
-            column.name = name.as_str().unwrap_or_default().to_ascii_lowercase();
+            column.name = name.to_ascii_lowercase();
         }
     }
 
@@ -80,14 +81,14 @@ const KEYWORDS: [&str; 11] = [
 ];
 
 /// Whether a column reference is such a keyword.
-pub(super) fn is_keyword(reference: &Value) -> bool {
+pub(super) fn is_keyword(reference: &Expr) -> bool {
     let is_it = |name: &str| KEYWORDS.iter().any(|word| name.eq_ignore_ascii_case(word));
-    matches!(list(reference, "column_names"), [Value::String(name)] if is_it(name))
+    reference.unqualified_name().is_some_and(is_it)
 }
 
 /// The column to which a reference refers, in the innermost scope that knows its name. The last scope is the innermost.
 /// None if that is not certain.
-pub(super) fn column_in(scopes: &[Scope], reference: &Value) -> Option<usize> {
+pub(super) fn column_in(scopes: &[Scope], reference: &Expr) -> Option<usize> {
     let seen = if is_keyword(reference) { 1 } else { scopes.len() };
     let scope = scopes.iter().rev().take(seen).find(|scope| scope.find(reference) != Resolved::NotFound)?;
     scope.column(reference)
@@ -103,8 +104,8 @@ pub(super) struct Scope {
 
 impl Scope {
     /// The names in a query, given the relations of its FROM clause.
-    pub(crate) fn of(query: &Value, relations: Vec<Relation>) -> Self {
-        let items = list(query, "select_list").iter().map(|item| text(item, "alias"));
+    pub(crate) fn of(query: &Select, relations: Vec<Relation>) -> Self {
+        let items = query.items.iter().map(|item| item.alias.as_str());
         let aliases = items.filter(|alias| !alias.is_empty()).map(str::to_ascii_lowercase).collect();
         Self { relations, aliases }
     }
@@ -114,13 +115,13 @@ impl Scope {
     ///
     /// Returns each name with its two columns, or with `None` if a side has no such column or several. In that case,
     /// and in a FULL JOIN, the unqualified name refers to neither side's column.
-    pub(crate) fn join_using(&mut self, join: &Value, middle: usize) -> Vec<(String, Option<[usize; 2]>)> {
-        let stays = match text(join, "join_type") {
-            "INNER" | "LEFT" | "SEMI" | "ANTI" => Some(0),
-            "RIGHT" => Some(1),
+    pub(crate) fn join_using(&mut self, join: &Join, middle: usize) -> Vec<(String, Option<[usize; 2]>)> {
+        let stays = match join.kind {
+            JoinKind::Inner | JoinKind::Left | JoinKind::Semi | JoinKind::Anti => Some(0),
+            JoinKind::Right => Some(1),
             _ => None,
         };
-        let names = texts(join, "using_columns").map(str::to_ascii_lowercase);
+        let names = join.using.iter().map(|name| name.to_ascii_lowercase());
         let joined = names.map(|name| {
             let mut sides = [Vec::new(), Vec::new()];
             for (place, relation) in self.relations.iter_mut().enumerate() {
@@ -140,8 +141,8 @@ impl Scope {
     }
 
     /// What a column reference refers to. Columns have precedence over aliases.
-    pub(crate) fn find(&self, reference: &Value) -> Resolved {
-        let names: Vec<String> = texts(reference, "column_names").map(str::to_ascii_lowercase).collect();
+    pub(crate) fn find(&self, reference: &Expr) -> Resolved {
+        let names: Vec<String> = reference.column_names().iter().map(|name| name.to_ascii_lowercase()).collect();
         let is_open = self.relations.iter().any(|relation| relation.open);
         let nowhere = if is_open { Resolved::Ambiguous } else { Resolved::NotFound };
         match names.as_slice() {
@@ -175,25 +176,24 @@ impl Scope {
     }
 
     /// The column to which a reference refers, if that is certain.
-    pub(crate) fn column(&self, reference: &Value) -> Option<usize> {
+    pub(crate) fn column(&self, reference: &Expr) -> Option<usize> {
         match self.find(reference) {
-            Resolved::Column(id) if text(reference, "class") == "COLUMN_REF" => Some(id),
+            Resolved::Column(id) => Some(id),
             _ => None,
         }
     }
 
     /// The column to which an unqualified name refers in ORDER BY, if it refers to another one in the rest of the
     /// query, or is ambiguous there. If the query selects exactly one column with this name, ORDER BY uses that one.
-    pub(crate) fn ordered_by(&self, items: &[Value], reference: &Value) -> Option<usize> {
-        let [Value::String(name)] = list(reference, "column_names") else { return None };
-        let lower = name.to_ascii_lowercase();
+    pub(crate) fn ordered_by(&self, items: &[Expr], reference: &Expr) -> Option<usize> {
+        let lower = reference.unqualified_name()?.to_ascii_lowercase();
         let name = lower.as_str();
-        let shown = |item: &Value| -> Vec<usize> {
-            if text(item, "class") == "STAR" {
-                let columns = self.columns_of_star(item).into_iter();
+        let shown = |item: &Expr| -> Vec<usize> {
+            if let Some(star) = item.as_star() {
+                let columns = self.columns_of_star(star).into_iter();
                 return columns.filter(|column| column.name == name).map(|column| column.id).collect();
             }
-            let is_it = text(item, "alias").is_empty() && column_name(item).eq_ignore_ascii_case(name);
+            let is_it = item.alias.is_empty() && item.column_name().eq_ignore_ascii_case(name);
             self.column(item).filter(|_| is_it).into_iter().collect()
         };
         match items.iter().flat_map(shown).collect::<Vec<_>>().as_slice() {
@@ -203,8 +203,8 @@ impl Scope {
     }
 
     /// The columns that a star selects: all, or those of one relation.
-    pub(crate) fn columns_of_star(&self, star: &Value) -> Vec<&Column> {
-        let of = text(star, "relation_name").to_ascii_lowercase();
+    pub(crate) fn columns_of_star(&self, star: &Star) -> Vec<&Column> {
+        let of = star.relation.to_ascii_lowercase();
         let relations = self.relations.iter().filter(|relation| of.is_empty() || relation.alias == of);
         let columns = relations.flat_map(|relation| &relation.columns);
         columns.filter(|column| column.unqualified || !of.is_empty()).collect()
@@ -216,58 +216,47 @@ impl Scope {
     }
 
     /// Whether an expression reads only these columns, and has the same value on a store as in the statement.
-    pub(crate) fn can_evaluate(&self, value: &Value) -> bool {
+    pub(crate) fn can_evaluate(&self, value: &Expr) -> bool {
         can_evaluate(value, &|reference| self.column(reference).is_some())
     }
 
     /// Whether two expressions have the same value. Their positions and the way in which they name a column do not
     /// matter.
-    pub(crate) fn are_equivalent(&self, one: &Value, other: &Value) -> bool {
-        match (one, other) {
-            (Value::Array(one), Value::Array(other)) => {
-                one.len() == other.len() && one.iter().zip(other).all(|(one, other)| self.are_equivalent(one, other))
-            }
-            (Value::Object(fields), Value::Object(others)) => {
-                // Most pairs differ here already, and all pairs are compared.
-                let kinds = [one, other].map(|value| (text(value, "class"), text(value, "function_name")));
-                if kinds[0] != kinds[1] {
-                    return false;
-                }
-                let columns = [one, other].map(|value| self.column(value).filter(|_| kinds[0].0 == "COLUMN_REF"));
-                if let [Some(one), Some(other)] = columns {
-                    return one == other;
-                }
-                let matters =
-                    |name: &String| !matches!(name.as_str(), "alias" | "query_location" | "query_location_length");
-                fields.keys().filter(|name| matters(name)).count() == others.keys().filter(|name| matters(name)).count()
-                    && fields
-                        .iter()
-                        .filter(|(name, _)| matters(name))
-                        .all(|(name, value)| others.get(name).is_some_and(|other| self.are_equivalent(value, other)))
-            }
-            (one, other) => one == other,
+    pub(crate) fn are_equivalent(&self, one: &Expr, other: &Expr) -> bool {
+        if one.is_column()
+            && other.is_column()
+            && let Some((one, other)) = self.column(one).zip(self.column(other))
+        {
+            return one == other;
         }
+        // Most pairs differ here already, and all pairs are compared.
+        let [name, other_name] = [one, other].map(|value| value.as_call().map(|call| &call.name));
+        name == other_name && one.kind.eq_by(&other.kind, &|one, other| self.are_equivalent(one, other))
     }
 
     /// Replaces aliases in a part of a query's WHERE with the selected expressions. If the query selects `a + 1 AS b`,
     /// then `b > 5` becomes `a + 1 > 5`. Only the query itself can use such aliases. None if an expression cannot be
     /// inserted.
-    pub(crate) fn expand_aliases(&self, items: &[Value], value: &Value) -> Option<Value> {
-        let is_item = |node: &Value| self.find(node) == Resolved::Alias;
-        if text(value, "class") == "COLUMN_REF" && is_item(value) {
-            let [Value::String(name)] = list(value, "column_names") else { return None };
-            let item = items.get(index_of_alias(items, name)?)?;
-            let texts: usize = nodes(item).map(|node| text(node, "text").len()).sum();
-            let may_stand = texts <= COPIED_BYTES && is_plain(item) && self.can_evaluate(item);
-            return may_stand.then(|| with(item.clone(), [("alias", json!(""))]));
-        }
-        try_map(value, |field, part| match field {
+    pub(crate) fn expand_aliases<T: Visit + Clone>(&self, items: &[Expr], part: &T) -> Option<T> {
+        let mut expanded = part.clone();
+        expanded.root_exprs_mut().try_for_each(|value| self.expand(items, value))?;
+        Some(expanded)
+    }
+
+    fn expand(&self, items: &[Expr], value: &mut Expr) -> Option<()> {
+        let is_item = |node: &Expr| self.find(node) == Resolved::Alias;
+        match &value.kind {
+            ExprKind::Column(_) if is_item(value) => {
+                let item = items.get(index_of_alias(items, value.unqualified_name()?)?)?;
+                let texts: usize = item.exprs().filter_map(Expr::text).map(str::len).sum();
+                let may_stand = texts <= COPIED_BYTES && is_plain(item) && self.can_evaluate(item);
+                may_stand.then(|| *value = item.unnamed())
+            }
             // In a subquery, its own columns have precedence. If an alias remains without a meaning, DuckDB refuses the
             // statement, unless it is a keyword.
-            "subquery" if nodes(part).any(|node| is_keyword(node) && is_item(node)) => None,
-            "subquery" => Some(part.clone()),
-            _ => self.expand_aliases(items, part),
-        })
+            ExprKind::Subquery(subquery) if subquery.query().has(|node| is_keyword(node) && is_item(node)) => None,
+            _ => value.operands_mut().try_for_each(|part| self.expand(items, part)),
+        }
     }
 
     fn unqualified(&self, name: &str) -> Vec<usize> {
@@ -278,27 +267,27 @@ impl Scope {
 
 /// Replaces aliases in the WHERE of every query whose tables' columns are known. Stores can then use these conditions
 /// to filter rows.
-pub(super) fn expand_where_aliases(table_refs: &TableRefs<'_>, tree: &mut Value) {
-    visit_mut(tree, &mut |query| {
+pub(super) fn expand_where_aliases(table_refs: &TableRefs<'_>, tree: &mut Tree) {
+    tree.visit_selects(|query| {
         let mut relations = Vec::new();
-        if text(query, "type") == "SELECT_NODE" && gather(table_refs, &query["from_table"], &mut relations) {
+        if gather(table_refs, &query.from, &mut relations) {
             let scope = Scope::of(query, relations);
             if !scope.aliases.is_empty()
-                && let Some(condition) = scope.expand_aliases(list(query, "select_list"), &query["where_clause"])
+                && let Some(condition) = scope.expand_aliases(&query.items, &query.where_clause)
             {
-                set(query, "where_clause", condition);
+                query.where_clause = condition;
             }
         }
     });
 }
 
 /// Adds the tables of a FROM clause. Returns false if it contains anything else.
-fn gather(table_refs: &TableRefs<'_>, node: &Value, relations: &mut Vec<Relation>) -> bool {
-    if text(node, "type") == "JOIN" {
-        return ["left", "right"].into_iter().all(|side| gather(table_refs, &node[side], relations));
+fn gather(table_refs: &TableRefs<'_>, node: &TableRef, relations: &mut Vec<Relation>) -> bool {
+    if let Some(join) = node.as_join() {
+        return join.sides().into_iter().all(|side| gather(table_refs, side, relations));
     }
     let first = relations.iter().map(|relation| relation.columns.len()).sum();
-    let table = table_refs.table(text(node, "table_name"));
+    let table = table_refs.table_of(node);
     relations.extend(table.map(|table| Relation::of(table, node, first)));
     table.is_some()
 }

@@ -7,54 +7,56 @@
 use std::borrow::Cow;
 
 use raftduck_model::ColumnType;
-use serde_json::{Value, json};
 
 use super::merge::Merge;
+use crate::ast::{Call, Expr, ExprKind, Function, LiteralKind, Visit};
 use crate::node::{cast_to, constant, function, type_node};
-use crate::tree::{Tree, arguments, nodes, set, text, visit_mut, with};
+use crate::tree::Tree;
 
 /// The two steps of such an aggregate. None if DuckDB cannot export its state, or if that has all values of the group.
-pub(super) fn merge_states(call: &Value) -> Option<Merge> {
-    let kind = state_type(&text(call, "function_name").to_ascii_lowercase())?;
-    let part = cast_to(with(call.clone(), [("export_state", json!(true))]), node_of(&kind));
-    Some(Merge { parts: vec![part], whole: combined })
+pub(super) fn merge_states(call: &Expr) -> Option<Merge> {
+    let aggregate = call.as_function()?;
+    let kind = state_type(&aggregate.call.lower_name())?;
+    let state = Expr::new(Function { export_state: true, ..aggregate.clone() }).named(&call.alias);
+    Some(Merge { parts: vec![cast_to(state, node_of(&kind))], whole: combined })
 }
 
 /// Whether the state is too large to be sent for each group. This is the case for `approx_count_distinct`, with 1 KiB.
 /// It ignores duplicates, so it can be computed from distinct values instead.
-pub(super) fn has_large_state(call: &Value) -> bool {
-    text(call, "function_name").eq_ignore_ascii_case("approx_count_distinct")
+pub(super) fn has_large_state(call: &Call) -> bool {
+    call.name.eq_ignore_ascii_case("approx_count_distinct")
 }
 
 /// The aggregate of all groups, computed from the column with their states.
-fn combined(call: &Value, parts: &[Value]) -> Option<Value> {
-    let name = constant("STRING", &text(call, "function_name").to_ascii_lowercase());
-    let numbers = vec![constant("STRING", "DOUBLE"); arguments(call).count()];
+fn combined(Function { call, export_state, .. }: &Function, parts: &[Expr]) -> Option<Expr> {
+    let name = constant(LiteralKind::String, &call.lower_name());
+    let numbers = vec![constant(LiteralKind::String, "DOUBLE"); call.arguments.len()];
     let state = function("to_aggregate_state", vec![parts.first()?.clone(), name, function("list_value", numbers)]);
     let all = function("combine_aggr", vec![state]);
     // Groups that are made before a join export their own states, to be combined again after it.
-    Some(if call["export_state"] == true { all } else { function("finalize", vec![all]) })
+    Some(if *export_state { all } else { function("finalize", vec![all]) })
 }
 
 /// The statement with other functions in place of those that merge states. For [`crate::check()`], which refuses them:
 /// DuckDB trusts that a state is valid, so users may not make one.
 pub(super) fn without_states(tree: &Tree) -> Cow<'_, Tree> {
-    if !nodes(&tree.0).any(uses_state) {
+    if !tree.exprs().filter_map(Expr::as_function).any(uses_state) {
         return Cow::Borrowed(tree);
     }
     let mut tree = tree.clone();
-    visit_mut(&mut tree.0, &mut |node| {
-        if uses_state(node) {
-            set(node, "function_name", "any_value");
-            set(node, "export_state", false);
+    tree.visit_exprs(|node| {
+        if let ExprKind::Function(function) = &mut node.kind
+            && uses_state(function)
+        {
+            function.call.rename("any_value");
+            function.export_state = false;
         }
     });
     Cow::Owned(tree)
 }
 
-fn uses_state(node: &Value) -> bool {
-    matches!(text(node, "function_name"), "combine_aggr" | "finalize" | "to_aggregate_state")
-        || node["export_state"] == true
+fn uses_state(function: &Function) -> bool {
+    function.export_state || matches!(function.call.name.as_str(), "combine_aggr" | "finalize" | "to_aggregate_state")
 }
 
 const VARIANCE: &str = "STRUCT(count UBIGINT, mean DOUBLE, dsquared DOUBLE)";
@@ -85,11 +87,11 @@ fn state_type(name: &str) -> Option<ColumnType> {
 }
 
 /// A type in a syntax tree. The fields of a STRUCT have their names as aliases.
-fn node_of(kind: &ColumnType) -> Value {
+fn node_of(kind: &ColumnType) -> Expr {
     match kind {
         ColumnType::List(item) => type_node("LIST", vec![node_of(item)]),
         ColumnType::Struct(fields) => {
-            let fields = fields.iter().map(|(name, kind)| with(node_of(kind), [("alias", json!(name))]));
+            let fields = fields.iter().map(|(name, kind)| node_of(kind).named(name));
             type_node("STRUCT", fields.collect())
         }
         kind => type_node(&kind.to_string(), Vec::new()),

@@ -7,10 +7,10 @@ use raftduck_model::ColumnType;
 use raftduck_model::ids::TableId;
 use raftduck_model::meta::Meta;
 use raftduck_model::table::Table;
-use serde_json::Value;
 
+use crate::ast::{Expr, ExprKind, NodeMut, Query, TableKind, TableRef, Visit};
 use crate::node::rename_table;
-use crate::tree::{Tree, alias, defines_alias, list, nodes, set, text, visit_mut, with_clauses};
+use crate::tree::{Tree, defines_alias};
 
 /// The maximum number of columns of all references together. Each reference gets a copy of its table, and a name may be
 /// searched among all of these columns. A thousand references to a table of 1,600 columns would take hundreds of MB.
@@ -35,16 +35,21 @@ impl<'a> TableRefs<'a> {
     /// Renames the table references in the tree. The first reference to a table keeps the table's name. None if a name
     /// could be ambiguous, or if the tables have too many columns.
     pub(crate) fn assign_names(tree: &mut Tree, catalog: &'a Meta) -> Option<Self> {
-        leave_out_schema(&mut tree.0, catalog);
-        let ctes = clause_names_in(&tree.0).into_iter().collect();
+        leave_out_schema(tree, catalog);
+        let ctes = clause_names_in(tree).into_iter().collect();
         let (given, taken) = Default::default();
         let mut table_refs = Self { catalog, tables: BTreeMap::new(), given, ctes, taken, columns: 0 };
-        table_refs.visit(&mut tree.0).then_some(table_refs)
+        table_refs.visit(tree.roots_mut()).then_some(table_refs)
     }
 
     /// The table to which a reference refers, with the reference's name.
     pub(crate) fn table(&self, name: &str) -> Option<&Table> {
         self.tables.get(&name.to_ascii_lowercase())
+    }
+
+    /// The same for a relation in a FROM clause, if it is a table.
+    pub(crate) fn table_of(&self, relation: &TableRef) -> Option<&Table> {
+        self.table(relation.table_name()?)
     }
 
     pub(crate) fn catalog_name(&self, name: &str) -> Option<&'a str> {
@@ -53,7 +58,7 @@ impl<'a> TableRefs<'a> {
     }
 
     /// The tables of the catalog that a part of the tree reads.
-    pub(crate) fn read(&self, value: &Value) -> Vec<Table> {
+    pub(crate) fn read(&self, value: &impl Visit) -> Vec<Table> {
         let ids: BTreeSet<_> = table_names_in(value).iter().filter_map(|name| Some(self.table(name)?.id)).collect();
         ids.into_iter().filter_map(|id| self.catalog.tables.get(&id).cloned()).collect()
     }
@@ -72,7 +77,7 @@ impl<'a> TableRefs<'a> {
     }
 
     /// The tables of [`Self::add_given`] that a part of the tree reads.
-    pub(crate) fn given_in(&self, value: &Value) -> Vec<Table> {
+    pub(crate) fn given_in(&self, value: &impl Visit) -> Vec<Table> {
         let names: BTreeSet<String> = table_names_in(value).into_iter().collect();
         names.intersection(&self.given).filter_map(|name| self.table(name).cloned()).collect()
     }
@@ -99,34 +104,27 @@ impl<'a> TableRefs<'a> {
 
     /// Renames the tables in a part of the tree to their names on the stores. Tables that stores get as input have
     /// their names in `given`, by the reference's name in lower case. All others have their names in the catalog.
-    pub(crate) fn for_stores(&self, value: &mut Value, given: &BTreeMap<String, String>) {
+    pub(crate) fn for_stores(&self, value: &mut impl Visit, given: &BTreeMap<String, String>) {
         rename(value, &|name| {
             given.get(&name.to_ascii_lowercase()).cloned().or_else(|| self.catalog_name(name).map(str::to_owned))
         });
     }
 
     /// Renames the references in a part of the tree. Returns false if [`Self::assign_names`] has no result.
-    fn visit(&mut self, value: &mut Value) -> bool {
-        match text(value, "type") {
-            "SHOW_REF" | "PIVOT" => return false,
-            "BASE_TABLE" => return self.rename_reference(value),
-            "SELECT_NODE" if has_equal_names(&value["from_table"]) => return false,
-            _ => {}
-        }
-        // `main.t.a`: a renamed reference has no schema.
-        if table_in_main(value).is_some() {
-            return false;
-        }
-        match value {
-            Value::Array(items) => items.iter_mut().all(|item| self.visit(item)),
-            Value::Object(fields) => fields.values_mut().all(|field| self.visit(field)),
-            _ => true,
-        }
+    fn visit(&mut self, nodes: Vec<NodeMut<'_>>) -> bool {
+        nodes.into_iter().all(|node| match node {
+            NodeMut::Table(TableRef { kind: TableKind::Show(_) | TableKind::Pivot(_), .. }) => false,
+            NodeMut::Table(table) if table.as_base().is_some() => self.rename_reference(table),
+            NodeMut::Query(Query::Select(query)) if has_equal_names(&query.from) => false,
+            // `main.t.a`: a renamed reference has no schema.
+            NodeMut::Expr(expr) if table_in_main(expr).is_some() => false,
+            node => self.visit(node.into_children()),
+        })
     }
 
-    fn rename_reference(&mut self, node: &mut Value) -> bool {
-        let written = text(node, "table_name").to_owned();
-        let (lower, table) = (written.to_ascii_lowercase(), self.catalog.table(&written));
+    fn rename_reference(&mut self, node: &mut TableRef) -> bool {
+        let Some(written) = node.table_name() else { return false };
+        let (lower, table) = (written.to_ascii_lowercase(), self.catalog.table(written));
         if self.ctes.contains(&lower) {
             return table.is_none();
         }
@@ -135,7 +133,7 @@ impl<'a> TableRefs<'a> {
         if self.columns > MAX_COLUMNS {
             return false;
         }
-        let name = if self.tables.contains_key(&lower) { self.unused_name(&written) } else { table.name.clone() };
+        let name = if self.tables.contains_key(&lower) { self.unused_name(written) } else { table.name.clone() };
         self.reserve_name(&name);
         self.tables.insert(name.to_ascii_lowercase(), Table { name: name.clone(), ..table.clone() });
         rename_table(node, &name);
@@ -145,14 +143,14 @@ impl<'a> TableRefs<'a> {
 
 /// Whether a FROM clause has two relations of the same name. DuckDB accepts `t JOIN t AS t USING (a)`, since only the
 /// first of them is also `main.t`. Renaming tables would make such names ambiguous.
-fn has_equal_names(from: &Value) -> bool {
+fn has_equal_names(from: &TableRef) -> bool {
     let (mut left, mut names) = (vec![from], BTreeSet::new());
     while let Some(node) = left.pop() {
-        if text(node, "type") == "JOIN" {
-            left.extend([&node["left"], &node["right"]]);
+        if let Some(join) = node.as_join() {
+            left.extend(join.sides());
             continue;
         }
-        let name = alias(node, text(node, "table_name"));
+        let name = node.exposed_name().to_ascii_lowercase();
         if !name.is_empty() && !names.insert(name) {
             return true;
         }
@@ -161,30 +159,31 @@ fn has_equal_names(from: &Value) -> bool {
 }
 
 /// The table with which a column is qualified, if that is qualified with `main`.
-fn table_in_main(reference: &Value) -> Option<&str> {
-    match list(reference, "column_names") {
-        [Value::String(schema), Value::String(table), _, ..] if schema.eq_ignore_ascii_case("main") => Some(table),
+fn table_in_main(reference: &Expr) -> Option<&str> {
+    match reference.column_names() {
+        [schema, table, _, ..] if schema.eq_ignore_ascii_case("main") => Some(table),
         _ => None,
     }
 }
 
 /// Replaces `main.t.a`, which some tools write for every column, with `t.a`. References get new names after this, which
 /// do not exist in the schema `main`.
-fn leave_out_schema(tree: &mut Value, catalog: &Meta) {
+fn leave_out_schema(tree: &mut Tree, catalog: &Meta) {
     if !may_leave_out_schema(tree, catalog) {
         return;
     }
-    visit_mut(tree, &mut |node| {
-        if table_in_main(node).is_some() {
-            let own = list(node, "column_names").get(1..).unwrap_or_default().to_vec();
-            set(node, "column_names", own);
+    tree.visit_exprs(|node| {
+        if table_in_main(node).is_some()
+            && let ExprKind::Column(column) = &mut node.kind
+        {
+            column.names.remove(0);
         }
     });
 }
 
 /// Whether there are such names, and neither they nor their shortened forms could have another meaning.
-fn may_leave_out_schema(tree: &Value, catalog: &Meta) -> bool {
-    let named: BTreeSet<&str> = nodes(tree).filter_map(table_in_main).collect();
+fn may_leave_out_schema(tree: &Tree, catalog: &Meta) -> bool {
+    let named: BTreeSet<&str> = tree.exprs().filter_map(table_in_main).collect();
     // The fields of a STRUCT follow its name.
     let is_struct = |name: &str| {
         let mut columns = catalog.tables.values().filter_map(|table| table.column(name));
@@ -192,35 +191,32 @@ fn may_leave_out_schema(tree: &Value, catalog: &Meta) -> bool {
     };
     let is_clear = |name: &str| !defines_alias(tree, name) && !is_struct(name);
     // A result column without an alias is named after its whole expression.
-    let is_shown = |item: &Value| {
-        let is_named = !text(item, "alias").is_empty() || text(item, "class") == "COLUMN_REF";
-        !is_named && nodes(item).any(|node| table_in_main(node).is_some())
+    let is_shown = |item: &Expr| {
+        let is_named = !item.alias.is_empty() || item.is_column();
+        !is_named && item.has(|node| table_in_main(node).is_some())
     };
     !named.is_empty()
         && named.iter().all(|name| catalog.table(name).is_some() && is_clear(name))
         && catalog.table("main").is_none()
         && is_clear("main")
-        && !nodes(tree).any(|query| list(query, "select_list").iter().any(is_shown))
+        && !tree.queries().flat_map(Query::items).any(is_shown)
 }
 
-/// The names of all WITH clauses in a part of the tree, in lower case.
-pub(super) fn clause_names_in(value: &Value) -> Vec<String> {
-    nodes(value).flat_map(with_clauses).map(|clause| text(clause, "key").to_ascii_lowercase()).collect()
+/// The names of all WITH clauses in a statement, in lower case.
+pub(super) fn clause_names_in(tree: &Tree) -> Vec<String> {
+    tree.queries().flat_map(Query::with_clauses).map(|clause| clause.name.to_ascii_lowercase()).collect()
 }
 
 /// The names of all tables in a part of the tree, in lower case.
-pub(super) fn table_names_in(value: &Value) -> Vec<String> {
-    let tables = nodes(value).filter(|node| text(node, "type") == "BASE_TABLE");
-    tables.map(|table| text(table, "table_name").to_ascii_lowercase()).collect()
+pub(super) fn table_names_in(value: &impl Visit) -> Vec<String> {
+    value.relations().filter_map(TableRef::table_name).map(str::to_ascii_lowercase).collect()
 }
 
 /// Renames the tables for which `named` returns a name. The old name becomes their alias, so that the rest of the
 /// statement still finds them.
-pub(super) fn rename(value: &mut Value, named: &dyn Fn(&str) -> Option<String>) {
-    visit_mut(value, &mut |node| {
-        if text(node, "type") == "BASE_TABLE"
-            && let Some(name) = named(text(node, "table_name"))
-        {
+pub(super) fn rename(value: &mut impl Visit, named: &dyn Fn(&str) -> Option<String>) {
+    value.visit_relations(|node| {
+        if let Some(name) = node.table_name().and_then(named) {
             rename_table(node, &name);
         }
     });

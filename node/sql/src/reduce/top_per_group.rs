@@ -5,83 +5,78 @@
 //! statement then numbers them again. The needed rows get the same numbers, because no row before them is missing. So
 //! the query may use these numbers elsewhere, but nothing else that depends on several rows.
 
-use serde_json::{Value, json};
-
 use super::local::groups;
 use super::merge::is_plain;
 use super::source::{TableQuery, conditions, filtered_subquery};
-use crate::tree::{alias, column_name, has, keeps_names, list, number, text, visit_mut, with, without_positions};
+use crate::ast::{CompareOp, Comparison, Expr, ExprKind, Modifier, Star, Visit};
+use crate::node::integer;
+use crate::tree::Tree;
 
 /// The functions that number rows in the window's order. They ignore its frame.
 const NUMBERINGS: [&str; 4] = ["dense_rank", "rank", "rank_dense", "row_number"];
 
 /// The condition that the needed rows satisfy on their stores, for a QUALIFY. None if all rows are needed. Stores have
 /// to check the query's whole WHERE before it.
-pub(super) fn first_rows(tree: &Value, source: &TableQuery<'_>) -> Option<Value> {
+pub(super) fn first_rows(tree: &Tree, source: &TableQuery<'_>) -> Option<Expr> {
     let query = source.query;
-    if query["from_table"] != *source.relation || groups(query) || !has(query, "WINDOW") {
+    if query.from != *source.relation || groups(query) || !query.has(Expr::is_window) {
         return None;
     }
     let own = || {
-        conditions(&query["qualify"]).into_iter().find_map(|condition| {
-            limited(condition, &|value| match list(value, "column_names") {
-                [Value::String(name)] => selected(source, name),
+        conditions(&query.qualify).into_iter().find_map(|condition| {
+            limited(condition, &|value| match value.column_names() {
+                [name] => selected(source, name),
                 _ => Some(value.clone()),
             })
         })
     };
     // The condition may be in the query around this one, if this one returns all numbered rows.
     let outer = || {
-        let is_order = |modifier: &Value| text(modifier, "type") == "ORDER_MODIFIER";
-        let subquery = filtered_subquery(tree, query).filter(|_| list(query, "modifiers").iter().all(is_order))?;
+        let subquery = filtered_subquery(tree, query).filter(|_| query.modifiers.iter().all(Modifier::is_order))?;
         let mut conditions = subquery.conditions.iter();
         conditions.find_map(|condition| limited(condition, &|value| selected(source, subquery.column(value)?)))
     };
     let condition = own().or_else(outer)?;
 
-    let window = &condition["left"];
-    let is_by_row = |part: &str| source.can_evaluate(&window[part]) && is_plain(&window[part]);
-    let is_numbering = NUMBERINGS.iter().any(|name| text(window, "function_name").eq_ignore_ascii_case(name))
-        // With `rank(ORDER BY …)`, the numbers follow another order.
-        && list(window, "arg_orders").is_empty()
-        && ["partitions", "orders"].into_iter().all(is_by_row);
-    let needs_no_others = |part: &str| {
-        let mut part = query[part].clone();
-        visit_mut(&mut part, &mut |node| {
-            if text(node, "class") == "WINDOW" && unnamed(node) == *window {
-                *node = Value::Null;
+    let window = condition.left.as_window()?;
+    let is_by_row = |part: &Expr| source.can_evaluate(part) && is_plain(part);
+    let is_numbering = NUMBERINGS.iter().any(|name| window.call.name.eq_ignore_ascii_case(name))
+// With `rank(ORDER BY …)`, the numbers follow another order.
+&& window.argument_order.is_empty() && window.partitions.iter().chain(window.order.root_exprs()).all(is_by_row);
+    let needs_no_others = |part: &Expr| {
+        let mut part = part.clone();
+        part.visit_exprs(|node| {
+            if node.as_window() == Some(window) {
+                *node = integer(1);
             }
         });
         is_plain(&part)
     };
-    (is_numbering && ["select_list", "qualify", "modifiers"].into_iter().all(needs_no_others)).then_some(condition)
+    (is_numbering && query.outputs().all(needs_no_others)).then(|| Expr::new(condition))
 }
 
 /// The upper limit that a condition sets for the value of a window function, as a condition. `window` returns the
 /// selected item, or the expression itself, for which an expression stands.
-fn limited(condition: &Value, window: &dyn Fn(&Value) -> Option<Value>) -> Option<Value> {
-    let comparison = match text(condition, "type") {
-        "COMPARE_EQUAL" | "COMPARE_LESSTHANOREQUALTO" => "COMPARE_LESSTHANOREQUALTO",
-        "COMPARE_LESSTHAN" => "COMPARE_LESSTHAN",
+fn limited(condition: &Expr, window: &dyn Fn(&Expr) -> Option<Expr>) -> Option<Comparison> {
+    let ExprKind::Comparison(comparison) = &condition.kind else { return None };
+    let op = match comparison.op {
+        CompareOp::Equal | CompareOp::LessOrEqual => CompareOp::LessOrEqual,
+        CompareOp::Less => CompareOp::Less,
         _ => return None,
     };
-    number(&condition["right"])?;
-    let window = window(&condition["left"]).filter(|window| text(window, "class") == "WINDOW")?;
-    Some(with(condition.clone(), [("type", json!(comparison)), ("left", unnamed(&window))]))
+    comparison.right.number()?;
+    let left = window(&comparison.left).filter(Expr::is_window)?.unnamed();
+    Some(Comparison { left, op, ..Comparison::clone(comparison) })
 }
 
 /// The selected item with this name. None if the name could mean another column.
-fn selected(source: &TableQuery<'_>, name: &str) -> Option<Value> {
-    let items = list(source.query, "select_list");
-    let are_known =
-        source.table.column(name).is_none() && items.iter().all(|item| !has(item, "STAR") || keeps_names(item));
-    let mut named = items.iter().filter(|item| alias(item, column_name(item)).eq_ignore_ascii_case(name));
+fn selected(source: &TableQuery<'_>, name: &str) -> Option<Expr> {
+    let items = &source.query.items;
+    let are_known = source.table.column(name).is_none()
+        && items.iter().all(|item| !item.has(Expr::is_star) || item.as_star().is_some_and(Star::keeps_names));
+    let mut named = items.iter().filter(|item| item.item_name().eq_ignore_ascii_case(name));
     let item = named.next().filter(|_| are_known)?;
     named.next().is_none().then(|| item.clone())
-}
-
-fn unnamed(item: &Value) -> Value {
-    with(without_positions(item), [("alias", json!(""))])
 }
 
 #[cfg(test)]
@@ -110,9 +105,10 @@ mod tests {
         ] {
             let tree = tree(sql);
             let source = TableQuery::find(&tree, catalog.table("t").unwrap()).unwrap();
-            let found = first_rows(&tree.0, &source).map(|condition| {
-                let comparison = if text(&condition, "type") == "COMPARE_LESSTHAN" { "<" } else { "<=" };
-                format!("{comparison} {}", number(&condition["right"]).unwrap())
+            let found = first_rows(&tree, &source).map(|condition| {
+                let ExprKind::Comparison(condition) = condition.kind else { panic!("{sql}") };
+                let comparison = if condition.op == CompareOp::Less { "<" } else { "<=" };
+                format!("{comparison} {}", condition.right.number().unwrap())
             });
             assert_eq!(found.as_deref(), limit, "{sql}");
         }

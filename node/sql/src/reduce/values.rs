@@ -2,9 +2,8 @@
 //! can fail for some of them.
 
 use raftduck_model::ColumnType;
-use serde_json::Value;
 
-use crate::tree::{arguments, has, list, nodes, text};
+use crate::ast::{Call, Cast, Expr, ExprKind, LiteralKind, Op, Visit};
 
 /// Functions that never fail for any value of a column, except if a result is too large for its type. Sorted.
 #[rustfmt::skip]
@@ -33,53 +32,49 @@ pub(super) fn are_interchangeable(kind: &ColumnType) -> bool {
 }
 
 /// Returns the type of the column to which a reference refers.
-type Kind<'a, 'b> = dyn Fn(&Value) -> Option<&'a ColumnType> + 'b;
+type Kind<'a, 'b> = dyn Fn(&Expr) -> Option<&'a ColumnType> + 'b;
 
 /// Whether an expression may fail for some value. In that case, a store must not evaluate it for all rows, because the
 /// statement itself may never evaluate it for the row with this value.
-pub(super) fn may_fail(value: &Value, kind: &Kind<'_, '_>) -> bool {
-    nodes(value).any(|value| match text(value, "class") {
-        "CAST" => {
-            let takes_all = match type_of_cast(value) {
+pub(super) fn may_fail(value: &Expr, kind: &Kind<'_, '_>) -> bool {
+    value.has(|value| match &value.kind {
+        ExprKind::Cast(cast) => {
+            let takes_all = match type_of_cast(cast) {
                 Some(ColumnType::Varchar) => true,
                 Some(ColumnType::Double) => !reads_text(value, kind),
                 _ => false,
             };
-            value["try_cast"] != true && has(value, "COLUMN_REF") && !takes_all
+            !cast.is_try && value.has(Expr::is_column) && !takes_all
         }
-        "FUNCTION" => {
-            let name = text(value, "function_name").to_ascii_lowercase();
-            match name.as_str() {
-                "%" | "//" => !divides_by_constant(value),
+        ExprKind::Function(function) => {
+            let call = &function.call;
+            match call.lower_name().as_str() {
+                "%" | "//" => !divides_by_constant(call),
                 // The first argument is the name of a part, or a width.
                 "date_part" | "date_trunc" | "time_bucket" => {
-                    arguments(value).next().is_none_or(|first| has(first, "COLUMN_REF"))
+                    call.values().next().is_none_or(|first| first.has(Expr::is_column))
                 }
                 // It compares its arguments.
-                "nullif" => casts_text(arguments(value), kind),
+                "nullif" => casts_text(call.values(), kind),
                 name => NEVER_FAIL.binary_search(&name).is_err(),
             }
         }
-        "BETWEEN" | "COMPARISON" | "OPERATOR" => {
-            let fields = value.as_object().into_iter().flat_map(serde_json::Map::values);
-            let parts = fields.flat_map(|field| field.as_array().map_or(std::slice::from_ref(field), Vec::as_slice));
-            casts_text(parts, kind)
-        }
+        ExprKind::Between(_) | ExprKind::Comparison(_) | ExprKind::Operator(_) => casts_text(value.operands(), kind),
         // The text of `json -> path` may not be valid JSON.
-        "LAMBDA" => true,
+        ExprKind::Lambda(_) => true,
         _ => false,
     })
 }
 
 /// Whether a division is by a constant other than 0. DuckDB reports a division of integers by zero as an error.
-fn divides_by_constant(division: &Value) -> bool {
-    let divisor = arguments(division).nth(1).map_or("", |divisor| text(&divisor["literal"], "text"));
+fn divides_by_constant(division: &Call) -> bool {
+    let divisor = division.values().nth(1).and_then(Expr::text).unwrap_or_default();
     divisor.split(['e', 'E']).next().is_some_and(|digits| digits.contains(|digit: char| matches!(digit, '1'..='9')))
 }
 
 /// The result type of a cast, if it is a simple type that this crate knows.
-pub(super) fn type_of_cast(cast: &Value) -> Option<ColumnType> {
-    text(&cast["type_expr"], "type_name").parse().ok()
+pub(super) fn type_of_cast(cast: &Cast) -> Option<ColumnType> {
+    cast.to.as_type()?.name.parse().ok()
 }
 
 fn is_text(kind: &ColumnType) -> bool {
@@ -95,48 +90,41 @@ fn has_text(kind: &ColumnType) -> bool {
     }
 }
 
-fn reads_text(value: &Value, kind: &Kind<'_, '_>) -> bool {
-    nodes(value).any(|node| text(node, "class") == "COLUMN_REF" && kind(node).is_none_or(has_text))
+fn reads_text(value: &Expr, kind: &Kind<'_, '_>) -> bool {
+    value.has(|node| node.is_column() && kind(node).is_none_or(has_text))
 }
 
 /// Whether a text is compared with a value of another type, so that DuckDB casts the text to that type. Constants do
 /// not count, because they are the same for all rows.
-fn casts_text<'v>(compared: impl Iterator<Item = &'v Value>, kind: &Kind<'_, '_>) -> bool {
+fn casts_text<'v>(compared: impl Iterator<Item = &'v Expr>, kind: &Kind<'_, '_>) -> bool {
     let mut values = Vec::new();
     compared.for_each(|value| possible_values(value, &mut values));
-    let is_called = |value: &Value, names: &[&str]| {
-        let name = text(value, "function_name").to_ascii_lowercase();
-        names.contains(&name.as_str())
-    };
     // An element of a list or STRUCT may have any type that occurs in it.
-    let is_part = |value: &Value| matches!(text(value, "type"), "ARRAY_EXTRACT" | "ARRAY_SLICE" | "STRUCT_EXTRACT");
-    let may_be_text = |value: &Value| match text(value, "class") {
-        "COLUMN_REF" => kind(value).is_some_and(is_text),
-        "CAST" => type_of_cast(value) == Some(ColumnType::Varchar),
-        "FUNCTION" => is_called(value, MAKE_TEXT),
-        "OPERATOR" => is_part(value) && reads_text(value, kind),
+    let is_part = |value: &Expr| matches!(value.op(), Some(Op::ArrayExtract | Op::ArraySlice | Op::StructExtract));
+    let may_be_text = |value: &Expr| match &value.kind {
+        ExprKind::Column(_) => kind(value).is_some_and(is_text),
+        ExprKind::Cast(cast) => type_of_cast(cast) == Some(ColumnType::Varchar),
+        ExprKind::Function(function) => MAKE_TEXT.contains(&function.call.lower_name().as_str()),
+        ExprKind::Operator(_) => is_part(value) && reads_text(value, kind),
         _ => false,
     };
-    let is_other = |value: &Value| match text(value, "class") {
-        "" => false,
-        "COLUMN_REF" => kind(value).is_some_and(|kind| !is_text(kind)),
-        "CONSTANT" => !matches!(text(&value["literal"], "kind"), "STRING" | "NULL_LITERAL"),
-        _ => is_part(value) || !may_be_text(value) && !is_called(value, &["strftime"]),
+    let is_other = |value: &Expr| match &value.kind {
+        ExprKind::Column(_) => kind(value).is_some_and(|kind| !is_text(kind)),
+        ExprKind::Constant(constant) => !matches!(constant.literal.kind, LiteralKind::String | LiteralKind::Null),
+        _ => is_part(value) || !may_be_text(value) && !value.calls("strftime"),
     };
-    let meets_other = |one: &Value| values.iter().copied().any(|other| !std::ptr::eq(one, other) && is_other(other));
+    let meets_other = |one: &Expr| values.iter().copied().any(|other| !std::ptr::eq(one, other) && is_other(other));
     values.iter().copied().any(|value| may_be_text(value) && meets_other(value))
 }
 
 /// Adds the expressions that can provide the value. For a CASE, these are the ones after THEN and ELSE.
-pub(super) fn possible_values<'v>(value: &'v Value, all: &mut Vec<&'v Value>) {
-    match (text(value, "type"), text(value, "function_name").to_ascii_lowercase().as_str()) {
-        ("CASE_EXPR", _) => {
-            list(value, "case_checks").iter().for_each(|check| possible_values(&check["then_expr"], all));
-            possible_values(&value["else_expr"], all);
-        }
-        ("OPERATOR_COALESCE", _) => list(value, "children").iter().for_each(|part| possible_values(part, all)),
-        (_, "if") => arguments(value).skip(1).for_each(|part| possible_values(part, all)),
-        (_, "nullif") => arguments(value).take(1).for_each(|part| possible_values(part, all)),
+pub(super) fn possible_values<'v>(value: &'v Expr, all: &mut Vec<&'v Expr>) {
+    let add = |part| possible_values(part, all);
+    match &value.kind {
+        ExprKind::Case(case) => case.results().for_each(add),
+        ExprKind::Operator(operator) if operator.op == Op::Coalesce => operator.children.iter().for_each(add),
+        ExprKind::Function(function) if value.calls("if") => function.call.values().skip(1).for_each(add),
+        ExprKind::Function(function) if value.calls("nullif") => function.call.values().take(1).for_each(add),
         _ => all.push(value),
     }
 }

@@ -3,18 +3,17 @@ use std::thread;
 
 use raftduck_model::ColumnType;
 use raftduck_model::table::Column;
-use serde_json::json;
 
-use crate::node::{conjunction, expression, integer, reference, statement};
+use crate::ast::{CompareOp, Select};
+use crate::node::{comparison, conjunction, integer, reference, statement};
 use crate::testkit::{catalog, tree};
-use crate::tree::with;
 use crate::*;
 
 /// `a || ' ' || b || b …`.
 fn joined(parts: usize) -> String {
     let one = tree("SELECT a || ' ' || b FROM t");
-    let whole = one.0.pointer("/statements/0/node/select_list/0").unwrap().to_string();
-    let inner = one.0.pointer("/statements/0/node/select_list/0/arguments/0/expression").unwrap().to_string();
+    let whole = &one.query().items()[0];
+    let [whole, inner] = [whole, whole.operands().next().unwrap()].map(super::json_of);
     let (before, after) = whole.split_once(&inner).unwrap();
     let deep = format!("{}{inner}{}", before.repeat(parts - 2), after.repeat(parts - 2));
     one.to_json().replace(&whole, &deep)
@@ -48,21 +47,20 @@ fn the_deepest_statement_takes_half_of_a_threads_stack() {
 fn the_deepest_statements_can_be_split_on_a_threads_stack() {
     let work = || {
         let deep = Tree::parse(&joined(490)).unwrap();
-        let known = deep.query()["select_list"][0].clone();
+        let known = deep.query().items()[0].clone();
         // Only the statement can check a condition with an unknown name.
         let unknown = Tree::parse(&joined(490).replace(r#"["a"]"#, r#"["c"]"#)).unwrap();
-        let unknown = unknown.query()["select_list"][0].clone();
-        let more = json!({"class": "COMPARISON", "type": "COMPARE_GREATERTHAN"});
-        let more = expression(with(more, [("left", reference("a")), ("right", integer(1))]));
-        let named = with(reference("a"), [("alias", json!("x"))]);
+        let unknown = unknown.query().items()[0].clone();
+        let more = comparison(reference("a"), CompareOp::Greater, integer(1));
+        let deep = deep.query().as_select().unwrap();
         let column = Column { name: "x".to_owned(), kind: ColumnType::Varchar, nullable: true, default: None };
         let catalog = catalog();
-        for parts in [
-            vec![("group_expressions", json!([reference("b")])), ("group_sets", json!([[0]]))],
-            vec![("select_list", json!([named])), ("where_clause", known)],
-            vec![("where_clause", conjunction(vec![unknown, more]))],
+        for query in [
+            Select { group_by: vec![reference("b")], group_sets: vec![vec![0]], ..deep.clone() },
+            Select { items: vec![reference("a").named("x")], where_clause: Some(known), ..deep.clone() },
+            Select { where_clause: conjunction(vec![unknown, more]), ..deep.clone() },
         ] {
-            let tree = statement(with(deep.query().clone(), parts));
+            let tree = statement(query);
             let context = SplitContext {
                 catalog: &catalog,
                 bytes: &BTreeMap::new(),

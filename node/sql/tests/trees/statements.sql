@@ -300,3 +300,13 @@ SELECT *, rank() OVER (ORDER BY k) AS n, max(a) OVER () FROM t QUALIFY n = 1
 SELECT b FROM t QUALIFY rank(ORDER BY a) OVER (ORDER BY k) = 1
 SELECT n FROM (SELECT rank() OVER (ORDER BY k) AS n FROM t LIMIT 9) WHERE n = 1
 SELECT b FROM t QUALIFY rank() OVER (ORDER BY k) = 1 OR a = 3
+-- other schemas
+SELECT raftduck.kv.key FROM Raftduck.KV, main.t, raftduck.no
+-- kinds of nodes that no statement above has
+SELECT #1, b[1:2], a NOT IN (1), grouping(a) FROM t GROUP BY ROLLUP (a, b) LIMIT 10%
+SELECT * EXCLUDE (t.a) RENAME (b AS d) FROM t FULL JOIN u USING (k) ANTI JOIN v ON true ASOF JOIN w USING (a)
+SELECT sum(a) FILTER (a > 1) OVER (ORDER BY k ROWS BETWEEN 1 PRECEDING AND 2 FOLLOWING) FROM t TABLESAMPLE 5 USING SAMPLE 3
+WITH x AS MATERIALIZED (FROM t), y AS NOT MATERIALIZED (FROM u) FROM x UNION BY NAME FROM y
+PIVOT t ON b IN ('x' AS y) USING sum(a)
+VALUES (DEFAULT)
+WITH x AS (UPDATE t SET a = 1 RETURNING a) FROM x

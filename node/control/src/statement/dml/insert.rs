@@ -14,9 +14,9 @@ use raftduck_engine::Scratch;
 use raftduck_model::hash::BodyHasher;
 use raftduck_model::meta::Meta;
 use raftduck_model::{BodyDigest, Table};
+use raftduck_sql::ast::{Expr, Visit};
 use raftduck_sql::{Insert, Params, StatementInfo, Tree, bind};
 use raftduck_wire::http::RowsAnswer;
-use serde_json::Value;
 
 use super::columns::{casts_around, conform, positions};
 use super::idempotency::IdempotencyRecord;
@@ -144,8 +144,7 @@ impl Values<'_> {
     /// Checks that each row has a value for each column, and notes whether the partition key changes with each attempt.
     fn check_rows(&self, tree: &Tree) -> Result<(), StatementError> {
         let key = self.positions.iter().position(|position| Some(*position) == self.table.key);
-        for (row, number) in tree.rows().iter().zip(1..) {
-            let cells = row.as_array().map(Vec::as_slice).unwrap_or_default();
+        for (cells, number) in tree.rows().iter().zip(1..) {
             if cells.len() != self.positions.len() {
                 return Err(StatementError::Value {
                     detail: format!("row {number} has {} values for {} columns", cells.len(), self.positions.len()),
@@ -175,25 +174,15 @@ fn permitted(facts: &StatementInfo) -> Result<(), StatementError> {
     Ok(())
 }
 
-fn is_volatile(node: &Value) -> bool {
+fn is_volatile(value: &Expr) -> bool {
     #[rustfmt::skip]
     const VOLATILE: [&str; 20] = [
         "now", "random", "uuid", "gen_random_uuid", "uuidv4", "uuidv7", "today", "current_date", "current_timestamp",
         "current_time", "get_current_timestamp", "get_current_time", "transaction_timestamp", "localtimestamp",
         "localtime", "current_localtimestamp", "current_localtime", "age", "ago", "nextval",
     ];
-    match node {
-        Value::Array(items) => items.iter().any(is_volatile),
-        Value::Object(fields) => {
-            let column = match node["column_names"].as_array().map(Vec::as_slice) {
-                Some([name]) => name.as_str(),
-                _ => None,
-            };
-            let name = node["function_name"].as_str().or(column).unwrap_or_default();
-            VOLATILE.iter().any(|word| name.eq_ignore_ascii_case(word)) || fields.values().any(is_volatile)
-        }
-        _ => false,
-    }
+    let mut names = value.exprs().filter_map(|node| node.as_call().map(|call| &*call.name).or(node.unqualified_name()));
+    names.any(|name| VOLATILE.iter().any(|word| name.eq_ignore_ascii_case(word)))
 }
 
 #[cfg(test)]

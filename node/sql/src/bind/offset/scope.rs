@@ -1,9 +1,8 @@
 //! Resolves the names in a query, as far as needed to know which of them are TIMESTAMPs.
 
 use raftduck_model::ColumnType;
-use serde_json::Value;
 
-use crate::tree::{text, texts};
+use crate::ast::{ColumnRef, Join, JoinKind, Literal, LiteralKind, Matching};
 
 /// What is known about the type of a value.
 #[derive(Clone, Copy, PartialEq)]
@@ -19,10 +18,10 @@ pub(super) enum KnownType<'a> {
 }
 
 impl<'a> KnownType<'a> {
-    pub(crate) fn of_literal(literal: &Value) -> Self {
-        match text(literal, "kind") {
-            "STRING" => Self::Of(&ColumnType::Varchar),
-            "NULL_LITERAL" => Self::Null,
+    pub(crate) fn of_literal(literal: &Literal) -> Self {
+        match literal.kind {
+            LiteralKind::String => Self::Of(&ColumnType::Varchar),
+            LiteralKind::Null => Self::Null,
             _ => Self::Other,
         }
     }
@@ -94,13 +93,13 @@ impl<'a> Relation<'a> {
     }
 
     /// The same relation with the names of `AS name(a, b)`.
-    pub(crate) fn renamed(mut self, name: &'a str, columns: &'a [Value]) -> Self {
+    pub(crate) fn renamed(mut self, name: &'a str, columns: &'a [String]) -> Self {
         self.name = name;
         if self.open && !columns.is_empty() {
             // It is unknown which columns get these names.
             self.columns.clear();
         }
-        for (column, name) in self.columns.iter_mut().zip(columns.iter().filter_map(Value::as_str)) {
+        for (column, name) in self.columns.iter_mut().zip(columns) {
             column.name = name;
         }
         self
@@ -155,8 +154,8 @@ pub(super) struct Scope<'a, 's> {
 
 impl<'a> Scope<'a, '_> {
     /// The type of the column to which a reference refers.
-    pub(crate) fn column(&self, reference: &Value) -> KnownType<'a> {
-        let names: Vec<&str> = texts(reference, "column_names").collect();
+    pub(crate) fn column(&self, reference: &ColumnRef) -> KnownType<'a> {
+        let names: Vec<&str> = reference.names.iter().map(String::as_str).collect();
         let in_schema = || match names.as_slice() {
             [schema, names @ ..] if names.len() > 1 && schema.eq_ignore_ascii_case("main") => self.find(names),
             _ => None,
@@ -179,25 +178,25 @@ impl<'a> Scope<'a, '_> {
     }
 
     /// Adds the right side of a join.
-    pub(crate) fn join(&mut self, join: &'a Value, mut right: Vec<Relation<'a>>) {
-        let names: Vec<&str> = if text(join, "ref_type") == "NATURAL" {
+    pub(crate) fn join(&mut self, join: &'a Join, mut right: Vec<Relation<'a>>) {
+        let names: Vec<&str> = if join.matching == Matching::Natural {
             let columns = right.iter().flat_map(|relation| &relation.columns).map(|column| column.name);
             columns.filter(|name| unqualified(&mut self.relations, name).is_some()).collect()
         } else {
-            texts(join, "using_columns").collect()
+            join.using.iter().map(String::as_str).collect()
         };
         for name in names {
             match (unqualified(&mut self.relations, name), unqualified(&mut right, name)) {
                 (Some(left), Some(right)) => {
                     let (one, other) = (left.unqualified, right.unqualified.take());
-                    left.unqualified = match text(join, "join_type") {
-                        "RIGHT" => other,
-                        "FULL" => one.zip(other).map(|(one, other)| one.and(other)),
+                    left.unqualified = match join.kind {
+                        JoinKind::Right => other,
+                        JoinKind::Full => one.zip(other).map(|(one, other)| one.and(other)),
                         _ => one,
                     };
                 }
                 // The left column is used.
-                (Some(_), None) if !matches!(text(join, "join_type"), "RIGHT" | "FULL") => {}
+                (Some(_), None) if !matches!(join.kind, JoinKind::Right | JoinKind::Full) => {}
                 // Only DuckDB knows the type of the other column.
                 (Some(column), None) | (None, Some(column)) => column.unqualified = Some(KnownType::Unknown),
                 (None, None) => {}

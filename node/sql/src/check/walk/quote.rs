@@ -4,11 +4,9 @@
 //! in it. So each nesting level can double a text. A list of JSON paths can return a value as many times as it has
 //! paths.
 
-use serde_json::Value;
-
 use super::Walk;
+use crate::ast::{Call, Expr, ExprKind, Visit};
 use crate::functions::{self, is_called_on_column, listed};
-use crate::tree::{column_name, list, nodes, text};
 
 /// Properties of a value.
 pub(super) struct TextGrowth {
@@ -28,46 +26,33 @@ impl TextGrowth {
 }
 
 impl Walk<'_> {
-    /// The properties of a part of an expression. The growth within its subqueries was already counted.
-    pub(super) fn text_growth(&self, value: &Value) -> TextGrowth {
-        match value {
-            Value::Array(items) => {
-                items.iter().map(|item| self.text_growth(item)).fold(TextGrowth::PLAIN, TextGrowth::or)
-            }
-            Value::Object(_) if text(value, "class") == "SUBQUERY" => {
-                self.text_growth(&value["child"]).or(TextGrowth { factor: 1, holds: self.holds_texts })
-            }
-            Value::Object(fields) => {
-                let within =
-                    fields.values().map(|field| self.text_growth(field)).fold(TextGrowth::PLAIN, TextGrowth::or);
-                self.growth_of_result(value, within)
-            }
-            _ => TextGrowth::PLAIN,
+    /// The properties of an expression. The growth within its subqueries was already counted.
+    pub(super) fn text_growth(&self, value: &Expr) -> TextGrowth {
+        let within = value.operands().map(|part| self.text_growth(part)).fold(TextGrowth::PLAIN, TextGrowth::or);
+        if value.is_subquery() {
+            within.or(TextGrowth { factor: 1, holds: self.holds_texts })
+        } else {
+            self.growth_of_result(value, within)
         }
     }
 
     /// The properties of an expression's result, given those of the values in it.
-    fn growth_of_result(&self, node: &Value, within: TextGrowth) -> TextGrowth {
-        let class = text(node, "class");
+    fn growth_of_result(&self, node: &Expr, within: TextGrowth) -> TextGrowth {
+        let call_holds =
+            |call: &Call| functions::holds_texts(call) || is_called_on_column(call) && self.may_hold(&call.schema);
         let holds = within.holds
-            || match class {
-                "COLUMN_REF" => self.may_hold(column_name(node)),
-                "FUNCTION" | "WINDOW" => {
-                    functions::holds_texts(node) || is_called_on_column(node) && self.may_hold(text(node, "schema"))
-                }
-                _ => false,
-            };
-        let (converts_to_text, still_holds) = match class {
-            "CAST" => {
-                let to = &node["type_expr"];
-                let has_text = nodes(to).any(functions::is_text_type);
-                (has_text, has_text && list(to, "children").iter().any(|part| text(part, "class") == "TYPE"))
+            || node.is_column() && self.may_hold(node.column_name())
+            || node.as_call().is_some_and(call_holds);
+        let (converts_to_text, still_holds) = match &node.kind {
+            ExprKind::Cast(cast) => {
+                let has_text = cast.to.has(functions::is_text_type);
+                (has_text, has_text && cast.to.operands().any(|part| part.as_type().is_some()))
             }
             // Several paths return a list.
             _ if functions::reads_json(node) => {
-                (true, holds && functions::paths(node).iter().any(|path| text(path, "class") != "CONSTANT"))
+                (true, holds && functions::paths(node).iter().any(|path| !path.is_constant()))
             }
-            "FUNCTION" | "WINDOW" if functions::converts_to_text(text(node, "function_name")) => (true, false),
+            _ if node.as_call().is_some_and(|call| functions::converts_to_text(&call.name)) => (true, false),
             _ => (false, holds),
         };
         let quotes = if converts_to_text && holds { 2 } else { 1 };

@@ -4,15 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use raftduck_model::ColumnType;
 use raftduck_model::table::{Column, Table};
-use serde_json::Value;
 
 use super::{Obstacle, Splitter, read_columns, result_names};
+use crate::ast::{Query, Select, Visit};
 use crate::node::statement;
 use crate::reduce::eager::{JoinedTables, group_eagerly};
 use crate::reduce::local::{LocalQuery, Placement, check_local, groups, type_of_answer};
 use crate::reduce::table_refs::table_names_in;
 use crate::reduce::using::without_using;
-use crate::tree::{Tree, list, nodes, text};
+use crate::tree::Tree;
 
 /// The maximum size of the tables that are sent to every store for one query, estimated from their size on the volumes.
 /// Only the columns that are read count, and only a part of the rows of a table that another one filters.
@@ -27,14 +27,14 @@ pub(super) const FILTERED_FRACTION: u64 = 8;
 
 impl Splitter<'_, '_> {
     /// Whether it is cheap to send every store what a query reads from these tables.
-    pub(super) fn are_cheap_to_send(&self, query: &Value, given: &BTreeSet<String>) -> bool {
+    pub(super) fn are_cheap_to_send(&self, query: &Select, given: &BTreeSet<String>) -> bool {
         self.bytes_read(&statement(query.clone()), given).values().sum::<u64>() <= CHEAP_JOIN_BYTES
     }
 
     /// Whether stores would send every row of a join that reads nearly as much from the tables in `given` as from their
     /// own. Such a join may have many times the rows of its tables, and giving some costs as much as sending all.
-    pub(super) fn may_multiply_rows(&self, query: &Value, given: &BTreeSet<String>) -> bool {
-        let is_reduced = list(query, "modifiers").iter().any(|one| text(one, "type") != "ORDER_MODIFIER");
+    pub(super) fn may_multiply_rows(&self, query: &Select, given: &BTreeSet<String>) -> bool {
+        let is_reduced = query.modifiers.iter().any(|one| !one.is_order());
         if is_reduced || groups(query) || given.is_empty() {
             return false;
         }
@@ -45,7 +45,7 @@ impl Splitter<'_, '_> {
     }
 
     /// Whether the rows that a query needs from these tables are few enough to send them to every store.
-    fn can_be_sent(&self, query: &Value, given: &BTreeSet<String>) -> bool {
+    fn can_be_sent(&self, query: &Select, given: &BTreeSet<String>) -> bool {
         let query = statement(query.clone());
         let read = self.bytes_read(&query, given);
         if read.values().sum::<u64>() <= MAX_SENT_BYTES {
@@ -59,7 +59,7 @@ impl Splitter<'_, '_> {
 
     /// The approximate size of the columns that a query reads from some of its tables, by the names of these.
     pub(super) fn bytes_read(&self, query: &Tree, names: &BTreeSet<String>) -> BTreeMap<String, u64> {
-        let tables = table_names_in(&query.0).into_iter().filter_map(|name| self.table_refs.table(&name).cloned());
+        let tables = table_names_in(query).into_iter().filter_map(|name| self.table_refs.table(&name).cloned());
         let read = read_columns(query, tables).unwrap_or_default();
         let bytes = names.iter().filter_map(|name| {
             let table = self.table_refs.table(name)?;
@@ -71,7 +71,7 @@ impl Splitter<'_, '_> {
 
     /// Rewrites a query so that its largest table, with those colocated with it, is grouped before the other tables are
     /// joined. Also returns the alias of the subquery that does this.
-    pub(super) fn group_before_join(&mut self, query: &Value) -> Option<(Value, String)> {
+    pub(super) fn group_before_join(&mut self, query: &Select) -> Option<(Select, String)> {
         let joined = without_using(&self.table_refs, query);
         let tables = JoinedTables::of(&self.table_refs, &joined)?;
         // If only one table is not replicated, it is considered the largest, because its size may be unknown.
@@ -125,7 +125,7 @@ impl Splitter<'_, '_> {
 
     /// Which tables have to be sent to the stores so that they can run a query: as few bytes as possible. The error has
     /// no reason if the query reads no table, or only replicated tables.
-    pub(super) fn tables_to_send(&self, query: &Value) -> Result<(BTreeSet<String>, LocalQuery), Obstacle> {
+    pub(super) fn tables_to_send(&self, query: &Select) -> Result<(BTreeSet<String>, LocalQuery), Obstacle> {
         let all = table_names_in(query).into_iter().filter(|name| self.table_refs.table(name).is_some());
         let (there, all): (BTreeSet<String>, BTreeSet<String>) = all.partition(|name| self.is_on_every_store(name));
         if all.is_empty() {
@@ -154,7 +154,7 @@ impl Splitter<'_, '_> {
     /// The type of a subquery's result, or a similar one, if the stores that send a table's rows can run the subquery
     /// as part of a condition. With `is_left`, only the stores check the condition, and the statement no longer needs
     /// the subquery.
-    pub(super) fn type_of_answer(&self, table: &Table, query: &Value, is_left: bool) -> Option<ColumnType> {
+    pub(super) fn type_of_answer(&self, table: &Table, query: &Query, is_left: bool) -> Option<ColumnType> {
         let mut here = table_names_in(query);
         let read: Vec<&Table> = here.iter().filter_map(|name| self.table_refs.table(name)).collect();
         // The rows of a replicated table are sent by one store, which has all other replicated tables too.
@@ -193,7 +193,7 @@ impl Splitter<'_, '_> {
 /// The search begins with all tables except one: the largest one that does not have to be sent, and its counterparts in
 /// unions. Then it removes each table that turns out to be unnecessary.
 fn fewest_tables(
-    query: &Value,
+    query: &Select,
     table_refs: &[(u64, &String)],
     check: &dyn Fn(&BTreeSet<String>) -> Result<LocalQuery, String>,
 ) -> Option<(BTreeSet<String>, LocalQuery)> {
@@ -216,11 +216,11 @@ fn fewest_tables(
 
 /// A table reference, and the largest one of each other part of the unions around it. If stores read their own rows in
 /// one part of a union, they have to do so in all parts.
-fn with_counterparts(query: &Value, name: &str, table_refs: &[(u64, &String)]) -> BTreeSet<String> {
+fn with_counterparts(query: &Select, name: &str, table_refs: &[(u64, &String)]) -> BTreeSet<String> {
     let mut own = BTreeSet::from([name.to_owned()]);
     // Outer unions come first, so those within their parts see the counterparts.
-    for union in nodes(query).filter(|node| text(node, "type") == "SET_OPERATION_NODE") {
-        let parts = list(union, "children").iter().map(|part| table_names_in(part).into_iter().collect());
+    for union in query.queries().filter_map(Query::as_set_operation) {
+        let parts = union.parts.iter().map(|part| table_names_in(part).into_iter().collect());
         let (with, without): (Vec<BTreeSet<String>>, Vec<_>) = parts.partition(|part| !own.is_disjoint(part));
         for part in without.iter().filter(|_| !with.is_empty()) {
             own.extend(table_refs.iter().map(|(_, name)| *name).find(|name| part.contains(*name)).cloned());

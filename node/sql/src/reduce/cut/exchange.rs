@@ -10,18 +10,18 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use raftduck_model::table::Table;
-use serde_json::Value;
 
 use super::broadcast::{CHEAP_BYTES, FILTERED_FRACTION, width_of};
 use super::remaining::{SIMILAR_SIZE_FACTOR, has_all_rows};
-use super::{Inputs, Splitter, Step, queries};
+use super::{Inputs, Splitter, Step, inner_queries, queries};
+use crate::ast::{Expr, ExprKind, Select, TableRef, Visit};
 use crate::node::statement;
 use crate::plan::Destination;
 use crate::reduce::group::SplitQuery;
 use crate::reduce::local::{LocalQuery, Placement, check_local, groups, kind};
 use crate::reduce::names::result_names;
 use crate::reduce::table_refs::table_names_in;
-use crate::tree::{Tree, column_name, has, list, nodes, text, texts};
+use crate::tree::Tree;
 
 /// The most columns of a table by which an exchange is considered.
 const MAX_COLUMNS: usize = 12;
@@ -40,12 +40,8 @@ impl Splitter<'_, '_> {
     /// Replaces queries for which the stores would otherwise send large tables to the query process.
     pub(super) fn exchange_large_tables(&mut self, tree: &mut Tree) {
         let large = self.large_tables(tree);
-        let mut left = Vec::new();
-        if !large.is_empty() {
-            queries(&tree.0, "", &mut left);
-        }
-        while let Some(at) = left.pop() {
-            let Some(query) = tree.0.pointer_mut(&at) else { return };
+        let mut left = if large.is_empty() { Vec::new() } else { queries(tree) };
+        while let Some((query, _)) = left.pop() {
             if !table_names_in(query).iter().any(|name| large.contains_key(name)) {
                 continue;
             }
@@ -55,14 +51,13 @@ impl Splitter<'_, '_> {
                 *query = rest;
                 continue;
             }
-            let fields = query.as_object().into_iter().flatten();
-            fields.for_each(|(name, value)| queries(value, &format!("{at}/{name}"), &mut left));
+            left.extend(inner_queries(query));
         }
     }
 
     /// Makes stores run a query on exchanged rows, if they would otherwise send the rows of several large tables of
     /// similar size.
-    pub(super) fn exchange_similar_tables(&mut self, query: &Value) -> Option<Value> {
+    pub(super) fn exchange_similar_tables(&mut self, query: &Select) -> Option<Select> {
         let bytes: Vec<u64> = self.large_tables(&statement(query.clone())).into_values().collect();
         let (most, all) = (bytes.iter().max()?, bytes.iter().sum::<u64>());
         if all - most >= most / SIMILAR_SIZE_FACTOR { self.exchange(query) } else { None }
@@ -89,10 +84,10 @@ impl Splitter<'_, '_> {
     }
 
     /// Makes stores run a query on exchanged rows, and returns the rest of the query, which reads their answers.
-    fn exchange(&mut self, query: &Value) -> Option<Value> {
+    fn exchange(&mut self, query: &Select) -> Option<Select> {
         let read = table_names_in(query);
         // Without groups, joins or windows, exchanging the rows would not reduce them.
-        let has_work = groups(query) || has(query, "WINDOW") || read.len() > 1;
+        let has_work = groups(query) || query.has(Expr::is_window) || read.len() > 1;
         let is_answer = |name: &String| self.answers.iter().any(|table| table.name.eq_ignore_ascii_case(name));
         if !has_work || read.iter().any(is_answer) {
             return None;
@@ -120,7 +115,7 @@ impl Splitter<'_, '_> {
     }
 
     /// The ways to exchange rows so that stores can run a query, at least in part. The best one is the first.
-    fn exchanges(&self, query: &Value) -> Vec<Exchange> {
+    fn exchanges(&self, query: &Select) -> Vec<Exchange> {
         let all: BTreeSet<String> = table_names_in(query).into_iter().collect();
         let mut tables: Vec<(u64, &Table)> = all
             .iter()
@@ -174,24 +169,19 @@ impl Splitter<'_, '_> {
 
 /// The names, in lower case, of the columns that a query compares with others, or that it selects or groups by as they
 /// are. Only an exchange by one of these can be of use.
-fn compared_columns(query: &Value) -> BTreeSet<String> {
-    let mut named = BTreeSet::new();
-    let mut add = |value: &Value| {
-        if text(value, "class") == "COLUMN_REF" {
-            named.insert(column_name(value).to_ascii_lowercase());
-        }
-    };
-    for node in nodes(query) {
-        if text(node, "type") == "COMPARE_EQUAL" {
-            [&node["left"], &node["right"]].into_iter().for_each(&mut add);
-        }
-        if text(node, "class") == "SUBQUERY" {
-            add(&node["child"]);
-        }
-        for part in ["group_expressions", "partitions", "select_list"] {
-            list(node, part).iter().for_each(&mut add);
+fn compared_columns(query: &Select) -> BTreeSet<String> {
+    let mut compared: Vec<&Expr> = Vec::new();
+    for select in query.selects().chain([query]) {
+        compared.extend(select.items.iter().chain(&select.group_by));
+    }
+    for expr in query.exprs() {
+        match &expr.kind {
+            ExprKind::Subquery(subquery) => compared.extend(&subquery.child),
+            ExprKind::Window(window) => compared.extend(&window.partitions),
+            _ => compared.extend(expr.as_equality().into_iter().flatten()),
         }
     }
-    named.extend(nodes(query).flat_map(|node| texts(node, "using_columns")).map(str::to_ascii_lowercase));
-    named
+    let columns = compared.into_iter().filter_map(|expr| expr.column_names().last());
+    let using = query.relations().filter_map(TableRef::as_join).flat_map(|join| &join.using);
+    columns.chain(using).map(|name| name.to_ascii_lowercase()).collect()
 }

@@ -6,6 +6,7 @@ use raftduck_model::table::Table;
 
 use super::broadcast::CHEAP_BYTES;
 use super::{Needed, Splitter, Step, find_same_query, read_columns};
+use crate::ast::Select;
 use crate::node::{conjunction, is_in, reference, select, statement, subquery, table};
 use crate::plan::{Destination, SemiJoin, Shipment};
 use crate::reduce::join::semi_joins;
@@ -33,7 +34,7 @@ impl Splitter<'_, '_> {
         given: &BTreeSet<String>,
         destination: &dyn Fn(&str, &Table) -> Option<Destination>,
     ) -> Option<Inputs> {
-        let here: BTreeSet<String> = table_names_in(&stores.0).into_iter().collect();
+        let here: BTreeSet<String> = table_names_in(&stores).into_iter().collect();
         let tables: Vec<&Table> = given.intersection(&here).filter_map(|name| self.table_refs.table(name)).collect();
         let names: BTreeMap<String, String> = tables
             .iter()
@@ -43,14 +44,14 @@ impl Splitter<'_, '_> {
         self.table_refs.for_stores(&mut rest, &names);
         let name = |table: &Table| names.get(&lower(table)).cloned().unwrap_or_default();
         let called = tables.iter().map(|(table, _)| Table { name: name(table), ..Table::clone(table) });
-        let computed = self.table_refs.given_in(&stores.0);
-        let all = self.table_refs.read(&stores.0).into_iter().chain(called).chain(computed.clone());
-        let columns = read_columns(&Tree(rest.clone()), all)?;
+        let computed = self.table_refs.given_in(&stores);
+        let all = self.table_refs.read(&stores).into_iter().chain(called).chain(computed.clone());
+        let columns = read_columns(&rest, all)?;
         let filters = self.filters_among(&stores, given);
         // Tables come after those that filter them, which are smaller.
         tables.sort_by_key(|(table, _)| filters.contains_key(&lower(table)).then(|| self.bytes_or_most(table.id)));
 
-        let mut inputs = Inputs { tables: computed, steps: Vec::new(), query: Tree(rest) };
+        let mut inputs = Inputs { tables: computed, steps: Vec::new(), query: rest };
         // The tables that every store is given, by the names of their references.
         let mut everywhere = BTreeMap::new();
         for (table, pushdown) in &tables {
@@ -66,7 +67,7 @@ impl Splitter<'_, '_> {
                 inputs.steps.push((shipment.clone(), query));
                 shipment.table
             });
-            rename(&mut inputs.query.0, &|known| known.eq_ignore_ascii_case(&name).then(|| sent.name.clone()));
+            rename(&mut inputs.query, &|known| known.eq_ignore_ascii_case(&name).then(|| sent.name.clone()));
             if destination == Destination::Stores {
                 everywhere.insert(lower(table), sent.clone());
             }
@@ -130,7 +131,7 @@ fn filtered<'a>(
     for SemiJoin { column, table: other, with } in semi_joins {
         let other = given.get(&other.to_ascii_lowercase()).filter(|other| other.column(&with.name).is_some());
         let Some(other) = other.filter(|_| shipment.table.column(column).is_some()) else { continue };
-        conditions.push(is_in(reference(column), select(vec![reference(&with.name)], table(&other.name), [])));
+        conditions.push(is_in(reference(column), select(vec![reference(&with.name)], table(&other.name))));
         if !shipment.inputs.contains(&other.name) {
             shipment.inputs.push(other.name.clone());
         }
@@ -139,8 +140,8 @@ fn filtered<'a>(
         return (shipment, query);
     }
     let items = shipment.table.columns.iter().map(|column| reference(&column.name)).collect();
-    let from = subquery(query.query().clone(), "", Vec::<String>::new().into());
-    (shipment, statement(select(items, from, [("where_clause", conjunction(conditions))])))
+    let from = subquery(query.query().clone(), "", Vec::new());
+    (shipment, statement(Select { where_clause: conjunction(conditions), ..select(items, from) }))
 }
 
 /// The name of a table's reference, in lower case.

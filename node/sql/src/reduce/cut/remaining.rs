@@ -4,14 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use raftduck_model::ids::TableId;
 use raftduck_model::table::Table;
-use serde_json::Value;
 
 use super::broadcast::CHEAP_BYTES;
 use super::{Needed, Splitter, Step, read_columns};
+use crate::ast::{Modifier, Select};
 use crate::plan::{Destination, SemiJoin, Shipment};
 use crate::reduce::join::semi_joins;
 use crate::reduce::table_refs::{rename, table_names_in};
-use crate::tree::{Tree, list, text, without_positions};
+use crate::tree::Tree;
 
 /// If the size of a table is less than this many times that of another one, few of its rows lack a match in the other
 /// table.
@@ -58,13 +58,12 @@ impl Splitter<'_, '_> {
                 whole.entry(table.id).or_insert_with(|| table.name.clone());
             }
         }
-        rename(&mut tree.0, &|name| whole.get(&self.table_refs.table(name)?.id).cloned());
+        rename(tree, &|name| whole.get(&self.table_refs.table(name)?.id).cloned());
     }
 
     /// A step for each remaining table, and the statement without the conditions that these steps check.
     fn steps_for(&self, tree: &Tree) -> Option<(Vec<Step>, Tree)> {
         let Needed { tables, rest } = self.needed(tree, self.tables_in(tree));
-        let rest = Tree(rest);
         let columns = read_columns(&rest, tables.iter().map(|(table, _)| *table).chain(&self.answers).cloned())?;
         let steps = tables.iter().map(|(table, pushdown)| {
             let columns = columns.get(&table.name.to_ascii_lowercase()).cloned().unwrap_or_default();
@@ -117,7 +116,7 @@ impl Splitter<'_, '_> {
 
     /// The tables in a tree, with the names of their references.
     fn tables_in(&self, tree: &Tree) -> Vec<&Table> {
-        let names: BTreeSet<String> = table_names_in(&tree.0).into_iter().collect();
+        let names: BTreeSet<String> = table_names_in(tree).into_iter().collect();
         names.iter().filter_map(|name| self.table_refs.table(name)).collect()
     }
 }
@@ -133,7 +132,7 @@ fn share_steps(steps: &mut Vec<Step>, rest: &mut Tree) {
         };
         let (removed, _) = steps.remove(index);
         let renamed = |known: &str| known.eq_ignore_ascii_case(&removed.table.name).then(|| name.clone());
-        rename(&mut rest.0, &renamed);
+        rename(rest, &renamed);
         for (sent, _) in steps.iter_mut() {
             sent.is_reduced |= sent.table.name == name;
             for semi_join in &mut sent.semi_joins {
@@ -149,14 +148,14 @@ fn send_same_rows((one, query): &Step, (other, other_query): &Step) -> bool {
         let table = Table { name: String::new(), ..sent.table.clone() };
         Shipment { table, is_reduced: true, ..sent.clone() }
     };
-    unnamed(one) == unnamed(other) && without_positions(&query.0) == without_positions(&other_query.0)
+    unnamed(one) == unnamed(other) && query == other_query
 }
 
 /// Removes the DISTINCT from a query without other modifiers. It is then applied after the rows are filtered, when
 /// there are fewer.
 fn take_distinct(query: &mut Tree) -> bool {
-    match query.0.pointer_mut("/statements/0/node/modifiers").and_then(Value::as_array_mut) {
-        Some(modifiers) if matches!(modifiers.as_slice(), [only] if text(only, "type") == "DISTINCT_MODIFIER") => {
+    match query.query_mut().modifiers_mut() {
+        Some(modifiers) if matches!(modifiers.as_slice(), [Modifier::Distinct(_)]) => {
             modifiers.clear();
             true
         }
@@ -165,6 +164,6 @@ fn take_distinct(query: &mut Tree) -> bool {
 }
 
 pub(super) fn has_all_rows(query: &Tree) -> bool {
-    let node = query.query();
-    ["where_clause", "qualify"].into_iter().all(|part| node[part].is_null()) && list(node, "modifiers").is_empty()
+    let filters = |select: &Select| select.where_clause.is_some() || select.qualify.is_some();
+    !query.query().as_select().is_some_and(filters) && query.query().modifiers().is_empty()
 }

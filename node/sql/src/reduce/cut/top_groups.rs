@@ -9,15 +9,13 @@
 
 use std::collections::BTreeSet;
 
-use serde_json::Value;
-
 use super::broadcast::{CHEAP_BYTES, width_of};
 use super::{Splitter, find_same_query};
+use crate::ast::{Modifier, Select, TableRef, Visit};
 use crate::node::{rename_table, statement, table};
 use crate::plan::{Destination, Shipment};
 use crate::reduce::names::result_columns;
 use crate::reduce::table_refs::table_names_in;
-use crate::tree::{list, nodes, text, visit_mut};
 
 /// The columns that the query reads of the wide table must be this many times as wide as a group. Each store sends its
 /// groups, and gets those of all.
@@ -26,11 +24,11 @@ const MIN_WIDTH_FACTOR: u64 = 2;
 impl Splitter<'_, '_> {
     /// Makes stores run a query whose FROM clause has a subquery with groups under the alias `called`. Returns the rest
     /// of the query, or `None` if the groups should be joined in the query process.
-    pub(super) fn join_groups_on_stores(&mut self, query: &Value, called: &str) -> Option<Value> {
-        let is_groups = |node: &Value| text(node, "type") == "SUBQUERY" && text(node, "alias") == called;
-        let groups = nodes(&query["from_table"]).find(|node| is_groups(node))?.pointer("/subquery/node")?;
-        let has_limit = list(query, "modifiers").iter().any(|modifier| text(modifier, "type") == "LIMIT_MODIFIER");
-        let has_one_key = list(groups, "group_expressions").len() == 1;
+    pub(super) fn join_groups_on_stores(&mut self, query: &Select, called: &str) -> Option<Select> {
+        let is_groups = |node: &TableRef| node.subquery().is_some() && node.alias == called;
+        let groups = query.from.relations().find(|node| is_groups(node))?.subquery()?.as_select()?;
+        let has_limit = query.modifiers.iter().any(Modifier::is_limit);
+        let has_one_key = groups.group_by.len() == 1;
         let is_candidate = self.known.can_broadcast && self.known.can_broadcast_groups && has_limit && has_one_key;
         if !is_candidate || self.are_smaller_than_rows(groups, query) != Some(true) {
             return None;
@@ -39,7 +37,7 @@ impl Splitter<'_, '_> {
         let rest = self.give_groups(groups, called).and_then(|given| {
             let mut node = table(called);
             rename_table(&mut node, &given);
-            visit_mut(&mut joined["from_table"], &mut |part| {
+            joined.from.visit_relations(|part| {
                 if is_groups(part) {
                     part.clone_from(&node);
                 }
@@ -56,7 +54,7 @@ impl Splitter<'_, '_> {
 
     /// Whether the groups probably take far fewer bytes than the rows with which `query` joins them, and few enough to
     /// be given: if not, they are computed in vain. A store has at most about one group for each of these rows.
-    fn are_smaller_than_rows(&mut self, groups: &Value, query: &Value) -> Option<bool> {
+    fn are_smaller_than_rows(&mut self, groups: &Select, query: &Select) -> Option<bool> {
         let grouped: BTreeSet<String> = table_names_in(groups).into_iter().collect();
         let others = table_names_in(query).into_iter().filter(|name| !grouped.contains(name)).collect();
         let read = self.bytes_read(&statement(query.clone()), &others);
@@ -68,7 +66,7 @@ impl Splitter<'_, '_> {
     }
 
     /// Adds the steps by which every store gets the groups of all. Returns the name of their table.
-    fn give_groups(&mut self, groups: &Value, called: &str) -> Option<String> {
+    fn give_groups(&mut self, groups: &Select, called: &str) -> Option<String> {
         let (given, _) = self.tables_to_send(groups).ok()?;
         let inputs = self.plan_inputs(statement(groups.clone()), &given, &|_, _| Some(Destination::Stores))?;
         if let Some(same) = find_same_query(self.steps.iter(), &inputs.query, Destination::Stores).cloned() {

@@ -1,6 +1,7 @@
 use raftduck_model::ids::TableId;
 
 use super::*;
+use crate::ast::Visit;
 use crate::testkit::{catalog, tree};
 
 /// The keys that a statement over t(k) and u(id) needs, if these columns have this type. None if it can need any key.
@@ -128,9 +129,12 @@ fn nested_queries_are_visited_once() {
     let innermost = tree("SELECT a FROM t WHERE k = 5 AND k IN (SELECT k FROM t)");
     let mut nested = innermost.clone();
     for _ in 0..MAX_TABLE_REFS - 2 {
-        let node = nested.0.pointer("/statements/0/node").unwrap().clone();
-        nested = innermost.clone();
-        *nested.0.pointer_mut("/statements/0/node/where_clause/children/1/subquery/node").unwrap() = node;
+        let inner = std::mem::replace(&mut nested, innermost.clone());
+        nested.visit_exprs(|expr| {
+            if let ExprKind::Subquery(subquery) = &mut expr.kind {
+                subquery.statement = inner.0.clone();
+            }
+        });
     }
     assert_eq!(found_in("INTEGER", &nested).as_deref(), Some("5"));
 }

@@ -1,13 +1,12 @@
 //! Checks FROM clauses, and determines how their rows are partitioned.
 
 use raftduck_model::ColumnType;
-use serde_json::Value;
 
 use super::types::simplified;
 use super::{LocalChecker, Partitioning, QueryOutput, kind};
+use crate::ast::{Expr, Join, JoinKind, Matching, Query, TableKind, TableRef, Visit};
 use crate::reduce::scope::{Column, Relation, Scope};
 use crate::reduce::source::conditions;
-use crate::tree::{alias, has, list, text};
 
 /// The maximum number of references to WITH clauses in one query. Each clause may use the one before it twice.
 const MAX_READS: usize = 64;
@@ -31,14 +30,14 @@ pub(super) enum Joined {
 
 impl<'a> LocalChecker<'a> {
     /// Checks a FROM clause, and adds its relations to `relations`.
-    pub(super) fn from(&mut self, node: &'a Value, relations: &mut Vec<Relation>) -> Result<Joined, String> {
-        if !node["sample"].is_null() {
+    pub(super) fn from(&mut self, node: &'a TableRef, relations: &mut Vec<Relation>) -> Result<Joined, String> {
+        if node.sample.is_some() {
             return Err("it takes a sample".to_owned());
         }
-        match text(node, "type") {
-            "EMPTY" => Ok(Joined::Replicated),
-            "BASE_TABLE" => {
-                let name = text(node, "table_name");
+        match &node.kind {
+            TableKind::Empty(_) => Ok(Joined::Replicated),
+            TableKind::Base(base) => {
+                let name = &base.name;
                 let Some(table) = self.table_refs.table(name) else { return self.clause(node, name, relations) };
                 let first = self.kinds.len();
                 self.kinds.extend(table.columns.iter().map(|column| kind(&column.kind)));
@@ -56,31 +55,37 @@ impl<'a> LocalChecker<'a> {
                 let own = || table.key.filter(|_| !table.is_replicated());
                 let key = placement.exchanged.get(&lower).copied().or_else(own);
                 let column = key.map_or_else(|| self.new_column(None), |key| first + key);
-                Ok(Joined::Partitioned(Partitioning { columns: vec![column], name: alias(node, name) }))
+                Ok(Joined::Partitioned(Partitioning {
+                    columns: vec![column],
+                    name: node.exposed_name().to_ascii_lowercase(),
+                }))
             }
-            "SUBQUERY" => self.query(node, "", &node["subquery"]["node"], &[], relations),
-            "JOIN" => self.join(node, relations),
+            TableKind::Subquery(derived) => self.query(node, &derived.statement.query, &[], relations),
+            TableKind::Join(join) => self.join(join, relations),
             // VALUES: the same rows on every store.
-            "EXPRESSION_LIST" => {
-                let rows = &node["values"];
-                self.expression(rows, false)?;
-                let columns = rows[0].as_array().into_iter().flatten().enumerate().map(|(place, _)| Column {
+            TableKind::Values(values) => {
+                self.expressions(&values.rows)?;
+                let columns = (0..values.rows.first().map_or(0, Vec::len)).map(|place| Column {
                     name: format!("col{place}"),
                     id: self.new_column(None),
                     unqualified: true,
                 });
-                relations.push(Relation { alias: alias(node, ""), columns: columns.collect(), open: false });
+                relations.push(Relation {
+                    alias: node.exposed_name().to_ascii_lowercase(),
+                    columns: columns.collect(),
+                    open: false,
+                });
                 Ok(Joined::Replicated)
             }
-            other => Err(format!("it has {} in its FROM", other.to_ascii_lowercase().replace('_', " "))),
+            other => Err(format!("it has {} in its FROM", other.word().to_ascii_lowercase().replace('_', " "))),
         }
     }
 
     /// Checks a reference to a WITH clause. The clause is checked again for each reference, because the columns of one
     /// reference are not equal to those of another.
-    fn clause(&mut self, node: &'a Value, name: &str, relations: &mut Vec<Relation>) -> Result<Joined, String> {
-        let known = self.clauses.iter().rposition(|clause| text(clause, "key").eq_ignore_ascii_case(name));
-        let own = known.and_then(|place| Some((place, self.clauses.get(place)?.get("value")?)));
+    fn clause(&mut self, node: &'a TableRef, name: &str, relations: &mut Vec<Relation>) -> Result<Joined, String> {
+        let known = self.clauses.iter().rposition(|clause| clause.name.eq_ignore_ascii_case(name));
+        let own = known.and_then(|place| Some((place, &self.clauses.get(place).copied()?.body)));
         let Some((place, own)) = own else {
             return Err(format!("it reads {name}, which is a WITH clause of an outer query"));
         };
@@ -89,7 +94,7 @@ impl<'a> LocalChecker<'a> {
             return Err("its WITH clauses read each other too often".to_owned());
         }
         let later = self.clauses.split_off(place);
-        let joined = self.query(node, name, &own["query_node"], list(own, "aliases"), relations);
+        let joined = self.query(node, &own.query, &own.column_aliases, relations);
         self.clauses.extend(later);
         joined
     }
@@ -97,68 +102,67 @@ impl<'a> LocalChecker<'a> {
     /// Checks a subquery in a FROM clause. Its columns are called `names`, unless the FROM clause renames them.
     fn query(
         &mut self,
-        node: &Value,
-        name: &str,
-        query: &'a Value,
-        names: &[Value],
+        node: &TableRef,
+        query: &'a Query,
+        names: &[String],
         relations: &mut Vec<Relation>,
     ) -> Result<Joined, String> {
         let QueryOutput { partitioning, columns } = self.answer(query)?;
-        let mut relation = Relation { alias: alias(node, name), columns, open: false };
+        let mut relation = Relation { alias: node.exposed_name().to_ascii_lowercase(), columns, open: false };
         relation.renamed(names);
-        relation.renamed(list(node, "column_name_alias"));
+        relation.renamed(node.column_aliases());
         relations.push(relation);
         Ok(partitioning.map_or(Joined::Replicated, Joined::Partitioned))
     }
 
-    fn join(&mut self, node: &'a Value, relations: &mut Vec<Relation>) -> Result<Joined, String> {
-        let (kind, way) = (text(node, "join_type"), text(node, "ref_type"));
-        let is_asof = way == "ASOF";
-        let is_known = match way {
-            "REGULAR" | "CROSS" => matches!(kind, "INNER" | "LEFT" | "RIGHT" | "SEMI" | "ANTI"),
-            _ => is_asof && matches!(kind, "INNER" | "LEFT"),
+    fn join(&mut self, node: &'a Join, relations: &mut Vec<Relation>) -> Result<Joined, String> {
+        let is_asof = node.matching == Matching::AsOf;
+        let is_known = match node.kind {
+            JoinKind::Inner | JoinKind::Left => node.is_plain() || is_asof,
+            JoinKind::Right | JoinKind::Semi | JoinKind::Anti => node.is_plain(),
+            JoinKind::Full | JoinKind::Other(_) => false,
         };
         if !is_known {
-            return Err(match way {
-                "REGULAR" => format!("it has a {kind} JOIN"),
-                "ASOF" => format!("it has an ASOF {kind} JOIN"),
-                _ => format!("it has a {way} JOIN"),
+            return Err(match &node.matching {
+                Matching::Regular => format!("it has a {} JOIN", node.kind.word()),
+                Matching::AsOf => format!("it has an ASOF {} JOIN", node.kind.word()),
+                other => format!("it has a {} JOIN", other.word()),
             });
         }
         // The merged column has the position of the left side's column, but the value of the right side's.
-        if kind == "RIGHT" && !list(node, "using_columns").is_empty() {
+        if node.kind == JoinKind::Right && !node.using.is_empty() {
             return Err("it has a RIGHT JOIN by the names of columns".to_owned());
         }
         let first = relations.len();
-        let left = Box::new(self.from(&node["left"], relations)?);
+        let left = Box::new(self.from(&node.left, relations)?);
         let middle = relations.len();
-        let right = Box::new(self.from(&node["right"], relations)?);
+        let right = Box::new(self.from(&node.right, relations)?);
         let mut both = Scope { relations: relations.split_off(first), ..Scope::default() };
         let mut on = Vec::new();
         // An ASOF JOIN compares the last column of USING with `>=`.
-        let equal = list(node, "using_columns").len().saturating_sub(usize::from(is_asof));
+        let equal = node.using.len().saturating_sub(usize::from(is_asof));
         for (place, (name, joined)) in both.join_using(node, middle - first).into_iter().enumerate() {
             let joined =
                 joined.ok_or_else(|| format!("it joins by {name}, which is not exactly one column on each side"))?;
             on.extend(self.colocated_pair(joined).filter(|_| place < equal));
         }
         self.scopes.push(both);
-        let condition = &node["condition"];
+        let condition = &node.condition;
         let equal: Vec<_> = conditions(condition).into_iter().filter_map(|part| self.equality(part)).collect();
         on.extend(equal);
-        if has(condition, "SUBQUERY") {
+        if condition.has(Expr::is_subquery) {
             return Err("it joins by a subquery".to_owned());
         }
-        self.expression(condition, false)?;
+        self.expressions(condition)?;
         relations.extend(self.scopes.pop().into_iter().flat_map(|scope| scope.relations));
 
-        let joined = match kind {
-            "INNER" if !is_asof => {
+        let joined = match node.kind {
+            JoinKind::Inner if !is_asof => {
                 self.equal.extend(on);
                 Joined::Inner(left, right)
             }
-            "RIGHT" => Joined::Outer { rows: right, others: left, on },
-            "INNER" | "LEFT" => Joined::Outer { rows: left, others: right, on },
+            JoinKind::Right => Joined::Outer { rows: right, others: left, on },
+            JoinKind::Inner | JoinKind::Left => Joined::Outer { rows: left, others: right, on },
             _ => {
                 relations.truncate(middle);
                 Joined::Outer { rows: left, others: right, on }

@@ -2,12 +2,11 @@
 //! the same last digit on every store, and whether a text is compared with a value of another type.
 
 use raftduck_model::ColumnType;
-use serde_json::Value;
 
 use super::LocalChecker;
 use super::aggregation::check_deterministic;
+use crate::ast::{Call, Expr, ExprKind, Literal, LiteralKind, Select};
 use crate::reduce::values::{possible_values, type_of_cast};
-use crate::tree::{arguments, text};
 
 /// Represents integers and DECIMAL. Their sum does not depend on the order of the values.
 const EXACT: ColumnType = ColumnType::HugeInt;
@@ -29,7 +28,7 @@ pub(super) fn simplified(column: &ColumnType) -> ColumnType {
 impl LocalChecker<'_> {
     /// Refuses the innermost query, which reads only replicated relations, if stores could return different results.
     /// `own_copies` is the number of replicated tables of the catalog that were read before it.
-    pub(super) fn check_replicated(&self, query: &Value, own_copies: usize) -> Result<(), String> {
+    pub(super) fn check_replicated(&self, query: &Select, own_copies: usize) -> Result<(), String> {
         if self.is_alone {
             return Ok(());
         }
@@ -40,31 +39,31 @@ impl LocalChecker<'_> {
     }
 
     /// The [`simplified`] type of an expression in the innermost query. None if it is not known.
-    pub(super) fn type_of(&self, value: &Value) -> Option<ColumnType> {
+    pub(super) fn type_of(&self, value: &Expr) -> Option<ColumnType> {
         let mut parts = Vec::new();
         possible_values(value, &mut parts);
         // NULL fits any type.
-        parts.retain(|part| text(&part["literal"], "kind") != "NULL_LITERAL");
+        parts.retain(|part| part.as_literal().is_none_or(|literal| literal.kind != LiteralKind::Null));
         common(parts.into_iter().map(|part| self.type_of_part(part)))
     }
 
-    fn type_of_part(&self, value: &Value) -> Option<ColumnType> {
-        match text(value, "class") {
-            "COLUMN_REF" => self.types.get(&self.column(value)?).cloned(),
-            "CAST" => type_of_cast(value).as_ref().map(simplified),
-            "CONSTANT" => type_of_literal(&value["literal"]),
-            "FUNCTION" => self.type_of_call(value),
+    fn type_of_part(&self, value: &Expr) -> Option<ColumnType> {
+        match &value.kind {
+            ExprKind::Column(_) => self.types.get(&self.column(value)?).cloned(),
+            ExprKind::Cast(cast) => type_of_cast(cast).as_ref().map(simplified),
+            ExprKind::Constant(constant) => type_of_literal(&constant.literal),
+            ExprKind::Function(function) => self.type_of_call(&function.call),
             _ => None,
         }
     }
 
-    fn type_of_call(&self, call: &Value) -> Option<ColumnType> {
-        let name = text(call, "function_name").to_ascii_lowercase();
-        let of_arguments = common(arguments(call).map(|argument| self.type_of(argument)));
+    fn type_of_call(&self, call: &Call) -> Option<ColumnType> {
+        let name = call.lower_name();
+        let of_arguments = common(call.values().map(|argument| self.type_of(argument)));
         match name.as_str() {
             "count" | "count_star" => Some(EXACT),
             // With a second argument, they return a list.
-            "max" | "min" => of_arguments.filter(|_| arguments(call).count() == 1),
+            "max" | "min" => of_arguments.filter(|_| call.arguments.len() == 1),
             "*" | "+" | "-" | "sum" => of_arguments.filter(is_number),
             "/" | "avg" | "mean" => of_arguments.filter(is_number).map(|_| ROUNDED),
             _ => None,
@@ -86,12 +85,12 @@ fn common(types: impl Iterator<Item = Option<ColumnType>>) -> Option<ColumnType>
     types.iter().all(is_number).then_some(ROUNDED)
 }
 
-fn type_of_literal(literal: &Value) -> Option<ColumnType> {
-    let number = text(literal, "text");
+fn type_of_literal(literal: &Literal) -> Option<ColumnType> {
+    let number = &literal.text;
     let is_exact = number.len() <= DIGITS && number.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'.' | b'-'));
-    match text(literal, "kind") {
-        "INTEGER" | "NUMERIC" => Some(if is_exact { EXACT } else { ROUNDED }),
-        "STRING" => Some(ColumnType::Varchar),
+    match literal.kind {
+        LiteralKind::Integer | LiteralKind::Numeric => Some(if is_exact { EXACT } else { ROUNDED }),
+        LiteralKind::String => Some(ColumnType::Varchar),
         _ => None,
     }
 }

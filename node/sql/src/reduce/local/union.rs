@@ -1,23 +1,20 @@
 //! Checks a UNION that is used as a relation, and determines its partitioning columns.
 
-use serde_json::Value;
-
 use super::{LocalChecker, Partitioning, QueryOutput};
+use crate::ast::{SetOp, SetOperation};
 use crate::reduce::scope::Column;
-use crate::tree::{list, text, with_clauses};
 
 impl<'a> LocalChecker<'a> {
-    pub(super) fn union(&mut self, query: &'a Value) -> Result<QueryOutput, String> {
-        let way = text(query, "setop_type");
-        if way != "UNION" {
-            return Err(format!("a part of it is made with {}", way.replace('_', " ")));
+    pub(super) fn union(&mut self, query: &'a SetOperation) -> Result<QueryOutput, String> {
+        if query.op != SetOp::Union {
+            return Err(format!("a part of it is made with {}", query.op.word().replace('_', " ")));
         }
-        if !list(query, "modifiers").is_empty() {
+        if !query.modifiers.is_empty() {
             return Err("a UNION in it has an order or a LIMIT".to_owned());
         }
         let around = self.clauses.len();
-        self.clauses.extend(with_clauses(query));
-        let parts = list(query, "children").iter().map(|part| self.answer(part));
+        self.clauses.extend(&query.with.clauses);
+        let parts = query.parts.iter().map(|part| self.answer(part));
         let parts = parts.collect::<Result<Vec<QueryOutput>, String>>()?;
         self.clauses.truncate(around);
 
@@ -49,7 +46,7 @@ impl<'a> LocalChecker<'a> {
             return Err(format!("a UNION in it has rows of {}, and others that every store has", first.name));
         }
         if partitioned_by.is_empty() {
-            if query["setop_all"] != true {
+            if !query.is_all {
                 return Err(format!(
                     "equal rows of a UNION in it may be in different partitions, such as those of {}",
                     first.name

@@ -9,16 +9,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use raftduck_engine::{Scratch, cast_sql};
 use raftduck_model::{ColumnType, Table};
 use raftduck_sql::Tree;
-use serde_json::Value;
+use raftduck_sql::ast::{DefaultValue, Expr, ExprKind, Literal, LiteralKind};
 
 use crate::statement::StatementError;
-use crate::statement::error::internal;
 
 /// The number of digits that a DOUBLE holds exactly (`DBL_DIG`). Any DECIMAL holds them too.
 const EXACT: usize = 15;
-
-/// The node type of DEFAULT in a parsed statement.
-const DEFAULT: &str = "VALUE_DEFAULT";
 
 /// Replaces each DEFAULT in parsed VALUES by the column's default. `positions` has the table column of each value in a
 /// row. Returns none if there is no DEFAULT.
@@ -28,14 +24,14 @@ pub(super) fn with_defaults(
     table: &Table,
     positions: &[usize],
 ) -> Result<Option<String>, StatementError> {
-    if !json.contains(DEFAULT) {
+    if !DefaultValue::may_be_in(json) {
         return Ok(None);
     }
     let mut tree = Tree::parse(json)?;
-    let mut known: BTreeMap<usize, Value> = BTreeMap::new();
+    let mut known: BTreeMap<usize, Expr> = BTreeMap::new();
     for row in tree.rows_mut() {
-        for (cell, position) in row.as_array_mut().into_iter().flatten().zip(positions) {
-            if cell["type"] != DEFAULT {
+        for (cell, position) in row.iter_mut().zip(positions) {
+            if !matches!(cell.kind, ExprKind::Default(_)) {
                 continue;
             }
             *cell = match known.entry(*position) {
@@ -72,53 +68,60 @@ pub(super) fn cast_each(
 }
 
 /// Parses an expression with DuckDB.
-fn expression(scratch: &Scratch, sql: &str) -> Result<Value, StatementError> {
-    let mut parsed: Value = serde_json::from_str(&scratch.parse(&format!("SELECT {sql}"))?).map_err(internal)?;
-    let selected = parsed.pointer_mut("/statements/0/node/select_list/0").map(Value::take);
+fn expression(scratch: &Scratch, sql: &str) -> Result<Expr, StatementError> {
+    let parsed = Tree::parse(&scratch.parse(&format!("SELECT {sql}"))?).ok();
+    let selected = parsed.and_then(|tree| tree.query().items().first().cloned());
     selected.ok_or_else(|| StatementError::Internal(format!("{sql:?} is not an expression")))
 }
 
+/// The type of a value, as far as the way in which it is written shows it.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum WrittenType<'a> {
+    Literal(&'a LiteralKind),
+    Cast(&'a str),
+    Unknown,
+}
+
 /// Whether the common type leaves all values as the column would have them.
-fn are_alike<'a>(cells: impl Iterator<Item = &'a Value>, kind: &ColumnType) -> bool {
+fn are_alike<'a>(cells: impl Iterator<Item = &'a Expr>, kind: &ColumnType) -> bool {
+    use LiteralKind::{Integer, Null, Numeric};
     let (mut kinds, mut count, mut whole, mut fraction) = (BTreeSet::new(), 0, 0, 0);
     for cell in cells {
         count += 1;
-        // The first is set for a constant, the second for a cast.
-        let (literal, cast) = (&cell["literal"], &cell["type_expr"]);
-        match literal["kind"].as_str().unwrap_or_default() {
-            "NULL_LITERAL" => {}
-            number @ ("INTEGER" | "NUMERIC") => {
-                let digits = literal["text"].as_str().unwrap_or_default().trim_start_matches('-');
-                let (before, after) = digits.split_once('.').unwrap_or((digits, ""));
-                let plain = digits.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.');
-                whole = whole.max(if plain { before.len() } else { EXACT + 1 });
-                fraction = fraction.max(after.len());
-                kinds.insert(number);
+        kinds.insert(match &cell.kind {
+            ExprKind::Constant(constant) if constant.literal.kind == Null => continue,
+            ExprKind::Constant(constant) => {
+                if let Literal { kind: Integer | Numeric, text, .. } = &constant.literal {
+                    let digits = text.trim_start_matches('-');
+                    let (before, after) = digits.split_once('.').unwrap_or((digits, ""));
+                    let plain = digits.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.');
+                    whole = whole.max(if plain { before.len() } else { EXACT + 1 });
+                    fraction = fraction.max(after.len());
+                }
+                WrittenType::Literal(&constant.literal.kind)
             }
-            "" => {
-                // `DATE '…'` is a cast as well. A type with parameters may have other parameters in each row.
-                let is_plain = cast["children"].as_array().is_none_or(Vec::is_empty);
-                kinds.insert(cast["type_name"].as_str().filter(|_| is_plain).unwrap_or_default());
-            }
-            known => _ = kinds.insert(known),
-        }
+            // `DATE '…'` is a cast as well. A type with parameters may have other parameters in each row.
+            ExprKind::Cast(cast) => cast.plain_type().map_or(WrittenType::Unknown, WrittenType::Cast),
+            _ => WrittenType::Unknown,
+        });
     }
     match kinds.into_iter().collect::<Vec<_>>().as_slice() {
         _ if count < 2 => true,
-        ["NUMERIC"] | ["INTEGER", "NUMERIC"] => whole + fraction <= EXACT && *kind != ColumnType::Varchar,
+        [WrittenType::Literal(Numeric)] | [WrittenType::Literal(Integer), WrittenType::Literal(Numeric)] => {
+            whole + fraction <= EXACT && *kind != ColumnType::Varchar
+        }
         [] => true,
-        [known] => !known.is_empty(),
+        [only] => *only != WrittenType::Unknown,
         _ => false,
     }
 }
 
 /// Puts the value into the innermost cast. For a TIMESTAMP column, a cast to a type with a time zone is within the one
 /// to the column's type.
-fn put_inside(cast: &mut Value, value: Value) {
-    match cast.get_mut("child") {
-        Some(child) if child["class"] == "CAST" => put_inside(child, value),
-        Some(child) => *child = value,
-        None => {}
+fn put_inside(cast: &mut Expr, value: Expr) {
+    match &mut cast.kind {
+        ExprKind::Cast(cast) => put_inside(&mut cast.child, value),
+        _ => *cast = value,
     }
 }
 
