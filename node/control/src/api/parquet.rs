@@ -1,6 +1,7 @@
 //! Parquet bodies. A separate process converts each to an Arrow stream, which is then handled like any other body.
 
 use bytes::{Bytes, BytesMut};
+use raftduck_engine::resources::Machine;
 use raftduck_engine::{ParquetFile, ProcessError, ProcessLimits, program};
 use raftduck_model::limits::INFLATED_BODY_BYTES;
 use tokio::time::Instant;
@@ -9,9 +10,6 @@ use super::App;
 use super::body::{busy, parsing_turn};
 use crate::caller::Reservation;
 use crate::problem::{Code, Problem};
-
-/// The memory for reading a file, in addition to the file itself: a decompressed page of each column, and some rows.
-const MEMORY_BYTES: u64 = 512 << 20;
 
 /// Converts a Parquet file to the Arrow stream of its rows. The request's other files take `beside` bytes.
 pub(super) async fn to_arrow(
@@ -24,7 +22,7 @@ pub(super) async fn to_arrow(
     let begun = Instant::now();
     let _turn = parsing_turn(app, reservation.caller(), deadline).await?;
     let limits = ProcessLimits {
-        memory_bytes: MEMORY_BYTES + body.len() as u64,
+        memory_bytes: Machine::current().parser_bytes() + body.len() as u64,
         threads: 1,
         time: deadline.saturating_duration_since(Instant::now()),
         spill: None,
