@@ -1,4 +1,4 @@
-# A cluster on one machine, for trying Raftduck and for developing with it: docs/compose.md.
+# A cluster on one machine, for trying Raftduck and for developing with it: docs/operating/compose.md.
 name: raftduck
 
 x-container: &container

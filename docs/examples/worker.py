@@ -1,4 +1,4 @@
-"""Adds jobs to a queue, and does the queue's jobs until there are none left. See docs/jobs.md.
+"""Adds jobs to a queue, and does the queue's jobs until there are none left. See docs/guides/jobs.md.
 
 pip install requests
 """

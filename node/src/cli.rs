@@ -107,11 +107,11 @@ pub(crate) enum Command {
         /// The shell.
         shell: clap_complete::Shell,
     },
-    /// Prints the table of metrics, as docs/operations.md shows it.
+    /// Prints the table of metrics, as docs/reference/metrics.md shows it.
     Metrics,
-    /// Prints the table of error codes, as docs/http.md shows it.
+    /// Prints the table of error codes, as docs/reference/errors.md shows it.
     Errors {
-        /// Prints those of the workers' own endpoints, as docs/operations.md shows them.
+        /// Prints those of the workers' own endpoints, as docs/reference/admin-api.md shows them.
         #[arg(long)]
         admin: bool,
     },

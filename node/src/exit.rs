@@ -1,4 +1,4 @@
-//! The program's exit codes, which `docs/commands.md` lists, and what errors say at their end.
+//! The program's exit codes, which `docs/reference/cli.md` lists, and what errors say at their end.
 
 pub(crate) mod statement;
 

@@ -29,7 +29,7 @@ struct Cli {
 enum Command {
     /// Prints the CustomResourceDefinition as YAML: what `crds/` holds.
     Crd,
-    /// Prints the table of the operator's metrics, as docs/operations.md shows it.
+    /// Prints the table of the operator's metrics, as docs/reference/metrics.md shows it.
     Metrics,
     /// Checks the definition, the permissions, and that an operator holds the lease.
     Check(Check),

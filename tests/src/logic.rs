@@ -306,7 +306,7 @@ impl Run<'_> {
     }
 }
 
-/// Why a query's rows may legitimately differ from DuckDB's: docs/consistency.md lists what is not deterministic.
+/// Why a query's rows may legitimately differ from DuckDB's: docs/reference/sql.md lists what is not deterministic.
 fn nondeterminism(sql: &str) -> Option<&'static str> {
     const BY_ORDER: &str = "any_value arbitrary arg_max arg_min array_agg first group_concat last list listagg max_by \
         min_by mode string_agg";

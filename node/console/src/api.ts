@@ -1,4 +1,4 @@
-// The part of the gateway's HTTP API (docs/http.md) that the console uses.
+// The part of the gateway's HTTP API (docs/reference/http.md) that the console uses.
 
 import { isReadOnly, isRemoval } from "./statements.ts";
 

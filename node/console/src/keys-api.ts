@@ -1,4 +1,4 @@
-// The part of the gateway's HTTP API (docs/keys.md) that the page for keys uses.
+// The part of the gateway's HTTP API (docs/guides/keys.md) that the page for keys uses.
 
 import { getJson, Problem, request } from "./api.ts";
 

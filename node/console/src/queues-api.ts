@@ -1,4 +1,4 @@
-// The part of the gateway's HTTP API (docs/jobs.md) that the page for queues uses.
+// The part of the gateway's HTTP API (docs/guides/jobs.md) that the page for queues uses.
 
 import { getJson, request } from "./api.ts";
 import { parseExactJson } from "./values.ts";

@@ -1,5 +1,5 @@
-// A fake gateway with the paths and responses of docs/http.md and scripted data. The browser tests use it, and so does
-// `node test.mjs serve`, for work on the page.
+// A fake gateway with the paths and responses of docs/reference/http.md and scripted data. The browser tests use it,
+// and so does `node test.mjs serve`, for work on the page.
 
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from "node:http";
 import type { AddressInfo } from "node:net";

@@ -1,7 +1,7 @@
 //! Writes the rows of a result as JSON, NDJSON, CSV, an Arrow stream or a Parquet file, batch by batch.
 //!
-//! `docs/data-types.md` describes how each type is written, and `golden` contains a result with all of them. The output
-//! can be sent back to `POST /v1/tables/{t}/rows` and gives the same rows.
+//! `docs/reference/types.md` describes how each type is written, and `golden` contains a result with all of them.
+//! The output can be sent back to `POST /v1/tables/{t}/rows` and gives the same rows.
 
 use std::io;
 use std::sync::Arc;

@@ -189,7 +189,7 @@ pub struct KeyValues {
     bytes: usize,
 }
 
-/// What a change in the history counts in addition to its key and value, in bytes. `docs/keys.md` documents this
+/// What a change in the history counts in addition to its key and value, in bytes. `docs/guides/keys.md` documents this
 /// number.
 const CHANGE_OVERHEAD: usize = 128;
 /// The memory that a key takes in addition to its own bytes and its value's: two handles and a revision in a map whose

@@ -136,7 +136,7 @@ fn recovery_steps<'a>(cluster: &ClusterAnswer, away: impl Iterator<Item = &'a St
         format!("Another store runs at {address} now: if the volume of {id} is lost, run raftduck store retire {id}.")
     })));
     if !replaced.is_empty() {
-        steps.push("If most copies of a partition are lost, see docs/recovery.md.".to_owned());
+        steps.push("If most copies of a partition are lost, see docs/operating/recovery.md.".to_owned());
     }
     if steps.is_empty() {
         steps.push("All of their stores answer: if this lasts, see their logs.".to_owned());

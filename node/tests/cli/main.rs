@@ -341,7 +341,9 @@ fn generated(page: &str, part: &str) -> String {
 
 #[test]
 fn the_tables_in_the_documentation_match_the_code() {
-    for (page, part, command) in [("operations.md", "metrics", "metrics"), ("http.md", "error codes", "errors")] {
+    for (page, part, command) in
+        [("reference/metrics.md", "metrics", "metrics"), ("reference/errors.md", "error codes", "errors")]
+    {
         let table = String::from_utf8(raftduck(&[command]).stdout).unwrap();
         assert_eq!(generated(page, part), table, "run `cargo xtask docs`");
     }

@@ -65,7 +65,7 @@ pub enum VolumeError {
     /// A record cannot be read.
     #[error(
         "{} is damaged ({reason}): put this file back, or set the folder aside and let the store join empty. Do \
-         not restore the whole folder from a backup: docs/recovery.md says why",
+         not restore the whole folder from a backup: docs/operating/recovery.md says why",
         path.display()
     )]
     Damaged { path: PathBuf, reason: String },

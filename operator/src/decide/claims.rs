@@ -143,7 +143,7 @@ fn replace_lost(cluster: &Cluster, observed: &Observed, decision: &mut Decision)
         if short > 0 {
             let message = format!(
                 "{lost}, and {short} groups have no quorum without it: bring the node back, or recover by hand \
-                 (docs/recovery.md)"
+                 (docs/operating/recovery.md)"
             );
             decision.require_user("QuorumLost", message);
         } else if !by_itself {

@@ -53,7 +53,7 @@ pub(crate) fn bootstrap(cluster: &Cluster, uuid: Uuid, observed: &Observed, deci
     if members > 0 && observed.identity.as_ref().is_none_or(|identity| identity.adopted) {
         let message = format!(
             "{members} of {pods} volumes hold this cluster's rows and find no quorum: bring the other volumes back, \
-             or recover by hand (docs/recovery.md)"
+             or recover by hand (docs/operating/recovery.md)"
         );
         decision.require_user("QuorumLost", message);
         return;
@@ -118,8 +118,8 @@ pub(crate) fn report_foreign_volumes(cluster: &Cluster, observed: &Observed, dec
         let (claim, pod) = (cluster.name.claim(*ordinal), cluster.name.worker(*ordinal));
         let message = format!(
             "the volume of worker {ordinal} belongs to cluster {other}: if it was restored for its rows, see \
-             docs/recovery.md; if they are not needed, give the worker a new volume: `kubectl delete pvc --wait=false \
-             {claim}`, then `kubectl delete pod {pod}`"
+             docs/operating/recovery.md; if they are not needed, give the worker a new volume: \
+             `kubectl delete pvc --wait=false {claim}`, then `kubectl delete pod {pod}`"
         );
         decision.require_user("ForeignVolume", message);
     }
@@ -146,7 +146,7 @@ fn retire_lost(
         if short > 0 {
             let message = format!(
                 "the volume of store {store} (worker {ordinal}) is lost, and {short} groups have no quorum without \
-                 it: bring that volume back, or recover by hand (docs/recovery.md)"
+                 it: bring that volume back, or recover by hand (docs/operating/recovery.md)"
             );
             decision.require_user("QuorumLost", message);
         } else if is_registered_at(cluster, meta, (ordinal, now)) {

@@ -156,8 +156,9 @@ fn degraded(report: &Report, map: Option<&PartitionMapStatus>) -> UndatedConditi
     let mut what = decision.manual_actions.clone();
     for (ordinal, identity) in observed.stores.identities.iter().filter(|(_, identity)| !identity.stopped.is_empty()) {
         let groups = identity.stopped.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
-        let message =
-            format!("the copies of groups {groups} on worker {ordinal} have stopped: see its log and docs/recovery.md");
+        let message = format!(
+            "the copies of groups {groups} on worker {ordinal} have stopped: see its log and docs/operating/recovery.md"
+        );
         what.push(("CopiesStopped", message));
     }
     let lacking = map.map_or(0, |map| map.under_replicated);

@@ -77,11 +77,11 @@ fn asked(expression: &str) -> Vec<(String, BTreeSet<String>)> {
 }
 
 /// All existing metrics with their labels: the operator's own, those of other programs, and those in
-/// docs/operations.md, which another test compares with the code.
+/// docs/reference/metrics.md, which another test compares with the code.
 fn known() -> Known {
     let names = |labels: &[&str]| labels.iter().map(|label| (*label).to_owned()).collect::<BTreeSet<_>>();
     let mut known: Known = OTHERS.iter().map(|(name, labels)| ((*name).to_owned(), names(labels))).collect();
-    let page = file("docs/operations.md");
+    let page = file("docs/reference/metrics.md");
     let (_, table) = page.split_once("<!-- generated: metrics -->\n").unwrap();
     let (table, _) = table.split_once("<!-- end -->").unwrap();
     let mut rows = table.lines();

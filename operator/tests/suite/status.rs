@@ -228,7 +228,7 @@ fn a_lost_quorum_is_said_with_what_a_person_must_do() {
     let (_, reason, message) = condition(&now, "Degraded");
     assert_eq!(reason, "QuorumLost");
     assert!(
-        message.contains("7 groups have no quorum without it") && message.contains("docs/recovery.md"),
+        message.contains("7 groups have no quorum without it") && message.contains("docs/operating/recovery.md"),
         "{message}"
     );
 }

@@ -45,7 +45,7 @@ async fn every_type_can_be_inserted_in_every_way_and_returned_in_every_format() 
     refusals(&client, &source, &mut wrong).await?;
     let page = types::table(&client, &source, "t0").await?;
     ensure!(wrong.is_empty(), "{} are wrong:\n{}\n{page}", wrong.len(), wrong.join("\n"));
-    types::compare(Path::new("../docs/data-types.md"), &page)
+    types::compare(Path::new("../docs/reference/types.md"), &page)
 }
 
 /// One test table: inserts all types in one form of nesting, in every way.

@@ -80,7 +80,7 @@ pub fn document() -> Value {
         "info": {
             "title": "Raftduck",
             "version": env!("CARGO_PKG_VERSION"),
-            "description": "Rows and SQL over HTTP. docs/http.md says what a description of single calls cannot.",
+            "description": "Rows and SQL over HTTP. docs/reference/http.md covers what applies to all calls.",
             "license": {"name": "Apache-2.0", "identifier": "Apache-2.0"},
         },
         "paths": paths,

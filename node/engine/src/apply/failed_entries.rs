@@ -4,8 +4,8 @@
 //! internally on an entry, or crash the process. Then the store restarts from its last checkpoint, and has to apply the
 //! entry again. So the entries of each DuckDB transaction are recorded while it is written. After a failure they are
 //! applied in smaller and smaller pieces, and an entry that fails alone [`TRIES`] times blocks its partition, while the
-//! store serves the others. An operator can then skip the entry on all replicas, see docs/recovery.md. A store with
-//! another build or more memory tries it again.
+//! store serves the others. An operator can then skip the entry on all replicas, see docs/operating/recovery.md.
+//! A store with another build or more memory tries it again.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -37,7 +37,7 @@ const MOST_NAMED: usize = 8;
 /// The entry that blocks a partition, because this store cannot apply it.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error(
-    "{} cannot be applied: {reason}; docs/recovery.md says how to pass over it",
+    "{} cannot be applied: {reason}; docs/operating/recovery.md says how to pass over it",
     describe(*.partition, *.entry, *.table)
 )]
 pub struct BlockedEntry {

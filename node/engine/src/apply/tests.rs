@@ -61,7 +61,7 @@ async fn after_tables_changed_the_next_transaction_asks_what_duckdb_holds() {
     assert!(is_asked(), "after a snapshot");
 }
 
-/// The log repeats such changes after a restart, which docs/consistency.md limits.
+/// The log repeats such changes after a restart, which docs/internals/storage.md limits.
 #[test]
 fn no_more_is_applied_while_changes_that_no_checkpoint_contains_take_half_of_the_memory() {
     let folder = tempfile::tempdir().unwrap();

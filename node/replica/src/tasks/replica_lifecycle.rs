@@ -86,7 +86,7 @@ async fn map_to_act_by(member: &Arc<Member>, watch: &mut Watch) -> Option<Arc<Me
             tracing::error!(
                 reason,
                 "this volume's history differs from its cluster's: volumes were restored from snapshots of different \
-                 times. Recover all of them together, or start this store on an empty one (docs/recovery.md)"
+                 times. Recover all of them together, or start this store on an empty one (docs/operating/recovery.md)"
             );
             // The map here does not say what to keep, and must not reach other stores.
             return None;
@@ -100,7 +100,7 @@ async fn map_to_act_by(member: &Arc<Member>, watch: &mut Watch) -> Option<Arc<Me
             tracing::error!(
                 "the cluster was recovered by hand, but the plan was not applied to this volume: nothing is deleted \
                  here, since the cluster may have to continue from it. End all workers, and recover all volumes \
-                 together (docs/recovery.md)"
+                 together (docs/operating/recovery.md)"
             );
             // The new map does not name the replicas that are here.
             return None;

@@ -118,7 +118,7 @@ fn membership(cluster: ClusterId, stores: &[(StoreId, StoreInfo)]) -> Membership
 fn first_store_lost(first: &str, member: &str) -> BootstrapError {
     let reason = format!(
         "it is empty, and the store at {member} belongs to this cluster already. If a volume was lost, start its \
-         worker with --join {member}. If most volumes were lost, see docs/recovery.md"
+         worker with --join {member}. If most volumes were lost, see docs/operating/recovery.md"
     );
     BootstrapError::Refused { address: first.to_owned(), reason }
 }

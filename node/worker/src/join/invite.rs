@@ -84,7 +84,8 @@ pub(crate) async fn set_aside_if_retired(volume: &mut Volume, config: &WorkerCon
     anyhow::ensure!(
         !has_missed_recovery,
         "the cluster was recovered by hand, but the plan was not applied to store {store}: end all workers, and \
-         apply it here too (docs/recovery.md). If this volume comes from a backup, give the worker an empty folder"
+         apply it here too (docs/operating/recovery.md). If this volume comes from a backup, give the worker an \
+         empty folder"
     );
     // This process does not listen yet, so an answer comes from another one. Two processes with one store id would vote
     // twice, and acknowledged rows would be lost.

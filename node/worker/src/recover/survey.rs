@@ -19,7 +19,7 @@ use crate::volume::{LOG_FOLDER, ROWS_FOLDER, Volume, VolumeError};
 /// Errors about damaged files say how to start with an empty volume. That would be wrong if this volume is the last
 /// one.
 const KEEP_VOLUME: &str = "nothing can be recovered from this volume as it is. If it is the last one that is left, do \
-                           not empty it: docs/recovery.md says how to copy its rows";
+                           not empty it: docs/operating/recovery.md says how to copy its rows";
 
 /// Why a volume could not be read.
 #[derive(Debug, thiserror::Error)]
