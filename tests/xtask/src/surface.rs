@@ -37,10 +37,15 @@ impl Surface {
 
     /// The names and facts that `later` lacks.
     fn lost_in(&self, later: &Self) -> Self {
-        let lost = self.0.iter().filter_map(|(name, facts)| match later.0.get(name) {
-            Some(kept) if kept.is_superset(facts) => None,
-            Some(kept) => Some((name.clone(), facts - kept)),
-            None => Some((name.clone(), BTreeSet::new())),
+        let is_choice = |fact: &String| fact.starts_with('"');
+        let lost = self.0.iter().filter_map(|(name, facts)| {
+            let Some(kept) = later.0.get(name) else { return Some((name.clone(), BTreeSet::new())) };
+            let mut lost = facts - kept;
+            // Any string includes the former choices.
+            if kept.contains("string") && !kept.iter().any(is_choice) {
+                lost.retain(|fact| !is_choice(fact));
+            }
+            (!lost.is_empty()).then(|| (name.clone(), lost))
         });
         Self(lost.collect())
     }
@@ -119,5 +124,12 @@ mod tests {
         let lost = |later| released.lost_in(&Surface::parse(later)).to_string();
         assert_eq!(lost("a: new\nb: null, optional, string\nc: 400\nd\n"), "");
         assert_eq!(lost("b: string\nc: 422\n"), "a\nb: optional\nc: 400\n");
+    }
+
+    #[test]
+    fn choices_may_give_way_to_any_string() {
+        let lost = |later| Surface::parse(r#"a: "x", "y", string"#).lost_in(&Surface::parse(later));
+        assert_eq!(lost("a: string"), Surface::default());
+        assert_eq!(lost(r#"a: "x", string"#), Surface::parse(r#"a: "y""#));
     }
 }
