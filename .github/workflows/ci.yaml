@@ -43,6 +43,8 @@ jobs:
         - clippy
         - rustdoc
         - test
+        - stress
+        - combinations
         - privileged
         - surface
         - upgrade

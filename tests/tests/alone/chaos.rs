@@ -3,7 +3,8 @@
 use raftduck_tests::chaos::{self, ChaosConfig};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn no_row_is_lost_or_doubled_and_no_read_is_wrong_under_faults() -> anyhow::Result<()> {
+#[ignore = "slow: cargo xtask stress"]
+async fn stress_no_row_is_lost_or_doubled_and_no_read_is_wrong_under_faults() -> anyhow::Result<()> {
     let _turn = crate::turn().await;
     // The outages' durations are printed next to their goals, but not asserted.
     chaos::run(ChaosConfig::short()).await

@@ -324,7 +324,8 @@ async fn count(client: Client, who: u64) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn updates_of_the_same_rows_are_all_in_while_workers_are_killed() -> Result<()> {
+#[ignore = "slow: cargo xtask stress"]
+async fn stress_updates_of_the_same_rows_are_all_in_while_workers_are_killed() -> Result<()> {
     let (mut cluster, client) = Cluster::start().await?.with_client()?;
     client.ddl("CREATE TABLE accounts (id BIGINT, n BIGINT, last VARCHAR) PARTITIONED BY (id)").await?;
     change(&client, &format!("INSERT INTO accounts SELECT i, 0, '' FROM range({}) r(i)", 2 * ACCOUNTS), None).await?;

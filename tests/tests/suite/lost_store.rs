@@ -15,7 +15,8 @@ const SLOW: &str =
 const ROWS: u32 = 10_000;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_statement_during_which_a_store_ended_is_not_run_on_the_others() -> Result<()> {
+#[ignore = "slow: cargo xtask stress"]
+async fn stress_a_statement_during_which_a_store_ended_is_not_run_on_the_others() -> Result<()> {
     let (mut cluster, client) = Cluster::start().await?.with_client()?;
     content::load(&client, ROWS).await?;
     let patient = |sql| SqlRequest { timeout_ms: Some(TIMEOUT.as_millis() as u64), ..SqlRequest::new(sql) };

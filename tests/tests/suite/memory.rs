@@ -81,7 +81,8 @@ impl Sender {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn wide_sparse_rows_wide_answers_and_large_requests_take_no_process_a_gibibyte() -> Result<()> {
+#[ignore = "slow: cargo xtask stress"]
+async fn stress_wide_sparse_rows_wide_answers_and_large_requests_take_no_process_a_gibibyte() -> Result<()> {
     let (worker_memory, control_memory, apply_settings) = ("256MiB", "256MiB", ClusterConfig::MIXED_APPLY_SETTINGS);
     let config = ClusterConfig { worker_memory, control_memory, apply_settings, ..ClusterConfig::default() };
     let (mut cluster, client) = Cluster::start_with(config).await?.with_client()?;
@@ -159,7 +160,8 @@ async fn wide_sparse_rows_wide_answers_and_large_requests_take_no_process_a_gibi
 
 /// This gateway may hold some 85 MB of rows.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_new_table_may_get_more_rows_than_the_gateway_may_hold() -> Result<()> {
+#[ignore = "slow: cargo xtask stress"]
+async fn stress_a_new_table_may_get_more_rows_than_the_gateway_may_hold() -> Result<()> {
     let config = ClusterConfig { control_memory: "128MiB", ..ClusterConfig::default() };
     let (_cluster, client) = Cluster::start_with(config).await?.with_client()?;
     client.ddl("CREATE TABLE a (i BIGINT, s VARCHAR)").await?;

@@ -58,7 +58,8 @@ async fn received_keys(mut events: Response, last: &str) -> Result<Vec<String>> 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn watchers_of_large_values_share_memory() -> Result<()> {
+#[ignore = "slow: cargo xtask stress"]
+async fn stress_watchers_of_large_values_share_memory() -> Result<()> {
     const WATCHERS: usize = 200;
     const VALUES: usize = 8;
     /// Far less than a copy of the values for each watcher would take.

@@ -18,12 +18,12 @@ const CONTENTS: &[(&str, &[&str])] = &[
             "e2e",
         ],
     ),
-    ("More checks of `ci` and GitHub", &["lint", "privileged", "clients"]),
+    ("More checks of `ci` and GitHub", &["lint", "stress", "privileged", "clients"]),
     ("Compatibility with the last release, which both check too", &["surface", "upgrade"]),
     ("A part of `e2e`", &["alerts"]),
     ("Checks that only GitHub runs", &["compose", "http"]),
     ("Files that are generated from the code (--check only compares)", &["docs", "charts", "console"]),
-    ("Long tests", &["chaos", "logic", "rows", "scale", "statements"]),
+    ("Long tests", &["chaos", "combinations", "logic", "rows", "scale", "statements"]),
     ("Benchmarks (`raftduck bench` measures ingest and queries)", &["idle", "opening", "peers", "tpc"]),
     ("Releasing", &["package"]),
 ];
@@ -34,7 +34,7 @@ pub(crate) fn with_contents(command: Command) -> Command {
     for (heading, tasks) in CONTENTS {
         text.push_str(&format!("\n{heading}:\n"));
         for name in *tasks {
-            text.push_str(&format!("  {name:<10} {}\n", about(&command, name)));
+            text.push_str(&format!("  {name:<12} {}\n", about(&command, name)));
         }
     }
     command.override_help(text)

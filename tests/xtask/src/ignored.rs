@@ -1,4 +1,4 @@
-//! Tests that `cargo test` reports as ignored, because they need more than every developer has.
+//! Tests that `cargo test` reports as ignored, because they need much time, or more than every developer has.
 
 use anyhow::{Result, ensure};
 
@@ -7,7 +7,8 @@ use crate::run::{CommandLine, build_programs, cargo, triple};
 /// The command that runs the ignored tests with `filter` in their name.
 pub(crate) fn tests(filter: &str) -> Result<CommandLine> {
     build_programs()?;
-    let command = || cargo(["test", "--release", "--workspace", "--test", "suite", "--", "--ignored", filter]);
+    let test = ["test", "--release", "--workspace", "--test=suite", "--test=alone"];
+    let command = || cargo(test).args(["--", "--ignored", filter]);
     // Cargo succeeds if nothing matches.
     let listed = command().args(["--list"]).output()?;
     ensure!(listed.lines().any(|line| line.ends_with(": test")), "no ignored test is named like `{filter}`");

@@ -72,6 +72,10 @@ enum Task {
     Test,
     /// Runs the tests that mount file systems (needs root, or user namespaces).
     Privileged,
+    /// Runs the tests that keep a machine busy for long: a round of chaos, series of kills, large tables.
+    Stress,
+    /// Compares all combinations of joins, conditions and aggregates with DuckDB. The tests try a quarter.
+    Combinations,
     /// Checks that the programs still offer the routes, errors, flags, metrics and fields of the last release.
     Surface {
         /// After the check, records what they offer now, for a release.
@@ -212,6 +216,10 @@ fn main() -> Result<()> {
         }
         Task::Test => run::documented_command(TEST_COMMAND).run(),
         Task::Privileged => ignored::privileged(),
+        Task::Stress => ignored::tests("::stress_")?.run(),
+        Task::Combinations => {
+            cargo(["test", "--release", "--workspace", "--lib", "ship::tests::"]).env("ALL_COMBINATIONS", "1").run()
+        }
         Task::Surface { record, programs } => surface::check(record, programs),
         Task::Upgrade { from } => released::upgrade(from),
         Task::Simulate { test: true, .. } => simulate::test(),

@@ -141,7 +141,8 @@ async fn entries_applied_during_a_checkpoint_are_in_the_next_one() {
 /// Regression: DuckDB's default row groups took more memory than the store had. The checkpoint failed, and all stores
 /// halted at once.
 #[tokio::test]
-async fn the_widest_table_is_written_in_little_memory() {
+#[ignore = "slow: cargo xtask stress"]
+async fn stress_the_widest_table_is_written_in_little_memory() {
     const ROWS: usize = 500;
     const ROUNDS: u64 = 24;
     let (_folder, store) = fresh_small(128);

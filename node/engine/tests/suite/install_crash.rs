@@ -17,7 +17,8 @@ async fn child_that_installs() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_kill_during_an_install_leaves_the_old_state_or_the_new_one() {
+#[ignore = "slow: cargo xtask stress"]
+async fn stress_a_kill_during_an_install_leaves_the_old_state_or_the_new_one() {
     let (source, base) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let from = open(source.path());
     fill(&from, 1, 16, 0).await;

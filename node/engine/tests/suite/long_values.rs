@@ -23,7 +23,8 @@ fn long_rows(from: i64) -> RecordBatch {
 }
 
 #[tokio::test]
-async fn rows_of_long_texts_are_kept_read_changed_and_moved() {
+#[ignore = "slow: cargo xtask stress"]
+async fn stress_rows_of_long_texts_are_kept_read_changed_and_moved() {
     let (folder, store) = fresh_small(128);
     apply(&store, 1, 1, set_schema(&events())).await;
     for entry in 0..ENTRIES {

@@ -18,7 +18,8 @@ fn widest(id: u32) -> Table {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn rows_in_every_row_group_are_deleted() {
+#[ignore = "slow: cargo xtask stress"]
+async fn stress_rows_in_every_row_group_are_deleted() {
     // With so wide a table in the file, row groups have 2,048 rows. Each has rows of both partitions.
     const ENTRIES: u64 = 600;
     const EACH: i64 = 1_000;
@@ -83,7 +84,8 @@ async fn a_store_that_ended_while_it_deleted_rows_continues_at_its_next_start() 
 }
 
 #[tokio::test]
-async fn a_row_in_each_of_many_wide_tables_is_written_and_moved() {
+#[ignore = "slow: cargo xtask stress"]
+async fn stress_a_row_in_each_of_many_wide_tables_is_written_and_moved() {
     const TABLES: u32 = 24;
     let (_folder, store) = fresh_small(128);
     let tables: Vec<Table> = (1..=TABLES).map(widest).collect();

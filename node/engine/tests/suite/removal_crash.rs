@@ -22,7 +22,8 @@ async fn found(store: &Store) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_kill_during_a_removal_leaves_all_of_the_partition_or_nothing() {
+#[ignore = "slow: cargo xtask stress"]
+async fn stress_a_kill_during_a_removal_leaves_all_of_the_partition_or_nothing() {
     let base = tempfile::tempdir().unwrap();
     let store = open(base.path());
     fill(&store, 2, 8, 9_000_000).await;

@@ -50,8 +50,10 @@ pub(super) const STEPS: &[Step] = &[
     step(Main, "cycles", "cycles", minutes(1, 1, 5)),
     step(Main, "build", "build", minutes(5, 22, 75)).after(&["fmt"]),
     step(Main, "surface", "surface", minutes(1, 1, 10)).after(&["build"]),
-    // Includes the short forms of `chaos`, `scale`, `statements`, `rows` and `random`.
+    // Includes the short forms of `statements`, `rows` and `random`.
     step(Main, "test", "test", minutes(10, 12, 45)).after(&["build"]),
+    // Includes those of `chaos` and `scale`.
+    step(Main, "stress", "stress", minutes(5, 6, 30)).after(&["test"]),
     step(Main, "privileged", "privileged", minutes(1, 1, 15)).after(&["test"]),
     step(Main, "clients", "clients", minutes(1, 2, 15)).after(&["test"]),
     step(Main, "docs", "docs --check", minutes(1, 1, 10)).after(&["test"]),
@@ -69,7 +71,7 @@ pub(super) const STEPS: &[Step] = &[
     // The following steps do not run beside the tests. Those count elections, and generating code slows down the
     // stores' disk.
     // This compiles the stores' core again, with overflow checks and assertions.
-    step(Background, "simulate", "simulate --test", minutes(4, 12, 60)).after(&["test"]),
+    step(Background, "simulate", "simulate --test", minutes(4, 12, 60)).after(&["test", "stress"]),
     // A process that gets no processor would exceed the fuzzer's time limit for an input.
     step(Background, "fuzz", "fuzz --runs 20000", minutes(1, 6, 60)).after(&["upgrade", "console"]),
 ];

@@ -28,6 +28,11 @@ use raftduck_model::meta::Meta;
 use super::*;
 use crate::testkit;
 
+/// One in this many combinations of clauses is tried. `cargo xtask combinations` tries all.
+fn stride() -> usize {
+    if std::env::var_os("ALL_COMBINATIONS").is_some() { 1 } else { 4 }
+}
+
 /// A catalog with these tables, each as its name and columns. The first column is the partition key.
 fn catalog_of(tables: &[(&str, &str)]) -> Meta {
     let mut meta = Meta::default();
@@ -306,10 +311,11 @@ fn merged_partial_aggregates_are_correct() {
     let tails =
         ["", "HAVING count(*) > 20", "ORDER BY min(k) LIMIT 2", "ORDER BY count(*) DESC, min(k) DESC LIMIT 2 OFFSET 1"];
     let mut outcomes = Vec::new();
-    for (keys, group) in groups {
+    for (turn, (keys, group)) in groups.into_iter().enumerate() {
         for (number, aggregates) in aggregates.iter().enumerate() {
             // This combines each condition with each tail at least once.
-            for (condition, tail) in conditions.iter().zip(tails.iter().cycle().skip(number)) {
+            let clauses = conditions.iter().zip(tails.iter().cycle().skip(number));
+            for (condition, tail) in clauses.skip(turn % stride()).step_by(stride()) {
                 // With ROLLUP or GROUPING SETS, a group may tie with its only subgroup, so LIMIT could return either.
                 if !(group.contains('(') && tail.contains("LIMIT")) {
                     let query = format!("SELECT {keys}{aggregates} FROM t {condition} {group} {tail}");
@@ -319,7 +325,11 @@ fn merged_partial_aggregates_are_correct() {
         }
     }
     let grouped = outcomes.iter().filter(|is_grouped| **is_grouped).count();
-    assert!(outcomes.len() > 250 && grouped > 200, "{} asked, {grouped} grouped by the stores", outcomes.len());
+    assert!(
+        outcomes.len() > 250 / stride() && grouped > 200 / stride(),
+        "{} asked, {grouped} grouped by the stores",
+        outcomes.len()
+    );
 }
 
 /// The first rows of all stores contain the first rows overall. Of equal rows, a DISTINCT needs

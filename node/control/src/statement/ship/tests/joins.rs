@@ -243,6 +243,7 @@ fn colocated_tables_are_aggregated_before_others_are_joined() {
 }
 
 /// Returns how many of the statements are valid in DuckDB, and for how many of these the stores do more than send rows.
+/// Both are extrapolated from those that are tried.
 /// The conditions in `more` are added to the usual ones. `turn` changes which select list a combination gets.
 pub(super) fn compare_combinations(cluster: &Cluster, more: &[&str], turn: usize) -> (usize, usize) {
     let joins = [
@@ -295,17 +296,21 @@ pub(super) fn compare_combinations(cluster: &Cluster, more: &[&str], turn: usize
         ("o.customer, o.id + 1 AS next", "ORDER BY o.customer DESC, o.id, o.day LIMIT 9 OFFSET 2"),
     ];
     let conditions: Vec<&str> = conditions.into_iter().chain(more.iter().copied()).collect();
-    let (mut asked, mut together) = (0, 0);
+    let (mut asked, mut together, stride) = (0, 0, super::stride());
     for (number, (from, condition)) in
         joins.iter().flat_map(|from| conditions.iter().map(move |condition| (from, condition))).enumerate()
     {
+        // Diagonals, so that each join and each condition is in the sample.
+        if !(number / conditions.len() + number % conditions.len() + turn).is_multiple_of(stride) {
+            continue;
+        }
         let (columns, rest) = selects[(number + 2 * turn) % selects.len()];
         let sql = format!("SELECT * FROM (SELECT {columns} FROM {from} WHERE {condition} {rest}) ORDER BY ALL");
         let outcome = cluster.compare(&sql);
         asked += usize::from(outcome.is_some());
         together += usize::from(outcome == Some(true));
     }
-    (asked, together)
+    (asked * stride, together * stride)
 }
 
 /// Regressions: stores once sent too few rows for these.
