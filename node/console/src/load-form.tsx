@@ -34,7 +34,7 @@ function usePreview(file: File, draft: Draft, table: Table | undefined): Preview
     const stop = new AbortController();
     const read = async (): Promise<void> => {
       try {
-        const duplicate = duplicateName(draft, last.preview?.sourceNames ?? []);
+        const duplicate = !table && duplicateName(draft, last.preview?.sourceNames ?? []);
         if (duplicate) throw new Problem({ status: 400, detail: `Two columns are named ${duplicate}.` });
         const preview = toPreview(await detect(file, options, stop.signal), draft);
         if (!stop.signal.aborted) setLast({ id, preview });
@@ -118,13 +118,22 @@ function describe({ files, row_count, columns, isPartial }: Detection, isNewTabl
   return `${facts.filter(Boolean).join(", ")}.${isNewTable ? " The partition key cannot be changed later." : ""}`;
 }
 
+const CHOICE_LABELS: Record<string, string> = {
+  "decimal=.": "Decimal point",
+  "decimal=,": "Decimal comma",
+  "date_format=dmy": "Day first",
+  "date_format=mdy": "Month first",
+  "date_format=ymd": "Year first",
+  "json_path=.": "The object is one row",
+};
+
 /** The ways to read an ambiguous file. */
 function Choices({ problem: { option, choices }, onChoose }: { problem: Problem; onChoose(option: string, values: string[]): void }): VNode | null {
   if (!option) return null;
   return (
     <div class="choices">
       {choices?.map((choice) => (
-        <button key={choice} type="button" onClick={() => onChoose(option, [choice])}>{optionLabel(option)} <kbd>{choice}</kbd></button>
+        <button key={choice} type="button" onClick={() => onChoose(option, [choice])}>{CHOICE_LABELS[`${option}=${choice}`] ?? `${optionLabel(option)}: ${choice}`}</button>
       ))}
     </div>
   );

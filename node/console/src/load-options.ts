@@ -12,6 +12,11 @@ export function withOption(options: LoadOptions, name: string, ...values: string
   return [...options.filter(([other]) => other !== name), ...values.map((value): [string, string] => [name, value])];
 }
 
+/** Adds those of `defaults` whose names have no value yet. */
+export function withDefaults(options: LoadOptions, defaults: LoadOptions): LoadOptions {
+  return [...options, ...defaults.filter(([name]) => optionValues(options, name).length === 0)];
+}
+
 export function withQuery(path: string, options: LoadOptions): string {
   return options.length > 0 ? `${path}?${new URLSearchParams(options)}` : path;
 }

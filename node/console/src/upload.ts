@@ -2,6 +2,7 @@
 
 import { asProblem, type Column, isCancelled, KEY_REUSED, Problem, quoteIdentifier, request, runStatement, type Table, type WriteResult } from "./api.ts";
 import type { Chunk } from "./file-reader.ts";
+import { legacyChunk } from "./legacy-chunk.ts";
 import { withQuery } from "./load-options.ts";
 
 export interface Progress {
@@ -40,8 +41,14 @@ export async function uploadFile(
     try {
       // Chunks with the same table, position and first row have the same key. So the gateway recognises a repeated
       // chunk, and refuses it if the file has changed since. No row is written twice.
-      const key = `console-${table.id}${keySuffix}-${progress.bytes}-${fingerprint(chunk.firstRow)}`;
-      const written = await retry(() => sendChunk(chunk, table, key, signal), signal);
+      const key = `console-${table.id}${keySuffix}-${progress.bytes}-${fingerprint(chunk.firstRow)}${partSuffix(chunk)}`;
+      const send = (sent: Chunk) => retry(() => sendChunk(sent, table, key, signal), signal);
+      const written = await send(chunk).catch(async (error: unknown) => {
+        if (asProblem(error).code !== KEY_REUSED || chunk.mediaType !== "text/csv") throw error;
+        return send(await legacyChunk(chunk)).catch((other: unknown) => {
+          throw [400, 422].includes(asProblem(other).status) ? error : other;
+        });
+      });
       progress.rows += written.rows;
       progress.duplicates += written.duplicate ? written.rows : 0;
       progress.notes = [...new Set([...progress.notes, ...(written.notes ?? [])])];
@@ -61,6 +68,12 @@ export async function uploadFile(
     onProgress({ ...progress });
   }
   return progress;
+}
+
+/** Distinguishes loads of different parts of one file, such as two sheets, whose bodies are the same. */
+function partSuffix({ options }: Chunk): string {
+  const parts = options.filter(([name, value]) => ["sheet", "member", "json_path"].includes(name) && value !== ".");
+  return parts.length > 0 ? `-${fingerprint(new TextEncoder().encode(parts.sort().join("\n")))}` : "";
 }
 
 async function sendChunk({ body, mediaType, options }: Chunk, table: Table, key: string, signal: AbortSignal): Promise<WriteResult> {

@@ -152,7 +152,7 @@ test("the preview shows what was detected, and follows the user's changes", { sk
 
 test("an ambiguous file is loaded only after the user has chosen", { skip }, async () => {
   const dialog = await chooseFile("days.csv", Buffer.from("id,day\n1,01/02/2026\n"));
-  const choice = dialog.getByRole("button", { name: "Date format dmy" });
+  const choice = dialog.getByRole("button", { name: "Day first" });
   await choice.waitFor();
   assert.ok(await dialog.getByRole("button", { name: "Create table and load" }).isDisabled());
   await choice.click();
@@ -175,6 +175,33 @@ test("an exported file of each format is loaded with the same values", { skip },
     await load(dialog, "1 row");
     assert.deepEqual(await rowsOf(`SELECT formula, code, amount, id::VARCHAR FROM from_${format}`), [["=1+1", "01067", 2.5, "9007199254740993"]]);
   }
+});
+
+test("a column that an existing table lacks can be renamed", { skip }, async () => {
+  await load(await chooseFile("towns.csv", Buffer.from("town,n\nUlm,1\n")), "1 row");
+  const dialog = await chooseFile("towns.csv", Buffer.from("n,city\n2,Bonn\n"));
+  await dialog.getByRole("alert").filter({ hasText: 'no column "city"' }).waitFor();
+  await dialog.getByLabel("Name of column 2").fill("town");
+  await load(dialog, "1 row");
+  assert.deepEqual(await rowsOf("FROM towns ORDER BY n"), [["Ulm", 1], ["Bonn", 2]]);
+});
+
+test("another part of the same file is not taken for a retry", { skip }, async () => {
+  for (const path of ["north", "south"]) {
+    const dialog = await chooseFile("regions.json", Buffer.from('{"north": [{"n": 1}], "south": [{"n": 2}]}'));
+    await dialog.getByRole("button", { name: `JSON path: ${path}` }).click();
+    await load(dialog, "1 row");
+  }
+  assert.deepEqual(await rowsOf("FROM regions ORDER BY n"), [[1], [2]]);
+});
+
+test("rows that the console of an earlier release has sent are recognised", { skip }, async () => {
+  const file = Buffer.from("a;b\r\n1;2\r\n");
+  const earlier = await chooseFile("resumed.csv", file);
+  await earlier.page().route("**/rows?*", (route) => route.continue({ url: `${url}/v1/tables/resumed/rows`, postData: 'sep=;\n"a";"b"\n1;2\r\n' }));
+  await load(earlier, "1 row");
+  await load(await chooseFile("resumed.csv", file), "0 rows");
+  assert.deepEqual(await rowsOf("FROM resumed"), [[1, 2]]);
 });
 
 /** The first of several consecutive free ports, below the range from which the kernel assigns ports. */
