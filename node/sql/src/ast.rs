@@ -1,7 +1,7 @@
 //! DuckDB's syntax tree as Rust types: [`Query`], [`TableRef`] and [`Expr`]. Only this module knows how their JSON is
 //! spelt.
 //!
-//! - A field is declared with its key. A tree that lacks the key cannot be read, so a misspelt one never reads as empty.
+//! - A field is declared with its key. A tree that lacks the key cannot be read, so a misspelt one is an error.
 //! - Fields that are not declared are kept in [`Unknown`], and written back. The nodes in them are visited like all
 //!   others, so that [`crate::check()`] sees what a later DuckDB adds.
 //! - Kinds that are not declared become `Other`.

@@ -7,8 +7,9 @@ use super::{HeadError, Insert, ParsedStatement};
 use crate::token::Token;
 
 /// What to do instead of changing a row if there is one with the same key.
-pub(super) const NO_UPSERT: &str = "there are no unique keys: UPDATE the rows that are there, then INSERT the others; or INSERT all, \
-                         and read the newest row of each key; an Idempotency-Key keeps retries from doubling rows";
+pub(super) const NO_UPSERT: &str = "there are no unique keys: UPDATE the rows that are there, then INSERT the others; \
+                                    or INSERT all, and read the newest row of each key; an Idempotency-Key keeps \
+                                    retries from doubling rows";
 
 impl Parser<'_> {
     /// Parses the rest of an INSERT after its first word.
