@@ -1,4 +1,4 @@
-//! The program's exit codes, which `docs/commands.md` lists, and what errors say at their end.
+//! The program's exit codes, which `docs/reference/cli.md` lists, and what errors say at their end.
 
 pub(crate) mod statement;
 
@@ -60,6 +60,13 @@ pub(crate) fn advise(error: anyhow::Error, advice: &str, is_safe: bool) -> anyho
         code => code,
     };
     WithCode { text: format!("{}\n  {advice}", text(&error)), code }.into()
+}
+
+/// The error in other words, with the same exit code.
+pub(crate) fn reworded(error: anyhow::Error, reword: impl Fn(&str) -> String) -> anyhow::Error {
+    let (before, code) = (text(&error), code(&error));
+    let text = reword(&before);
+    if text == before { error } else { WithCode { text, code }.into() }
 }
 
 /// The error of a single write, with `advice` if it may be done. See [`advise`].

@@ -9,7 +9,7 @@ use raftduck_wire::http::plain::Failure;
 use raftduck_wire::http::{self, media};
 use serde::Serialize;
 
-use crate::Format;
+use crate::ResultFormat;
 
 mod from;
 mod write;
@@ -75,6 +75,8 @@ raftduck_wire::codes! {
     UnsupportedMediaType = 415 "unsupported_media_type",
     /// A value that its column does not accept.
     BadValue = 422 "bad_value",
+    /// A file can be read in several ways: `option` and `choices` say what decides.
+    AmbiguousFile = 422 "ambiguous_file",
     /// A column that the table does not have.
     NoSuchColumn = 422 "no_such_column",
     /// The table's definition is invalid.
@@ -165,6 +167,12 @@ impl Problem {
         self
     }
 
+    /// Adds the query parameter that decides how a file is read, and its values that fit.
+    fn choices(mut self, option: &str, choices: Vec<String>) -> Self {
+        (self.body.option, self.body.choices) = (Some(option.to_owned()), choices);
+        self
+    }
+
     /// Adds the byte offset of the error in the request's SQL.
     pub(crate) fn offset(mut self, offset: Option<usize>) -> Self {
         self.body.offset = offset.map(|offset| offset as u64);
@@ -227,7 +235,7 @@ impl Problem {
     pub(crate) fn no_such_table(name: &str) -> Self {
         let ending = name.rsplit_once('.').map(|(_, ending)| ending.to_ascii_lowercase()).unwrap_or_default();
         // DuckDB's own shell reads files in this way.
-        let is_file = Format::of_extension(&ending).is_some() || matches!(ending.as_str(), "gz" | "zst");
+        let is_file = ResultFormat::of_extension(&ending).is_some() || matches!(ending.as_str(), "gz" | "zst");
         Self::new(Code::NoSuchTable, format!("there is no table {:?}", shortened(name))).hint(if is_file {
             "statements read only tables: `raftduck ingest FILE --table NAME --create` makes one of a file"
         } else {
