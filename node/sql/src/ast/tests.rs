@@ -30,7 +30,7 @@ fn trees_are_written_as_they_were_read_and_all_nodes_are_visited() {
         let mut tree = Tree::parse(json).unwrap_or_else(|error| panic!("{sql}: {error:?}"));
         assert_eq!(value(&tree.to_json()), value(json), "{sql}");
         assert_eq!(tree.exprs().count(), json.matches(r#""class":"#).count(), "{sql}");
-        assert_eq!(tree.selects().count(), json.matches(r#""select_list":"#).count(), "{sql}");
+        assert_eq!(tree.selects().count(), json.matches(r#""type":"SELECT_NODE""#).count(), "{sql}");
         let mut visited = 0;
         tree.visit_mut(|_| visited += 1);
         assert_eq!(visited, tree.nodes().count(), "{sql}");
