@@ -13,6 +13,8 @@ use crate::run::{self, CommandLine, root};
 
 mod fields;
 mod help;
+pub(crate) mod links;
+pub(crate) mod tutorial;
 
 /// The folder with the pages.
 const FOLDER: &str = "docs";
@@ -39,7 +41,7 @@ const GENERATED_PARTS: &[(&str, Generator)] = &[
     ("fields", || fields::table(&fs::read_to_string(root().join(CRD)).context("reading the definition")?)),
 ];
 
-/// Writes the generated parts. With `check`, fails if one is not up to date.
+/// Writes the generated parts, and checks all links. With `check`, fails if a part is not up to date.
 pub(crate) fn docs(check: bool) -> Result<()> {
     run::build_programs()?;
     let mut written = BTreeSet::new();
@@ -66,7 +68,8 @@ pub(crate) fn docs(check: bool) -> Result<()> {
         GENERATED_PARTS.iter().map(|(name, _)| *name).filter(|name| !written.contains(name)).collect();
     ensure!(missing.is_empty(), "no page in {FOLDER} takes {missing:?}");
     ensure!(!check || stale.is_empty(), "`cargo xtask docs` would change {}: run it", stale.join(", "));
-    readme()
+    readme()?;
+    links::check()
 }
 
 /// Checks that README has the commands that CI runs.
@@ -79,11 +82,19 @@ fn readme() -> Result<()> {
 }
 
 fn pages() -> Result<Vec<PathBuf>> {
-    let entries = fs::read_dir(root().join(FOLDER)).context("listing the documentation")?;
-    let mut pages = entries.map(|entry| Ok(entry?.path())).collect::<Result<Vec<_>>>()?;
-    pages.retain(|path| path.extension().is_some_and(|extension| extension == "md"));
-    pages.sort();
-    Ok(pages)
+    let pages = files()?.into_iter().filter(|path| path.starts_with(FOLDER) && is_markdown(path));
+    Ok(pages.map(|path| root().join(path)).collect())
+}
+
+/// The repository's files, from its root. Git is not asked, since a copy of the sources need not be a clone.
+fn files() -> Result<Vec<String>> {
+    let sources = ". ( -name .git -o -name target -o -name node_modules ) -prune -o -type f -print";
+    let listed = CommandLine::new("find").args(sources.split(' ')).output()?;
+    Ok(listed.lines().map(|path| path.trim_start_matches("./").to_owned()).collect())
+}
+
+fn is_markdown(path: &str) -> bool {
+    path.ends_with(".md")
 }
 
 /// Returns the page with each generated part replaced by the result of `make`.

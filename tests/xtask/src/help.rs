@@ -23,6 +23,7 @@ const CONTENTS: &[(&str, &[&str])] = &[
     ("Files that are generated from the code (--check only compares)", &["docs", "charts", "console"]),
     ("Long tests", &["chaos", "logic", "rows", "scale", "statements"]),
     ("Benchmarks (`raftduck bench` measures ingest and queries)", &["idle", "opening", "peers", "tpc"]),
+    ("Checks of the manual (`docs` includes `links`)", &["links", "tutorial"]),
     ("Releasing", &["package"]),
 ];
 

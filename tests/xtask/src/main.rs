@@ -94,6 +94,14 @@ enum Task {
         #[arg(long)]
         check: bool,
     },
+    /// Checks the links in Markdown files, messages and alerts.
+    Links,
+    /// Runs the tutorial's local commands, and compares their output.
+    Tutorial {
+        /// The gateway's port. The workers have the three after it.
+        #[arg(long, default_value_t = 18180)]
+        base_port: u16,
+    },
     /// Builds the web console's page into node/console/dist (needs Node 20).
     Console {
         /// Only checks that it is up to date, and runs the console's tests.
@@ -188,6 +196,8 @@ fn main() -> Result<()> {
         }
         Task::Http => http::http(),
         Task::Docs { check } => docs::docs(check),
+        Task::Links => docs::links::check(),
+        Task::Tutorial { base_port } => docs::tutorial::run(base_port),
         Task::Console { check } => console::console(check),
         Task::Charts { check } => run::CommandLine::new("charts/render").args(check.then_some("--check")).run(),
         Task::Alerts => run::CommandLine::new("charts/check-alerts").run(),
