@@ -28,6 +28,7 @@ mod compression;
 mod console;
 mod cors;
 mod events;
+mod files;
 mod infer;
 mod internal_query;
 mod keys;
@@ -45,6 +46,7 @@ mod sql;
 mod stores;
 mod tables;
 mod uri;
+mod workbook;
 
 use middleware::Access;
 use openapi::Routes;

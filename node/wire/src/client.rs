@@ -119,6 +119,8 @@ pub struct RowsOptions {
     pub partition_key: Option<String>,
     /// `gzip` or `zstd`, if the body is compressed.
     pub encoding: Option<&'static str>,
+    /// How the body is read, as query parameters such as `separator`.
+    pub dialect: Vec<(&'static str, String)>,
 }
 
 /// A client of one gateway, or of a Service in front of several. Clones share its connections.
@@ -134,12 +136,7 @@ impl Client {
     pub fn new(base: &str, config: ClientConfig) -> Result<Self, ClientError> {
         let bad = || ClientError::BadAddress(base.to_owned());
         let base = Url::parse(base).map_err(|_| bad())?;
-        let http = match base.scheme() {
-            "http" => without_tls(),
-            "https" => builder(),
-            _ => return Err(bad()),
-        };
-        let http = if is_local(&base) { http.no_proxy() } else { http };
+        let http = builder_for(&base).ok_or_else(bad)?;
         // A redirected request would arrive without its token.
         let http = http.redirect(Policy::none()).connect_timeout(Duration::from_secs(2));
         let http = http.timeout(config.attempt_timeout).tcp_nodelay(true);
@@ -172,13 +169,19 @@ impl Client {
             if let Some(column) = &options.partition_key {
                 call = call.query(&[("partition_key", column)]);
             }
-            call
+            call.query(&options.dialect)
         })
         .await
     }
 
     pub async fn tables(&self) -> Result<TablesAnswer, ClientError> {
         self.get(self.url(path::TABLES)).await
+    }
+
+    /// One table, if it exists. Unlike [`Self::table`], this needs no answer from its partitions.
+    pub async fn definition(&self, name: &str) -> Result<Option<TableInfo>, ClientError> {
+        self.url_below(path::TABLES, [name])?;
+        Ok(self.tables().await?.tables.into_iter().find(|table| table.name.eq_ignore_ascii_case(name)))
     }
 
     /// One table, with its row count and size.
@@ -296,6 +299,16 @@ impl Client {
             .with_jitter();
         attempt.retry(waits).when(is_retryable).await
     }
+}
+
+/// A builder for clients of a gateway that the user has named. None unless the scheme is HTTP or HTTPS.
+pub fn builder_for(url: &Url) -> Option<reqwest::ClientBuilder> {
+    let http = match url.scheme() {
+        "http" => without_tls(),
+        "https" => builder(),
+        _ => return None,
+    };
+    Some(if is_local(url) { http.no_proxy() } else { http })
 }
 
 /// A builder for clients of processes that speak plain HTTP, on this machine or in the cluster. It ignores the proxy
