@@ -13,8 +13,8 @@ use crate::run::root;
 const ALERTS: &str = "charts/raftduck/files/alerts.yaml";
 /// The chart links each alert to this page, with its name in lower case as the anchor.
 const RUNBOOKS: &str = "charts/raftduck/procedures.md";
-/// Files whose paths are not about today's manual.
-const EXEMPT: &[&str] = &["tests/xtask/src/docs/links.rs"];
+/// Its tests name pages that do not exist.
+const THIS_FILE: &str = file!();
 
 /// The text of each file, by its path from the repository's root. Binary files are empty.
 type Files = BTreeMap<String, String>;
@@ -41,7 +41,7 @@ pub(crate) fn check() -> Result<()> {
 fn broken(files: &Files) -> Result<Vec<String>> {
     ensure!(files.contains_key(ALERTS), "{ALERTS} is missing");
     let mut broken = Vec::new();
-    for (path, text) in files.iter().filter(|(path, _)| !EXEMPT.contains(&path.as_str())) {
+    for (path, text) in files.iter().filter(|(path, _)| *path != THIS_FILE) {
         let mut links = mentions(text);
         if super::is_markdown(path) {
             links.extend(markdown_links(path, text));
