@@ -67,7 +67,10 @@ async fn run(cli: Cli) -> anyhow::Result<()> {
             shell::run(options, client).await
         }
         Command::Ingest(options) => {
-            let client = client::with_long_retries(&options.server).await?;
+            let client = match options.table {
+                Some(_) => client::with_long_retries(&options.server).await?,
+                None => client::connect(&options.server)?,
+            };
             ingest::run(options, client).await
         }
         Command::Export(options) => {

@@ -6,6 +6,7 @@
 
 mod column;
 mod footer;
+mod header;
 pub(crate) mod infer;
 mod json;
 mod layout;
@@ -235,7 +236,7 @@ pub fn detect(file: &DataFile, request: Request<'_>) -> Result<Detected, IngestE
         let text = encoding::lossy(&head, known.options.encoding);
         let mut found = known.clone();
         if !json::detect(&text, request, &mut found)? {
-            layout::detect(&text, request.is_partial || head.len() == HEAD_BYTES, request, &mut found)?;
+            layout::detect(&text, request.is_partial || head.len() == HEAD_BYTES, file.sheet.is_some(), request, &mut found)?;
         }
         let survey = Survey::of(file, &found, request)?;
         // JSON that a program sends is UTF-8 by definition.
@@ -286,6 +287,13 @@ fn conclude(survey: Survey<'_>, request: Request<'_>, found: &mut Detected) {
         found.options.missing.clone_from(&request.options.missing);
     }
     let is_csv = found.format == Format::Csv;
+    if let [only] = survey.columns.as_slice()
+        && is_csv
+        && survey.malformed.is_none()
+        && survey.last.is_some_and(|last| last.data.ends_with(b"\n\n") || last.data.ends_with(b"\n\r\n"))
+    {
+        found.notes.push(format!("the blank lines at its end are rows in which {:?} is NULL", only.name));
+    }
     for (place, column) in survey.columns.into_iter().enumerate() {
         // A separator at the end of each line, or a margin of a sheet.
         let is_unnamed = is_csv && column.name == format!("column{place}") && found.options.header_row_count() > 0;

@@ -24,8 +24,9 @@ pub(crate) fn rows_at<'a>(mut input: impl BufRead + 'a, path: &str) -> Box<dyn R
 /// What a document has outside of its arrays.
 #[derive(Default)]
 pub(crate) struct Outline {
-    /// The fields of the outermost object.
+    /// The fields of the outermost object, and how many of them are arrays or objects.
     pub fields: Vec<String>,
+    pub nested: usize,
     /// The paths of arrays of objects.
     pub arrays: Vec<String>,
     /// The length of the first value, if it ends within the text.
@@ -36,7 +37,9 @@ pub(crate) fn outline(text: &[u8]) -> Outline {
     let (mut outline, mut walker, mut arrays) = (Outline::default(), Walker::default(), 0_usize);
     for (at, byte) in text.iter().enumerate() {
         let has_room = outline.fields.len() + outline.arrays.len() <= limits::COLUMNS;
-        match walker.step(*byte) {
+        let step = walker.step(*byte);
+        outline.nested += usize::from(matches!(step, Some(b'[' | b'{')) && walker.depth == 2);
+        match step {
             Some(b':') if walker.depth == 1 && has_room => outline.fields.push(walker.path()),
             Some(b'[') => {
                 let has_objects = || text.get(at + 1..).is_some_and(|rest| rest.trim_ascii_start().starts_with(b"{"));

@@ -71,7 +71,7 @@ impl Syntax {
     }
 
     /// The cell that begins at `start`. `None` if its quote is not closed.
-    #[inline]
+    #[inline(always)]
     fn cell(self, data: &[u8], mut start: usize) -> Option<Span> {
         while self.trim && data.get(start) == Some(&b' ') {
             start += 1;
@@ -90,6 +90,9 @@ impl Syntax {
             }
         }
         let escape = self.escape.filter(|_| self.quote.is_none());
+        if escape.is_none() {
+            at += ordinary_bytes(data.get(at..)?, self.separator);
+        }
         while let Some(&byte) = data.get(at)
             && byte != self.separator
             && !matches!(byte, b'\n' | b'\r')
@@ -103,6 +106,7 @@ impl Syntax {
     }
 
     /// Without quotes, escapes are those of PostgreSQL's and MySQL's text format. Unknown ones stay, such as `\N`.
+    #[cold]
     fn unescaped(self, text: &str) -> String {
         let is = |byte: Option<u8>, other: char| byte.map(char::from) == Some(other);
         let (mut plain, mut rest) = (String::with_capacity(text.len()), text.chars());
@@ -125,6 +129,23 @@ impl Syntax {
         }
         plain
     }
+}
+
+/// A number of first bytes that are neither the separator nor a line end. It tests eight at a time: most cells are too
+/// short for `memchr` to pay off.
+#[inline(always)]
+fn ordinary_bytes(data: &[u8], separator: u8) -> usize {
+    let each = |byte: u8| u64::from_le_bytes([byte; 8]);
+    // Its lowest bit is in the first byte below the limit.
+    let below = |word: u64, limit: u8| word.wrapping_sub(each(limit)) & !word & each(0x80);
+    let mut count = 0;
+    for word in data.as_chunks().0.iter().copied().map(u64::from_le_bytes) {
+        match below(word ^ each(separator), 1) | below(word, b'\r' + 1) {
+            0 => count += 8,
+            found => return count + found.trailing_zeros() as usize / 8,
+        }
+    }
+    count
 }
 
 /// The positions of a cell's first byte, of its closing quote, and of what follows the cell.

@@ -337,6 +337,12 @@ mod tests {
     }
 
     #[test]
+    fn the_window_of_zstd_is_rounded_up() {
+        let log = |head: &[u8]| window_log(&[b"\x28\xb5\x2f\xfd", head].concat());
+        assert_eq!([log(&[0x04, 0x88]), log(&[0x04, 0x69]), log(&[0xa4, 1, 0, 0, 1])], [27, 24, 25].map(Some));
+    }
+
+    #[test]
     fn a_body_that_keeps_coming_has_time_for_its_end() {
         for come in [0, BYTES_A_SECOND, limits::BODY_BYTES / 2, limits::BODY_BYTES] {
             assert!(time_for(come).as_secs() > (come / BYTES_A_SECOND) as u64, "{come}");

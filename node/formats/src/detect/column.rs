@@ -57,6 +57,8 @@ impl Guess {
 pub(super) enum Sign {
     /// No number, date or truth value.
     Word,
+    /// A word that is not even a number in a string of JSON.
+    Prose,
     Integer,
     /// A number that needs a decimal point (`1.5`, `1,234,567`), or a decimal comma.
     Point,
@@ -184,6 +186,7 @@ impl<'a> Column<'a> {
             Cell::Unquoted(word @ ("\\N" | "NULL")) if is_text => self.count_missing(word, 1),
             Cell::Unquoted(text) if text.trim_ascii_start().is_empty() => return,
             _ if is_text => self.words += 1,
+            Cell::Unquoted("true" | "false") => self.guess.take(InferredType::Boolean),
             Cell::Number(text) if reading.is_plain && self.plain_number(text, true) => {}
             Cell::Unquoted(text) if reading.is_plain && self.plain_number(text, reading.is_sheet) => {}
             Cell::Text(text) if reading.is_plain && reading.is_csv && self.plain_number(text, false) => {}
@@ -286,6 +289,9 @@ impl<'a> Column<'a> {
     fn word(&mut self, text: &str) -> InferredType {
         self.words += 1;
         self.saw(Sign::Word, text);
+        if !self.has(Sign::Prose) && (text.parse::<f64>().is_err() || is_code(text)) {
+            self.saw(Sign::Prose, text);
+        }
         InferredType::Text
     }
 
@@ -314,7 +320,7 @@ impl<'a> Column<'a> {
         ];
         signs.into_iter().filter(|(_, is_seen)| *is_seen).for_each(|(sign, _)| self.saw(sign, text));
         // Telephone numbers, footnotes and network addresses are numbers only beside others.
-        let is_grouped_code = text.contains([' ', '(']) || text.ends_with('-') || text.matches('.').count() == 3;
+        let is_grouped_code = text.trim().contains([' ', '(']) || text.ends_with('-') || text.matches('.').count() == 3;
         self.doubtful += u64::from(!has_fraction && is_grouped_code && !text.contains(','));
         let standard = match decimal {
             _ if is_telephone || text.contains(CURRENCIES) => None,

@@ -36,7 +36,10 @@ pub(super) fn detect(head: &str, request: Request<'_>, found: &mut Detected) -> 
     let text = text.trim_ascii_start();
     let is_json = match text {
         // Some databases write names as in `[a],[b]`.
-        [b'[', rest @ ..] => rest.trim_ascii_start().first().is_none_or(|next| b"{[]\"0123456789".contains(next)),
+        [b'[', rest @ ..] => {
+            let first = || serde_json::Deserializer::from_slice(text).into_iter::<IgnoredAny>().next();
+            rest.trim_ascii_start().starts_with(b"{") || !matches!(first(), Some(Err(error)) if error.is_syntax())
+        }
         _ => text.starts_with(b"{"),
     };
     let is_csv = found.options.separator.is_some() || request.table.is_some() && request.format == Some(Format::Csv);
@@ -93,6 +96,10 @@ fn unwrap(outline: &Outline, is_huge: bool, request: Request<'_>, found: &mut De
     let has_rows =
         is_huge || others.iter().all(is_envelope) || request.table.is_some() && !others.iter().any(is_column);
     match outline.arrays.as_slice() {
+        // As from data frames that are written by column.
+        [] if request.table.is_none() && outline.fields.len() > 1 && outline.nested == outline.fields.len() => {
+            found.notes.push("the object is one row; for several, write an array with one object for each".to_owned());
+        }
         [] => {}
         [path, ..] if !has_rows => {
             found.notes.push(format!("the object is one row; `json_path={path}` loads the rows in that field instead"));

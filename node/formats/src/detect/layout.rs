@@ -2,7 +2,8 @@
 
 use raftduck_model::Table;
 
-use super::sample::{Look, Record, Sample};
+use super::header::{HEADER_RECORDS, find_by_shape, is_row};
+use super::sample::{Look, RECORDS, Record, Sample};
 use super::{Detected, Request};
 use crate::error::IngestError;
 use crate::options::{Character, Pair, ReadOptions};
@@ -13,21 +14,21 @@ use crate::syntax::{self, Syntax};
 
 /// The last one is Hive's.
 const SEPARATORS: [u8; 5] = [b',', b';', b'\t', b'|', 1];
-/// Among how many records the header is looked for.
-const HEADER_RECORDS: usize = 100;
+/// So many records suffice if the first one fits the table. More would slow small requests down.
+const FEW_RECORDS: usize = 16;
 
-pub(super) fn detect(head: &str, is_cut: bool, request: Request<'_>, found: &mut Detected) -> Result<(), IngestError> {
+pub(super) fn detect(head: &str, is_cut: bool, is_sheet: bool, request: Request<'_>, found: &mut Detected) -> Result<(), IngestError> {
     let given = found.options.clone();
     let skipped = syntax::end_of_lines(head.as_bytes(), given.skip.unwrap_or(0));
     let (suggested, stated) = syntax::separator(head.as_bytes().get(skipped..).unwrap_or_default());
     let text = head.get(skipped + stated..).unwrap_or_default();
     let suggested =
         given.header.as_ref().filter(|_| stated == 0).map_or(suggested, |names| syntax::separator(names.as_bytes()).0);
-    let layout = Layout { text, is_cut, given: &given, table: request.table };
+    let layout = Layout { text, is_cut, is_sheet, given: &given, table: request.table };
     let is_fixed = given.separator.is_some() || stated > 0;
     let (mut sample, index) = layout.choose(suggested, is_fixed)?;
     if !is_fixed && layout.has_decimal_commas_only(&sample, index) {
-        sample = layout.sample(b';');
+        sample = layout.sample(b';', RECORDS);
     }
     found.text = Some(TextFormat::Csv(sample.syntax));
     found.options.separator = Some(Character(Some(sample.syntax.separator)));
@@ -57,14 +58,15 @@ pub(super) fn detect(head: &str, is_cut: bool, request: Request<'_>, found: &mut
 struct Layout<'a> {
     text: &'a str,
     is_cut: bool,
+    is_sheet: bool,
     given: &'a ReadOptions,
     table: Option<&'a Table>,
 }
 
 impl<'a> Layout<'a> {
     /// The sample with this separator, and with the padding and the quotes that it shows.
-    fn sample(&self, separator: u8) -> Sample<'a> {
-        let of = |syntax| Sample::of(self.text, self.is_cut, syntax);
+    fn sample(&self, separator: u8, most: usize) -> Sample<'a> {
+        let of = |syntax| Sample::of(self.text, self.is_cut, syntax, most);
         let mut sample = of(Syntax::of(self.given, separator));
         let lines = || sample.records.iter().filter(|record| !record.is_comment());
         let later_cells = |lines_above| {
@@ -79,7 +81,8 @@ impl<'a> Layout<'a> {
             && above.all(|cell| cell.quoted || cell.text.is_empty() || cell.text.starts_with(' '))
             || later_cells(0).any(|cell| cell.text.starts_with(" \""));
         let mostly = later_cells(1).filter(|cell| cell.text.starts_with(' ')).count() * 2 >= later_cells(1).count();
-        if self.given.trim.is_none() && is_padded && mostly {
+        let is_aligned = separator == b' ' && lines().any(|record| record.text.contains("  "));
+        if self.given.trim.is_none() && (is_padded && mostly || is_aligned) {
             sample = of(Syntax { trim: true, ..sample.syntax });
         }
         if self.given.quote.is_none() && sample.records.first().is_some_and(|first| first.text.contains('\'')) {
@@ -100,17 +103,20 @@ impl<'a> Layout<'a> {
 
     /// The sample with the right separator, and the index of the table's first record in it.
     fn choose(&self, suggested: u8, is_fixed: bool) -> Result<(Sample<'a>, usize), IngestError> {
-        let plain = self.sample(suggested);
+        let plain = self.sample(suggested, FEW_RECORDS);
+        // A title may happen to be the name of one column.
+        let may_be_title = |first: &Record<'_>| first.cells.len() == 1 && self.table.is_some_and(|table| table.columns.len() > 1);
         // What fits the table as it stands is never reinterpreted. So a repeated load is cut as the first one was.
-        if self.given.header.is_none() && plain.records.first().is_none_or(|first| self.names_only_columns(first)) {
+        if self.given.header.is_none() && plain.records.first().is_none_or(|first| self.names_only_columns(first) && !may_be_title(first)) {
             return Ok((plain, 0));
         }
+        let plain = self.sample(suggested, RECORDS);
         let others = SEPARATORS
             .into_iter()
             .filter(|other| !is_fixed && *other != suggested && self.text.as_bytes().contains(other));
-        let mut samples: Vec<_> = others.map(|separator| self.sample(separator)).collect();
+        let mut samples: Vec<_> = others.map(|separator| self.sample(separator, RECORDS)).collect();
         if !is_fixed && plain.width == 1 {
-            let spaced = self.sample(b' ');
+            let spaced = self.sample(b' ', RECORDS);
             let is_even = spaced.records.iter().all(|record| record.cells.len() == spaced.width);
             let numbers = spaced.typed_columns(0).iter().filter(|(_, look)| *look == Look::Number).count();
             samples.extend(
@@ -187,7 +193,7 @@ impl<'a> Layout<'a> {
         let is_row = match self.given.header_rows {
             Some(rows) => rows == 0,
             None => {
-                !self.names_only_columns(first) && self.find_by_names(sample).is_none() && is_row(sample, index, first)?
+                !self.names_only_columns(first) && self.find_by_names(sample).is_none() && is_row(sample, index, first, &mut found.notes)?
             }
         };
         if is_row {
@@ -247,7 +253,7 @@ impl<'a> Layout<'a> {
             typed.retain(|(place, _)| column(*place).is_some_and(|(_, column)| notation::is_numeric(&column.kind)));
         }
         let count = |look: Look| typed.iter().filter(|(place, _)| second.look(*place) == look).count();
-        let is_rule = second.cells.iter().all(|cell| cell.text.contains("--"));
+        let is_rule = second.cells.iter().all(|cell| cell.text.is_empty() || cell.text.contains("---"));
         second.look(0) == Look::Empty && count(Look::Text) + count(Look::Missing) == second.filled()
             || self.table.is_none() && (is_rule || count(Look::Text) >= 2)
     }
@@ -261,6 +267,11 @@ impl<'a> Layout<'a> {
         {
             if !cell.text.trim().is_empty() && !cell.text.contains(name.as_str()) {
                 found.notes.push(format!("the header repeats a name: that column is called {name:?}"));
+            }
+            // Nobody sees them in a spreadsheet.
+            let has_spaces = self.is_sheet && !name.trim().is_empty() && !names.iter().any(|other| other == name.trim());
+            if has_spaces && self.table.is_none() && !name.contains('=') {
+                found.options.rename.push(Pair { name: name.clone(), value: name.trim().to_owned() });
             }
             let Some(table) = self.table.filter(|table| table.column(name).is_none() && !name.contains('=')) else {
                 continue;
@@ -287,91 +298,3 @@ fn loosely(name: &str) -> String {
     letters.flat_map(char::to_lowercase).collect()
 }
 
-/// Whether a record has a name above a column of values. In a pivot table, names are years or dates.
-fn heads_values(sample: &Sample<'_>, index: usize, record: &Record<'_>) -> bool {
-    let typed = sample.typed_columns(index);
-    let is_year = |place: usize| {
-        record.is_year(place)
-            && sample.below(index).filter(|row| row.is_year(place)).count() * 2 < sample.below(index).count()
-    };
-    let is_name = |(place, look): &&(usize, Look)| {
-        is_year(*place) || ![*look, Look::Empty, Look::Missing].contains(&record.look(*place))
-    };
-    let is_value = |(place, look): &&(usize, Look)| !is_year(*place) && record.look(*place) == *look;
-    // As in `day,1,2,3`, a few names may be numbers. But in `7,unknown,2.5`, one value is a word.
-    let begins_with_name = typed.first().is_some_and(|first| is_name(&first) && record.look(first.0) == Look::Text);
-    begins_with_name || typed.iter().filter(is_name).count() > typed.iter().filter(is_value).count()
-}
-
-/// Whether the table's first record is a row.
-fn is_row(sample: &Sample<'_>, index: usize, first: &Record<'_>) -> Result<bool, IngestError> {
-    if !first.looks.iter().any(|look| look.is_value()) || heads_values(sample, index, first) {
-        return Ok(false);
-    }
-    let typed = sample.typed_columns(index);
-    let is_like_rows = typed.iter().any(|(place, look)| first.look(*place) == *look)
-        && typed.iter().all(|(place, _)| first.look(*place) != Look::Text);
-    // Pandas numbers its columns from 0, and people number months or years.
-    let numbers: Vec<i32> = first.cells.iter().filter_map(|cell| cell.text.trim().parse().ok()).collect();
-    let is_count = numbers.len() > 1
-        && numbers.len() == first.looks.iter().filter(|look| look.is_value()).count()
-        && numbers.windows(2).all(|pair| matches!(pair, [one, next] if one.checked_add(1) == Some(*next)));
-    if is_like_rows && !is_count {
-        return Ok(true);
-    }
-    let detail = format!(
-        "{} may be a row, whose columns `header=NAMES` can name, or the header",
-        Cell::Text(first.text).excerpt()
-    );
-    Err(IngestError::ambiguous(detail, "header_rows", [0, 1]))
-}
-
-/// The index of the table's first record. Titles and details above it have fewer cells than the header.
-fn find_by_shape(sample: &Sample<'_>) -> Result<usize, IngestError> {
-    let is_remark = |(index, record): &(usize, &Record<'_>)| {
-        let precedes_names = || {
-            sample.below(*index).next().is_some_and(|next| next.is_comment() || heads_values(sample, index + 1, next))
-        };
-        record.filled() == 0
-            || record.is_comment()
-                && (record.cells.len() != sample.width || record.text.starts_with("# ") && precedes_names())
-    };
-    let mut records = sample.records.iter().enumerate().skip_while(is_remark).take(HEADER_RECORDS);
-    let Some((top, title)) = records.next() else { return Ok(0) };
-    let mut fullest = title.filled();
-    let mut best = (top, title);
-    for (index, record) in records {
-        let (above, is_wide) = (best.1, record.cells.len().abs_diff(sample.width) <= 1);
-        let is_fuller = record.filled() > fullest;
-        // Details such as `Account,123` may be as full as a narrow table's header.
-        let is_apart =
-            record.follows_blank && record.filled() == fullest && !record.looks.iter().any(|look| look.is_value());
-        if is_wide && (is_fuller || is_apart && index < 10) {
-            let is_words = record.looks.iter().all(|look| matches!(look, Look::Text | Look::Empty));
-            let is_heading = above.filled() == 1 && (above.look(0) != Look::Empty || sample.width > 2);
-            let is_set_off = record.follows_blank && (is_heading || above.cells.len() + 1 < sample.width);
-            let has_rows_between = || {
-                sample.records.iter().take(index).skip(best.0 + 1).any(|row| {
-                    row.cells.len() == sample.width && row.filled() > 2 && row.looks.iter().any(|look| look.is_value())
-                })
-            };
-            if is_fuller && (is_set_off || is_heading && is_words && above.cells.len() > 2)
-                || heads_values(sample, index, record)
-                    && (is_fuller || above.looks.iter().any(|look| look.is_value()))
-                    && !has_rows_between()
-            {
-                best = (index, record);
-            } else if is_fuller
-                && is_words
-                && above.cells.len() == 1
-                && sample.below(index).all(|row| row.cells.len() == sample.width)
-            {
-                let detail =
-                    format!("{} may be the name of the only column, or a title", Cell::Text(above.text).excerpt());
-                return Err(IngestError::ambiguous(detail, "skip", [above.line, record.line]));
-            }
-        }
-        fullest = fullest.max(record.filled());
-    }
-    Ok(best.0)
-}

@@ -8,7 +8,7 @@ use crate::parse::local_time::{self, Moment};
 use crate::parse::{local_number, notation};
 use crate::syntax::{Field, Syntax, Tokenizer, line_count};
 
-const RECORDS: usize = 200;
+pub(super) const RECORDS: usize = 200;
 /// Of wide files, fewer records are read.
 const CELLS: usize = 20_000;
 
@@ -82,12 +82,12 @@ pub(super) struct Sample<'a> {
 }
 
 impl<'a> Sample<'a> {
-    /// If the text `is_cut`, its last record is left out.
-    pub(super) fn of(text: &'a str, is_cut: bool, syntax: Syntax) -> Self {
+    /// Reads at `most` so many records. If the text `is_cut`, its last record is left out.
+    pub(super) fn of(text: &'a str, is_cut: bool, syntax: Syntax, most: usize) -> Self {
         let mut tokenizer = Tokenizer::new(text, Syntax { skip_empty: false, ..syntax });
         let (mut records, mut count) = (Vec::<Record<'_>>::new(), 0);
         let (mut line, mut uncounted) = (0, text);
-        while records.len() < RECORDS && count < CELLS {
+        while records.len() < most && count < CELLS {
             let (before, mut cells) = (tokenizer.rest.len(), Vec::new());
             tokenizer.skip_blank_lines();
             let rest = tokenizer.rest;

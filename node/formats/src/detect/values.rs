@@ -68,8 +68,11 @@ fn decimal(columns: &[&Column<'_>], separator: u8, is_sheet: bool, is_csv: bool)
     let is_integer = |column: &Column<'_>| column.target.is_some_and(ColumnType::is_integer);
     // Spreadsheets write semicolons where the comma is the decimal mark.
     let has_semicolons = separator == b';';
+    let has_only_commas = |column: &&Column<'_>| {
+ column.has(Sign::Comma) && !column.has(Sign::Point) && (column.target.is_some() || !column.has(Sign::Integer))
+};
     Ok(match (has(Sign::Point), has(Sign::Comma)) {
-        (true, true) if separator != b',' => {
+        (true, true) if separator != b',' || columns.iter().any(has_only_commas) => {
             ask(Sign::UnclearPoint, &|column| !column.has(Sign::Point) || column.has(Sign::Comma))?;
             ask(Sign::UnclearComma, &|column| !column.has(Sign::Comma) || column.has(Sign::Point))?;
             Decimal::Both
@@ -182,6 +185,9 @@ pub(super) fn remarks(column: &Column<'_>, options: &ReadOptions) -> Option<Stri
             }
             _ => return None,
         },
+        (None, InferredType::Text) if column.has(Sign::Word) && !column.has(Sign::Prose) => {
+            format!("is text because of the string {:?}; `types={name}=DOUBLE` reads numbers", example(Sign::Word)?)
+        }
         (None, InferredType::Text) if column.words * 2 <= column.values => {
             match (example(Sign::Word).or(example(Sign::Code)), example(Sign::LocalDate)) {
                 (Some(word), _)

@@ -39,7 +39,7 @@ pub(crate) struct Moment {
 impl Moment {
     /// Without an `order`, only dates that need none are read.
     pub(crate) fn parse(text: &str, order: Option<DateOrder>) -> Option<Self> {
-        let mut rest = text;
+        let mut rest = text.trim();
         let date = calendar_date(&mut rest, order)?;
         if matches!(rest, "" | "." | "日") {
             return Some(Self { date, time: None, offset: None });

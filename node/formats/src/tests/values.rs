@@ -12,6 +12,8 @@ fn a_file_has_one_way_to_write_numbers() {
         ("k;v\na;12,50\nb;1.234", "k VARCHAR, v DECIMAL(12,2)", "", "a|12.50 / b|1234.00"),
         ("a;b\n1.234;0.5", "", "", "a DOUBLE, b DOUBLE: 1.234|0.5"),
         ("a,b\n1.234,7", "", "", "a DOUBLE, b BIGINT: 1.234|7"),
+        ("a,b\n\"1,50\",2.5", "", "", "a DOUBLE, b DOUBLE: 1.5|2.5"),
+        ("{\"v\":\"1.5\"}", "", "", "v VARCHAR: 1.5 !types=v=DOUBLE"),
         ("a;b\n1,5;2.5", "", "", "a DOUBLE, b DOUBLE: 1.5|2.5"),
         ("a;b;c\n1,5;2.5;1.200", "", "", "!decimal="),
         ("a;b;c\n -0,5 ;37,02;[1.5]", "a FLOAT, b VARCHAR, c DOUBLE[]", "", "-0.5|37,02|[1.5]"),

@@ -4,9 +4,9 @@ use std::fs::File;
 use std::io::{self, BufRead, BufReader, Cursor, Read};
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, bail};
+use anyhow::{Context, anyhow, bail};
 use raftduck_formats::{
-    Content, DataFile, Detected, Input, NewTable, ReadOptions, Request, Storage, decompressed, detect, detect_batches,
+    Content, DataFile, Detected, IngestError, Input, NewTable, ReadOptions, Request, Storage, decompressed, detect, detect_batches,
     unpack,
 };
 use raftduck_model::Table;
@@ -18,6 +18,8 @@ const PIPE_BYTES: u64 = 4 << 20;
 /// By default, an archive or a workbook may unpack to this many times its size, and always to this many bytes.
 const UNPACKED_RATIO: u64 = 100;
 const UNPACKED_BYTES: u64 = 256 << 20;
+/// The default for one from a pipe, whose size is unknown.
+const PIPED_ARCHIVE_BYTES: u64 = 1 << 30;
 /// Each thread of a survey holds a few MiB.
 const THREADS: usize = 8;
 
@@ -88,18 +90,17 @@ impl Planner {
             if let content @ (Content::Text | Content::ArrowStream) = input.content()? {
                 return Ok((vec![DataFile::new(input, content)], (length as u64 == PIPE_BYTES).then_some(pipe)));
             }
-            input = Storage::on_disk(self.max_unpacked.unwrap_or(u64::MAX))
-                .copy(Cursor::new(input.bytes()?).chain(pipe))?;
+            let mut storage = self.storage(input.content()?, PIPED_ARCHIVE_BYTES);
+            input = storage.copy(Cursor::new(input.bytes()?).chain(pipe)).map_err(advise)?;
         }
-        let limit = match input.content()? {
-            Content::Zip | Content::Tar => input.size().saturating_mul(UNPACKED_RATIO).max(UNPACKED_BYTES),
-            _ => u64::MAX,
-        };
-        let files = unpack(input, &self.options, &mut Storage::on_disk(self.max_unpacked.unwrap_or(limit)));
-        if let Err(error @ raftduck_formats::IngestError::Unpacked { .. }) = &files {
-            bail!("{error}: if that is right, raise --max-unpacked");
-        }
-        Ok((files?, None))
+        let mut storage = self.storage(input.content()?, input.size().saturating_mul(UNPACKED_RATIO).max(UNPACKED_BYTES));
+        Ok((unpack(input, &self.options, &mut storage).map_err(advise)?, None))
+    }
+
+    /// Temporary files for such content. Only archives and workbooks have a limit.
+    fn storage(&self, content: Content, default_limit: u64) -> Storage {
+        let is_limited = matches!(content, Content::Zip | Content::Tar);
+        Storage::on_disk(if is_limited { self.max_unpacked.unwrap_or(default_limit) } else { u64::MAX })
     }
 
     fn detect(&self, path: &Path, file: &DataFile, is_partial: bool, is_alone: bool) -> anyhow::Result<Detected> {
@@ -112,6 +113,13 @@ impl Planner {
         let (schema, batches) = source::batches(file, file.input.reader()?)?;
         let needed = if is_alone || is_partial { 0 } else { usize::MAX };
         Ok(detect_batches(file, &schema, batches.take(needed), request)?)
+    }
+}
+
+fn advise(error: IngestError) -> anyhow::Error {
+    match error {
+        IngestError::Unpacked { .. } => anyhow!("{error}: if that is right, raise --max-unpacked"),
+        error => error.into(),
     }
 }
 
