@@ -8,9 +8,9 @@ use raftduck_wire::http::{Problem, media};
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde_json::{Map, Value, json};
 
-use crate::Format;
 use crate::caller::Role;
 use crate::problem::Code;
+use crate::{Format, ResultFormat};
 
 /// Errors of every request with a body.
 const OF_BODIES: &[Code] =
@@ -174,7 +174,7 @@ impl Operation {
 
     /// Adds responses with rows in all formats except JSON.
     pub(crate) fn answers_rows(mut self) -> Self {
-        let others = Format::ALL.into_iter().filter(|format| *format != Format::Json);
+        let others = ResultFormat::ALL.into_iter().filter(|format| *format != ResultFormat::Json);
         if let Some((_, content)) = self.answers.get_mut(&200) {
             content.extend(others.map(|format| (format.media_type(), of_media(format.media_type()))));
         }
@@ -198,10 +198,9 @@ impl Operation {
 
     /// Adds the headers with conditions on the key.
     pub(crate) fn if_match(self) -> Self {
-        let some = json!({"type": "string", "pattern": "^(\\*|\"[0-9]{1,19}\")$"});
-        let none = json!({"type": "string", "enum": ["*"]});
-        self.optional("header", "if-match", some, "The `ETag` that the key was read with, or `*`: it has a value")
-            .optional("header", "if-none-match", none, "`*`: it has no value")
+        let tags = json!({"type": "string", "pattern": "^(\\*|\"[0-9]{1,19}\"(, ?\"[0-9]{1,19}\")*)$"});
+        self.optional("header", "if-match", tags.clone(), "The key has one of these `ETag`s, or with `*`, any value")
+            .optional("header", "if-none-match", tags, "The key has none of these `ETag`s, or with `*`, no value")
     }
 
     /// For operations that write rows or change tables, and can be repeated under an idempotency key.
