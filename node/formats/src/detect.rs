@@ -16,8 +16,8 @@ mod values;
 
 use std::io::{BufRead, Read};
 
-use arrow::array::RecordBatch;
-use arrow::datatypes::{DataType, Field, Schema};
+use arrow::array::{AsArray, RecordBatch};
+use arrow::datatypes::{DataType, Field, Int64Type, Schema, TimeUnit, UInt64Type};
 use arrow::error::ArrowError;
 use raftduck_model::{ColumnType, Table};
 
@@ -56,6 +56,12 @@ pub struct Request<'a> {
 impl<'a> Request<'a> {
     pub fn new(options: &'a ReadOptions, table: Option<&'a Table>) -> Self {
         Self { options, table, format: None, path: "", is_partial: false, threads: 1 }
+    }
+
+    /// Whether a program has stated the format. What is valid in it then keeps its standard meaning: every row that
+    /// fits is stored, text stays text in a new table, and doubts become notes.
+    fn is_literal(&self) -> bool {
+        self.format.is_some()
     }
 
     /// The type of a column, unless it is to be inferred.
@@ -133,6 +139,7 @@ impl Detected {
             body.escape.get_or_insert(Character(None));
             body.comment.get_or_insert(Character(None));
             body.trim.get_or_insert(false);
+            body.skip_empty.get_or_insert(false);
         }
         body.pairs()
     }
@@ -236,7 +243,17 @@ pub fn detect(file: &DataFile, request: Request<'_>) -> Result<Detected, IngestE
         let text = encoding::lossy(&head, known.options.encoding);
         let mut found = known.clone();
         if !json::detect(&text, request, &mut found)? {
-            layout::detect(&text, request.is_partial || head.len() == HEAD_BYTES, file.sheet.is_some(), request, &mut found)?;
+            let is_cut = request.is_partial || head.len() == HEAD_BYTES;
+            match layout::detect(&text, is_cut, file.sheet.is_some(), request, &mut found) {
+                Err(doubt @ IngestError::Ambiguous { option, .. })
+                    if request.is_literal() && request.table.is_none() =>
+                {
+                    known.options.set(option, if option == "skip" { "0" } else { "1" })?;
+                    known.notes.push(format!("the first line alone is taken for the header, though {doubt}"));
+                    continue;
+                }
+                decided => decided?,
+            }
         }
         let survey = Survey::of(file, &found, request)?;
         // JSON that a program sends is UTF-8 by definition.
@@ -248,10 +265,12 @@ pub fn detect(file: &DataFile, request: Request<'_>) -> Result<Detected, IngestE
             break (found, survey);
         }
     };
-    if footer::detect(&survey, &mut found)? {
+    if footer::detect(&survey, request.is_literal(), &mut found)? {
         survey = Survey::of(file, &found, request)?;
     }
-    if values::detect(&survey.columns, file.sheet.is_some(), &mut found)? && request.table.is_none() {
+    if values::detect(&survey.columns, file.sheet.is_some(), request.is_literal(), &mut found)?
+        && request.table.is_none()
+    {
         survey = Survey::of(file, &found, request)?;
     }
     conclude(survey, request, &mut found);
@@ -271,15 +290,21 @@ pub fn detect(file: &DataFile, request: Request<'_>) -> Result<Detected, IngestE
 }
 
 /// Records what the last survey has found.
-fn conclude(survey: Survey<'_>, request: Request<'_>, found: &mut Detected) {
+fn conclude(mut survey: Survey<'_>, request: Request<'_>, found: &mut Detected) {
     if request.options.skip_empty.is_none() {
-        found.options.skip_empty =
-            (survey.empty_rows > 0 || !survey.is_complete && found.syntax().skip_empty).then_some(true);
-        if survey.empty_rows > 0 {
-            found.notes.push(format!(
-                "rows without any value are skipped: {} (`skip_empty=false` keeps them)",
-                survey.empty_rows
-            ));
+        let (count, skips) =
+            (survey.empty_rows, found.syntax().skip_empty && are_empty_rows_padding(&survey, request, found));
+        found.options.skip_empty = (skips && (count > 0 || !survey.is_complete)).then_some(true);
+        if count > 0 && skips {
+            found.notes.push(format!("rows without any value are skipped: {count} (`skip_empty=false` keeps them)"));
+        } else if count > 0 {
+            found.notes.push(format!("rows without any value are loaded: {count} (`skip_empty=true` skips them)"));
+            survey.rows += count;
+        }
+    }
+    for name in &request.options.exclude {
+        if survey.is_complete && !survey.columns.iter().any(|column| column.name.eq_ignore_ascii_case(name)) {
+            found.notes.push(format!("`exclude={name}` names none of its own columns"));
         }
     }
     if !survey.is_complete {
@@ -297,7 +322,7 @@ fn conclude(survey: Survey<'_>, request: Request<'_>, found: &mut Detected) {
     for (place, column) in survey.columns.into_iter().enumerate() {
         // A separator at the end of each line, or a margin of a sheet.
         let is_unnamed = is_csv && column.name == format!("column{place}") && found.options.header_row_count() > 0;
-        let is_wanted = request.table.is_some_and(|table| table.column(&column.name).is_some());
+        let is_wanted = request.table.map_or(request.is_literal(), |table| table.column(&column.name).is_some());
         if is_unnamed && !is_wanted && column.values == 0 && survey.is_complete && survey.rows > 0 {
             found.notes.push(format!("column {} has neither a name nor values, and is left out", place + 1));
             found.options.exclude.push(column.name);
@@ -312,30 +337,49 @@ fn conclude(survey: Survey<'_>, request: Request<'_>, found: &mut Detected) {
     found.malformed = survey.malformed.map(|(first, _)| first);
 }
 
-/// Like [`detect`] for Arrow and Parquet. It reads `batches` until each column has had a value: programs give a column
-/// without values any type, which should not count beside other files.
+/// Whether rows of separators only are a spreadsheet's blank rows. Databases write a row of NULLs in the same way.
+fn are_empty_rows_padding(survey: &Survey<'_>, request: Request<'_>, found: &Detected) -> bool {
+    let ends_with_several = survey.last.as_ref().is_some_and(|last| {
+        let lines = last.data.rsplit(|byte| matches!(byte, b'\n' | b'\r')).filter(|line| !line.is_empty());
+        lines.take(2).filter(|line| found.syntax().is_blank(line)).count() == 2
+    });
+    let has_title = found.options.skip.is_some_and(|lines| lines > 0);
+    has_title || !request.is_literal() && (ends_with_several || found.syntax().separator == b';')
+}
+
+/// Like [`detect`] for Arrow and Parquet. `batches` show what matters beside other files: columns without values, to
+/// which programs give any type, and integers that a DOUBLE would round.
 pub fn detect_batches(
     file: &DataFile,
     schema: &Schema,
     mut batches: impl Iterator<Item = Result<RecordBatch, ArrowError>>,
     request: Request<'_>,
 ) -> Result<Detected, IngestError> {
-    let mut are_empty: Option<Vec<bool>> = None;
+    let (mut are_empty, mut are_long) = (None::<Vec<bool>>, vec![false; schema.fields().len()]);
+    let has_integers =
+        schema.fields().iter().any(|field| matches!(field.data_type(), DataType::Int64 | DataType::UInt64));
     while request.table.is_none()
-        && are_empty.as_ref().is_none_or(|empty| empty.contains(&true))
+        && (has_integers || are_empty.as_ref().is_none_or(|empty| empty.contains(&true)))
         && let Some(batch) = batches.next()
     {
         let batch = batch.map_err(|error| IngestError::File(format!("it cannot be read to its end: {error}")))?;
-        for (is_empty, values) in
-            are_empty.get_or_insert_with(|| vec![true; batch.num_columns()]).iter_mut().zip(batch.columns())
-        {
+        let are_empty = are_empty.get_or_insert_with(|| vec![true; batch.num_columns()]);
+        for ((is_empty, is_long), values) in are_empty.iter_mut().zip(&mut are_long).zip(batch.columns()) {
             *is_empty &= values.logical_null_count() == values.len();
+            let signed = values.as_primitive_opt::<Int64Type>().into_iter().flatten().flatten().map(i64::unsigned_abs);
+            let unsigned = values.as_primitive_opt::<UInt64Type>().into_iter().flatten().flatten();
+            *is_long |= signed.chain(unsigned).any(|size| size > 1 << f64::MANTISSA_DIGITS);
         }
     }
     let mut found = Detected::new(Format::Arrow, request.options);
     for (place, field) in schema.fields().iter().enumerate() {
         let Some(name) = request.options.column_name(field.name()) else { continue };
-        let mut guess = Guess::default();
+        if matches!(field.data_type(), DataType::Timestamp(TimeUnit::Nanosecond, _)) {
+            found.notes.push(format!("column {name:?} is in nanoseconds, and keeps microseconds"));
+        }
+        // Integers that were not read may be of any size.
+        let is_unread = are_empty.is_none() && matches!(field.data_type(), DataType::Int64 | DataType::UInt64);
+        let mut guess = Guess { is_long: is_unread || are_long.get(place) == Some(&true), ..Guess::default() };
         if request.target(name).is_none() && *field.data_type() != DataType::Null {
             let is_empty = are_empty.as_ref().is_some_and(|empty| empty.get(place) == Some(&true));
             *(if is_empty { &mut guess.if_empty } else { &mut guess.stated }) =

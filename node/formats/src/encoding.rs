@@ -16,7 +16,7 @@ const SAMPLE_BYTES: usize = 64 << 10;
 pub(crate) fn utf_16(head: &[u8]) -> Option<Charset> {
     let head = head.get(..256).unwrap_or(head);
     let zeros = |first: usize| head.iter().skip(first).step_by(2).filter(|byte| **byte == 0).count();
-    let is_high = |first: usize| zeros(first) * 4 > head.len() && zeros(1 - first) * 16 < head.len();
+    let is_high = |first: usize| zeros(first) > (head.len() / 10).max(3).max(zeros(1 - first) * 8);
     match Encoding::for_bom(head) {
         Some((encoding, _)) => (encoding != UTF_8).then_some(Charset(encoding)),
         None if is_high(1) => Some(Charset(UTF_16LE)),

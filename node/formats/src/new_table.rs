@@ -30,7 +30,7 @@ impl NewTable {
             match self.columns.get_mut(place) {
                 Some((_, known)) => {
                     known.merge(&guess);
-                    known.stated = joined(&name, known.stated.take(), guess.stated)?;
+                    known.stated = joined(&name, known.stated.take(), guess.stated, known.is_long)?;
                     known.if_empty = known.if_empty.take().or(guess.if_empty);
                 }
                 None if place < limits::COLUMNS => self.columns.push((name, guess)),
@@ -54,7 +54,9 @@ impl NewTable {
         for (name, guess) in self.columns {
             let kind = match options.given_types().find(|(given, _)| given.eq_ignore_ascii_case(&name)) {
                 Some((_, kind)) => Some(kind.clone()),
-                None => joined(&name, inferred(&guess), guess.stated)?.or(guess.if_empty),
+                None => {
+                    joined(&name, inferred(&guess), guess.stated, guess.is_long || guess.whole > 15)?.or(guess.if_empty)
+                }
             };
             empty.extend(kind.is_none().then(|| name.clone()));
             columns.push(Column { name, kind: kind.unwrap_or(ColumnType::Varchar), nullable: true, default: None });
@@ -77,9 +79,16 @@ fn inferred(guess: &Guess) -> Option<ColumnType> {
     })
 }
 
-fn joined(name: &str, one: Option<ColumnType>, other: Option<ColumnType>) -> Result<Option<ColumnType>, IngestError> {
+/// If a value `is_long`, a DOUBLE would round it.
+fn joined(
+    name: &str,
+    one: Option<ColumnType>,
+    other: Option<ColumnType>,
+    is_long: bool,
+) -> Result<Option<ColumnType>, IngestError> {
     let (Some(one), Some(other)) = (&one, &other) else { return Ok(one.or(other)) };
-    common(one, other).map(Some).ok_or_else(|| {
+    let is_exact = |kind: &ColumnType| !is_long || one == other || *kind != ColumnType::Double;
+    common(one, other).filter(is_exact).map(Some).ok_or_else(|| {
         let reason = format!("it is {one} in one file and {other} in another: set `types={name}=TYPE`");
         IngestError::Unsupported { column: name.to_owned(), reason }
     })

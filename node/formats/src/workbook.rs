@@ -47,6 +47,9 @@ pub(crate) fn sheet(input: &Input, options: &ReadOptions, storage: &mut Storage)
                 "formulas without a saved result are NULL: open and save the workbook to compute them".to_owned(),
             );
         }
+        if workbook.merge_cells_by_sheet_name(&name)?.iter().any(|merged| merged.start.0 != merged.end.0) {
+            notes.push("a cell that is merged over several rows has its value in the first, and NULL below".to_owned());
+        }
         let mark = if options.decimal == Some(Decimal::Comma) { "," } else { "." };
         let csv = storage.store(|output| write(&mut workbook, &name, &extent, mark, output))?;
         Ok(Sheet { csv, name, all, notes })

@@ -17,7 +17,8 @@ impl From<IngestError> for Problem {
                 let hint = format!(
                     "leave it out (`exclude={column}`), load it into another (`rename={column}=NAME`), or add it with ALTER TABLE … ADD COLUMN"
                 );
-                Self::no_such_column(detail, column).row(row).hint(hint)
+                let headless = if row == 0 { "; for CSV without a header, set `header_rows=0`" } else { "" };
+                Self::no_such_column(detail, column).row(row).hint(hint + headless)
             }
             IngestError::Syntax { row, .. } => Self::new(Code::BadBody, detail).row(row),
             // The row is not named: the client may leave out the named rows, and this row is not at fault.

@@ -89,7 +89,7 @@ pub(super) struct Column<'a> {
     pub target: Option<&'a ColumnType>,
     pub is_excluded: bool,
     pub guess: Guess,
-    /// The number of cells that are not empty, of words among them, and of those that look like telephone numbers.
+    /// The number of cells that are not empty, of words among them, and of numbers that may be meant as text.
     pub values: u64,
     pub words: u64,
     doubtful: u64,
@@ -189,7 +189,10 @@ impl<'a> Column<'a> {
             Cell::Unquoted("true" | "false") => self.guess.take(InferredType::Boolean),
             Cell::Number(text) if reading.is_plain && self.plain_number(text, true) => {}
             Cell::Unquoted(text) if reading.is_plain && self.plain_number(text, reading.is_sheet) => {}
-            Cell::Text(text) if reading.is_plain && reading.is_csv && self.plain_number(text, false) => {}
+            Cell::Text(text) if reading.is_plain && reading.is_csv && self.plain_number(text, false) => {
+                // In a sheet, they are text on purpose, unless the column has real numbers too.
+                self.doubtful += u64::from(reading.is_sheet);
+            }
             Cell::Unquoted(text) | Cell::Text(text) if reading.is_plain && self.plain_date(text) => {}
             Cell::Unquoted(text) => self.other_value(text.trim(), cell, reading),
             Cell::Text(text) | Cell::Number(text) => self.other_value(text, cell, reading),
@@ -267,7 +270,7 @@ impl<'a> Column<'a> {
             InferredType::Time
         } else if self.plain_date(text) {
             return;
-        } else if is_csv && notation::truth_value(text).is_some() {
+        } else if !reading.is_literal && notation::truth_value(text).is_some() {
             InferredType::Boolean
         } else if is_missing_word(text) {
             self.count_missing(text, 1);
@@ -363,8 +366,8 @@ impl<'a> Column<'a> {
             self.orders.iter_mut().zip(readings).for_each(|(fits, reading)| *fits &= reading.is_some());
         }
         self.saw(Sign::LocalDate, text);
-        // A string of JSON is what its writer meant, unless the user says otherwise.
-        moment = moment.filter(|_| reading.is_csv || order.is_some());
+
+        moment = moment.filter(|_| !reading.is_literal || order.is_some());
         Some(moment.map_or(InferredType::Text, type_of))
     }
 }
@@ -392,6 +395,8 @@ pub(super) struct Reading<'a> {
     /// Whether standard numbers and dates mean what they say.
     pub is_plain: bool,
     pub is_csv: bool,
+    /// Whether text in a local notation stays text in a new table.
+    pub is_literal: bool,
     /// Whether cells without quotes are a workbook's typed values.
     pub is_sheet: bool,
 }

@@ -31,14 +31,14 @@ const TOTALS: [&str; 14] = [
 const REMARKS: u16 = 10;
 
 /// Returns whether there is a footer.
-pub(super) fn detect(survey: &Survey<'_>, found: &mut Detected) -> Result<bool, IngestError> {
+pub(super) fn detect(survey: &Survey<'_>, is_literal: bool, found: &mut Detected) -> Result<bool, IngestError> {
     let is_open = survey.is_complete && found.options.skip_footer.is_none() && survey.columns.len() > 1;
     let Some((TextFormat::Csv(syntax), last)) = survey.last.as_ref().filter(|_| is_open).map(|last| (last.text, last))
     else {
         return Ok(false);
     };
     let text = encoding::lossy(&last.data, found.options.encoding.filter(|charset| charset.0.is_single_byte()));
-    let tail = Tail { text: &text, syntax, survey };
+    let tail = Tail { text: &text, syntax, survey, is_literal };
     let mut lines = tail.remarks();
     if let Some((above, line, cells)) = tail.line(lines + 1) {
         let row = Cell::Text(line).excerpt();
@@ -77,6 +77,7 @@ struct Tail<'a> {
     text: &'a str,
     syntax: Syntax,
     survey: &'a Survey<'a>,
+    is_literal: bool,
 }
 
 impl<'a> Tail<'a> {
@@ -98,7 +99,7 @@ impl<'a> Tail<'a> {
     fn takes_no_words(&self, place: usize, footer: u16) -> bool {
         self.survey.columns.get(place).is_some_and(|column| match column.target {
             Some(_) => column.is_typed(),
-            None => column.words <= footer.into() && column.values > column.words + 1,
+            None => !self.is_literal && column.words <= footer.into() && column.values > column.words + 1,
         })
     }
 
@@ -148,13 +149,11 @@ impl<'a> Tail<'a> {
             });
         }
         let has_gaps = cells.iter().any(|cell| cell.text.is_empty());
-        if count > 1 && rests.iter().any(|(.., rest)| rest.abs() < 0.005) {
-            Total::Yes
-        } else if has_gaps && count + 1 + u64::from(remarks) < self.survey.rows {
-            // The rows of earlier chunks are not summed.
-            Total::Likely
-        } else {
-            Total::Unlikely
-        }
+        let is_sum = |of: usize| count > 1 && rests.iter().any(|(place, _, rest)| *place == of && rest.abs() < 0.005);
+        let sums = rests.iter().filter(|(place, ..)| is_sum(*place)).count();
+        // The rows of earlier chunks are not summed.
+        let is_unsummed = count + 1 + u64::from(remarks) < self.survey.rows;
+        let is_likely = sums > 0 && sums == rests.len() || has_gaps && (sums > 0 || is_unsummed);
+        if is_likely && !self.is_literal { Total::Likely } else { Total::Unlikely }
     }
 }

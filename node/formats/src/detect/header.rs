@@ -42,7 +42,12 @@ fn has_values(record: &Record<'_>) -> bool {
 }
 
 /// Whether the table's first record is a row. If it is only probably the header, `notes` say so.
-pub(super) fn is_row(sample: &Sample<'_>, index: usize, first: &Record<'_>, notes: &mut Vec<String>) -> Result<bool, IngestError> {
+pub(super) fn is_row(
+    sample: &Sample<'_>,
+    index: usize,
+    first: &Record<'_>,
+    notes: &mut Vec<String>,
+) -> Result<bool, IngestError> {
     let (heading, line) = (Heading::of(sample, index, first), Cell::Text(first.text).excerpt());
     // Pandas numbers its columns from 0, and people number months or hours.
     let numbers: Vec<i32> = first.cells.iter().filter_map(|cell| cell.text.trim().parse().ok()).collect();
@@ -64,8 +69,11 @@ pub(super) fn is_row(sample: &Sample<'_>, index: usize, first: &Record<'_>, note
 
 /// Whether a cell recurs below, or is unusual as a name.
 fn is_like_rows(sample: &Sample<'_>, index: usize, first: &Record<'_>) -> bool {
-    let recurs = |row: &Record<'_>| row.cells.iter().zip(&first.cells).any(|(cell, name)| !name.text.is_empty() && cell.text == name.text);
-    first.text.contains(|next: char| next.is_ascii_digit() || matches!(next, '@' | '/')) || sample.below(index).any(recurs)
+    let recurs = |row: &Record<'_>| {
+        row.cells.iter().zip(&first.cells).any(|(cell, name)| !name.text.is_empty() && cell.text == name.text)
+    };
+    first.text.contains(|next: char| next.is_ascii_digit() || matches!(next, '@' | '/'))
+        || sample.below(index).any(recurs)
 }
 
 /// The index of the table's first record. Titles and details above it have fewer cells than the header, or a blank line
@@ -73,7 +81,8 @@ fn is_like_rows(sample: &Sample<'_>, index: usize, first: &Record<'_>) -> bool {
 pub(super) fn find_by_shape(sample: &Sample<'_>) -> Result<usize, IngestError> {
     let is_header = |index: usize, record: &Record<'_>| Heading::of(sample, index, record).is_header();
     let is_remark = |(index, record): &(usize, &Record<'_>)| {
-        let precedes_names = || sample.below(*index).next().is_some_and(|next| next.is_comment() || is_header(index + 1, next));
+        let precedes_names =
+            || sample.below(*index).next().is_some_and(|next| next.is_comment() || is_header(index + 1, next));
         let is_no_row = || record.cells.len() != sample.width || record.text.starts_with("# ") && precedes_names();
         record.filled() == 0 || record.is_comment() && is_no_row()
     };
@@ -87,14 +96,27 @@ pub(super) fn find_by_shape(sample: &Sample<'_>) -> Result<usize, IngestError> {
         let is_title = above.filled() == 1 && (above.look(0) != Look::Empty || sample.width > 2);
         let is_narrow = above.cells.len() + 1 < sample.width;
         // Details such as `Account,123` may be as full as the header.
-        let ends_details = record.follows_blank && is_words && record.filled() >= fullest && (has_values(above) || above.filled() < record.filled());
+        let ends_details = record.follows_blank
+            && is_words
+            && record.filled() >= fullest
+            && (has_values(above) || above.filled() < record.filled());
         let begins_table = record.cells.len().abs_diff(sample.width) <= 1
             && ((ends_details || is_fuller && !has_rows) && is_header(index, record)
                 || is_fuller && (is_title || is_narrow) && record.follows_blank
                 || is_fuller && is_words && above.cells.len() > 1 && (is_narrow || is_title && sample.width > 2));
-        if begins_table {
+        // Details begin with their label.
+        let skips_rows =
+            || sample.records.iter().take(index).skip(best + 1).any(|row| row.filled() > 1 && row.look(0).is_value());
+        if begins_table && skips_rows() {
+            let detail = format!("another table seems to begin in line {}", record.line + 1);
+            return Err(IngestError::ambiguous(detail, "skip", [above.line, record.line]));
+        } else if begins_table {
             (best, above, has_rows) = (index, record, false);
-        } else if is_fuller && is_title && (is_words || is_narrow) && sample.below(best).all(|row| row.cells.len() == sample.width) {
+        } else if is_fuller
+            && is_title
+            && (is_words || is_narrow)
+            && sample.below(best).all(|row| row.cells.len() == sample.width)
+        {
             let detail = format!("{} may be the header or a title", Cell::Text(above.text).excerpt());
             return Err(IngestError::ambiguous(detail, "skip", [above.line, record.line]));
         } else {

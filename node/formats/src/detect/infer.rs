@@ -295,7 +295,7 @@ mod tests {
             assert_eq!(inferred(Format::Csv, body), format!("c {kind}, d BIGINT"), "{values}");
         }
         for body in ["c\td\n1,5\t1\n", "c,d\n\"1,5\",1\n"] {
-            assert_eq!(inferred(Format::Csv, body), "c DOUBLE, d BIGINT", "{body}");
+            assert_eq!(inferred(Format::Csv, body), "c VARCHAR, d BIGINT", "{body}");
         }
     }
 

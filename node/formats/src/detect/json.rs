@@ -93,8 +93,9 @@ fn unwrap(outline: &Outline, is_huge: bool, request: Request<'_>, found: &mut De
     if wrappers.iter().any(is_column) {
         return Ok(());
     }
-    let has_rows =
-        is_huge || others.iter().all(is_envelope) || request.table.is_some() && !others.iter().any(is_column);
+    let has_rows = is_huge
+        || others.iter().all(is_envelope) && (request.table.is_some() || !request.is_literal())
+        || request.table.is_some() && !others.iter().any(is_column);
     match outline.arrays.as_slice() {
         // As from data frames that are written by column.
         [] if request.table.is_none() && outline.fields.len() > 1 && outline.nested == outline.fields.len() => {

@@ -17,14 +17,21 @@ const SEPARATORS: [u8; 5] = [b',', b';', b'\t', b'|', 1];
 /// So many records suffice if the first one fits the table. More would slow small requests down.
 const FEW_RECORDS: usize = 16;
 
-pub(super) fn detect(head: &str, is_cut: bool, is_sheet: bool, request: Request<'_>, found: &mut Detected) -> Result<(), IngestError> {
+pub(super) fn detect(
+    head: &str,
+    is_cut: bool,
+    is_sheet: bool,
+    request: Request<'_>,
+    found: &mut Detected,
+) -> Result<(), IngestError> {
     let given = found.options.clone();
     let skipped = syntax::end_of_lines(head.as_bytes(), given.skip.unwrap_or(0));
     let (suggested, stated) = syntax::separator(head.as_bytes().get(skipped..).unwrap_or_default());
     let text = head.get(skipped + stated..).unwrap_or_default();
     let suggested =
         given.header.as_ref().filter(|_| stated == 0).map_or(suggested, |names| syntax::separator(names.as_bytes()).0);
-    let layout = Layout { text, is_cut, is_sheet, given: &given, table: request.table };
+    let layout =
+        Layout { text, is_cut, is_sheet, is_literal: request.is_literal(), given: &given, table: request.table };
     let is_fixed = given.separator.is_some() || stated > 0;
     let (mut sample, index) = layout.choose(suggested, is_fixed)?;
     if !is_fixed && layout.has_decimal_commas_only(&sample, index) {
@@ -33,6 +40,9 @@ pub(super) fn detect(head: &str, is_cut: bool, is_sheet: bool, request: Request<
     found.text = Some(TextFormat::Csv(sample.syntax));
     found.options.separator = Some(Character(Some(sample.syntax.separator)));
     found.options.trim = given.trim.or(sample.syntax.trim.then_some(true));
+    if found.options.trim != given.trim {
+        found.notes.push("spaces around cells are removed (`trim=false` keeps them)".to_owned());
+    }
     if given.quote.is_none() && sample.syntax.quote == Some(b'\'') {
         found.options.quote = Some(Character(sample.syntax.quote));
         found.notes.push("cells are in single quotes (`quote='`)".to_owned());
@@ -59,6 +69,7 @@ struct Layout<'a> {
     text: &'a str,
     is_cut: bool,
     is_sheet: bool,
+    is_literal: bool,
     given: &'a ReadOptions,
     table: Option<&'a Table>,
 }
@@ -77,7 +88,8 @@ impl<'a> Layout<'a> {
         };
         let mut above =
             lines().find(|record| record.cells.len() > 1).into_iter().flat_map(|record| record.cells.iter().skip(1));
-        let is_padded = above.clone().any(|cell| !cell.quoted && cell.text.starts_with(' '))
+        let is_padded = !self.is_literal
+            && above.clone().any(|cell| !cell.quoted && cell.text.starts_with(' '))
             && above.all(|cell| cell.quoted || cell.text.is_empty() || cell.text.starts_with(' '))
             || later_cells(0).any(|cell| cell.text.starts_with(" \""));
         let mostly = later_cells(1).filter(|cell| cell.text.starts_with(' ')).count() * 2 >= later_cells(1).count();
@@ -105,9 +117,12 @@ impl<'a> Layout<'a> {
     fn choose(&self, suggested: u8, is_fixed: bool) -> Result<(Sample<'a>, usize), IngestError> {
         let plain = self.sample(suggested, FEW_RECORDS);
         // A title may happen to be the name of one column.
-        let may_be_title = |first: &Record<'_>| first.cells.len() == 1 && self.table.is_some_and(|table| table.columns.len() > 1);
+        let may_be_title =
+            |first: &Record<'_>| first.cells.len() == 1 && self.table.is_some_and(|table| table.columns.len() > 1);
         // What fits the table as it stands is never reinterpreted. So a repeated load is cut as the first one was.
-        if self.given.header.is_none() && plain.records.first().is_none_or(|first| self.names_only_columns(first) && !may_be_title(first)) {
+        if self.given.header.is_none()
+            && plain.records.first().is_none_or(|first| self.names_only_columns(first) && !may_be_title(first))
+        {
             return Ok((plain, 0));
         }
         let plain = self.sample(suggested, RECORDS);
@@ -115,12 +130,13 @@ impl<'a> Layout<'a> {
             .into_iter()
             .filter(|other| !is_fixed && *other != suggested && self.text.as_bytes().contains(other));
         let mut samples: Vec<_> = others.map(|separator| self.sample(separator, RECORDS)).collect();
-        if !is_fixed && plain.width == 1 {
+        if !is_fixed && plain.width == 1 && (self.table.is_some() || !self.is_literal) {
             let spaced = self.sample(b' ', RECORDS);
-            let is_even = spaced.records.iter().all(|record| record.cells.len() == spaced.width);
+            let is_even = spaced.records.iter().all(|record| record.is_comment() || record.cells.len() == spaced.width);
             let numbers = spaced.typed_columns(0).iter().filter(|(_, look)| *look == Look::Number).count();
             samples.extend(
-                (is_even && spaced.width > 2 && numbers > 0 && plain.typed_columns(0).is_empty()).then_some(spaced),
+                (is_even && spaced.width + numbers > 3 && numbers > 0 && plain.typed_columns(0).is_empty())
+                    .then_some(spaced),
             );
         }
         let rank = |sample: &Sample<'_>| {
@@ -193,7 +209,9 @@ impl<'a> Layout<'a> {
         let is_row = match self.given.header_rows {
             Some(rows) => rows == 0,
             None => {
-                !self.names_only_columns(first) && self.find_by_names(sample).is_none() && is_row(sample, index, first, &mut found.notes)?
+                !self.names_only_columns(first)
+                    && self.find_by_names(sample).is_none()
+                    && is_row(sample, index, first, &mut found.notes)?
             }
         };
         if is_row {
@@ -269,7 +287,8 @@ impl<'a> Layout<'a> {
                 found.notes.push(format!("the header repeats a name: that column is called {name:?}"));
             }
             // Nobody sees them in a spreadsheet.
-            let has_spaces = self.is_sheet && !name.trim().is_empty() && !names.iter().any(|other| other == name.trim());
+            let has_spaces =
+                self.is_sheet && !name.trim().is_empty() && !names.iter().any(|other| other == name.trim());
             if has_spaces && self.table.is_none() && !name.contains('=') {
                 found.options.rename.push(Pair { name: name.clone(), value: name.trim().to_owned() });
             }
@@ -297,4 +316,3 @@ fn loosely(name: &str) -> String {
         name.chars().map(local_number::narrow).filter(|next| !next.is_whitespace() && !"_-.()[]".contains(*next));
     letters.flat_map(char::to_lowercase).collect()
 }
-

@@ -89,7 +89,13 @@ impl<'a> Survey<'a> {
             && !has_patterns
             && !has_numbers(&options.null)
             && !has_numbers(&options.missing);
-        let reading = Reading { notation: Notation(options), is_plain, is_csv: format == Format::Csv, is_sheet };
+        let reading = Reading {
+            notation: Notation(options),
+            is_plain,
+            is_csv: format == Format::Csv,
+            is_sheet,
+            is_literal: format != Format::Csv || request.is_literal(),
+        };
         let survey = Self { encoding: Evidence::of(&body), header_lines: chunk.line - 1, ..Self::default() };
         let mut sink = Sink { survey, reading, request, next: 0, error: None };
         parse::fill(format, encoding::lossy(&body, options.encoding).as_bytes(), options, &mut sink)?;

@@ -14,15 +14,30 @@ use crate::parse::local_time::Moment;
 use crate::parse::notation::is_numeric;
 
 /// Returns whether any option was added.
-pub(super) fn detect(columns: &[Column<'_>], is_sheet: bool, found: &mut Detected) -> Result<bool, IngestError> {
+pub(super) fn detect(
+    columns: &[Column<'_>],
+    is_sheet: bool,
+    is_literal: bool,
+    found: &mut Detected,
+) -> Result<bool, IngestError> {
     let before = found.options.clone();
     let is_csv = found.format == Format::Csv;
+    let typed_if = |may_guess: bool| {
+        columns.iter().filter(move |column| column.is_typed() && (may_guess || column.target.is_some()))
+    };
     // A string of JSON stays one, unless its column has another type.
-    let typed: Vec<_> =
-        columns.iter().filter(|column| column.is_typed() && (is_csv || column.target.is_some())).collect();
+    let typed: Vec<_> = typed_if(is_csv && !is_literal).collect();
     if before.decimal.is_none() {
-        let numbers: Vec<_> = typed.iter().copied().filter(|column| column.target.is_none_or(is_numeric)).collect();
-        let decimal = decimal(&numbers, found.syntax().separator, is_sheet, is_csv)?;
+        let separator = found.syntax().separator;
+        let numbers = typed_if(is_csv && (!is_literal || separator == b';'));
+        let numbers: Vec<_> = numbers.filter(|column| column.target.is_none_or(is_numeric)).collect();
+        let decimal = match decimal(&numbers, separator, is_sheet, is_csv) {
+            Err(doubt) if is_literal && numbers.iter().all(|column| may_have_fractions(column, separator)) => {
+                found.notes.push(format!("a single mark is taken for the decimal mark, though in {doubt}"));
+                if separator == b';' { Decimal::Both } else { Decimal::Point }
+            }
+            decided => decided?,
+        };
         // The rest of a partial text has to be read in the same way.
         let is_proven = found.is_partial && is_csv && first(&numbers, Sign::Point).is_some();
         let decorated = first(&numbers, Sign::Decorated);
@@ -43,9 +58,18 @@ pub(super) fn detect(columns: &[Column<'_>], is_sheet: bool, found: &mut Detecte
         found.options.date_format = Some(DateFormat::Order(order));
     }
     if before.missing.is_empty() && before.null.is_empty() {
-        missing(columns, &typed, found);
+        missing(columns, &typed, is_literal, found);
     }
     Ok(found.options != before)
+}
+
+/// Whether it is plausible that values such as `1.234` are fractions in this column.
+fn may_have_fractions(column: &Column<'_>, separator: u8) -> bool {
+    let is_unclear = column.has(Sign::UnclearPoint) || column.has(Sign::UnclearComma);
+    let has_thousands = is_unclear && column.target.is_some_and(ColumnType::is_integer)
+        || column.has(Sign::PaddedPoint) && column.has(Sign::Integer)
+        || column.has(Sign::UnclearPoint) && column.has(Sign::Comma);
+    (separator == b',' || !has_thousands) && (separator == b';' || !column.has(Sign::UnclearComma))
 }
 
 /// The first column with such a value, and the value.
@@ -58,19 +82,21 @@ fn decimal(columns: &[&Column<'_>], separator: u8, is_sheet: bool, is_csv: bool)
     let ask = |sign: Sign, is_open: &dyn Fn(&Column<'_>) -> bool| {
         let open: Vec<_> = columns.iter().copied().filter(|column| is_open(column)).collect();
         let Some((name, text)) = first(&open, sign) else { return Ok(()) };
-        let [point, comma] =
-            [Decimal::Point, Decimal::Comma].map(|mark| local_number::standard(text, mark).unwrap_or_default());
+        let [point, comma] = [Decimal::Point, Decimal::Comma]
+            .map(|mark| local_number::standard(text, mark).unwrap_or_else(|| "text".to_owned()));
         let detail =
             format!("column {name:?}: {text:?} is {point} with a decimal point and {comma} with a decimal comma");
-        Err(IngestError::ambiguous(detail, "decimal", [Decimal::Point, Decimal::Comma]))
+        let both =
+            (matches!(sign, Sign::UnclearPoint) && first(columns, Sign::Comma).is_some()).then_some(Decimal::Both);
+        Err(IngestError::ambiguous(detail, "decimal", [Decimal::Point, Decimal::Comma].into_iter().chain(both)))
     };
     let has = |sign| first(columns, sign).is_some();
     let is_integer = |column: &Column<'_>| column.target.is_some_and(ColumnType::is_integer);
     // Spreadsheets write semicolons where the comma is the decimal mark.
     let has_semicolons = separator == b';';
     let has_only_commas = |column: &&Column<'_>| {
- column.has(Sign::Comma) && !column.has(Sign::Point) && (column.target.is_some() || !column.has(Sign::Integer))
-};
+        column.has(Sign::Comma) && !column.has(Sign::Point) && (column.target.is_some() || !column.has(Sign::Integer))
+    };
     Ok(match (has(Sign::Point), has(Sign::Comma)) {
         (true, true) if separator != b',' || columns.iter().any(has_only_commas) => {
             ask(Sign::UnclearPoint, &|column| !column.has(Sign::Point) || column.has(Sign::Comma))?;
@@ -89,7 +115,15 @@ fn decimal(columns: &[&Column<'_>], separator: u8, is_sheet: bool, is_csv: bool)
         }
         (false, true) => {
             // Where commas separate cells, `1,2` may also be a list.
-            ask(Sign::UnclearPoint, &|_| separator == b',' && !has(Sign::CommaAndPoint))?;
+            let may_be_list = |column: &Column<'_>| {
+                column.target.is_none()
+                    && column.example(Sign::Comma).is_none_or(|text| text.bytes().nth_back(1) == Some(b','))
+            };
+            ask(Sign::Comma, &|_| separator == b',' && columns.iter().all(|column| may_be_list(column)))?;
+            // Coordinates often keep their point.
+            let is_uniform =
+                |column: &Column<'_>| !is_integer(column) && !column.has(Sign::Integer) && !column.has(Sign::Comma);
+            ask(Sign::UnclearPoint, &|column| (separator == b',' || is_uniform(column)) && !has(Sign::CommaAndPoint))?;
             Decimal::Comma
         }
         (false, false) => {
@@ -141,13 +175,16 @@ fn date_order(columns: &[&Column<'_>]) -> Result<DateOrder, IngestError> {
     }
 }
 
-fn missing(all: &[Column<'_>], typed: &[&Column<'_>], found: &mut Detected) {
+fn missing(all: &[Column<'_>], typed: &[&Column<'_>], is_literal: bool, found: &mut Detected) {
     let count = |column: &Column<'_>, word: &str| {
         column.missing.iter().find(|(known, _)| known == word).map_or(0, |(_, count)| *count)
     };
     let mut words: Vec<&str> = typed.iter().flat_map(|column| &column.missing).map(|(word, _)| word.as_str()).collect();
     if found.syntax().separator == b'\t' && all.iter().any(|column| count(column, "\\N") > 0) {
-        words.push("\\N");
+        words.extend((!is_literal).then_some("\\N"));
+        if found.options.escape.is_none() {
+            found.notes.push(r"if a database wrote it, set `quote=none` and `escape=\` to decode \t and \n".to_owned());
+        }
     }
     words.sort_unstable();
     words.dedup();
@@ -179,7 +216,7 @@ pub(super) fn remarks(column: &Column<'_>, options: &ReadOptions) -> Option<Stri
             }
             (_, Some(amount), _) => format!("is {kind}, so {amount:?} loses its currency"),
             (.., ColumnType::Decimal { scale, .. })
-                if options.decimal.is_none() && column.guess.scale > usize::from(*scale) =>
+                if options.decimal != Some(Decimal::Comma) && column.guess.scale > usize::from(*scale) =>
             {
                 format!("is {kind}, so longer fractions are rounded")
             }
@@ -197,10 +234,17 @@ pub(super) fn remarks(column: &Column<'_>, options: &ReadOptions) -> Option<Stri
                 }
                 (Some(_), _) => return None,
                 (None, Some(date)) => format!("is text; for {date:?} to be a date, set `date_format=FORMAT`"),
-                (None, None) => match example(Sign::Currency).or(example(Sign::Decorated)) {
+                (None, None) => match [Sign::Currency, Sign::Decorated, Sign::Point, Sign::Integer]
+                    .into_iter()
+                    .find_map(example)
+                    .filter(|_| column.missing.is_empty())
+                {
                     Some(number) => format!("is text because of {number:?}; `types={name}=DOUBLE` reads numbers"),
                     None => {
-                        let (word, _) = column.missing.first().filter(|(_, count)| *count < column.values)?;
+                        let (word, _) = column
+                            .missing
+                            .first()
+                            .filter(|(word, count)| *count < column.values && !options.null.contains(word))?;
                         format!("is text because of {word:?}; `missing={word}` makes that NULL")
                     }
                 },

@@ -11,6 +11,7 @@ use raftduck_model::ColumnType;
 use super::cell::Cell;
 use super::local_number::{self, fits_double, is_code};
 use super::local_time::Moment;
+use super::number::{ExtraDigits, scaled};
 use crate::options::{DateFormat, Decimal, ReadOptions};
 
 /// How spreadsheets write true and false in several languages.
@@ -77,7 +78,9 @@ impl<'a> Notation<'a> {
     ) -> Result<Cell<'c>, String> {
         let (Cell::Text(text) | Cell::Unquoted(text) | Cell::Number(text)) = cell else { return Ok(cell) };
         if matches!(kind, ColumnType::Varchar | ColumnType::Blob) {
-            return Ok(if self.0.null.iter().any(|word| word == text) { Cell::Null } else { cell });
+            // In CSV, databases tell these texts from NULL by their quotes.
+            let is_quoted = self.0.separator.is_some() && matches!(cell, Cell::Text("NULL" | "\\N"));
+            return Ok(if !is_quoted && self.0.null.iter().any(|word| word == text) { Cell::Null } else { cell });
         }
         let text = text.trim();
         let standard = match kind {
@@ -104,7 +107,14 @@ impl<'a> Notation<'a> {
             return Err(format!("{} is not {kind} with `decimal=,`", cell.excerpt()));
         }
         let number = standard.as_deref().unwrap_or(text);
-        if self.0.lossless == Some(true) && (is_code(number) || *kind == ColumnType::Double && !fits_double(number)) {
+        let is_rounded = || match kind {
+            ColumnType::Double => !fits_double(number),
+            ColumnType::Decimal { scale, .. } => {
+                scaled(number, *scale, ExtraDigits::Refused) != scaled(number, *scale, ExtraDigits::Rounds)
+            }
+            _ => false,
+        };
+        if self.0.lossless == Some(true) && (is_code(number) || is_rounded()) {
             return Err(format!("{} would lose a digit as {kind}", cell.excerpt()));
         }
         Ok(standard)

@@ -100,6 +100,7 @@ fn a_workbook_keeps_the_types_of_its_cells() {
     check(&[
         (workbook(&["'Read me", sheet]), "", "", &*format!("{rows} !only \"S2\"")),
         (workbook(&[sheet]), "", "decimal=,", rows),
+        (workbook(&["'v\n'1.10"]), "", "", "v VARCHAR: 1.10 !types=v=DOUBLE"),
         (workbook(&[sheet, sheet]), "", "", "!`sheet=S1` or `sheet=S2`"),
         (workbook(&[sheet, "'at\n@46053.75"]), "", "sheet=2", "at TIMESTAMP: 2026-01-31T18:00:00"),
         (workbook(&[&format!("'{}", "x".repeat(17 << 20))]), "", "", "!unpacks to more than"),

@@ -80,7 +80,10 @@ fn no_row_is_lost_without_a_word() {
         ("k,v\na,1\nb", "k TEXT, v INT", "ragged=true", "a|1 / b|NULL"),
         ("k,v\na,1,,7", "k TEXT, v INT", "ragged=true", "!more cells"),
         ("k,v\n#a,1\nb,2", "k TEXT, v INT", "", "#a|1 / b|2"),
-        ("k,v\na,1\nb,2\nTotal,3", "k TEXT, v INT", "", "a|1 / b|2 !Total"),
+        ("k,v\na,1\nb,2\nTotal,3", "k TEXT, v INT", "", "!skip_footer=1"),
+        ("k,v\n1,1\n2,2\nTotal,3", "k INT, v INT", "", "1|1 / 2|2 !Total"),
+        ("k,v\r\n1,2\r\n,\r\n", "k INT, v INT", "", "1|2 / NULL|NULL !skip_empty=true"),
+        ("id,k\n1,a\n2,b\n\nk,n,m\nx,1,2\ny,2,3", "", "", "!another table"),
         ("k,v\nBP,1\nShell,2\nTotal,7", "k TEXT, v INT", "", "BP|1 / Shell|2 / Total|7 !if it is a total"),
         (
             "{\"id\":1,\"items\":[{\"n\":2}]}",
@@ -95,6 +98,27 @@ fn no_row_is_lost_without_a_word() {
     let wrapped =
         format!("{{\"source\":\"x\",\"data\":[{}]}}", vec!["{\"n\":1,\"text\":\"some words\"}"; 60_000].join(","));
     assert_eq!(load(wrapped.as_bytes(), "", "").unwrap().0.split(" / ").count(), 60_000);
+}
+
+#[test]
+fn csv_that_a_program_sends_keeps_its_standard_meaning() {
+    for (file, rows) in [
+        ("a,b\nx,1\n,\n,\n", "x|1 / NULL|NULL / NULL|NULL"),
+        ("a,b\nx,1\ny,2\nTotal,3", "x|1 / y|2 / Total|3"),
+        ("a;b\n1,5;1.234", "1.5|1.234"),
+        ("a,b,c\n13/02/2026,\"1,234\",NA\n01/02/2026,5,7", "13/02/2026|1,234|NA / 01/02/2026|5|7"),
+        ("a, b\n1, x", "1| x"),
+        ("0,1\n7,9", "7|9"),
+    ] {
+        let body = || {
+            Body::new(vec![DataFile::new(Input::Memory(file.into()), Content::Text)], Some(Format::Csv), options(""))
+        };
+        let first = body();
+        let table = first.new_table().unwrap();
+        for body in [first, body()] {
+            assert_eq!(texts(&body.read(&table, MESSAGE_BYTES, &room()).unwrap().0).join(" / "), rows);
+        }
+    }
 }
 
 #[test]

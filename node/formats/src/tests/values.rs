@@ -21,6 +21,9 @@ fn a_file_has_one_way_to_write_numbers() {
         ("a,b\n\"1,234.50\",(7.5)\n\"2,000\",8.5-", "", "", "a DOUBLE, b DOUBLE: 1234.5|-7.5 / 2000.0|-8.5"),
         ("a,b\n\"1,234\",x", "", "", "!decimal="),
         ("a,b\n\"1,234\",$5", "a INTEGER, b DOUBLE", "", "1234|5.0 !loses its currency"),
+        ("a;lat\n1,5;52.123", "", "", "!decimal=both"),
+        ("id,list\n1,\"1,2\"", "", "", "!is text with a decimal point"),
+        ("v\n1.239", "v DECIMAL(9,2)", "lossless=1", "!would lose a digit"),
         ("v\n1,5\n2,25", "", "", "v DOUBLE: 1.5 / 2.25"),
         (
             "a;b;c;d\n192.168.100.200;+4930123;123 456 789;1,5",

@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, anyhow, bail};
 use raftduck_formats::{
-    Content, DataFile, Detected, IngestError, Input, NewTable, ReadOptions, Request, Storage, decompressed, detect, detect_batches,
-    unpack,
+    Content, DataFile, Detected, IngestError, Input, NewTable, ReadOptions, Request, Storage, decompressed, detect,
+    detect_batches, unpack,
 };
 use raftduck_model::Table;
 
@@ -93,7 +93,8 @@ impl Planner {
             let mut storage = self.storage(input.content()?, PIPED_ARCHIVE_BYTES);
             input = storage.copy(Cursor::new(input.bytes()?).chain(pipe)).map_err(advise)?;
         }
-        let mut storage = self.storage(input.content()?, input.size().saturating_mul(UNPACKED_RATIO).max(UNPACKED_BYTES));
+        let mut storage =
+            self.storage(input.content()?, input.size().saturating_mul(UNPACKED_RATIO).max(UNPACKED_BYTES));
         Ok((unpack(input, &self.options, &mut storage).map_err(advise)?, None))
     }
 
