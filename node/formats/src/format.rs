@@ -1,8 +1,8 @@
-//! The formats of rows in requests and responses.
+//! The formats of rows in requests.
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Format {
-    /// Request: an array of row objects, or one row object. Response: an object with columns and rows.
+    /// An array of row objects, one row object, or a statement's result.
     Json,
     /// One row object per line.
     Ndjson,
@@ -14,7 +14,6 @@ pub enum Format {
 }
 
 impl Format {
-    /// In order of preference, for clients that have none.
     pub const ALL: [Self; 5] = [Self::Json, Self::Ndjson, Self::Csv, Self::Arrow, Self::Parquet];
 
     pub fn media_type(self) -> &'static str {
@@ -35,24 +34,6 @@ impl Format {
             // Parquet's media type was registered late, so clients also send these.
             "application/x-parquet" | "application/parquet" => Some(Self::Parquet),
             _ => Self::ALL.into_iter().find(|format| format.media_type() == media_type),
-        }
-    }
-
-    pub fn of_extension(extension: &str) -> Option<Self> {
-        match extension {
-            "json" => Some(Self::Json),
-            "ndjson" | "jsonl" => Some(Self::Ndjson),
-            "csv" => Some(Self::Csv),
-            "arrow" | "arrows" => Some(Self::Arrow),
-            "parquet" => Some(Self::Parquet),
-            _ => None,
-        }
-    }
-
-    pub fn content_type(self) -> &'static str {
-        match self {
-            Self::Csv => "text/csv; charset=utf-8; header=present",
-            other => other.media_type(),
         }
     }
 }

@@ -96,7 +96,7 @@ fn files_that_cannot_be_read_are_refused_with_advice() {
     ] {
         let read = source(bytes).and_then(|mut source| source.next());
         let error = read.map(|chunk| chunk.is_some()).unwrap_err();
-        assert!(error.to_string().contains(said), "{error}");
+        assert!(format!("{error:#}").contains(said), "{error:#}");
     }
 }
 
