@@ -50,6 +50,12 @@ fn separators_and_headers_are_told_from_the_rows() {
         (headless, "a INT, b DATE, c DOUBLE", "", "!header=NAMES"),
         (headless, "a INT, b DATE, c DOUBLE", "header_rows=0", "1|2026-01-01|2.5 / 2|2026-01-02|3.5"),
         ("land,2025,2026\nDE,7,9", "", "", "land VARCHAR, 2025 BIGINT, 2026 BIGINT: DE|7|9"),
+        ("A1,5\n17,6\n18,7", "", "", "!header_rows="),
+        ("Anna,Bonn\nBob,Bonn", "", "", "Anna VARCHAR, Bonn VARCHAR: Bob|Bonn !if it is a row"),
+        ("Report,\nname,city\nAnna,Bonn", "", "", "!`skip=0` or `skip=1`"),
+        ("Sales\nid;sales\n1;2", "id INT, sales INT", "", "1|2 !skip=1"),
+        ("No;7;\nFrom;1.1.2026;on\n\nk;v;w\nx;1;2", "", "", "k VARCHAR, v BIGINT, w BIGINT: x|1|2 !skip=3"),
+        ("a   b   c\n1   22  3", "", "", "a BIGINT, b BIGINT, c BIGINT: 1|22|3"),
         ("0,1\n7,9", "", "", "!header_rows="),
         (",a,b\nx,y,z", "", "", "column0 VARCHAR, a VARCHAR, b VARCHAR: x|y|z"),
         ("a,a\n1,2", "", "", "a BIGINT, a_1 BIGINT: 1|2 !repeats"),
@@ -74,7 +80,10 @@ fn no_row_is_lost_without_a_word() {
         ("k,v\na,1\nb", "k TEXT, v INT", "ragged=true", "a|1 / b|NULL"),
         ("k,v\na,1,,7", "k TEXT, v INT", "ragged=true", "!more cells"),
         ("k,v\n#a,1\nb,2", "k TEXT, v INT", "", "#a|1 / b|2"),
-        ("k,v\na,1\nb,2\nTotal,3", "k TEXT, v INT", "", "a|1 / b|2 !Total"),
+        ("k,v\na,1\nb,2\nTotal,3", "k TEXT, v INT", "", "!skip_footer=1"),
+        ("k,v\n1,1\n2,2\nTotal,3", "k INT, v INT", "", "1|1 / 2|2 !Total"),
+        ("k,v\r\n1,2\r\n,\r\n", "k INT, v INT", "", "1|2 / NULL|NULL !skip_empty=true"),
+        ("id,k\n1,a\n2,b\n\nk,n,m\nx,1,2\ny,2,3", "", "", "!another table"),
         ("k,v\nBP,1\nShell,2\nTotal,7", "k TEXT, v INT", "", "BP|1 / Shell|2 / Total|7 !if it is a total"),
         (
             "{\"id\":1,\"items\":[{\"n\":2}]}",
@@ -89,6 +98,27 @@ fn no_row_is_lost_without_a_word() {
     let wrapped =
         format!("{{\"source\":\"x\",\"data\":[{}]}}", vec!["{\"n\":1,\"text\":\"some words\"}"; 60_000].join(","));
     assert_eq!(load(wrapped.as_bytes(), "", "").unwrap().0.split(" / ").count(), 60_000);
+}
+
+#[test]
+fn csv_that_a_program_sends_keeps_its_standard_meaning() {
+    for (file, rows) in [
+        ("a,b\nx,1\n,\n,\n", "x|1 / NULL|NULL / NULL|NULL"),
+        ("a,b\nx,1\ny,2\nTotal,3", "x|1 / y|2 / Total|3"),
+        ("a;b\n1,5;1.234", "1.5|1.234"),
+        ("a,b,c\n13/02/2026,\"1,234\",NA\n01/02/2026,5,7", "13/02/2026|1,234|NA / 01/02/2026|5|7"),
+        ("a, b\n1, x", "1| x"),
+        ("0,1\n7,9", "7|9"),
+    ] {
+        let body = || {
+            Body::new(vec![DataFile::new(Input::Memory(file.into()), Content::Text)], Some(Format::Csv), options(""))
+        };
+        let first = body();
+        let table = first.new_table().unwrap();
+        for body in [first, body()] {
+            assert_eq!(texts(&body.read(&table, MESSAGE_BYTES, &room()).unwrap().0).join(" / "), rows);
+        }
+    }
 }
 
 #[test]
