@@ -36,7 +36,8 @@ async fn ask(client: Client, number: usize, ended: Arc<AtomicU64>) -> Result<()>
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn eight_heavy_queries_cause_no_election_and_writes_go_on() -> Result<()> {
+#[ignore = "slow: cargo xtask stress"]
+async fn stress_eight_heavy_queries_cause_no_election_and_writes_go_on() -> Result<()> {
     let _turn = crate::turn().await;
     let duration = Duration::from_secs(std::env::var(SECONDS).ok().and_then(|text| text.parse().ok()).unwrap_or(15));
     let (cluster, client) = Cluster::start().await?.with_client()?;

@@ -182,7 +182,8 @@ async fn without_memory_new_jobs_are_refused_but_leased_ones_can_end() -> Result
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_job_is_done_once_whichever_store_is_killed() -> Result<()> {
+#[ignore = "slow: cargo xtask stress"]
+async fn stress_every_job_is_done_once_whichever_store_is_killed() -> Result<()> {
     let mut cluster = Cluster::start().await?;
     let load = JobLoad::start(&[cluster.client(Duration::from_secs(10))?], 7, 6).await?;
     for worker in 0..3 {

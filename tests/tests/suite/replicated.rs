@@ -53,7 +53,8 @@ async fn wait_for_replicas(cluster: &Cluster, stores: usize) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_replicated_table_is_joined_in_one_state_while_it_changes_and_workers_come_and_go() -> Result<()> {
+#[ignore = "slow: cargo xtask stress"]
+async fn stress_a_replicated_table_is_joined_in_one_state_while_it_changes_and_workers_come_and_go() -> Result<()> {
     // Few partitions, since the drained worker's replicas move one after the other.
     let config = ClusterConfig { workers: 4, partitions: 6, ..ClusterConfig::default() };
     let (mut cluster, client) = Cluster::start_with(config).await?.with_client()?;

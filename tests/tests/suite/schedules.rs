@@ -21,7 +21,8 @@ async fn every_second(client: &Client, name: &str, sql: &str, export: Option<&st
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_rollup_counts_every_row_once_while_gateways_and_workers_are_killed() -> Result<()> {
+#[ignore = "slow: cargo xtask stress"]
+async fn stress_a_rollup_counts_every_row_once_while_gateways_and_workers_are_killed() -> Result<()> {
     let (mut cluster, client) = Cluster::start().await?.with_client()?;
     client.ddl("CREATE TABLE hits (ts TIMESTAMP, n BIGINT)").await?;
     client.ddl("CREATE TABLE seconds (until TIMESTAMP, hits BIGINT, sum BIGINT)").await?;
@@ -70,7 +71,8 @@ async fn a_rollup_counts_every_row_once_while_gateways_and_workers_are_killed() 
 
 /// Regression: the table kept a part of the rows, and all further attempts failed.
 #[tokio::test(flavor = "multi_thread")]
-async fn another_gateway_writes_the_missing_rows_of_a_job_whose_gateway_was_killed() -> Result<()> {
+#[ignore = "slow: cargo xtask stress"]
+async fn stress_another_gateway_writes_the_missing_rows_of_a_job_whose_gateway_was_killed() -> Result<()> {
     const ROWS: u64 = 600;
     let config = ClusterConfig { controls: 2, fault_injection: true, ..ClusterConfig::default() };
     let mut cluster = Cluster::start_with(config).await?;

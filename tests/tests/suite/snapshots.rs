@@ -51,7 +51,8 @@ async fn wait_for_step(cluster: &Cluster, step: &str, mut logs: Vec<LogFollower>
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_kill_at_any_step_of_a_snapshot_loses_nothing() -> Result<()> {
+#[ignore = "slow: cargo xtask stress"]
+async fn stress_a_kill_at_any_step_of_a_snapshot_loses_nothing() -> Result<()> {
     let flags = &["--log-size", "1MiB", "--log-level", "info,raftduck_consensus=debug,raftduck_engine=debug"];
     // Few partitions, each of which takes a snapshot at every step.
     let config = ClusterConfig { partitions: 4, worker_flags: flags, ..ClusterConfig::default() };

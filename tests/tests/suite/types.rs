@@ -129,7 +129,8 @@ impl RoundTrip<'_> {
 
 /// `cargo xtask rows` runs for longer.
 #[tokio::test(flavor = "multi_thread")]
-async fn random_rows_are_the_same_in_every_format_and_damaged_ones_are_refused_at_once() -> Result<()> {
+#[ignore = "slow: cargo xtask stress"]
+async fn stress_random_rows_are_the_same_in_every_format_and_damaged_ones_are_refused_at_once() -> Result<()> {
     let report = rowfuzz::run(1, 12, Duration::ZERO).await?;
     println!("{report:?}");
     ensure!(report.refused > 100 && report.taken > 0, "hardly anything was damaged: {report:?}");

@@ -50,10 +50,10 @@ pub(super) const STEPS: &[Step] = &[
     step(Main, "cycles", "cycles", minutes(1, 1, 5)),
     step(Main, "build", "build", minutes(5, 22, 75)).after(&["fmt"]),
     step(Main, "surface", "surface", minutes(1, 1, 10)).after(&["build"]),
-    // Includes the short forms of `statements`, `rows` and `random`.
+    // Includes the short forms of `statements` and `random`.
     step(Main, "test", "test", minutes(10, 12, 45)).after(&["build"]),
-    // Includes those of `chaos` and `scale`.
-    step(Main, "stress", "stress", minutes(5, 6, 30)).after(&["test"]),
+    // Includes those of `chaos`, `scale` and `rows`.
+    step(Main, "stress", "stress", minutes(7, 8, 35)).after(&["test"]),
     step(Main, "privileged", "privileged", minutes(1, 1, 15)).after(&["test"]),
     step(Main, "clients", "clients", minutes(1, 2, 15)).after(&["test"]),
     step(Main, "docs", "docs --check", minutes(1, 1, 10)).after(&["test"]),
