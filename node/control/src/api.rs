@@ -66,7 +66,7 @@ pub(crate) struct Shared {
     pub(crate) control: Arc<Control>,
     auth: Auth,
     pub(crate) bodies: Bodies,
-    /// Limits the bodies that are parsed at the same time. Each may take [`crate::ingest::ROWS_BYTES`].
+    /// Limits the bodies that are parsed at the same time. Each may take [`raftduck_formats::ROWS_BYTES`].
     reading: FairQueue,
     pub(crate) statements: Arc<Statements>,
     /// The shared streams of watched keys and jobs.

@@ -34,7 +34,7 @@ pub use config::{ControlConfig, Limits, SpillConfig, TlsFiles};
 pub use embedded::plain_endpoints;
 pub use metrics::DEFINITIONS as METRICS;
 pub use problem::Code as ErrorCode;
-use raftduck_formats::{self as ingest, Format};
+use raftduck_formats::Format;
 pub use render::ndjson;
 use result_format::ResultFormat;
 pub use run::run;

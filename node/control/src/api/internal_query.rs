@@ -3,6 +3,7 @@
 use arrow::array::{Array, AsArray};
 use arrow::datatypes::{DataType, Float64Type, Int64Type};
 use futures::StreamExt;
+use raftduck_formats::{MemoryReserver, ReserveError};
 use raftduck_model::StoreId;
 use raftduck_rows::batch::value_bytes;
 use serde_json::Value;
@@ -10,7 +11,6 @@ use serde_json::Value;
 use super::App;
 use crate::ResultFormat;
 use crate::answer::{Coverage, ResultItem};
-use crate::ingest::{MemoryReserver, ReserveError};
 use crate::problem::{Code, Problem, SOON};
 use crate::statement::{self, RequestContext, RequestOrigin, StatementBody, StatementError, StatementOutcome};
 

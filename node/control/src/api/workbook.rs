@@ -6,10 +6,10 @@
 use axum::http::{HeaderValue, header};
 use axum::response::Response;
 use http_body_util::BodyExt;
+use raftduck_formats::ReserveError;
 use tokio::task::yield_now;
 
 use crate::answer::ResultError;
-use crate::ingest::ReserveError;
 use crate::problem::{Code, Problem};
 use crate::render::{self, RenderError};
 use crate::statement::StatementRequest;

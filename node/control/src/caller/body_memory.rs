@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use raftduck_engine::FairQueue;
+use raftduck_formats::ReserveError;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::Caller;
-use crate::ingest::{self, ReserveError};
 use crate::problem::Problem;
 
 const KIB: usize = 1024;
@@ -59,7 +59,7 @@ impl Bodies {
 
     /// Reserves memory for rows as they grow. The same request has already reserved `beside` bytes for its body. That
     /// memory is not available for its rows, even if the request is repeated.
-    pub(crate) fn growing(&self, caller: Caller, beside: usize) -> Result<ingest::MemoryReserver, Problem> {
+    pub(crate) fn growing(&self, caller: Caller, beside: usize) -> Result<raftduck_formats::MemoryReserver, Problem> {
         let most = (self.total * KIB).saturating_sub(beside);
         let mut reservation = self.reserve_none(caller)?;
         reservation.beside = beside / KIB;

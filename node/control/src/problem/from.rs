@@ -1,10 +1,10 @@
 //! Converts each error type to a problem. The matches are exhaustive, so a new error variant must get a code here.
 
+use raftduck_formats::IngestError;
 use raftduck_model::meta::MetaError;
 
 use super::{Code, Problem, SOON};
 use crate::catalog::{CatalogUnavailable, ChangeError};
-use crate::ingest::IngestError;
 use crate::route::SplitError;
 use crate::scratch::NoFreeProcess;
 

@@ -14,7 +14,6 @@ use raftduck_wire::http::{SqlAnswer, media};
 
 use super::*;
 use crate::answer::ResultError;
-use crate::ingest;
 use crate::testkit;
 
 /// Every type that a table may have, as DuckDB returns it, and some that only queries have. The first row has ordinary
@@ -313,7 +312,7 @@ async fn rows_sent_back_are_the_same_rows() {
     for (format, input) in [(ResultFormat::Ndjson, crate::Format::Ndjson), (ResultFormat::Csv, crate::Format::Csv)] {
         for sent in [&rows, &conformed] {
             let (bytes, _, _) = body(answer(vec![sent.clone()], END, &[]), format, Numbers::Number).await;
-            let read = ingest::read(input, &bytes.into(), &table).unwrap();
+            let read = raftduck_formats::read(input, &bytes.into(), &table).unwrap();
             assert_eq!(format!("{read:?}"), format!("{conformed:?}"), "{format:?}");
         }
     }

@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use arrow::array::RecordBatch;
 use futures::StreamExt;
+use raftduck_formats::ReserveError;
 use raftduck_rows::batch::{list_item_count, value_bytes};
 use tokio::time::{sleep, timeout_at};
 
 use super::{Execution, StatementError, StatementRequest};
 use crate::answer::{ResultError, ResultItem, ResultStream};
-use crate::ingest::ReserveError;
 use crate::view::ClusterView;
 
 /// How many copies of the rows there are in the end: as received, as the table stores them, and as they are sent.

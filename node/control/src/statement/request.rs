@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raftduck_engine::ProcessError;
+use raftduck_formats::{MemoryReserver, ReserveError};
 use raftduck_model::hash::BodyHasher;
 use raftduck_model::{BodyDigest, StoreId, Table, limits};
 use raftduck_sql::{Clock, Params};
@@ -22,7 +23,6 @@ use crate::ResultFormat;
 use crate::answer::ResultError;
 use crate::caller::{Bearer, Caller, TokenLimits};
 use crate::control::Control;
-use crate::ingest::{MemoryReserver, ReserveError};
 use crate::meter::Meter;
 
 /// The timeout of a statement that does not set one.

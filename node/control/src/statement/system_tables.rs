@@ -23,7 +23,6 @@ use tokio::sync::Mutex;
 use super::error::internal;
 use super::{Execution, StatementError, StatementRequest};
 use crate::Format;
-use crate::ingest;
 use crate::keys;
 use crate::view::{ClusterView, status};
 
@@ -255,7 +254,7 @@ impl Rows<'_> {
         if lines.is_empty() {
             return Ok(());
         }
-        let rows = ingest::read(Format::Ndjson, &lines.into(), self.table);
+        let rows = raftduck_formats::read(Format::Ndjson, &lines.into(), self.table);
         let rows = batch::encode(&rows.map_err(internal)?).map_err(internal)?;
         self.process.lock().await.rows(self.number, &rows).await.map_err(|error| self.asked.process_error(error))
     }

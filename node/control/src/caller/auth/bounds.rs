@@ -5,9 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use jiff::SignedDuration;
+use raftduck_formats::{MemoryReserver, ReserveError};
 use raftduck_model::ByteSize;
-
-use crate::ingest::{MemoryReserver, ReserveError};
 
 /// With less memory, hardly any statement runs.
 const LEAST_MEMORY: u64 = 64 << 20;

@@ -6,7 +6,6 @@ use raftduck_model::ident::quote;
 use raftduck_model::{Column, Table};
 use raftduck_rows::arrow_schema;
 
-use crate::ingest;
 use crate::statement::StatementError;
 use crate::statement::error::internal;
 
@@ -56,7 +55,7 @@ pub(super) fn conform(rows: &RecordBatch, table: &Table) -> Result<RecordBatch, 
         arrays.push(array.map_err(|error| wrong(format!("column {:?}: {error}", column.name), None))?);
     }
     let rows = RecordBatch::try_new(arrow_schema::of_table(table), arrays).map_err(internal)?;
-    ingest::check(&rows, table).map_err(|error| StatementError::Value {
+    raftduck_formats::check(&rows, table).map_err(|error| StatementError::Value {
         detail: error.to_string(),
         row: Some(error.row),
         column: Some(error.column.clone()),

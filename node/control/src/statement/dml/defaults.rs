@@ -8,7 +8,6 @@ use tokio::time::Instant;
 
 use crate::caller::Caller;
 use crate::control::Control;
-use crate::ingest;
 use crate::problem::Problem;
 use crate::render;
 use crate::statement::cache::{ANY_CATALOG, MemorySize};
@@ -38,7 +37,7 @@ impl Statements {
         deadline: Instant,
         table: &Arc<Table>,
     ) -> Result<Arc<Table>, Problem> {
-        if table.columns.iter().all(ingest::reads_default) {
+        if table.columns.iter().all(raftduck_formats::reads_default) {
             return Ok(table.clone());
         }
         // Another table may have had the name before.
@@ -57,7 +56,8 @@ impl Statements {
 
 /// Replaces defaults that only DuckDB can evaluate by their values, in the notation of rows.
 fn write_defaults(scratch: &Scratch, mut table: Table) -> Result<Table, Problem> {
-    let mut columns: Vec<_> = table.columns.iter_mut().filter(|column| !ingest::reads_default(column)).collect();
+    let mut columns: Vec<_> =
+        table.columns.iter_mut().filter(|column| !raftduck_formats::reads_default(column)).collect();
     let value = |column: &&mut Column| {
         let default = column.default.as_deref().unwrap_or("NULL");
         cast_sql(&format!("({default}\n)"), &column.kind)
@@ -89,7 +89,7 @@ mod tests {
                    g DECIMAL(3,1) DEFAULT CAST(1.6 AS INTEGER))";
         let table = testkit::table(scratch.columns_of_create(sql).unwrap());
         let table = write_defaults(&scratch, table).unwrap();
-        let rows = ingest::read(Format::Ndjson, &"{\"a\":1}".into(), &table).unwrap();
+        let rows = raftduck_formats::read(Format::Ndjson, &"{\"a\":1}".into(), &table).unwrap();
         let expected = ["1", "YWJjZA==", "[\"it's\"]", "2", "1000.0", "true", "2.0"];
         assert_eq!(render::texts(&rows).unwrap(), expected);
     }

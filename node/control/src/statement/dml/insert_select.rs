@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use arrow::array::RecordBatch;
 use arrow::compute::concat_batches;
+use raftduck_formats::names::distinct;
 use raftduck_model::meta::{MetaCommand, MetaError, MetaReply};
 use raftduck_model::{Column, SchemaVersion, Table, TableId};
 use raftduck_rows::arrow_schema;
@@ -24,7 +25,6 @@ use uuid::Uuid;
 use super::columns::{casts_around, conform, positions};
 use super::idempotency::{IdempotencyRecord, PriorAttempt};
 use crate::catalog::{self, ChangeError};
-use crate::ingest::names::distinct;
 use crate::meter::Stage;
 use crate::route::{AppendError, Failure, PermanentFailure};
 use crate::statement::error::internal;
