@@ -237,10 +237,7 @@ fn main() -> Result<()> {
         }
         Task::Demo => run::documented_command(DEMO_COMMAND).args(["--once", "--base-port", "18080"]).run(),
         Task::E2e(Arguments { arguments }) => run::CommandLine::new(E2E_SCRIPT).args(arguments).run(),
-        Task::Compose => {
-            run::build_programs()?;
-            run::CommandLine::new("tests/e2e/compose").env("CARGO_TARGET_DIR", run::target_folder()).run()
-        }
+        Task::Compose => package::compose(),
         Task::Clients => http::clients(),
         Task::Http => http::http(),
         Task::Docs { check } => docs::docs(check),

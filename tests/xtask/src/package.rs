@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
 
-use crate::run::{CommandLine, cargo, program_path, root, target_folder, triple};
+use crate::run::{CommandLine, cache, cargo, program_path, root, target_folder, triple};
 
 const PROGRAMS: [&str; 2] = ["raftduck", "raftduck-operator"];
 /// Other files in the archive.
@@ -56,6 +56,19 @@ pub(crate) fn package() -> Result<()> {
     fs::remove_dir_all(&folder).context("removing the package's folder")?;
     println!("{}\n{}", path.display(), sum.trim());
     Ok(())
+}
+
+/// Tests compose.yaml and the image's size. The programs are optimised as in the Dockerfile, since those of a
+/// developer's build are much larger.
+pub(crate) fn compose() -> Result<()> {
+    let target = cache("image")?;
+    cargo(["build", "--release", "--locked", "--package", "raftduck", "--package", "raftduck-operator"])
+        .env("CARGO_TARGET_DIR", &target)
+        .env("CARGO_INCREMENTAL", "0")
+        .env("CARGO_PROFILE_RELEASE_CODEGEN_UNITS", "1")
+        .env("CARGO_PROFILE_RELEASE_LTO", "thin")
+        .run()?;
+    CommandLine::new("tests/e2e/compose").env("CARGO_TARGET_DIR", target).run()
 }
 
 /// Finds the library's folder in cargo's message about the engine's build script.
