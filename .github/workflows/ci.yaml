@@ -80,10 +80,10 @@ jobs:
     # The tests of real processes need the programs.
     - run: cargo xtask build
       if: matrix.chore == 'test' || startsWith(matrix.chore, 'console')
-    # Ubuntu lets nobody but root mount in a user namespace.
-    - run: sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
+    - run: sudo --preserve-env env "PATH=$PATH" cargo xtask privileged
       if: matrix.chore == 'privileged'
     - run: cargo xtask ${{ matrix.chore }}
+      if: matrix.chore != 'privileged'
     - uses: actions/cache/save@27d5ce7f107fe9357f9df03efb73ab90386fccae # v5.0.5
       if: github.ref == 'refs/heads/main' && steps.cache.outputs.cache-hit != 'true'
       with:

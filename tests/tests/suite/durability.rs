@@ -104,7 +104,8 @@ async fn privileged_rows_are_refused_while_all_volumes_are_nearly_full_and_taken
     // Enough ids to have rows in every partition, and so in some that each worker leads.
     let ids: Vec<String> = (0..100).map(|id| format!("({id})")).collect();
     let insert = SqlRequest::new(format!("INSERT INTO t VALUES {}", ids.join(", ")));
-    client.insert_sql(&insert, None).await?;
+    // On a busy machine, a table's first rows get 429 while the stores try the table.
+    cluster.retrying_client()?.insert_sql(&insert, None).await?;
     let locks: Vec<String> = (0..100).map(|id| format!("lock-{id}")).collect();
     let keep_alive = async || {
         for lock in &locks {

@@ -116,7 +116,8 @@ async fn privileged_greedy_queries_stay_within_the_containers_with_64_cpus() -> 
         Ok(container.contain(fake::with_cpus(line, 64, folder.path())?))
     };
     let mut pair = Pair::start(folder.path(), place).await?;
-    pair.client.ddl("CREATE TABLE t AS SELECT md5(n::VARCHAR) AS v FROM range(300000) r(n)").await?;
+    let create = SqlRequest::new("CREATE TABLE t AS SELECT md5(n::VARCHAR) AS v FROM range(300000) r(n)");
+    pair.client.insert_sql(&create, None).await?;
     let eightfold = |from| format!("SELECT v||v||v||v||v||v||v||v AS v FROM ({from})");
     let greedy = [
         "SELECT sum(len(t.v || a.v)) FROM t, (SELECT string_agg(v, ',') AS v FROM t) a".to_owned(),

@@ -17,8 +17,7 @@ pub(crate) fn tests(filter: &str) -> Result<CommandLine> {
 
 /// Runs the tests that mount file systems, in a mount namespace, so that a test that is killed leaves none behind.
 pub(crate) fn privileged() -> Result<()> {
-    let runner =
-        if rustix::process::geteuid().is_root() { "unshare --mount" } else { "unshare --mount --map-root-user" };
+    ensure!(rustix::process::geteuid().is_root(), "these tests mount and create cgroups: run this as root");
     let variable = format!("CARGO_TARGET_{}_RUNNER", triple()?.to_uppercase().replace('-', "_"));
-    tests("::privileged_")?.env(&variable, runner).run()
+    tests("::privileged_")?.env(&variable, "unshare --mount").env("RUST_TEST_THREADS", "2").run()
 }

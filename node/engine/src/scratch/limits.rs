@@ -7,7 +7,7 @@ use duckdb::Connection;
 
 use crate::error::ScratchError;
 use crate::fault::Fault;
-use crate::nice::{self, Priority};
+use crate::nice;
 use crate::query::running::RunningQueries;
 use crate::store::instance::{self, InstanceLimits};
 
@@ -46,12 +46,7 @@ pub(super) fn with_deadline_on<T: Send, E: Send + From<ScratchError>>(
         return work(connection);
     }
     std::thread::scope(|scope| {
-        let body = move || {
-            // Stores check new tables this way, and writers wait for that. At the lowest priority, on two processors
-            // that others kept busy, such a call got less than one of its thirty seconds.
-            nice::lower_this_thread(Priority::Engine);
-            work(connection)
-        };
+        let body = move || work(connection);
         let thread = std::thread::Builder::new().name("scratch".into()).stack_size(nice::STATEMENT_STACK_BYTES);
         let thread = thread.spawn_scoped(scope, body).map_err(|error| failed(&error.to_string()))?;
         thread.join().unwrap_or_else(|_| Err(failed("it ended by a panic")))
