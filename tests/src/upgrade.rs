@@ -150,10 +150,13 @@ impl Clients {
             ensure!(reads.violations.is_empty(), list("wrong results of reads", &reads.violations));
         }
         let steps = self.counters.stop().await?;
-        let checked = check::stop_and_verify(cluster, self.load).await?;
+        let checked = check::exactly_once(&cluster.retrying_client()?, &self.load.stop().await?).await?;
         ensure!(checked.unknown == 0, "{} batches were never acknowledged", checked.unknown);
         let jobs = self.jobs.stop().await?.jobs;
-        check::replicas_are_equal(cluster, "updated").await?;
+        // Replicas are compared at the same index, so all clients must have stopped.
+        for table in ["load", "updated"] {
+            check::replicas_are_equal(cluster, table).await?;
+        }
         println!("exactly once: {} rows stored, {jobs} jobs done, {steps} transactions watched", checked.rows);
         Ok(checked.rows)
     }
