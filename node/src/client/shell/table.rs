@@ -242,7 +242,7 @@ mod tests {
         let answer = answer(&[("a\u{1b}[2J", "VARCHAR")], vec![vec![json!("\u{1b}[2J")], vec![json!(["\u{9b}2J"])]]);
         let screen = Screen { width: Some(80), rows: Some(40) };
         for text in [table(&answer, screen).to_string(), markdown(&answer)] {
-            assert!(text.contains(r"a\u{1b}[2J") || text.contains(r"a\\u{1b}[2J"), "{text}");
+            assert!(text.contains(r"a\u{1b}[2J") || text.contains(r"a\\u{1b}\[2J"), "{text}");
             assert!(!text.contains(|c: char| c.is_control() && c != '\n'), "{text:?}");
         }
     }
