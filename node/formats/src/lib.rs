@@ -1,6 +1,6 @@
 //! Reads rows from files as people save them, for the command line and for the gateway.
 //!
-//! Path of a file: [`unpack`] opens archives and workbooks. [`detect`] decides each file's dialect, which is a set of
+//! Path of a file: [`unpack()`] opens archives and workbooks. [`detect()`] decides each file's dialect, a set of
 //! [`ReadOptions`], and [`NewTable`] joins the types that it saw. [`ChunkReader`] cuts a long text into bodies, and
 //! [`read_within`] parses a body by those options. Only detection guesses.
 
