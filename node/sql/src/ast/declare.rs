@@ -3,7 +3,7 @@
 //!
 //! Serde's derive does not fit: for tagged enums and flattened fields, it buffers a subtree again at each level.
 
-/// Structs for JSON objects, as in [`record`], each with a further field `unknown` for all other keys.
+/// Structs for JSON objects, as in `record!`, each with a further field `unknown` for all other keys.
 macro_rules! objects {
     ($($(#[$meta:meta])* struct $name:ident $([$tag:literal = $value:literal])? { $($fields:tt)* })*) => {$(
         record! {
