@@ -1,0 +1,1 @@
+//! Arrow Flight SQL, served from the gateway's core.

@@ -1,0 +1,1 @@
+//! PostgreSQL's wire protocol, served from the gateway's core.
