@@ -11,6 +11,7 @@ use raftduck_wire::http::LOCAL_TOKEN;
 use crate::logs::LogOptions;
 
 pub(crate) mod admin;
+pub(crate) mod bench;
 mod clocks;
 pub(crate) mod data;
 mod environment;
@@ -24,6 +25,7 @@ mod spill;
 mod tls;
 
 use admin::{AdminOptions, PassOverOptions, RecoverOptions, StoreCommand};
+use bench::BenchCommand;
 use data::{DumpOptions, ExportOptions, IngestOptions, SqlOptions};
 use given::Given;
 use jobs::{QueueCommand, StatementOptions, WorkOptions};
@@ -241,96 +243,6 @@ pub(crate) struct HealthOptions {
     /// The address, if it listens on only one.
     #[arg(long, default_value_t = Ipv4Addr::LOCALHOST.into(), conflicts_with = "url")]
     pub host: IpAddr,
-}
-
-/// The options that the benchmarks share. They start a cluster of their own in a temporary folder.
-#[derive(Args, Clone, Debug)]
-pub(crate) struct BenchOptions {
-    /// Rows to load.
-    #[arg(long, default_value_t = 10_000_000)]
-    pub rows: u64,
-    /// Rows in one request.
-    #[arg(long, default_value_t = 50_000, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
-    pub batch: u32,
-    /// Concurrent requests.
-    #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u16).range(1..=64))]
-    pub clients: u16,
-    /// Seconds for each kind of small request and number of connections.
-    #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u16).range(1..=600))]
-    pub seconds: u16,
-    /// Bytes of a key's value, and of a job's payload.
-    #[arg(long, default_value_t = 256, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
-    pub value_bytes: u32,
-    /// Draws latency against load for each kind of small request into this file.
-    #[arg(long, value_name = "FILE.svg")]
-    pub chart: Option<PathBuf>,
-    #[command(flatten)]
-    pub local: LocalOptions,
-}
-
-/// The benchmarks.
-#[derive(Subcommand, Debug)]
-pub(crate) enum BenchCommand {
-    /// Rows per second of large Arrow batches, and CPU seconds per million rows.
-    Ingest(BenchOptions),
-    /// Requests per second and latency of one row and of 100, from 1 to 256 connections.
-    Insert(BenchOptions),
-    /// Five queries over the loaded rows, median of 11, and short queries from 1 to 64 connections.
-    Query(BenchOptions),
-    /// Requests per second and latency of putting and getting keys, from 1 to 256 connections.
-    Keys(BenchOptions),
-    /// Requests per second and latency of adding and doing jobs, from 1 to 256 connections.
-    Jobs(BenchOptions),
-    /// Rows, keys, jobs and queries, each alone and beside the others; from four workers on, also beside an exchange.
-    Mixed(BenchOptions),
-    /// Health, answers, consistency, writes and elections of any running cluster.
-    Raft(RaftOptions),
-    /// Your own tables and queries, compared with one DuckDB with the same rows and as much memory as the workers.
-    Compare(CompareOptions),
-    /// All of them but `raft` and `compare` in one run.
-    All(BenchOptions),
-}
-
-#[derive(Args, Debug)]
-pub(crate) struct CompareOptions {
-    /// Has TABLE.parquet for each table, or TABLE.COLUMN.parquet for one that is partitioned by that column, and a
-    /// query in each NAME.sql.
-    pub folder: PathBuf,
-    /// Runs only these queries, such as q1,q5.
-    #[arg(long, value_delimiter = ',', value_name = "NAMES")]
-    pub queries: Vec<String>,
-    /// These tables are made WITH (replicated), whatever their file's name says.
-    #[arg(long, value_delimiter = ',', value_name = "TABLES")]
-    pub replicated: Vec<String>,
-    /// How often each query runs; the median counts.
-    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..=99))]
-    pub runs: u8,
-    /// Kills a worker half-way.
-    #[arg(long)]
-    pub kill: bool,
-    /// What `cargo xtask tpc` measured with ClickHouse's engine: a line `NAME TIME` for each query.
-    #[arg(long, hide = true)]
-    pub clickhouse: Option<PathBuf>,
-    #[command(flatten)]
-    pub local: LocalOptions,
-}
-
-#[derive(Args, Debug)]
-pub(crate) struct RaftOptions {
-    /// Calls of each kind.
-    #[arg(long, default_value_t = 2_000, value_parser = clap::value_parser!(u64).range(1..=1_000_000))]
-    pub calls: u64,
-    /// Concurrent clients, each with one call at a time.
-    #[arg(long, default_value_t = 8, value_parser = clap::value_parser!(u16).range(1..=1024))]
-    pub clients: u16,
-    /// Prints the figures as JSON.
-    #[arg(long)]
-    pub json: bool,
-    /// Writes them as a page that can be shown to others.
-    #[arg(long, value_name = "FILE.html")]
-    pub page: Option<PathBuf>,
-    #[command(flatten)]
-    pub server: ServerOptions,
 }
 
 /// Parses a store's address. Anything else, such as a URL, would be tried in vain for as long as the process runs. An

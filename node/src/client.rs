@@ -5,7 +5,6 @@ pub(crate) mod export;
 pub(crate) mod health;
 pub(crate) mod ingest;
 pub(crate) mod kv;
-pub(crate) mod measurement;
 pub(crate) mod queue;
 pub(crate) mod shell;
 pub(crate) mod status;

@@ -9,6 +9,7 @@ pub(crate) mod supervisor;
 use std::path::Path;
 use std::time::Duration;
 
+use raftduck_terminal::print;
 use anyhow::bail;
 use raftduck_engine::resources::Machine;
 use raftduck_model::meta::LEVEL;
@@ -19,7 +20,6 @@ use self::supervisor::{ClusterPlan, LocalCluster};
 use crate::cli::{DevOptions, LocalOptions};
 use crate::machine::{self, ResourceShares};
 use crate::shutdown;
-use crate::tables::print;
 
 /// How often the child processes are checked.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);

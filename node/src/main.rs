@@ -4,7 +4,7 @@
 #![allow(rustdoc::bare_urls)]
 
 #[macro_use]
-mod tables;
+extern crate raftduck_terminal;
 
 mod admin;
 mod bench;
@@ -19,6 +19,7 @@ mod shutdown;
 
 use std::process::ExitCode;
 
+use raftduck_terminal::print;
 use admin::{bootstrap, finalise, pass_over, recover, store};
 use clap::CommandFactory;
 use cli::{Cli, Command};
@@ -26,7 +27,6 @@ use client::status::{self, Section};
 use client::{dump, export, health, ingest, kv, queue, shell, work};
 use mimalloc::MiMalloc;
 use raftduck_engine::resources::Machine;
-use tables::print;
 use tokio::runtime::{Builder, Runtime};
 
 /// Also allocates DuckDB's memory. glibc's allocator grows and shrinks its arenas with `mprotect`, under the lock of

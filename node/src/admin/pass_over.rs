@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use raftduck_terminal::TextTable;
 use anyhow::{Context, bail, ensure};
 use raftduck_model::PartitionId;
 use raftduck_model::meta::{Partition, Replica};
@@ -9,7 +10,6 @@ use raftduck_wire::http::{EntryReport, PassOverRequest};
 
 use crate::admin;
 use crate::cli::admin::PassOverOptions;
-use crate::tables::TextTable;
 
 /// The command `pass-over`.
 ///

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use raftduck_terminal::{TextTable, print};
 use anyhow::{Context, bail};
 use raftduck_model::meta::LEVEL;
 use raftduck_model::{GroupId, LogId};
@@ -10,7 +11,6 @@ use raftduck_worker::recover::{
 };
 
 use crate::cli::admin::RecoverOptions;
-use crate::tables::{TextTable, print};
 
 pub(crate) async fn run(options: RecoverOptions) -> anyhow::Result<()> {
     let volume = match OfflineVolume::open(&options.data, LEVEL) {

@@ -289,7 +289,7 @@ impl Loader {
     async fn tell_columns(&self) -> anyhow::Result<()> {
         let columns = self.client.definition(&self.table).await?.map(|table| table.columns).unwrap_or_default();
         let columns: Vec<_> = columns.iter().map(|column| format!("{} {}", column.name, column.kind)).collect();
-        eprint_line!("{} is a new table: {}", self.table, crate::tables::cells(columns).join(", "));
+        eprint_line!("{} is a new table: {}", self.table, raftduck_terminal::cells(columns).join(", "));
         Ok(())
     }
 

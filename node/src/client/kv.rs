@@ -2,6 +2,7 @@
 
 use std::io::{IsTerminal, Read};
 
+use raftduck_terminal::{escape_chars, print};
 use anyhow::Context;
 use raftduck_model::limits;
 use raftduck_wire::client::{Client, ClientError, KeyIs};
@@ -9,7 +10,6 @@ use raftduck_wire::http::{KeyChange, KeyInfo, KeyWatchRequest, TransactionReques
 
 use crate::cli::keys::{KeyCommand, When};
 use crate::exit;
-use crate::tables::{escape_chars, print};
 
 mod benchmark;
 

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use raftduck_terminal::{cells, new_table, print};
 use anyhow::Context;
 use comfy_table::Table;
 use jiff::SignedDuration;
@@ -16,7 +17,6 @@ use crate::cli::jobs::{
     AddOptions, CancelOptions, JobOptions, QueueCommand, QueueOptions, RequeueOptions, RunOptions, ScheduleOptions,
     SetOptions, StatementOptions, Times,
 };
-use crate::tables::{cells, new_table, print};
 use crate::{client, exit};
 
 pub(crate) async fn run(command: QueueCommand, client: Client) -> anyhow::Result<()> {

@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::io::IsTerminal;
 use std::time::Duration;
 
+use raftduck_terminal::{cells, new_table, print};
 use comfy_table::Table;
 use raftduck_wire::client::{Client, ClientError};
 use raftduck_wire::http::{ChangeStatus, ClusterAnswer, PartitionStatus, StoreStatus};
@@ -11,7 +12,6 @@ use serde::Serialize;
 
 use crate::cli::{StatusOptions, StatusOutput};
 use crate::client;
-use crate::tables::{cells, new_table, print};
 
 /// How often `--watch` reads the state.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(1);

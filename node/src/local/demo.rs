@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use raftduck_terminal::TextTable;
 use anyhow::Context;
 use indicatif::{ProgressBar, ProgressStyle};
 use raftduck_engine::plain::PlainDuckDb;
@@ -11,7 +12,6 @@ use raftduck_wire::http::{SqlRequest, media};
 
 use crate::cli::DemoOptions;
 use crate::local::supervisor::LocalCluster;
-use crate::tables::TextTable;
 use crate::{exit, local, shutdown};
 
 mod data;

@@ -9,7 +9,6 @@ use raftduck_wire::client;
 use raftduck_wire::http::Problem;
 use xxhash_rust::xxh3::{Xxh3Default, xxh3_128};
 
-use crate::tables;
 
 /// The rows of one request, in the file's format.
 #[derive(Clone, Debug)]
@@ -26,7 +25,7 @@ impl Chunk {
     pub(super) fn body(&self) -> anyhow::Result<client::Rows> {
         let (format, body) = match self {
             Self::Text(records) => records.body(),
-            Self::Batch { batch, .. } => (Format::Arrow, tables::encode_ipc(batch)?),
+            Self::Batch { batch, .. } => (Format::Arrow, raftduck_terminal::encode_ipc(batch)?),
         };
         Ok(client::Rows { body, content_type: format.media_type() })
     }

@@ -3,6 +3,7 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
+use raftduck_terminal::{cells, escape_chars, new_table};
 use anyhow::Context;
 use parking_lot::Mutex;
 use raftduck_formats::{Content, Input, MemoryReserver, PREVIEW_ROWS, ReadOptions, preview};
@@ -10,7 +11,6 @@ use raftduck_formats::{Content, Input, MemoryReserver, PREVIEW_ROWS, ReadOptions
 use super::chunk::Chunk;
 use super::plan::Plan;
 use crate::client::shell::rows;
-use crate::tables::{self, cells, escape_chars, new_table};
 
 /// Prints notes, each only for the first file that has it.
 #[derive(Default)]
@@ -55,7 +55,7 @@ pub(super) fn with_flags(message: &str) -> String {
 /// # Errors
 /// If the table would refuse the first rows of a file.
 pub(super) fn dry_run(plan: Plan, is_new: bool) -> anyhow::Result<()> {
-    let line = |text: String| tables::print(escape_chars(&text, char::is_control) + "\n");
+    let line = |text: String| raftduck_terminal::print(escape_chars(&text, char::is_control) + "\n");
     let (room, mut first_rows): (MemoryReserver, _) = (Arc::new(|_| Ok(())), Vec::new());
     for mut part in plan.parts {
         let sheet = part.file.sheet.as_ref().map(|sheet| format!(", sheet {sheet:?}")).unwrap_or_default();
@@ -71,7 +71,7 @@ pub(super) fn dry_run(plan: Plan, is_new: bool) -> anyhow::Result<()> {
         let input = if part.file.content == Content::Text {
             part.file.input.clone()
         } else if let Some(Chunk::Batch { batch, .. }) = part.source(|_| ())?.next()? {
-            Input::Memory(tables::encode_ipc(&batch.slice(0, batch.num_rows().min(PREVIEW_ROWS)))?)
+            Input::Memory(raftduck_terminal::encode_ipc(&batch.slice(0, batch.num_rows().min(PREVIEW_ROWS)))?)
         } else {
             continue;
         };
@@ -87,5 +87,5 @@ pub(super) fn dry_run(plan: Plan, is_new: bool) -> anyhow::Result<()> {
     let head = plan.table.columns.iter().map(|column| cells([&column.name, &column.kind.to_string()]).join("\n"));
     let mut table = new_table(head.collect::<Vec<_>>());
     table.add_rows(first_rows.iter().map(|row| cells(row.iter().map(|value| value.as_deref().unwrap_or("NULL")))));
-    tables::print(format!("{table}\n"))
+    raftduck_terminal::print(format!("{table}\n"))
 }

@@ -1,9 +1,9 @@
 //! `raftduck kv benchmark`: measures how fast several clients set, read and delete keys on any running cluster.
 
+use raftduck_bench::measurement::{LoadGenerator, table};
 use raftduck_wire::client::{Client, KeyIs};
 
 use crate::cli::keys::BenchmarkOptions;
-use crate::client::measurement::{LoadGenerator, table};
 
 /// Sets, reads and deletes keys with a prefix of its own, and prints how long that took.
 pub(crate) async fn run(options: BenchmarkOptions, client: Client) -> anyhow::Result<()> {

@@ -12,7 +12,6 @@ use raftduck_wire::client::{Client, Rows, RowsOptions};
 use raftduck_wire::http::{SqlRequest, media};
 
 use super::{Bench, data, print_goal, usage};
-use crate::tables;
 
 /// The goal: the cluster's rate as a share of one DuckDB's.
 const GOAL: f64 = 1.0 / 3.0;
@@ -97,7 +96,7 @@ async fn load_cluster(bench: &Bench<'_>, load: &Load) -> anyhow::Result<LoadResu
 
 fn bodies(load: &Load, batch: u32) -> anyhow::Result<Vec<Bytes>> {
     let starts = (0..load.rows).step_by(batch.max(1) as usize);
-    starts.map(|from| tables::encode_ipc(&(load.batch)(from, (load.rows - from).min(batch.into()) as u32)?)).collect()
+    starts.map(|from| raftduck_terminal::encode_ipc(&(load.batch)(from, (load.rows - from).min(batch.into()) as u32)?)).collect()
 }
 
 async fn send_batches(

@@ -7,6 +7,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use raftduck_terminal::{TextTable, new_table};
 use anyhow::{Context, ensure};
 use arrow::array::RecordBatch;
 use arrow::compute::concat_batches;
@@ -18,11 +19,7 @@ use raftduck_wire::http::{SqlRequest, media};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use super::{median, usage, with_comment};
-use crate::cli::CompareOptions;
-use crate::local::supervisor::{ClusterPlan, LocalCluster};
-use crate::tables::{self, TextTable, new_table};
-use crate::{local, machine, shutdown};
+use super::{CompareOptions, Target, median, usage, with_comment};
 
 /// The rows in one request, and the number of concurrent requests.
 const BATCH_ROWS: i64 = 100_000;
@@ -50,19 +47,12 @@ fn files_with_extension(folder: &Path, extension: &str) -> anyhow::Result<Vec<(S
 }
 
 /// Loads the rows into both, runs each query on both in turns, and prints the times side by side.
-pub(crate) async fn run(options: CompareOptions) -> anyhow::Result<()> {
-    let stop = shutdown::on_signal()?;
-    let folder = tempfile::Builder::new().prefix("raftduck-bench-").tempdir()?;
-    let plan = local::plan(&options.local, &folder.path().join("cluster"), "warn", &stop).await?;
-    // The single DuckDB caches no answers either.
-    let plan = ClusterPlan { caches_answers: false, ..plan };
-    let config =
-        ClientConfig { token: Some(plan.token.clone()), attempt_timeout: QUERY_TIMEOUT, ..ClientConfig::default() };
-    let client = Client::new(&plan.url(), config)?;
-    let (workers, threads) = (plan.workers, machine::cores().get());
+pub async fn run(options: &CompareOptions, target: &Target, kill_worker: impl AsyncFnMut() -> anyhow::Result<()>) -> anyhow::Result<()> {
+    let client = target.client(ClientConfig { attempt_timeout: QUERY_TIMEOUT, ..ClientConfig::default() })?;
+    let Target { workers, threads, .. } = *target;
     // The single DuckDB gets as much memory as all workers together.
-    let memory = plan.shares.worker.0 * u64::from(workers);
-    let plain = PlainDuckDb::open_file(&folder.path().join("one.duckdb"), Durability::OwnLog, memory, threads.into())?;
+    let memory = target.worker_memory * u64::from(workers);
+    let plain = PlainDuckDb::open_file(&target.folder.join("one.duckdb"), Durability::OwnLog, memory, threads)?;
     print_line!("{workers} workers and one DuckDB on the same {threads} cores");
     let mut tables = Vec::new();
     for (name, path) in files_with_extension(&options.folder, "parquet")? {
@@ -73,12 +63,7 @@ pub(crate) async fn run(options: CompareOptions) -> anyhow::Result<()> {
         tables.push((table.to_owned(), key));
     }
     plain.execute("CHECKPOINT")?;
-
-    let mut local = LocalCluster::start(plan, &stop).await?;
-    let bench = Comparison { options: &options, tables, client, plain };
-    let outcome = shutdown::unless_stopped(&stop, bench.run(&mut local)).await;
-    local.stop().await;
-    outcome
+    Comparison { options, tables, client, plain }.run(target, kill_worker).await
 }
 
 struct Comparison<'a> {
@@ -90,11 +75,11 @@ struct Comparison<'a> {
 }
 
 impl Comparison<'_> {
-    async fn run(&self, local: &mut LocalCluster) -> anyhow::Result<()> {
+    async fn run(&self, target: &Target, mut kill_worker: impl AsyncFnMut() -> anyhow::Result<()>) -> anyhow::Result<()> {
         let began = Instant::now();
         let rows = self.load().await?;
         print_line!("{rows} rows loaded in {:.1} s\n", began.elapsed().as_secs_f64());
-        wait_until_idle(local).await;
+        wait_until_idle(target).await;
 
         let clickhouse = self.options.clickhouse.as_ref().map(std::fs::read_to_string).transpose()?;
         let mut head = vec!["query", "cluster", "one DuckDB", "times", "answer"];
@@ -104,7 +89,7 @@ impl Comparison<'_> {
         let queries = self.queries()?;
         for (place, (name, sql)) in queries.iter().enumerate() {
             if self.options.kill && place == queries.len() / 2 {
-                local.kill_worker(1).await?;
+                kill_worker().await?;
                 print_line!("worker 1 was killed half-way");
             }
             let times = self.ask(sql).await.with_context(|| format!("asking {name}"))?;
@@ -132,8 +117,10 @@ impl Comparison<'_> {
         for (reason, queries) in reasons {
             print_line!("not by the stores together: {reason} ({})", queries.join(", "));
         }
-        for (name, pid) in local.pids() {
-            print_line!("{name}: {} MiB at the most", usage::peak_bytes(pid).unwrap_or_default() >> 20);
+        for (name, pid) in &target.processes {
+// A killed worker has no figure.
+let Some(peak) = usage::peak_bytes(*pid) else { continue };
+            print_line!("{name}: {} MiB at the most", peak >> 20);
         }
         ensure!(wrong == 0, "{wrong} of {} answers are not DuckDB's", queries.len());
         Ok(())
@@ -156,7 +143,7 @@ impl Comparison<'_> {
                     break;
                 }
                 loaded += batch.num_rows() as u64;
-                let rows = Rows { body: tables::encode_ipc(&batch)?, content_type: media::ARROW };
+                let rows = Rows { body: raftduck_terminal::encode_ipc(&batch)?, content_type: media::ARROW };
                 let (client, table) = (self.client.clone(), name.clone());
                 sending.spawn(async move { client.insert(&table, &rows, &RowsOptions::default()).await });
                 while sending.len() >= MAX_REQUESTS {
@@ -236,8 +223,8 @@ impl Comparison<'_> {
 
 /// Waits until the workers have written their rows to disk, as the single DuckDB has: until their processes have used
 /// little CPU time for a few seconds.
-async fn wait_until_idle(local: &LocalCluster) {
-    let used = || usage::cpu_seconds(local.pids().into_iter().map(|(_, pid)| pid));
+async fn wait_until_idle(target: &Target) {
+    let used = || usage::cpu_seconds(target.pids());
     let (mut before, mut quiet) = (used(), 0);
     for _ in 0..MAX_WAIT_SECONDS {
         sleep(Duration::from_secs(1)).await;
@@ -274,7 +261,7 @@ fn sorted_rows(batches: &[RecordBatch]) -> anyhow::Result<Vec<Row>> {
     let is_number =
         |column: usize| schema.as_ref().is_some_and(|schema| schema.field(column).data_type().is_floating());
     // No text value consists only of this character.
-    let rows = tables::rows(batches, "\0")?.into_iter().map(|cells| {
+    let rows = raftduck_terminal::rows(batches, "\0")?.into_iter().map(|cells| {
         let (mut exact, mut numbers) = (Vec::new(), Vec::new());
         for (column, cell) in cells.into_iter().enumerate() {
             match cell.parse() {

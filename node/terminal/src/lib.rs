@@ -16,14 +16,14 @@ const NULL: &str = "NULL";
 
 /// A result as rows of text with column names.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct TextTable {
+pub struct TextTable {
     pub head: Vec<String>,
     pub rows: Vec<Vec<String>>,
 }
 
 impl TextTable {
     /// Reads a result from an Arrow IPC stream.
-    pub(crate) fn from_ipc(stream: &[u8]) -> anyhow::Result<Self> {
+    pub fn from_ipc(stream: &[u8]) -> anyhow::Result<Self> {
         let reader = StreamReader::try_new(stream, None).context("the answer is not an Arrow stream")?;
         let head = reader.schema().fields().iter().map(|field| field.name().clone()).collect();
         let batches: Vec<RecordBatch> = reader.collect::<Result<_, _>>().context("the answer's stream is cut off")?;
@@ -31,14 +31,14 @@ impl TextTable {
     }
 
     /// Reads a result from record batches with one schema.
-    pub(crate) fn from_batches(batches: &[RecordBatch]) -> anyhow::Result<Self> {
+    pub fn from_batches(batches: &[RecordBatch]) -> anyhow::Result<Self> {
         let schema = batches.first().map(RecordBatch::schema);
         let head = schema.iter().flat_map(|schema| schema.fields().iter().map(|field| field.name().clone())).collect();
         Ok(Self { head, rows: rows(batches, NULL)? })
     }
 
     /// The result as a table for people.
-    pub(crate) fn table(&self) -> Table {
+    pub fn table(&self) -> Table {
         let mut table = new_table(&self.head);
         table.set_content_arrangement(ContentArrangement::Dynamic).set_width(TABLE_WIDTH);
         table.add_rows(self.rows.iter().map(cells));
@@ -47,18 +47,20 @@ impl TextTable {
 }
 
 /// Writes to standard output, and fails if that is closed.
-pub(crate) fn print(text: impl AsRef<[u8]>) -> anyhow::Result<()> {
+pub fn print(text: impl AsRef<[u8]>) -> anyhow::Result<()> {
     let mut out = std::io::stdout().lock();
     out.write_all(text.as_ref()).and_then(|()| out.flush()).context("cannot write to standard output")
 }
 
 /// Prints a line to standard output. Returns the error from the calling function if standard output is closed, where
 /// `println!` would panic.
+#[macro_export]
 macro_rules! print_line {
-    ($($text:tt)*) => { $crate::tables::print(format!($($text)*) + "\n")? };
+    ($($text:tt)*) => { $crate::print(format!($($text)*) + "\n")? };
 }
 
 /// Prints a line to standard error. Errors are ignored, since such lines are only for people.
+#[macro_export]
 macro_rules! eprint_line {
     ($($text:tt)*) => {{
         let _ = std::io::Write::write_all(&mut std::io::stderr(), (format!($($text)*) + "\n").as_bytes());
@@ -66,21 +68,21 @@ macro_rules! eprint_line {
 }
 
 /// Encodes a batch as an Arrow IPC stream.
-pub(crate) fn encode_ipc(batch: &RecordBatch) -> anyhow::Result<Bytes> {
+pub fn encode_ipc(batch: &RecordBatch) -> anyhow::Result<Bytes> {
     let mut writer = StreamWriter::try_new(Vec::new(), &batch.schema())?;
     writer.write(batch)?;
     Ok(writer.into_inner()?.into())
 }
 
 /// A table with column names and no rows yet.
-pub(crate) fn new_table(head: impl Into<Row>) -> Table {
+pub fn new_table(head: impl Into<Row>) -> Table {
     let mut table = Table::new();
     table.load_style(presets::UTF8_FULL_CONDENSED).set_header(head);
     table
 }
 
 /// Escapes the characters for which `of` is true.
-pub(crate) fn escape_chars(text: &str, of: impl Fn(char) -> bool) -> String {
+pub fn escape_chars(text: &str, of: impl Fn(char) -> bool) -> String {
     text.chars().fold(String::new(), |line, c| match c {
         c if of(c) => line + &c.escape_default().to_string(),
         c => line + c.encode_utf8(&mut [0; 4]),
@@ -88,12 +90,12 @@ pub(crate) fn escape_chars(text: &str, of: impl Fn(char) -> bool) -> String {
 }
 
 /// Values for a table, with control characters escaped, so that they cannot control the terminal.
-pub(crate) fn cells(values: impl IntoIterator<Item = impl AsRef<str>>) -> Vec<String> {
+pub fn cells(values: impl IntoIterator<Item = impl AsRef<str>>) -> Vec<String> {
     values.into_iter().map(|value| escape_chars(value.as_ref(), char::is_control)).collect()
 }
 
 /// The rows' values as text. `null` stands for missing values.
-pub(crate) fn rows(batches: &[RecordBatch], null: &str) -> anyhow::Result<Vec<Vec<String>>> {
+pub fn rows(batches: &[RecordBatch], null: &str) -> anyhow::Result<Vec<Vec<String>>> {
     let options = FormatOptions::default().with_null(null);
     let mut rows = Vec::new();
     for batch in batches {

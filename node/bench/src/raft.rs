@@ -10,18 +10,17 @@ use raftduck_wire::http::PartitionStatus;
 use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
 
-use crate::cli::RaftOptions;
-use crate::client;
-use crate::client::measurement::{COLUMN_NAMES, LoadGenerator, Measurement, table};
+use crate::RaftOptions;
+use crate::measurement::{COLUMN_NAMES, LoadGenerator, Measurement, table};
 
 /// The time between two checks of the leaders.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Runs the measurements, and prints or writes the results.
-pub(crate) async fn run(options: RaftOptions) -> anyhow::Result<()> {
-    let RaftOptions { calls, clients, json, page, server } = options;
-    let client = client::connect(&server)?.with_retries(0);
-    let cluster = client.cluster().await.with_context(|| format!("{} does not answer", server.url))?;
+pub async fn run(options: RaftOptions, client: Client, url: &str) -> anyhow::Result<()> {
+    let RaftOptions { calls, clients, json, page } = options;
+    let client = client.with_retries(0);
+    let cluster = client.cluster().await.with_context(|| format!("{url} does not answer"))?;
     let stop = CancellationToken::new();
     let elections = tokio::spawn(watch_elections(client.clone(), stop.clone()));
     let calls = LoadGenerator::new(client, clients, calls);

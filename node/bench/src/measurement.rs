@@ -3,6 +3,7 @@
 use std::future::Future;
 use std::time::{Duration, Instant};
 
+use raftduck_terminal::new_table;
 use anyhow::Context;
 use comfy_table::{CellAlignment, Table};
 use hdrhistogram::Histogram;
@@ -11,9 +12,8 @@ use serde_json::{Value, json};
 use tokio::task::JoinSet;
 use uuid::Uuid;
 
-use crate::tables::new_table;
 
-pub(crate) struct Measurement {
+pub struct Measurement {
     pub name: &'static str,
     pub failed: u64,
     pub took: Duration,
@@ -72,7 +72,7 @@ impl Measurement {
 pub(crate) const COLUMN_NAMES: [&str; 8] = ["", "succeeded", "failed", "a second", "mean", "p50", "p99", "slowest"];
 
 /// Clients that send a given number of calls, each with a key of its own.
-pub(crate) struct LoadGenerator {
+pub struct LoadGenerator {
     client: Client,
     clients: u16,
     calls: u64,
@@ -81,13 +81,13 @@ pub(crate) struct LoadGenerator {
 
 impl LoadGenerator {
     /// `calls` is the number of calls of each kind, by all clients together.
-    pub(crate) fn new(client: Client, clients: u16, calls: u64) -> Self {
+    pub fn new(client: Client, clients: u16, calls: u64) -> Self {
         Self { client, clients, calls, folder: format!("benchmark-{}", Uuid::new_v4()) }
     }
 
     /// Has all clients send their calls, each client one after the other. `call` gets its key and returns whether it
     /// succeeded. Each kind of call gets the same keys.
-    pub(crate) async fn measure<F>(
+    pub async fn measure<F>(
         &self,
         name: &'static str,
         call: impl Fn(Client, String) -> F + Clone + Send + 'static,
@@ -121,7 +121,7 @@ impl LoadGenerator {
     }
 }
 
-pub(crate) fn table(measured: &[Measurement]) -> Table {
+pub fn table(measured: &[Measurement]) -> Table {
     let mut table = new_table(COLUMN_NAMES);
     table.add_rows(measured.iter().map(Measurement::cells));
     table.column_iter_mut().skip(1).for_each(|column| column.set_cell_alignment(CellAlignment::Right));

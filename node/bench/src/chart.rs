@@ -60,7 +60,7 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::bench::load::run_level;
+    use crate::load::run_level;
 
     #[tokio::test]
     async fn each_kind_of_request_gets_a_chart_even_if_answers_take_no_time() {

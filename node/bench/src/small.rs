@@ -15,7 +15,6 @@ use serde_json::value::to_raw_value;
 
 use super::load::{self, Workload};
 use super::{Bench, data};
-use crate::tables;
 
 /// The tables for the rows. In the first, the rows of a request stay together. In the second, they are distributed by
 /// their partition key.
@@ -128,7 +127,7 @@ pub(super) async fn do_jobs(client: &Client, connection: u64) -> anyhow::Result<
 pub(super) async fn insert(client: &Client, table: &str, from: u64, rows: u32) -> anyhow::Result<()> {
     let rows = match rows {
         1 => Rows { body: data::json(from).into(), content_type: media::JSON },
-        _ => Rows { body: tables::encode_ipc(&data::batch(from, rows)?)?, content_type: media::ARROW },
+        _ => Rows { body: raftduck_terminal::encode_ipc(&data::batch(from, rows)?)?, content_type: media::ARROW },
     };
     client.insert(table, &rows, &RowsOptions::default()).await?;
     Ok(())

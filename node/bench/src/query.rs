@@ -2,11 +2,11 @@
 
 use std::time::{Duration, Instant};
 
+use raftduck_terminal::TextTable;
 use raftduck_engine::plain::PlainDuckDb;
 use raftduck_wire::http::{SqlRequest, media};
 
 use super::{Bench, median, print_goal, with_comment};
-use crate::tables::TextTable;
 
 /// How often each query runs. The number is odd, so that the median is one of the times.
 const RUNS: usize = 11;
