@@ -35,6 +35,8 @@ pub struct Cluster {
     controls: Vec<Process>,
     addresses: Vec<String>,
     urls: Vec<String>,
+    /// The first of two ports for each gateway: PostgreSQL's and Flight SQL's.
+    sql_ports: u16,
     config: ClusterConfig,
     /// The `raftduck` that new processes run.
     program: PathBuf,
@@ -105,6 +107,7 @@ impl Cluster {
             controls: Vec::new(),
             addresses: Vec::new(),
             urls: Vec::new(),
+sql_ports: port::free_block(2 * config.controls)?,
             config,
             program,
             injection,
@@ -119,6 +122,11 @@ impl Cluster {
             let role = Role::Control(cluster.controls.len());
             let mut line = launch::control(role, &listen, &cluster.addresses, config.control_memory, &exports)?;
             line.arguments.extend(config.control_flags.iter().map(|&flag| flag.to_owned()));
+            // As variables, which older releases ignore.
+            line.environment.extend([
+                ("RAFTDUCK_POSTGRES_LISTEN".to_owned(), cluster.postgres_address(cluster.controls.len())),
+                ("RAFTDUCK_FLIGHT_LISTEN".to_owned(), cluster.flight_address(cluster.controls.len())),
+            ]);
             let process = cluster.start_process(role, line, &listen)?;
             cluster.controls.push(process);
             cluster.urls.push(format!("http://{listen}"));
@@ -226,6 +234,16 @@ impl Cluster {
 
     pub fn urls(&self) -> &[String] {
         &self.urls
+    }
+
+    /// Where a gateway serves PostgreSQL's protocol: `127.0.0.1:<port>`.
+    pub fn postgres_address(&self, gateway: usize) -> String {
+        loopback(self.sql_ports + 2 * gateway as u16)
+    }
+
+    /// Where a gateway serves Flight SQL: `127.0.0.1:<port>`.
+    pub fn flight_address(&self, gateway: usize) -> String {
+        loopback(self.sql_ports + 2 * gateway as u16 + 1)
     }
 
     /// The workers' addresses: `127.0.0.1:<port>` each.
