@@ -9,10 +9,10 @@ pub(crate) mod supervisor;
 use std::path::Path;
 use std::time::Duration;
 
-use raftduck_terminal::print;
 use anyhow::bail;
 use raftduck_engine::resources::Machine;
 use raftduck_model::meta::LEVEL;
+use raftduck_terminal::print;
 use tokio_util::sync::CancellationToken;
 
 use self::data_folder::DataFolder;

@@ -19,7 +19,6 @@ mod shutdown;
 
 use std::process::ExitCode;
 
-use raftduck_terminal::print;
 use admin::{bootstrap, finalise, pass_over, recover, store};
 use clap::CommandFactory;
 use cli::{Cli, Command};
@@ -27,6 +26,7 @@ use client::status::{self, Section};
 use client::{dump, export, health, ingest, kv, queue, shell, work};
 use mimalloc::MiMalloc;
 use raftduck_engine::resources::Machine;
+use raftduck_terminal::print;
 use tokio::runtime::{Builder, Runtime};
 
 /// Also allocates DuckDB's memory. glibc's allocator grows and shrinks its arenas with `mprotect`, under the lock of

@@ -107,7 +107,7 @@ impl Cluster {
             controls: Vec::new(),
             addresses: Vec::new(),
             urls: Vec::new(),
-sql_ports: port::free_block(2 * config.controls)?,
+            sql_ports: port::free_block(2 * config.controls)?,
             config,
             program,
             injection,

@@ -7,13 +7,13 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use raftduck_terminal::{TextTable, new_table};
 use anyhow::{Context, ensure};
 use arrow::array::RecordBatch;
 use arrow::compute::concat_batches;
 use arrow::ipc::reader::StreamReader;
 use raftduck_engine::plain::{Durability, PlainDuckDb};
 use raftduck_model::ident::quote;
+use raftduck_terminal::{TextTable, new_table};
 use raftduck_wire::client::{Client, ClientConfig, ClientError, Rows, RowsOptions};
 use raftduck_wire::http::{SqlRequest, media};
 use tokio::task::JoinSet;
@@ -47,7 +47,11 @@ fn files_with_extension(folder: &Path, extension: &str) -> anyhow::Result<Vec<(S
 }
 
 /// Loads the rows into both, runs each query on both in turns, and prints the times side by side.
-pub async fn run(options: &CompareOptions, target: &Target, kill_worker: impl AsyncFnMut() -> anyhow::Result<()>) -> anyhow::Result<()> {
+pub async fn run(
+    options: &CompareOptions,
+    target: &Target,
+    kill_worker: impl AsyncFnMut() -> anyhow::Result<()>,
+) -> anyhow::Result<()> {
     let client = target.client(ClientConfig { attempt_timeout: QUERY_TIMEOUT, ..ClientConfig::default() })?;
     let Target { workers, threads, .. } = *target;
     // The single DuckDB gets as much memory as all workers together.
@@ -75,7 +79,11 @@ struct Comparison<'a> {
 }
 
 impl Comparison<'_> {
-    async fn run(&self, target: &Target, mut kill_worker: impl AsyncFnMut() -> anyhow::Result<()>) -> anyhow::Result<()> {
+    async fn run(
+        &self,
+        target: &Target,
+        mut kill_worker: impl AsyncFnMut() -> anyhow::Result<()>,
+    ) -> anyhow::Result<()> {
         let began = Instant::now();
         let rows = self.load().await?;
         print_line!("{rows} rows loaded in {:.1} s\n", began.elapsed().as_secs_f64());
@@ -118,8 +126,8 @@ impl Comparison<'_> {
             print_line!("not by the stores together: {reason} ({})", queries.join(", "));
         }
         for (name, pid) in &target.processes {
-// A killed worker has no figure.
-let Some(peak) = usage::peak_bytes(*pid) else { continue };
+            // A killed worker has no figure.
+            let Some(peak) = usage::peak_bytes(*pid) else { continue };
             print_line!("{name}: {} MiB at the most", peak >> 20);
         }
         ensure!(wrong == 0, "{wrong} of {} answers are not DuckDB's", queries.len());

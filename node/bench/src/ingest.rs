@@ -96,7 +96,9 @@ async fn load_cluster(bench: &Bench<'_>, load: &Load) -> anyhow::Result<LoadResu
 
 fn bodies(load: &Load, batch: u32) -> anyhow::Result<Vec<Bytes>> {
     let starts = (0..load.rows).step_by(batch.max(1) as usize);
-    starts.map(|from| raftduck_terminal::encode_ipc(&(load.batch)(from, (load.rows - from).min(batch.into()) as u32)?)).collect()
+    starts
+        .map(|from| raftduck_terminal::encode_ipc(&(load.batch)(from, (load.rows - from).min(batch.into()) as u32)?))
+        .collect()
 }
 
 async fn send_batches(

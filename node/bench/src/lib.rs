@@ -103,7 +103,7 @@ impl<'a> Bench<'a> {
     fn new(options: &'a BenchOptions, target: &'a Target) -> anyhow::Result<Self> {
         Ok(Self {
             options,
-folder: &target.folder,
+            folder: &target.folder,
             client: target.client(ClientConfig::default())?,
             pids: target.pids().collect(),
             memory: target.worker_memory,

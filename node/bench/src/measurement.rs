@@ -3,15 +3,14 @@
 use std::future::Future;
 use std::time::{Duration, Instant};
 
-use raftduck_terminal::new_table;
 use anyhow::Context;
 use comfy_table::{CellAlignment, Table};
 use hdrhistogram::Histogram;
+use raftduck_terminal::new_table;
 use raftduck_wire::client::Client;
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 use uuid::Uuid;
-
 
 pub struct Measurement {
     pub name: &'static str,

@@ -64,4 +64,3 @@ pub struct RaftOptions {
     #[arg(long, value_name = "FILE.html")]
     pub page: Option<PathBuf>,
 }
-

@@ -2,8 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use raftduck_terminal::TextTable;
 use raftduck_engine::plain::PlainDuckDb;
+use raftduck_terminal::TextTable;
 use raftduck_wire::http::{SqlRequest, media};
 
 use super::{Bench, median, print_goal, with_comment};

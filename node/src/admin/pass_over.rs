@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use raftduck_terminal::TextTable;
 use anyhow::{Context, bail, ensure};
 use raftduck_model::PartitionId;
 use raftduck_model::meta::{Partition, Replica};
+use raftduck_terminal::TextTable;
 use raftduck_wire::http::{EntryReport, PassOverRequest};
 
 use crate::admin;

@@ -2,10 +2,10 @@
 
 use std::path::Path;
 
-use raftduck_terminal::{TextTable, print};
 use anyhow::{Context, bail};
 use raftduck_model::meta::LEVEL;
 use raftduck_model::{GroupId, LogId};
+use raftduck_terminal::{TextTable, print};
 use raftduck_worker::recover::{
     GroupPlan, OfflineVolume, RecoveryPlan, Report, StoreProbe, VolumeError, plan, probe_stores,
 };

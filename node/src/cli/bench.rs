@@ -1,7 +1,7 @@
 //! The subcommands of `raftduck bench`.
 
-use raftduck_bench::{BenchOptions, CompareOptions, RaftOptions};
 use clap::{Args, Subcommand};
+use raftduck_bench::{BenchOptions, CompareOptions, RaftOptions};
 
 use super::{LocalOptions, ServerOptions};
 

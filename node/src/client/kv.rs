@@ -2,9 +2,9 @@
 
 use std::io::{IsTerminal, Read};
 
-use raftduck_terminal::{escape_chars, print};
 use anyhow::Context;
 use raftduck_model::limits;
+use raftduck_terminal::{escape_chars, print};
 use raftduck_wire::client::{Client, ClientError, KeyIs};
 use raftduck_wire::http::{KeyChange, KeyInfo, KeyWatchRequest, TransactionRequest};
 

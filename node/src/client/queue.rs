@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use raftduck_terminal::{cells, new_table, print};
 use anyhow::Context;
 use comfy_table::Table;
 use jiff::SignedDuration;
+use raftduck_terminal::{cells, new_table, print};
 use raftduck_wire::client::{Client, JobAction};
 use raftduck_wire::http::{
     JobInfo, JobState, NewJob, QueueInfo, QueueSettings, STATEMENTS, Schedule, StatementJob, Unique,

@@ -4,8 +4,8 @@ use std::collections::HashMap;
 use std::io::IsTerminal;
 use std::time::Duration;
 
-use raftduck_terminal::{cells, new_table, print};
 use comfy_table::Table;
+use raftduck_terminal::{cells, new_table, print};
 use raftduck_wire::client::{Client, ClientError};
 use raftduck_wire::http::{ChangeStatus, ClusterAnswer, PartitionStatus, StoreStatus};
 use serde::Serialize;

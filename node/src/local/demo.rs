@@ -2,11 +2,11 @@
 
 use std::time::{Duration, Instant};
 
-use raftduck_terminal::TextTable;
 use anyhow::Context;
 use indicatif::{ProgressBar, ProgressStyle};
 use raftduck_engine::plain::PlainDuckDb;
 use raftduck_engine::resources::{Machine, engine_threads};
+use raftduck_terminal::TextTable;
 use raftduck_wire::client::{Client, Rows, RowsOptions};
 use raftduck_wire::http::{SqlRequest, media};
 

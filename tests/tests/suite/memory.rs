@@ -8,7 +8,7 @@ use bytes::Bytes;
 use raftduck_tests::cluster::{Cluster, ClusterConfig, TIMEOUT};
 use raftduck_tests::content::rows;
 use raftduck_tests::launch::TOKEN;
-use raftduck_tests::process;
+use raftduck_tests::{process, wait};
 use raftduck_wire::client::{ClientError, direct};
 use raftduck_wire::http::{SqlRequest, media};
 use reqwest::StatusCode;
@@ -147,7 +147,10 @@ async fn stress_wide_sparse_rows_wide_answers_and_large_requests_take_no_process
         }
     }
     ensure!(written > 0, "nothing of it was taken");
-    let count = client.query(&SqlRequest::new("SELECT count(*) FROM wide")).await.with_context(|| cluster.logs())?.rows;
+    // Workers that are still applying their backlog give a partial result.
+    let request = SqlRequest::new("SELECT count(*) FROM wide");
+    let complete = async || client.query(&request).await.ok().filter(|result| !result.is_partial);
+    let count = wait::until("a complete count", 3 * TIMEOUT, complete).await.with_context(|| cluster.logs())?.rows;
     ensure!(count == vec![vec![json!(written)]], "{written} rows were acknowledged, {count:?} are there");
     ensure!(cluster.process_ids() == ids, "a process ended: {}", cluster.logs());
     println!(

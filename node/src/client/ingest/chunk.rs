@@ -9,7 +9,6 @@ use raftduck_wire::client;
 use raftduck_wire::http::Problem;
 use xxhash_rust::xxh3::{Xxh3Default, xxh3_128};
 
-
 /// The rows of one request, in the file's format.
 #[derive(Clone, Debug)]
 pub(super) enum Chunk {

@@ -3,10 +3,10 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
-use raftduck_terminal::{cells, escape_chars, new_table};
 use anyhow::Context;
 use parking_lot::Mutex;
 use raftduck_formats::{Content, Input, MemoryReserver, PREVIEW_ROWS, ReadOptions, preview};
+use raftduck_terminal::{cells, escape_chars, new_table};
 
 use super::chunk::Chunk;
 use super::plan::Plan;

@@ -4,11 +4,10 @@
 //! cut. If not all columns fit, those in the middle are left out. Of a long result, only the first and the last rows
 //! are shown.
 
-use raftduck_terminal::{cells, escape_chars};
 use comfy_table::{Cell, CellAlignment, ContentArrangement, Table, presets};
+use raftduck_terminal::{cells, escape_chars};
 use raftduck_wire::http::{ColumnInfo, SqlAnswer};
 use serde_json::Value;
-
 
 /// The maximum width of a column if others need space, in characters.
 const MAX_COLUMN_WIDTH: usize = 40;
