@@ -32,7 +32,9 @@ services:
     build: {context: ., target: runtime}
     entrypoint: [sleep, infinity]
     stop_signal: SIGKILL
-    ports: ["${RAFTDUCK_PUBLISH:-127.0.0.1}:8080-8085:8080-8085"]
+    ports:
+    - ${RAFTDUCK_PUBLISH:-127.0.0.1}:8080-8085:8080-8085
+    - ${RAFTDUCK_PUBLISH:-127.0.0.1}:8180-8181:8180-8181
     # Without one, `up --wait` fails.
     healthcheck: {test: [CMD, sleep, "0"], interval: 5s}
 
@@ -89,6 +91,10 @@ services:
     - exports:/var/lib/raftduck-exports
     # For queries that exceed the memory: up to 4 GiB, and a tenth of the disk. /tmp is in memory.
     - spill:/var/lib/raftduck-spill
+    environment:
+      <<: *environment
+      RAFTDUCK_POSTGRES_LISTEN: 0.0.0.0:8180
+      RAFTDUCK_FLIGHT_LISTEN: 0.0.0.0:8181
     command: [control, --exports, /var/lib/raftduck-exports, --spill-folder, /var/lib/raftduck-spill]
     healthcheck:
       test: raftduck health --port 8080

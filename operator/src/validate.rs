@@ -90,6 +90,8 @@ pub struct Control {
     pub busy_wait_ms: Option<u16>,
     pub placement: Placement,
     pub service: api::ClientService,
+    pub postgres: bool,
+    pub flight_sql: bool,
     pub ingress: Option<api::IngressSpec>,
     /// The Secret with the gateways' certificate. None if clients use plain HTTP.
     pub tls: Option<SecretName>,

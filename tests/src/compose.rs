@@ -50,6 +50,8 @@ impl Compose {
         let text = fs::read_to_string(FILE).context("reading compose.yaml")?;
         // Ports are replaced before the folder is inserted, because its name may contain the same digits.
         let text = text.replace("0.0.0.0", "127.0.0.1").replace(PORTS, &(port / 10).to_string());
+        let sql = port::free_block(2)?;
+        let text = text.replace(":8180", &format!(":{sql}")).replace(":8181", &format!(":{}", sql + 1));
         let text = text.replace("/tmp/port", &format!("{folder}/port")).replace(VOLUMES, &folder);
         let mut file: Value = serde_yaml::from_str(&interpolated(&text)).context("parsing compose.yaml")?;
         file.apply_merge().context("merging compose.yaml's mappings")?;

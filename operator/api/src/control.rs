@@ -31,6 +31,12 @@ pub struct Control {
     /// The Service through which clients reach the gateways.
     #[serde(default)]
     pub service: ClientService,
+    /// Serves PostgreSQL's protocol on port 5432 of the Service.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub postgres: bool,
+    /// Serves Arrow Flight SQL on port 32010 of the Service.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub flight_sql: bool,
     /// The Ingress for clients outside the Kubernetes cluster. If absent, there is none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ingress: Option<IngressSpec>,
@@ -57,6 +63,7 @@ impl Default for Control {
             memory: None,
             busy_wait_milliseconds: None,
             service: ClientService::default(),
+postgres: false, flight_sql: false,
             ingress: None,
             tls: None,
             exports: None,

@@ -10,7 +10,7 @@ use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
 use super::labels::{Component, NAMESPACE_NAME, OPERATOR, matching};
 use super::pod::{HTTP_PORT, METRICS_PORT, TCP};
-use super::{Builder, Evictions};
+use super::{Builder, Evictions, protocols};
 use crate::names::Namespace;
 use crate::validate::STORE_PORT;
 
@@ -50,6 +50,7 @@ pub(crate) fn policies(builder: &Builder) -> [NetworkPolicy; 2] {
     let mut allowed_peers = vec![cluster, operator(&builder.context.operator_namespace)];
     allowed_peers.extend(scrapers());
     let mut to_control = vec![allow(HTTP_PORT, None)];
+    to_control.extend(protocols::enabled(&builder.cluster.control).map(|protocol| allow(protocol.port, None)));
     to_control.extend(scrapers().map(|scrapers| allow(METRICS_PORT, Some(vec![scrapers]))));
     let to_workers = vec![allow(STORE_PORT, Some(allowed_peers))];
     [policy(builder, Component::Worker, to_workers), policy(builder, Component::Control, to_control)]

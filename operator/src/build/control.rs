@@ -13,7 +13,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use raftduck_operator_api::{DesiredState, Exports, ServiceType};
 
-use super::Builder;
+use super::{Builder, protocols};
 use super::labels::Component;
 use super::pod::{self, HTTP, HTTP_PORT, METRICS, METRICS_PORT, ProbeTimings};
 use crate::validate::Cluster;
@@ -69,6 +69,8 @@ fn pod_spec(builder: &Builder) -> PodSpec {
     // This port is served on its own thread, so requests of clients cannot delay its responses.
     let probed = if builder.context.template > 1 { METRICS } else { HTTP };
     let sleep = LifecycleHandler { sleep: Some(SleepAction { seconds: LEAVING_S }), ..LifecycleHandler::default() };
+    let mut ports = vec![pod::port(HTTP, HTTP_PORT), pod::port(METRICS, METRICS_PORT)];
+    ports.extend(protocols::enabled(control).map(|protocol| pod::port(protocol.name, protocol.port)));
     PodSpec {
         service_account_name: Some(builder.cluster.name.control()),
         termination_grace_period_seconds: Some(TERMINATION_S),
@@ -80,7 +82,7 @@ fn pod_spec(builder: &Builder) -> PodSpec {
             env: Some(env(builder)).filter(|env| !env.is_empty()),
             // DuckDB spills to a folder in its working directory.
             working_dir: Some(tmp_mount.mount_path),
-            ports: Some(vec![pod::port(HTTP, HTTP_PORT), pod::port(METRICS, METRICS_PORT)]),
+            ports: Some(ports),
             resources: Some(builder.resources(Component::Control)),
             liveness_probe: Some(pod::probe("/livez", probed, LIVE)),
             readiness_probe: Some(pod::probe("/readyz", probed, READY)),
@@ -137,6 +139,8 @@ fn args(builder: &Builder) -> Vec<String> {
         // start, and the gateways before them keep serving.
         args.extend([format!("--tls-cert={TLS_DIR}/tls.crt"), format!("--tls-key={TLS_DIR}/tls.key")]);
     }
+    let protocols = protocols::enabled(&builder.cluster.control);
+    args.extend(protocols.map(|protocol| format!("{}=0.0.0.0:{}", protocol.flag, protocol.port)));
     args.extend(builder.cluster_tls_flag());
     args.extend(builder.memory_flag(builder.cluster.control.memory, &builder.cluster.control.resources));
     args
@@ -163,6 +167,7 @@ pub(crate) fn service(builder: &Builder) -> Service {
     let annotations = (!service.annotations.is_empty()).then(|| service.annotations.clone());
     // The pods' port is always called the same, so the Service reaches the old pods until new ones are ready.
     let port = ServicePort { name: Some(protocol(builder.cluster).to_owned()), ..pod::service_port(HTTP, HTTP_PORT) };
+    let others = protocols::enabled(&builder.cluster.control).map(|other| pod::service_port(other.name, other.port));
     Service {
         metadata: ObjectMeta {
             annotations,
@@ -171,7 +176,9 @@ pub(crate) fn service(builder: &Builder) -> Service {
         spec: Some(ServiceSpec {
             type_: Some(kind.to_owned()),
             selector: Some(super::labels::selector(&builder.cluster.name, Some(Component::Control))),
-            ports: Some(vec![port]),
+            ports: Some([port].into_iter().chain(others).collect()),
+            // PostgreSQL's clients cancel a query over a second connection, which has to reach the same gateway.
+            session_affinity: builder.cluster.control.postgres.then(|| "ClientIP".to_owned()),
             ..ServiceSpec::default()
         }),
         ..Service::default()

@@ -31,6 +31,7 @@ mod control;
 mod identity;
 mod monitor;
 mod pod;
+mod protocols;
 mod resources;
 mod workers;
 

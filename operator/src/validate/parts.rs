@@ -74,6 +74,7 @@ pub(crate) fn control(spec: &api::Control) -> Result<Control, InvalidResource> {
         busy_wait_ms: spec.busy_wait_milliseconds.map(busy_wait).transpose()?,
         placement: Placement { node_selector: spec.node_selector.clone(), tolerations: spec.tolerations.clone() },
         service: spec.service.clone(),
+postgres: spec.postgres, flight_sql: spec.flight_sql,
         ingress: spec.ingress.as_ref().map(ingress).transpose()?,
         tls: spec.tls.as_ref().map(|tls| secret_name("spec.control.tls.secretName", &tls.secret_name)).transpose()?,
         exports: spec.exports.as_ref().map(exports).transpose()?,

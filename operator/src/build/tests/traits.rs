@@ -288,3 +288,20 @@ fn only_clusters_that_were_created_with_default_limits_have_them() {
     assert_eq!(limits(true), [Some("4096Mi".to_owned()), Some("2048Mi".to_owned())]);
     assert_eq!(limits(false), [None, None]);
 }
+
+#[test]
+fn sql_protocols_are_reachable_and_leave_the_workers_alone() {
+    let (mut cluster, context) = read(MINIMAL);
+    (cluster.control.postgres, cluster.control.flight_sql) = (true, true);
+    let with = objects(&cluster, &context);
+    assert_eq!(worker(&with), worker(&built(MINIMAL)));
+    let container = control(&with).containers.remove(0);
+    let served = with.client_service.spec.unwrap().ports.unwrap();
+    let allowed = serde_json::to_string(&with.policies[1]).unwrap();
+    for (name, port, flag) in [("postgres", 5432, "postgres"), ("flight-sql", 32010, "flight")] {
+        assert!(container.args.as_ref().unwrap().contains(&format!("--{flag}-listen=0.0.0.0:{port}")));
+        assert!(container.ports.as_ref().unwrap().contains(&pod::port(name, port)));
+        assert!(served.contains(&pod::service_port(name, port)));
+        assert!(allowed.contains(&format!("\"port\":{port}")), "{allowed}");
+    }
+}
