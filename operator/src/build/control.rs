@@ -13,9 +13,9 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use raftduck_operator_api::{DesiredState, Exports, ServiceType};
 
-use super::{Builder, protocols};
 use super::labels::Component;
 use super::pod::{self, HTTP, HTTP_PORT, METRICS, METRICS_PORT, ProbeTimings};
+use super::{Builder, protocols};
 use crate::validate::Cluster;
 
 const TOKENS: &str = "tokens";

@@ -3,8 +3,8 @@
 //! A step is a task of this program, in a process of its own. On GitHub, the same tasks are jobs. Steps run in three
 //! lanes at once, one after the other in each: the main lane has the steps that depend on timing, the side lane those
 //! that mostly wait, and the background lane those that only compute. The latter have the lowest priority, so they use
-//! what the others leave. A step waits for the steps that it names. The first failure ends everything, and the last
-//! line of the output names it. A step that cannot run on this machine lets the others go on, and fails the run.
+//! what the others leave. A step waits for the steps that it names. A step that fails or cannot run on this machine
+//! lets the others go on, unless it is the build. The last line of the output names all such steps.
 
 use std::time::{Duration, Instant};
 
@@ -57,18 +57,20 @@ pub(crate) fn run(only: &[String], skip: &[String]) -> Result<()> {
             }
         }
         std::thread::sleep(process::POLL_INTERVAL);
-        if let Some((step, reason)) = update_states(&mut steps)? {
-            for (_, state) in &mut steps {
-                if let State::Running(process) = state {
-                    process.terminate();
-                }
-            }
-            print_table(&steps, started);
-            println!("CI FAILED: {} ({reason}): cargo xtask {}", step.name, step.task);
-            std::process::exit(1);
+        update_states(&mut steps)?;
+        if steps.iter().any(|(step, state)| step.name == "build" && matches!(state, State::Failed)) {
+            break;
+        }
+    }
+    for (_, state) in &mut steps {
+        if let State::Running(process) = state {
+            process.terminate();
         }
     }
     print_table(&steps, started);
+    let failed = steps.iter().filter(|(_, state)| matches!(state, State::Failed));
+    let tasks: Vec<_> = failed.map(|(step, _)| format!("cargo xtask {}", step.task)).collect();
+    ensure!(tasks.is_empty(), "CI FAILED: {}", tasks.join("; "));
     ensure_all_ran(&steps)
 }
 
@@ -98,8 +100,8 @@ fn start(step: &'static Step) -> Result<State> {
     }
 }
 
-/// Updates the states of the steps. Returns the first step that failed, with the reason.
-fn update_states(steps: &mut [(&'static Step, State)]) -> Result<Option<(&'static Step, String)>> {
+/// Records and prints the outcomes of the steps that have ended.
+fn update_states(steps: &mut [(&'static Step, State)]) -> Result<()> {
     for (step, state) in steps {
         let State::Running(process) = state else { continue };
         let Some(outcome) = process.poll()? else { continue };
@@ -108,11 +110,11 @@ fn update_states(steps: &mut [(&'static Step, State)]) -> Result<Option<(&'stati
             Outcome::Passed { time, cpu } => *state = State::Passed { time, cpu },
             Outcome::Failed(reason) => {
                 *state = State::Failed;
-                return Ok(Some((step, reason)));
+                println!("== {} FAILED: {reason}", step.name);
             }
         }
     }
-    Ok(None)
+    Ok(())
 }
 
 fn print_table(steps: &[(&Step, State)], started: Instant) {
