@@ -22,6 +22,7 @@ mod queues;
 mod recovery;
 mod replicated;
 mod schedules;
+mod scripts;
 mod slow_readers;
 mod snapshots;
 mod types;
