@@ -86,7 +86,7 @@ fn upgrade_hint(level: u32, worker: &str, secret: &Path) -> String {
         return String::new();
     }
     format!(
-        "An older release made this cluster. Unless you want to go back to it, repeat this up to level {LEVEL}:\n  \
+        "An older release made this cluster. Unless you want to go back to it, raise it to level {LEVEL}:\n  \
          raftduck finalise --worker {worker} --cluster-token-file {secret:?}\n"
     )
 }

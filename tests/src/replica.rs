@@ -71,10 +71,12 @@ async fn read(
 fn model_table(info: &TableInfo) -> Result<Table> {
     let columns = info.columns.iter().map(|column| {
         Ok(raftduck_model::Column {
-            name: column.name.clone(),
-            kind: column.kind.parse().map_err(|_| anyhow::anyhow!("column type {:?}", column.kind))?,
             nullable: column.nullable,
             default: column.default.clone(),
+            ..raftduck_model::Column::new(
+                column.name.clone(),
+                column.kind.parse().map_err(|_| anyhow::anyhow!("column type {:?}", column.kind))?,
+            )
         })
     });
     let key = info.columns.iter().position(|column| Some(&column.name) == info.partition_key.as_ref());
@@ -83,6 +85,7 @@ fn model_table(info: &TableInfo) -> Result<Table> {
         name: info.name.clone(),
         version: raftduck_model::SchemaVersion(info.version),
         columns: columns.collect::<Result<_>>()?,
-        key,
+        distribution: key.into(),
+        ..Table::default()
     })
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use raftduck_jobs::{Call, MAX_LISTED_JOBS, QueueRefusal, Reply, Request, check_name};
-use raftduck_model::{PartitionId, StoreId, kv};
+use raftduck_model::{Feature, PartitionId, StoreId, kv};
 use raftduck_wire::http::LeaseRequest;
 use raftduck_wire::multiplex::{self, Answer};
 use raftduck_wire::proto::store::refused::Code as StoreCode;
@@ -40,15 +40,13 @@ const WAIT: Duration = Duration::from_secs(5);
 /// The largest size of a job with its payload and result, and the usual size of one in a list.
 const JOB_BYTES: usize = 2 << 20;
 const LISTED_JOB_BYTES: usize = 8 << 10;
-/// From this level on, stores accept the name of a lease's holder. Older ones refuse the request.
-const HOLDER_LEVEL: u32 = 7;
 /// An answer is in memory three times: as it was received, as it was parsed, and as it is sent on.
 const COPIES: usize = 3;
 
 /// Executes a call to a queue, and returns its result. All calls may be repeated.
 pub(crate) async fn call(control: &Control, request: Request, deadline: Instant) -> Result<Reply, Problem> {
     check_name(&request.queue).map_err(|detail| Problem::new(Code::BadRequest, detail))?;
-    let partition = kv::partition_of(&request.queue, partitions(control, "queues", kv::LEVEL)?);
+    let partition = kv::partition_of(&request.queue, partitions(control, "queues", Feature::KeyValues.level())?);
     let ask = |most| ask(control, partition, &request, most, deadline);
     let reply = match &request.call {
         Call::Job(_) => control.answers.read(COPIES * JOB_BYTES, ask).await?,
@@ -72,7 +70,7 @@ pub(crate) async fn lease(
     stop: &CancellationToken,
 ) -> Result<Reply, Problem> {
     let until = Instant::now() + Duration::from_millis(lease.wait_ms.into());
-    let holder = lease.holder.filter(|_| control.view().meta.level >= HOLDER_LEVEL);
+    let holder = lease.holder.filter(|_| control.view().meta.has(Feature::JobHolders));
     let mut request = Request { queue, call: Call::Lease(LeaseRequest { holder, ..lease }) };
     loop {
         let asked = Instant::now();

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use futures::stream::{self, StreamExt};
 use raftduck_model::hash::{body_digest, key_digest};
 use raftduck_model::kv::{self, Change, Compare, SYSTEM_PREFIX, Transaction};
-use raftduck_model::{BodyDigest, KeyDigest, PartitionId, TableId, limits};
+use raftduck_model::{BodyDigest, Feature, KeyDigest, PartitionId, TableId, limits};
 use raftduck_wire::http::{Consistency, KeyInfo};
 use raftduck_wire::multiplex::{Answer, Call};
 use raftduck_wire::proto::store::{self, KeyWithValue, KeysRequest, KeysResponse, Staleness};
@@ -106,7 +106,8 @@ pub(crate) async fn transact(
 ) -> Result<WrittenPart, Problem> {
     wanted.check()?;
     let has_lease = wanted.leases().next().is_some();
-    let (what, level) = if has_lease { ("leases", kv::LEASE_LEVEL) } else { ("keys", kv::LEVEL) };
+    let (what, level) =
+        if has_lease { ("leases", Feature::Leases.level()) } else { ("keys", Feature::KeyValues.level()) };
     let partitions = partitions(control, what, level)?;
     let Some(first) = wanted.places().pop_first() else {
         return Err(Problem::new(Code::BadRequest, "a transaction has conditions or changes"));

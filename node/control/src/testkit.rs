@@ -3,7 +3,9 @@
 use std::sync::Arc;
 
 use raftduck_model::meta::{Meta, Partition, PartitionState, Replica, StoreInfo};
-use raftduck_model::{Column, ColumnType, GroupId, PartitionId, ReplicaId, SchemaVersion, StoreId, Table, TableId, kv};
+use raftduck_model::{
+    Column, ColumnType, Distribution, Feature, GroupId, PartitionId, ReplicaId, SchemaVersion, StoreId, Table, TableId,
+};
 use raftduck_wire::credential::{Credential, RequireCredential};
 use raftduck_wire::proto::store::Role;
 use raftduck_wire::proto::store::store_server::Store;
@@ -19,12 +21,19 @@ use crate::control::Control;
 use crate::view::{ClusterView, GroupView, Leader, StoreView, Stores};
 
 pub(crate) fn column(name: &str, kind: ColumnType) -> Column {
-    Column { name: name.to_owned(), kind, nullable: true, default: None }
+    Column::new(name, kind)
 }
 
 /// The table `t`, partitioned by its first column.
 pub(crate) fn table(columns: Vec<Column>) -> Table {
-    Table { id: TableId(1), name: "t".to_owned(), version: SchemaVersion(1), columns, key: Some(0) }
+    Table {
+        id: TableId(1),
+        name: "t".to_owned(),
+        version: SchemaVersion(1),
+        columns,
+        distribution: Distribution::Hash(0),
+        ..Table::default()
+    }
 }
 
 pub(crate) fn store(number: u128) -> StoreId {
@@ -82,7 +91,7 @@ pub(crate) async fn control_of(partitions: Vec<Partition>, leading: impl Store) 
     stores.set_addresses([(store, serve(leading).await)].into());
     let leader = Leader { store, term: 1, ready: true };
     let leaders = partitions.iter().map(|partition| (partition.id.group(), leader)).collect();
-    let meta = Meta { level: kv::LEVEL, partitions, ..Meta::default() };
+    let meta = Meta { level: Feature::KeyValues.level(), partitions, ..Meta::default() };
     let view = ClusterView { meta: Arc::new(meta), leaders, ..ClusterView::default() };
     Control::scripted(watch::channel(Arc::new(view)).1, stores)
 }

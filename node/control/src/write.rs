@@ -5,7 +5,8 @@
 use std::sync::Arc;
 
 use arrow::array::RecordBatch;
-use raftduck_model::meta::{MetaCommand, MetaReply};
+use raftduck_model::catalog::CatalogOp;
+use raftduck_model::meta::MetaReply;
 use raftduck_model::{BodyDigest, Column, SchemaVersion, Table, TableId};
 use raftduck_wire::http::RowsAnswer;
 use tokio::time::Instant;
@@ -127,7 +128,14 @@ where
             (table, chunks)
         }
         Target::New { name, columns, key } => {
-            let planned = Table { id: TableId(0), name, version: SchemaVersion(1), columns, key };
+            let planned = Table {
+                id: TableId(0),
+                name,
+                version: SchemaVersion(1),
+                columns,
+                distribution: key.into(),
+                ..Table::default()
+            };
             create_for_rows(control, planned, &meter, deadline, &read).await?
         }
     };
@@ -180,17 +188,18 @@ async fn create_for_rows<E: From<WriteError>, F: Future<Output = SplitResult<E>>
     meter.enter(Stage::Run);
     let table = create(control, &planned, deadline).await?;
     // Another request may have created the table in the meantime, with other columns.
-    let is_as_planned = table.columns == planned.columns && table.key == planned.key;
+    let is_as_planned = table.columns == planned.columns && table.distribution == planned.distribution;
     let chunks = if is_as_planned { Ok(chunks) } else { read(&table).await };
     Ok((table, chunks))
 }
 
 async fn create(control: &Control, planned: &Table, deadline: Instant) -> Result<Arc<Table>, WriteError> {
-    let Table { name, columns, key, .. } = planned.clone();
-    let command = MetaCommand::CreateTable { name, columns, key, if_not_exists: true };
+    let op = CatalogOp::CreateTable { table: Box::new(planned.clone()), if_not_exists: true };
+    let command =
+        control.view().meta.command(vec![op]).map_err(|error| WriteError::Create(ChangeError::Refused(error)))?;
     match catalog::change(control, None, command, deadline).await.map_err(WriteError::Create)? {
         MetaReply::Table { table } => Ok(Arc::new(table)),
-        MetaReply::Done | MetaReply::Groups { .. } => Err(WriteError::Create(ChangeError::Unknown)),
+        _ => Err(WriteError::Create(ChangeError::Unknown)),
     }
 }
 

@@ -12,13 +12,13 @@ use arrow::datatypes::{UInt32Type, UInt64Type};
 use bytes::Bytes;
 use duckdb::Connection;
 use raftduck_model::{
-    BodyDigest, KeyDigest, LogId, LogIndex, LogTime, PartitionId, ReplicaId, SchemaVersion, Table, TableId,
+    BodyDigest, Feature, KeyDigest, LogId, LogIndex, LogTime, PartitionId, ReplicaId, SchemaVersion, Table, TableId,
 };
 
 use crate::apply::keys::{KeyIndex, KeyRecord};
 use crate::apply::{padding, write};
 use crate::fault::Fault;
-use crate::snapshot::manifest::{Manifest, NEWEST_COLUMNS_LEVEL, older};
+use crate::snapshot::manifest::{Manifest, older};
 use crate::store::state::Applied;
 
 pub(crate) mod values;
@@ -190,7 +190,7 @@ pub(crate) fn learn_schema(
     newest: Option<SchemaVersion>,
     level: u32,
 ) -> Result<(), Fault> {
-    match newest.filter(|_| level >= NEWEST_COLUMNS_LEVEL) {
+    match newest.filter(|_| Feature::NewestColumns.is_at(level)) {
         None => insert_schema(connection, part, table),
         Some(newest) if newest > table.version => insert_schema(connection, part, &older(table, table.version, level)),
         Some(newest) => {
@@ -281,7 +281,7 @@ pub(crate) fn prune(connection: &Connection, oldest_keys: &[(PartitionId, LogInd
 #[cfg(test)]
 mod tests {
     use raftduck_model::meta::LEVEL;
-    use raftduck_model::{Column, ColumnType};
+    use raftduck_model::{Column, ColumnType, Distribution};
 
     use super::*;
     use crate::store::instance::{self, InstanceLimits};
@@ -296,9 +296,10 @@ mod tests {
         connection.execute_batch(&format!("ATTACH '{}' AS store", file.display())).unwrap();
         prepare(&connection).unwrap();
         let (kind, nullable, default) = (ColumnType::Double, true, None);
-        let column = Column { name: String::new(), kind, nullable, default };
+        let column = Column { nullable, default, ..Column::new(String::new(), kind) };
         let columns = (0..1_600).map(|place| Column { name: format!("{place:0250}"), ..column.clone() }).collect();
-        let table = Table { id: TableId(1), name: "wide".into(), version: SchemaVersion(1), columns, key: None };
+        let table =
+            Table { id: TableId(1), name: "wide".into(), version: SchemaVersion(1), columns, ..Table::default() };
         let insert = "INSERT INTO store.main.schemas SELECT range, 1, 1, CAST(? AS VARCHAR) FROM range(200)";
         connection.execute(insert, [serde_json::to_string(&table).unwrap()]).unwrap();
         connection.execute_batch("CHECKPOINT store; SET memory_limit = '128MB'").unwrap();
@@ -313,7 +314,14 @@ mod tests {
         connection.execute_batch("ATTACH ':memory:' AS store").unwrap();
         prepare(&connection).unwrap();
         let name = "x".repeat(2 * padding::SHARE);
-        let table = Table { id: TableId(7), name, version: SchemaVersion(1), columns: Vec::new(), key: Some(0) };
+        let table = Table {
+            id: TableId(7),
+            name,
+            version: SchemaVersion(1),
+            columns: Vec::new(),
+            distribution: Distribution::Hash(0),
+            ..Table::default()
+        };
         insert_schema(&connection, PartitionId(1), &table).unwrap();
         let padding = "SELECT min(definition), count(*) FROM store.main.schemas WHERE version = 0";
         let found: (String, i64) = connection.query_row(padding, [], |row| Ok((row.get(0)?, row.get(1)?))).unwrap();
@@ -326,9 +334,10 @@ mod tests {
         connection.execute_batch("ATTACH ':memory:' AS store").unwrap();
         prepare(&connection).unwrap();
         let kind = ColumnType::Double;
-        let column = |place: u32| Column { name: place.to_string(), kind: kind.clone(), nullable: true, default: None };
+        let column = |place: u32| Column::new(place.to_string(), kind.clone());
         let columns = (1..=9).map(column).collect();
-        let table = Table { id: TableId(1), name: "wide".into(), version: SchemaVersion(9), columns, key: None };
+        let table =
+            Table { id: TableId(1), name: "wide".into(), version: SchemaVersion(9), columns, ..Table::default() };
         let mut newest = None;
         // Rows for an older version may arrive late.
         for version in [1, 2, 5, 9, 3].map(SchemaVersion) {

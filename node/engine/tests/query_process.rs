@@ -125,9 +125,14 @@ async fn nothing_of_one_statement_remains_for_the_next() {
         ("INTEGER", numbers(0), true),
         ("INTEGER", numbers(FEW), true),
     ] {
-        let column = Column { name: "a".into(), kind: kind.parse().unwrap(), nullable: true, default: None };
-        let table =
-            Table { id: TableId(1), name: "t".into(), version: SchemaVersion(1), columns: vec![column], key: None };
+        let column = Column::new("a", kind.parse().unwrap());
+        let table = Table {
+            id: TableId(1),
+            name: "t".into(),
+            version: SchemaVersion(1),
+            columns: vec![column],
+            ..Table::default()
+        };
         let (count, last) = (values.len(), values.len().checked_sub(1));
         let rows = RecordBatch::try_new(arrow_schema::of_answer(&table), vec![values.clone()]).unwrap();
 

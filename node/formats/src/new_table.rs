@@ -59,12 +59,12 @@ impl NewTable {
                 }
             };
             empty.extend(kind.is_none().then(|| name.clone()));
-            columns.push(Column { name, kind: kind.unwrap_or(ColumnType::Varchar), nullable: true, default: None });
+            columns.push(Column::new(name, kind.unwrap_or(ColumnType::Varchar)));
         }
         if !empty.is_empty() {
             notes.push(format!("columns without values become text, unless `types=COLUMN=TYPE` is set: {empty:?}"));
         }
-        Ok(Table { id: TableId(0), name: name.to_owned(), version: SchemaVersion(1), columns, key: None })
+        Ok(Table { id: TableId(0), name: name.to_owned(), version: SchemaVersion(1), columns, ..Table::default() })
     }
 }
 

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use arrow::array::{ArrayRef, RecordBatch};
 use arrow::util::display::array_value_to_string;
 use bytes::Bytes;
-use raftduck_model::{Column, SchemaVersion, Table, TableId};
+use raftduck_model::{Column, Distribution, SchemaVersion, Table, TableId};
 
 use super::*;
 
@@ -19,14 +19,20 @@ pub(crate) fn table(columns: &[(&str, &str)]) -> Table {
         let (kind, default) =
             kind.split_once(" DEFAULT ").map_or((kind, None), |(kind, text)| (kind, Some(text.to_owned())));
         Column {
-            name: (*name).to_owned(),
-            kind: kind.parse().unwrap(),
             nullable: !text.ends_with(" NOT NULL"),
             default,
+            ..Column::new((*name).to_owned(), kind.parse().unwrap())
         }
     };
     let columns = columns.iter().map(column).collect();
-    Table { id: TableId(1), name: "t".to_owned(), version: SchemaVersion(1), columns, key: Some(0) }
+    Table {
+        id: TableId(1),
+        name: "t".to_owned(),
+        version: SchemaVersion(1),
+        columns,
+        distribution: Distribution::Hash(0),
+        ..Table::default()
+    }
 }
 
 pub(crate) fn texts(rows: &RecordBatch) -> Vec<String> {

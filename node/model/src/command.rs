@@ -6,6 +6,7 @@
 use bytes::{BufMut, Bytes, BytesMut};
 
 use crate::codec::{DecodeError, Reader, Write};
+use crate::feature::Feature;
 use crate::ids::{BodyDigest, KeyDigest, LogTime, SchemaVersion, TableId};
 use crate::kv::{Transaction, lease_of};
 use crate::row_ids::RowIds;
@@ -19,21 +20,13 @@ const TAG_SET_SCHEMA: u8 = 2;
 const TAG_DROP_TABLE: u8 = 3;
 /// From level 3 on.
 const TAG_TRANSACTION: u8 = 4;
-/// From [`REWRITE_LEVEL`] on.
+/// From [`Feature::Rewrite`] on.
 const TAG_REWRITE: u8 = 5;
-/// From [`MAINTENANCE_LEVEL`] on.
+/// From [`Feature::Maintenance`] on.
 const TAG_MAINTENANCE: u8 = 6;
 /// A transaction with a lease, from level 7 on. Its bytes are the same as those of other transactions. It has its own
 /// tag to stop releases without leases: they would apply it differently, and their keys would differ.
 const TAG_TRANSACTION_WITH_LEASE: u8 = 7;
-
-/// The level from which a log may contain a [`Rewrite`].
-pub const REWRITE_LEVEL: u32 = 4;
-/// The level from which a log may contain [`CommandBody::Maintenance`].
-pub const MAINTENANCE_LEVEL: u32 = 6;
-
-/// The encoded partition key of a table that has none.
-const NO_KEY: u32 = u32::MAX;
 
 /// The payload of a log entry.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -73,7 +66,7 @@ pub enum CommandBody {
 impl CommandBody {
     /// Makes a [`Self::Maintenance`], or a normal transaction if the cluster's level is lower.
     pub fn maintenance(transaction: Transaction, level: u32) -> Self {
-        if level < MAINTENANCE_LEVEL { Self::Transaction(transaction) } else { Self::Maintenance(transaction) }
+        if !Feature::Maintenance.is_at(level) { Self::Transaction(transaction) } else { Self::Maintenance(transaction) }
     }
 }
 
@@ -210,56 +203,5 @@ impl Part {
             rows: input.u32("rows")?,
             data: input.bytes("rows' data")?,
         })
-    }
-}
-
-impl Table {
-    /// The length of the encoded definition.
-    pub(crate) fn definition_bytes(&self) -> usize {
-        let mut out = BytesMut::new();
-        self.encode(&mut out);
-        out.len()
-    }
-
-    fn encode(&self, out: &mut BytesMut) {
-        out.put_u32_le(self.id.0);
-        out.put_bytes_with_length(self.name.as_bytes());
-        out.put_u32_le(self.version.0);
-        out.put_u32_le(self.key.map_or(NO_KEY, |key| key as u32));
-        out.put_u32_le(self.columns.len() as u32);
-        for column in &self.columns {
-            out.put_bytes_with_length(column.name.as_bytes());
-            out.put_bytes_with_length(column.kind.to_string().as_bytes());
-            out.put_u8(column.nullable.into());
-            out.put_option(column.default.as_deref(), |out, text| out.put_bytes_with_length(text.as_bytes()));
-        }
-    }
-
-    fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
-        let id = TableId(input.u32("table")?);
-        let name = input.text("table name")?;
-        let version = SchemaVersion(input.u32("schema version")?);
-        let key = Some(input.u32("key column")?).filter(|key| *key != NO_KEY).map(|key| key as usize);
-        let columns = (0..input.count("columns", 10)?)
-            .map(|_| {
-                Ok(crate::table::Column {
-                    name: input.text("column name")?,
-                    kind: input
-                        .text("column type")?
-                        .parse()
-                        .map_err(|_| DecodeError::Invalid("unknown column type"))?,
-                    nullable: match input.u8("nullable")? {
-                        0 => false,
-                        1 => true,
-                        other => return Err(DecodeError::Unknown { what: "nullable", value: other.into() }),
-                    },
-                    default: input.option("default", |input| input.text("default"))?,
-                })
-            })
-            .collect::<Result<Vec<_>, DecodeError>>()?;
-        if key.is_some_and(|key| key >= columns.len() && key != Self::REPLICATED) {
-            return Err(DecodeError::Invalid("the key is none of the table's columns"));
-        }
-        Ok(Self { id, name, version, columns, key })
     }
 }

@@ -68,6 +68,14 @@ number_id! {
     TableId(u32)
 }
 number_id! {
+    /// A column within its table. It stays when the column is renamed or moves, and is never reused.
+    ColumnId(u32)
+}
+number_id! {
+    /// A schema, view, macro, sequence or type. Never reused.
+    ObjectId(u32)
+}
+number_id! {
     /// The version of a table's definition. It starts at 1, and every schema change increases it.
     SchemaVersion(u32)
 }

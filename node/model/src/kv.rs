@@ -22,11 +22,8 @@ mod page;
 pub use current::KeyView;
 pub use expiry::{Expiry, TimePoint};
 pub use history::{History, KeyEvent};
-pub use lease::{LEASE_LEVEL, lease_of, with_lease};
+pub use lease::{lease_of, with_lease};
 pub use page::page;
-
-/// The level from which clusters have keys and values.
-pub const LEVEL: u32 = 3;
 
 /// The first byte of the cluster's own keys. UTF-8 text never contains it, so these keys cannot collide with users'
 /// keys, and are sorted after them.

@@ -3,10 +3,12 @@
 //! reads a clock or draws a random number.
 
 pub mod calendar;
+pub mod catalog;
 pub mod codec;
 pub mod column;
 pub mod command;
 mod error;
+mod feature;
 pub mod hash;
 pub mod ident;
 pub mod ids;
@@ -14,8 +16,10 @@ mod json;
 pub mod kv;
 pub mod limits;
 pub mod meta;
+mod name;
 mod notice;
 pub mod placement;
+mod reply;
 mod row_ids;
 pub mod table;
 mod units;
@@ -23,12 +27,13 @@ mod units;
 pub use column::ColumnType;
 pub use command::{Append, Command, CommandBody, Part, Payload, Rewrite};
 pub use error::error_chain;
+pub use feature::Feature;
 pub use ids::{
-    BodyDigest, ClusterId, Epoch, GroupId, KeyDigest, LogId, LogIndex, LogTime, PartitionId, ReplicaId, SchemaVersion,
-    StoreId, TableId,
+    BodyDigest, ClusterId, ColumnId, Epoch, GroupId, KeyDigest, LogId, LogIndex, LogTime, ObjectId, PartitionId,
+    ReplicaId, SchemaVersion, StoreId, TableId,
 };
 pub use json::json_depth;
 pub use notice::LogThrottle;
 pub use row_ids::{RowIds, RowRange};
-pub use table::{Column, Table};
+pub use table::{Column, Distribution, Table};
 pub use units::{ByteSize, ParseByteSizeError};

@@ -45,6 +45,10 @@ pub const KEY_AGE: Duration = Duration::from_secs(24 * 60 * 60);
 pub const PARTITIONS: u32 = 4_096;
 /// The number of tables of a cluster. Every store gets the whole catalog.
 pub const TABLES: usize = 4_096;
+/// The number of schemas, views, macros, sequences and types of a cluster, all together.
+pub const OBJECTS: usize = 8_192;
+/// The number of dropped tables that can be brought back.
+pub const DROPPED_TABLES: usize = 256;
 /// The definition of a table, which is written to partitions' logs in one entry.
 pub(crate) const DEFINITION_BYTES: usize = ENTRY_BYTES;
 /// The definitions of all tables.

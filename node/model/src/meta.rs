@@ -1,35 +1,38 @@
 //! The state machine of the meta group: a plain struct, which only the pure function [`Meta::apply`] changes.
 //!
-//! It is serialised as JSON in its log, in its snapshots, and for those that watch it. `tests/golden.rs` checks the
-//! text. Field names are on volumes: add new ones, and never rename or reuse one.
+//! It is serialised as JSON in its log, in its snapshots, and for those that watch it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU32;
+use std::ops::{Deref, DerefMut};
 
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use crate::ids::{ClusterId, Epoch, GroupId, PartitionId, ReplicaId, StoreId, TableId};
+use crate::catalog::{Catalog, CatalogOp};
+use crate::ids::{ClusterId, Epoch, GroupId, ObjectId, PartitionId, ReplicaId, StoreId};
 use crate::table::{Column, Table};
 
 mod apply;
+mod catalog;
 mod change;
 mod excerpt;
 mod level;
 mod recovery;
-mod reply;
 mod requests;
 mod standing;
+mod stored;
 mod stores;
 
 pub use level::LEVEL;
 pub use recovery::{RecoveredPartition, Recovery};
-pub use reply::{MetaError, MetaReply};
 pub use requests::Requests;
 pub use standing::TableStatus;
 
+pub use crate::reply::{MetaError, MetaReply};
+
 /// The catalog, the stores and the partition map.
-#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Meta {
     /// None until the cluster is bootstrapped.
     pub cluster: Option<ClusterId>,
@@ -38,45 +41,35 @@ pub struct Meta {
     pub level: u32,
     /// Increased by every change of stores, replicas or partitions.
     pub epoch: Epoch,
-    /// Increased by every change of `tables`.
+    /// Increased by every change of `catalog`.
     pub catalog_version: u64,
     /// All stores that have registered and were not retired.
     pub stores: BTreeMap<StoreId, StoreInfo>,
     /// The stores that are being drained. Each is also in `stores`.
-    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub draining: BTreeSet<StoreId>,
     /// Stores that were removed for good. They cannot join again, whatever their volumes contain.
-    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub retired: BTreeSet<StoreId>,
     /// Where the stores run, if known.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub locations: BTreeMap<StoreId, Location>,
     /// The store that may be restarted now, at most one at a time.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restart: Option<RestartPermit>,
     /// How many replicas a partition should have. 0 in a state that is older than this field: then each partition keeps
     /// the number that it has.
-    #[serde(default)]
     pub replication: u32,
     /// The meta group's own voters.
     pub replicas: Vec<Replica>,
     /// The current change of the meta group's voters.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub change: Option<Change>,
     /// Partition `p` is at index `p - 1`.
     pub partitions: Vec<Partition>,
     /// The partition of the replicated tables, which every store has. None before the first such table. Its number
     /// follows those of `partitions`, but it is not one of them: the rows of all other tables are hashed by the number
     /// of `partitions`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub everywhere: Option<Partition>,
-    /// All existing tables, at their newest versions.
-    pub tables: BTreeMap<TableId, Table>,
-    /// The latest requests that changed `tables`.
-    #[serde(default, skip_serializing_if = "Requests::is_empty")]
+    pub catalog: Catalog,
+    /// The latest requests that changed `catalog`.
     pub requests: Requests,
     pub next_replica: ReplicaId,
-    pub next_table: TableId,
 }
 
 /// A store, as it registered itself.
@@ -232,6 +225,15 @@ pub enum MetaCommand {
     PartitionCreated {
         partition: PartitionId,
     },
+    /// Applies all operations or none. From level 8 on: see [`Meta::command`].
+    ChangeCatalog {
+        ops: Vec<CatalogOp>,
+    },
+    /// Reserves up to `count` values of a sequence. The catalog keeps its version, and a repetition leaves a gap.
+    ReserveValues {
+        sequence: ObjectId,
+        count: u64,
+    },
     CreateTable {
         name: String,
         columns: Vec<Column>,
@@ -262,7 +264,6 @@ pub enum MetaCommand {
         request: Uuid,
         /// A version of the catalog from before the request was first sent.
         since: u64,
-        /// The change: CREATE, DROP or ALTER TABLE.
         change: Box<MetaCommand>,
     },
 }
@@ -343,10 +344,28 @@ impl Meta {
     pub fn partition_count(&self) -> Option<NonZeroU32> {
         NonZeroU32::new(self.partitions.len() as u32)
     }
+}
 
-    /// The table with this name, ignoring ASCII case.
-    pub fn table(&self, name: &str) -> Option<&Table> {
-        self.tables.values().find(|table| table.name.eq_ignore_ascii_case(name))
+/// A state with only these tables, to plan a statement with.
+impl FromIterator<Table> for Meta {
+    fn from_iter<I: IntoIterator<Item = Table>>(tables: I) -> Self {
+        let tables = tables.into_iter().map(|table| (table.id, table)).collect();
+        Self { catalog: Catalog { tables, ..Catalog::default() }, ..Self::default() }
+    }
+}
+
+/// Most readers of the state look up tables.
+impl Deref for Meta {
+    type Target = Catalog;
+
+    fn deref(&self) -> &Catalog {
+        &self.catalog
+    }
+}
+
+impl DerefMut for Meta {
+    fn deref_mut(&mut self) -> &mut Catalog {
+        &mut self.catalog
     }
 }
 

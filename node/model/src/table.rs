@@ -5,24 +5,45 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::column::ColumnType;
-use crate::ids::{SchemaVersion, TableId};
+use crate::feature::Feature;
+use crate::ids::{ColumnId, SchemaVersion, TableId};
+use crate::name::{QualifiedName, SchemaName};
 
-/// One version of a table's definition.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+mod codec;
+mod history;
+
+pub use history::History;
+
+/// One version of a table's definition. Its name and all comments change without a new version.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Table {
     /// Never reused.
     pub id: TableId,
-    /// The table's name as written in CREATE TABLE. Comparisons ignore ASCII case.
+    /// The table's name within its schema. Comparisons ignore ASCII case.
     pub name: String,
     /// Increased by every schema change.
     pub version: SchemaVersion,
-    /// The columns in order. Later versions only add columns at the end.
     pub columns: Vec<Column>,
-    /// The partition key: the index in `columns` of the column whose value decides a row's partition. If there is none,
-    /// each request's rows stay together, in a partition that the request chooses. [`Table::REPLICATED`] means that
-    /// every store has all rows.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub key: Option<usize>,
+    #[serde(rename = "key", default, skip_serializing_if = "is_default")]
+    pub distribution: Distribution,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub schema: SchemaName,
+    /// Empty if there is none.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub primary_key: Vec<ColumnId>,
+    /// The expressions of its CHECK constraints.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub checks: Vec<String>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub comment: Option<String>,
+    /// The options of `WITH (name = value)`, by their names in lower case.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub options: BTreeMap<String, String>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub history: History,
+    /// How often it was renamed. It tells a store that a query found the table under a name that it no longer has.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub renames: u64,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -35,12 +56,33 @@ pub struct Column {
     /// False under NOT NULL.
     pub nullable: bool,
     /// The default value: the SQL text of a literal, or none for NULL.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub default: Option<String>,
+    /// None while the id is the column's position: see [`Table::column_id`].
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub id: Option<ColumnId>,
+    /// A default that a gateway evaluates for each row, such as `uuid()`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub default_expression: Option<String>,
+    /// The expression of a generated column.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub generated: Option<String>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub comment: Option<String>,
 }
 
-/// The level from which tables can be replicated to every store.
-pub const REPLICATED_LEVEL: u32 = 7;
+/// How a table's rows are assigned to partitions.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(from = "Option<usize>", into = "Option<usize>")]
+pub enum Distribution {
+    /// Each request's rows stay together, in a partition that the request chooses.
+    #[default]
+    Random,
+    /// By the hash of the partition key, which is the column at this position.
+    Hash(usize),
+    /// Every store has all rows, in the partition [`crate::meta::Meta::everywhere`].
+    Replicated,
+}
 
 /// The columns that every physical table has before the user's columns: the row's partition, the index of its log
 /// entry, and its position in that entry.
@@ -48,32 +90,72 @@ pub const HIDDEN_COLUMNS: [&str; 3] = ["_part", "_idx", "_ord"];
 /// The size of a row's hidden columns in bytes.
 pub const HIDDEN_BYTES: usize = size_of::<u32>() + size_of::<u64>() + size_of::<u32>();
 
-impl Table {
-    /// The value of [`Table::key`] for a replicated table, which every store has completely. It is on volumes. Releases
-    /// that do not know it refuse it.
-    pub const REPLICATED: usize = u32::MAX as usize - 1;
+/// Fields with their default are not written, so what an earlier level can hold keeps its bytes.
+pub(crate) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
+}
 
-    /// Whether this is a replicated table. Every store has all of its rows, which are in the partition
-    /// [`crate::meta::Meta::everywhere`].
+impl Column {
+    /// A nullable column without a default.
+    pub fn new(name: impl Into<String>, kind: ColumnType) -> Self {
+        Self {
+            name: name.into(),
+            kind,
+            nullable: true,
+            default: None,
+            id: None,
+            default_expression: None,
+            generated: None,
+            comment: None,
+        }
+    }
+}
+
+impl Table {
+    pub fn qualified_name(&self) -> QualifiedName {
+        QualifiedName::new(self.schema.clone(), &self.name)
+    }
+
     pub fn is_replicated(&self) -> bool {
-        self.key == Some(Self::REPLICATED)
+        self.distribution == Distribution::Replicated
+    }
+
+    /// The partition key's position, if there is one.
+    pub fn key(&self) -> Option<usize> {
+        match self.distribution {
+            Distribution::Hash(position) => Some(position),
+            Distribution::Random | Distribution::Replicated => None,
+        }
     }
 
     /// The partition key's column, if there is one.
     pub fn key_column(&self) -> Option<&Column> {
-        self.columns.get(self.key?)
+        self.columns.get(self.key()?)
     }
 
-    /// The table as it was at `version`. Every version after the first added one column at the end, so a later
-    /// definition includes the earlier ones. If `version` is newer than this definition, returns this one.
-    pub fn at(&self, version: SchemaVersion) -> Table {
-        let columns = self.columns.iter().take(self.width_at(version)).cloned().collect();
-        Table { id: self.id, name: self.name.clone(), version: version.min(self.version), columns, key: self.key }
+    pub fn primary_key_positions(&self) -> Vec<usize> {
+        self.primary_key.iter().filter_map(|id| self.position_of(*id)).collect()
     }
 
-    pub fn width_at(&self, version: SchemaVersion) -> usize {
-        let later = self.version.0.saturating_sub(version.0) as usize;
-        self.columns.len().saturating_sub(later)
+    /// The id of the column at `position`.
+    pub fn column_id(&self, position: usize) -> ColumnId {
+        self.columns.get(position).and_then(|column| column.id).unwrap_or(ColumnId(position as u32))
+    }
+
+    pub fn position_of(&self, id: ColumnId) -> Option<usize> {
+        (0..self.columns.len()).find(|position| self.column_id(*position) == id)
+    }
+
+    /// Records every column's id, so that the columns may move.
+    pub fn pin_column_ids(&mut self) {
+        for (position, column) in (0..).zip(&mut self.columns) {
+            column.id.get_or_insert(ColumnId(position));
+        }
+    }
+
+    /// What a cluster needs to hold this definition, apart from its distribution.
+    pub fn feature(&self) -> Option<Feature> {
+        (!self.is_compact()).then_some(Feature::Catalog)
     }
 
     /// Adds this table to `newest`, unless a newer version of it is there.

@@ -16,8 +16,8 @@ use raftduck_model::meta::{
     Replica, StoreInfo,
 };
 use raftduck_model::{
-    Append, BodyDigest, Column, Command, CommandBody, Epoch, GroupId, KeyDigest, LogId, LogIndex, Part, PartitionId,
-    ReplicaId, Rewrite, RowIds, SchemaVersion, StoreId, Table, TableId,
+    Append, BodyDigest, Column, Command, CommandBody, Distribution, Epoch, GroupId, KeyDigest, LogId, LogIndex, Part,
+    PartitionId, ReplicaId, Rewrite, RowIds, SchemaVersion, StoreId, Table, TableId,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -29,17 +29,17 @@ fn hex(bytes: &[u8]) -> String {
 
 fn table() -> Table {
     let column = |name: &str, kind: &str, nullable, default: Option<&str>| Column {
-        name: name.to_owned(),
-        kind: kind.parse().unwrap(),
         nullable,
         default: default.map(str::to_owned),
+        ..Column::new(name, kind.parse().unwrap())
     };
     Table {
         id: TableId(7),
         name: "t".to_owned(),
         version: SchemaVersion(2),
         columns: vec![column("k", "BIGINT", false, None), column("v", "DECIMAL(9,2)[]", true, Some("[]"))],
-        key: Some(0),
+        distribution: Distribution::Hash(0),
+        ..Table::default()
     }
 }
 
@@ -81,11 +81,11 @@ fn commands() -> Vec<(Command, &'static str)> {
         (command(CommandBody::Append(append)), include_str!("golden/append.hex")),
         (command(CommandBody::SetSchema(table())), include_str!("golden/set_schema.hex")),
         (
-            command(CommandBody::SetSchema(Table { key: None, ..table() })),
+            command(CommandBody::SetSchema(Table { distribution: Distribution::Random, ..table() })),
             include_str!("golden/set_schema_without_key.hex"),
         ),
         (
-            command(CommandBody::SetSchema(Table { key: Some(Table::REPLICATED), ..table() })),
+            command(CommandBody::SetSchema(Table { distribution: Distribution::Replicated, ..table() })),
             include_str!("golden/set_schema_everywhere.hex"),
         ),
         (command(CommandBody::DropTable(TableId(7))), include_str!("golden/drop_table.hex")),
@@ -245,7 +245,7 @@ fn levels_have_this_json() {
 /// From level 2 on.
 #[test]
 fn a_table_without_a_partition_key_has_this_json() {
-    let table = Table { key: None, ..table() };
+    let table = Table { distribution: Distribution::Random, ..table() };
     let definition = json(&table);
     let create = MetaCommand::CreateTable { name: table.name, columns: table.columns, key: None, if_not_exists: false };
     assert_eq!([definition, json(&create)].join("\n"), include_str!("golden/table_without_key.jsonl").trim_end());
@@ -262,7 +262,7 @@ fn a_table_that_every_store_has_and_its_partition_have_this_json() {
         next_replica: ReplicaId(2),
         ..Meta::default()
     };
-    let (Table { name, columns, .. }, key) = (table(), Some(Table::REPLICATED));
+    let (Table { name, columns, .. }, key) = (table(), Distribution::Replicated.into());
     let create = MetaCommand::CreateTable { name, columns, key, if_not_exists: false };
     let command = json(&create);
     meta.apply(create).unwrap();

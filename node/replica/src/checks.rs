@@ -6,11 +6,12 @@ use std::sync::Arc;
 use bytes::Bytes;
 use raftduck_consensus::group::COMMAND_BYTES;
 use raftduck_model::codec::Reader;
-use raftduck_model::command::REWRITE_LEVEL;
 use raftduck_model::kv::{Expiry, SYSTEM_PREFIX, Transaction};
 use raftduck_model::meta::Meta;
 use raftduck_model::table::HIDDEN_BYTES;
-use raftduck_model::{BodyDigest, Command, CommandBody, KeyDigest, LogTime, Part, RowIds, Table, TableId, limits};
+use raftduck_model::{
+    BodyDigest, Command, CommandBody, Feature, KeyDigest, LogTime, Part, RowIds, Table, TableId, limits,
+};
 use raftduck_wire::http::Space;
 use raftduck_wire::proto::store::refused::Code;
 use raftduck_wire::proto::store::{Refused, RowsPart};
@@ -58,7 +59,7 @@ pub(crate) fn rewrite(part: &RowsPart, meta: &Meta) -> Result<Option<RowIds>, Re
     if part.gone.is_empty() {
         return Ok(None);
     }
-    level(meta, REWRITE_LEVEL)?;
+    level(meta, Feature::Rewrite.level())?;
     let bytes = part.gone.len() + part.data.len();
     if bytes > limits::REWRITE_BYTES {
         let detail = format!("{bytes} bytes of changes for one partition, {} at most", limits::REWRITE_BYTES);
@@ -134,10 +135,10 @@ pub(crate) async fn set_schema(
     }
 }
 
-/// Which of the tables that a partition knows were dropped from the catalog. This store's copy of the catalog may be
+/// Which of the tables that a partition knows were dropped for good. This store's copy of the catalog may be
 /// old: a table that it does not have yet was not dropped.
 pub(crate) fn drop_table(known: Vec<TableId>, meta: &Meta) -> impl Iterator<Item = TableId> {
-    known.into_iter().filter(|table| *table < meta.next_table && !meta.tables.contains_key(table))
+    known.into_iter().filter(|table| meta.is_purged(*table))
 }
 
 #[cfg(test)]
@@ -166,9 +167,9 @@ mod tests {
             (COMMAND_BYTES, Space::Enough, Some(Code::Invalid)),
         ] {
             let default = Some("x".repeat(bytes));
-            let columns = vec![Column { name: "v".to_owned(), kind: ColumnType::Varchar, nullable: true, default }];
+            let columns = vec![Column { default, ..Column::new("v", ColumnType::Varchar) }];
             let (id, name, version) = (TableId(1), "t".to_owned(), SchemaVersion(1));
-            let table = Arc::new(Table { id, name, version, columns, key: None });
+            let table = Arc::new(Table { id, name, version, columns, ..Table::default() });
             let checked = set_schema(&NoRows, &table, space, Instant::now() + Duration::from_secs(60)).await;
             assert_eq!(checked.err().map(|error| error.code()), refused);
         }

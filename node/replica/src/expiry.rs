@@ -181,8 +181,7 @@ fn delete(rows: &dyn PartitionRows, key: &Bytes, revision: LogIndex, request: Ke
 
 #[cfg(test)]
 mod tests {
-    use raftduck_model::LogTime;
-    use raftduck_model::command::MAINTENANCE_LEVEL;
+    use raftduck_model::{Feature, LogTime};
 
     use super::*;
     use crate::testing::NoRows;
@@ -198,7 +197,7 @@ mod tests {
     #[tokio::test]
     async fn a_deletion_takes_no_idempotency_key_where_every_release_knows_that() {
         let deleted = |level| delete(&NoRows, &"gone".into(), LogIndex(7), KeyDigest(1), level);
-        assert!(matches!(deleted(MAINTENANCE_LEVEL), CommandBody::Maintenance(_)));
-        assert!(matches!(deleted(MAINTENANCE_LEVEL - 1), CommandBody::Transaction(_)));
+        assert!(matches!(deleted(Feature::Maintenance.level()), CommandBody::Maintenance(_)));
+        assert!(matches!(deleted(Feature::Maintenance.level() - 1), CommandBody::Transaction(_)));
     }
 }

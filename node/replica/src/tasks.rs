@@ -4,6 +4,7 @@
 mod drop_tables;
 mod locate;
 mod meta_sync;
+mod purge_catalog;
 mod purge_log;
 mod rebalance;
 mod reconfigure;
@@ -50,6 +51,7 @@ impl Member {
             self.spawn("open and remove replicas", replica_lifecycle::run(self.clone()));
             self.spawn("change groups' members", reconfigure::run(self.clone()));
             self.spawn("drop tables", drop_tables::run(self.clone()));
+            self.spawn("purge catalog", purge_catalog::run(self.clone()));
             self.spawn("purge logs", purge_log::run(self.clone()));
             self.spawn("hand over when the volume is full", hand_over::when_full(self.clone()));
             self.spawn("hand over when rows cannot be read", hand_over::when_damaged(self.clone()));

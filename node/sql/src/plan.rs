@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use raftduck_model::Distribution;
 use raftduck_model::hash::partition_of_hash;
 use raftduck_model::ids::{PartitionId, StoreId, TableId};
 use raftduck_model::meta::Meta;
@@ -257,7 +258,7 @@ pub(crate) fn as_sent(table: &Table, mut columns: Vec<Column>) -> Table {
     if columns.is_empty() {
         columns.extend(table.key_column().or(table.columns.first()).cloned());
     }
-    Table { columns, key: None, ..table.clone() }
+    Table { columns, distribution: Distribution::Random, ..table.clone() }
 }
 
 #[cfg(test)]

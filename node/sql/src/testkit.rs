@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::OnceLock;
 
+use raftduck_model::Distribution;
 use raftduck_model::ids::{ClusterId, ReplicaId, SchemaVersion, StoreId, TableId};
 use raftduck_model::meta::{Meta, MetaCommand, Replica, StoreInfo};
 use raftduck_model::table::{Column, Table};
@@ -45,14 +46,22 @@ pub(crate) fn catalog() -> Meta {
         (3, "v", vec!["current_date BIGINT"]),
         (4, "w", vec!["k VARCHAR", "a BIGINT", "s STRUCT(k VARCHAR, m TIMESTAMP)", "l TIMESTAMP[]"]),
     ] {
-        let columns = columns.iter().map(|column| column.split_once(' ').unwrap()).map(|(name, kind)| Column {
-            name: name.to_owned(),
-            kind: kind.parse().unwrap(),
-            nullable: true,
-            default: None,
-        });
+        let columns = columns
+            .iter()
+            .map(|column| column.split_once(' ').unwrap())
+            .map(|(name, kind)| Column::new(name, kind.parse().unwrap()));
         let (id, version) = (TableId(id), SchemaVersion(1));
-        meta.tables.insert(id, Table { id, name: name.to_owned(), version, columns: columns.collect(), key: Some(0) });
+        meta.tables.insert(
+            id,
+            Table {
+                id,
+                name: name.to_owned(),
+                version,
+                columns: columns.collect(),
+                distribution: Distribution::Hash(0),
+                ..Table::default()
+            },
+        );
     }
     meta
 }

@@ -255,8 +255,6 @@ pub(crate) fn problem(code: Code, detail: &str) -> Response {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeMap;
-
     use axum::body::to_bytes;
     use axum::http::HeaderValue;
     use raftduck_model::table::Table;
@@ -267,8 +265,8 @@ mod tests {
     #[tokio::test]
     async fn the_state_includes_its_tables_unless_the_query_excludes_them() {
         let (id, version) = (TableId(1), SchemaVersion(1));
-        let table = Table { id, name: "rows".to_owned(), version, columns: Vec::new(), key: None };
-        let meta = Meta { tables: BTreeMap::from([(id, table)]), ..Meta::default() };
+        let table = Table { id, name: "rows".to_owned(), version, columns: Vec::new(), ..Table::default() };
+        let meta = Meta::from_iter([table]);
         for (query, tables) in [(None, 1), (Some("tables=all"), 1), (Some(path::WITHOUT_TABLES), 0)] {
             let body = to_bytes(state(&meta, query).into_body(), usize::MAX).await.unwrap();
             let said: Meta = serde_json::from_slice(&body).unwrap();

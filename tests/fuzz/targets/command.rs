@@ -7,8 +7,8 @@ use libfuzzer_sys::fuzz_target;
 use raftduck_fuzz::write_seeds;
 use raftduck_model::kv::{Change, Compare, Expected, Transaction};
 use raftduck_model::{
-    Append, BodyDigest, Column, Command, CommandBody, KeyDigest, LogTime, Part, Rewrite, RowIds, SchemaVersion, Table,
-    TableId,
+    Append, BodyDigest, Column, Command, CommandBody, Distribution, KeyDigest, LogTime, Part, Rewrite, RowIds,
+    SchemaVersion, Table, TableId,
 };
 
 fuzz_target!(init: write_seeds(seeds()), |input: &[u8]| {
@@ -30,10 +30,9 @@ fn seeds() -> Vec<Vec<u8>> {
         parts: vec![part(1, b""), part(u128::MAX, b"an Arrow record batch would stand here")],
     };
     let column = |name: &str, kind: &str, default: Option<&str>| Column {
-        name: name.to_owned(),
-        kind: kind.parse().expect("a known type"),
         nullable: default.is_none(),
         default: default.map(str::to_owned),
+        ..Column::new(name, kind.parse().expect("a known type"))
     };
     let table = Table {
         id: TableId(7),
@@ -44,7 +43,8 @@ fn seeds() -> Vec<Vec<u8>> {
             column("price", "DECIMAL(18,3)", Some("0.5")),
             column("tags", "STRUCT(a INTEGER, b VARCHAR[])[]", None),
         ],
-        key: Some(0),
+        distribution: Distribution::Hash(0),
+        ..Table::default()
     };
     let transaction = Transaction {
         request: KeyDigest(1),

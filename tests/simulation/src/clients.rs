@@ -386,5 +386,5 @@ impl Clients {
 }
 
 fn column(name: &str, nullable: bool) -> anyhow::Result<Column> {
-    Ok(Column { name: name.to_owned(), kind: "BIGINT".parse()?, nullable, default: None })
+    Ok(Column { nullable, ..Column::new(name, "BIGINT".parse()?) })
 }

@@ -6,10 +6,8 @@ use std::path::{Path, PathBuf};
 use std::thread;
 use std::time::Duration;
 
-use raftduck_model::command::REWRITE_LEVEL;
-use raftduck_model::kv;
+use raftduck_model::Feature;
 use raftduck_model::meta::LEVEL;
-use raftduck_model::table::REPLICATED_LEVEL;
 use raftduck_tests::cluster::{Cluster, ClusterConfig, Role, TIMEOUT};
 use raftduck_tests::content::rows;
 use raftduck_tests::{volume, wait};
@@ -99,7 +97,7 @@ async fn check_volume_of(level: u32) {
     let client = cluster.retrying_client().unwrap();
     assert_eq!(cluster.status().await.unwrap().level, level, "the fixture is of another level");
     let expected: Value = serde_json::from_slice(&std::fs::read(fixture(level).join("answers.json")).unwrap()).unwrap();
-    if level >= kv::LEVEL {
+    if Feature::KeyValues.is_at(level) {
         assert_eq!(client.value("before/checkpoint").await.unwrap().unwrap().0, "1");
         assert_eq!(client.value("after").await.unwrap().unwrap().0, "2");
         assert_eq!(client.value("gone").await.unwrap(), None);
@@ -107,7 +105,7 @@ async fn check_volume_of(level: u32) {
     if level >= LONG_LEVEL {
         assert_eq!(client.value("long").await.unwrap().unwrap().0.len(), LONG);
     }
-    if level >= kv::LEASE_LEVEL {
+    if Feature::Leases.is_at(level) {
         for key in LEASED {
             assert_eq!(client.value(key).await.unwrap().unwrap().0, "5", "{key}");
         }
@@ -116,7 +114,7 @@ async fn check_volume_of(level: u32) {
             assert_eq!(client.value(key).await.unwrap(), None, "{key}");
         }
     }
-    if level >= REPLICATED_LEVEL {
+    if Feature::ReplicatedTables.is_at(level) {
         assert_eq!(rows(&client, "SELECT a FROM everywhere").await.unwrap(), json!([[5]]));
     }
     assert_eq!(answers(&client).await, expected);
@@ -127,7 +125,7 @@ async fn check_volume_of(level: u32) {
     assert!(!insert(&client, "third", 2 * ROWS).await.duplicate);
     client.ddl("ALTER TABLE many ADD COLUMN later BIGINT DEFAULT 4").await.unwrap();
     let update = SqlRequest::new("UPDATE many SET word = 'since' WHERE n = 8");
-    assert_eq!(client.insert_sql(&update, None).await.is_ok(), level >= REWRITE_LEVEL);
+    assert_eq!(client.insert_sql(&update, None).await.is_ok(), Feature::Rewrite.is_at(level));
     cluster.finalise().await.unwrap();
     assert_eq!(client.insert_sql(&update, None).await.unwrap().rows, 1);
     client.ddl("CREATE TABLE new (a BIGINT) WITH (replicated)").await.unwrap();

@@ -6,8 +6,9 @@ use std::error::Error;
 use std::time::Duration;
 
 use raftduck_engine::{CreateError, Fault, ScratchError};
-use raftduck_model::meta::{Meta, MetaCommand, MetaError, MetaReply};
-use raftduck_model::{GroupId, PartitionId, StoreId};
+use raftduck_model::catalog::CatalogOp;
+use raftduck_model::meta::{MetaCommand, MetaError, MetaReply};
+use raftduck_model::{Feature, GroupId, PartitionId, StoreId};
 use raftduck_wire::proto::store::MetaRequest;
 use raftduck_wire::rpc::MetaAnswer;
 use tokio::time::{Instant, sleep, timeout};
@@ -22,8 +23,6 @@ use crate::view::never_connected;
 const ATTEMPT: Duration = Duration::from_secs(1);
 /// The pause before the stores are asked again.
 const PAUSE: Duration = Duration::from_millis(50);
-/// The level of the cluster from which on a repeated change is recognised.
-const CHANGE_ONCE_LEVEL: u32 = 2;
 
 /// Why the catalog was not changed, or may not have been.
 #[derive(Debug, thiserror::Error)]
@@ -69,7 +68,7 @@ pub(crate) async fn change(
     let known = control.view().meta.catalog_version;
     let (outcome, catalog_version) = send(control, request, &change, deadline).await?;
     // IF NOT EXISTS changes nothing if the table exists. A repeated request may have made its change before.
-    let was_made = || request.is_some_and(|request| is_remembered(&control.view().meta, request));
+    let was_made = || request.is_some_and(|request| control.view().meta.requests.contains(request));
     let is_changed = outcome.is_ok() && (catalog_version != known || was_made());
     // Without a change, there is no need to wait for all leaders. A short wait helps other gateways to know the table
     // that the answer describes.
@@ -82,18 +81,15 @@ pub(crate) async fn change(
     Ok(reply)
 }
 
-/// Whether the catalog was recently changed under this number.
-fn is_remembered(meta: &Meta, request: Uuid) -> bool {
-    // If it was, the state returns its earlier answer. Otherwise this fails, as there is no such table.
-    let change = Box::new(MetaCommand::DropTable { name: String::new(), if_exists: false });
-    meta.with_tables(|_| false).apply(MetaCommand::ChangeOnce { request, since: u64::MAX, change }).is_ok()
-}
-
 /// Tests the table that the command would create or change. A log must not contain commands that its replicas cannot
 /// apply.
 async fn try_table(control: &Control, command: &MetaCommand, deadline: Instant) -> Result<(), ChangeError> {
+    let defines = |op: &CatalogOp| matches!(op, CatalogOp::CreateTable { .. } | CatalogOp::AlterTable { .. });
+    if !command.clone().into_ops().is_some_and(|ops| ops.iter().any(defines)) {
+        return Ok(());
+    }
     let mut made = control.view().meta.table_after(command);
-    if made.is_none() && !matches!(command, MetaCommand::DropTable { .. }) {
+    if made.is_none() {
         // This gateway may not know yet that a table of this name was created or dropped.
         made = newest_view(control, deadline).await.ok().and_then(|view| view.meta.table_after(command));
     }
@@ -123,7 +119,7 @@ async fn send(
     change: &MetaCommand,
     deadline: Instant,
 ) -> Result<(Result<MetaReply, MetaError>, u64), ChangeError> {
-    let (is_repeatable, before) = (control.view().meta.level >= CHANGE_ONCE_LEVEL, control.view().meta.catalog_version);
+    let (is_repeatable, before) = (control.view().meta.has(Feature::ChangeOnce), control.view().meta.catalog_version);
     // It is unknown when a client first sent the request. If the request is already forgotten, it is treated as a new
     // one.
     let mut since = if request.is_some() { u64::MAX } else { before };

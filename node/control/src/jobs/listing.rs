@@ -2,7 +2,7 @@
 
 use futures::stream::{self, StreamExt};
 use raftduck_jobs::{Call, Reply, Request};
-use raftduck_model::{PartitionId, kv};
+use raftduck_model::{Feature, PartitionId};
 use raftduck_wire::http::QueueInfo;
 use tokio::time::Instant;
 
@@ -18,7 +18,7 @@ pub(super) const LISTED_BYTES: usize = 4 << 20;
 
 /// The state of all queues, by name. Each partition is read at a different time.
 pub(crate) async fn queues(control: &Control, deadline: Instant) -> Result<Vec<QueueInfo>, Problem> {
-    let count = partitions(control, "queues", kv::LEVEL)?.get();
+    let count = partitions(control, "queues", Feature::KeyValues.level())?.get();
     let usual = |most: Option<usize>| gather(control, count, most.unwrap_or(LISTED_BYTES), deadline);
     let mut queues = match control.answers.read(COPIES * LISTED_BYTES, usual).await {
         Err(problem) if problem.code() == Code::TooLarge => {

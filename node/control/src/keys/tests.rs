@@ -1,6 +1,7 @@
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use raftduck_model::Feature;
 use raftduck_wire::proto::store::refused;
 use raftduck_wire::proto::store::store_server::Store;
 use tonic::{Request, Status};
@@ -55,7 +56,7 @@ async fn a_listing_reads_few_more_keys_than_it_has_unless_they_lie_in_one_partit
 #[tokio::test]
 async fn a_change_that_may_be_made_can_be_repeated_under_the_key_that_was_made_for_it() {
     let cluster = cluster().await;
-    cluster.publish.send_modify(|view| Arc::make_mut(&mut Arc::make_mut(view).meta).level = kv::LEVEL);
+    cluster.publish.send_modify(|view| Arc::make_mut(&mut Arc::make_mut(view).meta).level = Feature::KeyValues.level());
     let control = cluster.control();
     let leader = kv::partition_of("a", control.view().meta.partition_count().unwrap()).0 as usize - 1;
     cluster.inject(leader, [Fault::LoseReply, Fault::Refuse(refused::Code::DiskFull)]);

@@ -61,8 +61,11 @@ impl From<MetaError> for Problem {
             | MetaError::RestartTaken { .. }
             | MetaError::WrongLevel { .. }
             | MetaError::StoresBehind { .. } => Code::BadRequest,
-            MetaError::TableExists { .. } => Code::TableExists,
+            MetaError::TableExists { .. } | MetaError::ViewExists { .. } => Code::TableExists,
             MetaError::NoSuchTable { .. } => Code::NoSuchTable,
+            MetaError::NoSuchColumn { column, .. } => return Self::no_such_column(error.to_string(), column.clone()),
+            // Releases without schemas gave this code for a name in another one.
+            MetaError::NoSuchSchema { .. } | MetaError::LevelTooLow { .. } => Code::NotSupported,
             MetaError::ColumnExists { .. } => Code::ColumnExists,
             // The gateway sends such requests again with a new number.
             MetaError::RequestTooOld { .. } => Code::OutcomeUnknown,

@@ -163,10 +163,14 @@ pub(crate) fn split(batch: &RecordBatch, table: &Table, spread: Spread) -> Resul
         Ok(encoded)
     };
     let mut chunks = Vec::new();
-    if let Some(key) = table.key {
+    if let Some(key) = table.key() {
         for (partition, rows) in by_key(batch, table, key, spread.partitions)? {
             chunks.extend(numbered(partition, encoded(&rows)?));
         }
+    } else if table.is_replicated() {
+        // The partition after all others, which every store has.
+        let all: Vec<u32> = (0..batch.num_rows() as u32).collect();
+        chunks.extend(numbered(PartitionId(spread.partitions.get() + 1), encoded(&all)?));
     } else {
         let all: Vec<u32> = (0..batch.num_rows() as u32).collect();
         let all = encoded(&all)?;
@@ -184,17 +188,13 @@ pub(crate) fn all_fit(batch: &RecordBatch) -> bool {
     row_sizes(batch).iter().all(|size| *size <= MOST_ROW_BYTES)
 }
 
-/// The indices of each partition's rows. Replicated tables use the partition after all others, which every store has.
+/// The indices of each partition's rows.
 fn by_key(
     batch: &RecordBatch,
     table: &Table,
     key: usize,
     partitions: NonZeroU32,
 ) -> Result<BTreeMap<PartitionId, Vec<u32>>, SplitError> {
-    if table.is_replicated() {
-        let everywhere = PartitionId(partitions.get() + 1);
-        return Ok(BTreeMap::from([(everywhere, (0..batch.num_rows() as u32).collect())]));
-    }
     let name = || SplitError::NoKey(table.key_column().map(|column| column.name.clone()).unwrap_or_default());
     let column = batch.columns().get(key).ok_or_else(name)?;
     rows_by_hash(column.as_ref(), partitions).ok_or_else(name)

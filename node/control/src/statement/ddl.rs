@@ -1,9 +1,9 @@
 //! CREATE TABLE, DROP TABLE, ALTER TABLE … ADD COLUMN.
 
+use raftduck_model::catalog::{CatalogOp, ObjectKind, SearchPath, TableChange};
 use raftduck_model::hash::body_digest;
 use raftduck_model::meta::{Meta, MetaCommand, MetaReply};
-use raftduck_model::table::REPLICATED_LEVEL;
-use raftduck_model::{Column, Table};
+use raftduck_model::{Column, Distribution, Feature, Table};
 use raftduck_sql::head::{CreateTable, Placement};
 use raftduck_wire::http::{DdlAnswer, TableColumn, TableInfo};
 use uuid::Uuid;
@@ -28,11 +28,11 @@ pub(super) fn partition_key(
 ) -> Result<Option<usize>, StatementError> {
     let name = match placement {
         Placement::Unsaid => return Ok(control.view().meta.default_key()),
-        Placement::Everywhere if control.view().meta.level < REPLICATED_LEVEL => {
+        Placement::Everywhere if !control.view().meta.has(Feature::ReplicatedTables) => {
             let advice = "`raftduck finalise` ends the upgrade once every store runs this release";
             return Err(StatementError::refused("WITH (replicated) is not supported during an upgrade", advice));
         }
-        Placement::Everywhere => return Ok(Some(Table::REPLICATED)),
+        Placement::Everywhere => return Ok(Distribution::Replicated.into()),
         Placement::By(name) => name,
     };
     let place = columns.iter().position(|column| column.name.eq_ignore_ascii_case(name));
@@ -51,13 +51,26 @@ pub(super) async fn add_column(
     let columns = columns(work, format!("CREATE TABLE t ({definition}\n)")).await?;
     let [column] = <[Column; 1]>::try_from(columns)
         .map_err(|_| StatementError::statement("ADD COLUMN takes one column's definition"))?;
-    let command = MetaCommand::AddColumn { table, column, if_not_exists };
-    change(work, command, "ALTER TABLE").await
+    let table = work.control.view().meta.resolve(ObjectKind::Table, &table.as_str().into(), &work.search_path());
+    let change = TableChange::AddColumn { column, if_not_exists };
+    apply(work, vec![CatalogOp::AlterTable { table, change }], "ALTER TABLE").await
 }
 
 /// Has DuckDB parse the columns of a CREATE TABLE.
 async fn columns(work: Execution<'_>, sql: String) -> Result<Vec<Column>, StatementError> {
     Ok(work.scratch(move |scratch| scratch.columns_of_create(&sql)).await??)
+}
+
+impl Execution<'_> {
+    pub(super) fn search_path(self) -> SearchPath {
+        SearchPath::default()
+    }
+}
+
+/// Applies all operations or none. `done` names the statement in the answer.
+pub(super) async fn apply(work: Execution<'_>, ops: Vec<CatalogOp>, done: &str) -> Result<DdlAnswer, StatementError> {
+    let command = work.control.view().meta.command(ops).map_err(catalog::ChangeError::Refused)?;
+    change(work, command, done).await
 }
 
 /// Sends the change to the meta group. `done` names it in the answer.
@@ -71,7 +84,7 @@ pub(super) async fn change(work: Execution<'_>, command: MetaCommand, done: &str
     let number = |key: &String| Uuid::from_u64_pair(body_digest(key.as_bytes()).0, body_digest(asked.sql.as_bytes()).0);
     let reply = catalog::change(control, asked.call.key.as_ref().map(number), command, asked.deadline).await?;
     let table = match reply {
-        MetaReply::Done | MetaReply::Groups { .. } => None,
+        MetaReply::Done | MetaReply::Groups { .. } | MetaReply::Values { .. } => None,
         MetaReply::Table { table } => Some(table_info(&table, &control.view().meta)),
     };
     asked.record_plan(control, "ddl");

@@ -25,7 +25,7 @@ pub(super) fn expose(view: &ClusterView, table: &Table) -> (ClusterView, Table) 
         exposed.name.push('_');
     }
     let kinds = [ColumnType::UInteger, ColumnType::UBigInt, ColumnType::UInteger];
-    let column = |(name, kind): (&str, _)| Column { name: name.to_owned(), kind, nullable: false, default: None };
+    let column = |(name, kind): (&str, _)| Column { nullable: false, ..Column::new(name, kind) };
     exposed.columns.extend(HIDDEN_COLUMNS.into_iter().zip(kinds).map(column));
     meta.tables.insert(exposed.id, exposed.clone());
     (ClusterView { meta: Arc::new(meta), ..view.clone() }, exposed)

@@ -9,7 +9,7 @@ use arrow::array::RecordBatch;
 use futures::future::join_all;
 use raftduck_engine::Scratch;
 use raftduck_model::meta::Meta;
-use raftduck_model::{PartitionId, Table, TableId};
+use raftduck_model::{Feature, PartitionId, Table, TableId};
 use raftduck_sql::token::{Kind, Token, tokens, without_comments};
 use raftduck_sql::{Explain, Plan, Shipment, SplitContext, all_read_replicated, plan};
 use raftduck_wire::http::Partial;
@@ -18,7 +18,7 @@ use tokio::time::Instant;
 use super::prepare::Query;
 use super::remote::size::{self, MAX_AGE};
 use super::remote::{Holdings, Permission, QuarantineHandle, StoreRefusal};
-use super::ship::{self, GIVEN_TABLES_LEVEL, Reduction, ShippedStatement};
+use super::ship::{self, Reduction, ShippedStatement};
 use super::{Execution, StatementError, StatementRequest, hidden_columns, system_tables};
 use crate::answer::{Answer, Coverage};
 use crate::meter::Stage;
@@ -182,7 +182,7 @@ impl Execution<'_> {
                 tables.sort_by_key(|shipment| bytes.get(&shipment.table.id).copied().unwrap_or(u64::MAX));
                 let (sql, catalog) = (query.sql.clone(), catalog.clone());
                 let reduce = move |scratch: &Scratch| {
-                    let can_broadcast = means.give && catalog.level >= GIVEN_TABLES_LEVEL;
+                    let can_broadcast = means.give && catalog.has(Feature::BroadcastTables);
                     let known = SplitContext {
                         catalog: &catalog,
                         bytes: &bytes,
@@ -201,7 +201,7 @@ impl Execution<'_> {
             }
         };
         let has_turn = self.statements.pushdowns.available_permits() > 0;
-        if reduction.is_by_store && query.facts.process.is_none() && catalog.level >= TYPED_ANSWERS_LEVEL && has_turn {
+        if reduction.is_by_store && query.facts.process.is_none() && catalog.has(Feature::TypedAnswers) && has_turn {
             let tables = query.facts.tables.keys().filter_map(|table| catalog.tables.get(table)).cloned().collect();
             return Ok(Plan::PerStore { from, tables, missing });
         }
@@ -260,10 +260,6 @@ impl Execution<'_> {
         if may_name_system { system_tables::add_to(&view).into() } else { view.into() }
     }
 }
-
-/// The level of the cluster from which on every store names the column types of its answer. Before that, the schemas of
-/// several stores cannot be compared.
-const TYPED_ANSWERS_LEVEL: u32 = 3;
 
 /// The cluster with only the tables that the statement can name. Each statement that changes rows keeps a copy while it
 /// runs or waits, and the whole catalog may take 80 MB.

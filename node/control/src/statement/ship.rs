@@ -34,9 +34,6 @@ mod transfer;
 use slow_reader::end_if_unread;
 use transfer::{GIVEN_BYTES, Transfer, select_all};
 
-/// The level of the cluster from which on every store accepts tables along with a query.
-pub(super) const GIVEN_TABLES_LEVEL: u32 = 4;
-
 /// A query process, and the right to use it.
 struct LeasedProcess {
     process: QueryProcess,
@@ -310,7 +307,7 @@ fn columns_of(scratch: &Scratch, sql: &str, tables: &[Table]) -> Result<Option<V
     let is_lost = |kind: &str| ["TIMESTAMP_S", "TIMESTAMP_MS"].iter().any(|lost| kind.contains(lost));
     let column = |(name, kind): (String, String)| {
         let kind = (!is_lost(&kind)).then(|| kind.parse().ok()).flatten()?;
-        Some(Column { name, kind, nullable: true, default: None })
+        Some(Column::new(name, kind))
     };
     Ok(columns.and_then(|columns| columns.into_iter().map(column).collect()))
 }

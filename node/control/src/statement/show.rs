@@ -24,7 +24,7 @@ pub(super) fn describe(work: Execution<'_>, name: &str) -> Result<Answer, Statem
     let table = view.meta.table(name);
     let table = table.ok_or_else(|| StatementError::NoSuchTable { name: name.to_owned(), offset: None })?;
     let columns = || table.columns.iter();
-    let keys = columns().enumerate().map(|(place, _)| (Some(place) == table.key).then_some("PARTITION"));
+    let keys = columns().enumerate().map(|(place, _)| (Some(place) == table.key()).then_some("PARTITION"));
     let rows = vec![
         ("column_name", string_array(columns().map(|column| &column.name))),
         ("column_type", string_array(columns().map(|column| column.kind.to_string()))),

@@ -89,7 +89,7 @@ pub(super) fn add_to(view: &ClusterView) -> ClusterView {
         let column = |text: &str| {
             let (name, kind) = text.trim().split_once(' ')?;
             let (name, kind) = (name.trim_matches('"').to_owned(), kind.parse().ok()?);
-            Some(Column { name, kind, nullable: true, default: None })
+            Some(Column::new(name, kind))
         };
         let mut name = format!("{schema}.{name}");
         // A user table may have this name.
@@ -101,7 +101,7 @@ pub(super) fn add_to(view: &ClusterView) -> ClusterView {
             name,
             version: SchemaVersion(1),
             columns: columns.split(',').filter_map(column).collect(),
-            key: None,
+            ..Table::default()
         };
         meta.tables.insert(table.id, table);
     }

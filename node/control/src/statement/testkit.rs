@@ -1,5 +1,4 @@
 //! A cluster's view and a table for the tests of statements.
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use raftduck_model::meta::{Meta, StoreInfo};
@@ -40,8 +39,7 @@ pub(super) fn view(away: &[u128]) -> ClusterView {
         catalog_version: 1,
         stores: (1..=3).map(|number| (store(number), StoreInfo::at(format!("s{number}:1")))).collect(),
         partitions: (1..=3).map(partition).collect(),
-        tables: BTreeMap::from([(TableId(1), table())]),
-        ..Meta::default()
+        ..Meta::from_iter([table()])
     };
     let status = |number| (store(number), StoreView { connected: !away.contains(&number), ..StoreView::default() });
     ClusterView { meta: Arc::new(meta), stores: (1..=3).map(status).collect(), ..ClusterView::default() }

@@ -15,7 +15,7 @@ use std::sync::Arc;
 use arrow::array::RecordBatch;
 use bytes::Bytes;
 use raftduck_model::hash::key_digest;
-use raftduck_model::{BodyDigest, KeyDigest, PartitionId, SchemaVersion, Table};
+use raftduck_model::{BodyDigest, Distribution, KeyDigest, PartitionId, SchemaVersion, Table};
 use raftduck_rows::{arrow_schema, batch};
 use tokio::time::{Instant, timeout_at};
 
@@ -152,7 +152,7 @@ pub(crate) fn partition_of_key(key: &str, table: &Table, partitions: NonZeroU32)
 /// Whether a request's first rows go to the key's home partition, and so register a client's key. No marker is needed
 /// then.
 pub(super) fn first_rows_register(key: &str, table: &Table) -> bool {
-    table.key.is_none() && Fingerprint::of_key(key).is_none()
+    table.distribution == Distribution::Random && Fingerprint::of_key(key).is_none()
 }
 
 /// The key of the part that registers the request: the first rows' own, or one that belongs to no rows.

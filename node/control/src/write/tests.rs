@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use raftduck_model::hash::{KeyValue, partition_of};
-use raftduck_model::{ColumnType, PartitionId};
+use raftduck_model::{ColumnType, Distribution, PartitionId};
 
 use super::*;
 use crate::route::Failure;
@@ -108,7 +108,7 @@ fn places() -> [u32; 2] {
 
 /// A table without a partition key, so that a request's rows stay together.
 fn together(version: u32) -> Arc<Table> {
-    Arc::new(Table { key: None, ..table(version).as_ref().clone() })
+    Arc::new(Table { distribution: Distribution::Random, ..table(version).as_ref().clone() })
 }
 
 #[tokio::test]

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use arrow::array::{ArrayRef, Float64Array, Int64Array, RecordBatch, StringArray};
 use bytes::Bytes;
 use raftduck_model::{
-    Append, BodyDigest, Column, ColumnType, Command, CommandBody, KeyDigest, LogTime, Part, SchemaVersion, Table,
-    TableId,
+    Append, BodyDigest, Column, ColumnType, Command, CommandBody, Distribution, KeyDigest, LogTime, Part,
+    SchemaVersion, Table, TableId,
 };
 use raftduck_rows::{arrow_schema, batch};
 
@@ -16,14 +16,21 @@ pub(crate) fn arguments() -> impl Iterator<Item = u64> {
 }
 
 pub(crate) fn table() -> Table {
-    let column = |name: &str, kind| Column { name: name.into(), kind, nullable: true, default: None };
+    let column = |name: &str, kind| Column::new(name, kind);
     let columns = vec![
         column("id", ColumnType::BigInt),
         column("host", ColumnType::Varchar),
         column("value", ColumnType::Double),
         column("text", ColumnType::Varchar),
     ];
-    Table { id: TableId(1), name: "bench".into(), version: SchemaVersion(1), columns, key: Some(0) }
+    Table {
+        id: TableId(1),
+        name: "bench".into(),
+        version: SchemaVersion(1),
+        columns,
+        distribution: Distribution::Hash(0),
+        ..Table::default()
+    }
 }
 
 /// Entry `index` of a partition: the first creates the table, and the others insert `count` rows each.

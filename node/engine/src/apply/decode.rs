@@ -134,10 +134,10 @@ mod tests {
     fn rows_of_an_older_version_count_with_the_columns_that_they_get() {
         const ROWS: usize = 100;
         const LONG: usize = 10_000;
-        let column = |name: &str, kind| Column { name: name.into(), kind, nullable: true, default: None };
+        let column = |name: &str, kind| Column::new(name, kind);
         let columns = vec![column("a", ColumnType::BigInt), column("b", ColumnType::Varchar)];
         let (id, part) = (TableId(1), PartitionId(1));
-        let table = Table { id, name: "t".into(), version: SchemaVersion(2), columns, key: None };
+        let table = Table { id, name: "t".into(), version: SchemaVersion(2), columns, ..Table::default() };
         let older = table.at(SchemaVersion(1));
         let default: ArrayRef = Arc::new(StringArray::from(vec!["x".repeat(LONG)]));
         let mut catalog = Catalog::default();

@@ -20,13 +20,9 @@ use arrow::datatypes::{DataType, Field, Schema, UInt32Type};
 use arrow::error::ArrowError;
 use duckdb::Connection;
 use parking_lot::Mutex;
-use raftduck_model::{PartitionId, TableId};
+use raftduck_model::{Feature, PartitionId, TableId};
 
 use crate::fault::Fault;
-
-/// The first cluster level with padding rows, since older releases would show them to users. From this level on, the
-/// values of keys are also stored in pieces.
-pub(crate) const LEVEL: u32 = 5;
 
 /// The most bytes that 2,048 rows take together, not counting the last one.
 const VECTOR_BYTES: usize = 32 << 20;
@@ -74,7 +70,7 @@ impl PaddedTables {
 
     /// Adds padding rows after each long row. The rows have the columns of a physical table.
     pub(crate) fn pad(&self, table: TableId, rows: RecordBatch) -> Result<RecordBatch, ArrowError> {
-        let is_allowed = self.level.load(Relaxed) >= LEVEL;
+        let is_allowed = Feature::Padding.is_at(self.level.load(Relaxed));
         let Some(shares) = is_allowed.then(|| shares(&rows)).flatten() else { return Ok(rows) };
         self.tables.lock().insert(table);
         let runs = || shares.iter().zip(0_u32..);
@@ -153,14 +149,14 @@ mod tests {
     fn a_long_row_is_followed_by_as_many_as_it_has_shares() {
         let (long, longer) = ("x".repeat(SHARE + 1), "y".repeat(3 * SHARE));
         let all = rows(&["a", &long, "b", &longer]);
-        let pads = PaddedTables::at(LEVEL);
+        let pads = PaddedTables::at(Feature::Padding.level());
         let found = pads.pad(TABLE, all.clone()).unwrap();
         let column = |place: usize| found.column(place).as_primitive::<UInt32Type>().values().to_vec();
         assert_eq!(column(0), [7, 7, 7 | PADDING, 7, 7, 7 | PADDING, 7 | PADDING]);
         assert_eq!(column(2), [0, 1, 1, 2, 3, 3, 3]);
         assert_eq!((found.column(3).null_count(), found.column(4).null_count()), (3, 3));
         assert!(pads.are_in(TABLE));
-        assert_eq!(PaddedTables::at(LEVEL - 1).pad(TABLE, all.clone()).unwrap(), all);
+        assert_eq!(PaddedTables::at(Feature::Padding.level() - 1).pad(TABLE, all.clone()).unwrap(), all);
     }
 
     #[test]
@@ -183,7 +179,7 @@ mod tests {
     #[test]
     fn short_rows_stay_as_they_are() {
         let texts = vec!["some text"; 5_000];
-        let (all, pads) = (rows(&texts), PaddedTables::at(LEVEL));
+        let (all, pads) = (rows(&texts), PaddedTables::at(Feature::Padding.level()));
         assert_eq!(pads.pad(TABLE, all.clone()).unwrap(), all);
         assert!(!pads.are_in(TABLE));
     }

@@ -47,9 +47,9 @@ fn put(request: u128, value: &'static str) -> CommandBody {
 async fn after_tables_changed_the_next_transaction_asks_what_duckdb_holds() {
     let (_folder, store) = fresh(Duration::ZERO);
     let is_asked = || store.shared().is_full(store.shared().uncheckpointed.load(Relaxed));
-    let column = Column { name: "a".into(), kind: ColumnType::BigInt, nullable: true, default: None };
+    let column = Column::new("a", ColumnType::BigInt);
     let mut table =
-        Table { id: TableId(1), name: "t".into(), version: SchemaVersion(0), columns: Vec::new(), key: None };
+        Table { id: TableId(1), name: "t".into(), version: SchemaVersion(0), columns: Vec::new(), ..Table::default() };
     for index in [1, 2] {
         table.version.0 += 1;
         table.columns.push(column.clone());
@@ -67,9 +67,9 @@ fn no_more_is_applied_while_changes_that_no_checkpoint_contains_take_half_of_the
     let folder = tempfile::tempdir().unwrap();
     let options = StoreOptions::new(128 << 20, 1, folder.path().join("spill"), Arc::new(|_| {}));
     let store = Store::open(&folder.path().join("rows"), options).unwrap();
-    let column = Column { name: "a".into(), kind: ColumnType::Varchar, nullable: true, default: None };
+    let column = Column::new("a", ColumnType::Varchar);
     let (version, columns) = (SchemaVersion(1), vec![column]);
-    let table = Table { id: TableId(1), name: "t".into(), version, columns, key: None };
+    let table = Table { id: TableId(1), name: "t".into(), version, columns, ..Table::default() };
     let texts = StringArray::from(vec!["x".repeat(1_000); 4_096]);
     let rows = RecordBatch::try_new(arrow_schema::of_table(&table), vec![Arc::new(texts)]).unwrap();
     let data = batch::encode(&rows).unwrap();

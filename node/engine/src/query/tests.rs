@@ -1,7 +1,7 @@
 use arrow::array::{ArrayRef, Int64Array};
 use raftduck_model::{
-    Append, BodyDigest, Column, ColumnType, Command, CommandBody, KeyDigest, LogId, LogTime, Part, Payload, ReplicaId,
-    SchemaVersion, Table, TableId,
+    Append, BodyDigest, Column, ColumnType, Command, CommandBody, Distribution, KeyDigest, LogId, LogTime, Part,
+    Payload, ReplicaId, SchemaVersion, Table, TableId,
 };
 use tempfile::TempDir;
 
@@ -17,8 +17,15 @@ const ONE: PartitionId = PartitionId(1);
 const TWO: PartitionId = PartitionId(2);
 
 fn table() -> Table {
-    let column = Column { name: "k".into(), kind: ColumnType::BigInt, nullable: true, default: None };
-    Table { id: TableId(1), name: "events".into(), version: SchemaVersion(1), columns: vec![column], key: Some(0) }
+    let column = Column::new("k", ColumnType::BigInt);
+    Table {
+        id: TableId(1),
+        name: "events".into(),
+        version: SchemaVersion(1),
+        columns: vec![column],
+        distribution: Distribution::Hash(0),
+        ..Table::default()
+    }
 }
 
 fn rows(index: u64, count: i64) -> CommandBody {

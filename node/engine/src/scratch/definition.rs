@@ -63,7 +63,7 @@ pub(super) fn columns(connection: &Connection, sql: &str) -> Result<Vec<Column>,
                 default = None;
             }
         }
-        columns.push(Column { name, kind, nullable, default });
+        columns.push(Column { nullable, default, ..Column::new(name, kind) });
     }
     Ok(columns)
 }

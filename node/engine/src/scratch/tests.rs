@@ -33,7 +33,7 @@ fn columns_are_read_as_duckdb_reads_them() {
 fn a_statement_is_planned_over_the_tables_that_it_names() {
     let scratch = Scratch::open().unwrap();
     let columns = scratch.columns_of_create("CREATE TABLE t (a INT, b TEXT)").unwrap();
-    let wide = Table { id: TableId(1), name: "t".into(), version: SchemaVersion(2), columns, key: None };
+    let wide = Table { id: TableId(1), name: "t".into(), version: SchemaVersion(2), columns, ..Table::default() };
     let narrow = Table { columns: wide.columns[..1].to_vec(), version: SchemaVersion(1), ..wide.clone() };
     let answer = |table: &Table, sql: &str| {
         let columns = scratch.result_columns(sql, std::slice::from_ref(table)).unwrap();

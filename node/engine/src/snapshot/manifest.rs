@@ -8,7 +8,7 @@ use std::fmt;
 
 use bytes::{BufMut, Bytes};
 use raftduck_model::codec::{DecodeError, Reader, Write};
-use raftduck_model::{LogId, LogTime, PartitionId, SchemaVersion, Table, TableId};
+use raftduck_model::{Feature, LogId, LogTime, PartitionId, SchemaVersion, Table, TableId};
 use xxhash_rust::xxh3::xxh3_64;
 
 pub(crate) const FILE: &str = "manifest";
@@ -25,11 +25,6 @@ const VALUES: u8 = 3;
 const HASH_BYTES: usize = 8;
 /// The smallest size of a file's entry.
 const ENTRY_BYTES: usize = 33;
-
-/// From this cluster level on, only the newest version of a table that a partition knows has columns, in the store's
-/// file and in snapshots. The older versions follow from it. Storing all of them took gigabytes for a table that had
-/// got a thousand columns one by one.
-pub(crate) const NEWEST_COLUMNS_LEVEL: u32 = 7;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Manifest {
@@ -170,10 +165,10 @@ impl Manifest {
 
 /// The form in which an older version of a table is written.
 pub(crate) fn older(newest: &Table, version: SchemaVersion, level: u32) -> Table {
-    if level < NEWEST_COLUMNS_LEVEL {
+    if !Feature::NewestColumns.is_at(level) {
         return newest.at(version);
     }
-    Table { id: newest.id, name: String::new(), version, columns: Vec::new(), key: None }
+    Table { id: newest.id, name: String::new(), version, columns: Vec::new(), ..Table::default() }
 }
 
 fn decode_file(input: &mut Reader) -> Result<DataFile, DecodeError> {

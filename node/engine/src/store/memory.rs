@@ -13,7 +13,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use duckdb::Connection;
-use raftduck_model::TableId;
+use raftduck_model::{Feature, TableId};
 
 use crate::fault::Fault;
 use crate::store::attachment::QueryPause;
@@ -44,10 +44,6 @@ const MEMORY_USAGE: &str = "
 const USAGE_TRIES: usize = 2;
 /// Smaller transactions always have room. Asking DuckDB would take a millisecond.
 const FEW_BYTES: u64 = 1 << 20;
-
-/// The first cluster level at which a change may be split into several transactions. An older release does not know the
-/// state that a crash between them leaves: its queries would show deleted rows, and it would delete them again.
-const SPLIT_LEVEL: u32 = 6;
 
 /// The memory that a column with new rows takes.
 const COLUMN_BYTES: u64 = 4 << 10;
@@ -158,7 +154,7 @@ impl Shared {
 
     /// Whether a change may be split into several transactions.
     pub(crate) fn may_split(&self) -> bool {
-        self.schemas.level() >= SPLIT_LEVEL
+        Feature::SplitEntries.is_at(self.schemas.level())
     }
 
     /// Whether a change has to stop here, and continue in another transaction after a checkpoint.

@@ -3,7 +3,7 @@
 //!
 //! DuckDB reads and writes 2,048 rows at a time, however long they are. With a value of 1 MiB in each, a few hundred
 //! rows exceeded a small store's memory: checkpoints failed, and the file could not be opened. So a value is stored in
-//! pieces. Releases below [`padding::LEVEL`] know only the table `kv`, where each value is whole.
+//! pieces. Releases below [`Feature::Padding`] know only the table `kv`, where each value is whole.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -16,9 +16,8 @@ use arrow::error::ArrowError;
 use bytes::Bytes;
 use duckdb::Connection;
 use raftduck_model::kv::{Changes, KeyValues};
-use raftduck_model::{LogIndex, PartitionId};
+use raftduck_model::{Feature, LogIndex, PartitionId};
 
-use crate::apply::padding;
 use crate::fault::Fault;
 
 /// The most that a row has of a value. DuckDB works on up to 32 MiB of such rows at a time.
@@ -33,7 +32,7 @@ pub(crate) const TABLES: &str = "
 /// How values are written, and to which table.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum ValueLayout {
-    /// Each value in one row, which releases below [`padding::LEVEL`] can read too.
+    /// Each value in one row, which releases below [`Feature::Padding`] can read too.
     Whole,
     Pieces,
 }
@@ -44,7 +43,7 @@ pub(crate) type Row<'a> = (PartitionId, LogIndex, &'a [u8], Option<&'a [u8]>);
 impl ValueLayout {
     /// The layout for a cluster of this level.
     pub(crate) fn at(level: u32) -> Self {
-        if level >= padding::LEVEL { Self::Pieces } else { Self::Whole }
+        if Feature::Padding.is_at(level) { Self::Pieces } else { Self::Whole }
     }
 
     pub(crate) fn table(self) -> &'static str {

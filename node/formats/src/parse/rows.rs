@@ -232,7 +232,8 @@ pub(super) fn defaults(
     first_row: u64,
 ) -> Result<ArrayRef, IngestError> {
     let Table { id, name, version, .. } = table;
-    let alone = Table { id: *id, name: name.clone(), version: *version, columns: vec![column.clone()], key: None };
+    let alone =
+        Table { id: *id, name: name.clone(), version: *version, columns: vec![column.clone()], ..Table::default() };
     let options = ReadOptions::default();
     let mut rows = Rows::new(&alone, &options);
     rows.end_row().map_err(|error| match error {

@@ -13,9 +13,6 @@ use bytes::Bytes;
 
 use super::{Change, Expiry, KeyView, SYSTEM_PREFIX};
 
-/// The level from which values can have leases.
-pub const LEASE_LEVEL: u32 = 7;
-
 /// The prefix of the links' keys. It is followed by the lease's length, the lease, and the key.
 pub(super) const LINKS: [u8; 2] = [SYSTEM_PREFIX, b'l'];
 /// The value of a mark starts with this instead of a time if it names a lease. The lease follows.

@@ -2,15 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use crate::ids::{ClusterId, PartitionId, ReplicaId, SchemaVersion, StoreId, TableId};
+use crate::ids::{ClusterId, PartitionId, ReplicaId, StoreId, TableId};
 use crate::limits;
 use crate::meta::{Meta, MetaCommand, MetaError, MetaReply, Partition, PartitionState, Replica, StoreInfo};
 use crate::placement::count_groups_on;
-use crate::table::{Column, HIDDEN_COLUMNS, REPLICATED_LEVEL, Table};
-
-/// The level from which definitions are limited in bytes. Replicas with an earlier level would accept what this release
-/// refuses.
-const BOUNDED_LEVEL: u32 = 6;
+use crate::table::Table;
 
 impl Meta {
     /// Applies a command. Nothing else changes this state.
@@ -41,20 +37,12 @@ impl Meta {
                 }
                 Ok(MetaReply::Done)
             }
-            MetaCommand::CreateTable { name, columns, key, if_not_exists } => {
-                self.create_table(name, columns, key, if_not_exists)
-            }
-            MetaCommand::DropTable { name, if_exists } => match self.table(&name).map(|table| table.id) {
-                Some(id) => {
-                    self.tables.remove(&id);
-                    self.catalog_version += 1;
-                    Ok(MetaReply::Done)
-                }
-                None if if_exists => Ok(MetaReply::Done),
-                None => Err(MetaError::NoSuchTable { name }),
-            },
-            MetaCommand::AddColumn { table, column, if_not_exists } => self.add_column(table, column, if_not_exists),
-            MetaCommand::RenameTable { table, to } => self.rename_table(table, to),
+            MetaCommand::ChangeCatalog { .. }
+            | MetaCommand::CreateTable { .. }
+            | MetaCommand::DropTable { .. }
+            | MetaCommand::AddColumn { .. }
+            | MetaCommand::RenameTable { .. } => self.change_catalog(command).map(|(reply, _)| reply),
+            MetaCommand::ReserveValues { sequence, count } => self.catalog.reserve_values(sequence, count),
             MetaCommand::ChangeOnce { request, since, change } => self.change_once(request, since, *change),
         }
     }
@@ -115,44 +103,6 @@ impl Meta {
         Replica { id, store }
     }
 
-    fn create_table(
-        &mut self,
-        name: String,
-        columns: Vec<Column>,
-        key: Option<usize>,
-        if_not_exists: bool,
-    ) -> Result<MetaReply, MetaError> {
-        self.cluster.ok_or(MetaError::NotBootstrapped)?;
-        if let Some(table) = self.table(&name) {
-            return if if_not_exists {
-                Ok(MetaReply::Table { table: table.clone() })
-            } else {
-                Err(MetaError::TableExists { name })
-            };
-        }
-        check_columns(columns.len())?;
-        check_table(&name, &columns, key).map_err(|reason| MetaError::Invalid { reason })?;
-        if key.is_none() && self.default_key().is_some() {
-            let reason = "a table needs a partition key until the cluster's level is raised to 2".to_owned();
-            return Err(MetaError::Invalid { reason });
-        }
-        if key == Some(Table::REPLICATED) && self.level < REPLICATED_LEVEL {
-            let reason = format!(
-                "WITH (replicated) begins with level {REPLICATED_LEVEL}: `raftduck finalise` raises the cluster's"
-            );
-            return Err(MetaError::Invalid { reason });
-        }
-        if self.tables.len() >= limits::TABLES {
-            return Err(MetaError::TooManyTables { limit: limits::TABLES });
-        }
-        let reply = self.insert_table(Table { id: self.next_table, name, version: SchemaVersion(1), columns, key })?;
-        self.next_table.0 += 1;
-        if key == Some(Table::REPLICATED) && self.everywhere.is_none() {
-            self.create_replicated_partition();
-        }
-        Ok(reply)
-    }
-
     /// Creates the partition of the replicated tables on the stores of the first partition, for whose leader a change
     /// of tables waits anyway. The planner adds replicas on all other stores.
     pub(super) fn create_replicated_partition(&mut self) {
@@ -165,73 +115,6 @@ impl Meta {
         });
         self.epoch.0 += 1;
     }
-
-    fn add_column(&mut self, name: String, column: Column, if_not_exists: bool) -> Result<MetaReply, MetaError> {
-        let Some(mut table) = self.table(&name).cloned() else { return Err(MetaError::NoSuchTable { name }) };
-        if table.column(&column.name).is_some() {
-            return if if_not_exists {
-                Ok(MetaReply::Table { table })
-            } else {
-                Err(MetaError::ColumnExists { table: name, column: column.name })
-            };
-        }
-        check_columns(table.columns.len() + 1)?;
-        check_column_name(&column.name).map_err(|reason| MetaError::Invalid { reason })?;
-        if !column.nullable && column.default.is_none() {
-            let reason =
-                format!("column {:?} is NOT NULL, so it needs a DEFAULT for the rows that are there", column.name);
-            return Err(MetaError::Invalid { reason });
-        }
-        table.columns.push(column);
-        table.version.0 += 1;
-        self.insert_table(table)
-    }
-
-    fn rename_table(&mut self, name: String, to: String) -> Result<MetaReply, MetaError> {
-        if self.table(&to).is_some() {
-            return Err(MetaError::TableExists { name: to });
-        }
-        check_name("table", &to).map_err(|reason| MetaError::Invalid { reason })?;
-        match self.table(&name).cloned() {
-            Some(table) => self.insert_table(Table { name: to, ..table }),
-            None => Err(MetaError::NoSuchTable { name }),
-        }
-    }
-
-    /// Puts the table into the catalog, unless its definition is too large.
-    fn insert_table(&mut self, table: Table) -> Result<MetaReply, MetaError> {
-        if self.level >= BOUNDED_LEVEL {
-            let others = self.tables.values().filter(|other| other.id != table.id);
-            check_bytes(&table, others).map_err(|reason| MetaError::Invalid { reason })?;
-        }
-        self.tables.insert(table.id, table.clone());
-        self.catalog_version += 1;
-        Ok(MetaReply::Table { table })
-    }
-}
-
-/// Checks the size of a table's definition, which has to fit into one log entry, and of all definitions, which have to
-/// fit into one message to stores and gateways.
-fn check_bytes<'a>(table: &Table, others: impl Iterator<Item = &'a Table>) -> Result<(), String> {
-    let (bytes, most) = (table.definition_bytes(), limits::DEFINITION_BYTES);
-    if bytes > most {
-        return Err(format!(
-            "the definition of table {:?} would take {bytes} bytes, {most} at most: shorten defaults, types or names, or \
-             make two tables",
-            table.name
-        ));
-    }
-    let (all, most) = (bytes + others.map(Table::definition_bytes).sum::<usize>(), limits::CATALOG_BYTES);
-    if all > most {
-        return Err(format!(
-            "the definitions of all tables together would take {all} bytes, {most} at most: drop a table first"
-        ));
-    }
-    Ok(())
-}
-
-fn check_columns(columns: usize) -> Result<(), MetaError> {
-    if columns <= limits::COLUMNS { Ok(()) } else { Err(MetaError::TooManyColumns { columns, limit: limits::COLUMNS }) }
 }
 
 fn check_bootstrap(
@@ -268,50 +151,6 @@ fn check_bootstrap(
         let reason = "the meta group takes at least one replica, each on a store of its own among those named, with an \
                       id of its own from 1";
         return Err(reason.to_owned());
-    }
-    Ok(())
-}
-
-fn check_table(name: &str, columns: &[Column], key: Option<usize>) -> Result<(), String> {
-    check_name("table", name)?;
-    let mut names = BTreeSet::new();
-    for column in columns {
-        check_column_name(&column.name)?;
-        if !names.insert(column.name.to_ascii_lowercase()) {
-            return Err(format!("table {name:?} has two columns {:?}", column.name));
-        }
-    }
-    if columns.is_empty() {
-        return Err(format!("table {name:?} has no columns"));
-    }
-    let Some(key) = key.filter(|key| *key != Table::REPLICATED) else { return Ok(()) };
-    match columns.get(key) {
-        None => Err(format!("table {name:?} has no column {key} to partition by")),
-        Some(column) if !column.kind.is_key() => Err(format!(
-            "table {name:?} cannot be partitioned by {:?}, which is {}: a key is an integer, VARCHAR, UUID, DATE, \
-             TIMESTAMP or BOOLEAN",
-            column.name, column.kind
-        )),
-        Some(_) => Ok(()),
-    }
-}
-
-fn check_column_name(name: &str) -> Result<(), String> {
-    check_name("column", name)?;
-    if HIDDEN_COLUMNS.iter().any(|hidden| hidden.eq_ignore_ascii_case(name)) {
-        Err(format!("a column cannot be named {name:?}: the name is reserved"))
-    } else {
-        Ok(())
-    }
-}
-
-fn check_name(what: &str, name: &str) -> Result<(), String> {
-    if name.is_empty() || name.len() > limits::NAME_BYTES || name.contains('\0') {
-        return Err(format!(
-            "a {what}'s name has 1 to {} bytes and no NUL, this one has {}",
-            limits::NAME_BYTES,
-            name.len()
-        ));
     }
     Ok(())
 }

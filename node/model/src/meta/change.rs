@@ -6,6 +6,7 @@
 
 use std::collections::BTreeSet;
 
+use crate::feature::Feature;
 use crate::ids::{GroupId, ReplicaId, StoreId};
 use crate::meta::{Change, Meta, MetaError, MetaReply, PartitionState, Replica};
 
@@ -42,7 +43,7 @@ impl Meta {
         }
         match add {
             // The store began to drain after the plan was made. Releases of level 1 accept this change.
-            Some(store) if self.level >= 2 && self.draining.contains(&store) => {
+            Some(store) if self.has(Feature::StrictDrain) && self.draining.contains(&store) => {
                 return Err("the store to add is being emptied");
             }
             Some(store) if !self.stores.contains_key(&store) => return Err("the store to add is not registered"),

@@ -1,10 +1,11 @@
 //! Copies of the state with only some of its tables.
 
+use crate::catalog::Catalog;
 use crate::meta::Meta;
 use crate::table::Table;
 
 impl Meta {
-    /// A copy of the state with only the tables that `keeps` accepts. With all tables, a copy may take 80 MB.
+    /// A copy of the state whose catalog has only the tables that `keeps` accepts. A whole copy may take 80 MB.
     pub fn with_tables(&self, keeps: impl Fn(&Table) -> bool) -> Self {
         let tables = self.tables.iter().filter(|&(_, table)| keeps(table));
         Self {
@@ -22,10 +23,13 @@ impl Meta {
             change: self.change,
             partitions: self.partitions.clone(),
             everywhere: self.everywhere.clone(),
-            tables: tables.map(|(id, table)| (*id, table.clone())).collect(),
+            catalog: Catalog {
+                tables: tables.map(|(id, table)| (*id, table.clone())).collect(),
+                next_table: self.catalog.next_table,
+                ..Catalog::default()
+            },
             requests: self.requests.clone(),
             next_replica: self.next_replica,
-            next_table: self.next_table,
         }
     }
 }

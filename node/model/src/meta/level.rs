@@ -4,12 +4,13 @@
 //! level. So the stores can be upgraded to a release of the next level one by one, and downgraded again, until the
 //! cluster's level is raised.
 
+use crate::feature::Feature;
 use crate::ids::StoreId;
 use crate::meta::{Meta, MetaError, MetaReply, StoreInfo};
 
 /// This build's level: the newest formats that it can write on disk and on the wire. If you raise it, keep the previous
 /// level working.
-pub const LEVEL: u32 = 7;
+pub const LEVEL: u32 = 8;
 
 /// The default level of a store, if none is recorded.
 pub(super) fn first() -> u32 {
@@ -28,6 +29,16 @@ impl StoreInfo {
 }
 
 impl Meta {
+    /// Whether the cluster's level allows the feature.
+    pub fn has(&self, feature: Feature) -> bool {
+        feature.is_at(self.level)
+    }
+
+    /// Like [`Meta::has`], with an error that says what to do.
+    pub fn require(&self, feature: Feature) -> Result<(), MetaError> {
+        feature.require(self.level)
+    }
+
     /// Checks whether a release of this level can work on the cluster.
     ///
     /// # Errors
@@ -43,7 +54,7 @@ impl Meta {
     /// The partition key of a table that was created without one: none from level 2 on, and the first column before
     /// that.
     pub fn default_key(&self) -> Option<usize> {
-        (self.level < 2).then_some(0)
+        (!self.has(Feature::RandomDistribution)).then_some(0)
     }
 
     pub(super) fn raise_level(&mut self, to: u32) -> Result<MetaReply, MetaError> {

@@ -76,7 +76,7 @@ impl Meta {
                 partition.state = PartitionState::Creating;
             }
         }
-        self.tables.extend(to.tables.into_iter().map(|table| (table.id, table)));
+        to.tables.into_iter().for_each(|table| self.catalog.restore(table));
         self.epoch = to.epoch;
         self.catalog_version = to.catalog_version;
         self.next_replica = to.next_replica;

@@ -30,15 +30,17 @@ struct CompletedRequest {
     request: Uuid,
     /// The catalog's version after the change.
     catalog_version: u64,
-    table: TableId,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    table: Option<TableId>,
     /// The table's version after the change. None if the table was dropped.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     version: Option<SchemaVersion>,
 }
 
 impl Requests {
-    pub(super) fn is_empty(&self) -> bool {
-        *self == Self::default()
+    /// Whether the catalog was recently changed under this id.
+    pub fn contains(&self, request: Uuid) -> bool {
+        self.done.iter().any(|done| done.request == request)
     }
 
     fn remember(&mut self, done: CompletedRequest) {
@@ -64,26 +66,18 @@ impl Meta {
         if since < self.requests.forgotten {
             return Err(MetaError::RequestTooOld { catalog_version: self.catalog_version });
         }
-        let dropped = match &change {
-            MetaCommand::DropTable { name, .. } => self.table(name).map(|table| table.id),
-            MetaCommand::CreateTable { .. } | MetaCommand::AddColumn { .. } | MetaCommand::RenameTable { .. } => None,
-            _ => return Err(MetaError::Invalid { reason: "only changes of the catalog have a number".to_owned() }),
-        };
         let before = self.catalog_version;
-        let reply = self.apply(change)?;
-        let (table, version) = match &reply {
-            MetaReply::Table { table } => (Some(table.id), Some(table.version)),
-            MetaReply::Done | MetaReply::Groups { .. } => (dropped, None),
-        };
+        let (reply, table) = self.change_catalog(change)?;
         // Requests that changed nothing are not remembered, since they may be repeated.
-        if let Some(table) = table.filter(|_| self.catalog_version > before) {
+        if self.catalog_version > before {
+            let version = table.and_then(|id| self.tables.get(&id)).map(|table| table.version);
             self.requests.remember(CompletedRequest { request, catalog_version: self.catalog_version, table, version });
         }
         Ok(reply)
     }
 
     fn reply_again(&self, done: CompletedRequest) -> MetaReply {
-        match (self.tables.get(&done.table), done.version) {
+        match (done.table.and_then(|id| self.tables.get(&id)), done.version) {
             (Some(table), Some(version)) => MetaReply::Table { table: table.at(version) },
             // The table was dropped, by this request or by a later one.
             _ => MetaReply::Done,

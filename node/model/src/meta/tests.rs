@@ -2,6 +2,8 @@ use proptest::prelude::*;
 use uuid::Uuid;
 
 use super::*;
+use crate::Distribution;
+use crate::ids::TableId;
 use crate::limits;
 
 mod changes;
@@ -30,7 +32,7 @@ fn bootstrap(cluster: u128) -> MetaCommand {
 }
 
 fn column(name: &str, kind: &str) -> Column {
-    Column { name: name.to_owned(), kind: kind.parse().unwrap(), nullable: true, default: None }
+    Column::new(name, kind.parse().unwrap())
 }
 
 fn create(name: &str, columns: Vec<Column>, if_not_exists: bool) -> MetaCommand {
@@ -39,7 +41,12 @@ fn create(name: &str, columns: Vec<Column>, if_not_exists: bool) -> MetaCommand 
 
 fn create_everywhere(name: &str) -> MetaCommand {
     let columns = vec![column("a", "DOUBLE")];
-    MetaCommand::CreateTable { name: name.to_owned(), columns, key: Some(Table::REPLICATED), if_not_exists: false }
+    MetaCommand::CreateTable {
+        name: name.to_owned(),
+        columns,
+        key: Distribution::Replicated.into(),
+        if_not_exists: false,
+    }
 }
 
 fn create_t() -> MetaCommand {
@@ -220,7 +227,7 @@ fn a_table_gets_a_name_that_none_has() {
     assert!(matches!(refused(&mut meta, rename("t", "")), MetaError::Invalid { .. }));
     meta.apply(rename("T", "v")).unwrap();
     assert_eq!((meta.table("t"), meta.catalog_version), (None, version + 1));
-    assert_eq!(meta.table("v"), Some(&Table { name: "v".to_owned(), ..first }));
+    assert_eq!(meta.table("v"), Some(&Table { name: "v".to_owned(), renames: 1, ..first }));
 }
 
 #[test]

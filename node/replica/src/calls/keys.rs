@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use raftduck_consensus::Role;
-use raftduck_model::kv::{Change, Expiry, LEVEL, SYSTEM_PREFIX, Transaction, lease_of};
-use raftduck_model::{CommandBody, GroupId, LogIndex, limits};
+use raftduck_model::kv::{Change, Expiry, SYSTEM_PREFIX, Transaction, lease_of};
+use raftduck_model::{CommandBody, Feature, GroupId, LogIndex, limits};
 use raftduck_wire::http::Space;
 use raftduck_wire::proto::store::refused::Code;
 use raftduck_wire::proto::store::{Consistency, KeyWithValue, KeysRequest, KeysResponse, RowsPart, Staleness, Written};
@@ -30,7 +30,7 @@ pub(super) async fn transact(
     deadline: Instant,
 ) -> Result<Written, Failure> {
     let rows = local.rows.clone().ok_or_else(|| not_leader(local))?;
-    checks::level(&member.meta.borrow(), LEVEL)?;
+    checks::level(&member.meta.borrow(), Feature::KeyValues.level())?;
     let bytes = part.data.len();
     let transaction = Transaction::from_bytes(part.data)
         .map_err(|error| refuse(Code::Invalid, format!("no transaction that this release knows: {error}")))?;

@@ -118,6 +118,9 @@ async fn caught_up(
         // The gateway may know a newer catalog than this store.
         let heard = meta.wait_for(|meta| meta.table_status(table.id, table.version) != TableStatus::Unknown);
         let standing = match timeout_at(deadline, heard).await {
+            Ok(Ok(meta)) if meta.tables.get(&table.id).is_some_and(|now| now.renames > table.renames) => {
+                TableStatus::Altered
+            }
             Ok(Ok(meta)) => meta.table_status(table.id, table.version),
             _ => return Err(not_ready(&[GroupId::META])),
         };

@@ -5,9 +5,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use raftduck_jobs::{Call, Reply, Request};
-use raftduck_model::command::MAINTENANCE_LEVEL;
-use raftduck_model::kv::LEVEL;
-use raftduck_model::{GroupId, KeyDigest};
+use raftduck_model::{Feature, GroupId, KeyDigest};
 use raftduck_wire::http::{CompleteRequest, QueueInfo, QueueSettings, Space};
 use raftduck_wire::proto::store::refused::Code;
 use raftduck_wire::proto::store::{QueueRequest, QueueResponse, Refused, queue_response::Outcome};
@@ -52,7 +50,7 @@ async fn answer(
     let bytes = request.request.len();
     let _held = hold(member, bytes)?;
     let local = member.group(GroupId(request.partition)).ok_or(Failure::NotLeader(None))?;
-    checks::level(&member.meta.borrow(), LEVEL)?;
+    checks::level(&member.meta.borrow(), Feature::KeyValues.level())?;
     let mut call: Request = serde_json::from_slice(&request.request)
         .map_err(|error| refuse(Code::Invalid, format!("no call that this release knows: {error}")))?;
     check_settings(&call.call, member.meta.borrow().level)?;
@@ -121,7 +119,7 @@ fn memory_bytes(call: &Call, sent: usize) -> usize {
 /// Refuses settings that the previous release cannot read: it may lead next, and ignore all of them.
 fn check_settings(call: &Call, level: u32) -> Result<(), Failure> {
     match call {
-        Call::Set(QueueSettings { keep_dead_ms: Some(_), .. }) if level < MAINTENANCE_LEVEL => {
+        Call::Set(QueueSettings { keep_dead_ms: Some(_), .. }) if !Feature::Maintenance.is_at(level) => {
             Err(refuse(Code::Invalid, "keep_dead_ms can be set once the upgrade has ended"))
         }
         _ => Ok(()),
@@ -239,8 +237,8 @@ mod tests {
     #[test]
     fn settings_that_the_release_before_cannot_read_wait_for_the_end_of_the_upgrade() {
         let set = |keep_dead_ms| Call::Set(QueueSettings { paused: true, keep_dead_ms, ..QueueSettings::default() });
-        assert!(check_settings(&set(None), MAINTENANCE_LEVEL - 1).is_ok());
-        assert!(check_settings(&set(Some(1)), MAINTENANCE_LEVEL - 1).is_err());
-        assert!(check_settings(&set(Some(1)), MAINTENANCE_LEVEL).is_ok());
+        assert!(check_settings(&set(None), Feature::Maintenance.level() - 1).is_ok());
+        assert!(check_settings(&set(Some(1)), Feature::Maintenance.level() - 1).is_err());
+        assert!(check_settings(&set(Some(1)), Feature::Maintenance.level()).is_ok());
     }
 }

@@ -282,7 +282,7 @@ mod tests {
 
     fn write(table: u32, key: u128) -> Write {
         let (id, version) = (TableId(table), SchemaVersion(1));
-        let table = Arc::new(Table { id, name: "t".to_owned(), version, columns: Vec::new(), key: None });
+        let table = Arc::new(Table { id, name: "t".to_owned(), version, columns: Vec::new(), ..Table::default() });
         let part = Part { key: KeyDigest(key), body: BodyDigest(0), rows: 0, data: Bytes::from_static(b"no rows") };
         let admission = crate::admission::Admission::free();
         Write { table, part, reply: oneshot::channel().0, gone: None, is_alone: false, admission }

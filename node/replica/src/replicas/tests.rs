@@ -242,9 +242,17 @@ async fn a_transaction_stays_admitted_if_the_caller_is_dropped() {
 async fn rows_wait_for_admission_only_as_long_as_their_request_says() {
     let member = member().await;
     let local = leading(&member).await;
-    let column = Column { name: "a".into(), kind: ColumnType::BigInt, nullable: true, default: None };
-    let table = Table { id: TableId(1), name: "t".into(), version: SchemaVersion(1), columns: vec![column], key: None };
-    member.learn_meta(&Meta { tables: [(table.id, table)].into(), next_table: TableId(2), ..map(5, local.replica) });
+    let column = Column::new("a", ColumnType::BigInt);
+    let table = Table {
+        id: TableId(1),
+        name: "t".into(),
+        version: SchemaVersion(1),
+        columns: vec![column],
+        ..Table::default()
+    };
+    let mut meta = map(5, local.replica);
+    (meta.catalog.tables, meta.catalog.next_table) = ([(table.id, table)].into(), TableId(2));
+    member.learn_meta(&meta);
     let full = Admission::wait(&member.unapplied_budget, &local.unapplied_budget, None, 1 << 20, Instant::now()).await;
     let is_refused = async |admit_ms| {
         let (key, data) = (vec![1; 16].into(), vec![0; 256 << 10].into());

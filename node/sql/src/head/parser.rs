@@ -1,5 +1,7 @@
 //! Reads a statement token by token.
 
+use raftduck_model::catalog::ObjectName;
+
 use super::{HeadError, ParsedStatement};
 use crate::token::Token;
 
@@ -126,16 +128,33 @@ impl<'a> Parser<'a> {
     /// Parses a table's name, which may have the schema `main`.
     pub(super) fn table(&mut self) -> Result<String, HeadError> {
         let at = self.at;
-        let name = self.name("a table's name")?;
-        if !self.take_symbol('.') {
-            return Ok(name);
-        }
-        let inner = self.name("a table's name")?;
-        if !name.eq_ignore_ascii_case("main") || self.take_symbol('.') {
+        let ObjectName { schema, name } = self.object_name()?;
+        if schema.is_some_and(|schema| !schema.eq_ignore_ascii_case("main")) {
             self.at = at;
             return Err(self.refuse("another schema", "all tables are in schema main: leave the schema out"));
         }
-        Ok(inner)
+        Ok(name)
+    }
+
+    /// Parses a name that may have a schema and the database.
+    pub(super) fn object_name(&mut self) -> Result<ObjectName, HeadError> {
+        let at = self.at;
+        let parts = self.dotted_name("a table's name")?;
+        ObjectName::from_parts(&parts).ok_or_else(|| self.other_database(at))
+    }
+
+    pub(super) fn dotted_name(&mut self, expected: &'static str) -> Result<Vec<String>, HeadError> {
+        let mut parts = vec![self.name(expected)?];
+        while self.take_symbol('.') {
+            parts.push(self.name(expected)?);
+        }
+        Ok(parts)
+    }
+
+    /// The error for the name that begins with the token `at`.
+    pub(super) fn other_database(&mut self, at: usize) -> HeadError {
+        self.at = at;
+        self.refuse("another database", "all schemas are in the database raftduck: leave the database out")
     }
 
     pub(super) fn is_query(&self) -> bool {

@@ -1,5 +1,7 @@
 use proptest::prelude::*;
 
+use raftduck_model::Distribution;
+
 use super::*;
 use crate::check::check;
 use crate::testkit::{catalog, store, tree};
@@ -51,7 +53,7 @@ fn where_no_store_holds_everything_rows_are_shipped() {
 fn replicated_tables_are_read_by_every_chosen_store() {
     let mut meta = catalog();
     meta.everywhere = Some(raftduck_model::meta::Partition { id: PartitionId(13), ..meta.partitions[0].clone() });
-    meta.tables.get_mut(&TableId(2)).unwrap().key = Some(Table::REPLICATED);
+    meta.tables.get_mut(&TableId(2)).unwrap().distribution = Distribution::Replicated;
     let facts = check(&tree("SELECT x.a, u.c FROM t x JOIN u USING (k)"), &meta).unwrap();
     let asked = |facts: &StatementInfo, holdings: &[StorePartitions]| explained(facts, &meta, holdings).split_off(1);
     let one_has = [holding(1, 1..=12), holding(2, 1..=13)];
@@ -77,7 +79,7 @@ fn replicated_tables_are_read_by_every_chosen_store() {
 fn counting_rows_ships_the_key_or_else_some_column() {
     let lines = planned("SELECT count(*) FROM t", &[holding(1, 1..=11), holding(2, [12])]);
     assert_eq!(lines[1], "  ships t(k)");
-    let table = Table { key: None, ..catalog().tables[&TableId(2)].clone() };
+    let table = Table { distribution: Distribution::Random, ..catalog().tables[&TableId(2)].clone() };
     assert_eq!(as_sent(&table, Vec::new()).columns, table.columns[..1]);
 }
 

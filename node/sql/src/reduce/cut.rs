@@ -333,12 +333,11 @@ fn read_columns(tree: &Tree, tables: impl Iterator<Item = Table>) -> Option<BTre
 
 /// A catalog that contains only these tables, with new ids.
 fn catalog_of(tables: impl Iterator<Item = Table>) -> Meta {
-    let numbered = (1..).map(TableId).zip(tables).map(|(id, table)| (id, Table { id, ..table }));
-    Meta { tables: numbered.collect(), ..Meta::default() }
+    (1..).map(TableId).zip(tables).map(|(id, table)| Table { id, ..table }).collect()
 }
 
 fn table_of(name: &str, columns: Vec<Column>) -> Table {
-    Table { id: TableId(0), name: name.to_owned(), version: SchemaVersion(1), columns, key: None }
+    Table { id: TableId(0), name: name.to_owned(), version: SchemaVersion(1), columns, ..Table::default() }
 }
 
 fn all_rows(name: &str, columns: &[Column]) -> Tree {

@@ -53,7 +53,7 @@ fn the_deepest_statements_can_be_split_on_a_threads_stack() {
         let unknown = unknown.query().items()[0].clone();
         let more = comparison(reference("a"), CompareOp::Greater, integer(1));
         let deep = deep.query().as_select().unwrap();
-        let column = Column { name: "x".to_owned(), kind: ColumnType::Varchar, nullable: true, default: None };
+        let column = Column::new("x", ColumnType::Varchar);
         let catalog = catalog();
         for query in [
             Select { group_by: vec![reference("b")], group_sets: vec![vec![0]], ..deep.clone() },

@@ -31,9 +31,9 @@ fn reading_gives_at_least_one_entry_and_stops_at_the_byte_limit() {
     assert_eq!(indexes(1, 5, 0), [1]);
     assert_eq!(indexes(2, 5, 250), [2, 3]);
     assert_eq!(indexes(0, u64::MAX, usize::MAX), [1, 2, 3, 4]);
-    assert_eq!(indexes(3, 3, usize::MAX), []);
-    assert_eq!(indexes(5, 9, usize::MAX), []);
-    assert_eq!(indexes(9, 2, usize::MAX), []);
+    assert_eq!(indexes(3, 3, usize::MAX), [0_u64; 0]);
+    assert_eq!(indexes(5, 9, usize::MAX), [0_u64; 0]);
+    assert_eq!(indexes(9, 2, usize::MAX), [0_u64; 0]);
 }
 
 #[test]

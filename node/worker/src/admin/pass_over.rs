@@ -184,7 +184,8 @@ mod tests {
     /// clients had been told that the rows were stored.
     #[test]
     fn an_entry_that_announces_a_table_is_needed_until_the_table_is_dropped() {
-        let table = Table { id: TableId(1), name: "t".into(), version: SchemaVersion(2), columns: vec![], key: None };
+        let table =
+            Table { id: TableId(1), name: "t".into(), version: SchemaVersion(2), columns: vec![], ..Table::default() };
         let entry = |body| {
             let payload = Payload::Command(Command { time: LogTime(1), body }.encode());
             CommittedEntry { id: LogId::default(), payload, done: None }

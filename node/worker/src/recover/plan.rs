@@ -295,10 +295,11 @@ fn tables(state: &Meta, reports: &[&Report]) -> Vec<Table> {
         None => *id >= state.next_table,
     });
     let others = state.tables.values().filter(|table| !newest.contains_key(&table.id));
-    let mut names: BTreeSet<String> = others.map(|table| table.name.to_ascii_lowercase()).collect();
+    let mut names: BTreeSet<String> = others.map(|table| table.qualified_name().sql().to_ascii_lowercase()).collect();
+    names.extend(state.views().map(|(view, _)| view.name.sql().to_ascii_lowercase()));
     let named = newest.into_values().map(|mut table| {
         // The older table with this name was dropped or renamed by an entry that is lost. Both tables are kept.
-        while !names.insert(table.name.to_ascii_lowercase()) {
+        while !names.insert(table.qualified_name().sql().to_ascii_lowercase()) {
             table.name = format!("{}_{}", table.name, table.id);
         }
         table

@@ -236,7 +236,7 @@ mod tests {
         Statement {
             sql: sql.to_owned(),
             checked_by: String::new(),
-            tables: vec![Table { id, name: "t".to_owned(), version, columns: Vec::new(), key: None }],
+            tables: vec![Table { id, name: "t".to_owned(), version, columns: Vec::new(), ..Table::default() }],
             partitions: vec![PartitionId(1)],
             temporary_tables: Vec::new(),
             in_any_order: false,

@@ -60,10 +60,10 @@ mod tests {
     fn table(id: u32, version: u32, columns: usize) -> Table {
         let column = |place: usize| {
             let name = format!("c{place}");
-            Column { name, kind: ColumnType::BigInt, nullable: true, default: None }
+            Column::new(name, ColumnType::BigInt)
         };
         let columns = (0..columns).map(column).collect();
-        Table { id: TableId(id), name: "t".to_owned(), version: SchemaVersion(version), columns, key: None }
+        Table { id: TableId(id), name: "t".to_owned(), version: SchemaVersion(version), columns, ..Table::default() }
     }
 
     #[test]

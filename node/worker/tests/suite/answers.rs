@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicI64, Ordering::SeqCst};
 
 use bytes::BytesMut;
 use futures::future::{join, join_all};
-use raftduck_model::{PartitionId, RowIds, Table};
+use raftduck_model::{Distribution, PartitionId, RowIds};
 use raftduck_rows::batch;
 use raftduck_wire::proto::store::query_frame::Frame;
 use raftduck_wire::proto::store::{Consistency, PartitionBound, QueryRequest, RowsPart};
@@ -59,7 +59,7 @@ async fn rows_are_read_again_once_they_have_changed() {
 async fn joins_with_replicated_tables_are_cached() {
     let cluster = Workers::start(3, 1).await;
     let table = cluster.create_table("t").await;
-    let shared = cluster.create_table_by("d", Some(Table::REPLICATED)).await;
+    let shared = cluster.create_table_by("d", Distribution::Replicated.into()).await;
     cluster.wait(|leaders| leaders.contains_key(&2)).await;
     cluster.append(&table, PartitionId(1), key(1, 1), &[1, 2]).await;
     let written = cluster.append(&shared, PartitionId(2), key(2, 1), &[2, 3]).await;

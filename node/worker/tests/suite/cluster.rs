@@ -9,7 +9,7 @@ use bytes::Bytes;
 use raftduck_engine::{Store, StoreOptions};
 use raftduck_model::kv::{Change, Transaction};
 use raftduck_model::meta::{LEVEL, MetaCommand, MetaError};
-use raftduck_model::{ClusterId, Column, ColumnType, PartitionId, Table};
+use raftduck_model::{ClusterId, Column, ColumnType, Distribution, PartitionId};
 use raftduck_wire::credential::Credential;
 use raftduck_wire::multiplex::{Answer, Call};
 use raftduck_wire::proto::store::query_frame::Frame;
@@ -236,7 +236,7 @@ async fn a_replicated_table_reaches_absent_and_new_stores() {
     let ids = [cluster.id(0).await, cluster.id(1).await, cluster.id(2).await];
     let away = ids.iter().position(|id| *id == first).unwrap();
     cluster.stop(away).await;
-    let table = cluster.create_table_by("d", Some(Table::REPLICATED)).await;
+    let table = cluster.create_table_by("d", Distribution::Replicated.into()).await;
     cluster.wait(|leaders| leaders.contains_key(&2)).await;
     cluster.append(&table, PartitionId(2), key(2, 1), &[7]).await;
     cluster.restart(away).await;
@@ -283,7 +283,7 @@ async fn a_large_catalog_reaches_watchers_and_oversized_tables_are_refused() {
     cluster.create_table("t").await;
     let create = async |number: usize, bytes: usize| {
         let default = Some(format!("'{}'", "\"".repeat(bytes)));
-        let columns = vec![Column { name: "v".into(), kind: ColumnType::Varchar, nullable: true, default }];
+        let columns = vec![Column { default, ..Column::new("v", ColumnType::Varchar) }];
         let name = format!("t{number}");
         let command = MetaCommand::CreateTable { name, columns, key: None, if_not_exists: false };
         let request = MetaRequest { command: serde_json::to_vec(&command).unwrap().into() };

@@ -257,8 +257,8 @@ async fn state(RawQuery(asked): RawQuery) -> Json<Meta> {
     }
     ASKED.fetch_sub(1, Ordering::SeqCst);
     let (id, version) = (TableId(1), SchemaVersion(1));
-    let table = Table { id, name: "rows".to_owned(), version, columns: Vec::new(), key: None };
-    Json(Meta { cluster: Some(CLUSTER), tables: BTreeMap::from([(id, table)]), ..Meta::default() })
+    let table = Table { id, name: "rows".to_owned(), version, columns: Vec::new(), ..Table::default() };
+    Json(Meta { cluster: Some(CLUSTER), ..Meta::from_iter([table]) })
 }
 
 #[tokio::test]

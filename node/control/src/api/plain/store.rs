@@ -66,8 +66,7 @@ pub(super) struct RowLocation {
 
 impl PlainTable {
     fn columns(&self) -> Vec<Column> {
-        let column =
-            |(name, kind): (&str, ColumnType)| Column { name: name.into(), kind, nullable: true, default: None };
+        let column = |(name, kind): (&str, ColumnType)| Column::new(name, kind);
         let kinds = [ColumnType::Varchar, ColumnType::Double, ColumnType::Timestamp, ColumnType::Varchar];
         [self.key, "value", "timestamp", self.about].into_iter().zip(kinds).map(column).collect()
     }

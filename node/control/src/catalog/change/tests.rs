@@ -5,8 +5,9 @@ use std::sync::Arc;
 
 use futures::StreamExt;
 use parking_lot::Mutex;
-use raftduck_model::meta::{LEVEL, Partition, Replica, StoreInfo};
-use raftduck_model::{ClusterId, Column, ColumnType, Epoch, ReplicaId, Table, TableId};
+use raftduck_model::catalog::Catalog;
+use raftduck_model::meta::{LEVEL, Meta, Partition, Replica, StoreInfo};
+use raftduck_model::{ClusterId, Column, ColumnType, Distribution, Epoch, ReplicaId, Table, TableId};
 use raftduck_wire::proto::store::store_server::Store as Service;
 use raftduck_wire::proto::store::*;
 use tokio::sync::watch;
@@ -96,7 +97,7 @@ async fn cluster(level: u32) -> (SingleStore, Control) {
         stores: [(STORE, StoreInfo::at(&address))].into(),
         replicas: replicas.clone(),
         partitions: vec![Partition { replicas, ..testkit::partition(1) }],
-        next_table: TableId(1),
+        catalog: Catalog { next_table: TableId(1), ..Catalog::default() },
         ..Meta::default()
     });
     store.apply(create("t")).unwrap();
@@ -108,12 +109,12 @@ async fn cluster(level: u32) -> (SingleStore, Control) {
 }
 
 fn create(name: &str) -> MetaCommand {
-    create_by(0, name, false)
+    create_by(Distribution::Hash(0), name, false)
 }
 
-fn create_by(key: usize, name: &str, if_not_exists: bool) -> MetaCommand {
+fn create_by(distribution: Distribution, name: &str, if_not_exists: bool) -> MetaCommand {
     let columns = vec![testkit::column("k", ColumnType::BigInt)];
-    MetaCommand::CreateTable { name: name.to_owned(), columns, key: Some(key), if_not_exists }
+    MetaCommand::CreateTable { name: name.to_owned(), columns, key: distribution.into(), if_not_exists }
 }
 
 fn drop_table(name: &str) -> MetaCommand {
@@ -159,7 +160,7 @@ async fn a_create_whose_answers_were_lost_finds_its_own_table() {
 #[tokio::test]
 async fn the_first_replicated_table_waits_for_the_leader_of_its_partition() {
     let (_store, control) = cluster(LEVEL).await;
-    let create = create_by(Table::REPLICATED, "d", false);
+    let create = create_by(Distribution::Replicated, "d", false);
     let made = change(&control, None, create, Instant::now() + Duration::from_secs(3)).await;
     // The store leads only the first partition.
     assert!(matches!(&made, Err(ChangeError::Unsettled(left)) if *left == [PartitionId(2)].into()), "{made:?}");
@@ -169,10 +170,16 @@ async fn the_first_replicated_table_waits_for_the_leader_of_its_partition() {
 async fn an_existing_table_waits_for_no_leader() {
     let (store, control) = cluster(LEVEL).await;
     // Its partition has no leader.
-    store.apply(create_by(Table::REPLICATED, "d", true)).unwrap();
+    store.apply(create_by(Distribution::Replicated, "d", true)).unwrap();
     control.watch().wait_for(|view| view.meta.everywhere.is_some()).await.unwrap();
     for request in [None, Some(Uuid::from_u128(7))] {
-        let there = change(&control, request, create_by(0, "t", true), Instant::now() + Duration::from_secs(5)).await;
+        let there = change(
+            &control,
+            request,
+            create_by(Distribution::Hash(0), "t", true),
+            Instant::now() + Duration::from_secs(5),
+        )
+        .await;
         assert!(matches!(&there, Ok(MetaReply::Table { table }) if table.name == "t"), "{there:?}");
     }
 }
@@ -181,13 +188,19 @@ async fn an_existing_table_waits_for_no_leader() {
 async fn a_table_that_the_same_request_made_waits_for_all_leaders_again() {
     let (store, control) = cluster(LEVEL).await;
     // Its partition has no leader.
-    store.apply(create_by(Table::REPLICATED, "d", true)).unwrap();
+    store.apply(create_by(Distribution::Replicated, "d", true)).unwrap();
     control.watch().wait_for(|view| view.meta.everywhere.is_some()).await.unwrap();
     let request = Uuid::from_u128(7);
-    let first = Box::new(create_by(0, "u", true));
+    let first = Box::new(create_by(Distribution::Hash(0), "u", true));
     store.apply(MetaCommand::ChangeOnce { request, since: u64::MAX, change: first }).unwrap();
     control.watch().wait_for(|view| view.meta.table("u").is_some()).await.unwrap();
-    let again = change(&control, Some(request), create_by(0, "u", true), Instant::now() + Duration::from_secs(5)).await;
+    let again = change(
+        &control,
+        Some(request),
+        create_by(Distribution::Hash(0), "u", true),
+        Instant::now() + Duration::from_secs(5),
+    )
+    .await;
     assert!(matches!(again, Err(ChangeError::Unsettled(_))), "{again:?}");
 }
 

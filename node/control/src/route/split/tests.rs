@@ -3,7 +3,7 @@ use std::sync::Arc;
 use arrow::array::{Int64Array, StringArray};
 use arrow::compute::concat_batches;
 use proptest::prelude::*;
-use raftduck_model::{ColumnType, TableId};
+use raftduck_model::{ColumnType, Distribution, TableId};
 use raftduck_rows::batch::decode;
 use raftduck_rows::keys::key_at;
 
@@ -90,7 +90,7 @@ fn rows_of_nulls_are_cut_by_what_they_take_in_memory() {
 
 #[test]
 fn without_a_partition_key_a_request_stays_together_and_requests_spread() {
-    let table = Table { key: None, ..table() };
+    let table = Table { distribution: Distribution::Random, ..table() };
     let rows = batch((0..100).map(Some).collect(), |row| row.to_string());
     let mut homes = std::collections::BTreeSet::new();
     for request in 0..100 {
@@ -104,7 +104,7 @@ fn without_a_partition_key_a_request_stays_together_and_requests_spread() {
 
 #[test]
 fn rows_that_every_store_has_are_in_the_partition_behind_the_others() {
-    let table = Table { key: Some(Table::REPLICATED), ..table() };
+    let table = Table { distribution: Distribution::Replicated, ..table() };
     let rows = batch(vec![Some(5); 12_000], |row| format!("{row:01000}"));
     let chunks = split(&rows, &table, spread("k-1")).unwrap();
     assert!(chunks.len() == 16 && chunks.iter().all(|chunk| chunk.partition == PartitionId(13)));
@@ -112,7 +112,7 @@ fn rows_that_every_store_has_are_in_the_partition_behind_the_others() {
 
 #[test]
 fn what_no_entry_holds_goes_on_in_the_partitions_behind() {
-    let table = Table { key: None, ..table() };
+    let table = Table { distribution: Distribution::Random, ..table() };
     let rows = batch(vec![Some(5); 12_000], |row| format!("{row:01000}"));
     let chunks = split(&rows, &table, spread("k-1")).unwrap();
     // As above, gateways of other releases must split a repetition in the same way: 16 entries of 771 rows, and the

@@ -13,10 +13,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raftduck_engine::{Scratch, cast_sql};
-use raftduck_model::command::REWRITE_LEVEL;
 use raftduck_model::ident::quote;
 use raftduck_model::table::HIDDEN_COLUMNS;
-use raftduck_model::{Column, PartitionId, Table};
+use raftduck_model::{Column, Feature, PartitionId, Table};
 use raftduck_sql::token::{Token, tokens};
 use raftduck_sql::{Change, Columns, Tree, is_by_row, not_a_row_value};
 use raftduck_wire::http::{Consistency, Partial, RowsAnswer};
@@ -54,7 +53,7 @@ pub(in crate::statement) async fn change(work: Execution<'_>, head: Change) -> R
     let view = with_named_tables(&work.view_for(&asked.sql), &asked.sql);
     let partitions = view.meta.partition_count().ok_or(StatementError::NotReady)?;
     let (name, plan) = if head.set.is_some() { ("UPDATE", "update") } else { ("DELETE", "delete") };
-    if view.meta.level < REWRITE_LEVEL {
+    if !view.meta.has(Feature::Rewrite) {
         let what = format!("{name} begins with the release that this cluster is being moved to");
         return Err(StatementError::refused(what, "when every store runs it, `raftduck finalise` ends the upgrade"));
     }
@@ -63,7 +62,7 @@ pub(in crate::statement) async fn change(work: Execution<'_>, head: Change) -> R
     let table = Arc::new(table.ok_or_else(no_table)?.clone());
     let columns = head.set.iter().flatten().map(|(column, _)| column.clone()).collect::<Vec<_>>();
     let positions = positions(&table, Some(&columns))?;
-    if let Some(key) = table.key_column().filter(|_| table.key.is_some_and(|key| positions.contains(&key))) {
+    if let Some(key) = table.key_column().filter(|_| table.key().is_some_and(|key| positions.contains(&key))) {
         let what = format!("the partition key {:?} cannot be changed, since it says where a row is", key.name);
         return Err(StatementError::refused(what, "DELETE the rows and INSERT them again"));
     }

@@ -143,7 +143,7 @@ impl Values<'_> {
 
     /// Checks that each row has a value for each column, and notes whether the partition key changes with each attempt.
     fn check_rows(&self, tree: &Tree) -> Result<(), StatementError> {
-        let key = self.positions.iter().position(|position| Some(*position) == self.table.key);
+        let key = self.positions.iter().position(|position| Some(*position) == self.table.key());
         for (cells, number) in tree.rows().iter().zip(1..) {
             if cells.len() != self.positions.len() {
                 return Err(StatementError::Value {

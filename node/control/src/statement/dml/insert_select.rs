@@ -13,7 +13,7 @@ use arrow::array::RecordBatch;
 use arrow::compute::concat_batches;
 use raftduck_formats::names::distinct;
 use raftduck_model::meta::{MetaCommand, MetaError, MetaReply};
-use raftduck_model::{Column, SchemaVersion, Table, TableId};
+use raftduck_model::{Column, Feature, SchemaVersion, Table, TableId};
 use raftduck_rows::arrow_schema;
 use raftduck_sql::Insert;
 use raftduck_sql::head::CreateTable;
@@ -41,10 +41,6 @@ const CLEANUP_TIME: Duration = Duration::from_secs(10);
 const NOT_MADE: &str = "the query's rows could not all be written, so there is no table: it may need more time";
 const NOT_FILLED: &str =
     "may have been made and has not all of the query's rows: drop it if it is there, and send the statement again";
-/// The level of the cluster from which on tables can be renamed.
-const RENAMING_LEVEL: u32 = 6;
-/// The level of the cluster from which on every store can say which request an idempotency key belongs to.
-const KEY_LOOKUP_LEVEL: u32 = 2;
 
 pub(in crate::statement) async fn insert(work: Execution<'_>, head: &Insert) -> Result<RowsAnswer, StatementError> {
     let insert = InsertSelect { work, query: &head.rows };
@@ -92,7 +88,7 @@ impl InsertSelect<'_> {
     /// that the rows are written only once.
     pub(crate) fn check_key(&self) -> Result<(), StatementError> {
         let Execution { control, asked, .. } = self.work;
-        if asked.call.key.is_none() || control.view().meta.level >= KEY_LOOKUP_LEVEL {
+        if asked.call.key.is_none() || control.view().meta.has(Feature::KeyLookup) {
             return Ok(());
         }
         let what = "an Idempotency-Key for computed rows is not supported during this upgrade";
@@ -137,10 +133,17 @@ impl InsertSelect<'_> {
         let key = ddl::partition_key(control, &head.placement, &columns)?;
         let positions: Vec<usize> = (0..columns.len()).collect();
         let (name, version) = (head.name.clone(), SchemaVersion(1));
-        let planned = Arc::new(Table { id: TableId(0), name: name.clone(), version, columns: columns.clone(), key });
+        let planned = Arc::new(Table {
+            id: TableId(0),
+            name: name.clone(),
+            version,
+            columns: columns.clone(),
+            distribution: key.into(),
+            ..Table::default()
+        });
         // The table gets its final name only when it has all rows. So if it has to be dropped, nobody else has written
         // to it.
-        let is_renamed = control.view().meta.level >= RENAMING_LEVEL;
+        let is_renamed = control.view().meta.has(Feature::RenameTable);
         let rows = match self.typed_rows(&planned, &positions).await {
             Err(StatementError::TooLarge { .. }) if is_renamed => None,
             rows => Some(rows?),
@@ -375,7 +378,7 @@ fn column(name: String, kind: &str) -> Result<Column, StatementError> {
     let kind = kind.parse().map_err(|error| {
         StatementError::statement(format!("column {name:?}: {error}; cast it to a type that tables have"))
     })?;
-    Ok(Column { name, kind, nullable: true, default: None })
+    Ok(Column::new(name, kind))
 }
 
 #[cfg(test)]

@@ -1,3 +1,4 @@
+use raftduck_model::Feature;
 use raftduck_sql::StorePartitions;
 
 use super::attempts::may_be_at_fault;
@@ -13,12 +14,12 @@ async fn several_stores_run_a_query_in_full_only_if_all_report_column_types() {
     let work = Execution { statements: &statements, control: &control, asked: &asked };
     let holding =
         |number: u32| StorePartitions { store: store(number.into()), partitions: [PartitionId(number)].into() };
-    for level in [TYPED_ANSWERS_LEVEL - 1, TYPED_ANSWERS_LEVEL] {
+    for level in [Feature::TypedAnswers.level() - 1, Feature::TypedAnswers.level()] {
         let catalog = Arc::new(Meta { level, ..Meta::clone(&control.view().meta) });
         let query = work.prepare(&asked.sql, &catalog).await.unwrap();
         let shipped = plan(&query.facts, &catalog, &[1, 2, 3].map(holding)).unwrap();
         let reduced = work.reduced(&query, &catalog, shipped, Means::default()).await.unwrap();
-        assert_eq!(matches!(reduced, Plan::PerStore { .. }), level == TYPED_ANSWERS_LEVEL);
+        assert_eq!(matches!(reduced, Plan::PerStore { .. }), level == Feature::TypedAnswers.level());
     }
 }
 

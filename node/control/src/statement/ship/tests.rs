@@ -22,8 +22,8 @@ mod unions;
 use std::collections::BTreeMap;
 
 use raftduck_engine::plain::PlainDuckDb;
-use raftduck_model::TableId;
 use raftduck_model::meta::Meta;
+use raftduck_model::{Distribution, TableId};
 
 use super::*;
 use crate::testkit;
@@ -47,7 +47,7 @@ fn catalog_of(tables: &[(&str, &str)]) -> Meta {
 /// t(k, a, b) and u(k, a, c), with the partition keys `t.k` and `u.a`. Only a join on these two is colocated.
 fn catalog() -> Meta {
     let mut catalog = catalog_of(&[("t", "k BIGINT, a BIGINT, b VARCHAR"), ("u", "k BIGINT, a BIGINT, c DATE")]);
-    catalog.tables.get_mut(&TableId(2)).unwrap().key = Some(1);
+    catalog.tables.get_mut(&TableId(2)).unwrap().distribution = Distribution::Hash(1);
     catalog
 }
 

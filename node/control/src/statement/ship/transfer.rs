@@ -8,16 +8,16 @@ use futures::StreamExt;
 use futures::future::try_join_all;
 use raftduck_engine::QueryProcess;
 use raftduck_model::ident::quote;
-use raftduck_model::{LogIndex, PartitionId, StoreId, Table, TableId};
+use raftduck_model::{Distribution, Feature, LogIndex, PartitionId, StoreId, Table, TableId};
 use raftduck_sql::{SemiJoin, Shipment};
 use raftduck_wire::proto::store::{Delivery, GivenTable, PartitionBound, QueryStart};
 use tokio::sync::Mutex;
 use tokio::time::timeout_at;
 use uuid::Uuid;
 
+use super::ShippedStatement;
 use super::answer_cache::Question;
 use super::states::States;
-use super::{GIVEN_TABLES_LEVEL, ShippedStatement};
 use crate::answer::ResultError;
 use crate::statement::error::internal;
 use crate::statement::remote::{self, CachedAnswer, Frame, OpenAnswer, StoreQuery, StoreRefusal};
@@ -107,7 +107,7 @@ impl<'a> Transfer<'a> {
         given: &mut Vec<GivenTable>,
     ) -> Result<String, StatementError> {
         let query = shipment.query.clone().unwrap_or_else(|| select_all(shipment));
-        let can_give = self.work.control.view().meta.level >= GIVEN_TABLES_LEVEL;
+        let can_give = self.work.control.view().meta.has(Feature::BroadcastTables);
         let used = || tables.iter().map(|table| &table.name).chain(&shipment.inputs);
         let mut names =
             (1..).map(|n| format!("keys_{n}")).filter(|new| !used().any(|old| old.eq_ignore_ascii_case(new)));
@@ -117,7 +117,12 @@ impl<'a> Transfer<'a> {
             let keys = keys.map_err(|error| self.work.asked.process_error(error))?;
             let Some((keys, name)) = keys.zip(names.next()) else { continue };
             conditions.push(format!("{} IN (FROM {name})", quote(column)));
-            let table = Table { name, columns: vec![with.clone()], key: None, ..shipment.table.clone() };
+            let table = Table {
+                name,
+                columns: vec![with.clone()],
+                distribution: Distribution::Random,
+                ..shipment.table.clone()
+            };
             let table = serde_json::to_vec(&table).map_err(internal)?.into();
             given.push(GivenTable { table, rows: vec![keys], id: Bytes::new() });
         }

@@ -18,14 +18,10 @@ fn a_column_that_is_too_much_for_the_memory_is_spilled_and_the_rows_stay() {
     std::fs::create_dir(&options.spill).unwrap();
     let opened = open_file(&folder.path().join("store.duckdb"), &options).unwrap();
     let (connection, mut catalog) = (opened.connection, opened.catalog);
-    let column = |default: Option<&str>| Column {
-        name: "a".into(),
-        kind: ColumnType::BigInt,
-        nullable: true,
-        default: default.map(str::to_owned),
-    };
+    let column =
+        |default: Option<&str>| Column { default: default.map(str::to_owned), ..Column::new("a", ColumnType::BigInt) };
     let (id, version) = (TableId(1), SchemaVersion(1));
-    let mut table = Table { id, name: "a".into(), version, columns: vec![column(None)], key: None };
+    let mut table = Table { id, name: "a".into(), version, columns: vec![column(None)], ..Table::default() };
     let name = id.physical_name();
     create(&connection, &name, &table).unwrap();
     let (rows, left) = (6_000_000, 1_000_000);
@@ -53,7 +49,7 @@ fn only_a_table_with_more_rows_than_a_row_group_gets_a_new_one() {
     let connection = Connection::open_in_memory().unwrap();
     connection.execute_batch("ATTACH ':memory:' AS store").unwrap();
     let (id, version) = (TableId(1), SchemaVersion(1));
-    let mut table = Table { id, name: "a".into(), version, columns: Vec::new(), key: None };
+    let mut table = Table { id, name: "a".into(), version, columns: Vec::new(), ..Table::default() };
     let (name, mut catalog) = (id.physical_name(), Catalog::default());
     create(&connection, &name, &table).unwrap();
     connection.execute_batch(&format!("INSERT INTO store.main.{name} SELECT 1, range, 0 FROM range(3)")).unwrap();
@@ -69,7 +65,7 @@ fn that_a_table_has_long_rows_is_known_until_the_last_partition_drops_it() {
     let connection = Connection::open_in_memory().unwrap();
     connection.execute_batch("ATTACH ':memory:' AS store").unwrap();
     let (id, version) = (TableId(1), SchemaVersion(1));
-    let table = Table { id, name: "a".into(), version, columns: Vec::new(), key: None };
+    let table = Table { id, name: "a".into(), version, columns: Vec::new(), ..Table::default() };
     let (name, mut catalog) = (id.physical_name(), Catalog::default());
     create(&connection, &name, &table).unwrap();
     connection.execute_batch(&format!("INSERT INTO store.main.{name} VALUES ({PADDING}, 1, 0)")).unwrap();
@@ -111,9 +107,9 @@ fn a_table_takes_rows_after_it_lost_a_column_and_row_groups_became_smaller() {
         let attach = format!("ATTACH '{}' AS store (ROW_GROUP_SIZE {rows})", file.display());
         connection.execute_batch(&attach).unwrap();
     };
-    let column = Column { name: "a".into(), kind: ColumnType::Double, nullable: true, default: None };
+    let column = Column::new("a", ColumnType::Double);
     let (id, version, columns) = (TableId(1), SchemaVersion(1), vec![column; 2]);
-    let mut table = Table { id, name: "a".into(), version, columns, key: None };
+    let mut table = Table { id, name: "a".into(), version, columns, ..Table::default() };
     let name = id.physical_name();
 
     attach(4_096);

@@ -20,8 +20,8 @@ fn open() -> Connection {
 
 /// A table with the column `a`.
 fn table(name: &str, kind: &str) -> Table {
-    let column = Column { name: "a".into(), kind: kind.parse().unwrap(), nullable: true, default: None };
-    Table { id: TableId(1), name: name.into(), version: SchemaVersion(1), columns: vec![column], key: None }
+    let column = Column::new("a", kind.parse().unwrap());
+    Table { id: TableId(1), name: name.into(), version: SchemaVersion(1), columns: vec![column], ..Table::default() }
 }
 
 fn declare(name: &str, kind: &str) -> Frame {

@@ -1,12 +1,19 @@
-use raftduck_model::Column;
+use raftduck_model::{Column, Distribution};
 
 use super::*;
 use crate::scratch::Scratch;
 
 fn table(columns: Vec<(&str, ColumnType)>) -> Table {
-    let column = |(name, kind): (&str, ColumnType)| Column { name: name.into(), kind, nullable: true, default: None };
+    let column = |(name, kind): (&str, ColumnType)| Column::new(name, kind);
     let columns = columns.into_iter().map(column).collect();
-    Table { id: TableId(7), name: "a \"b\" c".into(), version: SchemaVersion(1), columns, key: Some(0) }
+    Table {
+        id: TableId(7),
+        name: "a \"b\" c".into(),
+        version: SchemaVersion(1),
+        columns,
+        distribution: Distribution::Hash(0),
+        ..Table::default()
+    }
 }
 
 fn of_field(name: &str) -> ColumnType {

@@ -1,6 +1,6 @@
 use proptest::prelude::*;
 use raftduck_model::meta::LEVEL;
-use raftduck_model::{Column, ColumnType, ReplicaId, SchemaVersion};
+use raftduck_model::{Column, ColumnType, Distribution, ReplicaId, SchemaVersion};
 
 use super::*;
 
@@ -13,9 +13,16 @@ const GOLDEN: &str = "\
     ffffffffffff";
 
 fn table(id: u32, version: u32) -> Table {
-    let column = Column { name: "k".into(), kind: ColumnType::BigInt, nullable: false, default: Some("7".into()) };
+    let column = Column { nullable: false, default: Some("7".into()), ..Column::new("k", ColumnType::BigInt) };
     let (id, version) = (TableId(id), SchemaVersion(version));
-    Table { id, name: "events".into(), version, columns: vec![column], key: Some(0) }
+    Table {
+        id,
+        name: "events".into(),
+        version,
+        columns: vec![column],
+        distribution: Distribution::Hash(0),
+        ..Table::default()
+    }
 }
 
 fn sample() -> Manifest {

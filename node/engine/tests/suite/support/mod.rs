@@ -19,8 +19,8 @@ use raftduck_engine::{
 };
 use raftduck_model::kv::{Change, Transaction};
 use raftduck_model::{
-    Append, BodyDigest, Column, ColumnType, Command, CommandBody, KeyDigest, LogId, LogTime, Part, PartitionId,
-    Payload, ReplicaId, Rewrite, RowIds, SchemaVersion, Table, TableId,
+    Append, BodyDigest, Column, ColumnType, Command, CommandBody, Distribution, KeyDigest, LogId, LogTime, Part,
+    PartitionId, Payload, ReplicaId, Rewrite, RowIds, SchemaVersion, Table, TableId,
 };
 use raftduck_rows::{arrow_schema, batch};
 use tempfile::TempDir;
@@ -90,13 +90,20 @@ pub(crate) fn fresh_small(memory_mib: u64) -> (TempDir, Store) {
 }
 
 pub(crate) fn column(name: &str, kind: ColumnType) -> Column {
-    Column { name: name.into(), kind, nullable: true, default: None }
+    Column::new(name, kind)
 }
 
 /// `events(k BIGINT, v VARCHAR)`, table 1.
 pub(crate) fn events() -> Table {
     let columns = vec![column("k", ColumnType::BigInt), column("v", ColumnType::Varchar)];
-    Table { id: TableId(1), name: "events".into(), version: SchemaVersion(1), columns, key: Some(0) }
+    Table {
+        id: TableId(1),
+        name: "events".into(),
+        version: SchemaVersion(1),
+        columns,
+        distribution: Distribution::Hash(0),
+        ..Table::default()
+    }
 }
 
 pub(crate) fn rows(from: i64, count: i64) -> RecordBatch {

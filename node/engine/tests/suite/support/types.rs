@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use arrow::array::{ArrayRef, RecordBatch, UInt64Array};
-use raftduck_model::{ColumnType, SchemaVersion, Table, TableId};
+use raftduck_model::{ColumnType, Distribution, SchemaVersion, Table, TableId};
 use raftduck_rows::arrow_schema;
 
 use super::column;
@@ -77,7 +77,14 @@ pub(crate) fn all_types() -> (Table, RecordBatch) {
             literals[row].push(format!("CAST({value} AS {kind})"));
         }
     }
-    let table = Table { id: TableId(3), name: "all types".into(), version: SchemaVersion(1), columns, key: Some(0) };
+    let table = Table {
+        id: TableId(3),
+        name: "all types".into(),
+        version: SchemaVersion(1),
+        columns,
+        distribution: Distribution::Hash(0),
+        ..Table::default()
+    };
 
     // The values are evaluated by DuckDB and converted to the form in which rows are written. There are NULLs among
     // them, and more than one of DuckDB's vectors.

@@ -81,5 +81,5 @@ fn a_table_has_a_partition_key_until_every_release_knows_of_tables_without() {
     assert_eq!(meta.default_key(), Some(0));
     meta.level = 2;
     meta.apply(create()).unwrap();
-    assert_eq!((meta.default_key(), meta.tables[&TableId(1)].key), (None, None));
+    assert_eq!((meta.default_key(), meta.tables[&TableId(1)].key()), (None, None));
 }

@@ -1,5 +1,7 @@
 //! Recovery of a cluster from its remaining stores.
 
+use crate::Distribution;
+
 use super::*;
 
 /// A recovery of [`cluster`] in which only store 2 remains.
@@ -68,7 +70,7 @@ fn the_partition_of_tables_that_every_store_has_begins_again_or_is_made() {
         }
         let mut to = recovery(&meta);
         if !is_known {
-            to.tables = vec![Table { key: Some(Table::REPLICATED), ..table() }];
+            to.tables = vec![Table { distribution: Distribution::Replicated, ..table() }];
         }
         assert!(matches!(refused(&mut meta, MetaCommand::Recover(to.clone())), MetaError::Invalid { .. }));
         let replica = Replica { id: ReplicaId(to.meta.id.0 + 50), store: store(2) };
@@ -112,6 +114,7 @@ fn table() -> Table {
         name: "t".to_owned(),
         version: crate::ids::SchemaVersion(1),
         columns: vec![column("a", "INTEGER")],
-        key: Some(0),
+        distribution: Distribution::Hash(0),
+        ..Table::default()
     }
 }

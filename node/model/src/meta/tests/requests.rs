@@ -1,6 +1,7 @@
 //! Requests that arrive again, because the gateway did not get the first answer, or because the network delayed them.
 
 use super::*;
+use crate::catalog::Catalog;
 
 fn once(request: u128, meta: &Meta, change: MetaCommand) -> MetaCommand {
     MetaCommand::ChangeOnce { request: Uuid::from_u128(request), since: meta.catalog_version, change: Box::new(change) }
@@ -102,10 +103,10 @@ fn a_table_stands_as_the_newest_catalog_says() {
     let new = table(meta.apply(add("t", column("b", "INTEGER"), false)).unwrap());
     let standing = |meta: &Meta, table: &Table| meta.table_status(table.id, table.version);
     assert_eq!((standing(&meta, &old), standing(&meta, &new)), (TableStatus::Altered, TableStatus::Current));
-    let behind = Meta { tables: [(old.id, old.clone())].into(), ..meta.clone() };
+    let behind = Meta::from_iter([old.clone()]);
     assert_eq!(standing(&behind, &new), TableStatus::Unknown);
     assert_eq!(
-        standing(&Meta { next_table: old.id, tables: BTreeMap::new(), ..meta.clone() }, &old),
+        standing(&Meta { catalog: Catalog { next_table: old.id, ..Catalog::default() }, ..meta.clone() }, &old),
         TableStatus::Unknown
     );
     meta.apply(drop_table("t", false)).unwrap();

@@ -1,3 +1,4 @@
+use raftduck_model::Distribution;
 use raftduck_model::ids::TableId;
 
 use super::*;
@@ -93,10 +94,10 @@ fn other_conditions_leave_all_rows() {
 fn replicated_tables_need_no_partition() {
     let mut meta = catalog();
     meta.tables.get_mut(&TableId(1)).unwrap().columns[0].kind = ColumnType::BigInt;
-    meta.tables.get_mut(&TableId(2)).unwrap().key = Some(Table::REPLICATED);
+    meta.tables.get_mut(&TableId(2)).unwrap().distribution = Distribution::Replicated;
     let five = BTreeSet::from([key_hash(KeyValue::Integer(5))]);
     assert_eq!(keys(&tree("SELECT a FROM t, u WHERE t.k = 5"), &meta), Some(five));
-    meta.tables.get_mut(&TableId(1)).unwrap().key = Some(Table::REPLICATED);
+    meta.tables.get_mut(&TableId(1)).unwrap().distribution = Distribution::Replicated;
     assert_eq!(keys(&tree("SELECT a FROM t, u WHERE t.k = 5"), &meta), Some(BTreeSet::new()));
 }
 

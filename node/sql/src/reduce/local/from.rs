@@ -52,7 +52,7 @@ impl<'a> LocalChecker<'a> {
                     self.own_copies += usize::from(table.is_replicated() || !placement.exchanged.is_empty());
                     return Ok(Joined::Replicated);
                 }
-                let own = || table.key.filter(|_| !table.is_replicated());
+                let own = || table.key();
                 let key = placement.exchanged.get(&lower).copied().or_else(own);
                 let column = key.map_or_else(|| self.new_column(None), |key| first + key);
                 Ok(Joined::Partitioned(Partitioning {

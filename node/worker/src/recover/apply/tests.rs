@@ -143,12 +143,11 @@ fn killed_after_any_step_no_worker_opens_it_and_done_again_it_is_as_if_never_kil
 fn tables_that_the_catalog_lacks_may_exceed_a_log_entry() {
     let (_folder, volume) = remaining_volume();
     let mut plan = planned(&volume);
-    let column =
-        |place| Column { name: format!("{place:0250}"), kind: ColumnType::BigInt, nullable: true, default: None };
+    let column = |place| Column::new(format!("{place:0250}"), ColumnType::BigInt);
     let columns: Vec<Column> = (0..1_600).map(column).collect();
     let table = |id| {
         let (name, columns) = (format!("t{id}"), columns.clone());
-        Table { id: TableId(id), name, version: SchemaVersion(2), columns, key: None }
+        Table { id: TableId(id), name, version: SchemaVersion(2), columns, ..Table::default() }
     };
     plan.recovery.tables = (1..=9).map(table).collect();
     apply(&volume, &plan).unwrap();

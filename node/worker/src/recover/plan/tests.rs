@@ -1,5 +1,5 @@
 use raftduck_model::meta::StoreInfo;
-use raftduck_model::{Column, PartitionId, SchemaVersion};
+use raftduck_model::{Column, Distribution, PartitionId, SchemaVersion};
 use uuid::Uuid;
 
 use super::*;
@@ -56,13 +56,14 @@ fn report(state: &Meta, number: u128, last: Option<LogId>) -> Report {
 }
 
 fn table(id: u32, name: &str, version: u32) -> Table {
-    let column = Column { name: "a".to_owned(), kind: "INTEGER".parse().unwrap(), nullable: true, default: None };
+    let column = Column::new("a", "INTEGER".parse().unwrap());
     Table {
         id: TableId(id),
         name: name.to_owned(),
         version: SchemaVersion(version),
         columns: vec![column],
-        key: Some(0),
+        distribution: Distribution::Hash(0),
+        ..Table::default()
     }
 }
 
@@ -276,7 +277,7 @@ fn tables_that_had_one_name_after_each_other_are_not_kept_under_one() {
 fn the_partition_of_tables_that_every_store_has_is_found_without_the_catalog() {
     let state = state();
     let mut report = report(&state, 3, at(7, 40));
-    report.tables = vec![Table { key: Some(Table::REPLICATED), ..table(1, "d", 1) }];
+    report.tables = vec![Table { distribution: Distribution::Replicated, ..table(1, "d", 1) }];
     // Another partition learnt of the table through a request's key.
     let lost = plan(std::slice::from_ref(&report)).unwrap();
     assert!(lost.groups[3].is_lost() && lost.recovery.partitions[2].empty);

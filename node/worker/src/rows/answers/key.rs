@@ -81,6 +81,8 @@ fn is_volatile(sql: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use raftduck_model::Distribution;
+
     use super::super::tests::statement;
     use super::*;
 
@@ -123,7 +125,8 @@ mod tests {
     #[test]
     fn callers_that_watch_all_tables_get_no_cached_answer() {
         let own = statement("SELECT * FROM t, d").tables.remove(0);
-        let shared = Table { id: TableId(2), name: "d".to_owned(), key: Some(Table::REPLICATED), ..own.clone() };
+        let shared =
+            Table { id: TableId(2), name: "d".to_owned(), distribution: Distribution::Replicated, ..own.clone() };
         let is_cached = |tables: [&Table; 2], watched: &[TableId]| {
             let tables = tables.into_iter().cloned().collect();
             CacheKey::of(&Statement { tables, watched: watched.to_vec(), ..statement("SELECT * FROM t, d") }).is_some()

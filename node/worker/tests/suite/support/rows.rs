@@ -24,7 +24,7 @@ impl Workers {
 
     /// Like [`Self::create_table`], with another [`Table::key`].
     pub(crate) async fn create_table_by(&self, name: &str, key: Option<usize>) -> Arc<Table> {
-        let columns = vec![Column { name: "v".into(), kind: ColumnType::BigInt, nullable: false, default: None }];
+        let columns = vec![Column { nullable: false, ..Column::new("v", ColumnType::BigInt) }];
         let command = MetaCommand::CreateTable { name: name.into(), columns, key, if_not_exists: true };
         let request = MetaRequest { command: serde_json::to_vec(&command).unwrap().into() };
         eventually(async || {

@@ -1,4 +1,4 @@
-use raftduck_model::{ColumnType, TableId};
+use raftduck_model::{ColumnType, Feature, TableId};
 use raftduck_sql::{ParsedStatement, classify};
 
 use super::*;
@@ -11,7 +11,7 @@ use crate::testkit::{column, table};
 fn publish(cluster: &Cluster, catalog_version: u64, table: Table) {
     cluster.publish.send_modify(|view| {
         let meta = Arc::make_mut(&mut Arc::make_mut(view).meta);
-        (meta.level, meta.catalog_version) = (REWRITE_LEVEL, catalog_version);
+        (meta.level, meta.catalog_version) = (Feature::Rewrite.level(), catalog_version);
         meta.epoch.0 += 1;
         meta.tables.insert(table.id, table);
     });

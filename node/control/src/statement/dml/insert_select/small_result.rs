@@ -16,7 +16,7 @@ use futures::future::join_all;
 use raftduck_model::codec::Reader;
 use raftduck_model::hash::{BodyHasher, body_digest};
 use raftduck_model::kv::{Change, Compare, Expected, Expiry};
-use raftduck_model::{BodyDigest, SchemaVersion, Table, limits};
+use raftduck_model::{BodyDigest, Distribution, SchemaVersion, Table, limits};
 use raftduck_rows::{arrow_schema, batch};
 use raftduck_wire::http::{Consistency, RowsAnswer};
 use tokio::task::spawn_blocking;
@@ -46,7 +46,7 @@ impl InsertSelect<'_> {
     ) -> Result<Option<RowsAnswer>, StatementError> {
         let Execution { control, asked, .. } = self.work;
         let (all, count) = (rows.clone(), rows.num_rows() as u32);
-        let is_together = table.key.is_none() || count == 0;
+        let is_together = table.distribution == Distribution::Random || count == 0;
         if asked.call.key.is_none() || !is_together && self.storage_key(table).is_none() {
             return Ok(None);
         }
@@ -73,7 +73,7 @@ impl InsertSelect<'_> {
     /// its rows in memory for a day.
     fn storage_key(&self, table: &Table) -> Option<String> {
         let asked = self.work.asked;
-        let is_stored = asked.call.caller == Caller::Jobs && table.key.is_some();
+        let is_stored = asked.call.caller == Caller::Jobs && table.distribution != Distribution::Random;
         is_stored.then(|| format!("{INSERT_KEYS}{}/{}", asked.name, table.id))
     }
 

@@ -152,8 +152,8 @@ async fn renamed(written: Result<RowsAnswer, StatementError>) -> (Code, Vec<Meta
     let (catalog, store, stores) = (Catalog::default(), testkit::store(1), testkit::stores());
     stores.set_addresses([(store, testkit::serve(catalog.clone()).await)].into());
     let table = testkit::table(vec![testkit::column("k", ColumnType::BigInt)]);
-    let tables = [(table.id, Table { name: "u".to_owned(), ..table })].into();
-    let meta = Meta { partitions: vec![testkit::partition(1)], tables, ..Meta::default() };
+    let tables = [Table { name: "u".to_owned(), ..table }];
+    let meta = Meta { partitions: vec![testkit::partition(1)], ..Meta::from_iter(tables) };
     let leaders = [(GroupId::META, Leader { store, term: 1, ready: true })].into();
     let view = ClusterView { meta: Arc::new(meta), leaders, ..ClusterView::default() };
     let (control, statements) = (Control::scripted(watch::channel(Arc::new(view)).1, stores), Statements::default());

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use raftduck_model::Table;
+use raftduck_model::{Distribution, Table};
 
 use super::catalog_of;
 use super::cluster::Cluster;
@@ -55,7 +55,7 @@ fn stores_use_the_results_of_subqueries() {
 fn a_statement_keeps_subqueries_that_constants_cannot_replace_exactly() {
     let mut catalog = catalog();
     let is_part = |table: &&mut Table| table.name == "part";
-    catalog.tables.values_mut().filter(is_part).for_each(|table| table.key = Some(Table::REPLICATED));
+    catalog.tables.values_mut().filter(is_part).for_each(|table| table.distribution = Distribution::Replicated);
     let cluster = Cluster::of(catalog, &bytes());
     cluster.fill(ROWS);
     for sql in [

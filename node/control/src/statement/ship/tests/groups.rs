@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use raftduck_engine::{Fault, ScratchError};
-use raftduck_model::{Table, TableId};
+use raftduck_model::{Distribution, TableId};
 use raftduck_sql::token::shape;
 use raftduck_sql::{Shipment, SplitContext};
 
@@ -23,7 +23,7 @@ fn the_right_side_of_a_left_join_is_grouped_first() {
     for is_everywhere in [false, true] {
         let mut catalog = catalog();
         let customers = catalog.tables.values_mut().filter(|table| is_everywhere && table.name == "customer");
-        customers.for_each(|table| table.key = Some(Table::REPLICATED));
+        customers.for_each(|table| table.distribution = Distribution::Replicated);
         // The planner does not need the size of the only table that is not replicated.
         let bytes = if is_everywhere { vec![(1, 0)] } else { vec![(1, 40 << 20), (2, 50 << 20)] };
         let cluster = Cluster::of(catalog, &bytes.into_iter().map(|(id, bytes)| (TableId(id), bytes)).collect());

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use raftduck_model::TableId;
 use raftduck_model::meta::Meta;
+use raftduck_model::{Distribution, TableId};
 
 use super::cluster::Cluster;
 use super::{Reduction, catalog_of};
@@ -170,7 +170,11 @@ fn combinations_of_joins_conditions_and_aggregates_match_duckdb() {
     // The tables without a partition key, and for how many statements the stores have to do more than send rows.
     for (turn, (keyless, least)) in (0..).zip([(vec![], 75), (vec!["item"], 30), (vec!["orders", "item"], 10)]) {
         let mut catalog = catalog();
-        catalog.tables.values_mut().filter(|table| keyless.contains(&&*table.name)).for_each(|table| table.key = None);
+        catalog
+            .tables
+            .values_mut()
+            .filter(|table| keyless.contains(&&*table.name))
+            .for_each(|table| table.distribution = Distribution::Random);
         let cluster = Cluster::of(catalog, &bytes());
         cluster.fill(ROWS);
         let (asked, together) = compare_combinations(&cluster, &[], turn);
@@ -379,7 +383,7 @@ fn joins_of_a_date_and_a_timestamp_are_not_colocated() {
 #[test]
 fn tables_without_a_partition_key_are_not_colocated() {
     let mut catalog = catalog();
-    catalog.tables.values_mut().for_each(|table| table.key = None);
+    catalog.tables.values_mut().for_each(|table| table.distribution = Distribution::Random);
     let cluster = Cluster::of(catalog, &bytes());
     cluster.fill("INSERT INTO part SELECT 1, 'p' FROM range(5)");
     for sql in [

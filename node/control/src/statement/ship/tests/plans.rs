@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use raftduck_model::{Table, TableId};
+use raftduck_model::{Distribution, Table, TableId};
 use raftduck_sql::{Plan, SplitContext, explain};
 
 use super::super::{Reduction, Scratch, reduce};
@@ -61,7 +61,11 @@ fn plans_of_the_tpch_queries_are_as_recorded() {
         let (comments, sql): (Vec<&str>, Vec<&str>) = sql.into_iter().partition(|line| line.starts_with("--"));
         let (title, mut catalog) = (comments.last().unwrap(), catalog.clone());
         let is_everywhere = |table: &&mut Table| title.ends_with(&format!(" {} on every store", table.name));
-        catalog.tables.values_mut().filter(is_everywhere).for_each(|table| table.key = Some(Table::REPLICATED));
+        catalog
+            .tables
+            .values_mut()
+            .filter(is_everywhere)
+            .for_each(|table| table.distribution = Distribution::Replicated);
         let (sql, tables) = (sql.join("\n"), catalog.tables.values().cloned().collect());
         let early = EarlyQueries::find(&scratch, sql.clone(), tables, &catalog).unwrap();
         // Each subquery that runs first returns the number 1 here.

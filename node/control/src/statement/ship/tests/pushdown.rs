@@ -1,6 +1,6 @@
 //! Statements that stores run in full, each on its own partitions, so that no process has to hold their rows.
 
-use raftduck_model::Table;
+use raftduck_model::{Distribution, Table};
 
 use super::cluster::Cluster;
 use super::joins::{ROWS, bytes, catalog};
@@ -29,7 +29,7 @@ fn stores_run_statements_in_full_that_need_no_rows_of_others() {
 fn stores_do_not_run_statements_in_full_that_depend_on_rows_of_others() {
     let mut catalog = catalog();
     let is_part = |table: &&mut Table| table.name == "part";
-    catalog.tables.values_mut().filter(is_part).for_each(|table| table.key = Some(Table::REPLICATED));
+    catalog.tables.values_mut().filter(is_part).for_each(|table| table.distribution = Distribution::Replicated);
     let cluster = Cluster::of(catalog, &bytes());
     for sql in [
         "SELECT id FROM item ORDER BY id",

@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 
 use arrow::array::RecordBatch;
 use raftduck_engine::{Fault, Scratch};
-use raftduck_model::{Table, TableId};
+use raftduck_model::{Distribution, Table, TableId};
 use raftduck_sql::Tree;
 
 use super::cluster::Cluster;
@@ -90,9 +90,9 @@ fn open(placement: &Placement) -> Cluster {
     let mut catalog = catalog_of(&TABLES.map(|(name, columns, ..)| (name, columns)));
     for table in catalog.tables.values_mut() {
         if placement.replicated.contains(&table.name.as_str()) {
-            table.key = Some(Table::REPLICATED);
+            table.distribution = Distribution::Replicated;
         } else if placement.keyless.contains(&table.name.as_str()) {
-            table.key = None;
+            table.distribution = Distribution::Random;
         }
     }
     let sizes: BTreeMap<TableId, u64> = (1..).map(TableId).zip(placement.sizes.map(|size| size << 20)).collect();

@@ -1,6 +1,6 @@
 //! Statements that read replicated tables, which every store has. Compares the results with those of a single DuckDB.
 
-use raftduck_model::Table;
+use raftduck_model::{Distribution, Table};
 
 use super::cluster::Cluster;
 use super::joins::{ROWS, bytes, catalog, compare_combinations};
@@ -21,7 +21,7 @@ const CONDITIONS: [&str; 7] = [
 fn cluster(everywhere: bool) -> Cluster {
     let mut catalog = catalog();
     let are_everywhere = |table: &&mut Table| ["customer", "part"].contains(&&*table.name);
-    catalog.tables.values_mut().filter(are_everywhere).for_each(|table| table.key = Some(Table::REPLICATED));
+    catalog.tables.values_mut().filter(are_everywhere).for_each(|table| table.distribution = Distribution::Replicated);
     let mut cluster = Cluster::of(catalog, &bytes());
     cluster.everywhere = everywhere;
     cluster.fill(ROWS);

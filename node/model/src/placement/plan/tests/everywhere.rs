@@ -1,14 +1,14 @@
 //! The partition of the replicated tables, which every store has.
 
 use super::*;
-use crate::ColumnType;
-use crate::table::{Column, Table};
+use crate::table::Column;
+use crate::{ColumnType, Distribution};
 
 /// Like [`cluster`], with one partition and a replicated table, whose partition is the second.
 fn cluster_with_table(stores: usize) -> (Meta, StoreObservations) {
     let (mut meta, seen) = cluster(stores, 1, 3);
-    let column = Column { name: "a".to_owned(), kind: ColumnType::BigInt, nullable: true, default: None };
-    let (name, columns, key) = ("d".to_owned(), vec![column], Some(Table::REPLICATED));
+    let column = Column::new("a", ColumnType::BigInt);
+    let (name, columns, key) = ("d".to_owned(), vec![column], Distribution::Replicated.into());
     meta.apply(MetaCommand::CreateTable { name, columns, key, if_not_exists: false }).unwrap();
     meta.apply(MetaCommand::PartitionCreated { partition: PartitionId(2) }).unwrap();
     (meta, seen)

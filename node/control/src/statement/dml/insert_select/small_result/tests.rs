@@ -3,7 +3,7 @@ use std::sync::Arc;
 use arrow::array::{ArrayRef, BooleanArray, Int64Array, ListArray};
 use arrow::buffer::{BooleanBuffer, OffsetBuffer};
 use arrow::datatypes::{DataType, Field};
-use raftduck_model::{ColumnType, kv};
+use raftduck_model::{ColumnType, Feature};
 
 use super::*;
 use crate::control::Control;
@@ -40,7 +40,9 @@ struct Job {
 
 impl Job {
     fn of(cluster: &Cluster) -> Self {
-        cluster.publish.send_modify(|view| Arc::make_mut(&mut Arc::make_mut(view).meta).level = kv::LEVEL);
+        cluster
+            .publish
+            .send_modify(|view| Arc::make_mut(&mut Arc::make_mut(view).meta).level = Feature::KeyValues.level());
         let call = RequestContext { key: Some("job-1".to_owned()), caller: Caller::Jobs, ..call() };
         Self {
             control: cluster.control(),

@@ -1,13 +1,15 @@
-//! The results of commands.
+//! The results of the meta group's commands.
 
 use serde::{Deserialize, Serialize};
 
+use crate::feature::Feature;
 use crate::ids::{ClusterId, StoreId};
 use crate::table::Table;
 
 /// The result of a successful command.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(tag = "is", rename_all = "snake_case")]
+#[allow(clippy::large_enum_variant, reason = "replies are few, and never kept")]
 pub enum MetaReply {
     /// Done, or nothing to do.
     Done,
@@ -16,6 +18,12 @@ pub enum MetaReply {
     },
     Table {
         table: Table,
+    },
+    /// Reserved values of a sequence.
+    Values {
+        first: i64,
+        increment: i64,
+        count: u64,
     },
 }
 
@@ -66,6 +74,18 @@ pub enum MetaError {
     TableExists { name: String },
     #[error("there is no table {name:?}")]
     NoSuchTable { name: String },
+    #[error("view {name:?} exists already")]
+    ViewExists { name: String },
+    #[error("there is no schema {name:?}")]
+    NoSuchSchema { name: String },
+    #[error("table {table:?} has no column {column:?}")]
+    NoSuchColumn { table: String, column: String },
+    /// The command needs a [`Feature`] of a higher level than the cluster's.
+    #[error(
+        "this needs level {needed}, and the cluster is at level {cluster}: `raftduck finalise` ends the upgrade once \
+         every store runs this release"
+    )]
+    LevelTooLow { needed: u32, cluster: u32 },
     #[error("table {table:?} has a column {column:?} already")]
     ColumnExists { table: String, column: String },
     #[error("a table has at most {limit} columns, this would be {columns}")]
@@ -81,6 +101,18 @@ pub enum MetaError {
     /// The command is not valid.
     #[error("{reason}")]
     Invalid { reason: String },
+}
+
+impl MetaError {
+    pub fn invalid(reason: impl Into<String>) -> Self {
+        Self::Invalid { reason: reason.into() }
+    }
+}
+
+impl Feature {
+    pub(crate) fn require(self, cluster: u32) -> Result<(), MetaError> {
+        if self.is_at(cluster) { Ok(()) } else { Err(MetaError::LevelTooLow { needed: self.level(), cluster }) }
+    }
 }
 
 fn store_list(stores: &[StoreId]) -> String {

@@ -1,0 +1,59 @@
+//! The catalog: schemas, and the tables and other objects in them. Batches of [`CatalogOp`] change it.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use crate::ids::{ObjectId, TableId};
+use crate::table::{Table, is_default};
+
+mod alter;
+mod apply;
+mod lookup;
+mod object;
+mod op;
+mod retention;
+mod sequence;
+mod validate;
+
+pub use alter::TableChange;
+pub use object::{Definition, Macro, MacroOverload, MacroParameter, Object, ObjectKind, View, ViewColumn};
+pub use op::{CatalogOp, CommentTarget};
+pub use sequence::Sequence;
+
+pub use crate::name::{DATABASE, ObjectName, QualifiedName, SchemaName, SearchPath};
+
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Catalog {
+    /// All existing tables, at their newest versions.
+    pub tables: BTreeMap<TableId, Table>,
+    pub next_table: TableId,
+    /// All schemas but `main`.
+    pub schemas: Vec<Schema>,
+    /// Everything in the schemas but tables.
+    pub objects: Vec<Arc<Object>>,
+    /// The id of the latest schema or object.
+    pub last_object: ObjectId,
+    /// The dropped tables whose rows the stores still keep, in the order in which they were dropped.
+    pub dropped: Vec<DroppedTable>,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Schema {
+    pub id: ObjectId,
+    pub name: SchemaName,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub comment: Option<String>,
+    /// When a temporary schema is dropped unless its gateway renews it, in microseconds since the Unix epoch.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub expires: Option<u64>,
+}
+
+/// A table that [`CatalogOp::Undrop`] can bring back.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct DroppedTable {
+    pub table: Table,
+    /// When its rows are deleted, in microseconds since the Unix epoch.
+    pub expires: u64,
+}

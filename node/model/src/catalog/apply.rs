@@ -1,0 +1,273 @@
+//! Applies operations to a [`Catalog`]. Each makes all of its checks before it changes anything.
+
+use std::sync::Arc;
+
+use super::object::{Definition, Object, ObjectKind};
+use super::op::{CatalogOp, CommentTarget};
+use super::validate::{check_name, check_new_table, json_bytes};
+use super::{Catalog, Schema};
+use crate::feature::Feature;
+use crate::ids::{ObjectId, SchemaVersion, TableId};
+use crate::limits;
+use crate::name::{QualifiedName, SchemaName};
+use crate::reply::{MetaError, MetaReply};
+use crate::table::Table;
+
+/// What a batch did.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Applied {
+    pub is_changed: bool,
+    /// The last table that it created, changed, dropped, or found as it should be.
+    pub table: Option<TableId>,
+}
+
+struct Batch<'a> {
+    catalog: &'a mut Catalog,
+    level: u32,
+    applied: Applied,
+}
+
+impl Catalog {
+    /// Applies all operations or none, by the rules of a cluster at `level`.
+    pub(crate) fn apply_batch(&mut self, ops: Vec<CatalogOp>, level: u32) -> Result<Applied, MetaError> {
+        let before = (ops.len() > 1).then(|| self.clone());
+        let mut batch = Batch { catalog: self, level, applied: Applied::default() };
+        let outcome = ops.into_iter().try_for_each(|op| batch.apply(op)).map(|()| batch.applied);
+        match (&outcome, before) {
+            (Ok(applied), _) if applied.is_changed => self.trim_dropped(),
+            (Err(_), Some(before)) => *self = before,
+            _ => {}
+        }
+        outcome
+    }
+
+    pub(crate) fn reserve_values(&mut self, id: ObjectId, count: u64) -> Result<MetaReply, MetaError> {
+        let object = self.objects.iter_mut().find(|object| object.id == id).map(Arc::make_mut);
+        let Some(Object { name, definition: Definition::Sequence(sequence), .. }) = object else {
+            return Err(MetaError::invalid("the sequence was dropped"));
+        };
+        let exhausted = || MetaError::invalid(format!("sequence {:?} has reached its last value", name.to_string()));
+        let (first, count) = sequence.reserve(count).ok_or_else(exhausted)?;
+        Ok(MetaReply::Values { first, increment: sequence.increment, count })
+    }
+
+    /// Adds a table that a recovery found in the partitions, and its schema if that was lost too.
+    pub(crate) fn restore(&mut self, table: Table) {
+        if !self.has_schema(&table.schema) {
+            self.add_schema(table.schema.clone(), table.schema.is_temporary().then_some(0));
+        }
+        self.tables.insert(table.id, table);
+    }
+
+    fn add_schema(&mut self, name: SchemaName, expires: Option<u64>) {
+        self.last_object.0 += 1;
+        self.schemas.push(Schema { id: self.last_object, name, comment: None, expires });
+    }
+}
+
+impl Batch<'_> {
+    fn apply(&mut self, op: CatalogOp) -> Result<(), MetaError> {
+        match op {
+            CatalogOp::CreateTable { table, if_not_exists } => self.create_table(*table, if_not_exists)?,
+            CatalogOp::AlterTable { table, change } => self.put_table(self.table(&table)?.altered(change)?)?,
+            CatalogOp::Expect { table, version } => {
+                if self.catalog.tables.get(&table).is_none_or(|table| table.version != version) {
+                    return Err(MetaError::invalid("the table was altered or dropped meanwhile: try again"));
+                }
+            }
+            CatalogOp::Create { name, definition, if_not_exists } => self.create(name, definition, if_not_exists)?,
+            CatalogOp::Drop { kind, name, if_exists: true, .. } if self.catalog.occupant(kind, &name).is_none() => {}
+            CatalogOp::Drop { kind, name, keep_until, .. } => self.drop(kind, &name, keep_until)?,
+            CatalogOp::Rename { kind, name, to } => {
+                self.rename(kind, &name, QualifiedName::new(name.schema.clone(), to))?;
+            }
+            CatalogOp::MoveTable { table, to } => self.rename(ObjectKind::Table, &table, to)?,
+            CatalogOp::Comment { on, comment } => self.comment(on, comment)?,
+            CatalogOp::CreateSchema { name, if_not_exists: true, .. } if self.catalog.has_schema(&name) => {}
+            CatalogOp::CreateSchema { name, expires, .. } => self.create_schema(name, expires)?,
+            CatalogOp::DropSchema { name, if_exists: true, .. } if !self.catalog.has_schema(&name) => {}
+            CatalogOp::DropSchema { name, cascade, keep_until, .. } => self.drop_schema(&name, cascade, keep_until)?,
+            CatalogOp::Undrop { name } => self.undrop(&name)?,
+            CatalogOp::Renew { schemas, expires } => self.applied.is_changed |= self.catalog.renew(&schemas, expires),
+            CatalogOp::Purge { tables, now } => self.applied.is_changed |= self.catalog.purge(&tables, now),
+        }
+        Ok(())
+    }
+
+    fn create_table(&mut self, table: Table, if_not_exists: bool) -> Result<(), MetaError> {
+        let name = table.qualified_name();
+        if if_not_exists && self.catalog.occupant(ObjectKind::Table, &name).is_some() {
+            self.applied.table = self.catalog.table_named(&name).map(|table| table.id);
+            return Ok(());
+        }
+        self.catalog.check_vacant(ObjectKind::Table, &name)?;
+        check_new_table(&table, self.level)?;
+        if self.catalog.tables.len() >= limits::TABLES {
+            return Err(MetaError::TooManyTables { limit: limits::TABLES });
+        }
+        self.put_table(Table { id: self.catalog.next_table, version: SchemaVersion(1), ..table })?;
+        self.catalog.next_table.0 += 1;
+        Ok(())
+    }
+
+    fn create(&mut self, name: QualifiedName, definition: Definition, if_not_exists: bool) -> Result<(), MetaError> {
+        if if_not_exists && self.catalog.occupant(definition.kind(), &name).is_some() {
+            return Ok(());
+        }
+        self.catalog.check_vacant(definition.kind(), &name)?;
+        self.catalog.check_object_count()?;
+        let id = ObjectId(self.catalog.last_object.0 + 1);
+        self.put_object(Object { id, name, comment: None, definition })?;
+        self.catalog.last_object = id;
+        Ok(())
+    }
+
+    fn drop(&mut self, kind: ObjectKind, name: &QualifiedName, keep_until: Option<u64>) -> Result<(), MetaError> {
+        if kind == ObjectKind::Table {
+            let id = self.table(name)?.id;
+            self.catalog.remove_table(id, keep_until);
+            self.applied.table = Some(id);
+        } else {
+            let id = self.object(kind, name)?.id;
+            self.catalog.objects.retain(|object| object.id != id);
+        }
+        self.applied.is_changed = true;
+        Ok(())
+    }
+
+    fn rename(&mut self, kind: ObjectKind, name: &QualifiedName, to: QualifiedName) -> Result<(), MetaError> {
+        // Earlier levels refuse a name that differs only in case.
+        if to != *name || !Feature::Catalog.is_at(self.level) {
+            self.catalog.check_vacant(kind, &to)?;
+        }
+        match kind {
+            ObjectKind::Table => {
+                let table = self.table(name)?;
+                let renames = table.renames.saturating_add(Feature::Catalog.is_at(self.level).into());
+                self.put_table(Table { schema: to.schema, name: to.name, renames, ..table })
+            }
+            _ => self.put_object(Object { name: to, ..self.object(kind, name)? }),
+        }
+    }
+
+    fn comment(&mut self, on: CommentTarget, comment: Option<String>) -> Result<(), MetaError> {
+        match on {
+            CommentTarget::Schema(name) => {
+                self.catalog.check_bytes("schema", &name, json_bytes(&comment), 0)?;
+                let schema = self.catalog.schemas.iter_mut().find(|schema| schema.name == name);
+                schema.ok_or_else(|| unchangeable_schema(&name))?.comment = comment;
+                self.applied.is_changed = true;
+                Ok(())
+            }
+            CommentTarget::Object { kind: ObjectKind::Table, name } => {
+                self.put_table(Table { comment, ..self.table(&name)? })
+            }
+            CommentTarget::Object { kind, name } => self.put_object(Object { comment, ..self.object(kind, &name)? }),
+            CommentTarget::Column { relation, column } => {
+                let missing = || MetaError::NoSuchColumn { table: relation.to_string(), column: column.clone() };
+                if let Ok(mut object) = self.object(ObjectKind::View, &relation)
+                    && let Definition::View(view) = &mut object.definition
+                {
+                    let found = view.columns.iter_mut().find(|found| found.name.eq_ignore_ascii_case(&column));
+                    found.ok_or_else(missing)?.comment = comment;
+                    return self.put_object(object);
+                }
+                let mut table = self.table(&relation)?;
+                let found = table.columns.iter_mut().find(|found| found.name.eq_ignore_ascii_case(&column));
+                found.ok_or_else(missing)?.comment = comment;
+                self.put_table(table)
+            }
+        }
+    }
+
+    fn create_schema(&mut self, name: SchemaName, expires: Option<u64>) -> Result<(), MetaError> {
+        if self.catalog.has_schema(&name) {
+            return Err(MetaError::invalid(format!("schema {:?} exists already", &*name)));
+        }
+        check_name("schema", &name).map_err(MetaError::invalid)?;
+        if name.is_system() || name.is_temporary_alias() || name.is_temporary() != expires.is_some() {
+            return Err(MetaError::invalid(format!("a schema cannot be named {:?}: the name is reserved", &*name)));
+        }
+        // `Catalog::name_of_path` could not tell the schemas `a` and `a.b` apart.
+        if name.contains('.') {
+            return Err(MetaError::invalid(format!("a schema cannot be named {:?}: leave the dot out", &*name)));
+        }
+        self.catalog.check_object_count()?;
+        self.catalog.add_schema(name, expires);
+        self.applied.is_changed = true;
+        Ok(())
+    }
+
+    fn drop_schema(&mut self, name: &SchemaName, cascade: bool, keep_until: Option<u64>) -> Result<(), MetaError> {
+        self.catalog.schema(name).ok_or_else(|| unchangeable_schema(name))?;
+        let tables = self.catalog.tables.values().map(|table| (&table.schema, &table.name));
+        let objects = self.catalog.objects.iter().map(|object| (&object.name.schema, &object.name.name));
+        if !cascade && let Some((_, member)) = tables.chain(objects).find(|(schema, _)| *schema == name) {
+            let reason = format!("schema {:?} still holds {member:?}: add CASCADE to drop all that is in it", &**name);
+            return Err(MetaError::Invalid { reason });
+        }
+        self.catalog.remove_schema(name, keep_until);
+        self.applied.is_changed = true;
+        Ok(())
+    }
+
+    fn undrop(&mut self, name: &QualifiedName) -> Result<(), MetaError> {
+        let Some(position) = self.catalog.dropped.iter().rposition(|dropped| dropped.table.qualified_name() == *name)
+        else {
+            let reason = format!(
+                "no dropped table {:?} is kept: raftduck.dropped_tables lists those that are",
+                name.to_string()
+            );
+            return Err(MetaError::Invalid { reason });
+        };
+        self.catalog.check_vacant(ObjectKind::Table, name)?;
+        self.put_table(self.catalog.dropped[position].table.clone())?;
+        self.catalog.dropped.remove(position);
+        Ok(())
+    }
+
+    fn table(&self, name: &QualifiedName) -> Result<Table, MetaError> {
+        self.catalog.table_named(name).cloned().ok_or_else(|| self.catalog.missing(ObjectKind::Table, name))
+    }
+
+    fn object(&self, kind: ObjectKind, name: &QualifiedName) -> Result<Object, MetaError> {
+        self.catalog.object(kind, name).cloned().ok_or_else(|| self.catalog.missing(kind, name))
+    }
+
+    /// Adds or replaces the table, if the cluster can hold its definition.
+    fn put_table(&mut self, table: Table) -> Result<(), MetaError> {
+        self.applied.table = Some(table.id);
+        let old = self.catalog.tables.get(&table.id);
+        if old == Some(&table) {
+            return Ok(());
+        }
+        table.feature().map_or(Ok(()), |feature| feature.require(self.level))?;
+        if Feature::BoundedDefinitions.is_at(self.level) {
+            let replaced = old.map_or(0, Table::definition_bytes);
+            self.catalog.check_bytes("table", &table.name, table.definition_bytes(), replaced)?;
+        }
+        self.catalog.tables.insert(table.id, table);
+        self.applied.is_changed = true;
+        Ok(())
+    }
+
+    fn put_object(&mut self, object: Object) -> Result<(), MetaError> {
+        let position = self.catalog.objects.iter().position(|old| old.id == object.id);
+        let replaced = position.map_or(0, |position| json_bytes(&*self.catalog.objects[position]));
+        self.catalog.check_bytes(object.definition.kind(), &object.name.name, json_bytes(&object), replaced)?;
+        match position {
+            Some(position) => self.catalog.objects[position] = Arc::new(object),
+            None => self.catalog.objects.push(Arc::new(object)),
+        }
+        self.applied.is_changed = true;
+        Ok(())
+    }
+}
+
+fn unchangeable_schema(name: &SchemaName) -> MetaError {
+    if name.is_main() || name.is_system() {
+        MetaError::invalid(format!("schema {:?} is built in, and cannot be changed", &**name))
+    } else {
+        MetaError::NoSuchSchema { name: name.to_string() }
+    }
+}

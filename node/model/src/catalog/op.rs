@@ -1,0 +1,97 @@
+//! The operations that change a catalog. Their JSON is in the meta group's log.
+
+use serde::{Deserialize, Serialize};
+
+use super::alter::TableChange;
+use super::object::{Definition, ObjectKind};
+use crate::ids::{SchemaVersion, TableId};
+use crate::name::{QualifiedName, SchemaName};
+use crate::table::Table;
+
+/// One step of a batch. Times are in microseconds since the Unix epoch, by the proposer's clock.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(tag = "op", rename_all = "snake_case")]
+pub enum CatalogOp {
+    /// The catalog assigns the table's id and version.
+    CreateTable {
+        table: Box<Table>,
+        if_not_exists: bool,
+    },
+    AlterTable {
+        table: QualifiedName,
+        change: TableChange,
+    },
+    /// Fails the batch unless this is the table's newest version.
+    Expect {
+        table: TableId,
+        version: SchemaVersion,
+    },
+    Create {
+        name: QualifiedName,
+        definition: Definition,
+        if_not_exists: bool,
+    },
+    /// With `keep_until`, a table can be brought back until then.
+    Drop {
+        kind: ObjectKind,
+        name: QualifiedName,
+        if_exists: bool,
+        keep_until: Option<u64>,
+    },
+    /// Renames an object within its schema.
+    Rename {
+        kind: ObjectKind,
+        name: QualifiedName,
+        to: String,
+    },
+    /// Moves a table to another name in any schema.
+    MoveTable {
+        table: QualifiedName,
+        to: QualifiedName,
+    },
+    Comment {
+        on: CommentTarget,
+        comment: Option<String>,
+    },
+    /// Temporary schemas expire, and no others.
+    CreateSchema {
+        name: SchemaName,
+        if_not_exists: bool,
+        expires: Option<u64>,
+    },
+    DropSchema {
+        name: SchemaName,
+        if_exists: bool,
+        cascade: bool,
+        keep_until: Option<u64>,
+    },
+    /// Brings back the table that was last dropped under this name.
+    Undrop {
+        name: QualifiedName,
+    },
+    /// Extends the life of those of these temporary schemas that exist.
+    Renew {
+        schemas: Vec<SchemaName>,
+        expires: u64,
+    },
+    /// Gives up these dropped tables, and everything that has expired.
+    Purge {
+        tables: Vec<TableId>,
+        now: u64,
+    },
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum CommentTarget {
+    Schema(SchemaName),
+    Object {
+        kind: ObjectKind,
+        name: QualifiedName,
+    },
+    /// A column of a table or view.
+    Column {
+        relation: QualifiedName,
+        column: String,
+    },
+}

@@ -1,0 +1,77 @@
+//! The gates of all feature levels.
+
+/// A format or behaviour that older releases do not know. It is used only once the cluster has reached its level.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Feature {
+    /// A repeated change of the catalog is recognised.
+    ChangeOnce,
+    /// Tables without a partition key.
+    RandomDistribution,
+    /// Leaders say whether they know an idempotency key.
+    KeyLookup,
+    /// A store that is being drained gets no new replicas.
+    StrictDrain,
+    /// Keys, transactions and queues.
+    KeyValues,
+    /// Stores' results carry DuckDB's types.
+    TypedAnswers,
+    /// Log entries that delete rows.
+    Rewrite,
+    /// Queries that bring tables to a store.
+    BroadcastTables,
+    /// Padding rows, and long values in pieces.
+    Padding,
+    /// [`crate::CommandBody::Maintenance`].
+    Maintenance,
+    /// Definitions are limited in bytes.
+    BoundedDefinitions,
+    RenameTable,
+    /// A store may split a change into several transactions. After a crash between them, an older release would show
+    /// deleted rows.
+    SplitEntries,
+    ReplicatedTables,
+    Leases,
+    /// A job's lease names its holder.
+    JobHolders,
+    /// Older versions of a table are recorded without their columns.
+    NewestColumns,
+    /// Batches of [`crate::catalog::CatalogOp`], and all that a catalog has besides tables of the schema `main`.
+    Catalog,
+    /// Changes of columns other than adding one.
+    AlterColumns,
+    /// Column types such as TIMESTAMPTZ, JSON and MAP.
+    ExtendedTypes,
+    /// Computed defaults, generated columns and CHECK.
+    ColumnExpressions,
+    PrimaryKeys,
+    /// UPDATE, DELETE and INSERT … SELECT of any size.
+    LargeChanges,
+    /// Queries carry their session's settings.
+    SessionSettings,
+}
+
+impl Feature {
+    /// The level that introduced it.
+    pub const fn level(self) -> u32 {
+        match self {
+            Self::ChangeOnce | Self::RandomDistribution | Self::KeyLookup | Self::StrictDrain => 2,
+            Self::KeyValues | Self::TypedAnswers => 3,
+            Self::Rewrite | Self::BroadcastTables => 4,
+            Self::Padding => 5,
+            Self::Maintenance | Self::BoundedDefinitions | Self::RenameTable | Self::SplitEntries => 6,
+            Self::ReplicatedTables | Self::Leases | Self::JobHolders | Self::NewestColumns => 7,
+            Self::Catalog
+            | Self::AlterColumns
+            | Self::ExtendedTypes
+            | Self::ColumnExpressions
+            | Self::PrimaryKeys
+            | Self::LargeChanges
+            | Self::SessionSettings => 8,
+        }
+    }
+
+    /// Whether a cluster at `level` may use it.
+    pub const fn is_at(self, level: u32) -> bool {
+        level >= self.level()
+    }
+}

@@ -1,0 +1,85 @@
+//! The commands that change the catalog. Those of levels 1 to 7 are batches of one operation, in other words.
+
+use crate::catalog::{CatalogOp, ObjectKind, QualifiedName, TableChange};
+use crate::feature::Feature;
+use crate::ids::TableId;
+use crate::meta::{Meta, MetaCommand, MetaError, MetaReply};
+use crate::table::Table;
+
+impl MetaCommand {
+    /// Its operations. None if it is no change of the catalog.
+    pub fn into_ops(self) -> Option<Vec<CatalogOp>> {
+        let kind = ObjectKind::Table;
+        let op = match self {
+            Self::ChangeCatalog { ops } => return Some(ops),
+            Self::CreateTable { name, columns, key, if_not_exists } => {
+                let table = Box::new(Table { name, columns, distribution: key.into(), ..Table::default() });
+                CatalogOp::CreateTable { table, if_not_exists }
+            }
+            Self::DropTable { name, if_exists } => {
+                CatalogOp::Drop { kind, name: QualifiedName::main(name), if_exists, keep_until: None }
+            }
+            Self::AddColumn { table, column, if_not_exists } => CatalogOp::AlterTable {
+                table: QualifiedName::main(table),
+                change: TableChange::AddColumn { column, if_not_exists },
+            },
+            Self::RenameTable { table, to } => CatalogOp::Rename { kind, name: QualifiedName::main(table), to },
+            _ => return None,
+        };
+        Some(vec![op])
+    }
+}
+
+impl Meta {
+    /// The command for a batch, in a form that all of the cluster's stores know.
+    ///
+    /// # Errors
+    /// If the cluster's level has none.
+    pub fn command(&self, ops: Vec<CatalogOp>) -> Result<MetaCommand, MetaError> {
+        match self.require(Feature::Catalog) {
+            Ok(()) => Ok(MetaCommand::ChangeCatalog { ops }),
+            Err(error) => <[CatalogOp; 1]>::try_from(ops).ok().and_then(|[op]| self.legacy_command(op)).ok_or(error),
+        }
+    }
+
+    fn legacy_command(&self, op: CatalogOp) -> Option<MetaCommand> {
+        let in_main = |name: QualifiedName| name.schema.is_main().then_some(name.name);
+        Some(match op {
+            CatalogOp::CreateTable { table, if_not_exists } if table.feature().is_none() => {
+                let Table { name, columns, distribution, .. } = *table;
+                MetaCommand::CreateTable { name, columns, key: distribution.into(), if_not_exists }
+            }
+            CatalogOp::AlterTable { table, change: TableChange::AddColumn { column, if_not_exists } }
+                if (Table { columns: vec![column.clone()], ..Table::default() }).feature().is_none() =>
+            {
+                MetaCommand::AddColumn { table: in_main(table)?, column, if_not_exists }
+            }
+            CatalogOp::Drop { kind: ObjectKind::Table, name, if_exists, .. } => {
+                MetaCommand::DropTable { name: in_main(name)?, if_exists }
+            }
+            CatalogOp::Rename { kind: ObjectKind::Table, name, to } if self.has(Feature::RenameTable) => {
+                MetaCommand::RenameTable { table: in_main(name)?, to }
+            }
+            _ => return None,
+        })
+    }
+
+    /// Applies a change of the catalog. Also returns the last table that it concerned, which may be dropped.
+    pub(super) fn change_catalog(&mut self, command: MetaCommand) -> Result<(MetaReply, Option<TableId>), MetaError> {
+        if matches!(command, MetaCommand::CreateTable { .. } | MetaCommand::ChangeCatalog { .. }) {
+            self.cluster.ok_or(MetaError::NotBootstrapped)?;
+        }
+        if matches!(command, MetaCommand::ChangeCatalog { .. }) {
+            self.require(Feature::Catalog)?;
+        }
+        let ops = command.into_ops().ok_or_else(|| MetaError::invalid("only changes of the catalog have a number"))?;
+        let first_new = self.catalog.next_table;
+        let applied = self.catalog.apply_batch(ops, self.level)?;
+        self.catalog_version += u64::from(applied.is_changed);
+        if self.everywhere.is_none() && self.catalog.tables.range(first_new..).any(|(_, table)| table.is_replicated()) {
+            self.create_replicated_partition();
+        }
+        let table = applied.table.and_then(|id| self.catalog.tables.get(&id)).cloned();
+        Ok((table.map_or(MetaReply::Done, |table| MetaReply::Table { table }), applied.table))
+    }
+}
