@@ -1,0 +1,13 @@
+//! PostgreSQL's formats: messages, values, COPY data, and the statements that belong to the protocol.
+//!
+//! All that parses a client's bytes is here, without I/O and without the gateway, so that it can be fuzzed.
+
+pub mod command;
+pub mod copy;
+pub mod error;
+pub mod lexer;
+pub mod message;
+pub mod parameter;
+pub mod scram;
+pub mod types;
+pub mod value;

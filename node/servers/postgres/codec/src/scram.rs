@@ -1,0 +1,97 @@
+//! SCRAM-SHA-256 (RFC 5802 and 7677), on the server's side.
+
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use pgwire::api::auth::sasl::scram::{SCRAM_ITERATIONS, gen_salted_password};
+use sha2::{Digest, Sha256};
+use subtle::ConstantTimeEq;
+
+use crate::error::{Error, Result};
+
+pub const MECHANISM: &str = "SCRAM-SHA-256";
+
+/// What the server needs to know of a password.
+pub struct Verifier {
+    stored_key: [u8; 32],
+    server_key: [u8; 32],
+}
+
+impl Verifier {
+    pub fn new(password: &str, salt: &[u8]) -> Self {
+        let salted = gen_salted_password(password, salt, SCRAM_ITERATIONS);
+        Self { stored_key: Sha256::digest(sign(&salted, "Client Key")).into(), server_key: sign(&salted, "Server Key") }
+    }
+
+    /// The server's final message, if the proof is right.
+    pub fn verify(&self, proof: &Proof) -> Option<String> {
+        let signature = sign(&self.stored_key, &proof.transcript);
+        let client_key: Vec<u8> = proof.bytes.iter().zip(signature).map(|(left, right)| left ^ right).collect();
+        let is_right: bool = Sha256::digest(client_key).ct_eq(&self.stored_key).into();
+        is_right.then(|| format!("v={}", BASE64_STANDARD.encode(sign(&self.server_key, &proof.transcript))))
+    }
+}
+
+/// An exchange after the client's first message.
+pub struct Challenge {
+    /// The server's first message.
+    pub message: String,
+    client_first_bare: String,
+    /// The client's final message without its proof.
+    expected: String,
+}
+
+pub struct Proof {
+    transcript: String,
+    bytes: [u8; 32],
+}
+
+impl Challenge {
+    pub fn new(client_first: &str, server_nonce: &str, salt: &[u8]) -> Result<Self> {
+        // Channel binding is not offered, so a client may say that it supports it, but not use it.
+        let Some((header @ ("n,," | "y,,"), bare)) = client_first.split_at_checked(3) else { return Err(malformed()) };
+        let client_nonce = bare.strip_prefix("n=").and_then(|rest| rest.split(',').nth(1)?.strip_prefix("r="));
+        let nonce = format!("{}{server_nonce}", client_nonce.ok_or_else(malformed)?);
+        Ok(Self {
+            message: format!("r={nonce},s={},i={SCRAM_ITERATIONS}", BASE64_STANDARD.encode(salt)),
+            client_first_bare: bare.to_owned(),
+            expected: format!("c={},r={nonce}", BASE64_STANDARD.encode(header)),
+        })
+    }
+
+    pub fn proof(self, client_final: &str) -> Result<Proof> {
+        let proof = client_final.strip_prefix(&self.expected).and_then(|rest| rest.strip_prefix(",p="));
+        let bytes =
+            proof.and_then(|proof| BASE64_STANDARD.decode(proof).ok()?.try_into().ok()).ok_or_else(malformed)?;
+        Ok(Proof { transcript: [self.client_first_bare, self.message, self.expected].join(","), bytes })
+    }
+}
+
+/// HMAC-SHA-256 (RFC 2104). All keys here are digests, and so shorter than a block.
+fn sign(key: &[u8], text: &str) -> [u8; 32] {
+    let padded = |pad: u8| -> [u8; 64] { std::array::from_fn(|index| key.get(index).unwrap_or(&0) ^ pad) };
+    let inner = Sha256::new_with_prefix(padded(0x36)).chain_update(text).finalize();
+    Sha256::new_with_prefix(padded(0x5c)).chain_update(inner).finalize().into()
+}
+
+fn malformed() -> Error {
+    Error::protocol("the SCRAM message is malformed")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_exchange_of_rfc_7677_needs_its_password_and_its_nonce() {
+        let (salt, nonce) =
+            (BASE64_STANDARD.decode("W22ZaJ0SNY7soEsUEjb6gQ==").unwrap(), "%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0");
+        let challenge = |nonce| Challenge::new("n,,n=user,r=rOprNGfwEbeRWgbNEkqO", nonce, &salt).unwrap();
+        let last = format!("c=biws,r=rOprNGfwEbeRWgbNEkqO{nonce},p=dHzbZapWIk4jUhN+Ute9ytag9zjfMHgsqmmiz7AndVQ=");
+        let proof = challenge(nonce).proof(&last).unwrap();
+        assert_eq!(
+            Verifier::new("pencil", &salt).verify(&proof).unwrap(),
+            "v=6rriTRBi23WpRR/wtup+mMhUZUn/dB5nLTJRsjl95G4="
+        );
+        assert_eq!(Verifier::new("pen", &salt).verify(&proof), None);
+        assert!(challenge("another").proof(&last).is_err());
+    }
+}
