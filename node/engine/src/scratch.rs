@@ -14,6 +14,7 @@ pub(crate) mod trial;
 use std::path::PathBuf;
 
 use arrow::array::RecordBatch;
+use bytes::Bytes;
 use parking_lot::Mutex;
 use raftduck_model::{Column, Table};
 use serde::de::DeserializeOwned;
@@ -94,7 +95,17 @@ impl Scratch {
     pub fn evaluate_values(&self, sql: &str) -> Result<RecordBatch, QueryError> {
         match &self.backend {
             Backend::Local(local) => local.evaluate_values(sql),
-            Backend::Process(process) => process.rows(&ScratchRequest::Values(sql.into())),
+            Backend::Process(process) => process.rows(&ScratchRequest::Values(sql.into()), None),
+        }
+    }
+
+    /// Evaluates a SELECT over a table with these encoded rows, and keeps their order. The caller has checked it.
+    pub fn evaluate_over(&self, sql: &str, table: &Table, rows: Bytes) -> Result<RecordBatch, QueryError> {
+        match &self.backend {
+            Backend::Local(local) => local.evaluate_over(sql, table, rows),
+            Backend::Process(process) => {
+                process.rows(&ScratchRequest::Over { sql: sql.into(), table: table.clone() }, Some(&rows))
+            }
         }
     }
 
@@ -106,9 +117,19 @@ impl Scratch {
         self.ask(|local| local.try_table(table), || ScratchRequest::Table(table.clone()))
     }
 
-    /// The columns of a `CREATE TABLE name (…)`, as DuckDB reads them. The table does not remain.
+    /// The columns and constraints of a `CREATE TABLE name (…)`, as DuckDB reads them. The table does not remain.
+    pub fn read_definition(&self, sql: &str) -> Result<Table, CreateError> {
+        self.ask(|local| local.read_definition(sql), || ScratchRequest::Definition(sql.into()))
+    }
+
+    /// Like [`Self::read_definition`], for columns with nothing but literal defaults and NOT NULL.
     pub fn columns_of_create(&self, sql: &str) -> Result<Vec<Column>, CreateError> {
-        self.ask(|local| local.columns_of_create(sql), || ScratchRequest::Columns(sql.into()))
+        let table = self.read_definition(sql)?;
+        if table.has_expressions() || !table.primary_key.is_empty() {
+            let what = "adding a PRIMARY KEY, a CHECK, a generated column or a column with a computed DEFAULT".into();
+            return Err(CreateError::Refused { what, advice: "create a table that has it, and copy the rows".into() });
+        }
+        Ok(table.columns)
     }
 
     fn ask<T: DeserializeOwned, E: RequestError>(

@@ -6,7 +6,7 @@ use arrow::array::RecordBatch;
 use arrow::compute::concat_batches;
 use bytes::Bytes;
 use raftduck_model::Table;
-use raftduck_rows::{arrow_schema, batch};
+use raftduck_rows::{batch, draft};
 
 use crate::detect::{Detected, Request, detect};
 use crate::error::{IngestError, MemoryReserver};
@@ -139,7 +139,7 @@ impl Body {
             }
             batches.push(rows);
         }
-        concat_batches(&arrow_schema::of_table(table), &batches).map_err(|error| IngestError::File(error.to_string()))
+        concat_batches(&draft::schema(table), &batches).map_err(|error| IngestError::File(error.to_string()))
     }
 }
 

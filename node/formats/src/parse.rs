@@ -27,8 +27,8 @@ use std::sync::Arc;
 use arrow::record_batch::RecordBatch;
 use bytes::Bytes;
 use raftduck_model::{Table, limits};
-use raftduck_rows::batch;
 use raftduck_rows::values::{self, ValueError};
+use raftduck_rows::{batch, draft};
 
 use crate::encoding;
 use crate::error::{IngestError, MemoryReserver, REFUSED_ROWS};
@@ -170,8 +170,8 @@ pub fn read(format: Format, body: &Bytes, table: &Table) -> Result<RecordBatch, 
 /// The largest size of one decompressed message of an Arrow stream: as much as a body of any other format.
 pub const MESSAGE_BYTES: usize = limits::INFLATED_BODY_BYTES;
 
-/// Parses a whole body. The reserved memory includes that for splitting the rows by partition. One message of an Arrow
-/// stream may have up to `message_bytes` when it is decompressed.
+/// Parses a whole body into a [`draft`]. The reserved memory includes that for splitting the rows by partition.
+/// One message of an Arrow stream may have up to `message_bytes` when it is decompressed.
 ///
 /// # Errors
 /// If a value does not fit its column, or there is not enough memory. Then no row can be used.
@@ -183,6 +183,7 @@ pub fn read_within(
     message_bytes: usize,
     room: &MemoryReserver,
 ) -> Result<RecordBatch, IngestError> {
+    let defined = table;
     let table = &*with_constants(table, &options.set)?;
     let rows = if format == Format::Arrow {
         stream::read(body.clone(), options, table, message_bytes, room)?
@@ -199,15 +200,23 @@ pub fn read_within(
         rows.finish()?
     };
     check(&rows, table).map_err(|ValueError { row, column, what }| {
-        let array = rows.column_by_name(&column);
-        let is_bad =
-            |start, count| array.is_some_and(|array| values::first_invalid(&array.slice(start, count), None).is_some());
+        let array = rows.schema_ref().field_with_name(&column).ok().zip(rows.column_by_name(&column));
+        let is_bad = |start, count| {
+            array.is_some_and(|(field, array)| values::first_invalid(field, &array.slice(start, count), None).is_some())
+        };
         let refused = failing_rows(rows.num_rows(), is_bad).into_iter().map(|row| row as u64 + 1);
         IngestError::Value { row, column, reason: what }.of(refused)
     })?;
     let listed = LISTED_BYTES * (rows.num_rows() + batch::list_item_count(&rows));
     room(batch::value_bytes(&rows) + listed).map_err(|none| none.at(rows.num_rows() as u64))?;
-    Ok(rows)
+    if options.set.is_empty() {
+        return Ok(rows);
+    }
+    // A constant has replaced its column's default, and with it the column's mark.
+    let omitted = draft::omitted(&rows, table);
+    let is_omitted = |place, row| omitted.iter().any(|(marked, rows)| *marked == place && rows.value(row));
+    let values = rows.project(&Vec::from_iter(0..table.columns.len()));
+    values.and_then(|rows| draft::new(rows, defined, is_omitted)).map_err(|error| IngestError::File(error.to_string()))
 }
 
 /// The first rows, from 0, that are invalid by themselves. `fails` tests a range by its start and length. Ranges that
@@ -243,6 +252,7 @@ fn with_constants<'a>(table: &'a Table, constants: &[Pair]) -> Result<Cow<'a, Ta
     for Pair { name, value } in constants {
         let place = Rows::new(&table, &ReadOptions::default()).place(name, 0)?;
         if let Some(column) = table.to_mut().columns.get_mut(place) {
+            column.default_expression = None;
             column.default = (!value.is_empty()).then(|| format!("'{}'", value.replace('\'', "''")));
         }
     }

@@ -43,6 +43,6 @@ pub fn preview(
         Some(text.chars().take(VALUE_CHARS).chain(text.chars().nth(VALUE_CHARS).map(|_| '…')).collect())
     };
     Ok((0..rows.num_rows().min(PREVIEW_ROWS))
-        .map(|row| rows.columns().iter().map(|values| text(values, row)).collect())
+        .map(|row| rows.columns().iter().take(table.columns.len()).map(|values| text(values, row)).collect())
         .collect())
 }

@@ -15,6 +15,7 @@ mod object;
 mod op;
 mod retention;
 mod sequence;
+mod sequence_users;
 mod validate;
 
 pub use alter::TableChange;

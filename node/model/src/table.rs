@@ -67,6 +67,9 @@ pub struct Column {
     /// The expression of a generated column.
     #[serde(default, skip_serializing_if = "is_default")]
     pub generated: Option<String>,
+    /// `GENERATED ALWAYS AS IDENTITY`: statements may give it no other value than its default.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub is_always_default: bool,
     #[serde(default, skip_serializing_if = "is_default")]
     pub comment: Option<String>,
 }
@@ -96,6 +99,16 @@ pub(crate) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
 }
 
 impl Column {
+    /// Whether a gateway evaluates its value for rows that leave it out.
+    pub fn is_computed(&self) -> bool {
+        self.default_expression.is_some() || self.generated.is_some()
+    }
+
+    /// The text of its default, whether that is a literal or not.
+    pub fn default_sql(&self) -> Option<&str> {
+        self.default_expression.as_deref().or(self.default.as_deref())
+    }
+
     /// A nullable column without a default.
     pub fn new(name: impl Into<String>, kind: ColumnType) -> Self {
         Self {
@@ -106,6 +119,7 @@ impl Column {
             id: None,
             default_expression: None,
             generated: None,
+            is_always_default: false,
             comment: None,
         }
     }
@@ -153,8 +167,19 @@ impl Table {
         }
     }
 
+    /// Whether a gateway has to evaluate anything for its rows.
+    pub fn has_expressions(&self) -> bool {
+        !self.checks.is_empty() || self.columns.iter().any(Column::is_computed)
+    }
+
     /// What a cluster needs to hold this definition, apart from its distribution.
     pub fn feature(&self) -> Option<Feature> {
+        if self.columns.iter().any(|column| column.kind.is_extended()) {
+            return Some(Feature::ExtendedTypes);
+        }
+        if self.has_expressions() {
+            return Some(Feature::ColumnExpressions);
+        }
         (!self.is_compact()).then_some(Feature::Catalog)
     }
 

@@ -6,7 +6,7 @@ use std::num::NonZeroU32;
 use arrow::array::{Array, AsArray};
 use arrow::datatypes::{
     DataType, Date32Type, Decimal128Type, Int8Type, Int16Type, Int32Type, Int64Type, TimeUnit,
-    TimestampMicrosecondType, UInt8Type, UInt16Type, UInt32Type, UInt64Type,
+    TimestampMicrosecondType, TimestampNanosecondType, UInt8Type, UInt16Type, UInt32Type, UInt64Type,
 };
 use raftduck_model::PartitionId;
 use raftduck_model::hash::{KeyValue, partition_of};
@@ -46,7 +46,10 @@ pub fn key_at(column: &dyn Array, row: usize) -> Option<KeyValue<'_>> {
             KeyValue::Uuid(uuid::Uuid::from_slice(column.as_fixed_size_binary().value(row)).ok()?)
         }
         DataType::Date32 => KeyValue::Date(column.as_primitive::<Date32Type>().value(row)),
-        DataType::Timestamp(TimeUnit::Microsecond, None) => {
+        DataType::Timestamp(TimeUnit::Nanosecond, None) => {
+            KeyValue::Timestamp(column.as_primitive::<TimestampNanosecondType>().value(row))
+        }
+        DataType::Timestamp(TimeUnit::Microsecond, _) => {
             KeyValue::Timestamp(column.as_primitive::<TimestampMicrosecondType>().value(row))
         }
         _ => return None,

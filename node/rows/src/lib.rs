@@ -5,5 +5,7 @@
 
 pub mod arrow_schema;
 pub mod batch;
+pub mod draft;
+pub mod json;
 pub mod keys;
 pub mod values;

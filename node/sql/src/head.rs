@@ -13,7 +13,10 @@ mod drop;
 mod insert;
 mod parse;
 mod parser;
+mod sequence;
 mod with;
+
+pub use sequence::{IdentityColumn, extract_identities};
 
 /// The maximum number of words, numbers, strings and symbols in one SQL statement. DuckDB's parser needs up to 10 µs
 /// and 5 KB for each, and cannot be interrupted.

@@ -15,6 +15,8 @@ pub mod ast;
 mod bind;
 mod check;
 mod clock;
+pub mod dump;
+pub mod expression;
 mod functions;
 pub mod head;
 mod limits;
@@ -28,6 +30,7 @@ mod schema;
 mod testkit;
 pub mod token;
 mod tree;
+pub mod user_types;
 
 pub use bind::{bind, name, unnamed_expressions};
 pub use check::{CheckError, Columns, StatementInfo, check};

@@ -83,7 +83,12 @@ impl Table {
 fn kind(random: &mut StdRng, depth: usize) -> ColumnType {
     let nested = depth < 3 && random.random_ratio(1, 4);
     if nested && random.random() {
-        return ColumnType::List(Box::new(kind(random, depth + 1)));
+        let item = Box::new(kind(random, depth + 1));
+        return match random.random_range(0..4) {
+            0 => ColumnType::Array(item, 2),
+            1 => ColumnType::Map(Box::new(ColumnType::Integer), item),
+            _ => ColumnType::List(item),
+        };
     }
     if nested {
         let fields = (0..random.random_range(1..4)).map(|field| (format!("f\"{field}"), kind(random, depth + 1)));
@@ -97,7 +102,8 @@ fn kind(random: &mut StdRng, depth: usize) -> ColumnType {
         ColumnType::Float, ColumnType::Double,
         ColumnType::Decimal { precision, scale: random.random_range(0..=precision) }, ColumnType::Varchar,
         ColumnType::Varchar, ColumnType::Blob, ColumnType::Date, ColumnType::Time, ColumnType::Timestamp,
-        ColumnType::Interval, ColumnType::Uuid,
+        ColumnType::Interval, ColumnType::Uuid, ColumnType::TimestampTz, ColumnType::TimestampNs, ColumnType::Json,
+        ColumnType::Enum(vec!["z".into(), "it's".into()]),
     ];
     kinds.choose(random).cloned().unwrap_or(ColumnType::Varchar)
 }
@@ -130,7 +136,8 @@ fn value(kind: &ColumnType, random: &mut StdRng) -> Value {
         }
         ColumnType::Date => date(random).into(),
         ColumnType::Time => time(random).into(),
-        ColumnType::Timestamp => {
+        ColumnType::TimestampNs => format!("{}-02-28T{}001Z", random.random_range(1678..2262), time(random)).into(),
+        ColumnType::Timestamp | ColumnType::TimestampTz => {
             let offset = OFFSETS.choose(random).copied().unwrap_or_default();
             let year = random.random_range(1..=9_999);
             format!("{year:04}-{:02}-28T{}{offset}", random.random_range(1..=12), time(random)).into()
@@ -141,6 +148,12 @@ fn value(kind: &ColumnType, random: &mut StdRng) -> Value {
             format!("{months} months {days} days {sign}{}", time(random)).into()
         }
         ColumnType::Uuid => uuid::Uuid::from_u128(random.random()).to_string().into(),
+        ColumnType::Json => Value::from(vec![text(random)]).to_string().into(),
+        ColumnType::Enum(labels) => labels.choose(random).cloned().into(),
+        ColumnType::Array(item, length) => (0..*length).map(|_| value(item, random)).collect(),
+        ColumnType::Map(_, item) => {
+            (0..random.random_range(0..4)).map(|key| (format!("{key}"), value(item, random))).collect()
+        }
         ColumnType::List(item) => (0..random.random_range(0..4)).map(|_| value(item, random)).collect(),
         ColumnType::Struct(fields) => {
             let mut given = Map::new();

@@ -19,6 +19,7 @@ use arrow::error::ArrowError;
 use bytes::Bytes;
 use raftduck_model::hash::{BodyHasher, KeyValue, key_digest, partition_of};
 use raftduck_model::{BodyDigest, KeyDigest, PartitionId, Table, TableId, limits};
+use raftduck_rows::arrow_schema::to_list;
 use raftduck_rows::batch::{EncodeError, encode};
 use raftduck_rows::keys::rows_by_hash;
 use raftduck_wire::proto::store::RowsPart;
@@ -265,8 +266,8 @@ fn add_sizes(array: &dyn Array, sizes: &mut [u64]) {
             let array = array.as_binary::<i32>();
             add(&|row| 4 + array.value_length(row) as u64);
         }
-        DataType::List(_) => {
-            let array = array.as_list::<i32>();
+        DataType::List(_) | DataType::FixedSizeList(..) | DataType::Map(..) => {
+            let Ok(array) = to_list(array) else { return add(&|_| u64::MAX) };
             let mut items = vec![0; array.values().len()];
             add_sizes(array.values().as_ref(), &mut items);
             let offsets = array.value_offsets();

@@ -259,13 +259,17 @@ pub(super) fn reduce(
         tree.limit_rows(rows.saturating_add(1));
     }
     let (whole, mut failed, mut texts) = (tree.clone(), None, HashMap::new());
+    let is_known =
+        |column: &Column| !column.kind.is_extended() || known.catalog.has(raftduck_model::Feature::ExtendedTypes);
     let mut describe = |query: &Tree, tables: &[Table]| {
         // Columns can be named after the text of a subquery, and DuckDB does not print every text as it has read it.
         let text = if *query == whole { Ok(sql.to_owned()) } else { text_of(scratch, query, &mut texts) };
-        text.and_then(|text| columns_of(scratch, &text, tables)).unwrap_or_else(|error| {
-            failed = Some(error);
-            None
-        })
+        text.and_then(|text| columns_of(scratch, &text, tables))
+            .map(|columns| columns.filter(|columns| columns.iter().all(is_known)))
+            .unwrap_or_else(|error| {
+                failed = Some(error);
+                None
+            })
     };
     let cut = cut(tree, known, &mut describe);
     if let Some(error) = failed {
@@ -300,7 +304,7 @@ fn text_of(scratch: &Scratch, query: &Tree, texts: &mut HashMap<String, String>)
 }
 
 /// The columns of a query's result. Returns none if DuckDB refuses the query, or if a type cannot be sent, such as a
-/// MAP.
+/// UNION.
 fn columns_of(scratch: &Scratch, sql: &str, tables: &[Table]) -> Result<Option<Vec<Column>>, StatementError> {
     let columns = scratch.result_columns(sql, tables)?;
     // Tables have no columns of these types, so the result would have another type.

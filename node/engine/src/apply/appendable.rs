@@ -9,11 +9,11 @@ use std::error::Error;
 use std::sync::Arc;
 
 use arrow::array::{
-    Array, ArrayRef, AsArray, FixedSizeBinaryArray, ListArray, RecordBatch, StringBuilder, StructArray, UInt32Array,
-    make_array,
+    Array, ArrayRef, AsArray, FixedSizeBinaryArray, FixedSizeListArray, ListArray, MapArray, RecordBatch,
+    StringBuilder, StructArray, UInt32Array, make_array,
 };
 use arrow::buffer::NullBuffer;
-use arrow::compute::take;
+use arrow::compute::{cast, take};
 use arrow::datatypes::{DataType, Field, IntervalMonthDayNanoType, IntervalUnit, Schema, SchemaRef};
 use arrow::error::ArrowError;
 use duckdb::core::{DataChunkHandle, LogicalTypeHandle};
@@ -25,7 +25,8 @@ const PIECE: usize = 2048;
 
 /// Converts the batch for DuckDB, and divides it into pieces of one vector each.
 pub(crate) fn pieces(batch: &RecordBatch) -> Result<Vec<RecordBatch>, ArrowError> {
-    let is_plain = |kind: &DataType| !kind.is_nested() && !matches!(kind, DataType::Interval(_));
+    let is_plain =
+        |kind: &DataType| !kind.is_nested() && !matches!(kind, DataType::Interval(_) | DataType::Dictionary(..));
     let plain = batch.schema().fields().iter().all(|field| is_plain(field.data_type()));
     let starts = (0..batch.num_rows()).step_by(PIECE);
     starts
@@ -83,7 +84,8 @@ fn piece(batch: &RecordBatch, from: usize, rows: usize) -> Result<RecordBatch, A
 
 fn has_list(kind: &DataType) -> bool {
     match kind {
-        DataType::List(_) => true,
+        DataType::List(_) | DataType::Map(..) => true,
+        DataType::FixedSizeList(item, _) => has_list(item.data_type()),
         DataType::Struct(fields) => fields.iter().any(|field| has_list(field.data_type())),
         _ => false,
     }
@@ -99,6 +101,20 @@ fn rewrite(array: &ArrayRef) -> Result<ArrayRef, ArrowError> {
             let list = ListArray::try_new(item, list.offsets().clone(), values, list.nulls().cloned())?;
             Ok(Arc::new(list))
         }
+        DataType::FixedSizeList(item, length) => {
+            let nulls = array.nulls().map(|nulls| nulls.expand(*length as usize));
+            let values = rewrite(&under_nulls(array.as_fixed_size_list().values(), nulls.as_ref())?)?;
+            let item = Arc::new(Field::clone(item).with_data_type(values.data_type().clone()));
+            Ok(Arc::new(FixedSizeListArray::try_new(item, *length, values, array.nulls().cloned())?))
+        }
+        DataType::Map(..) => {
+            let (field, offsets, entries, nulls, sorted) = array.as_map().clone().into_parts();
+            let entries = rewrite(&(Arc::new(entries) as ArrayRef))?;
+            let field = Arc::new(Field::clone(&field).with_data_type(entries.data_type().clone()));
+            Ok(Arc::new(MapArray::try_new(field, offsets, entries.as_struct().clone(), nulls, sorted)?))
+        }
+        // DuckDB returns an ENUM like this.
+        DataType::Dictionary(_, labels) => cast(array, labels),
         DataType::Struct(fields) => {
             let rows = array.as_struct();
             let mut new_fields = Vec::with_capacity(fields.len());

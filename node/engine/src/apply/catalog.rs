@@ -167,9 +167,9 @@ pub(crate) fn column_weight(kind: &ColumnType) -> usize {
     fn leaves(kind: &ColumnType, lists: &mut bool) -> usize {
         match kind {
             ColumnType::Struct(fields) => fields.iter().map(|(_, kind)| leaves(kind, lists)).sum(),
-            ColumnType::List(item) => {
+            ColumnType::List(_) | ColumnType::Array(..) | ColumnType::Map(..) => {
                 *lists = true;
-                leaves(item, lists)
+                kind.children().into_iter().map(|item| leaves(item, lists)).sum()
             }
             _ => 1,
         }

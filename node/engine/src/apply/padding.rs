@@ -119,6 +119,13 @@ pub(crate) fn bytes_of(column: &dyn Array, places: Range<usize>) -> usize {
             let list = column.as_list::<i32>();
             bytes_of(list.values(), within(list.value_offsets()))
         }
+        DataType::Map(..) => bytes_of(column.as_map().entries(), within(column.as_map().value_offsets())),
+        // Padding rows would take as much.
+        DataType::FixedSizeList(item, _) if item.data_type().is_primitive() => 0,
+        DataType::FixedSizeList(_, length) => {
+            let length = *length as usize;
+            bytes_of(column.as_fixed_size_list().values(), places.start * length..places.end * length)
+        }
         DataType::Struct(_) => column.as_struct().columns().iter().map(|field| bytes_of(field, places.clone())).sum(),
         kind => places.len() * kind.primitive_width().unwrap_or(1),
     }

@@ -81,7 +81,7 @@ impl ArrowView {
     /// Whether a view can stand for this table. Some values have to be cast from text. DuckDB takes a cast of a list or
     /// a struct for reversible, so it might compare these texts instead.
     pub(crate) fn can_show(table: &Table) -> bool {
-        table.columns.iter().all(|column| !matches!(column.kind, ColumnType::List(_) | ColumnType::Struct(_)))
+        table.columns.iter().all(|column| !column.kind.is_nested() && !matches!(column.kind, ColumnType::Enum(_)))
     }
 
     /// Creates an empty view with the table's name and columns.

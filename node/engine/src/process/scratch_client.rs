@@ -37,10 +37,21 @@ const CHECKED_TIME: Duration = Duration::from_millis(10);
 pub(crate) enum ScratchRequest {
     Parse(String),
     Unparse(String),
-    Plan { sql: String, tables: Vec<Table> },
-    Answer { sql: String, tables: Vec<Table> },
+    Plan {
+        sql: String,
+        tables: Vec<Table>,
+    },
+    Answer {
+        sql: String,
+        tables: Vec<Table>,
+    },
     Values(String),
-    Columns(String),
+    /// A frame with the table's rows follows.
+    Over {
+        sql: String,
+        table: Table,
+    },
+    Definition(String),
     Table(Table),
 }
 
@@ -107,8 +118,12 @@ impl ScratchProcess {
         self.exchange(request, Process::read_json)
     }
 
-    pub(crate) fn rows(&self, request: &ScratchRequest) -> Result<RecordBatch, QueryError> {
+    pub(crate) fn rows(&self, request: &ScratchRequest, input: Option<&Bytes>) -> Result<RecordBatch, QueryError> {
         let read = |process: &mut Process| -> io::Result<Result<(Bytes, Bytes), QueryError>> {
+            if let Some(rows) = input {
+                write_frame(&mut process.input, request_tag::ROWS, rows)?;
+                process.input.flush()?;
+            }
             match process.read_json()? {
                 Ok(()) => Ok(Ok((process.frame(response_tag::SCHEMA)?, process.frame(response_tag::ROWS)?))),
                 Err(error) => Ok(Err(error)),

@@ -30,7 +30,7 @@ pub(super) fn serve(head: &[u8], input: &mut impl Read, output: &mut impl Write)
             Err(error) => return Err(error),
         };
         confinement.watchdog.begin(TIME_LIMIT, Some(CPU_TIME_LIMIT));
-        let answered = respond(&scratch, request, output)?;
+        let answered = respond(&scratch, request, input, output)?;
         output.flush()?;
         // After an internal error, DuckDB refuses every statement, so a new instance is needed.
         if !answered && scratch.parse("SELECT 1").is_err() {
@@ -41,26 +41,35 @@ pub(super) fn serve(head: &[u8], input: &mut impl Read, output: &mut impl Write)
 }
 
 /// Answers a request. Returns whether it succeeded.
-fn respond(scratch: &LocalScratch, request: ScratchRequest, output: &mut impl Write) -> io::Result<bool> {
+fn respond(
+    scratch: &LocalScratch,
+    request: ScratchRequest,
+    input: &mut impl Read,
+    output: &mut impl Write,
+) -> io::Result<bool> {
     match request {
         ScratchRequest::Parse(sql) => send_json(output, &scratch.parse(&sql)),
         ScratchRequest::Unparse(tree) => send_json(output, &scratch.unparse(&tree)),
         ScratchRequest::Plan { sql, tables } => send_json(output, &scratch.try_plan(&sql, &tables)),
         ScratchRequest::Answer { sql, tables } => send_json(output, &scratch.columns_of_answer(&sql, &tables)),
-        ScratchRequest::Columns(sql) => send_json(output, &scratch.columns_of_create(&sql)),
+        ScratchRequest::Definition(sql) => send_json(output, &scratch.read_definition(&sql)),
         ScratchRequest::Table(table) => send_json(output, &scratch.try_table(&table)),
-        ScratchRequest::Values(sql) => {
-            let encoded = scratch.evaluate_values(&sql).and_then(|rows| encoded(&rows));
-            match encoded {
-                Ok((schema, rows)) => {
-                    send_json(output, &Ok::<_, QueryError>(()))?;
-                    write_frame(output, response_tag::SCHEMA, &schema)?;
-                    write_frame(output, response_tag::ROWS, &rows)?;
-                    Ok(true)
-                }
-                Err(error) => send_json(output, &Err::<(), _>(error)),
-            }
+        ScratchRequest::Values(sql) => send_rows(output, scratch.evaluate_values(&sql)),
+        ScratchRequest::Over { sql, table } => {
+            send_rows(output, scratch.evaluate_over(&sql, &table, read_frame(input)?.1))
         }
+    }
+}
+
+fn send_rows(output: &mut impl Write, rows: Result<RecordBatch, QueryError>) -> io::Result<bool> {
+    match rows.and_then(|rows| encoded(&rows)) {
+        Ok((schema, rows)) => {
+            send_json(output, &Ok::<_, QueryError>(()))?;
+            write_frame(output, response_tag::SCHEMA, &schema)?;
+            write_frame(output, response_tag::ROWS, &rows)?;
+            Ok(true)
+        }
+        Err(error) => send_json(output, &Err::<(), _>(error)),
     }
 }
 

@@ -3,7 +3,7 @@
 use arrow::array::Array as _;
 use duckdb::Connection;
 use raftduck_model::table::HIDDEN_COLUMNS;
-use raftduck_model::{Column, ColumnType};
+use raftduck_model::{Column, ColumnId, ColumnType, Table};
 
 use super::literal::{self, LiteralError};
 use crate::apply::padding;
@@ -23,21 +23,37 @@ impl From<duckdb::Error> for CreateError {
     }
 }
 
-/// The columns that a `CREATE TABLE name (…)` creates in an empty instance.
-pub(super) fn columns(connection: &Connection, sql: &str) -> Result<Vec<Column>, CreateError> {
+/// The columns and constraints that a `CREATE TABLE name (…)` creates in an empty instance.
+pub(super) fn read(connection: &Connection, sql: &str) -> Result<Table, CreateError> {
+    // The sequences are the catalog's. DuckDB only needs the type of their values.
+    connection.execute_batch("CREATE TEMP MACRO nextval(name) AS CAST(1 AS BIGINT)")?;
     connection.execute_batch(sql)?;
     check_constraints(connection)?;
+    let key = "SELECT CAST(unnest(constraint_column_indexes) AS UINTEGER) FROM duckdb_constraints()
+               WHERE constraint_type = 'PRIMARY KEY'";
+    let checks =
+        "SELECT expression FROM duckdb_constraints() WHERE constraint_type = 'CHECK' ORDER BY constraint_index";
+    Ok(Table {
+        columns: columns(connection)?,
+        primary_key: connection
+            .prepare(key)?
+            .query_map([], |row| row.get(0).map(ColumnId))?
+            .collect::<Result<_, _>>()?,
+        checks: connection.prepare(checks)?.query_map([], |row| row.get(0))?.collect::<Result<_, _>>()?,
+        ..Table::default()
+    })
+}
 
+fn columns(connection: &Connection) -> Result<Vec<Column>, CreateError> {
     let mut statement = connection.prepare(
-        "SELECT column_name, data_type, is_nullable, column_default FROM duckdb_columns()
+        "SELECT column_name, data_type, is_nullable, column_default, generation_expression FROM duckdb_columns()
          WHERE database_name = 'memory' AND NOT internal ORDER BY table_oid, column_index",
     )?;
-    let rows = statement.query_map([], |row| {
-        Ok((row.get::<_, String>(0)?, row.get::<_, String>(1)?, row.get(2)?, row.get::<_, Option<String>>(3)?))
-    })?;
+    let rows =
+        statement.query_map([], |row| <(String, String, bool, Option<String>, Option<String>)>::try_from(row))?;
     let mut columns = Vec::new();
     for row in rows {
-        let (name, kind, nullable, default) = row?;
+        let (name, kind, nullable, default, generated) = row?;
         if HIDDEN_COLUMNS.iter().any(|hidden| hidden.eq_ignore_ascii_case(&name)) {
             return Err(CreateError::Refused {
                 what: format!("a column {name:?}"),
@@ -47,7 +63,14 @@ pub(super) fn columns(connection: &Connection, sql: &str) -> Result<Vec<Column>,
         let kind: ColumnType = kind.parse().map_err(|error: raftduck_model::column::TypeError| {
             CreateError::Statement(format!("column {name:?}: {error}"))
         })?;
-        let mut default = default.filter(|text| !text.eq_ignore_ascii_case("NULL"));
+        let mut default = default.filter(|text| generated.is_none() && !text.eq_ignore_ascii_case("NULL"));
+        let default_expression =
+            default.take_if(|text| matches!(literal::constant(connection, text), Err(LiteralError::NotConstant(_))));
+        // DuckDB has added a cast, and would add one more each time that the definition is dumped and restored.
+        let generated = generated.map(|sql| {
+            let bare = sql.strip_prefix("CAST(").and_then(|sql| sql.strip_suffix(&format!(" AS {kind})")));
+            bare.unwrap_or(&sql).to_owned()
+        });
         if let Some(text) = &default {
             let value = literal::value(connection, text, &kind).map_err(|error| default_error(&name, error))?;
             literal::check_offset(connection, text, &kind).map_err(|error| default_error(&name, error))?;
@@ -63,22 +86,16 @@ pub(super) fn columns(connection: &Connection, sql: &str) -> Result<Vec<Column>,
                 default = None;
             }
         }
-        columns.push(Column { nullable, default, ..Column::new(name, kind) });
+        columns.push(Column { nullable, default, default_expression, generated, ..Column::new(name, kind) });
     }
     Ok(columns)
 }
 
 fn default_error(column: &str, error: LiteralError) -> CreateError {
-    match error {
-        LiteralError::NotConstant(text) => CreateError::Refused {
-            what: format!("DEFAULT {text} of column {column:?}"),
-            advice: "a default must be a constant, as every replica evaluates it; send the value with the row".into(),
-        },
-        error => CreateError::Statement(format!("the default of column {column:?}: {error}")),
-    }
+    CreateError::Statement(format!("the default of column {column:?}: {error}"))
 }
 
-/// Refuses everything that would make a row depend on other rows or on when it is read.
+/// Refuses what a partition could not enforce by itself, and anything but one empty table.
 fn check_constraints(connection: &Connection) -> Result<(), CreateError> {
     let refused =
         |what: &str, advice: &'static str| Err(CreateError::Refused { what: what.to_owned(), advice: advice.into() });
@@ -92,15 +109,12 @@ fn check_constraints(connection: &Connection) -> Result<(), CreateError> {
     if tables != 1 || others != 0 {
         return refused("more than one CREATE TABLE", "write one table in one statement");
     }
-    let unwanted = "SELECT min(constraint_type) FROM duckdb_constraints() WHERE constraint_type <> 'NOT NULL'";
+    let unwanted = "SELECT min(constraint_type) FROM duckdb_constraints() WHERE constraint_type NOT IN ('NOT NULL', 'CHECK', 'PRIMARY KEY')";
     let constraint: Option<String> = connection.query_row(unwanted, [], |row| row.get(0))?;
     match constraint.as_deref() {
         None => {}
-        Some(kind @ ("PRIMARY KEY" | "UNIQUE")) => {
-            return refused(
-                kind,
-                "leave it out; send an Idempotency-Key with your rows, and a retry writes nothing twice",
-            );
+        Some(kind @ "UNIQUE") => {
+            return refused(kind, "make these columns the PRIMARY KEY, or leave it out");
         }
         Some(kind) => return refused(kind, "leave it out and check the rows before you send them"),
     }
@@ -111,11 +125,7 @@ fn check_constraints(connection: &Connection) -> Result<(), CreateError> {
     if rows > 0 {
         return refused("CREATE TABLE … AS SELECT", "create the table, then insert the rows");
     }
-    let words = unquoted(&sql);
-    if words.contains("GENERATED ALWAYS AS") {
-        return refused("a generated column", "compute it in your queries, or send its value with the row");
-    }
-    if words.contains(" COLLATE ") {
+    if unquoted(&sql).contains(" COLLATE ") {
         return refused(
             "a column's COLLATE",
             "leave it out, and write it in your queries: WHERE name = 'x' COLLATE NOCASE",

@@ -39,7 +39,7 @@ impl From<duckdb::Error> for LiteralError {
 
 /// DuckDB's syntax tree of `text`, which must be one constant expression: a literal, perhaps signed or cast, or a list
 /// or struct of these.
-fn constant(connection: &Connection, text: &str) -> Result<Value, LiteralError> {
+pub(super) fn constant(connection: &Connection, text: &str) -> Result<Value, LiteralError> {
     let select = format!("SELECT ({text}\n)");
     let tree: String = connection.query_row("SELECT json_serialize_sql(?)", [select], |row| row.get(0))?;
     let tree: Value = serde_json::from_str(&tree).unwrap_or_default();
@@ -106,6 +106,9 @@ pub fn cast_sql(value: &str, kind: &ColumnType) -> String {
 fn with_time_zone(kind: &ColumnType) -> String {
     match kind {
         ColumnType::Timestamp => "TIMESTAMP WITH TIME ZONE".to_owned(),
+        ColumnType::TimestampNs => "TIMESTAMPTZ_NS".to_owned(),
+        ColumnType::Array(item, length) => format!("{}[{length}]", with_time_zone(item)),
+        ColumnType::Map(key, value) => format!("MAP({}, {})", with_time_zone(key), with_time_zone(value)),
         ColumnType::List(item) => format!("{}[]", with_time_zone(item)),
         ColumnType::Struct(fields) => {
             let fields: Vec<String> =
@@ -149,7 +152,7 @@ pub(crate) fn value(connection: &Connection, text: &str, kind: &ColumnType) -> R
     let column = column.ok_or_else(|| LiteralError::NotConstant(text.to_owned()))?;
     let value =
         raftduck_rows::arrow_schema::conform(&column, kind).map_err(|error| LiteralError::Syntax(error.to_string()))?;
-    match values::first_invalid(&value, None) {
+    match values::first_invalid(&raftduck_rows::arrow_schema::field("", kind), &value, None) {
         None => Ok(value),
         Some((_, what)) => Err(LiteralError::Syntax(format!("{text}: {what}"))),
     }

@@ -3,13 +3,16 @@
 use std::sync::Arc;
 
 use arrow::array::RecordBatch;
+use bytes::Bytes;
 use duckdb::Connection;
 use parking_lot::Mutex;
-use raftduck_model::{Column, Table};
+use raftduck_model::Table;
+use raftduck_rows::{arrow_schema, batch};
 
 use super::definition;
 use super::limits::{open_instance, with_deadline, with_deadline_on};
 use super::spare::SpareInstance;
+use crate::apply::appendable;
 use crate::error::{CreateError, ParseError, QueryError, ScratchError};
 use crate::fault::Fault;
 use crate::query::running::RunningQueries;
@@ -73,13 +76,27 @@ impl LocalScratch {
         })
     }
 
-    pub(crate) fn columns_of_create(&self, sql: &str) -> Result<Vec<Column>, CreateError> {
+    pub(crate) fn evaluate_over(&self, sql: &str, table: &Table, rows: Bytes) -> Result<RecordBatch, QueryError> {
+        let rows = batch::decode(rows, &arrow_schema::of_table(table))
+            .map_err(|error| QueryError::Store(error.to_string()))?;
+        self.with_tables(std::slice::from_ref(table), |connection| {
+            // It is rolled back, so that the table stays empty.
+            let transaction = connection.unchecked_transaction()?;
+            let mut appender = transaction.appender_to_catalog_and_db(&table.name, "temp", "main")?;
+            appendable::pieces(&rows)?.into_iter().try_for_each(|piece| appender.append_record_batch(piece))?;
+            appender.flush()?;
+            drop(appender);
+            Ok(arrow_result::answer(&transaction, sql))
+        })?
+    }
+
+    pub(crate) fn read_definition(&self, sql: &str) -> Result<Table, CreateError> {
         self.spare.run(&self.running, |connection| {
-            let columns = definition::columns(connection, sql)?;
+            let definition = definition::read(connection, sql)?;
             let made = "SELECT table_name FROM duckdb_tables() WHERE NOT internal";
             let table: String = connection.query_row(made, [], |row| row.get(0))?;
             connection.execute_batch(&format!("DROP TABLE {}", view::quoted(&table)))?;
-            Ok(columns)
+            Ok(definition)
         })
     }
 

@@ -67,7 +67,7 @@ fn features_that_a_replicated_table_cannot_have_are_refused_by_name() {
         ("CREATE TABLE t (a INT DEFAULT 'x')", "default"),
         ("CREATE TABLE t (a INTERVAL DEFAULT INTERVAL '3000000 hours')", "INTERVAL"),
         ("CREATE TABLE t (a INTERVAL[] DEFAULT ['1 day', '3000000 hours'])", "INTERVAL"),
-        ("CREATE TABLE t (a TIMESTAMPTZ)", "TIMESTAMP"),
+        ("CREATE TABLE t (a VARIANT)", "use JSON"),
         ("CREATE TABLE t (_part INT)", "_part"),
         ("CREATE TABLE t AS SELECT 1 AS a", "SELECT"),
         ("CREATE TABLE t (a INT); CREATE TABLE u (a INT)", "more than one"),

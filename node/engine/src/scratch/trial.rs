@@ -145,11 +145,10 @@ fn check_text(table: &Table) -> Result<BodyDigest, CreateError> {
 
 fn name_with_nul(kind: &ColumnType) -> Option<&str> {
     match kind {
-        ColumnType::List(item) => name_with_nul(item),
         ColumnType::Struct(fields) => fields
             .iter()
             .find_map(|(name, kind)| if name.contains('\0') { Some(name.as_str()) } else { name_with_nul(kind) }),
-        _ => None,
+        kind => kind.children().into_iter().find_map(name_with_nul),
     }
 }
 

@@ -1,8 +1,8 @@
 //! Writes rows to Parquet files and reads them back, with a small DuckDB instance of its own, since the store's
 //! instance has no access to files.
 //!
-//! Parquet lacks two of our types. A HUGEINT, whose magnitude is below 10^38, is stored as DECIMAL(38,0), and an
-//! INTERVAL as text that DuckDB reads back exactly.
+//! Parquet lacks some of our types. A HUGEINT, whose magnitude is below 10^38, is stored as DECIMAL(38,0), and an
+//! INTERVAL as text that DuckDB reads back exactly. JSON and ENUM are text too, and arrays are lists.
 
 use std::path::Path;
 
@@ -79,13 +79,10 @@ fn quoted(path: &Path) -> String {
 
 /// The type as which values of a column type are stored in a file.
 fn stored_type(kind: &ColumnType) -> ColumnType {
-    match kind {
+    kind.transform(&|kind| match kind {
         ColumnType::HugeInt => ColumnType::Decimal { precision: 38, scale: 0 },
-        ColumnType::Interval => ColumnType::Varchar,
-        ColumnType::List(item) => ColumnType::List(Box::new(stored_type(item))),
-        ColumnType::Struct(fields) => {
-            ColumnType::Struct(fields.iter().map(|(name, kind)| (name.clone(), stored_type(kind))).collect())
-        }
-        kind => kind.clone(),
-    }
+        ColumnType::Interval | ColumnType::Json | ColumnType::Enum(_) => ColumnType::Varchar,
+        ColumnType::Array(item, _) => ColumnType::List(item),
+        kind => kind,
+    })
 }

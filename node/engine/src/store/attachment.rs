@@ -43,11 +43,13 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// The SQL query for the width of the widest table: its number of columns, including the hidden ones. Each column
 /// counts as the number of its fields, times [`LIST_WEIGHT`] if it contains a list.
 fn widest_sql() -> String {
+    /// Types whose commas separate no fields.
+    const WITH_COMMAS: &str = "DECIMAL.[0-9]+,[0-9]+.|ENUM[(](''[^'']*''|, )*[)]";
     format!(
         "SELECT coalesce(max(columns), 0)::UBIGINT FROM (
              SELECT sum((1 + len(kind) - len(replace(kind, ',', '')))
-                        * if(contains(kind, '[]'), {LIST_WEIGHT}, 1)) AS columns
-             FROM (SELECT table_oid, regexp_replace(data_type, 'DECIMAL.[0-9]+,[0-9]+.', 'DECIMAL', 'g') AS kind
+                        * if(regexp_matches(kind, '\\[[0-9]*]|MAP[(]'), {LIST_WEIGHT}, 1)) AS columns
+             FROM (SELECT table_oid, regexp_replace(data_type, '{WITH_COMMAS}', 'T', 'g') AS kind
                    FROM duckdb_columns() WHERE database_name = 'store') GROUP BY table_oid)"
     )
 }

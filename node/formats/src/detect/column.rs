@@ -139,7 +139,9 @@ impl<'a> Column<'a> {
     /// Whether it is, or can become, something else than a text column.
     pub(super) fn is_typed(&self) -> bool {
         match self.target {
-            Some(kind) => !matches!(kind, ColumnType::Varchar | ColumnType::Blob),
+            Some(kind) => {
+                !matches!(kind, ColumnType::Varchar | ColumnType::Blob | ColumnType::Json | ColumnType::Enum(_))
+            }
             None => {
                 let is_mixed = self.has(Sign::LocalDate) && (self.has(Sign::Integer) || self.has(Sign::Point));
                 let has_values = self.values > self.missing_count() + self.doubtful;
@@ -179,7 +181,7 @@ impl<'a> Column<'a> {
     #[inline]
     pub(super) fn observe(&mut self, cell: Cell<'_>, reading: Reading<'_>) {
         let is_text = self.target.map_or(self.words > WORDS && self.words * 2 > self.values, |kind| {
-            matches!(kind, ColumnType::Varchar | ColumnType::Blob)
+            matches!(kind, ColumnType::Varchar | ColumnType::Blob | ColumnType::Json | ColumnType::Enum(_))
         });
         match cell {
             Cell::Null | Cell::EmptyQuotes => return,
@@ -343,7 +345,7 @@ impl<'a> Column<'a> {
 
     /// The same for a date.
     fn date(&mut self, text: &str, reading: Reading<'_>) -> Option<InferredType> {
-        if !matches!(self.target, None | Some(ColumnType::Date | ColumnType::Timestamp)) {
+        if self.target.is_some_and(|kind| *kind != ColumnType::Date && !kind.is_timestamp()) {
             return None;
         }
         let order = reading.notation.0.date_format.as_ref().map(|format| format.order());

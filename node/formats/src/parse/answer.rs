@@ -8,6 +8,7 @@ use serde::Deserialize;
 use serde::de::{Deserializer, IgnoredAny, SeqAccess, Visitor};
 use serde_json::value::RawValue;
 
+use super::arrow_types::stated_type;
 use super::{IngestError, RowSink, json, text};
 use crate::names::distinct;
 
@@ -69,7 +70,7 @@ pub(super) fn parse(text: &str) -> Option<QueryResult<'_>> {
 pub(crate) fn stated_types(body: &[u8]) -> Vec<(String, ColumnType)> {
     let columns = text(body).ok().and_then(parse).map(|answer| answer.columns).unwrap_or_default();
     let names = distinct(columns.iter().map(|column| column.name.as_ref()));
-    names.into_iter().zip(&columns).filter_map(|(name, column)| Some((name, column.kind.parse().ok()?))).collect()
+    names.into_iter().zip(&columns).filter_map(|(name, column)| Some((name, stated_type(&column.kind)?))).collect()
 }
 
 impl QueryResult<'_> {

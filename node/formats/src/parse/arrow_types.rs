@@ -3,8 +3,7 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
-use arrow::array::{Array, ArrayRef, AsArray, ListArray, StructArray, make_array, new_null_array};
-use arrow::buffer::OffsetBuffer;
+use arrow::array::{Array, ArrayRef, AsArray, StructArray, make_array, new_null_array};
 use arrow::compute::{CastOptions, cast, cast_with_options};
 use arrow::datatypes::{
     ArrowPrimitiveType, DECIMAL128_MAX_PRECISION, DataType, Date32Type, Date64Type, Field, FieldRef, Float64Type,
@@ -13,7 +12,7 @@ use arrow::datatypes::{
 };
 use arrow::error::ArrowError;
 use raftduck_model::ColumnType;
-use raftduck_rows::arrow_schema::{self, TYPE_KEY, UUID_EXTENSION};
+use raftduck_rows::arrow_schema::{self, TYPE_KEY, UUID_EXTENSION, item_type};
 
 use super::cell::Cell;
 use super::column::Column;
@@ -32,15 +31,18 @@ pub(crate) fn fits(from: &DataType, kind: &ColumnType) -> bool {
         (ColumnType::Blob, from) => is_binary(from),
         (ColumnType::Varchar, from) => from.is_integer(),
         (ColumnType::Time, from) => matches!(from, DataType::Time32(_) | DataType::Time64(_)),
-        (ColumnType::Date | ColumnType::Timestamp, from) => {
+        (ColumnType::Date | ColumnType::Timestamp | ColumnType::TimestampTz | ColumnType::TimestampNs, from) => {
             matches!(from, DataType::Timestamp(..) | DataType::Date32 | DataType::Date64)
         }
         (ColumnType::Interval, from) => matches!(from, DataType::Interval(_) | DataType::Duration(_)),
         (ColumnType::Uuid, from) => *from == DataType::FixedSizeBinary(16),
-        (ColumnType::List(item), DataType::List(field) | DataType::LargeList(field) | DataType::Map(field, _)) => {
-            fits(field.data_type(), item)
-        }
-        (ColumnType::List(item), DataType::FixedSizeList(field, _)) => fits(field.data_type(), item),
+        (
+            _,
+            DataType::List(field)
+            | DataType::LargeList(field)
+            | DataType::FixedSizeList(field, _)
+            | DataType::Map(field, _),
+        ) => item_type(kind).is_some_and(|item| fits(field.data_type(), &item)),
         (ColumnType::Struct(kinds), DataType::Struct(fields)) => {
             let mut names = HashSet::new();
             fields.iter().all(|field| {
@@ -88,10 +90,16 @@ fn is_number(from: &DataType) -> bool {
     from.is_integer() || from.is_floating() || from.is_decimal()
 }
 
+/// The type that a result states for a column, if a new table gets it. A file always results in the same table, at any
+/// level of the cluster.
+pub(super) fn stated_type(text: &str) -> Option<ColumnType> {
+    text.parse().ok().filter(|kind: &ColumnType| !kind.is_extended())
+}
+
 /// The column type that holds all values of an Arrow field without loss.
 pub(crate) fn column_type(field: &Field) -> Option<ColumnType> {
     // The Arrow results of this gateway contain the original column types.
-    let said = field.metadata().get(TYPE_KEY).and_then(|kind| kind.parse().ok());
+    let said = field.metadata().get(TYPE_KEY).and_then(|kind| stated_type(kind));
     if let Some(kind) = said.filter(|kind| fits(field.data_type(), kind)) {
         return Some(kind);
     }
@@ -142,13 +150,15 @@ pub(crate) fn column_type(field: &Field) -> Option<ColumnType> {
 pub(super) fn converted_bytes(array: &dyn Array, kind: &ColumnType) -> usize {
     let each = |kind: &ColumnType| array.len().saturating_mul(rows::width(&arrow_schema::data_type(kind)));
     let sum = |parts: &mut dyn Iterator<Item = usize>| parts.fold(0_usize, usize::saturating_add);
+    // An array of fixed length has room for its items even if it is NULL.
+    let least = if matches!(kind, ColumnType::Array(..)) { each(kind) } else { 0 };
+    let items =
+        |items: &dyn Array| item_type(kind).map_or_else(|| each(kind), |item| converted_bytes(items, &item).max(least));
     match (kind, array.data_type()) {
-        (ColumnType::List(item), DataType::List(_)) => converted_bytes(array.as_list::<i32>().values(), item),
-        (ColumnType::List(item), DataType::LargeList(_)) => converted_bytes(array.as_list::<i64>().values(), item),
-        (ColumnType::List(item), DataType::FixedSizeList(..)) => {
-            converted_bytes(array.as_fixed_size_list().values(), item)
-        }
-        (ColumnType::List(item), DataType::Map(..)) => converted_bytes(array.as_map().entries(), item),
+        (_, DataType::List(_)) => items(array.as_list::<i32>().values()),
+        (_, DataType::LargeList(_)) => items(array.as_list::<i64>().values()),
+        (_, DataType::FixedSizeList(..)) => items(array.as_fixed_size_list().values()),
+        (_, DataType::Map(..)) => items(array.as_map().entries()),
         (ColumnType::Struct(kinds), DataType::Struct(fields)) => {
             let columns = array.as_struct().columns();
             sum(&mut kinds.iter().map(|(name, kind)| {
@@ -194,8 +204,26 @@ pub(super) fn converted(array: &ArrayRef, kind: &ColumnType) -> Result<ArrayRef,
     let target = arrow_schema::data_type(kind);
     match (kind, array.data_type()) {
         (_, DataType::Dictionary(_, value)) => converted(&cast_with_options(array, value, &strict)?, kind),
-        (ColumnType::Varchar, _) => cast_with_options(array, &target, &strict),
+        (_, DataType::Null) => Ok(new_null_array(&target, array.len())),
+        (ColumnType::Varchar | ColumnType::Json | ColumnType::Enum(_), _) => cast_with_options(array, &target, &strict),
         (_, from) if is_text(from) => parsed(&cast_with_options(array, &DataType::Utf8, &strict)?, kind, &target),
+        (ColumnType::TimestampTz, _) => arrow_schema::conform(&converted(array, &ColumnType::Timestamp)?, kind),
+        (ColumnType::TimestampNs, DataType::Timestamp(TimeUnit::Nanosecond, _)) => {
+            Ok(Arc::new(array.as_primitive::<TimestampNanosecondType>().clone().with_data_type(target)))
+        }
+        (ColumnType::TimestampNs, _) => {
+            let nanos = |micros: i64| {
+                if micros.unsigned_abs() == i64::MAX as u64 {
+                    Ok(micros)
+                } else {
+                    micros.checked_mul(1_000).ok_or_else(|| mismatch(kind))
+                }
+            };
+            let micros = converted(array, &ColumnType::Timestamp)?;
+            Ok(Arc::new(
+                micros.as_primitive::<TimestampMicrosecondType>().try_unary::<_, TimestampNanosecondType, _>(nanos)?,
+            ))
+        }
         (ColumnType::Timestamp, DataType::Timestamp(unit, Some(_))) => {
             // Arrow's timestamps are in UTC whatever their time zone is. Its cast would convert them to local time.
             let utc = DataType::Timestamp(*unit, None);
@@ -262,7 +290,7 @@ pub(super) fn converted(array: &ArrayRef, kind: &ColumnType) -> Result<ArrayRef,
                 None => cast_with_options(array, &target, &strict),
             }
         }
-        (ColumnType::List(item), from) if from.is_nested() => list(array, item, &target),
+        (ColumnType::List(_) | ColumnType::Array(..) | ColumnType::Map(..), _) => list(array, kind),
         (ColumnType::Struct(kinds), DataType::Struct(fields)) => {
             let rows = array.as_struct();
             let column = |(name, kind): &(String, ColumnType)| {
@@ -308,7 +336,7 @@ fn parsed(array: &ArrayRef, kind: &ColumnType, target: &DataType) -> Result<Arra
         // text.
         let commas = texts.iter().flatten().flat_map(str::bytes).filter(|byte| *byte == b',').count();
         let values = commas + texts.len();
-        if values.saturating_mul(rows::width(target)) > ROWS_BYTES {
+        if values.saturating_mul(rows::item_width(target)) > ROWS_BYTES {
             return Err(ArrowError::MemoryError(format!("as {kind} it takes more than {ROWS_BYTES} bytes")));
         }
     }
@@ -318,19 +346,8 @@ fn parsed(array: &ArrayRef, kind: &ColumnType, target: &DataType) -> Result<Arra
     column.finish()
 }
 
-fn list(array: &ArrayRef, item: &ColumnType, target: &DataType) -> Result<ArrayRef, ArrowError> {
-    let list: ListArray = match array.data_type() {
-        DataType::Map(..) => array.as_map().clone().into(),
-        DataType::List(_) => array.as_list::<i32>().clone(),
-        DataType::LargeList(field) | DataType::FixedSizeList(field, _) => {
-            cast(array, &DataType::List(FieldRef::clone(field)))?.as_list::<i32>().clone()
-        }
-        other => return Err(ArrowError::CastError(format!("{other} is not a list"))),
-    };
-    // The values of a slice are those of the whole array.
-    let (first, last) = (list.offsets().first(), list.offsets().last());
-    let values = converted(&list.values().slice(first as usize, (last - first) as usize), item)?;
-    let DataType::List(field) = target else { return Err(mismatch(item)) };
-    let offsets = OffsetBuffer::from_lengths(list.offsets().lengths());
-    Ok(Arc::new(ListArray::try_new(field.clone(), offsets, values, list.nulls().cloned())?))
+fn list(array: &ArrayRef, kind: &ColumnType) -> Result<ArrayRef, ArrowError> {
+    let item = item_type(kind).ok_or_else(|| mismatch(kind))?;
+    let (_, offsets, items, nulls) = arrow_schema::to_list(array)?.into_parts();
+    arrow_schema::from_items(kind, offsets, converted(&items, &item)?, nulls)
 }

@@ -28,8 +28,15 @@ impl Cell<'_> {
     pub(crate) fn in_column(self, kind: Option<&ColumnType>) -> Self {
         match self {
             Cell::EmptyQuotes if matches!(kind, Some(ColumnType::Varchar | ColumnType::Blob)) => Cell::Text(""),
+            Cell::EmptyQuotes if matches!(kind, Some(ColumnType::Enum(labels)) if labels.iter().any(String::is_empty)) => {
+                Cell::Text("")
+            }
             Cell::EmptyQuotes => Cell::Null,
-            Cell::Unquoted(text) if kind == Some(&ColumnType::Varchar) => Cell::Text(text),
+            Cell::Unquoted(text)
+                if matches!(kind, Some(ColumnType::Varchar | ColumnType::Json | ColumnType::Enum(_))) =>
+            {
+                Cell::Text(text)
+            }
             Cell::Unquoted(text) => match text.trim() {
                 "" => Cell::Null,
                 value => Cell::Text(value),

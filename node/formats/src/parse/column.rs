@@ -3,19 +3,19 @@
 use std::sync::Arc;
 
 use arrow::array::{
-    ArrayRef, BinaryBuilder, BooleanBufferBuilder, BooleanBuilder, FixedSizeBinaryBuilder, ListArray, PrimitiveBuilder,
+    ArrayRef, BinaryBuilder, BooleanBufferBuilder, BooleanBuilder, FixedSizeBinaryBuilder, PrimitiveBuilder,
     StringBuilder, StructArray,
 };
 use arrow::buffer::{NullBuffer, OffsetBuffer};
 use arrow::datatypes::{
-    ArrowPrimitiveType, Date32Type, Decimal128Type, FieldRef, Fields, Float32Type, Float64Type, Int8Type, Int16Type,
-    Int32Type, Int64Type, IntervalMonthDayNano, IntervalMonthDayNanoType, Time64MicrosecondType,
-    TimestampMicrosecondType, UInt8Type, UInt16Type, UInt32Type, UInt64Type,
+    ArrowPrimitiveType, Date32Type, Decimal128Type, Fields, Float32Type, Float64Type, Int8Type, Int16Type, Int32Type,
+    Int64Type, IntervalMonthDayNano, IntervalMonthDayNanoType, Time64MicrosecondType, TimestampMicrosecondType,
+    TimestampNanosecondType, UInt8Type, UInt16Type, UInt32Type, UInt64Type,
 };
 use arrow::error::ArrowError;
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use raftduck_model::ColumnType;
-use raftduck_rows::arrow_schema::{data_type, field};
+use raftduck_rows::arrow_schema::{data_type, field, from_items, item_type};
 
 use super::cell::Cell;
 use super::interval::{Interval, interval, is_representable};
@@ -33,8 +33,20 @@ pub(super) enum Column {
     Uuid(FixedSizeBinaryBuilder),
     Blob(BinaryBuilder),
     Primitive(Box<dyn Primitives>),
-    List { field: FieldRef, ends: Vec<i32>, valid: BooleanBufferBuilder, items: Box<Column> },
-    Struct { fields: Fields, valid: BooleanBufferBuilder, columns: Vec<Column>, places: NameLookup },
+    /// Also arrays and maps. `item` is the type of `items`.
+    List {
+        kind: ColumnType,
+        item: ColumnType,
+        ends: Vec<i32>,
+        valid: BooleanBufferBuilder,
+        items: Box<Column>,
+    },
+    Struct {
+        fields: Fields,
+        valid: BooleanBufferBuilder,
+        columns: Vec<Column>,
+        places: NameLookup,
+    },
 }
 
 /// Numbers and times of one type.
@@ -88,23 +100,25 @@ impl Column {
                 let (precision, scale) = (*precision, *scale);
                 Self::primitives::<Decimal128Type>(kind, move |text| number::decimal(text, precision, scale))
             }
-            ColumnType::Varchar => Self::Text(StringBuilder::new()),
+            ColumnType::Varchar | ColumnType::Json | ColumnType::Enum(_) => Self::Text(StringBuilder::new()),
             ColumnType::Uuid => Self::Uuid(FixedSizeBinaryBuilder::new(16)),
             ColumnType::Blob => Self::Blob(BinaryBuilder::new()),
             ColumnType::Date => Self::primitives::<Date32Type>(kind, local_time::date),
             ColumnType::Time => Self::primitives::<Time64MicrosecondType>(kind, local_time::time),
-            ColumnType::Timestamp => Self::primitives::<TimestampMicrosecondType>(kind, local_time::timestamp),
+            ColumnType::TimestampNs => Self::primitives::<TimestampNanosecondType>(kind, local_time::timestamp_nanos),
+            ColumnType::Timestamp | ColumnType::TimestampTz => {
+                Self::primitives::<TimestampMicrosecondType>(kind, local_time::timestamp)
+            }
             ColumnType::Interval => Self::primitives::<IntervalMonthDayNanoType>(kind, |text| {
                 let Interval { months, days, micros } = interval(text)?;
                 let nanoseconds = micros.checked_mul(1_000).filter(|nanoseconds| is_representable(*nanoseconds))?;
                 Some(IntervalMonthDayNano { months, days, nanoseconds })
             }),
-            ColumnType::List(item) => Self::List {
-                field: Arc::new(field("item", item)),
-                ends: vec![0],
-                valid: BooleanBufferBuilder::new(0),
-                items: Box::new(Self::new(item)),
-            },
+            ColumnType::List(item) | ColumnType::Array(item, _) | ColumnType::Map(_, item) => {
+                let item = item_type(kind).as_deref().unwrap_or(item).clone();
+                let items = Box::new(Self::new(&item));
+                Self::List { kind: kind.clone(), item, ends: vec![0], valid: BooleanBufferBuilder::new(0), items }
+            }
             ColumnType::Struct(kinds) => Self::Struct {
                 fields: kinds.iter().map(|(name, kind)| field(name, kind)).collect(),
                 valid: BooleanBufferBuilder::new(0),
@@ -133,10 +147,9 @@ impl Column {
             return Ok(());
         }
         match (&mut *self, cell) {
-            (Self::List { ends, valid, items, .. }, Cell::Json(text) | Cell::Text(text)) => {
-                let ColumnType::List(item) = kind else { return Err(mismatch(cell, kind)) };
+            (Self::List { item, ends, valid, items, .. }, Cell::Json(text) | Cell::Text(text)) => {
                 let mut count = 0_i32;
-                if is_map(item) && text.trim_start().starts_with('{') {
+                if matches!(kind, ColumnType::Map(..)) || is_map(item) && text.trim_start().starts_with('{') {
                     json::each_field(text, |name, cell| {
                         count += 1;
                         items.push_entry(name, cell, item)
@@ -146,6 +159,9 @@ impl Column {
                         count += 1;
                         items.push(cell, item)
                     })?;
+                }
+                if matches!(kind, ColumnType::Array(_, length) if *length != count as u32) {
+                    return Err(format!("{}: it has {count} values", mismatch(cell, kind)));
                 }
                 let end = ends.last().copied().unwrap_or(0).checked_add(count).ok_or("too many list items")?;
                 ends.push(end);
@@ -191,7 +207,7 @@ impl Column {
         Some(())
     }
 
-    fn push_null(&mut self) {
+    pub(super) fn push_null(&mut self) {
         match self {
             Self::Boolean(builder) => builder.append_null(),
             Self::Text(builder) => builder.append_null(),
@@ -216,9 +232,9 @@ impl Column {
             Self::Uuid(mut builder) => Arc::new(builder.finish()),
             Self::Blob(mut builder) => Arc::new(builder.finish()),
             Self::Primitive(mut values) => values.finish(),
-            Self::List { field, ends, mut valid, items } => {
+            Self::List { kind, ends, mut valid, items, .. } => {
                 let nulls = NullBuffer::new(valid.finish());
-                Arc::new(ListArray::try_new(field, OffsetBuffer::new(ends.into()), items.finish()?, Some(nulls))?)
+                from_items(&kind, OffsetBuffer::new(ends.into()), items.finish()?, Some(nulls))?
             }
             Self::Struct { fields, mut valid, columns, .. } => {
                 let nulls = NullBuffer::new(valid.finish());
@@ -266,20 +282,29 @@ fn is_finite_or_infinity_text(infinite: bool, text: &str) -> bool {
 fn mismatch(cell: Cell<'_>, kind: &ColumnType) -> String {
     let value = cell.excerpt();
     match (kind, cell) {
-        (ColumnType::Timestamp | ColumnType::Date, Cell::Number(text) | Cell::Text(text))
-            if text.parse::<f64>().is_ok() =>
-        {
+        (
+            ColumnType::Timestamp | ColumnType::TimestampTz | ColumnType::TimestampNs | ColumnType::Date,
+            Cell::Number(text) | Cell::Text(text),
+        ) if text.parse::<f64>().is_ok() => {
             format!("{value} is not {kind}: {}", time::EPOCH_ADVICE)
         }
         (ColumnType::Date, Cell::Text(text)) if local_time::timestamp(text).is_some() => {
             format!("{value} is not {kind}: it has a time of day")
         }
-        (ColumnType::Timestamp | ColumnType::Date | ColumnType::Time, Cell::Text(text))
-            if text.contains(|digit: char| digit.is_ascii_digit()) =>
-        {
+        (ColumnType::TimestampNs, Cell::Text(text)) if local_time::timestamp(text).is_some() => {
+            format!("{value} is not {kind}, which reaches from 1677 to 2262")
+        }
+        (
+            ColumnType::Timestamp
+            | ColumnType::TimestampTz
+            | ColumnType::TimestampNs
+            | ColumnType::Date
+            | ColumnType::Time,
+            Cell::Text(text),
+        ) if text.contains(|digit: char| digit.is_ascii_digit()) => {
             format!(
                 "{value} is not {kind}: for another notation, set `{}_format=PATTERN`",
-                kind.to_string().to_lowercase()
+                if kind.is_timestamp() { "timestamp".to_owned() } else { kind.to_string().to_lowercase() }
             )
         }
         (ColumnType::Blob, _) => format!("{value} is not base64, as a BLOB is written"),

@@ -106,6 +106,41 @@ pub(crate) fn timestamp(text: &str) -> Option<i64> {
     time::timestamp(text).or_else(local)
 }
 
+/// The same in nanoseconds.
+pub(crate) fn timestamp_nanos(text: &str) -> Option<i64> {
+    let micros = timestamp(text)?;
+    if micros.abs() == i64::MAX {
+        return Some(micros);
+    }
+    let nanos = i128::from(micros) * 1_000 + i128::from(nanos_below_micros(text));
+    i64::try_from(nanos).ok().filter(|nanos| nanos.unsigned_abs() < i64::MAX as u64)
+}
+
+/// Adds the digits that were cut off when `text` was read as `at`.
+pub(super) fn with_nanos(at: DateTime, text: &str, epoch: Option<Epoch>) -> Option<DateTime> {
+    let scale = match epoch {
+        Some(Epoch::Seconds) => Some(9),
+        Some(Epoch::Millis) => Some(6),
+        Some(Epoch::Micros) => Some(3),
+        Some(Epoch::Nanos) => Some(0),
+        Some(Epoch::Excel) | None => None,
+    };
+    let since = at.duration_since(UNIX_EPOCH).as_nanos();
+    // A number may have been read by a pattern instead.
+    let count =
+        scale.and_then(|scale| scaled(text, scale, ExtraDigits::Rounds)).filter(|count| count.abs_diff(since) < 1_000);
+    let cut = if since % 1_000 == 0 { nanos_below_micros(text) } else { 0 };
+    at.checked_add(SignedDuration::from_nanos(count.map_or(cut, |count| (count - since) as i64))).ok()
+}
+
+/// The seventh to ninth digit of the fraction of a second in a timestamp's text.
+fn nanos_below_micros(text: &str) -> i64 {
+    let fraction =
+        text.split_once(':').and_then(|(_, clock)| clock.split_once(['.', ','])).map_or("", |(_, rest)| rest);
+    let digits = fraction.bytes().take_while(u8::is_ascii_digit).chain(std::iter::repeat(b'0'));
+    digits.skip(6).take(3).fold(0, |sum, digit| sum * 10 + i64::from(digit - b'0'))
+}
+
 /// The same for [`time::date`]. Data frames write dates as timestamps at midnight.
 pub(crate) fn date(text: &str) -> Option<i32> {
     time::date(text).or_else(|| {

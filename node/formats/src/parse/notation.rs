@@ -10,7 +10,7 @@ use raftduck_model::ColumnType;
 
 use super::cell::Cell;
 use super::local_number::{self, fits_double, is_code};
-use super::local_time::Moment;
+use super::local_time::{Moment, with_nanos};
 use super::number::{ExtraDigits, scaled};
 use crate::options::{DateFormat, Decimal, ReadOptions};
 
@@ -77,7 +77,7 @@ impl<'a> Notation<'a> {
         changed: &'c mut String,
     ) -> Result<Cell<'c>, String> {
         let (Cell::Text(text) | Cell::Unquoted(text) | Cell::Number(text)) = cell else { return Ok(cell) };
-        if matches!(kind, ColumnType::Varchar | ColumnType::Blob) {
+        if matches!(kind, ColumnType::Varchar | ColumnType::Blob | ColumnType::Json | ColumnType::Enum(_)) {
             // In CSV, databases tell these texts from NULL by their quotes.
             let is_quoted = self.0.separator.is_some() && matches!(cell, Cell::Text("NULL" | "\\N"));
             return Ok(if !is_quoted && self.0.null.iter().any(|word| word == text) { Cell::Null } else { cell });
@@ -87,9 +87,12 @@ impl<'a> Notation<'a> {
             _ if self.is_missing(text) => return Ok(Cell::Null),
             ColumnType::Time => self.time(text).map(|time| time.to_string()),
             ColumnType::Date => self.moment(text).map(|moment| moment.local().to_string()),
-            ColumnType::Timestamp => {
+            kind if kind.is_timestamp() => {
                 let zone = self.0.time_zone.as_ref().map(|zone| &zone.rules);
-                self.moment(text).and_then(|moment| moment.utc(zone)).map(|utc| utc.to_string())
+                let exact = |utc| {
+                    if *kind == ColumnType::TimestampNs { with_nanos(utc, text, self.0.epoch) } else { Some(utc) }
+                };
+                self.moment(text).and_then(|moment| moment.utc(zone)).and_then(exact).map(|utc| utc.to_string())
             }
             kind if is_numeric(kind) => self.number(cell, text, kind)?,
             _ => None,
@@ -150,7 +153,7 @@ impl<'a> Notation<'a> {
         let applies = match array.data_type() {
             DataType::Dictionary(_, values) => values.is_string(),
             DataType::Timestamp(_, None) => self.0.time_zone.is_some(),
-            from if from.is_numeric() => matches!(kind, ColumnType::Date | ColumnType::Timestamp),
+            from if from.is_numeric() => *kind == ColumnType::Date || kind.is_timestamp(),
             from => from.is_string(),
         };
         if !applies {

@@ -1,12 +1,14 @@
 //! Builds a table's rows, column by column.
 
-use arrow::array::{ArrayRef, UInt32Array};
+use std::sync::Arc;
+
+use arrow::array::{ArrayRef, BooleanBuilder, UInt32Array, new_null_array};
 use arrow::compute::take;
 use arrow::datatypes::{DataType, SchemaRef};
 use arrow::error::ArrowError;
 use arrow::record_batch::{RecordBatch, RecordBatchOptions};
 use raftduck_model::{ColumnType, Table};
-use raftduck_rows::arrow_schema;
+use raftduck_rows::{arrow_schema, draft};
 
 use super::cell::Cell;
 use super::column::{Column, NameLookup};
@@ -27,6 +29,8 @@ pub(crate) struct Rows<'a> {
     places: NameLookup,
     /// The last row in which each column had a value. This detects columns that a row omits or repeats.
     given: Vec<u64>,
+    /// For each column with a computed default, its position and the rows that leave it out.
+    omitted: Vec<(usize, BooleanBuilder)>,
     /// The number of the current row, from 1.
     row: u64,
     row_bytes: usize,
@@ -42,7 +46,7 @@ const FIRST_ROWS: u64 = 1_024;
 
 impl<'a> Rows<'a> {
     pub(crate) fn new(table: &'a Table, options: &'a ReadOptions) -> Self {
-        let schema = arrow_schema::of_table(table);
+        let schema = draft::schema(table);
         let columns: Vec<Column> = table.columns.iter().map(|column| Column::new(&column.kind)).collect();
         let row_bytes = schema.fields().iter().map(|field| width(field.data_type())).sum();
         let given = vec![0; columns.len()];
@@ -56,6 +60,7 @@ impl<'a> Rows<'a> {
             columns,
             places,
             given,
+            omitted: draft::positions(table).map(|place| (place, BooleanBuilder::new())).collect(),
             row,
             row_bytes,
             value_bytes,
@@ -126,7 +131,9 @@ impl<'a> Rows<'a> {
     pub(crate) fn finish(self) -> Result<RecordBatch, IngestError> {
         let rows = self.row - 1;
         let malformed = |error: ArrowError| IngestError::Syntax { row: rows, reason: error.to_string() };
-        let arrays = self.columns.into_iter().map(Column::finish).collect::<Result<_, _>>().map_err(malformed)?;
+        let marks = self.omitted.into_iter().map(|(_, mut rows)| Ok(Arc::new(rows.finish()) as ArrayRef));
+        let arrays =
+            self.columns.into_iter().map(Column::finish).chain(marks).collect::<Result<_, _>>().map_err(malformed)?;
         let options = RecordBatchOptions::new().with_row_count(usize::try_from(rows).ok());
         RecordBatch::try_new_with_options(self.schema, arrays, &options).map_err(malformed)
     }
@@ -140,6 +147,10 @@ impl RowSink for Rows<'_> {
     fn place(&mut self, name: &str, row: u64) -> Result<usize, IngestError> {
         let Some(name) = self.options.column_name(name) else { return Ok(EXCLUDED) };
         let place = self.places.find(name, &self.table.columns, |column| &column.name);
+        if place.and_then(|place| self.table.columns.get(place)).is_some_and(|column| column.generated.is_some()) {
+            let reason = "it is a generated column: leave it out, or skip it with `exclude`".to_owned();
+            return Err(IngestError::Unsupported { column: name.to_owned(), reason });
+        }
         place.ok_or_else(|| {
             let mut names: Vec<&str> = self.table.columns.iter().map(|column| column.name.as_str()).collect();
             if names.len() > LISTED_COLUMNS {
@@ -157,7 +168,9 @@ impl RowSink for Rows<'_> {
 
     fn only(&self, is_given: impl Fn(usize) -> bool) -> Result<(), IngestError> {
         let mut columns = self.table.columns.iter().enumerate();
-        let missing = columns.find(|(place, column)| !column.nullable && column.default.is_none() && !is_given(*place));
+        let missing = columns.find(|(place, column)| {
+            !column.nullable && column.default.is_none() && !column.is_computed() && !is_given(*place)
+        });
         missing.map_or(Ok(()), |(_, column)| {
             let reason = "the body leaves it out, but the column is NOT NULL and has no default".to_owned();
             Err(IngestError::Unsupported { column: column.name.clone(), reason })
@@ -176,11 +189,18 @@ impl RowSink for Rows<'_> {
 
     /// Sets the columns that the row omits to their defaults.
     fn end_row(&mut self) -> Result<(), IngestError> {
+        for (place, rows) in &mut self.omitted {
+            rows.append_value(self.given.get(*place) != Some(&self.row));
+        }
         for place in 0..self.columns.len() {
             if self.given.get(place) == Some(&self.row) {
                 continue;
             }
             let Some(column) = self.table.columns.get(place) else { continue };
+            if column.is_computed() {
+                self.columns.get_mut(place).into_iter().for_each(Column::push_null);
+                continue;
+            }
             let row = self.row;
             let wrong = |reason: String| IngestError::Value { row, column: column.name.clone(), reason };
             let mut unescaped = String::new();
@@ -213,7 +233,7 @@ impl RowSink for Rows<'_> {
 pub fn reads_default(column: &raftduck_model::Column) -> bool {
     let Some(text) = column.default.as_deref() else { return true };
     match &column.kind {
-        ColumnType::Blob | ColumnType::List(_) | ColumnType::Struct(_) => false,
+        kind if *kind == ColumnType::Blob || kind.is_nested() || kind.is_extended() => false,
         ColumnType::Varchar => text.starts_with('\''),
         // Only in ISO 8601 are both sure to agree about the offset.
         ColumnType::Timestamp => matches!(
@@ -231,6 +251,9 @@ pub(super) fn defaults(
     count: usize,
     first_row: u64,
 ) -> Result<ArrayRef, IngestError> {
+    if column.is_computed() {
+        return Ok(new_null_array(&arrow_schema::data_type(&column.kind), count));
+    }
     let Table { id, name, version, .. } = table;
     let alone =
         Table { id: *id, name: name.clone(), version: *version, columns: vec![column.clone()], ..Table::default() };
@@ -261,14 +284,26 @@ pub(super) fn default_bytes(column: &raftduck_model::Column) -> usize {
 /// thousand times the memory of its text.
 fn nested_bytes(text: &str, kind: &DataType) -> usize {
     let values = text.bytes().filter(|byte| *byte == b',').count() + 1;
-    values.saturating_mul(width(kind)).saturating_add(text.len())
+    values.saturating_mul(item_width(kind)).saturating_add(text.len())
+}
+
+/// The most that one more value in the text of a nested value adds to its size.
+pub(super) fn item_width(kind: &DataType) -> usize {
+    match kind {
+        DataType::FixedSizeList(item, _) => width(item.data_type()),
+        DataType::Struct(fields) => 1 + fields.iter().map(|field| item_width(field.data_type())).sum::<usize>(),
+        other => width(other),
+    }
 }
 
 /// The smallest size of a value in bytes, also of a NULL.
 pub(super) fn width(kind: &DataType) -> usize {
     match kind {
         DataType::Struct(fields) => 1 + fields.iter().map(|field| width(field.data_type())).sum::<usize>(),
-        DataType::List(item) => 5 + width(item.data_type()),
+        DataType::List(item) | DataType::Map(item, _) => 5 + width(item.data_type()),
+        DataType::FixedSizeList(item, length) => {
+            width(item.data_type()).saturating_mul(*length as usize).min(ROWS_BYTES) + 1
+        }
         DataType::FixedSizeBinary(bytes) => 1 + *bytes as usize,
         other => other.primitive_width().unwrap_or(4) + 1,
     }

@@ -12,8 +12,8 @@ use arrow::ipc::{MessageHeader, root_as_message};
 use arrow::util::display::array_value_to_string;
 use bytes::Bytes;
 use raftduck_model::{Column, Table, error_chain};
-use raftduck_rows::arrow_schema;
 use raftduck_rows::batch::{self, DecodeError, Dictionaries};
+use raftduck_rows::{arrow_schema, draft};
 
 use super::arrow_types::{converted, converted_bytes, fits, with_entry_names};
 use super::cell::Cell;
@@ -83,7 +83,7 @@ pub(super) fn read(
     room: &MemoryReserver,
 ) -> Result<RecordBatch, IngestError> {
     let (schema, mut messages) = open(body)?;
-    let (places, target) = (places(&schema, options, table)?, arrow_schema::of_table(table));
+    let (places, target) = (places(&schema, options, table)?, draft::schema(table));
     let row_bytes: usize = target.fields().iter().map(|field| rows::width(field.data_type())).sum();
     let left_out = places.iter().zip(&table.columns).filter(|(place, _)| place.is_none());
     let default_bytes = left_out.map(|(_, column)| rows::default_bytes(column)).fold(0_usize, usize::saturating_add);
@@ -199,6 +199,7 @@ fn conform(
         };
         arrays.push(array);
     }
+    arrays.extend(draft::marks(table, rows.num_rows(), |place, _| places.get(place) == Some(&None)));
     let options = RecordBatchOptions::new().with_row_count(Some(rows.num_rows()));
     RecordBatch::try_new_with_options(target.clone(), arrays, &options)
         .map_err(|error| damaged(first_row, &error.to_string()))

@@ -34,7 +34,10 @@ impl Catalog {
         let mut batch = Batch { catalog: self, level, applied: Applied::default() };
         let outcome = ops.into_iter().try_for_each(|op| batch.apply(op)).map(|()| batch.applied);
         match (&outcome, before) {
-            (Ok(applied), _) if applied.is_changed => self.trim_dropped(),
+            (Ok(applied), _) if applied.is_changed => {
+                self.trim_dropped();
+                self.drop_orphaned_sequences();
+            }
             (Err(_), Some(before)) => *self = before,
             _ => {}
         }
@@ -128,8 +131,9 @@ impl Batch<'_> {
             self.catalog.remove_table(id, keep_until);
             self.applied.table = Some(id);
         } else {
-            let id = self.object(kind, name)?.id;
-            self.catalog.objects.retain(|object| object.id != id);
+            let dropped = self.object(kind, name)?;
+            self.catalog.check_unused(&dropped, |_| true)?;
+            self.catalog.objects.retain(|object| object.id != dropped.id);
         }
         self.applied.is_changed = true;
         Ok(())
@@ -146,7 +150,11 @@ impl Batch<'_> {
                 let renames = table.renames.saturating_add(Feature::Catalog.is_at(self.level).into());
                 self.put_table(Table { schema: to.schema, name: to.name, renames, ..table })
             }
-            _ => self.put_object(Object { name: to, ..self.object(kind, name)? }),
+            _ => {
+                let object = self.object(kind, name)?;
+                self.catalog.check_unused(&object, |_| true)?;
+                self.put_object(Object { name: to, ..object })
+            }
         }
     }
 
@@ -201,10 +209,20 @@ impl Batch<'_> {
     fn drop_schema(&mut self, name: &SchemaName, cascade: bool, keep_until: Option<u64>) -> Result<(), MetaError> {
         self.catalog.schema(name).ok_or_else(|| unchangeable_schema(name))?;
         let tables = self.catalog.tables.values().map(|table| (&table.schema, &table.name));
-        let objects = self.catalog.objects.iter().map(|object| (&object.name.schema, &object.name.name));
+        let is_owned =
+            |object: &Object| matches!(object.definition, Definition::Sequence(sequence) if sequence.is_owned);
+        let objects = self
+            .catalog
+            .objects
+            .iter()
+            .filter(|object| !is_owned(object))
+            .map(|object| (&object.name.schema, &object.name.name));
         if !cascade && let Some((_, member)) = tables.chain(objects).find(|(schema, _)| *schema == name) {
             let reason = format!("schema {:?} still holds {member:?}: add CASCADE to drop all that is in it", &**name);
             return Err(MetaError::Invalid { reason });
+        }
+        for object in self.catalog.objects.iter().filter(|object| object.name.schema == *name) {
+            self.catalog.check_unused(object, |table| table.schema != *name)?;
         }
         self.catalog.remove_schema(name, keep_until);
         self.applied.is_changed = true;

@@ -8,6 +8,8 @@ use crate::column::ColumnType;
 pub(crate) const MAX_NESTING: usize = 16;
 /// The longest text of a type in bytes. It also limits the number of a struct's fields.
 pub(crate) const MAX_TYPE_BYTES: usize = 64 << 10;
+/// The most values in an array of fixed length. Even a NULL takes their space, and DuckDB holds 2,048 rows at a time.
+const MAX_ARRAY_VALUES: u32 = 4096;
 
 /// Why a text is not a column type.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
@@ -28,6 +30,10 @@ pub enum TypeError {
     Decimal,
     #[error("a struct has two fields {0:?}")]
     DuplicateField(String),
+    #[error("an ENUM has the label {0:?} twice")]
+    DuplicateLabel(String),
+    #[error("an array of fixed length has from 1 to {MAX_ARRAY_VALUES} values, with those within it: use T[]")]
+    ArrayLength,
     /// Lists and structs that are nested deeper than [`MAX_NESTING`].
     #[error("a type nests at most {MAX_NESTING} deep")]
     TooDeep,
@@ -121,9 +127,11 @@ impl<'a> Parser<'a> {
         let mut kind = self.scalar_or_struct(depth)?;
         let mut nesting = depth + nesting_of(&kind);
         loop {
+            let mut length = None;
             if self.take('[') {
                 if !self.take(']') {
-                    return Err(unsupported("a list of fixed size", "use T[]"));
+                    length = Some(self.number()?);
+                    self.need(']', "']'")?;
                 }
             } else if !self.take_word("ARRAY") {
                 return Ok(kind);
@@ -132,7 +140,13 @@ impl<'a> Parser<'a> {
             if nesting > MAX_NESTING {
                 return Err(TypeError::TooDeep);
             }
-            kind = ColumnType::List(Box::new(kind));
+            kind = match length {
+                None => ColumnType::List(Box::new(kind)),
+                Some(length) if (1..=MAX_ARRAY_VALUES).contains(&length.saturating_mul(fixed_values(&kind))) => {
+                    ColumnType::Array(Box::new(kind), length)
+                }
+                Some(_) => return Err(TypeError::ArrayLength),
+            };
         }
     }
 
@@ -169,14 +183,20 @@ impl<'a> Parser<'a> {
             }
             "BLOB" | "BYTEA" | "BINARY" | "VARBINARY" => ColumnType::Blob,
             "DATE" => ColumnType::Date,
-            "TIME" => self.without_time_zone("TIME WITH TIME ZONE", ColumnType::Time)?,
+            "TIME" if self.with_time_zone()? => return Err(refused("TIMETZ")),
+            "TIME" => ColumnType::Time,
             "DATETIME" | "TIMESTAMP_US" | "TIMESTAMP_S" | "TIMESTAMP_MS" => ColumnType::Timestamp,
-            "TIMESTAMP" => {
-                if self.modifiers()?.iter().any(|digits| *digits > 6) {
-                    return Err(refused("TIMESTAMP_NS"));
-                }
-                self.without_time_zone("TIMESTAMP WITH TIME ZONE", ColumnType::Timestamp)?
-            }
+            "TIMESTAMP" => match (self.modifiers()?.iter().any(|digits| *digits > 6), self.with_time_zone()?) {
+                (false, false) => ColumnType::Timestamp,
+                (false, true) => ColumnType::TimestampTz,
+                (true, false) => ColumnType::TimestampNs,
+                (true, true) => return Err(refused("TIMESTAMPTZ_NS")),
+            },
+            "TIMESTAMPTZ" => ColumnType::TimestampTz,
+            "TIMESTAMP_NS" => ColumnType::TimestampNs,
+            "JSON" => ColumnType::Json,
+            "ENUM" => self.labels()?,
+            "MAP" => self.map(depth)?,
             "INTERVAL" => ColumnType::Interval,
             "UUID" | "GUID" => ColumnType::Uuid,
             "STRUCT" | "ROW" => self.fields(depth)?,
@@ -184,15 +204,50 @@ impl<'a> Parser<'a> {
         })
     }
 
-    fn without_time_zone(&mut self, with: &str, kind: ColumnType) -> Result<ColumnType, TypeError> {
+    fn with_time_zone(&mut self) -> Result<bool, TypeError> {
         let zoned = self.take_word("WITH");
         if !zoned && !self.take_word("WITHOUT") {
-            return Ok(kind);
+            return Ok(false);
         }
         if !(self.take_word("TIME") && self.take_word("ZONE")) {
             return Err(self.expected("TIME ZONE"));
         }
-        if zoned { Err(refused(with)) } else { Ok(kind) }
+        Ok(zoned)
+    }
+
+    fn labels(&mut self) -> Result<ColumnType, TypeError> {
+        self.need('(', "'('")?;
+        let (mut labels, mut seen) = (Vec::new(), BTreeSet::new());
+        loop {
+            let label = self.quoted('\'').filter(|label| !label.contains('\0')).ok_or(self.expected("a label"))?;
+            if !seen.insert(label.clone()) {
+                return Err(TypeError::DuplicateLabel(label));
+            }
+            labels.push(label);
+            if !self.take(',') {
+                self.need(')', "',' or ')'")?;
+                return Ok(ColumnType::Enum(labels));
+            }
+        }
+    }
+
+    fn map(&mut self, depth: usize) -> Result<ColumnType, TypeError> {
+        self.need('(', "'('")?;
+        // In Arrow, a map is a list of structs.
+        let key = self.kind(depth + 2)?;
+        self.need(',', "','")?;
+        let value = self.kind(depth + 2)?;
+        self.need(')', "')'")?;
+        // Keys are told apart by their bytes, but 0.0 equals -0.0, and a day equals 24 hours.
+        if key.contains(&|kind| {
+            matches!(kind, ColumnType::Float | ColumnType::Double | ColumnType::Interval | ColumnType::Map(..))
+        }) {
+            return Err(unsupported(
+                &format!("a MAP with keys of {key}"),
+                "use DECIMAL keys, or STRUCT(key K, value V)[]",
+            ));
+        }
+        Ok(ColumnType::Map(Box::new(key), Box::new(value)))
     }
 
     fn fields(&mut self, depth: usize) -> Result<ColumnType, TypeError> {
@@ -217,37 +272,42 @@ impl<'a> Parser<'a> {
     /// A field's name, with or without quotes.
     fn name(&mut self) -> Result<String, TypeError> {
         let rest = self.rest();
-        let Some(quoted) = rest.strip_prefix('"') else {
+        let name = if rest.starts_with('"') {
+            self.quoted('"')
+        } else {
             let end = rest.find(|c: char| c.is_whitespace() || "(),[]\"".contains(c)).unwrap_or(rest.len());
             self.offset += end;
-            return match rest.get(..end) {
-                None | Some("") => Err(self.expected("a field's name")),
-                Some(name) => Ok(name.to_owned()),
-            };
+            rest.get(..end).map(str::to_owned)
         };
-        let mut name = String::new();
-        let mut characters = quoted.char_indices().peekable();
+        name.filter(|name| !name.is_empty()).ok_or(self.expected("a field's name"))
+    }
+
+    /// A text between two quotes, in which a quote is written twice.
+    fn quoted(&mut self, quote: char) -> Option<String> {
+        let mut text = String::new();
+        let mut characters = self.rest().strip_prefix(quote)?.char_indices().peekable();
         while let Some((place, character)) = characters.next() {
-            if character != '"' {
-                name.push(character);
-            } else if characters.next_if(|(_, next)| *next == '"').is_some() {
-                name.push('"');
-            } else if name.is_empty() {
-                break;
-            } else {
+            if character == quote && characters.next_if(|(_, next)| *next == quote).is_none() {
                 self.offset += place + 2; // both quotes
-                return Ok(name);
+                return Some(text);
             }
+            text.push(character);
         }
-        Err(self.expected("a field's name"))
+        None
     }
 }
 
 fn nesting_of(kind: &ColumnType) -> usize {
+    let own = if matches!(kind, ColumnType::Map(..)) { 2 } else { 1 };
+    kind.children().into_iter().map(|child| own + nesting_of(child)).max().unwrap_or(0)
+}
+
+/// The number of values that even a NULL of this type has room for.
+fn fixed_values(kind: &ColumnType) -> u32 {
     match kind {
-        ColumnType::List(item) => 1 + nesting_of(item),
-        ColumnType::Struct(fields) => 1 + fields.iter().map(|(_, kind)| nesting_of(kind)).max().unwrap_or(0),
-        _ => 0,
+        ColumnType::Array(item, length) => length.saturating_mul(fixed_values(item)),
+        ColumnType::Struct(fields) => fields.iter().map(|(_, kind)| fixed_values(kind)).sum(),
+        _ => 1,
     }
 }
 
@@ -271,19 +331,13 @@ fn unsupported(name: &str, advice: &'static str) -> TypeError {
 /// The error for a type that is not supported, or that DuckDB does not have either.
 fn refused(name: &str) -> TypeError {
     let (name, advice) = match name {
-        "TIMESTAMP WITH TIME ZONE" | "TIMESTAMPTZ" | "TIMESTAMPTZ_NS" => {
-            ("TIMESTAMP WITH TIME ZONE", "store UTC in TIMESTAMP; offsets are converted at ingest")
-        }
-        "TIME WITH TIME ZONE" | "TIMETZ" => ("TIME WITH TIME ZONE", "store UTC in TIME"),
-        "TIMESTAMP_NS" => (name, "TIMESTAMP holds microseconds; keep nanoseconds in a BIGINT"),
+        "TIMESTAMPTZ_NS" => (name, "use TIMESTAMPTZ for microseconds, or store UTC in TIMESTAMP_NS"),
+        "TIMETZ" => ("TIME WITH TIME ZONE", "store UTC in TIME"),
         "TIME_NS" => (name, "TIME holds microseconds; keep nanoseconds in a BIGINT"),
         "UHUGEINT" | "UINT128" => ("UHUGEINT", "use HUGEINT or DECIMAL(38,0)"),
         "BIGNUM" | "VARINT" => ("BIGNUM", "use HUGEINT, DECIMAL(38,0) or VARCHAR"),
-        "ENUM" => (name, "use VARCHAR; DuckDB compresses repeated values by itself"),
-        "MAP" => (name, "use STRUCT(key K, value V)[]"),
         "UNION" => (name, "use a STRUCT with one field for each alternative"),
-        "JSON" => (name, "use VARCHAR; the JSON functions take it"),
-        "VARIANT" => (name, "use VARCHAR that holds JSON; the JSON functions take it"),
+        "VARIANT" => (name, "use JSON, which a query can cast to VARIANT"),
         "BIT" | "BITSTRING" => ("BIT", "use BLOB, BOOLEAN[] or VARCHAR"),
         "GEOMETRY" => (name, "use BLOB that holds WKB, or VARCHAR that holds WKT"),
         "NULL" => (name, "give the column the type of its values"),

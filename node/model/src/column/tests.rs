@@ -26,6 +26,9 @@ fn types_print_as_duckdb_prints_them() {
         ("TIMESTAMP(3)", "TIMESTAMP"),
         ("timestamp without time zone", "TIMESTAMP"),
         ("int ARRAY[]", "INTEGER[][]"),
+        ("timestamptz", "TIMESTAMP WITH TIME ZONE"),
+        ("TIMESTAMP(9)", "TIMESTAMP_NS"),
+        ("map(enum('it''s',''),json[2])", "MAP(ENUM('it''s', ''), JSON[2])"),
         ("row(a int)", "STRUCT(a INTEGER)"),
         (
             "STRUCT(a int, \"b c\" text, \"x\"\"y\" int[], type int)[]",
@@ -38,31 +41,36 @@ fn types_print_as_duckdb_prints_them() {
 
 #[test]
 fn what_a_table_cannot_have_is_refused_with_advice() {
-    let zoned =
-        "error: TIMESTAMP WITH TIME ZONE is not supported: store UTC in TIMESTAMP; offsets are converted at ingest";
-    assert_eq!(read("timestamptz"), zoned);
-    assert_eq!(read("TIMESTAMP WITH TIME ZONE"), zoned);
     for text in [
-        "TIMESTAMP_NS",
-        "TIMESTAMP(9)",
+        "TIMESTAMPTZ_NS",
         "TIMETZ",
-        "ENUM('a', 'b')",
-        "MAP(INTEGER, VARCHAR)",
+        "TIME WITH TIME ZONE",
+        "MAP(DOUBLE, VARCHAR)",
         "UNION(a INTEGER)",
-        "JSON",
         "UHUGEINT",
         "BIT",
         "VARIANT",
         "GEOMETRY",
         "BIGNUM",
-        "INTEGER[3]",
-        "STRUCT(a JSON)",
+        "STRUCT(a BIT)",
     ] {
         assert!(read(text).contains("is not supported: "), "{text}: {}", read(text));
     }
-    for text in
-        ["", "nonsense", "DECIMAL(39,0)", "DECIMAL(3,4)", "STRUCT()", "STRUCT(a int, A int)", "INTEGER x", "INTEGER["]
-    {
+    for text in [
+        "",
+        "nonsense",
+        "DECIMAL(39,0)",
+        "DECIMAL(3,4)",
+        "STRUCT()",
+        "STRUCT(a int, A int)",
+        "INTEGER x",
+        "INTEGER[",
+        "INT[0]",
+        "INT[100][100]",
+        "ENUM()",
+        "ENUM('a', 'a')",
+        "MAP(INT)",
+    ] {
         assert!(read(text).starts_with("error: "), "{text}: {}", read(text));
     }
 }
@@ -78,7 +86,7 @@ fn nesting_and_length_are_bounded() {
 
 fn any_type() -> impl Strategy<Value = ColumnType> {
     let scalars = "BOOLEAN TINYINT SMALLINT INTEGER BIGINT HUGEINT UTINYINT USMALLINT UINTEGER UBIGINT FLOAT DOUBLE VARCHAR \
-                   BLOB DATE TIME TIMESTAMP INTERVAL UUID DECIMAL(9,2)";
+                   BLOB DATE TIME TIMESTAMP INTERVAL UUID DECIMAL(9,2) TIMESTAMPTZ JSON ENUM('a') MAP(INT,INT[3])";
     let scalars: Vec<ColumnType> = scalars.split_whitespace().map(|text| text.parse().unwrap()).collect();
     prop::sample::select(scalars).prop_recursive(4, 24, 4, |inner| {
         prop_oneof![

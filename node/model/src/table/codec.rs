@@ -38,8 +38,18 @@ impl From<Distribution> for Option<usize> {
 
 impl Column {
     pub(crate) fn is_compact(&self) -> bool {
-        let Self { name: _, kind: _, nullable: _, default: _, id, default_expression, generated, comment } = self;
-        id.is_none() && default_expression.is_none() && generated.is_none() && comment.is_none()
+        let Self {
+            name: _,
+            kind: _,
+            nullable: _,
+            default: _,
+            id,
+            default_expression,
+            generated,
+            is_always_default,
+            comment,
+        } = self;
+        id.is_none() && default_expression.is_none() && generated.is_none() && !is_always_default && comment.is_none()
     }
 }
 

@@ -152,7 +152,7 @@ impl<'a> OffsetTexts<'a> {
         let mut texts = values.iter().copied().filter(|value| has_offset(value));
         if kind == KnownType::Of(&ColumnType::Timestamp) {
             self.texts.extend(texts.map(ptr::from_ref));
-        } else if kind == KnownType::Unknown
+        } else if matches!(kind, KnownType::Unknown | KnownType::Of(ColumnType::TimestampNs))
             && let Some(value) = texts.find(|value| !is_utc(value))
         {
             return Err(BindError::Offset(value.text().unwrap_or_default().to_owned(), value.location.offset()));

@@ -192,7 +192,9 @@ fn is_exact_as_text(kind: &str) -> bool {
     use ColumnType as Kind;
     kind.parse::<Kind>().is_ok_and(|known| {
         // For TIMESTAMP_S, for example, tables have another type.
-        known.to_string() == kind && !matches!(known, Kind::Blob | Kind::Interval | Kind::List(_) | Kind::Struct(_))
+        known.to_string() == kind
+            && !known.is_extended()
+            && !matches!(known, Kind::Blob | Kind::Interval | Kind::List(_) | Kind::Struct(_))
     })
 }
 

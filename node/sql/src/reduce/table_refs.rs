@@ -187,7 +187,7 @@ fn may_leave_out_schema(tree: &Tree, catalog: &Meta) -> bool {
     // The fields of a STRUCT follow its name.
     let is_struct = |name: &str| {
         let mut columns = catalog.tables.values().filter_map(|table| table.column(name));
-        columns.any(|(_, column)| matches!(column.kind, ColumnType::Struct(_)))
+        columns.any(|(_, column)| matches!(column.kind, ColumnType::Struct(_) | ColumnType::Map(..) | ColumnType::Json))
     };
     let is_clear = |name: &str| !defines_alias(tree, name) && !is_struct(name);
     // A result column without an alias is named after its whole expression.

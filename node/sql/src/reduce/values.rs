@@ -23,12 +23,7 @@ const MAKE_TEXT: &[&str] = &[
 /// Whether any of several equal values can be used in place of the others. `0.0` and `-0.0` are equal, but division by
 /// them has different results.
 pub(super) fn are_interchangeable(kind: &ColumnType) -> bool {
-    match kind {
-        ColumnType::Float | ColumnType::Double | ColumnType::Interval => false,
-        ColumnType::List(kind) => are_interchangeable(kind),
-        ColumnType::Struct(fields) => fields.iter().all(|(_, kind)| are_interchangeable(kind)),
-        _ => true,
-    }
+    !kind.contains(&|kind| matches!(kind, ColumnType::Float | ColumnType::Double | ColumnType::Interval))
 }
 
 /// Returns the type of the column to which a reference refers.
@@ -78,16 +73,12 @@ pub(super) fn type_of_cast(cast: &Cast) -> Option<ColumnType> {
 }
 
 fn is_text(kind: &ColumnType) -> bool {
-    matches!(kind, ColumnType::Varchar | ColumnType::Blob)
+    matches!(kind, ColumnType::Varchar | ColumnType::Blob | ColumnType::Json | ColumnType::Enum(_))
 }
 
 /// Whether values of a type are texts or contain texts.
 fn has_text(kind: &ColumnType) -> bool {
-    match kind {
-        ColumnType::List(kind) => has_text(kind),
-        ColumnType::Struct(fields) => fields.iter().any(|(_, kind)| has_text(kind)),
-        kind => is_text(kind),
-    }
+    kind.contains(&is_text)
 }
 
 fn reads_text(value: &Expr, kind: &Kind<'_, '_>) -> bool {

@@ -104,3 +104,19 @@ fn a_bad_value_is_named_wherever_it_stands() {
     assert_eq!(check(&column(rows(None))), error(2));
     assert_eq!(check(&column(rows(Some(vec![true, false])))), Ok(()), "nobody sees it, nor does DuckDB");
 }
+
+#[test]
+fn json_is_valid_exactly_if_duckdb_accepts_it() {
+    const PIECES: &str = r#"['', '[', ']', '{', '}', ',', '"a":', '"', ' ', '0', '1', '-', '.', 'e', 'null', 'NaN', 'inf',
+                             '\', '\ud83d', '\ude00', chr(9), chr(0), chr(65279)]"#;
+    let sql = format!(
+        "WITH p AS (SELECT unnest({PIECES}) AS p)
+         SELECT a.p || b.p || c.p || d.p AS t, TRY_CAST(t AS JSON) IS NOT NULL FROM p a, p b, p c, p d"
+    );
+    let connection = Connection::open_in_memory().unwrap();
+    let mut statement = connection.prepare(&sql).unwrap();
+    for row in statement.query_map([], |row| Ok((row.get::<_, String>(0)?, row.get::<_, bool>(1)?))).unwrap() {
+        let (text, is_accepted) = row.unwrap();
+        assert_eq!(raftduck_rows::json::is_valid(&text), is_accepted, "{text:?}");
+    }
+}

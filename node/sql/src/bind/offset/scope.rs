@@ -30,7 +30,7 @@ impl<'a> KnownType<'a> {
     pub(crate) fn weight(&self) -> u8 {
         match self {
             Self::Null => 0,
-            Self::Of(ColumnType::Timestamp) => 4,
+            Self::Of(ColumnType::Timestamp | ColumnType::TimestampNs) => 4,
             Self::Of(_) => 1,
             Self::Other => 2,
             Self::Unknown => 3,
@@ -40,7 +40,7 @@ impl<'a> KnownType<'a> {
     /// The type of a STRUCT's field, or of a list's items.
     pub(crate) fn part(self, name: &str) -> Self {
         match self {
-            Self::Of(ColumnType::List(item)) => Self::Of(item),
+            Self::Of(ColumnType::List(item) | ColumnType::Array(item, _) | ColumnType::Map(_, item)) => Self::Of(item),
             Self::Of(ColumnType::Struct(fields)) => {
                 let field = fields.iter().find(|(field, _)| field.eq_ignore_ascii_case(name));
                 field.map_or(Self::Other, |(_, kind)| Self::Of(kind))

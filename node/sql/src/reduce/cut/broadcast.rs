@@ -170,7 +170,8 @@ impl Splitter<'_, '_> {
         }
         // A result that may differ between stores can only be used once.
         let is_alone = is_left && is_one && read.iter().all(is_only_here);
-        type_of_answer(&self.table_refs, query, is_alone).filter(|kind| kind.is_key() || *kind == ColumnType::Double)
+        type_of_answer(&self.table_refs, query, is_alone)
+            .filter(|kind| kind.is_key() && !kind.is_extended() || *kind == ColumnType::Double)
     }
 
     /// The size on the volumes of the table to which a reference refers, if it is known. For a table that every store

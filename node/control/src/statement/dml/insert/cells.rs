@@ -108,7 +108,7 @@ fn are_alike<'a>(cells: impl Iterator<Item = &'a Expr>, kind: &ColumnType) -> bo
     match kinds.into_iter().collect::<Vec<_>>().as_slice() {
         _ if count < 2 => true,
         [WrittenType::Literal(Numeric)] | [WrittenType::Literal(Integer), WrittenType::Literal(Numeric)] => {
-            whole + fraction <= EXACT && *kind != ColumnType::Varchar
+            whole + fraction <= EXACT && !matches!(kind, ColumnType::Varchar | ColumnType::Json | ColumnType::Enum(_))
         }
         [] => true,
         [only] => *only != WrittenType::Unknown,

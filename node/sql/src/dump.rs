@@ -1,0 +1,183 @@
+//! Writes the statements that create what a catalog holds.
+
+use std::collections::BTreeSet;
+
+use raftduck_model::catalog::{
+    Catalog, Definition, Macro, MacroOverload, MacroParameter, Object, QualifiedName, Sequence,
+};
+use raftduck_model::ident::quote;
+use raftduck_model::{Column, Table};
+
+use crate::token::{Token, tokens};
+
+/// A script for the schemas, types, sequences and tables, except temporary ones. Sequences go on where they are now.
+pub fn tables(catalog: &Catalog) -> String {
+    let mut script = String::new();
+    for schema in catalog.schemas.iter().filter(|schema| !schema.name.is_temporary()) {
+        let name = quote(&schema.name);
+        script += &format!("CREATE SCHEMA IF NOT EXISTS {name};\n{}", comment("SCHEMA", &name, &schema.comment));
+    }
+    for object in lasting(catalog) {
+        let name = name(&object.name);
+        match &object.definition {
+            Definition::Type { kind } => {
+                script += &format!("CREATE TYPE {name} AS {kind};\n{}", comment("TYPE", &name, &object.comment))
+            }
+            Definition::Sequence(sequence) if !sequence.is_owned || is_shared(object, catalog) => {
+                script += &format!(
+                    "CREATE SEQUENCE {name} {};\n{}",
+                    options(sequence),
+                    comment("SEQUENCE", &name, &object.comment)
+                );
+                if sequence.next.is_none() {
+                    script += &format!("SELECT {};\n", Sequence::call(&object.name));
+                }
+            }
+            _ => {}
+        }
+    }
+    let mut tables: Vec<&Table> = catalog.tables.values().filter(|table| !table.schema.is_temporary()).collect();
+    tables.sort_by_key(|table| (&*table.schema, &table.name));
+    script + &tables.into_iter().map(|one| table(one, catalog)).collect::<String>()
+}
+
+/// The statements that create one table, with its comments.
+pub fn table(table: &Table, catalog: &Catalog) -> String {
+    let mut lines: Vec<String> = table.columns.iter().map(|one| column(one, catalog)).collect();
+    let key = table.primary_key_positions().into_iter().filter_map(|position| table.columns.get(position));
+    if !table.primary_key.is_empty() {
+        lines.push(format!("PRIMARY KEY ({})", listed(key.map(|column| &column.name))));
+    }
+    lines.extend(table.checks.iter().map(|check| format!("CHECK ({check})")));
+    let placement = match table.key_column() {
+        Some(key) => format!(" PARTITIONED BY ({})", quote(&key.name)),
+        None if table.is_replicated() => " WITH (replicated)".to_owned(),
+        None => String::new(),
+    };
+    let name = name(&table.qualified_name());
+    let of_columns = column_comments(&name, table.columns.iter().map(|column| (&column.name, &column.comment)));
+    let comment = comment("TABLE", &name, &table.comment);
+    format!("CREATE TABLE {name} (\n    {}\n){placement};\n{comment}{of_columns}", lines.join(",\n    "))
+}
+
+fn column(column: &Column, catalog: &Catalog) -> String {
+    let identity = column.default_expression.as_ref().and_then(|sql| {
+        catalog.objects.iter().find_map(|object| match &object.definition {
+            Definition::Sequence(own)
+                if own.is_owned && *sql == Sequence::call(&object.name) && !is_shared(object, catalog) =>
+            {
+                Some(own)
+            }
+            _ => None,
+        })
+    });
+    let value = match (identity, &column.generated, &column.default_expression, &column.default) {
+        (Some(sequence), ..) => {
+            let when = if column.is_always_default { "ALWAYS" } else { "BY DEFAULT" };
+            format!(" GENERATED {when} AS IDENTITY ({})", options(sequence))
+        }
+        (_, Some(sql), ..) => format!(" GENERATED ALWAYS AS ({sql})"),
+        (_, _, Some(sql), _) => format!(" DEFAULT ({sql})"),
+        (.., Some(literal)) => format!(" DEFAULT {literal}"),
+        _ => String::new(),
+    };
+    format!("{} {}{value}{}", quote(&column.name), column.kind, if column.nullable { "" } else { " NOT NULL" })
+}
+
+/// Whether a sequence is used in another way than by one column that IDENTITY describes.
+fn is_shared(sequence: &Object, catalog: &Catalog) -> bool {
+    let call = Sequence::call(&sequence.name);
+    let columns = catalog.tables.values().flat_map(|table| &table.columns);
+    let mut users = columns.filter(|column| column.default_expression.as_ref().is_some_and(|sql| sql.contains(&call)));
+    let is_identity =
+        |column: &Column| column.default_sql() == Some(&call) && column.kind.is_integer() && !column.nullable;
+    users.next().is_some_and(|first| !is_identity(first)) || users.next().is_some()
+}
+
+fn options(&Sequence { increment, min, max, cycle, next, .. }: &Sequence) -> String {
+    let start = next.unwrap_or(if increment > 0 { max } else { min });
+    format!("START {start} INCREMENT {increment} MINVALUE {min} MAXVALUE {max}{}", if cycle { " CYCLE" } else { "" })
+}
+
+/// A script for the views and macros, each after those that it names.
+pub fn views(catalog: &Catalog) -> String {
+    let mut waiting: Vec<(String, BTreeSet<String>, String)> = Vec::new();
+    for (object, sql) in lasting(catalog).filter_map(|object| Some((object, view_or_macro(object)?))) {
+        let named = tokens(&sql.to_ascii_lowercase()).iter().filter_map(Token::name).collect();
+        waiting.push((object.name.name.to_ascii_lowercase(), named, sql));
+    }
+    let mut script = String::new();
+    while !waiting.is_empty() {
+        let is_ready = |(own, named, _): &(String, BTreeSet<String>, String)| {
+            waiting.iter().all(|(other, ..)| other == own || !named.contains(other))
+        };
+        // A column may have a view's name, and make this look like a cycle. The oldest comes first then.
+        script += &waiting.remove(waiting.iter().position(is_ready).unwrap_or(0)).2;
+    }
+    script
+}
+
+fn view_or_macro(object: &Object) -> Option<String> {
+    let name = name(&object.name);
+    match &object.definition {
+        Definition::View(view) => {
+            let aliases = if view.aliases.is_empty() { String::new() } else { format!(" ({})", listed(&view.aliases)) };
+            // The line break is for a query that ends in a comment.
+            let create = |name: &str| format!("CREATE VIEW {name}{aliases} AS {}\n;\n", view.sql);
+            let path: Vec<String> =
+                view.path.iter().filter(|schema| !schema.is_temporary()).map(ToString::to_string).collect();
+            let create = if view.path.iter().all(|schema| schema.is_main()) {
+                create(&name)
+            } else {
+                format!(
+                    "SET search_path = {};\n{}RESET search_path;\n",
+                    literal(&listed(&path)),
+                    create(&object.name.sql())
+                )
+            };
+            let of_columns = column_comments(&name, view.columns.iter().map(|column| (&column.name, &column.comment)));
+            Some(create + &comment("VIEW", &name, &object.comment) + &of_columns)
+        }
+        Definition::Macro(Macro { is_table, overloads }) => {
+            let table = if *is_table { " TABLE" } else { "" };
+            let overload = |MacroOverload { parameters, body }: &MacroOverload| {
+                format!("({}) AS{table} ({body}\n)", parameters.iter().map(parameter).collect::<Vec<_>>().join(", "))
+            };
+            let overloads = overloads.iter().map(overload).collect::<Vec<_>>().join(", ");
+            Some(format!(
+                "CREATE MACRO {name}{overloads};\n{}",
+                comment(&format!("MACRO{table}"), &name, &object.comment)
+            ))
+        }
+        Definition::Sequence(_) | Definition::Type { .. } => None,
+    }
+}
+
+fn parameter(MacroParameter { name, kind, default }: &MacroParameter) -> String {
+    let kind = kind.as_ref().map(|kind| format!(" {kind}")).unwrap_or_default();
+    format!("{}{kind}{}", quote(name), default.as_ref().map(|sql| format!(" := {sql}")).unwrap_or_default())
+}
+
+fn lasting(catalog: &Catalog) -> impl Iterator<Item = &Object> {
+    catalog.objects.iter().map(AsRef::as_ref).filter(|object: &&Object| !object.name.schema.is_temporary())
+}
+
+fn column_comments<'a>(relation: &str, columns: impl Iterator<Item = (&'a String, &'a Option<String>)>) -> String {
+    columns.map(|(name, text)| comment("COLUMN", &format!("{relation}.{}", quote(name)), text)).collect()
+}
+
+fn comment(kind: &str, name: &str, text: &Option<String>) -> String {
+    text.as_ref().map(|text| format!("COMMENT ON {kind} {name} IS {};\n", literal(text))).unwrap_or_default()
+}
+
+fn name(name: &QualifiedName) -> String {
+    if name.schema.is_main() { quote(&name.name).into_owned() } else { name.sql() }
+}
+
+fn listed<'a>(names: impl IntoIterator<Item = &'a String>) -> String {
+    names.into_iter().map(|name| quote(name)).collect::<Vec<_>>().join(", ")
+}
+
+fn literal(text: &str) -> String {
+    format!("'{}'", text.replace('\'', "''"))
+}
