@@ -18,7 +18,9 @@ use tokio::sync::Semaphore;
 use tokio::time::timeout_at;
 
 mod cache;
+mod computed;
 mod ddl;
+mod definition;
 mod dml;
 mod error;
 mod gather;
@@ -27,6 +29,7 @@ mod prepare;
 mod remote;
 mod request;
 mod select;
+mod sequences;
 mod ship;
 mod show;
 mod system_tables;
@@ -81,6 +84,7 @@ pub(crate) struct Statements {
     defaults: cache::Cache<defaults::EvaluatedTable>,
     store_answers: cache::Cache<remote::CachedAnswer>,
     sizes: size::TableSizes,
+    sequences: sequences::Sequences,
     /// Created by the first statement that needs a process, because the gateway's memory is known by then.
     process_turns: OnceLock<FairQueue>,
     /// For callers with a limit on concurrent statements.
@@ -107,6 +111,7 @@ impl Default for Statements {
     fn default() -> Self {
         Self {
             parsed: cache::Cache::new(PARSED_BYTES),
+            sequences: sequences::Sequences::default(),
             planned: cache::Cache::new(PLANNED_BYTES),
             reductions: cache::Cache::new(REDUCTIONS_BYTES),
             early_queries: cache::Cache::new(EARLY_BYTES),

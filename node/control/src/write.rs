@@ -8,6 +8,7 @@ use arrow::array::RecordBatch;
 use raftduck_model::catalog::CatalogOp;
 use raftduck_model::meta::MetaReply;
 use raftduck_model::{BodyDigest, Column, SchemaVersion, Table, TableId};
+use raftduck_rows::draft;
 use raftduck_wire::http::RowsAnswer;
 use tokio::time::Instant;
 
@@ -19,10 +20,12 @@ use crate::route::{AppendError, Chunk, SplitError, Spread, split};
 mod fingerprint;
 mod key;
 mod name;
+mod remember;
 mod send;
 
 use key::KeyedRequest;
 pub(crate) use key::{nothing_written, partition_of_key};
+pub(crate) use remember::{affects_split, remember};
 use send::{Sender, Sent};
 
 pub(crate) struct Write<'a> {
@@ -159,7 +162,10 @@ where
     }
 
     let Sent { key: sent_as, outcome } = sent;
-    let appended = outcome.map_err(|error| WriteError::Append { error, key: Some(sent_as), created })?;
+    // What volatile defaults have drawn is recorded only under a client's key.
+    let is_repeatable = || key.is_some() || !draft::positions(&table).any(|position| affects_split(&table, position));
+    let appended =
+        outcome.map_err(|error| WriteError::Append { error, key: is_repeatable().then_some(sent_as), created })?;
     // A key that was generated here is new, so only an earlier attempt of this very request can have used it.
     let duplicate = appended.duplicate && key.is_some();
     control.metrics.rows(appended.rows, duplicate);

@@ -64,6 +64,10 @@ pub(crate) async fn change(
     change: MetaCommand,
     deadline: Instant,
 ) -> Result<MetaReply, ChangeError> {
+    if matches!(change, MetaCommand::ReserveValues { .. }) {
+        // No definition changes, so nobody has to learn of it.
+        return send(control, None, &change, deadline).await?.0.map_err(ChangeError::Refused);
+    }
     try_table(control, &change, deadline).await?;
     let known = control.view().meta.catalog_version;
     let (outcome, catalog_version) = send(control, request, &change, deadline).await?;
@@ -128,7 +132,10 @@ async fn send(
     let mut hint = None;
     let mut silent: HashMap<StoreId, Instant> = HashMap::new();
     while Instant::now() < deadline {
-        let command = if is_repeatable {
+        let command = if matches!(change, MetaCommand::ReserveValues { .. }) {
+            // A repetition only leaves a gap.
+            change.clone()
+        } else if is_repeatable {
             MetaCommand::ChangeOnce { request, since, change: Box::new(change.clone()) }
         } else if is_outcome_unknown {
             // A repeated command might drop a new table of the same name.

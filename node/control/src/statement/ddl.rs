@@ -8,16 +8,20 @@ use raftduck_sql::head::{CreateTable, Placement};
 use raftduck_wire::http::{DdlAnswer, TableColumn, TableInfo};
 use uuid::Uuid;
 
-use super::{Execution, StatementError};
+use super::{Execution, StatementError, definition};
 use crate::catalog;
 use crate::control::Control;
 use crate::meter::Stage;
 
 pub(super) async fn create(work: Execution<'_>, head: CreateTable) -> Result<DdlAnswer, StatementError> {
-    let columns = columns(work, head.sql).await?;
-    let key = partition_key(work.control, &head.placement, &columns)?;
-    let command = MetaCommand::CreateTable { name: head.name, columns, key, if_not_exists: head.if_not_exists };
-    change(work, command, "CREATE TABLE").await
+    let name = work.control.view().meta.place(&head.name.as_str().into(), &work.search_path());
+    let (mut table, mut ops) = definition::read(work, &name, &head.sql).await?;
+    table.distribution = match head.placement {
+        Placement::Unsaid if !table.primary_key.is_empty() => definition::by_primary_key(&table)?,
+        placement => partition_key(work.control, &placement, &table.columns)?.into(),
+    };
+    ops.push(CatalogOp::CreateTable { table: Box::new(table), if_not_exists: head.if_not_exists });
+    apply(work, ops, "CREATE TABLE").await
 }
 
 /// Determines the new table's [`Table::key`].

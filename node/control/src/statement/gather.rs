@@ -94,7 +94,7 @@ async fn next(asked: &StatementRequest, pieces: &mut ResultStream) -> Result<Res
     }
 }
 
-fn refused(no_room: ReserveError, bytes: usize) -> StatementError {
+pub(super) fn refused(no_room: ReserveError, bytes: usize) -> StatementError {
     match no_room {
         ReserveError::Busy => StatementError::Busy,
         ReserveError::TooLarge => StatementError::TooLarge {

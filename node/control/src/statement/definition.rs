@@ -1,0 +1,105 @@
+//! Reads the definitions of columns and constraints.
+
+use raftduck_model::catalog::{Catalog, CatalogOp, Definition, ObjectKind, QualifiedName, Sequence};
+use raftduck_model::{Column, Distribution, Table};
+use raftduck_sql::expression::{replace, sequence_calls, volatile_calls};
+use raftduck_sql::head::{IdentityColumn, extract_identities};
+use raftduck_sql::user_types::expand_columns;
+
+use super::prepare::checked;
+use super::{Execution, StatementError, sequences};
+
+/// Reads `CREATE TABLE name (…)`. Returns the table without its distribution, and the operations that create the
+/// sequences of its SERIAL and IDENTITY columns.
+pub(super) async fn read(
+    work: Execution<'_>,
+    name: &QualifiedName,
+    sql: &str,
+) -> Result<(Table, Vec<CatalogOp>), StatementError> {
+    let (meta, path) = (work.control.view().meta.clone(), work.search_path());
+    let sql = expand_columns(sql, &meta, &path).map_err(|error| StatementError::statement(error.to_string()))?;
+    let (sql, identities) =
+        extract_identities(&sql).map_err(|error| StatementError::from(error).map_offset(|_| None))?;
+    let table = work.scratch(move |scratch| scratch.read_definition(&sql)).await??;
+    let mut table = Table { schema: name.schema.clone(), name: name.name.clone(), ..table };
+    check_expressions(work, &table).await?;
+    // Rows may be written under another search path.
+    for sql in table.columns.iter_mut().filter_map(|column| column.default_expression.as_mut()) {
+        let mut calls = Vec::new();
+        for (place, written) in sequence_calls(sql) {
+            let (sequence, _) = sequences::find(&meta, &written, &path)?;
+            if sequence.name.schema.is_temporary() && !name.schema.is_temporary() {
+                return Err(StatementError::statement("only a temporary table can depend on a temporary sequence"));
+            }
+            calls.push((place, Sequence::call(&sequence.name)));
+        }
+        *sql = replace(sql, calls);
+    }
+    let mut ops = Vec::new();
+    for column in &mut table.columns {
+        if let Some(identity) = identities.iter().find(|identity| identity.name.eq_ignore_ascii_case(&column.name)) {
+            ops.push(add_identity(&meta, name, column, identity)?);
+        }
+    }
+    Ok((table, ops))
+}
+
+/// The distribution of a table that has a primary key, and says no other.
+pub(super) fn by_primary_key(table: &Table) -> Result<Distribution, StatementError> {
+    let key = table.primary_key_positions().into_iter().find(|position| table.columns[*position].kind.is_key());
+    key.map(Distribution::Hash).ok_or_else(|| {
+        let advice = "add an integer, a text, a date, a timestamp or a UUID to it, or use WITH (replicated)";
+        StatementError::refused("no column of the PRIMARY KEY can be a partition key", advice)
+    })
+}
+
+/// Gives the column a sequence of its own, which is named as in PostgreSQL.
+fn add_identity(
+    catalog: &Catalog,
+    table: &QualifiedName,
+    column: &mut Column,
+    identity: &IdentityColumn,
+) -> Result<CatalogOp, StatementError> {
+    if !column.kind.is_integer() || column.default.is_some() || column.is_computed() {
+        return Err(StatementError::statement(format!(
+            "identity column {:?} has to be an integer without a default",
+            column.name
+        )));
+    }
+    let stem = format!("{:.30}_{:.30}_seq", table.name, column.name);
+    let (mut name, mut number) = (QualifiedName::new(table.schema.clone(), &stem), 0);
+    while catalog.object(ObjectKind::Sequence, &name).is_some() {
+        number += 1;
+        name.name = format!("{stem}{number}");
+    }
+    column.default_expression = Some(Sequence::call(&name));
+    (column.nullable, column.is_always_default) = (false, identity.is_always);
+    let definition = Definition::Sequence(Sequence { is_owned: true, ..identity.sequence });
+    // Another gateway may be creating the same table.
+    Ok(CatalogOp::Create { name, definition, if_not_exists: true })
+}
+
+/// Refuses functions that a query could not call either, and expressions that could not be evaluated for a row.
+async fn check_expressions(work: Execution<'_>, table: &Table) -> Result<(), StatementError> {
+    let mut all = table.checks.clone();
+    for column in &table.columns {
+        if column.generated.as_ref().is_some_and(|sql| !volatile_calls(sql).is_empty()) {
+            let what = format!("generated column {:?} is stored, so it cannot be volatile", column.name);
+            return Err(StatementError::refused(what, "make the expression its DEFAULT, or put it into a view"));
+        }
+        all.extend(column.generated.clone());
+        all.extend(column.default_expression.as_ref().map(|sql| {
+            replace(sql, sequence_calls(sql).into_iter().map(|(place, _)| (place, "CAST(1 AS BIGINT)".to_owned())))
+        }));
+    }
+    if all.is_empty() {
+        return Ok(());
+    }
+    let (select, meta) = (format!("SELECT {}", all.join(", ")), work.control.view().meta.clone());
+    let input = Table { name: "input".to_owned(), columns: table.columns.clone(), ..Table::default() };
+    let tried = work.scratch(move |scratch| -> Result<(), StatementError> {
+        checked(&scratch.parse(&select)?, &meta)?;
+        Ok(scratch.try_plan(&format!("{select} FROM input"), &[input])?)
+    });
+    tried.await?.map_err(|error| error.map_offset(|_| None))
+}
