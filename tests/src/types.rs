@@ -127,6 +127,8 @@ pub async fn table(client: &Client, source: &AllTypes, table: &str) -> Result<St
         let whole = arrow.to_string();
         let arrow = if arrow.is_nested() { whole.split('(').next().unwrap_or(&whole) } else { whole.as_str() };
         let held = match type_error(&column.kind) {
+            // Inference picks other types for these.
+            None if column.kind.parse().is_ok_and(|kind: ColumnType| kind.is_extended()) => column.kind.clone(),
             None => held.get(place + 2).context("a column is missing")?.kind.clone(),
             Some(TypeError::Unsupported { advice, .. }) => format!("refused: {advice}"),
             Some(error) => format!("refused: {error}"),

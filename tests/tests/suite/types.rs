@@ -145,7 +145,11 @@ async fn refusals(client: &Client, source: &AllTypes, wrong: &mut Vec<String>) -
     };
     for column in source.columns.iter().filter(|column| types::type_error(&column.kind).is_some()) {
         let made = client.ddl(&format!("CREATE TABLE refused (c {})", column.kind)).await.map(|_| ());
-        wrong.extend(problem(&column.kind, made, "not supported"));
+        wrong.extend(problem(
+            &column.name,
+            made,
+            if column.kind.starts_with("ENUM") { "at most" } else { "not supported" },
+        ));
     }
     // A HUGEINT is transferred as an Arrow decimal of 38 digits, but its extreme values have 39.
     client.ddl("CREATE TABLE huge (hugeint HUGEINT)").await?;
