@@ -6,6 +6,7 @@
 
 pub(crate) mod appendable;
 pub(crate) mod catalog;
+pub(crate) mod conversion;
 pub(crate) mod decode;
 pub(crate) mod entry;
 pub(crate) mod failed_entries;
@@ -179,7 +180,7 @@ impl Applier {
         Ok(outcomes)
     }
 
-    /// Applies an entry that creates or widens a table, or that drops it if `definition` is None. No checkpoint begins
+    /// Applies an entry that creates or migrates a table, or that drops it if `definition` is None. No checkpoint begins
     /// during the transaction, since DuckDB would refuse it.
     fn change_table(
         &mut self,
@@ -194,7 +195,7 @@ impl Applier {
         let shared = Arc::clone(&self.shared);
         let result = self.write_entries(&entries, Some(&shared.schema_lock), |connection, catalog, journal| {
             let most = shared.attachment.max_group_rows();
-            let sizes = schema_change::prepare_widening(connection, catalog, definition, most)?;
+            let sizes = schema_change::prepare_migration(connection, catalog, definition, most)?;
             let changed = shared.commit(connection, || match definition {
                 Some(definition) => schema_change::set_schema(connection, catalog, part, definition, &sizes),
                 None => schema_change::drop_table(connection, catalog, part, table),

@@ -163,14 +163,16 @@ pub(crate) async fn start(
     if !admitted.spec.query_tables.is_empty() {
         let made;
         (made, admitted) = begin::with_given(shared, connector, slots, admitted).await?;
+        begin::check_current(shared, &admitted.spec)?;
         ready = Some(made.map_err(failed)?);
     }
-    let (shared, connector, sessions) = (Arc::clone(shared), connector.clone(), Arc::clone(&slots.sessions));
+    let (store, connector, sessions) = (Arc::clone(shared), connector.clone(), Arc::clone(&slots.sessions));
     let begin = tokio::task::spawn_blocking(move || {
-        let started = begin::begin(&shared, &connector, &sessions, admitted.query(), &admitted.spec, ready);
+        let started = begin::begin(&store, &connector, &sessions, admitted.query(), &admitted.spec, ready);
         (started, admitted)
     });
     let (started, admitted) = begin.await.map_err(|error| QueryError::Store(error.to_string()))?;
+    begin::check_current(shared, &admitted.spec)?;
     let StartedQuery { session, applied, changed, without_rows } = started.map_err(failed)?;
 
     // One more place than for rows, so that the reason for the end always fits.

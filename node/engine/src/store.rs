@@ -168,6 +168,17 @@ impl Store {
         shared.trials.try_table(&shared.running, table).await
     }
 
+    /// Checks that encoded rows of an earlier version are valid in `table`, with the errors of [`Self::try_table`].
+    pub async fn try_conversion(
+        &self,
+        table: Arc<Table>,
+        version: raftduck_model::SchemaVersion,
+        rows: bytes::Bytes,
+    ) -> Result<(), CreateError> {
+        let shared = &self.0.shared;
+        shared.trials.try_conversion(&shared.running, table, version, rows).await
+    }
+
     /// Applies committed entries, which are in log order for each partition. Returns when they are applied and visible
     /// to queries. Waits while the queue is full. A batch that is larger than the queue takes all of it.
     pub async fn apply(&self, batch: ApplyBatch) -> Result<(), ApplyError> {

@@ -26,6 +26,9 @@ pub(crate) mod values;
 /// The version of the tables below, in `format`.
 const FORMAT: u32 = 1;
 
+/// The partition under which `schemas` has the definitions of physical tables: see [`set_physical`].
+const PHYSICAL: PartitionId = PartitionId(u32::MAX);
+
 /// Creates the tables if the file is new, and refuses a file of another format.
 pub(crate) fn prepare(connection: &Connection) -> Result<(), Fault> {
     connection.execute_batch(&format!(
@@ -150,10 +153,11 @@ fn insert_keys(batch: &RecordBatch, limit: usize, indexes: &mut BTreeMap<Partiti
 
 /// Every version of a table that each partition knows.
 pub(crate) fn read_versions(connection: &Connection) -> Result<Vec<(PartitionId, TableId, SchemaVersion)>, Fault> {
-    let sql = "SELECT part, table_id, version FROM store.main.schemas WHERE version > 0";
+    let sql = "SELECT part, table_id, version FROM store.main.schemas WHERE version > 0 AND part <> ?";
     let mut statement = connection.prepare(sql)?;
-    let rows = statement
-        .query_map([], |row| Ok((PartitionId(row.get(0)?), TableId(row.get(1)?), SchemaVersion(row.get(2)?))))?;
+    let rows = statement.query_map([PHYSICAL.0], |row| {
+        Ok((PartitionId(row.get(0)?), TableId(row.get(1)?), SchemaVersion(row.get(2)?)))
+    })?;
     Ok(rows.collect::<Result<_, _>>()?)
 }
 
@@ -201,6 +205,13 @@ pub(crate) fn learn_schema(
             insert_schema(connection, part, table)
         }
     }
+}
+
+/// Records or forgets the definition of a physical table in which columns were changed or dropped. That cannot be
+/// undone, so the definition has to outlast the partitions that know it.
+pub(crate) fn set_physical(connection: &Connection, id: TableId, definition: Option<&Table>) -> Result<(), Fault> {
+    connection.execute("DELETE FROM store.main.schemas WHERE part = ? AND table_id = ?", [PHYSICAL.0, id.0])?;
+    definition.map_or(Ok(()), |table| insert_schema(connection, PHYSICAL, table))
 }
 
 fn insert_schema(connection: &Connection, part: PartitionId, table: &Table) -> Result<(), Fault> {

@@ -25,6 +25,8 @@ pub const STATEMENT_TIME: Duration = Duration::from_secs(600);
 pub const STATEMENT_BYTES: usize = 1 << 20;
 /// The number of columns of a table.
 pub const COLUMNS: usize = 1_600;
+/// The number of versions of a table. What is recorded under an idempotency key has 12 bits for the version.
+pub const TABLE_VERSIONS: u32 = 4_095;
 /// The nesting depth of JSON.
 pub const JSON_DEPTH: usize = 64;
 /// An `Idempotency-Key` header.

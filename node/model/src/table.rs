@@ -10,9 +10,12 @@ use crate::ids::{ColumnId, SchemaVersion, TableId};
 use crate::name::{QualifiedName, SchemaName};
 
 mod codec;
+mod conversion;
 mod history;
+mod widening;
 
-pub use history::History;
+pub use conversion::Projection;
+pub use history::{ColumnChange, Conversion, History, PendingChange};
 
 /// One version of a table's definition. Its name and all comments change without a new version.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]

@@ -12,7 +12,9 @@ use futures::stream::BoxStream;
 use raftduck_consensus::machine::ApplyWaiter;
 use raftduck_consensus::{Proposal, ProposeError, StateMachine};
 use raftduck_model::kv::{KeyEvent, VersionedValue};
-use raftduck_model::{BodyDigest, KeyDigest, LogId, LogIndex, LogTime, PartitionId, SchemaVersion, Table, TableId};
+use raftduck_model::{
+    BodyDigest, KeyDigest, LogId, LogIndex, LogTime, Part, PartitionId, SchemaVersion, Table, TableId,
+};
 use raftduck_wire::proto::store::{QueryError, QueryFrame, RowsPart};
 use serde::{Deserialize, Serialize};
 
@@ -38,6 +40,11 @@ pub trait RowStore: Send + Sync + 'static {
 
     /// Checks a definition by creating the table, as replicas will.
     fn try_table<'a>(&'a self, table: &'a Arc<Table>) -> BoxFuture<'a, Result<(), TableError>>;
+
+    /// Checks that rows of the version `sent` convert to valid rows of a later one.
+    fn try_conversion(&self, _part: &Part, _sent: &Table, _later: Arc<Table>) -> BoxFuture<'_, Result<(), TableError>> {
+        Box::pin(async { Err(TableError::Impossible("this store does not convert rows".to_owned())) })
+    }
 
     /// The size of a part's rows once they are unpacked, computed without unpacking them.
     fn unpacked_bytes(&self, part: &RowsPart) -> Result<usize, InvalidRows>;

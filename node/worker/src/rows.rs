@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use raftduck_engine::{CreateError, Store};
-use raftduck_model::{LogIndex, PartitionId, Table};
+use raftduck_model::{LogIndex, Part, PartitionId, Table};
 use raftduck_replica::{InvalidRows, PartitionRows, QueryAnswer, RowStore, Statement, TableError};
 use raftduck_rows::{batch, values};
 use raftduck_wire::http::Space;
@@ -60,12 +60,12 @@ impl RowStore for EngineRows {
     }
 
     fn try_table<'a>(&'a self, table: &'a Arc<Table>) -> BoxFuture<'a, Result<(), TableError>> {
-        Box::pin(async move {
-            self.engine.try_table(table).await.map_err(|error| match error {
-                CreateError::Scratch(error) => TableError::Untried(error.to_string()),
-                error => TableError::Impossible(error.to_string()),
-            })
-        })
+        Box::pin(async move { self.engine.try_table(table).await.map_err(table_error) })
+    }
+
+    fn try_conversion(&self, part: &Part, sent: &Table, table: Arc<Table>) -> BoxFuture<'_, Result<(), TableError>> {
+        let tried = self.engine.try_conversion(table, sent.version, part.data.clone());
+        Box::pin(async move { tried.await.map_err(table_error) })
     }
 
     fn unpacked_bytes(&self, part: &RowsPart) -> Result<usize, InvalidRows> {
@@ -89,6 +89,13 @@ impl RowStore for EngineRows {
 
     fn query(&self, statement: Statement) -> BoxFuture<'_, Result<QueryAnswer, QueryError>> {
         Box::pin(query::query(&self.engine, &self.answer_cache, statement))
+    }
+}
+
+fn table_error(error: CreateError) -> TableError {
+    match error {
+        CreateError::Scratch(error) => TableError::Untried(error.to_string()),
+        error => TableError::Impossible(error.to_string()),
     }
 }
 

@@ -1,6 +1,7 @@
 //! The tables of a store: which versions each partition has learned from its log, and the physical tables that all
 //! partitions share.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -20,12 +21,12 @@ use crate::store::options::StoreOptions;
 
 /// The name of a physical table's column at this position. Users' column names exist only in the views over the table.
 /// So they cannot conflict with hidden columns, and renaming a column rewrites nothing.
-pub(crate) fn physical_column(place: usize) -> String {
-    format!("c{place}")
+pub(crate) fn physical_column(table: &Table, place: usize) -> String {
+    format!("c{}", table.column_id(place).0)
 }
 
-/// A physical table, at the newest version that any partition here has learned. An older version has the first columns
-/// of it, and needs no definition of its own. When each version of each partition had one, a wide table that changed
+/// A physical table, at the newest version that any partition here has learned. An older version follows
+/// from it, and needs no definition of its own. When each version of each partition had one, a wide table that changed
 /// often took gigabytes.
 #[derive(Clone, Debug)]
 pub(crate) struct PhysicalTable {
@@ -47,6 +48,17 @@ impl PhysicalTable {
         Self { default_bytes: default_bytes.collect(), schema, definition: Arc::new(definition), defaults }
     }
 
+    /// The table whose columns rows of `version` are widened to: this one, unless they need a conversion
+    /// ([`crate::apply::conversion`]).
+    pub(crate) fn layout(&self, version: SchemaVersion) -> Cow<'_, Self> {
+        if self.definition.is_revised_since(version) {
+            Cow::Owned(Self::new(self.definition.at(version), Vec::new()))
+        } else {
+            Cow::Borrowed(self)
+        }
+    }
+
+    /// The schema of a version that has this [`Self::layout`].
     pub(crate) fn schema_at(&self, version: SchemaVersion) -> SchemaRef {
         match self.definition.width_at(version) {
             width if width == self.schema.fields().len() => Arc::clone(&self.schema),
@@ -103,14 +115,16 @@ impl KnownSchemas {
         self.versions.read().range(all_of(part)).map(|((_, table), _)| *table).collect()
     }
 
-    /// The tables that the partition has learned, each at its newest version there, and all versions that the partition
-    /// has learned.
+    /// The tables that the partition has learned, and all versions of them that it has learned. Each table is at its
+    /// newest version there, or at the later one that its rows were converted to.
     pub(crate) fn known(&self, part: PartitionId) -> (Vec<Table>, BTreeSet<(TableId, SchemaVersion)>) {
         let definitions = self.definitions.read();
         let (mut tables, mut known) = (Vec::new(), BTreeSet::new());
         for ((_, table), versions) in self.versions.read().range(all_of(part)) {
             let newest = definitions.get(table).zip(versions.last());
-            tables.extend(newest.map(|(definition, version)| definition.at(*version)));
+            tables.extend(newest.map(|(definition, version)| {
+                definition.at(if definition.is_revised_since(*version) { definition.version } else { *version })
+            }));
             known.extend(versions.iter().map(|version| (*table, *version)));
         }
         (tables, known)
@@ -134,6 +148,16 @@ impl KnownSchemas {
     /// The width of the widest table, in units of [`column_weight`].
     pub(crate) fn widest(&self) -> usize {
         self.weights.read().values().copied().max().unwrap_or_default()
+    }
+
+    /// The version of the physical table, if there is one.
+    pub(crate) fn stored_version(&self, table: TableId) -> Option<SchemaVersion> {
+        self.definitions.read().get(&table).map(|definition| definition.version)
+    }
+
+    /// Whether the physical table no longer has the columns of this version.
+    pub(crate) fn is_outdated(&self, table: TableId, version: SchemaVersion) -> bool {
+        self.definitions.read().get(&table).is_some_and(|definition| definition.is_revised_since(version))
     }
 
     /// The number of columns of the physical table, without the hidden ones. None if there is no physical table.

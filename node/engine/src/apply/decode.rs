@@ -42,6 +42,7 @@ impl EncodedRows {
     /// The leader has checked all of this before it proposed the entry. So an error here means that a leader with
     /// another build treated the data differently. It is the same error on every replica.
     pub(crate) fn read(&self, table: &PhysicalTable) -> Result<RecordBatch, String> {
+        let table = table.layout(self.version);
         let rows = batch::decode(self.data.clone(), &table.schema_at(self.version)).map_err(|error| match error {
             batch::DecodeError::Rows(inner) => format!("the rows are not of the table's schema: {inner}"),
             error => error.to_string(),

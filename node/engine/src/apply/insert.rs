@@ -21,7 +21,7 @@ use duckdb::vtab::{BindInfo, InitInfo, TableFunctionInfo, VTab};
 use crate::apply::appendable;
 use crate::fault::{Fault, catch_panic};
 
-const FUNCTION: &str = "raftduck_inserted_rows";
+pub(super) const FUNCTION: &str = "raftduck_inserted_rows";
 
 thread_local! {
     /// The rows of the statement that this thread is running. DuckDB binds a statement on its caller's thread, so no
@@ -59,19 +59,37 @@ pub(crate) fn register(connection: &Connection) -> Result<(), Fault> {
 /// [`Fault::Statement`] only if the rows cannot be converted. If DuckDB refuses them, this store's file is not as its
 /// catalog says, and another replica would accept them.
 pub(crate) fn append(connection: &Connection, table: &str, batch: &RecordBatch) -> Result<(), Fault> {
+    append_selected(connection, table, &format!("FROM {FUNCTION}()"), batch)
+}
+
+/// Like [`append`], for the result of a SELECT that reads the batch from [`FUNCTION`].
+pub(super) fn append_selected(
+    connection: &Connection,
+    table: &str,
+    select: &str,
+    batch: &RecordBatch,
+) -> Result<(), Fault> {
     if batch.num_rows() == 0 {
         return Ok(());
     }
+    let insert = || connection.prepare_cached(&format!("INSERT INTO store.main.{table} {select}"))?.execute([]);
+    with_rows(batch, insert)?.map(drop).map_err(|error| match Fault::from(error) {
+        Fault::Statement(text) => Fault::Storage(text),
+        fault => fault,
+    })
+}
+
+/// Runs a statement for which [`FUNCTION`] returns the batch, with the columns `c0`, `c1`, and so on. The outer error
+/// means that the rows cannot be passed to DuckDB.
+pub(super) fn with_rows<T>(
+    batch: &RecordBatch,
+    run: impl FnOnce() -> duckdb::Result<T>,
+) -> Result<duckdb::Result<T>, Fault> {
     let rows = Arc::new(Rows { pieces: appendable::pieces(batch)?, fault: OnceLock::new() });
     OFFERED.set(Some(Arc::clone(&rows)));
-    let statement = connection.prepare_cached(&format!("INSERT INTO store.main.{table} FROM {FUNCTION}()"));
-    let inserted = statement.and_then(|mut statement| statement.execute([])).map(drop);
+    let result = run();
     OFFERED.set(None);
-    inserted.map_err(|error| match (rows.fault.get(), Fault::from(error)) {
-        (Some(fault), _) => fault.clone(),
-        (None, Fault::Statement(text)) => Fault::Storage(text),
-        (None, fault) => fault,
-    })
+    rows.fault.get().cloned().map_or(Ok(result), Err)
 }
 
 struct InsertedRows;

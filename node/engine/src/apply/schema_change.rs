@@ -5,9 +5,10 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use duckdb::Connection;
 use raftduck_model::table::HIDDEN_COLUMNS;
-use raftduck_model::{Column, PartitionId, Table, TableId};
+use raftduck_model::{Column, PartitionId, SchemaVersion, Table, TableId};
 
 use crate::apply::catalog::{Catalog, PhysicalTable, column_weight, physical_column};
+use crate::apply::conversion;
 use crate::fault::{Fault, is_volume_full};
 use crate::scratch::literal;
 use crate::store::instance::WholeBlocks;
@@ -45,7 +46,7 @@ impl CatalogChange {
 }
 
 /// Records that the partition knows this version of a table. The first partition here that learns of the table creates
-/// the physical table, and the first one that learns of a later version widens it.
+/// the physical table, and the first one that learns of a later version migrates it.
 pub(crate) fn set_schema(
     connection: &Connection,
     catalog: &Catalog,
@@ -58,19 +59,19 @@ pub(crate) fn set_schema(
     }
     let learned = &catalog.learned;
     system_tables::learn_schema(connection, part, table, learned.newest(part, table.id), learned.level())?;
-    let physical = widen_physical(connection, catalog, table, sizes)?;
+    let physical = migrate_physical(connection, catalog, table, sizes)?;
     Ok(CatalogChange::Learned { table: table.clone(), physical })
 }
 
 /// The number of rows of each physical table, by its name. Deleted rows count until they are removed from the file.
 pub(crate) type TableSizes = HashMap<String, u64>;
 
-/// Prepares the physical tables that these definitions will widen, and returns the sizes for [`widen_physical`]. Call
-/// this right before the transaction that widens them, with no checkpoint in between.
+/// Prepares the physical tables that these definitions will change, and returns the sizes for [`migrate_physical`]. Call
+/// this right before the transaction that changes them, with no checkpoint in between.
 ///
 /// `most` is the number of rows that a row group may have now. Only a larger table gets a new row group. Each new row
 /// group takes a block of memory until the next checkpoint, and a snapshot may widen hundreds of tables at once.
-pub(crate) fn prepare_widening<'a>(
+pub(crate) fn prepare_migration<'a>(
     connection: &Connection,
     catalog: &Catalog,
     tables: impl IntoIterator<Item = &'a Table>,
@@ -107,37 +108,89 @@ fn begin_row_group(connection: &Connection, name: &str) -> Result<(), Fault> {
     Ok(connection.execute_batch(&format!("DELETE FROM store.main.{name} WHERE _part = {nobody}"))?)
 }
 
-/// Widens the physical table to this definition, or creates it. Returns None if it is wide enough. `sizes` comes from
-/// [`prepare_widening`].
-pub(crate) fn widen_physical(
+/// Migrates the physical table to this definition, or creates it. Returns None if it is as new. `sizes` comes from
+/// [`prepare_migration`].
+pub(crate) fn migrate_physical(
     connection: &Connection,
     catalog: &Catalog,
     table: &Table,
     sizes: &TableSizes,
 ) -> Result<Option<PhysicalTable>, Fault> {
-    let name = table.id.physical_name();
-    match catalog.physical(table.id) {
-        None => create(connection, &name, table)?,
-        Some(physical) if physical.definition.version >= table.version => return Ok(None),
-        Some(physical) => {
-            let old = &physical.definition.columns;
-            if old.len() > table.columns.len() || old.iter().zip(&table.columns).any(|(old, new)| old.kind != new.kind)
-            {
-                return Err(Fault::Statement(format!(
-                    "version {} of table {} changes columns that are there: a version only adds columns",
-                    table.version, table.id
-                )));
-            }
-            let (wider, rows) = (open_physical(connection, table)?, sizes.get(&name).copied().unwrap_or_default());
-            add_columns(connection, catalog, &name, &wider, old.len(), rows)?;
-            return Ok(Some(wider));
-        }
+    let (name, old) = (table.id.physical_name(), catalog.physical(table.id).map(|physical| &*physical.definition));
+    if old.is_some_and(|old| old.version >= table.version) {
+        return Ok(None);
     }
-    Ok(Some(open_physical(connection, table)?))
+    let new = open_physical(connection, table)?;
+    match old {
+        None => create(connection, &name, table)?,
+        Some(old) => migrate(connection, catalog, old, &new, sizes.get(&name).copied().unwrap_or_default())?,
+    }
+    if table.is_revised_since(SchemaVersion(0)) {
+        system_tables::set_physical(connection, table.id, Some(table))?;
+    }
+    Ok(Some(new))
+}
+
+/// Changes a physical table with this many rows from one definition to a later one.
+fn migrate(
+    connection: &Connection,
+    catalog: &Catalog,
+    old: &Table,
+    new: &PhysicalTable,
+    rows: u64,
+) -> Result<(), Fault> {
+    let (table, name) = (&*new.definition, old.id.physical_name());
+    let kept: Vec<_> = (0..old.columns.len()).map(|place| table.position_of(old.column_id(place)).is_some()).collect();
+    let expected = if table.is_revised_since(old.version) { &table.at(old.version) } else { table };
+    if !expected.columns.iter().take(kept.len()).map(|it| &it.kind).eq(old.columns.iter().map(|it| &it.kind)) {
+        let (version, id) = (table.version, table.id);
+        return Err(Fault::Statement(format!("version {version} of table {id} changes columns without saying how")));
+    }
+    // A row group of the new table may not fit the memory. Then a checkpoint comes first, which makes row groups
+    // smaller.
+    catalog.learned.set_weight(table);
+    let first_added = kept.iter().filter(|is_kept| **is_kept).count();
+    if table.converts_since(old.version) || !add_columns(connection, catalog, new, first_added, rows)? {
+        return rewrite(connection, catalog, old, table, rows);
+    }
+    for place in (0..kept.len()).filter(|place| !kept[*place]) {
+        connection
+            .execute_batch(&format!("ALTER TABLE store.main.{name} DROP COLUMN {}", physical_column(old, place)))?;
+    }
+    Ok(())
+}
+
+/// Copies all rows into a table with the new definition. Unlike DuckDB's ALTER, this writes each row group to the file
+/// once it is full, so the memory does not limit the table's size. Nothing else is applied meanwhile.
+fn rewrite(connection: &Connection, catalog: &Catalog, old: &Table, table: &Table, rows: u64) -> Result<(), Fault> {
+    let name = table.id.physical_name();
+    if rows > 0 {
+        tracing::info!(table = name, rows, "the table is rewritten with its new columns");
+    }
+    create(connection, &format!("{name}_next"), table)?;
+    let select = conversion::select(table, old.version, conversion::stored_rows(old, ""));
+    let rewritten = connection.execute_batch(&format!(
+        "INSERT INTO store.main.{name}_next {select};
+         DROP TABLE store.main.{name};
+         ALTER TABLE store.main.{name}_next RENAME TO {name}"
+    ));
+    // Other stores have other rows, and would not refuse the entry.
+    rewritten.map_err(|error| match Fault::from(error) {
+        Fault::Statement(text) => Fault::Storage(text),
+        fault => fault,
+    })?;
+    count_rewritten(catalog, table, rows);
+    Ok(())
+}
+
+fn count_rewritten(catalog: &Catalog, table: &Table, rows: u64) {
+    let values = rows.saturating_mul((HIDDEN_COLUMNS.len() + table.columns.len()) as u64);
+    catalog.learned.rewritten_values.fetch_add(values, Relaxed);
 }
 
 fn create(connection: &Connection, name: &str, table: &Table) -> Result<(), Fault> {
-    let columns = table.columns.iter().enumerate().map(|(place, column)| format!(", {}", declare(place, column)));
+    let columns =
+        table.columns.iter().enumerate().map(|(place, column)| format!(", {}", declare(table, place, column)));
     let columns: String = columns.collect();
     Ok(connection.execute_batch(&format!(
         "CREATE TABLE store.main.{name} (_part UINTEGER, _idx UBIGINT, _ord UINTEGER{columns})"
@@ -148,28 +201,21 @@ fn create(connection: &Connection, name: &str, table: &Table) -> Result<(), Faul
 ///
 /// Until the next checkpoint, DuckDB holds an added column uncompressed for all existing rows, even if it is all NULL:
 /// 8 million rows of a BIGINT took 128 MiB. If that may exceed a quarter of the memory, the column is created so that
-/// DuckDB can spill it. If that is too much for the spill folder too, the whole table is rewritten. That takes many
-/// times as long, and nothing else is applied meanwhile.
+/// DuckDB can spill it. If that is too much for the spill folder too, this changes nothing and returns false.
 fn add_columns(
     connection: &Connection,
     catalog: &Catalog,
-    name: &str,
     wider: &PhysicalTable,
     first: usize,
     rows: u64,
-) -> Result<(), Fault> {
-    let table = &*wider.definition;
-    // A row group of the wider table may not fit the memory. Then a checkpoint comes first, which makes row groups
-    // smaller.
-    catalog.learned.set_weight(table);
+) -> Result<bool, Fault> {
+    let (table, name) = (&*wider.definition, wider.definition.id.physical_name());
     let (mut added, mut fields) = (Vec::new(), 0);
     for (place, column) in table.columns.iter().enumerate().skip(first) {
         fields += column_weight(&column.kind) as u64;
-        // The default is valid, since `wider` has its value.
-        let value = column.default.as_ref().map(|text| format!("CAST(({text}\n) AS {})", column.kind));
-        added.push((declare(place, column), value));
+        let value = table.initial_default(place).map(|text| format!("CAST(({text}\n) AS {})", column.kind));
+        added.push((declare(table, place, column), value));
     }
-    let touched = rows.saturating_mul((HIDDEN_COLUMNS.len() + table.columns.len()) as u64);
     let row_bytes = wider.missing_bytes(first) as u64;
     let fits = rows.saturating_mul(row_bytes.saturating_mul(2).max(FIELD_BYTES * fields)) <= catalog.memory_bytes / 4;
     let was_full = catalog.learned.spill_was_full.swap(false, Relaxed);
@@ -186,22 +232,11 @@ fn add_columns(
             altered?;
         }
         if !fits {
-            catalog.learned.rewritten_values.fetch_add(touched, Relaxed);
+            count_rewritten(catalog, table, rows);
         }
-        return Ok(());
+        return Ok(true);
     }
-    tracing::info!(table = name, rows, "the table is rewritten with its new columns");
-    let wider = format!("{name}_wider");
-    create(connection, &wider, table)?;
-    let values: String =
-        added.into_iter().map(|(_, value)| format!(", {}", value.as_deref().unwrap_or("NULL"))).collect();
-    connection.execute_batch(&format!(
-        "INSERT INTO store.main.{wider} SELECT *{values} FROM store.main.{name};
-         DROP TABLE store.main.{name};
-         ALTER TABLE store.main.{wider} RENAME TO {name}"
-    ))?;
-    catalog.learned.rewritten_values.fetch_add(touched, Relaxed);
-    Ok(())
+    Ok(false)
 }
 
 /// Whether DuckDB can spill columns with this many fields and `row_bytes` per row, if they are created in
@@ -237,7 +272,7 @@ pub(crate) fn narrow_physical(connection: &Connection, table: &Table, present: u
         begin_row_group(connection, &name)?;
     }
     for place in table.columns.len()..present {
-        let column = physical_column(place);
+        let column = physical_column(table, place);
         connection.execute_batch(&format!("ALTER TABLE store.main.{name} DROP COLUMN {column}"))?;
     }
     Ok(())
@@ -252,8 +287,8 @@ pub(crate) fn open_physical(connection: &Connection, table: &Table) -> Result<Ph
     Ok(PhysicalTable::new(table.clone(), defaults))
 }
 
-fn declare(place: usize, column: &Column) -> String {
-    format!("{} {}", physical_column(place), column.kind)
+fn declare(table: &Table, place: usize, column: &Column) -> String {
+    format!("{} {}", physical_column(table, place), column.kind)
 }
 
 /// Records that the partition has dropped a table. Its rows stay until the last partition here drops the table too. No
@@ -278,6 +313,7 @@ pub(crate) fn drop_table(
 
 /// Drops a physical table that no partition here knows any more.
 pub(crate) fn drop_physical(connection: &Connection, table: TableId) -> Result<(), Fault> {
+    system_tables::set_physical(connection, table, None)?;
     Ok(connection.execute_batch(&format!("DROP TABLE IF EXISTS store.main.{}", table.physical_name()))?)
 }
 

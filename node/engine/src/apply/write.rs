@@ -11,10 +11,10 @@ use arrow::datatypes::{DataType, Field, Schema};
 use arrow::error::ArrowError;
 use duckdb::Connection;
 use raftduck_model::table::HIDDEN_BYTES;
-use raftduck_model::{PartitionId, TableId};
+use raftduck_model::{PartitionId, Table};
 
 use crate::apply::catalog::{Catalog, PhysicalTable, physical_column};
-use crate::apply::insert::append;
+use crate::apply::conversion;
 use crate::apply::plan::{PlacedRows, TransactionPlan};
 use crate::fault::{Fault, catch_panic};
 use crate::transaction;
@@ -35,11 +35,23 @@ impl From<ArrowError> for Fault {
 /// Inserts the plan's rows in the current transaction.
 pub(crate) fn insert(connection: &Connection, catalog: &Catalog, plan: &TransactionPlan) -> Result<(), Fault> {
     for (table, placed) in &plan.rows {
-        let mut writer = RowWriter::begin(connection, catalog, *table)?;
+        let damaged = || Fault::Storage(format!("table {table} is missing from the file, which is damaged"));
+        let physical = catalog.physical(*table).ok_or_else(damaged)?;
+        let stored = &*physical.definition;
+        let mut layouts: BTreeMap<_, Vec<&PlacedRows>> = BTreeMap::new();
         for placed in interleaved(placed) {
-            writer.add(placed)?;
+            let version = placed.rows.version;
+            layouts
+                .entry(if stored.is_revised_since(version) { version } else { stored.version })
+                .or_default()
+                .push(placed);
         }
-        writer.flush()?;
+        for (version, parts) in layouts {
+            let layout = physical.layout(version);
+            let mut writer = RowWriter::begin(connection, catalog, stored, &layout);
+            parts.into_iter().try_for_each(|placed| writer.add(placed))?;
+            writer.flush()?;
+        }
     }
     Ok(())
 }
@@ -96,6 +108,8 @@ pub(crate) fn commit_with<T, G>(
 /// it can spill.
 struct RowWriter<'a> {
     catalog: &'a Catalog,
+    /// The physical table's definition, and its [`PhysicalTable::layout`] for the rows.
+    stored: &'a Table,
     physical: &'a PhysicalTable,
     schema: Arc<Schema>,
     connection: &'a Connection,
@@ -113,16 +127,16 @@ struct HiddenColumns {
 }
 
 impl<'a> RowWriter<'a> {
-    fn begin(connection: &'a Connection, catalog: &'a Catalog, table: TableId) -> Result<Self, Fault> {
-        let damaged = || Fault::Storage(format!("table {table} is missing from the file, which is damaged"));
-        let physical = catalog.physical(table).ok_or_else(damaged)?;
+    fn begin(connection: &'a Connection, catalog: &'a Catalog, stored: &'a Table, physical: &'a PhysicalTable) -> Self {
         let hidden = [("_part", DataType::UInt32), ("_idx", DataType::UInt64), ("_ord", DataType::UInt32)];
         let hidden = hidden.into_iter().map(|(name, kind)| Arc::new(Field::new(name, kind, false)));
         let columns = physical.schema.fields().iter().enumerate();
-        let columns = columns.map(|(place, field)| Arc::new(Field::clone(field).with_name(physical_column(place))));
+        let columns = columns.map(|(place, field)| {
+            Arc::new(Field::clone(field).with_name(physical_column(&physical.definition, place)))
+        });
         let schema = Arc::new(Schema::new(hidden.chain(columns).collect::<Vec<_>>()));
         let (hidden, columns) = (HiddenColumns::default(), vec![Vec::new(); physical.schema.fields().len()]);
-        Ok(Self { catalog, physical, schema, connection, hidden, columns, bytes: 0 })
+        Self { catalog, stored, physical, schema, connection, hidden, columns, bytes: 0 }
     }
 
     fn add(&mut self, placed: &PlacedRows) -> Result<(), Fault> {
@@ -169,7 +183,12 @@ impl<'a> RowWriter<'a> {
             arrays.push(concat(&column.iter().map(AsRef::as_ref).collect::<Vec<&dyn Array>>())?);
         }
         let (table, rows) = (self.physical.definition.id, RecordBatch::try_new(Arc::clone(&self.schema), arrays)?);
-        append(self.connection, &table.physical_name(), &self.catalog.learned.pads.pad(table, rows)?)
+        conversion::append(
+            self.connection,
+            self.stored,
+            &self.physical.definition,
+            &self.catalog.learned.pads.pad(table, rows)?,
+        )
     }
 }
 

@@ -127,7 +127,7 @@ pub(crate) fn begin(
             let changed = shared.partitions.last_changes(&spec.watched, applied.keys().copied());
             drop(between_commits);
             query.reads_on(&session.connection);
-            let without_rows = views.widths.iter().any(Option::is_none);
+            let without_rows = views.stored.iter().any(Option::is_none);
             return Ok(StartedQuery { session, applied, changed, without_rows });
         }
         // A table changed, or a partition was added or removed, while the views were made.
@@ -135,6 +135,12 @@ pub(crate) fn begin(
             return Err(Fault::Interrupted);
         }
     }
+}
+
+/// Refuses a query for columns that were changed or dropped here. Its views are wrong then, if they could be made.
+pub(super) fn check_current(shared: &Shared, spec: &QuerySpec) -> Result<(), QueryError> {
+    let outdated = spec.tables.iter().find(|table| shared.schemas.is_outdated(table.id, table.version));
+    outdated.map_or(Ok(()), |_| Err(QueryError::Closing))
 }
 
 /// The views that the query needs now, and the last applied entry of each partition that it reads.
@@ -152,9 +158,9 @@ fn current_views(shared: &Shared, spec: &QuerySpec) -> (Views, BTreeMap<Partitio
     } else {
         Shown::Only(wanted)
     };
-    let widths = spec.tables.iter().map(|table| shared.schemas.width(table.id)).collect();
+    let stored = spec.tables.iter().map(|table| shared.schemas.stored_version(table.id)).collect();
     let long = spec.tables.iter().any(|table| shared.schemas.pads.are_in(table.id));
     let tombstones = *shared.tombstones.lock();
     let tombstones = tombstones.filter(|(_, deleted_from)| spec.tables.iter().any(|table| table.id == *deleted_from));
-    (Views { tables: spec.tables.clone(), widths, shown, long, tombstones }, applied)
+    (Views { tables: spec.tables.clone(), stored, shown, long, tombstones }, applied)
 }

@@ -7,7 +7,7 @@
 
 use duckdb::Connection;
 use parking_lot::Mutex;
-use raftduck_model::{PartitionId, Table, TableId};
+use raftduck_model::{PartitionId, SchemaVersion, Table, TableId};
 
 use crate::fault::Fault;
 use crate::query::given::{self, QueryTable};
@@ -25,8 +25,8 @@ const GIVEN_FRACTION: u64 = 4;
 #[derive(Clone, PartialEq, Debug)]
 pub(crate) struct Views {
     pub tables: Vec<Table>,
-    /// The number of columns of each physical table, or `None` if the store does not have it.
-    pub widths: Vec<Option<usize>>,
+    /// The version of each physical table, or `None` if the store does not have it.
+    pub stored: Vec<Option<SchemaVersion>>,
     pub shown: Shown,
     /// Whether some of the tables have long rows, and so padding rows.
     pub long: bool,
@@ -50,9 +50,9 @@ pub(crate) struct QuerySession {
 impl QuerySession {
     fn open(connector: &Connector, views: &Views) -> Result<Self, Fault> {
         let connection = connector.connect()?;
-        for (table, width) in views.tables.iter().zip(&views.widths) {
+        for (table, stored) in views.tables.iter().zip(&views.stored) {
             let has_tombstones = views.tombstones.is_some_and(|(_, deleted_from)| deleted_from == table.id);
-            view::create(&connection, table, *width, &views.shown, has_tombstones)?;
+            view::create(&connection, table, *stored, &views.shown, has_tombstones)?;
         }
         if views.long {
             // With these operators, DuckDB collects the rows that pass a filter or a join until they are 2,048, and

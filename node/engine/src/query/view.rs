@@ -3,12 +3,11 @@
 use std::collections::{BTreeSet, HashMap};
 
 use duckdb::Connection;
-use raftduck_model::table::HIDDEN_COLUMNS;
-use raftduck_model::{Column, PartitionId, Table};
+use raftduck_model::table::{HIDDEN_COLUMNS, Projection};
+use raftduck_model::{Column, PartitionId, SchemaVersion, Table};
 use serde_json::Value;
 
-use crate::apply::catalog::physical_column;
-use crate::apply::padding;
+use crate::apply::{conversion, padding};
 use crate::error::QueryError;
 use crate::fault::Fault;
 
@@ -73,38 +72,36 @@ pub(crate) fn check_one_select(connection: &Connection, sql: &str) -> Result<Str
     }
 }
 
-/// Creates the view of a table on a connection. `present` is how many of the table's columns the physical table has, or
-/// `None` if there is no physical table.
+/// Creates the view of a table on a connection. `stored` is the version of the physical table, if there is one.
 ///
-/// The physical table may lack columns of the definition, or not exist: no log of this store has named this version
-/// yet. So no row has values in these columns, and the view shows their defaults. If the definition ends in hidden
-/// columns, the view has them too. With `has_tombstones`, the view excludes rows that have a tombstone.
+/// The physical table may be older than the definition, or not exist: no log of this store has named this version yet.
+/// The view then converts its rows. If the definition ends in hidden columns, the view has them too. With
+/// `has_tombstones`, the view excludes rows that have a tombstone.
 pub(crate) fn create(
     connection: &Connection,
     table: &Table,
-    present: Option<usize>,
+    stored: Option<SchemaVersion>,
     shown: &Shown,
     has_tombstones: bool,
 ) -> Result<(), Fault> {
-    let column = |(place, column): (usize, &Column)| {
-        let name = quoted(&column.name);
-        if present.is_some() && HIDDEN_COLUMNS.contains(&column.name.as_str()) {
-            return column.name.clone();
+    let (values, from) = match stored {
+        Some(stored) => {
+            let mut visible = table.clone();
+            let hidden = visible.columns.extract_if(.., |column| HIDDEN_COLUMNS.contains(&column.name.as_str()));
+            let hidden: Vec<String> = hidden.map(|column| column.name).collect();
+            let join = if has_tombstones { WITHOUT_TOMBSTONE } else { "" };
+            let clauses = format!("{join} WHERE {} AND {PLAN_ONCE}", shown.condition());
+            let rows = conversion::stored_rows(&visible.at(stored), &clauses);
+            let Projection { values, from } = visible.convert(stored, rows, &HIDDEN_COLUMNS);
+            ([values, hidden].concat(), format!("FROM {from}"))
         }
-        if present.is_some_and(|present| place < present) {
-            return format!("{} AS {name}", physical_column(place));
+        None => {
+            let nulls = table.columns.iter().map(|column| format!("CAST(NULL AS {})", column.kind));
+            (nulls.collect(), "WHERE false".to_owned())
         }
-        let value = column.default.as_deref().unwrap_or("NULL");
-        format!("CAST(({value}\n) AS {}) AS {name}", column.kind)
     };
-    let columns: Vec<String> = table.columns.iter().enumerate().map(column).collect();
-    let join = if has_tombstones { WITHOUT_TOMBSTONE } else { "" };
-    let from = if present.is_some() {
-        let condition = shown.condition();
-        format!("FROM store.main.{}{join} WHERE {condition} AND {PLAN_ONCE}", table.id.physical_name())
-    } else {
-        "WHERE false".to_owned()
-    };
+    let column = |(value, column): (&String, &Column)| format!("{value} AS {}", quoted(&column.name));
+    let columns: Vec<String> = values.iter().zip(&table.columns).map(column).collect();
     let (name, columns) = (quoted(&table.name), columns.join(", "));
     Ok(connection.execute_batch(&format!("CREATE TEMP VIEW {name} AS SELECT {columns} {from}"))?)
 }

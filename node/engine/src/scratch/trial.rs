@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use arrow::array::{RecordBatch, new_null_array};
+use bytes::Bytes;
 use duckdb::Connection;
 use parking_lot::Mutex;
 use raftduck_model::hash::body_digest;
@@ -20,7 +21,7 @@ use crate::apply::catalog::Catalog;
 use crate::apply::decode::{self, Action};
 use crate::apply::keys::KeyIndex;
 use crate::apply::plan::{self, DecodedEntry, StateBefore};
-use crate::apply::{schema_change, write};
+use crate::apply::{conversion, schema_change, write};
 use crate::error::{CreateError, ScratchError};
 use crate::fault::Fault;
 use crate::query::running::RunningQueries;
@@ -38,7 +39,7 @@ impl LocalScratch {
     /// See [`Scratch::try_table`](crate::scratch::Scratch::try_table).
     pub(crate) fn try_table(&self, table: &Table) -> Result<(), CreateError> {
         check_text(table)?;
-        run(&self.spare, &self.running, table).map_err(|error| match error {
+        run(&self.spare, &self.running, |connection| apply(connection, table)).map_err(|error| match error {
             // Nothing else uses this process' memory, so the definition is the reason.
             CreateError::Scratch(ScratchError(Fault::Memory(text)))
                 if text.contains(NOT_ALLOCATED) && !text.contains("Out of Memory") =>
@@ -85,12 +86,31 @@ impl TableValidator {
         let (trials, running, table) = (self.clone(), running.clone(), table.clone());
         // This continues even if no caller waits any more, since callers will retry.
         let trial = tokio::task::spawn_blocking(move || {
-            let outcome = run(&trials.spare, &running, &table);
+            let outcome = run(&trials.spare, &running, |connection| apply(connection, &table));
             if outcome.is_ok() {
                 trials.remember(tried);
             }
             drop(turn);
             outcome
+        });
+        trial.await.map_err(|error| ScratchError(Fault::Storage(error.to_string())))?
+    }
+
+    /// See [`conversion::validate`]. The rows are decoded in their turn, since they take much memory then.
+    pub(crate) async fn try_conversion(
+        self: &Arc<Self>,
+        running: &Arc<RunningQueries>,
+        table: Arc<Table>,
+        version: SchemaVersion,
+        data: Bytes,
+    ) -> Result<(), CreateError> {
+        let turn = self.turn.clone().lock_owned().await;
+        let (trials, running) = (self.clone(), running.clone());
+        let trial = tokio::task::spawn_blocking(move || {
+            let _turn = turn;
+            let rows = batch::decode(data, &arrow_schema::of_table(&table.at(version)));
+            let rows = rows.map_err(|error| CreateError::Statement(error_chain(&error)))?;
+            run(&trials.spare, &running, |connection| conversion::validate(connection, &table, version, &rows))
         });
         trial.await.map_err(|error| ScratchError(Fault::Storage(error.to_string())))?
     }
@@ -104,9 +124,13 @@ impl TableValidator {
     }
 }
 
-fn run(spare: &SpareInstance, running: &Arc<RunningQueries>, table: &Table) -> Result<(), CreateError> {
+fn run(
+    spare: &SpareInstance,
+    running: &Arc<RunningQueries>,
+    trial: impl FnOnce(&Connection) -> Result<(), Fault> + Send,
+) -> Result<(), CreateError> {
     spare.run(running, |connection| {
-        apply(connection, table).map_err(|fault| match fault {
+        trial(connection).map_err(|fault| match fault {
             // In a store, a query may have taken the memory.
             Fault::Statement(text) | Fault::Storage(text) if text.contains(NOT_ALLOCATED) => {
                 ScratchError(Fault::Memory(text)).into()
@@ -152,8 +176,8 @@ fn name_with_nul(kind: &ColumnType) -> Option<&str> {
     }
 }
 
-/// Creates the table, writes and reads a row, and drops the table. If a column was added, creates it again in two
-/// steps, as a store does whose log has both versions.
+/// Creates the table, writes and reads a row, and drops the table. If the table was altered, creates it again in two
+/// steps, as a store does whose log has an earlier version too.
 fn apply(connection: &Connection, table: &Table) -> Result<(), Fault> {
     let mut table = table.clone();
     // The row has only NULLs, which the physical table permits since it has no constraints.
@@ -167,7 +191,7 @@ fn apply(connection: &Connection, table: &Table) -> Result<(), Fault> {
     for known in system_tables::read_tables(connection)?.values() {
         schema_change::open_physical(connection, known)?;
     }
-    view::create(connection, table, catalog.learned.width(table.id), &Shown::Only(vec![PART]), false)?;
+    view::create(connection, table, Some(table.version), &Shown::Only(vec![PART]), false)?;
     let count = format!("SELECT count(*) FROM (SELECT * FROM {})", view::quoted(&table.name));
     let rows: u64 = connection.query_row(&count, [], |row| row.get(0))?;
     if rows != 1 {
@@ -177,7 +201,9 @@ fn apply(connection: &Connection, table: &Table) -> Result<(), Fault> {
         connection.execute_batch(&format!("DROP VIEW {}", view::quoted(&table.name)))?;
         let drop = || schema_change::drop_table(connection, &catalog, PART, table.id);
         write::atomically(connection, drop)?.apply_to(&mut catalog, PART);
-        learn(connection, &mut catalog, &table.at(SchemaVersion(table.version.0 - 1)))?;
+        // A store that was away converts rows through all versions at once, and DuckDB limits the depth of that SQL.
+        let earlier = if table.is_revised_since(SchemaVersion(1)) { 1 } else { table.version.0 - 1 };
+        learn(connection, &mut catalog, &table.at(SchemaVersion(earlier)))?;
         learn(connection, &mut catalog, table)?;
         write_row(connection, &catalog, table)?;
     }

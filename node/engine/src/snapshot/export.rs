@@ -225,12 +225,15 @@ fn row_columns(table: &Table) -> Vec<FileColumn> {
     let hidden = hidden.into_iter().map(|(name, kind)| FileColumn { name: name.into(), kind });
     let columns = table.columns.iter().enumerate();
     hidden
-        .chain(columns.map(|(place, column)| FileColumn { name: physical_column(place), kind: column.kind.clone() }))
+        .chain(
+            columns
+                .map(|(place, column)| FileColumn { name: physical_column(table, place), kind: column.kind.clone() }),
+        )
         .collect()
 }
 
-/// The SQL query for the partition's rows, with the columns of a version that the partition knows. The physical table
-/// is at least as wide, since the partition could not know the version otherwise. `join` is empty or
+/// The SQL query for the partition's rows, with the columns of its table in the manifest, all of which the physical
+/// table has. `join` is empty or
 /// [`view::WITHOUT_TOMBSTONE`].
 fn select_rows(table: &Table, part: PartitionId, join: &str) -> String {
     let columns: Vec<_> = row_columns(table).into_iter().map(|column| column.name).collect();

@@ -20,6 +20,7 @@ use raftduck_model::{LogId, LogIndex, PartitionId, TableId};
 use super::manifest::{self, Content, DataFile, Manifest};
 use super::parquet::Parquet;
 use crate::apply::catalog::{Catalog, PhysicalTable};
+use crate::apply::conversion;
 use crate::apply::insert::append;
 use crate::apply::keys::KeyIndex;
 use crate::apply::schema_change::{self, TableSizes};
@@ -144,7 +145,7 @@ pub(crate) fn write<'a>(
     let (manifest, part) = (&snapshot.manifest, snapshot.manifest.partition);
     // Only the first transaction has tables to widen.
     let most = shared.attachment.max_group_rows();
-    let sizes = schema_change::prepare_widening(connection, catalog, &manifest.tables, most)?;
+    let sizes = schema_change::prepare_migration(connection, catalog, &manifest.tables, most)?;
     shared.commit(connection, || {
         let (mut progress, physical) = match before {
             Some(before) => (before.clone(), None),
@@ -178,7 +179,7 @@ impl Progress {
             return Ok(None);
         }
         let (manifest, part, learned) = (&snapshot.manifest, snapshot.manifest.partition, &shared.schemas);
-        let widths: BTreeMap<_, _> = manifest.tables.iter().map(|table| (table.id, table.columns.len())).collect();
+        let sent: BTreeMap<_, _> = manifest.tables.iter().map(|table| (table.id, table)).collect();
         let (form, mut values) = (ValueLayout::at(learned.level()), KeyValues::default());
         let mut add = |file: &DataFile| -> Result<(), Fault> {
             let path = snapshot.folder.join(file.name());
@@ -192,8 +193,11 @@ impl Progress {
                         form.rows(changes.iter().map(|(key, (index, value))| (part, *index, &**key, value.as_deref())))?
                     }
                     Content::Rows(table) => {
-                        let known = known(table).zip(widths.get(&table).copied());
-                        learned.pads.pad(table, physical_rows(part, known, &batch)?)?
+                        let (physical, sent) = known(table).zip(sent.get(&table)).ok_or_else(wrong_columns)?;
+                        let layout = physical.layout(sent.version);
+                        let rows =
+                            learned.pads.pad(table, physical_rows(part, &layout, sent.columns.len(), &batch)?)?;
+                        return conversion::append(connection, &physical.definition, &layout.definition, &rows);
                     }
                 };
                 append(connection, &table, &batch)
@@ -248,7 +252,7 @@ fn replace_tables(
         }
     }
     for table in &manifest.tables {
-        let widened = schema_change::widen_physical(connection, catalog, table, sizes)?;
+        let widened = schema_change::migrate_physical(connection, catalog, table, sizes)?;
         if let Some(physical) = widened.or_else(|| catalog.physical(table.id).cloned()) {
             left.insert(table.id, physical);
         }
@@ -288,21 +292,27 @@ fn with_part(part: PartitionId, batch: &RecordBatch) -> Result<RecordBatch, Arro
     RecordBatch::try_new(Arc::new(Schema::new(fields)), columns)
 }
 
+fn wrong_columns() -> Fault {
+    Fault::Statement("a file does not have the columns of its table".into())
+}
+
 /// Converts a file's rows to the columns of the physical table. Columns that the snapshot's version of the table lacks
 /// get their defaults.
 fn physical_rows(
     part: PartitionId,
-    table: Option<(&PhysicalTable, usize)>,
+    physical: &PhysicalTable,
+    width: usize,
     batch: &RecordBatch,
 ) -> Result<RecordBatch, Fault> {
     const HIDDEN: usize = 2;
-    let damaged = || Fault::Statement("a file does not have the columns of its table".into());
-    let (physical, width) = table.filter(|(_, width)| HIDDEN + width == batch.num_columns()).ok_or_else(damaged)?;
+    if HIDDEN + width != batch.num_columns() {
+        return Err(wrong_columns());
+    }
     let schema = batch.schema();
-    let (hidden, users) = schema.fields().split_at_checked(HIDDEN).ok_or_else(damaged)?;
+    let (hidden, users) = schema.fields().split_at_checked(HIDDEN).ok_or_else(wrong_columns)?;
     let rest: Vec<usize> = (HIDDEN..batch.num_columns()).collect();
     let wide = physical.widen(&batch.project(&rest)?)?;
-    let missing = physical.schema.fields().get(width..).ok_or_else(damaged)?;
+    let missing = physical.schema.fields().get(width..).ok_or_else(wrong_columns)?;
 
     let (field, column) = part_column(part, batch.num_rows());
     let fields: Vec<_> = std::iter::once(&field).chain(hidden).chain(users).chain(missing).cloned().collect();

@@ -17,6 +17,8 @@ pub(crate) const MAX_BYTES: usize = 256 << 20;
 
 const MAGIC: &[u8; 8] = b"raftsnap";
 const VERSION: u8 = 1;
+/// From level 8 on: the files are followed by the tables that are newer than the partition knows them.
+const VERSION_WITH_CONVERTED: u8 = 2;
 const KEYS: u8 = 1;
 const ROWS: u8 = 2;
 /// Used from level 3 on.
@@ -35,7 +37,7 @@ pub(crate) struct Manifest {
     pub time: LogTime,
     /// The membership as of `last`, in its encoded form. Empty before the first.
     pub membership: Bytes,
-    /// Each table that the partition knows, at its newest version there. The older versions follow from it.
+    /// Each table that the partition knows, at the version of its rows. The older versions follow from it.
     pub tables: Vec<Table>,
     /// All versions of these tables that the partition knows.
     pub versions: BTreeSet<(TableId, SchemaVersion)>,
@@ -58,7 +60,7 @@ pub(crate) struct DataFile {
 pub(crate) enum Content {
     /// Idempotency keys.
     Keys,
-    /// Rows of a table, with the columns of its newest version here.
+    /// Rows of a table, with the columns of its definition in the manifest.
     Rows(TableId),
     /// Keys with their values.
     Values,
@@ -102,7 +104,9 @@ impl Manifest {
     pub(crate) fn encode(&self, level: u32) -> Result<Vec<u8>, serde_json::Error> {
         let mut out = Vec::new();
         out.put_slice(MAGIC);
-        out.put_u8(VERSION);
+        let converted: Vec<_> =
+            self.tables.iter().filter(|table| !self.versions.contains(&(table.id, table.version))).collect();
+        out.put_u8(if converted.is_empty() { VERSION } else { VERSION_WITH_CONVERTED });
         out.put_u32_le(self.partition.0);
         out.put_option(self.last, |out, last| out.put_log_id(last));
         out.put_u64_le(self.time.0);
@@ -125,6 +129,9 @@ impl Manifest {
             out.put_u64_le(file.length);
             out.put_u64_le(file.hash);
         }
+        if !converted.is_empty() {
+            out.put_bytes_with_length(&serde_json::to_vec(&converted)?);
+        }
         out.put_u64_le(xxh3_64(&out));
         Ok(out)
     }
@@ -137,10 +144,11 @@ impl Manifest {
             return Err(DecodeError::Invalid("it does not begin like a snapshot's manifest"));
         }
         let mut input = Reader::new(content.slice(MAGIC.len()..));
-        match input.u8("manifest version")? {
-            VERSION => {}
+        let has_converted = match input.u8("manifest version")? {
+            VERSION => false,
+            VERSION_WITH_CONVERTED => true,
             other => return Err(DecodeError::Unknown { what: "manifest version", value: other.into() }),
-        }
+        };
         if hash.u64("manifest's hash")? != xxh3_64(&content) {
             return Err(DecodeError::Invalid("the manifest's bytes do not have the manifest's hash"));
         }
@@ -158,6 +166,11 @@ impl Manifest {
         }
         let files =
             (0..input.count("files", ENTRY_BYTES)?).map(|_| decode_file(&mut input)).collect::<Result<_, _>>()?;
+        if has_converted {
+            let converted: Vec<Table> = serde_json::from_slice(&input.bytes("converted tables")?)
+                .map_err(|_| DecodeError::Invalid("a table's definition is damaged"))?;
+            converted.into_iter().for_each(|table| table.join(&mut tables));
+        }
         input.finish()?;
         Ok(Self { partition, last, time, membership, tables: tables.into_values().collect(), versions, files })
     }

@@ -1,28 +1,119 @@
 //! Changes of a table's columns.
 
 use serde::{Deserialize, Serialize};
+use uuid::Uuid;
 
 use super::validate::{check_column_name, check_columns};
+use crate::column::ColumnType;
+use crate::ids::{SchemaVersion, TableId};
+use crate::limits;
 use crate::reply::MetaError;
-use crate::table::{Column, Table};
+use crate::table::{Column, ColumnChange, Conversion, PendingChange, Table};
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum TableChange {
+    /// Fails unless the name still belongs to this version of this table.
+    Expect { id: TableId, version: SchemaVersion },
     /// The new column becomes the last one.
     AddColumn { column: Column, if_not_exists: bool },
+    /// A change that no row can violate: see [`ColumnChange::needs_validation`].
+    AlterColumn { column: String, change: ColumnChange },
+    /// Begins any other change, in place of the pending one.
+    Prepare(PendingChange),
+    /// Makes the pending change. Fails if it was aborted or replaced.
+    Commit { id: Uuid },
+    /// Gives the change up, if it is still pending.
+    Abort { id: Uuid },
+}
+
+impl ColumnChange {
+    /// Whether a row may violate this change of the column.
+    pub fn needs_validation(&self, column: &Column) -> bool {
+        match self {
+            Self::SetType { kind, conversion } => conversion.using().is_some() || !always_casts(&column.kind, kind),
+            Self::SetNullable { nullable } => column.nullable && !nullable,
+            Self::Rename { .. } | Self::Drop | Self::SetDefault { .. } => false,
+        }
+    }
+}
+
+/// Whether the cast is known to succeed for every value.
+fn always_casts(from: &ColumnType, to: &ColumnType) -> bool {
+    match (from, to) {
+        (ColumnType::List(from), ColumnType::List(to)) => always_casts(from, to),
+        (ColumnType::Struct(from), ColumnType::Struct(to)) => {
+            from.iter().all(|(name, from)| to.iter().any(|(other, to)| name == other && always_casts(from, to)))
+        }
+        _ => from == to || to.holds_numbers_of(from),
+    }
 }
 
 impl Table {
     /// The table after the change, which is the same if there is nothing to do.
     pub fn altered(mut self, change: TableChange) -> Result<Self, MetaError> {
-        let TableChange::AddColumn { column, if_not_exists } = change;
+        match change {
+            TableChange::Expect { id, version } if (id, version) == (self.id, self.version) => {}
+            TableChange::Expect { .. } => return Err(MetaError::invalid("the table was altered meanwhile: try again")),
+            TableChange::AddColumn { column, if_not_exists: true } if self.column(&column.name).is_some() => {}
+            TableChange::AddColumn { column, .. } => self.add_column(column)?,
+            TableChange::AlterColumn { column, change } => {
+                if change.needs_validation(self.require_column(&column)?.1) {
+                    return Err(MetaError::invalid(format!(
+                        "the values of column {column:?} have to be checked first"
+                    )));
+                }
+                return self.with_change(&column, change);
+            }
+            TableChange::Prepare(pending) => {
+                self.clone().with_change(&pending.column, pending.change.clone())?;
+                self.history.pending = Some(Box::new(pending));
+            }
+            TableChange::Commit { id } => {
+                let pending = self.history.pending.take_if(|pending| pending.id == id);
+                let pending = pending.ok_or_else(|| MetaError::invalid("the change was aborted: try again"))?;
+                return self.with_change(&pending.column, pending.change);
+            }
+            TableChange::Abort { id } => drop(self.history.pending.take_if(|pending| pending.id == id)),
+        }
+        Ok(self)
+    }
+
+    /// The table after a change of a column, whatever rows it has.
+    pub fn with_change(mut self, column: &str, change: ColumnChange) -> Result<Self, MetaError> {
+        let (position, before) = self.require_column(column)?;
+        self.check_change(position, &change)
+            .map_err(|reason| MetaError::invalid(format!("column {:?} {reason}", before.name)))?;
+        let column = before.clone();
+        let (after, conversion) = match change {
+            ColumnChange::Rename { to } => {
+                check_column_name(&to).map_err(MetaError::invalid)?;
+                if self.column(&to).is_some_and(|(other, _)| other != position) {
+                    return Err(MetaError::ColumnExists { table: self.name, column: to });
+                }
+                (Some(Column { name: to, ..column }), Conversion::Cast)
+            }
+            ColumnChange::Drop => (None, Conversion::Cast),
+            ColumnChange::SetType { kind, conversion } => (Some(Column { kind, ..column }), conversion),
+            ColumnChange::SetDefault { literal, expression } => {
+                (Some(Column { default: literal, default_expression: expression, ..column }), Conversion::Cast)
+            }
+            ColumnChange::SetNullable { nullable } => (Some(Column { nullable, ..column }), Conversion::Cast),
+        };
+        if after.as_ref() != Some(before) || conversion.using().is_some() {
+            self.check_versions()?;
+            self.revise(position, after, conversion);
+        }
+        Ok(self)
+    }
+
+    pub fn require_column(&self, name: &str) -> Result<(usize, &Column), MetaError> {
+        self.column(name).ok_or_else(|| MetaError::NoSuchColumn { table: self.name.clone(), column: name.to_owned() })
+    }
+
+    fn add_column(&mut self, column: Column) -> Result<(), MetaError> {
         if self.column(&column.name).is_some() {
-            return if if_not_exists {
-                Ok(self)
-            } else {
-                Err(MetaError::ColumnExists { table: self.name, column: column.name })
-            };
+            return Err(MetaError::ColumnExists { table: self.name.clone(), column: column.name });
         }
         check_columns(self.columns.len() + 1)?;
         check_column_name(&column.name).map_err(MetaError::invalid)?;
@@ -31,8 +122,46 @@ impl Table {
                 format!("column {:?} is NOT NULL, so it needs a DEFAULT for the rows that are there", column.name);
             return Err(MetaError::Invalid { reason });
         }
-        self.columns.push(column);
-        self.version.0 += 1;
-        Ok(self)
+        self.check_versions()?;
+        self.push_column(column);
+        Ok(())
+    }
+
+    /// Refuses a change that would move rows to other partitions, or break the primary key.
+    fn check_change(&self, position: usize, change: &ColumnChange) -> Result<(), &'static str> {
+        let old = &self.columns[position].kind;
+        let is_partition_key = self.key() == Some(position);
+        match change {
+            ColumnChange::SetType { kind, conversion: Conversion::Cast | Conversion::Exact } if kind == old => Ok(()),
+            ColumnChange::Drop | ColumnChange::SetType { .. } | ColumnChange::SetNullable { nullable: true }
+                if self.primary_key.contains(&self.column_id(position)) =>
+            {
+                Err("is in the primary key: copy the rows into a new table instead")
+            }
+            ColumnChange::Drop if self.columns.len() == 1 => Err("is the table's only column: drop the table instead"),
+            // Integers of all widths have the same hash.
+            ColumnChange::SetType { kind, conversion: Conversion::Cast | Conversion::Exact }
+                if kind.is_integer() && old.is_integer() =>
+            {
+                Ok(())
+            }
+            ColumnChange::Drop | ColumnChange::SetType { .. } if is_partition_key => {
+                Err("is the partition key, which decides where rows are stored: copy them into a new table instead")
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn check_versions(&self) -> Result<(), MetaError> {
+        if self.version.0 < limits::TABLE_VERSIONS {
+            return Ok(());
+        }
+        let (name, most) = (&self.name, limits::TABLE_VERSIONS);
+        Err(MetaError::invalid(format!(
+            "table {name:?} has {most} versions, which is the limit: copy it into a new table"
+        )))
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -32,8 +32,8 @@ fn a_column_that_is_too_much_for_the_memory_is_spilled_and_the_rows_stay() {
     catalog.set_physical(open_physical(&connection, &table).unwrap());
     table.version.0 += 1;
     table.columns.push(column(Some("7")));
-    let sizes = prepare_widening(&connection, &catalog, [&table], 0).unwrap();
-    write::atomically(&connection, || widen_physical(&connection, &catalog, &table, &sizes)).unwrap();
+    let sizes = prepare_migration(&connection, &catalog, [&table], 0).unwrap();
+    write::atomically(&connection, || migrate_physical(&connection, &catalog, &table, &sizes)).unwrap();
     assert!(catalog.learned.rewritten_values.load(Relaxed) > 0, "the column was not spilled");
     let number = |sql: &str| connection.query_row(sql, [], |row| row.get::<_, i64>(0)).unwrap();
     assert_eq!(number("SELECT current_setting('initial_column_segment_size')::BIGINT"), SEGMENT_BYTES as i64);
@@ -56,7 +56,7 @@ fn only_a_table_with_more_rows_than_a_row_group_gets_a_new_one() {
     catalog.set_physical(open_physical(&connection, &table).unwrap());
     table.version.0 += 1;
     // The row is deleted at once, but still counts.
-    let sizes = [3, 2, 3].map(|most| prepare_widening(&connection, &catalog, [&table], most).unwrap()[&name]);
+    let sizes = [3, 2, 3].map(|most| prepare_migration(&connection, &catalog, [&table], most).unwrap()[&name]);
     assert_eq!(sizes, [3, 3, 4]);
 }
 

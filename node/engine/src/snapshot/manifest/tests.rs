@@ -74,9 +74,9 @@ fn a_manifest_that_is_cut_or_changed_anywhere_is_refused() {
 #[test]
 fn a_later_version_of_the_format_is_named() {
     let mut bytes = sample().encode(LEVEL).unwrap();
-    bytes[MAGIC.len()] = 2;
+    bytes[MAGIC.len()] = 3;
     let error = Manifest::decode(bytes.into()).unwrap_err();
-    assert_eq!(error, DecodeError::Unknown { what: "manifest version", value: 2 });
+    assert_eq!(error, DecodeError::Unknown { what: "manifest version", value: 3 });
 }
 
 #[test]

@@ -1,0 +1,65 @@
+//! Rows of a version before a column was changed or dropped.
+//!
+//! All partitions of a store share a physical table, which the first of them to learn of a version migrates. The
+//! others' logs and snapshots still have rows of earlier versions. DuckDB converts these as they are inserted, by the
+//! expressions that converted the stored rows.
+
+use arrow::array::RecordBatch;
+use duckdb::Connection;
+use raftduck_model::table::{HIDDEN_COLUMNS, Projection};
+use raftduck_model::{ColumnType, SchemaVersion, Table};
+
+use crate::apply::catalog::physical_column;
+use crate::apply::insert;
+use crate::apply::padding::PADDING;
+use crate::fault::Fault;
+
+/// The rows of a physical table with this definition. `clauses` follow its name.
+pub(crate) fn stored_rows(table: &Table, clauses: &str) -> Projection {
+    let values = (0..table.columns.len()).map(|place| physical_column(table, place)).collect();
+    Projection { values, from: format!("store.main.{}{clauses}", table.id.physical_name()) }
+}
+
+/// The rows of a batch that has the columns `hidden`, and then those of `table`.
+fn batch_rows(table: &Table, hidden: &[&str]) -> Projection {
+    // Arrow has other types for some columns, such as text for a UUID.
+    let columns = (hidden.len()..).zip(&table.columns);
+    let values = columns.map(|(place, column)| format!("CAST(c{place} AS {})", column.kind)).collect();
+    let alias = if hidden.is_empty() { String::new() } else { format!(" AS batch({})", hidden.join(", ")) };
+    Projection { values, from: format!("{}(){alias}", insert::FUNCTION) }
+}
+
+/// A SELECT of `rows` of `version`, with all columns of the physical table of `table`.
+pub(crate) fn select(table: &Table, version: SchemaVersion, rows: Projection) -> String {
+    let Projection { values, from } = table.convert(version, rows, &HIDDEN_COLUMNS);
+    let values = values.iter().zip(&table.columns).map(|(value, column)| match column.kind {
+        // Padding rows have to stay short.
+        ColumnType::Varchar => format!(", CASE WHEN _part < {PADDING} THEN {value} END"),
+        _ => format!(", {value}"),
+    });
+    format!("SELECT {}{} FROM {from}", HIDDEN_COLUMNS.join(", "), values.collect::<String>())
+}
+
+/// Appends rows with the hidden columns and those of `layout` to the physical table, whose definition is `table`.
+pub(crate) fn append(connection: &Connection, table: &Table, layout: &Table, rows: &RecordBatch) -> Result<(), Fault> {
+    let name = table.id.physical_name();
+    if layout.version == table.version {
+        return insert::append(connection, &name, rows);
+    }
+    let select = select(table, layout.version, batch_rows(layout, &HIDDEN_COLUMNS));
+    insert::append_selected(connection, &name, &select, rows)
+}
+
+/// Checks that rows of `version` convert to valid rows of `table`.
+///
+/// # Errors
+/// [`Fault::Statement`] if one does not.
+pub(crate) fn validate(
+    connection: &Connection,
+    table: &Table,
+    version: SchemaVersion,
+    rows: &RecordBatch,
+) -> Result<(), Fault> {
+    let Some(sql) = table.validation(version, batch_rows(&table.at(version), &[])) else { return Ok(()) };
+    Ok(insert::with_rows(rows, || connection.query_row(&sql, [], |_| Ok(())))??)
+}
