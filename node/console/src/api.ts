@@ -15,7 +15,11 @@ export interface TableColumn extends Column {
 
 export interface Table {
   name: string;
-  /** Never reused for another table. */
+  /** Present outside of the schema `main`. */
+  sql_name?: string;
+  comment?: string;
+  is_view?: boolean;
+  /** Never reused for another table. Negative for a view. */
   id: number;
   version: number;
   partition_key?: string;
@@ -211,7 +215,12 @@ export async function getJson<T>(path: string, signal?: AbortSignal): Promise<T>
   return (await request(path, { signal })).json();
 }
 
-export const fetchTables = async () => (await getJson<{ tables: Table[] }>("v1/tables")).tables;
+/** The tables, then the views. */
+export async function fetchTables(): Promise<Table[]> {
+  const { tables, views = [] } = await getJson<{ tables: Table[]; views?: Pick<Table, "name" | "id" | "columns">[] }>("v1/tables");
+  return [...tables, ...views.map((view) => ({ ...view, id: -view.id, version: 1, partitions: 0, is_view: true }))];
+}
+
 export const fetchTable = (name: string) => getJson<Table>(`v1/tables/${encodeURIComponent(name)}`);
 export const fetchCluster = (signal?: AbortSignal) => getJson<Cluster>("v1/cluster", signal);
 
@@ -331,6 +340,8 @@ export async function fetchResultFile(text: string, kind: FileKind): Promise<Blo
   const response = await request("v1/sql", { method: "POST", headers, body });
   return readResult(text, response, () => response.blob());
 }
+
+export const sqlName = (table: Table) => table.sql_name ?? quoteIdentifier(table.name);
 
 /** Quotes a name for SQL if necessary. */
 export function quoteIdentifier(name: string): string {

@@ -30,7 +30,7 @@ export async function refreshCatalog() {
 }
 
 async function loadTableSizes(listed: Table[]) {
-  for (const { name } of listed.slice(0, MAX_AUTO_COUNTED)) {
+  for (const { name } of listed.filter((table) => !table.is_view).slice(0, MAX_AUTO_COUNTED)) {
     // A newer list loads its own sizes.
     if (catalog.value === listed) await loadTableSize(name);
   }
@@ -42,4 +42,4 @@ export async function loadTableSize(name: string) {
   if (found) tableSizes.value = new Map(tableSizes.value).set(found.id, found);
 }
 
-export const findTable = (name: string) => catalog.value?.find((table) => table.name.toLowerCase() === name.toLowerCase());
+export const findTable = (name: string) => catalog.value?.find((table) => !table.is_view && table.name.toLowerCase() === name.toLowerCase());

@@ -8,7 +8,7 @@ import { Compartment, EditorState, type Extension, Prec, StateEffect, StateField
 import { Decoration, type DecorationSet, drawSelection, EditorView, keymap, lineNumbers, placeholder } from "@codemirror/view";
 import { tags } from "@lezer/highlight";
 import { useEffect, useLayoutEffect, useRef } from "preact/hooks";
-import { quoteIdentifier, type Table } from "./api.ts";
+import { quoteIdentifier, sqlName, type Table } from "./api.ts";
 import { columnsAndFunctions } from "./completion.ts";
 import { type Span, splitStatements, statementAt } from "./statements.ts";
 
@@ -105,7 +105,7 @@ function sqlLanguage(tables: Table[]): Extension {
     tables.map((table) => [
       table.name.replaceAll(".", "\\."),
       {
-        self: { label: table.name, apply: quoteIdentifier(table.name), type: "type", detail: "table" },
+        self: { label: table.name, apply: sqlName(table), type: "type", detail: "table" },
         children: table.columns.map(({ name, type }) => ({ label: name, apply: quoteIdentifier(name), type: "property", detail: type })),
       },
     ]),

@@ -2,7 +2,7 @@
 
 import { useSignal } from "@preact/signals";
 import { useEffect, useRef } from "preact/hooks";
-import { quoteIdentifier, type Table } from "./api.ts";
+import { sqlName, type Table } from "./api.ts";
 import { catalog } from "./catalog.ts";
 import { Editor, type EditorHandle } from "./editor.tsx";
 import { HistoryDialog } from "./history.tsx";
@@ -26,7 +26,7 @@ export function QueryPage() {
   const tab = currentTab.value;
   const result = currentOutcome.value;
 
-  const showRows = (table: Table) => runInNewTab(`-- ${table.name}\nSELECT *\nFROM ${quoteIdentifier(table.name)}\nLIMIT 1000`, "table");
+  const showRows = (table: Table) => runInNewTab(`-- ${table.name}\nSELECT *\nFROM ${sqlName(table)}\nLIMIT 1000`, "table");
   const showChart = async (table: Table) => {
     // If the table cannot be queried, showing its rows will report the error.
     const query = await suggestQuery(table).catch(() => undefined);
@@ -91,7 +91,7 @@ export function QueryPage() {
           text={tab.text}
           tables={catalog.value ?? []}
           errorSpan={result?.state === "failed" ? result.errorSpan : undefined}
-          hint={catalog.value?.length ? `SELECT … FROM ${quoteIdentifier(catalog.value[0]!.name)}` : "SELECT 42"}
+          hint={catalog.value?.length ? `SELECT … FROM ${sqlName(catalog.value[0]!)}` : "SELECT 42"}
           onChange={(text) => setText(tab.id, text)}
           onRun={(selection) => void runSelection(currentTab.value.id, selection)}
         />

@@ -43,10 +43,11 @@ function TableEntry({ table, onInsert, onRows, onChart }: Props & { table: Table
   const { rows, bytes } = tableSizes.value.get(table.id) ?? {};
   return (
     <li>
-      <details onToggle={(event) => event.currentTarget.open && rows === undefined && void loadTableSize(table.name)}>
+      <details onToggle={(event) => event.currentTarget.open && rows === undefined && !table.is_view && void loadTableSize(table.name)}>
         <summary>
           <Icon name="table" />
-          <span class="name">{table.name}</span>
+          <span class="name" title={table.comment}>{table.name}</span>
+          {table.is_view && <span class="count">view</span>}
           {rows !== undefined && <span class="count">{formatCount(rows)}</span>}
         </summary>
         <div class="actions">
@@ -54,7 +55,7 @@ function TableEntry({ table, onInsert, onRows, onChart }: Props & { table: Table
           <button type="button" onClick={() => onChart(table)}><Icon name="chart" /> Chart</button>
           <span class="dim" title="The partition key decides which partition holds a row; without one a request's rows stay together">
             {bytes ? `${formatBytes(bytes)} including replicas, ` : ""}
-            {table.replicated ? "replicated to every worker" : `in ${formatQuantity(table.partitions, "partition")}`}
+            {table.is_view ? "" : table.replicated ? "replicated to every worker" : `in ${formatQuantity(table.partitions, "partition")}`}
             {table.partition_key && ` by ${table.partition_key}`}
           </span>
         </div>

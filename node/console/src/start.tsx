@@ -45,7 +45,7 @@ function FirstUse() {
 function Suggestions({ tables, onRows, onChart }: Props & { tables: Table[] }) {
   const rows = (table: Table) => tableSizes.value.get(table.id)?.rows;
   // Sort by size only once all tables are counted. Otherwise each count could move tables under the pointer.
-  const counted = tables.slice(0, MAX_AUTO_COUNTED).every((table) => rows(table) !== undefined);
+  const counted = tables.slice(0, MAX_AUTO_COUNTED).every((table) => table.is_view || rows(table) !== undefined);
   const largest = useMemo(
     () => (counted ? [...tables].sort((one, other) => (rows(other) ?? 0) - (rows(one) ?? 0)) : tables).slice(0, MAX_SUGGESTIONS),
     [tables, counted],

@@ -1,6 +1,6 @@
 // Suggests a first query for a table, so that its first chart is one click away.
 
-import { quoteIdentifier, runStatement, type Table } from "./api.ts";
+import { quoteIdentifier, runStatement, sqlName, type Table } from "./api.ts";
 import { kindOf, toMillis, toNumber } from "./values.ts";
 
 const DAY = 86_400_000;
@@ -40,7 +40,7 @@ async function fetchTableFacts(table: Table): Promise<TableFacts> {
   const wanted = textColumns(table).map(({ name }) => `approx_count_distinct(${quoteIdentifier(name)})`);
   if (time) wanted.unshift(`min(${quoteIdentifier(time.name)})`, `max(${quoteIdentifier(time.name)})`);
   if (wanted.length === 0) return { span: 0, distinct: new Map() };
-  const answer = await runStatement(`SELECT ${wanted.join(", ")} FROM ${quoteIdentifier(table.name)}`, AbortSignal.timeout(TIMEOUT_MILLIS));
+  const answer = await runStatement(`SELECT ${wanted.join(", ")} FROM ${sqlName(table)}`, AbortSignal.timeout(TIMEOUT_MILLIS));
   const row = "rows" in answer && Array.isArray(answer.rows) ? answer.rows[0] ?? [] : [];
   const span = time ? toMillis(row[1] ?? null) - toMillis(row[0] ?? null) : 0;
   const counts = row.slice(time ? 2 : 0).map(toNumber);
@@ -48,7 +48,7 @@ async function fetchTableFacts(table: Table): Promise<TableFacts> {
 }
 
 export function buildQuery(table: Table, { span, distinct }: TableFacts): string {
-  const from = quoteIdentifier(table.name);
+  const from = sqlName(table);
   const [time, measure] = [timeColumns(table)[0], measureColumns(table)[0]];
   const value = measure ? `avg(${quoteIdentifier(measure.name)}) AS ${quoteIdentifier(measure.name)}` : 'count(*) AS "rows"';
   const groups = textColumns(table).filter(({ name }) => (distinct.get(name) ?? 0) > 1);
