@@ -102,6 +102,9 @@ pub enum CheckError {
     /// The statement uses a table of another schema, or a forbidden function. Contains the reason and the position.
     #[error("{0}")]
     Refused(String, Option<usize>),
+    /// A view or macro cannot be used in this way. Contains the reason and the position.
+    #[error("{0}")]
+    Invalid(String, Option<usize>),
     /// The statement uses something that is unsupported or unknown.
     #[error("{what} is not supported{advice}")]
     Unsupported {
@@ -124,7 +127,10 @@ impl CheckError {
     /// The position of the error in the statement in bytes, if it is known.
     pub fn offset(&self) -> Option<usize> {
         match self {
-            Self::NoSuchTable(_, offset) | Self::Refused(_, offset) | Self::Unsupported { offset, .. } => *offset,
+            Self::NoSuchTable(_, offset)
+            | Self::Refused(_, offset)
+            | Self::Invalid(_, offset)
+            | Self::Unsupported { offset, .. } => *offset,
             Self::TooLarge { .. } => None,
         }
     }

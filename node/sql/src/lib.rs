@@ -2,8 +2,8 @@
 //!
 //! A statement passes through these steps, each of which is a module:
 //! 1. [`head::classify`] recognises the kind of statement by its first words, and refuses unsupported ones.
-//! 2. The caller has DuckDB parse a SELECT (`json_serialize_sql`) and passes the syntax tree to [`check::check`]. That
-//!    returns what the statement reads and where it may run, or refuses it.
+//! 2. The caller has DuckDB parse a SELECT (`json_serialize_sql`) into a syntax tree. [`resolve::resolve`] expands its
+//!    views and macros. [`check::check`] returns what the statement reads and where it may run, or refuses it.
 //! 3. [`bind::bind`] replaces parameters and the current time with constants. The caller turns the tree back into text
 //!    (`json_deserialize_sql`). Only that text is run, never the user's. The same holds if [`keep_limits`] changes it.
 //! 4. [`plan::plan`] decides where the statement runs.
@@ -25,6 +25,7 @@ mod params;
 mod pivot;
 mod plan;
 mod reduce;
+mod resolve;
 mod schema;
 #[cfg(test)]
 mod testkit;
@@ -47,4 +48,5 @@ pub use reduce::{
     AGGREGATES, Cut, Describe, EarlySubqueries, EarlySubquery, MAX_EARLY_ROWS, SplitContext, cut, early_subqueries,
     has_early_subqueries, is_by_row, keys, not_a_row_value,
 };
+pub use resolve::{Environment, Resolution, resolve, view_path};
 pub use tree::{Tree, TreeError};

@@ -43,7 +43,12 @@ pub(super) fn is_accepted(tree: &Tree, catalog: &Meta, describe: &mut Describe<'
 /// The tables of the catalog that a statement reads.
 fn tables_of(tree: &Tree, catalog: &Meta) -> Vec<Table> {
     let read = table_names_in(tree);
-    catalog.tables.values().filter(|table| read.contains(&table.name.to_ascii_lowercase())).cloned().collect()
+    catalog
+        .tables
+        .values()
+        .filter(|table| table.schema.is_main() && read.contains(&table.name.to_ascii_lowercase()))
+        .cloned()
+        .collect()
 }
 
 /// Adds an alias to each result column that DuckDB would name after the text of a subquery, because stores run parts of

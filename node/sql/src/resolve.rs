@@ -1,0 +1,240 @@
+//! Resolves the names in a query: follows the search path, and replaces views, macros and named types by their
+//! definitions.
+//!
+//! All later steps know only tables, in one schema. So a table gets a *flat name*, `schema.table`, unless it is in `main`
+//! and has no dot. No schema's name has a dot, so a flat name means the same table in every statement.
+
+use std::collections::{BTreeMap, HashMap};
+
+use raftduck_model::catalog::{Catalog, QualifiedName, SearchPath};
+use raftduck_model::{ObjectId, Table, TableId, json_depth};
+
+use crate::ast::{Expr, Location, NodeMut, Query, Select, TableKind, TableRef, Visit};
+use crate::check::CheckError;
+use crate::node::{select, statement};
+use crate::tree::{Tree, TreeError};
+
+mod expression;
+mod macros;
+mod relation;
+
+pub use relation::view_path;
+
+/// The limit of all definitions and arguments that are copied into a tree, in bytes of JSON.
+const COPIED_BYTES: usize = 8 << 20;
+/// How deep a copy may end, in brackets of JSON. Together with the limit of parsed trees, it bounds the recursion.
+const COPIED_DEPTH: usize = 900;
+/// A node takes about this many brackets.
+const BRACKETS_PER_NODE: usize = 3;
+
+/// What resolving needs besides the catalog.
+pub trait Environment {
+    type Error: From<CheckError> + From<TreeError>;
+
+    /// DuckDB's `json_serialize_sql`.
+    fn parse(&self, sql: &str) -> Result<String, Self::Error>;
+    /// DuckDB's `json_deserialize_sql`.
+    fn unparse(&self, json: &str) -> Result<String, Self::Error>;
+    /// One of the cluster's own tables. Those of the schema `system` can be called like functions.
+    fn system_table(&self, name: &QualifiedName) -> Option<Table>;
+}
+
+#[derive(Default, Debug)]
+pub struct Resolution {
+    /// All tables that the tree reads, under their flat names. None if the tree is unchanged.
+    pub tables: Option<Vec<Table>>,
+    /// The tables and views that the caller needs the right to read: all but those that only a permanent view names.
+    pub named: Vec<QualifiedName>,
+}
+
+/// Rewrites the tree so that it names only tables, by their flat names.
+pub fn resolve<E: Environment>(
+    tree: &mut Tree,
+    catalog: &Catalog,
+    path: &SearchPath,
+    environment: &E,
+) -> Result<Resolution, E::Error> {
+    let mut resolver = Resolver {
+        catalog,
+        environment,
+        session: path,
+        scope: Scope { path: path.clone(), ..Scope::default() },
+        clauses: Vec::new(),
+        column_names: Vec::new(),
+        expanding: Vec::new(),
+        parsed: HashMap::new(),
+        tables: BTreeMap::new(),
+        named: Vec::new(),
+        changes: 0,
+        depth: 0,
+        copied_bytes: 0,
+    };
+    resolver.note_column_names(tree);
+    resolver.part(tree)?;
+    let tables = (resolver.changes > 0).then(|| resolver.tables.into_values().collect());
+    Ok(Resolution { tables, named: resolver.named })
+}
+
+struct Resolver<'a, E> {
+    catalog: &'a Catalog,
+    environment: &'a E,
+    session: &'a SearchPath,
+    scope: Scope,
+    /// The names of the WITH clauses around the current node.
+    clauses: Vec<String>,
+    /// Keywords such as `current_schema` that the statement uses as aliases.
+    column_names: Vec<&'static str>,
+    /// The views around the current node.
+    expanding: Vec<ObjectId>,
+    parsed: HashMap<String, String>,
+    tables: BTreeMap<TableId, Table>,
+    named: Vec<QualifiedName>,
+    changes: usize,
+    depth: usize,
+    copied_bytes: usize,
+}
+
+/// What names mean in the statement itself, or in one view.
+#[derive(Default)]
+struct Scope {
+    path: SearchPath,
+    /// The number of [`Resolver::clauses`] outside of the view.
+    hidden_clauses: usize,
+    is_in_permanent_view: bool,
+    /// The relations of the queries around the current node, the innermost last.
+    relations: Vec<relation::Binding>,
+    /// The arguments of the macro whose body this is.
+    arguments: Vec<macros::BoundArgument>,
+}
+
+impl<E: Environment> Resolver<'_, E> {
+    fn part(&mut self, part: &mut impl Visit) -> Result<(), E::Error> {
+        self.nodes(part.roots_mut())
+    }
+
+    fn nodes(&mut self, nodes: Vec<NodeMut<'_>>) -> Result<(), E::Error> {
+        self.depth += 1;
+        for node in nodes {
+            match node {
+                NodeMut::Query(query) => self.query(query),
+                NodeMut::Table(table) => self.relation(table),
+                NodeMut::Expr(expr) => self.expression(expr),
+            }?;
+        }
+        self.depth -= 1;
+        Ok(())
+    }
+
+    /// WITH clauses have the same scopes as in [`crate::check()`].
+    fn query(&mut self, node: &mut Query) -> Result<(), E::Error> {
+        let (clauses, relations) = (self.clauses.len(), self.scope.relations.len());
+        let mut with = node.replace_with_clauses(Vec::new());
+        for clause in &mut with {
+            self.part(clause)?;
+            self.clauses.push(clause.name.clone());
+        }
+        match node {
+            Query::Select(select) => self.select(select)?,
+            Query::Recursive(recursive) => {
+                let mut step = std::mem::take(&mut recursive.step);
+                self.part(&mut **recursive)?;
+                self.clauses.push(recursive.name.clone());
+                self.part(&mut step)?;
+                recursive.step = step;
+            }
+            Query::SetOperation(set) => self.part(&mut **set)?,
+            // The check refuses these.
+            Query::Other(_) => {}
+        }
+        node.replace_with_clauses(with);
+        self.clauses.truncate(clauses);
+        self.scope.relations.truncate(relations);
+        Ok(())
+    }
+
+    fn select(&mut self, node: &mut Select) -> Result<(), E::Error> {
+        let (mut from, mut items) = (std::mem::take(&mut node.from), std::mem::take(&mut node.items));
+        self.part(&mut from)?;
+        items.iter_mut().try_for_each(|item| self.item(item))?;
+        self.part(node)?;
+        (node.from, node.items) = (from, items);
+        Ok(())
+    }
+
+    /// DuckDB names a result column after its expression, so an item that changes gets its old text as its alias.
+    fn item(&mut self, item: &mut Expr) -> Result<(), E::Error> {
+        let is_named = !item.alias.is_empty() || item.is_column() || item.has_outside_subqueries(Expr::is_star);
+        let (written, changes) = ((!is_named).then(|| item.clone()), self.changes);
+        let keyword = item.unqualified_name().filter(|_| item.alias.is_empty()).and_then(expression::session_keyword);
+        self.part(item)?;
+        match (written, keyword) {
+            _ if self.changes == changes => {}
+            (Some(written), _) => {
+                let text =
+                    self.environment.unparse(&statement(select(vec![written], TableRef::default())).to_json())?;
+                item.alias = text.strip_prefix("SELECT ").unwrap_or(&text).to_owned();
+            }
+            (None, Some(keyword)) => item.alias = keyword.to_owned(),
+            (None, None) => {}
+        }
+        Ok(())
+    }
+
+    fn relation(&mut self, node: &mut TableRef) -> Result<(), E::Error> {
+        match &mut node.kind {
+            TableKind::Base(_) => return self.base_table(node),
+            TableKind::Function(_) => self.table_function(node),
+            TableKind::Join(join) => {
+                // The condition names the columns of both sides.
+                let mut condition = join.condition.take();
+                let done = self.part(&mut **join).and_then(|()| self.part(&mut condition));
+                join.condition = condition;
+                done
+            }
+            kind => self.part(kind),
+        }?;
+        self.bind_alias(node);
+        Ok(())
+    }
+
+    /// Parses the text of a definition, to be put at the current node.
+    fn definition(&mut self, sql: &str) -> Result<Query, E::Error> {
+        let json = match self.parsed.remove(sql) {
+            Some(json) => json,
+            None => self.environment.parse(sql)?,
+        };
+        self.count_copy(&json)?;
+        let mut tree = Tree::parse(&json)?;
+        self.parsed.insert(sql.to_owned(), json);
+        // Its positions would be taken for those of the statement.
+        tree.forget_positions();
+        tree.visit_relations(|relation| relation.location = Location::default());
+        self.note_column_names(&tree);
+        self.changes += 1;
+        Ok(tree.0.query)
+    }
+
+    fn defined_expression(&mut self, sql: &str) -> Result<Expr, E::Error> {
+        match self.definition(&format!("SELECT ({sql}\n)"))?.items() {
+            [item] => Ok(item.clone()),
+            _ => Err(TreeError::NotOne.into()),
+        }
+    }
+
+    fn count_copy(&mut self, json: &str) -> Result<(), CheckError> {
+        self.copied_bytes += json.len();
+        if self.copied_bytes > COPIED_BYTES {
+            return Err(CheckError::TooLarge {
+                what: "bytes of syntax from views and macros",
+                most: COPIED_BYTES as u64,
+            });
+        }
+        if self.depth * BRACKETS_PER_NODE + json_depth(json) > COPIED_DEPTH {
+            return Err(CheckError::Invalid(
+                "views and macros nest too deeply, or a macro calls itself".to_owned(),
+                None,
+            ));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,107 @@
+//! Resolves expressions: columns, named types, and the functions that return the session's names.
+
+use raftduck_model::catalog::{DATABASE, Definition, ObjectKind, ObjectName, SchemaName};
+
+use super::{Environment, Resolver};
+use crate::ast::{Expr, ExprKind, LambdaSyntax, LiteralKind};
+use crate::node::{cast, constant, function};
+use crate::tree::{Tree, TreeError, defines_alias};
+
+/// The functions of the session that need no brackets.
+const KEYWORDS: [&str; 2] = ["current_schema", "current_catalog"];
+
+pub(super) fn session_keyword(name: &str) -> Option<&'static str> {
+    KEYWORDS.into_iter().find(|keyword| keyword.eq_ignore_ascii_case(name))
+}
+
+impl<'a, E: Environment> Resolver<'a, E> {
+    pub(super) fn expression(&mut self, node: &mut Expr) -> Result<(), E::Error> {
+        let is_in_macro = !self.scope.arguments.is_empty();
+        match &node.kind {
+            ExprKind::Column(_) => self.column(node),
+            ExprKind::Lambda(lambda) if is_in_macro && lambda.syntax != LambdaSyntax::Arrow => {
+                self.lambda_in_macro(node)
+            }
+            ExprKind::Subquery(_) if is_in_macro => self.subquery_in_macro(node),
+            _ => {
+                self.unchain(node);
+                self.part(&mut node.kind)?;
+                self.replace(node)
+            }
+        }
+    }
+
+    /// Resolves a node whose operands are resolved.
+    fn replace(&mut self, node: &mut Expr) -> Result<(), E::Error> {
+        if let ExprKind::Star(star) = &mut node.kind
+            && let Some(alias) = self.alias_of(&star.relation)
+        {
+            star.relation = alias;
+        } else if let Some(name) = node.as_type()
+            && let Some(Definition::Type { kind }) = self.find(ObjectKind::Type, &name.qualified_name.path)
+        {
+            node.kind = self.type_node(&kind.to_string())?.kind;
+        } else if let Some(call) = node.as_call() {
+            if let Some(Definition::Macro(called)) = self.find(ObjectKind::Macro, &call.qualified_name.path) {
+                return self.scalar_macro(node, called);
+            }
+            if let Some(value) = self.session_value(&call.name, call.arguments.len()) {
+                node.kind = value.kind;
+                self.changes += 1;
+            }
+        }
+        Ok(())
+    }
+
+    fn column(&mut self, node: &mut Expr) -> Result<(), E::Error> {
+        if let Some(argument) = self.argument(node.column_names())? {
+            node.kind = argument.kind;
+        } else if let Some(keyword) = node.unqualified_name().and_then(session_keyword)
+            && !self.column_names.contains(&keyword)
+            && self.tables.values().all(|table| table.column(keyword).is_none())
+            && let Some(value) = self.session_value(keyword, 0)
+        {
+            node.kind = value.kind;
+            self.changes += 1;
+        } else if let ExprKind::Column(column) = &mut node.kind {
+            self.requalify(&mut column.names);
+        }
+        Ok(())
+    }
+
+    pub(super) fn note_column_names(&mut self, tree: &Tree) {
+        self.column_names.extend(KEYWORDS.into_iter().filter(|keyword| defines_alias(tree, keyword)));
+    }
+
+    fn session_value(&self, name: &str, arguments: usize) -> Option<Expr> {
+        // A bare text would not be allowed in ORDER BY, and would take the type of what it is compared with.
+        let text = |text: &str| cast(constant(LiteralKind::String, text), "VARCHAR");
+        match (name.to_ascii_lowercase().as_str(), arguments) {
+            ("current_database" | "current_catalog", 0) => Some(text(DATABASE)),
+            ("current_schema", 0) => Some(text(&self.catalog.current_schema(self.session))),
+            ("current_schemas", 1)
+                if self.session.schemas.iter().any(|schema| self.catalog.schema(schema).is_some()) =>
+            {
+                let listed = self.session.schemas.iter().filter(|schema| self.catalog.schema(schema).is_some());
+                let names = listed.map(|schema| text(schema)).chain([text(&SchemaName::MAIN)]);
+                Some(function("list_value", names.collect()))
+            }
+            _ => None,
+        }
+    }
+
+    pub(super) fn type_node(&mut self, name: &str) -> Result<Expr, E::Error> {
+        match self.defined_expression(&format!("CAST(NULL AS {name}\n)"))?.kind {
+            ExprKind::Cast(cast) => Ok(cast.to),
+            _ => Err(TreeError::NotOne.into()),
+        }
+    }
+
+    pub(super) fn find(&self, kind: ObjectKind, parts: &[String]) -> Option<&'a Definition> {
+        if self.catalog.objects.is_empty() {
+            return None;
+        }
+        let names = self.catalog.candidates(&ObjectName::from_parts(parts)?, &self.scope.path);
+        names.iter().find_map(|name| self.catalog.object(kind, name)).map(|object| &object.definition)
+    }
+}
