@@ -10,7 +10,7 @@ use crate::run::{cache, cargo, root, triple};
 
 /// The manifest of the fuzz targets, which have a workspace of their own.
 pub(crate) const MANIFEST: &str = "tests/fuzz/Cargo.toml";
-const TARGETS: [&str; 5] = ["log", "consensus", "command", "meta", "protobuf"];
+const TARGETS: [&str; 6] = ["log", "consensus", "command", "meta", "protobuf", "postgres"];
 /// Coverage counters and traced comparisons, as cargo-fuzz 0.13 sets them. These are code generation options, so stable
 /// Rust accepts them.
 const FLAGS: &str = "-Cpasses=sancov-module -Cllvm-args=-sanitizer-coverage-level=4 \
