@@ -67,7 +67,7 @@ func main() {
 	var asked options
 	flag.StringVar(&asked.raftduck, "raftduck", "raftduck", "the `program`")
 	flag.StringVar(&asked.data, "data", ".", "the `folder` on whose disk the data are kept meanwhile")
-	flag.IntVar(&asked.port, "base-port", 21000, "the first of 30 `ports` to use")
+	flag.IntVar(&asked.port, "base-port", 21000, "the first of 102 `ports` to use")
 	flag.IntVar(&asked.seconds, "seconds", 5, "how long each row is measured on each system")
 	flag.IntVar(&asked.rounds, "rounds", 1, "how often all is measured; the figures are of each row's middle round")
 	only := flag.String("only", "", "measure only what matches the `pattern`, such as \"raftduck: put\"")
@@ -112,8 +112,12 @@ func measure(ctx context.Context, asked options) ([]line, error) {
 	if err != nil {
 		return nil, err
 	}
+	ofProtocol, err := compareProtocol(ctx, asked)
+	if err != nil {
+		return nil, err
+	}
 	ofJobs, err := compare(ctx, asked, []system[jobs]{{"raftduck", ourJobs}, nats, natsUnsynced}, jobRows)
-	return slices.Concat(ofKeys, ofTables, ofJobs), err
+	return slices.Concat(ofKeys, ofTables, ofProtocol, ofJobs), err
 }
 
 // compare measures all rows on one system after the other. Another system is first in each round.

@@ -8,11 +8,11 @@ use raftduck_fuzz::write_seeds;
 use raftduck_postgres_codec::command::{self, Command, Local};
 use raftduck_postgres_codec::copy::decode::Decoder;
 use raftduck_postgres_codec::lexer::Lexer;
+use raftduck_postgres_codec::message;
 use raftduck_postgres_codec::parameter::Parameter;
 use raftduck_postgres_codec::scram::Challenge;
 use raftduck_postgres_codec::types::{Column, TYPES};
 use raftduck_postgres_codec::value::Format;
-use raftduck_postgres_codec::message;
 
 fuzz_target!(init: write_seeds(seeds()), |input: &[u8]| decode(input));
 
