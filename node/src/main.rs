@@ -108,9 +108,9 @@ async fn run(cli: Cli) -> anyhow::Result<()> {
             let all = [raftduck_worker::METRICS, raftduck_control::METRICS].concat();
             print(raftduck_wire::metric::markdown(&all))
         }
-        Command::Errors { admin: false } => print(raftduck_control::ErrorCode::markdown()),
+        Command::Errors { admin: false } => print(raftduck_control::Code::markdown()),
         Command::Errors { admin: true } => print(raftduck_wire::admin::Code::markdown()),
-        Command::Openapi => print(format!("{:#}\n", raftduck_control::openapi())),
+        Command::Openapi => print(format!("{:#}\n", raftduck_gateway::openapi())),
         Command::QueryProcess => Ok(()),
     }
 }

@@ -38,7 +38,7 @@ pub(crate) async fn control(options: ControlOptions) -> anyhow::Result<()> {
     let processes = query_processes(config.memory_bytes);
     let threads = engine_threads(config.memory_bytes / processes as u64, config.threads);
     log_resources(config.memory_bytes, threads, Some(processes));
-    raftduck_control::run(config, stop).await
+    raftduck_gateway::run(config, stop).await
 }
 
 /// Logs what was found and chosen, and soon after, which protections the system lacks.

@@ -9,7 +9,7 @@ use futures::stream::{self, BoxStream, StreamExt};
 use raftduck_model::PartitionId;
 
 /// The result of a query. Its partitions are final, but reading its rows may still fail.
-pub(crate) struct Answer {
+pub struct Answer {
     pub schema: SchemaRef,
     pub coverage: Coverage,
     /// The rows. They are valid only if a [`ResultItem::End`] follows. A stream without it has failed.
@@ -19,7 +19,7 @@ pub(crate) struct Answer {
 /// The stores and partitions that have answered. A store that is down does not make an answer partial if others have
 /// its partitions.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub(crate) struct Coverage {
+pub struct Coverage {
     /// Registered stores.
     pub total_nodes: u32,
     /// Connected stores.
@@ -29,7 +29,7 @@ pub(crate) struct Coverage {
 }
 
 impl Coverage {
-    pub(crate) fn is_partial(&self) -> bool {
+    pub fn is_partial(&self) -> bool {
         !self.missing.is_empty()
     }
 }
@@ -44,7 +44,7 @@ impl Answer {
     }
 
     /// An answer from rows that are already complete.
-    pub(crate) fn of(batch: RecordBatch, coverage: Coverage, max_rows: Option<u64>) -> Self {
+    pub fn of(batch: RecordBatch, coverage: Coverage, max_rows: Option<u64>) -> Self {
         let wanted = max_rows.and_then(|rows| usize::try_from(rows).ok()).unwrap_or(usize::MAX);
         let truncated = batch.num_rows() > wanted;
         let schema = batch.schema();
@@ -54,10 +54,10 @@ impl Answer {
     }
 }
 
-pub(crate) type ResultStream = BoxStream<'static, Result<ResultItem, ResultError>>;
+pub type ResultStream = BoxStream<'static, Result<ResultItem, ResultError>>;
 
 #[derive(Clone, Debug)]
-pub(crate) enum ResultItem {
+pub enum ResultItem {
     Rows(RecordBatch),
     /// The end of the result. It is `truncated` if `max_rows` cut it short.
     End {
@@ -67,7 +67,7 @@ pub(crate) enum ResultItem {
 
 /// The result failed after its first bytes may have been sent.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-pub(crate) enum ResultError {
+pub enum ResultError {
     /// The connection to the process that ran the query was lost. Another one may succeed.
     #[error("the answer was cut off: {0}")]
     Lost(String),
@@ -77,6 +77,10 @@ pub(crate) enum ResultError {
     /// The statement exceeds its memory limit or another resource limit.
     #[error("the answer was cut off: {0}")]
     Resources(String),
+    #[error("the answer was cut off after {millis} ms")]
+    Timeout { millis: u64 },
+    #[error("the answer was cut off: the query was cancelled")]
+    Cancelled,
 }
 
 /// The rows of an answer that the gateway makes itself, from its columns and their names.

@@ -3,19 +3,19 @@
 use raftduck_model::hash::body_digest;
 use raftduck_wire::http::LOCAL_TOKEN;
 
-pub(crate) mod answer_memory;
+pub mod answer_memory;
 mod auth;
 mod body_memory;
 mod limits;
 
-pub(crate) use answer_memory::{AnswerMemory, ExemptFromLimit};
-pub(crate) use auth::{Auth, Bearer, Role, Target, TokenLimits, has_ambient_credentials};
-pub(crate) use body_memory::{Bodies, Reservation, STEP_BYTES, ZSTD_WINDOW_LOG};
-pub(crate) use limits::CallerLimits;
+pub use answer_memory::AnswerMemory;
+pub use auth::{Auth, Bearer, Role, Target, TokenLimits};
+pub use body_memory::{Bodies, Reservation, STEP_BYTES, ZSTD_WINDOW_LOG};
+pub use limits::CallerLimits;
 
 /// The sender of a request. Limits and fair queues apply to each caller.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub(crate) enum Caller {
+pub enum Caller {
     /// No tokens are configured, so callers cannot be distinguished.
     Anonymous,
     /// The bearer of the token with this digest.
@@ -27,7 +27,7 @@ pub(crate) enum Caller {
 impl Caller {
     /// Whether any program or web page could send requests as this caller: it needs no token, or the well-known local
     /// one.
-    pub(crate) fn is_public(self) -> bool {
+    pub fn is_public(self) -> bool {
         match self {
             Self::Anonymous => true,
             Self::Token(digest) => digest == body_digest(LOCAL_TOKEN.as_bytes()).0,
@@ -36,7 +36,7 @@ impl Caller {
     }
 
     /// A number by which queues distinguish callers, here and in stores. None if they cannot be distinguished.
-    pub(crate) fn number(self) -> Option<u64> {
+    pub fn number(self) -> Option<u64> {
         match self {
             Self::Anonymous => None,
             Self::Token(digest) => Some(digest),

@@ -139,7 +139,7 @@ pub(crate) async fn newest_view(control: &Control, deadline: Instant) -> Result<
 }
 
 /// Makes sure that the leader of every partition knows each catalog that this gateway receives. Runs until `stop`.
-pub(crate) async fn settle_updates(control: Arc<Control>, stop: CancellationToken) {
+pub async fn settle_updates(control: Arc<Control>, stop: CancellationToken) {
     let mut view = control.watch();
     let following = async {
         loop {
@@ -216,5 +216,5 @@ async fn ask(control: &Control, store: StoreId, groups: Vec<u32>, catalog_versio
     outcomes
 }
 
-#[cfg(test)]
-pub(crate) mod testkit;
+#[cfg(any(test, feature = "testkit"))]
+pub mod testkit;

@@ -21,20 +21,20 @@ use crate::scratch::ScratchPool;
 use crate::view::{self, ClusterView, Stores, ViewTask};
 
 /// One gateway. All of its parts are safe for concurrent use.
-pub(crate) struct Control {
+pub struct Control {
     view: watch::Receiver<Arc<ClusterView>>,
     /// The newest catalog version that answers may use, see [`crate::catalog::settle_updates`].
     pub(crate) usable_catalog_version: watch::Sender<u64>,
     pub stores: Arc<Stores>,
-    pub router: Router,
+    pub(crate) router: Router,
     /// DuckDB processes without data, which parse statements and read types.
     pub scratch: ScratchPool,
     /// This process's name in answers.
     pub name: String,
     pub limits: Limits,
-    pub(crate) answers: AnswerMemory,
+    pub answers: AnswerMemory,
     pub metrics: Arc<Metrics>,
-    pub running: Arc<RunningQueries>,
+    pub(crate) running: Arc<RunningQueries>,
     /// The memory limit of statements in this process and its children together, in bytes.
     pub memory_bytes: u64,
     /// The number of threads for such statements.
@@ -46,7 +46,7 @@ pub(crate) struct Control {
 impl Control {
     /// Starts to follow the cluster, until `stop`. The second value is the task that updates the view. The caller has
     /// to run [`crate::catalog::settle_updates`], without which answers wait for each new catalog.
-    pub(crate) fn start(config: &ControlConfig, stop: CancellationToken) -> anyhow::Result<(Arc<Self>, ViewTask)> {
+    pub fn start(config: &ControlConfig, stop: CancellationToken) -> anyhow::Result<(Arc<Self>, ViewTask)> {
         let scratch = ScratchPool::open(config.threads).context("a scratch database cannot be opened")?;
         let stores = Arc::new(Stores::new(config.credential.clone()));
         let metrics = Arc::new(Metrics::new().context("the metrics cannot be set up")?);
@@ -71,22 +71,23 @@ impl Control {
     }
 
     /// The newest known state of the cluster.
-    pub(crate) fn view(&self) -> Arc<ClusterView> {
+    pub fn view(&self) -> Arc<ClusterView> {
         self.view.borrow().clone()
     }
 
     /// A receiver of the cluster's state, which is notified of changes.
-    pub(crate) fn watch(&self) -> watch::Receiver<Arc<ClusterView>> {
+    pub fn watch(&self) -> watch::Receiver<Arc<ClusterView>> {
         self.view.clone()
     }
 
     /// The deadline of a request that begins now.
-    pub(crate) fn deadline(&self) -> Instant {
+    pub fn deadline(&self) -> Instant {
         Instant::now() + self.limits.append_time
     }
 
     /// A gateway for tests: its view is what `view` contains, and it connects to no cluster.
-    #[cfg(test)]
+    #[cfg(any(test, feature = "testkit"))]
+    #[allow(clippy::unwrap_used)]
     pub(crate) fn scripted(view: watch::Receiver<Arc<ClusterView>>, stores: Arc<Stores>) -> Self {
         let metrics = Arc::new(Metrics::new().unwrap());
         Self {

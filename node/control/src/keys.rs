@@ -25,7 +25,7 @@ use crate::problem::{Code, Problem};
 use crate::route::{AppendError, Part, WrittenPart};
 use crate::write::WriteError;
 
-pub(crate) mod changes;
+pub mod changes;
 mod listing;
 pub(crate) mod prefixes;
 
@@ -43,7 +43,7 @@ const LISTED_BYTES: usize = 4 << 20;
 
 /// A client's transaction: changes that are made at one moment, if its conditions are met.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct KeyTransaction {
+pub struct KeyTransaction {
     pub compare: Vec<Compare>,
     pub then: Vec<Change>,
     pub otherwise: Vec<Change>,
@@ -54,7 +54,7 @@ pub(crate) struct KeyTransaction {
 
 impl KeyTransaction {
     /// The client's keys and the leases that it names, without the internal marks of values that expire.
-    pub(crate) fn keys(&self) -> impl Iterator<Item = &[u8]> {
+    pub fn keys(&self) -> impl Iterator<Item = &[u8]> {
         let changes = self.then.iter().chain(&self.otherwise).map(|change| change.key.as_ref());
         let all = self.compare.iter().map(|compare| compare.key.as_ref()).chain(changes);
         all.filter(|key| key.first() != Some(&SYSTEM_PREFIX)).chain(self.leases())
@@ -91,14 +91,14 @@ impl KeyTransaction {
     }
 }
 
-pub(crate) fn too_many_parts() -> Problem {
+pub fn too_many_parts() -> Problem {
     let detail = format!("a transaction has up to {} conditions and changes", limits::TRANSACTION_PARTS);
     Problem::new(Code::BadRequest, detail)
 }
 
 /// Executes a transaction exactly once. If it is repeated under a client's key, this returns the result of the first
 /// time.
-pub(crate) async fn transact(
+pub async fn transact(
     control: &Control,
     wanted: KeyTransaction,
     key: Option<&str>,
@@ -145,7 +145,7 @@ fn commit_unknown(error: AppendError, key: String) -> Problem {
 }
 
 /// The number of partitions. Fails if the cluster's level is too low for the feature `what`.
-pub(crate) fn partitions(control: &Control, what: &str, level: u32) -> Result<NonZeroU32, Problem> {
+pub fn partitions(control: &Control, what: &str, level: u32) -> Result<NonZeroU32, Problem> {
     let meta = control.view().meta.clone();
     let partitions = meta.partition_count().ok_or_else(Problem::not_ready)?;
     if meta.level < level {
@@ -159,7 +159,7 @@ pub(crate) fn partitions(control: &Control, what: &str, level: u32) -> Result<No
 
 /// Reads keys for one request.
 #[derive(Clone, Copy)]
-pub(crate) struct KeyReader<'a> {
+pub struct KeyReader<'a> {
     pub control: &'a Control,
     pub consistency: Consistency,
     pub deadline: Instant,
@@ -167,12 +167,12 @@ pub(crate) struct KeyReader<'a> {
 
 impl KeyReader<'_> {
     /// The key with its value, if it exists, and how outdated the answer may be.
-    pub(crate) async fn get(self, key: &str) -> Result<(Option<KeyWithValue>, Option<Staleness>), Problem> {
+    pub async fn get(self, key: &str) -> Result<(Option<KeyWithValue>, Option<Staleness>), Problem> {
         self.get_beside(key, key.to_owned().into()).await
     }
 
     /// Like [`Self::get`], for a key in the partition of the key `other`. A queue's own keys are in that of its name.
-    pub(crate) async fn get_beside(
+    pub async fn get_beside(
         self,
         other: &str,
         key: Bytes,
@@ -185,13 +185,7 @@ impl KeyReader<'_> {
 
     /// The first `limit` keys with this prefix that come after `after`, and whether there are more. Each partition is
     /// read at one moment, but different partitions at different moments.
-    pub(crate) async fn list(
-        self,
-        prefix: &str,
-        after: &str,
-        limit: u32,
-        keys_only: bool,
-    ) -> Result<KeysResponse, Problem> {
+    pub async fn list(self, prefix: &str, after: &str, limit: u32, keys_only: bool) -> Result<KeysResponse, Problem> {
         let count = self.control.view().meta.partition_count().ok_or_else(Problem::not_ready)?;
         let partitions = if prefix.contains('/') {
             vec![kv::partition_of(prefix, count)]
@@ -272,7 +266,7 @@ impl KeyReader<'_> {
 
     /// The next keys of one partition that have this prefix and come after `after`, and whether there are more.
     /// Internal keys are included only if the prefix is one of theirs.
-    pub(crate) async fn own(
+    pub async fn own(
         self,
         partition: PartitionId,
         prefix: &'static [u8],
@@ -294,7 +288,7 @@ fn combined_staleness(stale: Vec<Option<Staleness>>) -> Option<Staleness> {
 }
 
 /// A key with its value, as the API returns it.
-pub(crate) fn info(KeyWithValue { key, value, revision, ttl_ms, lease }: KeyWithValue) -> KeyInfo {
+pub fn info(KeyWithValue { key, value, revision, ttl_ms, lease }: KeyWithValue) -> KeyInfo {
     // Takes over the bytes if nothing else uses them, as in listings, and copies them otherwise.
     let text = |key: Bytes| {
         String::from_utf8(key.into()).unwrap_or_else(|error| String::from_utf8_lossy(error.as_bytes()).into_owned())

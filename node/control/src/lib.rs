@@ -1,40 +1,44 @@
-//! The stateless gateway: HTTP in, rows and statements out to the stores.
+//! The gateway's core, which knows no protocol: rows and statements in, calls to the stores out.
 //!
-//! Path of a row: `api::rows` or `statement::dml` → `write` → `route::split` → `route::Router`.
-//! Path of a statement: `api::sql` → `statement` → `answer` → `render`. Both read the cluster's state from `view`, and
-//! stay within the limits of their `caller`.
+//! A server has the [`Gateway`] authenticate a client, and gets a [`Session`]. Only a session runs statements and
+//! writes rows, and it checks the token's rights and budgets itself.
+//!
+//! Path of a row: `upload` or `statement::dml` → `write` → `route::split` → `route::Router`.
+//! Path of a statement: `session` → `statement` → `answer`. Both read the cluster's state from `view`.
 
-mod answer;
-mod api;
-mod caller;
-mod catalog;
+pub mod answer;
+pub mod caller;
+pub mod catalog;
 mod config;
 mod control;
-mod embedded;
-mod jobs;
-mod keys;
-mod meter;
-mod metrics;
+pub mod encode;
+mod gateway;
+pub mod jobs;
+pub mod keys;
+pub mod meter;
+pub mod metrics;
+mod notice;
 mod problem;
-mod render;
-mod result_format;
 mod route;
-mod run;
 mod running;
 mod scratch;
-mod service;
+mod session;
+mod settings;
 mod statement;
-#[cfg(test)]
-mod testkit;
-mod view;
+#[cfg(any(test, feature = "testkit"))]
+pub mod testkit;
+pub mod upload;
+pub mod view;
 mod write;
 
-pub use api::document as openapi;
+pub use answer::Answer;
+pub use caller::{Bearer, Caller, Role};
 pub use config::{ControlConfig, Limits, SpillConfig, TlsFiles};
-pub use embedded::plain_endpoints;
+pub use control::Control;
+pub use gateway::Gateway;
 pub use metrics::DEFINITIONS as METRICS;
-pub use problem::Code as ErrorCode;
-use raftduck_formats::Format;
-pub use render::ndjson;
-use result_format::ResultFormat;
-pub use run::run;
+pub use notice::Notice;
+pub use problem::{Code, Problem, SOON};
+pub use raftduck_sql::Param;
+pub use session::{Session, TransactionStatus, split_script};
+pub use statement::{Description, Options, Params, Statement, StatementOutcome as Outcome, table_bytes, table_info};

@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 /// The stage that a request is in. It is in one stage at a time.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Stage {
+pub enum Stage {
     /// The statement or the rows are being parsed.
     Parse,
     /// It is being planned.
@@ -23,7 +23,7 @@ pub(crate) enum Stage {
 
 impl Stage {
     /// The stage's name in the list of queries.
-    pub(crate) fn name(self) -> &'static str {
+    pub fn name(self) -> &'static str {
         match self {
             Self::Parse => "parse",
             Self::Plan => "plan",
@@ -52,7 +52,7 @@ const TRACED: usize = 10_000;
 
 /// The measurements of one request, from its arrival on. Clones share them.
 #[derive(Clone, Debug)]
-pub(crate) struct Meter {
+pub struct Meter {
     arrived: Instant,
     counted: Arc<Mutex<Measurements>>,
 }
@@ -125,16 +125,16 @@ impl Meter {
         self.arrived
     }
 
-    pub(crate) fn elapsed(&self) -> Duration {
+    pub fn elapsed(&self) -> Duration {
         self.arrived.elapsed()
     }
 
-    pub(crate) fn elapsed_ms(&self) -> f64 {
+    pub fn elapsed_ms(&self) -> f64 {
         self.elapsed().as_secs_f64() * 1e3
     }
 
     /// Counts the time from now on for `stage`.
-    pub(crate) fn enter(&self, stage: Stage) {
+    pub fn enter(&self, stage: Stage) {
         self.counted.lock().enter(stage, Instant::now());
     }
 
@@ -148,7 +148,7 @@ impl Meter {
     }
 
     /// Sets the kind of the plan.
-    pub(crate) fn plan(&self, name: &'static str) {
+    pub fn plan(&self, name: &'static str) {
         self.counted.lock().plan = Some(name);
     }
 
@@ -158,12 +158,12 @@ impl Meter {
     }
 
     /// Sets how many partitions are read or written.
-    pub(crate) fn partitions(&self, count: usize) {
+    pub fn partitions(&self, count: usize) {
         self.counted.lock().partitions = u32::try_from(count).unwrap_or(u32::MAX);
     }
 
     /// Adds to the rows and bytes that stores have read.
-    pub(crate) fn read(&self, rows: u64, bytes: u64) {
+    pub fn read(&self, rows: u64, bytes: u64) {
         let mut counted = self.counted.lock();
         let (rows_before, bytes_before) = counted.read.unwrap_or_default();
         counted.read = Some((rows_before.saturating_add(rows), bytes_before.saturating_add(bytes)));
@@ -197,7 +197,7 @@ impl Meter {
     }
 
     /// The statistics up to now; `None` for a request that runs nothing.
-    pub(crate) fn statistics(&self) -> Option<Statistics> {
+    pub fn statistics(&self) -> Option<Statistics> {
         self.counted.lock().statistics(Instant::now())
     }
 }

@@ -82,7 +82,7 @@ pub const DEFINITIONS: &[Definition] = &[
 /// Fine for appends and point queries, coarse for scans.
 const SECONDS: &[f64] = &[0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0];
 
-pub(crate) struct Metrics {
+pub struct Metrics {
     registry: Registry,
     requests: IntCounterVec,
     request_seconds: HistogramVec,
@@ -99,7 +99,7 @@ pub(crate) struct Metrics {
 }
 
 impl Metrics {
-    pub(crate) fn new() -> prometheus::Result<Self> {
+    pub fn new() -> prometheus::Result<Self> {
         let registry = Registry::new();
         let counters = |of: Definition| add(&registry, IntCounterVec::new(Opts::new(of.name, of.help), of.labels)?);
         let histograms = |of: Definition| {
@@ -132,26 +132,26 @@ impl Metrics {
     }
 
     /// Counts a request as in flight until the guard is dropped.
-    pub(crate) fn request_begins(&self) -> InFlight {
+    pub fn request_begins(&self) -> InFlight {
         self.in_flight.inc();
         InFlight(self.in_flight.clone())
     }
 
     /// Counts an answered request. `route` is the path's pattern, so that no client can create labels.
-    pub(crate) fn request(&self, route: &str, method: &str, status: &str, elapsed: Duration) {
+    pub fn request(&self, route: &str, method: &str, status: &str, elapsed: Duration) {
         self.requests.with_label_values(&[route, method, status]).inc();
         self.request_seconds.with_label_values(&[route]).observe(elapsed.as_secs_f64());
     }
 
-    pub(crate) fn problem(&self, code: &str) {
+    pub fn problem(&self, code: &str) {
         self.problems.with_label_values(&[code]).inc();
     }
 
-    pub(crate) fn rows(&self, rows: u64, duplicate: bool) {
+    pub fn rows(&self, rows: u64, duplicate: bool) {
         self.rows.with_label_values(&[if duplicate { "true" } else { "false" }]).inc_by(rows);
     }
 
-    pub(crate) fn statement(&self, plan: &'static str, elapsed: Duration) {
+    pub fn statement(&self, plan: &'static str, elapsed: Duration) {
         self.statements.with_label_values(&[plan]).inc();
         self.statement_seconds.with_label_values(&[plan]).observe(elapsed.as_secs_f64());
     }
@@ -162,7 +162,7 @@ impl Metrics {
     }
 
     /// All metrics in Prometheus' text format. Some are computed from `view` and the bytes reserved for bodies.
-    pub(crate) fn text(&self, view: &ClusterView, body_bytes: usize) -> prometheus::Result<String> {
+    pub fn text(&self, view: &ClusterView, body_bytes: usize) -> prometheus::Result<String> {
         let connected = view.meta.stores.keys().filter(|id| view.stores.get(id).is_some_and(|s| s.connected)).count();
         self.stores.with_label_values(&["connected"]).set(connected as f64);
         self.stores.with_label_values(&["missing"]).set(view.meta.stores.len().saturating_sub(connected) as f64);
@@ -180,7 +180,7 @@ fn add<M: Collector + Clone + 'static>(registry: &Registry, metric: M) -> promet
 }
 
 /// See [`Metrics::request_begins`].
-pub(crate) struct InFlight(Gauge);
+pub struct InFlight(Gauge);
 
 impl Drop for InFlight {
     fn drop(&mut self) {

@@ -2,23 +2,19 @@
 
 use std::time::Duration;
 
-use axum::http::{HeaderValue, header};
-use axum::response::{IntoResponse, Response};
+use raftduck_formats::render::ResultFormat;
 use raftduck_model::{PartitionId, error_chain, limits};
-use raftduck_wire::http::plain::Failure;
-use raftduck_wire::http::{self, media};
-use serde::Serialize;
-
-use crate::ResultFormat;
+use raftduck_wire::http;
 
 mod from;
+mod sqlstate;
 mod write;
 
 /// Longer texts of a problem are cut off after this many bytes. Some quote names of the request, which may be as long
 /// as its body, and no memory is reserved for a problem until its client has read it.
 const TEXT_BYTES: usize = 8 << 10;
 /// The usual delay before a retry, for conditions that end by themselves.
-pub(crate) const SOON: Duration = Duration::from_secs(1);
+pub const SOON: Duration = Duration::from_secs(1);
 
 raftduck_wire::codes! {
     /// The request is invalid, or its parts contradict each other.
@@ -61,6 +57,10 @@ raftduck_wire::codes! {
     TableDropped = 409 "table_dropped",
     /// The statement was cancelled: nothing was written.
     Cancelled = 409 "cancelled",
+    /// A row has the primary key of another: nothing was written.
+    DuplicateKey = 409 "duplicate_key",
+    /// The statement has written all of its rows, but its RETURNING clause has no result.
+    NotReturned = 409 "not_returned",
     /// The lease no longer holds the job.
     LeaseOver = 409 "lease_over",
     /// The queue is being drained.
@@ -109,10 +109,13 @@ raftduck_wire::codes! {
     DiskFull = 507 "disk_full",
 }
 
-/// An error response.
+/// An error as a client gets it, through any protocol.
 #[must_use]
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Problem {
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[error("{}", body.detail)]
+pub struct Problem {
+    /// The SQLSTATE, if it does not follow from the code and the text.
+    sqlstate: Option<&'static str>,
     code: Code,
     retry_after: Option<Duration>,
     body: Box<http::Problem>,
@@ -120,7 +123,7 @@ pub(crate) struct Problem {
 
 impl Problem {
     /// A problem with this code. `detail` says what happened, and names the offending part.
-    pub(crate) fn new(code: Code, detail: impl Into<String>) -> Self {
+    pub fn new(code: Code, detail: impl Into<String>) -> Self {
         let status = code.status();
         let body = http::Problem {
             kind: "about:blank".to_owned(),
@@ -130,39 +133,39 @@ impl Problem {
             detail: detail.into(),
             ..http::Problem::default()
         };
-        Self { code, retry_after: None, body: Box::new(body) }
+        Self { sqlstate: None, code, retry_after: None, body: Box::new(body) }
     }
 
     /// An internal error. The client only learns that there is one; the log has the details.
-    pub(crate) fn internal(error: &dyn std::error::Error) -> Self {
+    pub fn internal(error: &dyn std::error::Error) -> Self {
         // Logged as a quoted string: the error may contain a client's values, and these may contain line breaks.
         tracing::error!(error = error_chain(error), "a request failed with an internal error");
         Self::new(Code::Internal, "the server failed; its log says why")
     }
 
-    pub(crate) fn detail(mut self, detail: impl Into<String>) -> Self {
+    pub fn detail(mut self, detail: impl Into<String>) -> Self {
         self.body.detail = detail.into();
         self
     }
 
-    pub(crate) fn hint(mut self, hint: impl Into<String>) -> Self {
+    pub fn hint(mut self, hint: impl Into<String>) -> Self {
         self.body.hint = Some(hint.into());
         self
     }
 
     /// Adds the number of the offending row, from 1.
-    pub(crate) fn row(mut self, row: u64) -> Self {
+    pub fn row(mut self, row: u64) -> Self {
         self.body.row = (row > 0).then_some(row);
         self
     }
 
     /// Adds the numbers of all offending rows, from 1.
-    pub(crate) fn refused_rows(mut self, rows: Vec<u64>) -> Self {
+    pub fn refused_rows(mut self, rows: Vec<u64>) -> Self {
         self.body.refused_rows = rows;
         self
     }
 
-    pub(crate) fn column(mut self, column: impl Into<String>) -> Self {
+    pub fn column(mut self, column: impl Into<String>) -> Self {
         self.body.column = Some(column.into());
         self
     }
@@ -174,65 +177,63 @@ impl Problem {
     }
 
     /// Adds the byte offset of the error in the request's SQL.
-    pub(crate) fn offset(mut self, offset: Option<usize>) -> Self {
+    pub fn offset(mut self, offset: Option<usize>) -> Self {
         self.body.offset = offset.map(|offset| offset as u64);
         self
     }
 
-    pub(crate) fn retry_after(mut self, wait: Duration) -> Self {
+    pub fn retry_after(mut self, wait: Duration) -> Self {
         self.retry_after = Some(wait);
         self
     }
 
     /// Adds the partitions whose rows are written, and those whose rows are not, or perhaps not.
-    pub(crate) fn partitions(mut self, written: &[PartitionId], failed: impl IntoIterator<Item = PartitionId>) -> Self {
+    pub fn partitions(mut self, written: &[PartitionId], failed: impl IntoIterator<Item = PartitionId>) -> Self {
         self.body.written_partitions = written.iter().map(|partition| partition.0).collect();
         self.body.failed_partitions = failed.into_iter().map(|partition| partition.0).collect();
         self
     }
 
-    pub(crate) fn code(&self) -> Code {
+    pub fn code(&self) -> Code {
         self.code
     }
 
-    pub(crate) fn body(&self) -> &http::Problem {
+    pub fn body(&self) -> &http::Problem {
         &self.body
     }
 
-    /// The response's body with the request's id. `plain` selects the format of the plain endpoints.
-    pub(crate) fn naming(mut self, id: &str, plain: bool) -> Vec<u8> {
-        self.body.request_id = Some(id.to_owned());
-        if plain { text(&Failure::from(*self.body)) } else { text(&self.body) }
+    /// When the request is worth repeating, if it is.
+    pub fn retry_delay(&self) -> Option<Duration> {
+        self.retry_after
     }
 
-    /// The response of a plain endpoint, without the request's id.
-    pub(crate) fn plain(self) -> Response {
-        let body = text(&Failure::from(self.body().clone()));
-        let mut response = self.into_response();
-        *response.body_mut() = body.into();
-        response
+    /// Cuts off long texts, before the problem is sent.
+    pub fn abridged(mut self) -> Self {
+        let http::Problem { detail, hint, column, .. } = &mut *self.body;
+        [Some(detail), hint.as_mut(), column.as_mut()].into_iter().flatten().for_each(cut_off);
+        self
     }
 
     /// The body is too large, either as it was sent or after decompression.
-    pub(crate) fn too_large(limit: usize, what: &str) -> Self {
+    pub fn too_large(limit: usize, what: &str) -> Self {
         Self::new(Code::TooLarge, format!("{what} has more than {limit} bytes"))
             .hint("send less at once: rows and jobs may come in several requests, each with its own Idempotency-Key")
     }
 
     /// Too many requests are in progress.
-    pub(crate) fn busy(detail: impl Into<String>) -> Self {
+    pub fn busy(detail: impl Into<String>) -> Self {
         // An earlier attempt may have written something.
         Self::new(Code::Busy, detail).retry_after(SOON).hint("this attempt did nothing: send it again")
     }
 
     /// No leader of a partition answers.
-    pub(crate) fn no_leader(detail: impl Into<String>) -> Self {
+    pub fn no_leader(detail: impl Into<String>) -> Self {
         Self::new(Code::NoLeader, detail)
             .retry_after(SOON)
             .hint("this attempt did nothing: send it again; a majority of every partition's stores must be up")
     }
 
-    pub(crate) fn no_such_table(name: &str) -> Self {
+    pub fn no_such_table(name: &str) -> Self {
         let ending = name.rsplit_once('.').map(|(_, ending)| ending.to_ascii_lowercase()).unwrap_or_default();
         // DuckDB's own shell reads files in this way.
         let is_file = ResultFormat::of_extension(&ending).is_some() || matches!(ending.as_str(), "gz" | "zst");
@@ -244,13 +245,13 @@ impl Problem {
     }
 
     /// The table does not have this column.
-    pub(crate) fn no_such_column(detail: String, column: String) -> Self {
+    pub fn no_such_column(detail: String, column: String) -> Self {
         let problem = Self::new(Code::NoSuchColumn, detail).column(column);
         problem.hint("leave it out, or add it with ALTER TABLE … ADD COLUMN")
     }
 
     /// The gateway does not know the cluster yet.
-    pub(crate) fn not_ready() -> Self {
+    pub fn not_ready() -> Self {
         Self::new(Code::NotReady, "this gateway knows of no cluster yet").retry_after(SOON).hint(
             "start the workers, see that the gateway's `--stores` names them, and run `raftduck bootstrap` once for a \
              new cluster",
@@ -271,31 +272,6 @@ fn cut_off(text: &mut String) {
     if text.len() > TEXT_BYTES {
         text.truncate(text.floor_char_boundary(TEXT_BYTES));
         text.push('…');
-    }
-}
-
-/// Serialises a problem. It contains only text and numbers, so this cannot fail.
-fn text(problem: &impl Serialize) -> Vec<u8> {
-    serde_json::to_vec(problem).unwrap_or_default()
-}
-
-impl IntoResponse for Problem {
-    fn into_response(mut self) -> Response {
-        let http::Problem { detail, hint, column, .. } = &mut *self.body;
-        [Some(detail), hint.as_mut(), column.as_mut()].into_iter().flatten().for_each(cut_off);
-        let mut response = (self.code.status(), text(&self.body)).into_response();
-        let headers = response.headers_mut();
-        headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(media::PROBLEM));
-        if let Some(wait) = self.retry_after {
-            // The header's unit is whole seconds.
-            headers.insert(header::RETRY_AFTER, HeaderValue::from(wait.as_millis().div_ceil(1000).max(1) as u64));
-        }
-        if self.code == Code::Unauthorized {
-            headers.insert(header::WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
-        }
-        // The middleware that counts problems and adds the request's id reads it from here.
-        response.extensions_mut().insert(self);
-        response
     }
 }
 

@@ -126,7 +126,7 @@ impl RunningQuery {
             {
                 return pieces.poll_next_unpin(context);
             }
-            Poll::Ready(Some(Err(ResultError::Lost("the query was cancelled".to_owned()))))
+            Poll::Ready(Some(Err(ResultError::Cancelled)))
         });
         rows.boxed()
     }

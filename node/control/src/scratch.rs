@@ -12,7 +12,7 @@ use crate::caller::Caller;
 pub(crate) use raftduck_engine::ScratchError;
 
 /// Callers wait in turn for a free process.
-pub(crate) struct ScratchPool {
+pub struct ScratchPool {
     free: Arc<Mutex<Vec<Scratch>>>,
     turns: FairQueue,
 }
@@ -20,10 +20,10 @@ pub(crate) struct ScratchPool {
 /// No process was free in time.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("too many statements are being parsed")]
-pub(crate) struct NoFreeProcess;
+pub struct NoFreeProcess;
 
 impl ScratchPool {
-    pub(crate) fn open(threads: usize) -> Result<Self, ScratchError> {
+    pub fn open(threads: usize) -> Result<Self, ScratchError> {
         let machine = Machine::current();
         let count = machine.parsers(threads);
         let all: Vec<_> = (0..count).map(|_| Scratch::in_child_process(program(), machine.parser_bytes())).collect();
@@ -34,7 +34,7 @@ impl ScratchPool {
     }
 
     /// A pool for tests. Their program cannot be started as a child process.
-    #[cfg(test)]
+    #[cfg(any(test, feature = "testkit"))]
     pub(crate) fn in_this_process() -> Result<Self, ScratchError> {
         Ok(Self { free: Arc::new(Mutex::new(vec![Scratch::open()?])), turns: FairQueue::new(1, 1) })
     }
@@ -44,7 +44,7 @@ impl ScratchPool {
     ///
     /// # Errors
     /// If none is free before `deadline`, or if `work` panics.
-    pub(crate) async fn run<T: Send + 'static>(
+    pub async fn run<T: Send + 'static>(
         &self,
         caller: Caller,
         deadline: Instant,

@@ -1,4 +1,4 @@
-//! Runs the statements of `POST /v1/sql`: queries, writes and changes of the catalog.
+//! Runs statements: queries, writes and changes of the catalog.
 //!
 //! DuckDB parses a query, and `raftduck_sql` checks and plans it. Then stores answer it alone, or a query process runs
 //! it on rows that several stores send. Until the first rows have arrived, a store that cannot answer is replaced by
@@ -12,7 +12,7 @@ use std::sync::{Arc, OnceLock};
 
 use raftduck_engine::{FairQueue, Scratch};
 use raftduck_model::meta::MetaCommand;
-use raftduck_sql::{Insert, ParsedStatement, classify};
+use raftduck_sql::{Insert, ParsedStatement};
 use raftduck_wire::http::{Consistency, DdlAnswer, RowsAnswer};
 use tokio::sync::Semaphore;
 use tokio::time::timeout_at;
@@ -21,10 +21,14 @@ mod cache;
 mod computed;
 mod ddl;
 mod definition;
+mod describe;
 mod dml;
 mod error;
 mod gather;
+pub(crate) mod held;
 mod hidden_columns;
+mod params;
+mod parsed;
 mod prepare;
 mod remote;
 mod request;
@@ -36,10 +40,16 @@ mod system_tables;
 #[cfg(test)]
 mod testkit;
 
-pub(crate) use ddl::table_info;
+pub use ddl::table_info;
+pub use describe::Description;
+pub(crate) use describe::describe;
 pub(crate) use error::StatementError;
-pub(crate) use remote::size::table_bytes;
-pub(crate) use request::{RequestContext, RequestOrigin, StatementBody, StatementRequest};
+pub use params::Params;
+pub use parsed::Statement;
+pub(crate) use parsed::StatementKind;
+pub use remote::size::table_bytes;
+pub use request::Options;
+pub(crate) use request::{RequestContext, StatementRequest};
 
 use crate::answer::Answer;
 use crate::caller::{CallerLimits, Role};
@@ -99,7 +109,7 @@ pub(crate) struct Statements {
     pushdowns: Arc<Semaphore>,
 }
 
-pub(crate) enum StatementOutcome {
+pub enum StatementOutcome {
     /// CREATE, DROP, ALTER.
     Done(DdlAnswer),
     /// INSERT, UPDATE, DELETE and CREATE TABLE … AS.
@@ -167,7 +177,7 @@ pub(crate) async fn run(
 impl Execution<'_> {
     async fn run(self) -> Result<StatementOutcome, StatementError> {
         let Self { control, asked, .. } = self;
-        let needs_newest_catalog = match classify(&asked.sql)? {
+        let needs_newest_catalog = match &*asked.head {
             // The meta group checks these against the newest catalog.
             ParsedStatement::CreateTable(_) | ParsedStatement::DropTable { .. } | ParsedStatement::AddColumn { .. } => {
                 return self.attempt().await;
@@ -185,7 +195,7 @@ impl Execution<'_> {
             | ParsedStatement::CreateTableAs(_)
             | ParsedStatement::InsertValues(Insert { columns: None, .. })
             | ParsedStatement::InsertSelect(Insert { columns: None, .. }) => true,
-            ParsedStatement::Select { text, .. } if system_tables::may_name_catalog(&text) => true,
+            ParsedStatement::Select { text, .. } if system_tables::may_name_catalog(text) => true,
             ParsedStatement::Select { .. }
             | ParsedStatement::InsertValues(_)
             | ParsedStatement::InsertSelect(_)
@@ -206,7 +216,7 @@ impl Execution<'_> {
         let Self { control, asked, .. } = self;
         asked.call.meter.enter(Stage::Parse);
         // Writes have deadlines of their own, and their errors say what was written. Queries just end at the deadline.
-        match classify(&asked.sql)? {
+        match ParsedStatement::clone(&asked.head) {
             ParsedStatement::CreateTable(head) => ddl::create(self, head).await.map(StatementOutcome::Done),
             ParsedStatement::DropTable { name, if_exists } => {
                 let command = MetaCommand::DropTable { name, if_exists };
@@ -278,16 +288,16 @@ mod tests {
     use super::*;
     use crate::problem::{Code, Problem};
     use crate::route::testkit::cluster;
-    use crate::statement::testkit::call;
+    use crate::statement::testkit::{call, request_with};
     use crate::testkit::{column, control_with, table};
 
     #[tokio::test]
     async fn a_query_before_there_is_a_cluster_says_how_to_create_one() {
         let control = control_with(Default::default());
-        for body in [r#"{"sql": "SELECT * FROM t"}"#, r#"{"sql": "SELECT * FROM t", "consistency": "stale"}"#] {
-            let asked = StatementBody::from_json(body.as_bytes()).unwrap().check(call()).unwrap();
+        for consistency in [Consistency::Linearizable, Consistency::Stale] {
+            let asked = request_with("SELECT * FROM t", Options { consistency, ..Options::default() }, call());
             let problem = Problem::from(run(&control, &Statements::default(), &asked).await.err().unwrap());
-            assert_eq!(problem.code(), Code::NotReady, "{body}");
+            assert_eq!(problem.code(), Code::NotReady, "{consistency:?}");
             assert!(problem.body().hint.as_ref().unwrap().contains("`raftduck bootstrap`"), "{problem:?}");
         }
     }
@@ -297,12 +307,12 @@ mod tests {
         let cluster = cluster().await;
         cluster.tell(&table(vec![column("k", ColumnType::BigInt)]));
         let (control, statements) = (cluster.control(), Statements::default());
-        let run = async |body: &'static str| {
-            let asked = StatementBody::from_json(body.as_bytes()).unwrap().check(call()).unwrap();
+        let run = async |sql: &'static str, consistency| {
+            let asked = request_with(sql, Options { consistency, ..Options::default() }, call());
             run(&control, &statements, &asked).await
         };
-        run(r#"{"sql": "INSERT INTO t (k) SELECT 1"}"#).await.unwrap();
-        assert!(run(r#"{"sql": "DESCRIBE missing", "consistency": "stale"}"#).await.is_err());
+        run("INSERT INTO t (k) SELECT 1", Consistency::Linearizable).await.unwrap();
+        assert!(run("DESCRIBE missing", Consistency::Stale).await.is_err());
         let told = control.metrics.text(&control.view(), 0).unwrap();
         let counted: Vec<_> = told.lines().filter(|line| line.starts_with("raftduck_statements_total{")).collect();
         assert_eq!(counted, [r#"raftduck_statements_total{plan="insert"} 1"#]);

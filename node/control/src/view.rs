@@ -3,7 +3,7 @@
 
 mod merge;
 mod rollback;
-pub(crate) mod status;
+pub mod status;
 mod watch;
 
 use std::collections::{BTreeMap, HashMap};
@@ -19,11 +19,12 @@ use raftduck_wire::{credential::Credential, rpc};
 
 pub(crate) use merge::Merge;
 pub(crate) use rollback::StateLost;
-pub(crate) use watch::{ViewTask, watch};
+pub use watch::ViewTask;
+pub(crate) use watch::watch;
 
 /// A snapshot of the cluster's state. It is never changed, only replaced.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(crate) struct ClusterView {
+pub struct ClusterView {
     /// The newest catalog and partition map that any store has reported.
     pub meta: Arc<Meta>,
     /// Each group's leader, as the report with the highest term names it.
@@ -33,7 +34,7 @@ pub(crate) struct ClusterView {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Leader {
+pub struct Leader {
     pub store: StoreId,
     pub term: u64,
     /// The leader itself has reported that it accepts writes.
@@ -41,7 +42,7 @@ pub(crate) struct Leader {
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct StoreView {
+pub struct StoreView {
     /// The store's Watch stream is open.
     pub connected: bool,
     /// The store's volume is too full for new rows.
@@ -51,7 +52,7 @@ pub(crate) struct StoreView {
 
 /// The state of one replica, as its store reported it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct GroupView {
+pub struct GroupView {
     pub role: Role,
     pub term: u64,
     /// The replica that it considers the leader.
@@ -68,7 +69,7 @@ pub(crate) struct GroupView {
 
 impl ClusterView {
     /// The last known leader of a group. It may be down meanwhile.
-    pub(crate) fn leader(&self, group: GroupId) -> Option<Leader> {
+    pub fn leader(&self, group: GroupId) -> Option<Leader> {
         self.leaders.get(&group).copied()
     }
 
@@ -81,7 +82,7 @@ impl ClusterView {
     }
 
     /// Whether the store leads any partition except the one for replicated tables.
-    pub(crate) fn leads_any(&self, store: StoreId) -> bool {
+    pub fn leads_any(&self, store: StoreId) -> bool {
         self.meta.partitions.iter().any(|partition| self.leads(store, partition))
     }
 
@@ -90,7 +91,7 @@ impl ClusterView {
     }
 
     /// The same view, reduced to the partitions that the store leads.
-    pub(crate) fn led_by(&self, store: StoreId) -> Self {
+    pub fn led_by(&self, store: StoreId) -> Self {
         let mut meta = Meta::clone(&self.meta);
         meta.partitions.retain(|partition| self.leads(store, partition));
         meta.everywhere = meta.everywhere.filter(|partition| self.leads(store, partition));
@@ -105,20 +106,20 @@ impl ClusterView {
     }
 
     /// The stores whose Watch stream is open.
-    pub(crate) fn connected(&self) -> impl Iterator<Item = StoreId> {
+    pub fn connected(&self) -> impl Iterator<Item = StoreId> {
         self.stores.iter().filter(|(_, store)| store.connected).map(|(id, _)| *id)
     }
 }
 
 /// Connections to stores, one for each address, opened at the first use.
-pub(crate) struct Stores {
+pub struct Stores {
     credential: Credential,
     addresses: RwLock<BTreeMap<StoreId, String>>,
     clients: RwLock<HashMap<String, Arc<Multiplexer>>>,
 }
 
 impl Stores {
-    pub(crate) fn new(credential: Credential) -> Self {
+    pub fn new(credential: Credential) -> Self {
         Self { credential, addresses: RwLock::default(), clients: RwLock::default() }
     }
 
@@ -134,17 +135,17 @@ impl Stores {
     }
 
     /// The connection to a store; `None` if its address is unknown or invalid.
-    pub(crate) fn connection(&self, store: StoreId) -> Option<Arc<Multiplexer>> {
+    pub fn connection(&self, store: StoreId) -> Option<Arc<Multiplexer>> {
         self.connection_at(self.addresses.read().get(&store)?)
     }
 
     /// A client that uses [`Self::connection`].
-    pub(crate) fn client(&self, store: StoreId) -> Option<rpc::Store> {
+    pub fn client(&self, store: StoreId) -> Option<rpc::Store> {
         Some(self.connection(store)?.client())
     }
 
     /// A client for the store at `address`.
-    pub(crate) fn at(&self, address: &str) -> Option<rpc::Store> {
+    pub fn at(&self, address: &str) -> Option<rpc::Store> {
         Some(self.connection_at(address)?.client())
     }
 

@@ -1,4 +1,4 @@
-//! Reads rows from files as people save them, for the command line and for the gateway.
+//! Reads rows from files as people save them, for the command line and for the gateway. [`render`] writes results.
 //!
 //! Path of a file: [`unpack()`] opens archives and workbooks. [`detect()`] decides each file's dialect, a set of
 //! [`ReadOptions`], and [`NewTable`] joins the types that it saw. [`ChunkReader`] cuts a long text into bodies, and
@@ -19,6 +19,7 @@ mod options;
 mod parse;
 mod preview;
 mod records;
+pub mod render;
 mod syntax;
 #[cfg(test)]
 mod tests;

@@ -1,10 +1,10 @@
 //! Replaces parameters and the current time with constants.
 
-use crate::ast::{Call, Expr, ExprKind, Literal, LiteralKind, NodeMut, Select, Visit};
+use crate::ast::{Call, Expr, ExprKind, LiteralKind, NodeMut, Select, Visit};
 use crate::check::StatementInfo;
 use crate::clock::{Clock, clock_name, from_now};
-use crate::node::{cast, constant, function};
-use crate::params::{BindError, Params};
+use crate::node::{cast, cast_to, constant, function};
+use crate::params::{BindError, Params, Value, type_named};
 use crate::tree::Tree;
 
 mod names;
@@ -106,9 +106,16 @@ fn result_name(node: &Expr, facts: &StatementInfo) -> Option<String> {
     }
 }
 
+fn value_of(value: &Value) -> Expr {
+    match value.cast.as_deref().and_then(type_named) {
+        Some(kind) => cast_to(constant_of(value), kind),
+        None => constant_of(value),
+    }
+}
+
 /// A parameter's value as an expression. Since a NUL would end DuckDB's string constant, such a text becomes
 /// `decode('a\x00b'::BLOB)`.
-fn value_of(Literal { kind, text: content, .. }: &Literal) -> Expr {
+fn constant_of(Value { kind, text: content, .. }: &Value) -> Expr {
     if !content.contains('\0') {
         return constant(kind.clone(), content);
     }

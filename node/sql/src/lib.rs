@@ -27,6 +27,7 @@ mod plan;
 mod reduce;
 mod resolve;
 mod schema;
+pub mod session;
 #[cfg(test)]
 mod testkit;
 pub mod token;
@@ -38,7 +39,7 @@ pub use check::{CheckError, Columns, StatementInfo, check};
 pub use clock::Clock;
 pub use head::{Change, Explain, HeadError, Insert, ParsedStatement, classify};
 pub use limits::keep_limits;
-pub use params::{BindError, Params};
+pub use params::{BindError, Param, Params};
 pub use pivot::{MissingPivotValues, unlisted};
 pub use plan::{
     Destination, Plan, PlanError, PlanLine, SemiJoin, Shipment, StorePartitions, all_read_replicated, explain, plan,

@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 
 use serde_json::value::RawValue;
 
-use crate::ast::{Literal, LiteralKind};
+use crate::ast::{Expr, LiteralKind};
 use crate::head::STATEMENT_TOKENS;
+use crate::node::{constant, type_node};
 
 /// The maximum number of parameters in a statement. Any two of them are separated by another token.
 const MOST: usize = STATEMENT_TOKENS / 2;
@@ -13,7 +14,41 @@ const MOST: usize = STATEMENT_TOKENS / 2;
 /// The values of a statement's parameters, by number or by name in lower case, since DuckDB compares names without
 /// case. Numbers are kept as text.
 #[derive(Clone, Debug, Default)]
-pub struct Params(pub(crate) BTreeMap<String, Literal>);
+pub struct Params(pub(crate) BTreeMap<String, Value>);
+
+/// A parameter as a protocol with types sends it.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Param {
+    /// `None` is NULL.
+    pub text: Option<String>,
+    /// DuckDB's name of its type. Without one it is a string literal, which DuckDB casts as its place requires.
+    pub kind: Option<String>,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Value {
+    pub kind: LiteralKind,
+    pub text: String,
+    /// The name of the type to which the constant is cast.
+    pub cast: Option<String>,
+}
+
+impl From<Param> for Value {
+    fn from(Param { text, kind: cast }: Param) -> Self {
+        let kind = if text.is_some() { LiteralKind::String } else { LiteralKind::Null };
+        Self { kind, text: text.unwrap_or_default(), cast }
+    }
+}
+
+/// The tree of a type's name, such as `DECIMAL(9,2)[]`. `None` for those with names or other types in brackets.
+pub(crate) fn type_named(name: &str) -> Option<Expr> {
+    let item = name.trim_end_matches("[]");
+    let (base, sizes) = item.strip_suffix(')').and_then(|item| item.split_once('(')).unwrap_or((item, ""));
+    let size = |size: &str| size.trim().parse::<u32>().ok().map(|_| constant(LiteralKind::Integer, size.trim()));
+    let node = type_node(base, sizes.split_terminator(',').map(size).collect::<Option<_>>()?);
+    let is_plain = base.bytes().all(|byte| byte.is_ascii_alphanumeric() || b" _".contains(&byte));
+    is_plain.then(|| (0..(name.len() - item.len()) / 2).fold(node, |item, _| type_node("list", vec![item])))
+}
 
 /// Why values cannot be inserted into a statement.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
@@ -68,6 +103,20 @@ impl Params {
         Ok(Self(values))
     }
 
+    /// The values of `$1`, `$2`, …
+    pub fn typed(values: Vec<Param>) -> Self {
+        Self((1_usize..).zip(values).map(|(number, value)| (number.to_string(), value.into())).collect())
+    }
+
+    /// The values with these names.
+    pub fn only<'a>(&self, names: impl IntoIterator<Item = &'a String>) -> Self {
+        Self(names.into_iter().filter_map(|name| Some((name.clone(), self.0.get(name)?.clone()))).collect())
+    }
+
+    pub fn names(&self) -> impl Iterator<Item = &String> {
+        self.0.keys()
+    }
+
     /// The length in bytes of the longest value.
     pub(crate) fn longest_text(&self) -> usize {
         self.0.values().map(|literal| literal.text.len()).max().unwrap_or(0)
@@ -75,7 +124,7 @@ impl Params {
 }
 
 /// Converts a JSON scalar to a constant. Numbers are kept as text, so that none is rounded to a double.
-fn literal(json: &str) -> Option<Literal> {
+fn literal(json: &str) -> Option<Value> {
     let json = json.trim();
     let (kind, text) = match json.as_bytes().first()? {
         b'"' => (LiteralKind::String, serde_json::from_str(json).ok()?),
@@ -85,5 +134,5 @@ fn literal(json: &str) -> Option<Literal> {
         b'-' | b'0'..=b'9' => (LiteralKind::Integer, json.to_owned()),
         _ => return None,
     };
-    Some(Literal { kind, text, ..Literal::default() })
+    Some(Value { kind, text, cast: None })
 }

@@ -66,14 +66,19 @@ impl Token<'_> {
 
 /// Splits a statement into tokens. This never fails: invalid input becomes a [`Kind::Symbol`] or [`Kind::Unclosed`].
 pub fn tokens(sql: &str) -> Vec<Token<'_>> {
-    let mut tokens = Vec::new();
+    scan(sql).collect()
+}
+
+/// Like [`tokens`], one at a time.
+pub fn scan(sql: &str) -> impl Iterator<Item = Token<'_>> {
     let mut offset = 0;
-    while let Some(rest) = sql.get(offset..).filter(|rest| !rest.is_empty()) {
+    std::iter::from_fn(move || {
+        let rest = sql.get(offset..).filter(|rest| !rest.is_empty())?;
         let (kind, length) = next(rest);
-        tokens.push(Token { kind, text: rest.get(..length).unwrap_or(rest), offset });
+        let token = Token { kind, text: rest.get(..length).unwrap_or(rest), offset };
         offset += length;
-    }
-    tokens
+        Some(token)
+    })
 }
 
 /// The statement with empty comments, whose text many tools change for each execution. Everything else stays, so that

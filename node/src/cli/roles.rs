@@ -250,7 +250,7 @@ impl WorkerOptions {
         let address = self.advertised()?;
         let credential = self.secret.credential(self.insecure)?;
         let plain_gateway = self.plain_gateway(&address, credential.clone());
-        let extra_routes = raftduck_control::plain_endpoints(plain_gateway, address.clone(), stop.clone());
+        let extra_routes = raftduck_gateway::plain_endpoints(plain_gateway, address.clone(), stop.clone());
         Ok(WorkerConfig {
             data: self.data.clone(),
             listen: self.listen,

@@ -15,9 +15,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use axum::http::{HeaderMap, header};
-use base64::Engine;
-use base64::prelude::BASE64_STANDARD as STANDARD;
 use raftduck_model::hash::body_digest;
 use raftduck_wire::follow::{self, follow};
 use subtle::ConstantTimeEq;
@@ -27,13 +24,13 @@ use tracing::{info, warn};
 use super::Caller;
 use crate::problem::{Code, Problem};
 
-pub(crate) use bounds::TokenLimits;
+pub use bounds::TokenLimits;
 use scope::Scope;
-pub(crate) use scope::Target;
+pub use scope::Target;
 
 /// The rights of a token. Each role includes the rights of those before it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(crate) enum Role {
+pub enum Role {
     /// SELECT, and read access to tables, the cluster's state and metrics.
     Read,
     /// Write rows.
@@ -44,7 +41,7 @@ pub(crate) enum Role {
 
 impl Role {
     /// The role's name in tokens files.
-    pub(crate) fn name(self) -> &'static str {
+    pub fn name(self) -> &'static str {
         match self {
             Self::Read => "read",
             Self::Write => "write",
@@ -53,7 +50,7 @@ impl Role {
     }
 
     /// Refuses a request with 403 if its role is lower than `needed`.
-    pub(crate) fn require(self, needed: Self) -> Result<(), Problem> {
+    pub fn require(self, needed: Self) -> Result<(), Problem> {
         if self >= needed {
             return Ok(());
         }
@@ -64,7 +61,7 @@ impl Role {
 
 /// Why the tokens cannot be loaded. No message contains a token.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum TokensError {
+pub enum TokensError {
     #[error("the tokens file {file} cannot be read")]
     Read {
         file: String,
@@ -80,7 +77,7 @@ pub(crate) enum TokensError {
 
 /// The tokens that are valid now.
 #[derive(Clone)]
-pub(crate) struct Auth {
+pub struct Auth {
     /// `None` if no tokens are configured, so that every client has all rights.
     tokens: Arc<watch::Sender<Option<Tokens>>>,
     fixed: Option<String>,
@@ -100,8 +97,9 @@ struct TokensFile {
 
 /// The sender of an authenticated request, with its rights.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Bearer {
+pub struct Bearer {
     pub caller: Caller,
+    pub name: Option<Arc<str>>,
     pub role: Role,
     pub bounds: TokenLimits,
     /// The only keys and queues that the bearer may use. `None` if it may use whatever its role allows.
@@ -110,8 +108,18 @@ pub(crate) struct Bearer {
 
 impl Bearer {
     /// A bearer that only its role limits.
-    pub(crate) fn new(caller: Caller, role: Role) -> Self {
-        Self { caller, role, bounds: TokenLimits::default(), scope: None }
+    pub fn new(caller: Caller, role: Role) -> Self {
+        Self { caller, name: None, role, bounds: TokenLimits::default(), scope: None }
+    }
+
+    /// The token's name, or else that of its role.
+    pub fn name(&self) -> &str {
+        self.name.as_deref().unwrap_or(self.role.name())
+    }
+
+    /// The caller whose queries the bearer may see. `None` for an admin of everything, who sees all.
+    pub(crate) fn sees_only(&self) -> Option<Caller> {
+        (self.role < Role::Admin || self.scope.is_some()).then_some(self.caller)
     }
 
     fn of(token: &str, role: Role) -> Self {
@@ -121,7 +129,7 @@ impl Bearer {
 
 impl Auth {
     /// Loads an admin token, a file of tokens, or both. Without either, every client has all rights.
-    pub(crate) fn load(token: Option<&str>, file: Option<&Path>) -> Result<Self, TokensError> {
+    pub fn load(token: Option<&str>, file: Option<&Path>) -> Result<Self, TokensError> {
         // Tokens from environment variables often end in a newline, which no header can contain.
         let fixed = token.map(|token| token.trim().to_owned());
         let mut tokens = None;
@@ -147,45 +155,50 @@ impl Auth {
     }
 
     /// Whether every client has all rights, because no tokens are configured.
-    pub(crate) fn is_open(&self) -> bool {
+    pub fn is_open(&self) -> bool {
         self.tokens.borrow().is_none()
     }
 
-    /// The sender of a request, or 401 if it has no valid token.
-    pub(crate) fn bearer(&self, headers: &HeaderMap) -> Result<Bearer, Problem> {
+    /// The bearer of a token.
+    pub fn bearer(&self, sent: Option<&[u8]>) -> Result<Bearer, Problem> {
+        match sent.filter(|sent| !sent.is_empty()) {
+            None if !self.is_open() => Err(Problem::new(Code::Unauthorized, "the request carries no token")
+                .hint("send the header `Authorization: Bearer <token>`, or the token as the password")),
+            sent => self.find(|token| token.as_bytes().ct_eq(sent.unwrap_or_default()).into()),
+        }
+    }
+
+    /// The bearer of the token that `is_it` recognises.
+    pub fn find(&self, mut is_it: impl FnMut(&str) -> bool) -> Result<Bearer, Problem> {
         let tokens = self.tokens.borrow();
         let Some(tokens) = tokens.as_ref() else {
             return Ok(Bearer::new(Caller::Anonymous, Role::Admin));
         };
-        let Some(sent) =
-            authorization(headers).and_then(|value| bearer(value).map(<[u8]>::to_vec).or_else(|| basic(value)))
-        else {
-            return Err(Problem::new(Code::Unauthorized, "the request carries no token")
-                .hint("send the header `Authorization: Bearer <token>`, or the token as the password"));
-        };
         let mut found = None;
+        // All tokens are tried, so that the time tells nothing. The token that was passed to the process comes last
+        // and takes precedence.
         for (token, bearer) in tokens {
-            // All tokens are compared, each in constant time. The token that was passed to the process comes last and
-            // takes precedence.
-            if token.as_bytes().ct_eq(&sent).into() {
+            if !token.is_empty() && is_it(token) {
                 found = Some(bearer);
             }
         }
         found.cloned().ok_or_else(|| Problem::new(Code::Unauthorized, "the token is not known, or no longer"))
     }
 
-    /// Waits until the bearer's token is removed, or limited to other keys and queues. This ends responses that would
+    /// Whether the bearer's token is still there, with the rights that the bearer has.
+    pub(crate) fn is_current(&self, bearer: &Bearer) -> bool {
+        is_among(bearer, self.tokens.borrow().as_ref())
+    }
+
+    /// Waits until the bearer's token is removed, or loses rights. This ends responses and connections that would
     /// otherwise continue for ever.
-    pub(crate) async fn until_removed(self, bearer: Bearer) {
-        let is_same = |now: &Bearer| now.caller == bearer.caller && now.scope == bearer.scope;
-        let is_removed =
-            |tokens: &Option<Tokens>| tokens.as_ref().is_some_and(|tokens| !tokens.iter().any(|(_, now)| is_same(now)));
+    pub async fn until_removed(self, bearer: Bearer) {
         // This cannot fail: `self` owns the sender.
-        let _ = self.tokens.subscribe().wait_for(is_removed).await;
+        let _ = self.tokens.subscribe().wait_for(|tokens| !is_among(&bearer, tokens.as_ref())).await;
     }
 
     /// Reads the file again whenever it changes. If the new file is invalid, the tokens stay as they are.
-    pub(crate) async fn follow(self) {
+    pub async fn follow(self) {
         let Some(file) = self.file.clone() else { return };
         let mut first = true;
         follow(file, |text| {
@@ -221,34 +234,9 @@ impl Auth {
     }
 }
 
-/// Whether a browser may have sent the credentials by itself, at the request of any web page: browsers remember
-/// passwords, but not bearer tokens.
-pub(crate) fn has_ambient_credentials(headers: &HeaderMap) -> bool {
-    authorization(headers).is_some_and(|value| of_scheme(value, b"basic ").is_some())
-}
-
-fn authorization(headers: &HeaderMap) -> Option<&[u8]> {
-    headers.get(header::AUTHORIZATION).map(|value| value.as_bytes())
-}
-
-fn bearer(value: &[u8]) -> Option<&[u8]> {
-    of_scheme(value, b"bearer ").filter(|token| !token.is_empty())
-}
-
-/// The token of clients that only support names and passwords (RFC 7617): the password, or the name if the password is
-/// empty.
-fn basic(value: &[u8]) -> Option<Vec<u8>> {
-    let sent = STANDARD.decode(of_scheme(value, b"basic ")?).ok()?;
-    let colon = sent.iter().position(|byte| *byte == b':')?;
-    let (name, password) = (sent.get(..colon)?, sent.get(colon + 1..)?);
-    let token = if password.is_empty() { name } else { password };
-    (!token.is_empty()).then(|| token.to_vec())
-}
-
-/// The value after the scheme's name, which is case-insensitive (RFC 9110, 11.1).
-fn of_scheme<'a>(value: &'a [u8], scheme: &[u8]) -> Option<&'a [u8]> {
-    let (found, rest) = value.split_at_checked(scheme.len())?;
-    found.eq_ignore_ascii_case(scheme).then(|| rest.trim_ascii())
+fn is_among(bearer: &Bearer, tokens: Option<&Tokens>) -> bool {
+    let is_same = |now: &Bearer| now.caller == bearer.caller && now.role >= bearer.role && now.scope == bearer.scope;
+    tokens.is_none_or(|tokens| tokens.iter().any(|(_, now)| is_same(now)))
 }
 
 fn parse(text: &str) -> Result<TokensFile, TokensError> {

@@ -14,14 +14,14 @@ use crate::problem::Problem;
 const KIB: usize = 1024;
 /// The smallest amount that is reserved while a body arrives. Shorter bodies reserve nothing: there are no more of them
 /// than connections, so they can be read however much memory others use.
-pub(crate) const STEP_BYTES: usize = 64 * KIB;
+pub const STEP_BYTES: usize = 64 * KIB;
 /// The usual window of zstd bodies, as a power of two. RFC 9659 requires recipients to support 8 MiB, and allows
 /// senders no more.
-pub(crate) const ZSTD_WINDOW_LOG: u32 = 23;
+pub const ZSTD_WINDOW_LOG: u32 = 23;
 
 /// The memory, in KiB. Requests that exceed it are refused and do not wait.
 #[derive(Clone)]
-pub(crate) struct Bodies {
+pub struct Bodies {
     free: Arc<Semaphore>,
     total: usize,
     /// The memory that each caller's bodies use.
@@ -32,7 +32,7 @@ pub(crate) struct Bodies {
 }
 
 /// Memory that is reserved for a request's body and rows until this is dropped.
-pub(crate) struct Reservation {
+pub struct Reservation {
     permit: OwnedSemaphorePermit,
     bodies: Bodies,
     caller: Caller,
@@ -41,7 +41,7 @@ pub(crate) struct Reservation {
 }
 
 impl Bodies {
-    pub(crate) fn new(bytes: usize) -> Self {
+    pub fn new(bytes: usize) -> Self {
         let total = (bytes / KIB).min(Semaphore::MAX_PERMITS);
         let windows = (bytes / 4) >> ZSTD_WINDOW_LOG;
         let free = Arc::new(Semaphore::new(total));
@@ -49,17 +49,17 @@ impl Bodies {
     }
 
     /// The bytes that are reserved now.
-    pub(crate) fn taken(&self) -> usize {
+    pub fn taken(&self) -> usize {
         self.total.saturating_sub(self.free.available_permits()) * KIB
     }
 
-    pub(crate) fn reserve_none(&self, caller: Caller) -> Result<Reservation, Problem> {
+    pub fn reserve_none(&self, caller: Caller) -> Result<Reservation, Problem> {
         Ok(Reservation { permit: self.permits(0)?, bodies: self.clone(), caller, beside: 0 })
     }
 
     /// Reserves memory for rows as they grow. The same request has already reserved `beside` bytes for its body. That
     /// memory is not available for its rows, even if the request is repeated.
-    pub(crate) fn growing(&self, caller: Caller, beside: usize) -> Result<raftduck_formats::MemoryReserver, Problem> {
+    pub fn growing(&self, caller: Caller, beside: usize) -> Result<raftduck_formats::MemoryReserver, Problem> {
         let most = (self.total * KIB).saturating_sub(beside);
         let mut reservation = self.reserve_none(caller)?;
         reservation.beside = beside / KIB;
@@ -84,16 +84,16 @@ impl Bodies {
 }
 
 impl Reservation {
-    pub(crate) fn caller(&self) -> Caller {
+    pub fn caller(&self) -> Caller {
         self.caller
     }
 
-    pub(crate) fn bytes(&self) -> usize {
+    pub fn bytes(&self) -> usize {
         self.permit.num_permits() * KIB
     }
 
     /// Reserves more memory, up to `bytes` in total.
-    pub(crate) fn grow_to(&mut self, bytes: usize) -> Result<(), Problem> {
+    pub fn grow_to(&mut self, bytes: usize) -> Result<(), Problem> {
         if bytes <= STEP_BYTES {
             return Ok(());
         }

@@ -10,20 +10,20 @@ use super::Caller;
 
 /// The places that each caller may take.
 #[derive(Default)]
-pub(crate) struct CallerLimits {
+pub struct CallerLimits {
     /// The semaphores by caller and number of places. Only callers that have a place or wait for one are in the map.
     callers: Mutex<HashMap<(Caller, usize), Weak<Semaphore>>>,
 }
 
 impl CallerLimits {
     /// Waits for one of the caller's `each` places. Dropping the permit frees the place.
-    pub(crate) async fn take(&self, caller: Caller, each: usize) -> Option<OwnedSemaphorePermit> {
+    pub async fn take(&self, caller: Caller, each: usize) -> Option<OwnedSemaphorePermit> {
         // This never returns none, because the semaphores are not closed.
         self.of(caller, each).acquire_owned().await.ok()
     }
 
     /// Takes `count` of the caller's `each` places at once. Returns none if fewer are free.
-    pub(crate) fn try_take(&self, caller: Caller, each: usize, count: u32) -> Option<OwnedSemaphorePermit> {
+    pub fn try_take(&self, caller: Caller, each: usize, count: u32) -> Option<OwnedSemaphorePermit> {
         self.of(caller, each).try_acquire_many_owned(count).ok()
     }
 

@@ -37,7 +37,7 @@ impl Store for NewerLeader {
 }
 
 /// A gateway that knows the cluster, but not the table yet.
-pub(crate) async fn behind(table: Table) -> Control {
+pub async fn behind(table: Table) -> Control {
     let leader = testkit::store(1);
     let meta = Meta { partitions: vec![testkit::partition(1)], catalog_version: NEWEST - 1, ..Meta::default() };
     let leaders = [(GroupId(1), Leader { store: leader, term: 1, ready: true })].into();

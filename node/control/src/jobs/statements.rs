@@ -15,8 +15,8 @@ use raftduck_model::limits;
 use raftduck_sql::classify;
 use raftduck_sql::token::tokens;
 use raftduck_wire::http::{
-    CompleteRequest, ExtendRequest, FailRequest, JobFailure, JobInfo, JobState, LeaseRequest, Partial, Period,
-    STATEMENTS, StatementJob, WriteState,
+    CompleteRequest, ExtendRequest, FailRequest, JobFailure, JobInfo, JobState, LeaseRequest, Period, STATEMENTS,
+    StatementJob, WriteState,
 };
 use raftduck_wire::process;
 use serde_json::value::{RawValue, to_raw_value};
@@ -26,14 +26,14 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use crate::ResultFormat;
 use crate::caller::{Bearer, Bodies, Caller, Role};
 use crate::control::Control;
 use crate::jobs;
 use crate::meter::Meter;
 use crate::problem::{Code, Problem};
 use crate::statement::{
-    self, RequestContext, RequestOrigin, StatementBody, StatementError, StatementOutcome, Statements, required_role,
+    self, Options, Params, RequestContext, Statement, StatementError, StatementOutcome, StatementRequest, Statements,
+    required_role,
 };
 use crate::view::ClusterView;
 use crate::write::WriteError;
@@ -235,14 +235,14 @@ fn writes(payload: &RawValue) -> bool {
 }
 
 /// Refuses to run a completed statement again. It would write under the same job id, and so write nothing.
-pub(crate) async fn check_requeue(control: &Control, id: JobId) -> Result<(), Problem> {
+pub async fn check_requeue(control: &Control, id: JobId) -> Result<(), Problem> {
     let request = Request { queue: STATEMENTS.to_owned(), call: Call::Job(id) };
     let Reply::Jobs(jobs) = jobs::call(control, request, control.deadline()).await? else { return Ok(()) };
     let is_done = |job: &JobInfo| job.state == JobState::Done && job.payload.as_deref().is_some_and(writes);
     if jobs.iter().any(is_done) { Err(done_already()) } else { Ok(()) }
 }
 
-pub(crate) fn done_already() -> Problem {
+pub fn done_already() -> Problem {
     Problem::new(Code::BadRequest, "the statement is done, and a job's statement writes its rows once")
         .hint("add it as a new job")
 }
@@ -256,10 +256,9 @@ pub(crate) async fn check_query(control: &Control, statements: &Statements, quer
         return Ok(());
     }
     let period = Period { since: "2026-01-01T00:00:00.000Z".to_owned(), until: "2026-01-01T01:00:00.000Z".to_owned() };
-    let timeout_ms = PLAN_TIMEOUT.as_millis() as u64;
-    let params = params(&sql, Some(&period));
-    let body = StatementBody { timeout_ms: Some(timeout_ms), ..StatementBody::own(sql, &params)? };
-    let asked = body.check(context(ResultFormat::Json))?;
+    let params = Params::from_value(&params(&sql, Some(&period)))?;
+    let options = Options { timeout: Some(PLAN_TIMEOUT), allows_partial: true, ..Options::default() };
+    let asked = StatementRequest::new(&Statement::parse(&sql)?, params, &options, context())?;
     let Err(mut error) = statement::run(control, statements, &asked).await else { return Ok(()) };
     match &mut error {
         // The offset is not one in the user's statement.
@@ -280,20 +279,16 @@ async fn run_statement(runner: &Runner, job: &JobInfo, cancelled: CancellationTo
     }
     let export =
         wanted.export.as_ref().map(|name| export::File::new(runner.exports.as_deref(), name, job)).transpose()?;
-    let params = params(&wanted.sql, job.period.as_ref());
-    let body = StatementBody {
-        partial: Some(Partial::Deny),
-        timeout_ms: Some(limits::STATEMENT_TIME.as_millis() as u64),
-        ..StatementBody::own(wanted.sql, &params)?
-    };
+    let params = Params::from_value(&params(&wanted.sql, job.period.as_ref()))?;
+    let options = Options { timeout: Some(limits::STATEMENT_TIME), ..Options::default() };
     let call = RequestContext {
         key: Some(format!("job-{}", job.id)),
         cut_short: is_partly_done(job),
         cancelled,
         room: runner.bodies.growing(Caller::Jobs, 0)?,
-        ..context(export.as_ref().map_or(ResultFormat::Json, |file| file.format))
+        ..context()
     };
-    let asked = body.check(call)?;
+    let asked = StatementRequest::new(&Statement::parse(&wanted.sql)?, params, &options, call)?;
     let answer = match (statement::run(&runner.control, &runner.statements, &asked).await?, export) {
         (StatementOutcome::Answer(answer), Some(file)) => return file.write(answer).await,
         // `statement_of` accepts no query without a file.
@@ -305,9 +300,9 @@ async fn run_statement(runner: &Runner, job: &JobInfo, cancelled: CancellationTo
 }
 
 /// The context of a statement that the gateway runs as a job. No token's limits apply to it.
-fn context(format: ResultFormat) -> RequestContext {
+fn context() -> RequestContext {
     let bearer = Bearer::new(Caller::Jobs, Role::Write);
-    RequestContext::own(format, RequestOrigin { bearer, meter: Meter::default() })
+    RequestContext::of(bearer, Meter::default())
 }
 
 /// The values of `$since` and `$until`, if the statement uses them.

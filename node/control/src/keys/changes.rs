@@ -17,8 +17,8 @@ use crate::problem::{Code, Problem};
 mod recent;
 mod watcher;
 
-pub(crate) use recent::KeyFilter;
-pub(crate) use watcher::{Kind, Streams, Watcher};
+pub use recent::KeyFilter;
+pub use watcher::{Kind, Streams, Watcher};
 
 /// A replica that sends nothing for this long is given up. It sends something every five seconds, but may have to catch
 /// up before its first message.
@@ -115,5 +115,7 @@ fn revision_gone(detail: String) -> Problem {
         .hint("watch from now on, and then read everything again: so no change is missed")
 }
 
+#[cfg(any(test, feature = "testkit"))]
+pub mod testkit;
 #[cfg(test)]
-pub(crate) mod tests;
+mod tests;

@@ -1,7 +1,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
-use axum::http::StatusCode;
 use raftduck_model::meta::MetaError;
+use raftduck_wire::codes::StatusCode;
 use raftduck_wire::http::WriteState;
 
 use super::*;
@@ -35,36 +35,15 @@ fn who_names_a_file_as_a_table_is_told_how_to_load_it() {
     }
 }
 
-#[test]
-fn a_problem_is_sent_with_its_headers() {
-    let response = Problem::busy("later").retry_after(Duration::from_millis(1200)).into_response();
-    assert_eq!(response.status(), StatusCode::TOO_MANY_REQUESTS);
-    assert_eq!(response.headers()[header::RETRY_AFTER], "2");
-    assert_eq!(response.headers()[header::CONTENT_TYPE], media::PROBLEM);
-    let response = Problem::new(Code::Unauthorized, "who").into_response();
-    assert_eq!(response.headers()[header::WWW_AUTHENTICATE], "Bearer");
-}
-
 /// Each repetition could end another store.
 #[test]
 fn no_proxy_or_client_repeats_a_statement_that_ended_a_store() {
     let again = Duration::from_millis(29_500);
     let problem = Problem::from(StatementError::StoreEnded { why: "it was killed".to_owned(), again });
     assert!(problem.body().hint.as_deref().is_some_and(|hint| hint.ends_with("after 30 s")), "{problem:?}");
-    let response = problem.into_response();
     // They repeat requests after 5xx, some 4xx, and `Retry-After`.
-    assert_eq!(response.status(), StatusCode::UNPROCESSABLE_ENTITY);
-    assert!(!response.headers().contains_key(header::RETRY_AFTER));
-}
-
-/// A request may contain a name of several megabytes, and thousands of clients may not read the errors about them.
-#[test]
-fn a_problem_with_a_long_name_is_short() {
-    let long = "é".repeat(1 << 20);
-    let response = Problem::new(Code::BadRequest, long.clone()).hint(long.clone()).column(long).into_response();
-    let problem = response.extensions().get::<Problem>().unwrap().clone();
-    assert!(problem.body().detail.starts_with("éé") && problem.body().detail.ends_with("é…"));
-    assert!(problem.naming("1", false).len() < 4 * TEXT_BYTES);
+    assert_eq!(problem.code().status(), StatusCode::UNPROCESSABLE_ENTITY);
+    assert_eq!(problem.retry_delay(), None);
 }
 
 /// The error of a write under the key `k`: `written` partitions have all their rows, and `partly` have some.

@@ -49,7 +49,7 @@ pub(crate) enum NotWrittenReason {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct WrittenPart {
+pub struct WrittenPart {
     /// An earlier attempt or request has written it.
     pub duplicate: bool,
     /// For a transaction: whether its conditions were met.

@@ -96,7 +96,7 @@ pub(super) async fn change(work: Execution<'_>, command: MetaCommand, done: &str
 }
 
 /// Describes a table for the API, without the number of its rows.
-pub(crate) fn table_info(table: &Table, meta: &Meta) -> TableInfo {
+pub fn table_info(table: &Table, meta: &Meta) -> TableInfo {
     let column = |column: &Column| TableColumn {
         name: column.name.clone(),
         kind: column.kind.to_string(),

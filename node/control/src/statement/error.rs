@@ -157,6 +157,8 @@ impl From<ResultError> for StatementError {
             ResultError::Lost(why) => Self::NoQuorum(format!("the rows did not all come: {why}")),
             ResultError::Statement(why) => Self::statement(why),
             ResultError::Resources(why) => Self::Resources(why),
+            ResultError::Timeout { millis } => Self::Timeout { millis },
+            ResultError::Cancelled => Self::Cancelled,
         }
     }
 }

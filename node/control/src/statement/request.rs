@@ -1,4 +1,4 @@
-//! A request to run a statement: its body as it was sent, and the checked request made from it.
+//! A request to run a statement: its options, its context, and the checked request made from them.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,44 +7,48 @@ use raftduck_engine::ProcessError;
 use raftduck_formats::{MemoryReserver, ReserveError};
 use raftduck_model::hash::BodyHasher;
 use raftduck_model::{BodyDigest, StoreId, Table, limits};
-use raftduck_sql::{Clock, Params};
-use raftduck_wire::http::{Consistency, Numbers, Partial, RowsAnswer};
-use serde::Deserialize;
-use serde_json::Value;
-use serde_json::value::{RawValue, to_raw_value};
+use raftduck_sql::{Clock, ParsedStatement};
+use raftduck_wire::http::{Consistency, Partial, RowsAnswer};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
-use super::StatementError;
-use super::error::internal;
 use super::prepare::clock;
-use crate::ResultFormat;
+use super::{Params, Statement, StatementError};
 use crate::answer::ResultError;
-use crate::caller::{Bearer, Caller, TokenLimits};
+use crate::caller::{Bearer, Caller, Reservation, TokenLimits};
 use crate::control::Control;
 use crate::meter::Meter;
+use crate::notice::Notices;
+use crate::settings::Settings;
 
-/// The timeout of a statement that does not set one.
-const USUAL_TIME: Duration = Duration::from_secs(60);
-
-/// The body of `POST /v1/sql`: [`raftduck_wire::http::SqlRequest`], but with the numbers in its parameters as written.
-#[derive(Debug, Default, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-pub(crate) struct StatementBody {
-    pub sql: Option<String>,
-    /// The id of a prepared statement, instead of its text.
-    pub statement: Option<String>,
-    pub params: Option<Box<RawValue>>,
-    pub consistency: Consistency,
-    pub partial: Option<Partial>,
+/// How a client wants a statement to be run.
+#[derive(Clone, Default)]
+pub struct Options {
+    /// The client's idempotency key.
+    pub key: Option<String>,
     pub max_rows: Option<u64>,
-    pub timeout_ms: Option<u64>,
-    pub numbers: Numbers,
-    pub spreadsheet: bool,
+    /// Without one, the session's `statement_timeout` applies.
+    pub timeout: Option<Duration>,
+    pub consistency: Consistency,
+    /// Whether the result may leave out partitions that are unavailable.
+    pub allows_partial: bool,
+    /// If set, a query reads only the partitions that this store leads.
+    pub led_by: Option<StoreId>,
+    /// The id by which the statement is listed and cancelled. Without one, it gets a random id.
+    pub id: Option<Arc<str>>,
+    /// Measures the request from its arrival on.
+    pub meter: Meter,
+    /// The memory that the request has reserved already. It is kept until the statement ends.
+    pub reservation: Option<Arc<Reservation>>,
 }
 
-/// What a statement runs with besides its body: the caller, the idempotency key and the limits.
+impl Options {
+    /// The timeout of a statement if neither its request nor its session sets one.
+    pub const USUAL_TIMEOUT: Duration = Duration::from_secs(60);
+}
+
+/// What a statement runs with besides its options: the caller, the idempotency key and the limits.
 #[derive(Clone)]
 pub(crate) struct RequestContext {
     /// The client's `Idempotency-Key`.
@@ -54,8 +58,11 @@ pub(crate) struct RequestContext {
     pub cut_short: bool,
     /// Ends a statement that writes, while it waits or reads. Queries end when they are dropped.
     pub cancelled: CancellationToken,
-    /// The format of an answer that has rows.
-    pub format: ResultFormat,
+    pub bearer: Bearer,
+    /// The id of the session.
+    pub session: Uuid,
+    pub settings: Arc<Settings>,
+    pub notices: Notices,
     /// Measures the request from its arrival on.
     pub meter: Meter,
     pub caller: Caller,
@@ -64,29 +71,33 @@ pub(crate) struct RequestContext {
     pub room: MemoryReserver,
 }
 
-/// The sender of a request, and the meter that measures it.
-#[derive(Clone)]
-pub(crate) struct RequestOrigin {
-    pub bearer: Bearer,
-    pub meter: Meter,
-}
-
 impl RequestContext {
-    /// The context of a query that this gateway makes itself for a request. It writes nothing.
-    pub(crate) fn own(format: ResultFormat, RequestOrigin { bearer, meter }: RequestOrigin) -> Self {
-        let room: MemoryReserver = Arc::new(|_| Err(ReserveError::TooLarge));
-        let Bearer { caller, bounds, .. } = bearer;
-        Self { key: None, cut_short: false, cancelled: CancellationToken::new(), format, meter, caller, bounds, room }
+    /// The context of a statement outside of any session, without memory for rows.
+    pub(crate) fn of(bearer: Bearer, meter: Meter) -> Self {
+        Self {
+            key: None,
+            cut_short: false,
+            cancelled: CancellationToken::new(),
+            meter,
+            caller: bearer.caller,
+            bounds: bearer.bounds,
+            bearer,
+            session: Uuid::nil(),
+            settings: Arc::default(),
+            notices: Notices::default(),
+            room: Arc::new(|_| Err(ReserveError::TooLarge)),
+        }
     }
 }
 
-/// A statement to run: the body and its [`RequestContext`], checked and with defaults filled in.
+/// A statement to run: its options and its [`RequestContext`], checked and with defaults filled in.
 #[derive(Clone)]
 pub(crate) struct StatementRequest {
     pub(super) sql: String,
+    pub(super) head: Arc<ParsedStatement>,
     /// Identifies the statement's writes: the client's idempotency key, or a random one.
     pub(super) name: String,
-    pub(super) params: Params,
+    pub(super) params: raftduck_sql::Params,
     /// The parameters as they were sent.
     pub(super) params_text: String,
     /// The value of `now()`. An UPDATE or DELETE may search for its rows several times, and needs the same time then.
@@ -95,80 +106,49 @@ pub(crate) struct StatementRequest {
     /// Whether the answer may leave out partitions that are unavailable.
     pub(super) partial: Partial,
     pub(super) max_rows: Option<u64>,
-    pub(super) timeout: Duration,
-    pub(super) deadline: Instant,
+    pub(crate) timeout: Duration,
+    pub(crate) deadline: Instant,
     pub(super) call: RequestContext,
-    /// How 64-bit integers appear in JSON.
-    pub numbers: Numbers,
     /// If set, the query reads only the partitions that this store leads.
     pub led_by: Option<StoreId>,
 }
 
-impl StatementBody {
-    /// A statement that this gateway runs itself. Its parameters are a list, an object or null, as in a request.
-    pub(crate) fn own(sql: String, params: &Value) -> Result<Self, StatementError> {
-        let params = (!params.is_null()).then(|| to_raw_value(params)).transpose().map_err(internal)?;
-        Ok(Self { sql: Some(sql), params, ..Self::default() })
-    }
-
-    pub(crate) fn from_json(body: &[u8]) -> Result<Self, StatementError> {
-        serde_json::from_slice(body).map_err(|error| {
-            StatementError::Request(format!("the body is not a request such as {{\"sql\": \"SELECT 1\"}}: {error}"))
-        })
-    }
-
-    pub(crate) fn from_text(body: &[u8]) -> Result<Self, StatementError> {
-        let sql = std::str::from_utf8(body).map_err(|error| {
-            StatementError::Request(format!("the statement is not valid UTF-8 from byte {} on", error.valid_up_to()))
+impl StatementRequest {
+    pub(crate) fn new(
+        statement: &Statement,
+        params: Params,
+        options: &Options,
+        call: RequestContext,
+    ) -> Result<Self, StatementError> {
+        let head = statement.head().ok_or_else(|| {
+            StatementError::refused(format!("{} is not supported here", statement.tag()), "send it in a script")
         })?;
-        Ok(Self { sql: Some(sql.to_owned()), ..Self::default() })
-    }
-
-    /// Adds the text of the prepared statement that the request names.
-    pub(crate) fn with_text(self, sql: String) -> Result<Self, StatementError> {
-        if self.sql.is_some() {
-            return Err(StatementError::Request("a request has one of sql and statement, not both".into()));
-        }
-        Ok(Self { sql: Some(sql), ..self })
-    }
-
-    pub(crate) fn check(self, call: RequestContext) -> Result<StatementRequest, StatementError> {
-        let sql = self.sql.ok_or_else(|| StatementError::Request("the body has neither sql nor statement".into()))?;
-        let timeout = self.timeout_ms.map_or(USUAL_TIME, Duration::from_millis);
+        let timeout = options.timeout.or(call.settings.statement_timeout()).unwrap_or(Options::USUAL_TIMEOUT);
         if timeout.is_zero() || timeout > limits::STATEMENT_TIME {
             let longest = limits::STATEMENT_TIME.as_millis();
             return Err(StatementError::Request(format!("timeout_ms must be between 1 and {longest}")));
         }
         let timeout = call.bounds.time.map_or(timeout, |most| timeout.min(most));
-        if self.max_rows == Some(0) {
+        if options.max_rows == Some(0) {
             return Err(StatementError::Request("max_rows must be at least 1; LIMIT 0 gives the columns alone".into()));
         }
-        let params = self.params.as_deref().map(Params::parse).transpose()?.unwrap_or_default();
-        // Formats that cannot say in the body that partitions are missing do not leave any out, unless the client asks
-        // for it.
-        let partial = self.partial.unwrap_or(match call.format {
-            ResultFormat::Json => Partial::Allow,
-            _ => Partial::Deny,
-        });
-        Ok(StatementRequest {
-            sql,
+        Ok(Self {
+            sql: statement.sql().to_owned(),
+            head: head.clone(),
             name: call.key.clone().unwrap_or_else(|| Uuid::new_v4().to_string()),
-            params,
-            params_text: self.params.map(|params| params.get().to_owned()).unwrap_or_default(),
+            params: params.values,
+            params_text: params.text,
             clock: clock(),
-            consistency: self.consistency,
-            partial,
-            max_rows: self.max_rows,
+            consistency: options.consistency,
+            partial: if options.allows_partial { Partial::Allow } else { Partial::Deny },
+            max_rows: options.max_rows,
             timeout,
             deadline: call.meter.arrived() + timeout,
             call,
-            numbers: self.numbers,
-            led_by: None,
+            led_by: options.led_by,
         })
     }
-}
 
-impl StatementRequest {
     pub(super) fn digest(&self) -> BodyDigest {
         let mut digest = BodyHasher::new();
         for part in [&self.sql, &self.params_text] {
@@ -176,10 +156,6 @@ impl StatementRequest {
             digest.update(part.as_bytes());
         }
         digest.finish()
-    }
-
-    pub(crate) fn sql(&self) -> &str {
-        &self.sql
     }
 
     pub(crate) fn call(&self) -> &RequestContext {
@@ -212,7 +188,7 @@ impl StatementRequest {
         self.deadline.saturating_duration_since(Instant::now())
     }
 
-    pub(super) fn rows_answer(&self, table: &Table, rows: u64, duplicate: bool) -> RowsAnswer {
+    pub(crate) fn rows_answer(&self, table: &Table, rows: u64, duplicate: bool) -> RowsAnswer {
         let elapsed_ms = self.call.meter.elapsed_ms();
         RowsAnswer {
             table: table.name.clone(),
@@ -229,24 +205,5 @@ impl StatementRequest {
     pub(super) fn record_plan(&self, control: &Control, plan: &'static str) {
         self.call.meter.plan(plan);
         control.metrics.statement(plan, self.call.meter.elapsed());
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use serde_json::json;
-
-    use super::*;
-    use crate::statement::testkit::call;
-
-    /// Otherwise a job that one release began would be refused by the next, which has another way to make its request.
-    #[test]
-    fn a_statement_of_this_gateway_has_the_digest_of_the_same_one_in_json() {
-        let digest = |body: StatementBody| body.check(call()).unwrap().digest();
-        for params in [json!(null), json!([1.5, "a"]), json!({"since": "2026-01-01"})] {
-            let sent = json!({"sql": "DELETE FROM t", "params": params}).to_string();
-            let own = StatementBody::own("DELETE FROM t".to_owned(), &params).unwrap();
-            assert_eq!(digest(own), digest(StatementBody::from_json(sent.as_bytes()).unwrap()), "{params}");
-        }
     }
 }

@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use raftduck_engine::QueryProcess;
+use raftduck_formats::Format;
 use raftduck_jobs::{ALL_JOBS_PREFIX, parse_job_change, parse_schedule};
 use raftduck_model::meta::Meta;
 use raftduck_model::{Column, PartitionId, SchemaVersion, Table, TableId, kv};
@@ -22,7 +23,6 @@ use tokio::sync::Mutex;
 
 use super::error::internal;
 use super::{Execution, StatementError, StatementRequest};
-use crate::Format;
 use crate::keys;
 use crate::view::{ClusterView, status};
 

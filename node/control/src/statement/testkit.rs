@@ -2,10 +2,9 @@
 use std::sync::Arc;
 
 use raftduck_model::meta::{Meta, StoreInfo};
-use raftduck_model::{Column, ColumnType, Table, TableId};
+use raftduck_model::{Column, ColumnType, Table};
 
-use super::{RequestContext, RequestOrigin, StatementBody, StatementRequest};
-use crate::ResultFormat;
+use super::{Options, Params, RequestContext, Statement, StatementRequest};
 use crate::caller::{Bearer, Caller, Role};
 use crate::meter::Meter;
 use crate::testkit::{self, column, partition, store};
@@ -13,13 +12,19 @@ use crate::view::{ClusterView, StoreView};
 
 /// The context of a request without a token, limits or an idempotency key.
 pub(super) fn call() -> RequestContext {
-    let origin = RequestOrigin { bearer: Bearer::new(Caller::Anonymous, Role::Admin), meter: Meter::default() };
-    RequestContext { room: Arc::new(|_| Ok(())), ..RequestContext::own(ResultFormat::Json, origin) }
+    RequestContext {
+        room: Arc::new(|_| Ok(())),
+        ..RequestContext::of(Bearer::new(Caller::Anonymous, Role::Admin), Meter::default())
+    }
 }
 
 /// The request to run `sql`, with default options.
 pub(super) fn request(sql: &str, call: RequestContext) -> StatementRequest {
-    StatementBody::from_text(sql.as_bytes()).unwrap().check(call).unwrap()
+    request_with(sql, Options { allows_partial: true, ..Options::default() }, call)
+}
+
+pub(super) fn request_with(sql: &str, options: Options, call: RequestContext) -> StatementRequest {
+    StatementRequest::new(&Statement::parse(sql).unwrap(), Params::default(), &options, call).unwrap()
 }
 
 /// t(k BIGINT, name VARCHAR, at TIMESTAMP DEFAULT …, n INTEGER NOT NULL DEFAULT 7), with the partition key k.

@@ -38,7 +38,7 @@ pub(super) fn is_behind((epoch, catalog_version): (Epoch, u64), known: &Meta) ->
     "the cluster has lost its state of epoch {epoch} and catalog version {catalog_version}, as if its volumes were \
      restored from snapshots"
 )]
-pub(crate) struct StateLost {
+pub struct StateLost {
     pub epoch: Epoch,
     pub catalog_version: u64,
 }

@@ -8,7 +8,7 @@ use raftduck_wire::proto::store::Role;
 use super::{ClusterView, Leader};
 
 /// The number of partitions that have a leader which accepts writes.
-pub(crate) fn partitions_with_leader(view: &ClusterView) -> usize {
+pub fn partitions_with_leader(view: &ClusterView) -> usize {
     view.meta.all_partitions().filter(|partition| leader(view, partition.id.group()).is_some()).count()
 }
 
@@ -28,12 +28,12 @@ fn leader(view: &ClusterView, group: GroupId) -> Option<Leader> {
 }
 
 /// Whether the store reports that its volume is too full for new rows.
-pub(crate) fn is_nearly_full(view: &ClusterView, store: StoreId) -> bool {
+pub fn is_nearly_full(view: &ClusterView, store: StoreId) -> bool {
     view.stores.get(&store).is_some_and(|store| store.connected && store.tight)
 }
 
 /// The answer to `GET /v1/cluster`.
-pub(crate) fn cluster(view: &ClusterView) -> ClusterAnswer {
+pub fn cluster(view: &ClusterView) -> ClusterAnswer {
     let leads = |store| {
         let led = view.leaders.iter().filter(|(group, leader)| **group != GroupId::META && leader.store == store);
         led.count() as u32
@@ -84,7 +84,7 @@ fn group(view: &ClusterView, id: GroupId) -> PartitionStatus {
     }
 }
 
-pub(crate) fn name(role: Role) -> &'static str {
+pub fn name(role: Role) -> &'static str {
     match role {
         Role::Leader => "leader",
         Role::Follower => "follower",

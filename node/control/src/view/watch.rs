@@ -38,7 +38,7 @@ enum Event {
 }
 
 /// The task that updates the view. It ends with an error if the cluster returns to an older state.
-pub(crate) type ViewTask = tokio::task::JoinHandle<Result<(), StateLost>>;
+pub type ViewTask = tokio::task::JoinHandle<Result<(), StateLost>>;
 
 /// Follows the cluster to which the addresses in `seeds` (`host:port`) belong, until `stop`.
 pub(crate) fn watch(

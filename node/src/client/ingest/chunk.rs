@@ -123,7 +123,7 @@ impl Chunk {
                 }
                 Ok(text)
             }
-            Self::Batch { batch, .. } => Ok(raftduck_control::ndjson(batch)?),
+            Self::Batch { batch, .. } => Ok(raftduck_formats::render::ndjson(batch)?),
         }
     }
 

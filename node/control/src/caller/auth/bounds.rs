@@ -13,7 +13,7 @@ const LEAST_MEMORY: u64 = 64 << 20;
 
 /// The limits that follow a token's role in the tokens file. Without them, only the general limits apply.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(crate) struct TokenLimits {
+pub struct TokenLimits {
     /// Statements that run at the same time on each gateway. Others wait for their turn.
     pub statements: Option<NonZeroUsize>,
     /// The longest time of a statement, if that is shorter than the gateway's own limit.
@@ -25,14 +25,14 @@ pub(crate) struct TokenLimits {
 
 impl TokenLimits {
     /// Applies the limit to the memory for rows that a statement finds and writes.
-    pub(crate) fn within(self, room: MemoryReserver) -> MemoryReserver {
+    pub fn within(self, room: MemoryReserver) -> MemoryReserver {
         let Some(ByteSize(most)) = self.memory else { return room };
         Arc::new(move |bytes| if bytes as u64 > most { Err(ReserveError::TooLarge) } else { room(bytes) })
     }
 
     /// Parses words such as `statements=4`, `time=30s` and `memory=512MiB`, in any order. Returns `None` if a word is
     /// unknown, invalid or repeated.
-    pub(super) fn parse<'a>(words: impl Iterator<Item = &'a str>) -> Option<Self> {
+    pub fn parse<'a>(words: impl Iterator<Item = &'a str>) -> Option<Self> {
         let mut bounds = Self::default();
         for word in words {
             match word.split_once('=')? {

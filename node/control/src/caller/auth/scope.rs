@@ -10,7 +10,7 @@ use crate::problem::{Code, Problem};
 
 /// The only keys and queues that a token may use. It may use nothing else: no tables, and no state of the cluster.
 #[derive(PartialEq, Eq, Debug, Default)]
-pub(crate) struct Scope {
+pub struct Scope {
     keys: Vec<Pattern>,
     queues: Vec<Pattern>,
     /// As in the tokens file, for errors.
@@ -19,7 +19,7 @@ pub(crate) struct Scope {
 
 /// What a request uses.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Target<'a> {
+pub enum Target<'a> {
     Key(&'a str),
     /// All keys with this prefix.
     Prefix(&'a str),
@@ -80,7 +80,7 @@ impl Scope {
     }
 
     /// Parses words such as `keys=users/,config` and `queues=emails`. Returns `None` if one is invalid.
-    pub(super) fn parse(words: &[&str]) -> Option<Self> {
+    pub fn parse(words: &[&str]) -> Option<Self> {
         let mut scope = Self { text: words.join(" "), ..Self::default() };
         for word in words {
             let (kind, names) = word.split_once('=')?;
@@ -97,7 +97,7 @@ impl Scope {
 
 impl Bearer {
     /// Refuses a request with 403 if its token is limited to keys and queues without this target.
-    pub(crate) fn check(&self, target: Target<'_>) -> Result<(), Problem> {
+    pub fn check(&self, target: Target<'_>) -> Result<(), Problem> {
         let Some(scope) = &self.scope else { return Ok(()) };
         let (what, name, is_named) = match target {
             Target::Key(key) => ("the key ", key, scope.keys.iter().any(|keys| keys.includes(key))),

@@ -5,10 +5,6 @@ use raftduck_model::ByteSize;
 
 use super::*;
 
-fn headers(value: &str) -> HeaderMap {
-    HeaderMap::from_iter([(header::AUTHORIZATION, value.parse().unwrap())])
-}
-
 fn code(result: Result<Bearer, Problem>) -> Result<Role, Code> {
     result.map(|bearer| bearer.role).map_err(|problem| problem.code())
 }
@@ -18,31 +14,24 @@ fn each_token_has_its_role_and_others_have_none() {
     let file = written("# ours\n\nalpha read\n  beta\twrite \ngamma admin\n");
     let auth = Auth::load(Some("epsilon"), Some(file.path())).unwrap();
     for (sent, role) in [
-        ("Bearer alpha", Ok(Role::Read)),
-        ("bearer beta", Ok(Role::Write)),
-        ("BEARER  gamma ", Ok(Role::Admin)),
-        ("Bearer epsilon", Ok(Role::Admin)),
-        ("Bearer alph", Err(Code::Unauthorized)),
-        ("Bearer alphaa", Err(Code::Unauthorized)),
-        ("Bearer", Err(Code::Unauthorized)),
-        ("Bearer ", Err(Code::Unauthorized)),
-        ("Basic alpha", Err(Code::Unauthorized)),
-        // `user:beta`, `alpha:` and `:`.
-        ("Basic dXNlcjpiZXRh", Ok(Role::Write)),
-        ("basic YWxwaGE6", Ok(Role::Read)),
-        ("Basic Og==", Err(Code::Unauthorized)),
-        ("Bearer # ours", Err(Code::Unauthorized)),
+        ("alpha", Ok(Role::Read)),
+        ("beta", Ok(Role::Write)),
+        ("gamma", Ok(Role::Admin)),
+        ("epsilon", Ok(Role::Admin)),
+        ("alph", Err(Code::Unauthorized)),
+        ("alphaa", Err(Code::Unauthorized)),
+        ("# ours", Err(Code::Unauthorized)),
     ] {
-        assert_eq!(code(auth.bearer(&headers(sent))), role, "{sent:?}");
+        assert_eq!(code(auth.bearer(Some(sent.as_bytes()))), role, "{sent:?}");
     }
-    assert_eq!(code(auth.bearer(&HeaderMap::new())), Err(Code::Unauthorized));
+    assert_eq!(code(auth.bearer(None)), Err(Code::Unauthorized));
 }
 
 #[test]
 fn a_token_without_a_role_is_an_admins_and_can_be_replaced() {
     // Secrets that are made from literals have no line break at their end.
     let auth = Auth::load(None, Some(written("reader read\nold==").path())).unwrap();
-    let roles = || ["reader", "old==", "new"].map(|token| code(auth.bearer(&headers(&format!("Bearer {token}")))).ok());
+    let roles = || ["reader", "old==", "new"].map(|token| code(auth.bearer(Some(token.as_bytes()))).ok());
     assert_eq!(roles(), [Some(Role::Read), Some(Role::Admin), None]);
     auth.take(Ok("new"), false);
     assert_eq!(roles(), [None, None, Some(Role::Admin)]);
@@ -56,9 +45,9 @@ fn a_token_without_a_role_is_an_admins_and_can_be_replaced() {
 #[test]
 fn the_process_own_token_may_end_in_a_newline_and_an_empty_one_lets_nobody_in() {
     let auth = Auth::load(Some("alpha\n"), None).unwrap();
-    assert_eq!(code(auth.bearer(&headers("Bearer alpha"))), Ok(Role::Admin));
+    assert_eq!(code(auth.bearer(Some(b"alpha"))), Ok(Role::Admin));
     let auth = Auth::load(Some("\n"), None).unwrap();
-    assert_eq!(code(auth.bearer(&headers("Bearer "))), Err(Code::Unauthorized));
+    assert_eq!(code(auth.bearer(Some(b""))), Err(Code::Unauthorized));
 }
 
 #[test]
@@ -73,7 +62,7 @@ fn a_role_may_do_what_lesser_roles_may() {
 fn without_any_token_everybody_may_do_anything() {
     let auth = Auth::load(None, None).unwrap();
     assert!(auth.is_open());
-    assert_eq!(code(auth.bearer(&HeaderMap::new())), Ok(Role::Admin));
+    assert_eq!(code(auth.bearer(None)), Ok(Role::Admin));
 }
 
 #[test]
@@ -121,18 +110,18 @@ fn a_changed_file_replaces_the_tokens_and_a_broken_one_changes_nothing() {
     let auth = Auth::load(None, Some(written("old write\n").path())).unwrap();
     for broken in [Ok("old king"), Ok("old"), Ok("ol"), Ok("old write\nnew"), Ok(""), Err("gone")] {
         auth.take(broken, false);
-        assert_eq!(code(auth.bearer(&headers("Bearer old"))), Ok(Role::Write));
+        assert_eq!(code(auth.bearer(Some(b"old"))), Ok(Role::Write));
     }
     auth.take(Ok("old write\nnew read\n"), false);
-    assert_eq!(code(auth.bearer(&headers("Bearer new"))), Ok(Role::Read));
+    assert_eq!(code(auth.bearer(Some(b"new"))), Ok(Role::Read));
     auth.take(Ok("new read\n"), false);
-    assert_eq!(code(auth.bearer(&headers("Bearer old"))), Err(Code::Unauthorized));
+    assert_eq!(code(auth.bearer(Some(b"old"))), Err(Code::Unauthorized));
 }
 
 #[tokio::test]
 async fn responses_without_an_end_are_ended_when_their_token_gets_other_keys() {
     let auth = Auth::load(None, Some(written("a write keys=users/ queues=emails\n").path())).unwrap();
-    let bearer = auth.bearer(&headers("Bearer a")).unwrap();
+    let bearer = auth.bearer(Some(b"a")).unwrap();
     let has_ended = || auth.clone().until_removed(bearer.clone()).now_or_never().is_some();
     auth.take(Ok("a read keys=users/ time=1s queues=emails\n"), false);
     assert!(!has_ended());
@@ -147,12 +136,12 @@ async fn a_file_is_followed_while_the_process_runs() {
     let following = tokio::spawn(auth.clone().follow());
     std::fs::write(file.path(), "new read\n").unwrap();
     let seen = async {
-        while auth.bearer(&headers("Bearer new")).is_err() {
+        while auth.bearer(Some(b"new")).is_err() {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
     tokio::time::timeout(Duration::from_secs(30), seen).await.unwrap();
-    assert_eq!(code(auth.bearer(&headers("Bearer old"))), Err(Code::Unauthorized));
+    assert_eq!(code(auth.bearer(Some(b"old"))), Err(Code::Unauthorized));
     following.abort();
 }
 

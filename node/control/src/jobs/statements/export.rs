@@ -3,17 +3,16 @@
 use std::io::ErrorKind;
 use std::path::{Component, Path, PathBuf};
 
-use futures::TryStreamExt;
+use raftduck_formats::render::{RenderError, ResultFormat, count_parquet_file};
 use raftduck_wire::http::{JobInfo, Numbers};
 use serde_json::{Value, json};
 use tokio::fs;
 use tokio::io::AsyncWriteExt;
 
-use crate::ResultFormat;
 use crate::answer::Answer;
+use crate::encode::{self, ResultWriter};
 use crate::meter::Meter;
 use crate::problem::{Code, Problem};
-use crate::render::{self, RenderError};
 
 /// The file to write. It appears only when it is complete, and replaces the file of an earlier attempt.
 pub(super) struct File {
@@ -85,19 +84,22 @@ impl File {
     }
 
     pub(crate) async fn write(self, answer: Answer) -> Result<Value, Problem> {
-        let response = render::respond(answer, self.format, Numbers::Number, Meter::default()).await;
         let unsupported = |error: &RenderError| Problem::new(Code::NotSupported, error.to_string());
-        let response = response.map_err(|error| unsupported(&error))?;
-        let mut rows = response.into_body().into_data_stream();
+        let _counted = (self.format == ResultFormat::Parquet).then(count_parquet_file);
+        let begun = ResultWriter::begin(answer, self.format, Numbers::Number, Meter::default());
+        let (mut rows, mut piece) = begun.map_err(|error| unsupported(&error))?;
         let write = async {
             if let Some(folder) = self.path.parent() {
                 fs::create_dir_all(folder).await?;
                 self.part.clear_before(folder).await;
             }
             let (mut file, mut bytes) = (fs::File::create(&self.part.0).await?, 0);
-            while let Some(piece) = rows.try_next().await.map_err(std::io::Error::other)? {
+            let mut has_more = true;
+            while has_more {
+                has_more = rows.next(&mut piece).await?;
                 bytes += piece.len();
                 file.write_all(&piece).await?;
+                piece.clear();
             }
             // `sync_all` does not report whether the last write succeeded.
             file.flush().await?;
@@ -117,7 +119,7 @@ impl File {
         };
         match write.await {
             Ok(bytes) => Ok(json!({"export": self.name, "bytes": bytes})),
-            Err(error) => Err(match render::cause(&error) {
+            Err(error) => Err(match encode::cause(&error) {
                 // A retry would fail at the same row.
                 Some(cause) => unsupported(cause),
                 None => Problem::new(Code::Busy, format!("{} could not be written: {error}", self.name)),

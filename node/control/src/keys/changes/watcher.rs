@@ -36,7 +36,7 @@ const QUIET_TIME: Duration = Duration::from_secs(5);
 
 /// The kind of keys that is watched.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub(crate) enum Kind {
+pub enum Kind {
     Keys,
     Jobs,
 }
@@ -73,7 +73,7 @@ impl Kind {
 }
 
 #[derive(Clone, Default)]
-pub(crate) struct Streams(Arc<Mutex<HashMap<Watched, Weak<Shared>>>>);
+pub struct Streams(Arc<Mutex<HashMap<Watched, Weak<Shared>>>>);
 
 type Watched = (PartitionId, Kind);
 
@@ -122,7 +122,7 @@ fn share(streams: usize) -> usize {
 }
 
 /// A single watcher, see the module's documentation.
-pub(crate) struct Watcher {
+pub struct Watcher {
     control: Arc<Control>,
     caller: Caller,
     partition: PartitionId,
@@ -145,7 +145,7 @@ impl Watcher {
     /// # Errors
     /// If the changes right after the revision are in no replica's history, or if no replica answers in time. Also if
     /// the revision is newer than the newest one.
-    pub(crate) async fn begin(
+    pub async fn begin(
         streams: &Streams,
         control: &Arc<Control>,
         caller: Caller,
@@ -172,7 +172,7 @@ impl Watcher {
     }
 
     /// The revision up to which all changes were returned.
-    pub(crate) fn after(&self) -> u64 {
+    pub fn after(&self) -> u64 {
         self.after.0
     }
 
@@ -180,7 +180,7 @@ impl Watcher {
     ///
     /// # Errors
     /// If they are in no replica's history.
-    pub(crate) async fn next(&mut self) -> Result<Vec<KeyEvent>, Problem> {
+    pub async fn next(&mut self) -> Result<Vec<KeyEvent>, Problem> {
         self.alone = None;
         let until = Instant::now() + QUIET_TIME;
         loop {

@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use raftduck_engine::{Scratch, cast_sql};
+use raftduck_formats::render;
 use raftduck_model::{Column, Table};
 use tokio::time::Instant;
 
 use crate::caller::Caller;
 use crate::control::Control;
 use crate::problem::Problem;
-use crate::render;
 use crate::statement::cache::{ANY_CATALOG, MemorySize};
 use crate::statement::{StatementError, Statements};
 
@@ -75,10 +75,10 @@ fn write_defaults(scratch: &Scratch, mut table: Table) -> Result<Table, Problem>
 mod tests {
     use std::time::Duration;
 
+    use raftduck_formats::Format;
     use raftduck_model::ColumnType;
 
     use super::*;
-    use crate::Format;
     use crate::testkit::{self, column, control_with};
 
     #[test]

@@ -94,6 +94,24 @@ pub(in crate::statement) async fn insert(work: Execution<'_>, head: Insert) -> R
     Ok(answer)
 }
 
+/// The table and the rows of a statement, for a transaction that writes them later.
+pub(in crate::statement) async fn evaluate(
+    work: Execution<'_>,
+    head: &Insert,
+) -> Result<(Arc<Table>, RecordBatch), StatementError> {
+    let (meta, head, params) = (work.control.view().meta.clone(), head.clone(), work.asked.params.clone());
+    meta.partition_count().ok_or(StatementError::NotReady)?;
+    let table = meta.table(&head.table).cloned();
+    let table = table.ok_or_else(|| StatementError::NoSuchTable { name: head.table.clone(), offset: None })?;
+    let evaluate = move |scratch: &Scratch| {
+        let (positions, has_volatile_key) = (&positions(&table, head.columns.as_deref())?, &AtomicBool::new(false));
+        let rows =
+            Values { sql: &head.rows, table: &table, positions, has_volatile_key }.evaluate(scratch, &meta, &params)?;
+        Ok((Arc::new(table), rows))
+    };
+    work.scratch(evaluate).await?
+}
+
 /// A digest that distinguishes the requests under one key. Partitions remember the digests of older gateways, which put
 /// no separator between a statement and its parameters. So there is still none, except after a statement without
 /// parameters that ends like one with parameters. No others can be confused, because no JSON text ends with another

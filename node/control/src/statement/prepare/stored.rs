@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use raftduck_model::kv::Change;
-use raftduck_sql::{ParsedStatement, classify};
+use raftduck_sql::ParsedStatement;
 use raftduck_wire::http::Consistency;
 use sha2::{Digest, Sha256};
 use tokio::time::Instant;
@@ -18,21 +18,17 @@ use crate::keys::prefixes::STATEMENT_KEYS;
 use crate::keys::{self, KeyTransaction};
 use crate::problem::{Code, Problem};
 use crate::statement::cache::ANY_CATALOG;
-use crate::statement::{Execution, StatementBody, StatementError, StatementRequest, Statements};
+use crate::statement::{Execution, StatementError, StatementRequest, Statements};
 
 impl Statements {
     /// Stores a statement's text after checking that it can be parsed, and returns its id.
     ///
     /// # Errors
-    /// If the statement cannot be parsed or stored, or if the request has options, which would not be stored.
+    /// If the statement cannot be parsed or stored.
     pub(crate) async fn keep(&self, control: &Control, asked: &StatementRequest) -> Result<String, Problem> {
-        if has_options(asked)? {
-            let detail = "a statement is prepared without parameters and options: they are sent each time it runs";
-            return Err(Problem::new(Code::BadRequest, detail));
-        }
         let work = Execution { statements: self, control, asked };
         let read = || async {
-            match classify(&asked.sql)? {
+            match ParsedStatement::clone(&asked.head) {
                 ParsedStatement::Select { text, .. } => work.parse(&text, &work.view_for(&text).meta).await.map(|_| ()),
                 _ => Ok(()),
             }
@@ -73,45 +69,9 @@ impl Statements {
     }
 }
 
-/// Whether the request has options that differ from the defaults.
-fn has_options(asked: &StatementRequest) -> Result<bool, StatementError> {
-    let usual = StatementBody::from_text(asked.sql.as_bytes())?.check(asked.call.clone())?;
-    let same = asked.params_text == usual.params_text
-        && asked.consistency == usual.consistency
-        && asked.partial == usual.partial
-        && asked.max_rows == usual.max_rows
-        && asked.timeout == usual.timeout
-        && asked.numbers == usual.numbers;
-    Ok(!same)
-}
-
 const ID_LENGTH: usize = 64;
 
 /// The SHA-256 of a text, so nobody can find another text with the same id.
 fn id(sql: &str) -> String {
     format!("{:x}", Sha256::digest(sql))
-}
-
-#[cfg(test)]
-mod tests {
-    use raftduck_wire::http::SqlRequest;
-
-    use super::*;
-    use crate::statement::testkit::call;
-
-    #[test]
-    fn options_that_would_not_be_stored_are_detected() {
-        let has = |body: &[u8]| has_options(&StatementBody::from_json(body).unwrap().check(call()).unwrap()).unwrap();
-        assert!(!has(&serde_json::to_vec(&SqlRequest::new("SELECT 1")).unwrap()));
-        for option in [
-            r#""params": [1]"#,
-            r#""consistency": "stale""#,
-            r#""partial": "deny""#,
-            r#""max_rows": 10"#,
-            r#""timeout_ms": 1000"#,
-            r#""numbers": "string""#,
-        ] {
-            assert!(has(format!(r#"{{"sql": "SELECT 1", {option}}}"#).as_bytes()), "{option}");
-        }
-    }
 }

@@ -19,7 +19,7 @@ use crate::statement::StatementRequest;
 use crate::view::{ClusterView, Stores};
 
 /// The size of a table on all volumes together; none if a store does not answer in time.
-pub(crate) async fn table_bytes(control: &Control, table: TableId, patience: Duration) -> Option<u64> {
+pub async fn table_bytes(control: &Control, table: TableId, patience: Duration) -> Option<u64> {
     let stores: Vec<_> =
         control.view().meta.stores.keys().map(|store| control.stores.client(*store)).collect::<Option<_>>()?;
     join_all(stores.into_iter().map(|store| ask(store, table, patience))).await.into_iter().sum()

@@ -15,7 +15,7 @@ use crate::problem::{Code, Problem};
 use crate::route::testkit::cluster;
 use crate::route::{NotWrittenReason, SplitError};
 use crate::statement::testkit::{call, request};
-use crate::statement::{RequestContext, StatementBody, Statements};
+use crate::statement::{Options, RequestContext, Statements};
 use crate::testkit;
 use crate::view::{ClusterView, Leader};
 
@@ -157,8 +157,8 @@ async fn renamed(written: Result<RowsAnswer, StatementError>) -> (Code, Vec<Meta
     let leaders = [(GroupId::META, Leader { store, term: 1, ready: true })].into();
     let view = ClusterView { meta: Arc::new(meta), leaders, ..ClusterView::default() };
     let (control, statements) = (Control::scripted(watch::channel(Arc::new(view)).1, stores), Statements::default());
-    let body = StatementBody::from_json(br#"{"sql": "CREATE TABLE t AS SELECT 1", "timeout_ms": 1}"#).unwrap();
-    let asked = body.check(call()).unwrap();
+    let options = Options { timeout: Some(std::time::Duration::from_millis(1)), ..Options::default() };
+    let asked = crate::statement::testkit::request_with("CREATE TABLE t AS SELECT 1", options, call());
     let insert = InsertSelect {
         work: Execution { statements: &statements, control: &control, asked: &asked },
         query: "SELECT 1",

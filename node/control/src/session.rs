@@ -1,0 +1,225 @@
+//! The core's door: what one client does, in a connection or in a request.
+
+use std::sync::Arc;
+
+use futures::future::BoxFuture;
+use parking_lot::Mutex;
+use raftduck_formats::MemoryReserver;
+use raftduck_model::meta::Meta;
+use tokio::sync::OwnedSemaphorePermit;
+use tokio_util::sync::CancellationToken;
+use tracing::Instrument;
+use uuid::Uuid;
+
+use crate::caller::{Bearer, Role, Target};
+use crate::gateway::Gateway;
+use crate::notice::{Notice, Notices};
+use crate::problem::{Code, Problem};
+use crate::running::RunningQuery;
+use crate::statement::{
+    self, Description, Options, Params, RequestContext, Statement, StatementError, StatementKind, StatementOutcome,
+    StatementRequest,
+};
+
+mod commands;
+mod held;
+mod queries;
+mod results;
+mod script;
+mod state;
+#[cfg(test)]
+mod tests;
+mod transaction;
+
+pub use script::split_script;
+use state::State;
+pub use state::TransactionStatus;
+
+/// A handle of a session, which runs one statement at a time. With the last handle, its open transaction is dropped.
+#[derive(Clone)]
+pub struct Session(Arc<Inner>);
+
+struct Inner {
+    gateway: Gateway,
+    bearer: Bearer,
+    id: Uuid,
+    protocol: &'static str,
+    state: Mutex<State>,
+    notices: Notices,
+    /// The parent of the tokens of all statements since the last cancellation.
+    cancelled: Mutex<CancellationToken>,
+    _place: OwnedSemaphorePermit,
+}
+
+impl Gateway {
+    /// Opens a session, unless the token has too many.
+    pub fn session(&self, bearer: Bearer, protocol: &'static str) -> Result<Session, Problem> {
+        Ok(Session(Arc::new(Inner {
+            _place: self.take_place(bearer.caller)?,
+            gateway: self.clone(),
+            bearer,
+            id: uuid::Builder::from_random_bytes(rand::random()).into_uuid(),
+            protocol,
+            state: Mutex::default(),
+            notices: Notices::default(),
+            cancelled: Mutex::default(),
+        })))
+    }
+}
+
+// The futures of statements are boxed, so that no server compiles all of this crate again.
+impl Session {
+    pub fn gateway(&self) -> &Gateway {
+        &self.0.gateway
+    }
+
+    pub fn bearer(&self) -> &Bearer {
+        &self.0.bearer
+    }
+
+    /// The types of a statement's parameters and result. `declared` has DuckDB's names of those that the client knows.
+    pub fn describe<'a>(
+        &'a self,
+        statement: &'a Statement,
+        declared: &'a [Option<String>],
+    ) -> BoxFuture<'a, Result<Description, Problem>> {
+        Box::pin(self.or_fail(async move {
+            if let StatementKind::Session(command) = &statement.kind {
+                return Ok(Description {
+                    parameters: declared.to_vec(),
+                    schema: self.show(command)?.map(|rows| rows.schema()),
+                });
+            }
+            let (gateway, asked) = (self.gateway(), self.request(statement, Params::default(), &Options::default())?);
+            let work = statement::describe(&gateway.control, &gateway.statements, &asked, statement, declared);
+            Ok(asked.call().cancelled.run_until_cancelled(work).await.unwrap_or(Err(StatementError::Cancelled))?)
+        }))
+    }
+
+    /// Runs a statement. Dropping the future or the result ends a query, but not a write.
+    pub fn execute<'a>(
+        &'a self,
+        statement: &'a Statement,
+        params: Params,
+        options: Options,
+    ) -> BoxFuture<'a, Result<StatementOutcome, Problem>> {
+        Box::pin(self.or_fail(self.run(statement, params, options)))
+    }
+
+    async fn run(&self, statement: &Statement, params: Params, options: Options) -> Result<StatementOutcome, Problem> {
+        if let StatementKind::Session(command) = &statement.kind {
+            return self.run_command(command, &options).await;
+        }
+        let asked = self.request(statement, params, &options)?;
+        let RequestContext { caller, meter, cancelled, .. } = asked.call();
+        let list = || {
+            let id = options.id.clone().unwrap_or_else(|| Uuid::now_v7().to_string().into());
+            self.gateway().control.running.begin(id, *caller, statement.sql(), meter.clone(), cancelled.clone())
+        };
+        if statement.is_read_only() {
+            return self.query(&asked, list()).await;
+        }
+        // Only a statement that reads can be cancelled.
+        let listed = (!statement.is_plain_insert()).then(list);
+        let (session, statement) = (self.clone(), statement.clone());
+        self.to_end(async move {
+            let _held = (listed, options.reservation);
+            session.change(&statement, &asked).await
+        })
+        .await
+    }
+
+    async fn query(&self, asked: &StatementRequest, listed: RunningQuery) -> Result<StatementOutcome, Problem> {
+        self.store_if_read(asked).await?;
+        let work = Box::pin(statement::run(&self.gateway().control, &self.gateway().statements, asked));
+        let mut outcome = listed.run(work).await.unwrap_or(Err(StatementError::Cancelled))?;
+        if let StatementOutcome::Answer(mut answer) = outcome {
+            answer.pieces = listed.answer(results::with_timeout(answer.pieces, asked));
+            outcome = StatementOutcome::Answer(answer);
+        }
+        Ok(outcome)
+    }
+
+    /// Runs a write on a task of its own. It continues if the client disconnects, since it may have to clean up.
+    async fn to_end<T: Send + 'static>(
+        &self,
+        work: impl Future<Output = Result<T, Problem>> + Send + 'static,
+    ) -> Result<T, Problem> {
+        self.gateway().writes.spawn(work.in_current_span()).await.map_err(|error| Problem::internal(&error))?
+    }
+
+    /// Every statement for the database passes here.
+    fn request(&self, statement: &Statement, params: Params, options: &Options) -> Result<StatementRequest, Problem> {
+        self.require(statement.required_role())?;
+        let Inner { gateway, bearer, id, state, notices, cancelled, .. } = &*self.0;
+        let beside = options.reservation.as_ref().map_or(0, |reservation| reservation.bytes());
+        let call = RequestContext {
+            key: options.key.clone(),
+            cancelled: cancelled.lock().child_token(),
+            session: *id,
+            settings: state.lock().settings(),
+            notices: notices.clone(),
+            room: bearer.bounds.within(gateway.bodies.growing(bearer.caller, beside)?),
+            ..RequestContext::of(bearer.clone(), options.meter.clone())
+        };
+        Ok(StatementRequest::new(statement, params, options, call)?)
+    }
+
+    /// Checks that the session may now do with tables what this role may.
+    pub(crate) fn require(&self, role: Role) -> Result<(), Problem> {
+        if !self.gateway().auth.is_current(self.bearer()) {
+            return Err(Problem::new(Code::Unauthorized, "the token was removed or changed").hint("connect again"));
+        }
+        self.bearer().check(Target::Path("tables"))?;
+        self.bearer().role.require(role)?;
+        let state = self.0.state.lock();
+        state.check_not_failed()?;
+        if role > Role::Read && state.settings().is_read_only() {
+            return Err(Problem::new(Code::BadStatement, "the transaction is read-only").with_sqlstate("25006"));
+        }
+        Ok(())
+    }
+
+    /// An error fails the open transaction.
+    async fn or_fail<T>(&self, work: impl Future<Output = Result<T, Problem>>) -> Result<T, Problem> {
+        work.await.map_err(Problem::abridged).inspect_err(|_| self.fail())
+    }
+
+    /// The catalog as the token may see it, with every change that was acknowledged before the call.
+    pub async fn catalog(&self) -> Result<Arc<Meta>, Problem> {
+        self.require(Role::Read)?;
+        self.gateway().catalog().await
+    }
+
+    /// Stores a statement in the cluster, and returns the id by which any client can run it.
+    pub fn store_statement<'a>(&'a self, sql: &'a str) -> BoxFuture<'a, Result<String, Problem>> {
+        Box::pin(async move {
+            self.require(Role::Write)?;
+            let (gateway, options) = (self.gateway(), Options::default());
+            let call = RequestContext::of(self.bearer().clone(), options.meter.clone());
+            let asked = StatementRequest::new(&Statement::parse(sql)?, Params::default(), &options, call)?;
+            gateway.statements.keep(&gateway.control, &asked).await
+        })
+    }
+
+    /// The text of a stored statement.
+    pub async fn stored_statement(&self, id: &str) -> Result<String, Problem> {
+        self.require(Role::Read)?;
+        let gateway = self.gateway();
+        gateway.statements.text(&gateway.control, id, gateway.control.deadline()).await
+    }
+
+    /// Cancels the statement that runs, and the results that are still open.
+    pub fn cancel(&self) {
+        std::mem::take(&mut *self.0.cancelled.lock()).cancel();
+    }
+
+    pub fn take_notices(&self) -> Vec<Notice> {
+        self.0.notices.take()
+    }
+
+    /// A budget for a server's buffers, which is to be called with their total size.
+    pub fn reserve(&self) -> Result<MemoryReserver, Problem> {
+        Ok(self.bearer().bounds.within(self.gateway().bodies.growing(self.bearer().caller, 0)?))
+    }
+}

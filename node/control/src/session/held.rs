@@ -1,0 +1,205 @@
+//! The writes of a session. In a transaction, inserted rows are held until it commits, something reads them, something
+//! else is written, or memory runs short.
+
+use std::sync::Arc;
+
+use arrow::array::RecordBatch;
+use arrow::compute::concat_batches;
+use arrow::ipc::writer::StreamWriter;
+use futures::future::BoxFuture;
+use raftduck_formats::{Body, Format, MESSAGE_BYTES, ReadOptions};
+use raftduck_model::hash::body_digest;
+use raftduck_model::{BodyDigest, Table};
+use raftduck_rows::batch;
+
+use super::state::Transaction;
+use super::transaction::{HeldRows, Position, size_of_rows};
+use super::{Session, TransactionStatus};
+use crate::caller::{Caller, Role};
+use crate::meter::Meter;
+use crate::problem::{Code, Problem};
+use crate::statement::{self, Statement, StatementOutcome, StatementRequest, held};
+use crate::write::{self, Splitter, Target, Write};
+
+/// Rows up to this size are split on the session's thread. Passing them to another thread would take longer.
+const INLINE_BYTES: usize = 64 << 10;
+
+impl Session {
+    /// The table to write to, by a name of one to three parts.
+    pub async fn table(&self, name: &[String]) -> Result<Arc<Table>, Problem> {
+        self.require(Role::Write)?;
+        let name = name.join(".");
+        self.catalog().await?.table(&name).cloned().map(Arc::new).ok_or_else(|| Problem::no_such_table(&name))
+    }
+
+    /// Inserts rows, whose columns are matched by name and converted. Returns their number.
+    pub async fn write(&self, table: &Table, rows: RecordBatch) -> Result<u64, Problem> {
+        let stream = StreamWriter::try_new(Vec::new(), &rows.schema()).and_then(|mut stream| {
+            stream.write(&rows)?;
+            stream.into_inner()
+        });
+        drop(rows);
+        let stream = stream.map_err(|error| Problem::internal(&error)).inspect_err(|_| self.fail())?;
+        self.write_body(table, Body::exact(Format::Arrow, stream.into(), ReadOptions::default())).await
+    }
+
+    /// Inserts the rows of a file. Returns their number.
+    pub fn write_body<'a>(&'a self, table: &'a Table, body: Body) -> BoxFuture<'a, Result<u64, Problem>> {
+        Box::pin(self.or_fail(self.load(Arc::new(table.clone()), body)))
+    }
+
+    async fn load(&self, table: Arc<Table>, body: Body) -> Result<u64, Problem> {
+        self.require(Role::Write)?;
+        let (gateway, deadline) = (self.gateway(), self.gateway().control.deadline());
+        let with_defaults = gateway.statements.with_defaults(&gateway.control, deadline, &table).await?;
+        let room = gateway.bodies.growing(Caller::Anonymous, 0)?;
+        let read = move || Ok((body.read(&with_defaults, MESSAGE_BYTES, &room)?, room));
+        let ((rows, notes), _room) = gateway.run_blocking(self.bearer().caller, deadline, read).await?;
+        notes.into_iter().for_each(|note| self.0.notices.add(note));
+        let count = rows.num_rows() as u64;
+        self.insert(table, rows, None).await.map(|()| count)
+    }
+
+    fn in_transaction<T>(&self, work: impl FnOnce(&mut Transaction) -> T) -> Option<T> {
+        self.0.state.lock().transaction.as_mut().map(work)
+    }
+
+    async fn insert(&self, table: Arc<Table>, rows: RecordBatch, key: Option<&str>) -> Result<(), Problem> {
+        let room = self.reserve()?;
+        match self.in_transaction(|open| open.writes.hold(table.clone(), rows.clone(), room)) {
+            Some(true) => Ok(()),
+            Some(false) => self.store_early(key).await,
+            None => self.store(table, rows, key).await,
+        }
+    }
+
+    /// Runs a statement that writes.
+    pub(super) async fn change(
+        &self,
+        statement: &Statement,
+        asked: &StatementRequest,
+    ) -> Result<StatementOutcome, Problem> {
+        let (control, statements) = (&self.gateway().control, &self.gateway().statements);
+        let run = || async { Ok(Box::pin(statement::run(control, statements, asked)).await?) };
+        if self.0.state.lock().transaction.is_none() {
+            return run().await;
+        }
+        let key = asked.call().key.as_deref();
+        if statement.is_plain_insert() {
+            let (table, rows) = Box::pin(held::rows_of(control, statements, asked)).await?;
+            let answer = asked.rows_answer(&table, rows.num_rows() as u64, false);
+            return self.insert(table, rows, key).await.map(|()| StatementOutcome::Written(answer));
+        }
+        self.store_early(key).await?;
+        let outcome = run().await;
+        if !matches!(&outcome, Ok(StatementOutcome::Written(written)) if written.rows == 0 && !written.created) {
+            let words: Vec<_> = statement.sql().split_whitespace().take(20).collect();
+            self.record(None, format!("{:.80}", words.join(" ")), outcome.as_ref().err());
+        }
+        outcome
+    }
+
+    /// Stores the held rows if a query has to see some of them.
+    pub(super) async fn store_if_read(&self, asked: &StatementRequest) -> Result<(), Problem> {
+        let (gateway, tables) =
+            (self.gateway(), self.in_transaction(|open| open.writes.held_tables()).unwrap_or_default());
+        if !tables.is_empty() && Box::pin(held::may_read(&gateway.control, &gateway.statements, asked, &tables)).await?
+        {
+            self.store_early(asked.call().key.as_deref()).await?;
+        }
+        Ok(())
+    }
+
+    async fn store_early(&self, key: Option<&str>) -> Result<(), Problem> {
+        if self.in_transaction(|open| open.is_explicit && !open.writes.has_effects()) == Some(true) {
+            self.0.notices.warn("the writes of this transaction so far take effect now: ROLLBACK cannot undo them");
+        }
+        self.store_held(key).await
+    }
+
+    /// Writes the held rows, table by table. `key` is that of the statement that causes it.
+    pub(super) fn store_held(&self, key: Option<&str>) -> BoxFuture<'_, Result<(), Problem>> {
+        let (held, room) = self.in_transaction(|open| open.writes.take()).unwrap_or_default();
+        if held.is_empty() {
+            return Box::pin(async { Ok(()) });
+        }
+        let (session, key) = (self.clone(), key.map(str::to_owned));
+        Box::pin(self.to_end(async move {
+            let _room = room;
+            session.store_all(held, key).await.inspect_err(|_| _ = session.in_transaction(Transaction::fail_for_good))
+        }))
+    }
+
+    async fn store_all(&self, held: Vec<HeldRows>, key: Option<String>) -> Result<(), Problem> {
+        self.require(Role::Read)?;
+        // The rows were converted and checked by these definitions. An implicit transaction is as short as a single
+        // write, and like one it leaves a concurrent change to the partitions' leaders.
+        let catalog = match self.transaction_status() {
+            TransactionStatus::Idle => self.gateway().control.view().meta.clone(),
+            _ => self.gateway().catalog().await?,
+        };
+        let has_changed = |table: &&Table| catalog.tables.get(&table.id).is_none_or(|now| now.version != table.version);
+        if let Some(table) = held.iter().map(|held| &*held.table).find(has_changed) {
+            let detail =
+                format!("table {:?} was altered or dropped while the transaction held rows for it", table.name);
+            return Err(
+                Problem::new(Code::TableDropped, detail).hint("the held rows were not written: send them again")
+            );
+        }
+        for (number, HeldRows { table, batches }) in held.into_iter().enumerate() {
+            let Some((position, schema)) = batches.last().map(|(position, rows)| (*position, rows.schema())) else {
+                continue;
+            };
+            let rows = concat_batches(&schema, batches.iter().map(|(_, rows)| rows))
+                .map_err(|error| Problem::internal(&error))?;
+            drop(batches);
+            let what = format!(
+                "{} inserted into {:?}",
+                if rows.num_rows() == 1 { "1 row".to_owned() } else { format!("{} rows", rows.num_rows()) },
+                table.name
+            );
+            let stored = self.store(table, rows, key.as_ref().map(|key| format!("{key}.{number}")).as_deref()).await;
+            self.record(Some(position), what, stored.as_ref().err());
+            stored?;
+        }
+        Ok(())
+    }
+
+    async fn store(&self, table: Arc<Table>, rows: RecordBatch, key: Option<&str>) -> Result<(), Problem> {
+        let (gateway, deadline, version) = (self.gateway(), self.gateway().control.deadline(), table.version);
+        // A retry whose rows have other values, as by `now()`, is refused and not written twice.
+        let digest = match key {
+            Some(_) => body_digest(&batch::encode(&rows).map_err(|error| Problem::internal(&error))?),
+            None => BodyDigest(0),
+        };
+        let split = |splitter: Splitter| {
+            let rows = rows.clone();
+            async move {
+                if splitter.table.version != version {
+                    return Err(Problem::new(
+                        Code::KeyReused,
+                        "the table was altered since the first attempt under this key",
+                    ));
+                }
+                if size_of_rows(&rows) <= INLINE_BYTES {
+                    return Ok(splitter.split(&rows)?);
+                }
+                gateway.run_blocking(self.bearer().caller, deadline, move || Ok(splitter.split(&rows)?)).await
+            }
+        };
+        let request = Write { target: Target::Table(table), key, digest, meter: Meter::default(), deadline };
+        Box::pin(write::write(&gateway.control, request, split)).await.map(drop)
+    }
+
+    /// Notes a write for a later ROLLBACK, unless it is known to have done nothing.
+    fn record(&self, position: Option<Position>, what: String, error: Option<&Problem>) {
+        let what = match error.map(Problem::code) {
+            None | Some(Code::NotReturned) => what,
+            Some(Code::PartlyWritten | Code::OutcomeUnknown | Code::Internal) => {
+                format!("perhaps some or all of {what}")
+            }
+            Some(_) => return,
+        };
+        self.in_transaction(|open| open.writes.add_effect(position, what));
+    }
+}

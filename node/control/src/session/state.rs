@@ -1,0 +1,159 @@
+//! The state of a session between statements: its settings, its transaction and the savepoints in it. No I/O.
+
+use std::sync::Arc;
+
+use super::transaction::{Position, Writes};
+use crate::problem::{Code, Problem};
+use crate::settings::Settings;
+
+const MAX_SAVEPOINTS: usize = 1_000;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum TransactionStatus {
+    Idle,
+    Open,
+    /// A statement has failed. Only ROLLBACK is accepted.
+    Failed,
+}
+
+#[derive(Default)]
+pub(super) struct State {
+    /// What RESET returns to.
+    initial: Arc<Settings>,
+    settings: Scoped,
+    pub transaction: Option<Transaction>,
+}
+
+#[derive(Clone, Default)]
+struct Scoped {
+    session: Arc<Settings>,
+    /// The same with the changes of SET LOCAL, if there are any.
+    local: Option<Arc<Settings>>,
+}
+
+#[derive(Default)]
+pub(super) struct Transaction {
+    /// Whether it began with BEGIN, and not by the rules of a protocol.
+    pub is_explicit: bool,
+    pub has_failed: bool,
+    pub writes: Writes,
+    settings_before: Scoped,
+    savepoints: Vec<Savepoint>,
+}
+
+struct Savepoint {
+    name: String,
+    position: Position,
+    settings: Scoped,
+}
+
+impl State {
+    pub(super) fn settings(&self) -> Arc<Settings> {
+        self.settings.local.as_ref().unwrap_or(&self.settings.session).clone()
+    }
+
+    pub(super) fn set_initial(&mut self, name: &str, value: &str) -> Result<(), Problem> {
+        Arc::make_mut(&mut self.initial).set(name, value)?;
+        self.set(name, Some(value), false)
+    }
+
+    pub(super) fn set(&mut self, name: &str, value: Option<&str>, is_local: bool) -> Result<(), Problem> {
+        let value = value.or(self.initial.get(name)).unwrap_or_default();
+        let Scoped { session, local } = &mut self.settings;
+        if !is_local {
+            Arc::make_mut(session).set(name, value)?;
+        } else if self.transaction.is_some() {
+            local.get_or_insert_with(|| session.clone());
+        }
+        local.as_mut().map_or(Ok(()), |local| Arc::make_mut(local).set(name, value))
+    }
+
+    pub(super) fn reset_all(&mut self) {
+        self.settings = Scoped { session: self.initial.clone(), local: None };
+    }
+
+    pub(super) fn status(&self) -> TransactionStatus {
+        match self.transaction.as_ref().filter(|transaction| transaction.is_explicit) {
+            None => TransactionStatus::Idle,
+            Some(transaction) if transaction.has_failed => TransactionStatus::Failed,
+            Some(_) => TransactionStatus::Open,
+        }
+    }
+
+    pub(super) fn has_failed(&self) -> bool {
+        self.transaction.as_ref().is_some_and(|transaction| transaction.has_failed)
+    }
+
+    pub(super) fn check_not_failed(&self) -> Result<(), Problem> {
+        if self.has_failed() {
+            return Err(
+                refusal("25P02", "the transaction is aborted, because a statement in it failed").hint("send ROLLBACK")
+            );
+        }
+        Ok(())
+    }
+
+    /// The open transaction, or a new implicit one.
+    pub(super) fn begin(&mut self) -> &mut Transaction {
+        self.transaction
+            .get_or_insert_with(|| Transaction { settings_before: self.settings.clone(), ..Transaction::default() })
+    }
+
+    /// Ends the transaction. Unless it is committed, the settings are as before it.
+    pub(super) fn end(&mut self, is_committed: bool) -> Writes {
+        let Some(transaction) = self.transaction.take() else { return Writes::default() };
+        if !is_committed {
+            self.settings = transaction.settings_before;
+        }
+        self.settings.local = None;
+        transaction.writes
+    }
+
+    fn explicit(&mut self) -> Result<&mut Transaction, Problem> {
+        let explicit = self.transaction.as_mut().filter(|transaction| transaction.is_explicit);
+        explicit.ok_or_else(|| refusal("25P01", "savepoints exist only between BEGIN and COMMIT"))
+    }
+
+    pub(super) fn savepoint(&mut self, name: &str) -> Result<(), Problem> {
+        let settings = self.settings.clone();
+        let Transaction { writes, savepoints, .. } = self.explicit()?;
+        if savepoints.len() == MAX_SAVEPOINTS {
+            let detail = format!("a transaction has at most {MAX_SAVEPOINTS} savepoints");
+            return Err(Problem::new(Code::TooLarge, detail).hint("RELEASE those that are no longer needed"));
+        }
+        savepoints.push(Savepoint { name: name.to_owned(), position: writes.position(), settings });
+        Ok(())
+    }
+
+    pub(super) fn release(&mut self, name: &str) -> Result<(), Problem> {
+        self.explicit()?.pop_savepoint(name).map(drop)
+    }
+
+    pub(super) fn roll_back_to(&mut self, name: &str) -> Result<(), Problem> {
+        let transaction = self.explicit()?;
+        let Savepoint { position, settings, .. } = transaction.pop_savepoint(name)?;
+        transaction.writes.roll_back(position)?;
+        transaction.has_failed = false;
+        self.settings = settings;
+        self.savepoint(name)
+    }
+}
+
+impl Transaction {
+    /// After held rows were lost, no savepoint may lead back to a state that had them.
+    pub(super) fn fail_for_good(&mut self) {
+        self.has_failed = true;
+        self.savepoints.clear();
+    }
+
+    /// Removes the latest savepoint of this name, and all after it.
+    fn pop_savepoint(&mut self, name: &str) -> Result<Savepoint, Problem> {
+        let place = self.savepoints.iter().rposition(|savepoint| savepoint.name == name);
+        let savepoint = place.and_then(|place| self.savepoints.drain(place..).next());
+        savepoint.ok_or_else(|| refusal("3B001", format!("there is no savepoint {name:?}")))
+    }
+}
+
+fn refusal(sqlstate: &'static str, detail: impl Into<String>) -> Problem {
+    Problem::new(Code::BadStatement, detail).with_sqlstate(sqlstate)
+}

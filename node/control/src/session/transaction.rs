@@ -1,0 +1,106 @@
+//! The writes of a transaction: rows that are held until it commits, and changes that have taken effect.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use arrow::array::RecordBatch;
+use raftduck_formats::MemoryReserver;
+use raftduck_model::{Table, TableId};
+use raftduck_rows::batch::held_bytes;
+
+use crate::problem::{Code, Problem};
+
+/// The most memory for the held rows of one transaction.
+const HELD_BYTES: usize = 64 << 20;
+/// What an array takes beside its values.
+const ARRAY_BYTES: usize = 256;
+/// How many of the latest changes an error names.
+const NAMED_EFFECTS: usize = 10;
+
+/// The number of a transaction's writes up to some point.
+pub(super) type Position = u64;
+
+#[derive(Default)]
+pub(super) struct Writes {
+    position: Position,
+    held: Vec<HeldRows>,
+    bytes: usize,
+    room: Option<MemoryReserver>,
+    /// What cannot be undone any more, with the position of its last write.
+    effects: VecDeque<(Position, String)>,
+    /// The latest position of the effects that are no longer named.
+    unnamed: Position,
+}
+
+/// Rows for one definition of a table.
+pub(super) struct HeldRows {
+    pub table: Arc<Table>,
+    pub batches: Vec<(Position, RecordBatch)>,
+}
+
+pub(super) fn size_of_rows(rows: &RecordBatch) -> usize {
+    held_bytes(rows) + ARRAY_BYTES * rows.num_columns()
+}
+
+impl Writes {
+    pub(super) fn position(&self) -> Position {
+        self.position
+    }
+
+    /// Adds rows. Returns whether there is memory to go on holding them.
+    pub(super) fn hold(&mut self, table: Arc<Table>, rows: RecordBatch, room: MemoryReserver) -> bool {
+        self.position += 1;
+        self.bytes += size_of_rows(&rows);
+        match self.held.iter_mut().find(|held| (held.table.id, held.table.version) == (table.id, table.version)) {
+            Some(held) => held.batches.push((self.position, rows)),
+            None => self.held.push(HeldRows { table, batches: vec![(self.position, rows)] }),
+        }
+        // Storing them takes as much again.
+        self.bytes <= HELD_BYTES && self.room.get_or_insert(room)(2 * self.bytes).is_ok()
+    }
+
+    pub(super) fn held_tables(&self) -> Vec<TableId> {
+        self.held.iter().map(|held| held.table.id).collect()
+    }
+
+    /// Takes the held rows, with the memory that is reserved for them.
+    pub(super) fn take(&mut self) -> (Vec<HeldRows>, Option<MemoryReserver>) {
+        self.bytes = 0;
+        (std::mem::take(&mut self.held), self.room.take())
+    }
+
+    pub(super) fn has_effects(&self) -> bool {
+        !self.effects.is_empty()
+    }
+
+    /// Records that held rows up to a position, or else a new write, cannot be undone any more.
+    pub(super) fn add_effect(&mut self, position: Option<Position>, what: String) {
+        self.position += Position::from(position.is_none());
+        self.effects.push_back((position.unwrap_or(self.position), what));
+        if self.effects.len() > NAMED_EFFECTS
+            && let Some((position, _)) = self.effects.pop_front()
+        {
+            self.unnamed = self.unnamed.max(position);
+        }
+    }
+
+    /// Names the changes after a position that have taken effect.
+    pub(super) fn effects_after(&self, position: Position) -> Option<String> {
+        let named = self.effects.iter().filter(|(at, _)| *at > position).map(|(_, what)| what.as_str());
+        let all: Vec<_> = (self.unnamed > position).then_some("earlier changes").into_iter().chain(named).collect();
+        (!all.is_empty()).then(|| all.join("; "))
+    }
+
+    /// Drops the rows that were added after a position. Fails if that does not undo all writes since then.
+    pub(super) fn roll_back(&mut self, position: Position) -> Result<(), Problem> {
+        self.held.retain_mut(|held| {
+            while let Some((_, rows)) = held.batches.pop_if(|(at, _)| *at > position) {
+                self.bytes -= size_of_rows(&rows);
+            }
+            !held.batches.is_empty()
+        });
+        let Some(effects) = self.effects_after(position) else { return Ok(()) };
+        Err(Problem::new(Code::NotSupported, format!("ROLLBACK cannot undo what has taken effect. This stays: {effects}"))
+            .hint("only rows of INSERT … VALUES and COPY are held until COMMIT, while nothing reads them and nothing else is written"))
+    }
+}

@@ -1,0 +1,50 @@
+//! What a transaction that holds rows needs to know about a statement.
+
+use std::sync::Arc;
+
+use arrow::array::RecordBatch;
+use raftduck_model::{Table, TableId};
+use raftduck_sql::ParsedStatement;
+
+use super::dml::insert;
+use super::{Execution, StatementError, StatementRequest, Statements, offset_of};
+use crate::catalog::{newest_view, with_current_catalog};
+use crate::control::Control;
+
+/// The table and the rows of INSERT … VALUES. Writes nothing.
+pub(crate) async fn rows_of(
+    control: &Control,
+    statements: &Statements,
+    asked: &StatementRequest,
+) -> Result<(Arc<Table>, RecordBatch), StatementError> {
+    let ParsedStatement::InsertValues(head) = &*asked.head else {
+        return Err(StatementError::Internal("only the rows of VALUES are held".to_owned()));
+    };
+    let is_by_position = head.columns.is_none();
+    if is_by_position {
+        newest_view(control, asked.deadline).await?;
+    }
+    let evaluate = || insert::evaluate(Execution { statements, control, asked }, head);
+    let rows = with_current_catalog(control, asked.deadline, is_by_position, StatementError::staleness, evaluate).await;
+    let rows = rows.map_err(|error| error.shifted(offset_of(&asked.sql, &head.rows)).with_offset_in(&asked.sql))?;
+    asked.record_plan(control, "insert");
+    Ok(rows)
+}
+
+/// Whether a statement that writes nothing may read one of these tables.
+pub(crate) async fn may_read(
+    control: &Control,
+    statements: &Statements,
+    asked: &StatementRequest,
+    tables: &[TableId],
+) -> Result<bool, StatementError> {
+    let ParsedStatement::Select { text, .. } = &*asked.head else { return Ok(false) };
+    let work = Execution { statements, control, asked };
+    let prepare = || async { work.prepare(text, &work.view_for(text).meta).await };
+    match with_current_catalog(control, asked.deadline, false, StatementError::staleness, prepare).await {
+        Ok(query) => Ok(tables.iter().any(|table| query.facts.tables.contains_key(table))),
+        // A PIVOT can be prepared only after its values were read.
+        Err(_) if text.to_ascii_uppercase().contains("PIVOT") => Ok(true),
+        Err(error) => Err(error.shifted(offset_of(&asked.sql, text)).with_offset_in(&asked.sql)),
+    }
+}

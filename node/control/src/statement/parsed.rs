@@ -1,0 +1,105 @@
+//! A statement that was parsed once, and can be described and run any number of times.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use raftduck_sql::session::SessionStatement;
+use raftduck_sql::token::{self, scan};
+use raftduck_sql::{ParsedStatement, classify};
+
+use super::{StatementError, required_role};
+use crate::caller::Role;
+use crate::problem::Problem;
+use crate::settings;
+
+#[derive(Clone, Debug)]
+pub struct Statement {
+    sql: Arc<str>,
+    pub(crate) kind: StatementKind,
+    tag: Arc<str>,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) enum StatementKind {
+    Session(SessionStatement),
+    Database(Arc<ParsedStatement>),
+}
+
+impl Statement {
+    pub fn parse(sql: &str) -> Result<Self, Problem> {
+        let is_of_catalog = |statement: &SessionStatement| matches!(statement, SessionStatement::Show(Some(name)) if settings::canonical_name(name).is_none());
+        let of_session = SessionStatement::parse(sql).map_err(StatementError::from)?;
+        let (tag, kind) = match of_session.filter(|statement| !is_of_catalog(statement)) {
+            Some(statement) => (statement.tag().into(), StatementKind::Session(statement)),
+            None => {
+                let head = classify(sql).map_err(StatementError::from)?;
+                (tag(sql, &head), StatementKind::Database(head.into()))
+            }
+        };
+        Ok(Self { sql: sql.into(), kind, tag })
+    }
+
+    pub fn sql(&self) -> &str {
+        &self.sql
+    }
+
+    /// The kind of statement, such as `SELECT` or `CREATE TABLE`.
+    pub fn tag(&self) -> &str {
+        &self.tag
+    }
+
+    pub(crate) fn head(&self) -> Option<&Arc<ParsedStatement>> {
+        if let StatementKind::Database(head) = &self.kind { Some(head) } else { None }
+    }
+
+    pub(crate) fn required_role(&self) -> Role {
+        self.head().map_or(Role::Read, |head| required_role(head))
+    }
+
+    pub fn is_read_only(&self) -> bool {
+        self.required_role() == Role::Read
+    }
+
+    pub fn returns_rows(&self) -> bool {
+        match &self.kind {
+            StatementKind::Session(statement) => matches!(statement, SessionStatement::Show(_)),
+            StatementKind::Database(_) => self.is_read_only(),
+        }
+    }
+
+    /// Whether it only adds the rows that it lists, so that a transaction can hold them.
+    pub(crate) fn is_plain_insert(&self) -> bool {
+        self.head().is_some_and(|head| matches!(**head, ParsedStatement::InsertValues(_)))
+    }
+
+    /// The numbers, or names in lower case, of its parameters.
+    pub(crate) fn parameters(&self) -> BTreeSet<String> {
+        let mut unnamed = 1_usize..;
+        let parameters = scan(&self.sql).filter(|token| token.kind == token::Kind::Parameter);
+        let names = parameters.filter_map(|token| match token.text.get(1..)? {
+            "" => unnamed.next().map(|number| number.to_string()),
+            name => Some(name.to_ascii_lowercase()),
+        });
+        names.collect()
+    }
+
+    /// The highest number of a parameter.
+    pub fn parameter_count(&self) -> usize {
+        self.parameters().iter().filter_map(|name| name.parse::<u16>().ok()).max().unwrap_or(0).into()
+    }
+}
+
+fn tag(sql: &str, head: &ParsedStatement) -> Arc<str> {
+    const MODIFIERS: [&str; 7] = ["OR", "REPLACE", "TEMP", "TEMPORARY", "LOCAL", "UNLOGGED", "UNIQUE"];
+    let words = scan(sql).filter(|token| token.kind == token::Kind::Word).map(|word| word.text.to_ascii_uppercase());
+    let mut words = words.filter(|word| !MODIFIERS.contains(&word.as_str()));
+    let first = words.next().unwrap_or_default();
+    match (head, first.as_str()) {
+        _ if required_role(head) == Role::Read => "SELECT".into(),
+        (_, "CREATE" | "DROP" | "ALTER" | "UNDROP") => format!("{first} {}", words.next().unwrap_or_default()).into(),
+        (_, "TRUNCATE") => "TRUNCATE TABLE".into(),
+        (ParsedStatement::InsertValues(_) | ParsedStatement::InsertSelect(_), _) => "INSERT".into(),
+        (ParsedStatement::Change(change), "WITH") => if change.set.is_some() { "UPDATE" } else { "DELETE" }.into(),
+        _ => first.into(),
+    }
+}

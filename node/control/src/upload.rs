@@ -1,0 +1,233 @@
+//! Writes the rows of a body in some file format.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use raftduck_formats::{Body, IngestError, MESSAGE_BYTES, MemoryReserver, ReserveError};
+use raftduck_model::{BodyDigest, Column};
+use raftduck_wire::http::RowsAnswer;
+use tokio::time::Instant;
+
+use crate::caller::{Caller, Reservation, Role};
+use crate::catalog::{self, CatalogStaleness};
+use crate::gateway::Gateway;
+use crate::meter::Meter;
+use crate::problem::{Code, Problem};
+use crate::route::Chunk;
+use crate::session::Session;
+use crate::write::{self, Splitter, Target, Write};
+
+/// Bodies up to this size are parsed on the thread that received them. Passing them to another thread would take
+/// longer.
+const INLINE_BODY_BYTES: usize = 16 << 10;
+/// The memory for the rows of such a body. Compressed rows, and empty rows of a wide table, take far more than the
+/// body.
+const INLINE_ROWS_BYTES: usize = 3 << 19;
+
+#[derive(Default)]
+pub struct Options {
+    /// Creates the table if it does not exist, with columns that are inferred from the rows.
+    pub create: bool,
+    /// The partition key of a table that is created. Without one, the rows of a request stay together.
+    pub partition_key: Option<String>,
+}
+
+/// Rows that a client sent for a table.
+pub struct Upload<'a> {
+    pub session: &'a Session,
+    pub body: Arc<Body>,
+    /// The memory that the request has reserved for its body.
+    pub reservation: &'a Reservation,
+    /// The digest of the body as the client sent it.
+    pub digest: BodyDigest,
+    /// The client's `Idempotency-Key`.
+    pub key: Option<&'a str>,
+    pub meter: Meter,
+    pub deadline: Instant,
+}
+
+impl Upload<'_> {
+    /// Writes the rows to the table of this name.
+    pub async fn to_table(&self, name: &str, options: &Options) -> Result<RowsAnswer, Problem> {
+        self.write(|| self.target(name, options, self.session.bearer().role)).await
+    }
+
+    /// Writes the rows to a table that a server defines, partitioned by its first column. Any writer may create it.
+    pub async fn to_builtin_table(&self, name: &str, columns: &[Column]) -> Result<RowsAnswer, Problem> {
+        let target = || async {
+            Ok(match self.session.gateway().control.view().meta.table(name) {
+                Some(table) => Target::Table(table.clone().into()),
+                None => Target::New { name: name.to_owned(), columns: columns.to_vec(), key: Some(0) },
+            })
+        };
+        self.write(target).await
+    }
+
+    /// Writes the rows to `target`, which is asked again if this gateway's catalog turns out to be outdated.
+    async fn write<F>(&self, target: impl Fn() -> F) -> Result<RowsAnswer, Problem>
+    where
+        F: Future<Output = Result<Target, Problem>>,
+    {
+        let Self { session, digest, key, deadline, .. } = *self;
+        session.require(Role::Write)?;
+        let gateway = session.gateway();
+        let notes = Mutex::default();
+        let write = || async {
+            let write = Write { target: target().await?, key, digest, meter: self.meter.clone(), deadline };
+            write::write(&gateway.control, write, |splitter| self.parse_and_split(splitter, &notes)).await
+        };
+        let answer = catalog::with_current_catalog(&gateway.control, deadline, false, staleness, write).await?;
+        Ok(RowsAnswer { notes: notes.into_inner(), ..answer })
+    }
+
+    /// The table to write to. If it does not exist and the request asks for it, it will be created with columns
+    /// inferred from the rows.
+    async fn target(&self, name: &str, options: &Options, role: Role) -> Result<Target, Problem> {
+        let mut meta = self.session.gateway().control.view().meta.clone();
+        meta.partition_count().ok_or_else(Problem::not_ready)?;
+        if options.create && meta.table(name).is_none() {
+            // If another gateway has just created the table, neither the role nor the partition key matters.
+            meta = catalog::newest_view(&self.session.gateway().control, self.deadline).await?.meta.clone();
+        }
+        if let Some(table) = meta.table(name) {
+            return Ok(Target::Table(Arc::new(table.clone())));
+        }
+        if !options.create {
+            return Err(Problem::no_such_table(name));
+        }
+        role.require(Role::Admin)?;
+        let (body, caller) = (self.body.clone(), self.reservation.caller());
+        let columns =
+            self.session.gateway().run_blocking(caller, self.deadline, move || Ok(body.new_table()?.columns)).await?;
+        let key = match &options.partition_key {
+            None => meta.default_key(),
+            Some(wanted) => {
+                let named = columns.iter().position(|column| column.name.eq_ignore_ascii_case(wanted));
+                Some(named.ok_or_else(|| {
+                    Problem::new(Code::BadRequest, format!("partition_key names {wanted:?}, which no row has"))
+                })?)
+            }
+        };
+        Ok(Target::New { name: name.to_owned(), columns, key })
+    }
+
+    /// Parses the body by a table's columns, and splits its rows.
+    async fn parse_and_split(&self, splitter: Splitter, notes: &Mutex<Vec<String>>) -> Result<Vec<Chunk>, Problem> {
+        let (gateway, reservation, deadline) = (self.session.gateway(), self.reservation, self.deadline);
+        let body = self.body.clone();
+        let table = gateway.statements.with_defaults(&gateway.control, deadline, &splitter.table).await?;
+        let length = body.size();
+        let finish = |(chunks, noted)| {
+            *notes.lock() = noted;
+            reserve_encoded(gateway, reservation, length, chunks)
+        };
+        if length <= INLINE_BODY_BYTES && body.files.len() == 1 {
+            let room: MemoryReserver =
+                Arc::new(|bytes| if bytes > INLINE_ROWS_BYTES { Err(ReserveError::TooLarge) } else { Ok(()) });
+            match body.read(&table, INLINE_ROWS_BYTES, &room) {
+                // They are parsed on another thread, with more memory.
+                Err(IngestError::TooLarge { .. }) => {}
+                Err(error) => return Err(error.into()),
+                Ok((rows, noted)) => return finish((splitter.split(&rows)?, noted)),
+            }
+        }
+        // This does not count for the caller's share: a client can delay the end of its body, but not that of parsing.
+        let room = gateway.bodies.growing(Caller::Anonymous, reservation.bytes())?;
+        let read = move || {
+            let (rows, noted) = body.read(&table, MESSAGE_BYTES, &room)?;
+            Ok((splitter.split(&rows)?, noted))
+        };
+        finish(gateway.run_blocking(reservation.caller(), deadline, read).await?)
+    }
+}
+
+/// Reserves memory for encoded rows until they are dropped, if they take far more than the body of this `length`: the
+/// request has reserved as much as that. Each chunk of the widest tables takes 100 KB, even if it has only one row.
+fn reserve_encoded(
+    gateway: &Gateway,
+    reservation: &Reservation,
+    length: usize,
+    chunks: Vec<Chunk>,
+) -> Result<Vec<Chunk>, Problem> {
+    let bytes = chunks.iter().map(|chunk| chunk.data.len()).sum::<usize>().saturating_sub(length);
+    if bytes <= INLINE_BODY_BYTES {
+        return Ok(chunks);
+    }
+    let room = gateway.bodies.growing(reservation.caller(), reservation.bytes())?;
+    room(bytes).map_err(|error| match error {
+        ReserveError::Busy => Problem::busy("too many rows of other requests are in memory"),
+        ReserveError::TooLarge => {
+            Problem::new(Code::TooLarge, "the rows take more memory than one request may have: send them in several")
+        }
+    })?;
+    let reserved = |chunk: Chunk| {
+        let data = Bytes::from_owner(EncodedRows { data: chunk.data, _room: room.clone() });
+        Chunk { data, ..chunk }
+    };
+    Ok(chunks.into_iter().map(reserved).collect())
+}
+
+struct EncodedRows {
+    data: Bytes,
+    _room: MemoryReserver,
+}
+
+impl AsRef<[u8]> for EncodedRows {
+    fn as_ref(&self) -> &[u8] {
+        &self.data
+    }
+}
+
+/// Whether the refusal may be caused by this gateway's outdated catalog.
+fn staleness(problem: &Problem) -> CatalogStaleness {
+    match problem.code() {
+        Code::TableDropped => CatalogStaleness::Certain,
+        Code::NoSuchTable => CatalogStaleness::Missing,
+        Code::NoSuchColumn | Code::BadValue | Code::AmbiguousFile => CatalogStaleness::Possible,
+        _ => CatalogStaleness::None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use raftduck_model::PartitionId;
+
+    use super::*;
+    use crate::testkit;
+
+    #[tokio::test]
+    async fn encoded_rows_are_counted_until_they_are_sent() {
+        let mut control = catalog::testkit::behind(testkit::table(Vec::new())).await;
+        control.limits.bodies_bytes = 1 << 20;
+        let gateway = Gateway::without_tokens(Arc::new(control));
+        let (body, reservation) = ("{}", gateway.bodies.reserve_none(Caller::Anonymous).unwrap());
+        let encode = || {
+            let data = vec![0_u8; 600 << 10].into();
+            let chunk = Chunk { partition: PartitionId(1), ordinal: 0, count: 1, rows: 1, data };
+            reserve_encoded(&gateway, &reservation, body.len(), vec![chunk])
+        };
+        let waiting = encode().unwrap();
+        assert_eq!(encode().err().map(|problem| problem.code()), Some(Code::Busy));
+        drop(waiting);
+        assert!(encode().is_ok());
+    }
+
+    #[tokio::test]
+    async fn rows_for_a_table_that_another_gateway_created_do_not_require_the_role_admin() {
+        let gateway = Gateway::without_tokens(catalog::testkit::behind(testkit::table(Vec::new())).await.into());
+        let upload = Upload {
+            session: &gateway.session(gateway.authenticate(None).unwrap(), "test").unwrap(),
+            body: Arc::new(Body::new(Vec::new(), None, Default::default())),
+            reservation: &gateway.bodies.reserve_none(Caller::Anonymous).unwrap(),
+            digest: BodyDigest(0),
+            key: None,
+            meter: Meter::default(),
+            deadline: Instant::now() + Duration::from_secs(60),
+        };
+        let target = upload.target("t", &Options { create: true, partition_key: None }, Role::Write).await;
+        assert!(matches!(target.unwrap(), Target::Table(table) if table.name == "t"));
+    }
+}

@@ -1,0 +1,361 @@
+//! Reads request bodies, within limits for their size before and after decompression, their time, and the memory of all
+//! bodies together.
+
+use std::error::Error;
+use std::io;
+use std::iter::successors;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use async_compression::tokio::bufread::{GzipDecoder, ZstdDecoder};
+use async_compression::zstd::DParameter;
+use axum::body::{Body, HttpBody};
+use axum::extract::Request;
+use axum::http::{HeaderMap, HeaderName, StatusCode, header};
+use bytes::{Bytes, BytesMut};
+use futures::{StreamExt, TryStreamExt};
+use http_body_util::{BodyExt, LengthLimitError, Limited};
+use hyper::body::{Frame, SizeHint};
+use parking_lot::Mutex;
+use raftduck_control::caller::{Caller, Reservation, STEP_BYTES, ZSTD_WINDOW_LOG};
+use raftduck_control::{Code, Problem};
+use raftduck_model::limits;
+use raftduck_wire::http::header::IDEMPOTENCY_KEY;
+use serde::de::DeserializeOwned;
+use tokio::time::{Instant, timeout, timeout_at};
+use tokio_util::io::{ReaderStream, StreamReader};
+
+use super::{App, bearer};
+
+/// To let a client that is still sending read the answer 413, up to this much more of its body is read and discarded,
+/// for up to this time.
+const LINGER_BYTES: usize = 2 * limits::BODY_BYTES;
+const LINGER_TIME: Duration = Duration::from_secs(10);
+/// The time limit of a body that arrives fast.
+const BODY_TIME: Duration = Duration::from_secs(60);
+/// Another second is allowed for each of this many bytes that have arrived, so that a body that keeps arriving over a
+/// slow connection is not cut off.
+const BYTES_A_SECOND: usize = 128 << 10;
+/// The largest window that zstd itself accepts by default, as a power of two.
+const LONG_WINDOW_LOG: u32 = 27;
+
+/// Decompresses the body while it is read, and limits its size. Refuses unknown encodings.
+pub(super) async fn decompress(app: &App, request: &mut Request) -> Result<(), Problem> {
+    let encoding = Encoding::of(request.headers())?;
+    request.headers_mut().remove(header::CONTENT_ENCODING);
+    let body = std::mem::take(request.body_mut());
+    if body.size_hint().upper().is_some_and(|length| length > limits::BODY_BYTES as u64) {
+        return Err(Problem::too_large(limits::BODY_BYTES, "the body"));
+    }
+    let body = Body::new(Limited::new(body, limits::BODY_BYTES));
+    let body = match encoding {
+        Some(Encoding::Zstd) => unpack_zstd(app, bearer(request).caller, body).await?,
+        Some(encoding) => encoding.unpack(body, ZSTD_WINDOW_LOG),
+        None => body,
+    };
+    *request.body_mut() = body;
+    Ok(())
+}
+
+/// A window beyond the usual one, as from `zstd --long`, counts as a part of the body.
+async fn unpack_zstd(app: &App, caller: Caller, body: Body) -> Result<Body, Problem> {
+    let turn = timeout(BODY_TIME, app.bodies.windows.take(caller.number())).await;
+    let turn = turn.ok().flatten().ok_or_else(|| Problem::busy("too many bodies are unpacked at once"))?;
+    let mut packed = body.into_data_stream().peekable();
+    let log = match timeout(BODY_TIME, Pin::new(&mut packed).peek()).await {
+        Ok(Some(Ok(first))) => window_log(first).unwrap_or(0).clamp(ZSTD_WINDOW_LOG, LONG_WINDOW_LOG),
+        _ => ZSTD_WINDOW_LOG,
+    };
+    let mut window = app.bodies.reserve_none(Caller::Anonymous)?;
+    window.grow_to((1 << log) - (1 << ZSTD_WINDOW_LOG))?;
+    // Holds both until the body is dropped.
+    Ok(Body::new(Encoding::Zstd.unpack(Body::from_stream(packed), log).inspect_frame(move |_| _ = (&turn, &window))))
+}
+
+/// The window of a zstd frame without a dictionary, as a power of two (RFC 8878, section 3.1.1.1).
+fn window_log(frame: &[u8]) -> Option<u32> {
+    match *frame.get(4..)? {
+        [flags, window, ..] if flags & 0x20 == 0 => Some(10 + u32::from(window).div_ceil(8)),
+        // A single segment, whose window is its content.
+        [0x80..=0xff, a, b, c, d, ..] => Some(u32::from_le_bytes([a, b, c, d]).checked_next_power_of_two()?.ilog2()),
+        _ => None,
+    }
+}
+
+/// What a handler leaves of a request's body. None if the request has no body.
+pub(super) struct UnreadBody(Option<Arc<Mutex<Option<Body>>>>);
+
+impl UnreadBody {
+    pub fn of(request: &mut Request) -> Self {
+        if request.body().is_end_stream() {
+            return Self(None);
+        }
+        // With `Expect: 100-continue` the client sends nothing before the handler reads the body.
+        let comes = !request.headers().contains_key(header::EXPECT);
+        let (body, left) = (std::mem::take(request.body_mut()), Arc::new(Mutex::new(None)));
+        *request.body_mut() = Body::new(ObservedBody { body, comes, ended: false, left: left.clone() });
+        Self(Some(left))
+    }
+
+    /// Reads the rest of a body that was refused before its end. Otherwise the client, which is still sending, would
+    /// see a broken connection instead of the answer. The request has to be dropped by now.
+    pub(super) async fn drain(self, status: StatusCode) {
+        let body = self.0.and_then(|left| left.lock().take());
+        // A longer body would not be read to its end anyway.
+        let fits = |body: &Body| body.size_hint().upper().is_none_or(|length| length <= LINGER_BYTES as u64);
+        if let Some(body) = body.filter(|body| !status.is_success() && fits(body)) {
+            linger(body).await;
+        }
+    }
+}
+
+/// A body that is moved to `left` if it is dropped before its end.
+struct ObservedBody {
+    body: Body,
+    /// The client is sending the body, or is going to.
+    comes: bool,
+    ended: bool,
+    left: Arc<Mutex<Option<Body>>>,
+}
+
+impl HttpBody for ObservedBody {
+    type Data = Bytes;
+    type Error = axum::Error;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Self::Data>, Self::Error>>> {
+        self.comes = true;
+        let frame = ready!(Pin::new(&mut self.body).poll_frame(context));
+        self.ended |= !matches!(frame, Some(Ok(_)));
+        Poll::Ready(frame)
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
+    }
+}
+
+impl Drop for ObservedBody {
+    fn drop(&mut self) {
+        if self.comes && !self.ended && !self.body.is_end_stream() {
+            *self.left.lock() = Some(std::mem::take(&mut self.body));
+        }
+    }
+}
+
+#[derive(Clone, Copy)]
+enum Encoding {
+    Gzip,
+    Zstd,
+}
+
+impl Encoding {
+    /// The encoding in the headers, in any case (RFC 9110, 8.4.1). `None` if the body is not compressed.
+    fn of(headers: &HeaderMap) -> Result<Option<Self>, Problem> {
+        let mut sent = headers.get_all(header::CONTENT_ENCODING).iter();
+        let name = sent.next().map(|value| value.as_bytes().to_ascii_lowercase());
+        match (name.as_deref(), sent.next()) {
+            (None | Some(b"identity"), None) => Ok(None),
+            (Some(b"gzip" | b"x-gzip"), None) => Ok(Some(Self::Gzip)),
+            (Some(b"zstd"), None) => Ok(Some(Self::Zstd)),
+            _ => Err(Problem::new(Code::UnsupportedMediaType, "the body's Content-Encoding is not read")
+                .hint("send it as it is, or with one of gzip and zstd")),
+        }
+    }
+
+    /// A body may consist of several compressed files, as log shippers and `cat a.gz b.gz` create them.
+    fn unpack(self, body: Body, window_log: u32) -> Body {
+        let packed = StreamReader::new(TryStreamExt::map_err(body.into_data_stream(), io::Error::other));
+        match self {
+            Self::Gzip => {
+                let mut decoder = GzipDecoder::new(packed);
+                decoder.multiple_members(true);
+                Body::from_stream(ReaderStream::with_capacity(decoder, STEP_BYTES))
+            }
+            Self::Zstd => {
+                let mut decoder = ZstdDecoder::with_params(packed, &[DParameter::window_log_max(window_log)]);
+                decoder.multiple_members(true);
+                Body::from_stream(ReaderStream::with_capacity(decoder, STEP_BYTES))
+            }
+        }
+    }
+}
+
+/// How long a body may take after this many bytes have arrived. The bytes are counted after decompression, but only up
+/// to the limit for compressed bodies.
+fn time_for(come: usize) -> Duration {
+    BODY_TIME + Duration::from_secs((come.min(limits::BODY_BYTES) / BYTES_A_SECOND) as u64)
+}
+
+/// Reads a request's body completely, up to `limit` bytes after decompression.
+pub async fn read(app: &App, request: &mut Request, limit: usize) -> Result<(Bytes, Reservation), Problem> {
+    let mut reservation = app.bodies.reserve_none(bearer(request).caller)?;
+    let mut body = std::mem::take(request.body_mut());
+    let begun = Instant::now();
+    let mut bytes = BytesMut::new();
+    loop {
+        let time = time_for(bytes.len());
+        let late = |_| {
+            Problem::new(Code::RequestTimeout, format!("the body was not there within {} s", time.as_secs()))
+                .hint("send fewer rows in one request, or compress them")
+        };
+        let Some(frame) = timeout_at(begun + time, body.frame()).await.map_err(late)? else { break };
+        let frame = frame.map_err(|error| broken(&error))?;
+        let Some(data) = frame.data_ref() else { continue };
+        if bytes.len() + data.len() > limit {
+            return Err(Problem::too_large(limit, "the body, unpacked,"));
+        }
+        reservation.grow_to(bytes.len() + data.len())?;
+        bytes.extend_from_slice(data);
+    }
+    Ok((bytes.freeze(), reservation))
+}
+
+/// The error of a body that could not be read completely.
+fn broken(error: &(dyn Error + 'static)) -> Problem {
+    let causes = || successors(Some(error), |&error| error.source());
+    if causes().any(|cause| cause.is::<LengthLimitError>()) {
+        return Problem::too_large(limits::BODY_BYTES, "the body");
+    }
+    let root = causes().last().unwrap_or(error);
+    Problem::new(Code::BadBody, format!("the body cannot be read to its end: {root}"))
+}
+
+pub(super) fn busy() -> Problem {
+    Problem::busy("too many request bodies are being read")
+}
+
+/// Parses JSON. `example` is a valid body, for the hint.
+pub fn parsed<T: DeserializeOwned>(body: &[u8], example: &str) -> Result<T, Problem> {
+    serde_json::from_slice(without_mark(body)).map_err(|error| unread(&error, example))
+}
+
+/// The text without the byte order mark that Windows programs write.
+pub(super) fn without_mark(text: &[u8]) -> &[u8] {
+    text.strip_prefix(b"\xef\xbb\xbf").unwrap_or(text)
+}
+
+/// The error of an invalid body.
+pub fn unread(error: &dyn Error, example: &str) -> Problem {
+    Problem::new(Code::BadBody, format!("the body cannot be read: {error}")).hint(format!("send {example}"))
+}
+
+async fn linger(mut body: Body) {
+    let deadline = Instant::now() + LINGER_TIME;
+    let mut taken = 0;
+    while let Ok(Some(Ok(frame))) = timeout_at(deadline, body.frame()).await {
+        taken += frame.data_ref().map_or(0, Bytes::len);
+        if taken > LINGER_BYTES {
+            return;
+        }
+    }
+}
+
+pub fn idempotency_key(headers: &HeaderMap) -> Result<Option<String>, Problem> {
+    let bad = || {
+        let most = limits::KEY_BYTES;
+        let detail = format!("the Idempotency-Key must be 1 to {most} ASCII characters, visible or spaces, once");
+        Problem::new(Code::BadRequest, detail).hint("a UUID will do")
+    };
+    let mut values = headers.get_all(IDEMPOTENCY_KEY).iter();
+    let Some(value) = values.next() else { return Ok(None) };
+    let key = value.to_str().map_err(|_| bad())?;
+    let fits = (1..=limits::KEY_BYTES).contains(&key.len()) && values.next().is_none();
+    fits.then(|| Some(key.to_owned())).ok_or_else(bad)
+}
+
+/// The body's media type without its parameters, in lower case.
+pub fn media_type(headers: &HeaderMap) -> Option<String> {
+    let value = headers.get(header::CONTENT_TYPE)?.to_str().ok()?;
+    Some(value.split(';').next()?.trim().to_ascii_lowercase())
+}
+
+/// A parameter of the body's media type, in lower case.
+pub(super) fn media_parameter(headers: &HeaderMap, name: &str) -> Option<String> {
+    let mut parameters =
+        headers.get(header::CONTENT_TYPE)?.to_str().ok()?.split(';').filter_map(|pair| pair.split_once('='));
+    let (_, value) = parameters.find(|(given, _)| given.trim().eq_ignore_ascii_case(name))?;
+    Some(value.trim().trim_matches('"').to_ascii_lowercase())
+}
+
+/// The items of a list in a request header, with their parameters.
+pub fn listed(headers: &HeaderMap, name: HeaderName) -> impl Iterator<Item = &str> {
+    let values = headers.get_all(name).iter().filter_map(|value| value.to_str().ok());
+    values.flat_map(|value| value.split(',')).map(str::trim)
+}
+
+/// The media types that the client accepts. Several headers are one list (RFC 9110, section 5.3).
+pub(super) fn accepted(headers: &HeaderMap) -> String {
+    let sent = headers.get_all(header::ACCEPT).iter().map(|value| value.to_str().unwrap_or("?"));
+    sent.collect::<Vec<_>>().join(", ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn several_headers_are_one_list_of_what_is_accepted() {
+        let sent = ["text/html", "text/csv;q=0.5"].map(|kind| (header::ACCEPT, kind.parse().unwrap()));
+        assert_eq!(accepted(&sent.into_iter().collect()), "text/html, text/csv;q=0.5");
+        assert_eq!(accepted(&HeaderMap::new()), "");
+    }
+
+    #[test]
+    fn the_window_of_zstd_is_rounded_up() {
+        let log = |head: &[u8]| window_log(&[b"\x28\xb5\x2f\xfd", head].concat());
+        assert_eq!([log(&[0x04, 0x88]), log(&[0x04, 0x69]), log(&[0xa4, 1, 0, 0, 1])], [27, 24, 25].map(Some));
+    }
+
+    #[test]
+    fn a_body_that_keeps_coming_has_time_for_its_end() {
+        for come in [0, BYTES_A_SECOND, limits::BODY_BYTES / 2, limits::BODY_BYTES] {
+            assert!(time_for(come).as_secs() > (come / BYTES_A_SECOND) as u64, "{come}");
+        }
+        assert_eq!(time_for(limits::INFLATED_BODY_BYTES), time_for(limits::BODY_BYTES));
+    }
+
+    #[test]
+    fn a_key_with_a_space_inside_is_one() {
+        let key = |text: &str| {
+            let value = axum::http::HeaderValue::from_bytes(text.as_bytes()).unwrap();
+            idempotency_key(&[(HeaderName::from_static(IDEMPOTENCY_KEY), value)].into_iter().collect())
+        };
+        assert_eq!(key("order 7"), Ok(Some("order 7".to_owned())));
+        assert!(key("").is_err() && key("é").is_err());
+    }
+
+    #[test]
+    fn an_encoding_is_known_in_capitals_too() {
+        let of = |names: &[&str]| {
+            let names = names.iter().map(|name| (header::CONTENT_ENCODING, name.parse().unwrap()));
+            Encoding::of(&names.collect())
+        };
+        assert!(matches!(of(&["GZIP"]), Ok(Some(Encoding::Gzip))));
+        assert!(matches!(of(&["Zstd"]), Ok(Some(Encoding::Zstd))));
+        assert!(matches!(of(&["Identity"]), Ok(None)) && matches!(of(&[]), Ok(None)));
+        for unread in [&["br"][..], &["gzip, zstd"], &["gzip", "gzip"]] {
+            assert!(of(unread).is_err(), "{unread:?}");
+        }
+    }
+
+    #[tokio::test]
+    async fn files_packed_one_by_one_are_one_body() {
+        // `{"id":1}` and `{"id":2}`, each on a line of its own and compressed by gzip.
+        let first = b"\x1f\x8b\x08\0\0\0\0\0\x02\x03\xabV\xcaLQ\xb22\xac\xe5\x02\0Tm\x9d\xd9\t\0\0\0";
+        let second = b"\x1f\x8b\x08\0\0\0\0\0\x02\x03\xabV\xcaLQ\xb22\xaa\xe5\x02\0\r\xd3\xdb\xdb\t\0\0\0";
+        let body = Encoding::Gzip.unpack(Body::from([first.as_slice(), second].concat()), 0);
+        assert_eq!(body.collect().await.unwrap().to_bytes(), "{\"id\":1}\n{\"id\":2}\n");
+
+        let cut = Encoding::Gzip.unpack(Body::from([first.as_slice(), &second[..20]].concat()), 0);
+        assert!(cut.collect().await.is_err());
+    }
+}

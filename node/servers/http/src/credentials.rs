@@ -1,0 +1,62 @@
+//! Finds the token in a request's headers.
+
+use axum::http::{HeaderMap, header};
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD as STANDARD;
+
+pub fn token(headers: &HeaderMap) -> Option<Vec<u8>> {
+    authorization(headers).and_then(|value| bearer(value).map(<[u8]>::to_vec).or_else(|| basic(value)))
+}
+
+/// Whether a browser may have sent the credentials by itself, at the request of any web page: browsers remember
+/// passwords, but not bearer tokens.
+pub(crate) fn has_ambient_credentials(headers: &HeaderMap) -> bool {
+    authorization(headers).is_some_and(|value| of_scheme(value, b"basic ").is_some())
+}
+
+fn authorization(headers: &HeaderMap) -> Option<&[u8]> {
+    headers.get(header::AUTHORIZATION).map(|value| value.as_bytes())
+}
+
+fn bearer(value: &[u8]) -> Option<&[u8]> {
+    of_scheme(value, b"bearer ").filter(|token| !token.is_empty())
+}
+
+/// The token of clients that only support names and passwords (RFC 7617): the password, or the name if the password is
+/// empty.
+fn basic(value: &[u8]) -> Option<Vec<u8>> {
+    let sent = STANDARD.decode(of_scheme(value, b"basic ")?).ok()?;
+    let colon = sent.iter().position(|byte| *byte == b':')?;
+    let (name, password) = (sent.get(..colon)?, sent.get(colon + 1..)?);
+    let token = if password.is_empty() { name } else { password };
+    (!token.is_empty()).then(|| token.to_vec())
+}
+
+/// The value after the scheme's name, which is case-insensitive (RFC 9110, 11.1).
+fn of_scheme<'a>(value: &'a [u8], scheme: &[u8]) -> Option<&'a [u8]> {
+    let (found, rest) = value.split_at_checked(scheme.len())?;
+    found.eq_ignore_ascii_case(scheme).then(|| rest.trim_ascii())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_token_is_sent_as_a_bearer_token_or_as_a_password() {
+        for (sent, expected) in [
+            ("bearer beta", Some("beta")),
+            ("BEARER  gamma ", Some("gamma")),
+            ("Bearer", None),
+            ("Bearer ", None),
+            ("Basic alpha", None),
+            // `user:beta`, `alpha:` and `:`.
+            ("Basic dXNlcjpiZXRh", Some("beta")),
+            ("basic YWxwaGE6", Some("alpha")),
+            ("Basic Og==", None),
+        ] {
+            let headers = HeaderMap::from_iter([(header::AUTHORIZATION, sent.parse().unwrap())]);
+            assert_eq!(token(&headers).as_deref(), expected.map(str::as_bytes), "{sent}");
+        }
+    }
+}

@@ -1,0 +1,29 @@
+//! Requests whose token is limited to some keys and queues.
+
+use axum::RequestExt;
+use axum::extract::{MatchedPath, RawPathParams, Request};
+use raftduck_control::Problem;
+use raftduck_control::caller::{Bearer, Target};
+use raftduck_wire::http::{path, plain};
+
+/// Refuses a request of a limited token, unless it is for a key or queue that the token may use. Routes that are not
+/// named here are always refused.
+pub(super) async fn check(bearer: &Bearer, request: &mut Request) -> Result<(), Problem> {
+    if bearer.scope.is_none() {
+        return Ok(());
+    }
+    let route = request.extensions().get::<MatchedPath>().cloned();
+    // Unescaped, as the handlers read them.
+    let names = request.extract_parts::<RawPathParams>().await.ok();
+    let name = names.as_ref().and_then(|names| names.iter().next()).map(|(_, name)| name);
+    let target = match (request.method().as_str(), route.as_ref().map_or("", MatchedPath::as_str), name) {
+        // These name their keys in the query string or in the body. Their handlers check them.
+        ("GET" | "HEAD" | "POST", path::KEYS, _)
+        | ("POST", path::KEY, Some("watch"))
+        | ("POST", plain::path::COMMAND, _) => return Ok(()),
+        (_, path::KEY, Some(key)) => Target::Key(key),
+        (_, route, Some(queue)) if route.starts_with(path::QUEUE) => Target::Queue(queue),
+        _ => Target::Path(request.uri().path()),
+    };
+    bearer.check(target)
+}

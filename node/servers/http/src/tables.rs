@@ -1,0 +1,58 @@
+//! `GET /v1/tables` and `GET /v1/tables/{table}`.
+
+use std::time::Duration;
+
+use axum::extract::{Request, State};
+use raftduck_control::caller::Role;
+use raftduck_control::{Code, Problem, table_bytes, table_info};
+use raftduck_model::ident;
+use raftduck_wire::http::{TableInfo, TablesAnswer};
+use tokio::time::timeout;
+
+use super::internal_query::run_query;
+use super::openapi::Operation;
+use super::uri::Names;
+use super::{Answered, App, RequestOrigin, json, sender};
+
+pub(super) async fn all(request: Request) -> Answered {
+    let origin = sender(&request)?;
+    let meta = origin.session.catalog().await?;
+    let mut tables: Vec<TableInfo> = meta.tables.values().map(|table| table_info(table, &meta)).collect();
+    tables.sort_by(|one, other| one.name.cmp(&other.name));
+    Ok(json(&TablesAnswer { tables }))
+}
+
+pub(super) async fn one(State(app): State<App>, Names(name): Names<String>, request: Request) -> Answered {
+    let origin = sender(&request)?;
+    let meta = origin.session.catalog().await?;
+    let table = meta.table(&name).ok_or_else(|| Problem::no_such_table(&name))?;
+    let (rows, bytes) =
+        tokio::join!(timeout(COUNTING, count(&table.name, origin)), table_bytes(&app.control, table.id, PATIENCE));
+    let rows = rows.ok().flatten();
+    Ok(json(&TableInfo { rows, bytes, ..table_info(table, &meta) }))
+}
+
+/// If counting the rows takes longer, their number is left out: other statements of the same token may use all its
+/// turns.
+const COUNTING: Duration = Duration::from_secs(30);
+/// A store does not read rows to determine a table's size, but if it is busy, its queries have to wait.
+const PATIENCE: Duration = Duration::from_secs(5);
+
+/// The number of a table's rows. `None` if not all partitions answer now.
+async fn count(table: &str, sender: RequestOrigin) -> Option<u64> {
+    let sql = format!("SELECT count(*) FROM {}", ident::quote(table));
+    let found = run_query(sender, sql, Vec::new(), None).await.ok().filter(|found| !found.coverage.is_partial())?;
+    found.rows.first()?.first()?.as_u64()
+}
+
+pub(super) fn about_all() -> Operation {
+    let about = Operation::of(Role::Read, "Lists the tables with their columns");
+    about.answers::<TablesAnswer>("By name").fails(&[Code::NotReady, Code::NoLeader])
+}
+
+pub(super) fn about_one() -> Operation {
+    Operation::of(Role::Read, "Shows one table, with its number of rows and its size where that can be told")
+        .name("table", "readings", "The table's name")
+        .answers::<TableInfo>("The table")
+        .fails(&[Code::NoSuchTable, Code::NotReady, Code::NoLeader])
+}

@@ -1,0 +1,270 @@
+//! Scripts, and the statements that change a session and not the database: settings and transactions.
+
+use crate::head::HeadError;
+use crate::token::{Kind, Token, scan};
+
+/// No such statement is longer.
+const MAX_TOKENS: usize = 1_000;
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum SessionStatement {
+    /// SET, RESET and USE. Without a value, the setting gets its default. Names in a value are quoted as written.
+    Set {
+        name: String,
+        value: Option<String>,
+        is_local: bool,
+    },
+    ResetAll,
+    DiscardAll,
+    /// Shows one setting, or all.
+    Show(Option<String>),
+    Begin(Modes),
+    SetTransaction(Modes),
+    /// SET SESSION CHARACTERISTICS AS TRANSACTION.
+    SetDefaultModes(Modes),
+    Commit,
+    Rollback,
+    Savepoint(String),
+    Release(String),
+    RollbackTo(String),
+}
+
+/// What a client asks of a transaction.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Modes {
+    pub is_read_only: Option<bool>,
+    /// REPEATABLE READ or SERIALIZABLE.
+    pub wants_snapshot: bool,
+}
+
+/// The statements of a script with their offsets, without semicolons and without empty ones.
+pub fn split_script(sql: &str) -> impl Iterator<Item = (usize, &str)> {
+    let mut tokens = scan(sql);
+    std::iter::from_fn(move || {
+        let start = tokens.find(|token| token.kind != Kind::Blank && !token.is_symbol(';'))?.offset;
+        let end = tokens.find(|token| token.is_symbol(';')).map_or(sql.len(), |token| token.offset);
+        Some((start, sql.get(start..end)?))
+    })
+}
+
+impl SessionStatement {
+    /// Returns `None` for statements of other kinds.
+    pub fn parse(sql: &str) -> Result<Option<Self>, HeadError> {
+        let mut tokens = scan(sql).filter(|token| token.kind != Kind::Blank);
+        let Some(first) = tokens.next().filter(|token| token.kind == Kind::Word) else { return Ok(None) };
+        let parse: fn(&mut Parser<'_>) -> Result<Self, HeadError> = match first.text.to_ascii_uppercase().as_str() {
+            "SET" => |parser| parser.set(),
+            "RESET" => |parser| parser.reset(),
+            "SHOW" => |parser| parser.show(),
+            "USE" => |parser| Ok(Self::Set { name: "schema".to_owned(), value: Some(parser.item()?), is_local: false }),
+            "DISCARD" => |parser| parser.expect("ALL").map(|()| Self::DiscardAll),
+            "BEGIN" | "START" => |parser| parser.skip_noise().modes().map(Self::Begin),
+            "COMMIT" | "END" => |parser| {
+                parser.skip_noise().take("AND NO CHAIN");
+                Ok(Self::Commit)
+            },
+            "ROLLBACK" | "ABORT" => |parser| parser.rollback(),
+            "SAVEPOINT" => |parser| parser.name().map(Self::Savepoint),
+            "RELEASE" => |parser| parser.savepoint().map(Self::Release),
+            _ => return Ok(None),
+        };
+        let rest: Vec<_> = tokens.by_ref().take(MAX_TOKENS).collect();
+        let mut parser = Parser { rest: &rest, end: sql.len() };
+        let statement = parse(&mut parser).and_then(|statement| {
+            while parser.take(";") {}
+            let is_over = parser.rest.is_empty() && tokens.next().is_none();
+            if is_over { Ok(statement) } else { Err(parser.expected("the end of the statement")) }
+        });
+        // Other forms of SHOW are about the catalog.
+        if first.is_word("SHOW") { Ok(statement.ok()) } else { statement.map(Some) }
+    }
+
+    /// The statement's name, as PostgreSQL reports it.
+    pub fn tag(&self) -> &'static str {
+        match self {
+            Self::Set { value: None, .. } | Self::ResetAll => "RESET",
+            Self::Set { .. } | Self::SetTransaction(_) | Self::SetDefaultModes(_) => "SET",
+            Self::DiscardAll => "DISCARD ALL",
+            Self::Show(_) => "SHOW",
+            Self::Begin(_) => "BEGIN",
+            Self::Commit => "COMMIT",
+            Self::Rollback | Self::RollbackTo(_) => "ROLLBACK",
+            Self::Savepoint(_) => "SAVEPOINT",
+            Self::Release(_) => "RELEASE",
+        }
+    }
+}
+
+struct Parser<'a> {
+    rest: &'a [Token<'a>],
+    end: usize,
+}
+
+impl Parser<'_> {
+    /// Takes these words or symbols, if all of them follow.
+    fn take(&mut self, words: &str) -> bool {
+        let mut rest = self.rest.iter();
+        let follow = words.split(' ').all(|word| rest.next().is_some_and(|next| next.text.eq_ignore_ascii_case(word)));
+        if follow {
+            self.rest = rest.as_slice();
+        }
+        follow
+    }
+
+    fn take_any(&mut self, phrases: &[&str]) -> bool {
+        phrases.iter().any(|words| self.take(words))
+    }
+
+    fn expect(&mut self, words: &'static str) -> Result<(), HeadError> {
+        if self.take(words) { Ok(()) } else { Err(self.expected(words)) }
+    }
+
+    fn expected(&self, expected: &'static str) -> HeadError {
+        HeadError::Syntax { offset: self.rest.first().map_or(self.end, |token| token.offset), expected }
+    }
+
+    fn next(&mut self, what: &'static str, read: impl Fn(&Token<'_>) -> Option<String>) -> Result<String, HeadError> {
+        let text = self.rest.first().and_then(read).ok_or_else(|| self.expected(what))?;
+        self.rest.split_off_first();
+        Ok(text)
+    }
+
+    fn skip_noise(&mut self) -> &mut Self {
+        self.take_any(&["TRANSACTION", "WORK"]);
+        self
+    }
+
+    fn name(&mut self) -> Result<String, HeadError> {
+        self.next("a name of up to 255 bytes", |token| token.name().filter(|name| name.len() < 256))
+            .map(|name| name.to_ascii_lowercase())
+    }
+
+    fn savepoint(&mut self) -> Result<String, HeadError> {
+        self.take("SAVEPOINT");
+        self.name()
+    }
+
+    fn rollback(&mut self) -> Result<SessionStatement, HeadError> {
+        if self.skip_noise().take("TO") {
+            return self.savepoint().map(SessionStatement::RollbackTo);
+        }
+        self.take("AND NO CHAIN");
+        Ok(SessionStatement::Rollback)
+    }
+
+    fn modes(&mut self) -> Result<Modes, HeadError> {
+        let mut modes = Modes::default();
+        loop {
+            if self.take("READ ONLY") {
+                modes.is_read_only = Some(true);
+            } else if self.take("READ WRITE") {
+                modes.is_read_only = Some(false);
+            } else if self.take("ISOLATION LEVEL") {
+                modes.wants_snapshot = self.take_any(&["SERIALIZABLE", "REPEATABLE READ"]);
+                if !modes.wants_snapshot && !self.take_any(&["READ COMMITTED", "READ UNCOMMITTED"]) {
+                    return Err(self.expected("an isolation level"));
+                }
+            } else if !self.take_any(&[",", "DEFERRABLE", "NOT DEFERRABLE"]) {
+                return Ok(modes);
+            }
+        }
+    }
+
+    fn setting(&mut self) -> Result<String, HeadError> {
+        const PHRASES: [(&str, &str); 3] = [
+            ("TIME ZONE", "timezone"),
+            ("TRANSACTION ISOLATION LEVEL", "transaction_isolation"),
+            ("NAMES", "client_encoding"),
+        ];
+        if let Some((_, name)) = PHRASES.iter().find(|(words, _)| self.take(words)) {
+            return Ok((*name).to_owned());
+        }
+        let name = self.name()?;
+        if self.take(".") { Ok(format!("{name}.{}", self.name()?)) } else { Ok(name) }
+    }
+
+    fn show(&mut self) -> Result<SessionStatement, HeadError> {
+        Ok(SessionStatement::Show(if self.take("ALL") { None } else { Some(self.setting()?) }))
+    }
+
+    fn reset(&mut self) -> Result<SessionStatement, HeadError> {
+        if self.take("ALL") {
+            return Ok(SessionStatement::ResetAll);
+        }
+        self.take("SESSION");
+        Ok(SessionStatement::Set { name: self.setting()?, value: None, is_local: false })
+    }
+
+    fn set(&mut self) -> Result<SessionStatement, HeadError> {
+        for (word, advice) in [
+            ("GLOBAL", "SET holds for one script or connection"),
+            ("VARIABLE", "send parameters with the statement"),
+            ("ROLE", "rights belong to tokens"),
+        ] {
+            if self.take(word) {
+                return Err(HeadError::Refused { what: format!("SET {word}"), advice, offset: 0 });
+            }
+        }
+        if self.take("SESSION CHARACTERISTICS AS TRANSACTION") {
+            return self.modes().map(SessionStatement::SetDefaultModes);
+        }
+        let is_local = !self.take("SESSION") && self.take("LOCAL");
+        if self.take("TRANSACTION") {
+            return self.modes().map(SessionStatement::SetTransaction);
+        }
+        let name = self.setting()?;
+        self.take_any(&["=", "TO"]);
+        if self.take("DEFAULT") || name == "timezone" && self.take("LOCAL") {
+            return Ok(SessionStatement::Set { name, value: None, is_local });
+        }
+        let mut items = vec![self.item()?];
+        while self.take(",") {
+            items.push(self.item()?);
+        }
+        Ok(SessionStatement::Set { name, value: Some(items.join(", ")), is_local })
+    }
+
+    /// A string, a number, or a name of one or two parts.
+    fn item(&mut self) -> Result<String, HeadError> {
+        let text = |token: &Token<'_>| match token.kind {
+            Kind::Text => Some(token.text.strip_prefix('\'')?.strip_suffix('\'')?.replace("''", "'")),
+            Kind::Word | Kind::Quoted | Kind::Number => Some(token.text.to_owned()),
+            _ => None,
+        };
+        let sign = if !self.take("+") && self.take("-") { "-" } else { "" };
+        let item = sign.to_owned() + &self.next("a value", text)?;
+        if self.take(".") { Ok(format!("{item}.{}", self.next("a name", text)?)) } else { Ok(item) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::SessionStatement::*;
+    use super::*;
+
+    #[test]
+    fn a_script_is_split_outside_of_strings_and_comments() {
+        let statements: Vec<_> = split_script(";SELECT ';' /* ; */;; FROM t; -- end;").collect();
+        assert_eq!(statements, [(1, "SELECT ';' /* ; */"), (22, "FROM t")]);
+    }
+
+    #[test]
+    fn the_spellings_of_both_dialects_are_read() {
+        let set = |name: &str, value: &str| Set { name: name.into(), value: Some(value.into()), is_local: false };
+        let strict = Modes { is_read_only: Some(true), wants_snapshot: true };
+        for (sql, expected) in [
+            ("SET SESSION TIME ZONE 'Asia/Tokyo';", Some(set("timezone", "Asia/Tokyo"))),
+            ("set search_path to \"a,b\", main", Some(set("search_path", "\"a,b\", main"))),
+            ("USE raftduck.sales", Some(set("schema", "raftduck.sales"))),
+            ("START TRANSACTION ISOLATION LEVEL REPEATABLE READ, READ ONLY", Some(Begin(strict))),
+            ("ROLLBACK WORK TO SAVEPOINT \"_pg3_1\"", Some(RollbackTo("_pg3_1".into()))),
+            ("SHOW ALL TABLES", None),
+            ("SELECT 1", None),
+        ] {
+            assert_eq!(SessionStatement::parse(sql), Ok(expected), "{sql}");
+        }
+        for sql in ["SET a =", "COMMIT AND CHAIN", "BEGIN; DROP TABLE t", "SET GLOBAL a = 1"] {
+            assert!(SessionStatement::parse(sql).is_err(), "{sql}");
+        }
+    }
+}
