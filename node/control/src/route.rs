@@ -9,6 +9,7 @@ use tokio::sync::watch;
 pub(crate) mod append;
 mod call;
 mod crowded;
+mod mode;
 mod outcome;
 mod result;
 pub(crate) mod split;
@@ -17,6 +18,7 @@ pub(crate) mod testkit;
 
 pub(crate) use append::Order;
 pub(crate) use call::store_time;
+pub(crate) use mode::WriteMode;
 pub(crate) use outcome::{NotWrittenReason, PermanentFailure, WrittenPart};
 pub(crate) use result::{AppendError, Appended, Failure};
 pub(crate) use split::{Chunk, Part, SplitError, Spread, split};
@@ -33,6 +35,7 @@ pub(crate) struct Router {
     /// See [`Limits::busy_wait`](crate::Limits::busy_wait).
     busy_wait: Duration,
     crowded: Arc<CrowdedPartitions>,
+    mode: WriteMode,
 }
 
 impl Router {
@@ -42,6 +45,11 @@ impl Router {
         metrics: Arc<Metrics>,
         busy_wait: Duration,
     ) -> Self {
-        Self { view, stores, metrics, busy_wait, crowded: Arc::default() }
+        Self { view, stores, metrics, busy_wait, crowded: Arc::default(), mode: WriteMode::default() }
+    }
+
+    /// A router that sends all parts in this mode.
+    pub(crate) fn with(&self, mode: WriteMode) -> Self {
+        Self { mode, ..self.clone() }
     }
 }

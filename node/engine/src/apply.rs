@@ -6,6 +6,7 @@
 
 pub(crate) mod appendable;
 pub(crate) mod catalog;
+mod conflicts;
 pub(crate) mod conversion;
 pub(crate) mod decode;
 pub(crate) mod entry;
@@ -22,6 +23,7 @@ mod removal;
 pub(crate) mod reply;
 mod rewrite;
 pub(crate) mod schema_change;
+mod stored_keys;
 pub(crate) mod sweep;
 mod transaction;
 pub(crate) mod waiters;

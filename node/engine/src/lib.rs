@@ -43,7 +43,7 @@ pub use query::{QueryStream, ResultInfo};
 pub use scratch::Scratch;
 pub use scratch::literal::cast_sql;
 pub use snapshot::{ExportError, Exported, InstallError};
-pub use spill::{SpillFolder, is_in_memory, spill_limit};
+pub use spill::{ProcessFolder, SpillFolder, is_in_memory, spill_limit};
 pub use store::damage::Damage;
 pub use store::inspect::{StoreContents, inspect};
 pub use store::opening::OpenError;

@@ -52,7 +52,7 @@ impl SpillFolder {
         Ok(Self { path: Arc::new(path), process_bytes, processes: Arc::default() })
     }
 
-    pub(crate) fn for_process(&self) -> io::Result<ProcessFolder> {
+    pub fn for_process(&self) -> io::Result<ProcessFolder> {
         let path = self.path.join(self.processes.fetch_add(1, Ordering::Relaxed).to_string());
         // Services that clean up folders of temporary files may have removed the parent.
         private().recursive(true).create(&path)?;
@@ -69,7 +69,7 @@ fn private() -> DirBuilder {
 
 /// The folder of one process, which is removed when this is dropped.
 #[derive(Debug)]
-pub(crate) struct ProcessFolder {
+pub struct ProcessFolder {
     pub path: PathBuf,
     /// How much the process may write there.
     pub bytes: u64,

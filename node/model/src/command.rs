@@ -27,6 +27,8 @@ const TAG_MAINTENANCE: u8 = 6;
 /// A transaction with a lease, from level 7 on. Its bytes are the same as those of other transactions. It has its own
 /// tag to stop releases without leases: they would apply it differently, and their keys would differ.
 const TAG_TRANSACTION_WITH_LEASE: u8 = 7;
+/// From level 8 on.
+const TAG_UPSERT: u8 = 8;
 
 /// The payload of a log entry.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -61,6 +63,31 @@ pub enum CommandBody {
     /// A transaction that the partition's leader makes by itself. It is never repeated, since its conditions no longer
     /// hold once it is applied. So its idempotency key is not remembered, and takes no space from those of clients.
     Maintenance(Transaction),
+    /// A rewrite of a table with a primary key, whose new rows may have the keys of others. It need not remove any.
+    Upsert(Rewrite, OnConflict),
+}
+
+/// What happens if a new row has the primary key of a stored one. The numbers are in logs and on the wire.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum OnConflict {
+    /// The entry changes nothing.
+    #[default]
+    Fail = 0,
+    /// The stored row is deleted.
+    Replace = 1,
+    /// The new row is left out.
+    Ignore = 2,
+    /// The entry only reports the conflict. It changes nothing even if there is none.
+    Probe = 3,
+}
+
+impl TryFrom<u32> for OnConflict {
+    type Error = DecodeError;
+
+    fn try_from(number: u32) -> Result<Self, DecodeError> {
+        let found = [Self::Fail, Self::Replace, Self::Ignore, Self::Probe].into_iter().find(|it| *it as u32 == number);
+        found.ok_or(DecodeError::Unknown { what: "conflict action", value: number.into() })
+    }
 }
 
 impl CommandBody {
@@ -141,12 +168,14 @@ impl Command {
                 out.put_u8(if has_lease { TAG_TRANSACTION_WITH_LEASE } else { TAG_TRANSACTION });
                 transaction.encode(out);
             }
-            CommandBody::Rewrite(Rewrite { table, version, part, gone }) => {
+            CommandBody::Rewrite(rewrite) => {
                 out.put_u8(TAG_REWRITE);
-                out.put_u32_le(table.0);
-                out.put_u32_le(version.0);
-                part.encode(out);
-                gone.encode(out);
+                rewrite.encode(out);
+            }
+            CommandBody::Upsert(rewrite, on_conflict) => {
+                out.put_u8(TAG_UPSERT);
+                rewrite.encode(out);
+                out.put_u8(*on_conflict as u8);
             }
             CommandBody::Maintenance(transaction) => {
                 out.put_u8(TAG_MAINTENANCE);
@@ -174,17 +203,33 @@ impl Command {
             TAG_SET_SCHEMA => CommandBody::SetSchema(Table::decode(&mut input)?),
             TAG_DROP_TABLE => CommandBody::DropTable(TableId(input.u32("table")?)),
             TAG_TRANSACTION | TAG_TRANSACTION_WITH_LEASE => CommandBody::Transaction(Transaction::decode(&mut input)?),
-            TAG_REWRITE => CommandBody::Rewrite(Rewrite {
-                table: TableId(input.u32("table")?),
-                version: SchemaVersion(input.u32("schema version")?),
-                part: Part::decode(&mut input)?,
-                gone: RowIds::decode(&mut input)?,
-            }),
+            TAG_REWRITE => CommandBody::Rewrite(Rewrite::decode(&mut input)?),
+            TAG_UPSERT => {
+                CommandBody::Upsert(Rewrite::decode(&mut input)?, u32::from(input.u8("conflict action")?).try_into()?)
+            }
             TAG_MAINTENANCE => CommandBody::Maintenance(Transaction::decode(&mut input)?),
             other => return Err(DecodeError::Unknown { what: "command", value: other.into() }),
         };
         input.finish()?;
         Ok(Self { time, body })
+    }
+}
+
+impl Rewrite {
+    fn encode(&self, out: &mut BytesMut) {
+        out.put_u32_le(self.table.0);
+        out.put_u32_le(self.version.0);
+        self.part.encode(out);
+        self.gone.encode(out);
+    }
+
+    fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
+        Ok(Self {
+            table: TableId(input.u32("table")?),
+            version: SchemaVersion(input.u32("schema version")?),
+            part: Part::decode(input)?,
+            gone: RowIds::decode(input)?,
+        })
     }
 }
 

@@ -22,10 +22,11 @@ pub mod placement;
 mod reply;
 mod row_ids;
 pub mod table;
+pub mod table_lock;
 mod units;
 
 pub use column::ColumnType;
-pub use command::{Append, Command, CommandBody, Part, Payload, Rewrite};
+pub use command::{Append, Command, CommandBody, OnConflict, Part, Payload, Rewrite};
 pub use error::error_chain;
 pub use feature::Feature;
 pub use ids::{

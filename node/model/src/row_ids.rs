@@ -46,6 +46,11 @@ impl RowIds {
         &self.0
     }
 
+    /// The entry and the position of each row.
+    pub fn iter(&self) -> impl Iterator<Item = (u64, u32)> {
+        self.0.iter().flat_map(|run| (run.first..=run.last).map(|place| (run.index, place)))
+    }
+
     pub fn rows(&self) -> usize {
         self.0.iter().map(|run| run.rows()).sum()
     }

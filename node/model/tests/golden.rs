@@ -16,8 +16,8 @@ use raftduck_model::meta::{
     Replica, StoreInfo,
 };
 use raftduck_model::{
-    Append, BodyDigest, Column, Command, CommandBody, Distribution, Epoch, GroupId, KeyDigest, LogId, LogIndex, Part,
-    PartitionId, ReplicaId, Rewrite, RowIds, SchemaVersion, StoreId, Table, TableId,
+    Append, BodyDigest, Column, Command, CommandBody, Distribution, Epoch, GroupId, KeyDigest, LogId, LogIndex,
+    OnConflict, Part, PartitionId, ReplicaId, Rewrite, RowIds, SchemaVersion, StoreId, Table, TableId,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -98,6 +98,7 @@ fn commands() -> Vec<(Command, &'static str)> {
             include_str!("golden/transaction_with_lease.hex"),
         ),
         (command(CommandBody::Rewrite(rewrite())), include_str!("golden/rewrite.hex")),
+        (command(CommandBody::Upsert(rewrite(), OnConflict::Ignore)), include_str!("golden/upsert.hex")),
         (command(CommandBody::Maintenance(transaction())), include_str!("golden/upkeep.hex")),
     ]
 }

@@ -10,14 +10,15 @@ use raftduck_model::kv::{Expiry, SYSTEM_PREFIX, Transaction};
 use raftduck_model::meta::Meta;
 use raftduck_model::table::HIDDEN_BYTES;
 use raftduck_model::{
-    BodyDigest, Command, CommandBody, Feature, KeyDigest, LogTime, Part, RowIds, Table, TableId, limits,
+    BodyDigest, Command, CommandBody, Feature, KeyDigest, LogTime, OnConflict, Part, RowIds, Table, TableId, limits,
+    table_lock,
 };
 use raftduck_wire::http::Space;
 use raftduck_wire::proto::store::refused::Code;
 use raftduck_wire::proto::store::{Refused, RowsPart};
 use tokio::time::{Instant, timeout_at};
 
-use crate::rows::{InvalidRows, RowStore, TableError};
+use crate::rows::{InvalidRows, PartitionRows, RowStore, TableError, value_of};
 use crate::space::may_propose;
 
 /// How long a client should wait before it retries, if this store is overloaded or full.
@@ -26,7 +27,7 @@ pub(crate) const RETRY_AFTER_MS: u32 = 250;
 /// The protocol's message that a command was refused.
 pub(crate) fn refused(code: Code, detail: impl Into<String>) -> Refused {
     let retry_after_ms = if matches!(code, Code::Busy | Code::DiskFull) { RETRY_AFTER_MS } else { 0 };
-    Refused { code: code.into(), detail: detail.into(), retry_after_ms, remembered: 0 }
+    Refused { code: code.into(), detail: detail.into(), retry_after_ms, ..Refused::default() }
 }
 
 impl From<InvalidRows> for Refused {
@@ -70,12 +71,29 @@ pub(crate) fn rewrite(part: &RowsPart, meta: &Meta) -> Result<Option<RowIds>, Re
     gone.map(Some).map_err(|error| refused(Code::Invalid, format!("the list of rows to delete is not valid: {error}")))
 }
 
+/// What happens to rows of the part whose primary keys are taken. None if there can be no such rows.
+pub(crate) fn upsert(part: &RowsPart, table: &Table) -> Result<Option<OnConflict>, Refused> {
+    if table.primary_key.is_empty() || part.rows == 0 || part.keeps_keys && !part.gone.is_empty() {
+        return Ok(None);
+    }
+    OnConflict::try_from(part.on_conflict).map(Some).map_err(|error| refused(Code::Invalid, error.to_string()))
+}
+
+/// Checks that no other statement holds the table's lock.
+pub(crate) fn unlocked(rows: &dyn PartitionRows, table: &Table, owner: u64) -> Result<(), Refused> {
+    if value_of(rows, &table_lock::key(table.id)).is_some_and(|lock| lock.value != table_lock::value(owner)) {
+        return Err(refused(Code::Busy, format!("a large UPDATE or DELETE is changing table {:?}", table.name)));
+    }
+    Ok(())
+}
+
 /// Checks that the keys and values of a transaction are within the limits.
 pub(crate) fn transaction(transaction: &Transaction) -> Result<(), Refused> {
     let changes = || transaction.then.iter().chain(&transaction.otherwise);
     let mut keys = transaction.compare.iter().map(|compare| &compare.key).chain(changes().map(|change| &change.key));
     let may = |key: &Bytes| match key.strip_prefix(Expiry::PREFIX) {
         Some(marked) => marked.len() <= limits::KV_KEY_BYTES,
+        None if key.starts_with(table_lock::PREFIX) => key.len() <= limits::KV_KEY_BYTES,
         None => (1..=limits::KV_KEY_BYTES).contains(&key.len()) && key.first() != Some(&SYSTEM_PREFIX),
     };
     let fits = keys.all(may)

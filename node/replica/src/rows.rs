@@ -142,6 +142,8 @@ pub enum Decision {
     Rewritten,
     /// Nothing was changed, since some of the rows to delete no longer existed.
     Overtaken,
+    /// Nothing was changed, since the primary key of the row at this position is taken.
+    DuplicateKey { row: u32 },
     /// The idempotency key was used for another command.
     KeyReused,
     /// The command is in no log and never will be: this replica does not lead, or has no quorum.
@@ -170,6 +172,8 @@ pub struct AppliedKey {
     pub index: u64,
     /// For a transaction, whether its conditions held. Always false for rows.
     pub held: bool,
+    /// The number of rows that were inserted.
+    pub rows: u32,
 }
 
 /// Why a table's definition was not accepted.

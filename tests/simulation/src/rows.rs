@@ -238,7 +238,7 @@ impl MemoryRows {
                 }
                 append.parts.iter().for_each(|part| state.append(append.table, part, index, self.store, &self.check));
             }
-            CommandBody::Rewrite(_) => {
+            CommandBody::Rewrite(_) | CommandBody::Upsert(..) => {
                 self.check.fail(format!("entry {index} removes rows, which no client requested"))
             }
             CommandBody::SetSchema(table) => {

@@ -31,7 +31,7 @@ impl StoreService {
         let outcomes = request.parts.iter().map(|part| {
             let local = self.member.group(GroupId(part.partition));
             let last = local.and_then(|local| local.group.status().borrow().last);
-            let written = Written { log_index: last.map_or(0, |last| last.0 + 1), duplicate: false, held: true };
+            let written = Written { log_index: last.map_or(0, |last| last.0 + 1), held: true, ..Written::default() };
             PartOutcome { partition: part.partition, outcome: Some(Outcome::Written(written)) }
         });
         let response = AppendResponse { outcomes: outcomes.collect() };

@@ -43,6 +43,7 @@ impl From<SplitError> for Problem {
             SplitError::RowTooLarge { row, .. } => {
                 Self::new(Code::TooLarge, error.to_string()).row(*row).hint("split the row's long values")
             }
+            SplitError::DuplicateKey { row, .. } => Self::new(Code::DuplicateKey, error.to_string()).row(*row),
             SplitError::NoKey(column) => Self::new(Code::BadTable, error.to_string()).column(column),
             SplitError::Encode(_) | SplitError::Take(_) => Self::internal(&error),
         }

@@ -97,6 +97,9 @@ fn refused(error: &AppendError, partition: PartitionId, reason: &PermanentFailur
         PermanentFailure::KeyReused { .. } if error.may_have_rows() => Problem::new(Code::KeyReused, detail)
             .hint("check which rows exist before you send any again under another key"),
         PermanentFailure::KeyReused { .. } => key_reused("the Idempotency-Key was used for another body"),
+        PermanentFailure::DuplicateKey { .. } if error.may_have_rows() => Problem::new(Code::PartlyWritten, detail),
+        PermanentFailure::DuplicateKey { .. } => Problem::new(Code::DuplicateKey, reason.to_string())
+            .hint("nothing was written: to replace or skip such rows, use ON CONFLICT, or on_conflict for uploads"),
         PermanentFailure::TableDropped => Problem::new(Code::TableDropped, detail),
         PermanentFailure::Overtaken if error.may_have_rows() => Problem::new(Code::PartlyWritten, detail),
         PermanentFailure::Overtaken => Problem::busy(detail),

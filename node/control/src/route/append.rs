@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use raftduck_model::{StoreId, Table};
+use raftduck_model::{OnConflict, StoreId, Table};
+use raftduck_rows::{arrow_schema, batch, primary_key};
 use raftduck_wire::rpc;
 use rand::RngExt;
 use tokio::time::{Instant, sleep_until};
@@ -14,6 +15,7 @@ use tokio::time::{Instant, sleep_until};
 use super::Router;
 use super::call::{CallTimes, NoAnswer, Outcomes};
 use super::crowded::CrowdedPartitions;
+use super::mode::WriteMode;
 use super::outcome::{NextStep, NotWrittenReason, PermanentFailure, WrittenPart, interpret};
 use super::result::{AppendError, Appended, Failure, PartResult, summary};
 use super::split::Part;
@@ -70,6 +72,15 @@ impl PendingPart {
         self.avoided.get(store).is_some_and(|until| *until > now)
     }
 
+    /// Adds the key's values to a refusal, in which the store has only named the row.
+    fn describe_duplicate(&mut self, table: &Table) {
+        if let State::Failed(PermanentFailure::DuplicateKey { row, key }) = &mut self.state
+            && let Ok(rows) = batch::decode(self.part.data.clone(), &arrow_schema::of_table(table))
+        {
+            *key = primary_key::describe(&rows, table, *row as usize);
+        }
+    }
+
     fn may_be_written(&self) -> bool {
         self.uncertain || matches!(self.state, State::Written(_))
     }
@@ -103,17 +114,51 @@ struct CallOutcomes {
 
 impl Router {
     /// Writes all parts. If that fails, the error says which parts are written.
+    pub(crate) async fn append(
+        &self,
+        table: &Table,
+        parts: Vec<Part>,
+        order: Order,
+        deadline: Instant,
+    ) -> Result<Appended, AppendError> {
+        // Each part is decided alone. Without a probe, a duplicate in one would leave the others written.
+        if parts.len() > 1 && self.mode.fails_on_duplicates() {
+            self.probe(table, &parts, deadline).await?;
+        }
+        self.append_unprobed(table, parts, order, deadline).await
+    }
+
+    /// Checks that the primary keys of the parts' rows are free. Writes nothing.
+    pub(crate) async fn probe(&self, table: &Table, parts: &[Part], deadline: Instant) -> Result<(), AppendError> {
+        if table.primary_key.is_empty() {
+            return Ok(());
+        }
+        let router = self.with(WriteMode { on_conflict: OnConflict::Probe, ..self.mode });
+        let parts = parts.iter().filter(|part| part.rows > 0).cloned().collect();
+        let Err(error) = router.append_unprobed(table, parts, Order::AtOnce, deadline).await else { return Ok(()) };
+        let unsent =
+            error.written.into_iter().map(|partition| (partition, Failure::NotWritten(NotWrittenReason::Unsent)));
+        let failed = error.failed.into_iter().map(|(partition, failure)| match failure {
+            Failure::Unknown => (partition, Failure::NotWritten(NotWrittenReason::Unanswered)),
+            failure => (partition, failure),
+        });
+        Err(AppendError { failed: failed.chain(unsent).collect(), ..AppendError::default() })
+    }
+
+    /// Like [`Self::append`], for callers that have looked up the primary keys.
     ///
     /// New rows are given up early if stores have room for none of them. Other parts wait until the deadline: changes
     /// of rows may have to wait until a new leader has applied its log, and those without rows belong to larger writes.
-    pub(crate) async fn append(
+    pub(crate) async fn append_unprobed(
         &self,
         table: &Table,
         mut parts: Vec<Part>,
         mut order: Order,
         deadline: Instant,
     ) -> Result<Appended, AppendError> {
-        let (now, are_new_rows) = (Instant::now(), parts.iter().all(|part| part.rows > 0 && part.gone.is_empty()));
+        let is_new = |part: &Part| part.rows > 0 && part.gone.is_empty();
+        let (now, are_new_rows) =
+            (Instant::now(), self.mode.on_conflict != OnConflict::Replace && parts.iter().all(is_new));
         let busy_until = are_new_rows.then(|| now + self.busy_wait);
         let has_choice = are_new_rows && order == Order::AtOnce && parts.len() > 1;
         if has_choice && let Some(crowded) = self.crowded.most_crowded(&parts, now) {
@@ -137,10 +182,29 @@ impl Router {
         summarise(self.drive(Some(table), tracks, Some(now + self.busy_wait), deadline).await)
     }
 
+    /// Writes one part, and returns the entry that has it.
+    pub(crate) async fn append_one(
+        &self,
+        table: &Table,
+        part: Part,
+        deadline: Instant,
+    ) -> Result<WrittenPart, AppendError> {
+        self.drive_one(Some(table), part, deadline).await
+    }
+
     /// Sends a transaction on keys to its partition, where it is decided exactly once.
     pub(crate) async fn transact(&self, transaction: Part, deadline: Instant) -> Result<WrittenPart, AppendError> {
-        let track = PendingPart::new(transaction, State::Due(Instant::now()));
-        let tracks = self.drive(None, vec![track], None, deadline).await;
+        self.drive_one(None, transaction, deadline).await
+    }
+
+    async fn drive_one(
+        &self,
+        table: Option<&Table>,
+        part: Part,
+        deadline: Instant,
+    ) -> Result<WrittenPart, AppendError> {
+        let track = PendingPart::new(part, State::Due(Instant::now()));
+        let tracks = self.drive(table, vec![track], None, deadline).await;
         match tracks.first().map(|track| &track.state) {
             Some(State::Written(taken)) => Ok(*taken),
             _ => Err(summarise(tracks).err().unwrap_or_default()),
@@ -191,6 +255,9 @@ impl Router {
                 () = sleep_until(deadline) => break,
             }
         }
+        if let Some(table) = table {
+            tracks.iter_mut().for_each(|track| track.describe_duplicate(table));
+        }
         tracks
     }
 
@@ -210,7 +277,7 @@ impl Router {
         let times = CallTimes { deadline: times.deadline.min(Instant::now() + attempt_time(attempts, bytes)), ..times };
         // A part that is sent again may have broken the stream that it was in.
         let may_share = attempts == 1;
-        let parts = sent.iter().map(|track| track.part.on_wire(table)).collect();
+        let parts = sent.iter().map(|track| self.mode.apply_to(track.part.on_wire(table))).collect();
         let router = self.clone();
         async move {
             let outcomes = router.send(known, store, parts, times, may_share).await;
@@ -351,6 +418,7 @@ fn summarise(tracks: Vec<PendingPart>) -> Result<Appended, AppendError> {
 }
 
 fn part_result(track: PendingPart) -> PartResult {
+    let ignored = if let State::Written(taken) = track.state { taken.ignored } else { 0 };
     let written = match track.state {
         State::Written(taken) => Ok(taken.duplicate),
         // The rows may have been written before the table was dropped. This does not matter for a part without rows.
@@ -361,13 +429,17 @@ fn part_result(track: PendingPart) -> PartResult {
         State::Failed(PermanentFailure::DiskFull(_) | PermanentFailure::MemoryFull(_)) if track.uncertain => {
             Err(Failure::Unknown)
         }
+        // An earlier attempt may still arrive, and find the key free.
+        State::Failed(PermanentFailure::DuplicateKey { .. }) if track.uncertain && track.part.gone.is_empty() => {
+            Err(Failure::Unknown)
+        }
         State::Failed(reason) => Err(Failure::Final(reason)),
         State::InFlight => Err(Failure::Unknown),
         State::Due(_) if track.uncertain => Err(Failure::Unknown),
         State::Due(_) | State::HeldBack | State::GivenUp => Err(Failure::NotWritten(track.why)),
     };
     let Part { partition, key, rows, .. } = track.part;
-    PartResult { partition, key, rows, written }
+    PartResult { partition, key, rows: rows.saturating_sub(ignored), written }
 }
 
 /// An attempt's timeout. It grows with each attempt, since a slow cluster would otherwise exceed it every time.

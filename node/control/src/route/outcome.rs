@@ -19,6 +19,12 @@ pub(crate) enum PermanentFailure {
     TableDropped,
     #[error("another statement changed some of the rows meanwhile")]
     Overtaken,
+    #[error("Duplicate key \"{key}\" violates primary key constraint")]
+    DuplicateKey {
+        /// The row's position in its part.
+        row: u32,
+        key: String,
+    },
     /// The volume of the partition's leader is too full for more rows.
     #[error("{0}")]
     DiskFull(String),
@@ -56,6 +62,8 @@ pub struct WrittenPart {
     pub held: bool,
     /// The log entry that contains the part.
     pub index: LogIndex,
+    /// The number of rows that were left out, since their primary keys were taken.
+    pub ignored: u32,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -74,8 +82,8 @@ pub(super) enum NextStep {
 pub(super) fn interpret(outcome: Option<Outcome>) -> NextStep {
     let again = |why, uncertain| NextStep::Again { why, hint: None, uncertain };
     match outcome {
-        Some(Outcome::Written(Written { log_index, duplicate, held })) => {
-            NextStep::Written(WrittenPart { duplicate, held, index: LogIndex(log_index) })
+        Some(Outcome::Written(Written { log_index, duplicate, held, ignored })) => {
+            NextStep::Written(WrittenPart { duplicate, held, index: LogIndex(log_index), ignored })
         }
         Some(Outcome::NotLeader(other)) => {
             NextStep::Again { why: NotWrittenReason::NoLeader, hint: other.leader_store.parse().ok(), uncertain: false }
@@ -93,6 +101,9 @@ pub(super) fn interpret(outcome: Option<Outcome>) -> NextStep {
             Code::SchemaBehind => again(NotWrittenReason::Schema, false),
             Code::TableDropped => NextStep::Failed(PermanentFailure::TableDropped),
             Code::Overtaken => NextStep::Failed(PermanentFailure::Overtaken),
+            Code::DuplicateKey => {
+                NextStep::Failed(PermanentFailure::DuplicateKey { row: refused.row, key: String::new() })
+            }
             Code::DiskFull => NextStep::Failed(PermanentFailure::DiskFull(refused.detail)),
             Code::MemoryFull => NextStep::Failed(PermanentFailure::MemoryFull(refused.detail)),
             Code::Invalid => NextStep::Failed(PermanentFailure::Invalid(refused.detail)),

@@ -22,6 +22,7 @@ use raftduck_model::{BodyDigest, KeyDigest, PartitionId, Table, TableId, limits}
 use raftduck_rows::arrow_schema::to_list;
 use raftduck_rows::batch::{EncodeError, encode};
 use raftduck_rows::keys::rows_by_hash;
+use raftduck_rows::primary_key::{self, PrimaryKeys};
 use raftduck_wire::proto::store::RowsPart;
 
 /// The size limit of a part, by the rows' own sizes. It is below an entry's limit, because Arrow's headers and padding
@@ -80,6 +81,7 @@ impl Part {
             data: self.data.clone(),
             gone: self.gone.clone(),
             ask: self.data.is_empty(),
+            ..RowsPart::default()
         }
     }
 }
@@ -139,6 +141,8 @@ pub(crate) enum SplitError {
         /// The limit that the row exceeds, in bytes: either of the row itself, or of the encoded row.
         most: u64,
     },
+    #[error("Duplicate key \"{key}\" violates primary key constraint: row {row} has the key of an earlier row")]
+    DuplicateKey { row: u64, key: String },
     /// The type of the key column cannot be hashed.
     #[error("column {0:?} cannot be a partition key")]
     NoKey(String),
@@ -157,6 +161,11 @@ pub(crate) fn split(batch: &RecordBatch, table: &Table, spread: Spread) -> Resul
     let sizes = row_sizes(batch);
     if let Some(row) = sizes.iter().position(|size| *size > MOST_ROW_BYTES) {
         return Err(SplitError::RowTooLarge { row: row as u64 + 1, most: MOST_ROW_BYTES });
+    }
+    if !table.primary_key.is_empty()
+        && let Some(row) = PrimaryKeys::of(batch, table)?.first_repeated()
+    {
+        return Err(SplitError::DuplicateKey { row: row as u64 + 1, key: primary_key::describe(batch, table, row) });
     }
     let encoded = |rows: &[u32]| -> Result<Vec<Encoded>, SplitError> {
         let mut encoded = Vec::new();
@@ -208,7 +217,7 @@ fn numbered(partition: PartitionId, encoded: Vec<Encoded>) -> impl Iterator<Item
 }
 
 /// Cuts the rows into runs below [`PART_BYTES`], each of at least one row.
-fn cut<'a>(rows: &'a [u32], sizes: &[u64]) -> Vec<&'a [u32]> {
+pub(crate) fn cut<'a>(rows: &'a [u32], sizes: &[u64]) -> Vec<&'a [u32]> {
     let (mut chunks, mut start, mut bytes) = (Vec::new(), 0, 0_u64);
     for (place, row) in rows.iter().enumerate() {
         let size = sizes.get(*row as usize).copied().unwrap_or(ROW_BYTES);
@@ -245,7 +254,7 @@ fn encode_chunk(batch: &RecordBatch, rows: &[u32], out: &mut Vec<Encoded>) -> Re
 
 /// The size of each row by its values in memory. A NULL counts as much as the smallest value of its type: when a row of
 /// 1,600 NULLs is decoded, it takes as much memory as one of 1,600 numbers, although it is tiny when encoded.
-fn row_sizes(batch: &RecordBatch) -> Vec<u64> {
+pub(crate) fn row_sizes(batch: &RecordBatch) -> Vec<u64> {
     let mut sizes = vec![ROW_BYTES; batch.num_rows()];
     batch.columns().iter().for_each(|column| add_sizes(column.as_ref(), &mut sizes));
     sizes

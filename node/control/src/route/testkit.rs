@@ -83,7 +83,7 @@ impl SharedState {
             _ => {
                 self.written.insert((part.partition, part.key.to_vec()), (part.body_digest, part.rows));
                 let held = part.transaction && (known.is_some() || self.transact(part));
-                Outcome::Written(Written { log_index: 1, duplicate: known.is_some(), held })
+                Outcome::Written(Written { log_index: 1, duplicate: known.is_some(), held, ignored: 0 })
             }
         }
     }
@@ -100,7 +100,12 @@ impl SharedState {
 }
 
 fn refused(code: Code) -> Outcome {
-    Outcome::Refused(Refused { code: code.into(), detail: "said so".to_owned(), retry_after_ms: 1, remembered: 0 })
+    Outcome::Refused(Refused {
+        code: code.into(),
+        detail: "said so".to_owned(),
+        retry_after_ms: 1,
+        ..Refused::default()
+    })
 }
 
 #[derive(Clone)]

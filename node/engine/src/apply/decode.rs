@@ -11,14 +11,14 @@ use raftduck_rows::batch;
 use raftduck_rows::values;
 
 /// An append to a table version that the partition knows. Its rows are not decoded yet.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct AppendRows {
     pub table: TableId,
     pub parts: Vec<AppendPart>,
 }
 
 /// The rows of one request.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct AppendPart {
     pub key: KeyDigest,
     pub body: BodyDigest,
@@ -61,7 +61,7 @@ impl EncodedRows {
 }
 
 /// The effect of an entry.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) enum Action {
     Nothing,
     /// Creates, widens or drops a table. `schema_change` does that, and the plan only advances the applied index.
@@ -73,6 +73,10 @@ pub(crate) enum Action {
     Maintenance(Transaction),
     /// Changes nothing, for this reason. Every replica refuses the entry alike.
     Rejected(String),
+    /// Changes nothing: see [`crate::ApplyOutcome::KeysChecked`].
+    KeysChecked {
+        duplicate: Option<u32>,
+    },
 }
 
 impl Action {

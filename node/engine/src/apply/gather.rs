@@ -5,18 +5,24 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::mpsc;
 use std::time::Instant;
 
-use raftduck_model::{Command, CommandBody, LogId, LogTime, PartitionId, Payload, TableId};
+use raftduck_model::{
+    Append, Command, CommandBody, LogId, LogTime, OnConflict, PartitionId, Payload, Rewrite, TableId, limits,
+};
 
 use super::{Applier, Job};
 use crate::apply::decode::{self, Action};
 use crate::apply::entry::{EngineEntry, OnApplied, answer};
 use crate::apply::plan::DecodedEntry;
 use crate::apply::reply::ApplyOutcome;
+use crate::apply::rewrite::RewriteEntry;
 use crate::fault::Fault;
 use crate::store::options::MAX_GATHER_BYTES;
 
 /// A partition passes hardly more bytes before these are applied. If they were held back, it would fall behind.
 const FULL_BATCH_BYTES: usize = 4 << 20;
+/// The limits of a transaction of rewrites. Its primary keys are all in memory.
+const REWRITE_ENTRIES: usize = 1_024;
+const REWRITE_BYTES: usize = 8 << 20;
 /// The highest index that the first entry of a log can have.
 const FIRST_INDEX: u64 = 1;
 
@@ -31,6 +37,26 @@ struct NextTransaction {
     tables: BTreeSet<TableId>,
     /// The piece of failed entries that these entries belong to. None for entries that have not failed before.
     piece: Option<(PartitionId, u64)>,
+    /// The transaction that follows this one.
+    rewrites: NextRewrites,
+}
+
+#[derive(Default)]
+struct NextRewrites {
+    entries: Vec<RewriteEntry>,
+    callbacks: Vec<Option<OnApplied>>,
+    /// The decoded size of their new rows.
+    bytes: usize,
+    deleted_rows: usize,
+}
+
+impl NextRewrites {
+    fn admits(&self, new: &RewriteEntry) -> bool {
+        self.entries.iter().all(|entry| {
+            (entry.table, entry.on_conflict.is_some()) == (new.table, new.on_conflict.is_some())
+                && (entry.append.part, entry.request) != (new.append.part, new.request)
+        })
+    }
 }
 
 impl Applier {
@@ -126,7 +152,7 @@ impl Applier {
         false
     }
 
-    /// Decodes an entry and adds it to the next transaction. An entry that deletes rows or changes a table gets its own
+    /// Decodes an entry and adds it to the next transaction. An entry that changes a table gets its own
     /// transaction after that one.
     fn decode_and_add(
         &mut self,
@@ -154,9 +180,10 @@ impl Applier {
             CommandBody::Transaction(transaction) => Action::Transaction(transaction),
             CommandBody::Maintenance(transaction) => Action::Maintenance(transaction),
             CommandBody::Rewrite(rewrite) => {
-                self.commit(next)?;
-                answer(done, self.rewrite(part, id, rewrite, time)?);
-                return Ok(());
+                return self.add_rewrite(next, self.decode_rewrite(part, id, time, rewrite, None), done);
+            }
+            CommandBody::Upsert(rewrite, action) => {
+                return self.add_rewrite(next, self.decode_rewrite(part, id, time, rewrite, Some(action)), done);
             }
             CommandBody::SetSchema(table) => {
                 self.commit(next)?;
@@ -172,6 +199,42 @@ impl Applier {
         self.add_decoded(next, decoded(time, action), done)
     }
 
+    fn decode_rewrite(
+        &self,
+        part: PartitionId,
+        id: LogId,
+        time: LogTime,
+        rewrite: Rewrite,
+        on_conflict: Option<OnConflict>,
+    ) -> RewriteEntry {
+        let Rewrite { table, version, part: sent, gone } = rewrite;
+        let request = sent.key;
+        let action = decode::append(&self.catalog, part, Append { table, version, parts: vec![sent] });
+        RewriteEntry { append: DecodedEntry { part, id, time, action }, table, request, gone, on_conflict }
+    }
+
+    /// Adds an entry to the next transaction of rewrites, and commits that once it is large enough.
+    fn add_rewrite(
+        &mut self,
+        next: &mut NextTransaction,
+        entry: RewriteEntry,
+        done: Option<OnApplied>,
+    ) -> Result<(), Fault> {
+        if !next.rewrites.admits(&entry) {
+            self.commit(next)?;
+        }
+        let NextRewrites { entries, callbacks, bytes, deleted_rows } = &mut next.rewrites;
+        *bytes += entry.append.action.bytes();
+        *deleted_rows += entry.gone.rows();
+        entries.push(entry);
+        callbacks.push(done);
+        let most_bytes = REWRITE_BYTES.min(self.shared.options.unpacked_bytes);
+        if *bytes >= most_bytes || *deleted_rows >= limits::REWRITTEN_ROWS || entries.len() >= REWRITE_ENTRIES {
+            self.commit(next)?;
+        }
+        Ok(())
+    }
+
     /// Adds a decoded entry to the next transaction, and commits that once it is large enough. Entries that may have
     /// made the store fail before share a transaction only with those of the same piece.
     fn add_decoded(
@@ -181,7 +244,7 @@ impl Applier {
         done: Option<OnApplied>,
     ) -> Result<(), Fault> {
         let piece = self.shared.failed_entries.piece(entry.part, entry.id.index).map(|piece| (entry.part, piece));
-        if piece != next.piece {
+        if piece != next.piece || next.rewrites.entries.iter().any(|earlier| earlier.append.part == entry.part) {
             self.commit(next)?;
             next.piece = piece;
         }
@@ -197,10 +260,22 @@ impl Applier {
         Ok(())
     }
 
-    /// Commits the next transaction, and leaves `next` empty. If the content of an entry makes the transaction fail,
-    /// each entry gets a transaction of its own.
+    /// Commits the next transaction and the rewrites after it, and leaves `next` empty.
     fn commit(&mut self, next: &mut NextTransaction) -> Result<(), Fault> {
-        let NextTransaction { mut entries, callbacks, .. } = std::mem::take(next);
+        let NextTransaction { entries, callbacks, rewrites, .. } = std::mem::take(next);
+        self.commit_entries(entries, callbacks)?;
+        for (done, outcome) in rewrites.callbacks.into_iter().zip(self.rewrite(&rewrites.entries)?) {
+            answer(done, outcome);
+        }
+        Ok(())
+    }
+
+    /// If the content of an entry makes the transaction fail, each entry gets a transaction of its own.
+    fn commit_entries(
+        &mut self,
+        mut entries: Vec<DecodedEntry>,
+        callbacks: Vec<Option<OnApplied>>,
+    ) -> Result<(), Fault> {
         if entries.is_empty() {
             return Ok(());
         }

@@ -73,10 +73,15 @@ pub(super) fn append_selected(
         return Ok(());
     }
     let insert = || connection.prepare_cached(&format!("INSERT INTO store.main.{table} {select}"))?.execute([]);
-    with_rows(batch, insert)?.map(drop).map_err(|error| match Fault::from(error) {
+    with_rows(batch, insert)?.map(drop).map_err(local_fault)
+}
+
+/// The fault of a statement that other replicas would not refuse.
+pub(super) fn local_fault(error: duckdb::Error) -> Fault {
+    match Fault::from(error) {
         Fault::Statement(text) => Fault::Storage(text),
         fault => fault,
-    })
+    }
 }
 
 /// Runs a statement for which [`FUNCTION`] returns the batch, with the columns `c0`, `c1`, and so on. The outer error

@@ -11,7 +11,7 @@ use crate::apply::decode::{Action, AppendPart, AppendRows, EncodedRows};
 use crate::apply::keys::{KeyIndex, KeyRecord, RememberedKey};
 use crate::apply::reply::{ApplyOutcome, PartOutcome};
 
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct DecodedEntry {
     pub part: PartitionId,
     pub id: LogId,
@@ -97,6 +97,7 @@ pub(crate) fn plan<'a>(
         let outcome = match &entry.action {
             Action::Nothing | Action::ChangeTable(_) | Action::Membership(_) => ApplyOutcome::Done,
             Action::Rejected(reason) => ApplyOutcome::Rejected { reason: reason.clone() },
+            Action::KeysChecked { duplicate } => ApplyOutcome::KeysChecked { duplicate: *duplicate },
             Action::Rows(rows) => append(&mut plan, keys, entry, rows, time),
             Action::Transaction(transaction) => {
                 apply_transaction(&mut plan, keys, known.values, entry, transaction, time)

@@ -11,6 +11,11 @@ pub enum ApplyOutcome {
     Parts(Vec<PartOutcome>),
     /// The entry was refused and changed nothing.
     Rejected { reason: String },
+    /// The entry changed nothing, because a primary key is taken, or because it only probes keys.
+    KeysChecked {
+        /// The position of its first row whose key is taken.
+        duplicate: Option<u32>,
+    },
     /// The outcome of a transaction on keys.
     KeyTransaction {
         held: bool,

@@ -1,93 +1,216 @@
-//! Applies an UPDATE or DELETE: an entry that deletes rows and may insert others in their place. It gets its own
-//! transaction.
+//! Applies entries whose outcome depends on a table's rows: those that delete rows and may insert others in their place,
+//! and all that write to a table with a primary key. Such entries of one table share a transaction, and one scan for
+//! their keys.
 //!
-//! The gateway read the rows before it proposed the entry. If one of them no longer exists, another statement has
-//! changed it, and this entry changes nothing. So no update is lost.
+//! The gateway read the rows to delete before it proposed the entry. If one of them no longer exists, another statement
+//! has changed it, and the entry changes nothing. So no update is lost.
 
+use std::collections::BTreeMap;
+use std::slice;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
+use arrow::array::{BooleanArray, RecordBatch};
+use arrow::compute::{concat_batches, filter_record_batch};
 use duckdb::{Connection, params};
-use raftduck_model::{Append, LogId, LogIndex, LogTime, PartitionId, Rewrite, RowIds, RowRange, TableId};
+use raftduck_model::{KeyDigest, LogIndex, OnConflict, PartitionId, RowIds, RowRange, TableId};
+use raftduck_rows::batch;
+use raftduck_rows::primary_key::PrimaryKeys;
 
 use super::{Applier, no_outcome};
-use crate::apply::decode::{self, Action};
-use crate::apply::padding;
+use crate::apply::catalog::PhysicalTable;
+use crate::apply::conflicts::{KeyHolders, RowId, Verdict};
+use crate::apply::decode::{Action, EncodedRows};
 use crate::apply::plan::{DecodedEntry, TransactionPlan};
 use crate::apply::reply::{ApplyOutcome, PartOutcome};
 use crate::apply::sweep::HAS_TOMBSTONE;
-use crate::apply::write;
+use crate::apply::{padding, stored_keys, write};
 use crate::fault::Fault;
 use crate::store::options::BLOCK_BYTES;
 
+const OVERTAKEN: &str = "rows that this entry deletes no longer exist, or have changed";
+
+pub(super) struct RewriteEntry {
+    /// The entry as an append of its new rows.
+    pub append: DecodedEntry,
+    pub table: TableId,
+    pub request: KeyDigest,
+    pub gone: RowIds,
+    /// None if no keys have to be checked.
+    pub on_conflict: Option<OnConflict>,
+}
+
+/// What a transaction does to its table.
+#[derive(Default)]
+struct Effects {
+    /// The keys whose rows are deleted first, if there are such rows.
+    replaced_keys: Option<RecordBatch>,
+    appends: Vec<DecodedEntry>,
+    /// The rows that are deleted last. Some may be those of `appends`. All have to exist.
+    gone: BTreeMap<PartitionId, Vec<RowId>>,
+}
+
 impl Applier {
-    /// Applies the entry. The outcome is that of the inserted part, or the refusal of the whole entry.
-    pub(super) fn rewrite(
-        &mut self,
-        part: PartitionId,
-        id: LogId,
-        rewrite: Rewrite,
-        time: LogTime,
-    ) -> Result<ApplyOutcome, Fault> {
-        let Rewrite { table, version, part: sent, gone } = rewrite;
-        let action = decode::append(&self.catalog, part, Append { table, version, parts: vec![sent] });
-        let entry = DecodedEntry { part, id, time, action };
-        let plan = self.plan(std::slice::from_ref(&entry));
-        if !is_accepted(&plan) {
-            return self.commit_one(entry);
-        }
-        let mut are_there = true;
-        let shared = Arc::clone(&self.shared);
-        let (held, is_large) = self.held_by_deleting(table, &gone)?;
-        let written = self.write_entries(std::slice::from_ref(&entry), None, |connection, catalog, journal| {
-            let ((), committed) = shared.commit(connection, || {
-                let delete = if is_large { write_tombstones } else { delete };
-                are_there = delete(connection, part, table, &gone)? == gone.rows();
-                if !are_there {
-                    return Err(Fault::Statement(
-                        "rows that this entry deletes no longer exist, or have changed".into(),
-                    ));
-                }
-                if !is_large && catalog.learned.pads.are_in(table) {
-                    delete(connection, padding::partition_of(part), table, &gone)?;
-                }
-                write::insert(connection, catalog, &plan)?;
-                shared.check_memory(connection, plan.bytes())
-            })?;
-            journal.note(&plan);
-            Ok(committed)
-        });
-        match written {
-            Ok((_, committed)) => {
-                // Record the change here, since the plan does not include the deleted rows.
-                self.shared.partitions.get(part).0.changes.lock().note(table, LogIndex(id.index));
-                if is_large {
-                    *self.shared.tombstones.lock() = Some((part, table));
-                } else {
-                    self.shared.uncheckpointed.fetch_add(held, Relaxed);
-                }
-                let outcome = self.publish(plan).pop();
-                drop(committed);
-                self.shared.checkpoints.note(&self.shared.options, 0, gone.rows() as u64);
-                self.sweep_tombstones()?;
-                outcome.ok_or_else(no_outcome)
+    /// Whether the entry needs a transaction of its own. In a shared one, all entries count as new requests.
+    fn is_rewritten_alone(&self, entry: &RewriteEntry) -> bool {
+        let DecodedEntry { part, id, action, .. } = &entry.append;
+        !matches!(action, Action::Rows(_))
+            || self.shared.failed_entries.piece(*part, id.index).is_some()
+            || self.shared.partitions.get(*part).0.keys.lock().find(entry.request).is_some()
+    }
+
+    /// Applies entries of one table, of which all or none check keys.
+    pub(super) fn rewrite(&mut self, entries: &[RewriteEntry]) -> Result<Vec<ApplyOutcome>, Fault> {
+        if let [first, _, ..] = entries
+            && !entries.iter().any(|entry| self.is_rewritten_alone(entry))
+        {
+            match self.try_rewrite(first.table, entries) {
+                Err(Fault::Statement(reason)) => tracing::debug!(%reason, "applying changes of rows one by one"),
+                outcomes => return outcomes,
             }
+        }
+        entries.iter().map(|entry| self.rewrite_alone(entry)).collect()
+    }
+
+    fn rewrite_alone(&mut self, entry: &RewriteEntry) -> Result<ApplyOutcome, Fault> {
+        if !is_accepted(&self.plan(slice::from_ref(&entry.append))) {
+            return self.commit_one(entry.append.clone());
+        }
+        match self.try_rewrite(entry.table, slice::from_ref(entry)) {
             Err(Fault::Statement(reason)) => {
-                if are_there {
+                let DecodedEntry { part, id, time, .. } = entry.append;
+                if reason != OVERTAKEN {
                     tracing::error!(%part, entry = %id, %reason, "a committed entry cannot be applied");
                 }
                 self.commit_one(DecodedEntry { part, id, time, action: Action::Rejected(reason) })
             }
-            Err(fault) => Err(fault),
+            outcomes => outcomes?.pop().ok_or_else(no_outcome),
         }
     }
 
-    /// The bytes that DuckDB holds until the next checkpoint if these rows are deleted, and whether they are too many
-    /// for one transaction. In that case, the rows get tombstones, and are deleted in several transactions.
-    fn held_by_deleting(&self, table: TableId, gone: &RowIds) -> Result<(u64, bool), Fault> {
+    /// Applies all entries in one transaction, or none of them.
+    fn try_rewrite(&mut self, table: TableId, entries: &[RewriteEntry]) -> Result<Vec<ApplyOutcome>, Fault> {
+        let Effects { replaced_keys, appends, gone } = self.effects(table, entries)?;
+        // A row that two entries delete counts twice, so the transaction fails.
+        let expected: usize = gone.values().map(Vec::len).sum();
+        let gone = gone.into_iter().filter(|(_, rows)| !rows.is_empty());
+        let gone: Vec<(PartitionId, RowIds)> = gone.map(|(part, rows)| (part, RowIds::new(rows))).collect();
+        let by_key = replaced_keys.as_ref().map_or(0, |keys| 2 * keys.num_rows() as u64);
+        let blocks = by_key + gone.iter().map(|(_, rows)| most_blocks(rows)).sum::<u64>();
+        let (held, is_large) = self.held_by_deleting(table, blocks)?;
+        if is_large && entries.len() > 1 {
+            return Err(Fault::Statement("they delete too many rows for one transaction".into()));
+        }
+        let (plan, shared, physical) = (self.plan(&appends), Arc::clone(&self.shared), self.physical_table(table)?);
+        let (_, committed) = self.write_entries(&appends, None, |connection, catalog, journal| {
+            let ((), committed) = shared.commit(connection, || {
+                if let Some(keys) = &replaced_keys {
+                    stored_keys::delete(connection, &physical.definition, keys)?;
+                }
+                write::insert(connection, catalog, &plan)?;
+                let (delete, mut found) = (if is_large { write_tombstones } else { delete }, 0);
+                for (part, rows) in &gone {
+                    found += delete(connection, *part, table, rows)?;
+                    if !is_large && catalog.learned.pads.are_in(table) {
+                        delete(connection, padding::partition_of(*part), table, rows)?;
+                    }
+                }
+                if found != expected {
+                    return Err(Fault::Statement(OVERTAKEN.into()));
+                }
+                shared.check_memory(connection, plan.bytes())
+            })?;
+            journal.note(&plan);
+            Ok(committed)
+        })?;
+        match gone.first() {
+            Some((part, _)) if is_large => *shared.tombstones.lock() = Some((*part, table)),
+            _ => _ = shared.uncheckpointed.fetch_add(held, Relaxed),
+        }
+        // The plan does not include the deleted rows.
+        for entry in appends.iter().filter(|entry| matches!(entry.action, Action::Rows(_))) {
+            shared.partitions.get(entry.part).0.changes.lock().note(table, LogIndex(entry.id.index));
+        }
+        let outcomes = self.publish(plan);
+        drop(committed);
+        shared.checkpoints.note(&shared.options, 0, expected as u64);
+        self.sweep_tombstones()?;
+        Ok(outcomes)
+    }
+
+    fn physical_table(&self, table: TableId) -> Result<&PhysicalTable, Fault> {
+        let damaged = || Fault::Storage(format!("table {table} is missing from the file, which is damaged"));
+        self.catalog.physical(table).ok_or_else(damaged)
+    }
+
+    fn effects(&self, table: TableId, entries: &[RewriteEntry]) -> Result<Effects, Fault> {
+        let appends = entries.iter().map(|entry| entry.append.clone()).collect();
+        let mut effects = Effects { appends, ..Effects::default() };
+        if entries.iter().any(|entry| entry.on_conflict.is_some()) {
+            self.resolve_conflicts(self.physical_table(table)?, entries, &mut effects)?;
+        }
+        for (entry, append) in entries.iter().zip(&effects.appends) {
+            if matches!(append.action, Action::Rows(_)) {
+                effects.gone.entry(append.part).or_default().extend(entry.gone.iter());
+            }
+        }
+        Ok(effects)
+    }
+
+    /// Leaves only those rows in the appends that are inserted, and adds the rows that they replace.
+    fn resolve_conflicts(
+        &self,
+        physical: &PhysicalTable,
+        entries: &[RewriteEntry],
+        effects: &mut Effects,
+    ) -> Result<(), Fault> {
+        let table = &physical.definition;
+        let columns = effects.appends.iter_mut().map(|append| key_columns(new_rows(append)?, physical));
+        let columns = columns.collect::<Result<Vec<_>, Fault>>()?;
+        let Some(first) = columns.first() else { return Ok(()) };
+        let all = concat_batches(first.schema_ref(), &columns)?;
+        let keys = columns.iter().map(PrimaryKeys::new).collect::<Result<Vec<_>, _>>()?;
+
+        // Rows that are replaced in any case need not be found first. Only padding and tombstones need their ids.
+        let replaces = |entry: &RewriteEntry| entry.on_conflict == Some(OnConflict::Replace) && entry.gone.rows() == 0;
+        let mut holders: BTreeMap<PartitionId, KeyHolders<'_>> = BTreeMap::new();
+        if entries.iter().all(replaces)
+            && !self.catalog.learned.pads.are_in(table.id)
+            && !self.held_by_deleting(table.id, 2 * all.num_rows() as u64)?.1
+        {
+            effects.replaced_keys = Some(all);
+        } else {
+            let (_, found) = self
+                .write_entries(&effects.appends, None, |connection, _, _| stored_keys::find(connection, table, &all))?;
+            let keys =
+                entries.iter().zip(&keys).flat_map(|(entry, keys)| keys.iter().map(|key| (entry.append.part, key)));
+            for ((part, key), row) in keys.zip(found) {
+                if let Some(row) = row {
+                    holders.entry(part).or_default().stored(key, row);
+                }
+            }
+        }
+
+        for ((entry, keys), append) in entries.iter().zip(&keys).zip(&mut effects.appends) {
+            let action = entry.on_conflict.unwrap_or_default();
+            match holders.entry(append.part).or_default().decide(append.id.index, keys, &entry.gone, action) {
+                Verdict::Duplicate(row) => append.action = Action::KeysChecked { duplicate: Some(row) },
+                Verdict::Free => append.action = Action::KeysChecked { duplicate: None },
+                Verdict::Write { kept, replaced } => {
+                    effects.gone.entry(append.part).or_default().extend(replaced);
+                    retain(new_rows(append)?, kept, physical)?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// The bytes that DuckDB holds until the next checkpoint if rows in at most so many blocks are deleted, and whether
+    /// they are too many for one transaction. In that case, the rows get tombstones, and are deleted in several.
+    fn held_by_deleting(&self, table: TableId, blocks: u64) -> Result<(u64, bool), Fault> {
         let shared = &self.shared;
         let is_large = |held: u64| shared.may_split() && held > shared.options.memory_bytes / 4;
-        let held = most_blocks(gone) * BLOCK_BYTES;
+        let held = blocks * BLOCK_BYTES;
         if !is_large(held) {
             return Ok((held, false));
         }
@@ -97,6 +220,28 @@ impl Applier {
         let held = held.min(whole_table);
         Ok((held, is_large(held)))
     }
+}
+
+fn new_rows(append: &mut DecodedEntry) -> Result<&mut EncodedRows, Fault> {
+    let Action::Rows(rows) = &mut append.action else { return Err(no_outcome()) };
+    rows.parts.first_mut().map(|part| &mut part.rows).ok_or_else(no_outcome)
+}
+
+fn key_columns(rows: &EncodedRows, physical: &PhysicalTable) -> Result<RecordBatch, Fault> {
+    let positions = physical.layout(rows.version).definition.primary_key_positions();
+    if positions.is_empty() {
+        return Err(Fault::Statement(format!("table {} has no primary key", physical.definition.id)));
+    }
+    Ok(rows.read(physical).map_err(Fault::Statement)?.project(&positions)?)
+}
+
+fn retain(rows: &mut EncodedRows, kept: Vec<bool>, physical: &PhysicalTable) -> Result<(), Fault> {
+    if kept.contains(&false) {
+        let left = filter_record_batch(&rows.read(physical).map_err(Fault::Statement)?, &BooleanArray::from(kept))?;
+        rows.data = batch::encode(&left).map_err(|error| Fault::Statement(error.to_string()))?;
+        rows.count = left.num_rows() as u32;
+    }
+    Ok(())
 }
 
 /// Whether the entry is to be applied: its idempotency key is new, and its table exists.

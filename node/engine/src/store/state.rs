@@ -65,7 +65,7 @@ impl LastChanges {
     }
 
     pub(crate) fn note(&mut self, table: TableId, index: LogIndex) {
-        self.tables.insert(table, index);
+        self.tables.entry(table).and_modify(|last| *last = index.max(*last)).or_insert(index);
     }
 
     /// Forgets a dropped table. No statement can read it any more, since ids are never reused.

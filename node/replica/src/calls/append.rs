@@ -5,7 +5,7 @@ use std::sync::Arc;
 use futures::future::join_all;
 use raftduck_consensus::blocking;
 use raftduck_model::meta::TableStatus;
-use raftduck_model::{BodyDigest, GroupId, Part, SchemaVersion, Table, TableId, limits};
+use raftduck_model::{BodyDigest, GroupId, KeyDigest, OnConflict, Part, RowIds, SchemaVersion, Table, TableId, limits};
 use raftduck_wire::http::Space;
 use raftduck_wire::proto::store::part_outcome::Outcome;
 use raftduck_wire::proto::store::refused::Code;
@@ -93,7 +93,7 @@ fn is_only_looked_up(part: &RowsPart, space: Space) -> bool {
 }
 
 /// Writes a part's rows through this store's leadership of the partition. Returns once a quorum has them. If rows are
-/// deleted too, returns once the entry is applied here.
+/// deleted or keys are checked, returns once the entry is applied here.
 async fn write(
     member: &Member,
     local: &LocalReplica,
@@ -107,10 +107,12 @@ async fn write(
         checks::set_schema(&*member.rows, &table, space, deadline).await?;
     }
     let gone = checks::rewrite(&part, &member.meta.borrow())?;
+    let (on_conflict, deletes, lock_owner) = (checks::upsert(&part, &table)?, gone.is_some(), part.lock_owner);
+    let gone = gone.or(on_conflict.map(|_| RowIds::default()));
     if gone.is_some() {
         caught_up(local, deadline).await?;
     }
-    let (part, admission) = admit_and_check(member, local, part, &table, admit_by).await?;
+    let (mut part, admission) = admit_and_check(member, local, part, &table, admit_by).await?;
     // First the leadership, then the catalog: while this call waited, another store may have led and confirmed a DROP
     // TABLE. A leadership that began after that knows of it.
     let leadership = local.leadership().ok_or_else(|| not_leader(local))?;
@@ -120,15 +122,24 @@ async fn write(
     }
     // The new rows were made from old ones that were read without the newer columns, whose values would be lost. A
     // retry of a known write continues, and gets the first answer.
-    if standing == TableStatus::Altered && gone.is_some() && part.rows > 0 {
+    if standing == TableStatus::Altered && deletes && part.rows > 0 {
         let known = leadership.look_up(part.key).await;
         if known.map_err(|LeadershipEnded| not_leader(local))?.is_none() {
             return Err(refuse(Code::Overtaken, "the table has other columns since these rows were read"));
         }
     }
+    if let Some(rows) = local.rows.as_ref().filter(|_| deletes || on_conflict == Some(OnConflict::Replace)) {
+        checks::unlocked(&**rows, &table, lock_owner)?;
+    }
+    let (request, count, is_probe) = (part.key, part.rows, on_conflict == Some(OnConflict::Probe));
+    if is_probe {
+        // The write that follows must not count as a retry of its probe.
+        part.key = KeyDigest(!request.0);
+    }
+    let applied = || local.rows.as_ref().and_then(|rows| rows.key(request));
     let (reply, outcome) = oneshot::channel();
     let is_alone = !may_propose(space_for(&local.group, &member.space_now), limits::ENTRY_BYTES);
-    if !leadership.submit(Write { table, part, gone, reply, is_alone, admission }) {
+    if !leadership.submit(Write { table, part, gone, on_conflict, reply, is_alone, admission }) {
         return if local.is_ready() {
             Err(refuse(Code::Busy, "more requests wait for this partition than it may hold"))
         } else {
@@ -139,7 +150,15 @@ async fn write(
     drop(leadership);
     let outcome = timeout_at(deadline, outcome).await.ok().and_then(Result::ok);
     match outcome.unwrap_or(WriteOutcome::Unknown) {
-        WriteOutcome::Written { index, duplicate } => Ok(Written { log_index: index, duplicate, held: false }),
+        WriteOutcome::Written { index, duplicate } => {
+            let ignored = on_conflict.and_then(|_| applied()).map_or(0, |known| count.saturating_sub(known.rows));
+            Ok(Written { log_index: index, duplicate, held: false, ignored })
+        }
+        // The probe has found the rows of an earlier attempt.
+        WriteOutcome::DuplicateKey { .. } if is_probe && applied().is_some() => Ok(Written::default()),
+        WriteOutcome::DuplicateKey { row } => {
+            Err(Refused { row, ..checks::refused(Code::DuplicateKey, "a row's primary key is taken") }.into())
+        }
         WriteOutcome::KeyReused { remembered } => Err(key_reused(remembered)),
         WriteOutcome::Overtaken => Err(refuse(Code::Overtaken, "some of the rows were changed meanwhile, so none is")),
         WriteOutcome::NotProposed => Err(not_leader(local)),
@@ -187,7 +206,9 @@ async fn remembered(leadership: &Leadership, local: &LocalReplica, part: &RowsPa
             Err(refuse(Code::UnknownOutcome, "what was sent under the key is on its way: ask again"))
         }
         Some(known) if part.ask || known.body.0 != part.body_digest => Err(key_reused(known.body)),
-        Some(KnownKey { index: Some(index), .. }) => Ok(Written { log_index: index, duplicate: true, held: false }),
+        Some(KnownKey { index: Some(index), .. }) => {
+            Ok(Written { log_index: index, duplicate: true, ..Written::default() })
+        }
         Some(KnownKey { index: None, .. }) => {
             Err(refuse(Code::UnknownOutcome, "the rows are on their way: repeat them with the same key"))
         }

@@ -34,7 +34,7 @@ impl Backlog {
             let (parts, index) = match command.body {
                 CommandBody::Append(append) => (append.parts, Some(index.0)),
                 // Whether a rewrite changes anything is known once it is applied.
-                CommandBody::Rewrite(rewrite) => (vec![rewrite.part], None),
+                CommandBody::Rewrite(rewrite) | CommandBody::Upsert(rewrite, _) => (vec![rewrite.part], None),
                 CommandBody::SetSchema(_)
                 | CommandBody::DropTable(_)
                 | CommandBody::Transaction(_)

@@ -133,6 +133,7 @@ impl InFlightEntries {
             let outcome = match decision {
                 Decision::Rewritten => WriteOutcome::Written { index: *index, duplicate },
                 Decision::Overtaken => WriteOutcome::Overtaken,
+                Decision::DuplicateKey { row } => WriteOutcome::DuplicateKey { row },
                 // The leader has looked up every key, so these cannot happen.
                 Decision::Done { .. } | Decision::KeyReused | Decision::NotProposed | Decision::Unknown => {
                     WriteOutcome::Unknown

@@ -179,20 +179,24 @@ impl Proposer {
         self.send(entry_id, CommandBody::Append(append));
     }
 
-    /// Proposes an entry with a write that deletes rows. Such a write never shares its entry.
+    /// Proposes an entry with a write that deletes rows or checks keys. Such a write never shares its entry.
     fn rewrite(&mut self, mut write: Write) {
         self.is_unmergeable = true;
         let (table, entry_id) = (write.table.clone(), self.in_flight.begin());
-        let gone = write.gone.take().unwrap_or_default();
+        let (gone, on_conflict) = (write.gone.take().unwrap_or_default(), write.on_conflict);
         let known = self.remembered(write.part.key);
         let Some(part) = self.in_flight.admit(entry_id, write, known) else { return self.in_flight.remove(entry_id) };
         let rewrite = Rewrite { table: table.id, version: table.version, part, gone };
-        self.send(entry_id, CommandBody::Rewrite(rewrite));
+        let body = match on_conflict {
+            Some(action) => CommandBody::Upsert(rewrite, action),
+            None => CommandBody::Rewrite(rewrite),
+        };
+        self.send(entry_id, body);
     }
 
     /// Proposes the entry, and reports its commit as an event.
     fn send(&self, entry_id: u64, body: CommandBody) {
-        let is_undecided = matches!(body, CommandBody::Rewrite(_));
+        let is_undecided = matches!(body, CommandBody::Rewrite(_) | CommandBody::Upsert(..));
         let mut proposal = self.context.propose(body);
         self.events.push(Box::pin(async move {
             let outcome = proposal.committed().await;
@@ -285,7 +289,7 @@ mod tests {
         let table = Arc::new(Table { id, name: "t".to_owned(), version, columns: Vec::new(), ..Table::default() });
         let part = Part { key: KeyDigest(key), body: BodyDigest(0), rows: 0, data: Bytes::from_static(b"no rows") };
         let admission = crate::admission::Admission::free();
-        Write { table, part, reply: oneshot::channel().0, gone: None, is_alone: false, admission }
+        Write { table, part, reply: oneshot::channel().0, gone: None, on_conflict: None, is_alone: false, admission }
     }
 
     /// Queues ten writes, and returns how many entries are proposed before one is committed.

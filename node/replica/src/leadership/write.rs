@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use raftduck_model::{BodyDigest, KeyDigest, Part, RowIds, Table};
+use raftduck_model::{BodyDigest, KeyDigest, OnConflict, Part, RowIds, Table};
 use tokio::sync::oneshot;
 
 use crate::admission::Admission;
@@ -17,6 +17,8 @@ pub(crate) struct Write {
     pub reply: oneshot::Sender<WriteOutcome>,
     /// The rows to delete in the same entry, if there are any. The outcome of such a write is known once it is applied.
     pub gone: Option<RowIds>,
+    /// Set if the primary keys of the rows have to be checked. Then `gone` is set too, if only to no rows.
+    pub on_conflict: Option<OnConflict>,
     /// Whether the write must not share its entry, because the volume is so full that only small entries are accepted.
     pub is_alone: bool,
     pub admission: Admission,
@@ -37,6 +39,8 @@ pub(crate) enum WriteOutcome {
     },
     /// Some of the rows to delete were changed or deleted meanwhile. Nothing was written.
     Overtaken,
+    /// The primary key of the row at this position is taken. Nothing was written.
+    DuplicateKey { row: u32 },
     /// The write is in no log and never will be, because this replica does not lead, or has no quorum.
     NotProposed,
     /// The leadership ended before the entry was known to be committed. A retry with the same key finds out.

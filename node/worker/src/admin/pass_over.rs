@@ -159,7 +159,7 @@ fn describe(entry: &CommittedEntry, meta: &Meta) -> String {
             let rows: u64 = append.parts.iter().map(|part| u64::from(part.rows)).sum();
             format!("{rows} rows of {} from {} requests", table(append.table), append.parts.len())
         }
-        Ok(CommandBody::Rewrite(rewrite)) => {
+        Ok(CommandBody::Rewrite(rewrite) | CommandBody::Upsert(rewrite, _)) => {
             let (gone, come) = (rewrite.gone.rows(), rewrite.part.rows);
             format!("{gone} rows of {} go, and {come} come", table(rewrite.table))
         }

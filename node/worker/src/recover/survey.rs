@@ -137,6 +137,7 @@ impl KnownTables {
             }
             CommandBody::Append(_)
             | CommandBody::Rewrite(_)
+            | CommandBody::Upsert(..)
             | CommandBody::Transaction(_)
             | CommandBody::Maintenance(_) => {}
         }

@@ -107,6 +107,8 @@ fn encode_decision(outcome: ApplyOutcome) -> Bytes {
             Some(PartOutcome::Written { .. } | PartOutcome::Duplicate { .. }) => Decision::Rewritten,
             Some(PartOutcome::KeyReused { .. }) | None => Decision::KeyReused,
         },
+        ApplyOutcome::KeysChecked { duplicate: Some(row) } => Decision::DuplicateKey { row },
+        ApplyOutcome::KeysChecked { duplicate: None } => Decision::Rewritten,
         ApplyOutcome::Rejected { .. } => Decision::Overtaken,
         ApplyOutcome::Done | ApplyOutcome::AppliedBefore => Decision::Unknown,
     };
@@ -132,7 +134,7 @@ fn install_error_kind(error: &InstallError) -> io::ErrorKind {
 impl PartitionRows for EnginePartition {
     fn key(&self, key: KeyDigest) -> Option<AppliedKey> {
         let found = self.engine.partition(self.partition).key(key)?;
-        Some(AppliedKey { body: found.body, index: found.index.0, held: found.rows > 0 })
+        Some(AppliedKey { body: found.body, index: found.index.0, held: found.rows > 0, rows: found.rows })
     }
 
     fn has_schema(&self, table: TableId, version: SchemaVersion) -> bool {

@@ -107,7 +107,7 @@ impl StateMachine for MemoryPartition {
 impl PartitionRows for MemoryPartition {
     fn key(&self, key: KeyDigest) -> Option<AppliedKey> {
         let found = self.rows.read_partition(self.partition, |state| state.key(key))?;
-        Some(AppliedKey { body: BodyDigest(found.body), index: found.index, held: found.held })
+        Some(AppliedKey { body: BodyDigest(found.body), index: found.index, held: found.held, rows: 0 })
     }
 
     fn has_schema(&self, table: TableId, version: SchemaVersion) -> bool {

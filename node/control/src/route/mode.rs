@@ -1,0 +1,30 @@
+//! How partitions are to treat the parts of a write.
+
+use raftduck_model::OnConflict;
+use raftduck_wire::proto::store::RowsPart;
+
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct WriteMode {
+    pub on_conflict: OnConflict,
+    /// The new rows have the primary keys of those that they replace.
+    pub keeps_keys: bool,
+    /// See [`raftduck_model::table_lock`]. 0 without the lock.
+    pub lock_owner: u64,
+}
+
+impl WriteMode {
+    pub(super) fn fails_on_duplicates(self) -> bool {
+        self.on_conflict == OnConflict::Fail && !self.keeps_keys
+    }
+
+    pub(super) fn apply_to(self, part: RowsPart) -> RowsPart {
+        let Self { on_conflict, keeps_keys, lock_owner } = self;
+        RowsPart { on_conflict: on_conflict as u32, keeps_keys, lock_owner, ..part }
+    }
+}
+
+impl From<OnConflict> for WriteMode {
+    fn from(on_conflict: OnConflict) -> Self {
+        Self { on_conflict, ..Self::default() }
+    }
+}
