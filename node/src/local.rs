@@ -25,6 +25,8 @@ use crate::shutdown;
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// A child process that ran for this long did not fail because of its options. It tries for 10 s to get its port.
 const MIN_UPTIME: Duration = Duration::from_secs(15);
+/// PostgreSQL's protocol is served this far above the base port, beyond the workers' ports.
+const POSTGRES_PORT_OFFSET: u16 = 100;
 
 /// The configuration of the cluster in `folder`. Does not start it.
 pub(crate) async fn plan(
@@ -38,6 +40,7 @@ pub(crate) async fn plan(
     Ok(ClusterPlan {
         data_folder: DataFolder::open(folder, options.workers, options.base_port)?,
         base_port: options.base_port,
+        postgres_port: ports::optional(options.base_port, POSTGRES_PORT_OFFSET, "PostgreSQL"),
         workers: options.workers,
         token: options.token.clone(),
         shares: ResourceShares::of(budget, options.workers, machine::cores()),
@@ -76,6 +79,9 @@ fn print_summary(plan: &ClusterPlan) -> anyhow::Result<()> {
     );
     print_line!("Serving on {url}, token {token}");
     print_line!("Console: {}", console_url(&url, token));
+    if let Some(psql) = plan.psql_command() {
+        print_line!("PostgreSQL: {psql}");
+    }
     Ok(())
 }
 

@@ -11,6 +11,8 @@ use raftduck_wire::credential::Credential;
 pub struct ControlConfig {
     /// Where to listen for clients.
     pub listen: SocketAddr,
+    /// Where to listen for PostgreSQL clients.
+    pub postgres_listen: Option<SocketAddr>,
     /// The certificate with which clients are served. Without it, connections are not encrypted.
     pub tls: Option<TlsFiles>,
     /// Where to serve `/metrics` without a token, for scrapers inside the cluster.

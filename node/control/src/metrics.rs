@@ -28,6 +28,14 @@ const IN_FLIGHT: Definition =
     define(Kind::Gauge, "raftduck_http_requests_in_flight", NONE, "Requests without an answer yet.");
 const BODIES: Definition =
     define(Kind::Gauge, "raftduck_http_body_bytes", NONE, "Bytes set aside for request bodies and their rows.");
+const POSTGRES_CONNECTIONS: Definition =
+    define(Kind::Gauge, "raftduck_postgres_connections", NONE, "Authenticated connections of PostgreSQL clients.");
+const POSTGRES_ERRORS: Definition = define(
+    Kind::Counter,
+    "raftduck_postgres_errors_total",
+    &["sqlstate"],
+    "Errors of PostgreSQL clients' logins, statements and connections.",
+);
 const ROWS: Definition = define(
     Kind::Counter,
     "raftduck_rows_written_total",
@@ -70,6 +78,8 @@ pub const DEFINITIONS: &[Definition] = &[
     PROBLEMS,
     IN_FLIGHT,
     BODIES,
+    POSTGRES_CONNECTIONS,
+    POSTGRES_ERRORS,
     ROWS,
     STATEMENTS,
     STATEMENT_SECONDS,
@@ -89,6 +99,8 @@ pub struct Metrics {
     problems: IntCounterVec,
     in_flight: Gauge,
     bodies: Gauge,
+    postgres_connections: Gauge,
+    postgres_errors: IntCounterVec,
     rows: IntCounterVec,
     statements: IntCounterVec,
     statement_seconds: HistogramVec,
@@ -120,6 +132,8 @@ impl Metrics {
             problems,
             in_flight: gauge(IN_FLIGHT)?,
             bodies: gauge(BODIES)?,
+            postgres_connections: gauge(POSTGRES_CONNECTIONS)?,
+            postgres_errors: counters(POSTGRES_ERRORS)?,
             rows: counters(ROWS)?,
             statements: counters(STATEMENTS)?,
             statement_seconds: histograms(STATEMENT_SECONDS)?,
@@ -145,6 +159,16 @@ impl Metrics {
 
     pub fn problem(&self, code: &str) {
         self.problems.with_label_values(&[code]).inc();
+    }
+
+    /// Counts a connection until the guard is dropped.
+    pub fn postgres_connection(&self) -> InFlight {
+        self.postgres_connections.inc();
+        InFlight(self.postgres_connections.clone())
+    }
+
+    pub fn postgres_error(&self, sqlstate: &'static str) {
+        self.postgres_errors.with_label_values(&[sqlstate]).inc();
     }
 
     pub fn rows(&self, rows: u64, duplicate: bool) {
@@ -197,6 +221,7 @@ mod tests {
         let metrics = Metrics::new().unwrap();
         metrics.request("/v1/sql", "POST", "200", Duration::from_millis(3));
         metrics.problem("busy");
+        metrics.postgres_error("42601");
         metrics.rows(3, false);
         metrics.statement("local", Duration::ZERO);
         metrics.store_call("append", "ok", Duration::ZERO);

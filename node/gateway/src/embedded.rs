@@ -111,6 +111,7 @@ mod tests {
         let config = ControlConfig {
             listen: (Ipv4Addr::LOCALHOST, 0).into(),
             tls: None,
+            postgres_listen: None,
             metrics_listen: None,
             stores: Vec::new(),
             token: Some("secret".to_owned()),

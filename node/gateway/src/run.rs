@@ -29,6 +29,7 @@ pub fn run(config: ControlConfig, stop: CancellationToken) -> BoxFuture<'static,
 
 async fn serve_until(config: ControlConfig, stop: CancellationToken) -> anyhow::Result<()> {
     let listener = listen(config.listen).await?;
+    let postgres = OptionFuture::from(config.postgres_listen.map(listen)).await.transpose()?;
     let scrapes = OptionFuture::from(config.metrics_listen.map(listen)).await.transpose()?;
     let auth = Auth::load(config.token.as_deref(), config.tokens_file.as_deref()).context("no tokens")?;
     if auth.is_open() {
@@ -55,8 +56,10 @@ async fn serve_until(config: ControlConfig, stop: CancellationToken) -> anyhow::
         // Until then, connections wait at the listener. Refused requests would say that the cluster has to be created.
         let known = timeout(FIRST_VIEW_TIME, first_view.wait_for(|view| !view.meta.partitions.is_empty()));
         let _ = stop.run_until_cancelled(known).await;
+        let postgres = postgres
+            .map(|listener| raftduck_postgres::serve(listener, gateway.clone(), certificate.clone(), stop.clone()));
         let serving = serve(listener, raftduck_http::router(app, &config.cors_origins), tls, config.limits, stop);
-        tokio::join!(serving, gateway.drain(), statements, OptionFuture::from(scraping))
+        tokio::join!(serving, OptionFuture::from(postgres), gateway.drain(), statements, OptionFuture::from(scraping))
     };
     let gave_up = tokio::select! {
         _ = serving => None,

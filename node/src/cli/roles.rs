@@ -147,6 +147,9 @@ pub(crate) struct ControlOptions {
         value_name = "HOST:PORT,…"
     )]
     pub stores: Vec<String>,
+    /// Where to listen for PostgreSQL clients, such as 0.0.0.0:5432 [default: nowhere].
+    #[arg(long, env = "RAFTDUCK_POSTGRES_LISTEN", value_name = "IP:PORT")]
+    pub postgres_listen: Option<SocketAddr>,
     /// Where to serve /metrics without a token, for scrapers [default: nowhere].
     #[arg(long, env = "RAFTDUCK_METRICS_LISTEN", value_name = "IP:PORT")]
     pub metrics_listen: Option<SocketAddr>,
@@ -217,6 +220,7 @@ impl ControlOptions {
             listen: self.listen,
             tls: self.tls.files()?,
             stores,
+            postgres_listen: self.postgres_listen,
             metrics_listen: self.metrics_listen,
             token: self.token.clone(),
             tokens_file: self.token_file.clone(),
@@ -282,6 +286,7 @@ impl WorkerOptions {
             listen: self.listen,
             tls: None,
             stores: vec![address.to_owned()],
+            postgres_listen: None,
             metrics_listen: None,
             token: self.token.clone(),
             tokens_file: self.token_file.clone(),

@@ -143,6 +143,9 @@ fn print_examples(local: &LocalCluster) -> anyhow::Result<()> {
     let (url, token) = (local.plan.url(), &local.plan.token);
     print_line!("\n── It keeps serving; Ctrl-C ends it and removes its data. Try:\n");
     print_line!("the console in a browser: {}\n", local::console_url(&url, token));
+    if let Some(psql) = local.plan.psql_command() {
+        print_line!("{psql}\n");
+    }
     print_line!("curl {url}/v1/sql -H 'Authorization: Bearer {token}' \\");
     print_line!("  -d 'SELECT carrier, count(*) FROM flights GROUP BY carrier ORDER BY 2 DESC'\n");
     // The same table as in README.md, whose example would otherwise fail after this one.

@@ -41,6 +41,18 @@ pub(crate) async fn wait(base: u16, workers: u16) -> anyhow::Result<()> {
     }
 }
 
+/// The port `offset` above the base port, for a protocol that the cluster can do without. Warns if it is not free.
+pub(crate) fn optional(base: u16, offset: u16, protocol: &str) -> Option<u16> {
+    let port = base.checked_add(offset).filter(|port| TcpListener::bind((Ipv4Addr::LOCALHOST, *port)).is_ok());
+    if port.is_none() {
+        let port = u32::from(base) + u32::from(offset);
+        eprint_line!(
+            "warning: port {port} is not available, so {protocol} clients cannot connect: pass another --base-port"
+        );
+    }
+    port
+}
+
 /// Tries to listen on every port of the cluster, and releases them again.
 fn check(base: u16, workers: u16) -> anyhow::Result<()> {
     let mut listeners = Vec::new();
@@ -77,6 +89,13 @@ mod tests {
         let error = check(port - 1, 1).unwrap_err().to_string();
         // The port below may be busy too, on a machine where other tests run.
         assert!(error.contains("worker 1") || error.contains("gateway"), "{error}");
+    }
+
+    #[test]
+    fn an_optional_port_that_is_not_available_is_left_out() {
+        let busy = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
+        assert_eq!(optional(busy.local_addr().unwrap().port() - 100, 100, "PostgreSQL"), None);
+        assert_eq!(optional(65_500, 100, "PostgreSQL"), None);
     }
 
     #[test]

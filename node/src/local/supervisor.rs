@@ -45,6 +45,8 @@ pub(crate) struct ClusterPlan {
     pub data_folder: DataFolder,
     /// The gateway's port. Worker `i`, from 1, has the `i`-th port after it.
     pub base_port: u16,
+    /// The gateway's port for PostgreSQL's protocol, unless it was taken.
+    pub postgres_port: Option<u16>,
     pub workers: u16,
     pub token: String,
     /// How much memory and how many threads each process may use.
@@ -58,6 +60,12 @@ pub(crate) struct ClusterPlan {
 impl ClusterPlan {
     pub(crate) fn url(&self) -> String {
         format!("http://127.0.0.1:{}", self.base_port)
+    }
+
+    /// The shell command that connects psql to the cluster.
+    pub(crate) fn psql_command(&self) -> Option<String> {
+        let token = self.token.replace('\'', r"'\''");
+        Some(format!("PGPASSWORD='{token}' psql -h 127.0.0.1 -p {} raftduck", self.postgres_port?))
     }
 
     pub(crate) fn client(&self) -> Result<Client, ClientError> {
@@ -176,6 +184,7 @@ impl LocalCluster {
     fn start_control(&mut self) -> anyhow::Result<()> {
         let mut command = self.command(CONTROL, self.plan.shares.control.0);
         command.arg("--listen").arg(format!("127.0.0.1:{}", self.plan.base_port)).arg("--stores").arg(self.addresses());
+        command.args(self.plan.postgres_port.map(|port| format!("--postgres-listen=127.0.0.1:{port}")));
         command.arg("--exports").arg(self.plan.data_folder.exports());
         command.arg("--spill-folder").arg(&self.plan.data_folder.path);
         self.spawn(CONTROL.to_owned(), command)

@@ -18,6 +18,7 @@ mod machines;
 mod many_workers;
 mod memory;
 mod plain_endpoints;
+mod postgres;
 mod queues;
 mod recovery;
 mod replicated;

@@ -60,7 +60,10 @@ impl Parameter {
             _ => self.kind.clone(),
         };
         let mut text = BytesMut::new();
-        native::literal(&value, &mut text);
+        match self.ty {
+            Type::JSON_ARRAY | Type::JSONB_ARRAY => native::json_list(&value, &mut text)?,
+            _ => native::literal(&value, &mut text),
+        }
         check_size(&text)?;
         let kind = kind.map(|kind| kind + &"[]".repeat(dimensions(&value).saturating_sub(1)));
         Ok(Literal { text: Some(utf8(&text)?.to_owned()), kind })

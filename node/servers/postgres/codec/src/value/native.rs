@@ -4,8 +4,10 @@ use base64::display::Base64Display;
 use base64::prelude::BASE64_STANDARD;
 use bytes::{BufMut, BytesMut};
 use jiff::tz::TimeZone;
+use serde_json::value::RawValue;
 
 use super::{Value, datetime, enclosed, numeric, put, quote_from};
+use crate::error::{Error, Result};
 
 /// Writes a value as the core reads it from a text column of Arrow: nested values in JSON, bytes in base64.
 pub(crate) fn cell(value: &Value<'_>, out: &mut BytesMut) {
@@ -45,6 +47,17 @@ pub(crate) fn literal(value: &Value<'_>, out: &mut BytesMut) {
         }),
         _ => cell(value, out),
     }
+}
+
+/// DuckDB reads the text of a `JSON[]` as one JSON array, in which SQL's NULL cannot be written.
+pub(crate) fn json_list(value: &Value<'_>, out: &mut BytesMut) -> Result<()> {
+    let is_json =
+        |item: &Value<'_>| matches!(item, Value::Text(text) if serde_json::from_str::<&RawValue>(text).is_ok());
+    match value {
+        Value::List(items) if items.iter().all(is_json) => enclosed(*b"[]", items, out, cell),
+        _ => return Err(Error::unsupported("each element of a json[] parameter has to be valid JSON, and not NULL")),
+    }
+    Ok(())
 }
 
 fn json(value: &Value<'_>, out: &mut BytesMut) {

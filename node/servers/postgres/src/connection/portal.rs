@@ -1,0 +1,153 @@
+//! What a client keeps on the server: prepared statements and portals.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use pgwire::api::Type;
+use raftduck_control::Param;
+use raftduck_model::limits;
+use raftduck_postgres_codec::command::Command;
+use raftduck_postgres_codec::parameter::Parameter;
+use raftduck_postgres_codec::types::Column;
+
+use crate::backend::Query;
+use crate::cursor::Cursor;
+use crate::error::{Error, Result, sqlstate};
+use crate::memory::{Memory, Reservation};
+
+/// The most prepared statements of a connection. Drivers cache some hundred.
+const STATEMENTS: usize = 4_096;
+/// The most portals and cursors of a connection.
+const PORTALS: usize = 64;
+
+pub(super) struct Prepared {
+    /// The text as the client sent it.
+    pub sql: String,
+    pub command: Command<Query>,
+    /// Where the core's statement is in `sql`, unless it was generated.
+    pub offset: Option<usize>,
+    /// One entry for each parameter.
+    pub declared: Vec<Option<Type>>,
+    /// Known once the statement was described, or if the client has declared all types.
+    pub parameters: Mutex<Option<Arc<[Parameter]>>>,
+    /// The types of the columns as they were last described. Clients decode later results by them.
+    pub described: Mutex<Option<Vec<Type>>>,
+    pub _memory: Reservation,
+}
+
+impl Prepared {
+    pub(super) fn remember_columns(&self, columns: &[Column]) {
+        *self.described.lock() = Some(columns.iter().map(|column| column.ty.clone()).collect());
+    }
+
+    /// Gives the columns of a result the types that the client expects.
+    pub(super) fn conform(&self, columns: &mut [Column]) -> Result<()> {
+        let Some(described) = &*self.described.lock() else { return Ok(()) };
+        // The values of parameters can change the type of a number, or give one to what was described as text.
+        let is_number = |ty: &Type| matches!(*ty, Type::INT2 | Type::INT4 | Type::INT8 | Type::NUMERIC | Type::FLOAT8);
+        let fits = |(column, ty): (&Column, &Type)| {
+            column.ty == *ty
+                || !self.declared.is_empty() && (*ty == Type::TEXT || is_number(ty) && is_number(&column.ty))
+        };
+        if columns.len() != described.len() || !columns.iter().zip(described).all(fits) {
+            return Err(Error::result_type_changed());
+        }
+        columns.iter_mut().zip(described).for_each(|(column, ty)| column.ty = ty.clone());
+        Ok(())
+    }
+}
+
+/// A statement with values for its parameters.
+pub(super) struct Portal {
+    pub prepared: Arc<Prepared>,
+    pub state: State,
+    /// The format codes of the result. `None` in a simple query.
+    pub formats: Option<Vec<i16>>,
+    /// Whether it outlives its transaction.
+    pub is_held: bool,
+    _memory: Reservation,
+}
+
+pub(super) enum State {
+    Bound(Vec<Param>),
+    Open(Cursor),
+    /// It has run, and its command tag is still to be sent.
+    Done(String),
+}
+
+impl Portal {
+    pub(super) fn new(
+        prepared: Arc<Prepared>,
+        params: Vec<Param>,
+        formats: Option<Vec<i16>>,
+        memory: &Memory,
+    ) -> Result<Self> {
+        let bytes = params.iter().map(|param| size_of::<Param>() + param.text.as_ref().map_or(0, String::len)).sum();
+        Ok(Self { prepared, state: State::Bound(params), formats, is_held: false, _memory: memory.reserve(bytes)? })
+    }
+}
+
+/// A bounded set of statements or portals. The empty name is that of the unnamed one.
+pub(super) struct Named<T> {
+    items: HashMap<String, T>,
+    noun: &'static str,
+    limit: usize,
+    unknown: &'static str,
+    duplicate: &'static str,
+}
+
+impl Named<Arc<Prepared>> {
+    pub(super) fn statements() -> Self {
+        let (unknown, duplicate) = (sqlstate::INVALID_SQL_STATEMENT_NAME, sqlstate::DUPLICATE_PREPARED_STATEMENT);
+        Self { items: HashMap::new(), noun: "prepared statement", limit: STATEMENTS, unknown, duplicate }
+    }
+}
+
+impl Named<Portal> {
+    pub(super) fn portals() -> Self {
+        let (unknown, duplicate) = (sqlstate::INVALID_CURSOR_NAME, sqlstate::DUPLICATE_CURSOR);
+        Self { items: HashMap::new(), noun: "cursor", limit: PORTALS, unknown, duplicate }
+    }
+}
+
+impl<T> Named<T> {
+    pub(super) fn insert(&mut self, name: &str, item: T) -> Result<()> {
+        let Self { noun, limit, .. } = *self;
+        if name.len() > limits::NAME_BYTES {
+            return Err(Error::limit(format!("the name of a {noun} has at most {} bytes", limits::NAME_BYTES)));
+        }
+        if !name.is_empty() && self.items.contains_key(name) {
+            return Err(Error::new(self.duplicate, format!("{noun} \"{name}\" already exists")));
+        }
+        if !name.is_empty() && self.items.len() - usize::from(self.items.contains_key("")) >= limit {
+            return Err(Error::limit(format!("a connection has at most {limit} {noun}s: close some")));
+        }
+        self.items.insert(name.to_owned(), item);
+        Ok(())
+    }
+
+    pub(super) fn get(&self, name: &str) -> Result<&T> {
+        self.items.get(name).ok_or_else(|| self.not_found(name))
+    }
+
+    pub(super) fn take(&mut self, name: &str) -> Result<T> {
+        self.items.remove(name).ok_or_else(|| self.not_found(name))
+    }
+
+    pub(super) fn remove(&mut self, name: &str) {
+        self.items.remove(name);
+    }
+
+    pub(super) fn retain(&mut self, keep: impl Fn(&T) -> bool) {
+        self.items.retain(|_, item| keep(item));
+    }
+
+    pub(super) fn clear(&mut self) {
+        self.items.clear();
+    }
+
+    fn not_found(&self, name: &str) -> Error {
+        Error::new(self.unknown, format!("{} \"{name}\" does not exist", self.noun))
+    }
+}

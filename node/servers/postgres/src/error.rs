@@ -1,0 +1,17 @@
+//! The core's errors as PostgreSQL's clients see them.
+
+use raftduck_control::Problem;
+pub(crate) use raftduck_postgres_codec::error::{Error, Result, c_string, sqlstate};
+
+pub(crate) fn from_core(problem: Problem) -> Error {
+    let body = problem.body();
+    let mut error = Error::new(problem.sqlstate(), &body.detail);
+    error.offset = body.offset.map(|offset| offset as usize);
+    if let Some(hint) = &body.hint {
+        error = error.hint(hint);
+    }
+    if let Some(column) = &body.column {
+        error = error.column(column);
+    }
+    error
+}

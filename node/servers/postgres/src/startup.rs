@@ -1,0 +1,125 @@
+//! The beginning of a connection: TLS, the startup message, authentication and the first settings.
+
+use std::sync::Arc;
+
+use bytes::{Buf, BytesMut};
+use pgwire::api::auth::sasl::scram::random_nonce;
+use pgwire::messages::startup::{Authentication, NegotiateProtocolVersion};
+use raftduck_control::{Bearer, Gateway, Session};
+use raftduck_listener::{Certificate, StalledWrites, WRITE_TIME, acceptor};
+use raftduck_postgres_codec::message::{client_first, parameters};
+use raftduck_postgres_codec::scram::{Challenge, MECHANISM};
+use raftduck_postgres_codec::value::utf8;
+use raftduck_wire::certificate::begins_with_tls;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio::task::spawn_blocking;
+
+use crate::error::{Error, Result, from_core, sqlstate};
+use crate::socket::{STARTUP_BYTES, Socket, Stream};
+use crate::verifiers::Verifiers;
+
+/// The only database.
+const DATABASE: &str = "raftduck";
+const PROTOCOL_3_0: i32 = 3 << 16;
+const CANCEL_REQUEST: i32 = 80_877_102;
+const SSL_REQUEST: i32 = 80_877_103;
+const GSS_REQUEST: i32 = 80_877_104;
+
+/// Why a client has connected.
+pub(crate) enum Request {
+    Session(Startup),
+    Cancel { pid: i32, secret: i32 },
+}
+
+pub(crate) struct Startup {
+    version: i32,
+    body: BytesMut,
+    lacks_tls: bool,
+}
+
+/// Negotiates TLS, and reads the first packet after that. It reads no byte ahead, so nothing that was sent in the clear
+/// can pass for encrypted.
+pub(crate) async fn negotiate(tcp: TcpStream, certificate: Option<&Certificate>) -> Result<(Socket, Request)> {
+    let mut tls = certificate.map(|certificate| acceptor(certificate, b"postgresql"));
+    let mut wants_tls = tls.is_some() && begins_with_tls(&tcp).await?;
+    let mut stream: Box<dyn Stream> = Box::new(StalledWrites::new(tcp, WRITE_TIME, Arc::default()));
+    let request = loop {
+        if let Some(tls) = tls.take_if(|_| wants_tls) {
+            stream = Box::new(tls.accept(stream).await?);
+        }
+        let length @ 8..=STARTUP_BYTES = stream.read_u32().await? as usize else {
+            return Err(Error::protocol("the client does not speak PostgreSQL's protocol"));
+        };
+        let mut body = BytesMut::zeroed(length - 4);
+        stream.read_exact(&mut body).await?;
+        match body.get_i32() {
+            code @ (SSL_REQUEST | GSS_REQUEST) => {
+                wants_tls = code == SSL_REQUEST && tls.is_some();
+                stream.write_u8(if wants_tls { b'S' } else { b'N' }).await?;
+                stream.flush().await?;
+            }
+            CANCEL_REQUEST if body.len() == 8 => break Request::Cancel { pid: body.get_i32(), secret: body.get_i32() },
+            version => break Request::Session(Startup { version, body, lacks_tls: tls.is_some() }),
+        }
+    };
+    Ok((Socket::new(stream), request))
+}
+
+impl Startup {
+    /// Authenticates the client. Returns its session and its user name.
+    pub(crate) async fn log_in(
+        self,
+        socket: &mut Socket,
+        gateway: &Gateway,
+        verifiers: &Arc<Verifiers>,
+    ) -> Result<(Session, String)> {
+        if self.version >> 16 != PROTOCOL_3_0 >> 16 {
+            return Err(Error::unsupported("the server supports only version 3 of the protocol"));
+        }
+        if self.lacks_tls {
+            let message = "the gateway accepts only encrypted connections: use sslmode=require or stricter";
+            return Err(Error::new(sqlstate::INVALID_AUTHORIZATION_SPECIFICATION, message));
+        }
+        let mut parameters = parameters(&self.body)?;
+        let extensions: Vec<_> =
+            parameters.extract_if(.., |name, _| name.starts_with("_pq_.")).map(|(name, _)| name).collect();
+        if self.version != PROTOCOL_3_0 || !extensions.is_empty() {
+            socket.send(NegotiateProtocolVersion::new(PROTOCOL_3_0, extensions))?;
+        }
+        let bearer = if gateway.is_open() {
+            gateway.authenticate(None).map_err(from_core)?
+        } else {
+            scram(socket, gateway, verifiers).await?
+        };
+        socket.send(Authentication::Ok)?;
+
+        let user = parameters.remove("user").unwrap_or_default();
+        // Clients send the user's name if no database was chosen.
+        if let Some(database) =
+            parameters.remove("database").filter(|name| !["", DATABASE, &user].contains(&name.as_str()))
+        {
+            let error = Error::new(sqlstate::INVALID_CATALOG_NAME, format!("database \"{database}\" does not exist"));
+            return Err(error.hint(format!("the only database is {DATABASE}")));
+        }
+        let session = gateway.session(bearer, "postgres").map_err(from_core)?;
+        for (name, value) in &parameters {
+            session.set(name, value).map_err(from_core)?;
+        }
+        Ok((session, user))
+    }
+}
+
+async fn scram(socket: &mut Socket, gateway: &Gateway, verifiers: &Arc<Verifiers>) -> Result<Bearer> {
+    socket.send(Authentication::SASL(vec![MECHANISM.to_owned()]))?;
+    socket.flush().await?;
+    let challenge = Challenge::new(&client_first(socket.receive_password().await?)?, &random_nonce(), &verifiers.salt)?;
+    socket.send(Authentication::SASLContinue(challenge.message.clone().into()))?;
+    socket.flush().await?;
+    let proof = challenge.proof(utf8(&socket.receive_password().await?)?)?;
+    let (gateway, verifiers) = (gateway.clone(), verifiers.clone());
+    let (bearer, reply) =
+        spawn_blocking(move || verifiers.authenticate(&gateway, &proof)).await.map_err(Error::internal)??;
+    socket.send(Authentication::SASLFinal(reply.into()))?;
+    Ok(bearer)
+}
