@@ -23,6 +23,7 @@ use crate::control::Control;
 use crate::view::ClusterView;
 
 mod change;
+pub(crate) mod temporary;
 
 pub(crate) use change::{ChangeError, change};
 
@@ -138,7 +139,8 @@ pub(crate) async fn newest_view(control: &Control, deadline: Instant) -> Result<
     Ok(view)
 }
 
-/// Makes sure that the leader of every partition knows each catalog that this gateway receives. Runs until `stop`.
+/// Makes sure that the leader of every partition knows each catalog that this gateway receives, and maintains its
+/// sessions' temporary schemas. Runs until `stop`.
 pub async fn settle_updates(control: Arc<Control>, stop: CancellationToken) {
     let mut view = control.watch();
     let following = async {
@@ -155,7 +157,13 @@ pub async fn settle_updates(control: Arc<Control>, stop: CancellationToken) {
             }
         }
     };
-    stop.run_until_cancelled(following).await;
+    stop.run_until_cancelled(async {
+        tokio::select! {
+            () = following => {}
+            () = temporary::maintain(&control) => {}
+        }
+    })
+    .await;
 }
 
 /// Waits until all leaders know the catalog that this gateway has. Otherwise, one answer could be based on a change,

@@ -13,6 +13,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 use crate::caller::AnswerMemory;
+use crate::catalog::temporary::TemporarySchemas;
 use crate::config::{ControlConfig, Limits, SpillConfig};
 use crate::metrics::Metrics;
 use crate::route::Router;
@@ -25,6 +26,7 @@ pub struct Control {
     view: watch::Receiver<Arc<ClusterView>>,
     /// The newest catalog version that answers may use, see [`crate::catalog::settle_updates`].
     pub(crate) usable_catalog_version: watch::Sender<u64>,
+    pub(crate) temporary_schemas: TemporarySchemas,
     pub stores: Arc<Stores>,
     pub(crate) router: Router,
     /// DuckDB processes without data, which parse statements and read types.
@@ -56,6 +58,7 @@ impl Control {
             router: Router::new(view.clone(), stores.clone(), metrics.clone(), config.limits.busy_wait),
             view,
             usable_catalog_version: watch::Sender::new(0),
+            temporary_schemas: TemporarySchemas::default(),
             stores,
             scratch,
             name: config.name.clone(),
@@ -94,6 +97,7 @@ impl Control {
             router: Router::new(view.clone(), stores.clone(), metrics.clone(), Limits::default().busy_wait),
             view,
             usable_catalog_version: watch::Sender::new(u64::MAX),
+            temporary_schemas: TemporarySchemas::default(),
             stores,
             scratch: ScratchPool::in_this_process().unwrap(),
             name: "control".to_owned(),

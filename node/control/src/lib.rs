@@ -41,4 +41,6 @@ pub use notice::Notice;
 pub use problem::{Code, Problem, SOON};
 pub use raftduck_sql::Param;
 pub use session::{Session, TransactionStatus, split_script};
-pub use statement::{Description, Options, Params, Statement, StatementOutcome as Outcome, table_bytes, table_info};
+pub use statement::{
+    Description, Options, Params, Statement, StatementOutcome as Outcome, table_bytes, table_info, tables_answer,
+};

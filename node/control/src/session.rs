@@ -5,6 +5,7 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use raftduck_formats::MemoryReserver;
+use raftduck_model::catalog::SearchPath;
 use raftduck_model::meta::Meta;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio_util::sync::CancellationToken;
@@ -12,7 +13,9 @@ use tracing::Instrument;
 use uuid::Uuid;
 
 use crate::caller::{Bearer, Role, Target};
+use crate::catalog::temporary::TemporarySchema;
 use crate::gateway::Gateway;
+use crate::meter::Meter;
 use crate::notice::{Notice, Notices};
 use crate::problem::{Code, Problem};
 use crate::running::RunningQuery;
@@ -42,7 +45,7 @@ pub struct Session(Arc<Inner>);
 struct Inner {
     gateway: Gateway,
     bearer: Bearer,
-    id: Uuid,
+    temporary: Mutex<Arc<TemporarySchema>>,
     protocol: &'static str,
     state: Mutex<State>,
     notices: Notices,
@@ -58,7 +61,7 @@ impl Gateway {
             _place: self.take_place(bearer.caller)?,
             gateway: self.clone(),
             bearer,
-            id: uuid::Builder::from_random_bytes(rand::random()).into_uuid(),
+            temporary: Mutex::default(),
             protocol,
             state: Mutex::default(),
             notices: Notices::default(),
@@ -151,18 +154,29 @@ impl Session {
     /// Every statement for the database passes here.
     fn request(&self, statement: &Statement, params: Params, options: &Options) -> Result<StatementRequest, Problem> {
         self.require(statement.required_role())?;
-        let Inner { gateway, bearer, id, state, notices, cancelled, .. } = &*self.0;
+        let Inner { gateway, bearer, notices, cancelled, .. } = &*self.0;
         let beside = options.reservation.as_ref().map_or(0, |reservation| reservation.bytes());
         let call = RequestContext {
             key: options.key.clone(),
             cancelled: cancelled.lock().child_token(),
-            session: *id,
-            settings: state.lock().settings(),
             notices: notices.clone(),
             room: bearer.bounds.within(gateway.bodies.growing(bearer.caller, beside)?),
-            ..RequestContext::of(bearer.clone(), options.meter.clone())
+            ..self.context(options.meter.clone())
         };
         Ok(StatementRequest::new(statement, params, options, call)?)
+    }
+
+    fn context(&self, meter: Meter) -> RequestContext {
+        let settings = self.0.state.lock().settings();
+        RequestContext {
+            settings,
+            temporary: self.0.temporary.lock().clone(),
+            ..RequestContext::of(self.bearer().clone(), meter)
+        }
+    }
+
+    pub fn search_path(&self) -> SearchPath {
+        self.context(Meter::default()).search_path()
     }
 
     /// Checks that the session may now do with tables what this role may.
@@ -188,7 +202,8 @@ impl Session {
     /// The catalog as the token may see it, with every change that was acknowledged before the call.
     pub async fn catalog(&self) -> Result<Arc<Meta>, Problem> {
         self.require(Role::Read)?;
-        self.gateway().catalog().await
+        let meta = self.gateway().catalog().await?;
+        Ok(self.context(Meter::default()).visible_catalog(&meta))
     }
 
     /// Stores a statement in the cluster, and returns the id by which any client can run it.

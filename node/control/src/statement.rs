@@ -11,7 +11,7 @@ use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, OnceLock};
 
 use raftduck_engine::{FairQueue, Scratch};
-use raftduck_model::meta::MetaCommand;
+use raftduck_sql::head::CatalogStatement;
 use raftduck_sql::{Insert, ParsedStatement};
 use raftduck_wire::http::{Consistency, DdlAnswer, RowsAnswer};
 use tokio::sync::Semaphore;
@@ -27,6 +27,7 @@ mod error;
 mod gather;
 pub(crate) mod held;
 mod hidden_columns;
+mod names;
 mod params;
 mod parsed;
 mod prepare;
@@ -40,7 +41,7 @@ mod system_tables;
 #[cfg(test)]
 mod testkit;
 
-pub use ddl::table_info;
+pub use ddl::{table_info, tables_answer};
 pub use describe::Description;
 pub(crate) use describe::describe;
 pub(crate) use error::StatementError;
@@ -177,21 +178,29 @@ pub(crate) async fn run(
 impl Execution<'_> {
     async fn run(self) -> Result<StatementOutcome, StatementError> {
         let Self { control, asked, .. } = self;
+        self.check_temporary_schema().await?;
         let needs_newest_catalog = match &*asked.head {
             // The meta group checks these against the newest catalog.
-            ParsedStatement::CreateTable(_) | ParsedStatement::DropTable { .. } | ParsedStatement::AddColumn { .. } => {
+            ParsedStatement::CreateTable(_)
+            | ParsedStatement::Catalog(CatalogStatement::Drop { .. })
+            | ParsedStatement::AddColumn { .. }
+                if !self.depends_on_names() =>
+            {
                 return self.attempt().await;
             }
             // A gateway that knows of no cluster has no catalog, not an old one.
-            ParsedStatement::Select { .. } | ParsedStatement::ShowTables | ParsedStatement::Describe { .. }
+            ParsedStatement::Select { .. } | ParsedStatement::ShowTables { .. } | ParsedStatement::Describe { .. }
                 if asked.consistency == Consistency::Stale && control.view().meta.partition_count().is_some() =>
             {
                 return self.attempt().await;
             }
             // The result of these, or the columns that they write to, depend on the catalog alone. No store would
             // notice that it is out of date.
-            ParsedStatement::ShowTables
+            ParsedStatement::ShowTables { .. }
             | ParsedStatement::Describe { .. }
+            | ParsedStatement::CreateTable(_)
+            | ParsedStatement::AddColumn { .. }
+            | ParsedStatement::Catalog(_)
             | ParsedStatement::CreateTableAs(_)
             | ParsedStatement::InsertValues(Insert { columns: None, .. })
             | ParsedStatement::InsertSelect(Insert { columns: None, .. }) => true,
@@ -199,7 +208,7 @@ impl Execution<'_> {
             ParsedStatement::Select { .. }
             | ParsedStatement::InsertValues(_)
             | ParsedStatement::InsertSelect(_)
-            | ParsedStatement::Change(_) => false,
+            | ParsedStatement::Change(_) => self.depends_on_names(),
         };
         if needs_newest_catalog {
             control.view().meta.partition_count().ok_or(StatementError::NotReady)?;
@@ -218,10 +227,7 @@ impl Execution<'_> {
         // Writes have deadlines of their own, and their errors say what was written. Queries just end at the deadline.
         match ParsedStatement::clone(&asked.head) {
             ParsedStatement::CreateTable(head) => ddl::create(self, head).await.map(StatementOutcome::Done),
-            ParsedStatement::DropTable { name, if_exists } => {
-                let command = MetaCommand::DropTable { name, if_exists };
-                ddl::change(self, command, "DROP TABLE").await.map(StatementOutcome::Done)
-            }
+            ParsedStatement::Catalog(head) => Box::pin(ddl::objects::run(self, head)).await.map(StatementOutcome::Done),
             ParsedStatement::AddColumn { table, definition, if_not_exists } => {
                 ddl::add_column(self, table, &definition, if_not_exists).await.map(StatementOutcome::Done)
             }
@@ -249,8 +255,10 @@ impl Execution<'_> {
                 }
                 answer.map(StatementOutcome::Answer).map_err(|error| error.shifted(offset_of(&asked.sql, &text)))
             }
-            ParsedStatement::ShowTables => show::tables(self).map(StatementOutcome::Answer),
-            ParsedStatement::Describe { table } => show::describe(self, &table).map(StatementOutcome::Answer),
+            ParsedStatement::ShowTables { schema } => show::tables(self, schema).map(StatementOutcome::Answer),
+            ParsedStatement::Describe { table } => {
+                Box::pin(show::describe(self, &table)).await.map(StatementOutcome::Answer)
+            }
         }
     }
 
@@ -266,13 +274,15 @@ impl Execution<'_> {
 /// The least role of a token that may run the statement.
 pub(crate) fn required_role(head: &ParsedStatement) -> Role {
     match head {
-        ParsedStatement::Select { .. } | ParsedStatement::ShowTables | ParsedStatement::Describe { .. } => Role::Read,
+        ParsedStatement::Select { .. } | ParsedStatement::ShowTables { .. } | ParsedStatement::Describe { .. } => {
+            Role::Read
+        }
         ParsedStatement::InsertValues { .. } | ParsedStatement::InsertSelect { .. } | ParsedStatement::Change(_) => {
             Role::Write
         }
         ParsedStatement::CreateTable(_)
         | ParsedStatement::CreateTableAs(_)
-        | ParsedStatement::DropTable { .. }
+        | ParsedStatement::Catalog(_)
         | ParsedStatement::AddColumn { .. } => Role::Admin,
     }
 }

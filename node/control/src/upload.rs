@@ -86,11 +86,11 @@ impl Upload<'_> {
     async fn target(&self, name: &str, options: &Options, role: Role) -> Result<Target, Problem> {
         let mut meta = self.session.gateway().control.view().meta.clone();
         meta.partition_count().ok_or_else(Problem::not_ready)?;
-        if options.create && meta.table(name).is_none() {
+        if options.create && meta.table_by_path(name).is_none() {
             // If another gateway has just created the table, neither the role nor the partition key matters.
             meta = catalog::newest_view(&self.session.gateway().control, self.deadline).await?.meta.clone();
         }
-        if let Some(table) = meta.table(name) {
+        if let Some(table) = meta.table_by_path(name) {
             return Ok(Target::Table(Arc::new(table.clone())));
         }
         if !options.create {

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use arrow::array::RecordBatch;
-use raftduck_model::catalog::CatalogOp;
+use raftduck_model::catalog::{CatalogOp, QualifiedName};
 use raftduck_model::meta::MetaReply;
 use raftduck_model::{BodyDigest, Column, SchemaVersion, Table, TableId};
 use raftduck_rows::draft;
@@ -131,7 +131,9 @@ where
             (table, chunks)
         }
         Target::New { name, columns, key } => {
+            let QualifiedName { schema, name } = control.view().meta.name_of_path(&name);
             let planned = Table {
+                schema,
                 id: TableId(0),
                 name,
                 version: SchemaVersion(1),

@@ -2,20 +2,25 @@
 
 use std::ops::Range;
 
+use raftduck_model::catalog::ObjectName;
 use raftduck_model::limits::STATEMENT_BYTES;
 
 use crate::token::{Kind, Token, tokens};
 
 mod alter;
+mod catalog;
 mod change;
 mod create;
+mod create_object;
 mod drop;
 mod insert;
 mod parse;
 mod parser;
 mod sequence;
+mod show;
 mod with;
 
+pub use catalog::{CatalogStatement, Commented, Existing};
 pub use sequence::{IdentityColumn, extract_identities};
 
 /// The maximum number of words, numbers, strings and symbols in one SQL statement. DuckDB's parser needs up to 10 µs
@@ -34,17 +39,17 @@ pub enum ParsedStatement {
         /// What to return instead of the query's rows.
         explain: Option<Explain>,
     },
-    ShowTables,
+    ShowTables {
+        /// None for the schemas of the search path.
+        schema: Option<String>,
+    },
     Describe {
-        table: String,
+        table: ObjectName,
     },
     CreateTable(CreateTable),
-    DropTable {
-        name: String,
-        if_exists: bool,
-    },
+    Catalog(CatalogStatement),
     AddColumn {
-        table: String,
+        table: ObjectName,
         /// The column's definition, beginning with its name (`c INTEGER DEFAULT 0`), for a temporary `CREATE TABLE
         /// x(…)`.
         definition: String,
@@ -81,15 +86,17 @@ pub struct CreateTable {
     /// The text that defines the columns. That is the query after AS, or else the statement without PARTITIONED BY,
     /// WITH, IF NOT EXISTS and a schema, which is run in a temporary DuckDB.
     pub sql: String,
-    pub name: String,
-    pub if_not_exists: bool,
+    pub name: ObjectName,
+    pub existing: Existing,
+    /// The names in `CREATE TABLE t (a, b) AS …`.
+    pub aliases: Vec<String>,
     /// How the table's rows are distributed.
     pub placement: Placement,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Insert {
-    pub table: String,
+    pub table: ObjectName,
     /// The listed columns. None if the statement has no list of columns.
     pub columns: Option<Vec<String>>,
     /// BY NAME: each column of the query is written to the table's column of the same name.
@@ -101,7 +108,7 @@ pub struct Insert {
 /// The parts of an UPDATE, DELETE or TRUNCATE. Ranges are byte offsets in the statement.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Change {
-    pub table: String,
+    pub table: ObjectName,
     /// The name by which the statement refers to the table.
     pub alias: String,
     /// The WITH clause before the statement.

@@ -26,7 +26,6 @@ mod pivot;
 mod plan;
 mod reduce;
 mod resolve;
-mod schema;
 pub mod session;
 #[cfg(test)]
 mod testkit;

@@ -3,7 +3,6 @@
 use std::fs;
 
 use anyhow::{Context, ensure};
-use raftduck_model::ident;
 use raftduck_wire::client::Client;
 
 use crate::cli::data::{DumpOptions, Format};
@@ -30,7 +29,7 @@ pub(crate) async fn run(DumpOptions { folder, timeout, .. }: DumpOptions, client
     let tables = client.tables().await?.tables;
     let mut script = SCRIPT_BEGIN.to_owned();
     for table in &tables {
-        let (file, sql) = (file_name(&table.name), format!("SELECT * FROM {}", ident::quote(&table.name)));
+        let (file, sql) = (file_name(&table.name), format!("SELECT * FROM {}", shell::sql_name(table)));
         let written =
             export::write(client.clone(), &sql, &folder.join(&file), Format::Parquet, Compression::None, timeout).await;
         written.with_context(|| format!("table {:?}", table.name))?;

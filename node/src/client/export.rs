@@ -82,7 +82,9 @@ fn query_for(what: String) -> anyhow::Result<String> {
     match classify(&what) {
         _ if !what.contains(char::is_whitespace) => Ok(named()),
         Err(HeadError::Syntax { offset: 0, .. }) => Ok(named()),
-        Ok(ParsedStatement::Select { .. } | ParsedStatement::ShowTables | ParsedStatement::Describe { .. }) => Ok(what),
+        Ok(ParsedStatement::Select { .. } | ParsedStatement::ShowTables { .. } | ParsedStatement::Describe { .. }) => {
+            Ok(what)
+        }
         Ok(_) => bail!("nothing is done: only a table or a query has rows for a file"),
         Err(error) => Err(error.into()),
     }

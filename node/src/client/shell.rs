@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 use raftduck_model::ident;
 use raftduck_wire::client::Client;
-use raftduck_wire::http::TableInfo;
+use raftduck_wire::http::{TableInfo, ViewInfo};
 use reedline::Signal;
 use serde_json::Value;
 use tokio::signal::unix::{SignalKind, signal};
@@ -150,7 +150,7 @@ async fn interactive(mut session: Session) -> anyhow::Result<()> {
     print_line!(
         "Raftduck {}, {}. .help lists the commands.",
         env!("CARGO_PKG_VERSION"),
-        with_plural(tables.len(), "table")
+        with_plural(tables.tables.len(), "table")
     );
     names.set(&tables);
     let mut editor = prompt::editor(names.clone());
@@ -193,13 +193,16 @@ async fn run_dot_command(session: &mut Session, dot: DotCommand) -> anyhow::Resu
     match dot {
         DotCommand::Help => session.output.print(dot::HELP)?,
         DotCommand::Tables => {
-            let text: String = session.tables().await?.iter().map(summary).collect();
+            let listed = session.tables().await?;
+            let text: String = listed.tables.iter().map(summary).chain(listed.views.iter().map(view_summary)).collect();
             session.output.print(&text)?;
         }
         DotCommand::Schema(name) => {
             let tables = session.tables().await?;
-            let wanted = |table: &&TableInfo| name.as_ref().is_none_or(|name| name.eq_ignore_ascii_case(&table.name));
-            let text: String = tables.iter().filter(wanted).map(definition).collect();
+            let wanted = |own: &str| name.as_ref().is_none_or(|name| name.eq_ignore_ascii_case(own));
+            let views = tables.views.iter().filter(|view| wanted(&view.name)).map(view_definition);
+            let text: String =
+                tables.tables.iter().filter(|table| wanted(&table.name)).map(definition).chain(views).collect();
             if let Some(name) = name.filter(|_| text.is_empty()) {
                 anyhow::bail!("there is no table {name:?}: .tables lists them");
             }
@@ -226,6 +229,20 @@ fn summary(table: &TableInfo) -> String {
     format!("{} ({}){by}{replicated}\n", table.name, columns.join(", "))
 }
 
+fn view_summary(view: &ViewInfo) -> String {
+    let columns: Vec<_> = view.columns.iter().map(|column| format!("{} {}", column.name, column.kind)).collect();
+    format!("{} ({}) view\n", view.name, columns.join(", "))
+}
+
+fn view_definition(view: &ViewInfo) -> String {
+    let columns: Vec<_> = view.columns.iter().map(|column| ident::quote(&column.name)).collect();
+    format!("CREATE VIEW {} ({}) AS {};\n", view.sql_name, columns.join(", "), view.query)
+}
+
+pub(crate) fn sql_name(table: &TableInfo) -> String {
+    table.sql_name.clone().unwrap_or_else(|| ident::quote(&table.name).into_owned())
+}
+
 /// The statement that creates the table.
 pub(crate) fn definition(table: &TableInfo) -> String {
     let columns = table.columns.iter().map(|column| {
@@ -234,7 +251,7 @@ pub(crate) fn definition(table: &TableInfo) -> String {
         format!("    {} {}{default}{null}", ident::quote(&column.name), column.kind)
     });
     let columns = columns.collect::<Vec<_>>().join(",\n");
-    let name = ident::quote(&table.name);
+    let name = sql_name(table);
     let by = table.partition_key.as_ref().map(|key| format!(" PARTITIONED BY ({})", ident::quote(key)));
     let replicated = if table.replicated { " WITH (replicated)" } else { "" };
     format!("CREATE TABLE {name} (\n{columns}\n){}{replicated};\n", by.unwrap_or_default())

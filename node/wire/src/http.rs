@@ -331,8 +331,14 @@ pub struct TableColumn {
 /// One table: an element of `GET /v1/tables`, or `GET /v1/tables/{t}`, which adds the row count and the size.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct TableInfo {
-    /// The table's name.
+    /// The table's name in URLs: `schema.table` outside of the schema `main`.
     pub name: String,
+    /// Its name in SQL, with its schema and any quotes. Absent in the schema `main`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sql_name: Option<String>,
+    /// The text of `COMMENT ON`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub comment: Option<String>,
     /// The table's id, which is never reused.
     pub id: u32,
     /// The schema version, which every schema change raises.
@@ -362,6 +368,30 @@ pub struct TableInfo {
 pub struct TablesAnswer {
     /// The tables, sorted by name.
     pub tables: Vec<TableInfo>,
+    /// The views, sorted by name.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub views: Vec<ViewInfo>,
+    /// The schemas other than `main`, sorted.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub schemas: Vec<String>,
+}
+
+/// One view in `GET /v1/tables`.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct ViewInfo {
+    /// The view's name: `schema.view` outside of the schema `main`.
+    pub name: String,
+    /// Its name in SQL, with any schema and quotes.
+    pub sql_name: String,
+    /// The text of `COMMENT ON`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub comment: Option<String>,
+    /// No other view ever has this id.
+    pub id: u32,
+    /// Its columns when it was created.
+    pub columns: Vec<TableColumn>,
+    /// Its query.
+    pub query: String,
 }
 
 /// The answer to `POST /v1/infer`: the columns of a table that could store all rows of the body.

@@ -161,3 +161,47 @@ async fn a_change_that_is_sent_again_under_its_key_is_made_once() {
     assert_eq!(change(&gateways.second, "five", alter).await.unwrap(), altered);
     assert!(change(&gateways.first, "six", alter).await.is_err(), "another request finds a column of the name");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_gateway_that_is_behind_never_reads_by_an_old_name_or_view() {
+    let mut gateways = TwoGateways::start().await;
+    let create = ["CREATE TABLE a (a BIGINT)", "CREATE TABLE b (b BIGINT)", "CREATE VIEW v AS SELECT -1"];
+    gateways.ask_second_after(&create, [Request::Tables]).await;
+    for round in 0..ROUNDS {
+        let swap = ["ALTER TABLE a RENAME TO c", "ALTER TABLE b RENAME TO a", "ALTER TABLE c RENAME TO b"];
+        let [(_, read)] = gateways.ask_second_after(&swap, [Request::Sql("FROM a")]).await;
+        assert_eq!(read["columns"][0]["name"], ["b", "a"][round % 2], "round {round}: {read}");
+
+        let replace = format!("CREATE OR REPLACE VIEW v AS SELECT {round}");
+        let [(_, read)] = gateways.ask_second_after(&[&replace], [Request::Sql("FROM v")]).await;
+        assert_eq!(read["rows"], json!([[round]]), "{read}");
+
+        let create = [format!("CREATE SCHEMA s{round}"), format!("CREATE TABLE s{round}.t (k BIGINT)")];
+        let query = format!("FROM s{round}.t");
+        let [read] = gateways.ask_second_after(&[&create[0], &create[1]], [Request::Sql(&query)]).await;
+        assert_eq!(read.0, 200, "{read:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn readers_see_the_old_table_or_its_replacement() {
+    let gateways = TwoGateways::start().await;
+    let replace = SqlRequest::new("CREATE OR REPLACE TABLE t PARTITIONED BY (k) AS SELECT range AS k FROM range(500)");
+    gateways.first.insert_sql(&replace, None).await.unwrap();
+    let writer = async {
+        for _ in 0..ROUNDS {
+            gateways.first.insert_sql(&replace, None).await.unwrap();
+        }
+    };
+    let reader = async {
+        loop {
+            let read: Value =
+                gateways.second.statement(&SqlRequest::new("SELECT count(*) FROM t"), None).await.unwrap();
+            assert_eq!(read["rows"], json!([[500]]));
+        }
+    };
+    tokio::select! {
+        () = writer => {}
+        () = reader => {}
+    }
+}

@@ -141,6 +141,25 @@ async fn privileged_rows_are_refused_while_all_volumes_are_nearly_full_and_taken
     check::replicas_are_equal(&cluster, "t").await
 }
 
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "mounts: cargo xtask privileged"]
+async fn privileged_dropped_tables_are_given_up_when_a_volume_runs_short() -> Result<()> {
+    let small = SmallVolume::mount()?;
+    let cluster =
+        Cluster::start_with_data(ClusterConfig::default(), |number| (number == 0).then(|| small.path().join("data")))
+            .await?;
+    let client = cluster.retrying_client()?;
+    client.ddl("CREATE TABLE t (id BIGINT)").await?;
+    client.ddl("DROP TABLE t").await?;
+    let dropped = SqlRequest::new("FROM raftduck.dropped_tables");
+    ensure!(client.query(&dropped).await?.rows.len() == 1, "the table is not kept");
+    fill_to(&small.path().join("filler"), 88)?;
+    wait::until("the table is given up", TIMEOUT, async || {
+        client.query(&dropped).await.ok()?.rows.is_empty().then_some(())
+    })
+    .await
+}
+
 /// Writes a file until this share of the file system is used.
 fn fill_to(path: &Path, percent: u64) -> Result<()> {
     let mut file = File::create(path).context("making the filler")?;

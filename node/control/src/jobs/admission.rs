@@ -38,7 +38,11 @@ pub async fn check_schedule(gateway: &Gateway, queue: &str, job: &NewJob) -> Res
     };
     let catalog = gateway.catalog().await;
     match table {
-        Some(table) => _ = catalog?.table(&table).ok_or_else(|| Problem::no_such_table(&table))?,
+        Some(table) => {
+            _ = catalog?
+                .find_table(&table, &Default::default())
+                .ok_or_else(|| Problem::no_such_table(&table.to_string()))?
+        }
         // What the query reads may have been created a moment ago.
         None if catalog.is_err() => return Ok(()),
         None => {}

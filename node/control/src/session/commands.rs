@@ -118,7 +118,11 @@ impl Session {
                     Problem::new(Code::BadStatement, "DISCARD ALL cannot run in a transaction").with_sqlstate("25001")
                 );
             }
-            ResetAll | DiscardAll => state.reset_all(),
+            ResetAll => state.reset_all(),
+            DiscardAll => {
+                state.reset_all();
+                *self.0.temporary.lock() = Default::default();
+            }
             Rollback => state.end(false).roll_back(0)?,
             Savepoint(name) => state.savepoint(name)?,
             Release(name) => state.release(name)?,

@@ -8,6 +8,7 @@ use arrow::compute::concat_batches;
 use arrow::ipc::writer::StreamWriter;
 use futures::future::BoxFuture;
 use raftduck_formats::{Body, Format, MESSAGE_BYTES, ReadOptions};
+use raftduck_model::catalog::ObjectName;
 use raftduck_model::hash::body_digest;
 use raftduck_model::{BodyDigest, Table};
 use raftduck_rows::batch;
@@ -28,8 +29,9 @@ impl Session {
     /// The table to write to, by a name of one to three parts.
     pub async fn table(&self, name: &[String]) -> Result<Arc<Table>, Problem> {
         self.require(Role::Write)?;
-        let name = name.join(".");
-        self.catalog().await?.table(&name).cloned().map(Arc::new).ok_or_else(|| Problem::no_such_table(&name))
+        let (catalog, path) = (self.catalog().await?, self.search_path());
+        let table = ObjectName::from_parts(name).and_then(|name| catalog.find_table(&name, &path));
+        table.cloned().map(Arc::new).ok_or_else(|| Problem::no_such_table(&name.join(".")))
     }
 
     /// Inserts rows, whose columns are matched by name and converted. Returns their number.

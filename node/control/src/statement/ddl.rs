@@ -1,11 +1,11 @@
 //! CREATE TABLE, DROP TABLE, ALTER TABLE … ADD COLUMN.
 
-use raftduck_model::catalog::{CatalogOp, ObjectKind, SearchPath, TableChange};
+use raftduck_model::catalog::{CatalogOp, Object, ObjectKind, ObjectName, TableChange, View, ViewColumn};
 use raftduck_model::hash::body_digest;
 use raftduck_model::meta::{Meta, MetaCommand, MetaReply};
 use raftduck_model::{Column, Distribution, Feature, Table};
-use raftduck_sql::head::{CreateTable, Placement};
-use raftduck_wire::http::{DdlAnswer, TableColumn, TableInfo};
+use raftduck_sql::head::{CreateTable, Existing, Placement};
+use raftduck_wire::http::{DdlAnswer, TableColumn, TableInfo, TablesAnswer, ViewInfo};
 use uuid::Uuid;
 
 use super::{Execution, StatementError, definition};
@@ -13,14 +13,17 @@ use crate::catalog;
 use crate::control::Control;
 use crate::meter::Stage;
 
+pub(super) mod objects;
+
 pub(super) async fn create(work: Execution<'_>, head: CreateTable) -> Result<DdlAnswer, StatementError> {
-    let name = work.control.view().meta.place(&head.name.as_str().into(), &work.search_path());
+    let name = work.new_name(&head.name).await?;
     let (mut table, mut ops) = definition::read(work, &name, &head.sql).await?;
     table.distribution = match head.placement {
         Placement::Unsaid if !table.primary_key.is_empty() => definition::by_primary_key(&table)?,
         placement => partition_key(work.control, &placement, &table.columns)?.into(),
     };
-    ops.push(CatalogOp::CreateTable { table: Box::new(table), if_not_exists: head.if_not_exists });
+    ops.extend(work.replacing(ObjectKind::Table, &name, head.existing));
+    ops.push(CatalogOp::CreateTable { table: Box::new(table), if_not_exists: head.existing == Existing::Keep });
     apply(work, ops, "CREATE TABLE").await
 }
 
@@ -47,7 +50,7 @@ pub(super) fn partition_key(
 
 pub(super) async fn add_column(
     work: Execution<'_>,
-    table: String,
+    table: ObjectName,
     definition: &str,
     if_not_exists: bool,
 ) -> Result<DdlAnswer, StatementError> {
@@ -55,7 +58,7 @@ pub(super) async fn add_column(
     let columns = columns(work, format!("CREATE TABLE t ({definition}\n)")).await?;
     let [column] = <[Column; 1]>::try_from(columns)
         .map_err(|_| StatementError::statement("ADD COLUMN takes one column's definition"))?;
-    let table = work.control.view().meta.resolve(ObjectKind::Table, &table.as_str().into(), &work.search_path());
+    let table = work.control.view().meta.resolve(ObjectKind::Table, &table, &work.search_path());
     let change = TableChange::AddColumn { column, if_not_exists };
     apply(work, vec![CatalogOp::AlterTable { table, change }], "ALTER TABLE").await
 }
@@ -65,15 +68,15 @@ async fn columns(work: Execution<'_>, sql: String) -> Result<Vec<Column>, Statem
     Ok(work.scratch(move |scratch| scratch.columns_of_create(&sql)).await??)
 }
 
-impl Execution<'_> {
-    pub(super) fn search_path(self) -> SearchPath {
-        SearchPath::default()
-    }
-}
-
 /// Applies all operations or none. `done` names the statement in the answer.
 pub(super) async fn apply(work: Execution<'_>, ops: Vec<CatalogOp>, done: &str) -> Result<DdlAnswer, StatementError> {
-    let command = work.control.view().meta.command(ops).map_err(catalog::ChangeError::Refused)?;
+    if ops.is_empty() {
+        work.asked.record_plan(work.control, "ddl");
+        return Ok(DdlAnswer { done: done.to_owned(), table: None, elapsed_ms: work.asked.call.meter.elapsed_ms() });
+    }
+    let meta = work.control.view().meta.clone();
+    meta.cluster.ok_or(StatementError::NotReady)?;
+    let command = meta.command(ops)?;
     change(work, command, done).await
 }
 
@@ -104,7 +107,9 @@ pub fn table_info(table: &Table, meta: &Meta) -> TableInfo {
         default: column.default.clone(),
     };
     TableInfo {
-        name: table.name.clone(),
+        name: meta.path_of(&table.qualified_name()),
+        sql_name: (!table.schema.is_main()).then(|| table.qualified_name().sql()),
+        comment: table.comment.clone(),
         id: table.id.0,
         version: table.version.0,
         partition_key: table.key_column().map(|column| column.name.clone()),
@@ -114,4 +119,33 @@ pub fn table_info(table: &Table, meta: &Meta) -> TableInfo {
         rows: None,
         bytes: None,
     }
+}
+
+/// Describes all permanent tables, views and schemas for the API.
+pub fn tables_answer(meta: &Meta) -> TablesAnswer {
+    let column = |column: &ViewColumn| TableColumn {
+        name: column.name.clone(),
+        kind: column.kind.clone(),
+        nullable: true,
+        default: None,
+    };
+    let view_info = |(object, view): (&Object, &View)| ViewInfo {
+        name: object.name.to_string(),
+        sql_name: object.name.sql(),
+        comment: object.comment.clone(),
+        id: object.id.0,
+        columns: view.columns.iter().map(column).collect(),
+        query: view.sql.clone(),
+    };
+    let tables = meta.tables.values().filter(|table| !table.schema.is_temporary());
+    let schemas = meta.schemas.iter().filter(|schema| !schema.name.is_temporary());
+    let mut answer = TablesAnswer {
+        tables: tables.map(|table| table_info(table, meta)).collect(),
+        views: meta.views().filter(|(view, _)| !view.name.schema.is_temporary()).map(view_info).collect(),
+        schemas: schemas.map(|schema| schema.name.to_string()).collect(),
+    };
+    answer.tables.sort_by(|one, other| one.name.cmp(&other.name));
+    answer.views.sort_by(|one, other| one.name.cmp(&other.name));
+    answer.schemas.sort();
+    answer
 }

@@ -1,8 +1,6 @@
 //! The types of a statement's parameters and result, without running it.
 
 use arrow::datatypes::SchemaRef;
-use raftduck_engine::Scratch;
-use raftduck_model::Table;
 use raftduck_model::ident::quote;
 use raftduck_sql::{Param, Params, ParsedStatement};
 
@@ -67,19 +65,18 @@ impl Execution<'_> {
 
     /// `None` if DuckDB cannot describe the query.
     async fn schema_of(self, text: &str) -> Result<Option<SchemaRef>, StatementError> {
-        let Some(columns) = self.result_columns(text).await? else { return Ok(None) };
+        let Some(columns) = self.columns_of(text).await? else { return Ok(None) };
         let nulls: Vec<_> = columns.iter().map(|(name, kind)| format!("NULL::{kind} AS {}", quote(name))).collect();
         let sql = format!("SELECT {}", nulls.join(", "));
         Ok(self.scratch(move |scratch| scratch.evaluate_values(&sql)).await?.ok().map(|row| row.schema()))
     }
 
     /// The names and types of a query's columns.
-    async fn result_columns(self, text: &str) -> Result<Option<Vec<(String, String)>>, StatementError> {
+    async fn columns_of(self, text: &str) -> Result<Option<Vec<(String, String)>>, StatementError> {
         let expanded = Box::pin(self.expand_pivots(text)).await?;
         let text = expanded.text().unwrap_or(text);
         let catalog = self.view_for(text).meta.clone();
         let query = self.prepare(text, &catalog).await?;
-        let tables: Vec<Table> = query.facts.tables.keys().filter_map(|id| catalog.tables.get(id)).cloned().collect();
-        Ok(self.scratch(move |scratch: &Scratch| scratch.result_columns(&query.sql, &tables)).await??)
+        self.result_columns(query).await
     }
 }

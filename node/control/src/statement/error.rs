@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use raftduck_engine::{CreateError, Fault, ParseError, ProcessError, QueryError, ScratchError};
 use raftduck_model::PartitionId;
+use raftduck_model::meta::MetaError;
 use raftduck_sql::{BindError, CheckError, HeadError, PlanError, TreeError};
 
 use crate::answer::ResultError;
@@ -22,6 +23,9 @@ pub(crate) enum StatementError {
     /// The request is invalid, apart from the statement itself.
     #[error("{0}")]
     Request(String),
+    /// The token lacks a right.
+    #[error(transparent)]
+    Forbidden(crate::problem::Problem),
     /// The statement is wrong, as DuckDB or this gateway says.
     #[error("{detail}")]
     Statement { detail: String, offset: Option<usize> },
@@ -104,6 +108,9 @@ impl StatementError {
             {
                 CatalogStaleness::Certain
             }
+            // A schema or a table macro may be new.
+            Self::Refused { offset: Some(_), .. }
+            | Self::Change(ChangeError::Refused(MetaError::NoSuchSchema { .. })) => CatalogStaleness::Possible,
             Self::NoSuchTable { .. } => CatalogStaleness::Missing,
             Self::Statement { .. } | Self::Value { .. } | Self::NoSuchColumn { .. } => CatalogStaleness::Possible,
             _ => CatalogStaleness::None,
@@ -198,11 +205,18 @@ impl From<TreeError> for StatementError {
     }
 }
 
+impl From<MetaError> for StatementError {
+    fn from(error: MetaError) -> Self {
+        ChangeError::Refused(error).into()
+    }
+}
+
 impl From<CheckError> for StatementError {
     fn from(error: CheckError) -> Self {
         let offset = error.offset();
         match error {
             CheckError::NoSuchTable(name, offset) => Self::NoSuchTable { name, offset },
+            CheckError::Invalid(detail, offset) => Self::Statement { detail, offset },
             CheckError::TooLarge { .. } => Self::TooLarge { detail: error.to_string(), offset },
             CheckError::Unsupported { what, advice, .. } => Self::Refused {
                 what: format!("{what} is not supported"),

@@ -20,12 +20,14 @@ pub(crate) async fn rows_of(
     let ParsedStatement::InsertValues(head) = &*asked.head else {
         return Err(StatementError::Internal("only the rows of VALUES are held".to_owned()));
     };
-    let is_by_position = head.columns.is_none();
-    if is_by_position {
+    let work = Execution { statements, control, asked };
+    work.check_temporary_schema().await?;
+    let needs_newest = head.columns.is_none() || work.depends_on_names();
+    if needs_newest {
         newest_view(control, asked.deadline).await?;
     }
-    let evaluate = || insert::evaluate(Execution { statements, control, asked }, head);
-    let rows = with_current_catalog(control, asked.deadline, is_by_position, StatementError::staleness, evaluate).await;
+    let evaluate = || insert::evaluate(work, head);
+    let rows = with_current_catalog(control, asked.deadline, needs_newest, StatementError::staleness, evaluate).await;
     let rows = rows.map_err(|error| error.shifted(offset_of(&asked.sql, &head.rows)).with_offset_in(&asked.sql))?;
     asked.record_plan(control, "insert");
     Ok(rows)

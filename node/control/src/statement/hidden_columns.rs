@@ -6,6 +6,7 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
+use raftduck_model::catalog::SchemaName;
 use raftduck_model::table::HIDDEN_COLUMNS;
 use raftduck_model::{Column, ColumnType, Table, TableId};
 
@@ -19,7 +20,7 @@ pub(super) fn expose(view: &ClusterView, table: &Table) -> (ClusterView, Table) 
     let mut meta = view.meta.as_ref().clone();
     // Facts about a query are cached by its text, so statements about different tables need different texts.
     let name = format!("rows to change {}", table.id.0);
-    let mut exposed = Table { id: TableId(table.id.0 | EXPOSED), name, ..table.clone() };
+    let mut exposed = Table { id: TableId(table.id.0 | EXPOSED), name, schema: SchemaName::MAIN, ..table.clone() };
     // A user table may have this name.
     while meta.table(&exposed.name).is_some() {
         exposed.name.push('_');

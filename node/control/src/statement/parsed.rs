@@ -52,8 +52,10 @@ impl Statement {
         if let StatementKind::Database(head) = &self.kind { Some(head) } else { None }
     }
 
+    /// A statement that may be about a temporary object is checked again once its names are resolved.
     pub(crate) fn required_role(&self) -> Role {
-        self.head().map_or(Role::Read, |head| required_role(head))
+        self.head()
+            .map_or(Role::Read, |head| if head.may_define_temporary() { Role::Write } else { required_role(head) })
     }
 
     pub fn is_read_only(&self) -> bool {

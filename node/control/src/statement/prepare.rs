@@ -8,10 +8,12 @@ use std::time::{Duration, Instant, SystemTime};
 
 use raftduck_engine::Scratch;
 use raftduck_model::Table;
+use raftduck_model::catalog::{QualifiedName, SearchPath};
 use raftduck_model::meta::Meta;
 use raftduck_sql::token::{shape, without_comments};
 use raftduck_sql::{
-    Clock, StatementInfo, Tree, bind, check, has_early_subqueries, keep_limits, keys, name, unnamed_expressions,
+    Clock, Environment, Resolution, StatementInfo, Tree, bind, check, has_early_subqueries, keep_limits, keys, name,
+    resolve, unnamed_expressions,
 };
 
 use super::cache::MemorySize;
@@ -34,18 +36,33 @@ pub(super) const MAX_LIST_TREE_BYTES: usize = 4 << 20;
 /// The result of parsing and checking a query under one version of the catalog.
 pub(super) struct Parsed {
     facts: StatementInfo,
+    resolution: Resolution,
     /// The query's tree, if something in it has to be bound for each run.
     tree: Option<String>,
-    /// Otherwise, the text to run in place of the user's, if [`keep_limits`] has changed it.
+    /// Otherwise, the text to run in place of the user's, if [`resolve`] or [`keep_limits`] has changed it.
     text: Option<String>,
     /// Whether the query can be planned, with any parameters.
     planned: AtomicBool,
 }
 
+/// What the names in a query's text mean.
+#[derive(Clone, Debug)]
+pub(super) enum Names {
+    Written(SearchPath),
+    /// The text is made from that of a [`Query`], and goes with its catalog.
+    Resolved,
+}
+
+impl Parsed {
+    pub(super) fn has_parameters(&self) -> bool {
+        !self.facts.parameters.is_empty()
+    }
+}
+
 impl MemorySize for Parsed {
     fn bytes(&self) -> usize {
         // The names in the facts also occur in the text or in the catalog, so this size is enough.
-        let facts = format!("{:?}", self.facts).len();
+        let facts = format!("{:?}", (&self.facts, &self.resolution)).len();
         self.tree.iter().chain(&self.text).map(String::len).sum::<usize>() + facts
     }
 }
@@ -57,6 +74,14 @@ pub(super) struct Query {
     pub sql: String,
     /// The subqueries that have run already. Their results are constants in the text.
     pub early: Vec<EarlyStep>,
+    /// The cluster's state, with the tables under the names that the text has for them.
+    pub catalog: Arc<Meta>,
+}
+
+impl Query {
+    pub(super) fn tables(&self) -> Vec<Table> {
+        self.facts.tables.keys().filter_map(|id| self.catalog.tables.get(id)).cloned().collect()
+    }
 }
 
 /// A subquery that has run before its statement.
@@ -96,12 +121,25 @@ impl MemorySize for PlanCheck {
 impl Execution<'_> {
     /// Parses and checks a query, or returns the result from the cache.
     pub(super) async fn parse(self, text: &str, catalog: &Arc<Meta>) -> Result<Arc<Parsed>, StatementError> {
-        let (version, key) = (catalog.catalog_version, without_comments(text));
+        self.parse_as(text, catalog, Names::Written(self.search_path())).await
+    }
+
+    pub(super) async fn parse_as(
+        self,
+        text: &str,
+        catalog: &Arc<Meta>,
+        mut names: Names,
+    ) -> Result<Arc<Parsed>, StatementError> {
+        // Sessions without temporary objects share their entries in the cache.
+        if let Names::Written(path) = &mut names {
+            path.temporary.take_if(|schema| !catalog.has_schema(schema));
+        }
+        let (version, key) = (catalog.catalog_version, format!("{names:?} {}", without_comments(text)));
         if let Some(parsed) = self.statements.parsed.get(&key, version) {
             return Ok(parsed);
         }
         let (sql, catalog) = (text.to_owned(), catalog.clone());
-        let parse = move |scratch: &Scratch| parse(scratch, &sql, &catalog);
+        let parse = move |scratch: &Scratch| parse(scratch, &sql, &catalog, &names);
         let parsed = Arc::new(self.within_bounds(shape(text), version, parse).await?);
         self.statements.parsed.put(&key, version, parsed.clone());
         Ok(parsed)
@@ -110,8 +148,18 @@ impl Execution<'_> {
     /// Binds the query's parameters and the current time, and makes sure that it can be planned. So an invalid query
     /// fails before any store sends rows.
     pub(super) async fn prepare(self, text: &str, catalog: &Arc<Meta>) -> Result<Query, StatementError> {
+        self.prepare_as(text, catalog, Names::Written(self.search_path())).await
+    }
+
+    pub(super) async fn prepare_as(
+        self,
+        text: &str,
+        catalog: &Arc<Meta>,
+        names: Names,
+    ) -> Result<Query, StatementError> {
         let asked = self.asked;
-        let parsed = self.parse(text, catalog).await?;
+        let parsed = self.parse_as(text, catalog, names).await?;
+        let catalog = &flat_catalog(catalog, &parsed.resolution).map_or_else(|| catalog.clone(), Arc::new);
         let mut facts = parsed.facts.clone();
         facts.process = facts.needs_process(&asked.params);
         let sql = match parsed.tree.clone() {
@@ -137,11 +185,21 @@ impl Execution<'_> {
         facts.keys = facts.keys.filter(|_| asked.led_by.is_none());
         if !facts.tables.is_empty() && !parsed.planned.load(Ordering::Relaxed) {
             // Errors quote the text, so the user's is planned if only its limits differ.
-            self.try_plan(if parsed.text.is_some() { text } else { &sql }, &facts, catalog).await?;
+            self.try_plan(
+                if parsed.text.is_some() && parsed.resolution.tables.is_none() { text } else { &sql },
+                &facts,
+                catalog,
+            )
+            .await?;
             // With other parameters, the query may have another shape.
             parsed.planned.store(parsed.facts.parameters.is_empty(), Ordering::Relaxed);
         }
-        Ok(Query { facts, sql, early: Vec::new() })
+        Ok(Query { facts, sql, early: Vec::new(), catalog: catalog.clone() })
+    }
+
+    /// The names and types of the query's columns; none if DuckDB refuses the query.
+    pub(super) async fn result_columns(self, query: Query) -> Result<Option<Vec<(String, String)>>, StatementError> {
+        Ok(self.scratch(move |scratch| scratch.result_columns(&query.sql, &query.tables())).await??)
     }
 
     /// Plans a query in a process without data, because planning may end the process. This is done once for all queries
@@ -185,22 +243,26 @@ impl Execution<'_> {
     }
 }
 
-fn parse(scratch: &Scratch, sql: &str, catalog: &Meta) -> Result<Parsed, StatementError> {
-    let json = scratch.parse(sql)?;
-    let (mut tree, mut facts) = checked(&json, catalog)?;
+fn parse(scratch: &Scratch, sql: &str, catalog: &Meta, names: &Names) -> Result<Parsed, StatementError> {
+    let mut json = scratch.parse(sql)?;
+    let (mut tree, resolution) = match names {
+        Names::Written(path) => resolved(scratch, &mut json, catalog, path)?,
+        Names::Resolved => (read_tree(&json)?, Resolution::default()),
+    };
+    let flat = flat_catalog(catalog, &resolution);
+    let catalog = flat.as_ref().unwrap_or(catalog);
+    let mut facts = check(&tree, catalog)?;
     if let Some(select) = unnamed_expressions(&tree, &facts) {
         name(&mut tree, &facts, &scratch.unparse(&select.to_json())?);
     }
-    let has_new_limits = keep_limits(&mut tree);
+    let is_rewritten = keep_limits(&mut tree) || flat.is_some();
     let mut bound = tree.clone();
-    let is_bound = if facts.parameters.is_empty() {
+    let needs_tree = if facts.parameters.is_empty() {
         bind(&mut bound, &facts, clock(), &raftduck_sql::Params::default())?;
         bound != tree
     } else {
         true
     };
-    // System tables have other names in the tree than in the text.
-    let needs_tree = is_bound || system_tables::are_read(&facts);
     if !needs_tree {
         (facts.keys, facts.has_early_subqueries) = searched(&tree, json.len(), catalog);
     }
@@ -208,8 +270,8 @@ fn parse(scratch: &Scratch, sql: &str, catalog: &Meta) -> Result<Parsed, Stateme
         // Queries with longer or shorter comments use the same tree. Errors would have wrong positions there.
         tree.forget_positions();
     }
-    let text = (has_new_limits && !needs_tree).then(|| scratch.unparse(&tree.to_json())).transpose()?;
-    Ok(Parsed { facts, tree: needs_tree.then(|| tree.to_json()), text, planned: AtomicBool::new(false) })
+    let text = (is_rewritten && !needs_tree).then(|| scratch.unparse(&tree.to_json())).transpose()?;
+    Ok(Parsed { facts, resolution, tree: needs_tree.then(|| tree.to_json()), text, planned: AtomicBool::new(false) })
 }
 
 /// Whether a tree is small enough to search it for the rows that the statement needs. `bytes` is the size of its JSON.
@@ -231,6 +293,12 @@ fn searched(tree: &Tree, bytes: usize, catalog: &Meta) -> (Option<BTreeSet<u64>>
 /// Parses DuckDB's JSON into a tree that is small enough to work on, and returns it with what the statement reads and
 /// where it may run.
 pub(super) fn checked(json: &str, catalog: &Meta) -> Result<(Tree, StatementInfo), StatementError> {
+    let tree = read_tree(json)?;
+    let facts = check(&tree, catalog)?;
+    Ok((tree, facts))
+}
+
+fn read_tree(json: &str) -> Result<Tree, StatementError> {
     if json.len() > TREE_BYTES {
         let bytes = json.len();
         return Err(StatementError::refused(
@@ -238,12 +306,50 @@ pub(super) fn checked(json: &str, catalog: &Meta) -> Result<(Tree, StatementInfo
             "send many rows to /v1/tables/<table>/rows, and write fewer values in one statement",
         ));
     }
-    let mut tree = Tree::parse(json)?;
-    for schema in system_tables::SCHEMAS {
-        tree.flatten(schema, &|name| system_tables::name_in(catalog, schema, name));
+    Ok(Tree::parse(json)?)
+}
+
+/// Reads DuckDB's JSON and resolves its names. If that changes the tree, `json` becomes that of the new one.
+pub(super) fn resolved(
+    scratch: &Scratch,
+    json: &mut String,
+    catalog: &Meta,
+    path: &SearchPath,
+) -> Result<(Tree, Resolution), StatementError> {
+    let mut tree = read_tree(json)?;
+    let resolution = resolve(&mut tree, catalog, path, &ScratchEnvironment(scratch))?;
+    if resolution.tables.is_some() {
+        // The limits of size and depth hold for the new tree too.
+        *json = std::mem::take(&mut tree).to_json();
+        tree = read_tree(json)?;
     }
-    let facts = check(&tree, catalog)?;
-    Ok((tree, facts))
+    Ok((tree, resolution))
+}
+
+/// The state with only a resolved query's tables. None if the query is as it was written.
+pub(super) fn flat_catalog(catalog: &Meta, resolution: &Resolution) -> Option<Meta> {
+    let tables = resolution.tables.as_ref()?;
+    let mut flat = catalog.with_tables(|_| false);
+    flat.catalog.tables.extend(tables.iter().map(|table| (table.id, table.clone())));
+    Some(flat)
+}
+
+struct ScratchEnvironment<'a>(&'a Scratch);
+
+impl Environment for ScratchEnvironment<'_> {
+    type Error = StatementError;
+
+    fn parse(&self, sql: &str) -> Result<String, StatementError> {
+        Ok(self.0.parse(sql)?)
+    }
+
+    fn unparse(&self, json: &str) -> Result<String, StatementError> {
+        Ok(self.0.unparse(json)?)
+    }
+
+    fn system_table(&self, name: &QualifiedName) -> Option<Table> {
+        system_tables::find(name)
+    }
 }
 
 /// The current time, for `now()`.

@@ -17,6 +17,7 @@ use super::prepare::clock;
 use super::{Params, Statement, StatementError};
 use crate::answer::ResultError;
 use crate::caller::{Bearer, Caller, Reservation, TokenLimits};
+use crate::catalog::temporary::TemporarySchema;
 use crate::control::Control;
 use crate::meter::Meter;
 use crate::notice::Notices;
@@ -59,8 +60,7 @@ pub(crate) struct RequestContext {
     /// Ends a statement that writes, while it waits or reads. Queries end when they are dropped.
     pub cancelled: CancellationToken,
     pub bearer: Bearer,
-    /// The id of the session.
-    pub session: Uuid,
+    pub temporary: Arc<TemporarySchema>,
     pub settings: Arc<Settings>,
     pub notices: Notices,
     /// Measures the request from its arrival on.
@@ -82,7 +82,7 @@ impl RequestContext {
             caller: bearer.caller,
             bounds: bearer.bounds,
             bearer,
-            session: Uuid::nil(),
+            temporary: Arc::default(),
             settings: Arc::default(),
             notices: Notices::default(),
             room: Arc::new(|_| Err(ReserveError::TooLarge)),

@@ -1,6 +1,6 @@
 //! Runs a query: plans it, asks stores, and plans it again without a store that fails before its first rows.
 
-use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -9,13 +9,14 @@ use arrow::array::RecordBatch;
 use futures::future::join_all;
 use raftduck_engine::Scratch;
 use raftduck_model::meta::Meta;
-use raftduck_model::{Feature, PartitionId, Table, TableId};
-use raftduck_sql::token::{Kind, Token, tokens, without_comments};
+use raftduck_model::{Feature, PartitionId, TableId};
+use raftduck_sql::token::without_comments;
 use raftduck_sql::{Explain, Plan, Shipment, SplitContext, all_read_replicated, plan};
 use raftduck_wire::http::Partial;
 use tokio::time::Instant;
 
-use super::prepare::Query;
+use super::names::with_named_tables;
+use super::prepare::{Names, Query};
 use super::remote::size::{self, MAX_AGE};
 use super::remote::{Holdings, Permission, QuarantineHandle, StoreRefusal};
 use super::ship::{self, Reduction, ShippedStatement};
@@ -40,12 +41,27 @@ impl Execution<'_> {
         text: &str,
         explain: Option<Explain>,
     ) -> Result<Answer, StatementError> {
+        self.select_as(view, text, explain, Names::Written(self.search_path())).await
+    }
+
+    async fn select_as(
+        self,
+        view: Arc<ClusterView>,
+        text: &str,
+        explain: Option<Explain>,
+        names: Names,
+    ) -> Result<Answer, StatementError> {
         let Self { statements, asked, .. } = self;
         let quarantine = QuarantineHandle::new(statements.quarantine.clone(), asked.digest());
         if let Permission::Refused(again) = quarantine.permission(Instant::now()) {
             return Err(StatementError::StoreEnded { why: "a query process that ran it ended too".to_owned(), again });
         }
-        let mut query = self.prepare(text, &view.meta).await?;
+        let mut query = self.prepare_as(text, &view.meta, names).await?;
+        let view = if Arc::ptr_eq(&view.meta, &query.catalog) {
+            view
+        } else {
+            Arc::new(ClusterView { meta: query.catalog.clone(), ..ClusterView::clone(&view) })
+        };
         if system_tables::are_read(&query.facts) {
             query.facts.process.get_or_insert_with(|| "it reads the cluster's own tables".to_owned());
         }
@@ -246,33 +262,15 @@ impl Execution<'_> {
         (sizes.into_iter().filter_map(|(size, _)| size).collect(), valid_until)
     }
 
-    /// The cluster as the query sees it, with the system tables if the query may name them.
+    /// The cluster as the query sees it.
     pub(super) fn view_for(self, text: &str) -> Arc<ClusterView> {
-        let (view, may_name_system) = (self.control.view(), system_tables::may_name(text));
-        if self.asked.led_by.is_none() && !may_name_system {
-            return view;
+        let view = self.control.view();
+        match self.asked.led_by {
+            // This copies the catalog, so it is reduced first.
+            Some(store) => with_named_tables(&view, text).led_by(store).into(),
+            None => view,
         }
-        // The following steps copy the catalog, so it is reduced first.
-        let mut view = with_named_tables(&view, text);
-        if let Some(store) = self.asked.led_by {
-            view = view.led_by(store);
-        }
-        if may_name_system { system_tables::add_to(&view).into() } else { view.into() }
     }
-}
-
-/// The cluster with only the tables that the statement can name. Each statement that changes rows keeps a copy while it
-/// runs or waits, and the whole catalog may take 80 MB.
-pub(super) fn with_named_tables(view: &ClusterView, sql: &str) -> ClusterView {
-    let name = |token: &Token<'_>| match token.kind {
-        // DuckDB accepts a string literal as the name of a table.
-        Kind::Text => Some(token.text.split_once('\'')?.1.strip_suffix('\'')?.replace("''", "'")),
-        _ => token.name(),
-    };
-    let names: HashSet<String> = tokens(sql).iter().filter_map(name).map(|name| name.to_ascii_lowercase()).collect();
-    let is_named =
-        |table: &Table| system_tables::contains(table.id) || names.contains(&table.name.to_ascii_lowercase());
-    ClusterView { meta: Arc::new(view.meta.with_tables(is_named)), ..view.clone() }
 }
 
 /// Whether the outcome of this request tells something about the requests of other callers. A caller with a memory

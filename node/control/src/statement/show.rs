@@ -3,6 +3,10 @@
 use std::sync::Arc;
 
 use arrow::array::{ArrayRef, StringArray};
+use raftduck_model::Table;
+use raftduck_model::catalog::{ObjectName, SchemaName};
+use raftduck_model::meta::MetaError;
+use tokio::time::timeout_at;
 
 use super::error::internal;
 use super::select::coverage;
@@ -11,26 +15,50 @@ use crate::answer::{Answer, record_batch, string_array};
 use crate::view::ClusterView;
 
 /// SHOW TABLES, with DuckDB's columns.
-pub(super) fn tables(work: Execution<'_>) -> Result<Answer, StatementError> {
+pub(super) fn tables(work: Execution<'_>, schema: Option<String>) -> Result<Answer, StatementError> {
     let view = work.control.view();
-    let mut names: Vec<&str> = view.meta.tables.values().map(|table| table.name.as_str()).collect();
+    let catalog = work.asked.call.visible_catalog(&view.meta);
+    let searched = view.meta.candidates(&ObjectName { schema, name: String::new() }, &work.search_path());
+    if let [only] = searched.as_slice()
+        && !view.meta.has_schema(&only.schema)
+        && !only.schema.is_temporary()
+    {
+        return Err(MetaError::NoSuchSchema { name: only.schema.to_string() }.into());
+    }
+    let all =
+        catalog.tables.values().map(Table::qualified_name).chain(catalog.views().map(|(view, _)| view.name.clone()));
+    let mut names: Vec<String> =
+        all.filter(|name| searched.iter().any(|place| place.schema == name.schema)).map(|name| name.name).collect();
     names.sort_unstable();
     answer(work, &view, vec![("name", string_array(names))])
 }
 
-/// DESCRIBE, with DuckDB's columns. The column `key` marks the partition key.
-pub(super) fn describe(work: Execution<'_>, name: &str) -> Result<Answer, StatementError> {
+/// DESCRIBE, with DuckDB's columns. The column `key` marks the primary key, or else the partition key.
+pub(super) async fn describe(work: Execution<'_>, name: &ObjectName) -> Result<Answer, StatementError> {
     let view = work.control.view();
-    let table = view.meta.table(name);
-    let table = table.ok_or_else(|| StatementError::NoSuchTable { name: name.to_owned(), offset: None })?;
-    let columns = || table.columns.iter();
-    let keys = columns().enumerate().map(|(place, _)| (Some(place) == table.key()).then_some("PARTITION"));
+    let is_system = name.schema.as_deref().is_some_and(|schema| SchemaName::from(schema).is_system());
+    let Some(table) = view.meta.find_table(name, &work.search_path()).filter(|_| !is_system) else {
+        // A query has the columns of a view or a system table.
+        let query = format!("DESCRIBE FROM {}", name.sql());
+        let answer = timeout_at(work.asked.deadline, work.select(view.clone(), &query, None)).await;
+        let answer = answer.map_err(|_| work.asked.timeout_error())?.map_err(|error| error.map_offset(|_| None))?;
+        work.asked.record_plan(work.control, "catalog");
+        return Ok(answer);
+    };
+    let (columns, primary_key) = (|| table.columns.iter(), table.primary_key_positions());
+    let keys = (0..table.columns.len()).map(|position| {
+        if primary_key.contains(&position) {
+            Some("PRI")
+        } else {
+            (Some(position) == table.key()).then_some("PARTITION")
+        }
+    });
     let rows = vec![
         ("column_name", string_array(columns().map(|column| &column.name))),
         ("column_type", string_array(columns().map(|column| column.kind.to_string()))),
         ("null", string_array(columns().map(|column| if column.nullable { "YES" } else { "NO" }))),
         ("key", Arc::new(keys.collect::<StringArray>())),
-        ("default", Arc::new(columns().map(|column| column.default.as_deref()).collect::<StringArray>())),
+        ("default", Arc::new(columns().map(|column| column.default_sql()).collect::<StringArray>())),
         ("extra", Arc::new(columns().map(|_| None::<&str>).collect::<StringArray>())),
     ];
     answer(work, &view, rows)

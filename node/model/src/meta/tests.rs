@@ -6,6 +6,7 @@ use crate::Distribution;
 use crate::ids::TableId;
 use crate::limits;
 
+mod catalog;
 mod changes;
 mod everywhere;
 mod excerpt;

@@ -19,7 +19,7 @@ pub(super) async fn infer(State(app): State<App>, mut request: Request) -> Answe
     let is_partial = files::switch("partial", partial)?;
     let (bytes, mut reservation) = body::read(&app, &mut request, limits::INFLATED_BODY_BYTES).await?;
     let table = match table {
-        Some(name) => session.catalog().await?.table(&name).cloned(),
+        Some(name) => session.catalog().await?.table_by_path(&name).cloned(),
         None => None,
     };
     let deadline = app.control.deadline();

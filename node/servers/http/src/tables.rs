@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use axum::extract::{Request, State};
 use raftduck_control::caller::Role;
-use raftduck_control::{Code, Problem, table_bytes, table_info};
-use raftduck_model::ident;
+use raftduck_control::{Code, Problem, table_bytes, table_info, tables_answer};
+use raftduck_model::Table;
 use raftduck_wire::http::{TableInfo, TablesAnswer};
 use tokio::time::timeout;
 
@@ -17,17 +17,15 @@ use super::{Answered, App, RequestOrigin, json, sender};
 pub(super) async fn all(request: Request) -> Answered {
     let origin = sender(&request)?;
     let meta = origin.session.catalog().await?;
-    let mut tables: Vec<TableInfo> = meta.tables.values().map(|table| table_info(table, &meta)).collect();
-    tables.sort_by(|one, other| one.name.cmp(&other.name));
-    Ok(json(&TablesAnswer { tables }))
+    Ok(json(&tables_answer(&meta)))
 }
 
 pub(super) async fn one(State(app): State<App>, Names(name): Names<String>, request: Request) -> Answered {
     let origin = sender(&request)?;
     let meta = origin.session.catalog().await?;
-    let table = meta.table(&name).ok_or_else(|| Problem::no_such_table(&name))?;
+    let table = meta.table_by_path(&name).ok_or_else(|| Problem::no_such_table(&name))?;
     let (rows, bytes) =
-        tokio::join!(timeout(COUNTING, count(&table.name, origin)), table_bytes(&app.control, table.id, PATIENCE));
+        tokio::join!(timeout(COUNTING, count(table, origin)), table_bytes(&app.control, table.id, PATIENCE));
     let rows = rows.ok().flatten();
     Ok(json(&TableInfo { rows, bytes, ..table_info(table, &meta) }))
 }
@@ -39,8 +37,8 @@ const COUNTING: Duration = Duration::from_secs(30);
 const PATIENCE: Duration = Duration::from_secs(5);
 
 /// The number of a table's rows. `None` if not all partitions answer now.
-async fn count(table: &str, sender: RequestOrigin) -> Option<u64> {
-    let sql = format!("SELECT count(*) FROM {}", ident::quote(table));
+async fn count(table: &Table, sender: RequestOrigin) -> Option<u64> {
+    let sql = format!("SELECT count(*) FROM {}", table.qualified_name().sql());
     let found = run_query(sender, sql, Vec::new(), None).await.ok().filter(|found| !found.coverage.is_partial())?;
     found.rows.first()?.first()?.as_u64()
 }

@@ -12,7 +12,7 @@ impl Parser<'_> {
         if self.is("IF") {
             return Err(self.refuse("ALTER TABLE IF EXISTS", "leave IF EXISTS out"));
         }
-        let table = self.table()?;
+        let table = self.object_name()?;
         if !self.take("ADD") {
             let advice = "columns can only be added: copy the table with CREATE TABLE … AS SELECT, and drop this one";
             return Err(self.refuse("this change of a table", advice));

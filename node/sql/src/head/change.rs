@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 
+use raftduck_model::catalog::ObjectName;
 use raftduck_model::limits::COLUMNS;
 
 use super::parser::Parser;
@@ -97,15 +98,15 @@ impl Parser<'_> {
     }
 
     /// Parses the table to change and its alias. The words in `next` may follow it, and are not read as an alias.
-    fn parse_target(&mut self, next: &[&str]) -> Result<(String, String, Range<usize>), HeadError> {
+    fn parse_target(&mut self, next: &[&str]) -> Result<(ObjectName, String, Range<usize>), HeadError> {
         let from = self.offset();
-        let table = self.table()?;
+        let table = self.object_name()?;
         let named = self.take("AS") || self.peek().is_some_and(|token| token.name().is_some());
         // If a word such as LIMIT were read as an alias, the statement would change all rows.
         let alias = if named && !next.iter().chain(&QUERY_KEYWORDS).any(|word| self.is(word)) {
             self.name("another name for the table")?
         } else {
-            table.clone()
+            table.name.clone()
         };
         Ok((table, alias, from..self.previous_end()))
     }

@@ -1,19 +1,16 @@
 //! Parses CREATE TABLE.
 
+use raftduck_model::catalog::ObjectName;
 use raftduck_model::ident::quote;
 
 use super::parser::Parser;
-use super::{CreateTable, HeadError, ParsedStatement, Placement};
+use super::{CreateTable, Existing, HeadError, ParsedStatement, Placement};
 
 /// Words after CREATE that are not supported, with advice on what to do instead.
 const NOT_CREATED: &[(&str, &str)] = &[
-    ("OR", "DROP TABLE first, then CREATE TABLE"),
-    ("TEMP TEMPORARY", "tables are kept; a WITH clause names a query's part"),
-    ("VIEW", "put the query in a WITH clause"),
-    ("INDEX UNIQUE", "columns keep minima and maxima by themselves"),
+    ("RECURSIVE", "put WITH RECURSIVE into the view's query"),
+    ("UNIQUE", "give the table a PRIMARY KEY"),
     ("SEQUENCE", "let the client make the ids, a UUID for example"),
-    ("SCHEMA", "all tables are in one schema"),
-    ("MACRO FUNCTION", "write the expression out"),
     ("TYPE", "use a STRUCT, or VARCHAR in the place of an ENUM"),
     ("SECRET PERSISTENT", "there is no external access"),
     ("TRIGGER", "let the client do it"),
@@ -23,36 +20,42 @@ const NOT_CREATED: &[(&str, &str)] = &[
 impl Parser<'_> {
     /// Parses the rest of a CREATE after its first word.
     pub(super) fn create(&mut self) -> Result<ParsedStatement, HeadError> {
+        let modifiers = self.modifiers();
+        if let Some(statement) = self.create_object(modifiers)? {
+            return Ok(statement);
+        }
         if let Some((word, advice)) = self.refused(NOT_CREATED) {
             return Err(self.refuse(&format!("CREATE {word}"), advice));
         }
         self.expect_word("TABLE")?;
-        let if_not_exists = self.take_words(&["IF", "NOT", "EXISTS"]);
-        let name = self.table()?;
-        let Some(columns) = self.peek().filter(|token| token.is_symbol('(')) else {
-            return self.create_as(name, if_not_exists);
+        let (name, existing) = self.new_name(modifiers)?;
+        let has_only_names =
+            Self { ..*self }.column_aliases().is_ok() && self.tokens.iter().any(|token| token.is_word("AS"));
+        let Some(columns) = self.peek().filter(|token| token.is_symbol('(') && !has_only_names) else {
+            return self.create_as(name, existing);
         };
         let (columns_from, columns_to) = (columns.offset, self.skip_brackets()?);
         let columns = self.text.get(columns_from..columns_to).unwrap_or_default();
         let placement = self.placement()?;
         if self.is("AS") {
-            return Err(self.refuse("CREATE TABLE (…) AS", "leave the columns out: the query names them"));
+            return Err(self.refuse("CREATE TABLE (…) AS", "leave the types out: the query has them"));
         }
         if self.peek().is_some() {
             return Err(self.syntax_error("PARTITIONED BY (column), WITH (replicated) or the end of the statement"));
         }
-        let sql = format!("CREATE TABLE {} {columns}", quote(&name));
-        Ok(ParsedStatement::CreateTable(CreateTable { sql, name, if_not_exists, placement }))
+        let sql = format!("CREATE TABLE {} {columns}", quote(&name.name));
+        Ok(ParsedStatement::CreateTable(CreateTable { sql, name, existing, aliases: Vec::new(), placement }))
     }
 
     /// Parses the rest of a CREATE TABLE without columns.
-    fn create_as(&mut self, name: String, if_not_exists: bool) -> Result<ParsedStatement, HeadError> {
+    fn create_as(&mut self, name: ObjectName, existing: Existing) -> Result<ParsedStatement, HeadError> {
+        let aliases = self.column_aliases()?;
         let placement = self.placement()?;
         if !self.take("AS") {
             return Err(self.syntax_error("'(' and the columns, or AS and a query"));
         }
         if self.is_query() {
-            Ok(ParsedStatement::CreateTableAs(CreateTable { sql: self.rest(), name, if_not_exists, placement }))
+            Ok(ParsedStatement::CreateTableAs(CreateTable { sql: self.rest(), name, existing, aliases, placement }))
         } else {
             Err(self.syntax_error("a query"))
         }

@@ -18,7 +18,7 @@ impl Parser<'_> {
             return Err(self.refuse("INSERT OR …", NO_UPSERT));
         }
         self.expect_word("INTO")?;
-        let table = self.table()?;
+        let table = self.object_name()?;
         if self.is("AS") {
             return Err(self.refuse("INSERT with an alias", "leave the alias out"));
         }

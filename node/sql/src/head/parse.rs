@@ -20,7 +20,6 @@ const REFUSED: &[(&str, &str)] = &[
     ("CALL", "query tables with SELECT"),
     ("CHECKPOINT FORCE VACUUM ANALYZE", "the workers do it"),
     ("REINDEX", "there are no indexes"),
-    ("COMMENT", "comments are not kept"),
     ("PREPARE EXECUTE DEALLOCATE", "send params with the statement"),
     ("SHOW", "use SHOW TABLES, or DESCRIBE for one table"),
     ("GRANT REVOKE", "rights belong to tokens"),
@@ -49,24 +48,19 @@ impl Parser<'_> {
         self.at += 1;
         match first.text.to_ascii_uppercase().as_str() {
             "CREATE" => return self.create(),
-            "DROP" => return self.drop_table(),
-            "ALTER" => return self.alter(),
+            "DROP" => return self.drop_objects(),
+            "UNDROP" => return self.undrop(),
+            "COMMENT" => return self.comment(),
+            "ALTER" => return self.alter_name()?.map_or_else(|| self.alter(), Ok),
             "INSERT" => return self.insert(with),
             "DELETE" => return self.delete(with),
             "UPDATE" => return self.update(with),
             "TRUNCATE" => return self.truncate(),
-            "DESCRIBE" | "DESC" => {
-                self.take("TABLE");
-                // Tables of other schemas are the cluster's own. They are not in the catalog, so a query returns their
-                // columns.
-                let is_own = !self.is("main") && self.next_token().is_some_and(|token| token.is_symbol('.'));
-                if !self.is_query() && !is_own {
-                    let table = self.table()?;
-                    return self.end(ParsedStatement::Describe { table });
-                }
-                return Ok(ParsedStatement::Select { text: self.text.to_owned(), explain: None });
-            }
-            "SHOW" if self.take("TABLES") => return self.end(ParsedStatement::ShowTables),
+            "DESCRIBE" | "DESC" => return self.describe(),
+            "SHOW" => match self.show_catalog()? {
+                Some(statement) => return Ok(statement),
+                None => self.at = 0,
+            },
             "SUMMARIZE" => return Ok(ParsedStatement::Select { text: self.text.to_owned(), explain: None }),
             _ => self.at = 0,
         }

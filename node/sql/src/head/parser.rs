@@ -125,17 +125,6 @@ impl<'a> Parser<'a> {
         Some((word.text.to_ascii_uppercase(), *advice))
     }
 
-    /// Parses a table's name, which may have the schema `main`.
-    pub(super) fn table(&mut self) -> Result<String, HeadError> {
-        let at = self.at;
-        let ObjectName { schema, name } = self.object_name()?;
-        if schema.is_some_and(|schema| !schema.eq_ignore_ascii_case("main")) {
-            self.at = at;
-            return Err(self.refuse("another schema", "all tables are in schema main: leave the schema out"));
-        }
-        Ok(name)
-    }
-
     /// Parses a name that may have a schema and the database.
     pub(super) fn object_name(&mut self) -> Result<ObjectName, HeadError> {
         let at = self.at;

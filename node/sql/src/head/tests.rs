@@ -8,18 +8,23 @@ fn shown(sql: &str) -> String {
         Ok(ParsedStatement::Select { text, explain: None }) => format!("select [{text}]"),
         Ok(ParsedStatement::Select { text, explain: Some(Explain::Plan) }) => format!("explain [{text}]"),
         Ok(ParsedStatement::Select { text, explain: Some(Explain::Analyze) }) => format!("analyze [{text}]"),
-        Ok(ParsedStatement::ShowTables) => "show tables".to_owned(),
+        Ok(ParsedStatement::ShowTables { .. }) => "show tables".to_owned(),
         Ok(ParsedStatement::Describe { table }) => format!("describe [{table}]"),
         Ok(ParsedStatement::CreateTable(create)) => {
-            let CreateTable { sql, name, if_not_exists, placement } = create;
+            let CreateTable { sql, name, existing, placement, .. } = create;
+            let if_not_exists = existing == Existing::Keep;
             format!("create [{name}] {if_not_exists} {placement:?} [{sql}]")
         }
-        Ok(ParsedStatement::DropTable { name, if_exists }) => format!("drop [{name}] {if_exists}"),
+        Ok(ParsedStatement::Catalog(CatalogStatement::Drop { names, if_exists, .. })) => {
+            format!("drop [{}] {if_exists}", names[0])
+        }
+        Ok(ParsedStatement::Catalog(statement)) => statement.tag().to_owned(),
         Ok(ParsedStatement::AddColumn { table, definition, if_not_exists }) => {
             format!("add [{table}] {if_not_exists} [{definition}]")
         }
         Ok(ParsedStatement::CreateTableAs(create)) => {
-            let CreateTable { sql, name, if_not_exists, placement } = create;
+            let CreateTable { sql, name, existing, placement, .. } = create;
+            let if_not_exists = existing == Existing::Keep;
             format!("create [{name}] {if_not_exists} {placement:?} as [{sql}]")
         }
         Ok(ParsedStatement::InsertSelect(insert) | ParsedStatement::InsertValues(insert)) => {
@@ -55,7 +60,7 @@ fn statements_are_recognised_by_their_first_words() {
         ("SHOW TABLES", "show tables"),
         ("DESCRIBE main.\"T x\"", "describe [T x]"),
         ("DESCRIBE SELECT 1", "select [DESCRIBE SELECT 1]"),
-        ("DESCRIBE raftduck.kv", "select [DESCRIBE raftduck.kv]"),
+        ("DESCRIBE raftduck.kv", "describe [raftduck.kv]"),
         ("DESCRIBE raftduck", "describe [raftduck]"),
         (
             "CREATE TABLE IF NOT EXISTS main.t (a INT, b DECIMAL(3, 1) DEFAULT (1)) PARTITIONED BY (\"b\")",
@@ -211,12 +216,12 @@ fn unsupported_statements_are_refused_by_name() {
         ("BEGIN", "refused BEGIN"),
         ("CALL pragma_version()", "refused CALL"),
         ("INSTALL httpfs", "refused INSTALL"),
-        ("CREATE VIEW v AS SELECT 1", "refused CREATE VIEW"),
-        ("CREATE INDEX i ON t(a)", "refused CREATE INDEX"),
-        ("CREATE OR REPLACE TABLE t (a INT)", "refused CREATE OR"),
+        ("CREATE MACRO m(a INT) AS 1, (a TEXT) AS 2", "refused overloading by type"),
+        ("CREATE UNIQUE INDEX i ON t(a)", "refused CREATE UNIQUE"),
+        ("CREATE OR REPLACE TABLE IF NOT EXISTS t (a INT)", "refused OR REPLACE with IF NOT EXISTS"),
         ("CREATE TABLE t (a INT) AS SELECT 1", "refused CREATE TABLE (…) AS"),
         ("CREATE TABLE t AS 1", "error at byte 18: a query expected"),
-        ("CREATE TABLE x.t (a INT)", "refused another schema"),
+        ("CREATE TABLE x.y.t (a INT)", "refused another database"),
         ("CREATE TABLE t (a INT, b INT) PARTITIONED BY (a, b)", "refused a partition key of several columns"),
         (
             "CREATE TABLE t (a INT) PARTITIONED BY (a) WITH (replicated)",
@@ -228,10 +233,9 @@ fn unsupported_statements_are_refused_by_name() {
         ("INSERT INTO t SELECT 1 ON CONFLICT (a) DO NOTHING", "refused ON CONFLICT"),
         ("INSERT OR REPLACE INTO t VALUES (1)", "refused INSERT OR …"),
         ("ALTER TABLE t DROP COLUMN a", "refused this change of a table"),
-        ("DROP VIEW v", "refused DROP of anything but a table"),
+        ("DROP TRIGGER v", "refused this DROP"),
         ("EXPLAIN (FORMAT json) SELECT 1", "refused EXPLAIN with options"),
         ("EXPLAIN ANALYZE DELETE FROM t", "refused EXPLAIN of anything but a query"),
-        ("SHOW ALL TABLES", "refused SHOW"),
         ("", "error the statement is empty"),
         (" -- nothing", "error the statement is empty"),
         ("SELECT 1; SELECT 2", "error at byte 10: one statement at a time"),

@@ -30,8 +30,14 @@ pub(super) async fn create(client: &Client, table: &Table, key: Option<&str>) ->
     let columns: Vec<_> =
         table.columns.iter().map(|column| format!("{} {}", ident::quote(&column.name), column.kind)).collect();
     let by = key.map(|key| format!(" PARTITIONED BY ({})", ident::quote(key))).unwrap_or_default();
-    client
-        .ddl(&format!("CREATE TABLE IF NOT EXISTS {} ({}){by}", ident::quote(&table.name), columns.join(", ")))
-        .await?;
+    let name = match table.name.split_once('.') {
+        Some((schema, name))
+            if client.tables().await?.schemas.iter().any(|known| known.eq_ignore_ascii_case(schema)) =>
+        {
+            format!("{}.{}", ident::quote(schema), ident::quote(name))
+        }
+        _ => ident::quote(&table.name).into_owned(),
+    };
+    client.ddl(&format!("CREATE TABLE IF NOT EXISTS {name} ({}){by}", columns.join(", "))).await?;
     Ok(())
 }

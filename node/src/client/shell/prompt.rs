@@ -11,7 +11,7 @@ use anyhow::Context;
 use parking_lot::RwLock;
 use raftduck_model::ident;
 use raftduck_sql::token::{Kind, tokens};
-use raftduck_wire::http::TableInfo;
+use raftduck_wire::http::TablesAnswer;
 use reedline::{
     Color, ColumnarMenu, Completer, CompletionResult, Emacs, FileBackedHistory, Highlighter, KeyCode, KeyModifiers,
     MenuBuilder, Prompt, PromptEditMode, PromptHistorySearch, Reedline, ReedlineEvent, ReedlineMenu, Span, StyledText,
@@ -29,10 +29,15 @@ const MENU: &str = "completion";
 pub(super) struct CompletionNames(Arc<RwLock<Vec<String>>>);
 
 impl CompletionNames {
-    pub(super) fn set(&self, tables: &[TableInfo]) {
-        let columns = tables.iter().flat_map(|table| &table.columns).map(|column| &column.name);
-        let mut names: Vec<String> =
-            tables.iter().map(|table| &table.name).chain(columns).map(|name| ident::quote(name).into_owned()).collect();
+    pub(super) fn set(&self, TablesAnswer { tables, views, schemas }: &TablesAnswer) {
+        let relations = tables.iter().map(|table| (&table.name, &table.columns));
+        let mut names: Vec<&str> = schemas.iter().map(String::as_str).collect();
+        for (name, columns) in relations.chain(views.iter().map(|view| (&view.name, &view.columns))) {
+            let qualified = name.split_once('.').filter(|(schema, _)| schemas.iter().any(|known| known == schema));
+            names.push(qualified.map_or(name, |(_, name)| name));
+            names.extend(columns.iter().map(|column| column.name.as_str()));
+        }
+        let mut names: Vec<String> = names.into_iter().map(|name| ident::quote(name).into_owned()).collect();
         names.sort_unstable();
         names.dedup();
         *self.0.write() = names;

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use indicatif::{HumanBytes, ProgressBar, ProgressStyle};
 use raftduck_sql::{ParsedStatement, classify};
 use raftduck_wire::client::Client;
-use raftduck_wire::http::{DdlAnswer, Partial, RowsAnswer, SqlAnswer, SqlRequest, Statistics, TableInfo, header};
+use raftduck_wire::http::{DdlAnswer, Partial, RowsAnswer, SqlAnswer, SqlRequest, Statistics, TablesAnswer, header};
 use serde_json::Value;
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -39,7 +39,7 @@ pub(super) fn is_read_only(sql: &str) -> bool {
     match classify(sql) {
         Ok(head) => matches!(
             head,
-            ParsedStatement::Select { .. } | ParsedStatement::ShowTables | ParsedStatement::Describe { .. }
+            ParsedStatement::Select { .. } | ParsedStatement::ShowTables { .. } | ParsedStatement::Describe { .. }
         ),
         // The server reports the error.
         Err(_) => true,
@@ -142,10 +142,10 @@ impl Session {
 
     /// Lists all tables, unless Ctrl-C is pressed first. Once a statement has listened for Ctrl-C, it no longer ends
     /// the process by itself.
-    pub(super) async fn tables(&self) -> anyhow::Result<Vec<TableInfo>> {
+    pub(super) async fn tables(&self) -> anyhow::Result<TablesAnswer> {
         let mut interrupt = signal(SignalKind::interrupt())?;
         tokio::select! {
-            found = self.client.tables() => Ok(found?.tables),
+            found = self.client.tables() => Ok(found?),
             _ = interrupt.recv() => Err(Cancelled::Ended.into()),
         }
     }

@@ -30,9 +30,9 @@ use crate::catalog::{self, CatalogStaleness};
 use crate::route::{AppendError, Failure, NotWrittenReason, Order, Part, PermanentFailure};
 use crate::statement::error::internal;
 use crate::statement::gather::gather;
+use crate::statement::names::with_named_tables;
 use crate::statement::prepare::spliced::SplicedSql;
-use crate::statement::select::with_named_tables;
-use crate::statement::{Execution, StatementError, StatementRequest, hidden_columns, system_tables};
+use crate::statement::{Execution, StatementError, StatementRequest, hidden_columns};
 use crate::view::ClusterView;
 use crate::write::WriteError;
 
@@ -57,9 +57,7 @@ pub(in crate::statement) async fn change(work: Execution<'_>, head: Change) -> R
         let what = format!("{name} begins with the release that this cluster is being moved to");
         return Err(StatementError::refused(what, "when every store runs it, `raftduck finalise` ends the upgrade"));
     }
-    let table = view.meta.table(&head.table).filter(|table| !system_tables::contains(table.id));
-    let no_table = || StatementError::NoSuchTable { name: head.table.clone(), offset: Some(head.target.start) };
-    let table = Arc::new(table.ok_or_else(no_table)?.clone());
+    let table = Arc::new(work.target(&view.meta, &head.table)?.clone());
     let columns = head.set.iter().flatten().map(|(column, _)| column.clone()).collect::<Vec<_>>();
     let positions = positions(&table, Some(&columns))?;
     if let Some(key) = table.key_column().filter(|_| table.key().is_some_and(|key| positions.contains(&key))) {
@@ -248,7 +246,7 @@ impl RowChange<'_> {
     fn view_now(&self) -> Arc<ClusterView> {
         let (now, known) = (self.work.control.view(), &self.view.meta);
         let mut meta = now.meta.with_tables(|_| false);
-        meta.tables.clone_from(&known.tables);
+        meta.catalog.clone_from(&known.catalog);
         meta.catalog_version = known.catalog_version;
         Arc::new(ClusterView { meta: Arc::new(meta), ..ClusterView::clone(&now) })
     }

@@ -11,18 +11,19 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use arrow::array::RecordBatch;
 use raftduck_engine::Scratch;
+use raftduck_model::catalog::SearchPath;
 use raftduck_model::hash::BodyHasher;
 use raftduck_model::meta::Meta;
 use raftduck_model::{BodyDigest, Table};
 use raftduck_sql::ast::{Expr, Visit};
-use raftduck_sql::{Insert, Params, StatementInfo, Tree, bind};
+use raftduck_sql::{Insert, Params, StatementInfo, Tree, bind, check};
 use raftduck_wire::http::RowsAnswer;
 
 use super::columns::{casts_around, conform, positions};
 use super::idempotency::IdempotencyRecord;
 use super::insert_select;
 use crate::route::Chunk;
-use crate::statement::prepare::{checked, clock};
+use crate::statement::prepare::{clock, flat_catalog, resolved};
 use crate::statement::{Execution, StatementError};
 use crate::write::{self, Splitter, Target, Write, WriteError};
 
@@ -50,8 +51,7 @@ pub(in crate::statement) async fn insert(work: Execution<'_>, head: Insert) -> R
     let Execution { control, asked, .. } = work;
     let meta = control.view().meta.clone();
     let partitions = meta.partition_count().ok_or(StatementError::NotReady)?;
-    let table = meta.table(&head.table).cloned();
-    let table = table.ok_or_else(|| StatementError::NoSuchTable { name: head.table.clone(), offset: None })?;
+    let (table, path) = (work.target(&meta, &head.table)?.clone(), work.search_path());
     if asked.call.cut_short {
         IdempotencyRecord::new(work, &table, partitions).check_not_forgotten().await?;
     }
@@ -66,12 +66,18 @@ pub(in crate::statement) async fn insert(work: Execution<'_>, head: Insert) -> R
     let has_volatile_key = Arc::new(AtomicBool::new(false));
     let read = |splitter: Splitter| {
         let (head, meta, params) = (head.clone(), meta.clone(), asked.params.clone());
-        let has_volatile_key = has_volatile_key.clone();
+        let (has_volatile_key, path) = (has_volatile_key.clone(), path.clone());
         let keyed = asked.call.key.is_some();
         let split = move |scratch: &Scratch| -> Result<Vec<Chunk>, NotWritten> {
             let table = &splitter.table;
             let positions = positions(table, head.columns.as_deref())?;
-            let values = Values { sql: &head.rows, table, positions: &positions, has_volatile_key: &has_volatile_key };
+            let values = Values {
+                sql: &head.rows,
+                path: &path,
+                table,
+                positions: &positions,
+                has_volatile_key: &has_volatile_key,
+            };
             let rows = values.evaluate(scratch, &meta, &params)?;
             if keyed && has_volatile_key.load(Ordering::Relaxed) {
                 return Err(NotWritten::Volatile(table.clone(), rows));
@@ -101,12 +107,11 @@ pub(in crate::statement) async fn evaluate(
 ) -> Result<(Arc<Table>, RecordBatch), StatementError> {
     let (meta, head, params) = (work.control.view().meta.clone(), head.clone(), work.asked.params.clone());
     meta.partition_count().ok_or(StatementError::NotReady)?;
-    let table = meta.table(&head.table).cloned();
-    let table = table.ok_or_else(|| StatementError::NoSuchTable { name: head.table.clone(), offset: None })?;
+    let (table, path) = (work.target(&meta, &head.table)?.clone(), work.search_path());
     let evaluate = move |scratch: &Scratch| {
         let (positions, has_volatile_key) = (&positions(&table, head.columns.as_deref())?, &AtomicBool::new(false));
-        let rows =
-            Values { sql: &head.rows, table: &table, positions, has_volatile_key }.evaluate(scratch, &meta, &params)?;
+        let rows = Values { sql: &head.rows, path: &path, table: &table, positions, has_volatile_key }
+            .evaluate(scratch, &meta, &params)?;
         Ok((Arc::new(table), rows))
     };
     work.scratch(evaluate).await?
@@ -128,6 +133,7 @@ fn digest(sql: &str, params: &str) -> BodyDigest {
 
 struct Values<'a> {
     sql: &'a str,
+    path: &'a SearchPath,
     table: &'a Table,
     positions: &'a [usize],
     /// Set if the partition key has another value at each attempt.
@@ -147,11 +153,13 @@ impl Values<'_> {
     fn bound(&self, scratch: &Scratch, meta: &Meta, params: &Params) -> Result<String, StatementError> {
         let json = scratch.parse(self.sql)?;
         let defaults = cells::with_defaults(scratch, &json, self.table, self.positions)?;
-        let (mut tree, facts) = checked(defaults.as_ref().unwrap_or(&json), meta)?;
+        let has_defaults = defaults.is_some();
+        let (mut tree, resolution) = resolved(scratch, &mut defaults.unwrap_or(json), meta, self.path)?;
+        let facts = check(&tree, flat_catalog(meta, &resolution).as_ref().unwrap_or(meta))?;
         permitted(&facts)?;
         self.check_rows(&tree)?;
         // Compared as text, because a second tree would take as much memory again.
-        let written = defaults.is_none().then(|| tree.to_json());
+        let written = (!has_defaults && resolution.tables.is_none()).then(|| tree.to_json());
         bind(&mut tree, &facts, clock(), params)?;
         cells::cast_each(scratch, &mut tree, self.table, self.positions)?;
         let bound = tree.to_json();

@@ -12,11 +12,12 @@ use std::time::Duration;
 use arrow::array::RecordBatch;
 use arrow::compute::concat_batches;
 use raftduck_formats::names::distinct;
-use raftduck_model::meta::{MetaCommand, MetaError, MetaReply};
-use raftduck_model::{Column, Feature, SchemaVersion, Table, TableId};
+use raftduck_model::catalog::{CatalogOp, ObjectKind, QualifiedName};
+use raftduck_model::meta::{MetaError, MetaReply};
+use raftduck_model::{Column, Feature, SchemaVersion, Table};
 use raftduck_rows::arrow_schema;
 use raftduck_sql::Insert;
-use raftduck_sql::head::CreateTable;
+use raftduck_sql::head::{CreateTable, Existing};
 use raftduck_wire::http::{Partial, RowsAnswer};
 use tokio::task::spawn_blocking;
 use tokio::time::Instant;
@@ -47,8 +48,7 @@ pub(in crate::statement) async fn insert(work: Execution<'_>, head: &Insert) -> 
     insert.check_key()?;
     let meta = work.control.view().meta.clone();
     let partitions = meta.partition_count().ok_or(StatementError::NotReady)?;
-    let no_table = || StatementError::NoSuchTable { name: head.table.clone(), offset: None };
-    let table = meta.table(&head.table).cloned().ok_or_else(no_table)?;
+    let table = work.target(&meta, &head.table)?.clone();
     let answer = match insert.positions(&table, head).await {
         Ok(positions) => insert.write(Arc::new(table), &positions, None).await?,
         Err(error) => {
@@ -67,13 +67,14 @@ pub(in crate::statement) async fn create(
 ) -> Result<RowsAnswer, StatementError> {
     let insert = InsertSelect { work, query: &head.sql };
     insert.check_key()?;
-    if let Some(answer) = insert.existing(head).await? {
+    let name = work.new_name(&head.name).await?;
+    if let Some(answer) = insert.existing(head, &name).await? {
         return Ok(answer);
     }
-    let made = insert.make(head).await;
+    let made = insert.make(head, &name).await;
     // Another request has taken the name, perhaps an attempt under the same key.
     let is_taken = matches!(&made, Err(StatementError::Change(ChangeError::Refused(MetaError::TableExists { .. }))));
-    let found = if is_taken { insert.existing(head).await? } else { None };
+    let found = if is_taken { insert.existing(head, &name).await? } else { None };
     found.map_or(made, Ok)
 }
 
@@ -112,35 +113,43 @@ impl InsertSelect<'_> {
     }
 
     /// The answer if a table of this name exists already; none if there is no such table.
-    async fn existing(&self, head: &CreateTable) -> Result<Option<RowsAnswer>, StatementError> {
+    async fn existing(&self, head: &CreateTable, name: &QualifiedName) -> Result<Option<RowsAnswer>, StatementError> {
         let meta = self.work.control.view().meta.clone();
         let partitions = meta.partition_count().ok_or(StatementError::NotReady)?;
-        let Some(there) = meta.table(&head.name) else { return Ok(None) };
+        let Some(there) = meta.table_named(name) else {
+            meta.check_vacant(ObjectKind::Table, name)?;
+            return Ok(None);
+        };
         match IdempotencyRecord::new(self.work, there, partitions).prior_attempt().await? {
             PriorAttempt::Done(rows) => {
                 Ok(Some(RowsAnswer { created: true, ..self.work.asked.rows_answer(there, rows, true) }))
             }
             // Another attempt has created the table, and may still be filling it.
             PriorAttempt::Begun | PriorAttempt::Forgotten => Err(WriteError::Unfinished.into()),
-            PriorAttempt::None if head.if_not_exists => Ok(Some(self.work.asked.rows_answer(there, 0, false))),
+            PriorAttempt::None if head.existing == Existing::Keep => {
+                Ok(Some(self.work.asked.rows_answer(there, 0, false)))
+            }
+            PriorAttempt::None if head.existing == Existing::Replace => {
+                Ok(meta.require(Feature::Catalog).map(|()| None)?)
+            }
             PriorAttempt::None => Err(ChangeError::Refused(MetaError::TableExists { name: there.name.clone() }).into()),
         }
     }
 
-    async fn make(&self, head: &CreateTable) -> Result<RowsAnswer, StatementError> {
+    async fn make(&self, head: &CreateTable, full: &QualifiedName) -> Result<RowsAnswer, StatementError> {
         let Execution { control, asked, .. } = self.work;
-        let columns = table_columns(self.known_columns().await?)?;
+        let mut found = self.known_columns().await?;
+        if head.aliases.len() > found.len() {
+            return Err(StatementError::statement("the table names more columns than its query has"));
+        }
+        found.iter_mut().zip(&head.aliases).for_each(|((name, _), alias)| name.clone_from(alias));
+        let columns = table_columns(found)?;
         let key = ddl::partition_key(control, &head.placement, &columns)?;
         let positions: Vec<usize> = (0..columns.len()).collect();
-        let (name, version) = (head.name.clone(), SchemaVersion(1));
-        let planned = Arc::new(Table {
-            id: TableId(0),
-            name: name.clone(),
-            version,
-            columns: columns.clone(),
-            distribution: key.into(),
-            ..Table::default()
-        });
+        let QualifiedName { schema, name } = full.clone();
+        let (version, distribution) = (SchemaVersion(1), key.into());
+        let planned =
+            Arc::new(Table { schema, name: name.clone(), version, columns, distribution, ..Table::default() });
         // The table gets its final name only when it has all rows. So if it has to be dropped, nobody else has written
         // to it.
         let is_renamed = control.view().meta.has(Feature::RenameTable);
@@ -149,7 +158,8 @@ impl InsertSelect<'_> {
             rows => Some(rows?),
         };
         let first = if is_renamed { temporary_name(&name) } else { name.clone() };
-        let command = MetaCommand::CreateTable { name: first.clone(), columns, key, if_not_exists: false };
+        let table = Box::new(Table { name: first.clone(), ..Table::clone(&planned) });
+        let command = control.view().meta.command(vec![CatalogOp::CreateTable { table, if_not_exists: false }])?;
         asked.call.meter.enter(Stage::Run);
         let written = match catalog::change(control, None, command, asked.deadline).await {
             Ok(MetaReply::Table { table }) => {
@@ -165,7 +175,7 @@ impl InsertSelect<'_> {
             Err(error) => return Err(error.into()),
         };
         let written = if is_renamed {
-            self.rename(first, name, written, CLEANUP_TIME).await?
+            self.rename(first, full, head.existing, written, CLEANUP_TIME).await?
         } else {
             written.map_err(|_| StatementError::Request(format!("table {name:?} {NOT_FILLED}")))?
         };
@@ -178,14 +188,21 @@ impl InsertSelect<'_> {
     async fn rename(
         &self,
         table: String,
-        to: String,
+        to: &QualifiedName,
+        existing: Existing,
         written: Result<RowsAnswer, StatementError>,
         least: Duration,
     ) -> Result<RowsAnswer, StatementError> {
         let Execution { control, asked, .. } = self.work;
-        let change = |command| catalog::change(control, None, command, asked.deadline.max(Instant::now() + least));
+        let change = |ops| async move {
+            let command = control.view().meta.command(ops).map_err(ChangeError::Refused)?;
+            catalog::change(control, None, command, asked.deadline.max(Instant::now() + least)).await
+        };
+        let (kind, name) = (ObjectKind::Table, QualifiedName::new(to.schema.clone(), table));
+        let mut swap = Vec::from_iter(self.work.replacing(kind, to, existing));
+        swap.push(CatalogOp::Rename { kind, name: name.clone(), to: to.name.clone() });
         let failed: StatementError = match written {
-            Ok(written) => match change(MetaCommand::RenameTable { table: table.clone(), to }).await {
+            Ok(written) => match change(swap).await {
                 Ok(_) => return Ok(written),
                 // The table is renamed, but some partitions' leaders do not know it yet.
                 Err(error @ ChangeError::Unsettled(_)) => return Err(error.into()),
@@ -194,7 +211,7 @@ impl InsertSelect<'_> {
             Err(error) => creation_error(error),
         };
         // If the table was renamed after all, this drops nothing.
-        match change(MetaCommand::DropTable { name: table, if_exists: true }).await {
+        match change(vec![CatalogOp::Drop { kind, name, if_exists: true, keep_until: None }]).await {
             Ok(_) | Err(ChangeError::Unsettled(_)) => Err(failed),
             Err(_) => Err(ChangeError::Unknown.into()),
         }
@@ -295,9 +312,7 @@ impl InsertSelect<'_> {
         let view = self.work.view_for(self.query);
         let query = self.work.prepare(self.query, &view.meta).await;
         let query = query.map_err(|error| error.shifted(self.offset()))?;
-        let tables: Vec<Table> =
-            query.facts.tables.keys().filter_map(|table| view.meta.tables.get(table)).cloned().collect();
-        Ok(self.work.scratch(move |scratch| scratch.result_columns(&query.sql, &tables)).await??)
+        self.work.result_columns(query).await
     }
 
     /// Runs the query and converts its rows to the table's columns. `positions` has the table column of each query

@@ -25,7 +25,7 @@ use crate::answer::Answer;
 use crate::meter::Stage;
 use crate::statement::cache::{Cache, MemorySize};
 use crate::statement::gather::for_each_batch;
-use crate::statement::prepare::{EarlyStep, Query};
+use crate::statement::prepare::{EarlyStep, Names, Query};
 use crate::statement::remote::size;
 use crate::statement::{Execution, StatementError, StatementRequest, hidden_columns, system_tables};
 use crate::view::ClusterView;
@@ -183,7 +183,7 @@ impl<'a> Execution<'a> {
         let insert = move |scratch: &Scratch| found.with_results(scratch, &results);
         let sql = self.cached_or(&self.statements.with_early_results, &key, version, insert).await?;
         let Some(sql) = sql.as_deref() else { return Ok(None) };
-        Ok(Some(Query { early, ..work.prepare(sql, &view.meta).await? }))
+        Ok(Some(Query { early, ..work.prepare_as(sql, &view.meta, Names::Resolved).await? }))
     }
 
     /// The cached value under `key`, or else the result of `work`, which is then cached.
@@ -224,7 +224,7 @@ impl<'a> Execution<'a> {
     /// Runs a part of the statement as a query of its own. The future has a fixed type, because [`Self::select`] is
     /// called within itself here.
     fn select_apart(self, view: Arc<ClusterView>, sql: &'a str) -> BoxFuture<'a, Result<Answer, StatementError>> {
-        self.select(view, sql, None).boxed()
+        self.select_as(view, sql, None, Names::Resolved).boxed()
     }
 }
 

@@ -67,8 +67,9 @@ async fn a_query_of_system_tables_copies_only_the_tables_that_it_names() {
     let (control, statements) = (cluster.control(), Statements::default());
     let (asked, _) = asked("DELETE FROM t");
     let work = Execution { statements: &statements, control: &control, asked: &asked };
-    for (sql, has_table) in [("FROM raftduck.kv", false), ("FROM raftduck.kv, t", true), ("FROM other", true)] {
-        assert_eq!(work.view_for(sql).meta.table("t").is_some(), has_table, "{sql}");
+    for (sql, has_table) in [("FROM raftduck.kv", false), ("FROM raftduck.kv, t", true), ("FROM t", true)] {
+        let query = work.prepare(sql, &control.view().meta).await.unwrap();
+        assert_eq!(query.catalog.table("t").is_some(), has_table, "{sql}");
     }
 }
 

@@ -1,8 +1,8 @@
 use std::collections::BTreeSet;
 
 use parking_lot::Mutex;
-use raftduck_model::meta::Meta;
-use raftduck_model::{ColumnType, GroupId, PartitionId};
+use raftduck_model::meta::{Meta, MetaCommand};
+use raftduck_model::{ColumnType, Feature, GroupId, PartitionId};
 use raftduck_sql::{ParsedStatement, classify};
 use raftduck_wire::proto::store::store_server::Store;
 use raftduck_wire::proto::store::{MetaRequest, MetaResponse, meta_response};
@@ -153,7 +153,11 @@ async fn renamed(written: Result<RowsAnswer, StatementError>) -> (Code, Vec<Meta
     stores.set_addresses([(store, testkit::serve(catalog.clone()).await)].into());
     let table = testkit::table(vec![testkit::column("k", ColumnType::BigInt)]);
     let tables = [Table { name: "u".to_owned(), ..table }];
-    let meta = Meta { partitions: vec![testkit::partition(1)], ..Meta::from_iter(tables) };
+    let meta = Meta {
+        level: Feature::RenameTable.level(),
+        partitions: vec![testkit::partition(1)],
+        ..Meta::from_iter(tables)
+    };
     let leaders = [(GroupId::META, Leader { store, term: 1, ready: true })].into();
     let view = ClusterView { meta: Arc::new(meta), leaders, ..ClusterView::default() };
     let (control, statements) = (Control::scripted(watch::channel(Arc::new(view)).1, stores), Statements::default());
@@ -163,7 +167,8 @@ async fn renamed(written: Result<RowsAnswer, StatementError>) -> (Code, Vec<Meta
         work: Execution { statements: &statements, control: &control, asked: &asked },
         query: "SELECT 1",
     };
-    let made = insert.rename("u".to_owned(), "t".to_owned(), written, Duration::from_secs(3)).await;
+    let made =
+        insert.rename("u".to_owned(), &QualifiedName::main("t"), Existing::Fail, written, Duration::from_secs(3)).await;
     let told = catalog.0.lock().clone();
     (Problem::from(made.unwrap_err()).code(), told)
 }

@@ -1,0 +1,202 @@
+//! Turns statements about schemas, views, macros, names and comments into operations on the catalog.
+
+use std::sync::Arc;
+
+use raftduck_formats::names::distinct;
+use raftduck_model::catalog::{
+    CatalogOp, CommentTarget, Definition, Macro, ObjectKind, ObjectName, QualifiedName, SchemaName, View, ViewColumn,
+};
+use raftduck_model::meta::{Meta, MetaError};
+use raftduck_sql::head::{CatalogStatement, Commented, Existing};
+use raftduck_sql::view_path;
+use raftduck_wire::http::DdlAnswer;
+
+use super::apply;
+use crate::statement::prepare::Names;
+use crate::statement::{Execution, StatementError, offset_of};
+
+const NO_INDEX: &str = "indexes are not kept: every column has the minimum and maximum of each row group instead";
+
+pub(in crate::statement) async fn run(
+    work: Execution<'_>,
+    statement: CatalogStatement,
+) -> Result<DdlAnswer, StatementError> {
+    let done = statement.tag();
+    let ops = Planner { work, meta: work.control.view().meta.clone() }.ops(statement).await?;
+    apply(work, ops, done).await
+}
+
+struct Planner<'a> {
+    work: Execution<'a>,
+    meta: Arc<Meta>,
+}
+
+impl Planner<'_> {
+    async fn ops(&self, statement: CatalogStatement) -> Result<Vec<CatalogOp>, StatementError> {
+        let (work, meta) = (self.work, &self.meta);
+        Ok(match statement {
+            CatalogStatement::CreateSchema { name, existing } => {
+                let if_not_exists = existing == Existing::Keep;
+                // A tool that makes sure of `public` must not hide the tables that it has under this name.
+                let name = if if_not_exists {
+                    self.schema(&name)?
+                } else {
+                    self.schema(&name).map(|_| name.as_str().into())?
+                };
+                let drop =
+                    CatalogOp::DropSchema { name: name.clone(), if_exists: true, cascade: false, keep_until: None };
+                let create = CatalogOp::CreateSchema { name, if_not_exists, expires: None };
+                if existing == Existing::Replace { vec![drop, create] } else { vec![create] }
+            }
+            CatalogStatement::CreateView { name, aliases, sql, existing } => {
+                let name = work.new_name(&name).await?;
+                let offset = offset_of(&work.asked.sql, &sql);
+                let view = self.view(&name, aliases, sql).await.map_err(|error| error.shifted(offset))?;
+                self.create(name, Definition::View(view), existing)
+            }
+            CatalogStatement::CreateMacro { name, definition, existing } => {
+                let name = work.new_name(&name).await?;
+                self.check_macro(&definition).await.map_err(|error| error.map_offset(|_| None))?;
+                self.create(name, Definition::Macro(definition), existing)
+            }
+            CatalogStatement::CreateIndex { table } => {
+                let (_, name) = self.existing(ObjectKind::Table, &table)?;
+                meta.table_named(&name).ok_or_else(|| meta.missing(ObjectKind::Table, &name))?;
+                work.asked.call.notices.add(NO_INDEX);
+                Vec::new()
+            }
+            CatalogStatement::DropIndex => {
+                work.asked.call.notices.add(NO_INDEX);
+                Vec::new()
+            }
+            CatalogStatement::Drop { kind, names, if_exists, purge } => {
+                let keep_until = work.keep_until().filter(|_| !purge);
+                let names = names.iter().map(|name| self.existing(kind, name));
+                names
+                    .map(|found| found.map(|(kind, name)| CatalogOp::Drop { kind, name, if_exists, keep_until }))
+                    .collect::<Result<_, _>>()?
+            }
+            CatalogStatement::DropSchema { names, if_exists, cascade, purge } => {
+                let keep_until = work.keep_until().filter(|_| !purge);
+                let drop = |name| CatalogOp::DropSchema { name, if_exists, cascade, keep_until };
+                names.iter().map(|name| self.schema(name).map(drop)).collect::<Result<_, _>>()?
+            }
+            CatalogStatement::Undrop { name } => {
+                let path = work.search_path();
+                let is_kept =
+                    |name: &QualifiedName| meta.dropped.iter().any(|dropped| dropped.table.qualified_name() == *name);
+                let name =
+                    meta.candidates(&name, &path).into_iter().find(is_kept).unwrap_or_else(|| meta.place(&name, &path));
+                work.authorize_definition(&name)?;
+                vec![CatalogOp::Undrop { name }]
+            }
+            CatalogStatement::Rename { kind, name, to, if_exists } => {
+                let (_, name) = self.existing(kind, &name)?;
+                work.authorize_definition(&QualifiedName::new(name.schema.clone(), &to))?;
+                match meta.occupant(kind, &name) {
+                    None if if_exists => Vec::new(),
+                    // ALTER TABLE renames views too.
+                    Some(ObjectKind::View) => vec![CatalogOp::Rename { kind: ObjectKind::View, name, to }],
+                    _ => vec![CatalogOp::Rename { kind, name, to }],
+                }
+            }
+            CatalogStatement::Move { name, schema, if_exists } => {
+                let (kind, table) = self.existing(ObjectKind::Table, &name)?;
+                if table.schema.is_temporary() {
+                    return Err(StatementError::refused(
+                        "a temporary table cannot move",
+                        "copy it with CREATE TABLE … AS",
+                    ));
+                }
+                let name = meta.table_named(&table).map_or(&table.name, |table| &table.name);
+                let to = QualifiedName::new(self.schema(&schema)?, name);
+                let is_skipped = if_exists && meta.occupant(kind, &table).is_none();
+                if is_skipped { Vec::new() } else { vec![CatalogOp::MoveTable { table, to }] }
+            }
+            CatalogStatement::Comment { on, comment } => {
+                vec![CatalogOp::Comment { on: self.comment_target(on)?, comment }]
+            }
+        })
+    }
+
+    /// Resolves the name of an object that the statement changes. MACRO may stand for MACRO TABLE.
+    fn existing(&self, kind: ObjectKind, name: &ObjectName) -> Result<(ObjectKind, QualifiedName), StatementError> {
+        let resolve = |kind| (kind, self.meta.resolve(kind, name, &self.work.search_path()));
+        let kinds = [kind].into_iter().chain((kind == ObjectKind::Macro).then_some(ObjectKind::TableMacro));
+        let found = kinds.map(resolve).find(|(kind, name)| self.meta.occupant(*kind, name).is_some());
+        let (kind, name) = found.unwrap_or_else(|| resolve(kind));
+        self.work.authorize_definition(&name)?;
+        Ok((kind, name))
+    }
+
+    /// Resolves the name of a schema that the statement changes.
+    fn schema(&self, written: &str) -> Result<SchemaName, StatementError> {
+        let name = self.meta.resolve_schema(written, &self.work.search_path());
+        if name.is_temporary() {
+            return Err(MetaError::invalid(format!("the schema name {written:?} is reserved")).into());
+        }
+        self.work.authorize_definition(&QualifiedName::new(name.clone(), ""))?;
+        Ok(name)
+    }
+
+    fn comment_target(&self, on: Commented) -> Result<CommentTarget, StatementError> {
+        Ok(match on {
+            Commented::Schema(name) => CommentTarget::Schema(self.schema(&name)?),
+            Commented::Object(kind, name) => {
+                let (kind, name) = self.existing(kind, &name)?;
+                CommentTarget::Object { kind: self.meta.occupant(kind, &name).unwrap_or(kind), name }
+            }
+            Commented::Column(name, column) => {
+                CommentTarget::Column { relation: self.existing(ObjectKind::Table, &name)?.1, column }
+            }
+        })
+    }
+
+    fn create(&self, name: QualifiedName, definition: Definition, existing: Existing) -> Vec<CatalogOp> {
+        let drop = self.work.replacing(definition.kind(), &name, existing);
+        drop.into_iter()
+            .chain([CatalogOp::Create { name, definition, if_not_exists: existing == Existing::Keep }])
+            .collect()
+    }
+
+    /// Binds the query as it will be when the view is read.
+    async fn view(&self, name: &QualifiedName, aliases: Vec<String>, sql: String) -> Result<View, StatementError> {
+        let mut path = self.work.search_path().schemas;
+        path.retain(|schema| self.meta.has_schema(schema) && !schema.is_temporary());
+        let names = Names::Written(view_path(&name.schema, &path));
+        if self.work.parse_as(&sql, &self.meta, names.clone()).await?.has_parameters() {
+            return Err(StatementError::refused("a view cannot have parameters", "create a table macro"));
+        }
+        let query = self.work.prepare_as(&sql, &self.meta, names).await?;
+        let Some(found) = self.work.result_columns(query).await? else {
+            // Running the query gives the error.
+            self.work.select(self.work.view_for(&sql), &sql, None).await?;
+            return Err(StatementError::statement("the query's columns are unknown"));
+        };
+        if aliases.len() > found.len() {
+            let detail = format!("the view names {} columns, and its query has {}", aliases.len(), found.len());
+            return Err(StatementError::statement(detail));
+        }
+        let own = found.iter().map(|(name, _)| name).skip(aliases.len());
+        let names = distinct(aliases.iter().chain(own).map(String::as_str));
+        let columns = names.into_iter().zip(found).map(|(name, (_, kind))| ViewColumn { name, kind, comment: None });
+        Ok(View { sql, aliases, columns: columns.collect(), path })
+    }
+
+    /// Checks the syntax, and the tables and functions that the macro names. Its columns depend on the arguments.
+    async fn check_macro(&self, definition: &Macro) -> Result<(), StatementError> {
+        for overload in &definition.overloads {
+            let kinds = overload.parameters.iter().filter_map(|parameter| parameter.kind.as_ref());
+            let values = overload.parameters.iter().filter_map(|parameter| parameter.default.as_ref());
+            let items = values.chain([&overload.body]).map(|value| format!("({value}\n)"));
+            let items: Vec<String> = items.chain(kinds.map(|kind| format!("CAST(NULL AS {kind}\n)"))).collect();
+            if self.work.parse(&format!("SELECT {}", items.join(", ")), &self.meta).await?.has_parameters() {
+                return Err(StatementError::statement("a macro cannot contain $1 or ?: give it a parameter instead"));
+            }
+            if definition.is_table {
+                self.work.parse(&overload.body, &self.meta).await?;
+            }
+        }
+        Ok(())
+    }
+}
