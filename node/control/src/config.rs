@@ -72,6 +72,8 @@ pub struct Limits {
     /// The size in bytes from which on stores exchange the rows of a table, if that lets them run a query. They send
     /// this process all rows of smaller ones.
     pub min_exchange_bytes: u64,
+    /// How long a dropped table can be brought back.
+    pub keep_dropped: Duration,
 }
 
 impl Default for Limits {
@@ -88,6 +90,7 @@ impl Default for Limits {
             drain_time: Duration::from_secs(50),
             // An exchange starts a process on each store, which takes as long as sending a few MiB.
             min_exchange_bytes: 32 << 20,
+            keep_dropped: Duration::from_secs(60 * 60),
         }
     }
 }

@@ -183,6 +183,9 @@ pub(crate) struct ControlOptions {
     /// How long new rows wait while stores have no room for them, from 100ms to 30s. The request then gets 429.
     #[arg(long, env = "RAFTDUCK_BUSY_WAIT", default_value = "500ms", value_name = "TIME", help_heading = "Resources")]
     pub busy_wait: Time,
+    /// How long UNDROP TABLE can bring a dropped table back. Its space is freed earlier if a volume runs short.
+    #[arg(long, env = "RAFTDUCK_KEEP_DROPPED", default_value = "1h", value_name = "TIME", help_heading = "Resources")]
+    pub keep_dropped: Time,
     /// The size of a table from which on stores exchange its rows, for tests with small tables.
     #[arg(long, env = "RAFTDUCK_EXCHANGE_FROM", value_name = "BYTES", hide = true)]
     pub exchange_from: Option<ByteSize>,
@@ -233,6 +236,7 @@ impl ControlOptions {
             limits: Limits {
                 bodies_bytes: limits.bodies_bytes.min(bodies),
                 busy_wait,
+                keep_dropped: self.keep_dropped.0,
                 min_exchange_bytes: self.exchange_from.map_or(limits.min_exchange_bytes, |bytes| bytes.0),
                 ..limits
             },

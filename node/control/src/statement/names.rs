@@ -100,7 +100,7 @@ impl Execution<'_> {
 
     /// Until when a table that is dropped now can be brought back.
     pub(super) fn keep_until(self) -> Option<u64> {
-        Some(std::time::Duration::from_secs(3600)).filter(|time| !time.is_zero()).map(temporary::from_now)
+        Some(self.control.limits.keep_dropped).filter(|time| !time.is_zero()).map(temporary::from_now)
     }
 
     /// Whether a newer catalog could give the statement another meaning although its tables are unchanged. No store

@@ -86,11 +86,10 @@ impl Catalog {
 
     /// All that `name` may mean, in the order of the search.
     pub fn candidates(&self, name: &ObjectName, path: &SearchPath) -> Vec<QualifiedName> {
-        let schemas = match written_schema(name) {
+        let schemas = match name.schema.as_deref() {
             Some(schema) => vec![self.resolve_schema(schema, path)],
             None => {
-                let temporary =
-                    path.temporary.clone().filter(|schema| name.schema.is_none() && self.has_schema(schema));
+                let temporary = path.temporary.clone().filter(|schema| self.has_schema(schema));
                 let listed = path.schemas.iter().map(|schema| self.resolve_schema(schema, path));
                 temporary.into_iter().chain(listed).chain([SchemaName::MAIN]).collect()
             }
@@ -100,7 +99,7 @@ impl Catalog {
 
     /// The full name of a new object.
     pub fn place(&self, name: &ObjectName, path: &SearchPath) -> QualifiedName {
-        let schema = written_schema(name).map(|schema| self.resolve_schema(schema, path));
+        let schema = name.schema.as_deref().map(|schema| self.resolve_schema(schema, path));
         QualifiedName::new(schema.unwrap_or_else(|| self.current_schema(path)), &name.name)
     }
 
@@ -123,9 +122,4 @@ impl Catalog {
             None => name,
         }
     }
-}
-
-/// In `raftduck.t`, the first part is the database.
-fn written_schema(name: &ObjectName) -> Option<&str> {
-    name.schema.as_deref().filter(|schema| !schema.eq_ignore_ascii_case(DATABASE))
 }

@@ -1,7 +1,7 @@
 //! Resolves tables and views, and the columns that are qualified with their names.
 
 use raftduck_model::catalog::{
-    DATABASE, Definition, Object, ObjectKind, ObjectName, QualifiedName, SchemaName, SearchPath, View,
+    Definition, Object, ObjectKind, ObjectName, QualifiedName, SchemaName, SearchPath, View,
 };
 use raftduck_model::{ObjectId, Table};
 
@@ -49,7 +49,7 @@ impl<E: Environment> Resolver<'_, E> {
             catalog.object(ObjectKind::View, &name)
         {
             self.view(node, *id, name, view)?;
-        } else if written.schema.is_some() && schema.is_system() || !catalog.has_schema(&name.schema) {
+        } else if !catalog.has_schema(&name.schema) {
             return Err(elsewhere().into());
         } else {
             return Err(CheckError::NoSuchTable(written.to_string(), offset).into());
@@ -149,9 +149,8 @@ impl<E: Environment> Resolver<'_, E> {
             let written = ObjectName::from_parts(&names[..length])?;
             let schema = written.schema?;
             let resolved = self.catalog.resolve_schema(&schema, &self.scope.path);
-            let is_it = |own: &SchemaName| *own == resolved || schema.eq_ignore_ascii_case(DATABASE);
             let binding = self.scope.relations.iter().rfind(|binding| {
-                binding.written.eq_ignore_ascii_case(&written.name) && binding.schema.as_ref().is_some_and(is_it)
+                binding.written.eq_ignore_ascii_case(&written.name) && binding.schema.as_ref() == Some(&resolved)
             })?;
             let is_right = !binding.is_changed && length == 2 && schema.eq_ignore_ascii_case("main");
             (!is_right).then(|| (length, binding.alias.clone()))
