@@ -18,9 +18,11 @@ use crate::cluster::{Cluster, TIMEOUT};
 use crate::content::{self, Batch, SPREAD_ROWS, mix};
 use crate::wait;
 
+mod large_updates;
 mod updates;
 
 pub(crate) use updates::OF_UPDATES;
+pub use large_updates::LargeUpdates;
 pub use updates::Updates;
 
 /// With `unusual`, one of this many batches is large.

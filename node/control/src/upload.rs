@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use raftduck_formats::{Body, IngestError, MESSAGE_BYTES, MemoryReserver, ReserveError};
-use raftduck_model::{BodyDigest, Column};
+use raftduck_model::{OnConflict, BodyDigest, Column};
 use raftduck_wire::http::RowsAnswer;
 use tokio::time::Instant;
 
@@ -31,6 +31,7 @@ pub struct Options {
     pub create: bool,
     /// The partition key of a table that is created. Without one, the rows of a request stay together.
     pub partition_key: Option<String>,
+    pub on_conflict: OnConflict,
 }
 
 /// Rows that a client sent for a table.
@@ -50,7 +51,7 @@ pub struct Upload<'a> {
 impl Upload<'_> {
     /// Writes the rows to the table of this name.
     pub async fn to_table(&self, name: &str, options: &Options) -> Result<RowsAnswer, Problem> {
-        self.write(|| self.target(name, options, self.session.bearer().role)).await
+        self.write(options.on_conflict, || self.target(name, options, self.session.bearer().role)).await
     }
 
     /// Writes the rows to a table that a server defines, partitioned by its first column. Any writer may create it.
@@ -61,11 +62,11 @@ impl Upload<'_> {
                 None => Target::New { name: name.to_owned(), columns: columns.to_vec(), key: Some(0) },
             })
         };
-        self.write(target).await
+        self.write(OnConflict::Fail, target).await
     }
 
     /// Writes the rows to `target`, which is asked again if this gateway's catalog turns out to be outdated.
-    async fn write<F>(&self, target: impl Fn() -> F) -> Result<RowsAnswer, Problem>
+    async fn write<F>(&self, on_conflict: OnConflict, target: impl Fn() -> F) -> Result<RowsAnswer, Problem>
     where
         F: Future<Output = Result<Target, Problem>>,
     {
@@ -75,7 +76,10 @@ impl Upload<'_> {
         let notes = Mutex::default();
         let write = || async {
             let write = Write { target: target().await?, key, digest, meter: self.meter.clone(), deadline };
-            write::write(&gateway.control, write, |splitter| self.parse_and_split(splitter, &notes)).await
+if on_conflict != OnConflict::Fail && !matches!(&write.target, Target::Table(table) if !table.primary_key.is_empty()) {
+return Err(Problem::new(Code::BadTable, "on_conflict needs a table with a PRIMARY KEY").hint("make it with CREATE TABLE"));
+}
+write::upsert(&gateway.control, write, on_conflict, |splitter| self.parse_and_split(splitter, &notes)).await
         };
         let answer = catalog::with_current_catalog(&gateway.control, deadline, false, staleness, write).await?;
         Ok(RowsAnswer { notes: notes.into_inner(), ..answer })
@@ -227,7 +231,7 @@ mod tests {
             meter: Meter::default(),
             deadline: Instant::now() + Duration::from_secs(60),
         };
-        let target = upload.target("t", &Options { create: true, partition_key: None }, Role::Write).await;
+        let target = upload.target("t", &Options { create: true, ..Options::default() }, Role::Write).await;
         assert!(matches!(target.unwrap(), Target::Table(table) if table.name == "t"));
     }
 }

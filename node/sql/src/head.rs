@@ -10,15 +10,20 @@ use crate::token::{Kind, Token, tokens};
 mod alter;
 mod catalog;
 mod change;
+mod conflict;
 mod create;
 mod create_object;
 mod drop;
 mod insert;
+mod merge;
 mod parse;
 mod parser;
 mod sequence;
 mod show;
 mod with;
+
+pub use conflict::{Conflict, ConflictAction};
+pub use merge::{Match, Merge, MergeAction, MergeClause, MergeValues};
 
 pub use catalog::{CatalogStatement, Commented, Existing};
 pub use sequence::{IdentityColumn, extract_identities};
@@ -57,7 +62,7 @@ pub enum ParsedStatement {
     },
     CreateTableAs(CreateTable),
     InsertSelect(Insert),
-    /// UPDATE, DELETE and TRUNCATE.
+    /// UPDATE, DELETE, TRUNCATE and MERGE.
     Change(Change),
     InsertValues(Insert),
 }
@@ -97,15 +102,30 @@ pub struct CreateTable {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Insert {
     pub table: ObjectName,
+    /// The name by which the statement refers to the table.
+    pub alias: String,
     /// The listed columns. None if the statement has no list of columns.
     pub columns: Option<Vec<String>>,
     /// BY NAME: each column of the query is written to the table's column of the same name.
     pub by_name: bool,
     /// The query with the statement's WITH clause, or everything from VALUES on, which DuckDB parses as a query too.
     pub rows: String,
+    pub conflict: Option<Conflict>,
+    /// The items after RETURNING.
+    pub returning: Vec<Range<usize>>,
 }
 
-/// The parts of an UPDATE, DELETE or TRUNCATE. Ranges are byte offsets in the statement.
+impl Insert {
+    /// Whether it has neither a conflict clause nor RETURNING.
+    pub fn is_plain(&self) -> bool {
+        self.conflict.is_none() && self.returning.is_empty()
+    }
+}
+
+/// A column that gets a new value, and the expression for it.
+pub type Assignment = (String, Range<usize>);
+
+/// The parts of an UPDATE, DELETE, TRUNCATE or MERGE. Ranges are byte offsets in the statement.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Change {
     pub table: ObjectName,
@@ -118,9 +138,23 @@ pub struct Change {
     /// The tables to join with, after USING or FROM.
     pub others: Option<Range<usize>>,
     /// The columns that UPDATE sets, and the expressions for them. None for other statements.
-    pub set: Option<Vec<(String, Range<usize>)>>,
+    pub set: Option<Vec<Assignment>>,
     /// The condition after WHERE.
     pub filter: Option<Range<usize>>,
+    pub merge: Option<Box<Merge>>,
+    /// The items after RETURNING.
+    pub returning: Vec<Range<usize>>,
+}
+
+impl Change {
+    /// The statement's name. TRUNCATE counts as DELETE.
+    pub fn tag(&self) -> &'static str {
+        match (&self.merge, &self.set) {
+            (Some(_), _) => "MERGE",
+            (None, Some(_)) => "UPDATE",
+            (None, None) => "DELETE",
+        }
+    }
 }
 
 /// Why a statement is refused.

@@ -91,6 +91,10 @@ pub(crate) struct IngestOptions {
     /// The new table's partition key [default: none, and the rows of a request stay together].
     #[arg(long, value_name = "COLUMN", requires = "create")]
     pub partition_key: Option<String>,
+    /// What to do with rows whose primary key is taken. `replace` and `ignore` send one request at a time, so that the
+    /// order of the rows decides [default: error].
+    #[arg(long, value_name = "ACTION", value_parser = ["error", "replace", "ignore"], conflicts_with = "create")]
+    pub on_conflict: Option<String>,
     /// Prints how the files would be read, the columns and the first rows, and writes nothing. Without a table, this
     /// needs no server.
     #[arg(long)]

@@ -117,6 +117,8 @@ pub struct RowsOptions {
     pub create: bool,
     /// The partition key of the created table. If absent, it has none.
     pub partition_key: Option<String>,
+    /// `replace` or `ignore`, for rows whose primary key is taken. If absent, they are an error.
+    pub on_conflict: Option<String>,
     /// `gzip` or `zstd`, if the body is compressed.
     pub encoding: Option<&'static str>,
     /// How the body is read, as query parameters such as `separator`.
@@ -169,6 +171,9 @@ impl Client {
             if let Some(column) = &options.partition_key {
                 call = call.query(&[("partition_key", column)]);
             }
+if let Some(action) = &options.on_conflict {
+call = call.query(&[("on_conflict", action)]);
+}
             call.query(&options.dialect)
         })
         .await

@@ -19,6 +19,7 @@ mod many_workers;
 mod memory;
 mod plain_endpoints;
 mod postgres;
+mod primary_keys;
 mod queues;
 mod recovery;
 mod replicated;

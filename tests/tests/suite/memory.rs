@@ -9,7 +9,7 @@ use raftduck_tests::cluster::{Cluster, ClusterConfig, TIMEOUT};
 use raftduck_tests::content::rows;
 use raftduck_tests::launch::TOKEN;
 use raftduck_tests::{process, wait};
-use raftduck_wire::client::{ClientError, direct};
+use raftduck_wire::client::direct;
 use raftduck_wire::http::{SqlRequest, media};
 use reqwest::StatusCode;
 use serde_json::{Value, json};
@@ -173,8 +173,9 @@ async fn stress_a_new_table_may_get_more_rows_than_the_gateway_may_hold() -> Res
         let sql = format!("INSERT INTO a SELECT i, repeat(md5(i::VARCHAR), 8) FROM {rows}");
         client.insert_sql(&SqlRequest::new(sql), None).await?;
     }
-    let refused = client.insert_sql(&SqlRequest::new("INSERT INTO a FROM a"), None).await;
-    ensure!(refused.as_ref().err().and_then(ClientError::code) == Some("too_large"), "{refused:?}");
+client.ddl("CREATE TABLE c (i BIGINT, s VARCHAR)").await?;
+let spooled = client.insert_sql(&SqlRequest::new("INSERT INTO c FROM a"), None).await?;
+ensure!(spooled.rows == 400_000, "{spooled:?}");
     for again in [false, true] {
         let copy = SqlRequest::new("CREATE TABLE b PARTITIONED BY (i) AS FROM a");
         let copied = client.insert_sql(&copy, Some("copy")).await?;

@@ -34,6 +34,26 @@ impl AppendError {
         unknown || !self.written.is_empty() || !self.partly.is_empty()
     }
 
+    /// Whether parts were refused for rows that others have changed or inserted, and no other outcome is open or final.
+    pub(crate) fn has_only_conflicts(&self) -> bool {
+        let conflicts = |failure: &Failure| matches!(failure, Failure::Final(PermanentFailure::Overtaken | PermanentFailure::DuplicateKey { .. }));
+        let untouched = |failure: &Failure| conflicts(failure) || matches!(failure, Failure::NotWritten(_));
+        self.failed.values().any(conflicts) && self.failed.values().all(untouched)
+    }
+
+    /// Why the first of the refused partitions was refused.
+    pub(crate) fn refusal(&self) -> Option<&PermanentFailure> {
+        self.failed.values().find_map(|failure| if let Failure::Final(reason) = failure { Some(reason) } else { None })
+    }
+
+    /// A primary key that was taken.
+    pub(crate) fn duplicate_key(&self) -> Option<&str> {
+        self.failed.values().find_map(|failure| match failure {
+            Failure::Final(PermanentFailure::DuplicateKey { key, .. }) => Some(key.as_str()),
+            _ => None,
+        })
+    }
+
     /// The body digest that is recorded under a part's key, if the part was refused because of it.
     pub(crate) fn remembered(&self) -> Option<BodyDigest> {
         self.failed.values().find_map(|failure| match failure {

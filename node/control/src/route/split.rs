@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use std::num::NonZeroU32;
 
 use arrow::array::{Array, AsArray, RecordBatch, UInt32Array};
-use arrow::compute::take_record_batch;
+use arrow::compute::{filter_record_batch, take_record_batch};
 use arrow::datatypes::DataType;
 use arrow::error::ArrowError;
 use bytes::Bytes;
@@ -193,9 +193,26 @@ pub(crate) fn split(batch: &RecordBatch, table: &Table, spread: Spread) -> Resul
     Ok(chunks)
 }
 
-/// Whether no row takes more than [`MOST_ROW_BYTES`].
-pub(crate) fn all_fit(batch: &RecordBatch) -> bool {
-    row_sizes(batch).iter().all(|size| *size <= MOST_ROW_BYTES)
+/// Cuts a batch into slices of at most `bytes`, or of one row.
+pub(crate) fn slices(batch: &RecordBatch, bytes: usize) -> Vec<RecordBatch> {
+    let all: Vec<u32> = (0..batch.num_rows() as u32).collect();
+    let runs = cut_at(&all, &row_sizes(batch), bytes as u64).into_iter();
+    runs.filter_map(|run| Some(batch.slice(*run.first()? as usize, run.len()))).collect()
+}
+
+/// Of the rows with the same primary key, leaves the one that `kept` chooses.
+pub(crate) fn one_row_per_key(batch: &RecordBatch, table: &Table, kept: fn(&PrimaryKeys) -> Vec<bool>) -> Result<RecordBatch, SplitError> {
+    Ok(filter_record_batch(batch, &kept(&PrimaryKeys::of(batch, table)?).into())?)
+}
+
+/// The indices of each partition's rows. Without a partition key, all are in the home partition.
+pub(crate) fn partitions_of(batch: &RecordBatch, table: &Table, spread: Spread) -> Result<BTreeMap<PartitionId, Vec<u32>>, SplitError> {
+let partition = match table.key() {
+Some(key) => return by_key(batch, table, key, spread.partitions),
+None if table.is_replicated() => PartitionId(spread.partitions.get() + 1),
+None => spread.home,
+};
+Ok(BTreeMap::from([(partition, (0..batch.num_rows() as u32).collect())]))
 }
 
 /// The indices of each partition's rows.
@@ -218,10 +235,14 @@ fn numbered(partition: PartitionId, encoded: Vec<Encoded>) -> impl Iterator<Item
 
 /// Cuts the rows into runs below [`PART_BYTES`], each of at least one row.
 pub(crate) fn cut<'a>(rows: &'a [u32], sizes: &[u64]) -> Vec<&'a [u32]> {
+cut_at(rows, sizes, PART_BYTES)
+}
+
+fn cut_at<'a>(rows: &'a [u32], sizes: &[u64], most: u64) -> Vec<&'a [u32]> {
     let (mut chunks, mut start, mut bytes) = (Vec::new(), 0, 0_u64);
     for (place, row) in rows.iter().enumerate() {
         let size = sizes.get(*row as usize).copied().unwrap_or(ROW_BYTES);
-        if place > start && bytes.saturating_add(size) > PART_BYTES {
+        if place > start && bytes.saturating_add(size) > most {
             chunks.extend(rows.get(start..place));
             (start, bytes) = (place, 0);
         }

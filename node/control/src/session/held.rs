@@ -12,6 +12,7 @@ use raftduck_model::catalog::ObjectName;
 use raftduck_model::hash::body_digest;
 use raftduck_model::{BodyDigest, Table};
 use raftduck_rows::batch;
+use raftduck_rows::primary_key::{PrimaryKeys, describe};
 
 use super::state::Transaction;
 use super::transaction::{HeldRows, Position, size_of_rows};
@@ -19,6 +20,7 @@ use super::{Session, TransactionStatus};
 use crate::caller::{Caller, Role};
 use crate::meter::Meter;
 use crate::problem::{Code, Problem};
+use crate::route::SplitError;
 use crate::statement::{self, Statement, StatementOutcome, StatementRequest, held};
 use crate::write::{self, Splitter, Target, Write};
 
@@ -89,8 +91,10 @@ impl Session {
         let key = asked.call().key.as_deref();
         if statement.is_plain_insert() {
             let (table, rows) = Box::pin(held::rows_of(control, statements, asked)).await?;
+Box::pin(self.check_keys(&table, &rows, key.is_some())).await?;
+let returned = Box::pin(held::returned(control, statements, asked, &table, &rows)).await?;
             let answer = asked.rows_answer(&table, rows.num_rows() as u64, false);
-            return self.insert(table, rows, key).await.map(|()| StatementOutcome::Written(answer));
+            return self.insert(table, rows, key).await.map(|()| returned.map_or(StatementOutcome::Written(answer), StatementOutcome::Answer));
         }
         self.store_early(key).await?;
         let outcome = run().await;
@@ -99,6 +103,20 @@ impl Session {
             self.record(None, format!("{:.80}", words.join(" ")), outcome.as_ref().err());
         }
         outcome
+    }
+
+    /// Reports a duplicate primary key at its INSERT, where clients expect it. Storing the rows checks them again.
+    async fn check_keys(&self, table: &Table, rows: &RecordBatch, may_be_retry: bool) -> Result<(), Problem> {
+        // An implicit transaction commits right away, and a retry would find its own rows.
+        if table.primary_key.is_empty() || may_be_retry || self.transaction_status() == TransactionStatus::Idle {
+            return Ok(());
+        }
+        let keys = PrimaryKeys::of(rows, table).map_err(|error| Problem::internal(&error))?;
+        write::probe(&self.gateway().control, table, rows).await?;
+        match self.in_transaction(|open| open.writes.take_keys(table.id, &keys)).flatten() {
+            Some(row) => Err(SplitError::DuplicateKey { row: row as u64 + 1, key: describe(rows, table, row) }.into()),
+            None => Ok(()),
+        }
     }
 
     /// Stores the held rows if a query has to see some of them.

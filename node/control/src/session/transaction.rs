@@ -1,11 +1,12 @@
 //! The writes of a transaction: rows that are held until it commits, and changes that have taken effect.
 
-use std::collections::VecDeque;
+use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 
 use arrow::array::RecordBatch;
 use raftduck_formats::MemoryReserver;
 use raftduck_model::{Table, TableId};
+use raftduck_rows::primary_key::PrimaryKeys;
 use raftduck_rows::batch::held_bytes;
 
 use crate::problem::{Code, Problem};
@@ -24,6 +25,8 @@ pub(super) type Position = u64;
 pub(super) struct Writes {
     position: Position,
     held: Vec<HeldRows>,
+    /// The primary keys of held rows, with the position before their statement.
+    keys: HashMap<(TableId, Box<[u8]>), Position>,
     bytes: usize,
     room: Option<MemoryReserver>,
     /// What cannot be undone any more, with the position of its last write.
@@ -59,6 +62,16 @@ impl Writes {
         self.bytes <= HELD_BYTES && self.room.get_or_insert(room)(2 * self.bytes).is_ok()
     }
 
+    /// Notes the primary keys of rows that are about to be held. Returns the first row whose key a held row has.
+    pub(super) fn take_keys(&mut self, table: TableId, keys: &PrimaryKeys) -> Option<usize> {
+        let taken = keys.iter().position(|key| self.keys.contains_key(&(table, key.into())));
+        for key in keys.iter().filter(|_| taken.is_none()) {
+            self.bytes += size_of::<((TableId, Box<[u8]>), Position)>() + key.len();
+            self.keys.insert((table, key.into()), self.position);
+        }
+        taken
+    }
+
     pub(super) fn held_tables(&self) -> Vec<TableId> {
         self.held.iter().map(|held| held.table.id).collect()
     }
@@ -66,6 +79,7 @@ impl Writes {
     /// Takes the held rows, with the memory that is reserved for them.
     pub(super) fn take(&mut self) -> (Vec<HeldRows>, Option<MemoryReserver>) {
         self.bytes = 0;
+self.keys = HashMap::new();
         (std::mem::take(&mut self.held), self.room.take())
     }
 
@@ -93,6 +107,7 @@ impl Writes {
 
     /// Drops the rows that were added after a position. Fails if that does not undo all writes since then.
     pub(super) fn roll_back(&mut self, position: Position) -> Result<(), Problem> {
+self.keys.retain(|_, before| *before < position);
         self.held.retain_mut(|held| {
             while let Some((_, rows)) = held.batches.pop_if(|(at, _)| *at > position) {
                 self.bytes -= size_of_rows(&rows);

@@ -4,6 +4,7 @@ use arrow::datatypes::SchemaRef;
 use raftduck_model::ident::quote;
 use raftduck_sql::{Param, Params, ParsedStatement};
 
+use super::dml::returning;
 use super::{Execution, Statement, StatementError, StatementOutcome, StatementRequest, Statements, offset_of};
 use crate::catalog::with_current_catalog;
 use crate::control::Control;
@@ -49,6 +50,9 @@ pub(crate) async fn describe(
 
 impl Execution<'_> {
     async fn result_schema(self) -> Result<Option<SchemaRef>, StatementError> {
+if let Some(returned) = Box::pin(returning::of_unwritten(self, None)).await? {
+return Ok(Some(returned.schema));
+}
         if let ParsedStatement::Select { text, explain: None } = &*self.asked.head
             && let Some(schema) =
                 self.schema_of(text).await.map_err(|error| error.shifted(offset_of(&self.asked.sql, text)))?

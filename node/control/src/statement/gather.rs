@@ -7,6 +7,7 @@ use arrow::array::RecordBatch;
 use futures::StreamExt;
 use raftduck_formats::ReserveError;
 use raftduck_rows::batch::{list_item_count, value_bytes};
+use raftduck_wire::http::{Consistency, Partial};
 use tokio::time::{sleep, timeout_at};
 
 use super::{Execution, StatementError, StatementRequest};
@@ -50,6 +51,21 @@ pub(super) async fn gather(
     Ok((rows, end.unwrap_or_default()))
 }
 
+/// Begins a query whose rows are too many to gather, and are read by [`next_rows`].
+pub(super) async fn open(work: Execution<'_>, view: Arc<ClusterView>, sql: &str) -> Result<ResultStream, StatementError> {
+    let asked = StatementRequest { consistency: Consistency::Linearizable, partial: Partial::Deny, max_rows: None, ..work.asked.clone() };
+    // The attempt to gather them may have taken all of the memory.
+    reserve(&asked, 0)?;
+    let answer = timeout_at(asked.deadline, Box::pin(Execution { asked: &asked, ..work }.select(view, sql, None)));
+    let answer = asked.unless_cancelled(answer).await?.unwrap_or_else(|_| Err(asked.timeout_error()));
+    Ok(answer.map_err(|error| error.map_offset(|_| None))?.pieces)
+}
+
+/// Reserves memory for writing rows of this size, instead of what the statement had reserved.
+pub(super) fn reserve(asked: &StatementRequest, bytes: usize) -> Result<(), StatementError> {
+    (asked.call.room)(COPIES * bytes).map_err(|no_room| refused(no_room, bytes))
+}
+
 /// Reads an answer until its rows have `enough` bytes. Reserves memory for them as they arrive. If the answer has ended,
 /// also returns whether `max_rows` truncated it.
 pub(super) async fn next_rows(
@@ -62,7 +78,7 @@ pub(super) async fn next_rows(
         match next(asked, pieces).await? {
             ResultItem::Rows(batch) => {
                 bytes += value_bytes(&batch) + ROW_BYTES * (batch.num_rows() + list_item_count(&batch));
-                (asked.call.room)(COPIES * bytes).map_err(|no_room| refused(no_room, bytes))?;
+                reserve(asked, bytes)?;
                 rows.push(batch);
             }
             ResultItem::End { truncated } => return Ok((rows, Some(truncated))),

@@ -65,30 +65,38 @@ impl Statement {
     pub fn returns_rows(&self) -> bool {
         match &self.kind {
             StatementKind::Session(statement) => matches!(statement, SessionStatement::Show(_)),
-            StatementKind::Database(_) => self.is_read_only(),
+            StatementKind::Database(head) => match &**head {
+ParsedStatement::InsertValues(insert) | ParsedStatement::InsertSelect(insert) => !insert.returning.is_empty(),
+ParsedStatement::Change(change) => !change.returning.is_empty(),
+_ => self.is_read_only(),
+},
         }
     }
 
     /// Whether it only adds the rows that it lists, so that a transaction can hold them.
     pub(crate) fn is_plain_insert(&self) -> bool {
-        self.head().is_some_and(|head| matches!(**head, ParsedStatement::InsertValues(_)))
+        self.head().is_some_and(|head| matches!(&**head, ParsedStatement::InsertValues(insert) if insert.conflict.is_none()))
     }
 
     /// The numbers, or names in lower case, of its parameters.
     pub(crate) fn parameters(&self) -> BTreeSet<String> {
-        let mut unnamed = 1_usize..;
-        let parameters = scan(&self.sql).filter(|token| token.kind == token::Kind::Parameter);
-        let names = parameters.filter_map(|token| match token.text.get(1..)? {
-            "" => unnamed.next().map(|number| number.to_string()),
-            name => Some(name.to_ascii_lowercase()),
-        });
-        names.collect()
+parameters_in(&self.sql)
     }
 
     /// The highest number of a parameter.
     pub fn parameter_count(&self) -> usize {
         self.parameters().iter().filter_map(|name| name.parse::<u16>().ok()).max().unwrap_or(0).into()
     }
+}
+
+pub(super) fn parameters_in(sql: &str) -> BTreeSet<String> {
+        let mut unnamed = 1_usize..;
+        let parameters = scan(sql).filter(|token| token.kind == token::Kind::Parameter);
+        let names = parameters.filter_map(|token| match token.text.get(1..)? {
+            "" => unnamed.next().map(|number| number.to_string()),
+            name => Some(name.to_ascii_lowercase()),
+        });
+        names.collect()
 }
 
 fn tag(sql: &str, head: &ParsedStatement) -> Arc<str> {
@@ -101,7 +109,7 @@ fn tag(sql: &str, head: &ParsedStatement) -> Arc<str> {
         (_, "CREATE" | "DROP" | "ALTER" | "UNDROP") => format!("{first} {}", words.next().unwrap_or_default()).into(),
         (_, "TRUNCATE") => "TRUNCATE TABLE".into(),
         (ParsedStatement::InsertValues(_) | ParsedStatement::InsertSelect(_), _) => "INSERT".into(),
-        (ParsedStatement::Change(change), "WITH") => if change.set.is_some() { "UPDATE" } else { "DELETE" }.into(),
+        (ParsedStatement::Change(change), "WITH") => change.tag().into(),
         _ => first.into(),
     }
 }

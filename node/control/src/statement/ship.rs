@@ -26,6 +26,7 @@ use crate::scratch::ScratchError;
 
 mod answer_cache;
 mod exchange;
+pub(super) mod local;
 pub(super) mod process_pool;
 mod slow_reader;
 mod states;

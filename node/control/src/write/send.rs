@@ -5,12 +5,11 @@ use tokio::time::Instant;
 
 use super::fingerprint::Fingerprint;
 use super::key::{KeyedRequest, first_rows_register};
-use crate::control::Control;
 use crate::meter::Meter;
-use crate::route::{AppendError, Appended, Chunk, Order, Part, SplitError};
+use crate::route::{AppendError, Appended, Chunk, Order, Part, Router, SplitError};
 
 pub(super) struct Sender<'a> {
-    pub control: &'a Control,
+    pub router: &'a Router,
     /// `None` if the client sent no key.
     pub keyed: Option<&'a KeyedRequest<'a>>,
     /// The request's name, from [`name`](super::name::name).
@@ -50,7 +49,7 @@ impl Sender<'_> {
             }
             None => Order::AtOnce,
         };
-        let outcome = self.control.router.append(table, parts, order, self.deadline).await;
+        let outcome = self.router.append(table, parts, order, self.deadline).await;
         Ok(Sent { key, outcome })
     }
 }

@@ -2,11 +2,10 @@
 
 use std::ops::Range;
 
-use raftduck_model::catalog::ObjectName;
 use raftduck_model::limits::COLUMNS;
 
 use super::parser::Parser;
-use super::{Change, HeadError, ParsedStatement};
+use super::{Assignment, Change, HeadError, ParsedStatement};
 use crate::token::{Kind, Token};
 
 /// Keywords that cannot follow a condition, except within brackets. Otherwise the condition would continue like a
@@ -17,34 +16,37 @@ const QUERY_KEYWORDS: [&str; 12] = [
     "USING",
 ];
 
-/// A column that an UPDATE sets, and the expression for it.
-type Assignment = (String, Range<usize>);
-
 impl Parser<'_> {
     /// Parses the rest of a DELETE after its first word.
     pub(super) fn delete(&mut self, with: Option<Range<usize>>) -> Result<ParsedStatement, HeadError> {
         self.expect_word("FROM")?;
-        let (table, alias, target) = self.parse_target(&["USING", "WHERE", "RETURNING"])?;
+        let change = self.parse_target(with, &["USING", "WHERE", "RETURNING"])?;
         let others = self.take("USING").then(|| self.read_until(&["WHERE", "RETURNING"])).transpose()?;
-        self.finish_change(Change { table, alias, with, target, others, set: None, filter: None })
+        self.finish_change(Change { others, ..change })
     }
 
     /// Parses the rest of an UPDATE after its first word.
     pub(super) fn update(&mut self, with: Option<Range<usize>>) -> Result<ParsedStatement, HeadError> {
-        let (table, alias, target) = self.parse_target(&["SET"])?;
+        let change = self.parse_target(with, &["SET"])?;
+let set = Some(self.assignments(&change.alias)?);
+let others = self.take("FROM").then(|| self.read_until(&["WHERE", "RETURNING"])).transpose()?;
+self.finish_change(Change { others, set, ..change })
+}
+
+/// Parses SET and what follows it.
+pub(super) fn assignments(&mut self, alias: &str) -> Result<Vec<Assignment>, HeadError> {
         self.expect_word("SET")?;
         let mut set: Vec<Assignment> = Vec::new();
         while set.is_empty() || self.take_symbol(',') {
             if self.take_symbol('(') {
-                self.assign_several(&alias, &mut set)?;
+                self.assign_several(alias, &mut set)?;
                 continue;
             }
-            let column = self.assigned_column(&alias, &set)?;
+            let column = self.assigned_column(alias, &set)?;
             self.expect_symbol('=', "'='")?;
-            set.push((column, self.read_until(&[",", "FROM", "WHERE", "RETURNING"])?));
+            set.push((column, self.read_until(&[",", "FROM", "WHERE", "RETURNING", "WHEN"])?));
         }
-        let others = self.take("FROM").then(|| self.read_until(&["WHERE", "RETURNING"])).transpose()?;
-        self.finish_change(Change { table, alias, with, target, others, set: Some(set), filter: None })
+Ok(set)
     }
 
     /// Parses `(a, b) = (1, 2)` after the first bracket.
@@ -92,13 +94,12 @@ impl Parser<'_> {
     /// Parses the rest of a TRUNCATE after its first word.
     pub(super) fn truncate(&mut self) -> Result<ParsedStatement, HeadError> {
         self.take("TABLE");
-        let (table, alias, target) = self.parse_target(&["WHERE"])?;
-        let change = Change { table, alias, with: None, target, others: None, set: None, filter: None };
+        let change = self.parse_target(None, &["WHERE"])?;
         self.end(ParsedStatement::Change(change))
     }
 
     /// Parses the table to change and its alias. The words in `next` may follow it, and are not read as an alias.
-    fn parse_target(&mut self, next: &[&str]) -> Result<(ObjectName, String, Range<usize>), HeadError> {
+    pub(super) fn parse_target(&mut self, with: Option<Range<usize>>, next: &[&str]) -> Result<Change, HeadError> {
         let from = self.offset();
         let table = self.object_name()?;
         let named = self.take("AS") || self.peek().is_some_and(|token| token.name().is_some());
@@ -108,7 +109,8 @@ impl Parser<'_> {
         } else {
             table.name.clone()
         };
-        Ok((table, alias, from..self.previous_end()))
+        let (target, returning) = (from..self.previous_end(), Vec::new());
+Ok(Change { table, alias, with, target, others: None, set: None, filter: None, merge: None, returning })
     }
 
     /// Parses WHERE, up to the end of the statement.
@@ -119,23 +121,36 @@ impl Parser<'_> {
             }
             change.filter = Some(self.read_until(&["RETURNING"])?);
         }
-        if self.is("RETURNING") {
-            return Err(self.refuse("RETURNING", "query the rows before or afterwards"));
-        }
+change.returning = self.returning()?;
         self.end(ParsedStatement::Change(change))
     }
 
-    /// Reads everything up to one of these words or symbols outside of brackets, or up to the end of the statement.
-    /// Fails if that is nothing.
-    fn read_until(&mut self, ends: &[&str]) -> Result<Range<usize>, HeadError> {
-        let (from, first) = (self.offset(), self.at);
+    /// Parses RETURNING, if it comes next.
+    pub(super) fn returning(&mut self) -> Result<Vec<Range<usize>>, HeadError> {
+        if self.take("RETURNING") { self.expressions(&[",", "FROM", "WHERE"]) } else { Ok(Vec::new()) }
+    }
+
+    /// Reads expressions with commas between them.
+    pub(super) fn expressions(&mut self, ends: &[&str]) -> Result<Vec<Range<usize>>, HeadError> {
+        let mut all = vec![self.read_until(ends)?];
+        while self.take_symbol(',') {
+            all.push(self.read_until(ends)?);
+        }
+        Ok(all)
+    }
+
+    /// Reads everything up to one of these words or symbols outside of brackets and CASE, or up to the end of the
+    /// statement. Fails if that is nothing.
+    pub(super) fn read_until(&mut self, ends: &[&str]) -> Result<Range<usize>, HeadError> {
+        let (from, first, mut cases) = (self.offset(), self.at, 0);
         while let Some(token) = self.peek() {
             // In IS DISTINCT FROM, the word FROM is part of an operator.
             let compares =
                 token.is_word("FROM") && self.previous_token().is_some_and(|before| before.is_word("DISTINCT"));
             let is_column = self.previous_token().is_some_and(|before| before.is_symbol('.'));
             let is = |end: &&str| !is_column && token.is_word(end) || token.kind == Kind::Symbol && token.text == *end;
-            if !compares && ends.iter().any(is) {
+            cases += i32::from(is(&"CASE")) - i32::from(is(&"END"));
+if !compares && cases <= 0 && ends.iter().any(is) {
                 break;
             }
             if QUERY_KEYWORDS.iter().any(|word| token.is_word(word)) && !is_column && !self.is_join_using(token) {

@@ -6,22 +6,13 @@ use super::parser::Parser;
 use super::{HeadError, Insert, ParsedStatement};
 use crate::token::Token;
 
-/// What to do instead of changing a row if there is one with the same key.
-pub(super) const NO_UPSERT: &str = "there are no unique keys: UPDATE the rows that are there, then INSERT the others; \
-                                    or INSERT all, and read the newest row of each key; an Idempotency-Key keeps \
-                                    retries from doubling rows";
-
 impl Parser<'_> {
     /// Parses the rest of an INSERT after its first word.
     pub(super) fn insert(&mut self, with: Option<Range<usize>>) -> Result<ParsedStatement, HeadError> {
-        if self.is("OR") {
-            return Err(self.refuse("INSERT OR …", NO_UPSERT));
-        }
-        self.expect_word("INTO")?;
-        let table = self.object_name()?;
-        if self.is("AS") {
-            return Err(self.refuse("INSERT with an alias", "leave the alias out"));
-        }
+let mut conflict = self.or_action()?;
+self.expect_word("INTO")?;
+let table = self.object_name()?;
+let alias = if self.take("AS") { self.name("another name for the table")? } else { table.name.clone() };
         let by_name = self.take_words(&["BY", "NAME"]);
         if !by_name && self.take("BY") {
             self.expect_word("POSITION")?;
@@ -38,46 +29,39 @@ impl Parser<'_> {
         if !self.is_query() {
             return Err(self.syntax_error("VALUES or a query"));
         }
-        if !self.is("VALUES") {
-            // A join may be on a column of this name.
-            let is_upsert = |words: &[Token<'_>]| {
-                let [on, conflict, then] = words else { return false };
-                on.is_word("ON") && conflict.is_word("CONFLICT") && (then.is_word("DO") || then.is_symbol('('))
-            };
-            if let Some(place) = self.tokens.get(self.at..).unwrap_or_default().windows(3).position(is_upsert) {
-                self.at += place;
-                return Err(self.refuse("ON CONFLICT", NO_UPSERT));
-            }
-            let rows = match &with {
-                Some(with) => self.query_after(with)?,
-                None => self.rest(),
-            };
-            return Ok(ParsedStatement::InsertSelect(Insert { table, columns, by_name, rows }));
-        }
-        if by_name || with.is_some() {
+let has_values = self.is("VALUES");
+        if has_values && (by_name || with.is_some()) {
             return Err(self.refuse("VALUES after WITH or BY NAME", "write SELECT 1 AS a instead of VALUES (1)"));
         }
-        let insert = Insert { table, columns, by_name, rows: self.rest() };
+        let rows = match &with {
+            Some(with) => self.query_after(with)?,
+            None => self.inserted_rows()?,
+        };
+        if conflict.is_none() {
+            conflict = self.on_conflict(&alias)?;
+        }
+        let insert = Insert { table, alias, columns, by_name, rows, conflict, returning: self.returning()? };
+        self.end(if has_values { ParsedStatement::InsertValues(insert) } else { ParsedStatement::InsertSelect(insert) })
+    }
+
+    /// Reads the query or the VALUES of an INSERT.
+    pub(super) fn inserted_rows(&mut self) -> Result<String, HeadError> {
+        let (from, has_values) = (self.offset(), self.take("VALUES"));
         while let Some(token) = self.peek() {
-            if token.is_word("ON") {
-                return Err(self.refuse("ON CONFLICT", NO_UPSERT));
+            let is_name = self.previous_token().is_some_and(|before| before.is_symbol('.') || before.is_word("AS"));
+            if token.is_word("RETURNING") && !is_name || self.is_on_conflict() {
+                break;
             }
-            if token.is_word("RETURNING") {
-                return Err(self.refuse("RETURNING", "query the rows afterwards"));
-            }
-            if token.is_symbol('(') {
-                self.skip_brackets()?;
-            } else if token.is_symbol(',') || token.is_word("VALUES") {
-                self.at += 1;
-            } else {
+            if has_values && !token.is_symbol('(') && !token.is_symbol(',') {
                 return Err(self.syntax_error("a row in brackets"));
             }
+            self.skip("an opening bracket before")?;
         }
-        Ok(ParsedStatement::InsertValues(insert))
+        Ok(self.text.get(from..self.offset()).unwrap_or_default().trim_end().to_owned())
     }
 
     /// Parses names up to the closing bracket. The opening bracket was already read.
-    fn names(&mut self) -> Result<Vec<String>, HeadError> {
+    pub(super) fn names(&mut self) -> Result<Vec<String>, HeadError> {
         let mut names = vec![self.name("a column's name")?];
         while self.take_symbol(',') {
             names.push(self.name("a column's name")?);

@@ -1,12 +1,10 @@
 //! Recognises a statement by its first words, and passes it to the parser for its kind.
 
-use super::insert::NO_UPSERT;
 use super::parser::Parser;
 use super::{Explain, HeadError, ParsedStatement};
 
 /// First words of unsupported statements, with advice on what to do instead.
 const REFUSED: &[(&str, &str)] = &[
-    ("MERGE", NO_UPSERT),
     (
         "COPY",
         "`raftduck ingest` loads files and `raftduck export` writes them; over HTTP, POST rows to \
@@ -55,6 +53,7 @@ impl Parser<'_> {
             "INSERT" => return self.insert(with),
             "DELETE" => return self.delete(with),
             "UPDATE" => return self.update(with),
+"MERGE" => return self.merge(with),
             "TRUNCATE" => return self.truncate(),
             "DESCRIBE" | "DESC" => return self.describe(),
             "SHOW" => match self.show_catalog()? {

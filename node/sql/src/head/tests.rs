@@ -28,12 +28,12 @@ fn shown(sql: &str) -> String {
             format!("create [{name}] {if_not_exists} {placement:?} as [{sql}]")
         }
         Ok(ParsedStatement::InsertSelect(insert) | ParsedStatement::InsertValues(insert)) => {
-            let Insert { table, columns, by_name, rows } = insert;
+            let Insert { table, columns, by_name, rows, .. } = insert;
             format!("insert [{table}] {}{columns:?} [{rows}]", if by_name { "by name " } else { "" })
         }
         Ok(ParsedStatement::Change(change)) => {
             let of = |range: &Range<usize>| sql[range.clone()].to_owned();
-            let Change { table, alias, with, target, others, set, filter } = change;
+            let Change { table, alias, with, target, others, set, filter, .. } = change;
             let with = with.as_ref().map(|with| format!("[{}] ", of(with))).unwrap_or_default();
             let set = set
                 .map(|set| set.iter().map(|(column, value)| format!("{column} = {}", of(value))).collect::<Vec<_>>());
@@ -97,7 +97,7 @@ fn statements_are_recognised_by_their_first_words() {
 fn updates_and_deletes_are_split_into_parts() {
     for (sql, expected) in [
         ("DELETE FROM t", "change [t] t [t] None None None"),
-        ("TRUNCATE TABLE main.t;", "change [t] t [main.t] None None None"),
+        ("TRUNCATE TABLE main.t;", "change [main.t] t [main.t] None None None"),
         ("delete from \"T x\" y where y.a = 1 -- all", "change [T x] y [\"T x\" y] None None Some(\"y.a = 1\")"),
         ("DELETE FROM `T x` y WHERE `it's` = 1", "change [T x] y [`T x` y] None None Some(\"`it's` = 1\")"),
         (
@@ -118,7 +118,6 @@ fn updates_and_deletes_are_split_into_parts() {
         ("UPDATE t SET a = 1WHERE b = 2", "change [t] t [t] None Some([\"a = 1\"]) Some(\"b = 2\")"),
         ("DELETE FROM t WHERE a UNION SELECT 1, 2, 3", "error at byte 22: the end of the statement expected"),
         ("DELETE FROM t WHERE a) OR (b", "error at byte 21: an opening bracket before expected"),
-        ("DELETE FROM t RETURNING a", "refused RETURNING"),
         ("DELETE FROM t WHERE", "error at byte 19: an expression expected"),
         ("DELETE FROM t LIMIT", "error at byte 14: the end of the statement expected"),
         ("TRUNCATE t WHERE", "error at byte 11: the end of the statement expected"),
@@ -206,7 +205,6 @@ fn brackets_count_outside_of_texts_and_only_while_they_are_open() {
 #[test]
 fn unsupported_statements_are_refused_by_name() {
     for (sql, expected) in [
-        ("MERGE INTO t USING u ON t.a = u.a WHEN MATCHED THEN DELETE", "refused MERGE"),
         ("COPY t TO 'x'", "refused COPY"),
         ("ATTACH ':memory:'", "refused ATTACH"),
         ("PRAGMA version", "refused PRAGMA"),
@@ -228,10 +226,6 @@ fn unsupported_statements_are_refused_by_name() {
             "refused PARTITIONED BY or WITH behind another",
         ),
         ("CREATE TABLE t WITH (fillfactor = 70) AS SELECT 1", "refused this option of a table"),
-        ("INSERT INTO t VALUES (1) RETURNING a", "refused RETURNING"),
-        ("INSERT INTO t VALUES (1) ON CONFLICT DO NOTHING", "refused ON CONFLICT"),
-        ("INSERT INTO t SELECT 1 ON CONFLICT (a) DO NOTHING", "refused ON CONFLICT"),
-        ("INSERT OR REPLACE INTO t VALUES (1)", "refused INSERT OR …"),
         ("ALTER TABLE t DROP COLUMN a", "refused this change of a table"),
         ("DROP TRIGGER v", "refused this DROP"),
         ("EXPLAIN (FORMAT json) SELECT 1", "refused EXPLAIN with options"),

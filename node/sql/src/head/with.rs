@@ -13,7 +13,7 @@ impl Parser<'_> {
         let (first, from) = (self.at, self.offset());
         let is_before_change = self.take("WITH")
             && self.skip_entries().is_ok()
-            && ["INSERT", "UPDATE", "DELETE"].iter().any(|word| self.is(word));
+            && ["INSERT", "UPDATE", "DELETE", "MERGE"].iter().any(|word| self.is(word));
         if is_before_change {
             return Some(from..self.previous_end());
         }
@@ -44,11 +44,8 @@ impl Parser<'_> {
         let first = self.tokens.iter().skip(self.at).find(|token| !token.is_symbol('('));
         let has_clause = first.is_some_and(|token| token.is_word("WITH"));
         let (opening, closing) = if has_clause { ("FROM (", "\n)") } else { ("", "") };
-        let (before, query) = (self.text.get(..with.end).unwrap_or_default(), self.rest());
         let blanks = " ".repeat(self.offset().saturating_sub(with.end + opening.len()));
-        while self.peek().is_some() {
-            self.skip("an opening bracket before")?;
-        }
+let (before, query) = (self.text.get(..with.end).unwrap_or_default(), self.inserted_rows()?);
         Ok(format!("{before}{blanks}{opening}{query}{closing}"))
     }
 }

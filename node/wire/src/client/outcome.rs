@@ -60,7 +60,7 @@ impl ClientError {
     /// key.
     fn is_half_done(&self) -> bool {
         let is_in = |part: &WriteOutcome| matches!(part.outcome, WriteState::PartlyWritten | WriteState::Written);
-        matches!(self, Self::Problem(problem) if problem.idempotency_key.is_none() && problem.outcomes.iter().any(is_in))
+        matches!(self, Self::Problem(problem) if problem.idempotency_key.is_none() && (problem.code == "partly_written" || problem.outcomes.iter().any(is_in)))
     }
 
     /// Whether the server refused what was sent, and so all earlier attempts, too. A full disk, a cancelled attempt or

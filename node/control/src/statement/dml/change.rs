@@ -1,23 +1,26 @@
-//! UPDATE and DELETE: a query finds the rows, and then each partition is told which rows to remove and what to write in
-//! their place.
+//! UPDATE, DELETE and MERGE: a query finds the rows, and then each partition is told which rows to remove and what to
+//! write in their place.
 //!
 //! The query runs like any other, and may join other tables. It reads the table with the hidden columns that identify
 //! its rows ([`hidden_columns`]). A partition changes all of its rows at once, or none if one of them was
 //! changed or deleted since the query. What follows depends on the statement. If it decides about each row
 //! independently, it searches this partition again and uses the rows as they are now. Any other statement is correct
 //! only for the rows that it found. If it has changed nothing yet, it begins again. Otherwise it fails, and the error
-//! says what was changed.
+//! says what was changed. Statements with more rows take several [`steps`].
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
+use std::num::NonZeroU32;
 use std::sync::Arc;
 use std::time::Duration;
 
-use raftduck_engine::{Scratch, cast_sql};
+use arrow::array::RecordBatch;
+use uuid::Uuid;
+use raftduck_model::limits::REWRITTEN_ROWS;
 use raftduck_model::ident::quote;
 use raftduck_model::table::HIDDEN_COLUMNS;
-use raftduck_model::{Column, Feature, PartitionId, Table};
+use raftduck_model::{Feature, PartitionId, Table};
 use raftduck_sql::token::{Token, tokens};
-use raftduck_sql::{Change, Columns, Tree, is_by_row, not_a_row_value};
+use raftduck_sql::Change;
 use raftduck_wire::http::{Consistency, Partial, RowsAnswer};
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, timeout_at};
@@ -25,16 +28,22 @@ use tokio::time::{Instant, timeout_at};
 use super::columns::positions;
 use super::idempotency::{IdempotencyRecord, PriorAttempt};
 use super::locks::{Access, Lock};
-use super::replace::RowRewrite;
+use super::replace::{PlannedPart, RowRewrite, moves_rows};
+use super::found::FoundRows;
+use super::returning::Returning;
 use crate::catalog::{self, CatalogStaleness};
-use crate::route::{AppendError, Failure, NotWrittenReason, Order, Part, PermanentFailure};
+use crate::route::{AppendError, Failure, NotWrittenReason, Order, Spread, WriteMode};
 use crate::statement::error::internal;
 use crate::statement::gather::gather;
 use crate::statement::names::with_named_tables;
-use crate::statement::prepare::spliced::SplicedSql;
-use crate::statement::{Execution, StatementError, StatementRequest, hidden_columns};
+use crate::statement::{Execution, StatementError, StatementRequest, StatementOutcome, hidden_columns};
 use crate::view::ClusterView;
 use crate::write::WriteError;
+
+mod lease;
+mod merge;
+mod query;
+mod steps;
 
 /// The most rows that a DELETE searches for at once if it decides about each row independently. It repeats this until
 /// no rows are left.
@@ -48,74 +57,77 @@ const MAX_CONFLICTS: u32 = 2;
 /// changed.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(2);
 
-pub(in crate::statement) async fn change(work: Execution<'_>, head: Change) -> Result<RowsAnswer, StatementError> {
+pub(in crate::statement) async fn change(work: Execution<'_>, head: Change) -> Result<StatementOutcome, StatementError> {
     let Execution { control, asked, .. } = work;
     let view = with_named_tables(&work.view_for(&asked.sql), &asked.sql);
     let partitions = view.meta.partition_count().ok_or(StatementError::NotReady)?;
-    let (name, plan) = if head.set.is_some() { ("UPDATE", "update") } else { ("DELETE", "delete") };
+let name = head.tag();
     if !view.meta.has(Feature::Rewrite) {
         let what = format!("{name} begins with the release that this cluster is being moved to");
         return Err(StatementError::refused(what, "when every store runs it, `raftduck finalise` ends the upgrade"));
     }
-    let table = Arc::new(work.target(&view.meta, &head.table)?.clone());
+    let table = work.target(&view.meta, &head.table)?.clone();
     let columns = head.set.iter().flatten().map(|(column, _)| column.clone()).collect::<Vec<_>>();
     let positions = positions(&table, Some(&columns))?;
     if let Some(key) = table.key_column().filter(|_| table.key().is_some_and(|key| positions.contains(&key))) {
-        let what = format!("the partition key {:?} cannot be changed, since it says where a row is", key.name);
-        return Err(StatementError::refused(what, "DELETE the rows and INSERT them again"));
+return Err(moves_rows(&key.name));
     }
     let is_hidden = |name: &String| HIDDEN_COLUMNS.iter().any(|hidden| hidden.eq_ignore_ascii_case(name));
     if let Some(name) = tokens(&asked.sql).iter().filter_map(Token::name).find(is_hidden) {
         return Err(StatementError::statement(format!("there is no column {name}")));
     }
-    let (view, exposed) = hidden_columns::expose(&view, &table);
-    let mut row_change = RowChange {
-        work,
-        head: &head,
-        table: table.clone(),
-        exposed,
-        positions,
-        view: Arc::new(view),
-        record: IdempotencyRecord::new(work, &table, partitions),
-        by_row: false,
-        is_repeated: false,
-        lock: None,
-    };
-    let (rows, duplicate) = row_change.run_once().await?;
-    asked.record_plan(control, plan);
-    Ok(RowsAnswer { change: Some(name.to_owned()), ..asked.rows_answer(&table, rows, duplicate) })
+let mut row_change = RowChange::new(work, &head, &view, &table, partitions);
+row_change.returning = Returning::prepare(work, &table, &head.alias, &head.returning, head.merge.is_some()).await?;
+let (rows, duplicate) = row_change.run_once().await?;
+row_change.lock = None;
+asked.record_plan(control, if row_change.deletes() { "delete" } else { "update" });
+let written = RowsAnswer { change: Some(name.to_owned()), ..asked.rows_answer(&table, rows, duplicate) };
+row_change.returning.finish(work, written).await
 }
 
-/// An UPDATE or a DELETE that is being run.
+/// A statement that is being run.
 struct RowChange<'a> {
     work: Execution<'a>,
     head: &'a Change,
     table: Arc<Table>,
     /// The table with its hidden columns.
     exposed: Table,
-    /// The positions of the columns that get new values, in the statement's order.
-    positions: Vec<usize>,
+partitions: NonZeroU32,
     /// The cluster with the tables that the statement names, as they were at the last search, and with `exposed`.
     view: Arc<ClusterView>,
     record: IdempotencyRecord<'a>,
     /// Whether the statement decides about each row independently.
     by_row: bool,
+    /// Whether it may search some partitions again after it has changed others.
+    by_partition: bool,
+    /// Whether its own changes do not affect what it does with the other rows.
+    is_resumable: bool,
+    returning: Returning,
     /// Whether another attempt under the same key has begun before. It may still run.
     is_repeated: bool,
     lock: Option<Lock>,
 }
 
-impl RowChange<'_> {
+impl<'a> RowChange<'a> {
+    fn new(work: Execution<'a>, head: &'a Change, view: &ClusterView, table: &'a Table, partitions: NonZeroU32) -> Self {
+        let (view, exposed) = hidden_columns::expose(view, table);
+        Self { work, head, table: Arc::new(table.clone()), exposed, partitions, view: Arc::new(view), record: IdempotencyRecord::new(work, table, partitions), by_row: false, by_partition: false, is_resumable: false, returning: Returning::default(), is_repeated: false, lock: None }
+    }
+
     /// Changes the rows, unless an earlier attempt under the statement's key has done so. Returns the number of rows,
     /// and whether that attempt changed them.
     async fn run_once(&mut self) -> Result<(u64, bool), StatementError> {
-        match self.is_by_row().await {
-            Ok(by_row) => self.by_row = by_row,
-            Err(error) => return Ok((self.record.rows_if_done(error).await?, true)),
-        }
+if let Err(error) = self.analyse().await {
+return Ok((self.record.rows_if_done(error).await?, true));
+}
         self.lock(if self.by_row { Access::Shared } else { Access::Exclusive }).await?;
         match self.record.prior_attempt().await? {
             PriorAttempt::Done(rows) => return Ok((rows, true)),
+PriorAttempt::Begun if self.is_resumable && self.record.noted(steps::PLAN).await?.is_some() => {
+let rows = self.run_in_steps().await?;
+self.record.mark_done(rows, true).await?;
+return Ok((rows, true));
+}
             PriorAttempt::Begun if !self.by_row => return Err(WriteError::Unfinished.into()),
             // An UPDATE would change rows a second time. A DELETE finds only the rows that are left.
             PriorAttempt::Forgotten if !self.by_row || self.head.set.is_some() => {
@@ -166,8 +178,9 @@ impl RowChange<'_> {
         // The partitions that an UPDATE still has to search. A DELETE searches all of them again.
         let mut left: Option<BTreeSet<PartitionId>> = None;
         let (mut rows, mut done, mut begun, mut conflicts) = (0, BTreeSet::new(), false, 0);
+let mut duplicate: Option<String> = None;
         loop {
-            let (parts, more) = match self.find(left.as_ref()).await {
+            let found = match self.find(left.as_ref()).await {
                 Err(error) if !done.is_empty() => {
                     // If the whole statement began again, it would not count the rows that are already changed.
                     if error.staleness() == CatalogStaleness::Certain && self.refresh_columns().await {
@@ -175,7 +188,8 @@ impl RowChange<'_> {
                     }
                     return Err(self.partly(done, left));
                 }
-                found => found?,
+                Err(StatementError::TooLarge { .. }) if self.view.meta.has(Feature::LargeChanges) => None,
+                found => Some(found?),
             };
             // The statement takes its key after the first successful search, even without a match. A refused statement
             // takes none.
@@ -186,27 +200,30 @@ impl RowChange<'_> {
                     self.record.begin().await?;
                 }
             }
-            if parts.is_empty() {
+            let Some((planned, more)) = found else { return self.run_in_steps().await };
+            if planned.is_empty() {
                 return Ok(rows);
             }
-            // A partition may have several parts. Some may be written while others have conflicts.
-            let counts: BTreeMap<_, u64> =
-                parts.iter().map(|(part, rows)| ((part.partition, part.key), *rows)).collect();
-            let partitions: BTreeSet<PartitionId> = parts.iter().map(|(part, _)| part.partition).collect();
+            let parts: Vec<_> = planned.iter().map(|planned| planned.part.clone()).collect();
+            let partitions: BTreeSet<PartitionId> = parts.iter().map(|part| part.partition).collect();
             asked.call.meter.partitions(partitions.len());
-            let parts: Vec<_> = parts.into_iter().map(|(part, _)| part).collect();
-            match control.router.append(&self.table, parts, Order::AtOnce, asked.deadline).await {
-                Ok(_) => {
-                    rows += counts.values().sum::<u64>();
-                    if !more {
-                        return Ok(rows);
+            let outcome = control.router.with(self.mode()).append(&self.table, parts, Order::AtOnce, asked.deadline).await;
+            // A partition may have several parts. Some may be written while others have conflicts.
+            for PlannedPart { part, rows: count, returned } in planned {
+                if outcome.as_ref().err().is_none_or(|error| error.parts.contains(&(part.partition, part.key))) {
+                    rows += count;
+                    if let Some(returned) = returned {
+                        self.returning.add(&returned).await;
                     }
-                    done.extend(partitions);
                 }
-                Err(error) if self.may_retry(&error) && !asked.time_left().is_zero() => {
-                    rows += error.parts.iter().filter_map(|part| counts.get(part)).sum::<u64>();
+            }
+            match outcome {
+                Ok(_) if !more => return Ok(rows),
+                Ok(_) => done.extend(partitions),
+                Err(error) if self.may_retry(&error, duplicate.as_deref()) && !asked.time_left().is_zero() => {
+                    duplicate = error.duplicate_key().map(str::to_owned);
                     done.extend(error.written.into_iter().chain(error.partly));
-                    left = (self.by_row && self.head.set.is_some()).then(|| error.failed.into_keys().collect());
+                    left = (self.by_partition && !self.deletes()).then(|| error.failed.into_keys().collect());
                     conflicts += 1;
                     self.refresh_columns().await;
                     // If many statements change the same rows, one of them might always be too slow. If this runs into
@@ -234,6 +251,10 @@ impl RowChange<'_> {
         }
         let view = with_named_tables(&self.work.view_for(&asked.sql), &asked.sql);
         let Some(table) = view.meta.tables.get(&self.table.id) else { return false };
+        // RETURNING has rows with the old columns.
+        if self.returning.is_wanted() && table.version != self.table.version {
+            return false;
+        }
         let (view, exposed) = hidden_columns::expose(&view, table);
         self.table = Arc::new(table.clone());
         (self.view, self.exposed) = (Arc::new(view), exposed);
@@ -252,108 +273,60 @@ impl RowChange<'_> {
     }
 
     /// Whether the only failures are conflicts with other changes, and the statement may search again.
-    fn may_retry(&self, error: &AppendError) -> bool {
-        let conflicts = |failure: &Failure| *failure == Failure::Final(PermanentFailure::Overtaken);
-        let untouched = |failure: &Failure| conflicts(failure) || matches!(failure, Failure::NotWritten(_));
-        error.failed.values().any(conflicts)
-            && error.failed.values().all(untouched)
-            && (self.by_row || !error.may_have_rows())
+    /// `duplicate` is the primary key that was taken before the last search, so no other change is to blame for it.
+    fn may_retry(&self, error: &AppendError, duplicate: Option<&str>) -> bool {
+        error.has_only_conflicts()
+            && error.duplicate_key().is_none_or(|key| self.head.merge.is_some() && duplicate != Some(key))
+            && (self.by_partition || !error.may_have_rows())
     }
 
-    /// Finds the rows, in all partitions or only in the given ones. Returns the changes for each partition with their
-    /// number of rows, and whether there may be more rows.
-    async fn find(&self, only: Option<&BTreeSet<PartitionId>>) -> Result<(Vec<(Part, u64)>, bool), StatementError> {
-        let (sql, statement) = (self.query(only), self.work.asked);
-        let deletes = self.head.set.is_none();
+    fn deletes(&self) -> bool {
+        self.head.set.is_none() && self.head.merge.is_none()
+    }
+
+    fn mode(&self) -> WriteMode {
+        let key = self.table.primary_key_positions();
+        let mut set = self.head.set.iter().flatten().filter_map(|(name, _)| self.table.column(name));
+        WriteMode { keeps_keys: self.head.merge.is_none() && !set.any(|(position, _)| key.contains(&position)), ..WriteMode::default() }
+    }
+
+    /// Finds the rows, in all partitions or only in the given ones. Returns the changes, and whether there may be more
+    /// rows.
+    async fn find(&self, only: Option<&BTreeSet<PartitionId>>) -> Result<(Vec<PlannedPart>, bool), StatementError> {
+        let listed = only.map(|only| only.iter().map(PartitionId::to_string).collect::<Vec<_>>().join(", "));
+        let sql = self.query(listed.map(|listed| format!("{}._part IN ({listed})", quote(&self.head.alias)))).await?;
         let asked = StatementRequest {
             consistency: Consistency::Linearizable,
             partial: Partial::Deny,
-            max_rows: (deletes && self.by_row).then_some(DELETE_BATCH_ROWS),
-            ..statement.clone()
+            max_rows: match &self.head.set {
+                Some(_) => Some(REWRITTEN_ROWS as u64 * u64::from(self.partitions.get())),
+                None => self.by_row.then_some(DELETE_BATCH_ROWS),
+            },
+            ..self.request_for(&sql)
         };
         let found = gather(Execution { asked: &asked, ..self.work }, || self.view_now(), &sql.text).await;
         let (rows, more) = found.map_err(|error| error.map_offset(|offset| sql.user_offset(offset)))?;
-        let rewrite = RowRewrite {
-            table: self.table.clone(),
-            columns: (!deletes).then(|| self.positions.clone()),
-            name: statement.name.clone(),
-            digest: statement.digest(),
-        };
-        let parts = spawn_blocking(move || rewrite.parts(&rows)).await.map_err(internal)??;
+        if more && !self.deletes() {
+            let detail = format!("more than {REWRITTEN_ROWS} rows of a partition would change at once");
+            return Err(StatementError::TooLarge { detail, offset: None });
+        }
+        let mut parts = self.parts(rows, false).await?;
+        parts.retain(|planned| only.is_none_or(|only| only.contains(&planned.part.partition)));
         Ok((parts, more))
     }
 
-    /// Checks whether the statement decides about each row independently.
-    async fn is_by_row(&self) -> Result<bool, StatementError> {
-        let sql = self.query(None);
-        let query = self.work.prepare(&sql.text, &self.view.meta).await;
-        let query = query.map_err(|error| error.map_offset(|offset| sql.user_offset(offset)))?;
-        if query.facts.tables.get(&self.exposed.id) == Some(&Columns::All) {
-            let what = format!("the whole row {:?} as one value in UPDATE and DELETE", self.head.alias);
-            return Err(StatementError::refused(format!("{what} is not supported"), "name its columns"));
-        }
-        let exposed = self.exposed.clone();
-        let judge = move |scratch: &Scratch| -> Result<bool, StatementError> {
-            let tree = Tree::parse(&scratch.parse(&query.sql)?)?;
-            match not_a_row_value(&tree) {
-                Some(what) => Err(StatementError::statement(what)),
-                None => Ok(is_by_row(&tree, &exposed)),
-            }
+    async fn parts(&self, found: Vec<RecordBatch>, in_steps: bool) -> Result<Vec<PlannedPart>, StatementError> {
+        let (asked, found) = (self.work.asked, FoundRows::read(found, &self.table).await?);
+        let rewrite = RowRewrite {
+            table: self.table.clone(),
+            deletes: self.deletes(),
+            in_steps,
+            returns: self.returning.is_wanted(),
+            name: asked.name.clone(),
+            digest: asked.digest(),
+            spread: Spread::of(&Uuid::new_v4().to_string(), self.partitions),
         };
-        self.work.scratch(judge).await?
-    }
-
-    /// The query for the rows' ids, the new values, and the columns that do not change.
-    fn query(&self, only: Option<&BTreeSet<PartitionId>>) -> SplicedSql {
-        let (head, statement, alias) = (self.head, &self.work.asked.sql, quote(&self.head.alias));
-        let names = HIDDEN_COLUMNS.map(|column| format!("{alias}.{column}")).join(", ");
-        let mut sql = SplicedSql::default();
-        if let Some(with) = &head.with {
-            sql.push_user(statement, with).push("\n");
-        }
-        sql.push("SELECT ");
-        if head.others.is_some() {
-            // A row that matches several rows of another table is changed once.
-            sql.push(&format!("DISTINCT ON ({names}) "));
-        }
-        sql.push(&names);
-        for (position, (_, value)) in self.positions.iter().zip(head.set.iter().flatten()) {
-            let Some(column) = self.table.columns.get(*position) else { continue };
-            let is_default = statement.get(value.clone()).is_some_and(|text| text.eq_ignore_ascii_case("DEFAULT"));
-            // The SQL before and after the value.
-            let cast = cast_sql("\0", &column.kind);
-            let (before, after) = cast.split_once('\0').unwrap_or_default();
-            sql.push(", ").push(before).push("(");
-            if is_default {
-                sql.push(column.default.as_deref().unwrap_or("NULL"));
-            } else {
-                sql.push_user(statement, value);
-            }
-            sql.push("\n)").push(after);
-        }
-        if head.set.is_some() {
-            let stays = |(position, _): &(usize, &Column)| !self.positions.contains(position);
-            for (_, column) in self.table.columns.iter().enumerate().filter(stays) {
-                sql.push(&format!(", {alias}.{}", quote(&column.name)));
-            }
-        }
-        sql.push(" FROM ");
-        if let Some(others) = &head.others {
-            // These come before the table itself. After it, they could refer to its columns, which DuckDB does not
-            // allow in these statements.
-            sql.push_user(statement, others).push("\n, ");
-        }
-        sql.push(&format!("{} AS {alias}", quote(&self.exposed.name)));
-        let only = only.map(|only| only.iter().map(PartitionId::to_string).collect::<Vec<_>>().join(", "));
-        match (&head.filter, only) {
-            (None, None) => {}
-            (None, Some(only)) => _ = sql.push(&format!("\nWHERE {alias}._part IN ({only})")),
-            (Some(filter), None) => _ = sql.push("\nWHERE ").push_user(statement, filter),
-            (Some(filter), Some(only)) => {
-                sql.push(&format!("\nWHERE {alias}._part IN ({only}) AND (")).push_user(statement, filter).push("\n)");
-            }
-        }
-        sql
+        spawn_blocking(move || rewrite.parts(&found)).await.map_err(internal)?
     }
 
     /// The error of a statement that has changed rows, but could not search all partitions.

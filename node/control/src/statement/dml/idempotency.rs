@@ -62,6 +62,25 @@ impl<'a> IdempotencyRecord<'a> {
         Self { work, table, partitions, failed_attempts: 0, own_mark: None }
     }
 
+    /// The same record, for the statement under another request.
+    pub(crate) fn with(&self, work: Execution<'a>) -> Self {
+        Self { work, ..*self }
+    }
+
+    /// Remembers a number of 32 bits under a name. Returns the first number that any attempt has noted.
+    pub(crate) async fn note(&self, name: &str, number: u64) -> Result<u64, StatementError> {
+        let Some(key) = self.work.asked.call.key.as_deref() else { return Ok(number) };
+        let sent = self.send(self.derived_key(key, name), number.min(u32::MAX.into()), 0, self.no_rows()?).await;
+        let Err(error) = sent else { return Ok(number) };
+        let known = error.remembered().ok_or_else(|| WriteError::KeyNotRegistered(nothing_written(error)))?;
+        Ok(rows_of(known.0))
+    }
+
+    pub(crate) async fn noted(&self, name: &str) -> Result<Option<u64>, StatementError> {
+        let Some(key) = self.work.asked.call.key.as_deref() else { return Ok(None) };
+        Ok(self.remembered(self.derived_key(key, name)).await?.map(rows_of))
+    }
+
     /// Asks the partition for the outcome of earlier attempts.
     ///
     /// # Errors
@@ -156,13 +175,13 @@ impl<'a> IdempotencyRecord<'a> {
     }
 
     /// Like [`IdempotencyRecord::begin`], for stored rows, which `rows` identifies. Every attempt that writes the same
-    /// rows may begin, also while another one runs.
+    /// rows may begin, also while another one runs. Returns whether one has begun before.
     ///
     /// # Errors
     /// [`WriteError::Unfinished`] if an attempt has begun to write other rows. Otherwise as for `begin`.
-    pub(crate) async fn begin_stored(&self, rows: BodyDigest) -> Result<(), StatementError> {
+    pub(crate) async fn begin_stored(&self, rows: BodyDigest) -> Result<bool, StatementError> {
         let marked = self.mark_begun(rows_of(rows.0)).await?;
-        marked.map(|_| ()).ok_or_else(|| WriteError::Unfinished.into())
+        marked.map(|marked| marked.duplicate).ok_or_else(|| WriteError::Unfinished.into())
     }
 
     /// Stores the mark of an attempt that begins. Returns none if the partition remembers another attempt's mark.
@@ -183,7 +202,7 @@ impl<'a> IdempotencyRecord<'a> {
     pub(crate) async fn mark_failed(&self, error: &StatementError) {
         let (Some(key), Some(own)) = (self.work.asked.call.key.as_deref(), self.own_mark) else { return };
         let may_have_rows =
-            matches!(error, StatementError::Write(WriteError::Append { error, .. }) if error.may_have_rows());
+            matches!(error, StatementError::Write(WriteError::Append { error, .. }) if error.may_have_rows()) || matches!(error, StatementError::Write(WriteError::Interrupted { .. }));
         if let (false, Ok(no_rows)) = (may_have_rows, self.no_rows()) {
             // If no leader receives this, a repetition fails with the error that the statement was cut short.
             let _ = self.send_by(Instant::now() + REPORT_TIME, self.failed_key(key, own), 0, 0, no_rows).await;

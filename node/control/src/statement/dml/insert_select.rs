@@ -1,9 +1,9 @@
 //! INSERT INTO … SELECT and CREATE TABLE … AS: writes a query's rows as if a client had sent them.
 //!
-//! All rows are in memory before the first one is written, within the limit for all requests together. Only a new table
-//! may get more ([`stream`]). Under a client's key, they are written only once ([`super::idempotency`]). A failure may
-//! leave some of the rows in the table. A repetition can complete only small results ([`small_result`]), because its
-//! query might find other rows.
+//! The query ends before the first row is written. Rows that exceed the memory for all requests together are spooled
+//! ([`large_result`]); those of a new table are written as they come ([`stream`]). Under a client's key, rows are
+//! written only once ([`super::idempotency`]). A failure may leave some of them in the table. A repetition completes
+//! small results ([`small_result`]), and spooled ones if its query finds the same rows.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -34,11 +34,14 @@ use crate::statement::prepare::spliced::SplicedSql;
 use crate::statement::{Execution, StatementError, StatementRequest, ddl, offset_of};
 use crate::write::{self, Splitter, Target, Write, WriteError};
 
+mod large_result;
 mod small_result;
 mod stream;
 
 /// The least time for renaming or dropping a new table once its rows were written, or could not be.
 const CLEANUP_TIME: Duration = Duration::from_secs(10);
+/// The note in a statement's record that an attempt has spooled its rows.
+const SPOOLED: &str = "spooled";
 const NOT_MADE: &str = "the query's rows could not all be written, so there is no table: it may need more time";
 const NOT_FILLED: &str =
     "may have been made and has not all of the query's rows: drop it if it is there, and send the statement again";
@@ -97,7 +100,7 @@ impl InsertSelect<'_> {
     }
 
     /// The table columns that the query's columns are written to.
-    async fn positions(&self, table: &Table, head: &Insert) -> Result<Vec<usize>, StatementError> {
+pub(super) async fn positions(&self, table: &Table, head: &Insert) -> Result<Vec<usize>, StatementError> {
         if head.by_name {
             let names: Vec<String> = self.known_columns().await?.into_iter().map(|(name, _)| name).collect();
             return positions(table, Some(&names));
@@ -234,12 +237,19 @@ impl InsertSelect<'_> {
             (PriorAttempt::Begun | PriorAttempt::None, Some(stored)) => {
                 return self.write_stored(&table, &record, stored).await;
             }
+(PriorAttempt::Begun, None) if rows.is_none() && record.noted(SPOOLED).await?.is_some() => return self.write_large(&table, positions).await,
             (PriorAttempt::Begun | PriorAttempt::Forgotten, _) => return Err(WriteError::Unfinished.into()),
             (PriorAttempt::None, None) => {}
         }
         let rows = match rows {
             Some(rows) => rows,
-            None => self.typed_rows(&table, positions).await?,
+            None => match self.typed_rows(&table, positions).await {
+Err(StatementError::TooLarge { .. }) => {
+record.note(SPOOLED, 0).await?;
+return self.write_large(&table, positions).await;
+}
+rows => rows?,
+},
         };
         if let Some(written) = self.write_small(&table, &record, &rows).await? {
             return Ok(written);
@@ -298,7 +308,7 @@ impl InsertSelect<'_> {
     }
 
     /// The names and types of the query's columns. Fails with DuckDB's error if DuckDB refuses the query.
-    async fn known_columns(&self) -> Result<Vec<(String, String)>, StatementError> {
+pub(super) async fn known_columns(&self) -> Result<Vec<(String, String)>, StatementError> {
         if let Some(columns) = self.columns().await? {
             return Ok(columns);
         }

@@ -2,14 +2,25 @@
 
 use std::ops::Range;
 
+use raftduck_sql::token::{Kind, tokens};
+
 #[derive(Default)]
 pub(in crate::statement) struct SplicedSql {
     pub text: String,
     /// For each part of the user's statement, its offset in `text` and its range in the statement.
     parts: Vec<(usize, Range<usize>)>,
+    /// The offsets of the parameters `?` that are replaced by their numbers.
+    unnamed: Vec<usize>,
 }
 
 impl SplicedSql {
+    /// For SQL in which parts of the statement are left out, repeated or reordered, where a `?` would get another value.
+    pub(crate) fn numbering(statement: &str) -> Self {
+        let is_last = |at: usize| !statement.as_bytes().get(at + 1).is_some_and(u8::is_ascii_digit);
+        let parameters = tokens(statement).into_iter().filter(|token| token.kind == Kind::Parameter);
+        Self { unnamed: parameters.filter(|it| it.text == "?" && is_last(it.offset)).map(|it| it.offset).collect(), ..Self::default() }
+    }
+
     /// Appends generated text.
     pub(crate) fn push(&mut self, sql: &str) -> &mut Self {
         self.text.push_str(sql);
@@ -18,6 +29,16 @@ impl SplicedSql {
 
     /// Appends a part of the user's statement.
     pub(crate) fn push_user(&mut self, statement: &str, part: &Range<usize>) -> &mut Self {
+let (mut from, mut number) = (part.start, self.unnamed.partition_point(|at| *at < part.start));
+while let Some(at) = self.unnamed.get(number).copied().filter(|at| *at < part.end) {
+number += 1;
+self.push_verbatim(statement, &(from..at)).push(&format!(" ${number} "));
+from = at + 1;
+}
+self.push_verbatim(statement, &(from..part.end))
+}
+
+fn push_verbatim(&mut self, statement: &str, part: &Range<usize>) -> &mut Self {
         self.parts.push((self.text.len(), part.clone()));
         self.push(statement.get(part.clone()).unwrap_or_default())
     }

@@ -24,21 +24,9 @@ fn asked(sql: &str) -> (StatementRequest, Change) {
 }
 
 /// The change that the statement makes to this table, before it begins.
-fn row_change<'a>(work: Execution<'a>, head: &'a Change, table: &'a Table, positions: Vec<usize>) -> RowChange<'a> {
+fn row_change<'a>(work: Execution<'a>, head: &'a Change, table: &'a Table) -> RowChange<'a> {
     let known = work.control.view();
-    let (view, exposed) = hidden_columns::expose(&known, table);
-    RowChange {
-        work,
-        head,
-        table: Arc::new(table.clone()),
-        exposed,
-        positions,
-        view: Arc::new(view),
-        record: IdempotencyRecord::new(work, table, known.meta.partition_count().unwrap()),
-        by_row: false,
-        is_repeated: false,
-        lock: None,
-    }
+RowChange::new(work, head, &known, table, known.meta.partition_count().unwrap())
 }
 
 #[tokio::test]
@@ -55,7 +43,7 @@ async fn hidden_columns_and_system_tables_cannot_be_changed() {
     ] {
         let (asked, head) = asked(sql);
         let refused = change(Execution { statements: &statements, control: &control, asked: &asked }, head).await;
-        let refused = refused.unwrap_err().to_string();
+        let refused = refused.err().unwrap().to_string();
         assert!(refused.starts_with(why), "{sql}: {refused}");
     }
 }
@@ -82,7 +70,7 @@ async fn an_old_table_definition_keeps_its_catalog_version() {
     let (asked, head) = asked("DELETE FROM t WHERE k > 5");
     let work = Execution { statements: &statements, control: &control, asked: &asked };
     let before = table(columns.clone());
-    let row_change = row_change(work, &head, &before, Vec::new());
+    let row_change = row_change(work, &head, &before);
     publish(&cluster, 2, table([columns, vec![column("new", ColumnType::BigInt)]].concat()));
     let now = row_change.view_now();
     assert_eq!((now.meta.catalog_version, &now.meta.tables), (1, &row_change.view.meta.tables));
@@ -101,7 +89,7 @@ async fn only_statements_that_depend_on_several_rows_need_the_lock() {
     let work = Execution { statements: &statements, control: &control, asked: &asked };
     let _long = statements.table_locks.take(table.id, Access::Exclusive).await;
     for by_row in [true, false] {
-        let mut row_change = RowChange { by_row, ..row_change(work, &head, &table, Vec::new()) };
+        let mut row_change = RowChange { by_row, ..row_change(work, &head, &table) };
         assert_eq!(row_change.lock(Access::Shared).await.is_ok(), by_row);
     }
 }
@@ -112,16 +100,17 @@ async fn duckdb_accepts_the_query_of_a_statement_with_a_with_clause() {
     let table = table(vec![column("k", ColumnType::BigInt), column("v", ColumnType::BigInt)]);
     publish(&cluster, 1, table.clone());
     let (control, statements) = (cluster.control(), Statements::default());
-    for (sql, positions) in [
-        ("WITH z AS (SELECT 7 AS k) DELETE FROM t WHERE k IN (SELECT k FROM z)", vec![]),
-        ("WITH z AS (SELECT 7 AS k) UPDATE t SET (v) = (z.k) FROM z WHERE z.k = t.k", vec![1]),
+    for sql in [
+        "WITH z AS (SELECT 7 AS k) DELETE FROM t WHERE k IN (SELECT k FROM z)",
+        "WITH z AS (SELECT 7 AS k) UPDATE t SET (v) = (z.k) FROM z WHERE z.k = t.k",
         // The changed table is not the one of the WITH clause.
-        ("WITH RECURSIVE t AS (SELECT 7 AS k) DELETE FROM t WHERE v IN (SELECT k FROM t)", vec![]),
+        "WITH RECURSIVE t AS (SELECT 7 AS k) DELETE FROM t WHERE v IN (SELECT k FROM t)",
     ] {
         let (asked, head) = asked(sql);
         let work = Execution { statements: &statements, control: &control, asked: &asked };
-        let row_change = row_change(work, &head, &table, positions);
-        assert!(!row_change.is_by_row().await.unwrap(), "{sql}");
+        let mut row_change = row_change(work, &head, &table);
+row_change.analyse().await.unwrap();
+        assert!(!row_change.by_row, "{sql}");
     }
 }
 

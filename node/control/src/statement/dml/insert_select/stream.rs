@@ -8,47 +8,33 @@ use raftduck_model::Table;
 use raftduck_model::hash::key_digest;
 use raftduck_model::meta::Partition;
 use raftduck_rows::{arrow_schema, batch};
-use raftduck_wire::http::{Consistency, Partial, RowsAnswer};
-use tokio::time::timeout_at;
+use raftduck_wire::http::RowsAnswer;
 
 use super::{InsertSelect, conformed};
 use crate::route::{Order, Part};
 use crate::statement::dml::columns::casts_around;
 use crate::statement::dml::idempotency::IdempotencyRecord;
 use crate::statement::error::internal;
-use crate::statement::gather::next_rows;
-use crate::statement::{Execution, StatementError, StatementRequest};
+use crate::statement::gather::{next_rows, open};
+use crate::statement::dml::spool::PIECE_BYTES;
+use crate::statement::{Execution, StatementError};
 use crate::write::{WriteError, nothing_written};
-
-/// The size from which on rows are written. With the usual number of partitions, each gets one or two log entries.
-const PIECE_BYTES: usize = 16 << 20;
 
 impl InsertSelect<'_> {
     /// Runs the query again, and writes its rows to the new table as they come. If this fails, the table may have some
     /// of them.
     pub(super) async fn stream(&self, table: Arc<Table>, positions: &[usize]) -> Result<RowsAnswer, StatementError> {
-        let asked = StatementRequest {
-            // Only such a query surely begins after `announce`.
-            consistency: Consistency::Linearizable,
-            partial: Partial::Deny,
-            max_rows: None,
-            ..self.work.asked.clone()
-        };
-        let work = Execution { asked: &asked, ..self.work };
-        // The first run has taken all of the memory.
-        let _ = (asked.call.room)(0);
+let (work, asked) = (self.work, self.work.asked);
         let partitions = work.control.view().meta.partition_count().ok_or(StatementError::NotReady)?;
         let mut record = IdempotencyRecord::new(work, &table, partitions);
         record.begin().await?;
         self.announce(&table, &asked.name).await?;
         let (before, after) = casts_around(&table, positions);
         let sql = format!("{before}{}{after}", self.query);
-        let answer = timeout_at(asked.deadline, work.select(work.view_for(&sql), &sql, None)).await;
-        let answer = answer.unwrap_or_else(|_| Err(asked.timeout_error()));
-        let mut pieces = answer.map_err(|error| error.map_offset(|_| None))?.pieces;
+let mut pieces = open(work, work.view_for(&sql), &sql).await?;
         let mut written = 0;
         loop {
-            let (found, end) = next_rows(&asked, &mut pieces, PIECE_BYTES).await?;
+            let (found, end) = next_rows(asked, &mut pieces, PIECE_BYTES).await?;
             written += self.send(&table, &conformed(found, &table).await?).await?.rows;
             if end.is_some() {
                 record.mark_done(written, false).await?;

@@ -1,0 +1,152 @@
+//! The query of a MERGE. It joins the source with the table, and has for each row to write: the id of the row that it
+//! replaces, its values, and the action.
+
+use std::ops::Range;
+
+use raftduck_model::ident::quote;
+use raftduck_model::table::HIDDEN_COLUMNS;
+use raftduck_sql::head::{Match, Merge, MergeAction, MergeClause, MergeValues};
+use raftduck_sql::token::{Kind, Token, tokens};
+
+use super::RowChange;
+use crate::statement::dml::assignments::{Assignments, NewValue};
+use crate::statement::dml::columns::positions;
+use crate::statement::dml::insert_select::InsertSelect;
+use crate::statement::prepare::spliced::SplicedSql;
+use crate::statement::{Execution, StatementError};
+
+type Clause<'a> = (&'a MergeClause, Assignments);
+
+impl RowChange<'_> {
+    pub(super) async fn merge_query(&self, merge: &Merge) -> Result<SplicedSql, StatementError> {
+        let (mut joined, mut unmatched) = (Vec::new(), Vec::new());
+        for clause in &merge.clauses {
+            // The query evaluates a condition once for each column.
+            if clause.condition.iter().flat_map(|it| self.words_of(it)).any(|word| word == "random") {
+                return Err(StatementError::refused("random() in WHEN is not supported", "make it a column of the source"));
+            }
+            let set = match &clause.action {
+                MergeAction::Update(values) | MergeAction::Insert(values) => self.merged_values(merge, values).await?,
+                _ => Assignments::new(),
+            };
+            if clause.when == Match::TargetOnly { &mut unmatched } else { &mut joined }.push((clause, set));
+        }
+        let (statement, source) = (&self.work.asked.sql, self.head.others.clone().unwrap_or_default());
+        let target = format!("{} AS {}", quote(&self.exposed.name), quote(&self.head.alias));
+        let mut sql = self.with_clause();
+        sql.push("SELECT * FROM (");
+        if !joined.is_empty() {
+            self.push_items(&mut sql, &joined);
+            sql.push(" FROM ").push_user(statement, &source).push(&format!("\nLEFT JOIN {target} "));
+            sql.push_user(statement, &merge.join).push(if unmatched.is_empty() { "" } else { "\nUNION ALL " });
+        }
+        if !unmatched.is_empty() {
+            self.push_items(&mut sql, &unmatched);
+            sql.push(&format!(" FROM {target} ANTI JOIN ")).push_user(statement, &source).push("\n");
+            sql.push_user(statement, &merge.join);
+        }
+        sql.push("\n) WHERE \"merge action\" IS NOT NULL");
+        Ok(sql)
+    }
+
+    fn push_items(&self, sql: &mut SplicedSql, clauses: &[Clause<'_>]) {
+        let (statement, alias) = (&self.work.asked.sql, quote(&self.head.alias));
+        let when = |sql: &mut SplicedSql, clause: &MergeClause| {
+            sql.push(&format!(" WHEN {alias}._idx IS {}NULL", if clause.when == Match::SourceOnly { "" } else { "NOT " }));
+            if let Some(condition) = &clause.condition {
+                sql.push(" AND (").push_user(statement, condition).push("\n)");
+            }
+            sql.push(" THEN ");
+        };
+        sql.push("SELECT ").push(&HIDDEN_COLUMNS.map(|column| format!("{alias}.{column}")).join(", "));
+        for (position, column) in self.table.columns.iter().enumerate() {
+            sql.push(", CASE");
+            for (clause, set) in clauses {
+                when(sql, clause);
+                let inserts = matches!(clause.action, MergeAction::Insert(_));
+                let unset = if inserts { NewValue::Default } else { NewValue::column(&self.head.alias, &column.name) };
+                set.get(&position).unwrap_or(&unset).push_to(sql, statement, column);
+            }
+            sql.push(&format!(" END AS \"value {position}\""));
+        }
+        sql.push(", CASE");
+        for (clause, _) in clauses {
+            when(sql, clause);
+            match &clause.action {
+                MergeAction::Update(_) => sql.push("'UPDATE'"),
+                MergeAction::Insert(_) => sql.push("'INSERT'"),
+                MergeAction::Delete => sql.push("'DELETE'"),
+                MergeAction::Nothing => sql.push("NULL"),
+                MergeAction::Error(None) => sql.push("error('Merge error condition')"),
+                MergeAction::Error(Some(text)) => {
+                    sql.push("error(concat('Merge error condition: ', ").push_user(statement, text).push("\n))")
+                }
+            };
+        }
+        sql.push(" END::VARCHAR AS \"merge action\"");
+    }
+
+    async fn merged_values(&self, merge: &Merge, values: &MergeValues) -> Result<Assignments, StatementError> {
+        let statement = &self.work.asked.sql;
+        let (names, values): (_, Vec<_>) = match values {
+            MergeValues::Named(set) => return NewValue::assigned(&self.table, set, statement),
+            MergeValues::Listed(values) => (None, values.iter().map(|value| NewValue::of(statement, value)).collect()),
+            MergeValues::SourceByName | MergeValues::SourceByPosition => {
+                let names = self.source_columns().await?;
+                let columns = names.iter().map(|name| NewValue::column(&merge.source_alias, name)).collect();
+                ((*values == MergeValues::SourceByName).then_some(names), columns)
+            }
+        };
+        let positions = positions(&self.table, names.as_deref())?;
+        if positions.len() != values.len() {
+            return Err(StatementError::statement(format!("MERGE has {} values for {} columns", values.len(), positions.len())));
+        }
+        Ok(positions.into_iter().zip(values).collect())
+    }
+
+    async fn source_columns(&self) -> Result<Vec<String>, StatementError> {
+        let mut sql = self.with_clause();
+        sql.push("SELECT * FROM ").push_user(&self.work.asked.sql, &self.head.others.clone().unwrap_or_default());
+        let asked = self.work.asked.for_part(&sql.text);
+        let columns = InsertSelect { work: Execution { asked: &asked, ..self.work }, query: &sql.text }.known_columns().await;
+        let columns = columns.map_err(|error| error.map_offset(|offset| sql.user_offset(offset)))?;
+        Ok(columns.into_iter().map(|(name, _)| name).collect())
+    }
+
+    /// Whether a source row can only match, and be inserted, in one partition. Then a partition can be merged again
+    /// without the others.
+    pub(super) async fn merges_by_partition(&self, merge: &Merge) -> Result<bool, StatementError> {
+        let (Some(position), Some(key)) = (self.table.key(), self.table.key_column()) else { return Ok(false) };
+        let column = |table: &str| words(&format!("{}.{}", quote(table), quote(&key.name)));
+        let (target, join) = (column(&self.head.alias), self.words_of(&merge.join));
+        let equal_to_key = |term: &[String]| match term.split(|word| word == "=").collect::<Vec<_>>().as_slice() {
+            [one, other] | [other, one] if *one == target && other.len() == target.len() => Some(other.to_vec()),
+            _ => None,
+        };
+        let source = match join.split_first() {
+            Some((first, names)) if first == "using" => names.contains(&key.name.to_ascii_lowercase()).then(|| column(&merge.source_alias)),
+            Some((_, terms)) if !terms.iter().any(|word| word == "or" || word == "not") => terms.split(|word| word == "and").find_map(equal_to_key),
+            _ => None,
+        };
+        let Some(source) = source else { return Ok(false) };
+        for clause in &merge.clauses {
+            let MergeAction::Insert(values) = &clause.action else { continue };
+            match self.merged_values(merge, values).await?.get(&position) {
+                Some(NewValue::Written(value)) if self.words_of(value) == source => {}
+                Some(NewValue::Generated(value)) if words(value) == source => {}
+                _ => return Ok(false),
+            }
+        }
+        Ok(true)
+    }
+
+    fn words_of(&self, part: &Range<usize>) -> Vec<String> {
+        words(self.work.asked.sql.get(part.clone()).unwrap_or_default())
+    }
+}
+
+/// The tokens in lower case, without the quotes of names, and without blanks and brackets.
+fn words(sql: &str) -> Vec<String> {
+    let counts = |token: &Token<'_>| token.kind != Kind::Blank && !token.is_symbol('(') && !token.is_symbol(')');
+    tokens(sql).into_iter().filter(counts).map(|it| it.name().as_deref().unwrap_or(it.text).to_ascii_lowercase()).collect()
+}

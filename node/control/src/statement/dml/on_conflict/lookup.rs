@@ -1,0 +1,87 @@
+//! Reads a table's rows by their primary keys, which the stores are given along with the query.
+
+use std::collections::BTreeSet;
+use std::slice;
+use std::sync::Arc;
+use std::time::Duration;
+
+use arrow::array::RecordBatch;
+use bytes::Bytes;
+use raftduck_model::ident::quote;
+use raftduck_model::table::HIDDEN_COLUMNS;
+use raftduck_model::{PartitionId, Table};
+use raftduck_rows::batch::value_bytes;
+use raftduck_wire::http::Consistency;
+use raftduck_wire::proto::store::GivenTable;
+use tokio::time::sleep;
+
+use crate::statement::dml::found::FoundRows;
+use crate::statement::error::internal;
+use crate::statement::gather::{next_rows, reserve};
+use crate::statement::remote::{self, Holdings, QuarantineHandle, StoreQuery, StoreRefusal};
+use crate::statement::names::with_named_tables;
+use crate::statement::ship::local::{encode_local, local_table};
+use crate::statement::{Execution, StatementError, StatementRequest, hidden_columns};
+
+/// The pause before stores are asked again for partitions that none could answer for.
+const PAUSE: Duration = Duration::from_millis(50);
+
+/// The rows of these partitions that have the keys of `rows`.
+pub(super) async fn stored_rows(work: Execution<'_>, table: &Arc<Table>, rows: &RecordBatch, partitions: &BTreeSet<PartitionId>) -> Result<FoundRows, StatementError> {
+    let asked = StatementRequest { consistency: Consistency::Linearizable, ..work.asked.clone() };
+    let work = Execution { asked: &asked, ..work };
+    let (_, exposed) = hidden_columns::expose(&with_named_tables(&work.control.view(), ""), table);
+    let positions = table.primary_key_positions();
+    let keys = local_table(positions.iter().filter_map(|position| table.columns.get(*position)));
+    let names = |table: &Table| table.columns.iter().map(|column| quote(&column.name)).collect::<Vec<_>>().join(", ");
+    let (ids, from, wanted) = (HIDDEN_COLUMNS.join(", "), quote(&exposed.name), quote(&keys.name));
+    let sql = format!("SELECT {ids}, {} FROM {from} SEMI JOIN {wanted} USING ({})", names(table), names(&keys));
+    let rows = vec![encode_local(rows.project(&positions).map_err(internal)?.columns(), &keys)?];
+    let given = [GivenTable { table: serde_json::to_vec(&keys).map_err(internal)?.into(), rows, id: Bytes::new() }];
+    let quarantine = QuarantineHandle::new(work.statements.quarantine.clone(), asked.digest());
+
+    let (mut left, mut found) = (partitions.clone(), Vec::new());
+    loop {
+        for held in Holdings::of(&work.control.view(), table.id.0 as usize).list() {
+            let partitions: Vec<PartitionId> = held.partitions.intersection(&left).copied().collect();
+            if partitions.is_empty() {
+                continue;
+            }
+            let query = StoreQuery {
+                store: held.store,
+                name: "",
+                sql: &sql,
+                tables: slice::from_ref(&exposed),
+                partitions: &partitions,
+                read_bounds: None,
+                given: &given,
+                may_have_given: false,
+                in_any_order: true,
+                watched: &[],
+                cached: None,
+                max_rows: None,
+                delivery: None,
+                quarantine: &quarantine,
+            };
+            match read(work, query).await {
+                Ok(rows) => {
+                    found.extend(rows);
+                    reserve(&asked, found.iter().map(value_bytes).sum())?;
+                    left = &left - &held.partitions;
+                }
+                Err(StoreRefusal::Final(error)) if !matches!(error, StatementError::NoQuorum(_)) => return Err(error),
+                Err(_) => {}
+            }
+        }
+        match left.first() {
+            None => return FoundRows::read(found, table).await,
+            Some(_) if asked.time_left() > PAUSE => sleep(PAUSE).await,
+            Some(partition) => return Err(StatementError::NoQuorum(format!("no store can read partition {partition} now"))),
+        }
+    }
+}
+
+async fn read(work: Execution<'_>, query: StoreQuery<'_>) -> Result<Vec<RecordBatch>, StoreRefusal> {
+    let (_, mut pieces) = remote::open(work, query).await?.pieces(work.asked.deadline)?;
+    Ok(next_rows(work.asked, &mut pieces, usize::MAX).await?.0)
+}
