@@ -15,6 +15,7 @@ pub(crate) async fn run(command: BenchCommand) -> anyhow::Result<()> {
         BenchCommand::Keys(on) => (on, Benchmark::Keys),
         BenchCommand::Jobs(on) => (on, Benchmark::Jobs),
         BenchCommand::Mixed(on) => (on, Benchmark::Mixed),
+        BenchCommand::Changes(on) => (on, Benchmark::Changes),
         BenchCommand::All(on) => (on, Benchmark::All),
         BenchCommand::Raft(On { options, cluster }) => {
             return raftduck_bench::raft(options, client::connect(&cluster)?, &cluster.url).await;

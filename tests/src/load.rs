@@ -21,8 +21,8 @@ use crate::wait;
 mod large_updates;
 mod updates;
 
-pub(crate) use updates::OF_UPDATES;
 pub use large_updates::LargeUpdates;
+pub(crate) use updates::OF_UPDATES;
 pub use updates::Updates;
 
 /// With `unusual`, one of this many batches is large.

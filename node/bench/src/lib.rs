@@ -13,6 +13,7 @@ use anyhow::{Context, ensure};
 use raftduck_engine::plain::{Durability, PlainDuckDb};
 use raftduck_wire::client::{Client, ClientConfig};
 
+mod changes;
 mod chart;
 mod compare;
 mod data;
@@ -66,6 +67,7 @@ pub enum Benchmark {
     Keys,
     Jobs,
     Mixed,
+    Changes,
     All,
 }
 
@@ -73,7 +75,7 @@ impl Benchmark {
     /// Rejects options that do not apply, before a cluster is started.
     pub fn check(self, options: &BenchOptions) -> anyhow::Result<()> {
         ensure!(
-            options.chart.is_none() || !matches!(self, Self::Ingest | Self::Mixed),
+            options.chart.is_none() || !matches!(self, Self::Ingest | Self::Mixed | Self::Changes),
             "leave out --chart: it draws what `insert`, `query`, `keys`, `jobs` and `all` measure"
         );
         Ok(())
@@ -139,6 +141,9 @@ impl<'a> Bench<'a> {
             if workers > target.replicas {
                 exchange::run(self).await?;
             }
+        }
+        if benchmark == Benchmark::Changes {
+            changes::run(self, target, &plain).await?;
         }
         if let Some(path) = &self.options.chart {
             chart::draw(path, &workloads)?;

@@ -204,7 +204,7 @@ impl Execution<'_> {
             | ParsedStatement::CreateTableAs(_)
             | ParsedStatement::InsertValues(Insert { columns: None, .. })
             | ParsedStatement::InsertSelect(Insert { columns: None, .. }) => true,
-ParsedStatement::InsertValues(head) | ParsedStatement::InsertSelect(head) if !head.is_plain() => true,
+            ParsedStatement::InsertValues(head) | ParsedStatement::InsertSelect(head) if !head.is_plain() => true,
             ParsedStatement::Select { text, .. } if system_tables::may_name_catalog(text) => true,
             ParsedStatement::Select { .. }
             | ParsedStatement::InsertValues(_)
@@ -232,8 +232,12 @@ ParsedStatement::InsertValues(head) | ParsedStatement::InsertSelect(head) if !he
             ParsedStatement::AddColumn { table, definition, if_not_exists } => {
                 ddl::add_column(self, table, &definition, if_not_exists).await.map(StatementOutcome::Done)
             }
-ParsedStatement::InsertValues(head) if !head.is_plain() => Box::pin(dml::upsert::insert(self, &head, true)).await,
-ParsedStatement::InsertSelect(head) if !head.is_plain() => Box::pin(dml::upsert::insert(self, &head, false)).await,
+            ParsedStatement::InsertValues(head) if !head.is_plain() => {
+                Box::pin(dml::upsert::insert(self, &head, true)).await
+            }
+            ParsedStatement::InsertSelect(head) if !head.is_plain() => {
+                Box::pin(dml::upsert::insert(self, &head, false)).await
+            }
             ParsedStatement::InsertValues(head) => {
                 let offset = offset_of(&asked.sql, &head.rows);
                 let written = insert::insert(self, head).await;

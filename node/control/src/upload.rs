@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use raftduck_formats::{Body, IngestError, MESSAGE_BYTES, MemoryReserver, ReserveError};
-use raftduck_model::{OnConflict, BodyDigest, Column};
+use raftduck_model::{BodyDigest, Column, OnConflict};
 use raftduck_wire::http::RowsAnswer;
 use tokio::time::Instant;
 
@@ -76,10 +76,13 @@ impl Upload<'_> {
         let notes = Mutex::default();
         let write = || async {
             let write = Write { target: target().await?, key, digest, meter: self.meter.clone(), deadline };
-if on_conflict != OnConflict::Fail && !matches!(&write.target, Target::Table(table) if !table.primary_key.is_empty()) {
-return Err(Problem::new(Code::BadTable, "on_conflict needs a table with a PRIMARY KEY").hint("make it with CREATE TABLE"));
-}
-write::upsert(&gateway.control, write, on_conflict, |splitter| self.parse_and_split(splitter, &notes)).await
+            if on_conflict != OnConflict::Fail
+                && !matches!(&write.target, Target::Table(table) if !table.primary_key.is_empty())
+            {
+                return Err(Problem::new(Code::BadTable, "on_conflict needs a table with a PRIMARY KEY")
+                    .hint("make it with CREATE TABLE"));
+            }
+            write::upsert(&gateway.control, write, on_conflict, |splitter| self.parse_and_split(splitter, &notes)).await
         };
         let answer = catalog::with_current_catalog(&gateway.control, deadline, false, staleness, write).await?;
         Ok(RowsAnswer { notes: notes.into_inner(), ..answer })

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use arrow::array::RecordBatch;
 use raftduck_model::catalog::{CatalogOp, QualifiedName};
 use raftduck_model::meta::MetaReply;
-use raftduck_model::{OnConflict, BodyDigest, Column, SchemaVersion, Table, TableId};
+use raftduck_model::{BodyDigest, Column, OnConflict, SchemaVersion, Table, TableId};
 use raftduck_rows::draft;
 use raftduck_rows::primary_key::PrimaryKeys;
 use raftduck_wire::http::RowsAnswer;
@@ -60,18 +60,18 @@ pub(crate) struct Splitter {
     /// The table, at the version by which the rows are to be parsed.
     pub table: Arc<Table>,
     spread: Spread,
-on_conflict: OnConflict,
+    on_conflict: OnConflict,
 }
 
 impl Splitter {
     /// Splits rows that have the table's columns by partition. This takes a while for many rows.
     pub(crate) fn split(&self, rows: &RecordBatch) -> Result<Vec<Chunk>, SplitError> {
-// Rows with the same key have the effect that they would have in separate requests.
-let rows = match self.on_conflict {
-OnConflict::Replace => &one_row_per_key(rows, &self.table, PrimaryKeys::lasts)?,
-OnConflict::Ignore => &one_row_per_key(rows, &self.table, PrimaryKeys::firsts)?,
-OnConflict::Fail | OnConflict::Probe => rows,
-};
+        // Rows with the same key have the effect that they would have in separate requests.
+        let rows = match self.on_conflict {
+            OnConflict::Replace => &one_row_per_key(rows, &self.table, PrimaryKeys::lasts)?,
+            OnConflict::Ignore => &one_row_per_key(rows, &self.table, PrimaryKeys::firsts)?,
+            OnConflict::Fail | OnConflict::Probe => rows,
+        };
         split(rows, &self.table, self.spread)
     }
 }
@@ -136,7 +136,7 @@ where
     E: From<WriteError>,
     F: Future<Output = SplitResult<E>>,
 {
-upsert(control, request, OnConflict::Fail, read).await
+    upsert(control, request, OnConflict::Fail, read).await
 }
 
 /// Checks that the rows' primary keys are free. Writes nothing.
@@ -148,14 +148,19 @@ pub(crate) async fn probe(control: &Control, table: &Table, rows: &RecordBatch) 
 }
 
 /// Like [`write()`], with an action for rows whose primary keys are taken.
-pub(crate) async fn upsert<E, F>(control: &Control, request: Write<'_>, on_conflict: OnConflict, read: impl Fn(Splitter) -> F) -> Result<RowsAnswer, E>
+pub(crate) async fn upsert<E, F>(
+    control: &Control,
+    request: Write<'_>,
+    on_conflict: OnConflict,
+    read: impl Fn(Splitter) -> F,
+) -> Result<RowsAnswer, E>
 where
     E: From<WriteError>,
     F: Future<Output = SplitResult<E>>,
 {
     let Write { target, key, digest, meter, deadline } = request;
-// The same body with another action is another request.
-let digest = BodyDigest(digest.0.rotate_left(on_conflict as u32));
+    // The same body with another action is another request.
+    let digest = BodyDigest(digest.0.rotate_left(on_conflict as u32));
     let partitions = control.view().meta.partition_count().ok_or(WriteError::NotReady)?;
     let name = name::name(key);
     let spread = Spread::of(name::home(&name), partitions);
@@ -188,7 +193,14 @@ let digest = BodyDigest(digest.0.rotate_left(on_conflict as u32));
         None => (table, chunks?),
     };
 
-    let sender = Sender { router: &control.router.with(on_conflict.into()), keyed: keyed.as_ref(), name: &name, digest, meter: &meter, deadline };
+    let sender = Sender {
+        router: &control.router.with(on_conflict.into()),
+        keyed: keyed.as_ref(),
+        name: &name,
+        digest,
+        meter: &meter,
+        deadline,
+    };
     let mut sent = sender.send(&table, chunks).await.map_err(WriteError::from)?;
     let registered = match (&keyed, &sent.outcome) {
         (Some(keyed), Err(refused)) => keyed.registered_before(&table, refused),

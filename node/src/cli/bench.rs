@@ -20,11 +20,13 @@ pub(crate) enum BenchCommand {
     Jobs(On<BenchOptions>),
     /// Rows, keys, jobs and queries, each alone and beside the others; from four workers on, also beside an exchange.
     Mixed(On<BenchOptions>),
+    /// Upserts in batches of 10,000 into a table with a primary key, and an UPDATE of all its rows.
+    Changes(On<BenchOptions>),
     /// Health, answers, consistency, writes and elections of any running cluster.
     Raft(On<RaftOptions, ServerOptions>),
     /// Your own tables and queries, compared with one DuckDB with the same rows and as much memory as the workers.
     Compare(On<CompareOptions>),
-    /// All of them but `raft` and `compare` in one run.
+    /// All of them but `changes`, `raft` and `compare` in one run.
     All(On<BenchOptions>),
 }
 

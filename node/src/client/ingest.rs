@@ -106,7 +106,7 @@ async fn load(options: IngestOptions, client: Client) -> anyhow::Result<()> {
     let loader = Loader {
         client,
         table: name,
-on_conflict: options.on_conflict.filter(|action| action != "error"),
+        on_conflict: options.on_conflict.filter(|action| action != "error"),
         bad,
         notes,
         loaded: AtomicU64::new(0),
@@ -165,7 +165,7 @@ fn progress(files: &[PathBuf]) -> ProgressBar {
 struct Loader {
     client: Client,
     table: String,
-on_conflict: Option<String>,
+    on_conflict: Option<String>,
     bad: Option<BadRows>,
     notes: Arc<Notes>,
     /// Rows that the server has accepted, and how many of them had been written before.
@@ -184,7 +184,12 @@ impl Loader {
     /// Sends a chunk. If the server refuses rows and `--skip-bad` is set, all others are sent.
     async fn send(&self, upload: Upload) -> anyhow::Result<()> {
         let Upload { file, key, mut chunk } = upload;
-        let mut options = RowsOptions { key: Some(key), on_conflict: self.on_conflict.clone(), dialect: file.dialect.clone(), ..RowsOptions::default() };
+        let mut options = RowsOptions {
+            key: Some(key),
+            on_conflict: self.on_conflict.clone(),
+            dialect: file.dialect.clone(),
+            ..RowsOptions::default()
+        };
         if file.is_partial && self.created.load(Ordering::Relaxed) {
             // The types are guessed from its beginning. The user's own choice comes later, and wins.
             options.dialect.insert(0, ("lossless", true.to_string()));

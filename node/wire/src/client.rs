@@ -171,9 +171,9 @@ impl Client {
             if let Some(column) = &options.partition_key {
                 call = call.query(&[("partition_key", column)]);
             }
-if let Some(action) = &options.on_conflict {
-call = call.query(&[("on_conflict", action)]);
-}
+            if let Some(action) = &options.on_conflict {
+                call = call.query(&[("on_conflict", action)]);
+            }
             call.query(&options.dialect)
         })
         .await

@@ -13,7 +13,8 @@ use crate::content::rows;
 use crate::wait;
 
 /// All rows are in one partition, and hardly compress. So few rows take many steps.
-const FILL: &str = "INSERT INTO large SELECT 0, i, 0, array_to_string([md5(i || '-' || j) FOR j IN range(32)], '') FROM";
+const FILL: &str =
+    "INSERT INTO large SELECT 0, i, 0, array_to_string([md5(i || '-' || j) FOR j IN range(32)], '') FROM";
 const UPDATE: &str = "UPDATE large SET n = n + 1";
 const SUMMARY: &str = "SELECT count(*)::INTEGER, min(n), max(n) FROM large";
 
@@ -55,11 +56,13 @@ impl LargeUpdates {
         if let Some(attempt) = self.attempt.take() {
             attempt.await?;
         }
-        let before = wait::until("the table can be read", TIMEOUT, async || rows(&self.client, SUMMARY).await.ok()).await?;
+        let before =
+            wait::until("the table can be read", TIMEOUT, async || rows(&self.client, SUMMARY).await.ok()).await?;
         self.resumed += u64::from(before[0][1] != before[0][2]);
         let answer = self.client.insert_sql(&SqlRequest::new(UPDATE), Some(&self.key())).await?;
         self.completed += 1;
-        let (found, expected) = (rows(&self.client, SUMMARY).await?, json!([[self.rows, self.completed, self.completed]]));
+        let (found, expected) =
+            (rows(&self.client, SUMMARY).await?, json!([[self.rows, self.completed, self.completed]]));
         ensure!(answer.rows == self.rows && found == expected, "{found} instead of {expected} after {answer:?}");
         Ok(())
     }

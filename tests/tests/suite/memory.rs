@@ -173,9 +173,9 @@ async fn stress_a_new_table_may_get_more_rows_than_the_gateway_may_hold() -> Res
         let sql = format!("INSERT INTO a SELECT i, repeat(md5(i::VARCHAR), 8) FROM {rows}");
         client.insert_sql(&SqlRequest::new(sql), None).await?;
     }
-client.ddl("CREATE TABLE c (i BIGINT, s VARCHAR)").await?;
-let spooled = client.insert_sql(&SqlRequest::new("INSERT INTO c FROM a"), None).await?;
-ensure!(spooled.rows == 400_000, "{spooled:?}");
+    client.ddl("CREATE TABLE c (i BIGINT, s VARCHAR)").await?;
+    let spooled = client.insert_sql(&SqlRequest::new("INSERT INTO c FROM a"), None).await?;
+    ensure!(spooled.rows == 400_000, "{spooled:?}");
     for again in [false, true] {
         let copy = SqlRequest::new("CREATE TABLE b PARTITIONED BY (i) AS FROM a");
         let copied = client.insert_sql(&copy, Some("copy")).await?;

@@ -15,7 +15,8 @@ async fn contended_upserts_lose_no_update_and_replicas_decide_alike() -> Result<
     const WRITERS: usize = 4;
     const ROUNDS: usize = 5;
     // The replicas divide the same entries among different transactions.
-    let config = ClusterConfig { controls: 2, apply_settings: ClusterConfig::MIXED_APPLY_SETTINGS, ..ClusterConfig::default() };
+    let config =
+        ClusterConfig { controls: 2, apply_settings: ClusterConfig::MIXED_APPLY_SETTINGS, ..ClusterConfig::default() };
     let (mut cluster, client) = Cluster::start_with(config).await?.with_client()?;
     client.ddl("CREATE TABLE t (k INTEGER PRIMARY KEY, n INTEGER)").await?;
     let mut writers = JoinSet::new();

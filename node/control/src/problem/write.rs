@@ -29,8 +29,12 @@ impl From<WriteError> for Problem {
             WriteError::Unfinished => Self::new(Code::OutcomeUnknown, error.to_string()).hint(
                 "check what was done, and send the rest under a new key; if that attempt is still running, repeat it",
             ),
-WriteError::Interrupted { ref key, .. } => Self::new(Code::PartlyWritten, error.to_string()).repeat_under(key.clone()),
-WriteError::NotReturned { .. } => Self::new(Code::NotReturned, error.to_string()).hint("do not send it again: query the rows"),
+            WriteError::Interrupted { ref key, .. } => {
+                Self::new(Code::PartlyWritten, error.to_string()).repeat_under(key.clone())
+            }
+            WriteError::NotReturned { .. } => {
+                Self::new(Code::NotReturned, error.to_string()).hint("do not send it again: query the rows")
+            }
             WriteError::Append { error, key, created } => {
                 let mut problem = Self::from(&error);
                 if created {

@@ -36,7 +36,9 @@ impl AppendError {
 
     /// Whether parts were refused for rows that others have changed or inserted, and no other outcome is open or final.
     pub(crate) fn has_only_conflicts(&self) -> bool {
-        let conflicts = |failure: &Failure| matches!(failure, Failure::Final(PermanentFailure::Overtaken | PermanentFailure::DuplicateKey { .. }));
+        let conflicts = |failure: &Failure| {
+            matches!(failure, Failure::Final(PermanentFailure::Overtaken | PermanentFailure::DuplicateKey { .. }))
+        };
         let untouched = |failure: &Failure| conflicts(failure) || matches!(failure, Failure::NotWritten(_));
         self.failed.values().any(conflicts) && self.failed.values().all(untouched)
     }

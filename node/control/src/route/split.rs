@@ -201,18 +201,26 @@ pub(crate) fn slices(batch: &RecordBatch, bytes: usize) -> Vec<RecordBatch> {
 }
 
 /// Of the rows with the same primary key, leaves the one that `kept` chooses.
-pub(crate) fn one_row_per_key(batch: &RecordBatch, table: &Table, kept: fn(&PrimaryKeys) -> Vec<bool>) -> Result<RecordBatch, SplitError> {
+pub(crate) fn one_row_per_key(
+    batch: &RecordBatch,
+    table: &Table,
+    kept: fn(&PrimaryKeys) -> Vec<bool>,
+) -> Result<RecordBatch, SplitError> {
     Ok(filter_record_batch(batch, &kept(&PrimaryKeys::of(batch, table)?).into())?)
 }
 
 /// The indices of each partition's rows. Without a partition key, all are in the home partition.
-pub(crate) fn partitions_of(batch: &RecordBatch, table: &Table, spread: Spread) -> Result<BTreeMap<PartitionId, Vec<u32>>, SplitError> {
-let partition = match table.key() {
-Some(key) => return by_key(batch, table, key, spread.partitions),
-None if table.is_replicated() => PartitionId(spread.partitions.get() + 1),
-None => spread.home,
-};
-Ok(BTreeMap::from([(partition, (0..batch.num_rows() as u32).collect())]))
+pub(crate) fn partitions_of(
+    batch: &RecordBatch,
+    table: &Table,
+    spread: Spread,
+) -> Result<BTreeMap<PartitionId, Vec<u32>>, SplitError> {
+    let partition = match table.key() {
+        Some(key) => return by_key(batch, table, key, spread.partitions),
+        None if table.is_replicated() => PartitionId(spread.partitions.get() + 1),
+        None => spread.home,
+    };
+    Ok(BTreeMap::from([(partition, (0..batch.num_rows() as u32).collect())]))
 }
 
 /// The indices of each partition's rows.
@@ -235,7 +243,7 @@ fn numbered(partition: PartitionId, encoded: Vec<Encoded>) -> impl Iterator<Item
 
 /// Cuts the rows into runs below [`PART_BYTES`], each of at least one row.
 pub(crate) fn cut<'a>(rows: &'a [u32], sizes: &[u64]) -> Vec<&'a [u32]> {
-cut_at(rows, sizes, PART_BYTES)
+    cut_at(rows, sizes, PART_BYTES)
 }
 
 fn cut_at<'a>(rows: &'a [u32], sizes: &[u64], most: u64) -> Vec<&'a [u32]> {

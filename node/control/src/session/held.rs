@@ -91,10 +91,13 @@ impl Session {
         let key = asked.call().key.as_deref();
         if statement.is_plain_insert() {
             let (table, rows) = Box::pin(held::rows_of(control, statements, asked)).await?;
-Box::pin(self.check_keys(&table, &rows, key.is_some())).await?;
-let returned = Box::pin(held::returned(control, statements, asked, &table, &rows)).await?;
+            Box::pin(self.check_keys(&table, &rows, key.is_some())).await?;
+            let returned = Box::pin(held::returned(control, statements, asked, &table, &rows)).await?;
             let answer = asked.rows_answer(&table, rows.num_rows() as u64, false);
-            return self.insert(table, rows, key).await.map(|()| returned.map_or(StatementOutcome::Written(answer), StatementOutcome::Answer));
+            return self
+                .insert(table, rows, key)
+                .await
+                .map(|()| returned.map_or(StatementOutcome::Written(answer), StatementOutcome::Answer));
         }
         self.store_early(key).await?;
         let outcome = run().await;

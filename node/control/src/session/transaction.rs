@@ -6,8 +6,8 @@ use std::sync::Arc;
 use arrow::array::RecordBatch;
 use raftduck_formats::MemoryReserver;
 use raftduck_model::{Table, TableId};
-use raftduck_rows::primary_key::PrimaryKeys;
 use raftduck_rows::batch::held_bytes;
+use raftduck_rows::primary_key::PrimaryKeys;
 
 use crate::problem::{Code, Problem};
 
@@ -79,7 +79,7 @@ impl Writes {
     /// Takes the held rows, with the memory that is reserved for them.
     pub(super) fn take(&mut self) -> (Vec<HeldRows>, Option<MemoryReserver>) {
         self.bytes = 0;
-self.keys = HashMap::new();
+        self.keys = HashMap::new();
         (std::mem::take(&mut self.held), self.room.take())
     }
 
@@ -107,7 +107,7 @@ self.keys = HashMap::new();
 
     /// Drops the rows that were added after a position. Fails if that does not undo all writes since then.
     pub(super) fn roll_back(&mut self, position: Position) -> Result<(), Problem> {
-self.keys.retain(|_, before| *before < position);
+        self.keys.retain(|_, before| *before < position);
         self.held.retain_mut(|held| {
             while let Some((_, rows)) = held.batches.pop_if(|(at, _)| *at > position) {
                 self.bytes -= size_of_rows(&rows);

@@ -50,9 +50,9 @@ pub(crate) async fn describe(
 
 impl Execution<'_> {
     async fn result_schema(self) -> Result<Option<SchemaRef>, StatementError> {
-if let Some(returned) = Box::pin(returning::of_unwritten(self, None)).await? {
-return Ok(Some(returned.schema));
-}
+        if let Some(returned) = Box::pin(returning::of_unwritten(self, None)).await? {
+            return Ok(Some(returned.schema));
+        }
         if let ParsedStatement::Select { text, explain: None } = &*self.asked.head
             && let Some(schema) =
                 self.schema_of(text).await.map_err(|error| error.shifted(offset_of(&self.asked.sql, text)))?

@@ -1,7 +1,7 @@
 //! Statements that write rows: INSERT, UPDATE, DELETE, MERGE and CREATE TABLE … AS.
 
-use super::{StatementError, StatementRequest};
 use super::parsed::parameters_in;
+use super::{StatementError, StatementRequest};
 use crate::write::WriteError;
 
 mod assignments;
@@ -12,8 +12,8 @@ mod found;
 mod idempotency;
 pub(super) mod insert;
 pub(super) mod insert_select;
-pub(super) mod locks;
 mod load;
+pub(super) mod locks;
 mod on_conflict;
 mod replace;
 pub(super) mod returning;
@@ -35,10 +35,12 @@ impl StatementError {
     /// The error of a statement that this one has ended after some of its writes. A retry under `key` completes it.
     fn interrupting(self, key: Option<String>) -> Self {
         let (cause, key) = match self {
-            Self::Write(WriteError::Append { error, .. } | WriteError::KeyNotRegistered(error)) => match error.refusal() {
-                Some(reason) => (reason.to_string(), key.filter(|_| error.duplicate_key().is_none())),
-                None => ("its time was up".to_owned(), key),
-            },
+            Self::Write(WriteError::Append { error, .. } | WriteError::KeyNotRegistered(error)) => {
+                match error.refusal() {
+                    Some(reason) => (reason.to_string(), key.filter(|_| error.duplicate_key().is_none())),
+                    None => ("its time was up".to_owned(), key),
+                }
+            }
             Self::Cancelled => ("it was cancelled".to_owned(), None),
             Self::Write(_) | Self::Split(_) | Self::Value { .. } | Self::Statement { .. } => (self.to_string(), None),
             error => (error.to_string(), key),

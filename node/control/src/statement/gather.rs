@@ -52,8 +52,17 @@ pub(super) async fn gather(
 }
 
 /// Begins a query whose rows are too many to gather, and are read by [`next_rows`].
-pub(super) async fn open(work: Execution<'_>, view: Arc<ClusterView>, sql: &str) -> Result<ResultStream, StatementError> {
-    let asked = StatementRequest { consistency: Consistency::Linearizable, partial: Partial::Deny, max_rows: None, ..work.asked.clone() };
+pub(super) async fn open(
+    work: Execution<'_>,
+    view: Arc<ClusterView>,
+    sql: &str,
+) -> Result<ResultStream, StatementError> {
+    let asked = StatementRequest {
+        consistency: Consistency::Linearizable,
+        partial: Partial::Deny,
+        max_rows: None,
+        ..work.asked.clone()
+    };
     // The attempt to gather them may have taken all of the memory.
     reserve(&asked, 0)?;
     let answer = timeout_at(asked.deadline, Box::pin(Execution { asked: &asked, ..work }.select(view, sql, None)));

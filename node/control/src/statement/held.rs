@@ -6,10 +6,10 @@ use arrow::array::RecordBatch;
 use raftduck_model::{Table, TableId};
 use raftduck_sql::ParsedStatement;
 
-use super::dml::returning;
-use crate::answer::Answer;
 use super::dml::insert;
+use super::dml::returning;
 use super::{Execution, StatementError, StatementRequest, Statements, offset_of};
+use crate::answer::Answer;
 use crate::catalog::{newest_view, with_current_catalog};
 use crate::control::Control;
 
@@ -28,8 +28,8 @@ pub(crate) async fn rows_of(
     if needs_newest {
         newest_view(control, asked.deadline).await?;
     }
-let values = if head.is_plain() { asked } else { &asked.for_part(&head.rows) };
-let evaluate = || insert::evaluate(Execution { asked: values, ..work }, head);
+    let values = if head.is_plain() { asked } else { &asked.for_part(&head.rows) };
+    let evaluate = || insert::evaluate(Execution { asked: values, ..work }, head);
     let rows = with_current_catalog(control, asked.deadline, needs_newest, StatementError::staleness, evaluate).await;
     let rows = rows.map_err(|error| error.shifted(offset_of(&asked.sql, &head.rows)).with_offset_in(&asked.sql))?;
     asked.record_plan(control, "insert");
@@ -37,7 +37,13 @@ let evaluate = || insert::evaluate(Execution { asked: values, ..work }, head);
 }
 
 /// The result of the INSERT's RETURNING clause, if it has one.
-pub(crate) async fn returned(control: &Control, statements: &Statements, asked: &StatementRequest, table: &Table, rows: &RecordBatch) -> Result<Option<Answer>, StatementError> {
+pub(crate) async fn returned(
+    control: &Control,
+    statements: &Statements,
+    asked: &StatementRequest,
+    table: &Table,
+    rows: &RecordBatch,
+) -> Result<Option<Answer>, StatementError> {
     returning::of_unwritten(Execution { statements, control, asked }, Some((table, rows))).await
 }
 

@@ -66,21 +66,24 @@ impl Statement {
         match &self.kind {
             StatementKind::Session(statement) => matches!(statement, SessionStatement::Show(_)),
             StatementKind::Database(head) => match &**head {
-ParsedStatement::InsertValues(insert) | ParsedStatement::InsertSelect(insert) => !insert.returning.is_empty(),
-ParsedStatement::Change(change) => !change.returning.is_empty(),
-_ => self.is_read_only(),
-},
+                ParsedStatement::InsertValues(insert) | ParsedStatement::InsertSelect(insert) => {
+                    !insert.returning.is_empty()
+                }
+                ParsedStatement::Change(change) => !change.returning.is_empty(),
+                _ => self.is_read_only(),
+            },
         }
     }
 
     /// Whether it only adds the rows that it lists, so that a transaction can hold them.
     pub(crate) fn is_plain_insert(&self) -> bool {
-        self.head().is_some_and(|head| matches!(&**head, ParsedStatement::InsertValues(insert) if insert.conflict.is_none()))
+        self.head()
+            .is_some_and(|head| matches!(&**head, ParsedStatement::InsertValues(insert) if insert.conflict.is_none()))
     }
 
     /// The numbers, or names in lower case, of its parameters.
     pub(crate) fn parameters(&self) -> BTreeSet<String> {
-parameters_in(&self.sql)
+        parameters_in(&self.sql)
     }
 
     /// The highest number of a parameter.
@@ -90,13 +93,13 @@ parameters_in(&self.sql)
 }
 
 pub(super) fn parameters_in(sql: &str) -> BTreeSet<String> {
-        let mut unnamed = 1_usize..;
-        let parameters = scan(sql).filter(|token| token.kind == token::Kind::Parameter);
-        let names = parameters.filter_map(|token| match token.text.get(1..)? {
-            "" => unnamed.next().map(|number| number.to_string()),
-            name => Some(name.to_ascii_lowercase()),
-        });
-        names.collect()
+    let mut unnamed = 1_usize..;
+    let parameters = scan(sql).filter(|token| token.kind == token::Kind::Parameter);
+    let names = parameters.filter_map(|token| match token.text.get(1..)? {
+        "" => unnamed.next().map(|number| number.to_string()),
+        name => Some(name.to_ascii_lowercase()),
+    });
+    names.collect()
 }
 
 fn tag(sql: &str, head: &ParsedStatement) -> Arc<str> {

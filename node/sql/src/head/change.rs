@@ -28,13 +28,13 @@ impl Parser<'_> {
     /// Parses the rest of an UPDATE after its first word.
     pub(super) fn update(&mut self, with: Option<Range<usize>>) -> Result<ParsedStatement, HeadError> {
         let change = self.parse_target(with, &["SET"])?;
-let set = Some(self.assignments(&change.alias)?);
-let others = self.take("FROM").then(|| self.read_until(&["WHERE", "RETURNING"])).transpose()?;
-self.finish_change(Change { others, set, ..change })
-}
+        let set = Some(self.assignments(&change.alias)?);
+        let others = self.take("FROM").then(|| self.read_until(&["WHERE", "RETURNING"])).transpose()?;
+        self.finish_change(Change { others, set, ..change })
+    }
 
-/// Parses SET and what follows it.
-pub(super) fn assignments(&mut self, alias: &str) -> Result<Vec<Assignment>, HeadError> {
+    /// Parses SET and what follows it.
+    pub(super) fn assignments(&mut self, alias: &str) -> Result<Vec<Assignment>, HeadError> {
         self.expect_word("SET")?;
         let mut set: Vec<Assignment> = Vec::new();
         while set.is_empty() || self.take_symbol(',') {
@@ -46,7 +46,7 @@ pub(super) fn assignments(&mut self, alias: &str) -> Result<Vec<Assignment>, Hea
             self.expect_symbol('=', "'='")?;
             set.push((column, self.read_until(&[",", "FROM", "WHERE", "RETURNING", "WHEN"])?));
         }
-Ok(set)
+        Ok(set)
     }
 
     /// Parses `(a, b) = (1, 2)` after the first bracket.
@@ -110,7 +110,7 @@ Ok(set)
             table.name.clone()
         };
         let (target, returning) = (from..self.previous_end(), Vec::new());
-Ok(Change { table, alias, with, target, others: None, set: None, filter: None, merge: None, returning })
+        Ok(Change { table, alias, with, target, others: None, set: None, filter: None, merge: None, returning })
     }
 
     /// Parses WHERE, up to the end of the statement.
@@ -121,7 +121,7 @@ Ok(Change { table, alias, with, target, others: None, set: None, filter: None, m
             }
             change.filter = Some(self.read_until(&["RETURNING"])?);
         }
-change.returning = self.returning()?;
+        change.returning = self.returning()?;
         self.end(ParsedStatement::Change(change))
     }
 
@@ -150,7 +150,7 @@ change.returning = self.returning()?;
             let is_column = self.previous_token().is_some_and(|before| before.is_symbol('.'));
             let is = |end: &&str| !is_column && token.is_word(end) || token.kind == Kind::Symbol && token.text == *end;
             cases += i32::from(is(&"CASE")) - i32::from(is(&"END"));
-if !compares && cases <= 0 && ends.iter().any(is) {
+            if !compares && cases <= 0 && ends.iter().any(is) {
                 break;
             }
             if QUERY_KEYWORDS.iter().any(|word| token.is_word(word)) && !is_column && !self.is_join_using(token) {

@@ -19,7 +19,10 @@ pub enum ConflictAction {
     Nothing,
     /// OR REPLACE: sets the columns that the statement inserts.
     Replace,
-    Update { set: Vec<Assignment>, filter: Option<Range<usize>> },
+    Update {
+        set: Vec<Assignment>,
+        filter: Option<Range<usize>>,
+    },
 }
 
 impl Parser<'_> {
@@ -40,7 +43,9 @@ impl Parser<'_> {
     /// Whether the clause begins here, and not a join on a column named `conflict`.
     pub(super) fn is_on_conflict(&self) -> bool {
         let Some([on, conflict, then]) = self.tokens.get(self.at..self.at + 3) else { return false };
-        on.is_word("ON") && conflict.is_word("CONFLICT") && (then.is_word("DO") || then.is_word("ON") || then.is_symbol('('))
+        on.is_word("ON")
+            && conflict.is_word("CONFLICT")
+            && (then.is_word("DO") || then.is_word("ON") || then.is_symbol('('))
     }
 
     /// Parses the clause, if it comes next.

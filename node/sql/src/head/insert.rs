@@ -9,10 +9,10 @@ use crate::token::Token;
 impl Parser<'_> {
     /// Parses the rest of an INSERT after its first word.
     pub(super) fn insert(&mut self, with: Option<Range<usize>>) -> Result<ParsedStatement, HeadError> {
-let mut conflict = self.or_action()?;
-self.expect_word("INTO")?;
-let table = self.object_name()?;
-let alias = if self.take("AS") { self.name("another name for the table")? } else { table.name.clone() };
+        let mut conflict = self.or_action()?;
+        self.expect_word("INTO")?;
+        let table = self.object_name()?;
+        let alias = if self.take("AS") { self.name("another name for the table")? } else { table.name.clone() };
         let by_name = self.take_words(&["BY", "NAME"]);
         if !by_name && self.take("BY") {
             self.expect_word("POSITION")?;
@@ -29,7 +29,7 @@ let alias = if self.take("AS") { self.name("another name for the table")? } else
         if !self.is_query() {
             return Err(self.syntax_error("VALUES or a query"));
         }
-let has_values = self.is("VALUES");
+        let has_values = self.is("VALUES");
         if has_values && (by_name || with.is_some()) {
             return Err(self.refuse("VALUES after WITH or BY NAME", "write SELECT 1 AS a instead of VALUES (1)"));
         }

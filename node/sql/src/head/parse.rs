@@ -53,7 +53,7 @@ impl Parser<'_> {
             "INSERT" => return self.insert(with),
             "DELETE" => return self.delete(with),
             "UPDATE" => return self.update(with),
-"MERGE" => return self.merge(with),
+            "MERGE" => return self.merge(with),
             "TRUNCATE" => return self.truncate(),
             "DESCRIBE" | "DESC" => return self.describe(),
             "SHOW" => match self.show_catalog()? {

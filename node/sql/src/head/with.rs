@@ -45,7 +45,7 @@ impl Parser<'_> {
         let has_clause = first.is_some_and(|token| token.is_word("WITH"));
         let (opening, closing) = if has_clause { ("FROM (", "\n)") } else { ("", "") };
         let blanks = " ".repeat(self.offset().saturating_sub(with.end + opening.len()));
-let (before, query) = (self.text.get(..with.end).unwrap_or_default(), self.inserted_rows()?);
+        let (before, query) = (self.text.get(..with.end).unwrap_or_default(), self.inserted_rows()?);
         Ok(format!("{before}{blanks}{opening}{query}{closing}"))
     }
 }

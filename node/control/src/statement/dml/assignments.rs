@@ -46,7 +46,9 @@ impl NewValue {
         match self {
             Self::Written(value) => sql.push_user(statement, value),
             Self::Generated(value) => sql.push(value),
-            Self::Default => sql.push(column.default_expression.as_deref().or(column.default.as_deref()).unwrap_or("NULL")),
+            Self::Default => {
+                sql.push(column.default_expression.as_deref().or(column.default.as_deref()).unwrap_or("NULL"))
+            }
         };
         sql.push("\n)").push(after);
     }

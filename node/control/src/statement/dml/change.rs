@@ -14,29 +14,29 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arrow::array::RecordBatch;
-use uuid::Uuid;
-use raftduck_model::limits::REWRITTEN_ROWS;
 use raftduck_model::ident::quote;
+use raftduck_model::limits::REWRITTEN_ROWS;
 use raftduck_model::table::HIDDEN_COLUMNS;
 use raftduck_model::{Feature, PartitionId, Table};
-use raftduck_sql::token::{Token, tokens};
 use raftduck_sql::Change;
+use raftduck_sql::token::{Token, tokens};
 use raftduck_wire::http::{Consistency, Partial, RowsAnswer};
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, timeout_at};
+use uuid::Uuid;
 
 use super::columns::positions;
+use super::found::FoundRows;
 use super::idempotency::{IdempotencyRecord, PriorAttempt};
 use super::locks::{Access, Lock};
 use super::replace::{PlannedPart, RowRewrite, moves_rows};
-use super::found::FoundRows;
 use super::returning::Returning;
 use crate::catalog::{self, CatalogStaleness};
 use crate::route::{AppendError, Failure, NotWrittenReason, Order, Spread, WriteMode};
 use crate::statement::error::internal;
 use crate::statement::gather::gather;
 use crate::statement::names::with_named_tables;
-use crate::statement::{Execution, StatementError, StatementRequest, StatementOutcome, hidden_columns};
+use crate::statement::{Execution, StatementError, StatementOutcome, StatementRequest, hidden_columns};
 use crate::view::ClusterView;
 use crate::write::WriteError;
 
@@ -57,11 +57,14 @@ const MAX_CONFLICTS: u32 = 2;
 /// changed.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(2);
 
-pub(in crate::statement) async fn change(work: Execution<'_>, head: Change) -> Result<StatementOutcome, StatementError> {
+pub(in crate::statement) async fn change(
+    work: Execution<'_>,
+    head: Change,
+) -> Result<StatementOutcome, StatementError> {
     let Execution { control, asked, .. } = work;
     let view = with_named_tables(&work.view_for(&asked.sql), &asked.sql);
     let partitions = view.meta.partition_count().ok_or(StatementError::NotReady)?;
-let name = head.tag();
+    let name = head.tag();
     if !view.meta.has(Feature::Rewrite) {
         let what = format!("{name} begins with the release that this cluster is being moved to");
         return Err(StatementError::refused(what, "when every store runs it, `raftduck finalise` ends the upgrade"));
@@ -70,19 +73,19 @@ let name = head.tag();
     let columns = head.set.iter().flatten().map(|(column, _)| column.clone()).collect::<Vec<_>>();
     let positions = positions(&table, Some(&columns))?;
     if let Some(key) = table.key_column().filter(|_| table.key().is_some_and(|key| positions.contains(&key))) {
-return Err(moves_rows(&key.name));
+        return Err(moves_rows(&key.name));
     }
     let is_hidden = |name: &String| HIDDEN_COLUMNS.iter().any(|hidden| hidden.eq_ignore_ascii_case(name));
     if let Some(name) = tokens(&asked.sql).iter().filter_map(Token::name).find(is_hidden) {
         return Err(StatementError::statement(format!("there is no column {name}")));
     }
-let mut row_change = RowChange::new(work, &head, &view, &table, partitions);
-row_change.returning = Returning::prepare(work, &table, &head.alias, &head.returning, head.merge.is_some()).await?;
-let (rows, duplicate) = row_change.run_once().await?;
-row_change.lock = None;
-asked.record_plan(control, if row_change.deletes() { "delete" } else { "update" });
-let written = RowsAnswer { change: Some(name.to_owned()), ..asked.rows_answer(&table, rows, duplicate) };
-row_change.returning.finish(work, written).await
+    let mut row_change = RowChange::new(work, &head, &view, &table, partitions);
+    row_change.returning = Returning::prepare(work, &table, &head.alias, &head.returning, head.merge.is_some()).await?;
+    let (rows, duplicate) = row_change.run_once().await?;
+    row_change.lock = None;
+    asked.record_plan(control, if row_change.deletes() { "delete" } else { "update" });
+    let written = RowsAnswer { change: Some(name.to_owned()), ..asked.rows_answer(&table, rows, duplicate) };
+    row_change.returning.finish(work, written).await
 }
 
 /// A statement that is being run.
@@ -92,7 +95,7 @@ struct RowChange<'a> {
     table: Arc<Table>,
     /// The table with its hidden columns.
     exposed: Table,
-partitions: NonZeroU32,
+    partitions: NonZeroU32,
     /// The cluster with the tables that the statement names, as they were at the last search, and with `exposed`.
     view: Arc<ClusterView>,
     record: IdempotencyRecord<'a>,
@@ -109,25 +112,45 @@ partitions: NonZeroU32,
 }
 
 impl<'a> RowChange<'a> {
-    fn new(work: Execution<'a>, head: &'a Change, view: &ClusterView, table: &'a Table, partitions: NonZeroU32) -> Self {
+    fn new(
+        work: Execution<'a>,
+        head: &'a Change,
+        view: &ClusterView,
+        table: &'a Table,
+        partitions: NonZeroU32,
+    ) -> Self {
         let (view, exposed) = hidden_columns::expose(view, table);
-        Self { work, head, table: Arc::new(table.clone()), exposed, partitions, view: Arc::new(view), record: IdempotencyRecord::new(work, table, partitions), by_row: false, by_partition: false, is_resumable: false, returning: Returning::default(), is_repeated: false, lock: None }
+        Self {
+            work,
+            head,
+            table: Arc::new(table.clone()),
+            exposed,
+            partitions,
+            view: Arc::new(view),
+            record: IdempotencyRecord::new(work, table, partitions),
+            by_row: false,
+            by_partition: false,
+            is_resumable: false,
+            returning: Returning::default(),
+            is_repeated: false,
+            lock: None,
+        }
     }
 
     /// Changes the rows, unless an earlier attempt under the statement's key has done so. Returns the number of rows,
     /// and whether that attempt changed them.
     async fn run_once(&mut self) -> Result<(u64, bool), StatementError> {
-if let Err(error) = self.analyse().await {
-return Ok((self.record.rows_if_done(error).await?, true));
-}
+        if let Err(error) = self.analyse().await {
+            return Ok((self.record.rows_if_done(error).await?, true));
+        }
         self.lock(if self.by_row { Access::Shared } else { Access::Exclusive }).await?;
         match self.record.prior_attempt().await? {
             PriorAttempt::Done(rows) => return Ok((rows, true)),
-PriorAttempt::Begun if self.is_resumable && self.record.noted(steps::PLAN).await?.is_some() => {
-let rows = self.run_in_steps().await?;
-self.record.mark_done(rows, true).await?;
-return Ok((rows, true));
-}
+            PriorAttempt::Begun if self.is_resumable && self.record.noted(steps::PLAN).await?.is_some() => {
+                let rows = self.run_in_steps().await?;
+                self.record.mark_done(rows, true).await?;
+                return Ok((rows, true));
+            }
             PriorAttempt::Begun if !self.by_row => return Err(WriteError::Unfinished.into()),
             // An UPDATE would change rows a second time. A DELETE finds only the rows that are left.
             PriorAttempt::Forgotten if !self.by_row || self.head.set.is_some() => {
@@ -178,7 +201,7 @@ return Ok((rows, true));
         // The partitions that an UPDATE still has to search. A DELETE searches all of them again.
         let mut left: Option<BTreeSet<PartitionId>> = None;
         let (mut rows, mut done, mut begun, mut conflicts) = (0, BTreeSet::new(), false, 0);
-let mut duplicate: Option<String> = None;
+        let mut duplicate: Option<String> = None;
         loop {
             let found = match self.find(left.as_ref()).await {
                 Err(error) if !done.is_empty() => {
@@ -207,7 +230,8 @@ let mut duplicate: Option<String> = None;
             let parts: Vec<_> = planned.iter().map(|planned| planned.part.clone()).collect();
             let partitions: BTreeSet<PartitionId> = parts.iter().map(|part| part.partition).collect();
             asked.call.meter.partitions(partitions.len());
-            let outcome = control.router.with(self.mode()).append(&self.table, parts, Order::AtOnce, asked.deadline).await;
+            let outcome =
+                control.router.with(self.mode()).append(&self.table, parts, Order::AtOnce, asked.deadline).await;
             // A partition may have several parts. Some may be written while others have conflicts.
             for PlannedPart { part, rows: count, returned } in planned {
                 if outcome.as_ref().err().is_none_or(|error| error.parts.contains(&(part.partition, part.key))) {
@@ -287,7 +311,10 @@ let mut duplicate: Option<String> = None;
     fn mode(&self) -> WriteMode {
         let key = self.table.primary_key_positions();
         let mut set = self.head.set.iter().flatten().filter_map(|(name, _)| self.table.column(name));
-        WriteMode { keeps_keys: self.head.merge.is_none() && !set.any(|(position, _)| key.contains(&position)), ..WriteMode::default() }
+        WriteMode {
+            keeps_keys: self.head.merge.is_none() && !set.any(|(position, _)| key.contains(&position)),
+            ..WriteMode::default()
+        }
     }
 
     /// Finds the rows, in all partitions or only in the given ones. Returns the changes, and whether there may be more

@@ -41,7 +41,8 @@ impl FoundRows {
             let Some(first) = found.first() else { return Ok(Self { ids: Vec::new(), values, actions: None }) };
             let rows = concat_batches(first.schema_ref(), &found).map_err(internal)?;
             drop(found);
-            let ids = ids(&rows).ok_or_else(|| StatementError::Internal("the rows came without their ids".to_owned()))?;
+            let ids =
+                ids(&rows).ok_or_else(|| StatementError::Internal("the rows came without their ids".to_owned()))?;
             let end = HIDDEN_COLUMNS.len() + table.columns.len();
             if rows.num_columns() > HIDDEN_COLUMNS.len() {
                 values = conform(&rows.project(&Vec::from_iter(HIDDEN_COLUMNS.len()..end)).map_err(internal)?, &table)?;
@@ -63,6 +64,10 @@ fn ids(rows: &RecordBatch) -> Option<Vec<Option<RowId>>> {
     let [partitions, entries, places, ..] = rows.columns() else { return None };
     let (partitions, places) = (partitions.as_primitive_opt::<UInt32Type>()?, places.as_primitive_opt::<UInt32Type>()?);
     let entries = entries.as_primitive_opt::<UInt64Type>()?;
-    let id = |row| RowId { partition: PartitionId(partitions.value(row)), entry: entries.value(row), place: places.value(row) };
+    let id = |row| RowId {
+        partition: PartitionId(partitions.value(row)),
+        entry: entries.value(row),
+        place: places.value(row),
+    };
     Some((0..rows.num_rows()).map(|row| entries.is_valid(row).then(|| id(row))).collect())
 }

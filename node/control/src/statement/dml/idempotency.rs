@@ -201,8 +201,8 @@ impl<'a> IdempotencyRecord<'a> {
     /// Reports that the statement failed. If it certainly wrote nothing, it may begin again under its key.
     pub(crate) async fn mark_failed(&self, error: &StatementError) {
         let (Some(key), Some(own)) = (self.work.asked.call.key.as_deref(), self.own_mark) else { return };
-        let may_have_rows =
-            matches!(error, StatementError::Write(WriteError::Append { error, .. }) if error.may_have_rows()) || matches!(error, StatementError::Write(WriteError::Interrupted { .. }));
+        let may_have_rows = matches!(error, StatementError::Write(WriteError::Append { error, .. }) if error.may_have_rows())
+            || matches!(error, StatementError::Write(WriteError::Interrupted { .. }));
         if let (false, Ok(no_rows)) = (may_have_rows, self.no_rows()) {
             // If no leader receives this, a repetition fails with the error that the statement was cut short.
             let _ = self.send_by(Instant::now() + REPORT_TIME, self.failed_key(key, own), 0, 0, no_rows).await;

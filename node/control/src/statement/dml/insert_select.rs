@@ -100,7 +100,7 @@ impl InsertSelect<'_> {
     }
 
     /// The table columns that the query's columns are written to.
-pub(super) async fn positions(&self, table: &Table, head: &Insert) -> Result<Vec<usize>, StatementError> {
+    pub(super) async fn positions(&self, table: &Table, head: &Insert) -> Result<Vec<usize>, StatementError> {
         if head.by_name {
             let names: Vec<String> = self.known_columns().await?.into_iter().map(|(name, _)| name).collect();
             return positions(table, Some(&names));
@@ -237,19 +237,21 @@ pub(super) async fn positions(&self, table: &Table, head: &Insert) -> Result<Vec
             (PriorAttempt::Begun | PriorAttempt::None, Some(stored)) => {
                 return self.write_stored(&table, &record, stored).await;
             }
-(PriorAttempt::Begun, None) if rows.is_none() && record.noted(SPOOLED).await?.is_some() => return self.write_large(&table, positions).await,
+            (PriorAttempt::Begun, None) if rows.is_none() && record.noted(SPOOLED).await?.is_some() => {
+                return self.write_large(&table, positions).await;
+            }
             (PriorAttempt::Begun | PriorAttempt::Forgotten, _) => return Err(WriteError::Unfinished.into()),
             (PriorAttempt::None, None) => {}
         }
         let rows = match rows {
             Some(rows) => rows,
             None => match self.typed_rows(&table, positions).await {
-Err(StatementError::TooLarge { .. }) => {
-record.note(SPOOLED, 0).await?;
-return self.write_large(&table, positions).await;
-}
-rows => rows?,
-},
+                Err(StatementError::TooLarge { .. }) => {
+                    record.note(SPOOLED, 0).await?;
+                    return self.write_large(&table, positions).await;
+                }
+                rows => rows?,
+            },
         };
         if let Some(written) = self.write_small(&table, &record, &rows).await? {
             return Ok(written);
@@ -308,7 +310,7 @@ rows => rows?,
     }
 
     /// The names and types of the query's columns. Fails with DuckDB's error if DuckDB refuses the query.
-pub(super) async fn known_columns(&self) -> Result<Vec<(String, String)>, StatementError> {
+    pub(super) async fn known_columns(&self) -> Result<Vec<(String, String)>, StatementError> {
         if let Some(columns) = self.columns().await? {
             return Ok(columns);
         }

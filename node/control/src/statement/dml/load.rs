@@ -83,7 +83,10 @@ pub(super) struct Load<'a> {
 
 impl Load<'_> {
     /// Writes the rows. `source` is not awaited if an earlier attempt has written them all.
-    pub(super) async fn run(mut self, source: impl Future<Output = Result<Source, StatementError>>) -> Result<RowsAnswer, StatementError> {
+    pub(super) async fn run(
+        mut self,
+        source: impl Future<Output = Result<Source, StatementError>>,
+    ) -> Result<RowsAnswer, StatementError> {
         let Execution { control, asked, .. } = self.work;
         let partitions = control.view().meta.partition_count().ok_or(StatementError::NotReady)?;
         let mut record = IdempotencyRecord::new(self.work, self.table, partitions);
@@ -106,7 +109,13 @@ impl Load<'_> {
         Ok(asked.rows_answer(self.table, written, is_repeated))
     }
 
-    async fn write(&mut self, piece: Piece, name: String, partitions: NonZeroU32, written: &mut u64) -> Result<(), StatementError> {
+    async fn write(
+        &mut self,
+        piece: Piece,
+        name: String,
+        partitions: NonZeroU32,
+        written: &mut u64,
+    ) -> Result<(), StatementError> {
         let Execution { control, asked, .. } = self.work;
         let mut rows = match piece {
             Piece::Rows(rows) => rows,
@@ -118,10 +127,14 @@ impl Load<'_> {
         if !matches!(self.conflicts, Conflicts::AtApply(OnConflict::Fail)) {
             // As in DuckDB, the first of a statement's rows with the same key counts.
             let table = self.table.clone();
-            rows = spawn_blocking(move || one_row_per_key(&rows, &table, PrimaryKeys::firsts)).await.map_err(internal)??;
+            rows = spawn_blocking(move || one_row_per_key(&rows, &table, PrimaryKeys::firsts))
+                .await
+                .map_err(internal)??;
         }
         let router = match &self.conflicts {
-            Conflicts::Resolved(resolver) => return resolver.write(self.work, &rows, &name, self.returning, written).await,
+            Conflicts::Resolved(resolver) => {
+                return resolver.write(self.work, &rows, &name, self.returning, written).await;
+            }
             Conflicts::AtApply(action) => control.router.with((*action).into()),
         };
         let (all, table, spread) = (rows.clone(), self.table.clone(), Spread::of(&name, partitions));
@@ -133,7 +146,9 @@ impl Load<'_> {
             match router.append(self.table, parts.clone(), Order::AtOnce, asked.deadline).await {
                 Ok(appended) => break appended.rows,
                 Err(error) if error.failed.values().all(lacks_room) && !error.may_have_rows() && asked.may_go_on() => {}
-                Err(error) => return Err(WriteError::Append { error, key: asked.call.key.clone(), created: false }.into()),
+                Err(error) => {
+                    return Err(WriteError::Append { error, key: asked.call.key.clone(), created: false }.into());
+                }
             }
         };
         self.returning.add(&rows).await;

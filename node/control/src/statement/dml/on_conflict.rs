@@ -71,7 +71,13 @@ impl Resolver {
         Self { table, update: None }
     }
 
-    pub(super) async fn updating(work: Execution<'_>, table: Arc<Table>, alias: &str, set: &Assignments, filter: Option<&Range<usize>>) -> Result<Self, StatementError> {
+    pub(super) async fn updating(
+        work: Execution<'_>,
+        table: Arc<Table>,
+        alias: &str,
+        set: &Assignments,
+        filter: Option<&Range<usize>>,
+    ) -> Result<Self, StatementError> {
         // As fields of a struct, the new values do not make the names of the stored ones ambiguous.
         let fields = table.columns.iter().map(|column| (column.name.clone(), column.kind.clone())).collect();
         let more = [Column::new(EXCLUDED, ColumnType::Struct(fields)), Column::new(POSITION, ColumnType::UInteger)];
@@ -87,7 +93,14 @@ impl Resolver {
     }
 
     /// Writes rows with distinct keys, and adds the number of those that are inserted or updated to `written`.
-    pub(super) async fn write(&self, work: Execution<'_>, rows: &RecordBatch, name: &str, returning: &mut Returning, written: &mut u64) -> Result<(), StatementError> {
+    pub(super) async fn write(
+        &self,
+        work: Execution<'_>,
+        rows: &RecordBatch,
+        name: &str,
+        returning: &mut Returning,
+        written: &mut u64,
+    ) -> Result<(), StatementError> {
         let partitions = work.control.view().meta.partition_count().ok_or(StatementError::NotReady)?;
         for (slice, rows) in slices(rows, LOOKUP_BYTES).into_iter().enumerate() {
             let (sizes, mut groups) = (row_sizes(&rows), Vec::new());
@@ -102,7 +115,14 @@ impl Resolver {
         Ok(())
     }
 
-    async fn write_groups(&self, work: Execution<'_>, rows: &RecordBatch, mut groups: Vec<Group>, returning: &mut Returning, written: &mut u64) -> Result<(), StatementError> {
+    async fn write_groups(
+        &self,
+        work: Execution<'_>,
+        rows: &RecordBatch,
+        mut groups: Vec<Group>,
+        returning: &mut Returning,
+        written: &mut u64,
+    ) -> Result<(), StatementError> {
         let Execution { control, statements, asked } = work;
         let (digest, mut turn) = (asked.digest(), None);
         while !groups.is_empty() {
@@ -111,11 +131,16 @@ impl Resolver {
             let part = |group: &Group| {
                 let writes = || group.rows.iter().filter_map(|row| writes.get(row));
                 let new = take(&values, writes().map(|(row, _)| *row))?;
-                Ok(Part { key: group.key, digest, ..replacement(group.partition, &new, writes().filter_map(|it| it.1))? })
+                Ok(Part {
+                    key: group.key,
+                    digest,
+                    ..replacement(group.partition, &new, writes().filter_map(|it| it.1))?
+                })
             };
             let parts = groups.iter().map(part).collect::<Result<_, StatementError>>()?;
             let error = control.router.append_unprobed(&self.table, parts, Order::AtOnce, asked.deadline).await.err();
-            let is_written = |group: &mut Group| error.as_ref().is_none_or(|it| it.parts.contains(&(group.partition, group.key)));
+            let is_written =
+                |group: &mut Group| error.as_ref().is_none_or(|it| it.parts.contains(&(group.partition, group.key)));
             let mut done: Vec<u32> = groups.extract_if(.., is_written).flat_map(|group| group.rows).collect();
             if let Some(error) = error.filter(|error| !error.has_only_conflicts() || !asked.may_go_on()) {
                 return Err(WriteError::Append { error, key: asked.call.key.clone(), created: false }.into());
@@ -134,22 +159,34 @@ impl Resolver {
         Ok(())
     }
 
-    async fn resolve(&self, work: Execution<'_>, rows: &RecordBatch, groups: &[Group]) -> Result<Resolved, StatementError> {
+    async fn resolve(
+        &self,
+        work: Execution<'_>,
+        rows: &RecordBatch,
+        groups: &[Group],
+    ) -> Result<Resolved, StatementError> {
         let keys_of = |rows| PrimaryKeys::of(rows, &self.table).map_err(internal);
         let wanted: Vec<u32> = groups.iter().flat_map(|group| &group.rows).copied().collect();
         let partitions = groups.iter().map(|group| group.partition).collect();
         let stored = lookup::stored_rows(work, &self.table, &take(rows, wanted.clone())?, &partitions).await?;
         let keys = keys_of(rows)?;
         let by_key: HashMap<&[u8], u32> = keys.iter().zip(0..).collect();
-        let conflicting: Option<Vec<u32>> = keys_of(&stored.values)?.iter().map(|key| by_key.get(key).copied()).collect();
-        let conflicting = conflicting.ok_or_else(|| StatementError::Internal("a store sent a row of another key".to_owned()))?;
+        let conflicting: Option<Vec<u32>> =
+            keys_of(&stored.values)?.iter().map(|key| by_key.get(key).copied()).collect();
+        let conflicting =
+            conflicting.ok_or_else(|| StatementError::Internal("a store sent a row of another key".to_owned()))?;
         let ids: HashMap<u32, _> = conflicting.iter().copied().zip(stored.ids.iter().copied()).collect();
-        let mut writes: HashMap<_, _> = wanted.into_iter().filter(|row| !ids.contains_key(row)).map(|row| (row, (row, None))).collect();
+        let mut writes: HashMap<_, _> =
+            wanted.into_iter().filter(|row| !ids.contains_key(row)).map(|row| (row, (row, None))).collect();
 
         let (positions, updated) = self.updated(work, &stored.values, rows, conflicting).await?;
-        for ((position, key), row) in positions.into_iter().zip(keys_of(&updated)?.iter()).zip(rows.num_rows() as u32..) {
+        for ((position, key), row) in positions.into_iter().zip(keys_of(&updated)?.iter()).zip(rows.num_rows() as u32..)
+        {
             if keys.get(position as usize) != Some(key) {
-                return Err(StatementError::refused("ON CONFLICT cannot change a row's primary key", "DELETE the row and INSERT it again"));
+                return Err(StatementError::refused(
+                    "ON CONFLICT cannot change a row's primary key",
+                    "DELETE the row and INSERT it again",
+                ));
             }
             if writes.insert(position, (row, ids.get(&position).copied().flatten())).is_some() {
                 return Err(not_one_value());
@@ -160,13 +197,20 @@ impl Resolver {
 
     /// Evaluates the clause for stored rows, which conflict with the new rows at these positions. Returns the rows that
     /// meet its condition, with their positions.
-    async fn updated(&self, work: Execution<'_>, stored: &RecordBatch, new: &RecordBatch, positions: Vec<u32>) -> Result<(Vec<u32>, RecordBatch), StatementError> {
+    async fn updated(
+        &self,
+        work: Execution<'_>,
+        stored: &RecordBatch,
+        new: &RecordBatch,
+        positions: Vec<u32>,
+    ) -> Result<(Vec<u32>, RecordBatch), StatementError> {
         let none = (Vec::new(), RecordBatch::new_empty(arrow_schema::of_table(&self.table)));
         let Some(query) = self.update.as_ref().filter(|_| !positions.is_empty()) else { return Ok(none) };
         let excluded: ArrayRef = Arc::new(StructArray::from(take(new, positions.clone())?));
         let columns = [stored.columns(), &[excluded, Arc::new(UInt32Array::from(positions))]].concat();
         let pairs = RecordBatch::try_from_iter(columns.into_iter().map(|column| ("", column))).map_err(internal)?;
-        let pairs: Vec<_> = slices(&pairs, PIECE_BYTES).iter().map(|it| encode_local(it.columns(), &query.table)).collect();
+        let pairs: Vec<_> =
+            slices(&pairs, PIECE_BYTES).iter().map(|it| encode_local(it.columns(), &query.table)).collect();
         let asked = StatementRequest { max_rows: None, ..work.asked.clone() };
         let mut answer = query.run(Execution { asked: &asked, ..work }, stream::iter(pairs)).await?;
         let (found, _) = next_rows(&asked, &mut answer.pieces, usize::MAX).await?;
@@ -174,7 +218,8 @@ impl Resolver {
         if found.num_columns() != 1 + self.table.columns.len() {
             return Err(not_one_value());
         }
-        let positions = found.remove_column(0).as_primitive_opt::<UInt32Type>().ok_or_else(not_one_value)?.values().to_vec();
+        let positions =
+            found.remove_column(0).as_primitive_opt::<UInt32Type>().ok_or_else(not_one_value)?.values().to_vec();
         Ok((positions, conform(&found, &self.table)?))
     }
 }

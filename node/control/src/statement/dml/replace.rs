@@ -70,7 +70,8 @@ impl RowRewrite {
                 let new = take(&found.values, rows.iter().copied().filter(|row| !is_deleted(*row)))?;
                 // A row cannot be deleted twice, so partitions do not have to recognise a repetition by its key.
                 let key = if self.deletes { KeyDigest(rand::random()) } else { update_key(&self.table, &self.name) };
-                let part = Part { key, digest: self.digest, ..replacement(partition, &new, rows.iter().filter_map(id))? };
+                let part =
+                    Part { key, digest: self.digest, ..replacement(partition, &new, rows.iter().filter_map(id))? };
                 let returned = returned.as_ref().map(|all| take(all, rows.iter().copied())).transpose()?;
                 parts.push(PlannedPart { part, rows: rows.len() as u64, returned });
             }
@@ -120,7 +121,11 @@ pub(super) fn take(rows: &RecordBatch, wanted: impl IntoIterator<Item = u32>) ->
 ///
 /// # Errors
 /// [`StatementError::TooLarge`] if that is too much for one log entry.
-pub(super) fn replacement(partition: PartitionId, new: &RecordBatch, gone: impl Iterator<Item = RowId>) -> Result<Part, StatementError> {
+pub(super) fn replacement(
+    partition: PartitionId,
+    new: &RecordBatch,
+    gone: impl Iterator<Item = RowId>,
+) -> Result<Part, StatementError> {
     let (ids, mut gone) = (RowIds::new(gone.map(|id| (id.entry, id.place)).collect()), BytesMut::new());
     if ids.rows() > 0 {
         ids.encode(&mut gone);
@@ -164,7 +169,8 @@ mod tests {
         let (name, digest, spread) = ("k".to_owned(), BodyDigest(1), Spread::of("k", NonZeroU32::MIN));
         let rewrite = RowRewrite { table, deletes: false, in_steps: false, returns: false, name, digest, spread };
         for (rows, bytes, said) in [(3, 20 * MIB, None), (1, 22 * MIB, Some("a row")), (4, 20 * MIB, Some("4 rows"))] {
-            let ids = (0..rows as u32).map(|place| Some(RowId { partition: PartitionId(1), entry: 9, place })).collect();
+            let ids =
+                (0..rows as u32).map(|place| Some(RowId { partition: PartitionId(1), entry: 9, place })).collect();
             let values: ArrayRef = Arc::new(StringArray::from(vec!["x".repeat(bytes); rows]));
             let values = RecordBatch::try_from_iter([("v", values)]).unwrap();
             let refused = rewrite.parts(&FoundRows { ids, values, actions: None }).err();

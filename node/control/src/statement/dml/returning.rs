@@ -33,7 +33,13 @@ struct Clause {
 }
 
 impl Returning {
-    pub(super) async fn prepare(work: Execution<'_>, table: &Table, alias: &str, items: &[Range<usize>], is_merge: bool) -> Result<Self, StatementError> {
+    pub(super) async fn prepare(
+        work: Execution<'_>,
+        table: &Table,
+        alias: &str,
+        items: &[Range<usize>],
+        is_merge: bool,
+    ) -> Result<Self, StatementError> {
         if items.is_empty() {
             return Ok(Self(None));
         }
@@ -77,7 +83,11 @@ impl Returning {
     }
 
     /// The outcome of a statement that has written all of its rows.
-    pub(super) async fn finish(self, work: Execution<'_>, written: RowsAnswer) -> Result<StatementOutcome, StatementError> {
+    pub(super) async fn finish(
+        self,
+        work: Execution<'_>,
+        written: RowsAnswer,
+    ) -> Result<StatementOutcome, StatementError> {
         let not_returned = |cause| WriteError::NotReturned { rows: written.rows, cause };
         if written.duplicate && self.is_wanted() {
             return Err(not_returned("an earlier attempt under the Idempotency-Key had the rows".to_owned()).into());
@@ -98,9 +108,14 @@ impl Clause {
 }
 
 /// The statement's RETURNING clause over rows that a transaction holds, or over none. None without the clause.
-pub(in crate::statement) async fn of_unwritten(work: Execution<'_>, rows: Option<(&Table, &RecordBatch)>) -> Result<Option<Answer>, StatementError> {
+pub(in crate::statement) async fn of_unwritten(
+    work: Execution<'_>,
+    rows: Option<(&Table, &RecordBatch)>,
+) -> Result<Option<Answer>, StatementError> {
     let (name, alias, items, is_merge) = match &*work.asked.head {
-        ParsedStatement::InsertValues(head) | ParsedStatement::InsertSelect(head) => (&head.table, &head.alias, &head.returning, false),
+        ParsedStatement::InsertValues(head) | ParsedStatement::InsertSelect(head) => {
+            (&head.table, &head.alias, &head.returning, false)
+        }
         ParsedStatement::Change(head) => (&head.table, &head.alias, &head.returning, head.merge.is_some()),
         _ => return Ok(None),
     };

@@ -17,7 +17,11 @@ use super::on_conflict::{EXCLUDED, Resolver};
 use super::returning::Returning;
 use crate::statement::{Execution, StatementError, StatementOutcome, offset_of};
 
-pub(in crate::statement) async fn insert(work: Execution<'_>, head: &Insert, has_values: bool) -> Result<StatementOutcome, StatementError> {
+pub(in crate::statement) async fn insert(
+    work: Execution<'_>,
+    head: &Insert,
+    has_values: bool,
+) -> Result<StatementOutcome, StatementError> {
     let asked = work.asked.for_part(&head.rows);
     let query = InsertSelect { work: Execution { asked: &asked, ..work }, query: &head.rows };
     let (table, inserted, values) = if has_values {
@@ -47,13 +51,25 @@ pub(in crate::statement) async fn insert(work: Execution<'_>, head: &Insert, has
 }
 
 /// Checks the conflict clause, and leaves it to the partitions if they can decide alone.
-async fn conflicts(work: Execution<'_>, head: &Insert, conflict: &Conflict, table: &Arc<Table>, inserted: &[usize]) -> Result<Conflicts, StatementError> {
+async fn conflicts(
+    work: Execution<'_>,
+    head: &Insert,
+    conflict: &Conflict,
+    table: &Arc<Table>,
+    inserted: &[usize],
+) -> Result<Conflicts, StatementError> {
     let key: BTreeSet<usize> = table.primary_key_positions().into_iter().collect();
     if key.is_empty() {
-        return Err(StatementError::statement(format!("table {:?} has no PRIMARY KEY, so no row can conflict", table.name)));
+        return Err(StatementError::statement(format!(
+            "table {:?} has no PRIMARY KEY, so no row can conflict",
+            table.name
+        )));
     }
     if !conflict.key.is_empty() && BTreeSet::from_iter(positions(table, Some(&conflict.key))?) != key {
-        return Err(StatementError::statement(format!("the conflict target is not the PRIMARY KEY of {:?}", table.name)));
+        return Err(StatementError::statement(format!(
+            "the conflict target is not the PRIMARY KEY of {:?}",
+            table.name
+        )));
     }
     // The columns that take the new row's values.
     let mut replaced = Vec::new();

@@ -18,7 +18,10 @@ impl SplicedSql {
     pub(crate) fn numbering(statement: &str) -> Self {
         let is_last = |at: usize| !statement.as_bytes().get(at + 1).is_some_and(u8::is_ascii_digit);
         let parameters = tokens(statement).into_iter().filter(|token| token.kind == Kind::Parameter);
-        Self { unnamed: parameters.filter(|it| it.text == "?" && is_last(it.offset)).map(|it| it.offset).collect(), ..Self::default() }
+        Self {
+            unnamed: parameters.filter(|it| it.text == "?" && is_last(it.offset)).map(|it| it.offset).collect(),
+            ..Self::default()
+        }
     }
 
     /// Appends generated text.
@@ -29,16 +32,16 @@ impl SplicedSql {
 
     /// Appends a part of the user's statement.
     pub(crate) fn push_user(&mut self, statement: &str, part: &Range<usize>) -> &mut Self {
-let (mut from, mut number) = (part.start, self.unnamed.partition_point(|at| *at < part.start));
-while let Some(at) = self.unnamed.get(number).copied().filter(|at| *at < part.end) {
-number += 1;
-self.push_verbatim(statement, &(from..at)).push(&format!(" ${number} "));
-from = at + 1;
-}
-self.push_verbatim(statement, &(from..part.end))
-}
+        let (mut from, mut number) = (part.start, self.unnamed.partition_point(|at| *at < part.start));
+        while let Some(at) = self.unnamed.get(number).copied().filter(|at| *at < part.end) {
+            number += 1;
+            self.push_verbatim(statement, &(from..at)).push(&format!(" ${number} "));
+            from = at + 1;
+        }
+        self.push_verbatim(statement, &(from..part.end))
+    }
 
-fn push_verbatim(&mut self, statement: &str, part: &Range<usize>) -> &mut Self {
+    fn push_verbatim(&mut self, statement: &str, part: &Range<usize>) -> &mut Self {
         self.parts.push((self.text.len(), part.clone()));
         self.push(statement.get(part.clone()).unwrap_or_default())
     }

@@ -12,9 +12,9 @@ use raftduck_rows::{answer, batch};
 
 use crate::answer::Answer;
 use crate::statement::error::internal;
+use crate::statement::names::with_named_tables;
 use crate::statement::prepare::spliced::SplicedSql;
 use crate::statement::select::coverage;
-use crate::statement::names::with_named_tables;
 use crate::statement::{Execution, StatementError};
 
 /// A table for such rows. Facts about a query are cached by its text, so the name depends on the columns.
@@ -37,7 +37,12 @@ pub(in crate::statement) struct LocalQuery {
 
 impl LocalQuery {
     /// `clause` is the part of the user's statement that the query evaluates.
-    pub(crate) async fn prepare(work: Execution<'_>, sql: &SplicedSql, table: Table, clause: &str) -> Result<Self, StatementError> {
+    pub(crate) async fn prepare(
+        work: Execution<'_>,
+        sql: &SplicedSql,
+        table: Table,
+        clause: &str,
+    ) -> Result<Self, StatementError> {
         let mut meta = with_named_tables(&work.control.view(), &sql.text).meta;
         Arc::make_mut(&mut meta).catalog.tables.insert(table.id, table.clone());
         let asked = work.asked.for_part(&sql.text);
@@ -50,7 +55,11 @@ impl LocalQuery {
         Ok(Self { table, sql: query.sql })
     }
 
-    pub(crate) async fn run(&self, work: Execution<'_>, rows: impl Stream<Item = Result<Bytes, StatementError>>) -> Result<Answer, StatementError> {
+    pub(crate) async fn run(
+        &self,
+        work: Execution<'_>,
+        rows: impl Stream<Item = Result<Bytes, StatementError>>,
+    ) -> Result<Answer, StatementError> {
         let failed = |error| work.asked.process_error(error);
         let mut leased = work.spawn(&self.sql).await?;
         let number = leased.process.table(&self.table).await.map_err(failed)?;

@@ -73,14 +73,30 @@ impl Lease<'_> {
 
     fn locking(&self) -> Vec<Change> {
         let key = table_lock::key(self.table);
-        vec![Change { key: key.clone(), value: Some(table_lock::value(self.owner)) }, Expiry { key, after: LEASE_TIME }.change()]
+        vec![
+            Change { key: key.clone(), value: Some(table_lock::value(self.owner)) },
+            Expiry { key, after: LEASE_TIME }.change(),
+        ]
     }
 
     /// Returns whether the lock was as expected.
-    async fn change(&self, partition: PartitionId, expected: Expected, then: Vec<Change>, deadline: Instant) -> Result<bool, AppendError> {
+    async fn change(
+        &self,
+        partition: PartitionId,
+        expected: Expected,
+        then: Vec<Change>,
+        deadline: Instant,
+    ) -> Result<bool, AppendError> {
         let (key, compare) = (KeyDigest(rand::random()), vec![Compare { key: table_lock::key(self.table), expected }]);
         let transaction = Transaction { request: key, compare, then, ..Transaction::default() };
-        let part = Part { partition, key, digest: transaction.body, rows: 0, data: transaction.to_bytes(), gone: Bytes::new() };
+        let part = Part {
+            partition,
+            key,
+            digest: transaction.body,
+            rows: 0,
+            data: transaction.to_bytes(),
+            gone: Bytes::new(),
+        };
         Ok(self.work.control.router.transact(part, deadline).await?.held)
     }
 }

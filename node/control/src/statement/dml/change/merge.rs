@@ -23,7 +23,10 @@ impl RowChange<'_> {
         for clause in &merge.clauses {
             // The query evaluates a condition once for each column.
             if clause.condition.iter().flat_map(|it| self.words_of(it)).any(|word| word == "random") {
-                return Err(StatementError::refused("random() in WHEN is not supported", "make it a column of the source"));
+                return Err(StatementError::refused(
+                    "random() in WHEN is not supported",
+                    "make it a column of the source",
+                ));
             }
             let set = match &clause.action {
                 MergeAction::Update(values) | MergeAction::Insert(values) => self.merged_values(merge, values).await?,
@@ -52,7 +55,10 @@ impl RowChange<'_> {
     fn push_items(&self, sql: &mut SplicedSql, clauses: &[Clause<'_>]) {
         let (statement, alias) = (&self.work.asked.sql, quote(&self.head.alias));
         let when = |sql: &mut SplicedSql, clause: &MergeClause| {
-            sql.push(&format!(" WHEN {alias}._idx IS {}NULL", if clause.when == Match::SourceOnly { "" } else { "NOT " }));
+            sql.push(&format!(
+                " WHEN {alias}._idx IS {}NULL",
+                if clause.when == Match::SourceOnly { "" } else { "NOT " }
+            ));
             if let Some(condition) = &clause.condition {
                 sql.push(" AND (").push_user(statement, condition).push("\n)");
             }
@@ -99,7 +105,11 @@ impl RowChange<'_> {
         };
         let positions = positions(&self.table, names.as_deref())?;
         if positions.len() != values.len() {
-            return Err(StatementError::statement(format!("MERGE has {} values for {} columns", values.len(), positions.len())));
+            return Err(StatementError::statement(format!(
+                "MERGE has {} values for {} columns",
+                values.len(),
+                positions.len()
+            )));
         }
         Ok(positions.into_iter().zip(values).collect())
     }
@@ -108,7 +118,8 @@ impl RowChange<'_> {
         let mut sql = self.with_clause();
         sql.push("SELECT * FROM ").push_user(&self.work.asked.sql, &self.head.others.clone().unwrap_or_default());
         let asked = self.work.asked.for_part(&sql.text);
-        let columns = InsertSelect { work: Execution { asked: &asked, ..self.work }, query: &sql.text }.known_columns().await;
+        let columns =
+            InsertSelect { work: Execution { asked: &asked, ..self.work }, query: &sql.text }.known_columns().await;
         let columns = columns.map_err(|error| error.map_offset(|offset| sql.user_offset(offset)))?;
         Ok(columns.into_iter().map(|(name, _)| name).collect())
     }
@@ -124,8 +135,12 @@ impl RowChange<'_> {
             _ => None,
         };
         let source = match join.split_first() {
-            Some((first, names)) if first == "using" => names.contains(&key.name.to_ascii_lowercase()).then(|| column(&merge.source_alias)),
-            Some((_, terms)) if !terms.iter().any(|word| word == "or" || word == "not") => terms.split(|word| word == "and").find_map(equal_to_key),
+            Some((first, names)) if first == "using" => {
+                names.contains(&key.name.to_ascii_lowercase()).then(|| column(&merge.source_alias))
+            }
+            Some((_, terms)) if !terms.iter().any(|word| word == "or" || word == "not") => {
+                terms.split(|word| word == "and").find_map(equal_to_key)
+            }
             _ => None,
         };
         let Some(source) = source else { return Ok(false) };
@@ -148,5 +163,9 @@ impl RowChange<'_> {
 /// The tokens in lower case, without the quotes of names, and without blanks and brackets.
 fn words(sql: &str) -> Vec<String> {
     let counts = |token: &Token<'_>| token.kind != Kind::Blank && !token.is_symbol('(') && !token.is_symbol(')');
-    tokens(sql).into_iter().filter(counts).map(|it| it.name().as_deref().unwrap_or(it.text).to_ascii_lowercase()).collect()
+    tokens(sql)
+        .into_iter()
+        .filter(counts)
+        .map(|it| it.name().as_deref().unwrap_or(it.text).to_ascii_lowercase())
+        .collect()
 }

@@ -69,7 +69,9 @@ impl RowChange<'_> {
             (None, None) => {}
             (None, Some(only)) => _ = sql.push(&format!("\nWHERE {only}")),
             (Some(filter), None) => _ = sql.push("\nWHERE ").push_user(statement, filter),
-            (Some(filter), Some(only)) => _ = sql.push(&format!("\nWHERE {only} AND (")).push_user(statement, filter).push("\n)"),
+            (Some(filter), Some(only)) => {
+                _ = sql.push(&format!("\nWHERE {only} AND (")).push_user(statement, filter).push("\n)")
+            }
         }
         Ok(sql)
     }

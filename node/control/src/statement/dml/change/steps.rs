@@ -105,10 +105,17 @@ impl RowChange<'_> {
     }
 
     /// Locks the table, and spools the changes of all rows that are left. Also returns how many there were at first.
-    async fn plan_steps(&mut self, plan: u64, lease: &Lease<'_>, record: &IdempotencyRecord<'_>, spool: &mut Spool) -> Result<(Queues, u64), StatementError> {
+    async fn plan_steps(
+        &mut self,
+        plan: u64,
+        lease: &Lease<'_>,
+        record: &IdempotencyRecord<'_>,
+        spool: &mut Spool,
+    ) -> Result<(Queues, u64), StatementError> {
         lease.acquire().await?;
         let marks = try_join_all(lease.partitions.iter().map(|partition| self.mark(plan, *partition))).await?;
-        let marks: Vec<_> = lease.partitions.iter().zip(marks).map(|(id, mark)| format!("WHEN {id} THEN {mark}")).collect();
+        let marks: Vec<_> =
+            lease.partitions.iter().zip(marks).map(|(id, mark)| format!("WHEN {id} THEN {mark}")).collect();
         let (marks, alias) = (marks.join(" "), quote(&self.head.alias));
         let digest = body_digest(marks.as_bytes()).0 >> 32;
         if record.note(&format!("marks {plan} "), digest).await? != digest {
@@ -116,10 +123,10 @@ impl RowChange<'_> {
             return Err(WriteError::Unfinished.into());
         }
         let mut sql = self.query(Some(format!("{alias}._idx < CASE {alias}._part {marks} END"))).await?;
-if self.head.merge.is_some() {
-// The matches of one row may arrive in different pieces.
-sql.push(" QUALIFY _idx IS NULL OR row_number() OVER (PARTITION BY _part, _idx, _ord) = 1");
-}
+        if self.head.merge.is_some() {
+            // The matches of one row may arrive in different pieces.
+            sql.push(" QUALIFY _idx IS NULL OR row_number() OVER (PARTITION BY _part, _idx, _ord) = 1");
+        }
         let asked = self.request_for(&sql);
         let mut answer = open(Execution { asked: &asked, ..self.work }, self.view_now(), &sql.text).await?;
         let mut queues: Queues = lease.partitions.iter().map(|id| (*id, Queue::default())).collect();
@@ -135,8 +142,9 @@ sql.push(" QUALIFY _idx IS NULL OR row_number() OVER (PARTITION BY _part, _idx, 
                 }
             }
             if end.is_some() {
-                let total = record.note(&format!("total {plan} "), queues.values().map(|queue| queue.rows).sum()).await?;
-return Ok((queues, total));
+                let total =
+                    record.note(&format!("total {plan} "), queues.values().map(|queue| queue.rows).sum()).await?;
+                return Ok((queues, total));
             }
         }
     }
@@ -156,7 +164,8 @@ return Ok((queues, total));
     }
 
     fn marker(&self, partition: PartitionId, key: KeyDigest) -> Result<Part, StatementError> {
-        let nothing = replacement(partition, &RecordBatch::new_empty(arrow_schema::of_table(&self.table)), [].into_iter())?;
+        let nothing =
+            replacement(partition, &RecordBatch::new_empty(arrow_schema::of_table(&self.table)), [].into_iter())?;
         Ok(Part { key, digest: BodyDigest(!self.work.asked.digest().0), ..nothing })
     }
 

@@ -26,7 +26,7 @@ fn asked(sql: &str) -> (StatementRequest, Change) {
 /// The change that the statement makes to this table, before it begins.
 fn row_change<'a>(work: Execution<'a>, head: &'a Change, table: &'a Table) -> RowChange<'a> {
     let known = work.control.view();
-RowChange::new(work, head, &known, table, known.meta.partition_count().unwrap())
+    RowChange::new(work, head, &known, table, known.meta.partition_count().unwrap())
 }
 
 #[tokio::test]
@@ -109,7 +109,7 @@ async fn duckdb_accepts_the_query_of_a_statement_with_a_with_clause() {
         let (asked, head) = asked(sql);
         let work = Execution { statements: &statements, control: &control, asked: &asked };
         let mut row_change = row_change(work, &head, &table);
-row_change.analyse().await.unwrap();
+        row_change.analyse().await.unwrap();
         assert!(!row_change.by_row, "{sql}");
     }
 }

@@ -20,14 +20,22 @@ use crate::statement::gather::{next_rows, open};
 
 impl InsertSelect<'_> {
     /// The query's rows, in memory if they fit.
-    pub(in crate::statement::dml) async fn source(&self, table: &Arc<Table>, positions: &[usize]) -> Result<Source, StatementError> {
+    pub(in crate::statement::dml) async fn source(
+        &self,
+        table: &Arc<Table>,
+        positions: &[usize],
+    ) -> Result<Source, StatementError> {
         match self.typed_rows(table, positions).await {
             Err(StatementError::TooLarge { .. }) => self.spooled(table, positions).await,
             rows => Source::of(self.work, rows?, table),
         }
     }
 
-    pub(super) async fn write_large(&self, table: &Arc<Table>, positions: &[usize]) -> Result<RowsAnswer, StatementError> {
+    pub(super) async fn write_large(
+        &self,
+        table: &Arc<Table>,
+        positions: &[usize],
+    ) -> Result<RowsAnswer, StatementError> {
         let (conflicts, returning) = (Conflicts::AtApply(OnConflict::Fail), &mut Returning::default());
         Box::pin(Load { work: self.work, table, conflicts, returning }.run(self.spooled(table, positions))).await
     }

@@ -14,9 +14,9 @@ use super::{InsertSelect, conformed};
 use crate::route::{Order, Part};
 use crate::statement::dml::columns::casts_around;
 use crate::statement::dml::idempotency::IdempotencyRecord;
+use crate::statement::dml::spool::PIECE_BYTES;
 use crate::statement::error::internal;
 use crate::statement::gather::{next_rows, open};
-use crate::statement::dml::spool::PIECE_BYTES;
 use crate::statement::{Execution, StatementError};
 use crate::write::{WriteError, nothing_written};
 
@@ -24,14 +24,14 @@ impl InsertSelect<'_> {
     /// Runs the query again, and writes its rows to the new table as they come. If this fails, the table may have some
     /// of them.
     pub(super) async fn stream(&self, table: Arc<Table>, positions: &[usize]) -> Result<RowsAnswer, StatementError> {
-let (work, asked) = (self.work, self.work.asked);
+        let (work, asked) = (self.work, self.work.asked);
         let partitions = work.control.view().meta.partition_count().ok_or(StatementError::NotReady)?;
         let mut record = IdempotencyRecord::new(work, &table, partitions);
         record.begin().await?;
         self.announce(&table, &asked.name).await?;
         let (before, after) = casts_around(&table, positions);
         let sql = format!("{before}{}{after}", self.query);
-let mut pieces = open(work, work.view_for(&sql), &sql).await?;
+        let mut pieces = open(work, work.view_for(&sql), &sql).await?;
         let mut written = 0;
         loop {
             let (found, end) = next_rows(asked, &mut pieces, PIECE_BYTES).await?;

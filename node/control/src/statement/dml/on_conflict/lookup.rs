@@ -18,8 +18,8 @@ use tokio::time::sleep;
 use crate::statement::dml::found::FoundRows;
 use crate::statement::error::internal;
 use crate::statement::gather::{next_rows, reserve};
-use crate::statement::remote::{self, Holdings, QuarantineHandle, StoreQuery, StoreRefusal};
 use crate::statement::names::with_named_tables;
+use crate::statement::remote::{self, Holdings, QuarantineHandle, StoreQuery, StoreRefusal};
 use crate::statement::ship::local::{encode_local, local_table};
 use crate::statement::{Execution, StatementError, StatementRequest, hidden_columns};
 
@@ -27,7 +27,12 @@ use crate::statement::{Execution, StatementError, StatementRequest, hidden_colum
 const PAUSE: Duration = Duration::from_millis(50);
 
 /// The rows of these partitions that have the keys of `rows`.
-pub(super) async fn stored_rows(work: Execution<'_>, table: &Arc<Table>, rows: &RecordBatch, partitions: &BTreeSet<PartitionId>) -> Result<FoundRows, StatementError> {
+pub(super) async fn stored_rows(
+    work: Execution<'_>,
+    table: &Arc<Table>,
+    rows: &RecordBatch,
+    partitions: &BTreeSet<PartitionId>,
+) -> Result<FoundRows, StatementError> {
     let asked = StatementRequest { consistency: Consistency::Linearizable, ..work.asked.clone() };
     let work = Execution { asked: &asked, ..work };
     let (_, exposed) = hidden_columns::expose(&with_named_tables(&work.control.view(), ""), table);
@@ -76,7 +81,9 @@ pub(super) async fn stored_rows(work: Execution<'_>, table: &Arc<Table>, rows: &
         match left.first() {
             None => return FoundRows::read(found, table).await,
             Some(_) if asked.time_left() > PAUSE => sleep(PAUSE).await,
-            Some(partition) => return Err(StatementError::NoQuorum(format!("no store can read partition {partition} now"))),
+            Some(partition) => {
+                return Err(StatementError::NoQuorum(format!("no store can read partition {partition} now")));
+            }
         }
     }
 }
