@@ -1,0 +1,55 @@
+//! What a translated statement needs from the session.
+
+use std::collections::BTreeMap;
+
+use raftduck_control::{Param, Role};
+use raftduck_model::catalog::QualifiedName;
+use serde_json::{Value, json};
+
+use super::{Backend, Query};
+use crate::catalog::snapshot::Snapshot;
+use crate::dialect::Translation;
+use crate::error::{Error, Result, from_core};
+
+impl Backend {
+    /// The types of the constants that `probe` has turned into parameters, by their offsets.
+    pub(super) async fn literal_types(&self, probe: Translation) -> Result<BTreeMap<usize, String>> {
+        let takes_parameters = |query: &Query| matches!(query.statement.tag(), "SELECT" | "INSERT" | "UPDATE" | "DELETE");
+        let Some(query) = Query::new(probe).ok().filter(takes_parameters) else { return Ok(BTreeMap::new()) };
+        let described = self.session.describe(&query.statement, &[]).await;
+        let types = described.map_err(|problem| query.error(problem))?.parameters;
+        Ok(query.translation.probes.iter().filter_map(|(offset, at)| Some((*offset, types.get(*at)?.clone()?))).collect())
+    }
+
+    /// The parameters that follow the client's. All come from one version of the catalog.
+    pub(super) async fn inputs(&self, names: &[String]) -> Result<Vec<Param>> {
+        let mut texts: Vec<_> = names.iter().map(|name| self.session_input(name)).collect();
+        if texts.contains(&None) {
+            let meta = self.session.catalog().await.map_err(from_core)?;
+            let (path, bearer, names) = (self.session.search_path(), self.session.bearer().clone(), names.to_vec());
+            let work = move || {
+                let rights = |_: &QualifiedName| (true, bearer.role >= Role::Write);
+                let snapshot = Snapshot { catalog: &meta.catalog, path: &path, rights: &rights };
+                texts.into_iter().zip(names).map(|(text, name)| text.or_else(|| snapshot.input(&name))).collect()
+            };
+            texts = tokio::task::spawn_blocking(work).await.map_err(Error::internal)?;
+        }
+        Ok(texts.into_iter().map(|text| Param { text, kind: None }).collect())
+    }
+
+    fn session_input(&self, name: &str) -> Option<String> {
+        Some(match name {
+            "user" => self.user.clone(),
+            "backend_pid" => self.pid.to_string(),
+            "may_create" => (self.session.bearer().role == Role::Admin).to_string(),
+            "version" => {
+                format!("PostgreSQL {} (Raftduck {})", self.session.setting("server_version")?, env!("CARGO_PKG_VERSION"))
+            }
+            "settings" => {
+                let rows = self.session.settings().into_iter().map(|(name, value)| json!({"name": name, "setting": value}));
+                Value::from_iter(rows).to_string()
+            }
+            _ => return None,
+        })
+    }
+}

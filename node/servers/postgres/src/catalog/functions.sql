@@ -1,0 +1,130 @@
+-- Functions that read the catalog or the session. dialect/macros.rs describes the syntax.
+
+-- The session
+
+CREATE MACRO current_database(), current_catalog() AS 'raftduck'::VARCHAR;
+CREATE MACRO current_user(), session_user(), current_role() AS $user;
+CREATE MACRO current_schema() AS $search_path ->> 0;
+CREATE MACRO current_schemas($implicit) AS from_json(if($implicit, $implicit_path, $search_path), '["VARCHAR"]');
+CREATE MACRO version() AS $version;
+CREATE MACRO pg_backend_pid() AS $backend_pid::INTEGER;
+CREATE MACRO pg_my_temp_schema() AS coalesce((SELECT id FROM _pg_schemas WHERE starts_with(name, 'pg_temp_')), 0);
+CREATE MACRO current_setting($name) AS current_setting($name, false);
+CREATE MACRO current_setting($name, $missing_ok) AS coalesce(
+    _pg_lookup(FROM _pg_settings, lower(name), setting)[lower($name)],
+    -- The subquery keeps DuckDB from raising the error while it plans.
+    if((SELECT $missing_ok), NULL, error('unrecognized configuration parameter "' || $name || '"'))
+);
+
+-- A map, since a correlated subquery could capture the names in the caller's argument.
+CREATE MACRO _pg_lookup($table, $key, $value) AS SELECT map(list($key), list($value)) FROM $table;
+
+-- Object identifiers. Each of these takes an oid or a name.
+
+CREATE MACRO _pg_find($kind, $name) AS coalesce(
+    TRY_CAST($name AS UINTEGER),
+    _pg_lookup(FROM _pg_names WHERE kind = $kind, spelling, id)[lower(replace($name::VARCHAR, '"', ''))]
+);
+CREATE MACRO _pg_missing($kind, $name) AS error($kind || ' "' || $name::VARCHAR || '" does not exist');
+CREATE MACRO _pg_find_type($name) AS _pg_find('type', regexp_replace($name::VARCHAR, ' ?\(.*\)', ''));
+
+CREATE MACRO _pg_regclass_oid($x) AS coalesce(_pg_find('relation', $x), _pg_missing('relation', $x));
+CREATE MACRO _pg_regclass_name($x) AS _pg_lookup(FROM _pg_relations, id, regclass)[_pg_regclass_oid($x)];
+CREATE MACRO _pg_regtype_oid($x) AS coalesce(_pg_find_type($x), _pg_missing('type', $x));
+CREATE MACRO _pg_regtype_name($x) AS _pg_lookup(FROM _pg_types, id, sql_name)[_pg_regtype_oid($x)];
+CREATE MACRO _pg_regnamespace_oid($x) AS coalesce(_pg_find('schema', $x), _pg_missing('schema', $x));
+CREATE MACRO _pg_regnamespace_name($x) AS _pg_lookup(FROM _pg_schemas, id, name)[_pg_regnamespace_oid($x)];
+CREATE MACRO _pg_regproc_oid($x) AS coalesce(_pg_find('function', $x), _pg_missing('function', $x));
+CREATE MACRO _pg_regproc_name($x) AS _pg_lookup(FROM _pg_functions, id, name)[_pg_regproc_oid($x)];
+CREATE MACRO _pg_regrole_oid($x) AS if($x::VARCHAR IN ('10', $user), 10, _pg_missing('role', $x));
+CREATE MACRO _pg_regrole_name($x) AS pg_get_userbyid(_pg_regrole_oid($x));
+-- An oid without an object is written as a number.
+CREATE MACRO _pg_name_or_number($name, $x) AS coalesce($name, if($x::VARCHAR = '0', '-', $x::VARCHAR));
+
+CREATE MACRO to_regclass($name) AS _pg_lookup(FROM _pg_relations, id, regclass)[_pg_find('relation', $name)];
+CREATE MACRO to_regtype($name) AS _pg_lookup(FROM _pg_types, id, sql_name)[_pg_find_type($name)];
+CREATE MACRO to_regnamespace($name) AS _pg_lookup(FROM _pg_schemas, id, name)[_pg_find('schema', $name)];
+
+-- Types
+
+CREATE MACRO _pg_precision($modifier) AS ($modifier - 4) >> 16;
+CREATE MACRO _pg_scale($modifier) AS ($modifier - 4) & 65535;
+CREATE MACRO _pg_alignment($size) AS CASE $size WHEN 1 THEN 'c' WHEN 2 THEN 's' WHEN 8 THEN 'd' ELSE 'i' END;
+CREATE MACRO _pg_storage($type, $size) AS CASE WHEN $size > 0 THEN 'p' WHEN $type = 1700 THEN 'm' ELSE 'x' END;
+CREATE MACRO format_type($oid, $modifier) AS regexp_replace(
+    _pg_lookup(FROM _pg_types, id, sql_name)[$oid],
+    '^(numeric|character varying|character)',
+    '\1' || CASE
+        WHEN coalesce($modifier, -1) < 4 THEN ''
+        WHEN $modifier < 65536 THEN '(' || ($modifier - 4) || ')'
+        ELSE '(' || _pg_precision($modifier) || ',' || _pg_scale($modifier) || ')'
+    END
+);
+
+-- Visibility and rights. The catalog has only what the token may see.
+
+CREATE MACRO pg_table_is_visible($oid) AS _pg_lookup(FROM _pg_relations, id, is_visible)[$oid];
+CREATE MACRO pg_type_is_visible($oid) AS _pg_lookup(FROM _pg_types, id, is_visible)[$oid];
+CREATE MACRO pg_function_is_visible($oid) AS _pg_lookup(FROM _pg_functions, id, is_visible)[$oid];
+CREATE MACRO pg_collation_is_visible($oid), pg_has_role($role, $right), pg_has_role($who, $role, $right) AS true;
+CREATE MACRO pg_get_userbyid($oid) AS if($oid = 10, $user, 'unknown (OID=' || $oid || ')');
+CREATE MACRO
+    has_table_privilege($table, $rights), has_table_privilege($who, $table, $rights),
+    has_any_column_privilege($table, $rights), has_any_column_privilege($who, $table, $rights),
+    has_column_privilege($table, $column, $rights), has_column_privilege($who, $table, $column, $rights)
+AS list_has_any(
+    _pg_lookup(FROM _pg_relations, id, privileges)[_pg_regclass_oid($table)],
+    string_split(upper(replace($rights, ' ', '')), ',')
+);
+CREATE MACRO has_schema_privilege($schema, $rights), has_schema_privilege($who, $schema, $rights)
+AS _pg_regnamespace_oid($schema) > 0 AND ($rights ILIKE '%usage%' OR $may_create::BOOLEAN);
+CREATE MACRO has_database_privilege($database, $rights), has_database_privilege($who, $database, $rights)
+AS $rights ILIKE '%connect%' OR $may_create::BOOLEAN;
+
+-- Definitions and comments
+
+CREATE MACRO pg_get_expr($text, $table), pg_get_expr($text, $table, $pretty) AS $text;
+CREATE MACRO pg_get_viewdef($view), pg_get_viewdef($view, $pretty)
+AS _pg_lookup(FROM _pg_relations, id, definition)[_pg_regclass_oid($view)];
+CREATE MACRO pg_get_constraintdef($oid), pg_get_constraintdef($oid, $pretty)
+AS _pg_lookup(FROM _pg_constraints, id, definition)[$oid];
+CREATE MACRO pg_get_indexdef($oid) AS pg_get_indexdef($oid, 0, false);
+CREATE MACRO pg_get_indexdef($oid, $column, $pretty)
+AS _pg_lookup(FROM _pg_constraints WHERE kind = 'p', index_id, [index_definition] || names)[$oid][$column + 1];
+CREATE MACRO pg_get_function_arguments($oid), pg_get_function_identity_arguments($oid)
+AS _pg_lookup(FROM _pg_functions, id, array_to_string(parameters, ', '))[$oid];
+CREATE MACRO pg_get_function_result($oid)
+AS _pg_lookup(FROM _pg_functions, id, if(is_table, 'SETOF record', '"any"'))[$oid];
+CREATE MACRO col_description($oid, $column)
+AS _pg_lookup(FROM _pg_comments, id || ' ' || number, comment)[$oid || ' ' || $column];
+CREATE MACRO obj_description($oid), obj_description($oid, $class) AS col_description($oid, 0);
+
+CREATE MACRO pg_get_keywords() AS TABLE (
+    SELECT word, if(is_reserved, 'R', 'U') AS catcode, NOT is_reserved AS barelabel,
+        if(is_reserved, 'reserved', 'unreserved') AS catdesc
+    FROM _pg_keywords
+);
+CREATE MACRO quote_ident($name) AS if(
+    regexp_full_match($name, '[a-z_][a-z0-9_]*') AND NOT contains($reserved_words, ' ' || $name || ' '),
+    $name,
+    '"' || replace($name, '"', '""') || '"'
+);
+CREATE MACRO pg_encoding_to_char($encoding) AS if($encoding = 6, 'UTF8', '');
+CREATE MACRO pg_client_encoding(), getdatabaseencoding() AS 'UTF8'::VARCHAR;
+
+-- What Raftduck does not have, or what the catalog does not know
+
+CREATE MACRO pg_is_in_recovery(), pg_is_other_temp_schema($schema), pg_relation_is_publishable($table) AS false;
+CREATE MACRO pg_advisory_unlock_all(), pg_tablespace_location($space) AS ''::VARCHAR;
+CREATE MACRO
+    pg_get_partkeydef($table), pg_get_ruledef($rule), pg_get_ruledef($rule, $pretty), pg_get_triggerdef($trigger),
+    pg_get_triggerdef($trigger, $pretty), pg_get_serial_sequence($table, $column),
+    pg_get_statisticsobjdef_columns($statistics), shobj_description($object, $class)
+AS NULL::VARCHAR;
+CREATE MACRO
+    pg_database_size($database), pg_indexes_size($table), pg_relation_size($table), pg_table_size($table),
+    pg_total_relation_size($table)
+AS NULL::BIGINT;
+CREATE MACRO pg_partition_ancestors($table) AS unnest([]::UINTEGER[]);
+CREATE MACRO pg_partition_ancestors($table) AS TABLE unnest([]::UINTEGER[]);
+CREATE MACRO pg_available_extensions() AS TABLE (SELECT name, default_version, comment FROM pg_available_extensions);

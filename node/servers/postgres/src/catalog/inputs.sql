@@ -1,0 +1,40 @@
+-- The rows that snapshot.rs makes, as tables. views.rs describes the syntax.
+
+CREATE VIEW _pg_schemas (id oid, name text) FROM $schemas;
+
+CREATE VIEW _pg_relations (
+    id oid, name text, schema_id oid, schema_name text, kind text, width int2, checks int2, has_key bool,
+    is_temporary bool, is_visible bool, privileges _text, regclass text, definition text
+) FROM $relations;
+
+CREATE VIEW _pg_columns (
+    relation oid, number int2, name text, type_id oid, modifier int4, is_required bool, expression text,
+    is_generated bool
+) FROM $columns;
+
+CREATE VIEW _pg_constraints (
+    id oid, name text, schema_id oid, schema_name text, relation oid, table_name text, kind text, definition text,
+    expression text, numbers _int2, names _text, index_id oid, index_definition text
+) FROM $constraints;
+
+CREATE VIEW _pg_types (
+    id oid, name text, sql_name text, schema_id oid, is_visible bool, size int2, category text, element oid,
+    array_id oid, prefix text, collation_id oid, labels _text
+) FROM $types;
+
+CREATE VIEW _pg_functions (
+    id oid, name text, schema_id oid, schema_name text, is_visible bool, is_table bool, parameters _text, body text
+) FROM $functions;
+
+CREATE VIEW _pg_sequences (
+    id oid, name text, schema_name text, start int8, increment int8, min int8, max int8, cycle bool
+) FROM $sequences;
+
+CREATE VIEW _pg_comments (id oid, class oid, number int4, comment text) FROM $comments;
+
+-- Every way to write the name of a relation, schema or type.
+CREATE VIEW _pg_names (id oid, kind text, spelling text) FROM $names;
+
+CREATE VIEW _pg_keywords (word text, is_reserved bool) FROM $keywords;
+
+CREATE VIEW _pg_settings (name text, setting text) FROM $settings;

@@ -1,0 +1,235 @@
+//! The inputs of the catalog's views and functions, from what a session may see. `inputs.sql` has their columns.
+
+mod relations;
+
+use std::collections::BTreeMap;
+
+use raftduck_postgres_codec::types;
+use pgwire::api::Type;
+use raftduck_model::catalog::{
+    Catalog, DATABASE, Definition, Object, ObjectKind, QualifiedName, SchemaName, SearchPath,
+};
+use raftduck_model::ident::KEYWORDS;
+use serde_json::{Value, json};
+
+use super::builtin::{self, RESERVED_WORDS, TYPE_ALIASES, TYPES, quote};
+use super::views::{self, INFORMATION_SCHEMA, PG_CATALOG};
+
+/// `main` has the oid of PostgreSQL's `public`.
+const FIXED_SCHEMAS: [(u32, &str); 3] = [(11, PG_CATALOG), (2200, "main"), (13_000, INFORMATION_SCHEMA)];
+const FIRST_FUNCTION_OID: u32 = 8000;
+const FIRST_USER_OID: u32 = 16_384;
+/// Checks and the overloads of macros have no ids. They are counted from these oids on.
+const FIRST_CHECK_OID: u32 = 1_800_000_000;
+const FIRST_MACRO_OID: u32 = 1_900_000_000;
+
+/// What an id of the catalog stands for. Each has an oid that stays the same on all gateways and through renaming.
+#[derive(Clone, Copy)]
+enum Part {
+    Table,
+    Index,
+    PrimaryKey,
+    /// A schema too.
+    Object,
+}
+
+fn oid(id: u32, part: Part) -> u32 {
+    id.wrapping_mul(4).wrapping_add(FIRST_USER_OID + part as u32)
+}
+
+pub(crate) struct Snapshot<'a> {
+    pub catalog: &'a Catalog,
+    pub path: &'a SearchPath,
+    /// Whether the token may read a table or view, and whether it may write to it.
+    pub rights: &'a dyn Fn(&QualifiedName) -> (bool, bool),
+}
+
+impl Snapshot<'_> {
+    /// The value of `$name` in the definitions.
+    pub(crate) fn input(&self, name: &str) -> Option<String> {
+        Some(match name {
+            "reserved_words" => RESERVED_WORDS.to_owned(),
+            "search_path" => json!(self.search_path()).to_string(),
+            "implicit_path" => {
+                let temporary = self.path.temporary.clone().filter(|schema| self.catalog.has_schema(schema));
+                let implicit = temporary.into_iter().chain([PG_CATALOG.into()]);
+                array(implicit.chain(self.search_path()).map(|schema| json!(schema)))
+            }
+            "schemas" => array(self.schemas().map(|(id, name)| json!({"id": id, "name": name}))),
+            "relations" => array(self.relations().map(|relation| self.relation_row(&relation))),
+            "columns" => array(self.relations().flat_map(|relation| relation.column_rows())),
+            "constraints" => array(self.constraints()),
+            "types" => array(self.types()),
+            "functions" => array(self.functions()),
+            "sequences" => array(self.sequences()),
+            "comments" => array(self.comments()),
+            "names" => array(self.names()),
+            "keywords" => array(KEYWORDS.iter().map(|word| json!({"word": word, "is_reserved": builtin::is_reserved(word)}))),
+            _ => return None,
+        })
+    }
+
+    /// The schemas of the path that exist. `main` is always searched.
+    fn search_path(&self) -> Vec<SchemaName> {
+        let listed = self.path.schemas.iter().map(|schema| self.catalog.resolve_schema(schema, self.path));
+        let mut schemas: Vec<_> = listed.filter(|schema| self.catalog.has_schema(schema)).collect();
+        if !schemas.contains(&SchemaName::MAIN) {
+            schemas.push(SchemaName::MAIN);
+        }
+        schemas
+    }
+
+    fn schemas(&self) -> impl Iterator<Item = (u32, &str)> {
+        let shown = self.catalog.schemas.iter().filter(|schema| self.path.shows(&schema.name));
+        shown.map(|schema| (oid(schema.id.0, Part::Object), &*schema.name)).chain(FIXED_SCHEMAS)
+    }
+
+    fn schema_oid(&self, schema: &str) -> u32 {
+        self.schemas().find(|(_, name)| name.eq_ignore_ascii_case(schema)).map_or(0, |(oid, _)| oid)
+    }
+
+    fn objects(&self) -> impl Iterator<Item = (u32, &Object)> {
+        let shown = self.catalog.objects.iter().filter(|object| self.path.shows(&object.name.schema));
+        shown.map(|object| (oid(object.id.0, Part::Object), &**object))
+    }
+
+    /// Whether the name means this object also without its schema.
+    fn is_visible(&self, kind: ObjectKind, name: &QualifiedName) -> bool {
+        self.catalog.resolve(kind, &name.name.as_str().into(), self.path) == *name
+    }
+
+    fn types(&self) -> Vec<Value> {
+        let mut rows = Vec::new();
+        let schema = self.schema_oid(PG_CATALOG);
+        for (ty, array, sql_name, category, prefix) in TYPES {
+            let collation = if *category == 'S' { 100 } else { 0 };
+            rows.push(json!({
+                "id": ty.oid(), "name": ty.name(), "sql_name": sql_name, "schema_id": schema, "is_visible": true,
+                "size": types::size(ty), "category": category, "element": 0,
+                "array_id": array.as_ref().map_or(0, Type::oid), "prefix": prefix, "collation_id": collation,
+            }));
+            rows.extend(array.iter().map(|array| {
+                json!({
+                    "id": array.oid(), "name": array.name(), "sql_name": format!("{sql_name}[]"), "schema_id": schema,
+                    "is_visible": true, "size": -1, "category": 'A', "element": ty.oid(), "array_id": 0,
+                    "prefix": "array_", "collation_id": collation,
+                })
+            }));
+        }
+        for (id, Object { name, definition, .. }) in self.objects() {
+            let Definition::Enum { labels } = definition else { continue };
+            let is_visible = self.is_visible(ObjectKind::Type, name);
+            rows.push(json!({
+                "id": id, "name": name.name, "sql_name": shortest(name, is_visible), "is_visible": is_visible,
+                "schema_id": self.schema_oid(&name.schema), "schema_name": name.schema, "size": 4, "category": 'E',
+                "element": 0, "array_id": 0, "prefix": "enum_", "collation_id": 0, "labels": labels,
+            }));
+        }
+        rows
+    }
+
+    /// The user's macros, and the I/O functions of types, by whose names drivers recognise the types.
+    fn functions(&self) -> Vec<Value> {
+        let schema = self.schema_oid(PG_CATALOG);
+        let prefixes = TYPES.iter().map(|(.., prefix)| *prefix).chain(["array_", "enum_"]);
+        let names = prefixes.flat_map(|prefix| ["in", "out", "recv", "send"].map(|suffix| format!("{prefix}{suffix}")));
+        let builtin = names.zip(FIRST_FUNCTION_OID..).map(|(name, id)| {
+            json!({"id": id, "name": name, "schema_id": schema, "is_visible": true, "is_table": false, "parameters": []})
+        });
+        let mut rows: Vec<_> = builtin.collect();
+        for (_, Object { name, definition, comment, .. }) in self.objects() {
+            let Definition::Macro(function) = definition else { continue };
+            for overload in &function.overloads {
+                let parameters: Vec<_> = overload.parameters.iter().map(|parameter| &parameter.name).collect();
+                rows.push(json!({
+                    "id": FIRST_MACRO_OID + rows.len() as u32, "name": name.name, "schema_name": name.schema,
+                    "schema_id": self.schema_oid(&name.schema), "is_visible": self.is_visible(definition.kind(), name),
+                    "is_table": function.is_table, "parameters": parameters, "body": overload.body, "comment": comment,
+                }));
+            }
+        }
+        rows
+    }
+
+    fn sequences(&self) -> impl Iterator<Item = Value> {
+        self.objects().filter_map(|(id, Object { name, definition, .. })| {
+            let Definition::Sequence(sequence) = definition else { return None };
+            Some(json!({
+                "id": id, "name": name.name, "schema_name": name.schema, "start": sequence.start,
+                "increment": sequence.increment, "min": sequence.min, "max": sequence.max, "cycle": sequence.cycle,
+            }))
+        })
+    }
+
+    fn comments(&self) -> Vec<Value> {
+        let mut rows = Vec::new();
+        let mut add = |id: Value, class: &str, number: usize, comment: Option<&str>| {
+            if let Some(comment) = comment {
+                let class = views::find(PG_CATALOG, class).map(|view| view.oid);
+                rows.push(json!({"id": id, "class": class, "number": number, "comment": comment}));
+            }
+        };
+        for schema in self.catalog.schemas.iter().filter(|schema| self.path.shows(&schema.name)) {
+            add(oid(schema.id.0, Part::Object).into(), "pg_namespace", 0, schema.comment.as_deref());
+        }
+        for relation in self.relations() {
+            for (number, comment) in relation.comments().enumerate() {
+                add(relation.oid.into(), "pg_class", number, comment);
+            }
+        }
+        for (id, object) in self.objects().filter(|(_, object)| object.definition.kind() == ObjectKind::Type) {
+            add(id.into(), "pg_type", 0, object.comment.as_deref());
+        }
+        for function in self.functions() {
+            add(function["id"].clone(), "pg_proc", 0, function["comment"].as_str());
+        }
+        rows
+    }
+
+    /// The spellings that `regclass` and its kin accept, in lower case and without quotes. The first object wins.
+    fn names(&self) -> Vec<Value> {
+        let mut names = BTreeMap::new();
+        let mut add = |kind: &'static str, spelling: &str, id: &Value| {
+            names.entry((kind, spelling.replace('"', "").to_lowercase())).or_insert_with(|| id.clone());
+        };
+        let public = self.catalog.resolve_schema("public", self.path);
+        let relations = self.relations().map(|relation| self.relation_row(&relation)).collect();
+        for (kind, rows) in [("relation", relations), ("type", self.types()), ("function", self.functions())] {
+            for row in rows {
+                let (id, name) = (&row["id"], row["name"].as_str().unwrap_or_default());
+                let schema = SchemaName::from(row["schema_name"].as_str().unwrap_or(PG_CATALOG));
+                add(kind, &format!("{schema}.{name}"), id);
+                let prefixes = [
+                    (row["is_visible"] == true, String::new()),
+                    (!schema.is_system(), format!("{DATABASE}.{schema}.")),
+                    (schema == public, "public.".to_owned()),
+                    (schema.is_temporary(), "pg_temp.".to_owned()),
+                ];
+                for (_, prefix) in prefixes.into_iter().filter(|(applies, _)| *applies) {
+                    add(kind, &(prefix + name), id);
+                }
+                if let Some(sql_name) = row["sql_name"].as_str() {
+                    add(kind, sql_name, id);
+                }
+                if row["array_id"].as_u64() > Some(0) {
+                    add(kind, &format!("{name}[]"), &row["array_id"]);
+                }
+            }
+        }
+        TYPE_ALIASES.iter().for_each(|(alias, ty)| add("type", alias, &ty.oid().into()));
+        self.schemas().for_each(|(id, name)| add("schema", name, &id.into()));
+        add("schema", "public", &self.schema_oid(&public).into());
+        add("function", "-", &0.into());
+        names.into_iter().map(|((kind, spelling), id)| json!({"id": id, "kind": kind, "spelling": spelling})).collect()
+    }
+}
+
+/// The name as SQL, with its schema only if that is needed.
+fn shortest(name: &QualifiedName, is_visible: bool) -> String {
+    if is_visible { quote(&name.name) } else { format!("{}.{}", quote(&name.schema), quote(&name.name)) }
+}
+
+/// Writes each row at once, since it takes far more memory as a value than as text.
+fn array(rows: impl IntoIterator<Item = Value>) -> String {
+    format!("[{}]", rows.into_iter().map(|row| row.to_string()).collect::<Vec<_>>().join(","))
+}

@@ -1,0 +1,95 @@
+-- PostgreSQL's functions and casts that DuckDB lacks. macros.rs describes the syntax.
+
+-- numeric without a precision. Integers and decimals keep their scale. Floating-point numbers have as many significant
+-- digits as PostgreSQL gives them. They and texts get a scale of 18, and it is an error if that drops a digit.
+
+CREATE MACRO _pg_numeric_text($x) AS CASE typeof($x)
+    WHEN 'DOUBLE' THEN printf('%.15g', $x::DOUBLE)
+    WHEN 'FLOAT' THEN printf('%.6g', $x::DOUBLE)
+    ELSE $x::VARCHAR
+END;
+CREATE MACRO _pg_as_decimal($x, $type) AS replace_type($x, $type, NULL::DECIMAL(38, 18));
+CREATE MACRO _pg_decimal($text, $x) AS cast_to_type(
+    $text,
+    1::DECIMAL(38, 0) * coalesce(
+        _pg_as_decimal(_pg_as_decimal(_pg_as_decimal($x, NULL::DOUBLE), NULL::REAL), NULL::VARCHAR), 0::DECIMAL(1, 0)
+    )
+);
+CREATE MACRO _pg_rounded_numeric($x) AS _pg_decimal(_pg_numeric_text($x), $x);
+CREATE MACRO _pg_decimal_places($text) AS
+    len(rtrim(regexp_extract($text, '\.([0-9_]*)', 1), '0'))
+    - coalesce(TRY_CAST(regexp_extract($text, '[eE](.*)', 1) AS INTEGER), 0);
+CREATE MACRO _pg_numeric($x) AS CASE
+    WHEN typeof($x) IN ('DOUBLE', 'FLOAT', 'VARCHAR') AND _pg_decimal_places(_pg_numeric_text($x)) > 18
+    THEN error('numeric without a precision holds 18 decimal places, and this value has more: cast it to numeric(p, s)')
+    ELSE _pg_rounded_numeric($x)
+END;
+
+CREATE MACRO _pg_bytea($x) AS CASE
+    WHEN typeof($x) <> 'VARCHAR' THEN $x::BLOB
+    WHEN regexp_full_match($x::VARCHAR, '\\x([0-9a-fA-F][0-9a-fA-F])*') THEN unhex(substr($x::VARCHAR, 3))
+    WHEN contains($x::VARCHAR, '\') THEN error('a text with a backslash is cast to bytea only in the form \x6162')
+    ELSE encode($x::VARCHAR)
+END;
+
+-- Texts
+
+CREATE MACRO btrim($text) AS trim($text);
+CREATE MACRO btrim($text, $characters) AS trim($text, $characters);
+CREATE MACRO initcap($text) AS array_to_string(
+    list_transform(regexp_extract_all($text, '[\pL\pN]+|[^\pL\pN]+'), lambda word: upper(word[1]) || lower(word[2:])), ''
+);
+CREATE MACRO quote_literal($text) AS chr(39) || replace($text::VARCHAR, chr(39), chr(39) || chr(39)) || chr(39);
+CREATE MACRO quote_nullable($text) AS coalesce(quote_literal($text), 'NULL');
+CREATE MACRO parse_ident($name) AS list_transform(
+    regexp_extract_all($name, '("[^"]*")+|[^."\s]+'),
+    lambda part: if(part[1] = '"', replace(part[2:-2], '""', '"'), lower(part))
+);
+CREATE MACRO encode($bytes, $format) AS CASE lower($format)
+    WHEN 'hex' THEN lower(hex($bytes::bytea))
+    WHEN 'base64' THEN rtrim(regexp_replace(base64($bytes::bytea), '.{76}', '\0' || chr(10), 'g'), chr(10))
+    ELSE error('encode has the formats hex and base64')
+END;
+CREATE MACRO pg_size_pretty($bytes) AS CASE
+    WHEN abs($bytes) < 10240 THEN $bytes || ' bytes'
+    WHEN abs($bytes) < 10239.5 * 2 ^ 10 THEN round($bytes / 2 ^ 10)::BIGINT || ' kB'
+    WHEN abs($bytes) < 10239.5 * 2 ^ 20 THEN round($bytes / 2 ^ 20)::BIGINT || ' MB'
+    WHEN abs($bytes) < 10239.5 * 2 ^ 30 THEN round($bytes / 2 ^ 30)::BIGINT || ' GB'
+    ELSE round($bytes / 2 ^ 40)::BIGINT || ' TB'
+END;
+
+-- Times
+
+CREATE MACRO statement_timestamp() AS now();
+CREATE MACRO date_bin($width, $time, $origin) AS time_bucket($width::INTERVAL, $time, cast_to_type($origin, $time));
+
+-- Arrays
+
+CREATE MACRO array_upper($array, $dimension) AS nullif(array_length($array, $dimension), 0)::INTEGER;
+CREATE MACRO array_lower($array, $dimension) AS if(array_length($array, $dimension) > 0, 1, NULL);
+CREATE MACRO array_remove($array, $value) AS list_filter($array, lambda _pg_item: _pg_item IS DISTINCT FROM $value);
+CREATE MACRO _pg_expandarray($array) AS unnest(list_transform($array, lambda x, n: {'x': x, 'n': n::INTEGER}));
+CREATE MACRO string_to_array($text, $separator) AS TABLE unnest([string_to_array($text, $separator)]);
+
+-- JSON
+
+CREATE MACRO json_build_object($rest), jsonb_build_object($rest) AS json_object($rest);
+CREATE MACRO json_build_array($rest), jsonb_build_array($rest) AS json_array($rest);
+CREATE MACRO to_jsonb($value) AS to_json($value);
+CREATE MACRO json_agg($rest), jsonb_agg($rest) AS to_json(list($rest) $clauses);
+CREATE MACRO json_object_agg($key, $value), jsonb_object_agg($key, $value) AS json_group_object($key, $value);
+CREATE MACRO jsonb_array_length($json) AS json_array_length($json)::INTEGER;
+CREATE MACRO jsonb_pretty($json) AS json_pretty($json);
+CREATE MACRO json_typeof($json), jsonb_typeof($json)
+AS regexp_replace(replace(lower(json_type($json)), 'varchar', 'string'), '.*int|double', 'number');
+CREATE MACRO _pg_json_pointer($path) AS array_to_string(
+    list_transform($path, lambda step: '/' || replace(replace(step::VARCHAR, '~', '~0'), '/', '~1')), ''
+);
+CREATE MACRO jsonb_extract_path($json, $rest) AS json_extract($json, _pg_json_pointer([$rest]));
+CREATE MACRO jsonb_extract_path_text($json, $rest) AS json_extract_string($json, _pg_json_pointer([$rest]));
+CREATE MACRO json_object_keys($json), jsonb_object_keys($json) AS unnest(json_keys($json));
+CREATE MACRO json_object_keys($json), jsonb_object_keys($json) AS TABLE unnest(json_keys($json));
+CREATE MACRO json_array_elements($json), jsonb_array_elements($json) AS unnest(json_extract($json, '$[*]'));
+CREATE MACRO json_array_elements($json), jsonb_array_elements($json) AS TABLE unnest(json_extract($json, '$[*]'));
+CREATE MACRO json_array_elements_text($json), jsonb_array_elements_text($json) AS unnest($json ->> '$[*]');
+CREATE MACRO json_array_elements_text($json), jsonb_array_elements_text($json) AS TABLE unnest($json ->> '$[*]');

@@ -1,0 +1,239 @@
+//! Walks through the terms of a statement or of a definition, and collects the edits.
+
+mod calls;
+mod casts;
+mod columns;
+mod names;
+mod operators;
+
+use std::ops::Range;
+
+use raftduck_sql::token::Kind;
+
+use super::edits::Edits;
+use super::term::{self, Form, Term};
+use super::translation::{Literals, Translation};
+use crate::catalog::views::View;
+use crate::error::{Error, Result};
+
+/// The core refuses longer statements.
+const MAX_STATEMENT_BYTES: usize = 1 << 20;
+/// Macros repeat their arguments, so nested calls grow exponentially. This bounds all text that is generated on the way.
+const MAX_GENERATED_BYTES: usize = 16 << 20;
+/// The first words of statements without expressions.
+const VERBATIM: &[&str] = &["comment", "drop", "reset", "set", "show", "use"];
+
+pub(crate) fn translate(sql: &str, literals: Literals<'_>) -> Result<Translation> {
+    let tokens = if sql.len() > MAX_STATEMENT_BYTES { Vec::new() } else { term::tokens(sql) };
+    let terms = term::parse(sql, &tokens)?;
+    let is_insert = terms.first().is_some_and(|first| first.is(&["insert"]));
+    let mut state = State { translation: Translation::default(), literals, views: Vec::new(), generated: 0, has_clauses: false, is_insert };
+    for parameter in tokens.iter().filter(|token| token.kind == Kind::Parameter) {
+        let count = &mut state.translation.parameters;
+        *count = parameter_index(parameter.text).map_or(*count + 1, |index| (*count).max(index + 1));
+    }
+    let mut rewriter = Rewriter { source: sql, arguments: None, edits: Edits::default(), state: &mut state };
+    if terms.first().is_some_and(|first| !first.is(VERBATIM)) {
+        rewriter.statement(&terms)?;
+    }
+    let (sql, source_map) = rewriter.edits.apply(sql, 0..sql.len());
+    Ok(Translation { sql, source_map, ..state.translation })
+}
+
+fn parameter_index(text: &str) -> Option<usize> {
+    usize::from(text.get(1..)?.parse::<u16>().ok()?).checked_sub(1)
+}
+
+/// What the rewriters of a statement and of the definitions that it uses share.
+struct State<'l> {
+    translation: Translation,
+    literals: Literals<'l>,
+    /// The names and queries of the WITH clauses to add, each after those that it reads.
+    views: Vec<(String, String)>,
+    generated: usize,
+    /// Whether the statement is more than one SELECT list.
+    has_clauses: bool,
+    is_insert: bool,
+}
+
+struct Rewriter<'r, 'l> {
+    source: &'r str,
+    /// In a definition, the names and texts of its arguments. None in the client's text.
+    arguments: Option<&'r [(&'r str, String)]>,
+    edits: Edits,
+    state: &'r mut State<'l>,
+}
+
+/// What a term is, by the words before it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Place {
+    Value,
+    /// A value that is compared, where a `regclass` is its number.
+    Compared,
+    /// An item of FROM.
+    Table,
+    /// A name that is being defined, or a word of the statement's syntax.
+    Other,
+}
+
+impl Rewriter<'_, '_> {
+    fn statement(&mut self, terms: &[Term<'_>]) -> Result<()> {
+        self.column_definitions(terms)?;
+        self.sequence(terms, Place::Other)?;
+        self.result_names(terms);
+        let Translation { assignments, inputs, probes, .. } = &self.state.translation;
+        let starts_with = |words: &[&str]| terms.first().is_some_and(|first| first.is(words));
+        if !assignments.is_empty() && (self.state.has_clauses || !starts_with(&["select"])) {
+            return Err(Error::unsupported("set_config is supported only in a SELECT without clauses").hint("use SET"));
+        }
+        if self.state.views.is_empty() && inputs.len() == probes.len() {
+            return Ok(());
+        }
+        let query = if starts_with(&["create", "alter"]) {
+            let head = terms.iter().position(|term| term.is(&["as"])).and_then(|at| terms.split_at_checked(at + 1));
+            let query = head.filter(|(head, _)| starts_with(&["create"]) && head.iter().any(|term| term.is(&["table"])));
+            query.ok_or_else(|| Error::unsupported("a view, macro or default cannot read PostgreSQL's catalog or the session"))?.1
+        } else {
+            let prefix = terms.iter().take_while(|term| term.is(&["explain", "analyze", "describe", "summarize"]));
+            terms.split_at(prefix.count()).1
+        };
+        self.add_with_clauses(query)
+    }
+
+    fn add_with_clauses(&mut self, query: &[Term<'_>]) -> Result<()> {
+        if let Some(inner) = term::single(query).filter(|term| term.text.starts_with('(')).and_then(Term::inner) {
+            return self.add_with_clauses(inner);
+        }
+        let clauses: Vec<_> = self.state.views.iter().map(|(name, query)| format!("{name} AS {query}")).collect();
+        let (clauses, words) = (clauses.join(", "), query.iter().take_while(|term| term.is(&["with", "recursive"])).count());
+        let Some(next) = query.get(words).filter(|_| !clauses.is_empty()) else { return Ok(()) };
+        self.replace(next.offset..next.offset, if words == 0 { format!("WITH {clauses}") } else { format!("{clauses},") })
+    }
+
+    /// Rewrites the terms within one pair of brackets. `start` is the place of the first.
+    fn sequence(&mut self, terms: &[Term<'_>], start: Place) -> Result<()> {
+        // The place of the next term, and that after a comma.
+        let (mut place, mut list) = (start, start);
+        // FROM begins no clause in `extract(a FROM b)`.
+        let is_query = start == Place::Other || terms.first().is_some_and(|first| first.is(&["select", "from", "with"]));
+        let mut is_edited = Vec::new();
+        let mut taken = 0;
+        for (at, term) in terms.iter().enumerate() {
+            let (before, after) = (terms.split_at(at).0, terms.split_at(at + 1).1);
+            let follows = |words: &[&str]| before.last().is_some_and(|previous| previous.is(words));
+            let edits = self.edits.count();
+            match term.form {
+                _ if at < taken => {}
+                Form::Keyword(_) | Form::Symbol(_) => taken = at + 1 + self.operator(term, after)?,
+                _ => {
+                    let is_compared = place == Place::Value && operators::is_compared(before.last(), after);
+                    self.operand(term, if is_compared { Place::Compared } else { place }, after.first())?;
+                }
+            }
+            if is_query {
+                is_edited.push(self.edits.count() > edits);
+            }
+            self.state.has_clauses |= self.arguments.is_none() && term.is(&["from", "where", "limit", "when"]);
+            (place, list) = match term.form {
+                Form::Keyword("from") if is_query && !follows(&["distinct"]) => (Place::Table, Place::Table),
+                Form::Keyword("join" | "lateral") => (Place::Table, Place::Table),
+                Form::Keyword("with") if list != Place::Table => (Place::Other, Place::Other),
+                Form::Keyword("select" | "values") if start == Place::Compared => (start, start),
+                Form::Keyword("select" | "values" | "where" | "by" | "set" | "returning") => (Place::Value, Place::Value),
+                Form::Keyword("as") if list != Place::Other => (Place::Other, list),
+                Form::Keyword("into") => (Place::Other, list),
+                Form::Keyword("not" | "or" | "on" | "to") if place == Place::Other && list == place => (place, list),
+                Form::Symbol(",") => (list, list),
+                Form::Keyword(_) | Form::Symbol(_) => (Place::Value, list),
+                _ if place == Place::Table => (Place::Other, list),
+                _ => (place, list),
+            };
+        }
+        if is_query && self.arguments.is_none() { self.add_aliases(terms, &is_edited, start) } else { Ok(()) }
+    }
+
+    fn operand(&mut self, term: &Term<'_>, place: Place, next: Option<&Term<'_>>) -> Result<()> {
+
+        match self.replacement(term, place, next) {
+            Ok(Some(text)) => self.replace(term.span(), text),
+            Ok(None) => Ok(()),
+            Err(error) if error.offset.is_none() && self.arguments.is_none() => Err(error.at(term.offset)),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// The text that replaces the whole term. Without one, its parts are edited.
+    fn replacement(&mut self, term: &Term<'_>, place: Place, next: Option<&Term<'_>>) -> Result<Option<String>> {
+        if place == Place::Compared
+            && let Some(oid) = self.oid(term)?
+        {
+            return Ok(Some(oid));
+        }
+        match &term.form {
+            Form::Text | Form::Number => self.constant(term, place),
+            Form::Parameter => Ok(self.parameter(term.text)),
+            Form::Name(_) => self.name(term, place, next),
+            Form::Call(call) => self.call(call, place),
+            Form::Cast(cast) => self.cast(cast),
+            Form::Group(terms) => self.sequence(terms, if place == Place::Other { Place::Value } else { place }).map(|()| None),
+            Form::Suffixed(pair) => self.suffixed(pair, place).map(|()| None),
+            Form::Keyword(_) | Form::Symbol(_) => Ok(None),
+        }
+    }
+
+    fn parameter(&mut self, name: &str) -> Option<String> {
+        Some(match self.arguments?.iter().find(|(known, _)| *known == name) {
+            Some((_, text)) => text.clone(),
+            None => format!("CAST(${} AS VARCHAR)", self.input(name.trim_start_matches('$')) + 1),
+        })
+    }
+
+    /// The index of an input's parameter.
+    fn input(&mut self, name: &str) -> usize {
+        let Translation { inputs, parameters, .. } = &mut self.state.translation;
+        let known = inputs.iter().position(|known| known == name);
+        inputs.extend(known.is_none().then(|| name.to_owned()));
+        *parameters + known.unwrap_or(inputs.len() - 1)
+    }
+
+    fn replace(&mut self, span: Range<usize>, text: String) -> Result<()> {
+        self.state.generated += text.len();
+        if self.state.generated > MAX_GENERATED_BYTES {
+            return Err(Error::limit("the statement becomes too long in DuckDB's dialect: nest fewer casts and calls"));
+        }
+        self.edits.replace(span, text);
+        Ok(())
+    }
+
+    /// The translated text of these terms.
+    fn text(&mut self, terms: &[Term<'_>], place: Place) -> Result<String> {
+        let outer = std::mem::take(&mut self.edits);
+        self.sequence(terms, place)?;
+        Ok(std::mem::replace(&mut self.edits, outer).apply(self.source, term::span(terms)).0)
+    }
+
+    /// The translated text of an expression, as one operand.
+    fn value(&mut self, terms: &[Term<'_>], place: Place) -> Result<String> {
+        let text = self.text(terms, place)?;
+        // Brackets count towards the core's limit of nesting.
+        let is_closed = matches!(terms, [term] if !matches!(term.form, Form::Cast(_)));
+        Ok(if is_closed { text } else { format!("({text})") })
+    }
+
+    /// Translates the body of a definition, as one operand.
+    fn expand(&mut self, body: &str, arguments: &[(&str, String)]) -> Result<String> {
+        let terms = term::parse(body, &term::tokens(body))?;
+        Rewriter { source: body, arguments: Some(arguments), edits: Edits::default(), state: self.state }.value(&terms, Place::Value)
+    }
+
+    /// Adds a view to the WITH clauses, and returns its name there.
+    fn read(&mut self, view: &View) -> Result<String> {
+        let name = view.clause_name();
+        if !self.state.views.iter().any(|(known, _)| *known == name) {
+            let query = self.expand(&view.query, &[])?;
+            self.state.views.push((name.clone(), query));
+            self.state.translation.has_oids = true;
+        }
+        Ok(name)
+    }
+}

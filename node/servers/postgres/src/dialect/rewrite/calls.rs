@@ -1,0 +1,118 @@
+//! Calls of functions.
+
+use super::{Place, Rewriter};
+use crate::catalog::views::{INFORMATION_SCHEMA, PG_CATALOG};
+use crate::dialect::macros::{self, CLAUSES, Macro, OID, REST};
+use crate::dialect::term::{self, Call, Form, Term};
+use crate::dialect::{literal, picture};
+use crate::error::{Error, Result};
+
+/// Rounding to so few places needs none of the digits that `::numeric` cannot hold.
+const FEW_PLACES: u8 = 15;
+
+impl Rewriter<'_, '_> {
+    pub(super) fn call(&mut self, call: &Call<'_>, place: Place) -> Result<Option<String>> {
+        let name = match call.name.parts() {
+            _ if place == Place::Other => None,
+            [name] => Some(name),
+            [schema, name] if schema == PG_CATALOG || schema == INFORMATION_SCHEMA => Some(name),
+            _ => None,
+        };
+        if let Some(name) = name {
+            let arguments = term::items(&call.arguments);
+            let find = |is_table| macros::find(name, arguments.len(), is_table);
+            if let Some(function) = find(place == Place::Table) {
+                return self.apply(function, &arguments, &call.clauses).map(Some);
+            }
+            // In FROM, any function makes a table.
+            if let Some(function) = find(false) {
+                return Ok(Some(format!("unnest([{}])", self.apply(function, &arguments, &call.clauses)?)));
+            }
+            if let Some(text) = self.by_constant(name, &arguments)? {
+                return Ok(Some(text));
+            }
+            if call.name.parts().len() > 1 {
+                self.replace(call.name.span(), raftduck_model::ident::quote(name).into_owned())?;
+            }
+        }
+        self.sequence(&call.arguments, Place::Value)?;
+        self.sequence(&call.clauses, Place::Value).map(|()| None)
+    }
+
+    pub(super) fn apply(&mut self, function: &Macro, given: &[&[Term<'_>]], clauses: &[Term<'_>]) -> Result<String> {
+        if !clauses.is_empty() && !function.body.contains(CLAUSES) {
+            return Err(Error::unsupported(format!("{} with FILTER or OVER is not supported", function.name)));
+        }
+        let mut arguments = vec![(CLAUSES, self.text(clauses, Place::Value)?)];
+        // An argument that is not used must not add its inputs and views.
+        for (at, name) in function.parameters.iter().enumerate().filter(|(_, name)| function.body.contains(*name)) {
+            let rest = given.get(at..).unwrap_or_default();
+            let text = if *name == REST {
+                rest.iter().map(|terms| self.text(terms, Place::Value)).collect::<Result<Vec<_>>>()?.join(", ")
+            } else {
+                self.value(rest.first().copied().unwrap_or_default(), if *name == OID { Place::Compared } else { Place::Value })?
+            };
+            arguments.push((name, text));
+        }
+        self.expand(function.body, &arguments)
+    }
+
+    /// Functions whose translation depends on a constant among their arguments.
+    fn by_constant(&mut self, name: &str, arguments: &[&[Term<'_>]]) -> Result<Option<String>> {
+        let constant = |terms: &[Term<'_>]| {
+            literal::string(terms).filter(|text| text.len() <= picture::MAX_BYTES).ok_or_else(|| {
+                Error::unsupported(format!("{name} needs a short constant here, and no parameter or column"))
+                    .at(term::span(terms).start)
+            })
+        };
+        let is_text = |terms: &[Term<'_>], text: &str| literal::string(terms).is_some_and(|own| own.eq_ignore_ascii_case(text));
+        let mut values = arguments.get(..1).unwrap_or_default().to_vec();
+        let body = match (name, arguments) {
+            ("to_char", [_, format]) => picture::to_char(&constant(format)?)?,
+            ("to_date", [_, format]) => format!("strptime($1, {})::DATE", picture::strptime_format(&constant(format)?)?),
+            ("to_timestamp", [_, format]) => {
+                format!("strptime($1, {})::TIMESTAMPTZ", picture::strptime_format(&constant(format)?)?)
+            }
+            ("format", [format, ..]) if literal::string(format).is_some_and(|text| is_postgres_format(&text)) => {
+                values = arguments.to_vec();
+                picture::format(&constant(format)?, arguments.len())?
+            }
+            ("decode", [_, format]) if is_text(format, "hex") => "unhex($1)".to_owned(),
+            ("decode", [_, format]) if is_text(format, "base64") => "from_base64(replace($1, chr(10), ''))".to_owned(),
+            ("round", [value, [places]]) if places.text.parse().is_ok_and(|places: u8| places <= FEW_PLACES) => {
+                let Some(Form::Cast(cast)) = term::single(value).map(|term| &term.form) else { return Ok(None) };
+                let is_computed = !term::single(&cast.value).is_some_and(|term| matches!(term.form, Form::Text | Form::Parameter));
+                if !(cast.to.is_unbounded_numeric() && is_computed) || cast.is_try {
+                    return Ok(None);
+                }
+                values = vec![&cast.value];
+                format!("round(_pg_rounded_numeric($1), {0})::DECIMAL(38, {0})", places.text)
+            }
+            // A sequence is named by its text.
+            ("nextval" | "currval", [[Term { form: Form::Cast(cast), .. }]]) if cast.to.is_object_identifier() => {
+                values = vec![&cast.value];
+                format!("{name}($1)")
+            }
+            ("set_config", [setting, value, [is_local]]) if is_local.is(&["true", "false"]) => {
+                let (setting, value) = (constant(setting)?, literal::quote(&constant(value)?));
+                let scope = if is_local.is(&["true"]) { "LOCAL" } else { "SESSION" };
+                let setting = raftduck_model::ident::quote(&setting);
+                self.state.translation.assignments.push(format!("SET {scope} {setting} = {value}"));
+                format!("{value}::VARCHAR")
+            }
+            _ => return Ok(None),
+        };
+        let names: Vec<_> = (1..=values.len()).map(|number| format!("${number}")).collect();
+        let mut arguments = Vec::new();
+        for (name, terms) in names.iter().zip(values) {
+            arguments.push((name.as_str(), self.value(terms, Place::Value)?));
+        }
+        self.expand(&body, &arguments).map(Some)
+    }
+}
+
+/// DuckDB's `format` has fields such as `{}`, `{0}` and `{:5}`.
+fn is_postgres_format(format: &str) -> bool {
+    let is_field = |after: &str| after.starts_with(|c: char| c.is_ascii_digit() || c == '}' || c == ':');
+    format.contains('%') && !format.split('{').skip(1).any(is_field)
+}

@@ -1,0 +1,137 @@
+//! Casts and constants.
+
+use std::slice;
+
+use pgwire::api::Type;
+
+use super::{Place, Rewriter, parameter_index};
+use crate::catalog::views::{self, PG_CATALOG};
+use crate::dialect::literal;
+use crate::dialect::term::{self, Cast, Form, Term};
+use crate::dialect::translation::Literals;
+use crate::dialect::type_name::TypeName;
+use crate::error::{Error, Result, sqlstate};
+
+impl Rewriter<'_, '_> {
+    pub(super) fn cast(&mut self, cast: &Cast<'_>) -> Result<Option<String>> {
+        let Cast { value, to, is_try } = cast;
+        let single = term::single(value);
+        self.state.translation.has_oids |= to.name == "oid";
+        let number = single.filter(|term| matches!(term.form, Form::Number) && to.is_unbounded_numeric());
+        let constant = literal::string(value).or(number.map(|term| term.text.to_owned()));
+        let typed = match constant.as_ref().filter(|_| !is_try) {
+            Some(constant) => literal::typed(constant, to)?,
+            None => None,
+        };
+        let conversion = conversion(to)?;
+        if typed.is_some() && (conversion.is_none() || to.name == "bytea" || to.name == "numeric") {
+            return Ok(typed);
+        }
+        let Some(mut body) = conversion else {
+            // A constant with a cast is not ambiguous.
+            if let Some(constant) = single.filter(|term| matches!(term.form, Form::Text)) {
+                literal::respelled(constant)?.map(|text| self.replace(constant.span(), text)).transpose()?;
+            } else {
+                self.sequence(value, if to.is_integer() { Place::Compared } else { Place::Value })?;
+            }
+            return if to.is_renamed { self.replace(to.span.clone(), to.sql()).map(|()| None) } else { Ok(None) };
+        };
+        if *is_try && to.is_unbounded_numeric() {
+            return Err(Error::unsupported("TRY_CAST to numeric needs a precision and a scale"));
+        }
+        self.declare(single, to);
+        let mut value = match typed.or(constant.map(|text| literal::quote(&text))) {
+            Some(text) => text,
+            None => self.value(value, Place::Value)?,
+        };
+        for level in 0..to.dimensions.len() {
+            let item = format!("_pg_item{level}");
+            body = format!("list_transform($x, lambda {item}: {})", body.replace("$x", &item));
+        }
+        if to.is_object_identifier() && !to.dimensions.is_empty() {
+            // A lambda cannot have a subquery.
+            let name = format!("_pg_{}_name(_pg_item)", to.name);
+            body = format!("SELECT list({name} ORDER BY _pg_place) FROM unnest($x) WITH ORDINALITY _pg_items(_pg_item, _pg_place)");
+        } else if !to.dimensions.is_empty() && (value.starts_with('\'') || value.eq_ignore_ascii_case("null")) {
+            value = format!("CAST({value} AS {})", to.with_element("VARCHAR"));
+        }
+        self.expand(&body, &[("$x", value)]).map(Some)
+    }
+
+    /// Notes the type of a parameter, which the core cannot infer without its cast.
+    fn declare(&mut self, value: Option<&Term<'_>>, to: &TypeName) {
+        let parameter = value.filter(|term| matches!(term.form, Form::Parameter) && self.arguments.is_none());
+        let element = match to.name.as_str() {
+            "numeric" => "DECIMAL(38,18)",
+            "bytea" => "BLOB",
+            _ => "VARCHAR",
+        };
+        if let Some(index) = parameter.and_then(|term| parameter_index(term.text)) {
+            self.state.translation.parameter_types.insert(index, to.with_element(element));
+        }
+    }
+
+    /// The number of a `regclass` or its kin. None if the term has another type.
+    pub(super) fn oid(&mut self, term: &Term<'_>) -> Result<Option<String>> {
+        let (kind, value) = match &term.form {
+            Form::Cast(cast) if cast.to.is_object_identifier() && cast.to.dimensions.is_empty() => {
+                let name = literal::string(&cast.value).filter(|_| cast.to.name == "regclass");
+                if let Some(view) = name.and_then(|name| views::find(PG_CATALOG, name.trim_start_matches("pg_catalog."))) {
+                    return Ok(Some(view.oid.to_string()));
+                }
+                self.declare(term::single(&cast.value), &cast.to);
+                (cast.to.name.as_str(), self.value(&cast.value, Place::Value)?)
+            }
+            Form::Call(call) if ["to_regclass", "to_regnamespace", "to_regtype"].contains(&call.name.last_part()) => {
+                (call.name.last_part().trim_start_matches("to_"), self.value(slice::from_ref(term), Place::Value)?)
+            }
+            Form::Name(_) if term.last_part().starts_with("typ") && views::column_type(term.last_part()) == Some(&Type::REGPROC) => {
+                ("regproc", self.value(slice::from_ref(term), Place::Value)?)
+            }
+            _ => return Ok(None),
+        };
+        self.expand(&format!("_pg_{kind}_oid($x)"), &[("$x", value)]).map(Some)
+    }
+
+    /// A constant without a cast.
+    pub(super) fn constant(&mut self, term: &Term<'_>, place: Place) -> Result<Option<String>> {
+        let may_be_ambiguous = self.arguments.is_none() && term.text.contains(['\\', '{']);
+        let text = may_be_ambiguous.then(|| literal::string(slice::from_ref(term))).flatten().unwrap_or_default();
+        let is_bytea = literal::is_hexadecimal(&text);
+        let meets_column = place == Place::Compared || self.state.is_insert;
+        if !(is_bytea || (meets_column && text.starts_with('{') && literal::elements(&text).is_some())) {
+            return literal::respelled(term);
+        }
+        let Literals::Typed(types) = self.state.literals else {
+            let translation = &mut self.state.translation;
+            let index = translation.parameters + translation.inputs.len();
+            translation.inputs.push(String::new());
+            translation.probes.push((term.offset, index));
+            return Ok(Some(format!("${}", index + 1)));
+        };
+        let kind = match types.get(&term.offset).map(String::as_str) {
+            Some("BLOB") => "bytea",
+            Some(kind) if kind.ends_with(']') => kind,
+            // DuckDB's cast of `{1}` to a list fails by itself.
+            None if is_bytea => {
+                return Err(Error::new(sqlstate::DATATYPE_MISMATCH, "the type of this constant cannot be determined")
+                    .hint("add ::bytea or ::text to it"));
+            }
+            _ => return literal::respelled(term),
+        };
+        TypeName::parse(kind, &mut term::tokens(kind).as_slice()).map_or(Ok(None), |to| literal::typed(&text, &to))
+    }
+}
+
+/// The expression that converts `$x` to the type of an element. None if DuckDB's cast does the same.
+fn conversion(to: &TypeName) -> Result<Option<String>> {
+    Ok(Some(match (to.name.as_str(), to.modifier) {
+        ("numeric", None) => "_pg_numeric($x)".to_owned(),
+        ("bytea", _) => "_pg_bytea($x)".to_owned(),
+        ("varchar" | "bpchar", Some(length)) => format!("left($x::VARCHAR, {length})"),
+        ("timestamp", Some(1 | 2 | 4 | 5)) => return Err(Error::unsupported("a timestamp has a precision of 0, 3 or 6")),
+        ("bit", Some(_)) => return Err(Error::unsupported("a cast to bit with a length is not supported")),
+        (kind, _) if to.is_object_identifier() => format!("_pg_name_or_number(_pg_{kind}_name($x), $x)"),
+        _ => return Ok(None),
+    }))
+}

@@ -1,0 +1,57 @@
+//! The types of columns in CREATE TABLE and ALTER TABLE.
+
+use super::Rewriter;
+use crate::dialect::term::{self, Term};
+use crate::dialect::type_name::TypeName;
+use crate::error::{Error, Result};
+
+/// For `numeric` without a precision. With more decimal places, the product of two amounts would overflow.
+const NUMERIC: &str = "numeric(38,12)";
+const SERIALS: &[&str] = &["bigserial", "serial", "serial2", "serial4", "serial8", "smallserial"];
+
+impl Rewriter<'_, '_> {
+    pub(super) fn column_definitions(&mut self, statement: &[Term<'_>]) -> Result<()> {
+        let Some((verb, rest)) = statement.split_first() else { return Ok(()) };
+        let [table, rest @ ..] = skip(rest, &["or", "replace", "local", "temp", "temporary", "unlogged"]) else { return Ok(()) };
+        let Some((name, rest)) = skip(rest, &["if", "not", "exists", "only"]).split_first().filter(|_| table.is(&["table"])) else {
+            return Ok(());
+        };
+        if verb.is(&["create"]) {
+            let columns = name.inner().or(rest.first().and_then(Term::inner)).unwrap_or_default();
+            for column in term::items(columns) {
+                self.column_type(column.first(), column.get(1..).unwrap_or_default())?;
+            }
+        } else if verb.is(&["alter"]) {
+            for (action, rest) in term::items(rest).into_iter().filter_map(<[_]>::split_first) {
+                let Some((name, rest)) = skip(rest, &["column", "if", "not", "exists"]).split_first() else { continue };
+                if action.is(&["add", "alter"]) {
+                    self.column_type(Some(name), skip(rest, &["set", "data", "type"]))?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Translates the type with which `definition` begins.
+    fn column_type(&mut self, column: Option<&Term<'_>>, definition: &[Term<'_>]) -> Result<()> {
+        let span = term::span(definition);
+        let text = self.source.get(span.clone()).unwrap_or_default();
+        let Some(column) = column.filter(|column| !column.is(&["constraint"])) else { return Ok(()) };
+        let Some(kind) = TypeName::parse(text, &mut term::tokens(text).as_slice()) else { return Ok(()) };
+        let written = span.start..span.start + kind.span.end;
+        if SERIALS.contains(&kind.name.as_str()) {
+            let error = Error::unsupported(format!("the type {} is not supported", kind.name)).at(span.start);
+            return Err(error.hint("CREATE SEQUENCE s, and give the column DEFAULT nextval('s')"));
+        }
+        if kind.is_unbounded_numeric() {
+            let warning = format!("column {} has no precision, so its values are rounded to {NUMERIC}", column.text);
+            self.state.translation.warnings.push(warning);
+            return self.replace(written, kind.with_element(NUMERIC));
+        }
+        if kind.is_renamed { self.replace(written, kind.sql()) } else { Ok(()) }
+    }
+}
+
+fn skip<'t, 'a>(terms: &'t [Term<'a>], words: &[&str]) -> &'t [Term<'a>] {
+    terms.split_at(terms.iter().take_while(|term| term.is(words)).count()).1
+}

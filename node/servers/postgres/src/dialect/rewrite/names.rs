@@ -1,0 +1,151 @@
+//! Names of the catalog's tables, and the names that PostgreSQL gives to the columns of a result.
+
+use std::ops::Range;
+
+use pgwire::api::Type;
+use raftduck_model::catalog::DATABASE;
+use raftduck_model::ident;
+
+use super::{Place, Rewriter};
+use crate::catalog::views::{self, INFORMATION_SCHEMA, INTERNAL, PG_CATALOG};
+use crate::dialect::macros;
+use crate::dialect::term::{self, Form, Term};
+use crate::error::{Error, Result, sqlstate};
+
+/// Functions that are called without parentheses. `user` is left to DuckDB, where it may be a column.
+const NILADIC: &[&str] = &["current_catalog", "current_role", "current_schema", "current_user", "session_user"];
+const JOIN_WORDS: &[&str] = &["anti", "asof", "cross", "full", "inner", "left", "natural", "positional", "right", "semi"];
+#[rustfmt::skip]
+const CLAUSES: &[&str] = &[
+    "except", "fetch", "from", "group", "having", "intersect", "limit", "offset", "order", "qualify", "returning",
+    "select", "union", "where", "window",
+];
+const UNNAMED: &str = "?column?";
+
+impl Rewriter<'_, '_> {
+    pub(super) fn name(&mut self, term: &Term<'_>, place: Place, next: Option<&Term<'_>>) -> Result<Option<String>> {
+        let parts = match term.parts() {
+            [database, rest @ ..] if database == DATABASE && rest.len() > 1 => rest,
+            parts => parts,
+        };
+        match (place, parts) {
+            (Place::Other, _) => Ok(None),
+            (Place::Table, [name]) => {
+                let view = views::find(PG_CATALOG, name).or(self.arguments.and(views::find(INTERNAL, name)));
+                view.map(|view| self.read(view)).transpose()
+            }
+            (_, [schema, rest @ ..]) if !rest.is_empty() && (schema == PG_CATALOG || schema == INFORMATION_SCHEMA) => {
+                let name = rest.iter().map(|part| ident::quote(part)).collect::<Vec<_>>().join(".");
+                if place != Place::Table {
+                    return Ok(Some(name));
+                }
+                let missing = || Error::new(sqlstate::UNDEFINED_TABLE, format!("relation \"{}\" does not exist", parts.join(".")));
+                let clause = self.read(views::find(schema, &rest.join(".")).ok_or_else(missing)?)?;
+                let has_alias = next.is_some_and(|next| {
+                    next.is(&["as"]) || (matches!(next.form, Form::Name(_) | Form::Call(_)) && !next.is(JOIN_WORDS))
+                });
+                Ok(Some(if has_alias || clause == name { clause } else { format!("{clause} AS {name}") }))
+            }
+            (_, [name]) if term.is(NILADIC) => macros::find(name, 0, false).map(|function| self.apply(function, &[], &[])).transpose(),
+            _ => Ok(None),
+        }
+    }
+
+    /// Names the items whose text was replaced, after which DuckDB would name them. Casts keep their column's name,
+    /// where another query or a new table gets them.
+    pub(super) fn add_aliases(&mut self, terms: &[Term<'_>], is_edited: &[bool], place: Place) -> Result<()> {
+        let is_result = place == Place::Other && !terms.first().is_some_and(|first| first.is(&["create"]));
+        for range in select_list(terms) {
+            let item = terms.get(range.clone()).unwrap_or_default();
+            if let [column @ alias] | [column, Term { form: Form::Keyword("as"), .. }, alias] = item
+                && self.state.translation.has_oids
+                && views::column_type(column.last_part()) == Some(&Type::CHAR)
+            {
+                self.state.translation.char_names.insert(alias.last_part().to_owned());
+            }
+            let is_cast = matches!(item, [Term { form: Form::Cast(_), .. }]);
+            if (is_edited.get(range).is_some_and(|edits| edits.contains(&true)) || (is_cast && !is_result))
+                && let Some(name) = implicit_name(item)
+            {
+                let end = term::span(item).end;
+                self.replace(end..end, format!("AS {}", ident::quote(&name)))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The result's names are changed on the wire: as aliases, they could change what other names refer to.
+    pub(super) fn result_names(&mut self, statement: &[Term<'_>]) {
+        if statement.first().is_some_and(|first| first.is(&["select", "with"])) {
+            let items = select_list(statement).into_iter().filter_map(|range| statement.get(range));
+            self.state.translation.names = items.map(implicit_name).collect();
+        }
+    }
+}
+
+/// Where the items of the first SELECT are among the terms.
+fn select_list(terms: &[Term<'_>]) -> Vec<Range<usize>> {
+    let is = |at: usize, words: &[&str]| terms.get(at).is_some_and(|term| term.is(words) && term.parts().is_empty());
+    let Some(mut start) = (0..terms.len()).find(|at| is(*at, &["select"])).map(|at| at + 1) else { return Vec::new() };
+    if is(start, &["distinct", "all"]) {
+        start += if is(start + 1, &["on"]) { 3 } else { 1 };
+    }
+    let end = (start..terms.len()).find(|at| is(*at, CLAUSES) && !is(at - 1, &["distinct"])).unwrap_or(terms.len());
+    let commas = (start..end).filter(|at| is(*at, &[","]));
+    commas.chain([end]).map(|comma| std::mem::replace(&mut start, comma + 1)..comma).collect()
+}
+
+/// PostgreSQL's name for an item. None if it has an alias, is a column, or may make several columns.
+fn implicit_name(item: &[Term<'_>]) -> Option<String> {
+    let is_star = |at: usize| item.get(at).is_some_and(|term| term.is(&["*"]));
+    let is_expanded = |term: &Term<'_>| term.text.as_bytes().windows(8).any(|word| word.eq_ignore_ascii_case(b"columns("));
+    if is_star(0) || item.iter().any(|term| term.is(&[".", ":", "as"]) || is_expanded(term)) {
+        return None;
+    }
+    match item {
+        [term] if !term.bare().parts().is_empty() && !term.is(NILADIC) && !term.is(&["null", "true", "false"]) => None,
+        [term] => Some(own_name(term).or_else(|| fallback_name(term)).unwrap_or_else(|| UNNAMED.to_owned())),
+        [.., Term { form: Form::Keyword(_) | Form::Symbol(_), .. }, last] if !matches!(last.form, Form::Keyword(_)) => {
+            Some(UNNAMED.to_owned())
+        }
+        _ => None,
+    }
+}
+
+/// The name of the column or function that a term is, also within casts and subscripts.
+fn own_name(term: &Term<'_>) -> Option<String> {
+    let term = term.bare();
+    match &term.form {
+        Form::Name(_) if term.is(&["null", "true", "false"]) => None,
+        Form::Name(_) if term.text.ends_with('"') => term::tokens(term.text).last()?.name(),
+        Form::Name(_) => Some(term.last_part().to_owned()),
+        Form::Call(call) => own_name(&call.name),
+        Form::Cast(cast) => own_name(term::single(&cast.value)?),
+        Form::Suffixed(pair) => match pair.as_ref() {
+            [_, Term { form: Form::Symbol(field), .. }] => term::tokens(field).last()?.name(),
+            [operand, _] => own_name(operand),
+        },
+        Form::Group(query) => match query.get(select_list(query).into_iter().next()?)? {
+            [item] | [.., Term { form: Form::Keyword("as"), .. }, item] => own_name(item),
+            _ => None,
+        },
+        _ => None,
+    }
+}
+
+fn fallback_name(term: &Term<'_>) -> Option<String> {
+    let name = match &term.bare().form {
+        Form::Cast(cast) => match cast.to.name.as_str() {
+            "smallint" => "int2",
+            "int" | "integer" => "int4",
+            "bigint" => "int8",
+            "real" => "float4",
+            "float" | "double" => "float8",
+            "boolean" => "bool",
+            name => name,
+        },
+        Form::Group(_) if term.bare().text.starts_with(['c', 'C']) => "case",
+        _ => return None,
+    };
+    Some(name.to_owned())
+}

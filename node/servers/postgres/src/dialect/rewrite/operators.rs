@@ -1,0 +1,82 @@
+//! Operators, and the keywords that act like them.
+
+use std::slice;
+
+use pgwire::api::Type;
+
+use super::{Place, Rewriter};
+use crate::catalog::views;
+use crate::dialect::literal;
+use crate::dialect::term::{self, Form, Term};
+use crate::error::Result;
+
+const COMPARISONS: &[&str] = &["=", "<>", "!=", "<", "<=", ">", ">=", "in", "any", "all"];
+
+/// Whether the operand between these terms is compared.
+pub(super) fn is_compared(previous: Option<&Term<'_>>, after: &[Term<'_>]) -> bool {
+    let next = after.iter().take(2).find(|term| !term.is(&["not"]));
+    previous.into_iter().chain(next).any(|term| term.is(COMPARISONS))
+}
+
+impl Rewriter<'_, '_> {
+    /// Returns how many of the terms after the operator it has translated too.
+    pub(super) fn operator(&mut self, operator: &Term<'_>, after: &[Term<'_>]) -> Result<usize> {
+        let (Form::Keyword(name) | Form::Symbol(name)) = operator.form else { return Ok(0) };
+        let (text, taken) = match (name, after) {
+            ("collate", [collation, ..]) if ["default", "c", "posix"].contains(&collation.last_part()) => (String::new(), 1),
+            ("like" | "ilike" | "~~" | "~~*" | "!~~" | "!~~*", _) => return self.like(operator, name, after).map(|()| 0),
+            ("#>" | "#>>", [path, ..]) => {
+                let path = slice::from_ref(path);
+                let steps = match literal::string(path).and_then(|path| literal::elements(&path)) {
+                    Some(steps) => format!("[{}]", steps.join(", ")),
+                    None => self.value(path, Place::Value)?,
+                };
+                (format!("{} {}", name.replace('#', "-"), self.expand("_pg_json_pointer($x)", &[("$x", steps)])?), 1)
+            }
+            (_, [quantifier, array, ..])
+                if quantifier.is(&["any", "some", "all"])
+                    && let Some(elements) = literal::string(slice::from_ref(array)).and_then(|text| literal::elements(&text)) =>
+            {
+                // In a list of IN, constants take the type of the left side.
+                let list = elements.join(", ");
+                match (name, quantifier.is(&["all"])) {
+                    ("=", false) if !list.is_empty() => (format!("IN ({list})"), 2),
+                    ("<>" | "!=", true) if !list.is_empty() => (format!("NOT IN ({list})"), 2),
+                    _ => (format!("{name} {}([{list}])", quantifier.text), 2),
+                }
+            }
+            _ if name.len() != operator.text.len() => (name.to_owned(), 0),
+            _ => return Ok(0),
+        };
+        let end = after.split_at(taken).0.last().unwrap_or(operator).span().end;
+        self.replace(operator.offset..end, text).map(|()| taken)
+    }
+
+    /// In PostgreSQL, a backslash in a pattern escapes. Other constants keep DuckDB's faster LIKE.
+    fn like(&mut self, operator: &Term<'_>, name: &str, after: &[Term<'_>]) -> Result<()> {
+        if name.contains('~') {
+            self.replace(operator.span(), name.replace('!', "NOT ").replace("~~*", "ILIKE").replace("~~", "LIKE"))?;
+        }
+        let is_operand = |term: &Term<'_>| !matches!(term.form, Form::Keyword(_) | Form::Symbol(_));
+        let goes_on = |pair: &&[Term<'_>]| matches!(pair, [part, joint] if is_operand(part) && joint.is(&["||", "->", "->>"]));
+        let joints = after.chunks(2).take_while(goes_on).count();
+        let Some((pattern, rest)) = after.split_at_checked(2 * joints + 1) else { return Ok(()) };
+        let is_plain = pattern.iter().step_by(2).all(|term| matches!(term.form, Form::Text) && !term.text.contains('\\'));
+        if is_plain || !pattern.last().is_some_and(is_operand) || rest.first().is_some_and(|next| next.is(&["escape", "collate"])) {
+            return Ok(());
+        }
+        let end = term::span(pattern).end;
+        self.replace(end..end, r"ESCAPE '\'".to_owned())
+    }
+
+    pub(super) fn suffixed(&mut self, [operand, suffix]: &[Term<'_>; 2], place: Place) -> Result<()> {
+        self.operand(operand, Place::Value, None)?;
+        // The catalog's vectors count from 0.
+        let is_vector = |ty: &Type| [Type::INT2_VECTOR, Type::OID_VECTOR].contains(ty);
+        if let Some(index) = suffix.inner().filter(|_| views::column_type(operand.last_part()).is_some_and(is_vector)) {
+            let index = self.value(index, Place::Value)?;
+            return self.replace(suffix.span(), format!("[{index} + 1]"));
+        }
+        self.operand(suffix, place, None)
+    }
+}

@@ -1,0 +1,324 @@
+//! Parses a statement into terms: operands with all that binds to them as tightly as `::`, and the keywords and
+//! operators between them. That needs no grammar of statements, so DuckDB's own syntax passes through.
+
+use std::ops::Range;
+
+use raftduck_sql::token::{self, Kind, Token};
+
+use super::type_name::TypeName;
+use crate::error::{Error, Result};
+
+/// Bounds all recursion over terms.
+const MAX_HEIGHT: usize = 100;
+
+/// Words that an operand may follow. So they are no functions, and the name after them is no alias.
+#[rustfmt::skip]
+const KEYWORDS: &[&str] = &[
+    "all", "and", "any", "as", "between", "both", "by", "collate", "default", "distinct", "else", "escape", "except",
+    "fetch", "for", "from", "group", "having", "ilike", "in", "intersect", "into", "is", "join", "lateral", "leading",
+    "like", "limit", "not", "offset", "on", "or", "order", "placing", "qualify", "returning", "select", "set", "some",
+    "then", "to", "trailing", "union", "using", "values", "when", "where", "window", "with",
+];
+/// Types that need care in `type 'constant'`.
+const CONSTANT_TYPES: &[&str] = &["bytea", "date", "dec", "decimal", "float", "jsonb", "numeric", "regclass", "timestamp"];
+
+pub(super) struct Term<'a> {
+    pub form: Form<'a>,
+    pub text: &'a str,
+    pub offset: usize,
+    height: usize,
+}
+
+pub(super) enum Form<'a> {
+    /// In lower case.
+    Keyword(&'static str),
+    /// Also what is within `OPERATOR(pg_catalog.…)`.
+    Symbol(&'a str),
+    Text,
+    Number,
+    Parameter,
+    /// Its parts in lower case.
+    Name(Vec<String>),
+    /// What is in brackets, or between CASE and END.
+    Group(Vec<Term<'a>>),
+    Call(Box<Call<'a>>),
+    Cast(Box<Cast<'a>>),
+    /// An operand with a subscript, a field or a method.
+    Suffixed(Box<[Term<'a>; 2]>),
+}
+
+pub(super) struct Call<'a> {
+    pub name: Term<'a>,
+    pub arguments: Vec<Term<'a>>,
+    /// FILTER, WITHIN GROUP and OVER.
+    pub clauses: Vec<Term<'a>>,
+}
+
+pub(super) struct Cast<'a> {
+    pub value: Vec<Term<'a>>,
+    pub to: TypeName,
+    pub is_try: bool,
+}
+
+impl<'a> Term<'a> {
+    pub(super) fn span(&self) -> Range<usize> {
+        self.offset..self.offset + self.text.len()
+    }
+
+    /// Whether it is one of these words or symbols.
+    pub(super) fn is(&self, texts: &[&str]) -> bool {
+        let own = if let Form::Symbol(symbol) = self.form { symbol } else { self.text };
+        texts.iter().any(|text| own.eq_ignore_ascii_case(text))
+    }
+
+    /// The parts of its name. Empty if it is no name.
+    pub(super) fn parts(&self) -> &[String] {
+        if let Form::Name(parts) = &self.form { parts } else { &[] }
+    }
+
+    pub(super) fn last_part(&self) -> &str {
+        self.parts().last().map_or("", String::as_str)
+    }
+
+    /// The term itself, without parentheses around it.
+    pub(super) fn bare(&self) -> &Self {
+        match &self.form {
+            Form::Group(terms) if self.text.starts_with('(') => single(terms).unwrap_or(self),
+            _ => self,
+        }
+    }
+
+    /// The terms in its brackets.
+    pub(super) fn inner(&self) -> Option<&[Term<'a>]> {
+        match &self.form {
+            Form::Group(terms) => Some(terms),
+            Form::Call(call) => Some(&call.arguments),
+            _ => None,
+        }
+    }
+}
+
+/// The only term, without parentheses.
+pub(super) fn single<'t, 'a>(terms: &'t [Term<'a>]) -> Option<&'t Term<'a>> {
+    if let [term] = terms { Some(term.bare()) } else { None }
+}
+
+pub(super) fn span(terms: &[Term<'_>]) -> Range<usize> {
+    terms.first().zip(terms.last()).map_or(0..0, |(first, last)| first.offset..last.span().end)
+}
+
+/// The items of a list with commas.
+pub(super) fn items<'t, 'a>(terms: &'t [Term<'a>]) -> Vec<&'t [Term<'a>]> {
+    if terms.is_empty() { Vec::new() } else { terms.split(|term| term.is(&[","])).collect() }
+}
+
+/// The tokens without blanks.
+pub(super) fn tokens(source: &str) -> Vec<Token<'_>> {
+    let mut tokens = token::tokens(source);
+    tokens.retain(|token| token.kind != Kind::Blank);
+    tokens
+}
+
+/// If a bracket is not closed, there are no terms, and the core reports the syntax error.
+pub(super) fn parse<'a>(source: &'a str, tokens: &[Token<'a>]) -> Result<Vec<Term<'a>>> {
+    match (Parser { source, rest: tokens, end: 0, depth: 0 }).sequence(&[]) {
+        Ok(terms) => Ok(terms),
+        Err(Stop::Unclosed) => Ok(Vec::new()),
+        Err(Stop::TooDeep) => Err(Error::limit(format!("brackets, casts and CASE are nested at most {MAX_HEIGHT} deep"))),
+    }
+}
+
+enum Stop {
+    Unclosed,
+    TooDeep,
+}
+
+struct Parser<'t, 'a> {
+    source: &'a str,
+    rest: &'t [Token<'a>],
+    /// Where the last token ended.
+    end: usize,
+    depth: usize,
+}
+
+impl<'a> Parser<'_, 'a> {
+    fn is(&self, ahead: usize, text: &str) -> bool {
+        self.rest.get(ahead).is_some_and(|token| token.text.eq_ignore_ascii_case(text))
+    }
+
+    fn is_kind(&self, ahead: usize, kinds: &[Kind]) -> bool {
+        self.rest.get(ahead).is_some_and(|token| kinds.contains(&token.kind))
+    }
+
+    /// Whether the next token follows the last without a blank, and begins with one of these characters.
+    fn touches(&self, characters: &str) -> bool {
+        self.rest.first().is_some_and(|next| next.offset == self.end && next.text.starts_with(|c| characters.contains(c)))
+    }
+
+    fn next(&mut self) -> Result<Token<'a>, Stop> {
+        let (token, rest) = self.rest.split_first().ok_or(Stop::Unclosed)?;
+        (self.rest, self.end) = (rest, token.offset + token.text.len());
+        Ok(*token)
+    }
+
+    /// The term from `offset` up to the last token.
+    fn finish(&self, offset: usize, form: Form<'a>) -> Result<Term<'a>, Stop> {
+        let highest = |terms: &[Term<'_>]| terms.iter().map(|term| term.height).max().unwrap_or(0);
+        let height = 1 + match &form {
+            Form::Group(terms) => highest(terms),
+            Form::Call(call) => highest(&call.arguments).max(highest(&call.clauses)),
+            Form::Cast(cast) => highest(&cast.value) + cast.to.dimensions.len(),
+            Form::Suffixed(pair) => highest(pair.as_slice()),
+            _ => 0,
+        };
+        let text = self.source.get(offset..self.end).unwrap_or_default();
+        if height > MAX_HEIGHT { Err(Stop::TooDeep) } else { Ok(Term { form, text, offset, height }) }
+    }
+
+    /// The terms before one of `ends`, or all.
+    fn sequence(&mut self, ends: &[&str]) -> Result<Vec<Term<'a>>, Stop> {
+        self.depth += 1;
+        if self.depth > MAX_HEIGHT {
+            return Err(Stop::TooDeep);
+        }
+        let mut terms: Vec<Term<'a>> = Vec::new();
+        while !self.rest.is_empty() && !ends.iter().any(|end| self.is(0, end)) {
+            let term = self.primary(terms.last())?;
+            terms.push(if matches!(term.form, Form::Keyword(_) | Form::Symbol(_)) { term } else { self.suffixes(term)? });
+        }
+        self.depth -= 1;
+        Ok(terms)
+    }
+
+    fn closed_by(&mut self, end: &str) -> Result<Vec<Term<'a>>, Stop> {
+        let terms = self.sequence(&[end])?;
+        self.next().map(|_| terms)
+    }
+
+    fn primary(&mut self, previous: Option<&Term<'a>>) -> Result<Term<'a>, Stop> {
+        let token = self.next()?;
+        let form = match (token.kind, token.text) {
+            (Kind::Word | Kind::Quoted, _) => self.word(token, previous)?,
+            (Kind::Text, _) => {
+                // A constant may go on in the next line.
+                while self.is_kind(0, &[Kind::Text]) {
+                    self.next()?;
+                }
+                Form::Text
+            }
+            (Kind::Parameter, _) => Form::Parameter,
+            (Kind::Number, digits) => {
+                if digits == "0" && self.touches("xXoObB") {
+                    self.next()?;
+                }
+                Form::Number
+            }
+            (_, "(") => Form::Group(self.closed_by(")")?),
+            (_, "[") => Form::Group(self.closed_by("]")?),
+            (_, "{") => Form::Group(self.closed_by("}")?),
+            (_, symbol) => {
+                while "<>=!~#|-".contains(symbol) && self.touches("<>=~|*") {
+                    self.next()?;
+                }
+                Form::Symbol(self.source.get(token.offset..self.end).unwrap_or(symbol))
+            }
+        };
+        self.finish(token.offset, form)
+    }
+
+    fn word(&mut self, token: Token<'a>, previous: Option<&Term<'a>>) -> Result<Form<'a>, Stop> {
+        let follows = |words: &[&str]| previous.is_some_and(|term| term.is(words));
+        // After AS, any word is an alias, unless a query or a macro's expression begins there.
+        let ends_item = self.rest.is_empty() || [",", ")", "from"].iter().any(|end| self.is(0, end));
+        let is_column = self.touches(".:") || (token.is_word("values") && self.touches("["));
+        if !(is_column || (follows(&["as"]) && ends_item)) {
+            if let Some(keyword) = KEYWORDS.iter().find(|keyword| token.is_word(keyword)) {
+                return Ok(Form::Keyword(keyword));
+            }
+            if token.is_word("zone") && follows(&["time"]) {
+                return Ok(Form::Keyword("zone"));
+            }
+            if token.is_word("case") {
+                return self.closed_by("end").map(Form::Group);
+            }
+        }
+        if self.is_kind(0, &[Kind::Text])
+            && CONSTANT_TYPES.iter().any(|name| token.is_word(name))
+            && let Some(to) = TypeName::parse(self.source, &mut [token].as_slice())
+        {
+            return Ok(Form::Cast(Box::new(Cast { value: vec![self.primary(None)?], to, is_try: false })));
+        }
+        let mut parts = Vec::from_iter(token.name());
+        while self.is(0, ".") && self.is_kind(1, &[Kind::Word, Kind::Quoted]) {
+            self.next()?;
+            parts.extend(self.next()?.name());
+        }
+        parts.iter_mut().for_each(|part| part.make_ascii_lowercase());
+        if self.is(0, "(") { self.call(self.finish(token.offset, Form::Name(parts))?) } else { Ok(Form::Name(parts)) }
+    }
+
+    fn call(&mut self, name: Term<'a>) -> Result<Form<'a>, Stop> {
+        self.next()?;
+        let mut arguments = Vec::new();
+        if name.is(&["cast", "try_cast"]) {
+            arguments = self.sequence(&["as", ")"])?;
+            let mut rest = self.rest.get(1..).filter(|_| self.is(0, "as")).unwrap_or_default();
+            if let Some(to) = TypeName::parse(self.source, &mut rest)
+                && rest.first().is_some_and(|token| token.is_symbol(')'))
+            {
+                self.rest = rest;
+                self.next()?;
+                return Ok(Form::Cast(Box::new(Cast { value: arguments, to, is_try: name.is(&["try_cast"]) })));
+            }
+        }
+        arguments.extend(self.closed_by(")")?);
+        if let [schema, _, symbols @ ..] = arguments.as_slice()
+            && name.is(&["operator"])
+            && schema.is(&["pg_catalog"])
+        {
+            return Ok(Form::Symbol(self.source.get(span(symbols)).unwrap_or_default()));
+        }
+        let mut clauses = Vec::new();
+        for words in [&["within", "group"][..], &["filter"], &["over"]] {
+            let is_named_window = words == ["over"] && self.is_kind(1, &[Kind::Word, Kind::Quoted]);
+            if self.is(0, words[0]) && (self.is(words.len(), "(") || is_named_window) {
+                for word in words {
+                    let offset = self.next()?.offset;
+                    clauses.push(self.finish(offset, Form::Keyword(word))?);
+                }
+                clauses.push(self.bracket_or_word()?);
+            }
+        }
+        Ok(Form::Call(Box::new(Call { name, arguments, clauses })))
+    }
+
+    /// A group, or a word that means nothing by itself.
+    fn bracket_or_word(&mut self) -> Result<Term<'a>, Stop> {
+        if self.is_kind(0, &[Kind::Symbol]) {
+            return self.primary(None);
+        }
+        let token = self.next()?;
+        self.finish(token.offset, Form::Symbol(token.text))
+    }
+
+    fn suffixes(&mut self, mut term: Term<'a>) -> Result<Term<'a>, Stop> {
+        let (offset, mut is_field) = (term.offset, false);
+        loop {
+            let is_method = is_field && self.is(0, "(");
+            is_field = self.is(0, ".") && self.is_kind(1, &[Kind::Word, Kind::Quoted]);
+            let mut after_colons = self.rest.get(2..).filter(|_| self.is(0, ":") && self.is(1, ":")).unwrap_or_default();
+            let form = if let Some(to) = TypeName::parse(self.source, &mut after_colons) {
+                (self.rest, self.end) = (after_colons, to.span.end);
+                Form::Cast(Box::new(Cast { value: vec![term], to, is_try: false }))
+            } else if is_field || is_method || self.is(0, "[") {
+                if is_field {
+                    self.next()?;
+                }
+                Form::Suffixed(Box::new([term, self.bracket_or_word()?]))
+            } else {
+                return Ok(term);
+            };
+            term = self.finish(offset, form)?;
+        }
+    }
+}

@@ -1,0 +1,92 @@
+//! The text of translations. tests/drivers compares their results with PostgreSQL's.
+
+use std::collections::BTreeMap;
+
+use raftduck_model::catalog::{Catalog, SearchPath};
+
+use super::{Literals, macros, translate};
+use crate::catalog::snapshot::Snapshot;
+use crate::catalog::views::{INTERNAL, VIEWS};
+use crate::error::Error;
+
+fn sql(text: &str) -> String {
+    translate(text, Literals::Probe).unwrap().sql
+}
+
+fn sqlstate(text: &str) -> Option<&'static str> {
+    translate(text, Literals::Typed(&BTreeMap::new())).err().map(|error| error.sqlstate)
+}
+
+#[test]
+fn duckdbs_own_syntax_and_names_like_functions_stay() {
+    for text in [
+        "FROM t SELECT * EXCLUDE (a), l[::2], {'a': 1}.a, x.lower(), n: 1::DECIMAL(5, 2) -- 1::float",
+        "SELECT '1::float pg_catalog.x', format('{}%', 1), '\\x6162'::BLOB, user, pg_class FROM tables",
+        "CREATE TABLE IF NOT EXISTS initcap (float REAL)",
+        "INSERT INTO btrim (a) VALUES ('{\"a\": 1}')",
+        "WITH initcap(a) AS (VALUES (1)) SELECT 1 AS case, a FROM initcap, range(2) btrim(b) WHERE a LIKE 'a%'",
+        "SELECT to_char(a, 'YYYY'",
+    ] {
+        assert_eq!(sql(text), text);
+    }
+}
+
+#[test]
+fn types_and_constants_mean_what_they_do_in_postgres() {
+    for (text, expected) in [
+        ("VALUES (a::float, CAST(b AS pg_catalog.jsonb[]))", "VALUES (a::DOUBLE, CAST(b AS JSON[]))"),
+        ("VALUES (1.23456::numeric, 0x1F)", "VALUES (CAST('1.23456' AS DECIMAL(38, 5)), 31)"),
+        ("VALUES ('{it''s,NULL}'::text[])", "VALUES (CAST(['it''s', NULL] AS text[]))"),
+        ("FROM t WHERE a = ANY('{1,2}') OR b ~~ $1", "FROM t WHERE a IN ('1', '2') OR b LIKE $1 ESCAPE '\\'"),
+        ("CREATE TABLE t (a float NOT NULL, b numeric[])", "CREATE TABLE t (a DOUBLE NOT NULL, b numeric(38,12)[])"),
+        ("ALTER TABLE t ALTER type TYPE float", "ALTER TABLE t ALTER type TYPE DOUBLE"),
+    ] {
+        assert_eq!(sql(text), expected);
+    }
+}
+
+#[test]
+fn errors_point_into_the_original() {
+    let text = "SELECT 'é'::bytea, oops FROM pg_class";
+    let translation = translate(text, Literals::Probe).unwrap();
+    let error = Error::unsupported("").at(translation.sql.find("oops").unwrap());
+    assert_eq!(translation.locate(error).offset, text.find("oops"));
+}
+
+#[test]
+fn growth_and_nesting_are_bounded() {
+    for tail in ["::numeric".repeat(30), "::int".repeat(10_000), "+(".repeat(10_000), format!("::bytea{}", "[]".repeat(10_000))] {
+        assert_eq!(sqlstate(&format!("SELECT a{tail}")), Some("54000"));
+    }
+    assert_eq!(sqlstate(&format!("SELECT {}a{}", "btrim(".repeat(98), ")".repeat(98))), None);
+}
+
+#[test]
+fn any_part_of_a_statement_is_translated_or_refused_at_a_place_within_it() {
+    let text = "SELECT DISTINCT ON (é) CAST(E'\\u00e9' AS char varying(2)[]), to_char(a, 'FM\"é\"DD'), x #>> '{a}', \
+                format('%1$I%%', 0x1), f() OVER w FROM pg_catalog.pg_index WHERE indkey[0] OPERATOR(pg_catalog.~~) $1";
+    for (start, end) in (0..text.len()).filter_map(|at| text.split_at_checked(at)) {
+        for part in [start, end, &format!("{start})"), &format!("{start}{}", end.get(1..).unwrap_or_default())] {
+            let offset = translate(part, Literals::Probe).err().and_then(|error| error.offset);
+            assert!(offset.is_none_or(|offset| part.is_char_boundary(offset)), "{part}");
+        }
+    }
+}
+
+#[test]
+fn every_definition_expands_and_has_its_inputs() {
+    let calls = macros::definitions().flat_map(Result::unwrap).map(|function| {
+        let clause = if function.is_table { "FROM" } else { "SELECT" };
+        format!("{clause} {}({})", function.name, vec!["a"; function.parameters.len()].join(", "))
+    });
+    let views = VIEWS.iter().filter(|view| view.schema != INTERNAL);
+    let snapshot = Snapshot { catalog: &Catalog::default(), path: &SearchPath::default(), rights: &|_| (true, true) };
+    for text in calls.chain(views.map(|view| format!("FROM {}.{}", view.schema, view.name))) {
+        let translation = translate(&text, Literals::Probe).unwrap();
+        assert_ne!(translation.sql, text);
+        for input in &translation.inputs {
+            let of_session = ["backend_pid", "may_create", "settings", "user", "version"].contains(&input.as_str());
+            assert!(of_session || snapshot.input(input).is_some(), "{text} needs {input}");
+        }
+    }
+}

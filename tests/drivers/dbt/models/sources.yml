@@ -1,0 +1,4 @@
+sources:
+  - name: landing
+    tables:
+      - name: orders

@@ -1,0 +1,11 @@
+raftduck:
+  target: test
+  outputs:
+    test:
+      type: postgres
+      host: 127.0.0.1
+      port: "{{ env_var('PGPORT') | as_number }}"
+      user: tester
+      password: "{{ env_var('PGPASSWORD') }}"
+      dbname: raftduck
+      schema: shop
