@@ -1,8 +1,10 @@
 """The cluster that `run` has started, and the table of what each client did."""
 
 import os
+from collections.abc import Iterator
 from typing import Any
 
+import psycopg
 import pytest
 from scenario import EXPECTED, Server
 
@@ -22,6 +24,13 @@ def token() -> str:
 @pytest.fixture(scope="session")
 def server(base_port: int, token: str) -> Server:
     return Server(base_port + 100, token)
+
+
+@pytest.fixture(scope="module")
+def postgres(server: Server) -> Iterator[psycopg.Connection]:
+    """A connection that sends statements as they are written, with $1 for parameters."""
+    with psycopg.connect(server.url(), autocommit=True, cursor_factory=psycopg.RawCursor) as connection:
+        yield connection
 
 
 @pytest.fixture

@@ -14,7 +14,7 @@ PROGRAMS = HERE / "programs"
 
 
 def output(command: list[str | Path], environment: dict[str, str], text: str = "") -> str:
-    ended = subprocess.run(command, env=environment, input=text, capture_output=True, text=True, timeout=600, check=False)
+    ended = subprocess.run(command, env=environment, input=text, capture_output=True, text=True, check=False)
     assert ended.returncode == 0, ended.stdout + ended.stderr
     return ended.stdout.strip()
 

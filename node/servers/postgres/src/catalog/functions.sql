@@ -5,7 +5,8 @@
 CREATE MACRO current_database(), current_catalog() AS 'raftduck'::VARCHAR;
 CREATE MACRO current_user(), session_user(), current_role() AS $user;
 CREATE MACRO current_schema() AS $search_path ->> 0;
-CREATE MACRO current_schemas($implicit) AS from_json(if($implicit, $implicit_path, $search_path), '["VARCHAR"]');
+CREATE MACRO current_schemas($implicit)
+AS from_json(if($implicit, $implicit_path, $search_path), '["VARCHAR"]')::VARCHAR[];
 CREATE MACRO version() AS $version;
 CREATE MACRO pg_backend_pid() AS $backend_pid::INTEGER;
 CREATE MACRO pg_my_temp_schema() AS coalesce((SELECT id FROM _pg_schemas WHERE starts_with(name, 'pg_temp_')), 0);
