@@ -6,6 +6,7 @@ from typing import Any
 
 import psycopg
 import pytest
+
 from scenario import EXPECTED, Server
 
 RESULTS: dict[str, dict[str, bool]] = {}

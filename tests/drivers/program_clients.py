@@ -87,7 +87,7 @@ def postgres_fdw(server: Server, table: str) -> Report:
             shutil.chown(folder, "nobody")
         environment = server.environment() | {"PGDATA": f"{folder}/data", "TZ": "GMT"}
         output([*user, programs / "initdb", "--no-sync"], environment)
-        single = [programs / "postgres", "--single", "-j", "-c", "exit_on_error=on", "postgres"]
+        single = [programs / "postgres", "--single", "-j", "postgres"]
         for line in output([*user, *single], environment, script).splitlines():
             if 'report = "' in line:
                 step, seen = line.split('"')[1].split(" ", 1)

@@ -7,6 +7,7 @@ from contextlib import closing
 from typing import Any
 
 import pytest
+
 from scenario import COLUMNS, CSV, ENDLESS, MISSING, ROWS, Report, Server, cancelling, list_columns
 
 NAMES = ["id", "name", "price", "seen"]

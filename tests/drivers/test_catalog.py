@@ -5,8 +5,9 @@ Grafana, Metabase, DBeaver and Npgsql do not run here. Their statements are mode
 
 import psycopg
 import pytest
-from program_clients import run_psql
 from psycopg import Connection
+
+from program_clients import run_psql
 from scenario import Server
 
 OBJECTS = """
@@ -104,8 +105,16 @@ TOOLS = [
         WHERE nspname = 'depot' AND t.oid IN (SELECT DISTINCT enumtypid FROM pg_enum)""",
         "size",
     ),
-    ("DBeaver", "SET search_path = depot; SELECT current_schema(),session_user; SHOW search_path", "depot|tester\ndepot"),
-    ("DBeaver", "SELECT count(*) FROM (SELECT d.oid,d.* FROM pg_catalog.pg_database d WHERE datname='raftduck') d", "1"),
+    (
+        "DBeaver",
+        "SET search_path = depot; SELECT current_schema(),session_user; SHOW search_path",
+        "depot|tester\ndepot",
+    ),
+    (
+        "DBeaver",
+        "SELECT count(*) FROM (SELECT d.oid,d.* FROM pg_catalog.pg_database d WHERE datname='raftduck') d",
+        "1",
+    ),
     ("DBeaver", "SELECT setting FROM pg_catalog.pg_settings WHERE name = 'standard_conforming_strings'", "on"),
     ("DBeaver", "SELECT word FROM pg_catalog.pg_get_keywords() WHERE word = ANY ('{ilike,duck}'::text[])", "ilike"),
     (
@@ -125,7 +134,11 @@ TOOLS = [
         WHERE attnum > 0 AND attrelid = 'depot.parts'::regclass ORDER BY attnum""",
         "20|-1||t\n1700|786438||f\n1009|-1||f\n23|-1|5|f",
     ),
-    ("Npgsql", "SELECT proname FROM pg_type JOIN pg_proc p ON p.oid = typreceive WHERE typname = '_int4'", "array_recv"),
+    (
+        "Npgsql",
+        "SELECT proname FROM pg_type JOIN pg_proc p ON p.oid = typreceive WHERE typname = '_int4'",
+        "array_recv",
+    ),
 ]
 
 

@@ -2,8 +2,9 @@
 
 from collections.abc import Callable
 
-import program_clients as programs
 import pytest
+
+import program_clients as programs
 import python_clients as python
 from scenario import EXPECTED, Report, Server
 

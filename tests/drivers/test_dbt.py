@@ -4,6 +4,7 @@ import shutil
 from pathlib import Path
 
 import pytest
+
 from program_clients import output, run_psql
 from scenario import HERE, TOOLS, Server
 

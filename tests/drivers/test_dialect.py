@@ -9,7 +9,8 @@ from psycopg import Connection
 
 TIME = "timestamp '2024-03-05 14:07:09.123456'"
 VALUES = {
-    "16777217::float, CAST(16777217 AS float), float '16777217', '{16777217}'::float[]": (16777217,) * 3 + ([16777217],),
+    "16777217::float, CAST(16777217 AS float), float '16777217', '{16777217}'::float[]": (16777217,) * 3
+    + ([16777217],),
     "1.23456::numeric, -1.23456::decimal, numeric '1e-30'": (D("1.23456"), D("-1.23456"), D("1e-30")),
     "(1.23456 + 1)::numeric, 0.1::float8::numeric, NULL::numeric": (D("2.23456"), D("0.1"), None),
     "'{1.23456,NULL}'::numeric[], ARRAY[1.23456]::numeric[]": ([D("1.23456"), None], [D("1.23456")]),

@@ -4,6 +4,7 @@ import json
 from pathlib import Path
 
 import pytest
+
 from program_clients import PROGRAMS, output, run_psql
 from scenario import TOOLS, Server
 

@@ -4,7 +4,7 @@ CREATE SERVER raftduck FOREIGN DATA WRAPPER postgres_fdw
 CREATE USER MAPPING FOR PUBLIC SERVER raftduck OPTIONS (user 'tester', password '{token}');
 IMPORT FOREIGN SCHEMA {schema} LIMIT TO ({table}) FROM SERVER raftduck INTO public;
 
-SELECT 'connect ' || server_name AS report FROM postgres_fdw_get_connections();
+SELECT 'connect ' || foreign_server_name AS report FROM information_schema.foreign_tables;
 
 INSERT INTO {table} SELECT n, 'it''s ' || n, n + 0.25, '2024-01-01' FROM generate_series(0, 99) n;
 

@@ -4,6 +4,7 @@ mod ci;
 mod console;
 mod cycles;
 mod docs;
+mod drivers;
 mod fuzz;
 mod help;
 mod http;
@@ -123,6 +124,15 @@ enum Task {
     Compose,
     /// Runs the clients of docs/examples against a cluster (needs Python, Node and Go).
     Clients,
+    /// Runs real clients of PostgreSQL and Flight SQL against a cluster (tests/drivers/run lists the requirements).
+    Drivers {
+        /// Runs only psql, psycopg, JDBC and ADBC.
+        #[arg(long)]
+        short: bool,
+        /// Arguments of pytest, such as -k dbt.
+        #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+        arguments: Vec<String>,
+    },
     /// Tests the HTTP API against its description with Schemathesis (needs Python).
     Http,
     /// Writes the parts of docs/ that are generated from the code: flags, metrics, error codes, the resource's fields.
@@ -239,6 +249,7 @@ fn main() -> Result<()> {
         Task::E2e(Arguments { arguments }) => run::CommandLine::new(E2E_SCRIPT).args(arguments).run(),
         Task::Compose => package::compose(),
         Task::Clients => http::clients(),
+        Task::Drivers { short, arguments } => drivers::drivers(short, &arguments),
         Task::Http => http::http(),
         Task::Docs { check } => docs::docs(check),
         Task::Links => docs::links::check(),

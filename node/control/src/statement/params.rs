@@ -21,6 +21,11 @@ impl Params {
         Self { values: raftduck_sql::Params::typed(values), text }
     }
 
+    /// Drops the values that the statement does not use.
+    pub fn only(self, used: &[String]) -> Self {
+        Self { values: self.values.only(used), ..self }
+    }
+
     /// A list or an object. Numbers keep their digits.
     pub fn from_json(json: &RawValue) -> Result<Self, Problem> {
         Ok(Self {

@@ -1,12 +1,15 @@
 //! The one way from a statement's text to the core.
 
+mod inputs;
+
 use arrow::datatypes::Schema;
-use raftduck_control::{Options, Outcome, Param, Params, Session, Statement, TransactionStatus};
+use raftduck_control::{Options, Outcome, Param, Params, Problem, Session, Statement, TransactionStatus};
 use raftduck_formats::render::type_name;
 use raftduck_postgres_codec::types::Column;
 
 use crate::cursor::Cursor;
-use crate::error::{Result, from_core};
+use crate::dialect::{Literals, Translation, translate};
+use crate::error::{Error, Result, from_core};
 
 pub(crate) struct Backend {
     pub session: Session,
@@ -19,6 +22,7 @@ pub(crate) struct Backend {
 /// A statement for the core.
 pub(crate) struct Query {
     pub statement: Statement,
+    pub translation: Box<Translation>,
 }
 
 #[derive(Clone, Default)]
@@ -34,25 +38,59 @@ pub(crate) enum Executed {
     Done(String),
 }
 
+impl Query {
+    fn new(translation: Translation) -> Result<Self> {
+        let statement = Statement::parse(&translation.sql).map_err(|problem| translation.locate(from_core(problem)))?;
+        Ok(Self { statement, translation: Box::new(translation) })
+    }
+
+    fn error(&self, problem: Problem) -> Error {
+        self.translation.locate(from_core(problem))
+    }
+
+    fn columns(&self, schema: &Schema) -> Vec<Column> {
+        self.translation.columns(schema.fields().iter().map(|field| (field.name().as_str(), type_name(field))))
+    }
+}
+
 impl Backend {
     pub(crate) async fn prepare(&self, sql: &str) -> Result<Query> {
-        Ok(Query { statement: Statement::parse(sql).map_err(from_core)? })
+        let translation = translate(sql, Literals::Probe)?;
+        if translation.probes.is_empty() {
+            return Query::new(translation);
+        }
+        let types = self.literal_types(translation).await?;
+        Query::new(translate(sql, Literals::Typed(&types))?)
     }
 
     pub(crate) async fn describe(&self, query: &Query, declared: &[Option<String>]) -> Result<Description> {
-        let described = self.session.describe(&query.statement, declared).await.map_err(from_core)?;
-        Ok(Description { parameters: described.parameters, columns: described.schema.as_deref().map(columns) })
+        let translation = &query.translation;
+        let known =
+            |at: usize| declared.get(at).and_then(Option::as_ref).or(translation.parameter_types.get(&at)).cloned();
+        let inputs = translation.inputs.iter().map(|_| Some("VARCHAR".to_owned()));
+        let all: Vec<_> = (0..translation.parameters).map(known).chain(inputs).collect();
+        let described = self.session.describe(&query.statement, &all).await.map_err(|problem| query.error(problem))?;
+        let used = described.parameters.into_iter().take(translation.parameters);
+        let used = used.map(|kind| Some(translation.type_name(kind?)));
+        let parameters = used.chain(declared.iter().skip(translation.parameters).cloned()).collect();
+        Ok(Description { parameters, columns: described.schema.map(|schema| query.columns(&schema)) })
     }
 
     pub(crate) async fn execute(&self, query: &Query, mut params: Vec<Param>) -> Result<Executed> {
-        let statement = &query.statement;
-        // A client may declare more parameters than the statement uses.
-        params.truncate(statement.parameter_count());
+        let Query { statement, translation } = query;
+        // A client may declare more parameters than the statement uses, and the translation may drop some.
+        params.truncate(translation.parameters);
+        params.extend(self.inputs(&translation.inputs).await?);
+        let params = Params::typed(params).only(&translation.used_parameters);
+        for assignment in &translation.assignments {
+            let set = Statement::parse(assignment).map_err(from_core)?;
+            self.session.execute(&set, Params::default(), Options::default()).await.map_err(from_core)?;
+        }
         let has_failed = self.session.transaction_status() == TransactionStatus::Failed;
-        let outcome =
-            self.session.execute(statement, Params::typed(params), Options::default()).await.map_err(from_core)?;
+        let outcome = self.session.execute(statement, params, Options::default()).await;
+        let outcome = outcome.map_err(|problem| query.error(problem))?;
         Ok(match outcome {
-            Outcome::Answer(answer) => Executed::Rows(Cursor::new(columns(&answer.schema), answer.batches())),
+            Outcome::Answer(answer) => Executed::Rows(Cursor::new(query.columns(&answer.schema), answer.batches())),
             Outcome::Written(written) => Executed::Done(counted_tag(statement.tag(), written.rows)),
             Outcome::Done(_) if has_failed => Executed::Done("ROLLBACK".to_owned()),
             Outcome::Done(_) => Executed::Done(statement.tag().to_owned()),
@@ -68,8 +106,4 @@ pub(crate) fn counted_tag(command: &str, rows: u64) -> String {
         "SELECT" | "UPDATE" | "DELETE" | "MERGE" => format!("{command} {rows}"),
         _ => command.to_owned(),
     }
-}
-
-fn columns(schema: &Schema) -> Vec<Column> {
-    schema.fields().iter().map(|field| Column::new(field.name(), &type_name(field))).collect()
 }

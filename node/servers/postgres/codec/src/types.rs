@@ -70,6 +70,7 @@ pub fn from_duckdb(name: &str) -> Type {
         "TINYINT" | "UTINYINT" => Type::INT2,
         "USMALLINT" => Type::INT4,
         "UINTEGER" => Type::INT8,
+        "OID" => Type::OID,
         "UBIGINT" | "HUGEINT" | "UHUGEINT" => Type::NUMERIC,
         "TIME_NS" => Type::TIME,
         "TIMESTAMP_S" | "TIMESTAMP_MS" | "TIMESTAMP_NS" => Type::TIMESTAMP,

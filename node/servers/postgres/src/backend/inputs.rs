@@ -14,11 +14,17 @@ use crate::error::{Error, Result, from_core};
 impl Backend {
     /// The types of the constants that `probe` has turned into parameters, by their offsets.
     pub(super) async fn literal_types(&self, probe: Translation) -> Result<BTreeMap<usize, String>> {
-        let takes_parameters = |query: &Query| matches!(query.statement.tag(), "SELECT" | "INSERT" | "UPDATE" | "DELETE");
+        let takes_parameters =
+            |query: &Query| matches!(query.statement.tag(), "SELECT" | "INSERT" | "UPDATE" | "DELETE");
         let Some(query) = Query::new(probe).ok().filter(takes_parameters) else { return Ok(BTreeMap::new()) };
         let described = self.session.describe(&query.statement, &[]).await;
         let types = described.map_err(|problem| query.error(problem))?.parameters;
-        Ok(query.translation.probes.iter().filter_map(|(offset, at)| Some((*offset, types.get(*at)?.clone()?))).collect())
+        Ok(query
+            .translation
+            .probes
+            .iter()
+            .filter_map(|(offset, at)| Some((*offset, types.get(*at)?.clone()?)))
+            .collect())
     }
 
     /// The parameters that follow the client's. All come from one version of the catalog.
@@ -28,8 +34,8 @@ impl Backend {
             let meta = self.session.catalog().await.map_err(from_core)?;
             let (path, bearer, names) = (self.session.search_path(), self.session.bearer().clone(), names.to_vec());
             let work = move || {
-                let rights = |_: &QualifiedName| (true, bearer.role >= Role::Write);
-                let snapshot = Snapshot { catalog: &meta.catalog, path: &path, rights: &rights };
+                let may_write = |_: &QualifiedName| bearer.role >= Role::Write;
+                let snapshot = Snapshot { catalog: &meta.catalog, path: &path, may_write: &may_write };
                 texts.into_iter().zip(names).map(|(text, name)| text.or_else(|| snapshot.input(&name))).collect()
             };
             texts = tokio::task::spawn_blocking(work).await.map_err(Error::internal)?;
@@ -43,10 +49,15 @@ impl Backend {
             "backend_pid" => self.pid.to_string(),
             "may_create" => (self.session.bearer().role == Role::Admin).to_string(),
             "version" => {
-                format!("PostgreSQL {} (Raftduck {})", self.session.setting("server_version")?, env!("CARGO_PKG_VERSION"))
+                format!(
+                    "PostgreSQL {} (Raftduck {})",
+                    self.session.setting("server_version")?,
+                    env!("CARGO_PKG_VERSION")
+                )
             }
             "settings" => {
-                let rows = self.session.settings().into_iter().map(|(name, value)| json!({"name": name, "setting": value}));
+                let rows =
+                    self.session.settings().into_iter().map(|(name, value)| json!({"name": name, "setting": value}));
                 Value::from_iter(rows).to_string()
             }
             _ => return None,

@@ -36,7 +36,8 @@ pub(super) const TYPES: &[(Type, Option<Type>, &str, char, &str)] = &[
     (Type::JSONB, Some(Type::JSONB_ARRAY), "jsonb", 'U', "jsonb_"),
 ];
 
-pub(super) const TYPE_ALIASES: &[(&str, Type)] = &[("int", Type::INT4), ("float", Type::FLOAT8), ("decimal", Type::NUMERIC)];
+pub(super) const TYPE_ALIASES: &[(&str, Type)] =
+    &[("int", Type::INT4), ("float", Type::FLOAT8), ("decimal", Type::NUMERIC)];
 
 /// The words that are names only in quotes, each between spaces: DuckDB's reserved words, and those that the dialect
 /// reads as functions.

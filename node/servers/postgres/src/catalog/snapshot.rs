@@ -4,12 +4,13 @@ mod relations;
 
 use std::collections::BTreeMap;
 
-use raftduck_postgres_codec::types;
 use pgwire::api::Type;
+use raftduck_model::ColumnType;
 use raftduck_model::catalog::{
     Catalog, DATABASE, Definition, Object, ObjectKind, QualifiedName, SchemaName, SearchPath,
 };
 use raftduck_model::ident::KEYWORDS;
+use raftduck_postgres_codec::types;
 use serde_json::{Value, json};
 
 use super::builtin::{self, RESERVED_WORDS, TYPE_ALIASES, TYPES, quote};
@@ -40,8 +41,8 @@ fn oid(id: u32, part: Part) -> u32 {
 pub(crate) struct Snapshot<'a> {
     pub catalog: &'a Catalog,
     pub path: &'a SearchPath,
-    /// Whether the token may read a table or view, and whether it may write to it.
-    pub rights: &'a dyn Fn(&QualifiedName) -> (bool, bool),
+    /// Whether the token may write to a table. It may read all that the catalog has.
+    pub may_write: &'a dyn Fn(&QualifiedName) -> bool,
 }
 
 impl Snapshot<'_> {
@@ -64,7 +65,9 @@ impl Snapshot<'_> {
             "sequences" => array(self.sequences()),
             "comments" => array(self.comments()),
             "names" => array(self.names()),
-            "keywords" => array(KEYWORDS.iter().map(|word| json!({"word": word, "is_reserved": builtin::is_reserved(word)}))),
+            "keywords" => {
+                array(KEYWORDS.iter().map(|word| json!({"word": word, "is_reserved": builtin::is_reserved(word)})))
+            }
             _ => return None,
         })
     }
@@ -117,7 +120,7 @@ impl Snapshot<'_> {
             }));
         }
         for (id, Object { name, definition, .. }) in self.objects() {
-            let Definition::Enum { labels } = definition else { continue };
+            let Definition::Type { kind: ColumnType::Enum(labels) } = definition else { continue };
             let is_visible = self.is_visible(ObjectKind::Type, name);
             rows.push(json!({
                 "id": id, "name": name.name, "sql_name": shortest(name, is_visible), "is_visible": is_visible,

@@ -9,8 +9,8 @@
 
 use std::sync::LazyLock;
 
-use raftduck_postgres_codec::lexer::Lexer;
 use pgwire::api::Type;
+use raftduck_postgres_codec::lexer::Lexer;
 
 use crate::error::Result;
 

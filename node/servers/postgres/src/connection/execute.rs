@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use pgwire::messages::extendedquery::PortalSuspended;
-use pgwire::messages::response::{CommandComplete, EmptyQueryResponse};
+use pgwire::messages::response::{CommandComplete, EmptyQueryResponse, NoticeResponse};
 use raftduck_control::TransactionStatus;
 use raftduck_postgres_codec::command::{self, Command, Destination, Direction, Local, forward_only};
 use raftduck_postgres_codec::lexer::Lexer;
@@ -41,7 +41,7 @@ impl Connection {
                 {
                     return Err(no_rows());
                 }
-                let count = query.statement.parameter_count();
+                let count = query.translation.parameters;
                 (Command::Query(query, destination), offset, count)
             }
         };
@@ -129,6 +129,11 @@ impl Connection {
         {
             let message = "DECLARE CURSOR needs a transaction, or WITH HOLD";
             return Err(Error::new(sqlstate::NO_ACTIVE_SQL_TRANSACTION, message));
+        }
+        for warning in &query.translation.warnings {
+            self.client
+                .socket
+                .send(NoticeResponse::new(Error::new(sqlstate::WARNING, warning).into_fields("WARNING")))?;
         }
         let work = Box::pin(self.backend.execute(query, std::mem::take(params)));
         let executed = if query.statement.returns_rows() && query.statement.is_read_only() {

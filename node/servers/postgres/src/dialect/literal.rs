@@ -1,9 +1,9 @@
 //! Reads constants as PostgreSQL does, and writes them for DuckDB.
 
-use raftduck_postgres_codec::lexer::unescape;
-use raftduck_postgres_codec::value::{Format, Value};
 use jiff::tz::TimeZone;
 use pgwire::api::Type;
+use raftduck_postgres_codec::lexer::unescape;
+use raftduck_postgres_codec::value::{Format, Value};
 
 use super::term::{self, Form, Term};
 use super::type_name::TypeName;
@@ -23,7 +23,9 @@ pub(super) fn string(terms: &[Term<'_>]) -> Option<String> {
     let term = term::single(terms)?;
     match &term.form {
         Form::Text => term::tokens(term.text).iter().map(|token| unquote(token.text)).collect(),
-        Form::Cast(cast) if ["text", "varchar"].contains(&cast.to.sql().to_ascii_lowercase().as_str()) => string(&cast.value),
+        Form::Cast(cast) if ["text", "varchar"].contains(&cast.to.sql().to_ascii_lowercase().as_str()) => {
+            string(&cast.value)
+        }
         _ => None,
     }
 }
@@ -74,7 +76,8 @@ pub(super) fn respelled(term: &Term<'_>) -> Result<Option<String>> {
             quote(&string(std::slice::from_ref(term)).ok_or_else(invalid)?)
         }
         [b'x' | b'X', ..] => {
-            let bits = after_prefix.trim_end_matches('\'').chars().map(|digit| Some(format!("{:04b}", digit.to_digit(16)?)));
+            let bits =
+                after_prefix.trim_end_matches('\'').chars().map(|digit| Some(format!("{:04b}", digit.to_digit(16)?)));
             format!("B'{}'", bits.collect::<Option<String>>().ok_or_else(invalid)?)
         }
         [b'0', b'x' | b'X', ..] => integer(16)?.to_string(),

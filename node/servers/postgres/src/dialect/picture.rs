@@ -91,16 +91,17 @@ fn pieces(mut rest: &str) -> Vec<Piece<'_>> {
         let unpadded = without_prefix(rest, "FM");
         let start = unpadded.unwrap_or(rest);
         let piece;
-        (piece, rest) = if let Some((pattern, field)) = FIELDS.iter().find(|(name, _)| without_prefix(start, name).is_some()) {
-            let (written, after) = start.split_at(pattern.len());
-            (Piece::Field { field: *field, written, is_padded: unpadded.is_none() }, after)
-        } else if let Some(after) = rest.strip_prefix("\\\"") {
-            (Piece::Text("\""), after)
-        } else {
-            let quoted = rest.strip_prefix('"').map(|rest| rest.split_once('"').unwrap_or((rest, "")));
-            let (text, after) = quoted.unwrap_or_else(|| rest.split_at(first.len_utf8()));
-            (Piece::Text(text), after)
-        };
+        (piece, rest) =
+            if let Some((pattern, field)) = FIELDS.iter().find(|(name, _)| without_prefix(start, name).is_some()) {
+                let (written, after) = start.split_at(pattern.len());
+                (Piece::Field { field: *field, written, is_padded: unpadded.is_none() }, after)
+            } else if let Some(after) = rest.strip_prefix("\\\"") {
+                (Piece::Text("\""), after)
+            } else {
+                let quoted = rest.strip_prefix('"').map(|rest| rest.split_once('"').unwrap_or((rest, "")));
+                let (text, after) = quoted.unwrap_or_else(|| rest.split_at(first.len_utf8()));
+                (Piece::Text(text), after)
+            };
         pieces.push(piece);
     }
     pieces
@@ -110,7 +111,9 @@ fn pieces(mut rest: &str) -> Vec<Piece<'_>> {
 pub(super) fn strptime_format(format: &str) -> Result<String> {
     let directives = pieces(format).into_iter().map(|piece| match piece {
         Piece::Text(text) => Ok(text.replace('%', "%%")),
-        Piece::Field { field: Field::Number(code) | Field::Fixed(code) | Field::Word(code, _), .. } => Ok(code.to_owned()),
+        Piece::Field { field: Field::Number(code) | Field::Fixed(code) | Field::Word(code, _), .. } => {
+            Ok(code.to_owned())
+        }
         Piece::Field { written, .. } => Err(unsupported(written)),
     });
     Ok(quote(&directives.collect::<Result<String>>()?))
@@ -133,7 +136,8 @@ fn time(format: &str) -> Result<String> {
                 plain.push_str(&text.replace('%', "%%"));
                 continue;
             }
-            Piece::Field { field: Field::Fixed(code), .. } | Piece::Field { field: Field::Number(code), is_padded: true, .. } => {
+            Piece::Field { field: Field::Fixed(code), .. }
+            | Piece::Field { field: Field::Number(code), is_padded: true, .. } => {
                 plain.push_str(code);
                 continue;
             }
@@ -167,7 +171,11 @@ fn number(format: &str) -> Result<String> {
     let body = picture.trim_matches(is_text);
     let (before, after) = picture.split_once(body).unwrap_or_default();
     let (whole, fraction) = body.split_once('.').unwrap_or((body, ""));
-    if whole.contains(|c| !"90,".contains(c)) || fraction.contains(|c| !"90".contains(c)) || !whole.ends_with(['9', '0']) || body.ends_with('.') {
+    if whole.contains(|c| !"90,".contains(c))
+        || fraction.contains(|c| !"90".contains(c))
+        || !whole.ends_with(['9', '0'])
+        || body.ends_with('.')
+    {
         return Err(unsupported(format));
     }
     let (scale, count) = (fraction.len(), body.matches(['9', '0']).count());
@@ -185,12 +193,16 @@ fn number(format: &str) -> Result<String> {
     let trimmed = format!("regexp_extract({full}, '^[0,]{{0,{leading}}}(.*?)0{{0,{trailing}}}$', 1)");
     let fitting = format!("list_transform([lpad({digits}, {count}, '0')], lambda d: {trimmed})[1]");
     let overflow = body.replace(['9', '0'], "#");
-    let mut text = format!("if(n < 0, '-', '') || if(len({digits}) > {count}, '{overflow}', regexp_replace({fitting}, '^[.]$', '0.'))");
+    let mut text = format!(
+        "if(n < 0, '-', '') || if(len({digits}) > {count}, '{overflow}', regexp_replace({fitting}, '^[.]$', '0.'))"
+    );
     if is_padded {
         text = format!("lpad({text}, {}, ' ')", body.len() + 1);
     }
     let (before, after) = (quote(before), quote(after));
-    Ok(format!("list_transform([$1::DECIMAL(38, {scale})], lambda n: if(n IS NULL, NULL, {before} || {text} || {after}))[1]"))
+    Ok(format!(
+        "list_transform([$1::DECIMAL(38, {scale})], lambda n: if(n IS NULL, NULL, {before} || {text} || {after}))[1]"
+    ))
 }
 
 /// For `format('%I = %L', …)`, whose first value is `$2`.
@@ -198,7 +210,8 @@ pub(super) fn format(mut rest: &str, arguments: usize) -> Result<String> {
     let (mut parts, mut argument) = (Vec::new(), 1_usize);
     while let Some((text, mut field)) = rest.split_once('%') {
         parts.push(quote(text));
-        if let Some((Ok(position @ 1..), after)) = field.split_once('$').map(|(number, after)| (number.parse(), after)) {
+        if let Some((Ok(position @ 1..), after)) = field.split_once('$').map(|(number, after)| (number.parse(), after))
+        {
             (argument, field) = (position, after);
         }
         let function;

@@ -8,7 +8,7 @@ mod operators;
 
 use std::ops::Range;
 
-use raftduck_sql::token::Kind;
+use raftduck_sql::token::{Kind, scan};
 
 use super::edits::Edits;
 use super::term::{self, Form, Term};
@@ -27,17 +27,30 @@ pub(crate) fn translate(sql: &str, literals: Literals<'_>) -> Result<Translation
     let tokens = if sql.len() > MAX_STATEMENT_BYTES { Vec::new() } else { term::tokens(sql) };
     let terms = term::parse(sql, &tokens)?;
     let is_insert = terms.first().is_some_and(|first| first.is(&["insert"]));
-    let mut state = State { translation: Translation::default(), literals, views: Vec::new(), generated: 0, has_clauses: false, is_insert };
-    for parameter in tokens.iter().filter(|token| token.kind == Kind::Parameter) {
-        let count = &mut state.translation.parameters;
-        *count = parameter_index(parameter.text).map_or(*count + 1, |index| (*count).max(index + 1));
-    }
+    let mut state = State {
+        translation: Translation::default(),
+        literals,
+        views: Vec::new(),
+        generated: 0,
+        has_clauses: false,
+        is_insert,
+    };
+    state.translation.parameters = parameter_numbers(sql).max().unwrap_or(0);
     let mut rewriter = Rewriter { source: sql, arguments: None, edits: Edits::default(), state: &mut state };
     if terms.first().is_some_and(|first| !first.is(VERBATIM)) {
         rewriter.statement(&terms)?;
     }
     let (sql, source_map) = rewriter.edits.apply(sql, 0..sql.len());
-    Ok(Translation { sql, source_map, ..state.translation })
+    let used_parameters = parameter_numbers(&sql).map(|number| number.to_string()).collect();
+    Ok(Translation { sql, source_map, used_parameters, ..state.translation })
+}
+
+fn parameter_numbers(sql: &str) -> impl Iterator<Item = usize> {
+    let mut unnumbered = 1..;
+    scan(sql).filter(|token| token.kind == Kind::Parameter).filter_map(move |token| match token.text {
+        "?" => unnumbered.next(),
+        text => parameter_index(text).map(|index| index + 1),
+    })
 }
 
 fn parameter_index(text: &str) -> Option<usize> {
@@ -91,8 +104,13 @@ impl Rewriter<'_, '_> {
         }
         let query = if starts_with(&["create", "alter"]) {
             let head = terms.iter().position(|term| term.is(&["as"])).and_then(|at| terms.split_at_checked(at + 1));
-            let query = head.filter(|(head, _)| starts_with(&["create"]) && head.iter().any(|term| term.is(&["table"])));
-            query.ok_or_else(|| Error::unsupported("a view, macro or default cannot read PostgreSQL's catalog or the session"))?.1
+            let query =
+                head.filter(|(head, _)| starts_with(&["create"]) && head.iter().any(|term| term.is(&["table"])));
+            query
+                .ok_or_else(|| {
+                    Error::unsupported("a view, macro or default cannot read PostgreSQL's catalog or the session")
+                })?
+                .1
         } else {
             let prefix = terms.iter().take_while(|term| term.is(&["explain", "analyze", "describe", "summarize"]));
             terms.split_at(prefix.count()).1
@@ -105,9 +123,13 @@ impl Rewriter<'_, '_> {
             return self.add_with_clauses(inner);
         }
         let clauses: Vec<_> = self.state.views.iter().map(|(name, query)| format!("{name} AS {query}")).collect();
-        let (clauses, words) = (clauses.join(", "), query.iter().take_while(|term| term.is(&["with", "recursive"])).count());
+        let (clauses, words) =
+            (clauses.join(", "), query.iter().take_while(|term| term.is(&["with", "recursive"])).count());
         let Some(next) = query.get(words).filter(|_| !clauses.is_empty()) else { return Ok(()) };
-        self.replace(next.offset..next.offset, if words == 0 { format!("WITH {clauses}") } else { format!("{clauses},") })
+        self.replace(
+            next.offset..next.offset,
+            if words == 0 { format!("WITH {clauses}") } else { format!("{clauses},") },
+        )
     }
 
     /// Rewrites the terms within one pair of brackets. `start` is the place of the first.
@@ -115,7 +137,8 @@ impl Rewriter<'_, '_> {
         // The place of the next term, and that after a comma.
         let (mut place, mut list) = (start, start);
         // FROM begins no clause in `extract(a FROM b)`.
-        let is_query = start == Place::Other || terms.first().is_some_and(|first| first.is(&["select", "from", "with"]));
+        let is_query =
+            start == Place::Other || terms.first().is_some_and(|first| first.is(&["select", "from", "with"]));
         let mut is_edited = Vec::new();
         let mut taken = 0;
         for (at, term) in terms.iter().enumerate() {
@@ -139,7 +162,9 @@ impl Rewriter<'_, '_> {
                 Form::Keyword("join" | "lateral") => (Place::Table, Place::Table),
                 Form::Keyword("with") if list != Place::Table => (Place::Other, Place::Other),
                 Form::Keyword("select" | "values") if start == Place::Compared => (start, start),
-                Form::Keyword("select" | "values" | "where" | "by" | "set" | "returning") => (Place::Value, Place::Value),
+                Form::Keyword("select" | "values" | "where" | "by" | "set" | "returning") => {
+                    (Place::Value, Place::Value)
+                }
                 Form::Keyword("as") if list != Place::Other => (Place::Other, list),
                 Form::Keyword("into") => (Place::Other, list),
                 Form::Keyword("not" | "or" | "on" | "to") if place == Place::Other && list == place => (place, list),
@@ -153,7 +178,6 @@ impl Rewriter<'_, '_> {
     }
 
     fn operand(&mut self, term: &Term<'_>, place: Place, next: Option<&Term<'_>>) -> Result<()> {
-
         match self.replacement(term, place, next) {
             Ok(Some(text)) => self.replace(term.span(), text),
             Ok(None) => Ok(()),
@@ -175,7 +199,9 @@ impl Rewriter<'_, '_> {
             Form::Name(_) => self.name(term, place, next),
             Form::Call(call) => self.call(call, place),
             Form::Cast(cast) => self.cast(cast),
-            Form::Group(terms) => self.sequence(terms, if place == Place::Other { Place::Value } else { place }).map(|()| None),
+            Form::Group(terms) => {
+                self.sequence(terms, if place == Place::Other { Place::Value } else { place }).map(|()| None)
+            }
             Form::Suffixed(pair) => self.suffixed(pair, place).map(|()| None),
             Form::Keyword(_) | Form::Symbol(_) => Ok(None),
         }
@@ -223,7 +249,8 @@ impl Rewriter<'_, '_> {
     /// Translates the body of a definition, as one operand.
     fn expand(&mut self, body: &str, arguments: &[(&str, String)]) -> Result<String> {
         let terms = term::parse(body, &term::tokens(body))?;
-        Rewriter { source: body, arguments: Some(arguments), edits: Edits::default(), state: self.state }.value(&terms, Place::Value)
+        Rewriter { source: body, arguments: Some(arguments), edits: Edits::default(), state: self.state }
+            .value(&terms, Place::Value)
     }
 
     /// Adds a view to the WITH clauses, and returns its name there.

@@ -20,7 +20,8 @@ const KEYWORDS: &[&str] = &[
     "then", "to", "trailing", "union", "using", "values", "when", "where", "window", "with",
 ];
 /// Types that need care in `type 'constant'`.
-const CONSTANT_TYPES: &[&str] = &["bytea", "date", "dec", "decimal", "float", "jsonb", "numeric", "regclass", "timestamp"];
+const CONSTANT_TYPES: &[&str] =
+    &["bytea", "date", "dec", "decimal", "float", "jsonb", "numeric", "regclass", "timestamp"];
 
 pub(super) struct Term<'a> {
     pub form: Form<'a>,
@@ -114,9 +115,7 @@ pub(super) fn items<'t, 'a>(terms: &'t [Term<'a>]) -> Vec<&'t [Term<'a>]> {
 
 /// The tokens without blanks.
 pub(super) fn tokens(source: &str) -> Vec<Token<'_>> {
-    let mut tokens = token::tokens(source);
-    tokens.retain(|token| token.kind != Kind::Blank);
-    tokens
+    token::scan(source).filter(|token| token.kind != Kind::Blank).collect()
 }
 
 /// If a bracket is not closed, there are no terms, and the core reports the syntax error.
@@ -124,7 +123,9 @@ pub(super) fn parse<'a>(source: &'a str, tokens: &[Token<'a>]) -> Result<Vec<Ter
     match (Parser { source, rest: tokens, end: 0, depth: 0 }).sequence(&[]) {
         Ok(terms) => Ok(terms),
         Err(Stop::Unclosed) => Ok(Vec::new()),
-        Err(Stop::TooDeep) => Err(Error::limit(format!("brackets, casts and CASE are nested at most {MAX_HEIGHT} deep"))),
+        Err(Stop::TooDeep) => {
+            Err(Error::limit(format!("brackets, casts and CASE are nested at most {MAX_HEIGHT} deep")))
+        }
     }
 }
 
@@ -152,7 +153,9 @@ impl<'a> Parser<'_, 'a> {
 
     /// Whether the next token follows the last without a blank, and begins with one of these characters.
     fn touches(&self, characters: &str) -> bool {
-        self.rest.first().is_some_and(|next| next.offset == self.end && next.text.starts_with(|c| characters.contains(c)))
+        self.rest
+            .first()
+            .is_some_and(|next| next.offset == self.end && next.text.starts_with(|c| characters.contains(c)))
     }
 
     fn next(&mut self) -> Result<Token<'a>, Stop> {
@@ -184,7 +187,11 @@ impl<'a> Parser<'_, 'a> {
         let mut terms: Vec<Term<'a>> = Vec::new();
         while !self.rest.is_empty() && !ends.iter().any(|end| self.is(0, end)) {
             let term = self.primary(terms.last())?;
-            terms.push(if matches!(term.form, Form::Keyword(_) | Form::Symbol(_)) { term } else { self.suffixes(term)? });
+            terms.push(if matches!(term.form, Form::Keyword(_) | Form::Symbol(_)) {
+                term
+            } else {
+                self.suffixes(term)?
+            });
         }
         self.depth -= 1;
         Ok(terms)
@@ -306,7 +313,8 @@ impl<'a> Parser<'_, 'a> {
         loop {
             let is_method = is_field && self.is(0, "(");
             is_field = self.is(0, ".") && self.is_kind(1, &[Kind::Word, Kind::Quoted]);
-            let mut after_colons = self.rest.get(2..).filter(|_| self.is(0, ":") && self.is(1, ":")).unwrap_or_default();
+            let mut after_colons =
+                self.rest.get(2..).filter(|_| self.is(0, ":") && self.is(1, ":")).unwrap_or_default();
             let form = if let Some(to) = TypeName::parse(self.source, &mut after_colons) {
                 (self.rest, self.end) = (after_colons, to.span.end);
                 Form::Cast(Box::new(Cast { value: vec![term], to, is_try: false }))

@@ -55,7 +55,9 @@ fn errors_point_into_the_original() {
 
 #[test]
 fn growth_and_nesting_are_bounded() {
-    for tail in ["::numeric".repeat(30), "::int".repeat(10_000), "+(".repeat(10_000), format!("::bytea{}", "[]".repeat(10_000))] {
+    for tail in
+        ["::numeric".repeat(30), "::int".repeat(10_000), "+(".repeat(10_000), format!("::bytea{}", "[]".repeat(10_000))]
+    {
         assert_eq!(sqlstate(&format!("SELECT a{tail}")), Some("54000"));
     }
     assert_eq!(sqlstate(&format!("SELECT {}a{}", "btrim(".repeat(98), ")".repeat(98))), None);
@@ -80,7 +82,7 @@ fn every_definition_expands_and_has_its_inputs() {
         format!("{clause} {}({})", function.name, vec!["a"; function.parameters.len()].join(", "))
     });
     let views = VIEWS.iter().filter(|view| view.schema != INTERNAL);
-    let snapshot = Snapshot { catalog: &Catalog::default(), path: &SearchPath::default(), rights: &|_| (true, true) };
+    let snapshot = Snapshot { catalog: &Catalog::default(), path: &SearchPath::default(), may_write: &|_| true };
     for text in calls.chain(views.map(|view| format!("FROM {}.{}", view.schema, view.name))) {
         let translation = translate(&text, Literals::Probe).unwrap();
         assert_ne!(translation.sql, text);

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use raftduck_postgres_codec::types::Column;
 use pgwire::api::Type;
+use raftduck_postgres_codec::types::Column;
 
 use super::edits::SourceMap;
 use crate::error::Error;
@@ -24,6 +24,8 @@ pub(crate) struct Translation {
     pub parameters: usize,
     /// The names of the texts that follow them as further parameters.
     pub inputs: Vec<String>,
+    /// The numbers of the parameters that `sql` has. A macro may drop an argument.
+    pub used_parameters: Vec<String>,
     /// For each constant that became an input, its offset and the index of its parameter.
     pub probes: Vec<(usize, usize)>,
     /// The types of parameters, by index, whose casts were replaced.

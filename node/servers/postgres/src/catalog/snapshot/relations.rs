@@ -1,8 +1,8 @@
 //! Tables, views, sequences and the indexes of primary keys, with their columns and constraints.
 
-use raftduck_postgres_codec::types;
 use raftduck_model::catalog::{Definition, Object, ObjectKind, QualifiedName};
 use raftduck_model::{Column, Table};
+use raftduck_postgres_codec::types;
 use raftduck_sql::token::{Token, tokens};
 use serde_json::{Value, json};
 
@@ -81,7 +81,8 @@ impl Snapshot<'_> {
 
     pub(super) fn relations(&self) -> impl Iterator<Item = Relation<'_>> {
         let system = VIEWS.iter().filter(|view| view.schema != INTERNAL).map(|view| {
-            let columns = view.columns.iter().map(|(name, ty)| Attribute { name, ty: (ty.oid(), -1), ..Attribute::default() });
+            let columns =
+                view.columns.iter().map(|(name, ty)| Attribute { name, ty: (ty.oid(), -1), ..Attribute::default() });
             let name = QualifiedName::new(view.schema, &view.name);
             Relation::new(view.oid, name, 'v', view.schema == PG_CATALOG, columns.collect())
         });
@@ -97,7 +98,8 @@ impl Snapshot<'_> {
         let mut relations = vec![Relation { comment: table.comment.as_deref(), table: Some(table), ..relation }];
         if !table.primary_key.is_empty() {
             let key = table.primary_key_positions().into_iter().filter_map(|position| table.columns.get(position));
-            let key = key.map(Attribute::of).map(|Attribute { name, ty, .. }| Attribute { name, ty, ..Attribute::default() });
+            let key =
+                key.map(Attribute::of).map(|Attribute { name, ty, .. }| Attribute { name, ty, ..Attribute::default() });
             let name = QualifiedName::new(table.schema.clone(), key_name(table));
             relations.push(Relation::new(oid(table.id.0, Part::Index), name, 'i', is_visible, key.collect()));
         }
@@ -108,7 +110,7 @@ impl Snapshot<'_> {
         let (kind, view) = match &object.definition {
             Definition::View(view) => ('v', Some(view)),
             Definition::Sequence(_) => ('S', None),
-            Definition::Macro(_) | Definition::Enum { .. } => return None,
+            Definition::Macro(_) | Definition::Type { .. } => return None,
         };
         let columns = view.into_iter().flat_map(|view| &view.columns).map(|column| {
             let types::Column { ty, modifier, .. } = types::Column::new(&column.name, &column.kind);
@@ -122,9 +124,8 @@ impl Snapshot<'_> {
 
     pub(super) fn relation_row(&self, relation: &Relation<'_>) -> Value {
         let Relation { name, table, is_visible, .. } = relation;
-        let (may_read, may_write) = if name.schema.is_system() { (true, false) } else { (self.rights)(name) };
-        let mut privileges = Vec::from_iter(may_read.then_some("SELECT"));
-        if may_write && table.is_some() {
+        let mut privileges = vec!["SELECT"];
+        if table.is_some() && (self.may_write)(name) {
             privileges.extend(["INSERT", "UPDATE", "DELETE"]);
         }
         json!({

@@ -50,7 +50,10 @@ impl Rewriter<'_, '_> {
             let text = if *name == REST {
                 rest.iter().map(|terms| self.text(terms, Place::Value)).collect::<Result<Vec<_>>>()?.join(", ")
             } else {
-                self.value(rest.first().copied().unwrap_or_default(), if *name == OID { Place::Compared } else { Place::Value })?
+                self.value(
+                    rest.first().copied().unwrap_or_default(),
+                    if *name == OID { Place::Compared } else { Place::Value },
+                )?
             };
             arguments.push((name, text));
         }
@@ -65,11 +68,14 @@ impl Rewriter<'_, '_> {
                     .at(term::span(terms).start)
             })
         };
-        let is_text = |terms: &[Term<'_>], text: &str| literal::string(terms).is_some_and(|own| own.eq_ignore_ascii_case(text));
+        let is_text =
+            |terms: &[Term<'_>], text: &str| literal::string(terms).is_some_and(|own| own.eq_ignore_ascii_case(text));
         let mut values = arguments.get(..1).unwrap_or_default().to_vec();
         let body = match (name, arguments) {
             ("to_char", [_, format]) => picture::to_char(&constant(format)?)?,
-            ("to_date", [_, format]) => format!("strptime($1, {})::DATE", picture::strptime_format(&constant(format)?)?),
+            ("to_date", [_, format]) => {
+                format!("strptime($1, {})::DATE", picture::strptime_format(&constant(format)?)?)
+            }
             ("to_timestamp", [_, format]) => {
                 format!("strptime($1, {})::TIMESTAMPTZ", picture::strptime_format(&constant(format)?)?)
             }
@@ -81,7 +87,8 @@ impl Rewriter<'_, '_> {
             ("decode", [_, format]) if is_text(format, "base64") => "from_base64(replace($1, chr(10), ''))".to_owned(),
             ("round", [value, [places]]) if places.text.parse().is_ok_and(|places: u8| places <= FEW_PLACES) => {
                 let Some(Form::Cast(cast)) = term::single(value).map(|term| &term.form) else { return Ok(None) };
-                let is_computed = !term::single(&cast.value).is_some_and(|term| matches!(term.form, Form::Text | Form::Parameter));
+                let is_computed =
+                    !term::single(&cast.value).is_some_and(|term| matches!(term.form, Form::Text | Form::Parameter));
                 if !(cast.to.is_unbounded_numeric() && is_computed) || cast.is_try {
                     return Ok(None);
                 }

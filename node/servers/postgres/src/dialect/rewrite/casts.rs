@@ -51,7 +51,9 @@ impl Rewriter<'_, '_> {
         if to.is_object_identifier() && !to.dimensions.is_empty() {
             // A lambda cannot have a subquery.
             let name = format!("_pg_{}_name(_pg_item)", to.name);
-            body = format!("SELECT list({name} ORDER BY _pg_place) FROM unnest($x) WITH ORDINALITY _pg_items(_pg_item, _pg_place)");
+            body = format!(
+                "SELECT list({name} ORDER BY _pg_place) FROM unnest($x) WITH ORDINALITY _pg_items(_pg_item, _pg_place)"
+            );
         } else if !to.dimensions.is_empty() && (value.starts_with('\'') || value.eq_ignore_ascii_case("null")) {
             value = format!("CAST({value} AS {})", to.with_element("VARCHAR"));
         }
@@ -76,7 +78,9 @@ impl Rewriter<'_, '_> {
         let (kind, value) = match &term.form {
             Form::Cast(cast) if cast.to.is_object_identifier() && cast.to.dimensions.is_empty() => {
                 let name = literal::string(&cast.value).filter(|_| cast.to.name == "regclass");
-                if let Some(view) = name.and_then(|name| views::find(PG_CATALOG, name.trim_start_matches("pg_catalog."))) {
+                if let Some(view) =
+                    name.and_then(|name| views::find(PG_CATALOG, name.trim_start_matches("pg_catalog.")))
+                {
                     return Ok(Some(view.oid.to_string()));
                 }
                 self.declare(term::single(&cast.value), &cast.to);
@@ -85,7 +89,10 @@ impl Rewriter<'_, '_> {
             Form::Call(call) if ["to_regclass", "to_regnamespace", "to_regtype"].contains(&call.name.last_part()) => {
                 (call.name.last_part().trim_start_matches("to_"), self.value(slice::from_ref(term), Place::Value)?)
             }
-            Form::Name(_) if term.last_part().starts_with("typ") && views::column_type(term.last_part()) == Some(&Type::REGPROC) => {
+            Form::Name(_)
+                if term.last_part().starts_with("typ")
+                    && views::column_type(term.last_part()) == Some(&Type::REGPROC) =>
+            {
                 ("regproc", self.value(slice::from_ref(term), Place::Value)?)
             }
             _ => return Ok(None),
@@ -129,7 +136,9 @@ fn conversion(to: &TypeName) -> Result<Option<String>> {
         ("numeric", None) => "_pg_numeric($x)".to_owned(),
         ("bytea", _) => "_pg_bytea($x)".to_owned(),
         ("varchar" | "bpchar", Some(length)) => format!("left($x::VARCHAR, {length})"),
-        ("timestamp", Some(1 | 2 | 4 | 5)) => return Err(Error::unsupported("a timestamp has a precision of 0, 3 or 6")),
+        ("timestamp", Some(1 | 2 | 4 | 5)) => {
+            return Err(Error::unsupported("a timestamp has a precision of 0, 3 or 6"));
+        }
         ("bit", Some(_)) => return Err(Error::unsupported("a cast to bit with a length is not supported")),
         (kind, _) if to.is_object_identifier() => format!("_pg_name_or_number(_pg_{kind}_name($x), $x)"),
         _ => return Ok(None),

@@ -12,8 +12,12 @@ const SERIALS: &[&str] = &["bigserial", "serial", "serial2", "serial4", "serial8
 impl Rewriter<'_, '_> {
     pub(super) fn column_definitions(&mut self, statement: &[Term<'_>]) -> Result<()> {
         let Some((verb, rest)) = statement.split_first() else { return Ok(()) };
-        let [table, rest @ ..] = skip(rest, &["or", "replace", "local", "temp", "temporary", "unlogged"]) else { return Ok(()) };
-        let Some((name, rest)) = skip(rest, &["if", "not", "exists", "only"]).split_first().filter(|_| table.is(&["table"])) else {
+        let [table, rest @ ..] = skip(rest, &["or", "replace", "local", "temp", "temporary", "unlogged"]) else {
+            return Ok(());
+        };
+        let Some((name, rest)) =
+            skip(rest, &["if", "not", "exists", "only"]).split_first().filter(|_| table.is(&["table"]))
+        else {
             return Ok(());
         };
         if verb.is(&["create"]) {

@@ -14,7 +14,8 @@ use crate::error::{Error, Result, sqlstate};
 
 /// Functions that are called without parentheses. `user` is left to DuckDB, where it may be a column.
 const NILADIC: &[&str] = &["current_catalog", "current_role", "current_schema", "current_user", "session_user"];
-const JOIN_WORDS: &[&str] = &["anti", "asof", "cross", "full", "inner", "left", "natural", "positional", "right", "semi"];
+const JOIN_WORDS: &[&str] =
+    &["anti", "asof", "cross", "full", "inner", "left", "natural", "positional", "right", "semi"];
 #[rustfmt::skip]
 const CLAUSES: &[&str] = &[
     "except", "fetch", "from", "group", "having", "intersect", "limit", "offset", "order", "qualify", "returning",
@@ -39,14 +40,18 @@ impl Rewriter<'_, '_> {
                 if place != Place::Table {
                     return Ok(Some(name));
                 }
-                let missing = || Error::new(sqlstate::UNDEFINED_TABLE, format!("relation \"{}\" does not exist", parts.join(".")));
+                let missing = || {
+                    Error::new(sqlstate::UNDEFINED_TABLE, format!("relation \"{}\" does not exist", parts.join(".")))
+                };
                 let clause = self.read(views::find(schema, &rest.join(".")).ok_or_else(missing)?)?;
                 let has_alias = next.is_some_and(|next| {
                     next.is(&["as"]) || (matches!(next.form, Form::Name(_) | Form::Call(_)) && !next.is(JOIN_WORDS))
                 });
                 Ok(Some(if has_alias || clause == name { clause } else { format!("{clause} AS {name}") }))
             }
-            (_, [name]) if term.is(NILADIC) => macros::find(name, 0, false).map(|function| self.apply(function, &[], &[])).transpose(),
+            (_, [name]) if term.is(NILADIC) => {
+                macros::find(name, 0, false).map(|function| self.apply(function, &[], &[])).transpose()
+            }
             _ => Ok(None),
         }
     }
@@ -98,7 +103,8 @@ fn select_list(terms: &[Term<'_>]) -> Vec<Range<usize>> {
 /// PostgreSQL's name for an item. None if it has an alias, is a column, or may make several columns.
 fn implicit_name(item: &[Term<'_>]) -> Option<String> {
     let is_star = |at: usize| item.get(at).is_some_and(|term| term.is(&["*"]));
-    let is_expanded = |term: &Term<'_>| term.text.as_bytes().windows(8).any(|word| word.eq_ignore_ascii_case(b"columns("));
+    let is_expanded =
+        |term: &Term<'_>| term.text.as_bytes().windows(8).any(|word| word.eq_ignore_ascii_case(b"columns("));
     if is_star(0) || item.iter().any(|term| term.is(&[".", ":", "as"]) || is_expanded(term)) {
         return None;
     }

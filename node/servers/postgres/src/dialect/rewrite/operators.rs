@@ -23,8 +23,12 @@ impl Rewriter<'_, '_> {
     pub(super) fn operator(&mut self, operator: &Term<'_>, after: &[Term<'_>]) -> Result<usize> {
         let (Form::Keyword(name) | Form::Symbol(name)) = operator.form else { return Ok(0) };
         let (text, taken) = match (name, after) {
-            ("collate", [collation, ..]) if ["default", "c", "posix"].contains(&collation.last_part()) => (String::new(), 1),
-            ("like" | "ilike" | "~~" | "~~*" | "!~~" | "!~~*", _) => return self.like(operator, name, after).map(|()| 0),
+            ("collate", [collation, ..]) if ["default", "c", "posix"].contains(&collation.last_part()) => {
+                (String::new(), 1)
+            }
+            ("like" | "ilike" | "~~" | "~~*" | "!~~" | "!~~*", _) => {
+                return self.like(operator, name, after).map(|()| 0);
+            }
             ("#>" | "#>>", [path, ..]) => {
                 let path = slice::from_ref(path);
                 let steps = match literal::string(path).and_then(|path| literal::elements(&path)) {
@@ -35,7 +39,8 @@ impl Rewriter<'_, '_> {
             }
             (_, [quantifier, array, ..])
                 if quantifier.is(&["any", "some", "all"])
-                    && let Some(elements) = literal::string(slice::from_ref(array)).and_then(|text| literal::elements(&text)) =>
+                    && let Some(elements) =
+                        literal::string(slice::from_ref(array)).and_then(|text| literal::elements(&text)) =>
             {
                 // In a list of IN, constants take the type of the left side.
                 let list = elements.join(", ");
@@ -58,11 +63,16 @@ impl Rewriter<'_, '_> {
             self.replace(operator.span(), name.replace('!', "NOT ").replace("~~*", "ILIKE").replace("~~", "LIKE"))?;
         }
         let is_operand = |term: &Term<'_>| !matches!(term.form, Form::Keyword(_) | Form::Symbol(_));
-        let goes_on = |pair: &&[Term<'_>]| matches!(pair, [part, joint] if is_operand(part) && joint.is(&["||", "->", "->>"]));
+        let goes_on =
+            |pair: &&[Term<'_>]| matches!(pair, [part, joint] if is_operand(part) && joint.is(&["||", "->", "->>"]));
         let joints = after.chunks(2).take_while(goes_on).count();
         let Some((pattern, rest)) = after.split_at_checked(2 * joints + 1) else { return Ok(()) };
-        let is_plain = pattern.iter().step_by(2).all(|term| matches!(term.form, Form::Text) && !term.text.contains('\\'));
-        if is_plain || !pattern.last().is_some_and(is_operand) || rest.first().is_some_and(|next| next.is(&["escape", "collate"])) {
+        let is_plain =
+            pattern.iter().step_by(2).all(|term| matches!(term.form, Form::Text) && !term.text.contains('\\'));
+        if is_plain
+            || !pattern.last().is_some_and(is_operand)
+            || rest.first().is_some_and(|next| next.is(&["escape", "collate"]))
+        {
             return Ok(());
         }
         let end = term::span(pattern).end;
