@@ -4,6 +4,7 @@
 //! Nothing here uses DuckDB's or openraft's crates: the tests see what a user and an operator see.
 
 pub mod admin;
+pub mod alterations;
 pub mod chaos;
 pub mod check;
 pub mod clock;

@@ -17,6 +17,7 @@ use raftduck_wire::http::{Consistency, DdlAnswer, RowsAnswer};
 use tokio::sync::Semaphore;
 use tokio::time::timeout_at;
 
+mod alter;
 mod cache;
 mod computed;
 mod ddl;
@@ -41,6 +42,7 @@ mod system_tables;
 #[cfg(test)]
 mod testkit;
 
+pub(crate) use alter::evolve;
 pub use ddl::{table_info, tables_answer};
 pub use describe::Description;
 pub(crate) use describe::describe;
@@ -183,7 +185,7 @@ impl Execution<'_> {
             // The meta group checks these against the newest catalog.
             ParsedStatement::CreateTable(_)
             | ParsedStatement::Catalog(CatalogStatement::Drop { .. })
-            | ParsedStatement::AddColumn { .. }
+            | ParsedStatement::AlterTable(_)
                 if !self.depends_on_names() =>
             {
                 return self.attempt().await;
@@ -199,7 +201,7 @@ impl Execution<'_> {
             ParsedStatement::ShowTables { .. }
             | ParsedStatement::Describe { .. }
             | ParsedStatement::CreateTable(_)
-            | ParsedStatement::AddColumn { .. }
+            | ParsedStatement::AlterTable(_)
             | ParsedStatement::Catalog(_)
             | ParsedStatement::CreateTableAs(_)
             | ParsedStatement::InsertValues(Insert { columns: None, .. })
@@ -229,9 +231,7 @@ impl Execution<'_> {
         match ParsedStatement::clone(&asked.head) {
             ParsedStatement::CreateTable(head) => ddl::create(self, head).await.map(StatementOutcome::Done),
             ParsedStatement::Catalog(head) => Box::pin(ddl::objects::run(self, head)).await.map(StatementOutcome::Done),
-            ParsedStatement::AddColumn { table, definition, if_not_exists } => {
-                ddl::add_column(self, table, &definition, if_not_exists).await.map(StatementOutcome::Done)
-            }
+            ParsedStatement::AlterTable(head) => Box::pin(alter::run(self, &head)).await.map(StatementOutcome::Done),
             ParsedStatement::InsertValues(head) if !head.is_plain() => {
                 Box::pin(dml::upsert::insert(self, &head, true)).await
             }
@@ -290,7 +290,7 @@ pub(crate) fn required_role(head: &ParsedStatement) -> Role {
         ParsedStatement::CreateTable(_)
         | ParsedStatement::CreateTableAs(_)
         | ParsedStatement::Catalog(_)
-        | ParsedStatement::AddColumn { .. } => Role::Admin,
+        | ParsedStatement::AlterTable(_) => Role::Admin,
     }
 }
 

@@ -18,6 +18,8 @@ use crate::route::Chunk;
 use crate::session::Session;
 use crate::write::{self, Splitter, Target, Write};
 
+mod evolve;
+
 /// Bodies up to this size are parsed on the thread that received them. Passing them to another thread would take
 /// longer.
 const INLINE_BODY_BYTES: usize = 16 << 10;
@@ -29,6 +31,8 @@ const INLINE_ROWS_BYTES: usize = 3 << 19;
 pub struct Options {
     /// Creates the table if it does not exist, with columns that are inferred from the rows.
     pub create: bool,
+    /// Adds and widens columns if the rows need that.
+    pub evolve: bool,
     /// The partition key of a table that is created. Without one, the rows of a request stay together.
     pub partition_key: Option<String>,
     pub on_conflict: OnConflict,
@@ -51,7 +55,10 @@ pub struct Upload<'a> {
 impl Upload<'_> {
     /// Writes the rows to the table of this name.
     pub async fn to_table(&self, name: &str, options: &Options) -> Result<RowsAnswer, Problem> {
-        self.write(options.on_conflict, || self.target(name, options, self.session.bearer().role)).await
+        self.evolving(name, options, || {
+            self.write(options.on_conflict, || self.target(name, options, self.session.bearer().role))
+        })
+        .await
     }
 
     /// Writes the rows to a table that a server defines, partitioned by its first column. Any writer may create it.

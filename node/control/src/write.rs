@@ -91,6 +91,9 @@ pub(crate) enum WriteError {
     /// written.
     #[error("the Idempotency-Key was used for this body by another release, which split its rows differently")]
     SplitDifferently,
+    /// A generated key names a version of the table, and no written part shows that the request is older than the next.
+    #[error("the table was altered since the Idempotency-Key was generated")]
+    Altered,
     /// An earlier attempt of a statement under this key is not known to have finished. The statement would find or make
     /// other rows now.
     #[error("an earlier attempt under the Idempotency-Key has not ended, or was cut short: a part of it may be done")]
@@ -213,6 +216,10 @@ where
     }
 
     let Sent { key: sent_as, outcome } = sent;
+    let is_outdated = outcome.as_ref().is_err_and(|error| error.is_outdated() && !error.may_have_rows());
+    if is_outdated && key.and_then(fingerprint::Fingerprint::of_key).is_some() {
+        return Err(WriteError::Altered.into());
+    }
     // What volatile defaults have drawn is recorded only under a client's key.
     let is_repeatable = || key.is_some() || !draft::positions(&table).any(|position| affects_split(&table, position));
     let appended =

@@ -38,6 +38,9 @@ pub enum QueryError {
     /// The store is shutting down, or needed its file for itself. Another one may answer.
     #[error("the store ended the query for its own work: ask another one")]
     Closing,
+    /// The store has converted this table's rows to a later version.
+    #[error("table {0:?} was altered since the statement was read")]
+    Altered(String),
     /// The store or DuckDB failed.
     #[error("the store failed: {0}")]
     Store(String),

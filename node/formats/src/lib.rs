@@ -8,6 +8,7 @@ mod body;
 mod detect;
 mod encoding;
 mod error;
+mod evolve;
 mod format;
 mod hive;
 mod input;

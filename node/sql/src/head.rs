@@ -25,6 +25,7 @@ mod with;
 pub use conflict::{Conflict, ConflictAction};
 pub use merge::{Match, Merge, MergeAction, MergeClause, MergeValues};
 
+pub use alter::{AlterAction, AlterTable};
 pub use catalog::{CatalogStatement, Commented, Existing};
 pub use sequence::{IdentityColumn, extract_identities};
 
@@ -53,13 +54,7 @@ pub enum ParsedStatement {
     },
     CreateTable(CreateTable),
     Catalog(CatalogStatement),
-    AddColumn {
-        table: ObjectName,
-        /// The column's definition, beginning with its name (`c INTEGER DEFAULT 0`), for a temporary `CREATE TABLE
-        /// x(…)`.
-        definition: String,
-        if_not_exists: bool,
-    },
+    AlterTable(AlterTable),
     CreateTableAs(CreateTable),
     InsertSelect(Insert),
     /// UPDATE, DELETE, TRUNCATE and MERGE.

@@ -88,6 +88,9 @@ pub(crate) struct IngestOptions {
     /// Creates the table if it does not exist, with columns that hold all rows.
     #[arg(long)]
     pub create: bool,
+    /// Adds a column for each new field, and widens columns for larger numbers.
+    #[arg(long)]
+    pub evolve: bool,
     /// The new table's partition key [default: none, and the rows of a request stay together].
     #[arg(long, value_name = "COLUMN", requires = "create")]
     pub partition_key: Option<String>,

@@ -76,7 +76,8 @@ async fn load(options: IngestOptions, client: Client) -> anyhow::Result<()> {
     let (name, is_new) = (options.table.unwrap_or_else(|| "this".to_owned()), existing.is_none());
     let planner = Planner {
         name: name.clone(),
-        table: existing,
+        // New columns need their notations detected, as in a new table.
+        table: existing.filter(|_| !options.evolve),
         options: *options.read,
         max_unpacked: options.max_unpacked.map(|size| size.0),
         skips_bad_rows: options.skip_bad.is_some(),
@@ -107,6 +108,7 @@ async fn load(options: IngestOptions, client: Client) -> anyhow::Result<()> {
         client,
         table: name,
         on_conflict: options.on_conflict.filter(|action| action != "error"),
+        evolves: options.evolve,
         bad,
         notes,
         loaded: AtomicU64::new(0),
@@ -166,6 +168,7 @@ struct Loader {
     client: Client,
     table: String,
     on_conflict: Option<String>,
+    evolves: bool,
     bad: Option<BadRows>,
     notes: Arc<Notes>,
     /// Rows that the server has accepted, and how many of them had been written before.
@@ -193,6 +196,9 @@ impl Loader {
         if file.is_partial && self.created.load(Ordering::Relaxed) {
             // The types are guessed from its beginning. The user's own choice comes later, and wins.
             options.dialect.insert(0, ("lossless", true.to_string()));
+        }
+        if self.evolves {
+            options.dialect.push(("evolve", true.to_string()));
         }
         while !chunk.is_empty() {
             let mut rows = chunk.body()?;
@@ -228,7 +234,7 @@ impl Loader {
                     if problem.code == BAD_REQUEST && problem.detail.contains("unknown field") =>
                 {
                     ensure!(
-                        file.is_standard && !options.dialect.is_empty(),
+                        file.is_standard && !self.evolves && !options.dialect.is_empty(),
                         "{}: this needs a newer gateway: {problem}",
                         file.name
                     );

@@ -1,6 +1,7 @@
 //! Tests of clusters with real processes, from the users' and operators' point of view. They are one program, because
 //! each further one would compile the client and the cluster code again.
 
+mod alter;
 mod bad_input;
 mod catalog;
 mod changes;

@@ -24,7 +24,7 @@ impl From<WriteError> for Problem {
             WriteError::KeyNotRegistered(error) => Self::from(&error),
             WriteError::Split(error) => error.into(),
             WriteError::KeyReused => key_reused(&error.to_string()),
-            WriteError::SplitDifferently => Self::new(Code::KeyReused, error.to_string())
+            WriteError::SplitDifferently | WriteError::Altered => Self::new(Code::KeyReused, error.to_string())
                 .hint("nothing more was written: check which of its rows exist before you send them under a new key"),
             WriteError::Unfinished => Self::new(Code::OutcomeUnknown, error.to_string()).hint(
                 "check what was done, and send the rest under a new key; if that attempt is still running, repeat it",
@@ -42,7 +42,8 @@ impl From<WriteError> for Problem {
                 }
                 // Without the table or the key, the write cannot be completed.
                 let lasting = matches!(problem.code, Code::TableDropped | Code::KeyReused);
-                if error.may_have_rows() && !lasting {
+                let is_incompatible = |why: &Failure| matches!(why, Failure::Final(PermanentFailure::Incompatible(_)));
+                if error.may_have_rows() && !lasting && !error.failed.values().any(is_incompatible) {
                     problem = problem.repeat_under(key);
                 }
                 problem
@@ -106,7 +107,12 @@ fn refused(error: &AppendError, partition: PartitionId, reason: &PermanentFailur
         PermanentFailure::DuplicateKey { .. } if error.may_have_rows() => Problem::new(Code::PartlyWritten, detail),
         PermanentFailure::DuplicateKey { .. } => Problem::new(Code::DuplicateKey, reason.to_string())
             .hint("nothing was written: to replace or skip such rows, use ON CONFLICT, or on_conflict for uploads"),
-        PermanentFailure::TableDropped => Problem::new(Code::TableDropped, detail),
+        PermanentFailure::TableDropped | PermanentFailure::Outdated => Problem::new(Code::TableDropped, detail),
+        PermanentFailure::Incompatible(_) if error.may_have_rows() => Problem::new(Code::PartlyWritten, detail)
+            .hint("check which rows exist, correct the others, and send them under a new key"),
+        PermanentFailure::Incompatible(_) => {
+            Problem::new(Code::BadValue, detail).hint("correct the rows, and send them under a new key")
+        }
         PermanentFailure::Overtaken if error.may_have_rows() => Problem::new(Code::PartlyWritten, detail),
         PermanentFailure::Overtaken => Problem::busy(detail),
         PermanentFailure::DiskFull(_) => Problem::new(Code::DiskFull, detail)

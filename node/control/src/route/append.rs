@@ -113,6 +113,11 @@ struct CallOutcomes {
 }
 
 impl Router {
+    /// The same router with [`WriteMode::if_current`].
+    pub(crate) fn if_current(&self, if_current: bool) -> Self {
+        self.with(WriteMode { if_current, ..self.mode })
+    }
+
     /// Writes all parts. If that fails, the error says which parts are written.
     pub(crate) async fn append(
         &self,
@@ -421,8 +426,10 @@ fn part_result(track: PendingPart) -> PartResult {
     let ignored = if let State::Written(taken) = track.state { taken.ignored } else { 0 };
     let written = match track.state {
         State::Written(taken) => Ok(taken.duplicate),
-        // The rows may have been written before the table was dropped. This does not matter for a part without rows.
-        State::Failed(PermanentFailure::TableDropped) if track.uncertain && track.part.rows > 0 => {
+        // The rows may have been written before the table changed. This does not matter for a part without rows.
+        State::Failed(PermanentFailure::TableDropped | PermanentFailure::Outdated)
+            if track.uncertain && track.part.rows > 0 =>
+        {
             Err(Failure::Unknown)
         }
         // A full store may refuse although an earlier attempt was written, which it has not applied yet.

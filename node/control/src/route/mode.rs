@@ -10,6 +10,8 @@ pub(crate) struct WriteMode {
     pub keeps_keys: bool,
     /// See [`raftduck_model::table_lock`]. 0 without the lock.
     pub lock_owner: u64,
+    /// The catalog may have been outdated when the request arrived, so its rows must not be converted.
+    pub if_current: bool,
 }
 
 impl WriteMode {
@@ -18,7 +20,7 @@ impl WriteMode {
     }
 
     pub(super) fn apply_to(self, part: RowsPart) -> RowsPart {
-        let Self { on_conflict, keeps_keys, lock_owner } = self;
+        let Self { on_conflict, keeps_keys, lock_owner, if_current } = self;
         RowsPart { on_conflict: on_conflict as u32, keeps_keys, lock_owner, ..part }
     }
 }

@@ -17,6 +17,11 @@ pub(crate) enum PermanentFailure {
     KeyUnknown,
     #[error("the table was dropped meanwhile")]
     TableDropped,
+    #[error("the table was altered meanwhile")]
+    Outdated,
+    /// The rows do not convert to the table's newest version.
+    #[error("{0}")]
+    Incompatible(String),
     #[error("another statement changed some of the rows meanwhile")]
     Overtaken,
     #[error("Duplicate key \"{key}\" violates primary key constraint")]

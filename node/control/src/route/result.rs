@@ -70,6 +70,19 @@ impl AppendError {
         self.table_was_dropped() && !self.may_have_rows()
     }
 
+    /// Adds what an earlier attempt with the same parts has written.
+    pub(crate) fn after(mut self, earlier: Self) -> Self {
+        self.written.extend(earlier.written.iter().filter(|partition| self.failed.remove(partition).is_some()));
+        let partly = self.failed.keys().filter(|id| self.partly.contains(id) || earlier.partly.contains(id));
+        self.partly = partly.copied().collect();
+        self
+    }
+
+    /// Whether a part was refused because of [`super::WriteMode::if_current`].
+    pub(crate) fn is_outdated(&self) -> bool {
+        self.failed.values().any(|failure| *failure == Failure::Final(PermanentFailure::Outdated))
+    }
+
     pub(crate) fn table_was_dropped(&self) -> bool {
         self.failed.values().any(|failure| *failure == Failure::Final(PermanentFailure::TableDropped))
     }

@@ -1,6 +1,6 @@
-//! CREATE TABLE, DROP TABLE, ALTER TABLE … ADD COLUMN.
+//! CREATE TABLE, DROP TABLE.
 
-use raftduck_model::catalog::{CatalogOp, Object, ObjectKind, ObjectName, TableChange, View, ViewColumn};
+use raftduck_model::catalog::{CatalogOp, Object, ObjectKind, View, ViewColumn};
 use raftduck_model::hash::body_digest;
 use raftduck_model::meta::{Meta, MetaCommand, MetaReply};
 use raftduck_model::{Column, Distribution, Feature, Table};
@@ -8,7 +8,7 @@ use raftduck_sql::head::{CreateTable, Existing, Placement};
 use raftduck_wire::http::{DdlAnswer, TableColumn, TableInfo, TablesAnswer, ViewInfo};
 use uuid::Uuid;
 
-use super::{Execution, StatementError, definition};
+use super::{Execution, StatementError, StatementRequest, definition};
 use crate::catalog;
 use crate::control::Control;
 use crate::meter::Stage;
@@ -48,26 +48,6 @@ pub(super) fn partition_key(
     place.ok_or_else(none).map(Some)
 }
 
-pub(super) async fn add_column(
-    work: Execution<'_>,
-    table: ObjectName,
-    definition: &str,
-    if_not_exists: bool,
-) -> Result<DdlAnswer, StatementError> {
-    // The line break is for definitions that end in a comment.
-    let columns = columns(work, format!("CREATE TABLE t ({definition}\n)")).await?;
-    let [column] = <[Column; 1]>::try_from(columns)
-        .map_err(|_| StatementError::statement("ADD COLUMN takes one column's definition"))?;
-    let table = work.control.view().meta.resolve(ObjectKind::Table, &table, &work.search_path());
-    let change = TableChange::AddColumn { column, if_not_exists };
-    apply(work, vec![CatalogOp::AlterTable { table, change }], "ALTER TABLE").await
-}
-
-/// Has DuckDB parse the columns of a CREATE TABLE.
-async fn columns(work: Execution<'_>, sql: String) -> Result<Vec<Column>, StatementError> {
-    Ok(work.scratch(move |scratch| scratch.columns_of_create(&sql)).await??)
-}
-
 /// Applies all operations or none. `done` names the statement in the answer.
 pub(super) async fn apply(work: Execution<'_>, ops: Vec<CatalogOp>, done: &str) -> Result<DdlAnswer, StatementError> {
     if ops.is_empty() {
@@ -87,15 +67,19 @@ pub(super) async fn change(work: Execution<'_>, command: MetaCommand, done: &str
         return Err(StatementError::NotReady);
     }
     asked.call.meter.enter(Stage::Run);
-    // The same statement under the same key counts as the same change, whichever gateway receives it.
-    let number = |key: &String| Uuid::from_u64_pair(body_digest(key.as_bytes()).0, body_digest(asked.sql.as_bytes()).0);
-    let reply = catalog::change(control, asked.call.key.as_ref().map(number), command, asked.deadline).await?;
+    let reply = catalog::change(control, request_id(asked), command, asked.deadline).await?;
     let table = match reply {
         MetaReply::Done | MetaReply::Groups { .. } | MetaReply::Values { .. } => None,
         MetaReply::Table { table } => Some(table_info(&table, &control.view().meta)),
     };
     asked.record_plan(control, "ddl");
     Ok(DdlAnswer { done: done.to_owned(), table, elapsed_ms: asked.call.meter.elapsed_ms() })
+}
+
+/// The same statement under the same key counts as the same change, whichever gateway receives it.
+pub(super) fn request_id(asked: &StatementRequest) -> Option<Uuid> {
+    let key = asked.call.key.as_ref()?;
+    Some(Uuid::from_u64_pair(body_digest(key.as_bytes()).0, body_digest(asked.sql.as_bytes()).0))
 }
 
 /// Describes a table for the API, without the number of its rows.

@@ -104,7 +104,7 @@ impl StatementError {
         match self {
             Self::CatalogChanged(_) => CatalogStaleness::Certain,
             Self::Write(WriteError::KeyNotRegistered(error) | WriteError::Append { error, .. })
-                if error.is_of_a_dropped_table() =>
+                if error.is_of_a_dropped_table() || error.is_outdated() && !error.may_have_rows() =>
             {
                 CatalogStaleness::Certain
             }
@@ -305,6 +305,7 @@ impl From<QueryError> for StatementError {
             QueryError::Busy | QueryError::Timeout | QueryError::Memory(_) | QueryError::Unread => {
                 Self::Resources(error.to_string())
             }
+            QueryError::Altered(_) => Self::CatalogChanged(error.to_string()),
             QueryError::Closing | QueryError::Store(_) => Self::Internal(error.to_string()),
         }
     }

@@ -68,8 +68,7 @@ impl Fingerprint {
     }
 }
 
-// Every version of a table adds a column.
-const _: () = assert!(limits::COLUMNS < 1 << VERSION_BITS);
+const _: () = assert!(limits::TABLE_VERSIONS < 1 << VERSION_BITS);
 const _: () = assert!(SPLIT_RULE.ilog2() + VERSION_BITS + BODY_BITS + LAYOUT_BITS < u64::BITS);
 const _: () = assert!(GENERATED_PREFIX.len() + 32 + 1 + 16 <= limits::KEY_BYTES);
 

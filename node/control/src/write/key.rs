@@ -97,7 +97,8 @@ impl KeyedRequest<'_> {
 
     /// Registers the key for the request. Returns the fingerprint that is registered then, which may be an earlier one.
     async fn register(&self, table: &Table, fingerprint: Fingerprint) -> Result<Fingerprint, WriteError> {
-        match self.control.router.register(table, self.marker(table, fingerprint)?, self.deadline).await {
+        let router = self.control.router.if_current(true);
+        match router.register(table, self.marker(table, fingerprint)?, self.deadline).await {
             Ok(_) => Ok(fingerprint),
             Err(error) => registered_in(&error).ok_or_else(|| WriteError::KeyNotRegistered(nothing_written(error))),
         }

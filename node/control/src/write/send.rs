@@ -49,7 +49,17 @@ impl Sender<'_> {
             }
             None => Order::AtOnce,
         };
-        let outcome = self.router.append(table, parts, order, self.deadline).await;
+        // A marker or a written part shows that the request arrived before any later version was acknowledged. Its rows
+        // then count as written before that, and are converted. Otherwise, they have to be parsed again.
+        let has_marker = order == Order::AtOnce && Fingerprint::of_key(&key).is_none();
+        let router = |if_current| self.router.if_current(if_current);
+        let outcome = match router(!has_marker).append(table, parts.clone(), order, self.deadline).await {
+            Err(error) if error.is_outdated() && !error.parts.is_empty() => {
+                let resumed = router(false).append_unprobed(table, parts, Order::AtOnce, self.deadline).await;
+                resumed.map(|appended| Appended { duplicate: false, ..appended }).map_err(|last| last.after(error))
+            }
+            outcome => outcome,
+        };
         Ok(Sent { key, outcome })
     }
 }

@@ -43,7 +43,7 @@ async fn a_partition_that_is_behind_has_the_same_rows_after_snapshots_and_restar
         apply(&store, 1, 4, set_schema(&altered())).await;
         assert_eq!(content(&store).await, ["1|11", "2|22"]);
         let outdated = run(&store, spec("FROM events", &[events()])).await;
-        assert_eq!(outdated.err(), Some(QueryError::Closing));
+        assert_eq!(outdated.err(), Some(QueryError::Altered("events".into())));
     }
 }
 

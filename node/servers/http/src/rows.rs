@@ -17,15 +17,20 @@ pub(super) async fn insert(State(app): State<App>, Names(table): Names<String>, 
     let (session, meter) = (session(&request)?, meter(&request));
     // The core checks this too, but only after the body was read.
     session.bearer().role.require(Role::Write)?;
-    let (described, [create, partition_key, on_conflict]) =
-        Described::of(&request, ["create", "partition_key", "on_conflict"])?;
+    let (described, [create, evolve, partition_key, on_conflict]) =
+        Described::of(&request, ["create", "evolve", "partition_key", "on_conflict"])?;
     let on_conflict = match on_conflict.as_deref() {
         None | Some("error") => OnConflict::Fail,
         Some("replace") => OnConflict::Replace,
         Some("ignore") => OnConflict::Ignore,
         Some(other) => return Err(crate::bad(format!("on_conflict is error, replace or ignore, not {other:?}")).into()),
     };
-    let options = Options { create: files::switch("create", create)?, partition_key, on_conflict };
+    let options = Options {
+        create: files::switch("create", create)?,
+        evolve: files::switch("evolve", evolve)?,
+        partition_key,
+        on_conflict,
+    };
     let key = body::idempotency_key(request.headers())?;
     let (body, mut reservation) = body::read(&app, &mut request, limits::INFLATED_BODY_BYTES).await?;
     meter.plan("rows");
@@ -45,6 +50,7 @@ pub(super) fn about() -> Operation {
         .name("table", "readings", "The table's name")
         .query("on_conflict", "string", "For rows whose primary key is taken: `error`, `replace` or `ignore`")
         .query("create", "boolean", "Creates the table if it does not exist, which requires the role `admin`")
+        .query("evolve", "boolean", "Adds and widens columns if the rows need that, which requires the role `admin`")
         .query(
             "partition_key",
             "string",

@@ -111,7 +111,9 @@ impl ParsedStatement {
             | Self::Catalog(CreateView { name, .. } | CreateMacro { name, .. }) => {
                 name.schema.as_deref().is_some_and(|schema| SchemaName::from(schema).is_temporary_alias())
             }
-            Self::Catalog(Drop { .. } | Rename { .. } | Comment { .. } | CreateIndex { .. }) => true,
+            Self::Catalog(Drop { .. } | Rename { .. } | Comment { .. } | CreateIndex { .. }) | Self::AlterTable(_) => {
+                true
+            }
             _ => false,
         }
     }

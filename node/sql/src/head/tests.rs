@@ -19,7 +19,11 @@ fn shown(sql: &str) -> String {
             format!("drop [{}] {if_exists}", names[0])
         }
         Ok(ParsedStatement::Catalog(statement)) => statement.tag().to_owned(),
-        Ok(ParsedStatement::AddColumn { table, definition, if_not_exists }) => {
+        Ok(ParsedStatement::AlterTable(AlterTable {
+            table,
+            action: AlterAction::Add { definition, if_not_exists },
+            ..
+        })) => {
             format!("add [{table}] {if_not_exists} [{definition}]")
         }
         Ok(ParsedStatement::CreateTableAs(create)) => {
@@ -40,6 +44,7 @@ fn shown(sql: &str) -> String {
             let (others, filter) = (others.as_ref().map(of), filter.as_ref().map(of));
             format!("{with}change [{table}] {alias} [{}] {others:?} {set:?} {filter:?}", of(&target))
         }
+        Ok(ParsedStatement::AlterTable(AlterTable { column, action, .. })) => format!("alter [{column}] {action:?}"),
         Err(HeadError::Refused { what, .. }) => format!("refused {what}"),
         Err(error) => format!("error {error}"),
     }
@@ -69,6 +74,10 @@ fn statements_are_recognised_by_their_first_words() {
         ("create table \"select\" (a int)", "create [select] false Unsaid [CREATE TABLE \"select\" (a int)]"),
         ("DROP TABLE IF EXISTS t", "drop [t] true"),
         ("ALTER TABLE t ADD COLUMN IF NOT EXISTS c INT DEFAULT 0", "add [t] true [c INT DEFAULT 0]"),
+        (
+            "ALTER TABLE t ALTER c TYPE USING f(c, 1) -- why",
+            r#"alter [c] SetType { kind: None, using: Some("f(c, 1)") }"#,
+        ),
         ("ALTER TABLE t ADD c DECIMAL(3,1)", "add [t] false [c DECIMAL(3,1)]"),
         ("INSERT INTO t VALUES (1, ';'), (2, 'x')", "insert [t] None [VALUES (1, ';'), (2, 'x')]"),
         ("INSERT INTO t (a, \"b c\") VALUES (1, 2)", "insert [t] Some([\"a\", \"b c\"]) [VALUES (1, 2)]"),
@@ -226,7 +235,7 @@ fn unsupported_statements_are_refused_by_name() {
             "refused PARTITIONED BY or WITH behind another",
         ),
         ("CREATE TABLE t WITH (fillfactor = 70) AS SELECT 1", "refused this option of a table"),
-        ("ALTER TABLE t DROP COLUMN a", "refused this change of a table"),
+        ("ALTER TABLE t SET SORTED BY (a)", "refused this change of a table"),
         ("DROP TRIGGER v", "refused this DROP"),
         ("EXPLAIN (FORMAT json) SELECT 1", "refused EXPLAIN with options"),
         ("EXPLAIN ANALYZE DELETE FROM t", "refused EXPLAIN of anything but a query"),
@@ -234,9 +243,12 @@ fn unsupported_statements_are_refused_by_name() {
         (" -- nothing", "error the statement is empty"),
         ("SELECT 1; SELECT 2", "error at byte 10: one statement at a time"),
         ("INSERT INTO t VALUES (1); DROP TABLE t", "error at byte 26: one statement at a time"),
-        ("ALTER TABLE t ADD c INT, d INT", "error at byte 23: the end of one column's definition expected"),
+        (
+            "ALTER TABLE t ADD c INT, d INT",
+            "error at byte 23: the end of the statement, which changes one column expected",
+        ),
         ("ALTER TABLE t ADD c INT); DROP TABLE t", "error at byte 26: one statement at a time"),
-        ("ALTER TABLE t ADD c INT) (", "error at byte 23: the end of one column's definition expected"),
+        ("ALTER TABLE t ADD c INT) (", "error at byte 23: a column's definition expected"),
         ("SELECT 'x", "error at byte 7: the end of a quote or comment that begins here expected"),
         ("SELECT \"\"\"x", "error at byte 7: the end of a quote or comment that begins here expected"),
         ("SELECT 1 AS \"\"", "error at byte 12: a name between these quotes expected"),

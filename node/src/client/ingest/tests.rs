@@ -91,6 +91,8 @@ fn a_pipe_is_known_by_its_load_whatever_its_number_is() {
 fn what_failed_is_said_while_more_input_may_come() {
     let (input, mut output) = pipe().unwrap();
     let options = IngestOptions {
+        evolve: false,
+        on_conflict: Default::default(),
         files: vec![format!("/proc/self/fd/{}", input.as_raw_fd()).into()],
         table: Some("t".to_owned()),
         create: true,
@@ -124,6 +126,8 @@ fn what_failed_is_said_while_more_input_may_come() {
 
 fn loader(server: &str, loaded: u64, created: bool) -> Loader {
     Loader {
+        evolves: false,
+        on_conflict: Default::default(),
         client: Client::new(server, ClientConfig::default()).unwrap(),
         table: "t".to_owned(),
         bad: None,

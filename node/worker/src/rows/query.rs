@@ -123,6 +123,7 @@ fn failure(error: &QueryError, damage: &Damage) -> store::QueryError {
         QueryError::Busy | QueryError::Unread => (Code::Resources, Resource::Turn),
         QueryError::Timeout => (Code::Resources, Resource::Time),
         QueryError::Memory(_) => (Code::Resources, Resource::Memory),
+        QueryError::Altered(_) => (Code::CatalogChanged, Resource::Unknown),
         QueryError::Closing => (Code::NotReady, Resource::Unknown),
         // Another store has the rows, and the statement did not cause the damage.
         QueryError::Store(why) if damage.note(why) => (Code::NotReady, Resource::Unknown),

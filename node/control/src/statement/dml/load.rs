@@ -89,6 +89,11 @@ impl Load<'_> {
     ) -> Result<RowsAnswer, StatementError> {
         let Execution { control, asked, .. } = self.work;
         let partitions = control.view().meta.partition_count().ok_or(StatementError::NotReady)?;
+        // Leaders convert these rows if the table is altered, which is only right for a statement that began before.
+        let newest = crate::catalog::newest_view(control, asked.deadline).await?;
+        if newest.meta.tables.get(&self.table.id).is_some_and(|now| now.is_revised_since(self.table.version)) {
+            return Err(StatementError::CatalogChanged("the table was altered meanwhile".to_owned()));
+        }
         let mut record = IdempotencyRecord::new(self.work, self.table, partitions);
         match record.prior_attempt().await? {
             PriorAttempt::Done(rows) => return Ok(asked.rows_answer(self.table, rows, true)),

@@ -1,0 +1,61 @@
+//! Writes rows whose fields may have changed. Rows that fit take the usual path, at no further cost.
+
+use raftduck_wire::http::RowsAnswer;
+use tokio::time::Instant;
+
+use super::{Options, Upload};
+use crate::caller::{Caller, Role};
+use crate::problem::{Code, Problem};
+use crate::statement;
+use crate::write::Target;
+
+impl Upload<'_> {
+    /// Calls `write`, and alters the table for as long as that helps it to accept the rows.
+    pub(super) async fn evolving<F>(
+        &self,
+        name: &str,
+        options: &Options,
+        write: impl Fn() -> F,
+    ) -> Result<RowsAnswer, Problem>
+    where
+        F: Future<Output = Result<RowsAnswer, Problem>>,
+    {
+        let (gateway, bearer) = (self.session.gateway(), self.session.bearer());
+        let catalog_version = || gateway.control.view().meta.catalog_version;
+        loop {
+            let known = catalog_version();
+            let refusal = match write().await {
+                Err(problem) if options.evolve && matches!(problem.code(), Code::NoSuchColumn | Code::BadValue) => {
+                    problem
+                }
+                done => return done,
+            };
+            if Instant::now() >= self.deadline {
+                return Err(Problem::busy("the table was not altered for these rows in time"));
+            }
+            let Target::Table(table) = self.target(name, options, bearer.role).await? else { return Err(refusal) };
+            let parsed_by = gateway.statements.with_defaults(&gateway.control, self.deadline, &table).await?;
+            let (body, room) =
+                (self.body.clone(), gateway.bodies.growing(Caller::Anonymous, self.reservation.bytes())?);
+            let evolve =
+                move || Ok(Some(body.evolve(&parsed_by, &room)?).filter(|wanted| wanted.columns != parsed_by.columns));
+            match gateway.run_blocking(self.reservation.caller(), self.deadline, evolve).await? {
+                Some(wanted) => {
+                    self.session.require(Role::Admin)?;
+                    Box::pin(statement::evolve(
+                        &gateway.control,
+                        &gateway.statements,
+                        bearer,
+                        &table,
+                        &wanted,
+                        self.deadline,
+                    ))
+                    .await?;
+                }
+                // Another request may have altered the table.
+                None if catalog_version() > known => {}
+                None => return Err(refusal),
+            }
+        }
+    }
+}
