@@ -113,6 +113,11 @@ impl Params {
         Self(names.into_iter().filter_map(|name| Some((name.clone(), self.0.get(name)?.clone()))).collect())
     }
 
+    /// A value's kind and text, and the type to which it is cast.
+    pub fn get(&self, name: &str) -> Option<(&LiteralKind, &str, Option<&str>)> {
+        self.0.get(name).map(|value| (&value.kind, value.text.as_str(), value.cast.as_deref()))
+    }
+
     pub fn names(&self) -> impl Iterator<Item = &String> {
         self.0.keys()
     }

@@ -168,6 +168,12 @@ async fn endless_queries_are_read_in_parts_and_cancelled() -> Result<()> {
     assert_eq!(sqlstate(client.batch_execute("FETCH c").await)?, "25P02");
     assert_eq!(sqlstate(client.batch_execute("ROLLBACK; FETCH c").await)?, "34000");
 
+    // More cursors than queries may run at once.
+    for number in 0..40 {
+        client.batch_execute(&format!("DECLARE c{number} CURSOR WITH HOLD FOR FROM range(2)")).await?;
+    }
+    assert_eq!(lines(&client, "FETCH ALL c0; CLOSE ALL").await?, ["0", "1"]);
+
     let rows = client.simple_query_raw(&format!("FROM {ENDLESS}")).await?;
     let mut rows = pin!(rows);
     rows.try_next().await?;

@@ -53,6 +53,8 @@ pub(crate) struct Connection {
     client: Client,
     backend: Backend,
     memory: Memory,
+    /// For rows that cursors read ahead, so that those do not use up the allowance of `memory`.
+    cursor_memory: Memory,
     statements: Named<Arc<Prepared>>,
     /// Portals of Bind messages, and cursors.
     portals: Named<Portal>,
@@ -77,6 +79,7 @@ impl Connection {
         Ok(Self {
             client: Client { socket, key, session: backend.session.clone() },
             memory: Memory::new(backend.session.reserve().map_err(from_core)?),
+            cursor_memory: Memory::new(backend.session.reserve().map_err(from_core)?),
             backend,
             statements: Named::statements(),
             portals: Named::portals(),

@@ -2,8 +2,8 @@
 //! portals and COPY data.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 
+use parking_lot::Mutex;
 use raftduck_formats::MemoryReserver;
 
 use crate::error::{Error, Result, sqlstate};
@@ -14,8 +14,7 @@ const ALLOWANCE_BYTES: usize = 256 << 10;
 #[derive(Clone)]
 pub(crate) struct Memory {
     budget: MemoryReserver,
-    /// Only the connection's own task changes it.
-    used: Arc<AtomicUsize>,
+    used: Arc<Mutex<usize>>,
 }
 
 /// Frees its bytes when it is dropped.
@@ -29,14 +28,19 @@ impl Memory {
         Self { budget, used: Arc::default() }
     }
 
+    pub(crate) fn used(&self) -> usize {
+        *self.used.lock()
+    }
+
     pub(crate) fn reserve(&self, bytes: usize) -> Result<Reservation> {
-        let used = self.used.load(Ordering::Relaxed) + bytes;
+        let mut total = self.used.lock();
+        let used = *total + bytes;
         if used > ALLOWANCE_BYTES && (self.budget)(used - ALLOWANCE_BYTES).is_err() {
             let message = format!("the gateway has no memory for the {used} bytes that this connection needs");
             let hint = "try again later, or close prepared statements and cursors";
             return Err(Error::new(sqlstate::OUT_OF_MEMORY, message).hint(hint));
         }
-        self.used.store(used, Ordering::Relaxed);
+        *total = used;
         Ok(Reservation { memory: self.clone(), bytes })
     }
 }
@@ -44,10 +48,11 @@ impl Memory {
 impl Drop for Reservation {
     fn drop(&mut self) {
         let Memory { budget, used } = &self.memory;
-        let before = used.fetch_sub(self.bytes, Ordering::Relaxed);
-        if before > ALLOWANCE_BYTES {
+        let mut used = used.lock();
+        *used -= self.bytes;
+        if *used + self.bytes > ALLOWANCE_BYTES {
             // The budget can only be released as a whole. If others take it meanwhile, the next reservation fails.
-            let _ = budget(0).and_then(|()| budget((before - self.bytes).saturating_sub(ALLOWANCE_BYTES)));
+            let _ = budget(0).and_then(|()| budget(used.saturating_sub(ALLOWANCE_BYTES)));
         }
     }
 }

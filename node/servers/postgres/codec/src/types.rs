@@ -55,9 +55,7 @@ pub fn of_column(kind: &raftduck_model::ColumnType) -> (u32, i32) {
 
 /// The smallest type that holds all values of the type that DuckDB calls `name`.
 pub fn from_duckdb(name: &str) -> Type {
-    let is_nested = |name: &str| {
-        name.ends_with(']') || ["STRUCT", "TUPLE", "MAP", "UNION"].iter().any(|kind| name.starts_with(kind))
-    };
+    let is_nested = |name: &str| name.ends_with(']') || ["STRUCT", "MAP"].iter().any(|kind| name.starts_with(kind));
     if let Some((item, _)) = name.strip_suffix(']').and_then(|name| name.rsplit_once('['))
         && !is_nested(item)
     {

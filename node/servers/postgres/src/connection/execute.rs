@@ -101,6 +101,7 @@ impl Connection {
                         let (formats, zone) = (portal.formats.as_deref().unwrap_or_default(), self.time_zone());
                         let rows = self.client.send_rows(cursor, limit, formats, &zone).await?;
                         if rows == limit {
+                            cursor.read_ahead(&self.cursor_memory);
                             return self.client.socket.send(PortalSuspended::new());
                         }
                         counted_tag(query.statement.tag(), rows)
@@ -149,7 +150,8 @@ impl Connection {
                 let zone = self.time_zone();
                 State::Done(format!("COPY {}", self.client.copy_out(cursor, options, zone).await?))
             }
-            (Executed::Rows(cursor), Destination::Cursor { name, format, is_held }) => {
+            (Executed::Rows(mut cursor), Destination::Cursor { name, format, is_held }) => {
+                cursor.read_ahead(&self.cursor_memory);
                 let mut declared = Portal::new(prepared.clone(), Vec::new(), Some(vec![*format as i16]), &self.memory)?;
                 (declared.state, declared.is_held) = (State::Open(cursor), *is_held);
                 self.portals.insert(name, declared)?;

@@ -89,18 +89,6 @@ fn valid_values<'a>(array: &'a dyn Array) -> Result<Reader<'a>> {
                 Value::Object(entries.map(|entry| (key(entry), value(entry))).collect())
             })
         }
-        DataType::Union(fields, _) => {
-            let union = array.as_union();
-            let members = fields.iter().map(|(id, field)| Ok((id, field.name(), reader(union.child(id))?)));
-            let members = members.collect::<Result<Vec<_>>>()?;
-            Box::new(move |row| {
-                let member = members.iter().find(|(id, ..)| *id == union.type_id(row));
-                match member.map(|(_, name, read)| (*name, read(union.value_offset(row)))) {
-                    None | Some((_, Value::Null)) => Value::Null,
-                    Some((name, value)) => Value::Object(vec![(Value::Text(name.into()), value)]),
-                }
-            })
-        }
         DataType::Dictionary(..) => {
             let dictionary = array.as_any_dictionary();
             let (key, value) = (reader(dictionary.keys())?, reader(dictionary.values())?);
