@@ -270,6 +270,28 @@ fn a_table_that_every_store_has_and_its_partition_have_this_json() {
     assert_eq!([command, json(&meta)].join("\n"), include_str!("golden/table_everywhere.jsonl").trim_end());
 }
 
+/// From level 8 on. A field that is no longer read would be missing when the text is written again.
+#[test]
+fn a_catalog_and_its_operations_have_this_json() {
+    fn read<T: Serialize + DeserializeOwned + PartialEq + Debug>(text: &str) -> T {
+        let value = serde_json::from_str(text).unwrap();
+        assert_eq!(json(&value), text.trim_end());
+        value
+    }
+    for line in include_str!("golden/catalog_commands.jsonl").lines() {
+        read::<MetaCommand>(line);
+    }
+    read::<MetaReply>(r#"{"is":"values","first":2,"increment":1,"count":2}"#);
+    read::<MetaError>(r#"{"error":"view_exists","name":"v"}"#);
+    read::<MetaError>(r#"{"error":"no_such_schema","name":"s"}"#);
+    read::<MetaError>(r#"{"error":"no_such_column","table":"t","column":"c"}"#);
+    read::<MetaError>(r#"{"error":"level_too_low","needed":9,"cluster":8}"#);
+    let meta: Meta = read(include_str!("golden/catalog.json"));
+    let command = Command { time: LogTime(1_000_000), body: CommandBody::SetSchema(meta.tables[&TableId(1)].clone()) };
+    assert_eq!(hex(&command.encode()), include_str!("golden/set_schema_json.hex").trim_end());
+    assert_eq!(Command::decode(command.encode()).unwrap(), command);
+}
+
 /// From level 6 on.
 #[test]
 fn a_table_that_is_renamed_has_this_json() {

@@ -49,6 +49,31 @@ const LEASED: [&str; 2] = ["held/before", "held/after"];
 /// These are only in the log, since no checkpoint follows them.
 const CHANGES: [&str; 2] = ["DELETE FROM many WHERE n < 0", "UPDATE many SET word = 'changed' WHERE n % 1000 = 7"];
 
+/// What volumes have from [`Feature::Catalog`] on, before the last checkpoint.
+const OBJECTS: [&str; 13] = [
+    "CREATE SCHEMA app",
+    "CREATE TYPE app.mood AS ENUM ('low', 'high')",
+    "CREATE TABLE app.typed (id SERIAL, tz TIMESTAMPTZ, ns TIMESTAMP_NS, j JSON, m MAP(VARCHAR, INTEGER), e app.mood, \
+     a INTEGER[2])",
+    "INSERT INTO app.typed (tz, ns, j, m, e, a) VALUES ('2013-01-02 03:04:05+01', '2013-01-02 03:04:05.123456789', \
+     '[7]', MAP {'k': 8}, 'high', [1, 9])",
+    "CREATE TABLE app.draft (id BIGINT PRIMARY KEY, spare INTEGER, label VARCHAR, score VARCHAR)",
+    "INSERT INTO app.draft VALUES (1, 0, 'one', '1'), (2, 0, 'two', '2')",
+    "ALTER TABLE app.draft DROP COLUMN spare",
+    "ALTER TABLE app.draft RENAME COLUMN label TO name",
+    "ALTER TABLE app.draft RENAME TO users",
+    "CREATE MACRO app.shout(word) AS upper(word)",
+    "CREATE VIEW app.scores AS SELECT id, app.shout(name) AS name, score FROM users",
+    "COMMENT ON VIEW app.scores IS 'kept'",
+    "INSERT OR REPLACE INTO app.users VALUES (1, 'first', '1')",
+];
+/// Their changes after it.
+const OBJECT_CHANGES: [&str; 3] = [
+    "INSERT INTO app.users VALUES (3, 'three', '3')",
+    "ALTER TABLE app.users ALTER score TYPE INTEGER USING score::INTEGER * 10",
+    "INSERT OR REPLACE INTO app.users VALUES (2, 'second', 5)",
+];
+
 /// Queries whose results must equal those of the build that wrote the volume.
 const QUERIES: [&str; 4] = [
     "SELECT * FROM every ORDER BY k",
@@ -76,6 +101,19 @@ async fn answers(client: &Client) -> Value {
         answers.push(json!({"sql": question, "columns": answer["columns"], "rows": answer["rows"]}));
     }
     json!(answers)
+}
+
+async fn check_objects(client: &Client) {
+    let scores = json!([[1, "FIRST", 10], [2, "SECOND", 5], [3, "THREE", 30]]);
+    assert_eq!(rows(client, "FROM app.scores ORDER BY id").await.unwrap(), scores);
+    assert_eq!(rows(client, "SELECT comment FROM duckdb_views()").await.unwrap(), json!([["kept"]]));
+    let typed = "SELECT hour(tz), ns::VARCHAR, j->>0, m['k'], e > 'low'::app.mood, a[2] FROM app.typed";
+    assert_eq!(rows(client, typed).await.unwrap(), json!([[2, "2013-01-02 03:04:05.123456789", "7", 8, true, 9]]));
+    for sql in ["INSERT OR IGNORE INTO app.users (id) VALUES (1), (3)", "INSERT INTO app.typed (e) VALUES ('low')"] {
+        client.insert_sql(&SqlRequest::new(sql), None).await.unwrap();
+    }
+    let counts = "SELECT count(DISTINCT id), (SELECT count(*) FROM app.users) FROM app.typed";
+    assert_eq!(rows(client, counts).await.unwrap(), json!([[2, 3]]));
 }
 
 #[test]
@@ -117,6 +155,11 @@ async fn check_volume_of(level: u32) {
     if Feature::ReplicatedTables.is_at(level) {
         assert_eq!(rows(&client, "SELECT a FROM everywhere").await.unwrap(), json!([[5]]));
     }
+    if Feature::Catalog.is_at(level) {
+        check_objects(&client).await;
+    } else {
+        assert_eq!(client.ddl("CREATE SCHEMA app").await.unwrap_err().code(), Some("not_supported"));
+    }
     assert_eq!(answers(&client).await, expected);
     // Idempotency keys from before and after the last checkpoint are known.
     for (key, from) in [("first", 0), ("second", ROWS)] {
@@ -136,6 +179,7 @@ async fn check_volume_of(level: u32) {
     assert_eq!(counted, json!([[3 * ROWS, (12 * ROWS).to_string()]]));
     assert_eq!(client.value("since").await.unwrap().unwrap().0, "3");
     client.ddl("DROP TABLE new").await.unwrap();
+    client.ddl("UNDROP TABLE new").await.unwrap();
 }
 
 #[tokio::test]
@@ -146,7 +190,7 @@ async fn a_volume_of_this_level_is_written() {
     let config = ClusterConfig { workers: 1, partitions: PARTITIONS, ..ClusterConfig::default() };
     let mut cluster = Cluster::start_with_data(config, |_| Some(data.clone())).await.unwrap();
     let client = cluster.retrying_client().unwrap();
-    for statement in TABLES {
+    for statement in TABLES.into_iter().chain(OBJECTS) {
         let _: Value = client.statement(&SqlRequest::new(statement), None).await.unwrap();
     }
     insert(&client, "first", 0).await;
@@ -163,8 +207,8 @@ async fn a_volume_of_this_level_is_written() {
     cluster.process(Role::Worker(0)).unwrap().terminate().unwrap();
     cluster.restart().await.unwrap();
     insert(&client, "second", ROWS).await;
-    for change in CHANGES {
-        client.insert_sql(&SqlRequest::new(change), None).await.unwrap();
+    for change in CHANGES.into_iter().chain(OBJECT_CHANGES) {
+        let _: Value = client.statement(&SqlRequest::new(change), None).await.unwrap();
     }
     client.put("after", "2", KeyIs::Absent).await.unwrap();
     client.put_with_lease(LEASED[1], "5", LEASE, KeyIs::Absent).await.unwrap();
