@@ -43,6 +43,7 @@ mod system_tables;
 mod testkit;
 
 pub(crate) use alter::evolve;
+pub(crate) use computed::Evaluator;
 pub use ddl::{table_info, tables_answer};
 pub use describe::Description;
 pub(crate) use describe::describe;
@@ -251,6 +252,7 @@ impl Execution<'_> {
             }
             ParsedStatement::Change(head) => change::change(self, head).await,
             ParsedStatement::Select { text, explain } => {
+                let text = if explain.is_none() { self.select_next_values(text).await? } else { text };
                 let expanded = self.expand_pivots(&text).await?;
                 let query = expanded.text().unwrap_or(&text);
                 let answer = timeout_at(asked.deadline, self.select(self.view_for(query), query, explain)).await;

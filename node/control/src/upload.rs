@@ -16,6 +16,7 @@ use crate::meter::Meter;
 use crate::problem::{Code, Problem};
 use crate::route::Chunk;
 use crate::session::Session;
+use crate::statement::Evaluator;
 use crate::write::{self, Splitter, Target, Write};
 
 mod evolve;
@@ -136,6 +137,18 @@ impl Upload<'_> {
             *notes.lock() = noted;
             reserve_encoded(gateway, reservation, length, chunks)
         };
+        if table.has_expressions() {
+            let (caller, room) =
+                (reservation.caller(), gateway.bodies.growing(Caller::Anonymous, reservation.bytes())?);
+            let read = move || Ok((body.read(&table, MESSAGE_BYTES, &room)?, room));
+            let ((rows, noted), room) = gateway.run_blocking(caller, deadline, read).await?;
+            let (control, statements, repeatable) =
+                (&gateway.control, &gateway.statements, self.key.zip(Some(self.digest)));
+            let evaluator =
+                Evaluator { control, statements, table: &splitter.table, caller, room: &room, deadline, repeatable };
+            let rows = evaluator.complete(rows).await?;
+            return finish(gateway.run_blocking(caller, deadline, move || Ok((splitter.split(&rows)?, noted))).await?);
+        }
         if length <= INLINE_BODY_BYTES && body.files.len() == 1 {
             let room: MemoryReserver =
                 Arc::new(|bytes| if bytes > INLINE_ROWS_BYTES { Err(ReserveError::TooLarge) } else { Ok(()) });

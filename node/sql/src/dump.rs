@@ -8,6 +8,7 @@ use raftduck_model::catalog::{
 use raftduck_model::ident::quote;
 use raftduck_model::{Column, Table};
 
+use crate::expression::with_current_names;
 use crate::token::{Token, tokens};
 
 /// A script for the schemas, types, sequences and tables, except temporary ones. Sequences go on where they are now.
@@ -43,12 +44,12 @@ pub fn tables(catalog: &Catalog) -> String {
 
 /// The statements that create one table, with its comments.
 pub fn table(table: &Table, catalog: &Catalog) -> String {
-    let mut lines: Vec<String> = table.columns.iter().map(|one| column(one, catalog)).collect();
+    let mut lines: Vec<String> = table.columns.iter().map(|one| column(one, table, catalog)).collect();
     let key = table.primary_key_positions().into_iter().filter_map(|position| table.columns.get(position));
     if !table.primary_key.is_empty() {
         lines.push(format!("PRIMARY KEY ({})", listed(key.map(|column| &column.name))));
     }
-    lines.extend(table.checks.iter().map(|check| format!("CHECK ({check})")));
+    lines.extend(table.checks.iter().map(|check| format!("CHECK ({})", with_current_names(check, table))));
     let placement = match table.key_column() {
         Some(key) => format!(" PARTITIONED BY ({})", quote(&key.name)),
         None if table.is_replicated() => " WITH (replicated)".to_owned(),
@@ -60,7 +61,7 @@ pub fn table(table: &Table, catalog: &Catalog) -> String {
     format!("CREATE TABLE {name} (\n    {}\n){placement};\n{comment}{of_columns}", lines.join(",\n    "))
 }
 
-fn column(column: &Column, catalog: &Catalog) -> String {
+fn column(column: &Column, table: &Table, catalog: &Catalog) -> String {
     let identity = column.default_expression.as_ref().and_then(|sql| {
         catalog.objects.iter().find_map(|object| match &object.definition {
             Definition::Sequence(own)
@@ -76,7 +77,7 @@ fn column(column: &Column, catalog: &Catalog) -> String {
             let when = if column.is_always_default { "ALWAYS" } else { "BY DEFAULT" };
             format!(" GENERATED {when} AS IDENTITY ({})", options(sequence))
         }
-        (_, Some(sql), ..) => format!(" GENERATED ALWAYS AS ({sql})"),
+        (_, Some(sql), ..) => format!(" GENERATED ALWAYS AS ({})", with_current_names(sql, table)),
         (_, _, Some(sql), _) => format!(" DEFAULT ({sql})"),
         (.., Some(literal)) => format!(" DEFAULT {literal}"),
         _ => String::new(),

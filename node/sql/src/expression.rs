@@ -3,9 +3,9 @@
 
 use std::ops::Range;
 
-use raftduck_model::Table;
 use raftduck_model::catalog::ObjectName;
 use raftduck_model::ident::quote;
+use raftduck_model::{SchemaVersion, Table};
 
 use crate::token::{Kind, Token, tokens};
 
@@ -61,6 +61,31 @@ pub fn sequence_calls(sql: &str) -> Vec<(Range<usize>, ObjectName)> {
     volatile_calls(sql).into_iter().filter_map(named).collect()
 }
 
+/// The statement with a name for each column, if it is a SELECT of nothing but calls of `nextval`.
+pub fn select_of_sequences(sql: &str) -> Option<String> {
+    let calls = Some(sequence_calls(sql)).filter(|calls| !calls.is_empty())?;
+    let tokens = significant(sql);
+    let (_, items) = tokens.split_first().filter(|(first, _)| first.is_word("SELECT"))?;
+    let (mut calls, mut named) = (calls.into_iter(), Vec::new());
+    for item in items.split(|token| token.is_symbol(',')) {
+        let (place, _) =
+            calls.next().filter(|(place, _)| item.first().is_some_and(|first| first.offset == place.start))?;
+        let call = sql.get(place)?;
+        let name = match item.get(4..)? {
+            [] => call.to_owned(),
+            [word, name] if word.is_word("AS") => name.name()?,
+            _ => return None,
+        };
+        named.push(format!("{call} AS {}", quote(&name)));
+    }
+    Some(format!("SELECT {}", named.join(", ")))
+}
+
+/// The text with a value of the same type for each call of `nextval`.
+pub fn without_sequences(sql: &str) -> String {
+    replace(sql, sequence_calls(sql).into_iter().map(|(place, _)| (place, "CAST(1 AS BIGINT)".to_owned())))
+}
+
 fn sequence_name(argument: &Token<'_>) -> Option<ObjectName> {
     let text = argument.text.strip_prefix('\'')?.strip_suffix('\'')?.replace("''", "'");
     let tokens = significant(&text);
@@ -80,17 +105,28 @@ pub(crate) fn leading_name(tokens: &[Token<'_>]) -> Option<(ObjectName, usize)> 
 
 /// The positions of the columns that an expression reads.
 pub fn columns_read(sql: &str, table: &Table) -> Vec<usize> {
-    let mut positions: Vec<usize> =
-        references(sql).iter().filter_map(|(_, name)| Some(table.column(name)?.0)).collect();
+    let mut positions: Vec<usize> = references(&with_current_names(sql, table))
+        .iter()
+        .filter_map(|(_, name)| Some(table.column(name)?.0))
+        .collect();
     positions.sort_unstable();
     positions.dedup();
     positions
 }
 
-/// The expression after a column was renamed.
-pub fn rename_column(sql: &str, from: &str, to: &str) -> String {
-    let found = references(sql).into_iter().filter(|(_, name)| name.eq_ignore_ascii_case(from));
-    replace(sql, found.map(|(place, _)| (place, quote(to).to_string())))
+/// The expression of a generated column or a CHECK, with the names that its columns have now. The catalog holds it as
+/// it was when the table was created.
+pub fn with_current_names(sql: &str, table: &Table) -> String {
+    if !table.is_revised_since(SchemaVersion(1)) {
+        return sql.to_owned();
+    }
+    let first = table.at(SchemaVersion(1));
+    rename(sql, |name| Some(&table.columns.get(table.position_of(first.column_id(first.column(name)?.0))?)?.name))
+}
+
+fn rename<'a>(sql: &str, new: impl Fn(&str) -> Option<&'a str>) -> String {
+    let edit = |(place, name): (_, String)| Some((place, quote(new(&name).filter(|new| *new != name)?).into_owned()));
+    replace(sql, references(sql).into_iter().filter_map(edit))
 }
 
 /// The names that are not those of a function, field, argument or type, in an expression as DuckDB prints it.
@@ -152,6 +188,9 @@ mod tests {
     #[test]
     fn only_columns_are_renamed() {
         let sql = "a(CAST(a AS STRUCT(a INT)), 'a', s.a, f(a := \"A\"))";
-        assert_eq!(rename_column(sql, "a", "b"), "a(CAST(b AS STRUCT(a INT)), 'a', s.a, f(a := b))");
+        assert_eq!(
+            rename(sql, |name| name.eq_ignore_ascii_case("a").then_some("b")),
+            "a(CAST(b AS STRUCT(a INT)), 'a', s.a, f(a := b))"
+        );
     }
 }

@@ -3,13 +3,17 @@
 use std::fs;
 
 use anyhow::{Context, ensure};
-use raftduck_wire::client::Client;
+use raftduck_model::ident;
+use raftduck_wire::client::{Client, ClientError};
+use raftduck_wire::http::SchemaAnswer;
 
 use crate::cli::data::{DumpOptions, Format};
 use crate::client::export;
 use crate::client::shell::{self, Compression};
 
 const SCHEMA: &str = "schema.sql";
+/// Restored after the rows: a view of a table that is gone cannot be created.
+const VIEWS: &str = "views.sql";
 /// Written last, so that a folder without it is known to be incomplete.
 const SCRIPT: &str = "restore.sh";
 /// It ends at the first table that exists already, whose rows would otherwise be doubled.
@@ -29,13 +33,37 @@ pub(crate) async fn run(DumpOptions { folder, timeout, .. }: DumpOptions, client
     let tables = client.tables().await?.tables;
     let mut script = SCRIPT_BEGIN.to_owned();
     for table in &tables {
-        let (file, sql) = (file_name(&table.name), format!("SELECT * FROM {}", shell::sql_name(table)));
+        let generated: Vec<_> = table
+            .columns
+            .iter()
+            .filter(|column| column.generated.is_some())
+            .map(|column| ident::quote(&column.name))
+            .collect();
+        let exclude = if generated.is_empty() { String::new() } else { format!(" EXCLUDE ({})", generated.join(", ")) };
+        let (file, sql) = (file_name(&table.name), format!("SELECT *{exclude} FROM {}", shell::sql_name(table)));
         let written =
             export::write(client.clone(), &sql, &folder.join(&file), Format::Parquet, Compression::None, timeout).await;
         written.with_context(|| format!("table {:?}", table.name))?;
         script += &format!("raftduck ingest ./{} --table={}\n", quoted(&file), quoted(&table.name));
     }
-    fs::write(folder.join(SCHEMA), tables.iter().map(shell::definition).collect::<String>()).with_context(place)?;
+    // Read after the rows, so that sequences go on beyond the values in them.
+    let schema = match client.schema().await {
+        // A gateway of an earlier release has only tables.
+        Err(ClientError::Problem(problem)) if problem.status == 404 => {
+            SchemaAnswer { tables: tables.iter().map(shell::definition).collect(), views: String::new() }
+        }
+        schema => schema?,
+    };
+    let now = client.tables().await?.tables;
+    for table in &tables {
+        let is_kept = now.iter().any(|now| now.name == table.name && now.columns.starts_with(&table.columns));
+        ensure!(is_kept, "table {:?} was altered or dropped meanwhile: dump again", table.name);
+    }
+    fs::write(folder.join(SCHEMA), schema.tables).with_context(place)?;
+    if !schema.views.is_empty() {
+        fs::write(folder.join(VIEWS), schema.views).with_context(place)?;
+        script += &format!("raftduck sql --file {VIEWS}\n");
+    }
     fs::write(folder.join(SCRIPT), script).with_context(place)?;
     eprint_line!("To restore them: sh {}", quoted(&folder.join(SCRIPT).to_string_lossy()));
     Ok(())

@@ -17,8 +17,8 @@ use uuid::Uuid;
 
 use crate::credential::Credential;
 use crate::http::{
-    CancelAnswer, ClusterAnswer, HealthAnswer, Problem, QueriesAnswer, RowsAnswer, TableInfo, TablesAnswer, header,
-    media, path,
+    CancelAnswer, ClusterAnswer, HealthAnswer, Problem, QueriesAnswer, RowsAnswer, SchemaAnswer, TableInfo,
+    TablesAnswer, header, media, path,
 };
 use crate::moment::moment;
 
@@ -181,6 +181,11 @@ impl Client {
 
     pub async fn tables(&self) -> Result<TablesAnswer, ClientError> {
         self.get(self.url(path::TABLES)).await
+    }
+
+    /// The statements that create all that the catalog holds.
+    pub async fn schema(&self) -> Result<SchemaAnswer, ClientError> {
+        self.get(self.url(path::SCHEMA)).await
     }
 
     /// One table, if it exists. Unlike [`Self::table`], this needs no answer from its partitions.

@@ -54,6 +54,7 @@ pub mod path {
     pub const STATEMENTS: &str = "/v1/statements";
     /// All tables.
     pub const TABLES: &str = "/v1/tables";
+    pub const SCHEMA: &str = "/v1/schema";
     /// One table.
     pub const TABLE: &str = "/v1/tables/{table}";
     /// Rows for one table.
@@ -323,9 +324,12 @@ pub struct TableColumn {
     pub kind: String,
     /// False for a NOT NULL column.
     pub nullable: bool,
-    /// The SQL literal for rows that do not set the column. Absent if that is NULL.
+    /// The SQL expression for rows that do not set the column. Absent if that is NULL.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub default: Option<String>,
+    /// The expression of a generated column.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub generated: Option<String>,
 }
 
 /// One table: an element of `GET /v1/tables`, or `GET /v1/tables/{t}`, which adds the row count and the size.
@@ -352,6 +356,9 @@ pub struct TableInfo {
     pub replicated: bool,
     /// The number of partitions that hold the table's rows.
     pub partitions: u32,
+    /// The statement that creates the table, if it has a primary key, a CHECK or a computed column.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub definition: Option<String>,
     /// The table's columns, in order.
     pub columns: Vec<TableColumn>,
     /// The number of rows. Absent if it was not requested, or if a partition did not answer.
@@ -361,6 +368,15 @@ pub struct TableInfo {
     /// if the table is large. Absent if not requested, or if a store did not answer.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bytes: Option<u64>,
+}
+
+/// The answer to `GET /v1/schema`: SQL scripts that create all permanent objects, with their comments.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct SchemaAnswer {
+    /// Schemas, types, sequences and tables.
+    pub tables: String,
+    /// Views and macros.
+    pub views: String,
 }
 
 /// The answer to `GET /v1/tables`.

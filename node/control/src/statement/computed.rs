@@ -11,7 +11,7 @@ use raftduck_formats::MemoryReserver;
 use raftduck_model::catalog::SearchPath;
 use raftduck_model::{BodyDigest, Column, ColumnType, Table};
 use raftduck_rows::{arrow_schema, batch, draft, values};
-use raftduck_sql::expression::{Volatile, columns_read, replace, volatile_calls};
+use raftduck_sql::expression::{Volatile, columns_read, replace, volatile_calls, with_current_names};
 use tokio::time::Instant;
 
 use super::error::internal;
@@ -21,6 +21,7 @@ use crate::caller::Caller;
 use crate::control::Control;
 use crate::write::affects_split;
 
+mod next_values;
 mod volatile;
 
 /// The limits of the rows that DuckDB evaluates at once. Other statements are parsed between two such pieces.
@@ -47,10 +48,10 @@ pub(crate) struct Evaluator<'a> {
 /// Columns that an expression reads.
 type Inputs = Vec<(Column, ArrayRef)>;
 
-impl<'a> Evaluator<'a> {
-    pub(super) fn of_statement(work: Execution<'a>, table: &'a Table) -> Self {
-        let Execution { control, statements, asked, .. } = work;
-        Self {
+impl<'a> Execution<'a> {
+    pub(super) fn evaluator(self, table: &'a Table) -> Evaluator<'a> {
+        let Self { control, statements, asked } = self;
+        Evaluator {
             control,
             statements,
             table,
@@ -60,7 +61,9 @@ impl<'a> Evaluator<'a> {
             repeatable: None,
         }
     }
+}
 
+impl Evaluator<'_> {
     /// # Errors
     /// If an expression fails, or a row violates a constraint. Nothing was written, but sequences may have advanced.
     pub(crate) async fn complete(&self, rows: RecordBatch) -> Result<RecordBatch, StatementError> {
@@ -86,14 +89,22 @@ impl<'a> Evaluator<'a> {
             columns_read(sql, table).into_iter().map(input).collect()
         };
         for (position, sql) in generated_in_order(table) {
-            arrays[position] =
-                self.evaluate(sql, &table.columns[position].kind, inputs(sql, &arrays), count, &mut held).await?;
+            arrays[position] = self
+                .evaluate(
+                    &with_current_names(sql, table),
+                    &table.columns[position].kind,
+                    inputs(sql, &arrays),
+                    count,
+                    &mut held,
+                )
+                .await?;
         }
         for (column, array) in table.columns.iter().zip(&arrays).filter(|(column, _)| column.is_computed()) {
             check_values(column, array)?;
         }
         for sql in &table.checks {
-            let holds = self.evaluate(sql, &ColumnType::Boolean, inputs(sql, &arrays), count, &mut held).await?;
+            let (inputs, sql) = (inputs(sql, &arrays), with_current_names(sql, table));
+            let holds = self.evaluate(&sql, &ColumnType::Boolean, inputs, count, &mut held).await?;
             if let Some(row) = holds.as_boolean().iter().position(|holds| holds == Some(false)) {
                 let row = row as u64 + 1;
                 let detail = format!("row {row}: CHECK constraint failed on table {:?}: {sql}", table.name);

@@ -88,7 +88,8 @@ pub fn table_info(table: &Table, meta: &Meta) -> TableInfo {
         name: column.name.clone(),
         kind: column.kind.to_string(),
         nullable: column.nullable,
-        default: column.default.clone(),
+        default: column.default_sql().map(str::to_owned),
+        generated: column.generated.clone(),
     };
     TableInfo {
         name: meta.path_of(&table.qualified_name()),
@@ -100,6 +101,8 @@ pub fn table_info(table: &Table, meta: &Meta) -> TableInfo {
         replicated: table.is_replicated(),
         partitions: if table.is_replicated() { 1 } else { meta.partitions.len() as u32 },
         columns: table.columns.iter().map(column).collect(),
+        definition: (table.has_expressions() || !table.primary_key.is_empty())
+            .then(|| raftduck_sql::dump::table(table, meta)),
         rows: None,
         bytes: None,
     }
@@ -112,6 +115,7 @@ pub fn tables_answer(meta: &Meta) -> TablesAnswer {
         kind: column.kind.clone(),
         nullable: true,
         default: None,
+        generated: None,
     };
     let view_info = |(object, view): (&Object, &View)| ViewInfo {
         name: object.name.to_string(),

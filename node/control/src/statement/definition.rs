@@ -1,8 +1,9 @@
 //! Reads the definitions of columns and constraints.
 
 use raftduck_model::catalog::{Catalog, CatalogOp, Definition, ObjectKind, QualifiedName, Sequence};
+use raftduck_model::table::ColumnChange;
 use raftduck_model::{Column, Distribution, Table};
-use raftduck_sql::expression::{replace, sequence_calls, volatile_calls};
+use raftduck_sql::expression::{columns_read, replace, sequence_calls, volatile_calls, without_sequences};
 use raftduck_sql::head::{IdentityColumn, extract_identities};
 use raftduck_sql::user_types::expand_columns;
 
@@ -42,6 +43,31 @@ pub(super) async fn read(
         }
     }
     Ok((table, ops))
+}
+
+/// Refuses a change after which the table's expressions could not be evaluated, or would not hold for the stored rows.
+pub(super) fn check_change(table: &Table, name: &str, change: &ColumnChange) -> Result<(), StatementError> {
+    let Some((position, column)) = table.column(name) else { return Ok(()) };
+    let reads = |sql: &String| columns_read(sql, table).contains(&position);
+    let reason = match change {
+        ColumnChange::SetType { .. } | ColumnChange::SetDefault { .. } | ColumnChange::SetNullable { .. }
+            if column.generated.is_some() =>
+        {
+            "it is generated".to_owned()
+        }
+        ColumnChange::Drop | ColumnChange::SetType { .. } => {
+            match table.columns.iter().find(|other| other.generated.as_ref().is_some_and(reads)) {
+                Some(other) => format!("generated column {:?} depends on it", other.name),
+                None if table.checks.iter().any(reads) => "a CHECK constraint depends on it".to_owned(),
+                None => return Ok(()),
+            }
+        }
+        _ => return Ok(()),
+    };
+    Err(StatementError::refused(
+        format!("column {name:?} cannot change, since {reason}"),
+        "copy the rows into a new table",
+    ))
 }
 
 /// The distribution of a table that has a primary key, and says no other.
@@ -88,9 +114,7 @@ async fn check_expressions(work: Execution<'_>, table: &Table) -> Result<(), Sta
             return Err(StatementError::refused(what, "make the expression its DEFAULT, or put it into a view"));
         }
         all.extend(column.generated.clone());
-        all.extend(column.default_expression.as_ref().map(|sql| {
-            replace(sql, sequence_calls(sql).into_iter().map(|(place, _)| (place, "CAST(1 AS BIGINT)".to_owned())))
-        }));
+        all.extend(column.default_expression.as_deref().map(without_sequences));
     }
     if all.is_empty() {
         return Ok(());

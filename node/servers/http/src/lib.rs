@@ -145,6 +145,7 @@ fn routes_with_bodies() -> Routes {
 fn routes_without_bodies() -> Routes {
     Routes::default()
         .get(path::SQL, sql::open, sql::about_open())
+        .get(path::SCHEMA, tables::schema, tables::about_schema())
         .get(path::TABLES, tables::all, tables::about_all())
         .get(path::TABLE, tables::one, tables::about_one())
         .get(path::CLUSTER, cluster::cluster, cluster::about())

@@ -1,4 +1,4 @@
-//! `GET /v1/tables` and `GET /v1/tables/{table}`.
+//! `GET /v1/schema`, `GET /v1/tables` and `GET /v1/tables/{table}`.
 
 use std::time::Duration;
 
@@ -6,7 +6,8 @@ use axum::extract::{Request, State};
 use raftduck_control::caller::Role;
 use raftduck_control::{Code, Problem, table_bytes, table_info, tables_answer};
 use raftduck_model::Table;
-use raftduck_wire::http::{TableInfo, TablesAnswer};
+use raftduck_sql::dump;
+use raftduck_wire::http::{SchemaAnswer, TableInfo, TablesAnswer};
 use tokio::time::timeout;
 
 use super::internal_query::run_query;
@@ -18,6 +19,13 @@ pub(super) async fn all(request: Request) -> Answered {
     let origin = sender(&request)?;
     let meta = origin.session.catalog().await?;
     Ok(json(&tables_answer(&meta)))
+}
+
+pub(super) async fn schema(request: Request) -> Answered {
+    let origin = sender(&request)?;
+    let meta = origin.session.catalog().await?;
+    let write = move || SchemaAnswer { tables: dump::tables(&meta), views: dump::views(&meta) };
+    Ok(json(&tokio::task::spawn_blocking(write).await.map_err(|error| Problem::internal(&error))?))
 }
 
 pub(super) async fn one(State(app): State<App>, Names(name): Names<String>, request: Request) -> Answered {
@@ -46,6 +54,11 @@ async fn count(table: &Table, sender: RequestOrigin) -> Option<u64> {
 pub(super) fn about_all() -> Operation {
     let about = Operation::of(Role::Read, "Lists the tables with their columns");
     about.answers::<TablesAnswer>("By name").fails(&[Code::NotReady, Code::NoLeader])
+}
+
+pub(super) fn about_schema() -> Operation {
+    let about = Operation::of(Role::Read, "Writes the statements that create all schemas, tables and other objects");
+    about.answers::<SchemaAnswer>("Two scripts").fails(&[Code::NotReady, Code::NoLeader])
 }
 
 pub(super) fn about_one() -> Operation {

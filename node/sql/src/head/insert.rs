@@ -17,8 +17,18 @@ impl Parser<'_> {
         if !by_name && self.take("BY") {
             self.expect_word("POSITION")?;
         }
-        if self.is("DEFAULT") {
-            return Err(self.refuse("INSERT … DEFAULT VALUES", "give at least one value"));
+        if with.is_none() && self.take_words(&["DEFAULT", "VALUES"]) {
+            let conflict = if conflict.is_none() { self.on_conflict(&alias)? } else { conflict };
+            let (columns, rows, returning) = (Some(Vec::new()), String::new(), self.returning()?);
+            return self.end(ParsedStatement::InsertValues(Insert {
+                table,
+                alias,
+                columns,
+                by_name,
+                rows,
+                conflict,
+                returning,
+            }));
         }
         // In `(values)`, the word is a column's name. Rows would follow the keyword.
         let ends_name = |token: &Token<'_>| token.is_symbol(')') || token.is_symbol(',');

@@ -8,8 +8,8 @@ use raftduck_wire::http::TableColumn;
 /// The table's columns, if it exists.
 pub(super) async fn find(client: &Client, name: &str) -> anyhow::Result<Option<Table>> {
     let Some(table) = client.definition(name).await? else { return Ok(None) };
-    let column = |TableColumn { name, kind, nullable, default }| {
-        Ok(Column { nullable, default, ..Column::new(name, kind.parse()?) })
+    let column = |TableColumn { name, kind, nullable, default, generated }| {
+        Ok(Column { nullable, default, generated, ..Column::new(name, kind.parse()?) })
     };
     let columns = table.columns.into_iter().map(column).collect::<anyhow::Result<_>>()?;
     Ok(Some(Table {

@@ -50,6 +50,7 @@ pub(super) struct Attempt<'a> {
 
 impl Attempt<'_> {
     pub(super) async fn change(self, column: &str, change: ColumnChange) -> Result<Option<DdlAnswer>, StatementError> {
+        crate::statement::definition::check_change(self.table, column, &change)?;
         let changes_storage = matches!(change, ColumnChange::Drop | ColumnChange::SetType { .. });
         let answer = if change.needs_validation(self.table.require_column(column).map_err(refused)?.1) {
             self.validate_and_commit(column, change).await?

@@ -6,9 +6,10 @@ use std::ops::Range;
 use raftduck_engine::cast_sql;
 use raftduck_model::ident::quote;
 use raftduck_model::{Column, Table};
+use raftduck_rows::draft;
 use raftduck_sql::head::Assignment;
 
-use super::columns::positions;
+use super::columns::{check_settable, positions};
 use crate::statement::StatementError;
 use crate::statement::prepare::spliced::SplicedSql;
 
@@ -35,7 +36,18 @@ impl NewValue {
     pub(super) fn assigned(table: &Table, set: &[Assignment], statement: &str) -> Result<Assignments, StatementError> {
         let names: Vec<String> = set.iter().map(|(name, _)| name.clone()).collect();
         let values = set.iter().map(|(_, value)| Self::of(statement, value));
-        Ok(positions(table, Some(&names))?.into_iter().zip(values).collect())
+        Self::checked(table, positions(table, Some(&names))?.into_iter().zip(values).collect())
+    }
+
+    pub(super) fn checked(table: &Table, set: Assignments) -> Result<Assignments, StatementError> {
+        set.iter()
+            .filter(|(_, value)| !value.is_default())
+            .try_for_each(|(at, _)| check_settable(&table.columns[*at]))?;
+        Ok(set)
+    }
+
+    pub(super) fn is_default(&self) -> bool {
+        matches!(self, Self::Default)
     }
 
     /// Appends the value, cast to the column's type.
@@ -46,15 +58,13 @@ impl NewValue {
         match self {
             Self::Written(value) => sql.push_user(statement, value),
             Self::Generated(value) => sql.push(value),
-            Self::Default => {
-                sql.push(column.default_expression.as_deref().or(column.default.as_deref()).unwrap_or("NULL"))
-            }
+            Self::Default => sql.push(column.default.as_deref().unwrap_or("NULL")),
         };
         sql.push("\n)").push(after);
     }
 }
 
-/// Appends all columns of a changed row, each after a comma. The stored row is named `alias`.
+/// Appends all columns of a changed row's [`draft`], each after a comma. The stored row is named `alias`.
 pub(super) fn push_row(sql: &mut SplicedSql, statement: &str, table: &Table, alias: &str, set: &Assignments) {
     for (position, column) in table.columns.iter().enumerate() {
         sql.push(", ");
@@ -62,5 +72,8 @@ pub(super) fn push_row(sql: &mut SplicedSql, statement: &str, table: &Table, ali
             Some(value) => value.push_to(sql, statement, column),
             None => _ = sql.push(&format!("{}.{}", quote(alias), quote(&column.name))),
         }
+    }
+    for position in draft::positions(table) {
+        sql.push(&format!(", {}", set.get(&position).is_some_and(NewValue::is_default)));
     }
 }

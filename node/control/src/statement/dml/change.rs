@@ -343,7 +343,8 @@ impl<'a> RowChange<'a> {
     }
 
     async fn parts(&self, found: Vec<RecordBatch>, in_steps: bool) -> Result<Vec<PlannedPart>, StatementError> {
-        let (asked, found) = (self.work.asked, FoundRows::read(found, &self.table).await?);
+        let (asked, mut found) = (self.work.asked, FoundRows::read(found, &self.table).await?);
+        found.values = self.work.evaluator(&self.table).complete(found.values).await?;
         let rewrite = RowRewrite {
             table: self.table.clone(),
             deletes: self.deletes(),

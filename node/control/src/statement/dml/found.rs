@@ -7,7 +7,7 @@ use arrow::compute::concat_batches;
 use arrow::datatypes::{UInt32Type, UInt64Type};
 use raftduck_model::table::HIDDEN_COLUMNS;
 use raftduck_model::{PartitionId, Table};
-use raftduck_rows::arrow_schema;
+use raftduck_rows::{arrow_schema, draft};
 use tokio::task::spawn_blocking;
 
 use super::columns::conform;
@@ -33,7 +33,7 @@ pub(super) struct FoundRows {
 }
 
 impl FoundRows {
-    /// Reads a result that has the hidden columns, perhaps followed by the table's, and then perhaps by actions.
+    /// Reads a result that has the hidden columns, perhaps followed by rows or a [`draft`], and then by actions.
     pub(super) async fn read(found: Vec<RecordBatch>, table: &Arc<Table>) -> Result<Self, StatementError> {
         let table = table.clone();
         let read = move || {
@@ -43,7 +43,8 @@ impl FoundRows {
             drop(found);
             let ids =
                 ids(&rows).ok_or_else(|| StatementError::Internal("the rows came without their ids".to_owned()))?;
-            let end = HIDDEN_COLUMNS.len() + table.columns.len();
+            let end =
+                rows.num_columns().min(HIDDEN_COLUMNS.len() + table.columns.len() + draft::positions(&table).count());
             if rows.num_columns() > HIDDEN_COLUMNS.len() {
                 values = conform(&rows.project(&Vec::from_iter(HIDDEN_COLUMNS.len()..end)).map_err(internal)?, &table)?;
             }

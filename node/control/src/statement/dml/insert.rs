@@ -6,6 +6,7 @@
 //! ([`super::insert_select`]). Without a key, only the gateway repeats the write, with the rows that it has evaluated.
 //! It then gives the client no key for repeating the statement.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -16,13 +17,17 @@ use raftduck_model::hash::BodyHasher;
 use raftduck_model::meta::Meta;
 use raftduck_model::{BodyDigest, Table};
 use raftduck_sql::ast::{Expr, Visit};
+use raftduck_sql::expression::sequence_calls;
 use raftduck_sql::{Insert, Params, StatementInfo, Tree, bind, check};
 use raftduck_wire::http::RowsAnswer;
+use tokio::task::spawn_blocking;
 
-use super::columns::{casts_around, conform, positions};
+use super::columns::{casts_around, inserted, positions};
 use super::idempotency::IdempotencyRecord;
 use super::insert_select;
 use crate::route::Chunk;
+use crate::statement::computed::Evaluator;
+use crate::statement::error::internal;
 use crate::statement::prepare::{clock, flat_catalog, resolved};
 use crate::statement::{Execution, StatementError};
 use crate::write::{self, Splitter, Target, Write, WriteError};
@@ -51,7 +56,7 @@ pub(in crate::statement) async fn insert(work: Execution<'_>, head: Insert) -> R
     let Execution { control, asked, .. } = work;
     let meta = control.view().meta.clone();
     let partitions = meta.partition_count().ok_or(StatementError::NotReady)?;
-    let (table, path) = (work.target(&meta, &head.table)?.clone(), work.search_path());
+    let table = work.target(&meta, &head.table)?.clone();
     if asked.call.cut_short {
         IdempotencyRecord::new(work, &table, partitions).check_not_forgotten().await?;
     }
@@ -62,29 +67,16 @@ pub(in crate::statement) async fn insert(work: Execution<'_>, head: Insert) -> R
         meter: asked.call.meter.clone(),
         deadline: asked.deadline,
     };
-    let head = Arc::new(head);
-    let has_volatile_key = Arc::new(AtomicBool::new(false));
+    let (head, has_volatile_key) = (&head, &Arc::new(AtomicBool::new(false)));
     let read = |splitter: Splitter| {
-        let (head, meta, params) = (head.clone(), meta.clone(), asked.params.clone());
-        let (has_volatile_key, path) = (has_volatile_key.clone(), path.clone());
-        let keyed = asked.call.key.is_some();
-        let split = move |scratch: &Scratch| -> Result<Vec<Chunk>, NotWritten> {
-            let table = &splitter.table;
-            let positions = positions(table, head.columns.as_deref())?;
-            let values = Values {
-                sql: &head.rows,
-                path: &path,
-                table,
-                positions: &positions,
-                has_volatile_key: &has_volatile_key,
-            };
-            let rows = values.evaluate(scratch, &meta, &params)?;
-            if keyed && has_volatile_key.load(Ordering::Relaxed) {
-                return Err(NotWritten::Volatile(table.clone(), rows));
+        let (table, keyed, is_volatile) = (splitter.table.clone(), asked.call.key.is_some(), has_volatile_key.clone());
+        let split = move |rows: RecordBatch| -> Result<Vec<Chunk>, NotWritten> {
+            if keyed && is_volatile.load(Ordering::Relaxed) {
+                return Err(NotWritten::Volatile(splitter.table, rows));
             }
             Ok(splitter.split(&rows).map_err(StatementError::from)?)
         };
-        async move { work.scratch(split).await.map_err(StatementError::from)? }
+        async move { with_rows(work, head, &table, has_volatile_key.clone(), split).await? }
     };
     let answer = match write::write(control, write, read).await {
         Ok(answer) => answer,
@@ -105,16 +97,44 @@ pub(in crate::statement) async fn evaluate(
     work: Execution<'_>,
     head: &Insert,
 ) -> Result<(Arc<Table>, RecordBatch), StatementError> {
-    let (meta, head, params) = (work.control.view().meta.clone(), head.clone(), work.asked.params.clone());
+    let meta = work.control.view().meta.clone();
     meta.partition_count().ok_or(StatementError::NotReady)?;
-    let (table, path) = (work.target(&meta, &head.table)?.clone(), work.search_path());
-    let evaluate = move |scratch: &Scratch| {
-        let (positions, has_volatile_key) = (&positions(&table, head.columns.as_deref())?, &AtomicBool::new(false));
-        let rows = Values { sql: &head.rows, path: &path, table: &table, positions, has_volatile_key }
-            .evaluate(scratch, &meta, &params)?;
-        Ok((Arc::new(table), rows))
+    let table = Arc::new(work.target(&meta, &head.table)?.clone());
+    let rows = with_rows(work, head, &table, Arc::default(), |rows| rows).await?;
+    Ok((table, rows))
+}
+
+/// Evaluates the rows, and passes them to `then` on a thread that may block.
+async fn with_rows<T: Send + 'static>(
+    work: Execution<'_>,
+    head: &Insert,
+    table: &Arc<Table>,
+    has_volatile_key: Arc<AtomicBool>,
+    then: impl FnOnce(RecordBatch) -> T + Send + 'static,
+) -> Result<T, StatementError> {
+    let (meta, path, params) = (work.control.view().meta.clone(), work.search_path(), work.asked.params.clone());
+    let (mut sql, mut given) = (head.rows.clone(), positions(table, head.columns.as_deref())?);
+    if given.is_empty() {
+        // DEFAULT VALUES.
+        (sql, given) = ("VALUES (DEFAULT)".to_owned(), positions(table, None)?.into_iter().take(1).collect());
+    }
+    let repeatable = work.asked.call.key.as_deref().map(|key| (key, work.asked.digest()));
+    let evaluator = Evaluator { repeatable, ..work.evaluator(table) };
+    let calls = sequence_calls(&sql);
+    if !calls.is_empty() {
+        has_volatile_key.store(repeatable.is_none(), Ordering::Relaxed);
+        sql = Box::pin(work.with_next_values(&sql, calls, evaluator)).await?;
+    }
+    let target = table.clone();
+    let draft = move |scratch: &Scratch| {
+        Values { sql: &sql, path: &path, table: &target, positions: &given, has_volatile_key: &has_volatile_key }
+            .evaluate(scratch, &meta, &params)
     };
-    work.scratch(evaluate).await?
+    if !table.has_expressions() {
+        return work.scratch(move |scratch| draft(scratch).map(then)).await?;
+    }
+    let rows = evaluator.complete(work.scratch(draft).await??).await?;
+    spawn_blocking(move || then(rows)).await.map_err(internal)
 }
 
 /// A digest that distinguishes the requests under one key. Partitions remember the digests of older gateways, which put
@@ -142,17 +162,24 @@ struct Values<'a> {
 
 impl Values<'_> {
     fn evaluate(&self, scratch: &Scratch, meta: &Meta, params: &Params) -> Result<RecordBatch, StatementError> {
-        let sql = self.bound(scratch, meta, params)?;
+        let mut omitted = BTreeSet::new();
+        let sql = self.bound(scratch, meta, params, &mut omitted)?;
         let (before, after) = casts_around(self.table, self.positions);
         let rows = scratch.evaluate_values(&format!("{before}{sql}{after}"))?;
-        conform(&rows, self.table)
+        inserted(&rows, self.table, |at, row| !self.positions.contains(&at) || omitted.contains(&(at, row)))
     }
 
     /// Replaces parameters and the current time by constants, and adds casts where a column's common type would change
     /// values. The tree is freed before the rows are evaluated, because it takes many times the memory of its text.
-    fn bound(&self, scratch: &Scratch, meta: &Meta, params: &Params) -> Result<String, StatementError> {
+    fn bound(
+        &self,
+        scratch: &Scratch,
+        meta: &Meta,
+        params: &Params,
+        omitted: &mut BTreeSet<(usize, usize)>,
+    ) -> Result<String, StatementError> {
         let json = scratch.parse(self.sql)?;
-        let defaults = cells::with_defaults(scratch, &json, self.table, self.positions)?;
+        let defaults = cells::with_defaults(scratch, &json, self.table, self.positions, omitted)?;
         let has_defaults = defaults.is_some();
         let (mut tree, resolution) = resolved(scratch, &mut defaults.unwrap_or(json), meta, self.path)?;
         let facts = check(&tree, flat_catalog(meta, &resolution).as_ref().unwrap_or(meta))?;
@@ -170,6 +197,7 @@ impl Values<'_> {
     /// Checks that each row has a value for each column, and notes whether the partition key changes with each attempt.
     fn check_rows(&self, tree: &Tree) -> Result<(), StatementError> {
         let key = self.positions.iter().position(|position| Some(*position) == self.table.key());
+        let is_key_generated = self.table.key_column().is_some_and(|key| key.generated.is_some());
         for (cells, number) in tree.rows().iter().zip(1..) {
             if cells.len() != self.positions.len() {
                 return Err(StatementError::Value {
@@ -178,7 +206,9 @@ impl Values<'_> {
                     column: None,
                 });
             }
-            if key.and_then(|key| cells.get(key)).is_some_and(is_volatile) {
+            if key.and_then(|key| cells.get(key)).is_some_and(is_volatile)
+                || is_key_generated && cells.iter().any(is_volatile)
+            {
                 self.has_volatile_key.store(true, Ordering::Relaxed);
             }
         }

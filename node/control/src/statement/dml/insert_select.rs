@@ -23,7 +23,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 use uuid::Uuid;
 
-use super::columns::{casts_around, conform, positions};
+use super::columns::{casts_around, inserted, positions};
 use super::idempotency::{IdempotencyRecord, PriorAttempt};
 use crate::catalog::{self, ChangeError};
 use crate::meter::Stage;
@@ -146,7 +146,7 @@ impl InsertSelect<'_> {
             return Err(StatementError::statement("the table names more columns than its query has"));
         }
         found.iter_mut().zip(&head.aliases).for_each(|((name, _), alias)| name.clone_from(alias));
-        let columns = table_columns(found)?;
+        let columns = table_columns(found, self.reads_time_zones().await?)?;
         let key = ddl::partition_key(control, &head.placement, &columns)?;
         let positions: Vec<usize> = (0..columns.len()).collect();
         let QualifiedName { schema, name } = full.clone();
@@ -331,7 +331,7 @@ impl InsertSelect<'_> {
     /// column.
     async fn typed_rows(&self, table: &Arc<Table>, positions: &[usize]) -> Result<RecordBatch, StatementError> {
         let (before, after) = casts_around(table, positions);
-        conformed(self.rows(&before, &after).await?, table).await
+        conformed(self.work, self.rows(&before, &after).await?, table, positions).await
     }
 
     /// Runs the query within a larger statement.
@@ -344,6 +344,13 @@ impl InsertSelect<'_> {
         Ok(found.map_err(|error| error.map_offset(|offset| sql.user_offset(offset)).shifted(self.offset()))?.0)
     }
 
+    /// Whether the query reads a table that has a TIMESTAMPTZ.
+    async fn reads_time_zones(&self) -> Result<bool, StatementError> {
+        let query = self.work.prepare(self.query, &self.work.view_for(self.query).meta).await?;
+        let is_zoned = |column: &Column| column.kind.contains(&|kind| *kind == raftduck_model::ColumnType::TimestampTz);
+        Ok(query.tables().iter().flat_map(|table| &table.columns).any(is_zoned))
+    }
+
     /// The offset of the query in the statement.
     fn offset(&self) -> usize {
         offset_of(&self.work.asked.sql, self.query)
@@ -351,16 +358,20 @@ impl InsertSelect<'_> {
 }
 
 /// Converts a query's rows to the table's columns.
-async fn conformed(rows: Vec<RecordBatch>, table: &Arc<Table>) -> Result<RecordBatch, StatementError> {
-    let table = table.clone();
-    let work = move || {
-        let all = match rows.first() {
-            Some(first) => concat_batches(&first.schema(), &rows).map_err(internal)?,
-            None => return Ok(RecordBatch::new_empty(arrow_schema::of_table(&table))),
-        };
-        conform(&all, &table)
+async fn conformed(
+    work: Execution<'_>,
+    rows: Vec<RecordBatch>,
+    table: &Arc<Table>,
+    positions: &[usize],
+) -> Result<RecordBatch, StatementError> {
+    let Some(schema) = rows.first().map(RecordBatch::schema) else {
+        return Ok(RecordBatch::new_empty(arrow_schema::of_table(table)));
     };
-    spawn_blocking(work).await.map_err(internal)?
+    let (target, given) = (table.clone(), positions.to_vec());
+    let convert = move || {
+        inserted(&concat_batches(&schema, &rows).map_err(internal)?, &target, |position, _| !given.contains(&position))
+    };
+    work.evaluator(table).complete(spawn_blocking(convert).await.map_err(internal)??).await
 }
 
 /// A unique name for a table that does not have all of its rows yet.
@@ -389,17 +400,17 @@ fn creation_error(error: StatementError) -> StatementError {
 }
 
 /// Table columns for the query's names and types. The names are made distinct, as a join may have equal ones.
-fn table_columns(found: Vec<(String, String)>) -> Result<Vec<Column>, StatementError> {
+fn table_columns(found: Vec<(String, String)>, keeps_zones: bool) -> Result<Vec<Column>, StatementError> {
     let names = distinct(found.iter().map(|(name, _)| name.as_str()));
-    names.into_iter().zip(found).map(|(name, (_, kind))| column(name, &kind)).collect()
+    names.into_iter().zip(found).map(|(name, (_, kind))| column(name, &kind, keeps_zones)).collect()
 }
 
-fn column(name: String, kind: &str) -> Result<Column, StatementError> {
+fn column(name: String, kind: &str, keeps_zones: bool) -> Result<Column, StatementError> {
     let kind = match kind {
         // DuckDB does the same with a column that has only NULLs.
         "\"NULL\"" => "INTEGER",
-        // The rows are written in UTC.
-        "TIMESTAMP WITH TIME ZONE" => "TIMESTAMP",
+        // A statement that earlier releases could run makes the same table as there, with the rows in UTC.
+        "TIMESTAMP WITH TIME ZONE" if !keeps_zones => "TIMESTAMP",
         kind => kind,
     };
     let kind = kind.parse().map_err(|error| {

@@ -15,8 +15,8 @@ use futures::stream;
 use raftduck_model::hash::key_digest;
 use raftduck_model::ident::quote;
 use raftduck_model::{Column, ColumnType, KeyDigest, PartitionId, Table};
-use raftduck_rows::arrow_schema;
 use raftduck_rows::primary_key::PrimaryKeys;
+use raftduck_rows::{arrow_schema, draft};
 use tokio::time::timeout;
 
 use super::assignments::{Assignments, push_row};
@@ -215,12 +215,12 @@ impl Resolver {
         let mut answer = query.run(Execution { asked: &asked, ..work }, stream::iter(pairs)).await?;
         let (found, _) = next_rows(&asked, &mut answer.pieces, usize::MAX).await?;
         let mut found = concat_batches(&answer.schema, &found).map_err(internal)?;
-        if found.num_columns() != 1 + self.table.columns.len() {
+        if found.num_columns() != 1 + self.table.columns.len() + draft::positions(&self.table).count() {
             return Err(not_one_value());
         }
         let positions =
             found.remove_column(0).as_primitive_opt::<UInt32Type>().ok_or_else(not_one_value)?.values().to_vec();
-        Ok((positions, conform(&found, &self.table)?))
+        Ok((positions, work.evaluator(&self.table).complete(conform(&found, &self.table)?).await?))
     }
 }
 

@@ -90,7 +90,9 @@ async fn conflicts(
             (NewValue::assigned(table, set, &work.asked.sql)?, filter.as_ref())
         }
     };
-    let is_replaced = |at| replaced.contains(&at) || key.contains(&at) && !set.contains_key(&at);
+    let is_replaced = |at: usize| {
+        table.columns[at].generated.is_some() || replaced.contains(&at) || key.contains(&at) && !set.contains_key(&at)
+    };
     if filter.is_none() && (0..table.columns.len()).all(is_replaced) {
         return Ok(Conflicts::AtApply(OnConflict::Replace));
     }

@@ -5,6 +5,7 @@ use std::ops::Range;
 
 use raftduck_model::ident::quote;
 use raftduck_model::table::HIDDEN_COLUMNS;
+use raftduck_rows::draft;
 use raftduck_sql::head::{Match, Merge, MergeAction, MergeClause, MergeValues};
 use raftduck_sql::token::{Kind, Token, tokens};
 
@@ -75,6 +76,15 @@ impl RowChange<'_> {
             }
             sql.push(&format!(" END AS \"value {position}\""));
         }
+        for position in draft::positions(&self.table) {
+            sql.push(", CASE");
+            for (clause, set) in clauses {
+                when(sql, clause);
+                let inserts = matches!(clause.action, MergeAction::Insert(_));
+                sql.push(&set.get(&position).map_or(inserts, NewValue::is_default).to_string());
+            }
+            sql.push(&format!(" END AS \"default {position}\""));
+        }
         sql.push(", CASE");
         for (clause, _) in clauses {
             when(sql, clause);
@@ -111,7 +121,7 @@ impl RowChange<'_> {
                 positions.len()
             )));
         }
-        Ok(positions.into_iter().zip(values).collect())
+        NewValue::checked(&self.table, positions.into_iter().zip(values).collect())
     }
 
     async fn source_columns(&self) -> Result<Vec<String>, StatementError> {

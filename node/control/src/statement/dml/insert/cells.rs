@@ -17,23 +17,25 @@ use crate::statement::StatementError;
 const EXACT: usize = 15;
 
 /// Replaces each DEFAULT in parsed VALUES by the column's default. `positions` has the table column of each value in a
-/// row. Returns none if there is no DEFAULT.
+/// row. Returns none if there is no DEFAULT. `omitted` gets the column and row of each: computed ones are still NULL.
 pub(super) fn with_defaults(
     scratch: &Scratch,
     json: &str,
     table: &Table,
     positions: &[usize],
+    omitted: &mut BTreeSet<(usize, usize)>,
 ) -> Result<Option<String>, StatementError> {
     if !DefaultValue::may_be_in(json) {
         return Ok(None);
     }
     let mut tree = Tree::parse(json)?;
     let mut known: BTreeMap<usize, Expr> = BTreeMap::new();
-    for row in tree.rows_mut() {
+    for (number, row) in tree.rows_mut().iter_mut().enumerate() {
         for (cell, position) in row.iter_mut().zip(positions) {
             if !matches!(cell.kind, ExprKind::Default(_)) {
                 continue;
             }
+            omitted.insert((*position, number));
             *cell = match known.entry(*position) {
                 Entry::Occupied(default) => default.get().clone(),
                 Entry::Vacant(position) => {

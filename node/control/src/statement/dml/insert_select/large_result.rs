@@ -50,7 +50,7 @@ impl InsertSelect<'_> {
         let (mut source, mut rest) = (Source::new(work), None::<RecordBatch>);
         loop {
             let (found, end) = asked.unless_cancelled(next_rows(asked, &mut answer, PIECE_BYTES / 2)).await??;
-            let new = conformed(found, table).await?;
+            let new = conformed(work, found, table, positions).await?;
             let rows = concat_batches(new.schema_ref(), rest.iter().chain([&new])).map_err(internal)?;
             // Where a piece ends must not depend on how the rows arrive.
             let mut pieces = slices(&rows, PIECE_BYTES / 2);

@@ -35,7 +35,7 @@ impl InsertSelect<'_> {
         let mut written = 0;
         loop {
             let (found, end) = next_rows(asked, &mut pieces, PIECE_BYTES).await?;
-            written += self.send(&table, &conformed(found, &table).await?).await?.rows;
+            written += self.send(&table, &conformed(self.work, found, &table, positions).await?).await?.rows;
             if end.is_some() {
                 record.mark_done(written, false).await?;
                 return Ok(asked.rows_answer(&table, written, false));

@@ -41,7 +41,7 @@ fn a_failed_create_table_as_says_whether_a_retry_can_help() {
 #[test]
 fn equal_column_names_of_a_join_become_distinct_in_a_new_table() {
     let found = ["id", "v", "ID"].map(|name| (name.to_owned(), "BIGINT".to_owned()));
-    let columns = table_columns(found.into()).unwrap();
+    let columns = table_columns(found.into(), false).unwrap();
     assert_eq!(columns.iter().map(|column| column.name.as_str()).collect::<Vec<_>>(), ["id", "v", "ID_1"]);
 }
 

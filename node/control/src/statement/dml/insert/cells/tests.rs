@@ -9,7 +9,7 @@ fn cast(kind: &str, sql: &str) -> String {
     let table = testkit::table(vec![column]);
     let scratch = Scratch::open().unwrap();
     let json = scratch.parse(sql).unwrap();
-    let json = with_defaults(&scratch, &json, &table, &[0]).unwrap().unwrap_or(json);
+    let json = with_defaults(&scratch, &json, &table, &[0], &mut BTreeSet::new()).unwrap().unwrap_or(json);
     let mut tree = Tree::parse(&json).unwrap();
     let before = tree.clone();
     cast_each(&scratch, &mut tree, &table, &[0]).unwrap();
