@@ -4,13 +4,14 @@ import json
 import sys
 from typing import Any
 
+from flask_appbuilder import Model
 from superset.app import create_app
 
 app = create_app()
 with app.app_context():
     from superset import db, security_manager
 
-    db.create_all()
+    Model.metadata.create_all(db.engine)
     app.appbuilder.add_permissions(update_perms=True)
     security_manager.sync_role_definitions()
     security_manager.add_user("admin", "a", "b", "admin@localhost", security_manager.find_role("Admin"), "admin")
