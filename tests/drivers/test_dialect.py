@@ -18,7 +18,7 @@ VALUES = {
     "sum(x) FILTER (WHERE x > 1)::numeric, max(x::numeric) FROM (VALUES (1.00001)) t(x)": (D("1.00001"),) * 2,
     "CASE WHEN true THEN 1.00001 END::numeric, 1.0000000000000000001e0": (D("1.00001"), D("1.0000000000000000001")),
     r"'\x616263'::bytea, E'\\x00ff'::bytea, 'é\001'::bytea": (b"abc", b"\0\xff", b"\xc3\xa9\1"),
-    r"""lower('\x6162')::bytea, '{"\\x6162"}'::bytea[], '\x6162'::text""": (b"ab", [b"ab"], r"\x6162"),
+    r"""lower('\x6162'::text)::bytea, '{"\\x6162"}'::bytea[], '\x6162'::text""": (b"ab", [b"ab"], r"\x6162"),
     r"encode('\x6162'::bytea, 'hex'), decode('YWI=', 'base64'), E'\u00e9\\u', x'1F'::int": ("6162", b"ab", "é\\u", 31),
     "'abc'::varchar(2), 'abc'::char, 'on'::boolean, 'a' COLLATE pg_catalog.default": ("ab", "a", True, "a"),
     """'{a,"b,c",NULL,"NULL"}'::text[], '{}'::int[]""": (["a", "b,c", None, "NULL"], []),

@@ -104,7 +104,8 @@ fn digits(value: &Value<'_>) -> Option<(i64, i64)> {
                 (number.trim_start_matches(['+', '-', '0']), i64::from(exponent.parse::<i32>().ok()?));
             let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
             let is_number = whole.bytes().chain(fraction.bytes()).all(|byte| byte.is_ascii_digit());
-            is_number.then(|| ((whole.len() as i64 + exponent).max(0), (fraction.len() as i64 - exponent).max(0)))
+            // DuckDB needs room for the digits before the point, even if the exponent moves them behind it.
+            is_number.then(|| (whole.len() as i64 + exponent.max(0), (fraction.len() as i64 - exponent).max(0)))
         }
         _ => None,
     }

@@ -22,9 +22,10 @@ CREATE MACRO _pg_lookup($table, $key, $value) AS SELECT map(list($key), list($va
 
 -- Object identifiers. Each of these takes an oid or a name.
 
+CREATE MACRO _pg_spelling($name) AS lower(regexp_replace($name, '"([^"]*)"|\s*(\.)\s*', '\1\2', 'g'));
 CREATE MACRO _pg_find($kind, $name) AS coalesce(
     TRY_CAST($name AS UINTEGER),
-    _pg_lookup(FROM _pg_names WHERE kind = $kind, spelling, id)[lower(replace($name::VARCHAR, '"', ''))]
+    _pg_lookup(FROM _pg_names WHERE kind = $kind, spelling, id)[_pg_spelling($name::VARCHAR)]
 );
 CREATE MACRO _pg_missing($kind, $name) AS error($kind || ' "' || $name::VARCHAR || '" does not exist');
 CREATE MACRO _pg_find_type($name) AS _pg_find('type', regexp_replace($name::VARCHAR, ' ?\(.*\)', ''));

@@ -5,6 +5,7 @@ mod casts;
 mod columns;
 mod names;
 mod operators;
+mod order;
 
 use std::ops::Range;
 
@@ -94,6 +95,7 @@ impl Rewriter<'_, '_> {
         self.column_definitions(terms)?;
         self.sequence(terms, Place::Other)?;
         self.result_names(terms);
+        self.order_attributes(terms)?;
         let Translation { assignments, inputs, probes, .. } = &self.state.translation;
         let starts_with = |words: &[&str]| terms.first().is_some_and(|first| first.is(words));
         if !assignments.is_empty() && (self.state.has_clauses || !starts_with(&["select"])) {
@@ -170,6 +172,7 @@ impl Rewriter<'_, '_> {
                 Form::Keyword("not" | "or" | "on" | "to") if place == Place::Other && list == place => (place, list),
                 Form::Symbol(",") => (list, list),
                 Form::Keyword(_) | Form::Symbol(_) => (Place::Value, list),
+                _ if at == 0 && term.is(&["table"]) => (Place::Table, list),
                 _ if place == Place::Table => (Place::Other, list),
                 _ => (place, list),
             };

@@ -21,7 +21,7 @@ const KEYWORDS: &[&str] = &[
 ];
 /// Types that need care in `type 'constant'`.
 const CONSTANT_TYPES: &[&str] =
-    &["bytea", "date", "dec", "decimal", "float", "jsonb", "numeric", "regclass", "timestamp"];
+    &["bytea", "date", "dec", "decimal", "float", "jsonb", "numeric", "regclass", "timestamp", "timestamptz"];
 
 pub(super) struct Term<'a> {
     pub form: Form<'a>,

@@ -6,7 +6,7 @@ use pgwire::api::Type;
 use raftduck_postgres_codec::types::Column;
 
 use super::edits::SourceMap;
-use crate::error::Error;
+use crate::error::{Error, sqlstate};
 
 /// How to read constants without a cast that look like `bytea` or like arrays. Only their context gives them a type.
 #[derive(Clone, Copy)]
@@ -46,6 +46,10 @@ impl Translation {
     /// Moves an error's position back into the client's text.
     pub(crate) fn locate(&self, mut error: Error) -> Error {
         error.offset = error.offset.map(|offset| self.source_map.original(offset));
+        // `_pg_missing` can raise its error only as DuckDB's.
+        if self.has_oids && error.message.starts_with("Invalid Input Error: relation \"") {
+            error.sqlstate = sqlstate::UNDEFINED_TABLE;
+        }
         error
     }
 

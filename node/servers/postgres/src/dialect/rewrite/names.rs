@@ -44,9 +44,7 @@ impl Rewriter<'_, '_> {
                     Error::new(sqlstate::UNDEFINED_TABLE, format!("relation \"{}\" does not exist", parts.join(".")))
                 };
                 let clause = self.read(views::find(schema, &rest.join(".")).ok_or_else(missing)?)?;
-                let has_alias = next.is_some_and(|next| {
-                    next.is(&["as"]) || (matches!(next.form, Form::Name(_) | Form::Call(_)) && !next.is(JOIN_WORDS))
-                });
+                let has_alias = next.is_some_and(|next| next.is(&["as"]) || is_alias(next));
                 Ok(Some(if has_alias || clause == name { clause } else { format!("{clause} AS {name}") }))
             }
             (_, [name]) if term.is(NILADIC) => {
@@ -86,6 +84,11 @@ impl Rewriter<'_, '_> {
             self.state.translation.names = items.map(implicit_name).collect();
         }
     }
+}
+
+/// Whether the term after a table is its alias.
+pub(super) fn is_alias(term: &Term<'_>) -> bool {
+    matches!(term.form, Form::Name(_) | Form::Call(_)) && !term.is(JOIN_WORDS)
 }
 
 /// Where the items of the first SELECT are among the terms.
