@@ -33,6 +33,7 @@ use crate::statement::{Execution, StatementError};
 use crate::write::{self, Splitter, Target, Write, WriteError};
 
 mod cells;
+mod plain;
 
 enum NotWritten {
     /// The partition keys change with each attempt, so the client's key cannot identify the rows.
@@ -117,6 +118,9 @@ async fn with_rows<T: Send + 'static>(
     if given.is_empty() {
         // DEFAULT VALUES.
         (sql, given) = ("VALUES (DEFAULT)".to_owned(), positions(table, None)?.into_iter().take(1).collect());
+    }
+    if let Some(rows) = plain::rows(&sql, &params, table, &given) {
+        return Ok(then(rows));
     }
     let repeatable = work.asked.call.key.as_deref().map(|key| (key, work.asked.digest()));
     let evaluator = Evaluator { repeatable, ..work.evaluator(table) };
