@@ -147,7 +147,7 @@ impl Batch<'_> {
         match kind {
             ObjectKind::Table => {
                 let table = self.table(name)?;
-                let renames = table.renames.saturating_add(Feature::Catalog.is_at(self.level).into());
+                let renames = table.renames.saturating_add((to != *name && Feature::Catalog.is_at(self.level)).into());
                 self.put_table(Table { schema: to.schema, name: to.name, renames, ..table })
             }
             _ => {
