@@ -16,7 +16,7 @@ use std::path::PathBuf;
 use arrow::array::RecordBatch;
 use bytes::Bytes;
 use parking_lot::Mutex;
-use raftduck_model::{Column, Table};
+use raftduck_model::Table;
 use serde::de::DeserializeOwned;
 
 use crate::error::{CreateError, ParseError, QueryError, ScratchError};
@@ -120,16 +120,6 @@ impl Scratch {
     /// The columns and constraints of a `CREATE TABLE name (…)`, as DuckDB reads them. The table does not remain.
     pub fn read_definition(&self, sql: &str) -> Result<Table, CreateError> {
         self.ask(|local| local.read_definition(sql), || ScratchRequest::Definition(sql.into()))
-    }
-
-    /// Like [`Self::read_definition`], for columns with nothing but literal defaults and NOT NULL.
-    pub fn columns_of_create(&self, sql: &str) -> Result<Vec<Column>, CreateError> {
-        let table = self.read_definition(sql)?;
-        if table.has_expressions() || !table.primary_key.is_empty() {
-            let what = "adding a PRIMARY KEY, a CHECK, a generated column or a column with a computed DEFAULT".into();
-            return Err(CreateError::Refused { what, advice: "create a table that has it, and copy the rows".into() });
-        }
-        Ok(table.columns)
     }
 
     fn ask<T: DeserializeOwned, E: RequestError>(

@@ -371,7 +371,7 @@ fn a_scratch_in_a_child_process_answers_like_one_in_this_process() {
         assert_eq!(shown(&apart.evaluate_values(sql)), shown(&here.evaluate_values(sql)), "{sql}");
     }
     for sql in ["CREATE TABLE t (a INT NOT NULL, b TEXT DEFAULT 'x')", "CREATE TABLE t (a INT PRIMARY KEY)", "CREATE"] {
-        assert_eq!(shown(&apart.columns_of_create(sql)), shown(&here.columns_of_create(sql)), "{sql}");
+        assert_eq!(shown(&apart.read_definition(sql)), shown(&here.read_definition(sql)), "{sql}");
     }
     let refused = apart.try_plan("SELECT nobody FROM events", &[events()]).unwrap_err();
     assert!(refused.to_string().contains("nobody"), "{refused}");

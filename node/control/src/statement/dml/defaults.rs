@@ -87,7 +87,7 @@ mod tests {
         let sql = "CREATE TABLE t (a INTEGER, b BLOB DEFAULT 'abcd', c VARCHAR[] DEFAULT ['it''s'], \
                    d INTEGER DEFAULT 1.5, e VARCHAR DEFAULT 1e3, f BOOLEAN DEFAULT true, \
                    g DECIMAL(3,1) DEFAULT CAST(1.6 AS INTEGER))";
-        let table = testkit::table(scratch.columns_of_create(sql).unwrap());
+        let table = testkit::table(scratch.read_definition(sql).unwrap().columns);
         let table = write_defaults(&scratch, table).unwrap();
         let rows = raftduck_formats::read(Format::Ndjson, &"{\"a\":1}".into(), &table).unwrap();
         let expected = ["1", "YWJjZA==", "[\"it's\"]", "2", "1000.0", "true", "2.0"];

@@ -70,12 +70,12 @@ fn a_tried_table_leaves_nothing_in_the_instance() {
     let scratch = Scratch::open().unwrap();
     for round in 0..3 {
         scratch.try_table(&table(vec![("id", ColumnType::BigInt)])).unwrap();
-        let columns = scratch.columns_of_create("CREATE TABLE t (a INTEGER)").unwrap();
+        let columns = scratch.read_definition("CREATE TABLE t (a INTEGER)").unwrap().columns;
         assert_eq!(columns.len(), 1, "round {round}");
     }
     // The table exists already when this is refused.
-    assert!(scratch.columns_of_create("CREATE TABLE t (a INTEGER PRIMARY KEY)").is_err());
-    scratch.columns_of_create("CREATE TABLE t (a INTEGER)").unwrap();
+    assert!(scratch.read_definition("CREATE TABLE t (a INTEGER UNIQUE)").is_err());
+    scratch.read_definition("CREATE TABLE t (a INTEGER)").unwrap();
 }
 
 #[tokio::test]
