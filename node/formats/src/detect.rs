@@ -374,7 +374,9 @@ pub fn detect_batches(
     let mut found = Detected::new(Format::Arrow, request.options);
     for (place, field) in schema.fields().iter().enumerate() {
         let Some(name) = request.options.column_name(field.name()) else { continue };
-        if matches!(field.data_type(), DataType::Timestamp(TimeUnit::Nanosecond, _)) {
+        if matches!(field.data_type(), DataType::Timestamp(TimeUnit::Nanosecond, _))
+            && request.target(name) != Some(&ColumnType::TimestampNs)
+        {
             found.notes.push(format!("column {name:?} is in nanoseconds, and keeps microseconds"));
         }
         // Integers that were not read may be of any size.

@@ -52,22 +52,28 @@ async fn every_type_can_be_inserted_in_every_way_and_returned_in_every_format() 
 /// rows to partitions that do not know them.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_retry_writes_each_row_once_although_a_volatile_default_decides_its_partition() -> Result<()> {
-let cluster = Cluster::start_with(ClusterConfig { workers: 1, ..ClusterConfig::default() }).await?;
-let client = cluster.retrying_client()?;
-let keys = ["k UUID DEFAULT uuid()", "k UUID DEFAULT uuidv7()", "k SERIAL", "k TIMESTAMPTZ DEFAULT now()", "r DOUBLE DEFAULT random(), k VARCHAR AS ('k' || r)"];
-let body: String = (1..=200).map(|number| format!("{{\"v\":{number}}}\n")).collect();
-let rows = Rows { body: body.into(), content_type: media::NDJSON };
-let options = RowsOptions { key: Some("once".to_owned()), ..RowsOptions::default() };
-for key in keys {
-client.ddl(&format!("CREATE OR REPLACE TABLE t ({key}, v INTEGER CHECK (v > 0)) PARTITIONED BY (k)")).await?;
-let refused = client.insert("t", &Rows { body: "v\n1\n0\n".into(), content_type: media::CSV }, &options).await;
-ensure!(matches!(&refused, Err(ClientError::Problem(problem)) if problem.row == Some(2)), "{key}: {refused:?}");
-client.insert("t", &rows, &options).await?;
-ensure!(client.insert("t", &rows, &options).await?.duplicate, "{key}");
-let found = client.query(&SqlRequest::new("SELECT count(*), count(k), count(DISTINCT v) FROM t")).await?.rows;
-ensure!(found == [[200, 200, 200]], "{key}: {found:?}");
-}
-Ok(())
+    let cluster = Cluster::start_with(ClusterConfig { workers: 1, ..ClusterConfig::default() }).await?;
+    let client = cluster.retrying_client()?;
+    let keys = [
+        "k UUID DEFAULT uuid()",
+        "k UUID DEFAULT uuidv7()",
+        "k SERIAL",
+        "k TIMESTAMPTZ DEFAULT now()",
+        "r DOUBLE DEFAULT random(), k VARCHAR AS ('k' || r)",
+    ];
+    let body: String = (1..=200).map(|number| format!("{{\"v\":{number}}}\n")).collect();
+    let rows = Rows { body: body.into(), content_type: media::NDJSON };
+    let options = RowsOptions { key: Some("once".to_owned()), ..RowsOptions::default() };
+    for key in keys {
+        client.ddl(&format!("CREATE OR REPLACE TABLE t ({key}, v INTEGER CHECK (v > 0)) PARTITIONED BY (k)")).await?;
+        let refused = client.insert("t", &Rows { body: "v\n1\n0\n".into(), content_type: media::CSV }, &options).await;
+        ensure!(matches!(&refused, Err(ClientError::Problem(problem)) if problem.row == Some(2)), "{key}: {refused:?}");
+        client.insert("t", &rows, &options).await?;
+        ensure!(client.insert("t", &rows, &options).await?.duplicate, "{key}");
+        let found = client.query(&SqlRequest::new("SELECT count(*), count(k), count(DISTINCT v) FROM t")).await?.rows;
+        ensure!(found == [[200, 200, 200]], "{key}: {found:?}");
+    }
+    Ok(())
 }
 
 /// One test table: inserts all types in one form of nesting, in every way.

@@ -14,8 +14,9 @@ use raftduck_model::meta::{MetaCommand, MetaReply};
 use tokio::time::{Instant, timeout_at};
 
 use super::StatementError;
-use crate::catalog;
+use crate::catalog::{self, ChangeError};
 use crate::control::Control;
+use crate::problem::Problem;
 
 /// A sequence is busy after this many reservations, each within `PAUSE` of the one before.
 const BUSY_AFTER: u32 = 32;
@@ -44,6 +45,24 @@ pub(super) fn find<'a>(
     match object.map(|object| (object, &object.definition)) {
         Some((object, Definition::Sequence(sequence))) => Ok((object, *sequence)),
         _ => Err(StatementError::statement(format!("there is no sequence {:?}", name.to_string()))),
+    }
+}
+
+impl Control {
+    /// The catalog with the next value of each sequence. Reservations are not sent to gateways, so it asks for them.
+    pub async fn with_current_sequences(&self, mut known: Catalog) -> Result<Catalog, Problem> {
+        for object in &mut known.objects {
+            let Definition::Sequence(sequence) = object.definition else { continue };
+            let none = MetaCommand::ReserveValues { sequence: object.id, count: 0 };
+            let next = match catalog::change(self, None, none, self.deadline()).await {
+                Ok(MetaReply::Values { first, .. }) => Some(first),
+                // It has no more values.
+                Ok(_) | Err(ChangeError::Refused(_)) => None,
+                Err(error) => return Err(StatementError::from(error).into()),
+            };
+            Arc::make_mut(object).definition = Definition::Sequence(Sequence { next, ..sequence });
+        }
+        Ok(known)
     }
 }
 

@@ -1,5 +1,7 @@
 use raftduck_model::{SchemaVersion, TableId};
 
+use raftduck_model::Column;
+
 use super::*;
 
 #[test]

@@ -3,6 +3,7 @@
 use raftduck_model::catalog::{Catalog, DATABASE, Definition, Object, QualifiedName, SchemaName, View};
 use raftduck_model::ident::quote;
 use raftduck_model::{ColumnType, Table};
+use raftduck_sql::expression::with_current_names;
 use raftduck_sql::token::{Token, tokens};
 use serde_json::{Map, Value, json};
 
@@ -113,7 +114,7 @@ impl<'a> Lister<'a> {
             let fields = json!({
                 "column_default": column.default_sql(), "is_nullable": self.flag(column.nullable, ["NO", "YES"]),
                 "is_generated": self.flag(column.generated.is_some(), ["NEVER", "ALWAYS"]),
-                "generation_expression": column.generated,
+                "generation_expression": column.generated.as_ref().map(|sql| with_current_names(sql, table)),
             });
             let common = self.column(position, &column.name, &column.kind.to_string(), column.comment.as_deref());
             with(with(self.of_table(table), common), fields)
@@ -156,6 +157,7 @@ impl<'a> Lister<'a> {
             add("PRIMARY KEY", "pkey", key, text, None);
         }
         for check in &table.checks {
+            let check = &with_current_names(check, table);
             let named =
                 tokens(check).iter().filter_map(Token::name).filter_map(|name| Some(table.column(&name)?.0)).collect();
             add("CHECK", "check", named, format!("CHECK({check})"), Some(check));
