@@ -11,6 +11,7 @@ use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, OnceLock};
 
 use raftduck_engine::{FairQueue, Scratch};
+use raftduck_model::catalog::Definition;
 use raftduck_sql::head::CatalogStatement;
 use raftduck_sql::{Insert, ParsedStatement};
 use raftduck_wire::http::{Consistency, DdlAnswer, RowsAnswer};
@@ -204,6 +205,8 @@ impl Execution<'_> {
             | ParsedStatement::CreateTable(_)
             | ParsedStatement::AlterTable(_)
             | ParsedStatement::Catalog(_)
+            | ParsedStatement::CreateSequence { .. }
+            | ParsedStatement::CreateType { .. }
             | ParsedStatement::CreateTableAs(_)
             | ParsedStatement::InsertValues(Insert { columns: None, .. })
             | ParsedStatement::InsertSelect(Insert { columns: None, .. }) => true,
@@ -231,6 +234,17 @@ impl Execution<'_> {
         // Writes have deadlines of their own, and their errors say what was written. Queries just end at the deadline.
         match ParsedStatement::clone(&asked.head) {
             ParsedStatement::CreateTable(head) => ddl::create(self, head).await.map(StatementOutcome::Done),
+            ParsedStatement::CreateSequence { name, sequence, existing } => {
+                Box::pin(ddl::create_object(self, &name, Definition::Sequence(sequence), existing))
+                    .await
+                    .map(StatementOutcome::Done)
+            }
+            ParsedStatement::CreateType { name, sql, existing } => {
+                let kind = Box::pin(definition::named_type(self, &name, &sql)).await?;
+                Box::pin(ddl::create_object(self, &name, Definition::Type { kind }, existing))
+                    .await
+                    .map(StatementOutcome::Done)
+            }
             ParsedStatement::Catalog(head) => Box::pin(ddl::objects::run(self, head)).await.map(StatementOutcome::Done),
             ParsedStatement::AlterTable(head) => Box::pin(alter::run(self, &head)).await.map(StatementOutcome::Done),
             ParsedStatement::InsertValues(head) if !head.is_plain() => {
@@ -292,6 +306,8 @@ pub(crate) fn required_role(head: &ParsedStatement) -> Role {
         ParsedStatement::CreateTable(_)
         | ParsedStatement::CreateTableAs(_)
         | ParsedStatement::Catalog(_)
+        | ParsedStatement::CreateSequence { .. }
+        | ParsedStatement::CreateType { .. }
         | ParsedStatement::AlterTable(_) => Role::Admin,
     }
 }

@@ -54,6 +54,16 @@ pub enum ParsedStatement {
     },
     CreateTable(CreateTable),
     Catalog(CatalogStatement),
+    CreateSequence {
+        name: ObjectName,
+        sequence: raftduck_model::catalog::Sequence,
+        existing: Existing,
+    },
+    CreateType {
+        name: ObjectName,
+        sql: String,
+        existing: Existing,
+    },
     AlterTable(AlterTable),
     CreateTableAs(CreateTable),
     InsertSelect(Insert),

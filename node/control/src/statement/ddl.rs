@@ -1,6 +1,6 @@
 //! CREATE TABLE, DROP TABLE.
 
-use raftduck_model::catalog::{CatalogOp, Object, ObjectKind, View, ViewColumn};
+use raftduck_model::catalog::{CatalogOp, Definition, Object, ObjectKind, ObjectName, View, ViewColumn};
 use raftduck_model::hash::body_digest;
 use raftduck_model::meta::{Meta, MetaCommand, MetaReply};
 use raftduck_model::{Column, Distribution, Feature, Table};
@@ -46,6 +46,19 @@ pub(super) fn partition_key(
     let none =
         || StatementError::statement(format!("PARTITIONED BY names {name:?}, which is not a column of the table"));
     place.ok_or_else(none).map(Some)
+}
+
+/// CREATE SEQUENCE and CREATE TYPE.
+pub(super) async fn create_object(
+    work: Execution<'_>,
+    name: &ObjectName,
+    definition: Definition,
+    existing: Existing,
+) -> Result<DdlAnswer, StatementError> {
+    let (name, kind) = (work.new_name(name).await?, definition.kind());
+    let drop = work.replacing(kind, &name, existing);
+    let create = CatalogOp::Create { name, definition, if_not_exists: existing == Existing::Keep };
+    apply(work, drop.into_iter().chain([create]).collect(), &format!("create {kind}").to_ascii_uppercase()).await
 }
 
 /// Applies all operations or none. `done` names the statement in the answer.

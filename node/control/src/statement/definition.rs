@@ -1,8 +1,9 @@
 //! Reads the definitions of columns and constraints.
 
-use raftduck_model::catalog::{Catalog, CatalogOp, Definition, ObjectKind, QualifiedName, Sequence};
+use raftduck_model::catalog::{Catalog, CatalogOp, Definition, ObjectKind, ObjectName, QualifiedName, Sequence};
+use raftduck_model::column::TypeError;
 use raftduck_model::table::ColumnChange;
-use raftduck_model::{Column, Distribution, Table};
+use raftduck_model::{Column, ColumnType, Distribution, Table};
 use raftduck_sql::expression::{columns_read, replace, sequence_calls, volatile_calls, without_sequences};
 use raftduck_sql::head::{IdentityColumn, extract_identities};
 use raftduck_sql::user_types::expand_columns;
@@ -68,6 +69,23 @@ pub(super) fn check_change(table: &Table, name: &str, change: &ColumnChange) -> 
         format!("column {name:?} cannot change, since {reason}"),
         "copy the rows into a new table",
     ))
+}
+
+/// Reads what follows `CREATE TYPE name AS`.
+pub(super) async fn named_type(
+    work: Execution<'_>,
+    name: &ObjectName,
+    sql: &str,
+) -> Result<ColumnType, StatementError> {
+    let is_word = name.name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
+    if is_word && !matches!(name.name.parse::<ColumnType>(), Err(TypeError::Unknown(_))) {
+        return Err(StatementError::statement(format!("type {:?} exists already: it is built in", name.name)));
+    }
+    let (table, _) = read(work, &QualifiedName::main("t"), &format!("CREATE TABLE t (value {sql}\n)")).await?;
+    match table.columns.as_slice() {
+        [only] if *only == Column::new("value", only.kind.clone()) && table.checks.is_empty() => Ok(only.kind.clone()),
+        _ => Err(StatementError::statement("CREATE TYPE takes one type, without a default or a constraint")),
+    }
 }
 
 /// The distribution of a table that has a primary key, and says no other.

@@ -108,6 +108,8 @@ impl ParsedStatement {
         match self {
             Self::CreateTable(CreateTable { name, .. })
             | Self::CreateTableAs(CreateTable { name, .. })
+            | Self::CreateSequence { name, .. }
+            | Self::CreateType { name, .. }
             | Self::Catalog(CreateView { name, .. } | CreateMacro { name, .. }) => {
                 name.schema.as_deref().is_some_and(|schema| SchemaName::from(schema).is_temporary_alias())
             }

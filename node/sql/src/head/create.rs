@@ -10,8 +10,6 @@ use super::{CreateTable, Existing, HeadError, ParsedStatement, Placement};
 const NOT_CREATED: &[(&str, &str)] = &[
     ("RECURSIVE", "put WITH RECURSIVE into the view's query"),
     ("UNIQUE", "give the table a PRIMARY KEY"),
-    ("SEQUENCE", "let the client make the ids, a UUID for example"),
-    ("TYPE", "use a STRUCT, or VARCHAR in the place of an ENUM"),
     ("SECRET PERSISTENT", "there is no external access"),
     ("TRIGGER", "let the client do it"),
     ("DATABASE", "all tables are in one catalog"),

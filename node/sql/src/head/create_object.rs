@@ -62,6 +62,18 @@ impl Parser<'_> {
         } else if self.take("MACRO") || self.take("FUNCTION") {
             let (name, existing) = self.new_name(modifiers)?;
             CatalogStatement::CreateMacro { name, definition: self.macro_definition()?, existing }
+        } else if self.take("SEQUENCE") {
+            let (name, existing) = self.new_name(modifiers)?;
+            let sequence = self.sequence_options()?;
+            return self.end(ParsedStatement::CreateSequence { name, sequence, existing }).map(Some);
+        } else if self.take("TYPE") {
+            let (name, existing) = self.new_name(modifiers)?;
+            self.expect_word("AS")?;
+            if self.is("ENUM") && (Self { at: self.at + 1, ..*self }).is_query() {
+                return Err(self.refuse("an ENUM from a query", "list its labels"));
+            }
+            let sql = self.text_until("a type", |_| false)?;
+            return Ok(Some(ParsedStatement::CreateType { name, sql, existing }));
         } else if self.take("INDEX") {
             while self.peek().is_some() && !self.take("ON") {
                 self.at += 1;

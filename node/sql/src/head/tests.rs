@@ -18,6 +18,9 @@ fn shown(sql: &str) -> String {
         Ok(ParsedStatement::Catalog(CatalogStatement::Drop { names, if_exists, .. })) => {
             format!("drop [{}] {if_exists}", names[0])
         }
+        Ok(ParsedStatement::CreateSequence { name, .. } | ParsedStatement::CreateType { name, .. }) => {
+            format!("create {name}")
+        }
         Ok(ParsedStatement::Catalog(statement)) => statement.tag().to_owned(),
         Ok(ParsedStatement::AlterTable(AlterTable {
             table,
