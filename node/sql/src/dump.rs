@@ -127,7 +127,7 @@ fn view_or_macro(object: &Object) -> Option<String> {
             let create = |name: &str| format!("CREATE VIEW {name}{aliases} AS {}\n;\n", view.sql);
             let path: Vec<String> =
                 view.path.iter().filter(|schema| !schema.is_temporary()).map(ToString::to_string).collect();
-            let create = if view.path.iter().all(|schema| schema.is_main()) {
+            let create = if view.path.iter().all(|schema| schema.is_main() || *schema == object.name.schema) {
                 create(&name)
             } else {
                 format!(
@@ -142,7 +142,7 @@ fn view_or_macro(object: &Object) -> Option<String> {
         Definition::Macro(Macro { is_table, overloads }) => {
             let table = if *is_table { " TABLE" } else { "" };
             let overload = |MacroOverload { parameters, body }: &MacroOverload| {
-                format!("({}) AS{table} ({body}\n)", parameters.iter().map(parameter).collect::<Vec<_>>().join(", "))
+                format!("({}) AS{table} {body}\n", parameters.iter().map(parameter).collect::<Vec<_>>().join(", "))
             };
             let overloads = overloads.iter().map(overload).collect::<Vec<_>>().join(", ");
             Some(format!(
