@@ -205,7 +205,15 @@ pub(crate) async fn text(store: &Store, sql: &str, tables: &[Table]) -> Vec<Stri
     let options = FormatOptions::default().with_null("NULL");
     let mut lines = Vec::new();
     for batch in batches {
-        let columns = batch.columns().iter().map(|column| ArrayFormatter::try_new(column, &options).unwrap());
+        // Arrow knows no names of time zones.
+        let printable = |column: &arrow::array::ArrayRef| match column.data_type() {
+            arrow::datatypes::DataType::Timestamp(_, Some(_)) => {
+                arrow::compute::cast(column, &arrow::datatypes::DataType::Int64).unwrap()
+            }
+            _ => column.clone(),
+        };
+        let columns: Vec<_> = batch.columns().iter().map(printable).collect();
+        let columns = columns.iter().map(|column| ArrayFormatter::try_new(column, &options).unwrap());
         let columns: Vec<_> = columns.collect();
         for row in 0..batch.num_rows() {
             lines.push(columns.iter().map(|column| column.value(row).to_string()).collect::<Vec<_>>().join("|"));

@@ -47,16 +47,6 @@ pub(crate) fn all_types() -> (Table, RecordBatch) {
                 "'80000000-0000-0000-0000-000000000001'",
             ],
         ),
-        (TimestampTz, ["'infinity'", "'0001-01-01'", "'2024-02-29 01:02:03.000004+02'", "'-infinity'"]),
-        (TimestampNs, ["'infinity'", "'1677-09-22'", "'2024-02-29 01:02:03.000000004'", "'-infinity'"]),
-        (Json, ["'null'", "' [1, NaN,] '", "'{\"a\": \"é\"}'", "'\"a\"'"]),
-        (Enum(vec!["z".into(), "it's".into(), String::new()]), ["'z'", "'it''s'", "''", "'z'"]),
-        (Array(Box::new(Float), 2), ["[1, 2]", "[NULL, 1]", "[NULL, NULL]", "[0, 0]"]),
-        ("ENUM('b', 'a')[1][]".parse().unwrap(), ["[]", "[['a'], NULL]", "[[NULL]]", "[['b']]"]),
-        (
-            "MAP(VARCHAR, INTERVAL[])".parse().unwrap(),
-            ["MAP {}", "MAP {'a': NULL}", "MAP {'b': ['1 day'], 'a': []}", "MAP {'': [NULL]}"],
-        ),
         (List(Box::new(Integer)), ["[]", "[1, NULL, 3]", "range(3000)::INTEGER[]", "[NULL]"]),
         (List(Box::new(Uuid)), ["[]", "['123e4567-e89b-12d3-a456-426614174000', NULL]", "[NULL]", "[]"]),
         (List(Box::new(List(Box::new(Varchar)))), ["[]", "[['a', NULL], NULL, []]", "[[]]", "[['b']]"]),
@@ -77,6 +67,16 @@ pub(crate) fn all_types() -> (Table, RecordBatch) {
         (
             List(Box::new(Struct(vec![("x".into(), Boolean), ("y".into(), Double)]))),
             ["[]", "[{'x': true, 'y': 1.5}, NULL, {'x': NULL, 'y': NULL}]", "[NULL]", "[{'x': false, 'y': 'nan'}]"],
+        ),
+        (TimestampTz, ["'infinity'", "'0001-01-01'", "'2024-02-29 01:02:03.000004+02'", "'-infinity'"]),
+        (TimestampNs, ["'infinity'", "'1677-09-22'", "'2024-02-29 01:02:03.000000004'", "'-infinity'"]),
+        (Json, ["'null'", "' [1, NaN,] '", "'{\"a\": \"é\"}'", "'\"a\"'"]),
+        (Enum(vec!["z".into(), "it's".into(), String::new()]), ["'z'", "'it''s'", "''", "'z'"]),
+        (Array(Box::new(Float), 2), ["[1, 2]", "[NULL, 1]", "[NULL, NULL]", "[0, 0]"]),
+        ("ENUM('b', 'a')[1][]".parse().unwrap(), ["[]", "[['a'], NULL]", "[[NULL]]", "[['b']]"]),
+        (
+            "MAP(VARCHAR, INTERVAL[])".parse().unwrap(),
+            ["MAP {}", "MAP {'a': NULL}", "MAP {'b': ['1 day'], 'a': []}", "MAP {'': [NULL]}"],
         ),
     ];
     let mut columns = vec![column("n", UBigInt)];
