@@ -16,6 +16,7 @@ use crate::caller::AnswerMemory;
 use crate::catalog::temporary::TemporarySchemas;
 use crate::config::{ControlConfig, Limits, SpillConfig};
 use crate::metrics::Metrics;
+use crate::query_log::{self, QueryLog};
 use crate::route::Router;
 use crate::running::RunningQueries;
 use crate::scratch::ScratchPool;
@@ -35,6 +36,7 @@ pub struct Control {
     pub name: String,
     pub limits: Limits,
     pub answers: AnswerMemory,
+    pub(crate) query_log: QueryLog,
     pub metrics: Arc<Metrics>,
     pub(crate) running: Arc<RunningQueries>,
     /// The memory limit of statements in this process and its children together, in bytes.
@@ -53,7 +55,7 @@ impl Control {
         let stores = Arc::new(Stores::new(config.credential.clone()));
         let metrics = Arc::new(Metrics::new().context("the metrics cannot be set up")?);
         let running = Arc::new(RunningQueries::default());
-        let (view, following) = view::watch(config.stores.clone(), stores.clone(), running.clone(), stop);
+        let (view, following) = view::watch(config.stores.clone(), stores.clone(), running.clone(), stop.clone());
         let control = Arc::new(Self {
             router: Router::new(view.clone(), stores.clone(), metrics.clone(), config.limits.busy_wait),
             view,
@@ -64,12 +66,14 @@ impl Control {
             name: config.name.clone(),
             limits: config.limits,
             answers: AnswerMemory::new(config.limits.bodies_bytes),
+            query_log: QueryLog::default(),
             metrics,
             running,
             memory_bytes: config.memory_bytes,
             threads: config.threads,
             spill: config.spill.as_ref().and_then(|spill| spill_folder(spill, config)),
         });
+        tokio::spawn(query_log::keep_sending(control.clone(), stop));
         Ok((control, following))
     }
 
@@ -103,6 +107,7 @@ impl Control {
             name: "control".to_owned(),
             limits: Limits::default(),
             answers: AnswerMemory::new(Limits::default().bodies_bytes),
+            query_log: QueryLog::default(),
             metrics,
             running: Arc::default(),
             memory_bytes: 0,

@@ -14,13 +14,13 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::caller::{Auth, Bearer, Bodies, Caller, CallerLimits};
-use crate::catalog;
 use crate::config::Limits;
 use crate::control::Control;
 use crate::jobs::statements::{self, Runner};
 use crate::keys::changes;
 use crate::problem::Problem;
 use crate::statement::Statements;
+use crate::{catalog, query_log};
 
 /// One of this many connections is reserved for other tokens than the one that uses all the rest.
 const RESERVED_SHARE: usize = 8;
@@ -157,5 +157,6 @@ impl Gateway {
         self.stop.cancelled().await;
         self.writes.close();
         let _ = timeout(self.limits().drain_time, self.writes.wait()).await;
+        query_log::flush(&self.control).await;
     }
 }

@@ -19,6 +19,7 @@ pub mod meter;
 pub mod metrics;
 mod notice;
 mod problem;
+mod query_log;
 mod route;
 mod running;
 mod scratch;

@@ -7,17 +7,19 @@ use parking_lot::Mutex;
 use raftduck_formats::MemoryReserver;
 use raftduck_model::catalog::SearchPath;
 use raftduck_model::meta::Meta;
+use raftduck_sql::ParsedStatement;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
 use uuid::Uuid;
 
-use crate::caller::{Bearer, Role, Target};
+use crate::caller::{Bearer, Role};
 use crate::catalog::temporary::TemporarySchema;
 use crate::gateway::Gateway;
 use crate::meter::Meter;
 use crate::notice::{Notice, Notices};
 use crate::problem::{Code, Problem};
+use crate::query_log::Logged;
 use crate::running::RunningQuery;
 use crate::statement::{
     self, Description, Options, Params, RequestContext, Statement, StatementError, StatementKind, StatementOutcome,
@@ -111,25 +113,38 @@ impl Session {
 
     async fn run(&self, statement: &Statement, params: Params, options: Options) -> Result<StatementOutcome, Problem> {
         if let StatementKind::Session(command) = &statement.kind {
-            return self.run_command(command, &options).await;
+            let logged =
+                matches!(statement.tag(), "COMMIT" | "ROLLBACK").then(|| self.log(statement.tag(), statement.sql()));
+            let outcome = self.run_command(command, &options).await;
+            return match logged {
+                Some(logged) => results::logged(outcome, logged),
+                None => outcome,
+            };
         }
-        let asked = self.request(statement, params, &options)?;
-        let RequestContext { caller, meter, cancelled, .. } = asked.call();
-        let list = || {
-            let id = options.id.clone().unwrap_or_else(|| Uuid::now_v7().to_string().into());
-            self.gateway().control.running.begin(id, *caller, statement.sql(), meter.clone(), cancelled.clone())
+        let id = options.id.clone().unwrap_or_else(|| Uuid::now_v7().to_string().into());
+        let logged = self.log(statement.tag(), statement.sql()).of_request(&id, &options.meter);
+        let asked = match self.request(statement, params, &options) {
+            Ok(asked) => asked,
+            Err(problem) => return results::logged(Err(problem), logged),
         };
+        let RequestContext { caller, meter, cancelled, .. } = asked.call();
+        let list =
+            || self.gateway().control.running.begin(id, *caller, statement.sql(), meter.clone(), cancelled.clone());
         if statement.is_read_only() {
-            return self.query(&asked, list()).await;
+            return results::logged(self.query(&asked, list()).await, logged);
         }
         // Only a statement that reads can be cancelled.
         let listed = (!statement.is_plain_insert()).then(list);
         let (session, statement) = (self.clone(), statement.clone());
         self.to_end(async move {
             let _held = (listed, options.reservation);
-            session.change(&statement, &asked).await
+            results::logged(session.change(&statement, &asked).await, logged)
         })
         .await
+    }
+
+    pub(crate) fn log(&self, kind: &str, text: &str) -> Logged {
+        Logged::begin(&self.gateway().control, self.bearer(), self.0.protocol, kind, text)
     }
 
     async fn query(&self, asked: &StatementRequest, listed: RunningQuery) -> Result<StatementOutcome, Problem> {
@@ -154,6 +169,10 @@ impl Session {
     /// Every statement for the database passes here.
     fn request(&self, statement: &Statement, params: Params, options: &Options) -> Result<StatementRequest, Problem> {
         self.require(statement.required_role())?;
+        if let Some(ParsedStatement::Select { explain: Some(_), .. }) = statement.head().map(Arc::as_ref) {
+            // A plan names and counts the rows behind a view.
+            self.bearer().check_unlimited("use EXPLAIN")?;
+        }
         let Inner { gateway, bearer, notices, cancelled, .. } = &*self.0;
         let beside = options.reservation.as_ref().map_or(0, |reservation| reservation.bytes());
         let call = RequestContext {
@@ -184,7 +203,9 @@ impl Session {
         if !self.gateway().auth.is_current(self.bearer()) {
             return Err(Problem::new(Code::Unauthorized, "the token was removed or changed").hint("connect again"));
         }
-        self.bearer().check(Target::Path("tables"))?;
+        if !self.bearer().has_tables() {
+            self.bearer().check_unlimited("use tables")?;
+        }
         self.bearer().role.require(role)?;
         let state = self.0.state.lock();
         state.check_not_failed()?;
@@ -210,6 +231,7 @@ impl Session {
     pub fn store_statement<'a>(&'a self, sql: &'a str) -> BoxFuture<'a, Result<String, Problem>> {
         Box::pin(async move {
             self.require(Role::Write)?;
+            self.bearer().check_unlimited("store statements")?;
             let (gateway, options) = (self.gateway(), Options::default());
             let call = RequestContext::of(self.bearer().clone(), options.meter.clone());
             let asked = StatementRequest::new(&Statement::parse(sql)?, Params::default(), &options, call)?;

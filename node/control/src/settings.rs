@@ -134,6 +134,12 @@ impl Settings {
         self.changed.get("TimeZone").map_or("UTC", String::as_str)
     }
 
+    /// The seconds by which the time zone is ahead of UTC now. `None` if it is UTC.
+    pub(crate) fn utc_offset(&self) -> Option<i32> {
+        let name = Some(self.time_zone()).filter(|name| *name != "UTC")?;
+        Some(jiff::tz::db().get(name).ok()?.to_offset(jiff::Timestamp::now()).seconds())
+    }
+
     pub(crate) fn statement_timeout(&self) -> Option<Duration> {
         timeout(self.changed.get("statement_timeout")?)
     }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use raftduck_formats::{Body, IngestError, MESSAGE_BYTES, MemoryReserver, ReserveError};
+use raftduck_model::catalog::QualifiedName;
 use raftduck_model::{BodyDigest, Column, OnConflict};
 use raftduck_wire::http::RowsAnswer;
 use tokio::time::Instant;
@@ -64,6 +65,7 @@ impl Upload<'_> {
 
     /// Writes the rows to a table that a server defines, partitioned by its first column. Any writer may create it.
     pub async fn to_builtin_table(&self, name: &str, columns: &[Column]) -> Result<RowsAnswer, Problem> {
+        self.session.bearer().check_change(&QualifiedName::main(name))?;
         let target = || async {
             Ok(match self.session.gateway().control.view().meta.table(name) {
                 Some(table) => Target::Table(table.clone().into()),
@@ -71,6 +73,17 @@ impl Upload<'_> {
             })
         };
         self.write(OnConflict::Fail, target).await
+    }
+
+    async fn logged(
+        &self,
+        table: &str,
+        write: impl Future<Output = Result<RowsAnswer, Problem>>,
+    ) -> Result<RowsAnswer, Problem> {
+        let logged = self.session.log("UPLOAD", table);
+        let written = write.await;
+        logged.end(written.as_ref().map(|answer| Some(answer.rows)));
+        written
     }
 
     /// Writes the rows to `target`, which is asked again if this gateway's catalog turns out to be outdated.
@@ -105,6 +118,13 @@ impl Upload<'_> {
             // If another gateway has just created the table, neither the role nor the partition key matters.
             meta = catalog::newest_view(&self.session.gateway().control, self.deadline).await?.meta.clone();
         }
+        let full_name =
+            meta.table_by_path(name).map_or_else(|| meta.name_of_path(name), |table| table.qualified_name());
+        // With the name as it was sent, since the table's own spelling would show that it exists.
+        self.session
+            .bearer()
+            .check_change(&full_name)
+            .map_err(|refusal| refusal.detail(format!("this token may not change {name:?}")))?;
         if let Some(table) = meta.table_by_path(name) {
             return Ok(Target::Table(Arc::new(table.clone())));
         }

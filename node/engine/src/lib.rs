@@ -19,6 +19,7 @@ mod spill;
 mod store;
 pub mod system_memory;
 mod system_tables;
+mod time_zone;
 mod transaction;
 
 use std::sync::LazyLock;
@@ -51,6 +52,7 @@ pub use store::options::{HaltHook, MAX_GATHER_BYTES, StoreOptions};
 pub use store::state::{Applied, Partition};
 pub use store::stats::EngineStats;
 pub use store::{ApplyError, Store};
+pub use time_zone::in_time_zone;
 
 /// Identifies this build of the engine. Results and aggregate states of different builds are never mixed. Releases with
 /// different levels may have the same version, so the level is included.

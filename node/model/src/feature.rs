@@ -48,6 +48,8 @@ pub enum Feature {
     LargeChanges,
     /// Queries carry their session's settings.
     SessionSettings,
+    /// Workers keep the query log.
+    QueryLog,
 }
 
 impl Feature {
@@ -66,7 +68,8 @@ impl Feature {
             | Self::ColumnExpressions
             | Self::PrimaryKeys
             | Self::LargeChanges
-            | Self::SessionSettings => 8,
+            | Self::SessionSettings
+            | Self::QueryLog => 8,
         }
     }
 

@@ -23,7 +23,10 @@ pub fn bind(tree: &mut Tree, facts: &StatementInfo, clock: Clock, params: &Param
     let converts_time_zone = tree.has(converts_time_zone);
     tree.visit_selects(|select| keep_names(select, facts));
     Binder { facts, clock, params, converts_time_zone }.visit(tree.roots_mut(), converts_time_zone);
-    offset::to_utc(tree, facts)?;
+    // In another zone, a TIMESTAMP is not known to mean UTC.
+    if clock.offset.is_none() {
+        offset::to_utc(tree, facts)?;
+    }
     tree.0.parameters.clear();
     Ok(())
 }

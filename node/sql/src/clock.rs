@@ -9,22 +9,35 @@ use crate::node::{cast, constant};
 
 const MICROS_PER_DAY: i64 = 86_400_000_000;
 
-/// Microseconds since 1970-01-01 00:00:00 UTC.
+/// The time of a statement.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Clock(pub i64);
+pub struct Clock {
+    /// Microseconds since 1970-01-01 00:00:00 UTC.
+    pub micros: i64,
+    /// The seconds by which the session's time zone is ahead of UTC now. `None` if that zone is UTC.
+    pub offset: Option<i32>,
+}
 
 impl Clock {
     /// Any time, for callers that only need to know which names read the clock.
-    const ANY: Self = Self(0);
+    const ANY: Self = Self::utc(0);
+
+    pub const fn utc(micros: i64) -> Self {
+        Self { micros, offset: None }
+    }
 
     /// The value of a function without arguments or of a keyword. None if it does not read the clock. With `zoned`, the
     /// value has a time zone if DuckDB's own result has one.
     pub(crate) fn reading(self, name: &str, zoned: bool) -> Option<Expr> {
-        let (days, time) = (self.0.div_euclid(MICROS_PER_DAY), self.0.rem_euclid(MICROS_PER_DAY));
+        let split = |micros: i64| (micros.div_euclid(MICROS_PER_DAY), micros.rem_euclid(MICROS_PER_DAY));
+        let (days, time) = split(self.micros + i64::from(self.offset.unwrap_or(0)) * 1_000_000);
         let now = || format!("{} {}", date(days), time_text(time));
         let (text, kind) = match name {
             "now" | "current_timestamp" | "get_current_timestamp" | "transaction_timestamp" => {
-                (now(), if zoned { "TIMESTAMPTZ" } else { "TIMESTAMP" })
+                match (self.offset, split(self.micros)) {
+                    (Some(_), (days, time)) => (format!("{} {}+00", date(days), time_text(time)), "TIMESTAMPTZ"),
+                    (None, _) => (now(), if zoned { "TIMESTAMPTZ" } else { "TIMESTAMP" }),
+                }
             }
             "localtimestamp" | "current_localtimestamp" => (now(), "TIMESTAMP"),
             "midnight" => (format!("{} 00:00:00", date(days)), "TIMESTAMP"),

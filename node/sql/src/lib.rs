@@ -19,6 +19,7 @@ pub mod dump;
 pub mod expression;
 mod functions;
 pub mod head;
+pub mod infer;
 mod limits;
 mod node;
 mod params;

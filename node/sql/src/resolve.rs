@@ -43,8 +43,6 @@ pub trait Environment {
 pub struct Resolution {
     /// All tables that the tree reads, under their flat names. None if the tree is unchanged.
     pub tables: Option<Vec<Table>>,
-    /// The tables and views that the caller needs the right to read: all but those that only a permanent view names.
-    pub named: Vec<QualifiedName>,
 }
 
 /// Rewrites the tree so that it names only tables, by their flat names.
@@ -64,15 +62,16 @@ pub fn resolve<E: Environment>(
         expanding: Vec::new(),
         parsed: HashMap::new(),
         tables: BTreeMap::new(),
-        named: Vec::new(),
+        hidden_names: 0,
         changes: 0,
         depth: 0,
         copied_bytes: 0,
     };
     resolver.note_column_names(tree);
     resolver.part(tree)?;
-    let tables = (resolver.changes > 0).then(|| resolver.tables.into_values().collect());
-    Ok(Resolution { tables, named: resolver.named })
+    // Later steps must not know of hidden tables, not even by the name of a WITH clause.
+    let tables = (resolver.changes > 0 || path.visible.is_some()).then(|| resolver.tables.into_values().collect());
+    Ok(Resolution { tables })
 }
 
 struct Resolver<'a, E> {
@@ -88,7 +87,8 @@ struct Resolver<'a, E> {
     expanding: Vec<ObjectId>,
     parsed: HashMap<String, String>,
     tables: BTreeMap<TableId, Table>,
-    named: Vec<QualifiedName>,
+    /// How often views have named something that the session may not see.
+    hidden_names: usize,
     changes: usize,
     depth: usize,
     copied_bytes: usize,
@@ -100,7 +100,6 @@ struct Scope {
     path: SearchPath,
     /// The number of [`Resolver::clauses`] outside of the view.
     hidden_clauses: usize,
-    is_in_permanent_view: bool,
     /// The relations of the queries around the current node, the innermost last.
     relations: Vec<relation::Binding>,
     /// The arguments of the macro whose body this is.

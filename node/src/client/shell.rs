@@ -50,14 +50,14 @@ pub(crate) async fn run(options: SqlOptions, client: Client) -> anyhow::Result<(
     };
     let format = options.format.for_spreadsheet(options.spreadsheet)?;
     if let (Format::Xlsx | Format::SpreadsheetCsv, Some(text)) = (format, &text) {
-        let queries = split::statements(text).iter().filter(|statement| session::is_read_only(statement)).count();
+        let queries = session::count_queries(text);
         ensure!(queries <= 1, "a spreadsheet holds the result of one query, not of {queries}: nothing was run");
     }
     // Not opened before the statements are known, since that empties the file.
     let output = Output::open(options.output.as_deref())?;
     let (timing, timeout_ms) = (options.timing, options.timeout * 1_000);
     let params = options.params.into_iter().map(Value::String).collect();
-    let mut session = Session { client, format, output, timing, timeout_ms, params };
+    let mut session = Session { client, format, output, timing, timeout_ms, settings: String::new(), params };
     let Some(text) = text else {
         let has_none = options.key.is_none() && session.params.is_empty();
         ensure!(has_none, "--key and --param are for statements in an argument, a file or a pipe, not for the prompt");
@@ -80,7 +80,8 @@ pub(crate) async fn script(
     text: &str,
 ) -> anyhow::Result<Output> {
     let timeout_ms = seconds * 1_000;
-    let mut session = Session { client, format, output, timing: false, timeout_ms, params: Vec::new() };
+    let mut session =
+        Session { client, format, output, timing: false, timeout_ms, settings: String::new(), params: Vec::new() };
     run_all(&mut session, text, None).await?;
     Ok(session.output)
 }

@@ -3,4 +3,5 @@
 pub(crate) mod encryption;
 mod figures;
 pub(crate) mod incoming;
+mod query_log;
 pub(crate) mod service;

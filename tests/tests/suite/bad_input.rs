@@ -65,7 +65,7 @@ fn cases() -> Vec<Case> {
         case("invalid UTF-8 in SQL", SQL, media::TEXT, b"SELECT '\xff'".as_slice()),
         sql("bad SQL", "SELEC 1"),
         sql("no SQL", ""),
-        sql("two statements", "SELECT 1; SELECT 2"),
+        sql("a script with an open transaction", "BEGIN; SELECT 2"),
         sql("an unknown table in SQL", "SELECT * FROM nobody"),
         sql("an unknown column in SQL", "SELECT nobody FROM load"),
         sql("a statement too long", &long),

@@ -1,7 +1,7 @@
 //! Authentication and authorisation: several bearer tokens, each with a role and limits.
 //!
 //! Each line of a tokens file has the form `token role`. The role is `read`, `write` or `admin`. Limits for the token
-//! may follow: `statements=4 time=30s memory=512MiB`, or the only keys and queues that it may use:
+//! may follow: `statements=4 time=30s memory=512MiB`, or the only tables, keys and queues that it may use:
 //! `keys=users/ queues=emails`. A token alone is an admin's, with a warning: the first release allowed that. Blank
 //! lines and lines that begin with `#` are ignored.
 //!
@@ -16,6 +16,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use raftduck_model::hash::body_digest;
+use raftduck_model::limits::NAME_BYTES;
 use raftduck_wire::follow::{self, follow};
 use subtle::ConstantTimeEq;
 use tokio::sync::watch;
@@ -102,7 +103,7 @@ pub struct Bearer {
     pub name: Option<Arc<str>>,
     pub role: Role,
     pub bounds: TokenLimits,
-    /// The only keys and queues that the bearer may use. `None` if it may use whatever its role allows.
+    /// The only tables, keys and queues that the bearer may use. `None` if it may use whatever its role allows.
     pub scope: Option<Arc<Scope>>,
 }
 
@@ -245,7 +246,8 @@ fn parse(text: &str) -> Result<TokensFile, TokensError> {
     for (line, text) in (1..).zip(text.lines()) {
         let mut words = text.split_whitespace();
         let Some(token) = words.next().filter(|word| !word.starts_with('#')) else { continue };
-        let is_limit = || Scope::is_part(token) || TokenLimits::parse([token].into_iter()).is_some();
+        let is_limit =
+            || token.starts_with("name=") || Scope::is_part(token) || TokenLimits::parse([token].into_iter()).is_some();
         let role = match words.next() {
             Some(word) => role_named(word),
             // The rest of a wrapped line, or of `$TOKEN read` with an empty variable, is no secret.
@@ -258,17 +260,21 @@ fn parse(text: &str) -> Result<TokensFile, TokensError> {
         let reason = "write `token role`, the role being read, write or admin";
         let role = role.ok_or(TokensError::Line { line, reason })?;
         let reason = "behind the role may stand `statements=4`, `time=30s` and `memory=512MiB`, each once, of memory \
-                      64MiB or more, and `keys=…` and `queues=…`";
-        let (names, limits): (Vec<_>, Vec<_>) = words.partition(|word| Scope::is_part(word));
+                      64MiB or more, and `name=…`, `tables=…`, `read=…`, `keys=…` and `queues=…`";
+        let (names, mut limits): (Vec<_>, Vec<_>) = words.partition(|word| Scope::is_part(word));
+        let is_name =
+            |word: &mut &str| word.strip_prefix("name=").is_some_and(|name| (1..=NAME_BYTES).contains(&name.len()));
+        let name = limits.extract_if(.., is_name).next().and_then(|word| word.strip_prefix("name=")).map(Arc::from);
         let bounds = TokenLimits::parse(limits.into_iter()).ok_or(TokensError::Line { line, reason })?;
-        let reason = "keys and queues are named as in `keys=users/,config queues=emails`; a `*` may only stand at the \
+        let reason = "tables, keys and queues are named as in `tables=orders,sales.* keys=users/,config \
+                      queues=emails`; a `*` may only stand at the \
                       end of a name, and the queue raftduck.sql cannot be named, since its statements use tables";
         let parse = || Scope::parse(&names).map(Arc::new).ok_or(TokensError::Line { line, reason });
         let scope = (!names.is_empty()).then(parse).transpose()?;
         if tokens.iter().any(|(known, _)| known == token) {
             return Err(TokensError::Line { line, reason: "this token is already on a line above" });
         }
-        tokens.push((token.to_owned(), Bearer { bounds, scope, ..Bearer::of(token, role) }));
+        tokens.push((token.to_owned(), Bearer { name, bounds, scope, ..Bearer::of(token, role) }));
     }
     // No release that knew limits allowed omitting the role, so here it was forgotten.
     let has_limits = tokens.iter().any(|(_, bearer)| bearer.scope.is_some() || bearer.bounds != TokenLimits::default());

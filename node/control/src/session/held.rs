@@ -49,11 +49,17 @@ impl Session {
 
     /// Inserts the rows of a file. Returns their number.
     pub fn write_body<'a>(&'a self, table: &'a Table, body: Body) -> BoxFuture<'a, Result<u64, Problem>> {
-        Box::pin(self.or_fail(self.load(Arc::new(table.clone()), body)))
+        Box::pin(async move {
+            let logged = self.log("UPLOAD", &table.qualified_name().to_string());
+            let written = self.or_fail(self.load(Arc::new(table.clone()), body)).await;
+            logged.end(written.as_ref().map(|rows| Some(*rows)));
+            written
+        })
     }
 
     async fn load(&self, table: Arc<Table>, body: Body) -> Result<u64, Problem> {
         self.require(Role::Write)?;
+        self.context(Meter::default()).authorize_change(&table.qualified_name())?;
         let (gateway, deadline) = (self.gateway(), self.gateway().control.deadline());
         let with_defaults = gateway.statements.with_defaults(&gateway.control, deadline, &table).await?;
         let room = gateway.bodies.growing(Caller::Anonymous, 0)?;

@@ -7,7 +7,8 @@ use tokio::time::Instant;
 
 use crate::answer::{Answer, ResultError, ResultItem, ResultStream};
 use crate::problem::Problem;
-use crate::statement::{StatementError, StatementRequest};
+use crate::query_log::Logged;
+use crate::statement::{StatementError, StatementOutcome, StatementRequest};
 
 impl Answer {
     /// The rows. If the stream ends without an error, they are complete.
@@ -33,4 +34,25 @@ impl From<ResultError> for Problem {
 pub(super) fn with_timeout(pieces: ResultStream, asked: &StatementRequest) -> ResultStream {
     let (deadline, millis) = (asked.deadline, asked.timeout.as_millis() as u64);
     pieces.map_err(move |error| if Instant::now() < deadline { error } else { ResultError::Timeout { millis } }).boxed()
+}
+
+/// Logs a statement's outcome, which for a query is known at its last row.
+pub(super) fn logged(outcome: Result<StatementOutcome, Problem>, logged: Logged) -> Result<StatementOutcome, Problem> {
+    let Ok(StatementOutcome::Answer(answer)) = outcome else {
+        logged.end(
+            outcome
+                .as_ref()
+                .map(|done| if let StatementOutcome::Written(done) = done { Some(done.rows) } else { None }),
+        );
+        return outcome;
+    };
+    let (mut logged, mut count) = (Some(logged), 0);
+    let pieces = answer.pieces.inspect(move |piece| {
+        if let Ok(ResultItem::Rows(rows)) = piece {
+            count += rows.num_rows() as u64;
+        } else if let Some(logged) = logged.take() {
+            logged.end(piece.clone().map_err(Problem::from).as_ref().map(|_| Some(count)));
+        }
+    });
+    Ok(StatementOutcome::Answer(Answer { pieces: pieces.boxed(), ..answer }))
 }

@@ -9,6 +9,8 @@ use super::{Execution, Statement, StatementError, StatementOutcome, StatementReq
 use crate::catalog::with_current_catalog;
 use crate::control::Control;
 
+mod parameters;
+
 #[derive(Clone, Debug)]
 pub struct Description {
     /// DuckDB's names of the types of `$1`, `$2`, … `None` where the statement does not tell.
@@ -28,6 +30,9 @@ pub(crate) async fn describe(
     let describe = || async {
         let mut parameters = declared.to_vec();
         parameters.resize(statement.parameter_count().max(declared.len()), None);
+        if parameters.contains(&None) {
+            Box::pin(work.infer_parameters(&mut parameters)).await?;
+        }
         if !statement.returns_rows() {
             return Ok(Description { parameters, schema: None });
         }
@@ -71,7 +76,7 @@ impl Execution<'_> {
     async fn schema_of(self, text: &str) -> Result<Option<SchemaRef>, StatementError> {
         let Some(columns) = self.columns_of(text).await? else { return Ok(None) };
         let nulls: Vec<_> = columns.iter().map(|(name, kind)| format!("NULL::{kind} AS {}", quote(name))).collect();
-        let sql = format!("SELECT {}", nulls.join(", "));
+        let sql = self.asked.zoned(&format!("SELECT {}", nulls.join(", ")));
         Ok(self.scratch(move |scratch| scratch.evaluate_values(&sql)).await?.ok().map(|row| row.schema()))
     }
 

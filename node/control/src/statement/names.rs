@@ -23,20 +23,25 @@ const TEMPORARY_OBJECTS: usize = 1_024;
 impl RequestContext {
     pub(crate) fn search_path(&self) -> SearchPath {
         let schemas = self.settings.search_path().iter().map(|schema| schema.as_str().into()).collect();
-        SearchPath { schemas, temporary: Some(self.temporary.name.clone()) }
+        SearchPath { schemas, temporary: Some(self.temporary.name.clone()), visible: self.bearer.visible_names() }
     }
 
-    /// The state without the temporary objects of other sessions.
+    /// The state without the temporary objects of other sessions, and without what the token may not see.
     pub(crate) fn visible_catalog(&self, meta: &Arc<Meta>) -> Arc<Meta> {
         let path = self.search_path();
-        if meta.schemas.iter().all(|schema| path.shows(&schema.name)) {
+        if path.visible.is_none() && meta.schemas.iter().all(|schema| path.shows(&schema.name)) {
             return meta.clone();
         }
-        let mut visible = meta.with_tables(|table| path.shows(&table.schema));
-        visible.catalog.schemas.extend(meta.schemas.iter().filter(|schema| path.shows(&schema.name)).cloned());
-        visible.catalog.objects.extend(meta.objects.iter().filter(|object| path.shows(&object.name.schema)).cloned());
-        visible.catalog.dropped.clone_from(&meta.dropped);
-        Arc::new(visible)
+        Arc::new(meta.seen_by(&path))
+    }
+
+    /// Checks that the token is not limited to other tables, or to reading this one.
+    pub(crate) fn authorize_change(&self, name: &QualifiedName) -> Result<(), StatementError> {
+        if name.schema == self.temporary.name {
+            Ok(())
+        } else {
+            self.bearer.check_change(name).map_err(StatementError::Forbidden)
+        }
     }
 }
 
@@ -48,6 +53,7 @@ impl Execution<'_> {
     /// The table that the statement writes to.
     pub(super) fn target<'c>(self, catalog: &'c Catalog, name: &ObjectName) -> Result<&'c Table, StatementError> {
         let full = catalog.resolve(ObjectKind::Table, name, &self.search_path());
+        self.asked.call.authorize_change(&full)?;
         catalog.table_named(&full).ok_or_else(|| {
             let is_system = name.schema.as_deref().is_some_and(|schema| SchemaName::from(schema).is_system());
             match catalog.missing(ObjectKind::Table, &full) {
@@ -65,7 +71,8 @@ impl Execution<'_> {
     pub(super) fn authorize_definition(self, name: &QualifiedName) -> Result<(), StatementError> {
         let call = &self.asked.call;
         let role = if name.schema == call.temporary.name { Role::Write } else { Role::Admin };
-        call.bearer.role.require(role).map_err(StatementError::Forbidden)
+        call.bearer.role.require(role).map_err(StatementError::Forbidden)?;
+        call.authorize_change(name)
     }
 
     /// The full name of an object that the statement creates. Creates the session's temporary schema if it is needed.

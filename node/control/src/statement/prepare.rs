@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant, SystemTime};
 
 use raftduck_engine::Scratch;
+use raftduck_model::Feature;
 use raftduck_model::Table;
 use raftduck_model::catalog::{QualifiedName, SearchPath};
 use raftduck_model::meta::Meta;
@@ -25,7 +26,7 @@ pub(super) mod spliced;
 mod stored;
 
 /// The size limit of a statement's tree as JSON. Working on the tree takes about ten times as much memory.
-const TREE_BYTES: usize = 8 << 20;
+pub(super) const TREE_BYTES: usize = 8 << 20;
 /// Statements with a longer tree are not reduced: comparing all parts of the tree would take longer than sending the
 /// rows.
 const MAX_TREE_BYTES: usize = 512 << 10;
@@ -161,6 +162,10 @@ impl Execution<'_> {
         let parsed = self.parse_as(text, catalog, names).await?;
         let catalog = &flat_catalog(catalog, &parsed.resolution).map_or_else(|| catalog.clone(), Arc::new);
         let mut facts = parsed.facts.clone();
+        if asked.clock.offset.is_some() {
+            // An older store would ignore the time zone.
+            catalog.require(Feature::SessionSettings)?;
+        }
         facts.process = facts.needs_process(&asked.params);
         let sql = match parsed.tree.clone() {
             None => {
@@ -354,7 +359,7 @@ impl Environment for ScratchEnvironment<'_> {
 
 /// The current time, for `now()`.
 pub(super) fn clock() -> Clock {
-    Clock(SystemTime::UNIX_EPOCH.elapsed().map_or(0, |since| i64::try_from(since.as_micros()).unwrap_or(0)))
+    Clock::utc(SystemTime::UNIX_EPOCH.elapsed().map_or(0, |since| i64::try_from(since.as_micros()).unwrap_or(0)))
 }
 
 #[cfg(test)]

@@ -175,7 +175,7 @@ async fn call(work: Execution<'_>, query: StoreQuery<'_>, began: Instant) -> Res
     let tables =
         query.tables.iter().map(|table| serde_json::to_vec(&*hidden_columns::as_stored(table)).map(Bytes::from));
     let request = QueryRequest {
-        sql: query.sql.to_owned(),
+        sql: asked.zoned(query.sql),
         tables: tables
             .collect::<Result<_, _>>()
             .map_err(|error| StatementError::Internal(format!("a table cannot be written as JSON: {error}")))?,

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use raftduck_engine::ProcessError;
+use raftduck_engine::{ProcessError, in_time_zone};
 use raftduck_formats::{MemoryReserver, ReserveError};
 use raftduck_model::hash::BodyHasher;
 use raftduck_model::{BodyDigest, StoreId, Table, limits};
@@ -138,7 +138,7 @@ impl StatementRequest {
             name: call.key.clone().unwrap_or_else(|| Uuid::new_v4().to_string()),
             params: params.values,
             params_text: params.text,
-            clock: clock(),
+            clock: Clock { offset: call.settings.utc_offset(), ..clock() },
             consistency: options.consistency,
             partial: if options.allows_partial { Partial::Allow } else { Partial::Deny },
             max_rows: options.max_rows,
@@ -147,6 +147,11 @@ impl StatementRequest {
             call,
             led_by: options.led_by,
         })
+    }
+
+    /// The text by which DuckDB runs a query in the session's time zone.
+    pub(super) fn zoned(&self, sql: &str) -> String {
+        in_time_zone(sql, self.call.settings.time_zone())
     }
 
     pub(super) fn digest(&self) -> BodyDigest {

@@ -129,7 +129,7 @@ impl Execution<'_> {
         let (asked, version) = (self.asked, view.meta.catalog_version);
         match plan {
             Plan::Catalog => {
-                let rows = self.evaluated(query.sql.clone()).await?;
+                let rows = self.evaluated(asked.zoned(&query.sql)).await?;
                 Ok(Answer::of(rows, coverage(view), asked.max_rows))
             }
             Plan::Process(_) => {

@@ -155,7 +155,7 @@ impl Execution<'_> {
             time: asked.time_left(),
             spill: control.spill.clone(),
         };
-        let taken = statements.process_pool.take(&limits, sql, asked.max_rows).await;
+        let taken = statements.process_pool.take(&limits, &asked.zoned(sql), asked.max_rows).await;
         Ok(LeasedProcess { process: taken.map_err(|error| asked.process_error(error))?, turn, limits })
     }
 

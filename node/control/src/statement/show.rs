@@ -20,7 +20,7 @@ pub(super) fn tables(work: Execution<'_>, schema: Option<String>) -> Result<Answ
     let catalog = work.asked.call.visible_catalog(&view.meta);
     let searched = view.meta.candidates(&ObjectName { schema, name: String::new() }, &work.search_path());
     if let [only] = searched.as_slice()
-        && !view.meta.has_schema(&only.schema)
+        && !catalog.has_schema(&only.schema)
         && !only.schema.is_temporary()
     {
         return Err(MetaError::NoSuchSchema { name: only.schema.to_string() }.into());

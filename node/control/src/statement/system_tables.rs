@@ -8,7 +8,7 @@ use bytes::Bytes;
 use raftduck_engine::QueryProcess;
 use raftduck_formats::Format;
 use raftduck_jobs::{ALL_JOBS_PREFIX, parse_job_change, parse_schedule};
-use raftduck_model::{PartitionId, Table, TableId, kv};
+use raftduck_model::{Feature, PartitionId, Table, TableId, kv};
 use raftduck_rows::batch;
 use raftduck_sql::StatementInfo;
 use raftduck_wire::http::{JobInfo, PartitionStatus, Schedule};
@@ -19,8 +19,8 @@ use tokio::sync::Mutex;
 
 use super::error::internal;
 use super::{Execution, StatementError, StatementRequest};
-use crate::keys;
 use crate::view::status;
+use crate::{keys, query_log};
 
 mod definitions;
 mod listing;
@@ -77,6 +77,14 @@ pub(super) async fn send_rows(
         Source::Queries => {
             let queries = control.running.list(Some(asked.call.caller));
             rows.send(queries.into_iter().map(|query| with(of(query), [("gateway", json!(control.name))]))).await?;
+        }
+        Source::QueryLog => {
+            control.view().meta.require(Feature::QueryLog)?;
+            let (mut log, only) = (query_log::Reader::open(control).await, asked.call.bearer.sees_only());
+            while let Some(mut entries) = log.next().await {
+                entries.retain(|entry| only.is_none_or(|caller| caller.number() == entry.caller));
+                rows.send(entries.into_iter().map(of)).await?;
+            }
         }
         Source::Catalog(listing) => {
             let catalog = asked.call.visible_catalog(&control.view().meta);

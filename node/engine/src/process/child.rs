@@ -22,6 +22,7 @@ use crate::nice;
 use crate::query::arrow_result::{self, MAX_CACHED_SQL_BYTES, Prepared};
 use crate::query::coalesce::BatchCoalescer;
 use crate::store::instance::{self, InstanceLimits};
+use crate::time_zone::ConnectionZone;
 use raftduck_rows::batch;
 
 /// DuckDB's share of the process' memory, in percent. The rest is for memory that DuckDB does not count.
@@ -85,6 +86,7 @@ fn serve(tag: u8, head: &[u8], input: &mut impl Read, output: &mut impl Write) -
     })?;
     let (mut tables, mut checked) = (StatementTables::new(&connection)?, CheckedStatements::default());
     let views_share = usize::try_from(head.memory_bytes / 100 * VIEWS_SHARE).unwrap_or(usize::MAX);
+    let mut zone = ConnectionZone::default();
     // Runs one statement after the other, until one fails or the parent closes the pipe.
     loop {
         write_frame(output, response_tag::READY, &[])?;
@@ -98,6 +100,7 @@ fn serve(tag: u8, head: &[u8], input: &mut impl Read, output: &mut impl Write) -
         }
         let statement: Statement = serde_json::from_slice(&statement).map_err(broken)?;
         confinement.watchdog.begin(Duration::from_millis(statement.time_millis), None);
+        zone.follow(&connection, &statement.sql)?;
         // This check runs while the statement's rows are being sent.
         let max_view_bytes = checked.check(&connection, &statement.sql)?.min(views_share);
         let planned = tables.load(&statement.sql, max_view_bytes, input, output)?;

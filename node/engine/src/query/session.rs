@@ -16,6 +16,7 @@ use crate::query::spec::QuerySpec;
 use crate::query::view::Shown;
 use crate::query::{scanned, view};
 use crate::store::instance::Connector;
+use crate::time_zone::ConnectionZone;
 use crate::transaction;
 
 /// Tables that were sent with earlier queries may take this fraction of one query's memory: a fourth.
@@ -45,6 +46,7 @@ pub(crate) struct QuerySession {
     memory_bytes: u64,
     /// What is set on the connection for [`QuerySpec::in_any_order`].
     in_any_order: bool,
+    zone: ConnectionZone,
 }
 
 impl QuerySession {
@@ -67,6 +69,7 @@ impl QuerySession {
             given_bytes: 0,
             memory_bytes: 0,
             in_any_order: false,
+            zone: ConnectionZone::default(),
         })
     }
 
@@ -88,6 +91,7 @@ impl QuerySession {
             self.given = given.clone();
         }
         self.allow_any_order(spec.in_any_order)?;
+        self.zone.follow(&self.connection, &spec.sql)?;
         Ok(self)
     }
 

@@ -17,6 +17,7 @@ use crate::error::{CreateError, ParseError, QueryError, ScratchError};
 use crate::fault::Fault;
 use crate::query::running::RunningQueries;
 use crate::query::{arrow_result, view};
+use crate::time_zone::ConnectionZone;
 
 /// The limit of the columns of all tables that are kept for the next requests.
 const MAX_KEPT_COLUMNS: usize = 4096;
@@ -72,6 +73,7 @@ impl LocalScratch {
     pub(crate) fn evaluate_values(&self, sql: &str) -> Result<RecordBatch, QueryError> {
         with_deadline(&self.connection.lock(), &self.running, |connection| {
             view::check_one_select(connection, sql)?;
+            ConnectionZone::default().follow(connection, sql)?;
             arrow_result::answer(connection, sql)
         })
     }

@@ -19,7 +19,7 @@ pub(crate) struct InstanceLimits<'a> {
     pub spill: Option<(&'a Path, u64)>,
 }
 
-/// Opens an in-memory instance whose time zone is always UTC. Call [`harden`] once its files are attached.
+/// Opens an in-memory instance whose connections begin in UTC. Call [`harden`] once its files are attached.
 ///
 /// The first database of an instance is always `:memory:`. A failed checkpoint invalidates its database, and if that
 /// were the first one, the whole instance.
@@ -63,7 +63,8 @@ pub(crate) fn harden(connection: &Connection) -> Result<(), Fault> {
     connection.execute_batch(
         "SET enable_external_access = false;
          SET allowed_configs = ['operator_memory_limit', 'streaming_buffer_size', 'enable_profiling', 'tracked_metrics',
-                                'enable_caching_operators', 'initial_column_segment_size', 'preserve_insertion_order'];
+                                'enable_caching_operators', 'initial_column_segment_size', 'preserve_insertion_order',
+                                'TimeZone'];
          SET lock_configuration = true;",
     )?;
     Ok(())

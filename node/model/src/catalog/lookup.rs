@@ -80,8 +80,17 @@ impl Catalog {
 
     /// The full name of the object that `name` means. If there is none, the name that a new one would get.
     pub fn resolve(&self, kind: ObjectKind, name: &ObjectName, path: &SearchPath) -> QualifiedName {
-        let found = self.candidates(name, path).into_iter().find(|name| self.occupant(kind, name).is_some());
-        found.unwrap_or_else(|| self.place(name, path))
+        let found = self
+            .candidates(name, path)
+            .into_iter()
+            .find(|name| path.shows_name(name) && self.occupant(kind, name).is_some());
+        let name = found.unwrap_or_else(|| self.place(name, path));
+        // A hidden name gets a schema that never exists, so that it is missing for every caller.
+        if path.visible.is_none() || path.shows_name(&name) {
+            name
+        } else {
+            QualifiedName::new(SchemaName::temporary(uuid::Uuid::nil()), name.name)
+        }
     }
 
     /// All that `name` may mean, in the order of the search.

@@ -1,10 +1,20 @@
 //! Copies of the state with only some of its tables.
 
-use crate::catalog::Catalog;
+use crate::catalog::{Catalog, SearchPath};
 use crate::meta::Meta;
 use crate::table::Table;
 
 impl Meta {
+    /// A copy of the state whose catalog has only what a session may know of.
+    pub fn seen_by(&self, path: &SearchPath) -> Self {
+        let mut meta = self.with_tables(|table| path.shows_name(&table.qualified_name()));
+        meta.catalog.schemas = self.schemas.iter().filter(|schema| path.shows(&schema.name)).cloned().collect();
+        meta.catalog.objects = self.objects.iter().filter(|object| path.shows_name(&object.name)).cloned().collect();
+        meta.catalog.dropped =
+            self.dropped.iter().filter(|dropped| path.shows_name(&dropped.table.qualified_name())).cloned().collect();
+        meta
+    }
+
     /// A copy of the state whose catalog has only the tables that `keeps` accepts. A whole copy may take 80 MB.
     pub fn with_tables(&self, keeps: impl Fn(&Table) -> bool) -> Self {
         let tables = self.tables.iter().filter(|&(_, table)| keeps(table));

@@ -88,7 +88,7 @@ fn window_log(frame: &[u8]) -> Option<u32> {
 pub(super) struct UnreadBody(Option<Arc<Mutex<Option<Body>>>>);
 
 impl UnreadBody {
-    pub fn of(request: &mut Request) -> Self {
+    pub(super) fn of(request: &mut Request) -> Self {
         if request.body().is_end_stream() {
             return Self(None);
         }

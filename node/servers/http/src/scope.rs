@@ -1,4 +1,4 @@
-//! Requests whose token is limited to some keys and queues.
+//! Requests whose token is limited to some tables, keys and queues.
 
 use axum::RequestExt;
 use axum::extract::{MatchedPath, RawPathParams, Request};
@@ -21,6 +21,12 @@ pub(super) async fn check(bearer: &Bearer, request: &mut Request) -> Result<(), 
         ("GET" | "HEAD" | "POST", path::KEYS, _)
         | ("POST", path::KEY, Some("watch"))
         | ("POST", plain::path::COMMAND, _) => return Ok(()),
+        // The session checks the names.
+        (_, path::SQL | path::ROWS | path::INFER | path::TABLES | path::TABLE | path::QUERIES | path::QUERY, _)
+            if bearer.has_tables() =>
+        {
+            return Ok(());
+        }
         (_, path::KEY, Some(key)) => Target::Key(key),
         (_, route, Some(queue)) if route.starts_with(path::QUEUE) => Target::Queue(queue),
         _ => Target::Path(request.uri().path()),

@@ -4,7 +4,7 @@ use super::*;
 use crate::check::check;
 use crate::testkit::{catalog, tree};
 
-const CLOCK: Clock = Clock(1_795_264_496_123_456); // 2026-11-21 12:34:56.123456
+const CLOCK: Clock = Clock::utc(1_795_264_496_123_456); // 2026-11-21 12:34:56.123456
 
 fn bound(sql: &str, params: &str) -> Result<Tree, BindError> {
     let mut tree = tree(sql);

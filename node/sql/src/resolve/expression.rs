@@ -102,6 +102,10 @@ impl<'a, E: Environment> Resolver<'a, E> {
             return None;
         }
         let names = self.catalog.candidates(&ObjectName::from_parts(parts)?, &self.scope.path);
-        names.iter().find_map(|name| self.catalog.object(kind, name)).map(|object| &object.definition)
+        names
+            .iter()
+            .filter(|name| self.scope.path.shows_name(name))
+            .find_map(|name| self.catalog.object(kind, name))
+            .map(|object| &object.definition)
     }
 }

@@ -6,9 +6,9 @@ use raftduck_model::catalog::{
 use raftduck_model::{ObjectId, Table};
 
 use super::{Environment, Resolver, Scope};
-use crate::ast::{self, BaseTable, TableKind, TableRef};
+use crate::ast::{self, BaseTable, Expr, Query, Select, Star, TableKind, TableRef};
 use crate::check::CheckError;
-use crate::node::subquery;
+use crate::node::{limit, select, subquery};
 
 /// A relation in a FROM clause.
 pub(super) struct Binding {
@@ -41,6 +41,7 @@ impl<E: Environment> Resolver<'_, E> {
         let may_be_system = written.schema.is_some() || catalog.occupant(ObjectKind::Table, &name).is_none();
         if may_be_system
             && let Some(table) = self.environment.system_table(&QualifiedName::new(schema.clone(), &name.name))
+            && self.scope.path.shows_name(&table.qualified_name())
         {
             self.table(node, &table);
         } else if let Some(table) = catalog.table_named(&name) {
@@ -49,7 +50,7 @@ impl<E: Environment> Resolver<'_, E> {
             catalog.object(ObjectKind::View, &name)
         {
             self.view(node, *id, name, view)?;
-        } else if !catalog.has_schema(&name.schema) {
+        } else if self.scope.path.visible.is_none() && !catalog.has_schema(&name.schema) {
             return Err(elsewhere().into());
         } else {
             return Err(CheckError::NoSuchTable(written.to_string(), offset).into());
@@ -86,16 +87,19 @@ impl<E: Environment> Resolver<'_, E> {
         }
         let mut query = self.definition(&view.sql)?;
         let scope = Scope {
-            path: view_path(&name.schema, &view.path),
+            path: view_path(&name.schema, &view.path, self.session),
             hidden_clauses: self.clauses.len(),
-            is_in_permanent_view: !name.schema.is_temporary(),
             ..Scope::default()
         };
         let outer = std::mem::replace(&mut self.scope, scope);
+        let hidden_names = self.hidden_names;
         self.expanding.push(id);
         self.part(&mut query)?;
         self.expanding.pop();
         self.scope = outer;
+        if self.hidden_names > hidden_names && !keeps_all_rows(&query) {
+            query = behind_barrier(query);
+        }
         self.bind(node, name.clone(), true);
         let mut aliases = node.column_aliases().to_vec();
         aliases.extend(view.aliases.iter().skip(aliases.len()).cloned());
@@ -124,9 +128,7 @@ impl<E: Environment> Resolver<'_, E> {
             self.bind_alias(node);
         }
         self.changes += usize::from(is_changed);
-        if !self.scope.is_in_permanent_view && !self.named.contains(&name) {
-            self.named.push(name);
-        }
+        self.hidden_names += usize::from(!self.session.shows_name(&name));
     }
 
     /// Records a relation whose name has no schema.
@@ -163,8 +165,30 @@ impl<E: Environment> Resolver<'_, E> {
     }
 }
 
-/// The search path within a view of this schema, whose creator had the path `creators`.
-pub fn view_path(schema: &SchemaName, creators: &[SchemaName]) -> SearchPath {
+fn keeps_all_rows(query: &Query) -> bool {
+    query.as_select().is_some_and(|select| {
+        let filters = [&select.where_clause, &select.having, &select.qualify];
+        select.from.as_base().is_some()
+            && select.with.clauses.is_empty()
+            && select.modifiers.is_empty()
+            && filters.iter().all(|filter| filter.is_none())
+            && select.items.iter().all(|item| item.is_column() || item.is_star())
+    })
+}
+
+/// No predicate moves below an OFFSET. There it could fail on a row that the view leaves out, and quote it.
+fn behind_barrier(query: Query) -> Query {
+    let all = select(vec![Expr::new(Star::default())], subquery(query, "", Vec::new()));
+    Select { modifiers: vec![limit(None, Some(0))], ..all }.into()
+}
+
+/// The search path within a view of this schema, whose creator had the path `creators`. Only a permanent view
+/// sees more than the session.
+pub fn view_path(schema: &SchemaName, creators: &[SchemaName], session: &SearchPath) -> SearchPath {
     let schemas = [schema].into_iter().chain(creators).cloned().collect();
-    SearchPath { schemas, temporary: schema.is_temporary().then(|| schema.clone()) }
+    SearchPath {
+        schemas,
+        temporary: schema.is_temporary().then(|| schema.clone()),
+        visible: session.visible.clone().filter(|_| schema.is_temporary()),
+    }
 }

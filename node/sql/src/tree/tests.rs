@@ -26,7 +26,7 @@ fn the_deepest_statement_takes_half_of_a_threads_stack() {
         let (mut tree, catalog) = (Tree::parse(&joined(490)).unwrap(), catalog());
         let facts = check(&tree, &catalog).unwrap();
         assert_eq!(unnamed_expressions(&tree, &facts), None);
-        bind(&mut tree, &facts, Clock(1), &Params::default()).unwrap();
+        bind(&mut tree, &facts, Clock::utc(1), &Params::default()).unwrap();
         assert_eq!(keys(&tree, &catalog), None);
         assert!(is_by_row(&tree, catalog.table("t").unwrap()));
         let known = SplitContext {

@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use indicatif::{HumanBytes, ProgressBar, ProgressStyle};
+use raftduck_sql::session::{SessionStatement, split_script};
 use raftduck_sql::{ParsedStatement, classify};
 use raftduck_wire::client::Client;
 use raftduck_wire::http::{DdlAnswer, Partial, RowsAnswer, SqlAnswer, SqlRequest, Statistics, TablesAnswer, header};
@@ -33,9 +34,24 @@ pub(super) struct Session {
     pub(super) timeout_ms: u64,
     /// The values of each statement's parameters.
     pub(super) params: Vec<Value>,
+    /// The SET statements so far. They precede each statement, since a server keeps nothing between requests.
+    pub(super) settings: String,
 }
 
-pub(super) fn is_read_only(sql: &str) -> bool {
+pub(super) fn is_read_only(script: &str) -> bool {
+    split_script(script).all(|(_, sql)| writes_nothing(sql))
+}
+
+/// The number of its queries.
+pub(super) fn count_queries(script: &str) -> usize {
+    split_script(script).filter(|(_, sql)| returns_rows(sql)).count()
+}
+
+fn returns_rows(sql: &str) -> bool {
+    writes_nothing(sql) && matches!(SessionStatement::parse(sql), Ok(None | Some(SessionStatement::Show(_))))
+}
+
+fn writes_nothing(sql: &str) -> bool {
     match classify(sql) {
         Ok(head) => matches!(
             head,
@@ -52,14 +68,28 @@ impl Session {
     pub(super) async fn run(&mut self, sql: &str, id: &str, key: &str) -> anyhow::Result<()> {
         let (began, client) = (Instant::now(), self.client.with_request_id(id));
         let indicator = RunningIndicator::start(began);
-        let is_query = is_read_only(sql);
+        if let Ok(Some(SessionStatement::Set { .. } | SessionStatement::ResetAll)) = SessionStatement::parse(sql) {
+            let settings = format!("{}{sql}\n;", self.settings);
+            client.query(&SqlRequest::new(format!("{settings}SHOW ALL"))).await?;
+            self.settings = settings;
+            return Ok(());
+        }
+        let has_rows = split_script(sql).last().is_some_and(|(_, last)| returns_rows(last));
+        if count_queries(sql) > usize::from(has_rows) {
+            eprint_line!("These statements run as one script, which returns only the result of the last.");
+        }
+        let is_query = has_rows && is_read_only(sql);
+        let sql = &format!("{}{sql}", self.settings);
         let with_statement = |error| StatementError::new(sql, error);
         let params = self.params.clone();
         let request = SqlRequest { timeout_ms: Some(self.timeout_ms), params, ..SqlRequest::new(sql) };
-        let statistics = match self.format.media_type().filter(|_| is_query) {
+        let statistics = match self.format.media_type().filter(|_| has_rows) {
             Some(media) => {
                 let request = SqlRequest { spreadsheet: self.format == Format::SpreadsheetCsv, ..request };
-                let body = client.stream(&request, media).await.map_err(with_statement)?;
+                let body = client
+                    .stream_with_key(&request, media, (!is_query).then_some(key))
+                    .await
+                    .map_err(with_statement)?;
                 drop(indicator);
                 // The statistics at the time of the first rows.
                 let statistics = body.headers().get(header::STATISTICS);
@@ -70,7 +100,7 @@ impl Session {
             None => {
                 let markdown = self.format == Format::Markdown;
                 let request = SqlRequest {
-                    max_rows: is_query.then_some(MAX_TABLE_ROWS),
+                    max_rows: has_rows.then_some(MAX_TABLE_ROWS),
                     // Markdown has no place for a warning about missing rows.
                     partial: markdown.then_some(Partial::Deny),
                     ..request

@@ -1,25 +1,45 @@
 //! Splits a text into statements.
 
-use raftduck_sql::token::{Kind, tokens};
+use raftduck_sql::session::{SessionStatement, split_script};
+use raftduck_sql::token::{Kind, scan, tokens};
 
 use super::dot;
 
-/// The statements between the semicolons, without those that contain only blanks and comments.
+/// The statements, each for a request of its own. Those that need one session stay together as a script: a
+/// transaction, and everything from the first temporary object on.
 pub(super) fn statements(text: &str) -> Vec<&str> {
+    grouped(text).0
+}
+
+/// Also returns whether a transaction is open at the end.
+fn grouped(text: &str) -> (Vec<&str>, bool) {
     // Some editors write a byte order mark at the beginning. It is no part of the first word.
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
-    let mut found = Vec::new();
-    let (mut start, mut has_content) = (0, false);
-    for token in tokens(text) {
-        if token.is_symbol(';') {
-            found.extend(text.get(start..token.offset).filter(|_| has_content));
-            (start, has_content) = (token.offset + 1, false);
-        } else {
-            has_content |= token.kind != Kind::Blank;
+    let (mut found, mut start) = (Vec::new(), 0);
+    let (mut is_open, mut has_temporary) = (false, false);
+    for (offset, sql) in split_script(text) {
+        match SessionStatement::parse(sql) {
+            Ok(Some(SessionStatement::Begin(_))) => is_open = true,
+            Ok(Some(SessionStatement::Commit | SessionStatement::Rollback)) => is_open = false,
+            _ => has_temporary |= creates_temporary(sql),
+        }
+        // The comments before a statement belong to it, but empty statements do not.
+        let before = scan(&text[start..offset]).take_while(|token| token.kind == Kind::Blank || token.is_symbol(';'));
+        start += before.filter(|token| token.is_symbol(';')).last().map_or(0, |token| token.offset + 1);
+        if !is_open && !has_temporary {
+            found.push(&text[start..offset + sql.len()]);
+            start = offset + sql.len();
         }
     }
-    found.extend(text.get(start..).filter(|_| has_content));
-    found.into_iter().map(str::trim).collect()
+    found.extend(text.get(start..).filter(|_| is_open || has_temporary));
+    (found.into_iter().map(str::trim).collect(), is_open)
+}
+
+fn creates_temporary(sql: &str) -> bool {
+    let mut words =
+        scan(sql).filter(|token| token.kind != Kind::Blank && !token.is_word("OR") && !token.is_word("REPLACE"));
+    words.next().is_some_and(|word| word.is_word("CREATE"))
+        && words.next().is_some_and(|word| word.is_word("TEMP") || word.is_word("TEMPORARY"))
 }
 
 /// Whether the prompt may run the text: it ends with a semicolon, is a command of the prompt, or is empty.
@@ -27,13 +47,20 @@ pub(super) fn is_complete(text: &str) -> bool {
     let text = text.trim();
     text.is_empty() || dot::is_command(text) || {
         let mut last = tokens(text).into_iter().rev().filter(|token| token.kind != Kind::Blank);
-        last.next().is_none_or(|token| token.is_symbol(';'))
+        last.next().is_none_or(|token| token.is_symbol(';')) && !grouped(text).1
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn statements_that_need_one_session_stay_together() {
+        let expected = ["FROM a", "BEGIN; FROM b; COMMIT", "CREATE TEMP TABLE c AS FROM a; FROM c"];
+        assert_eq!(statements(&expected.join("; ")), expected);
+        assert!(!is_complete("BEGIN; FROM b;"));
+    }
 
     #[test]
     fn semicolons_in_text_and_comments_end_nothing() {

@@ -51,7 +51,20 @@ impl Client {
 
     /// Runs a query, and returns the response as a stream in the media type `accept`. Retries until it begins.
     pub async fn stream(&self, request: &SqlRequest, accept: &str) -> Result<Response, ClientError> {
-        self.retrying(retry_condition(&request.sql, false), || self.open(request, accept)).await
+        self.stream_with_key(request, accept, None).await
+    }
+
+    /// Like [`Self::stream`], for a script that writes under an idempotency key before its query.
+    pub async fn stream_with_key(
+        &self,
+        request: &SqlRequest,
+        accept: &str,
+        key: Option<&str>,
+    ) -> Result<Response, ClientError> {
+        let may_retry = retry_condition(&request.sql, key.is_some());
+        let Some(key) = key else { return self.retrying(may_retry, || self.open(request, accept)).await };
+        let call = || self.call(self.http.post(self.url(path::SQL)), accept).json(request);
+        self.retrying_write(key, may_retry, || send(call().header(header::IDEMPOTENCY_KEY, key))).await
     }
 
     /// Makes one attempt to run a query.
@@ -79,7 +92,8 @@ impl Client {
 
 /// Returns a function that tells after which errors a statement is retried.
 fn retry_condition(sql: &str, has_key: bool) -> impl Fn(&ClientError) -> bool {
-    let may_retry = if has_key || is_read_only(sql) {
+    let may_be_script = sql.trim_end().trim_end_matches(';').contains(';');
+    let may_retry = if has_key || is_read_only(sql) && !may_be_script {
         ClientError::is_retryable_for_statement
     } else {
         ClientError::is_without_effect

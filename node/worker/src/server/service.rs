@@ -1,6 +1,7 @@
 //! The gRPC service of this store. [`calls`] answers calls to its replicas, and this crate answers the others.
 
 use std::sync::Arc;
+use std::time::Instant;
 
 use futures::StreamExt;
 use futures::future::ready;
@@ -11,12 +12,13 @@ use raftduck_wire::proto::peer::Frame;
 use raftduck_wire::proto::peer::peer_server::Peer;
 use raftduck_wire::proto::store::store_server;
 use raftduck_wire::proto::store::{
-    AppendRequest, AppendResponse, CancelQuery, DeliverRequest, DeliverResponse, ExchangeRequest, FiguresRequest,
-    FiguresResponse, HearCancelsRequest, IdentifyRequest, IdentifyResponse, InviteRequest, InviteResponse, JoinRequest,
-    JoinResponse, KeysChanged, KeysRequest, KeysResponse, MetaRequest, MetaResponse, MultiplexRequest,
-    MultiplexResponse, QueryFrame, QueryRequest, QueueRequest, QueueResponse, QuorumsRequest, QuorumsResponse,
-    ReadIndexRequest, ReadIndexResponse, TableSizeRequest, TableSizeResponse, TellCancelResponse,
-    TransferLeaderRequest, TransferLeaderResponse, WatchKeysRequest, WatchRequest, WatchUpdate,
+    AppendQueryLogResponse, AppendRequest, AppendResponse, CancelQuery, DeliverRequest, DeliverResponse,
+    ExchangeRequest, FiguresRequest, FiguresResponse, HearCancelsRequest, IdentifyRequest, IdentifyResponse,
+    InviteRequest, InviteResponse, JoinRequest, JoinResponse, KeysChanged, KeysRequest, KeysResponse, MetaRequest,
+    MetaResponse, MultiplexRequest, MultiplexResponse, QueryFrame, QueryLogBatch, QueryRequest, QueueRequest,
+    QueueResponse, QuorumsRequest, QuorumsResponse, ReadIndexRequest, ReadIndexResponse, ReadQueryLogRequest,
+    TableSizeRequest, TableSizeResponse, TellCancelResponse, TransferLeaderRequest, TransferLeaderResponse,
+    WatchKeysRequest, WatchRequest, WatchUpdate,
 };
 use tokio::sync::broadcast;
 use tokio_stream::wrappers::BroadcastStream;
@@ -26,6 +28,7 @@ use tonic::{Request, Response, Status, Streaming};
 use crate::exchange;
 use crate::join::Worker;
 use crate::server::figures::figures;
+use crate::server::query_log::QueryLog;
 use crate::store::Store;
 
 /// How many cancellations are buffered for a gateway that has not read them yet.
@@ -36,11 +39,12 @@ pub(crate) struct StoreService {
     worker: Arc<Worker>,
     /// Cancellations, from the gateway that got the request to the gateway that runs the query.
     cancels: broadcast::Sender<CancelQuery>,
+    query_log: Arc<QueryLog>,
 }
 
 impl StoreService {
     pub(crate) fn new(worker: Arc<Worker>) -> Self {
-        Self { worker, cancels: broadcast::Sender::new(CANCEL_BUFFER) }
+        Self { worker, cancels: broadcast::Sender::new(CANCEL_BUFFER), query_log: Arc::default() }
     }
 
     fn store(&self) -> Result<&Arc<Store>, Status> {
@@ -151,6 +155,22 @@ impl store_server::Store for StoreService {
     async fn tell_cancel(&self, request: Request<CancelQuery>) -> Result<Response<TellCancelResponse>, Status> {
         let gateways = self.cancels.send(request.into_inner()).unwrap_or_default();
         Ok(Response::new(TellCancelResponse { gateways: gateways as u32 }))
+    }
+
+    async fn append_query_log(
+        &self,
+        request: Request<QueryLogBatch>,
+    ) -> Result<Response<AppendQueryLogResponse>, Status> {
+        self.query_log.add(&request.into_inner().entries, Instant::now());
+        Ok(Response::new(AppendQueryLogResponse {}))
+    }
+
+    async fn read_query_log(
+        &self,
+        _: Request<ReadQueryLogRequest>,
+    ) -> Result<Response<BoxStream<QueryLogBatch>>, Status> {
+        let batches = futures::stream::iter(self.query_log.batches(Instant::now()));
+        Ok(Response::new(batches.map(|entries| QueryLogBatch { entries }).map(Ok).boxed()))
     }
 
     async fn figures(&self, _: Request<FiguresRequest>) -> Result<Response<FiguresResponse>, Status> {

@@ -1,18 +1,25 @@
-//! The keys and queues to which a token is limited.
+//! The tables, keys and queues to which a token is limited.
+
+use std::sync::Arc;
 
 use percent_encoding::percent_decode_str;
 use raftduck_jobs::check_name;
+use raftduck_model::catalog::{NamePattern, QualifiedName};
 use raftduck_wire::http::STATEMENTS;
 
 use super::Bearer;
 use crate::keys::prefixes::{INSERT_KEYS, STATEMENT_KEYS};
 use crate::problem::{Code, Problem};
 
-/// The only keys and queues that a token may use. It may use nothing else: no tables, and no state of the cluster.
+/// The only tables, keys and queues that a token may use. It may use nothing else, such as the state of the cluster.
 #[derive(PartialEq, Eq, Debug, Default)]
 pub struct Scope {
     keys: Vec<Pattern>,
     queues: Vec<Pattern>,
+    /// What it may use as its role allows.
+    tables: Vec<NamePattern>,
+    /// These, what it may only read, and the system tables that show it only its own.
+    visible: Option<Arc<[NamePattern]>>,
     /// As in the tokens file, for errors.
     text: String,
 }
@@ -73,17 +80,41 @@ impl Pattern {
     }
 }
 
+/// Their rows depend on who asks.
+const SYSTEM_TABLES: [&str; 5] =
+    ["information_schema.*", "pg_catalog.*", "system.*", "raftduck.queries", "raftduck.query_log"];
+
+/// Parses `table`, `schema.table` or `schema.*`.
+fn name_pattern(text: &str) -> Option<NamePattern> {
+    let (schema, name) = text.split_once('.').unwrap_or(("main", text));
+    let schema = Pattern::parse(schema).filter(|schema| !schema.is_prefix && !name.contains('.'))?;
+    Some(NamePattern {
+        name: QualifiedName::new(schema.name.as_str(), Pattern::parse(name)?.name),
+        is_prefix: name.ends_with('*'),
+    })
+}
+
+fn table_pattern(text: &str) -> Option<NamePattern> {
+    name_pattern(text).filter(|pattern| !pattern.name.schema.is_system())
+}
+
 impl Scope {
     /// Whether a word of the tokens file is for [`Self::parse`].
     pub(super) fn is_part(word: &str) -> bool {
-        word.starts_with("keys=") || word.starts_with("queues=")
+        ["keys=", "queues=", "tables=", "read="].iter().any(|kind| word.starts_with(kind))
     }
 
     /// Parses words such as `keys=users/,config` and `queues=emails`. Returns `None` if one is invalid.
     pub fn parse(words: &[&str]) -> Option<Self> {
         let mut scope = Self { text: words.join(" "), ..Self::default() };
+        let mut readable = Vec::new();
         for word in words {
             let (kind, names) = word.split_once('=')?;
+            if matches!(kind, "tables" | "read") {
+                let patterns = if kind == "read" { &mut readable } else { &mut scope.tables };
+                patterns.extend(names.split(',').map(table_pattern).collect::<Option<Vec<_>>>()?);
+                continue;
+            }
             let names = names.split(',').map(Pattern::parse).collect::<Option<Vec<_>>>()?;
             match kind {
                 "keys" => scope.keys.extend(names),
@@ -91,11 +122,40 @@ impl Scope {
                 _ => return None,
             }
         }
+        readable.extend_from_slice(&scope.tables);
+        let system = SYSTEM_TABLES.into_iter().filter_map(name_pattern);
+        scope.visible = (!readable.is_empty()).then(|| readable.into_iter().chain(system).collect());
         Some(scope)
     }
 }
 
 impl Bearer {
+    /// The only names that mean something in its statements, if it is limited.
+    pub(crate) fn visible_names(&self) -> Option<Arc<[NamePattern]>> {
+        self.scope.as_ref().map(|scope| scope.visible.clone().unwrap_or_default())
+    }
+
+    /// Refuses a limited token what would show or use more than it may.
+    pub(crate) fn check_unlimited(&self, what: &str) -> Result<(), Problem> {
+        self.scope.as_ref().map_or(Ok(()), |scope| {
+            Err(Problem::new(Code::Forbidden, format!("this token may not {what}"))
+                .hint(format!("it is limited to {}", scope.text)))
+        })
+    }
+
+    /// Whether it may use any table at all.
+    pub fn has_tables(&self) -> bool {
+        self.scope.as_ref().is_none_or(|scope| scope.visible.is_some())
+    }
+
+    /// Checks that it may change what has this name, if its role allows that. It does not matter whether that exists.
+    pub fn check_change(&self, name: &QualifiedName) -> Result<(), Problem> {
+        if self.scope.as_ref().is_none_or(|scope| scope.tables.iter().any(|pattern| pattern.matches(name))) {
+            return Ok(());
+        }
+        Err(Problem::new(Code::Forbidden, format!("this token may not change {:?}", name.to_string())))
+    }
+
     /// Refuses a request with 403 if its token is limited to keys and queues without this target.
     pub fn check(&self, target: Target<'_>) -> Result<(), Problem> {
         let Some(scope) = &self.scope else { return Ok(()) };
@@ -176,6 +236,10 @@ mod tests {
     #[test]
     fn names_that_no_request_could_mean_are_refused() {
         for word in [
+            "tables=",
+            "tables=*.a",
+            "tables=a.b.c",
+            "read=raftduck.kv",
             "keys=",
             "keys=a,",
             "keys=users/*/name",

@@ -49,13 +49,13 @@ impl Planner<'_> {
                 if existing == Existing::Replace { vec![drop, create] } else { vec![create] }
             }
             CatalogStatement::CreateView { name, aliases, sql, existing } => {
-                let name = work.new_name(&name).await?;
+                let name = self.name_for_code(&name).await?;
                 let offset = offset_of(&work.asked.sql, &sql);
                 let view = self.view(&name, aliases, sql).await.map_err(|error| error.shifted(offset))?;
                 self.create(name, Definition::View(view), existing)
             }
             CatalogStatement::CreateMacro { name, definition, existing } => {
-                let name = work.new_name(&name).await?;
+                let name = self.name_for_code(&name).await?;
                 self.check_macro(&definition).await.map_err(|error| error.map_offset(|_| None))?;
                 self.create(name, Definition::Macro(definition), existing)
             }
@@ -119,6 +119,20 @@ impl Planner<'_> {
         })
     }
 
+    /// The name of a new view or macro. A permanent one may later be run with all rights.
+    async fn name_for_code(&self, name: &ObjectName) -> Result<QualifiedName, StatementError> {
+        let name = self.work.new_name(name).await?;
+        if !name.schema.is_temporary() {
+            self.work
+                .asked
+                .call
+                .bearer
+                .check_unlimited("create permanent views and macros")
+                .map_err(StatementError::Forbidden)?;
+        }
+        Ok(name)
+    }
+
     /// Resolves the name of an object that the statement changes. MACRO may stand for MACRO TABLE.
     fn existing(&self, kind: ObjectKind, name: &ObjectName) -> Result<(ObjectKind, QualifiedName), StatementError> {
         let resolve = |kind| (kind, self.meta.resolve(kind, name, &self.work.search_path()));
@@ -163,7 +177,7 @@ impl Planner<'_> {
     async fn view(&self, name: &QualifiedName, aliases: Vec<String>, sql: String) -> Result<View, StatementError> {
         let mut path = self.work.search_path().schemas;
         path.retain(|schema| self.meta.has_schema(schema) && !schema.is_temporary());
-        let names = Names::Written(view_path(&name.schema, &path));
+        let names = Names::Written(view_path(&name.schema, &path, &self.work.search_path()));
         if self.work.parse_as(&sql, &self.meta, names.clone()).await?.has_parameters() {
             return Err(StatementError::refused("a view cannot have parameters", "create a table macro"));
         }

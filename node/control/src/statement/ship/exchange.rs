@@ -43,7 +43,7 @@ impl Transfer<'_> {
         });
         let request = ExchangeRequest {
             exchange: Uuid::new_v4().to_string(),
-            sql: sql.clone(),
+            sql: asked.zoned(&sql),
             tables: tables.collect::<Result<_, _>>().map_err(internal)?,
             timeout_ms: u32::try_from(asked.time_left().as_millis()).unwrap_or(u32::MAX),
             memory_bytes: asked.call.bounds.memory.map_or(0, |memory| memory.0),

@@ -184,7 +184,8 @@ impl<'a> Transfer<'a> {
         let in_any_order = stores.len() > 1;
         let answers = stores.into_iter().map(async |(store, partitions)| {
             let first = first_starts.lock().get(store).cloned();
-            let question = Question { shipment, sql: &query, partitions, given, oldest };
+            let zoned = self.work.asked.zoned(&query);
+            let question = Question { shipment, sql: &zoned, partitions, given, oldest };
             let cached = statements.store_answers.find(question);
             let store_query = StoreQuery {
                 store: *store,

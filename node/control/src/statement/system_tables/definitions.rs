@@ -16,6 +16,7 @@ pub(super) enum Source {
     Stores,
     Partitions,
     Queries,
+    QueryLog,
     Catalog(Listing),
 }
 
@@ -71,6 +72,12 @@ const TABLES: &[SystemTable] = &[
     ),
     own("partitions", Source::Partitions, "id INTEGER, term BIGINT, leader, replicas VARCHAR[]"),
     own("queries", Source::Queries, "gateway, id, sql, began TIMESTAMP, elapsed_ms DOUBLE, state"),
+    own(
+        "query_log",
+        Source::QueryLog,
+        "began TIMESTAMP, token, protocol, kind, sql, elapsed_ms DOUBLE, outcome, error, row_count BIGINT, \
+         rows_read BIGINT, gateway, id",
+    ),
     own("schedules", Source::Schedules, "queue, schedule, cron, time_zone, every_ms BIGINT, payload"),
     own(
         "dropped_tables",

@@ -64,8 +64,10 @@ fn a_temporary_schema_belongs_to_its_session_and_expires_unless_it_is_renewed() 
     let (mut meta, own) = (cluster(), SchemaName::temporary(Uuid::from_u128(1)));
     batch(&mut meta, vec![schema(&own, Some(10)), table(&own, "t")]).unwrap();
     let name = crate::catalog::ObjectName { schema: Some(own.to_string()), name: "t".into() };
-    let path =
-        |session| SearchPath { temporary: Some(SchemaName::temporary(Uuid::from_u128(session))), schemas: Vec::new() };
+    let path = |session| SearchPath {
+        temporary: Some(SchemaName::temporary(Uuid::from_u128(session))),
+        ..SearchPath::default()
+    };
     assert!(meta.find_table(&name, &path(2)).is_none() && meta.table_by_path(&name.to_string()).is_none());
     let purge = |now| CatalogOp::Purge { tables: Vec::new(), now };
     batch(&mut meta, vec![CatalogOp::Renew { schemas: vec![own], expires: 20 }, purge(19)]).unwrap();

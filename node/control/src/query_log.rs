@@ -1,0 +1,200 @@
+//! The query log: who ran what, when, for how long and with what outcome.
+//!
+//! A gateway sends its entries in compressed batches to two workers, which keep them for a while. A reader asks all
+//! workers. So the log outlives any gateway, and the loss of one worker.
+
+use std::collections::{HashSet, VecDeque};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use futures::future::join_all;
+use jiff::Timestamp;
+use parking_lot::Mutex;
+use raftduck_model::Feature;
+use raftduck_model::hash::body_digest;
+use raftduck_wire::proto::store::{QueryLogBatch, ReadQueryLogRequest};
+use raftduck_wire::rpc;
+use rand::seq::SliceRandom;
+use serde::{Deserialize, Serialize};
+use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
+use tonic::Streaming;
+
+use crate::caller::Bearer;
+use crate::control::Control;
+use crate::meter::Meter;
+use crate::problem::{Code, Problem};
+
+const TEXT_BYTES: usize = 1_000;
+/// With more unsent entries, the oldest are lost.
+const UNSENT_ENTRIES: usize = 16_384;
+const BATCH_ENTRIES: usize = 512;
+const INTERVAL: Duration = Duration::from_millis(250);
+const COPIES: usize = 2;
+/// How long a worker may take to accept or return a batch.
+const PATIENCE: Duration = Duration::from_secs(2);
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Entry {
+    /// Decides who may see the entry. It is no column.
+    pub caller: Option<u64>,
+    began: String,
+    token: String,
+    protocol: String,
+    kind: String,
+    sql: String,
+    elapsed_ms: f64,
+    outcome: String,
+    error: Option<String>,
+    row_count: Option<u64>,
+    rows_read: Option<u64>,
+    gateway: String,
+    id: Option<String>,
+}
+
+/// The entries that this gateway has not sent yet.
+#[derive(Default)]
+pub(crate) struct QueryLog {
+    unsent: Mutex<VecDeque<Entry>>,
+    /// Lets a reader wait for the entries that are on their way.
+    sending: tokio::sync::Mutex<()>,
+}
+
+/// A statement or upload in progress. It is logged when this is dropped: as cancelled, unless it has an outcome.
+pub(crate) struct Logged {
+    control: Arc<Control>,
+    entry: Entry,
+    meter: Meter,
+    began: Instant,
+}
+
+fn abridged(text: &str) -> String {
+    text[..text.floor_char_boundary(TEXT_BYTES)].to_owned()
+}
+
+impl Logged {
+    pub(crate) fn begin(control: &Arc<Control>, bearer: &Bearer, protocol: &str, kind: &str, sql: &str) -> Self {
+        let entry = Entry {
+            caller: bearer.caller.number(),
+            began: format!("{:.6}", Timestamp::now()),
+            token: bearer.name().to_owned(),
+            protocol: protocol.to_owned(),
+            kind: abridged(kind),
+            sql: abridged(sql),
+            outcome: Code::Cancelled.as_str().to_owned(),
+            gateway: control.name.clone(),
+            ..Entry::default()
+        };
+        Self { control: control.clone(), entry, meter: Meter::default(), began: Instant::now() }
+    }
+
+    pub(crate) fn of_request(mut self, id: &str, meter: &Meter) -> Self {
+        (self.entry.id, self.meter) = (Some(id.to_owned()), meter.clone());
+        self
+    }
+
+    /// Sets the outcome: the number of rows that were returned or written, if there is one, or the error.
+    pub(crate) fn end(mut self, outcome: Result<Option<u64>, &Problem>) {
+        self.entry.outcome = outcome.map_or_else(|problem| problem.code().as_str(), |_| "ok").to_owned();
+        self.entry.error = outcome.err().map(|problem| abridged(&problem.body().detail));
+        self.entry.row_count = outcome.ok().flatten();
+    }
+}
+
+impl Drop for Logged {
+    fn drop(&mut self) {
+        self.entry.elapsed_ms = self.began.elapsed().as_micros() as f64 / 1e3;
+        self.entry.rows_read = self.meter.statistics().and_then(|statistics| statistics.rows_read);
+        let mut unsent = self.control.query_log.unsent.lock();
+        if unsent.len() >= UNSENT_ENTRIES {
+            unsent.pop_front();
+        }
+        unsent.push_back(std::mem::take(&mut self.entry));
+    }
+}
+
+/// Sends this gateway's entries as they come, until `stop`.
+pub(crate) async fn keep_sending(control: Arc<Control>, stop: CancellationToken) {
+    while stop.run_until_cancelled(sleep(INTERVAL)).await.is_some() {
+        flush(&control).await;
+    }
+}
+
+fn workers(control: &Control) -> Vec<rpc::Store> {
+    let view = control.view();
+    view.connected()
+        .filter(|_| view.meta.has(Feature::QueryLog))
+        .filter_map(|store| control.stores.client(store))
+        .collect()
+}
+
+/// Sends the entries so far. While no worker is connected, they wait.
+pub(crate) async fn flush(control: &Control) {
+    let (_sending, mut workers) = (control.query_log.sending.lock().await, workers(control));
+    if workers.is_empty() {
+        return;
+    }
+    let entries = Vec::from(std::mem::take(&mut *control.query_log.unsent.lock()));
+    workers.shuffle(&mut rand::rng());
+    let send = |entries: Bytes| {
+        workers.iter().take(COPIES).cloned().map(move |mut worker| {
+            let batch = QueryLogBatch { entries: entries.clone() };
+            async move { timeout(PATIENCE, worker.append_query_log(batch)).await.is_ok_and(|sent| sent.is_ok()) }
+        })
+    };
+    let calls: Vec<_> = entries.chunks(BATCH_ENTRIES).filter_map(encode).flat_map(send).collect();
+    if join_all(calls).await.contains(&false) {
+        tracing::debug!("a worker did not take its copy of the query log");
+    }
+}
+
+fn encode(entries: &[Entry]) -> Option<Bytes> {
+    zstd::bulk::compress(&serde_json::to_vec(entries).ok()?, 1).ok().map(Bytes::from)
+}
+
+fn decode(batch: &[u8]) -> Option<Vec<Entry>> {
+    serde_json::from_slice(&zstd::decode_all(batch).ok()?).ok()
+}
+
+/// Reads the entries of all gateways from the workers that respond.
+pub(crate) struct Reader {
+    workers: Vec<rpc::Store>,
+    batches: Option<Streaming<QueryLogBatch>>,
+    /// The digests of the batches so far.
+    seen: HashSet<u64>,
+}
+
+impl Reader {
+    pub(crate) async fn open(control: &Control) -> Self {
+        flush(control).await;
+        Self { workers: workers(control), batches: None, seen: HashSet::new() }
+    }
+
+    /// The next entries, in no order.
+    pub(crate) async fn next(&mut self) -> Option<Vec<Entry>> {
+        let mut entries = Vec::new();
+        while entries.len() < BATCH_ENTRIES
+            && let Some(batch) = self.next_batch().await
+        {
+            if self.seen.insert(body_digest(&batch).0) {
+                entries.extend(decode(&batch).unwrap_or_default());
+            }
+        }
+        (!entries.is_empty()).then_some(entries)
+    }
+
+    async fn next_batch(&mut self) -> Option<Bytes> {
+        loop {
+            if let Some(batches) = &mut self.batches
+                && let Ok(Ok(Some(batch))) = timeout(PATIENCE, batches.message()).await
+            {
+                return Some(batch.entries);
+            }
+            self.batches = None;
+            let opened = timeout(PATIENCE, self.workers.pop()?.read_query_log(ReadQueryLogRequest {})).await;
+            self.batches = opened.ok().and_then(Result::ok).map(tonic::Response::into_inner);
+        }
+    }
+}
