@@ -115,6 +115,7 @@ async fn parameters_and_results_have_their_types() -> Result<()> {
     assert_eq!((error.code().code(), error.position()), ("42703", Some(&ErrorPosition::Original(20))));
 
     assert_eq!(lines(&client, "PREPARE p (int) AS SELECT $1 * 2; EXECUTE p (1 + 2)").await?, ["6"]);
+    assert_eq!(lines(&client, "PREPARE q AS SELECT ? - ?; EXECUTE q (5, 3)").await?, ["2"]);
     client.batch_execute("DISCARD ALL").await?;
     assert_eq!(sqlstate(client.batch_execute("EXECUTE p (1)").await)?, "26000");
     Ok(())

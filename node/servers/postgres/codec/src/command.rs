@@ -210,8 +210,14 @@ fn execute(prepared: &str, lexer: &mut Lexer<'_>) -> Result<Command<Sql>> {
 
 fn replace_parameters(sql: &str, replacement: impl Fn(usize) -> Result<String>) -> Result<String> {
     let (mut lexer, mut out, mut copied) = (Lexer::new(sql), String::new(), 0);
+    let mut unnumbered = 1..;
     while let (start, Some(token)) = (lexer.offset(), lexer.next()) {
-        if let Some(Ok(number @ 1..)) = token.strip_prefix('$').map(str::parse) {
+        let number = if token == "?" {
+            unnumbered.next()
+        } else {
+            token.strip_prefix('$').and_then(|number| number.parse().ok())
+        };
+        if let Some(number @ 1..) = number {
             out.extend([&sql[copied..start], &replacement(number)?]);
             copied = start + token.len();
         }
