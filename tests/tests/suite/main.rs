@@ -29,4 +29,5 @@ mod scripts;
 mod slow_readers;
 mod snapshots;
 mod types;
+mod tokens;
 mod volumes;

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use raftduck_engine::{ProcessError, in_time_zone};
+use raftduck_engine::{ProcessError, cast_sql, in_time_zone};
 use raftduck_formats::{MemoryReserver, ReserveError};
 use raftduck_model::hash::BodyHasher;
-use raftduck_model::{BodyDigest, StoreId, Table, limits};
+use raftduck_model::{BodyDigest, ColumnType, StoreId, Table, limits};
 use raftduck_sql::{Clock, ParsedStatement};
 use raftduck_wire::http::{Consistency, Partial, RowsAnswer};
 use tokio::time::Instant;
@@ -22,6 +22,9 @@ use crate::control::Control;
 use crate::meter::Meter;
 use crate::notice::Notices;
 use crate::settings::Settings;
+
+/// Returns SQL that casts a value to a column's type.
+pub(super) type ColumnCast = fn(&str, &ColumnType) -> String;
 
 /// How a client wants a statement to be run.
 #[derive(Clone, Default)]
@@ -147,6 +150,12 @@ impl StatementRequest {
             call,
             led_by: options.led_by,
         })
+    }
+
+    /// How the statement's values become those of columns. Only in UTC is text with an offset converted for a
+    /// TIMESTAMP: in another zone, the way through TIMESTAMPTZ would change the times that its clocks skip.
+    pub(super) fn column_cast(&self) -> ColumnCast {
+        if self.clock.offset.is_none() { cast_sql } else { |value, kind| format!("CAST({value} AS {kind})") }
     }
 
     /// The text by which DuckDB runs a query in the session's time zone.

@@ -3,14 +3,13 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use raftduck_engine::cast_sql;
 use raftduck_model::ident::quote;
 use raftduck_model::{Column, Table};
 use raftduck_rows::draft;
 use raftduck_sql::head::Assignment;
 
 use super::columns::{check_settable, positions};
-use crate::statement::StatementError;
+use crate::statement::{StatementError, StatementRequest};
 use crate::statement::prepare::spliced::SplicedSql;
 
 /// The new values by the positions of their columns.
@@ -51,12 +50,12 @@ impl NewValue {
     }
 
     /// Appends the value, cast to the column's type.
-    pub(super) fn push_to(&self, sql: &mut SplicedSql, statement: &str, column: &Column) {
-        let cast = cast_sql("\0", &column.kind);
+    pub(super) fn push_to(&self, sql: &mut SplicedSql, asked: &StatementRequest, column: &Column) {
+        let cast = asked.column_cast()("\0", &column.kind);
         let (before, after) = cast.split_once('\0').unwrap_or_default();
         sql.push(before).push("(");
         match self {
-            Self::Written(value) => sql.push_user(statement, value),
+            Self::Written(value) => sql.push_user(&asked.sql, value),
             Self::Generated(value) => sql.push(value),
             Self::Default => sql.push(column.default.as_deref().unwrap_or("NULL")),
         };
@@ -65,11 +64,11 @@ impl NewValue {
 }
 
 /// Appends all columns of a changed row's [`draft`], each after a comma. The stored row is named `alias`.
-pub(super) fn push_row(sql: &mut SplicedSql, statement: &str, table: &Table, alias: &str, set: &Assignments) {
+pub(super) fn push_row(sql: &mut SplicedSql, asked: &StatementRequest, table: &Table, alias: &str, set: &Assignments) {
     for (position, column) in table.columns.iter().enumerate() {
         sql.push(", ");
         match set.get(&position) {
-            Some(value) => value.push_to(sql, statement, column),
+            Some(value) => value.push_to(sql, asked, column),
             None => _ = sql.push(&format!("{}.{}", quote(alias), quote(&column.name))),
         }
     }

@@ -1,11 +1,11 @@
 //! From the values that a statement inserts to the columns of its table.
 
 use arrow::array::{Array, RecordBatch};
-use raftduck_engine::cast_sql;
 use raftduck_model::ident::quote;
 use raftduck_model::{Column, Table};
 use raftduck_rows::{arrow_schema, draft};
 
+use crate::statement::request::ColumnCast;
 use crate::statement::StatementError;
 use crate::statement::error::internal;
 
@@ -31,7 +31,7 @@ pub(super) fn positions(table: &Table, named: Option<&[String]>) -> Result<Vec<u
 
 /// The SQL before and after the rows that makes them the table's columns, in its order. DuckDB casts the values, and
 /// columns that are not named get their literal defaults.
-pub(super) fn casts_around(table: &Table, positions: &[usize]) -> (String, String) {
+pub(super) fn casts_around(table: &Table, positions: &[usize], cast: ColumnCast) -> (String, String) {
     let given = |position: usize| positions.iter().position(|named| *named == position);
     let column = |(position, column): (usize, &Column)| {
         let value = match (given(position), &column.default) {
@@ -39,7 +39,7 @@ pub(super) fn casts_around(table: &Table, positions: &[usize]) -> (String, Strin
             (None, Some(default)) => format!("({default}\n)"),
             (None, None) => "NULL".to_owned(),
         };
-        format!("{} AS {}", cast_sql(&value, &column.kind), quote(&column.name))
+        format!("{} AS {}", cast(&value, &column.kind), quote(&column.name))
     };
     let columns: Vec<String> = table.columns.iter().enumerate().map(column).collect();
     let names: Vec<String> = (0..positions.len()).map(|value| format!("c{value}")).collect();

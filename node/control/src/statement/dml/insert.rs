@@ -11,24 +11,25 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use arrow::array::RecordBatch;
-use raftduck_engine::Scratch;
+use raftduck_engine::{Scratch, in_time_zone};
 use raftduck_model::catalog::SearchPath;
 use raftduck_model::hash::BodyHasher;
 use raftduck_model::meta::Meta;
 use raftduck_model::{BodyDigest, Table};
 use raftduck_sql::ast::{Expr, Visit};
 use raftduck_sql::expression::sequence_calls;
-use raftduck_sql::{Insert, Params, StatementInfo, Tree, bind, check};
+use raftduck_sql::{Clock, Insert, Params, StatementInfo, Tree, bind, check};
 use raftduck_wire::http::RowsAnswer;
 use tokio::task::spawn_blocking;
 
+use crate::statement::request::ColumnCast;
 use super::columns::{casts_around, inserted, positions};
 use super::idempotency::IdempotencyRecord;
 use super::insert_select;
 use crate::route::Chunk;
 use crate::statement::computed::Evaluator;
 use crate::statement::error::internal;
-use crate::statement::prepare::{clock, flat_catalog, resolved};
+use crate::statement::prepare::{flat_catalog, resolved};
 use crate::statement::{Execution, StatementError};
 use crate::write::{self, Splitter, Target, Write, WriteError};
 
@@ -129,9 +130,10 @@ async fn with_rows<T: Send + 'static>(
         has_volatile_key.store(repeatable.is_none(), Ordering::Relaxed);
         sql = Box::pin(work.with_next_values(&sql, calls, evaluator)).await?;
     }
-    let target = table.clone();
+    let (target, zone) = (table.clone(), work.asked.call.settings.time_zone().to_owned());
+let (clock, cast) = (work.asked.clock, work.asked.column_cast());
     let draft = move |scratch: &Scratch| {
-        Values { sql: &sql, path: &path, table: &target, positions: &given, has_volatile_key: &has_volatile_key }
+        Values { sql: &sql, zone: &zone, clock, cast, path: &path, table: &target, positions: &given, has_volatile_key: &has_volatile_key }
             .evaluate(scratch, &meta, &params)
     };
     if !table.has_expressions() {
@@ -157,6 +159,9 @@ fn digest(sql: &str, params: &str) -> BodyDigest {
 
 struct Values<'a> {
     sql: &'a str,
+zone: &'a str,
+clock: Clock,
+cast: ColumnCast,
     path: &'a SearchPath,
     table: &'a Table,
     positions: &'a [usize],
@@ -168,8 +173,8 @@ impl Values<'_> {
     fn evaluate(&self, scratch: &Scratch, meta: &Meta, params: &Params) -> Result<RecordBatch, StatementError> {
         let mut omitted = BTreeSet::new();
         let sql = self.bound(scratch, meta, params, &mut omitted)?;
-        let (before, after) = casts_around(self.table, self.positions);
-        let rows = scratch.evaluate_values(&format!("{before}{sql}{after}"))?;
+        let (before, after) = casts_around(self.table, self.positions, self.cast);
+        let rows = scratch.evaluate_values(&in_time_zone(&format!("{before}{sql}{after}"), self.zone))?;
         inserted(&rows, self.table, |at, row| !self.positions.contains(&at) || omitted.contains(&(at, row)))
     }
 
@@ -191,8 +196,8 @@ impl Values<'_> {
         self.check_rows(&tree)?;
         // Compared as text, because a second tree would take as much memory again.
         let written = (!has_defaults && resolution.tables.is_none()).then(|| tree.to_json());
-        bind(&mut tree, &facts, clock(), params)?;
-        cells::cast_each(scratch, &mut tree, self.table, self.positions)?;
+        bind(&mut tree, &facts, self.clock, params)?;
+        cells::cast_each(scratch, &mut tree, self.table, self.positions, self.cast)?;
         let bound = tree.to_json();
         let is_written = written.as_ref() == Some(&bound);
         Ok(if is_written { self.sql.to_owned() } else { scratch.unparse(&bound)? })

@@ -330,7 +330,7 @@ impl InsertSelect<'_> {
     /// Runs the query and converts its rows to the table's columns. `positions` has the table column of each query
     /// column.
     async fn typed_rows(&self, table: &Arc<Table>, positions: &[usize]) -> Result<RecordBatch, StatementError> {
-        let (before, after) = casts_around(table, positions);
+        let (before, after) = casts_around(table, positions, self.work.asked.column_cast());
         conformed(self.work, self.rows(&before, &after).await?, table, positions).await
     }
 

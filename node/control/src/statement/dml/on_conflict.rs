@@ -84,7 +84,7 @@ impl Resolver {
         let (pairs, statement) = (local_table(table.columns.iter().chain(&more)), &work.asked.sql);
         let mut sql = SplicedSql::numbering(statement);
         sql.push("SELECT ").push(&quote(POSITION));
-        push_row(&mut sql, statement, &table, alias, set);
+        push_row(&mut sql, work.asked, &table, alias, set);
         sql.push(&format!(" FROM {} AS {}", quote(&pairs.name), quote(alias)));
         if let Some(filter) = filter {
             sql.push(" WHERE ").push_user(statement, filter);

@@ -72,7 +72,7 @@ impl RowChange<'_> {
                 when(sql, clause);
                 let inserts = matches!(clause.action, MergeAction::Insert(_));
                 let unset = if inserts { NewValue::Default } else { NewValue::column(&self.head.alias, &column.name) };
-                set.get(&position).unwrap_or(&unset).push_to(sql, statement, column);
+                set.get(&position).unwrap_or(&unset).push_to(sql, self.work.asked, column);
             }
             sql.push(&format!(" END AS \"value {position}\""));
         }

@@ -56,7 +56,7 @@ impl RowChange<'_> {
         sql.push(&names);
         if head.set.is_some() || !head.returning.is_empty() {
             let set = NewValue::assigned(&self.table, head.set.as_deref().unwrap_or_default(), statement)?;
-            push_row(&mut sql, statement, &self.table, &head.alias, &set);
+            push_row(&mut sql, self.work.asked, &self.table, &head.alias, &set);
         }
         sql.push(" FROM ");
         if let Some(others) = &head.others {

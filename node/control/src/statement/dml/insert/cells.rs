@@ -6,11 +6,12 @@
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 
-use raftduck_engine::{Scratch, cast_sql};
+use raftduck_engine::Scratch;
 use raftduck_model::{ColumnType, Table};
 use raftduck_sql::Tree;
 use raftduck_sql::ast::{DefaultValue, Expr, ExprKind, Literal, LiteralKind};
 
+use crate::statement::request::ColumnCast;
 use crate::statement::StatementError;
 
 /// The number of digits that a DOUBLE holds exactly (`DBL_DIG`). Any DECIMAL holds them too.
@@ -54,13 +55,14 @@ pub(super) fn cast_each(
     tree: &mut Tree,
     table: &Table,
     positions: &[usize],
+cast: ColumnCast,
 ) -> Result<(), StatementError> {
     for (cell, position) in positions.iter().enumerate() {
         let Some(column) = table.columns.get(*position) else { continue };
         if are_alike(tree.rows().iter().filter_map(|row| row.get(cell)), &column.kind) {
             continue;
         }
-        let cast = expression(scratch, &cast_sql("NULL", &column.kind))?;
+        let cast = expression(scratch, &cast("NULL", &column.kind))?;
         for value in tree.rows_mut().iter_mut().filter_map(|row| row.get_mut(cell)) {
             let given = std::mem::replace(value, cast.clone());
             put_inside(value, given);

@@ -44,7 +44,7 @@ impl InsertSelect<'_> {
         let (work, asked) = (self.work, self.work.asked);
         // A retry needs the same order, and replicas store their rows in different ones.
         let order = if asked.call.key.is_some() && !is_ordered(self.query) { " ORDER BY ALL" } else { "" };
-        let (before, after) = casts_around(table, positions);
+        let (before, after) = casts_around(table, positions, self.work.asked.column_cast());
         let sql = format!("{before}{}{after}{order}", self.query);
         let mut answer = open(work, work.view_for(&sql), &sql).await?;
         let (mut source, mut rest) = (Source::new(work), None::<RecordBatch>);

@@ -29,7 +29,7 @@ impl InsertSelect<'_> {
         let mut record = IdempotencyRecord::new(work, &table, partitions);
         record.begin().await?;
         self.announce(&table, &asked.name).await?;
-        let (before, after) = casts_around(&table, positions);
+        let (before, after) = casts_around(&table, positions, self.work.asked.column_cast());
         let sql = format!("{before}{}{after}", self.query);
         let mut pieces = open(work, work.view_for(&sql), &sql).await?;
         let mut written = 0;
