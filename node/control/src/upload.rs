@@ -57,9 +57,9 @@ pub struct Upload<'a> {
 impl Upload<'_> {
     /// Writes the rows to the table of this name.
     pub async fn to_table(&self, name: &str, options: &Options) -> Result<RowsAnswer, Problem> {
-let write = || self.write(options.on_conflict, || self.target(name, options, self.session.bearer().role));
-self.logged(name, self.evolving(name, options, write)).await
-}
+        let write = || self.write(options.on_conflict, || self.target(name, options, self.session.bearer().role));
+        self.logged(name, self.evolving(name, options, write)).await
+    }
 
     /// Writes the rows to a table that a server defines, partitioned by its first column. Any writer may create it.
     pub async fn to_builtin_table(&self, name: &str, columns: &[Column]) -> Result<RowsAnswer, Problem> {

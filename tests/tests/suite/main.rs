@@ -28,6 +28,6 @@ mod schedules;
 mod scripts;
 mod slow_readers;
 mod snapshots;
-mod types;
 mod tokens;
+mod types;
 mod volumes;

@@ -27,7 +27,9 @@ async fn gateway(cluster: &Cluster, rights: &str) -> Result<(Process, Client)> {
 /// The rows of a statement, or its error.
 async fn run(client: &Client, sql: &str) -> Result<Value, String> {
     let answer = client.statement::<Value>(&SqlRequest::new(sql), None).await;
-    answer.map(|answer| answer["rows"].clone()).map_err(|error| format!("{}: {error}", error.code().unwrap_or_default()))
+    answer
+        .map(|answer| answer["rows"].clone())
+        .map_err(|error| format!("{}: {error}", error.code().unwrap_or_default()))
 }
 
 #[tokio::test]
@@ -64,12 +66,15 @@ async fn a_limited_token_sees_and_changes_only_its_own() -> Result<()> {
         outcomes
     };
     let without = probe().await;
-    admin.ddl("CREATE TABLE secret AS FROM (VALUES ('eu', '1'), ('us', 'hidden')) t(region, v); CREATE SCHEMA other").await?;
+    admin
+        .ddl("CREATE TABLE secret AS FROM (VALUES ('eu', '1'), ('us', 'hidden')) t(region, v); CREATE SCHEMA other")
+        .await?;
     assert_eq!(probe().await, without);
 
     admin.ddl("CREATE VIEW eu AS SELECT v FROM secret WHERE md5(region) = md5('eu')").await?;
     assert_eq!(run(&shop, "FROM eu WHERE v::INTEGER > 0").await, Ok(json!([["1"]])));
-    let script = "CREATE TABLE mine.t AS SELECT 1 AS a; INSERT INTO orders FROM mine.t; UPDATE orders SET a = 2; FROM orders";
+    let script =
+        "CREATE TABLE mine.t AS SELECT 1 AS a; INSERT INTO orders FROM mine.t; UPDATE orders SET a = 2; FROM orders";
     assert_eq!(run(&shop, script).await, Ok(json!([[2]])));
     assert!(run(&shop, "FROM raftduck.kv").await.is_err());
     for sql in [
@@ -91,6 +96,9 @@ async fn a_limited_token_sees_and_changes_only_its_own() -> Result<()> {
     // Reading the log sends a gateway's own entries first.
     assert_eq!(run(&shop, "SELECT DISTINCT token FROM raftduck.query_log").await, Ok(json!([["shop"]])));
     let uploads = "SELECT token, sql, outcome, row_count FROM raftduck.query_log WHERE kind = 'UPLOAD' ORDER BY sql";
-    assert_eq!(run(&admin, uploads).await, Ok(json!([["shop", "orders", "ok", 1], ["shop", "prices", "forbidden", null]])));
+    assert_eq!(
+        run(&admin, uploads).await,
+        Ok(json!([["shop", "orders", "ok", 1], ["shop", "prices", "forbidden", null]]))
+    );
     Ok(())
 }

@@ -80,7 +80,9 @@ pub(super) async fn change(work: Execution<'_>, command: MetaCommand, done: &str
         return Err(StatementError::NotReady);
     }
     asked.call.meter.enter(Stage::Run);
-    let reply = catalog::change(control, request_id(asked), command, asked.deadline).await?;
+    // A retry of a script is another session, which needs temporary objects of its own.
+    let is_temporary = serde_json::to_string(&command).is_ok_and(|json| json.contains(&*asked.call.temporary.name));
+    let reply = catalog::change(control, request_id(asked).filter(|_| !is_temporary), command, asked.deadline).await?;
     let table = match reply {
         MetaReply::Done | MetaReply::Groups { .. } | MetaReply::Values { .. } => None,
         MetaReply::Table { table } => Some(table_info(&table, &control.view().meta)),

@@ -9,8 +9,8 @@ use raftduck_rows::draft;
 use raftduck_sql::head::Assignment;
 
 use super::columns::{check_settable, positions};
-use crate::statement::{StatementError, StatementRequest};
 use crate::statement::prepare::spliced::SplicedSql;
+use crate::statement::{StatementError, StatementRequest};
 
 /// The new values by the positions of their columns.
 pub(super) type Assignments = BTreeMap<usize, NewValue>;

@@ -5,9 +5,9 @@ use raftduck_model::ident::quote;
 use raftduck_model::{Column, Table};
 use raftduck_rows::{arrow_schema, draft};
 
-use crate::statement::request::ColumnCast;
 use crate::statement::StatementError;
 use crate::statement::error::internal;
+use crate::statement::request::ColumnCast;
 
 /// The position of the table column for each value of a row.
 pub(super) fn positions(table: &Table, named: Option<&[String]>) -> Result<Vec<usize>, StatementError> {

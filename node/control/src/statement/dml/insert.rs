@@ -22,7 +22,6 @@ use raftduck_sql::{Clock, Insert, Params, StatementInfo, Tree, bind, check};
 use raftduck_wire::http::RowsAnswer;
 use tokio::task::spawn_blocking;
 
-use crate::statement::request::ColumnCast;
 use super::columns::{casts_around, inserted, positions};
 use super::idempotency::IdempotencyRecord;
 use super::insert_select;
@@ -30,6 +29,7 @@ use crate::route::Chunk;
 use crate::statement::computed::Evaluator;
 use crate::statement::error::internal;
 use crate::statement::prepare::{flat_catalog, resolved};
+use crate::statement::request::ColumnCast;
 use crate::statement::{Execution, StatementError};
 use crate::write::{self, Splitter, Target, Write, WriteError};
 
@@ -131,10 +131,19 @@ async fn with_rows<T: Send + 'static>(
         sql = Box::pin(work.with_next_values(&sql, calls, evaluator)).await?;
     }
     let (target, zone) = (table.clone(), work.asked.call.settings.time_zone().to_owned());
-let (clock, cast) = (work.asked.clock, work.asked.column_cast());
+    let (clock, cast) = (work.asked.clock, work.asked.column_cast());
     let draft = move |scratch: &Scratch| {
-        Values { sql: &sql, zone: &zone, clock, cast, path: &path, table: &target, positions: &given, has_volatile_key: &has_volatile_key }
-            .evaluate(scratch, &meta, &params)
+        Values {
+            sql: &sql,
+            zone: &zone,
+            clock,
+            cast,
+            path: &path,
+            table: &target,
+            positions: &given,
+            has_volatile_key: &has_volatile_key,
+        }
+        .evaluate(scratch, &meta, &params)
     };
     if !table.has_expressions() {
         return work.scratch(move |scratch| draft(scratch).map(then)).await?;
@@ -159,9 +168,9 @@ fn digest(sql: &str, params: &str) -> BodyDigest {
 
 struct Values<'a> {
     sql: &'a str,
-zone: &'a str,
-clock: Clock,
-cast: ColumnCast,
+    zone: &'a str,
+    clock: Clock,
+    cast: ColumnCast,
     path: &'a SearchPath,
     table: &'a Table,
     positions: &'a [usize],

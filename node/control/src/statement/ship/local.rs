@@ -3,18 +3,18 @@
 use std::pin::pin;
 use std::sync::Arc;
 
-use raftduck_model::catalog::NamePattern;
 use arrow::array::ArrayRef;
 use bytes::Bytes;
 use futures::{Stream, TryStreamExt};
+use raftduck_model::catalog::NamePattern;
 use raftduck_model::hash::body_digest;
 use raftduck_model::{Column, Table, TableId};
 use raftduck_rows::{answer, batch};
 
-use crate::statement::prepare::Names;
 use crate::answer::Answer;
 use crate::statement::error::internal;
 use crate::statement::names::with_named_tables;
+use crate::statement::prepare::Names;
 use crate::statement::prepare::spliced::SplicedSql;
 use crate::statement::select::coverage;
 use crate::statement::{Execution, StatementError};

@@ -11,8 +11,8 @@ use raftduck_model::{ColumnType, Table};
 use raftduck_sql::Tree;
 use raftduck_sql::ast::{DefaultValue, Expr, ExprKind, Literal, LiteralKind};
 
-use crate::statement::request::ColumnCast;
 use crate::statement::StatementError;
+use crate::statement::request::ColumnCast;
 
 /// The number of digits that a DOUBLE holds exactly (`DBL_DIG`). Any DECIMAL holds them too.
 const EXACT: usize = 15;
@@ -55,7 +55,7 @@ pub(super) fn cast_each(
     tree: &mut Tree,
     table: &Table,
     positions: &[usize],
-cast: ColumnCast,
+    cast: ColumnCast,
 ) -> Result<(), StatementError> {
     for (cell, position) in positions.iter().enumerate() {
         let Some(column) = table.columns.get(*position) else { continue };
