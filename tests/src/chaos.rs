@@ -15,7 +15,7 @@ use crate::counters::Counters;
 use crate::fault::Fault;
 use crate::history::{self, HistoryConfig, Recorder};
 use crate::jobs::{JobLoad, JobsDone};
-use crate::load::{Load, LoadConfig, OF_UPDATES, Updates};
+use crate::load::{LargeUpdates, Load, LoadConfig, OF_UPDATES, Updates};
 use crate::probe::Probe;
 use crate::reader::{OF_LOAD, READ_TIMEOUT, ReadStats, Reader};
 use crate::{check, content, wait};
@@ -128,7 +128,7 @@ pub async fn run(config: ChaosConfig) -> Result<()> {
     run.fault(Fault::KillAll).await.with_context(|| run.cluster.logs())?;
     run.cluster.wait_for_balanced_leaders().await?;
 
-    let Run { cluster, load, updates, probe, reader, recorder, jobs, mut gaps, .. } = run;
+    let Run { cluster, load, updates, large_updates, probe, reader, recorder, jobs, mut gaps, .. } = run;
     let client = cluster.retrying_client()?;
     let (reads, updated) = (reader.stats(), updates.progress.acknowledged().ordinals);
     drop((reader, updates));
@@ -148,7 +148,7 @@ pub async fn run(config: ChaosConfig) -> Result<()> {
     let checked = failures.of(check::exactly_once(&client, &written).await).unwrap_or_default();
     let jobs = failures.of(jobs.stop().await);
     let probed = failures.of(probe.check(&client).await).unwrap_or_default();
-    for table in ["load", "probe", "updated"] {
+    for table in ["load", "probe", "updated", "registers", "large"] {
         failures.of(check::replicas_are_equal(&cluster, table).await);
     }
     failures.of(history::check_reads(&operations));
@@ -164,6 +164,7 @@ pub async fn run(config: ChaosConfig) -> Result<()> {
     if let Some(JobsDone { jobs, leases }) = jobs {
         println!("{jobs} jobs done, each once, under {leases} leases");
     }
+    println!("{} large updates were interrupted, and completed by a retry", large_updates.resumed);
     println!("{updated} rows updated, {steps} steps of counters watched");
     println!(
         "{} batches with {} rows found exactly once, {} of unknown outcome, {probed} probe writes found; \
@@ -198,6 +199,7 @@ struct Run {
     // Declared before the cluster, so that these clients end before the processes that they call.
     load: Load,
     updates: Updates,
+    large_updates: LargeUpdates,
     probe: Probe,
     reader: Reader,
     recorder: Recorder,
@@ -238,7 +240,13 @@ impl Run {
         let updates = Updates::start(cluster.retrying_client()?).await?;
         let queries = OF_LOAD.into_iter().map(|sql| (sql, load.progress.clone()));
         let queries = queries.chain(OF_UPDATES.into_iter().map(|sql| (sql, updates.progress.clone())));
-        let history = HistoryConfig { seed: config.seed, clients: 4, schema_clients: 2, ..HistoryConfig::default() };
+        let history = HistoryConfig {
+            seed: config.seed,
+            clients: 4,
+            schema_clients: 2,
+            upsert_clients: 3,
+            ..HistoryConfig::default()
+        };
         Ok(Self {
             probe,
             reader: Reader::start(cluster.client_of(1, READ_TIMEOUT)?, queries.collect()),
@@ -247,6 +255,7 @@ impl Run {
             jobs: JobLoad::start(&controls, config.seed, if config.jobs > 0 { 48 } else { 6 }).await?,
             load,
             updates,
+            large_updates: LargeUpdates::create(cluster.retrying_client()?, 8_000).await?,
             cluster,
             rows: 0,
             columns: 0,
@@ -271,6 +280,7 @@ impl Run {
         let elections = self.cluster.elections().await?;
         let rows = self.load.rows() - self.rows;
         self.rows += rows;
+        self.large_updates.begin().await?;
         // No waiting between this and the fault: the write might end in between.
         let (in_flight, moment) = (self.load.wait_for_request().await?, Instant::now());
         fault.inject(&mut self.cluster)?;
@@ -291,7 +301,7 @@ impl Run {
         if fault.victim().is_some() {
             self.gaps.extend(gaps);
         }
-        Ok(())
+        self.large_updates.complete().await
     }
 
     /// Keeps the fault until it has had an effect, reverts it, and waits until every partition accepts writes.

@@ -18,6 +18,7 @@ use crate::content::mix;
 mod checker;
 mod keys;
 mod table;
+mod upserts;
 
 pub use checker::{check_reads, porcupine};
 pub use table::Flaw;
@@ -92,13 +93,15 @@ pub struct HistoryConfig {
     /// How many clients change the table: they add columns, drop it and create it again. Without such clients, a "no
     /// such table" response is ignored.
     pub schema_clients: u32,
+    /// How many clients upsert and read rows of a table with a primary key.
+    pub upsert_clients: u32,
     /// An error that is injected on purpose.
     pub flaw: Option<Flaw>,
 }
 
 impl Default for HistoryConfig {
     fn default() -> Self {
-        Self { seed: 1, clients: 6, schema_clients: 2, flaw: None }
+        Self { seed: 1, clients: 6, schema_clients: 2, upsert_clients: 0, flaw: None }
     }
 }
 
@@ -147,7 +150,9 @@ impl Recorder {
         let first = config.clients + config.schema_clients + 1;
         let key_clients = first..first + KEY_CLIENTS;
         let key_clients = key_clients.map(|client| tokio::spawn(keys::change(client, history.clone())));
-        let tasks = writers.chain(schema_clients).chain(key_clients).collect();
+        let upsert_clients = (first + KEY_CLIENTS..).take(config.upsert_clients as usize);
+        let upsert_clients = upsert_clients.map(|client| tokio::spawn(upserts::change(client, history.clone())));
+        let tasks = writers.chain(schema_clients).chain(key_clients).chain(upsert_clients).collect();
         Self { history, tasks }
     }
 

@@ -16,7 +16,7 @@ const PAUSE: Duration = Duration::from_millis(20);
 /// The lifetime of values that expire.
 const VALUE_TTL: Duration = Duration::from_millis(200);
 /// Enough for most elections. Unknown outcomes make the checker's search longer.
-const RETRIES: usize = 8;
+pub(super) const RETRIES: usize = 8;
 
 /// Runs one client until it is stopped. Retries belong to the same recorded call, since they have the same idempotency
 /// key.
@@ -122,7 +122,11 @@ fn swap(key: i64, from: u32, to: u32) -> TransactionRequest {
 
 /// What a response proves. After a temporary error, the outcome is unknown, because one of the attempts may have
 /// succeeded.
-fn claim(history: &History, action: Action, answer: Result<Outcome, ClientError>) -> Option<(Action, Outcome)> {
+pub(super) fn claim(
+    history: &History,
+    action: Action,
+    answer: Result<Outcome, ClientError>,
+) -> Option<(Action, Outcome)> {
     match answer {
         Ok(outcome) => Some((action, outcome)),
         Err(error) if error.is_retryable() => Some((action, Outcome::Unknown)),
