@@ -246,6 +246,9 @@ pub(crate) fn sql_name(table: &TableInfo) -> String {
 
 /// The statement that creates the table.
 pub(crate) fn definition(table: &TableInfo) -> String {
+    if let Some(sql) = &table.definition {
+        return sql.clone();
+    }
     let columns = table.columns.iter().map(|column| {
         let null = if column.nullable { "" } else { " NOT NULL" };
         let default = column.default.as_ref().map(|text| format!(" DEFAULT {text}")).unwrap_or_default();

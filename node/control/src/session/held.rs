@@ -21,7 +21,7 @@ use crate::caller::{Caller, Role};
 use crate::meter::Meter;
 use crate::problem::{Code, Problem};
 use crate::route::SplitError;
-use crate::statement::{self, Statement, StatementOutcome, StatementRequest, held};
+use crate::statement::{self, Evaluator, Statement, StatementOutcome, StatementRequest, held};
 use crate::write::{self, Splitter, Target, Write};
 
 /// Rows up to this size are split on the session's thread. Passing them to another thread would take longer.
@@ -64,8 +64,12 @@ impl Session {
         let with_defaults = gateway.statements.with_defaults(&gateway.control, deadline, &table).await?;
         let room = gateway.bodies.growing(Caller::Anonymous, 0)?;
         let read = move || Ok((body.read(&with_defaults, MESSAGE_BYTES, &room)?, room));
-        let ((rows, notes), _room) = gateway.run_blocking(self.bearer().caller, deadline, read).await?;
+        let ((rows, notes), room) = gateway.run_blocking(self.bearer().caller, deadline, read).await?;
         notes.into_iter().for_each(|note| self.0.notices.add(note));
+        let (control, statements, caller) = (&gateway.control, &gateway.statements, self.bearer().caller);
+        let evaluator =
+            Evaluator { control, statements, table: &table, caller, room: &room, deadline, repeatable: None };
+        let rows = evaluator.complete(rows).await?;
         let count = rows.num_rows() as u64;
         self.insert(table, rows, None).await.map(|()| count)
     }

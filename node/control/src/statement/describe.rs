@@ -2,6 +2,7 @@
 
 use arrow::datatypes::SchemaRef;
 use raftduck_model::ident::quote;
+use raftduck_sql::expression::{select_of_sequences, without_sequences};
 use raftduck_sql::{Param, Params, ParsedStatement};
 
 use super::dml::returning;
@@ -74,6 +75,8 @@ impl Execution<'_> {
 
     /// `None` if DuckDB cannot describe the query.
     async fn schema_of(self, text: &str) -> Result<Option<SchemaRef>, StatementError> {
+        let drawing_nothing = select_of_sequences(text).map(|sql| without_sequences(&sql));
+        let text = drawing_nothing.as_deref().unwrap_or(text);
         let Some(columns) = self.columns_of(text).await? else { return Ok(None) };
         let nulls: Vec<_> = columns.iter().map(|(name, kind)| format!("NULL::{kind} AS {}", quote(name))).collect();
         let sql = self.asked.zoned(&format!("SELECT {}", nulls.join(", ")));

@@ -40,6 +40,7 @@ impl Execution<'_> {
         let mut by_sequence = BTreeMap::new();
         for (place, name) in calls {
             let (sequence, _) = sequences::find(&meta, &name, &path)?;
+            self.asked.call.authorize_change(&sequence.name)?;
             by_sequence.entry(sequence.id).or_insert((Volatile::NextValue(name), Vec::new())).1.push(place);
         }
         let mut edits = Vec::new();
