@@ -45,3 +45,25 @@ def test_client(server: Server, results: dict, name: str, run: Client, expected:
     finally:
         results[name] = {step: seen.get(step) == value for step, value in expected.items()}
     assert seen == expected
+
+
+@pytest.mark.full
+def test_an_orm_gets_the_keys_of_new_rows(server: Server) -> None:
+    import sqlalchemy as sa
+    from sqlalchemy import orm
+
+    class Account(orm.declarative_base()):
+        __tablename__ = "accounts"
+        id = sa.Column(sa.Integer, primary_key=True)
+        name = sa.Column(sa.String(20))
+
+    engine = sa.create_engine(server.url("postgresql+psycopg"), poolclass=sa.NullPool)
+    Account.metadata.create_all(engine)
+    with orm.Session(engine) as session:
+        accounts = [Account(name="a"), Account(name="b")]
+        session.add_all(accounts)
+        session.commit()
+        accounts[1].name = "c"
+        session.commit()
+        assert [(account.id, account.name) for account in accounts] == [(1, "a"), (2, "c")]
+    assert sa.inspect(engine).get_pk_constraint("accounts")["constrained_columns"] == ["id"]

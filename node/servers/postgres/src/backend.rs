@@ -39,8 +39,9 @@ pub(crate) enum Executed {
 }
 
 impl Query {
-    fn new(translation: Translation) -> Result<Self> {
-        let statement = Statement::parse(&translation.sql).map_err(|problem| translation.locate(from_core(problem)))?;
+    fn new(mut translation: Translation) -> Result<Self> {
+        let sql = std::mem::take(&mut translation.sql);
+        let statement = Statement::parse(&sql).map_err(|problem| translation.locate(from_core(problem)))?;
         Ok(Self { statement, translation: Box::new(translation) })
     }
 

@@ -3,6 +3,7 @@
 use raftduck_model::catalog::{Definition, Object, ObjectKind, QualifiedName};
 use raftduck_model::{Column, Table};
 use raftduck_postgres_codec::types;
+use raftduck_sql::expression::with_current_names;
 use raftduck_sql::token::{Token, tokens};
 use serde_json::{Value, json};
 
@@ -65,7 +66,8 @@ impl<'a> Relation<'a> {
                 "modifier": attribute.ty.1, "is_required": attribute.is_required,
             });
             if let Some(expression) = attribute.expression {
-                row["expression"] = json!(expression);
+                let table = self.table.filter(|_| attribute.is_generated);
+                row["expression"] = json!(table.map_or(expression.to_owned(), |table| with_current_names(expression, table)));
                 row["is_generated"] = json!(attribute.is_generated);
             }
             row
@@ -161,9 +163,9 @@ impl Snapshot<'_> {
                 row["index_definition"] = json!(format!("CREATE UNIQUE INDEX {index} ON {on} USING btree ({list})"));
                 rows.push(row);
             }
-            for (check, number) in table.checks.iter().zip(1..) {
+            for (check, number) in table.checks.iter().map(|check| with_current_names(check, table)).zip(1..) {
                 let (id, name) = (FIRST_CHECK_OID + rows.len() as u32, format!("{}_check{number}", table.name));
-                let mut row = constraint(id, name, 'c', &named_in(check, table), format!("CHECK ({check})"));
+                let mut row = constraint(id, name, 'c', &named_in(&check, table), format!("CHECK ({check})"));
                 row["expression"] = json!(check);
                 rows.push(row);
             }

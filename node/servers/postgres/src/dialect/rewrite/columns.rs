@@ -3,11 +3,10 @@
 use super::Rewriter;
 use crate::dialect::term::{self, Term};
 use crate::dialect::type_name::TypeName;
-use crate::error::{Error, Result};
+use crate::error::Result;
 
 /// For `numeric` without a precision. With more decimal places, the product of two amounts would overflow.
 const NUMERIC: &str = "numeric(38,12)";
-const SERIALS: &[&str] = &["bigserial", "serial", "serial2", "serial4", "serial8", "smallserial"];
 
 impl Rewriter<'_, '_> {
     pub(super) fn column_definitions(&mut self, statement: &[Term<'_>]) -> Result<()> {
@@ -43,10 +42,6 @@ impl Rewriter<'_, '_> {
         let Some(column) = column.filter(|column| !column.is(&["constraint"])) else { return Ok(()) };
         let Some(kind) = TypeName::parse(text, &mut term::tokens(text).as_slice()) else { return Ok(()) };
         let written = span.start..span.start + kind.span.end;
-        if SERIALS.contains(&kind.name.as_str()) {
-            let error = Error::unsupported(format!("the type {} is not supported", kind.name)).at(span.start);
-            return Err(error.hint("CREATE SEQUENCE s, and give the column DEFAULT nextval('s')"));
-        }
         if kind.is_unbounded_numeric() {
             let warning = format!("column {} has no precision, so its values are rounded to {NUMERIC}", column.text);
             self.state.translation.warnings.push(warning);
