@@ -66,7 +66,7 @@ async fn copy_out(client: &Client, sql: &str) -> Result<Vec<u8>> {
 async fn a_token_is_the_password_until_it_is_removed() -> Result<()> {
     let cluster = start().await?;
     let tokens = cluster.folder().join("tokens");
-    std::fs::write(&tokens, "reader read\nwriter write\n")?;
+    std::fs::write(&tokens, "reader read\nwriter write\nlimited write tables=own read=t\n")?;
     let base = port::free_block(2)?;
     let (http, address) = (loopback(base), loopback(base + 1));
     let mut line = launch::control(Role::Control(1), &http, cluster.worker_addresses(), "512MiB", cluster.folder())?;
@@ -83,6 +83,12 @@ async fn a_token_is_the_password_until_it_is_removed() -> Result<()> {
     assert_eq!(sqlstate(reader.batch_execute("COPY t FROM STDIN").await)?, "42501");
     assert_eq!(copy_in(&writer, "COPY t FROM STDIN", "2\n").await?, 1);
     assert_eq!(lines(&reader, "FROM t").await?, ["2"]);
+
+    connect(&cluster).await?.batch_execute("CREATE TABLE own (a INTEGER); CREATE TABLE secret (b INTEGER)").await?;
+    let limited = log_in(&address, "limited").await?;
+    let listed = "SELECT relname, has_table_privilege(oid, 'insert') FROM pg_class WHERE relkind = 'r' ORDER BY 1";
+    assert_eq!(lines(&limited, listed).await?, ["own|t", "t|f"]);
+    assert_eq!(sqlstate(limited.batch_execute("SELECT 'secret'::regclass").await)?, "42P01");
 
     std::fs::write(&tokens, "writer write\n")?;
     wait::until("the reader is disconnected", TIMEOUT, async || reader.is_closed().then_some(())).await?;

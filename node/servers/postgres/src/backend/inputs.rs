@@ -34,7 +34,7 @@ impl Backend {
             let meta = self.session.catalog().await.map_err(from_core)?;
             let (path, bearer, names) = (self.session.search_path(), self.session.bearer().clone(), names.to_vec());
             let work = move || {
-                let may_write = |_: &QualifiedName| bearer.role >= Role::Write;
+                let may_write = |name: &QualifiedName| bearer.role >= Role::Write && bearer.check_change(name).is_ok();
                 let snapshot = Snapshot { catalog: &meta.catalog, path: &path, may_write: &may_write };
                 texts.into_iter().zip(names).map(|(text, name)| text.or_else(|| snapshot.input(&name))).collect()
             };

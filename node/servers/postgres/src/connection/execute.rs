@@ -50,7 +50,9 @@ impl Connection {
         }
         let declared: Vec<_> = (0..count.max(oids.len())).map(|index| parameter::declared(*oids.get(index)?)).collect();
         let parameters = declared.iter().map(|ty| ty.is_some().then(|| Parameter::new(ty.clone(), None))).collect();
-        let bytes = size_of::<Prepared>() + PARSED_BYTES * sql.len() + size_of::<Parameter>() * declared.len();
+        let translated = if let Command::Query(query, _) = &command { query.statement.sql().len() } else { 0 };
+        let length = sql.len().max(translated);
+        let bytes = size_of::<Prepared>() + PARSED_BYTES * length + size_of::<Parameter>() * declared.len();
         Ok(Arc::new(Prepared {
             _memory: self.memory.reserve(bytes)?,
             sql: sql.to_owned(),

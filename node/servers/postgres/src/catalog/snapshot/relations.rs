@@ -67,7 +67,8 @@ impl<'a> Relation<'a> {
             });
             if let Some(expression) = attribute.expression {
                 let table = self.table.filter(|_| attribute.is_generated);
-                row["expression"] = json!(table.map_or(expression.to_owned(), |table| with_current_names(expression, table)));
+                row["expression"] =
+                    json!(table.map_or(expression.to_owned(), |table| with_current_names(expression, table)));
                 row["is_generated"] = json!(attribute.is_generated);
             }
             row
