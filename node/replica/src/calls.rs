@@ -3,6 +3,7 @@
 //! Their futures are boxed here: an `async fn` is compiled again in every crate that awaits it, together with all that
 //! it calls.
 
+mod alter;
 mod append;
 mod keys;
 mod leader;

@@ -83,6 +83,23 @@ impl TwoGateways {
     }
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn rows_that_are_sent_after_a_change_of_type_are_not_converted() {
+    let mut gateways = TwoGateways::start().await;
+    gateways.second.ddl("CREATE TABLE t (k INTEGER, v INTEGER) PARTITIONED BY (k)").await.unwrap();
+    for _ in 0..ROUNDS {
+        let requests = [
+            Request::Rows("t", r#"[{"k": 1, "v": 0}, {"k": 2, "v": 0}]"#),
+            Request::Sql("INSERT INTO t (k, v) VALUES (3, 0)"),
+            Request::Sql("INSERT INTO t (k, v) SELECT 4, 0"),
+        ];
+        let answers = gateways.ask_second_after(&["ALTER TABLE t ALTER v TYPE INTEGER USING v + 1"], requests).await;
+        assert!(answers.iter().all(|(status, _)| *status == 200), "{answers:?}");
+        let new = gateways.second.query(&SqlRequest::new("SELECT k FROM t WHERE v = 0 ORDER BY k")).await.unwrap();
+        assert_eq!(json!(new.rows), json!([[1], [2], [3], [4]]));
+    }
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_gateway_that_is_behind_never_uses_an_old_table() {
     let mut gateways = TwoGateways::start().await;

@@ -21,7 +21,7 @@ impl WriteMode {
 
     pub(super) fn apply_to(self, part: RowsPart) -> RowsPart {
         let Self { on_conflict, keeps_keys, lock_owner, if_current } = self;
-        RowsPart { on_conflict: on_conflict as u32, keeps_keys, lock_owner, ..part }
+        RowsPart { on_conflict: on_conflict as u32, keeps_keys, lock_owner, if_current, ..part }
     }
 }
 

@@ -105,6 +105,8 @@ pub(super) fn interpret(outcome: Option<Outcome>) -> NextStep {
             Code::KeyUnknown => NextStep::Failed(PermanentFailure::KeyUnknown),
             Code::SchemaBehind => again(NotWrittenReason::Schema, false),
             Code::TableDropped => NextStep::Failed(PermanentFailure::TableDropped),
+            Code::Outdated => NextStep::Failed(PermanentFailure::Outdated),
+            Code::Incompatible => NextStep::Failed(PermanentFailure::Incompatible(refused.detail)),
             Code::Overtaken => NextStep::Failed(PermanentFailure::Overtaken),
             Code::DuplicateKey => {
                 NextStep::Failed(PermanentFailure::DuplicateKey { row: refused.row, key: String::new() })

@@ -149,7 +149,11 @@ fn within_range(value: &str, kind: &ColumnType) -> String {
         ColumnType::HugeInt => format!("CAST({value} AS DECIMAL(38,0))"),
         // Arrow counts an interval's time in nanoseconds.
         ColumnType::Interval => format!("(abs(hour({value})) + 1) * 3600000000000"),
-        ColumnType::List(item) => match within_range("item", item).as_str() {
+        ColumnType::Map(key, item) => {
+            let entry = ColumnType::Struct(vec![("key".to_owned(), *key.clone()), ("value".to_owned(), *item.clone())]);
+            within_range(&format!("map_entries({value})"), &ColumnType::List(Box::new(entry)))
+        }
+        ColumnType::List(item) | ColumnType::Array(item, _) => match within_range("item", item).as_str() {
             "item" => value.to_owned(),
             check => format!("list_transform({value}, lambda item: {check})"),
         },

@@ -13,7 +13,7 @@ use raftduck_wire::proto::store::{AppendRequest, AppendResponse, PartOutcome, Re
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
-use super::{Failure, admit, caught_up, deadline_after, keys, not_leader, refuse};
+use super::{Failure, admit, alter, caught_up, deadline_after, keys, not_leader, refuse};
 use crate::admission::{Admission, permits};
 use crate::checks;
 use crate::leadership::{KnownKey, Leadership, LeadershipEnded, Write, WriteOutcome};
@@ -112,6 +112,7 @@ async fn write(
     if gone.is_some() {
         caught_up(local, deadline).await?;
     }
+    let if_current = part.if_current;
     let (mut part, admission) = admit_and_check(member, local, part, &table, admit_by).await?;
     // First the leadership, then the catalog: while this call waited, another store may have led and confirmed a DROP
     // TABLE. A leadership that began after that knows of it.
@@ -139,7 +140,8 @@ async fn write(
     let applied = || local.rows.as_ref().and_then(|rows| rows.key(request));
     let (reply, outcome) = oneshot::channel();
     let is_alone = !may_propose(space_for(&local.group, &member.space_now), limits::ENTRY_BYTES);
-    if !leadership.submit(Write { table, part, gone, on_conflict, reply, is_alone, admission }) {
+    let write = Write { table, part, gone, on_conflict, reply, is_alone, admission };
+    if !alter::submit(member, local, &leadership, write, if_current, request, deadline).await? {
         return if local.is_ready() {
             Err(refuse(Code::Busy, "more requests wait for this partition than it may hold"))
         } else {

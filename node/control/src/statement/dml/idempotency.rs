@@ -294,7 +294,7 @@ impl<'a> IdempotencyRecord<'a> {
         // Without data, this only asks for what is remembered.
         let digest = BodyDigest(if data.is_empty() { 0 } else { self.statement_bits() | mark });
         let part = Part { partition, key, digest, rows, data, gone: Bytes::new() };
-        self.work.control.router.append(self.table, vec![part], Order::AtOnce, deadline).await
+        self.work.control.router.if_current(part.rows > 0).append(self.table, vec![part], Order::AtOnce, deadline).await
     }
 
     /// The key under which the partition remembers that the statement has begun. Rows that a client sends under its key

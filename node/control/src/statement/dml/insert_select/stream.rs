@@ -50,7 +50,7 @@ impl InsertSelect<'_> {
         let Execution { control, asked, .. } = self.work;
         let data = batch::encode(&RecordBatch::new_empty(arrow_schema::of_table(table))).map_err(internal)?;
         let parts = self.announcement(table, name, &data);
-        let told = control.router.append(table, parts, Order::AtOnce, asked.deadline).await;
+        let told = control.router.if_current(true).append(table, parts, Order::AtOnce, asked.deadline).await;
         told.map_err(|error| WriteError::KeyNotRegistered(nothing_written(error)))?;
         Ok(())
     }
