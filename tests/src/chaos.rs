@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use raftduck_wire::http::ClusterAnswer;
 
+use crate::alterations::Alterations;
 use crate::check::list;
 use crate::cluster::{Cluster, ClusterConfig, Role, TIMEOUT};
 use crate::counters::Counters;
@@ -128,7 +129,7 @@ pub async fn run(config: ChaosConfig) -> Result<()> {
     run.fault(Fault::KillAll).await.with_context(|| run.cluster.logs())?;
     run.cluster.wait_for_balanced_leaders().await?;
 
-    let Run { cluster, load, updates, large_updates, probe, reader, recorder, jobs, mut gaps, .. } = run;
+    let Run { cluster, load, updates, large_updates, probe, reader, recorder, jobs, alterations, mut gaps, .. } = run;
     let client = cluster.retrying_client()?;
     let (reads, updated) = (reader.stats(), updates.progress.acknowledged().ordinals);
     drop((reader, updates));
@@ -148,6 +149,7 @@ pub async fn run(config: ChaosConfig) -> Result<()> {
     let checked = failures.of(check::exactly_once(&client, &written).await).unwrap_or_default();
     let jobs = failures.of(jobs.stop().await);
     let probed = failures.of(probe.check(&client).await).unwrap_or_default();
+    let conversions = failures.of(alterations.stop_and_verify(&cluster).await).unwrap_or_default();
     for table in ["load", "probe", "updated", "registers", "large"] {
         failures.of(check::replicas_are_equal(&cluster, table).await);
     }
@@ -165,6 +167,7 @@ pub async fn run(config: ChaosConfig) -> Result<()> {
         println!("{jobs} jobs done, each once, under {leases} leases");
     }
     println!("{} large updates were interrupted, and completed by a retry", large_updates.resumed);
+    println!("{conversions} renames and changes of type");
     println!("{updated} rows updated, {steps} steps of counters watched");
     println!(
         "{} batches with {} rows found exactly once, {} of unknown outcome, {probed} probe writes found; \
@@ -204,6 +207,7 @@ struct Run {
     reader: Reader,
     recorder: Recorder,
     counters: Counters,
+    alterations: Alterations,
     jobs: JobLoad,
     cluster: Cluster,
     /// Rows that were acknowledged by the time of the last fault.
@@ -252,6 +256,7 @@ impl Run {
             reader: Reader::start(cluster.client_of(1, READ_TIMEOUT)?, queries.collect()),
             recorder: Recorder::start(&controls, history).await,
             counters: Counters::start(&controls),
+            alterations: Alterations::start(&controls, Duration::from_secs(3)).await?,
             jobs: JobLoad::start(&controls, config.seed, if config.jobs > 0 { 48 } else { 6 }).await?,
             load,
             updates,
