@@ -76,6 +76,8 @@ async fn a_limited_token_sees_and_changes_only_its_own() -> Result<()> {
     let script =
         "CREATE TABLE mine.t AS SELECT 1 AS a; INSERT INTO orders FROM mine.t; UPDATE orders SET a = 2; FROM orders";
     assert_eq!(run(&shop, script).await, Ok(json!([[2]])));
+    assert_eq!(run(&shop, "DELETE FROM orders RETURNING a").await, Ok(json!([[2]])));
+    assert!(run(&shop, "SELECT stats(v) FROM eu").await.is_err());
     assert!(run(&shop, "FROM raftduck.kv").await.is_err());
     for sql in [
         "INSERT INTO prices VALUES (1)",

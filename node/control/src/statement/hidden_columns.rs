@@ -13,7 +13,7 @@ use raftduck_model::{Column, ColumnType, Table, TableId};
 use crate::view::ClusterView;
 
 /// A flag in the id of such a table. Stores use the ordinary id.
-const EXPOSED: u32 = 1 << 30;
+pub(super) const EXPOSED: u32 = 1 << 30;
 
 /// Adds such a table to the cluster's catalog. Returns both.
 pub(super) fn expose(view: &ClusterView, table: &Table) -> (ClusterView, Table) {

@@ -7,10 +7,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant, SystemTime};
 
 use raftduck_engine::Scratch;
-use raftduck_model::Feature;
-use raftduck_model::Table;
-use raftduck_model::catalog::{QualifiedName, SearchPath};
+use raftduck_model::catalog::{NamePattern, QualifiedName, SearchPath};
 use raftduck_model::meta::Meta;
+use raftduck_model::{Feature, Table, TableId};
+use raftduck_sql::ast::Visit;
 use raftduck_sql::token::{shape, without_comments};
 use raftduck_sql::{
     Clock, Environment, Resolution, StatementInfo, Tree, bind, check, has_early_subqueries, keep_limits, keys, name,
@@ -18,6 +18,7 @@ use raftduck_sql::{
 };
 
 use super::cache::MemorySize;
+use super::hidden_columns::EXPOSED;
 use super::{Execution, StatementError, system_tables};
 use crate::meter::StoreTrace;
 
@@ -134,6 +135,10 @@ impl Execution<'_> {
         // Sessions without temporary objects share their entries in the cache.
         if let Names::Written(path) = &mut names {
             path.temporary.take_if(|schema| !catalog.has_schema(schema));
+            // The tables that a statement has added to its own copy of the catalog need no right.
+            let own = catalog.tables.range(TableId(EXPOSED)..TableId::FIRST_RESERVED);
+            let own = own.map(|(_, table)| NamePattern { name: table.qualified_name(), is_prefix: false });
+            path.visible = path.visible.take().map(|visible| visible.iter().cloned().chain(own).collect());
         }
         let (version, key) = (catalog.catalog_version, format!("{names:?} {}", without_comments(text)));
         if let Some(parsed) = self.statements.parsed.get(&key, version) {
@@ -323,6 +328,12 @@ pub(super) fn resolved(
 ) -> Result<(Tree, Resolution), StatementError> {
     let mut tree = read_tree(json)?;
     let resolution = resolve(&mut tree, catalog, path, &ScratchEnvironment(scratch))?;
+    if path.visible.is_some()
+        && tree.has(|expr| expr.as_call().is_some_and(|call| call.name.eq_ignore_ascii_case("stats")))
+    {
+        // It would show the extreme values of rows that a view leaves out.
+        return Err(StatementError::refused("stats() is not supported for limited tokens", "use min() and max()"));
+    }
     if resolution.tables.is_some() {
         // The limits of size and depth hold for the new tree too.
         *json = std::mem::take(&mut tree).to_json();

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use arrow::array::ArrayRef;
 use bytes::Bytes;
 use futures::{Stream, TryStreamExt};
-use raftduck_model::catalog::NamePattern;
 use raftduck_model::hash::body_digest;
 use raftduck_model::{Column, Table, TableId};
 use raftduck_rows::{answer, batch};
@@ -14,7 +13,6 @@ use raftduck_rows::{answer, batch};
 use crate::answer::Answer;
 use crate::statement::error::internal;
 use crate::statement::names::with_named_tables;
-use crate::statement::prepare::Names;
 use crate::statement::prepare::spliced::SplicedSql;
 use crate::statement::select::coverage;
 use crate::statement::{Execution, StatementError};
@@ -46,12 +44,9 @@ impl LocalQuery {
         clause: &str,
     ) -> Result<Self, StatementError> {
         let mut meta = with_named_tables(&work.control.view(), &sql.text).meta;
-        let mut path = work.search_path();
-        let own = NamePattern { name: table.qualified_name(), is_prefix: false };
-        path.visible = path.visible.map(|visible| visible.iter().cloned().chain([own]).collect());
         Arc::make_mut(&mut meta).catalog.tables.insert(table.id, table.clone());
         let asked = work.asked.for_part(&sql.text);
-        let query = Execution { asked: &asked, ..work }.prepare_as(&sql.text, &meta, Names::Written(path)).await;
+        let query = Execution { asked: &asked, ..work }.prepare(&sql.text, &meta).await;
         let query = query.map_err(|error| error.map_offset(|offset| sql.user_offset(offset)))?;
         if query.facts.tables.keys().any(|id| *id != table.id) {
             let what = format!("a query over tables in {clause} is not supported");
