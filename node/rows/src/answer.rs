@@ -21,6 +21,9 @@ pub fn rows(columns: &[ArrayRef], table: &Table) -> Result<RecordBatch, ArrowErr
 fn convert(data: ArrayData, kind: &DataType) -> Result<ArrayData, ArrowError> {
     let fields = match kind {
         _ if data.data_type() == kind => return Ok(data),
+        DataType::List(_) if matches!(data.data_type(), DataType::FixedSizeList(..)) => {
+            return convert(arrow_schema::to_list(&make_array(data))?.into_data(), kind);
+        }
         DataType::List(item) | DataType::FixedSizeList(item, _) | DataType::Map(item, _) => vec![item.clone()],
         DataType::Struct(fields) => fields.to_vec(),
         _ => return Ok(uuids_as_text(&make_array(data)).to_data()),
