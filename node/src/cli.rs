@@ -130,7 +130,7 @@ pub(crate) struct LocalOptions {
     /// The number of workers. Each row is on three of them.
     #[arg(long, env = "RAFTDUCK_WORKERS", default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=64))]
     pub workers: u16,
-    /// The gateway's port. The workers have the ports after it, and PostgreSQL clients use this port plus 100.
+    /// The gateway's port. The workers have the ports after it, PostgreSQL this port plus 100, Flight SQL plus 101.
     #[arg(long, env = "RAFTDUCK_BASE_PORT", default_value_t = 8080, value_parser = clap::value_parser!(u16).range(1..))]
     pub base_port: u16,
     /// The bearer token that clients send.

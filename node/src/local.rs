@@ -27,6 +27,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const MIN_UPTIME: Duration = Duration::from_secs(15);
 /// PostgreSQL's protocol is served this far above the base port, beyond the workers' ports.
 const POSTGRES_PORT_OFFSET: u16 = 100;
+const FLIGHT_PORT_OFFSET: u16 = 101;
 
 /// The configuration of the cluster in `folder`. Does not start it.
 pub(crate) async fn plan(
@@ -41,6 +42,7 @@ pub(crate) async fn plan(
         data_folder: DataFolder::open(folder, options.workers, options.base_port)?,
         base_port: options.base_port,
         postgres_port: ports::optional(options.base_port, POSTGRES_PORT_OFFSET, "PostgreSQL"),
+        flight_port: ports::optional(options.base_port, FLIGHT_PORT_OFFSET, "Flight SQL"),
         workers: options.workers,
         token: options.token.clone(),
         shares: ResourceShares::of(budget, options.workers, machine::cores()),
@@ -81,6 +83,9 @@ fn print_summary(plan: &ClusterPlan) -> anyhow::Result<()> {
     print_line!("Console: {}", console_url(&url, token));
     if let Some(psql) = plan.psql_command() {
         print_line!("PostgreSQL: {psql}");
+    }
+    if let Some(port) = plan.flight_port {
+        print_line!("Flight SQL: grpc://127.0.0.1:{port}");
     }
     Ok(())
 }

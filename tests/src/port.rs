@@ -20,7 +20,8 @@ pub fn free_block(count: u16) -> Result<u16> {
     for _ in 0..100 {
         let base: u16 = rand::rng().random_range(12_000..32_000);
         let block = base..base + count;
-        if block.clone().all(|port| !taken.contains(&port) && is_free(port)) {
+        // Every other hundred is left to `raftduck dev`, which also listens 100 and 101 above its port.
+        if block.clone().all(|port| port % 200 < 99 && !taken.contains(&port) && is_free(port)) {
             taken.extend(block);
             return Ok(base);
         }

@@ -13,6 +13,8 @@ pub struct ControlConfig {
     pub listen: SocketAddr,
     /// Where to listen for PostgreSQL clients.
     pub postgres_listen: Option<SocketAddr>,
+    /// Where to listen for Flight SQL clients.
+    pub flight_listen: Option<SocketAddr>,
     /// The certificate with which clients are served. Without it, connections are not encrypted.
     pub tls: Option<TlsFiles>,
     /// Where to serve `/metrics` without a token, for scrapers inside the cluster.

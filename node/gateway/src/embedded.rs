@@ -112,6 +112,7 @@ mod tests {
             listen: (Ipv4Addr::LOCALHOST, 0).into(),
             tls: None,
             postgres_listen: None,
+            flight_listen: None,
             metrics_listen: None,
             stores: Vec::new(),
             token: Some("secret".to_owned()),

@@ -30,6 +30,7 @@ pub fn run(config: ControlConfig, stop: CancellationToken) -> BoxFuture<'static,
 async fn serve_until(config: ControlConfig, stop: CancellationToken) -> anyhow::Result<()> {
     let listener = listen(config.listen).await?;
     let postgres = OptionFuture::from(config.postgres_listen.map(listen)).await.transpose()?;
+    let flight = OptionFuture::from(config.flight_listen.map(listen)).await.transpose()?;
     let scrapes = OptionFuture::from(config.metrics_listen.map(listen)).await.transpose()?;
     let auth = Auth::load(config.token.as_deref(), config.tokens_file.as_deref()).context("no tokens")?;
     if auth.is_open() {
@@ -58,8 +59,17 @@ async fn serve_until(config: ControlConfig, stop: CancellationToken) -> anyhow::
         let _ = stop.run_until_cancelled(known).await;
         let postgres = postgres
             .map(|listener| raftduck_postgres::serve(listener, gateway.clone(), certificate.clone(), stop.clone()));
+        let flight =
+            flight.map(|listener| raftduck_flight::serve(listener, gateway.clone(), certificate.clone(), stop.clone()));
         let serving = serve(listener, raftduck_http::router(app, &config.cors_origins), tls, config.limits, stop);
-        tokio::join!(serving, OptionFuture::from(postgres), gateway.drain(), statements, OptionFuture::from(scraping))
+        tokio::join!(
+            serving,
+            OptionFuture::from(postgres),
+            OptionFuture::from(flight),
+            gateway.drain(),
+            statements,
+            OptionFuture::from(scraping)
+        )
     };
     let gave_up = tokio::select! {
         _ = serving => None,

@@ -150,6 +150,9 @@ pub(crate) struct ControlOptions {
     /// Where to listen for PostgreSQL clients, such as 0.0.0.0:5432 [default: nowhere].
     #[arg(long, env = "RAFTDUCK_POSTGRES_LISTEN", value_name = "IP:PORT")]
     pub postgres_listen: Option<SocketAddr>,
+    /// Where to listen for Arrow Flight SQL clients, such as 0.0.0.0:32010 [default: nowhere].
+    #[arg(long, env = "RAFTDUCK_FLIGHT_LISTEN", value_name = "IP:PORT")]
+    pub flight_listen: Option<SocketAddr>,
     /// Where to serve /metrics without a token, for scrapers [default: nowhere].
     #[arg(long, env = "RAFTDUCK_METRICS_LISTEN", value_name = "IP:PORT")]
     pub metrics_listen: Option<SocketAddr>,
@@ -224,6 +227,7 @@ impl ControlOptions {
             tls: self.tls.files()?,
             stores,
             postgres_listen: self.postgres_listen,
+            flight_listen: self.flight_listen,
             metrics_listen: self.metrics_listen,
             token: self.token.clone(),
             tokens_file: self.token_file.clone(),
@@ -291,6 +295,7 @@ impl WorkerOptions {
             tls: None,
             stores: vec![address.to_owned()],
             postgres_listen: None,
+            flight_listen: None,
             metrics_listen: None,
             token: self.token.clone(),
             tokens_file: self.token_file.clone(),

@@ -47,6 +47,8 @@ pub(crate) struct ClusterPlan {
     pub base_port: u16,
     /// The gateway's port for PostgreSQL's protocol, unless it was taken.
     pub postgres_port: Option<u16>,
+    /// The same for Flight SQL.
+    pub flight_port: Option<u16>,
     pub workers: u16,
     pub token: String,
     /// How much memory and how many threads each process may use.
@@ -185,6 +187,7 @@ impl LocalCluster {
         let mut command = self.command(CONTROL, self.plan.shares.control.0);
         command.arg("--listen").arg(format!("127.0.0.1:{}", self.plan.base_port)).arg("--stores").arg(self.addresses());
         command.args(self.plan.postgres_port.map(|port| format!("--postgres-listen=127.0.0.1:{port}")));
+        command.args(self.plan.flight_port.map(|port| format!("--flight-listen=127.0.0.1:{port}")));
         command.arg("--exports").arg(self.plan.data_folder.exports());
         command.arg("--spill-folder").arg(&self.plan.data_folder.path);
         self.spawn(CONTROL.to_owned(), command)

@@ -9,7 +9,7 @@ use raftduck_tests::{launch, port, process};
 #[test]
 fn the_demo_ends_with_exit_code_zero() {
     let folder = tempfile::tempdir().unwrap();
-    let line = launch::demo_once(port::free_block(102).unwrap()).unwrap();
+    let line = launch::demo_once(port::free_block(4).unwrap()).unwrap();
     let (status, output) = process::run(line, folder.path(), Duration::from_secs(600)).unwrap();
     assert!(status.success(), "{status}\n{output}");
 }
