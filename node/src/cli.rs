@@ -156,6 +156,9 @@ pub(crate) struct DevOptions {
     /// The folder that keeps the cluster [default: raftduck/dev in the user's data folder].
     #[arg(long, env = "RAFTDUCK_DATA", value_name = "DIR")]
     pub data: Option<PathBuf>,
+    /// Runs every query again, for benchmarks: workers cache no results.
+    #[arg(long)]
+    pub no_result_cache: bool,
     #[command(flatten)]
     pub local: LocalOptions,
 }

@@ -56,6 +56,7 @@ pub(crate) async fn dev(options: DevOptions, log_level: &str) -> anyhow::Result<
     let stop = shutdown::on_signal()?;
     let folder = options.data.map_or_else(data_folder::default_folder, Ok)?;
     let plan = plan(&options.local, &folder, log_level, &stop).await?;
+    let plan = ClusterPlan { caches_answers: !options.no_result_cache, ..plan };
     let mut local = LocalCluster::start(plan, &stop).await?;
     // The cluster serves even if nobody reads this.
     let _ = print_summary(&local.plan);

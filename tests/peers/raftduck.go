@@ -9,7 +9,6 @@ import (
 	"io"
 	"net/http"
 	"net/url"
-	"os"
 	"path/filepath"
 	"strconv"
 	"strings"
@@ -27,11 +26,7 @@ type raftduck struct {
 }
 
 func startRaftduck(ctx context.Context, group *group, program string) (*raftduck, error) {
-	// Otherwise a repeated query would not be run again.
-	if err := os.Setenv("RAFTDUCK_ANSWER_CACHE", "0"); err != nil {
-		return nil, err
-	}
-	arguments := []string{"program", program, "dev", "--workers", "3", "--token", token,
+	arguments := []string{"program", program, "dev", "--no-result-cache", "--workers", "3", "--token", token,
 		"--base-port", strconv.Itoa(group.port), "--data", filepath.Join(group.folder, "data")}
 	if err := group.start(arguments...); err != nil {
 		return nil, err
