@@ -41,9 +41,19 @@ impl InsertSelect<'_> {
     }
 
     async fn spooled(&self, table: &Arc<Table>, positions: &[usize]) -> Result<Source, StatementError> {
-        let (work, asked) = (self.work, self.work.asked);
         // A retry needs the same order, and replicas store their rows in different ones.
-        let order = if asked.call.key.is_some() && !is_ordered(self.query) { " ORDER BY ALL" } else { "" };
+        if self.work.asked.call.key.is_some() && !is_ordered(self.query) {
+            match Box::pin(self.spooled_in(table, positions, " ORDER BY ALL")).await {
+                // Wide rows may be too much to sort. A retry that finds them in another order is refused.
+                Err(StatementError::Killed(_) | StatementError::Resources(_)) => {}
+                source => return source,
+            }
+        }
+        Box::pin(self.spooled_in(table, positions, "")).await
+    }
+
+    async fn spooled_in(&self, table: &Arc<Table>, positions: &[usize], order: &str) -> Result<Source, StatementError> {
+        let (work, asked) = (self.work, self.work.asked);
         let (before, after) = casts_around(table, positions, self.work.asked.column_cast());
         let sql = format!("{before}{}{after}{order}", self.query);
         let mut answer = open(work, work.view_for(&sql), &sql).await?;
