@@ -228,7 +228,7 @@ where
     let duplicate = appended.duplicate && key.is_some();
     control.metrics.rows(appended.rows, duplicate);
     Ok(RowsAnswer {
-        table: table.name.clone(),
+        table: table.qualified_name().to_string(),
         rows: appended.rows,
         change: None,
         duplicate,

@@ -205,7 +205,7 @@ impl StatementRequest {
     pub(crate) fn rows_answer(&self, table: &Table, rows: u64, duplicate: bool) -> RowsAnswer {
         let elapsed_ms = self.call.meter.elapsed_ms();
         RowsAnswer {
-            table: table.name.clone(),
+            table: table.qualified_name().to_string(),
             rows,
             change: None,
             duplicate,

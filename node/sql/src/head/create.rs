@@ -8,7 +8,6 @@ use super::{CreateTable, Existing, HeadError, ParsedStatement, Placement};
 
 /// Words after CREATE that are not supported, with advice on what to do instead.
 const NOT_CREATED: &[(&str, &str)] = &[
-    ("RECURSIVE", "put WITH RECURSIVE into the view's query"),
     ("UNIQUE", "give the table a PRIMARY KEY"),
     ("SECRET PERSISTENT", "there is no external access"),
     ("TRIGGER", "let the client do it"),
@@ -24,6 +23,9 @@ impl Parser<'_> {
         }
         if let Some((word, advice)) = self.refused(NOT_CREATED) {
             return Err(self.refuse(&format!("CREATE {word}"), advice));
+        }
+        if !self.is("TABLE") && self.previous_token().is_some_and(|token| !token.is_word("CREATE")) {
+            return Err(self.refuse("this CREATE", "there are tables, views, schemas, macros, sequences and types"));
         }
         self.expect_word("TABLE")?;
         let (name, existing) = self.new_name(modifiers)?;

@@ -54,6 +54,9 @@ impl Parser<'_> {
             CatalogStatement::CreateSchema { name: self.schema_name()?, existing }
         } else if self.take("VIEW") {
             let ((name, existing), aliases) = (self.new_name(modifiers)?, self.column_aliases()?);
+            if self.is("WITH") {
+                return Err(self.refuse("a view with options", "leave WITH (…) out"));
+            }
             self.expect_word("AS")?;
             if !self.is_query() && !self.is("DESCRIBE") && !self.is("SUMMARIZE") {
                 return Err(self.syntax_error("a query"));

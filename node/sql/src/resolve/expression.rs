@@ -37,6 +37,15 @@ impl<'a, E: Environment> Resolver<'a, E> {
             && let Some(alias) = self.alias_of(&star.relation)
         {
             star.relation = alias;
+        } else if let ExprKind::Function(function) = &mut node.kind
+            && function.call.catalog.eq_ignore_ascii_case("system")
+            && function.call.schema.eq_ignore_ascii_case("main")
+        {
+            // `system.main.f()` is DuckDB's own function, even if a macro hides it.
+            let name = function.call.name.clone();
+            (function.call.catalog, function.call.schema) = Default::default();
+            function.call.rename(&name);
+            self.changes += 1;
         } else if let Some(name) = node.as_type()
             && let Some(Definition::Type { kind }) = self.find(ObjectKind::Type, &name.qualified_name.path)
         {

@@ -3,11 +3,15 @@
 use std::sync::Arc;
 
 use raftduck_formats::names::distinct;
+use raftduck_model::Table;
 use raftduck_model::catalog::{
-    CatalogOp, CommentTarget, Definition, Macro, ObjectKind, ObjectName, QualifiedName, SchemaName, View, ViewColumn,
+    CatalogOp, CommentTarget, Definition, Macro, MacroOverload, ObjectKind, ObjectName, QualifiedName, SchemaName,
+    View, ViewColumn,
 };
+use raftduck_model::ident::quote;
 use raftduck_model::meta::{Meta, MetaError};
 use raftduck_sql::head::{CatalogStatement, Commented, Existing};
+use raftduck_sql::token::{Token, tokens};
 use raftduck_sql::view_path;
 use raftduck_wire::http::DdlAnswer;
 
@@ -197,7 +201,7 @@ impl Planner<'_> {
         Ok(View { sql, aliases, columns: columns.collect(), path })
     }
 
-    /// Checks the syntax, and the tables and functions that the macro names. Its columns depend on the arguments.
+    /// Checks the syntax, and the tables and functions that the macro names.
     async fn check_macro(&self, definition: &Macro) -> Result<(), StatementError> {
         for overload in &definition.overloads {
             let kinds = overload.parameters.iter().filter_map(|parameter| parameter.kind.as_ref());
@@ -209,8 +213,53 @@ impl Planner<'_> {
             }
             if definition.is_table {
                 self.work.parse(&overload.body, &self.meta).await?;
+            } else {
+                self.check_macro_columns(overload).await?;
             }
         }
         Ok(())
+    }
+
+    /// Checks that each column in a scalar macro is either a parameter or a column of its own tables.
+    async fn check_macro_columns(
+        &self,
+        MacroOverload { parameters, body }: &MacroOverload,
+    ) -> Result<(), StatementError> {
+        let names = || parameters.iter().map(|parameter| parameter.name.as_str());
+        for default in parameters.iter().filter_map(|parameter| parameter.default.as_ref()) {
+            self.bind(default, Vec::new()).await?;
+        }
+        let (tables, tokens) = (self.bind(body, names().collect()).await?, tokens(body));
+        for name in names().filter(|name| tables.iter().any(|table| table.column(name).is_some())) {
+            let is_use = |pair: &[Token<'_>]| {
+                !pair[0].is_symbol('.') && pair[1].name().is_some_and(|own| own.eq_ignore_ascii_case(name))
+            };
+            // In `WHERE id = id`, both sides would be the argument.
+            if tokens.windows(2).any(is_use)
+                && self.bind(body, names().filter(|other| *other != name).collect()).await.is_ok()
+            {
+                return Err(StatementError::statement(format!(
+                    "{name:?} is both a parameter and a column: rename the parameter"
+                )));
+            }
+        }
+        Ok(())
+    }
+
+    /// Binds an expression with NULL for these parameters, and returns its tables. Of the binder's errors, only an
+    /// unknown column counts: the others may depend on the arguments' types.
+    async fn bind(&self, expression: &str, parameters: Vec<&str>) -> Result<Vec<Table>, StatementError> {
+        let nulls: String = parameters.into_iter().map(|name| format!(", NULL AS {}", quote(name))).collect();
+        let bound: Result<_, StatementError> = async {
+            let query =
+                self.work.prepare(&format!("SELECT ({expression}\n) FROM (SELECT 1{nulls})"), &self.meta).await?;
+            let tables = query.tables();
+            Ok(self.work.scratch(move |scratch| scratch.try_plan(&query.sql, &tables).map(|()| tables)).await??)
+        }
+        .await;
+        match bound {
+            Err(StatementError::Statement { detail, .. }) if !detail.contains("Referenced column") => Ok(Vec::new()),
+            bound => bound,
+        }
     }
 }
