@@ -125,6 +125,7 @@ const ANSWER_BYTES: usize = 8 * limits::CATALOG_BYTES;
 
 /// A store's response to a command for the meta group.
 #[derive(Clone, PartialEq, Eq, Debug)]
+#[expect(clippy::large_enum_variant, reason = "the large variant is the usual one")]
 pub enum MetaAnswer {
     /// The command was applied or refused.
     Judged {

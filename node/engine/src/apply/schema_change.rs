@@ -19,6 +19,7 @@ use crate::system_tables;
 const FIELD_BYTES: u64 = 16;
 
 /// How a committed schema change affects the apply thread's catalog.
+#[expect(clippy::large_enum_variant, reason = "schema changes are rare")]
 pub(crate) enum CatalogChange {
     Nothing,
     Learned { table: Table, physical: Option<PhysicalTable> },

@@ -236,8 +236,15 @@ mod tests {
         let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let client = Client::new(&format!("http://{}", silent.local_addr().unwrap()), ClientConfig::default()).unwrap();
         let output = Output::open(None).unwrap();
-        let session =
-            Session { client, format: Format::Table, output, timing: false, timeout_ms: 1_000, params: Vec::new() };
+        let session = Session {
+            client,
+            format: Format::Table,
+            output,
+            timing: false,
+            timeout_ms: 1_000,
+            params: Vec::new(),
+            settings: Default::default(),
+        };
         let ctrl_c = async {
             let connection = silent.accept().await.unwrap();
             kill_process(getpid(), Signal::INT).unwrap();
