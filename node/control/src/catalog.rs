@@ -23,6 +23,7 @@ use crate::control::Control;
 use crate::view::ClusterView;
 
 mod change;
+mod renewal;
 pub(crate) mod temporary;
 
 pub(crate) use change::{ChangeError, change};
@@ -160,7 +161,7 @@ pub async fn settle_updates(control: Arc<Control>, stop: CancellationToken) {
     stop.run_until_cancelled(async {
         tokio::select! {
             () = following => {}
-            () = temporary::maintain(&control) => {}
+            () = renewal::maintain(&control) => {}
         }
     })
     .await;

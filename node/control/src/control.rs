@@ -16,7 +16,7 @@ use crate::caller::AnswerMemory;
 use crate::catalog::temporary::TemporarySchemas;
 use crate::config::{ControlConfig, Limits, SpillConfig};
 use crate::metrics::Metrics;
-use crate::query_log::{self, QueryLog};
+use crate::query_log::entries::QueryLog;
 use crate::route::Router;
 use crate::running::RunningQueries;
 use crate::scratch::ScratchPool;
@@ -48,14 +48,13 @@ pub struct Control {
 }
 
 impl Control {
-    /// Starts to follow the cluster, until `stop`. The second value is the task that updates the view. The caller has
-    /// to run [`crate::catalog::settle_updates`], without which answers wait for each new catalog.
-    pub fn start(config: &ControlConfig, stop: CancellationToken) -> anyhow::Result<(Arc<Self>, ViewTask)> {
+    /// Starts to follow the cluster, until `stop`. The second value is the task that updates the view.
+    pub(crate) fn start(config: &ControlConfig, stop: CancellationToken) -> anyhow::Result<(Arc<Self>, ViewTask)> {
         let scratch = ScratchPool::open(config.threads).context("a scratch database cannot be opened")?;
         let stores = Arc::new(Stores::new(config.credential.clone()));
         let metrics = Arc::new(Metrics::new().context("the metrics cannot be set up")?);
         let running = Arc::new(RunningQueries::default());
-        let (view, following) = view::watch(config.stores.clone(), stores.clone(), running.clone(), stop.clone());
+        let (view, following) = view::watch(config.stores.clone(), stores.clone(), running.clone(), stop);
         let control = Arc::new(Self {
             router: Router::new(view.clone(), stores.clone(), metrics.clone(), config.limits.busy_wait),
             view,
@@ -73,7 +72,6 @@ impl Control {
             threads: config.threads,
             spill: config.spill.as_ref().and_then(|spill| spill_folder(spill, config)),
         });
-        tokio::spawn(query_log::keep_sending(control.clone(), stop));
         Ok((control, following))
     }
 

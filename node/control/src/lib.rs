@@ -25,6 +25,7 @@ mod running;
 mod scratch;
 mod session;
 mod settings;
+mod startup;
 mod statement;
 #[cfg(any(test, feature = "testkit"))]
 pub mod testkit;
@@ -42,6 +43,7 @@ pub use notice::Notice;
 pub use problem::{Code, Problem, SOON};
 pub use raftduck_sql::Param;
 pub use session::{Session, TransactionStatus, split_script};
+pub use startup::start;
 pub use statement::{
     Description, Options, Params, Statement, StatementOutcome as Outcome, table_bytes, table_info, tables_answer,
 };

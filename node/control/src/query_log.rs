@@ -3,20 +3,18 @@
 //! A gateway sends its entries in compressed batches to two workers, which keep them for a while. A reader asks all
 //! workers. So the log outlives any gateway, and the loss of one worker.
 
-use std::collections::{HashSet, VecDeque};
+use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures::future::join_all;
 use jiff::Timestamp;
-use parking_lot::Mutex;
 use raftduck_model::Feature;
 use raftduck_model::hash::body_digest;
 use raftduck_wire::proto::store::{QueryLogBatch, ReadQueryLogRequest};
 use raftduck_wire::rpc;
 use rand::seq::SliceRandom;
-use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tonic::Streaming;
@@ -26,6 +24,10 @@ use crate::control::Control;
 use crate::meter::Meter;
 use crate::problem::{Code, Problem};
 
+pub(crate) mod entries;
+
+use entries::Entry;
+
 const TEXT_BYTES: usize = 1_000;
 /// With more unsent entries, the oldest are lost.
 const UNSENT_ENTRIES: usize = 16_384;
@@ -34,33 +36,6 @@ const INTERVAL: Duration = Duration::from_millis(250);
 const COPIES: usize = 2;
 /// How long a worker may take to accept or return a batch.
 const PATIENCE: Duration = Duration::from_secs(2);
-
-#[derive(Default, Serialize, Deserialize)]
-#[serde(default)]
-pub(crate) struct Entry {
-    /// Decides who may see the entry. It is no column.
-    pub caller: Option<u64>,
-    began: String,
-    token: String,
-    protocol: String,
-    kind: String,
-    sql: String,
-    elapsed_ms: f64,
-    outcome: String,
-    error: Option<String>,
-    row_count: Option<u64>,
-    rows_read: Option<u64>,
-    gateway: String,
-    id: Option<String>,
-}
-
-/// The entries that this gateway has not sent yet.
-#[derive(Default)]
-pub(crate) struct QueryLog {
-    unsent: Mutex<VecDeque<Entry>>,
-    /// Lets a reader wait for the entries that are on their way.
-    sending: tokio::sync::Mutex<()>,
-}
 
 /// A statement or upload in progress. It is logged when this is dropped: as cancelled, unless it has an outcome.
 pub(crate) struct Logged {

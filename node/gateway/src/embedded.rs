@@ -11,10 +11,9 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::{any, post};
 use http_body_util::BodyExt;
 use raftduck_control::caller::Auth;
-use raftduck_control::catalog::settle_updates;
 use raftduck_control::view::ClusterView;
 use raftduck_control::{Code, Problem};
-use raftduck_control::{Control, ControlConfig, Gateway};
+use raftduck_control::{ControlConfig, Gateway};
 use raftduck_http::service::RequestGuard;
 use raftduck_http::{App, HttpError, credentials, for_worker};
 use raftduck_wire::http::plain::path;
@@ -83,9 +82,8 @@ impl EmbeddedGateway {
         let auth = Auth::load(self.config.token.as_deref(), self.config.tokens_file.as_deref())
             .map_err(|error| Problem::internal(&error))?;
         auth.bearer(credentials::token(headers).as_deref())?;
-        let (control, _) =
-            Control::start(&self.config, self.stop.clone()).map_err(|error| Problem::internal(error.as_ref()))?;
-        tokio::spawn(settle_updates(control.clone(), self.stop.clone()));
+        let (control, _) = raftduck_control::start(&self.config, self.stop.clone())
+            .map_err(|error| Problem::internal(error.as_ref()))?;
         let (view, patient_until) = (control.watch(), Instant::now() + MAP_TIMEOUT);
         let tokens = AbortOnDropHandle::new(tokio::spawn(auth.clone().follow()));
         let router = for_worker(

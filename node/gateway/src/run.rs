@@ -5,8 +5,7 @@ use std::time::Duration;
 use anyhow::Context;
 use futures::future::{BoxFuture, OptionFuture};
 use raftduck_control::caller::Auth;
-use raftduck_control::catalog::settle_updates;
-use raftduck_control::{Control, ControlConfig, Gateway};
+use raftduck_control::{ControlConfig, Gateway};
 use raftduck_http::App;
 use raftduck_http::service::{Tls, serve, serve_on_own_thread};
 use raftduck_listener::load_certificate;
@@ -40,8 +39,7 @@ async fn serve_until(config: ControlConfig, stop: CancellationToken) -> anyhow::
     let certificate = certificate.transpose().context("no TLS certificate")?;
     // The view is needed until all requests are drained, so it has a token of its own.
     let ended = CancellationToken::new();
-    let (control, mut following) = Control::start(&config, ended.clone())?;
-    tokio::spawn(settle_updates(control.clone(), ended.clone()));
+    let (control, mut following) = raftduck_control::start(&config, ended.clone())?;
     let (mut view, mut first_view) = (control.watch(), control.watch());
     info!(listen = %listener.local_addr()?, stores = ?config.stores, "the gateway starts");
     let _tokens = AbortOnDropHandle::new(tokio::spawn(auth.clone().follow()));

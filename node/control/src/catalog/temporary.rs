@@ -9,19 +9,12 @@ use std::time::{Duration, SystemTime};
 
 use parking_lot::Mutex;
 use raftduck_model::catalog::{Catalog, CatalogOp, SchemaName};
-use raftduck_model::meta::MetaCommand;
-use tokio::time::{Instant, sleep};
 use uuid::Uuid;
-
-use super::change::change;
-use crate::control::Control;
 
 /// How long a schema outlives its last renewal. It allows for an outage of the meta group, and for clocks that differ.
 const LEASE: Duration = Duration::from_secs(300);
 /// A renewal is a new version of the catalog, which empties the gateways' caches. So it is rare.
 const RENEW_AFTER: Duration = Duration::from_secs(60);
-const INTERVAL: Duration = Duration::from_millis(500);
-const ATTEMPT: Duration = Duration::from_secs(5);
 
 /// A session's temporary schema, which exists from its first temporary object until this is dropped.
 #[derive(Debug)]
@@ -57,7 +50,7 @@ impl TemporarySchemas {
         CatalogOp::CreateSchema { name: schema.name.clone(), if_not_exists: true, expires: Some(from_now(LEASE)) }
     }
 
-    fn due(&self, catalog: &Catalog) -> Vec<CatalogOp> {
+    pub(super) fn due(&self, catalog: &Catalog) -> Vec<CatalogOp> {
         let mut all = self.0.lock();
         all.retain(|(name, session)| session.strong_count() > 0 || catalog.has_schema(name));
         let (mut ops, mut alive) = (Vec::new(), Vec::new());
@@ -73,20 +66,6 @@ impl TemporarySchemas {
             ops.push(CatalogOp::Renew { schemas: alive, expires: from_now(LEASE) });
         }
         ops
-    }
-}
-
-/// Renews the schemas of sessions that go on, and drops the others. Never returns.
-pub(super) async fn maintain(control: &Control) {
-    loop {
-        sleep(INTERVAL).await;
-        let ops = control.temporary_schemas.due(&control.view().meta);
-        if !ops.is_empty()
-            && let Err(error) =
-                change(control, None, MetaCommand::ChangeCatalog { ops }, Instant::now() + ATTEMPT).await
-        {
-            tracing::debug!(%error, "temporary schemas were not renewed or dropped yet");
-        }
     }
 }
 
