@@ -146,7 +146,9 @@ impl InsertSelect<'_> {
             return Err(StatementError::statement("the table names more columns than its query has"));
         }
         found.iter_mut().zip(&head.aliases).for_each(|((name, _), alias)| name.clone_from(alias));
-        let columns = table_columns(found, self.reads_time_zones().await?)?;
+        // In another zone than UTC, a cast to TIMESTAMP would store the local time.
+        let keeps_zones = asked.call.settings.time_zone() != "UTC" || self.reads_time_zones().await?;
+        let columns = table_columns(found, keeps_zones)?;
         let key = ddl::partition_key(control, &head.placement, &columns)?;
         let positions: Vec<usize> = (0..columns.len()).collect();
         let QualifiedName { schema, name } = full.clone();
