@@ -8,7 +8,7 @@ use raftduck_model::catalog::{
 use raftduck_model::ident::quote;
 use raftduck_model::{Column, Table};
 
-use crate::expression::with_current_names;
+use crate::expression::{lacks_sequence, with_current_names};
 use crate::token::{Token, tokens};
 
 /// A script for the schemas, types, sequences and tables, except temporary ones. Sequences go on where they are now.
@@ -78,6 +78,10 @@ fn column(column: &Column, table: &Table, catalog: &Catalog) -> String {
             format!(" GENERATED {when} AS IDENTITY ({})", options(sequence))
         }
         (_, Some(sql), ..) => format!(" GENERATED ALWAYS AS ({})", with_current_names(sql, table)),
+        // A new sequence would repeat the stored values.
+        (_, _, Some(sql), _) if !table.schema.is_temporary() && lacks_sequence(sql, catalog) => {
+            " /* no default: its sequence was dropped */".to_owned()
+        }
         (_, _, Some(sql), _) => format!(" DEFAULT ({sql})"),
         (.., Some(literal)) => format!(" DEFAULT {literal}"),
         _ => String::new(),

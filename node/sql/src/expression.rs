@@ -3,7 +3,7 @@
 
 use std::ops::Range;
 
-use raftduck_model::catalog::ObjectName;
+use raftduck_model::catalog::{Catalog, ObjectKind, ObjectName, SearchPath};
 use raftduck_model::ident::quote;
 use raftduck_model::{SchemaVersion, Table};
 
@@ -59,6 +59,14 @@ pub fn sequence_calls(sql: &str) -> Vec<(Range<usize>, ObjectName)> {
     }
     let named = |(place, call)| if let Volatile::NextValue(name) = call { Some((place, name)) } else { None };
     volatile_calls(sql).into_iter().filter_map(named).collect()
+}
+
+/// Whether a stored default calls a sequence that is gone, as after UNDROP of a table whose schema was dropped.
+pub fn lacks_sequence(default: &str, catalog: &Catalog) -> bool {
+    let exists = |name: &ObjectName| {
+        catalog.object(ObjectKind::Sequence, &catalog.place(name, &SearchPath::default())).is_some()
+    };
+    sequence_calls(default).iter().any(|(_, name)| !exists(name))
 }
 
 /// The statement with a name for each column, if it is a SELECT of nothing but calls of `nextval`.

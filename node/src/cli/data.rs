@@ -57,6 +57,9 @@ pub(crate) struct SqlOptions {
     /// The idempotency key: within 24 hours, the same statements under the same key write nothing twice.
     #[arg(long, value_name = "KEY", value_parser = idempotency_key)]
     pub key: Option<String>,
+    /// Goes on after a statement that the server rejects, and fails at the end.
+    #[arg(long, conflicts_with = "key")]
+    pub keep_going: bool,
     /// Prints the time that each statement took.
     #[arg(long)]
     pub timing: bool,

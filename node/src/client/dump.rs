@@ -62,7 +62,7 @@ pub(crate) async fn run(DumpOptions { folder, timeout, .. }: DumpOptions, client
     fs::write(folder.join(SCHEMA), schema.tables).with_context(place)?;
     if !schema.views.is_empty() {
         fs::write(folder.join(VIEWS), schema.views).with_context(place)?;
-        script += &format!("raftduck sql --file {VIEWS}\n");
+        script += &format!("raftduck sql --keep-going --file {VIEWS}\n");
     }
     fs::write(folder.join(SCRIPT), script).with_context(place)?;
     eprint_line!("To restore them: sh {}", quoted(&folder.join(SCRIPT).to_string_lossy()));

@@ -18,9 +18,18 @@ use crate::client::shell::{self, Compression, Output};
 const MAX_LINKS: usize = 40;
 
 pub(crate) async fn run(options: ExportOptions, client: Client) -> anyhow::Result<()> {
-    let sql = query_for(options.what)?;
+    let mut sql = query_for(options.what.clone())?;
     let (format, compression) = format_of(&options.file)?;
     let format = format.for_spreadsheet(options.spreadsheet)?;
+    // Only the catalog tells `schema.table` from a name with a dot.
+    if sql != options.what && options.what.contains('.') {
+        let listed = client.tables().await?;
+        let tables = listed.tables.iter().map(|table| (&table.name, shell::sql_name(table)));
+        let mut all = tables.chain(listed.views.iter().map(|view| (&view.name, view.sql_name.clone())));
+        if let Some((_, name)) = all.find(|(name, _)| name.eq_ignore_ascii_case(&options.what)) {
+            sql = format!("SELECT * FROM {name}");
+        }
+    }
     write(client, &sql, &options.file, format, compression, options.timeout).await
 }
 

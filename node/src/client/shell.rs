@@ -40,7 +40,7 @@ const TABLES_TIMEOUT: Duration = Duration::from_secs(1);
 /// The command `sql`.
 ///
 /// # Errors
-/// If a statement fails. The statements after it are not run.
+/// If a statement fails. The statements after it are not run, except with `--keep-going`.
 pub(crate) async fn run(options: SqlOptions, client: Client) -> anyhow::Result<()> {
     let text = match (options.statement, options.file) {
         (Some(text), _) => Some(text),
@@ -63,8 +63,33 @@ pub(crate) async fn run(options: SqlOptions, client: Client) -> anyhow::Result<(
         ensure!(has_none, "--key and --param are for statements in an argument, a file or a pipe, not for the prompt");
         return interactive(session).await;
     };
-    run_all(&mut session, &text, options.key).await?;
-    session.output.finish().context("not all of the output was written")
+    let rejected = if options.keep_going {
+        run_each(&mut session, &text).await?
+    } else {
+        run_all(&mut session, &text, options.key).await.map(|()| 0)?
+    };
+    session.output.finish().context("not all of the output was written")?;
+    ensure!(rejected == 0, "{} failed, and all others are done", with_plural(rejected, "statement"));
+    Ok(())
+}
+
+/// Runs the statements one after the other, and reports those that the server rejects. Returns their number.
+async fn run_each(session: &mut Session, text: &str) -> anyhow::Result<usize> {
+    let is_rejected = |error: &anyhow::Error| {
+        !exit::may_be_written(error)
+            && error.downcast_ref::<StatementError>().is_some_and(|error| error.source.code().is_some())
+    };
+    let mut rejected = 0;
+    for statement in &split::statements(text) {
+        match run_until_interrupt(session, statement, &Uuid::now_v7().to_string()).await {
+            Err(error) if is_rejected(&error) => {
+                eprint_line!("raftduck: {}", exit::text(&error));
+                rejected += 1;
+            }
+            done => done?,
+        }
+    }
+    Ok(rejected)
 }
 
 fn read(file: &Path) -> anyhow::Result<String> {

@@ -10,6 +10,7 @@ use raftduck_model::catalog::{
 };
 use raftduck_model::ident::quote;
 use raftduck_model::meta::{Meta, MetaError};
+use raftduck_sql::expression::lacks_sequence;
 use raftduck_sql::head::{CatalogStatement, Commented, Existing};
 use raftduck_sql::token::{Token, tokens};
 use raftduck_sql::view_path;
@@ -92,6 +93,16 @@ impl Planner<'_> {
                 let name =
                     meta.candidates(&name, &path).into_iter().find(is_kept).unwrap_or_else(|| meta.place(&name, &path));
                 work.authorize_definition(&name)?;
+                let dropped = meta.dropped.iter().rfind(|dropped| dropped.table.qualified_name() == name);
+                for column in dropped.into_iter().flat_map(|dropped| &dropped.table.columns) {
+                    if let Some(sql) = column.default_expression.as_deref().filter(|sql| lacks_sequence(sql, meta)) {
+                        work.asked.call.notices.warn(format!(
+                            "the default of column {:?}, {sql}, has lost its sequence: create it again, with a START \
+                             beyond the stored values",
+                            column.name
+                        ));
+                    }
+                }
                 vec![CatalogOp::Undrop { name }]
             }
             CatalogStatement::Rename { kind, name, to, if_exists } => {
