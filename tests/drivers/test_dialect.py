@@ -85,3 +85,10 @@ def test_errors_point_into_the_clients_text(postgres: Connection) -> None:
     with pytest.raises(psycopg.errors.UndefinedTable) as error:
         postgres.execute(statement)
     assert error.value.diag.statement_position == str(statement.index("no_such") + 1)
+
+
+def test_copy_leaves_generated_columns_out(postgres: Connection) -> None:
+    postgres.execute("CREATE TEMPORARY TABLE doubled (n int, twice int GENERATED ALWAYS AS (2 * n) STORED)")
+    postgres.execute("INSERT INTO doubled (n) VALUES (4)")
+    with postgres.cursor().copy("COPY doubled TO STDOUT") as copy:
+        assert list(copy.rows()) == [("4",)]

@@ -5,6 +5,8 @@ mod inputs;
 use arrow::datatypes::Schema;
 use raftduck_control::{Options, Outcome, Param, Params, Problem, Session, Statement, TransactionStatus};
 use raftduck_formats::render::type_name;
+use raftduck_model::catalog::ObjectName;
+use raftduck_model::ident::quote;
 use raftduck_postgres_codec::types::Column;
 
 use crate::cursor::Cursor;
@@ -62,6 +64,15 @@ impl Backend {
         }
         let types = self.literal_types(translation).await?;
         Query::new(translate(sql, Literals::Typed(&types))?)
+    }
+
+    /// The select list of `COPY table TO`. It has no generated columns, since `COPY FROM` takes none.
+    pub(crate) async fn copied_columns(&self, name: &[String]) -> Result<String> {
+        let (catalog, path) = (self.session.catalog().await.map_err(from_core)?, self.session.search_path());
+        let table = ObjectName::from_parts(name).and_then(|name| catalog.find_table(&name, &path));
+        let generated = table.into_iter().flat_map(|table| &table.columns).filter(|column| column.generated.is_some());
+        let names: Vec<_> = generated.map(|column| quote(&column.name)).collect();
+        Ok(if names.is_empty() { "*".to_owned() } else { format!("* EXCLUDE ({})", names.join(", ")) })
     }
 
     pub(crate) async fn describe(&self, query: &Query, declared: &[Option<String>]) -> Result<Description> {

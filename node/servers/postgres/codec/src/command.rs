@@ -79,6 +79,8 @@ pub struct Sql {
     pub text: String,
     /// Where the text is in the statement, unless it was generated.
     pub offset: Option<usize>,
+    /// The table, if the text is the `SELECT *` for a `COPY` of it.
+    pub copied: Option<Vec<String>>,
 }
 
 /// Parses one statement. `prepared` returns the text of a prepared statement, for `EXECUTE`.
@@ -89,7 +91,7 @@ pub fn parse(sql: &str, prepared: impl Fn(&str) -> Result<String>) -> Result<Com
         return Err(Error::limit(message).hint("load many rows with COPY"));
     }
     let lexer = &mut Lexer::new(sql);
-    let whole = |destination| Ok(Command::Query(Sql { text: sql.to_owned(), offset: Some(0) }, destination));
+    let whole = |destination| Ok(Command::Query(Sql { text: sql.to_owned(), offset: Some(0), copied: None }, destination));
     let command = match lexer.next().unwrap_or_default().to_ascii_uppercase().as_str() {
         "" => Command::Local(Local::Empty),
         "COPY" => copy(lexer)?,
@@ -134,8 +136,9 @@ fn copy(lexer: &mut Lexer<'_>) -> Result<Command<Sql>> {
     }
     lexer.require("TO")?;
     let quoted = |names: &[String], separator| names.iter().map(|name| quote(name)).collect::<Vec<_>>().join(separator);
+    let copied = columns.is_empty().then(|| table.clone());
     let columns = if columns.is_empty() { "*".to_owned() } else { quoted(&columns, ", ") };
-    let query = Sql { text: format!("SELECT {columns} FROM {}", quoted(&table, ".")), offset: None };
+    let query = Sql { text: format!("SELECT {columns} FROM {}", quoted(&table, ".")), offset: None, copied };
     Ok(Command::Query(query, Destination::Copy(copy_options(lexer)?)))
 }
 
@@ -205,7 +208,7 @@ fn execute(prepared: &str, lexer: &mut Lexer<'_>) -> Result<Command<Sql>> {
         let missing = || Error::new(sqlstate::SYNTAX_ERROR, format!("EXECUTE has no value for ${number}"));
         Ok(format!("({})", arguments.get(number - 1).ok_or_else(missing)?))
     })?;
-    Ok(Command::Query(Sql { text, offset: None }, Destination::Client))
+    Ok(Command::Query(Sql { text, offset: None, copied: None }, Destination::Client))
 }
 
 fn replace_parameters(sql: &str, replacement: impl Fn(usize) -> Result<String>) -> Result<String> {
@@ -245,7 +248,7 @@ fn list<'a>(lexer: &mut Lexer<'a>) -> Result<Vec<&'a str>> {
 }
 
 fn inner(lexer: &mut Lexer<'_>, end: &str) -> Sql {
-    Sql { offset: Some(lexer.offset()), text: lexer.until(end).to_owned() }
+    Sql { offset: Some(lexer.offset()), text: lexer.until(end).to_owned(), copied: None }
 }
 
 fn name_or(all: &str, lexer: &mut Lexer<'_>) -> Result<Option<String>> {
