@@ -119,3 +119,16 @@ def test_a_query_is_cancelled(cursor):
         thread.join()
     with cursor.connection.cursor() as other:
         assert rows(other, "SELECT 1") == [(1,)]
+
+
+def test_an_ingested_instant_is_found_in_any_time_zone(cursor):
+    instant = dt.datetime.fromisoformat("2026-01-01 10:00+01:00")
+    cursor.adbc_ingest("flight_instants", pa.table({"t": [instant]}), temporary=True)
+    cursor.execute("SET TimeZone = 'Asia/Tokyo'")
+    assert rows(cursor, "FROM flight_instants WHERE t = ?", instant) == [(instant,)]
+
+
+def test_a_statement_that_cannot_be_prepared_is_logged(cursor):
+    with pytest.raises(dbapi.Error):
+        cursor.execute("FROM flight_missing")
+    assert rows(cursor, "SELECT outcome FROM raftduck.query_log WHERE sql = 'FROM flight_missing'") == [("no_such_table",)]

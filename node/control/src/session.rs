@@ -88,7 +88,7 @@ impl Session {
         statement: &'a Statement,
         declared: &'a [Option<String>],
     ) -> BoxFuture<'a, Result<Description, Problem>> {
-        Box::pin(self.or_fail(async move {
+        let described = self.or_fail(async move {
             if let StatementKind::Session(command) = &statement.kind {
                 return Ok(Description {
                     parameters: declared.to_vec(),
@@ -98,7 +98,10 @@ impl Session {
             let (gateway, asked) = (self.gateway(), self.request(statement, Params::default(), &Options::default())?);
             let work = statement::describe(&gateway.control, &gateway.statements, &asked, statement, declared);
             Ok(asked.call().cancelled.run_until_cancelled(work).await.unwrap_or(Err(StatementError::Cancelled))?)
-        }))
+        });
+        // A client does not run a statement that fails here, so nothing else would log it.
+        let log = move |problem: &Problem| self.log(statement.tag(), statement.sql()).end(Err(problem));
+        Box::pin(async move { described.await.inspect_err(log) })
     }
 
     /// Runs a statement. Dropping the future or the result ends a query, but not a write.

@@ -1,9 +1,10 @@
 //! Bulk ingest.
 
-use arrow::datatypes::Schema;
+use arrow::datatypes::{DataType, Schema};
 use arrow_flight::sql::{CommandStatementIngest, TableExistsOption, TableNotExistOption};
 use raftduck_control::{Code, Params};
 use raftduck_formats::{Body, Format, ReadOptions};
+use raftduck_model::ColumnType;
 use raftduck_model::ident::quote;
 use raftduck_rows::batch::encode_schema;
 use tonic::Status;
@@ -53,9 +54,14 @@ pub(crate) async fn run(
     Ok(rows as i64)
 }
 
-/// The columns that an Arrow file with this schema would get.
+/// The columns that an Arrow file with this schema would get, except that instants stay instants.
 fn columns(schema: &Schema) -> Result<String, Status> {
     let body = Body::exact(Format::Arrow, framed(&encode_schema(schema), &[]), ReadOptions::default());
-    let columns = body.plan(None, false).map_err(status::invalid)?.table.columns;
+    let mut columns = body.plan(None, false).map_err(status::invalid)?.table.columns;
+    for (column, field) in columns.iter_mut().zip(schema.fields()) {
+        if matches!(field.data_type(), DataType::Timestamp(_, Some(_))) {
+            column.kind = ColumnType::TimestampTz;
+        }
+    }
     Ok(columns.iter().map(|column| format!("{} {}", quote(&column.name), column.kind)).collect::<Vec<_>>().join(", "))
 }

@@ -91,7 +91,8 @@ pub fn parse(sql: &str, prepared: impl Fn(&str) -> Result<String>) -> Result<Com
         return Err(Error::limit(message).hint("load many rows with COPY"));
     }
     let lexer = &mut Lexer::new(sql);
-    let whole = |destination| Ok(Command::Query(Sql { text: sql.to_owned(), offset: Some(0), copied: None }, destination));
+    let whole =
+        |destination| Ok(Command::Query(Sql { text: sql.to_owned(), offset: Some(0), copied: None }, destination));
     let command = match lexer.next().unwrap_or_default().to_ascii_uppercase().as_str() {
         "" => Command::Local(Local::Empty),
         "COPY" => copy(lexer)?,

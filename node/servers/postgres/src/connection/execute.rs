@@ -34,7 +34,9 @@ impl Connection {
         let (command, offset, count) = match parsed.map_err(|error| error.shifted(start))? {
             Command::Local(local) => (Command::Local(local), None, 0),
             Command::Query(mut inner, destination) => {
-if let Some(table) = &inner.copied { inner.text = inner.text.replacen('*', &self.backend.copied_columns(table).await?, 1); }
+                if let Some(table) = &inner.copied {
+                    inner.text = inner.text.replacen('*', &self.backend.copied_columns(table).await?, 1);
+                }
                 let offset = inner.offset.map(|offset| start + offset);
                 let query = self.backend.prepare(&inner.text).await.map_err(|error| error.shifted(offset))?;
                 if matches!(destination, Destination::Copy(_) | Destination::Cursor { .. })
