@@ -101,8 +101,8 @@ fn answer(app: &App, bearer: Bearer, kind: Kind, (watcher, first): (Watcher, Vec
     });
     let all = begun.chain(next.flat_map(stream::iter));
     // If the token was removed or has other keys, a client that reconnects is refused.
-// A watch goes on if its token only loses the right to write.
-let bearer = Bearer { role: Role::Read, ..bearer };
+    // A watch goes on if its token only loses the right to write.
+    let bearer = Bearer { role: Role::Read, ..bearer };
     let all = all.take_until(app.stop.clone().cancelled_owned()).take_until(app.until_removed(bearer));
     // The last header is for nginx, which by default buffers responses until it has some kilobytes.
     let headers = [

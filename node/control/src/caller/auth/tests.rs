@@ -122,11 +122,11 @@ fn a_changed_file_replaces_the_tokens_and_a_broken_one_changes_nothing() {
 async fn responses_without_an_end_are_ended_when_their_token_gets_other_keys() {
     let auth = Auth::load(None, Some(written("a write keys=users/ queues=emails\n").path())).unwrap();
     let bearer = auth.bearer(Some(b"a")).unwrap();
-let watcher = Bearer { role: Role::Read, ..bearer.clone() };
-let has_ended = || auth.clone().until_removed(watcher.clone()).now_or_never().is_some();
+    let watcher = Bearer { role: Role::Read, ..bearer.clone() };
+    let has_ended = || auth.clone().until_removed(watcher.clone()).now_or_never().is_some();
     auth.take(Ok("a read keys=users/ time=1s queues=emails\n"), false);
     assert!(!has_ended());
-assert!(auth.clone().until_removed(bearer).now_or_never().is_some(), "a connection that may write ends");
+    assert!(auth.clone().until_removed(bearer).now_or_never().is_some(), "a connection that may write ends");
     auth.take(Ok("a read keys=users/1 queues=emails\n"), false);
     assert!(has_ended());
 }

@@ -169,11 +169,11 @@ async fn renamed(written: Result<RowsAnswer, StatementError>) -> (Code, Vec<Meta
     };
     let made =
         insert.rename("u".to_owned(), &QualifiedName::main("t"), Existing::Fail, written, Duration::from_secs(3)).await;
-let unwrapped = |command| match command {
-MetaCommand::ChangeOnce { change, .. } => *change,
-command => command,
-};
-let told = catalog.0.lock().iter().cloned().map(unwrapped).collect();
+    let unwrapped = |command| match command {
+        MetaCommand::ChangeOnce { change, .. } => *change,
+        command => command,
+    };
+    let told = catalog.0.lock().iter().cloned().map(unwrapped).collect();
     (Problem::from(made.unwrap_err()).code(), told)
 }
 
