@@ -129,6 +129,9 @@ spec:
                     required:
                     - claimName
                     type: object
+                  flightSql:
+                    description: Serves Arrow Flight SQL on port 32010 of the Service.
+                    type: boolean
                   ingress:
                     description: The Ingress for clients outside the Kubernetes cluster. If absent, there is none.
                     properties:
@@ -165,6 +168,9 @@ spec:
                       type: string
                     description: Labels of the nodes that gateways may run on.
                     type: object
+                  postgres:
+                    description: Serves PostgreSQL's protocol on port 5432 of the Service.
+                    type: boolean
                   replicas:
                     default: 2
                     description: The number of gateways.
