@@ -76,8 +76,8 @@ async fn load(options: IngestOptions, client: Client) -> anyhow::Result<()> {
     let (name, is_new) = (options.table.unwrap_or_else(|| "this".to_owned()), existing.is_none());
     let planner = Planner {
         name: name.clone(),
-        // New columns need their notations detected, as in a new table.
-        table: existing.filter(|_| !options.evolve),
+        table: existing,
+        evolves: options.evolve,
         options: *options.read,
         max_unpacked: options.max_unpacked.map(|size| size.0),
         skips_bad_rows: options.skip_bad.is_some(),

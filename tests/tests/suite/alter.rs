@@ -106,6 +106,11 @@ async fn concurrent_writers_evolve_a_table_and_no_value_is_rounded() -> Result<(
     ]);
     assert_eq!(found, expected);
 
+    let rows = Rows { body: "k,Ci-ty,extra\n6,Bern,1\n".into(), content_type: media::CSV };
+    let options = RowsOptions { dialect: vec![("evolve", true.to_string())], ..RowsOptions::default() };
+    client.insert("t", &rows, &options).await?;
+    assert_eq!(select(client, "SELECT city FROM t WHERE extra = 1").await?, json!([["Bern"]]));
+
     let version = client.table("t").await?.version;
     for (row, evolve, reason) in [
         (json!({"new": 1}), false, "no column"),

@@ -91,12 +91,6 @@ async fn column_change(
         }
         AlterAction::DropField { path, if_exists } => cast_to(fields::remove(column, path, *if_exists)?),
         AlterAction::SetType { kind, using } => {
-            if work.asked.call.settings.time_zone() != "UTC" {
-                work.asked
-                    .call
-                    .notices
-                    .add("ALTER TABLE converts values in UTC, not in the session's time zone".to_owned());
-            }
             let value = match using {
                 Some(using) => bind_using(work, meta, table, using).await?,
                 None => name.to_string(),
@@ -105,6 +99,11 @@ async fn column_change(
                 Some(kind) => parse_type(work, column, kind).await?,
                 None => parse_type(work, column, &type_of(work, table, &value).await?).await?,
             };
+            if work.asked.call.settings.time_zone() != "UTC" && may_depend_on_zone(table, &value, &kind) {
+                let advice =
+                    "run SET TimeZone = 'UTC' first, and name the zone, as in USING c AT TIME ZONE 'Europe/Berlin'";
+                return Err(StatementError::refused("a change of type converts times only in UTC", advice));
+            }
             // Text with an offset becomes the same time as in rows that are sent.
             let cast = cast_sql(&value, &kind);
             let reads_offsets = cast != format!("CAST({value} AS {kind})") && (using.is_some() || kind != column.kind);
@@ -115,6 +114,19 @@ async fn column_change(
             }
         }
     }))
+}
+
+/// Whether a TIMESTAMPTZ may occur while `value` is computed and cast to `kind`.
+fn may_depend_on_zone(table: &Table, value: &str, kind: &ColumnType) -> bool {
+    const WORDS: [&str; 7] =
+        ["zone", "timezone", "timetz", "timestamptz", "timestamptz_ns", "make_timestamptz", "to_timestamp"];
+    let is_zoned = |kind: &ColumnType| kind.to_string().contains("WITH TIME ZONE");
+    let names_zoned = |name: String| match table.column(&name) {
+        Some((_, column)) if is_zoned(&column.kind) => true,
+        _ => WORDS.iter().any(|word| name.eq_ignore_ascii_case(word)),
+    };
+    let reads_offset = value.contains("%z") || value.contains("%Z") || value.contains("WITH TIME ZONE");
+    is_zoned(kind) || reads_offset || tokens(value).iter().filter_map(|token| token.name()).any(names_zoned)
 }
 
 /// Has DuckDB parse a column's definition.

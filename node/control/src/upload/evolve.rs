@@ -1,5 +1,7 @@
 //! Writes rows whose fields may have changed. Rows that fit take the usual path, at no further cost.
 
+use raftduck_formats::{Body, MemoryReserver};
+use raftduck_model::Table;
 use raftduck_wire::http::RowsAnswer;
 use tokio::time::Instant;
 
@@ -37,8 +39,7 @@ impl Upload<'_> {
             let parsed_by = gateway.statements.with_defaults(&gateway.control, self.deadline, &table).await?;
             let (body, room) =
                 (self.body.clone(), gateway.bodies.growing(Caller::Anonymous, self.reservation.bytes())?);
-            let evolve =
-                move || Ok(Some(body.evolve(&parsed_by, &room)?).filter(|wanted| wanted.columns != parsed_by.columns));
+            let evolve = move || evolved(&body, &parsed_by, &room);
             match gateway.run_blocking(self.reservation.caller(), self.deadline, evolve).await? {
                 Some(wanted) => {
                     self.session.require(Role::Admin)?;
@@ -58,4 +59,19 @@ impl Upload<'_> {
             }
         }
     }
+}
+
+/// The table that the body needs, if that is another one.
+fn evolved(body: &Body, table: &Table, room: &MemoryReserver) -> Result<Option<Table>, Problem> {
+    let mut wanted = body.evolve(table, room)?;
+    // A column that the table has in another spelling is not new.
+    let files = body.plan(Some(table), false).map(|plan| plan.files).unwrap_or_default();
+    for (_, renaming) in files.iter().flat_map(|file| file.options.pairs()).filter(|pair| pair.0 == "rename") {
+        if let Some((from, _)) = renaming.split_once('=')
+            && table.column(from).is_none()
+        {
+            wanted.columns.retain(|column| column.name != from);
+        }
+    }
+    Ok((wanted.columns != table.columns).then_some(wanted))
 }

@@ -68,7 +68,7 @@ impl Parser<'_> {
             );
         };
         if self.peek().is_some_and(|token| token.is_symbol(',')) {
-            return Err(self.syntax_error("the end of the statement, which changes one column"));
+            return Err(self.syntax_error("a separate ALTER TABLE for each change"));
         }
         self.end(ParsedStatement::AlterTable(AlterTable { table, if_exists, column, action }))
     }

@@ -246,10 +246,7 @@ fn unsupported_statements_are_refused_by_name() {
         (" -- nothing", "error the statement is empty"),
         ("SELECT 1; SELECT 2", "error at byte 10: one statement at a time"),
         ("INSERT INTO t VALUES (1); DROP TABLE t", "error at byte 26: one statement at a time"),
-        (
-            "ALTER TABLE t ADD c INT, d INT",
-            "error at byte 23: the end of the statement, which changes one column expected",
-        ),
+        ("ALTER TABLE t ADD c INT, d INT", "error at byte 23: a separate ALTER TABLE for each change expected"),
         ("ALTER TABLE t ADD c INT); DROP TABLE t", "error at byte 26: one statement at a time"),
         ("ALTER TABLE t ADD c INT) (", "error at byte 23: a column's definition expected"),
         ("SELECT 'x", "error at byte 7: the end of a quote or comment that begins here expected"),

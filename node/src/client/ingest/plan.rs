@@ -30,6 +30,8 @@ pub(super) struct Planner {
     pub name: String,
     /// The table, if it exists.
     pub table: Option<Table>,
+    /// Whether the table gets the columns that it lacks.
+    pub evolves: bool,
     pub options: ReadOptions,
     pub max_unpacked: Option<u64>,
     pub skips_bad_rows: bool,
@@ -72,7 +74,11 @@ impl Planner {
                 parts.push(Part { path: path.clone(), file, found, rest: rest.take() });
             }
         }
-        let table = self.table.clone().map_or_else(|| new.finish(&self.name, &self.options, &mut notes), Ok)?;
+        let table = self
+            .table
+            .clone()
+            .filter(|_| !self.evolves)
+            .map_or_else(|| new.finish(&self.name, &self.options, &mut notes), Ok)?;
         Ok(Plan { parts, table, notes })
     }
 
@@ -107,9 +113,25 @@ impl Planner {
     fn detect(&self, path: &Path, file: &DataFile, is_partial: bool, is_alone: bool) -> anyhow::Result<Detected> {
         let threads = std::thread::available_parallelism().map_or(1, usize::from).min(THREADS);
         let path = &path.to_string_lossy();
-        let request = Request { path, is_partial, threads, ..Request::new(&self.options, self.table.as_ref()) };
+        let table = self.table.as_ref();
+        // New columns need their notations detected, as in a new table.
+        let request =
+            Request { path, is_partial, threads, ..Request::new(&self.options, table.filter(|_| !self.evolves)) };
         if file.content == Content::Text {
-            return Ok(detect(file, request)?);
+            let mut options = self.options.clone();
+            // A column that the table has in another spelling is not new.
+            if self.evolves
+                && table.is_some()
+                && let Ok(matched) = detect(file, Request { table, ..request })
+            {
+                let given = options.pairs();
+                for (name, value) in
+                    matched.options.pairs().iter().filter(|pair| pair.0 == "rename" && !given.contains(pair))
+                {
+                    options.set(name, value)?;
+                }
+            }
+            return Ok(detect(file, Request { options: &options, ..request })?);
         }
         let (schema, batches) = source::batches(file, file.input.reader()?)?;
         let needed = if is_alone || is_partial { 0 } else { usize::MAX };
