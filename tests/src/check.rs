@@ -116,7 +116,8 @@ pub fn integer(value: &Value) -> Result<i128> {
 pub async fn replicas_are_equal(cluster: &Cluster, table: &str) -> Result<()> {
     let info = cluster.retrying_client()?.table(table).await?;
     // The sum is needed too, because a duplicated row cancels itself out in the exclusive or.
-    let sql = format!("SELECT count(*), bit_xor(hash(t)), sum(hash(t)::HUGEINT) FROM {table} t");
+    // Neither may be NULL, whose bytes are arbitrary.
+    let sql = format!("SELECT count(*), ifnull(bit_xor(hash(t)), 0), ifnull(sum(hash(t)::HUGEINT), 0) FROM {table} t");
     for partition in 1..=cluster.partitions() {
         let (holders, readings) =
             wait::until(&format!("partition {partition}'s replicas reach the same index"), TIMEOUT, async || {

@@ -102,7 +102,7 @@ async fn rows_are_changed_deleted_and_copied_on_any_number_of_workers() -> Resul
             ("UPDATE t SET v = COLUMNS(u.*) FROM u WHERE u.k = t.k", "bad_statement"),
             ("INSERT INTO t SELECT 1", "bad_statement"),
             ("CREATE TABLE t AS SELECT 1 AS a", "table_exists"),
-            ("CREATE TABLE w AS SELECT MAP {'a': 1} AS m", "bad_statement"),
+            ("CREATE TABLE w AS SELECT union_value(a := 1) AS m", "bad_statement"),
             ("CREATE TABLE w AS SELECT list_transform(range(110000), lambda i: md5(i::VARCHAR)) AS v", "too_large"),
         ] {
             let said = match change(&client, sql, None).await {
