@@ -109,7 +109,7 @@ fn statements_are_recognised_by_their_first_words() {
 fn updates_and_deletes_are_split_into_parts() {
     for (sql, expected) in [
         ("DELETE FROM t", "change [t] t [t] None None None"),
-        ("TRUNCATE TABLE main.t;", "change [main.t] t [main.t] None None None"),
+        ("TRUNCATE TABLE main.t;", "change [t] t [main.t] None None None"),
         ("delete from \"T x\" y where y.a = 1 -- all", "change [T x] y [\"T x\" y] None None Some(\"y.a = 1\")"),
         ("DELETE FROM `T x` y WHERE `it's` = 1", "change [T x] y [`T x` y] None None Some(\"`it's` = 1\")"),
         (
