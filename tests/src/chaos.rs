@@ -75,6 +75,8 @@ pub struct ChaosConfig {
     pub jobs: u64,
     /// With more than three, several stores answer each query.
     pub workers: u16,
+    /// Whether each fault interrupts a large UPDATE. Beside the load on two cores, each takes about a minute.
+    pub large_updates: bool,
 }
 
 impl ChaosConfig {
@@ -88,6 +90,7 @@ impl ChaosConfig {
             seed: 1,
             jobs: 0,
             workers: 3,
+            large_updates: false,
         }
     }
 
@@ -99,6 +102,7 @@ impl ChaosConfig {
             rows_between: 100_000,
             hold: Duration::from_secs(10),
             seed,
+            large_updates: true,
             ..Self::short()
         }
     }
@@ -260,7 +264,7 @@ impl Run {
             jobs: JobLoad::start(&controls, config.seed, if config.jobs > 0 { 48 } else { 6 }).await?,
             load,
             updates,
-            large_updates: LargeUpdates::create(cluster.retrying_client()?, 8_000).await?,
+            large_updates: LargeUpdates::create(&cluster, if config.large_updates { 8_000 } else { 0 }).await?,
             cluster,
             rows: 0,
             columns: 0,
@@ -285,7 +289,9 @@ impl Run {
         let elections = self.cluster.elections().await?;
         let rows = self.load.rows() - self.rows;
         self.rows += rows;
-        self.large_updates.begin().await?;
+        if self.config.large_updates {
+            self.large_updates.begin().await?;
+        }
         // No waiting between this and the fault: the write might end in between.
         let (in_flight, moment) = (self.load.wait_for_request().await?, Instant::now());
         fault.inject(&mut self.cluster)?;
@@ -306,7 +312,10 @@ impl Run {
         if fault.victim().is_some() {
             self.gaps.extend(gaps);
         }
-        self.large_updates.complete().await
+        if self.config.large_updates {
+            self.large_updates.complete().await?;
+        }
+        Ok(())
     }
 
     /// Keeps the fault until it has had an effect, reverts it, and waits until every partition accepts writes.

@@ -8,7 +8,7 @@ use raftduck_wire::http::SqlRequest;
 use serde_json::json;
 use tokio::task::JoinHandle;
 
-use crate::cluster::TIMEOUT;
+use crate::cluster::{Cluster, TIMEOUT};
 use crate::content::rows;
 use crate::wait;
 
@@ -17,6 +17,12 @@ const FILL: &str =
     "INSERT INTO large SELECT 0, i, 0, array_to_string([md5(i || '-' || j) FOR j IN range(32)], '') FROM";
 const UPDATE: &str = "UPDATE large SET n = n + 1";
 const SUMMARY: &str = "SELECT count(*)::INTEGER, min(n), max(n) FROM large";
+/// Long queries yield to writes, which leave them little CPU time in a chaos run.
+const UPDATE_TIME: Duration = Duration::from_secs(300);
+
+fn update() -> SqlRequest {
+    SqlRequest { timeout_ms: Some(UPDATE_TIME.as_secs() * 1_000), ..SqlRequest::new(UPDATE) }
+}
 
 #[derive(Debug)]
 pub struct LargeUpdates {
@@ -30,7 +36,8 @@ pub struct LargeUpdates {
 
 impl LargeUpdates {
     /// Creates the table, with rows of 1 KiB.
-    pub async fn create(client: Client, rows: u64) -> Result<Self> {
+    pub async fn create(cluster: &Cluster, rows: u64) -> Result<Self> {
+        let client = cluster.client(UPDATE_TIME + TIMEOUT)?.with_retries(20);
         client.ddl("CREATE TABLE large (k INTEGER, id BIGINT, n INTEGER, text VARCHAR, PRIMARY KEY (k, id))").await?;
         client.insert_sql(&SqlRequest::new(format!("{FILL} range({rows}) r(i)")), None).await?;
         Ok(Self { client, rows, completed: 0, attempt: None, resumed: 0 })
@@ -43,7 +50,7 @@ impl LargeUpdates {
     /// Sends the next update once, and returns when some of its rows have changed, or when it has failed.
     pub async fn begin(&mut self) -> Result<()> {
         let (once, key) = (self.client.with_retries(0), self.key());
-        let attempt = tokio::spawn(async move { _ = once.insert_sql(&SqlRequest::new(UPDATE), Some(&key)).await });
+        let attempt = tokio::spawn(async move { _ = once.insert_sql(&update(), Some(&key)).await });
         while !attempt.is_finished() && rows(&self.client, SUMMARY).await?[0][2] == self.completed {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
@@ -59,7 +66,7 @@ impl LargeUpdates {
         let before =
             wait::until("the table can be read", TIMEOUT, async || rows(&self.client, SUMMARY).await.ok()).await?;
         self.resumed += u64::from(before[0][1] != before[0][2]);
-        let answer = self.client.insert_sql(&SqlRequest::new(UPDATE), Some(&self.key())).await?;
+        let answer = self.client.insert_sql(&update(), Some(&self.key())).await?;
         self.completed += 1;
         let (found, expected) =
             (rows(&self.client, SUMMARY).await?, json!([[self.rows, self.completed, self.completed]]));

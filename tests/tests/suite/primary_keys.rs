@@ -59,8 +59,8 @@ async fn contended_upserts_lose_no_update_and_replicas_decide_alike() -> Result<
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_retry_completes_a_large_update_whose_gateway_was_killed() -> Result<()> {
-    let (mut cluster, client) = Cluster::start().await?.with_client()?;
-    let mut updates = LargeUpdates::create(client, 20_000).await?;
+    let mut cluster = Cluster::start().await?;
+    let mut updates = LargeUpdates::create(&cluster, 20_000).await?;
     // An update may end before the kill.
     for _ in 0..10 {
         updates.begin().await?;
