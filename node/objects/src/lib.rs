@@ -1,0 +1,1 @@
+//! Object storage: buckets and directories behind one interface.

@@ -1,0 +1,1 @@
+//! Receivers for the protocols of monitoring agents.
