@@ -33,21 +33,29 @@ enum State {
         cpu: Duration,
     },
     /// The user has left it out.
-    Skipped,
+    Skipped(&'static str),
     /// The machine lacks something.
     NotRun(&'static str),
     Failed,
 }
 
-/// Runs all steps, or only those named, and prints how long each took compared to its budget.
-pub(crate) fn run(only: &[String], skip: &[String]) -> Result<()> {
+/// Runs the usual steps, all, or only those named, and prints how long each took compared to its budget.
+pub(crate) fn run(only: &[String], skip: &[String], all: bool) -> Result<()> {
     if let Some(unknown) = only.iter().chain(skip).find(|name| STEPS.iter().all(|step| step.name != name.as_str())) {
         let names: Vec<_> = STEPS.iter().map(|step| step.name).collect();
         bail!("there is no step `{unknown}`; there are {}", names.join(", "));
     }
     let started = Instant::now();
     let chosen = STEPS.iter().filter(|step| only.is_empty() || only.iter().any(|name| name == step.name));
-    let state = |step: &Step| if skip.iter().any(|name| name == step.name) { State::Skipped } else { State::Waiting };
+    let state = |step: &Step| {
+        if skip.iter().any(|name| name == step.name) {
+            State::Skipped("left out by --skip")
+        } else if step.is_extended && only.is_empty() && !all {
+            State::Skipped("needs --all")
+        } else {
+            State::Waiting
+        }
+    };
     let mut steps: Vec<(&Step, State)> = chosen.map(|step| (step, state(step))).collect();
     while steps.iter().any(|(_, state)| matches!(state, State::Waiting | State::Running(_))) {
         for place in 0..steps.len() {
@@ -129,13 +137,12 @@ fn print_table(steps: &[(&Step, State)], started: Instant) {
                     budget.used, budget.fresh
                 );
             }
-            State::Skipped => println!("{name:<12} NOT RUN: left out by --skip"),
-            State::NotRun(reason) => println!("{name:<12} NOT RUN: {reason}"),
+            State::Skipped(reason) | State::NotRun(reason) => println!("{name:<12} NOT RUN: {reason}"),
             State::Failed => println!("{name:<12} FAILED"),
             State::Waiting | State::Running(_) => println!("{name:<12} did not end"),
         }
     }
-    println!("total {} s (aims: 20 min on a used machine, 45 on a fresh one)", started.elapsed().as_secs());
+    println!("total {} s", started.elapsed().as_secs());
 }
 
 #[cfg(test)]
@@ -147,7 +154,7 @@ mod tests {
 
     #[test]
     fn a_step_that_cannot_run_fails_the_run_unless_it_was_left_out() {
-        assert!(ensure_all_ran(&[(&STEPS[0], State::Skipped)]).is_ok());
+        assert!(ensure_all_ran(&[(&STEPS[0], State::Skipped("left out"))]).is_ok());
         let error = ensure_all_ran(&[(&STEPS[0], State::NotRun("no tool"))]).unwrap_err();
         assert!(error.to_string().ends_with("--skip fmt"), "{error}");
     }

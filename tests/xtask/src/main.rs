@@ -50,6 +50,9 @@ enum Task {
         /// Leaves these steps out. Otherwise, a step that cannot run on this machine counts as failed.
         #[arg(long, value_delimiter = ',', value_name = "STEP,…")]
         skip: Vec<String>,
+        /// Also runs the long steps: stress tests, the simulation, Kubernetes and rustdoc.
+        #[arg(long)]
+        all: bool,
     },
     /// Checks that all files are formatted.
     Fmt,
@@ -74,7 +77,10 @@ enum Task {
     /// Runs the tests that mount file systems (needs root, or user namespaces).
     Privileged,
     /// Runs the tests that keep a machine busy for long: a round of chaos, series of kills, large tables.
-    Stress,
+    Stress {
+        /// Runs only those of this module, such as chaos.
+        module: Option<String>,
+    },
     /// Compares all combinations of joins, conditions and aggregates with DuckDB. The tests try a quarter.
     Combinations,
     /// Checks that the programs still offer the routes, errors, flags, metrics and fields of the last release.
@@ -209,7 +215,7 @@ enum Task {
 fn main() -> Result<()> {
     let task = Task::from_arg_matches(&help::with_contents(Task::command()).get_matches())?;
     match task {
-        Task::Ci { steps, skip } => ci::run(&steps, &skip),
+        Task::Ci { steps, skip, all } => ci::run(&steps, &skip, all),
         Task::Fmt => {
             cargo(["fmt", "--all", "--check"]).run()?;
             // With --all, cargo would also format the root workspace's packages, on which this one depends.
@@ -219,7 +225,6 @@ fn main() -> Result<()> {
         Task::Cycles => cycles::check(),
         Task::Build => cargo(["build", "--release", "--workspace", "--lib", "--bins", "--tests"]).run(),
         Task::Clippy => {
-            simulate::clippy()?;
             let clippy = cargo(["clippy", "--release", "--workspace", "--all-targets", "--", "-D", "warnings"]);
             run_in_own_target(clippy)
         }
@@ -234,7 +239,7 @@ fn main() -> Result<()> {
         }
         Task::Test => run::documented_command(TEST_COMMAND).run(),
         Task::Privileged => ignored::privileged(),
-        Task::Stress => ignored::tests("::stress_")?.run(),
+        Task::Stress { module } => ignored::tests(&format!("{}::stress_", module.unwrap_or_default()))?.run(),
         Task::Combinations => {
             cargo(["test", "--release", "--workspace", "--lib", "ship::tests::"]).env("ALL_COMBINATIONS", "1").run()
         }

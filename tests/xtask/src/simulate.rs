@@ -19,11 +19,8 @@ pub(crate) fn run(seed: u64, seeds: Option<u64>) -> Result<()> {
     cargo_simulation("run", &["--quiet", "--", "--seed", &seed])?.args(many).run()
 }
 
-/// Runs the simulation's tests, as CI does.
+/// Lints the simulation and runs its tests.
 pub(crate) fn test() -> Result<()> {
+    cargo_simulation("clippy", &["--lib", "--bins", "--test", "seeds", "--", "-D", "warnings"])?.run()?;
     cargo_simulation("test", &[])?.run()
-}
-
-pub(crate) fn clippy() -> Result<()> {
-    cargo_simulation("clippy", &["--lib", "--bins", "--test", "seeds", "--", "-D", "warnings"])?.run()
 }

@@ -12,6 +12,8 @@ pub(super) struct Step {
     pub(super) task: &'static str,
     /// Steps that have to end before this one.
     pub(super) after: &'static [&'static str],
+    /// Whether it runs only by name or with `--all`. The others have to fit into 90 minutes on two cores and no cache.
+    pub(super) is_extended: bool,
     pub(super) budget: Budget,
     /// Returns why the step cannot run here, if so.
     pub(super) obstacle: fn() -> Option<&'static str>,
@@ -32,12 +34,16 @@ const fn minutes(used: u64, fresh: u64, limit: u64) -> Budget {
 }
 
 const fn step(lane: Lane, name: &'static str, task: &'static str, budget: Budget) -> Step {
-    Step { name, lane, task, after: &[], budget, obstacle: || None }
+    Step { name, lane, task, after: &[], is_extended: false, budget, obstacle: || None }
 }
 
 impl Step {
     const fn after(self, after: &'static [&'static str]) -> Self {
         Self { after, ..self }
+    }
+
+    const fn extended(self) -> Self {
+        Self { is_extended: true, ..self }
     }
 
     const fn unless(self, obstacle: fn() -> Option<&'static str>) -> Self {
@@ -48,12 +54,12 @@ impl Step {
 pub(super) const STEPS: &[Step] = &[
     step(Main, "fmt", "fmt", minutes(1, 1, 5)),
     step(Main, "cycles", "cycles", minutes(1, 1, 5)),
-    step(Main, "build", "build", minutes(5, 22, 75)).after(&["fmt"]),
+    step(Main, "build", "build", minutes(10, 40, 75)).after(&["fmt"]),
     step(Main, "surface", "surface", minutes(1, 1, 10)).after(&["build"]),
     // Includes the short forms of `statements` and `random`.
     step(Main, "test", "test", minutes(10, 12, 45)).after(&["build"]),
-    // Includes those of `chaos`, `scale` and `rows`.
-    step(Main, "stress", "stress", minutes(7, 8, 35)).after(&["test"]),
+    step(Main, "chaos", "stress chaos", minutes(3, 4, 15)).after(&["test"]),
+    step(Main, "stress", "stress", minutes(12, 12, 35)).after(&["test"]).extended(),
     step(Main, "privileged", "privileged", minutes(1, 1, 15)).after(&["test"]),
     step(Main, "clients", "clients", minutes(1, 2, 15)).after(&["test"]),
     step(Main, "drivers", "drivers --short", minutes(2, 4, 20)).after(&["test"]).unless(no_installers),
@@ -62,17 +68,20 @@ pub(super) const STEPS: &[Step] = &[
     step(Main, "tutorial", "tutorial", minutes(1, 1, 10)).after(&["test"]),
     step(Main, "console", "console --check", minutes(5, 7, 25)).after(&["build"]).unless(no_node),
     step(Main, "upgrade", "upgrade", minutes(3, 6, 40)).after(&["test"]),
-    step(Main, "e2e", "e2e", minutes(8, 12, 30)).after(&["test"]).unless(|| no_kubernetes().or_else(no_room)),
+    step(Main, "e2e", "e2e", minutes(8, 12, 30))
+        .after(&["test"])
+        .unless(|| no_kubernetes().or_else(no_room))
+        .extended(),
     step(Side, "lint", "lint", minutes(1, 2, 15)),
     step(Side, "deny", "deny", minutes(1, 1, 15)).after(&["build"]).unless(no_cargo_deny),
-    step(Side, "operator", "e2e --api", minutes(4, 7, 25)).after(&["test", "upgrade"]).unless(no_kubernetes),
+    step(Side, "operator", "e2e --api", minutes(4, 7, 25)).after(&["test", "upgrade"]).unless(no_kubernetes).extended(),
     // The limits of this lane include the time in which the others leave it no processor.
     step(Background, "clippy", "clippy", minutes(3, 12, 60)).after(&["build"]),
-    step(Background, "rustdoc", "rustdoc", minutes(4, 6, 60)).after(&["build"]),
+    step(Background, "rustdoc", "rustdoc", minutes(4, 6, 60)).after(&["build"]).extended(),
     // The following steps do not run beside the tests. Those count elections, and generating code slows down the
     // stores' disk.
     // This compiles the stores' core again, with overflow checks and assertions.
-    step(Background, "simulate", "simulate --test", minutes(4, 12, 60)).after(&["test", "stress"]),
+    step(Background, "simulate", "simulate --test", minutes(4, 12, 60)).after(&["test", "stress"]).extended(),
     // A process that gets no processor would exceed the fuzzer's time limit for an input.
     step(Background, "fuzz", "fuzz --runs 20000", minutes(1, 6, 60)).after(&["upgrade", "console"]),
 ];
