@@ -28,6 +28,7 @@ pub mod probe;
 pub mod process;
 pub mod reader;
 pub mod replica;
+pub mod results;
 pub mod rowfuzz;
 pub mod scale;
 pub mod statements;

@@ -194,6 +194,8 @@ enum Task {
     },
     /// Measures what idle clusters cost.
     Idle(Arguments),
+    /// Measures a large result over HTTP and through Flight SQL.
+    Results(Arguments),
     /// Measures how long a store with much data takes to open.
     Opening(Arguments),
     /// Compares keys with etcd, tables with PostgreSQL and jobs with NATS, with three replicas each (needs Go).
@@ -274,6 +276,7 @@ fn main() -> Result<()> {
             seconds.into_iter().fold(test, |test, seconds| test.env("RANDOM_SECONDS", seconds.to_string())).run()
         }
         Task::Idle(arguments) => run_real_processes("idle", arguments),
+        Task::Results(arguments) => run_real_processes("results", arguments),
         Task::Opening(arguments) => run_real_processes("opening", arguments),
         Task::Peers(Arguments { arguments }) => peers::peers(&arguments),
         Task::Tpc { which, scale, arguments } => tpc::tpc(which, scale, &arguments),

@@ -10,7 +10,7 @@ use std::time::Duration;
 use anyhow::Result;
 use clap::Parser;
 use raftduck_tests::scale::{self, ScaleConfig};
-use raftduck_tests::{idle, opening, rowfuzz, statements, upgrade};
+use raftduck_tests::{idle, opening, results, rowfuzz, statements, upgrade};
 
 /// Checks and measures clusters of real processes.
 #[derive(Parser)]
@@ -56,6 +56,12 @@ enum Run {
         #[arg(long, default_value_t = 20)]
         seconds: u64,
     },
+    /// Measures a large result over HTTP and through Flight SQL.
+    Results {
+        /// Its rows, in millions.
+        #[arg(long, default_value_t = 10)]
+        millions: usize,
+    },
     /// Measures how long a store takes to open.
     Opening {
         /// The size that DuckDB's file has before the store is restarted.
@@ -79,6 +85,7 @@ async fn main() -> Result<()> {
         Run::Statements { seconds, seed } => statements::run(Duration::from_secs(seconds), seed).await?,
         Run::Upgrade { from } => upgrade::run(&from).await?,
         Run::Idle { seconds } => idle::run(Duration::from_secs(seconds)).await?,
+        Run::Results { millions } => results::measure(millions).await?,
         Run::Opening { gigabytes } => opening::measure(gigabytes * 1_000_000_000).await?,
     }
     Ok(())
