@@ -96,3 +96,15 @@ async fn a_failed_transaction_accepts_only_a_rollback_which_restores_its_setting
         );
     }
 }
+
+#[tokio::test]
+async fn one_token_cannot_take_all_sessions() {
+    let (_cluster, first) = session("read").await;
+    let open = || first.gateway().session(first.bearer().clone(), "test");
+    let most = first.gateway().limits().connections;
+    let mut others: Vec<_> = (0..most).map_while(|_| open().ok()).collect();
+    assert!(others.len() + 1 < most);
+    assert_eq!(open().err().map(|problem| problem.sqlstate()), Some("53300"));
+    others.pop();
+    assert!(open().is_ok());
+}
