@@ -5,7 +5,7 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use raftduck_formats::MemoryReserver;
-use raftduck_model::catalog::SearchPath;
+use raftduck_model::catalog::{DatabaseName, SearchPath};
 use raftduck_model::meta::Meta;
 use raftduck_sql::ParsedStatement;
 use tokio::sync::OwnedSemaphorePermit;
@@ -192,6 +192,7 @@ impl Session {
         let settings = self.0.state.lock().settings();
         RequestContext {
             settings,
+            database: if self.0.protocol == "http" { DatabaseName::Memory } else { DatabaseName::Own },
             temporary: self.0.temporary.lock().clone(),
             ..RequestContext::of(self.bearer().clone(), meter)
         }

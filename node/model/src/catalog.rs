@@ -23,7 +23,7 @@ pub use object::{Definition, Macro, MacroOverload, MacroParameter, Object, Objec
 pub use op::{CatalogOp, CommentTarget};
 pub use sequence::Sequence;
 
-pub use crate::name::{DATABASE, NamePattern, ObjectName, QualifiedName, SchemaName, SearchPath};
+pub use crate::name::{DATABASE, DatabaseName, NamePattern, ObjectName, QualifiedName, SchemaName, SearchPath};
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Catalog {

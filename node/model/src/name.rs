@@ -13,6 +13,29 @@ use crate::ident::quote;
 /// The name of a cluster's only database.
 pub const DATABASE: &str = "raftduck";
 
+/// What a session's results call the database. Statements may use either name.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum DatabaseName {
+    /// [`DATABASE`], for clients that name it when they connect.
+    Own,
+    /// DuckDB's default, with which programs that use the HTTP API may compare.
+    #[default]
+    Memory,
+}
+
+impl DatabaseName {
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Own => DATABASE,
+            Self::Memory => "memory",
+        }
+    }
+
+    pub fn is_known(name: &str) -> bool {
+        [Self::Own, Self::Memory].iter().any(|known| name.eq_ignore_ascii_case(known.as_str()))
+    }
+}
+
 const TEMPORARY_PREFIX: &str = "pg_temp_";
 
 #[derive(Clone, Eq, Debug, Serialize, Deserialize)]
@@ -130,7 +153,7 @@ impl ObjectName {
         let (schema, name) = match parts {
             [name] => (None, name),
             [schema, name] => (Some(schema), name),
-            [database, schema, name] if database.as_ref().eq_ignore_ascii_case(DATABASE) => (Some(schema), name),
+            [database, schema, name] if DatabaseName::is_known(database.as_ref()) => (Some(schema), name),
             // In DuckDB, temporary objects are in a database of their own.
             [database, schema, name]
                 if database.as_ref().eq_ignore_ascii_case("temp") && SchemaName::from(schema.as_ref()).is_main() =>
@@ -168,6 +191,7 @@ impl fmt::Display for ObjectName {
 /// Where a name without a schema is looked up: in the temporary schema, then in `schemas`, then in `main`.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct SearchPath {
+    pub database: DatabaseName,
     pub schemas: Vec<SchemaName>,
     /// The session's temporary schema, which need not exist.
     pub temporary: Option<SchemaName>,

@@ -23,7 +23,12 @@ const TEMPORARY_OBJECTS: usize = 1_024;
 impl RequestContext {
     pub(crate) fn search_path(&self) -> SearchPath {
         let schemas = self.settings.search_path().iter().map(|schema| schema.as_str().into()).collect();
-        SearchPath { schemas, temporary: Some(self.temporary.name.clone()), visible: self.bearer.visible_names() }
+        SearchPath {
+            database: self.database,
+            schemas,
+            temporary: Some(self.temporary.name.clone()),
+            visible: self.bearer.visible_names(),
+        }
     }
 
     /// The state without the temporary objects of other sessions, and without what the token may not see.

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use raftduck_engine::{ProcessError, cast_sql, in_time_zone};
 use raftduck_formats::{MemoryReserver, ReserveError};
+use raftduck_model::catalog::DatabaseName;
 use raftduck_model::hash::BodyHasher;
 use raftduck_model::{BodyDigest, ColumnType, StoreId, Table, limits};
 use raftduck_sql::{Clock, ParsedStatement};
@@ -63,6 +64,7 @@ pub(crate) struct RequestContext {
     /// Ends a statement that writes, while it waits or reads. Queries end when they are dropped.
     pub cancelled: CancellationToken,
     pub bearer: Bearer,
+    pub database: DatabaseName,
     pub temporary: Arc<TemporarySchema>,
     pub settings: Arc<Settings>,
     pub notices: Notices,
@@ -85,6 +87,7 @@ impl RequestContext {
             caller: bearer.caller,
             bounds: bearer.bounds,
             bearer,
+            database: DatabaseName::default(),
             temporary: Arc::default(),
             settings: Arc::default(),
             notices: Notices::default(),

@@ -88,7 +88,7 @@ pub(super) async fn send_rows(
         }
         Source::Catalog(listing) => {
             let catalog = asked.call.visible_catalog(&control.view().meta);
-            let lister = Lister::new(&catalog, known.schema == INFORMATION_SCHEMA);
+            let lister = Lister::new(&catalog, asked.call.database, known.schema == INFORMATION_SCHEMA);
             rows.send(lister.rows(listing)).await?;
         }
         Source::Schedules => {

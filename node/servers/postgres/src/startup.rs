@@ -7,6 +7,7 @@ use pgwire::api::auth::sasl::scram::random_nonce;
 use pgwire::messages::startup::{Authentication, NegotiateProtocolVersion};
 use raftduck_control::{Bearer, Gateway, Session};
 use raftduck_listener::{Certificate, StalledWrites, WRITE_TIME, acceptor};
+use raftduck_model::catalog::DATABASE;
 use raftduck_postgres_codec::message::{client_first, parameters};
 use raftduck_postgres_codec::scram::{Challenge, MECHANISM};
 use raftduck_postgres_codec::value::utf8;
@@ -19,8 +20,6 @@ use crate::error::{Error, Result, from_core, sqlstate};
 use crate::socket::{STARTUP_BYTES, Socket, Stream};
 use crate::verifiers::Verifiers;
 
-/// The only database.
-const DATABASE: &str = "raftduck";
 const PROTOCOL_3_0: i32 = 3 << 16;
 const CANCEL_REQUEST: i32 = 80_877_102;
 const SSL_REQUEST: i32 = 80_877_103;

@@ -1,6 +1,6 @@
 //! Statements about the catalog's objects, other than those that define a table's columns.
 
-use raftduck_model::catalog::{DATABASE, Macro, ObjectKind, ObjectName, SchemaName};
+use raftduck_model::catalog::{DatabaseName, Macro, ObjectKind, ObjectName, SchemaName};
 
 use super::parser::Parser;
 use super::{CreateTable, HeadError, ParsedStatement};
@@ -145,7 +145,7 @@ impl Parser<'_> {
         let at = self.at;
         match self.dotted_name("a schema's name")?.as_slice() {
             [name] => Ok(name.clone()),
-            [database, name] if database.eq_ignore_ascii_case(DATABASE) => Ok(name.clone()),
+            [database, name] if DatabaseName::is_known(database) => Ok(name.clone()),
             _ => Err(self.other_database(at)),
         }
     }

@@ -1,6 +1,6 @@
 //! Resolves expressions: columns, named types, and the functions that return the session's names.
 
-use raftduck_model::catalog::{DATABASE, Definition, ObjectKind, ObjectName, SchemaName};
+use raftduck_model::catalog::{Definition, ObjectKind, ObjectName, SchemaName};
 
 use super::{Environment, Resolver};
 use crate::ast::{Expr, ExprKind, LambdaSyntax, LiteralKind};
@@ -86,7 +86,7 @@ impl<'a, E: Environment> Resolver<'a, E> {
         // A bare text would not be allowed in ORDER BY, and would take the type of what it is compared with.
         let text = |text: &str| cast(constant(LiteralKind::String, text), "VARCHAR");
         match (name.to_ascii_lowercase().as_str(), arguments) {
-            ("current_database" | "current_catalog", 0) => Some(text(DATABASE)),
+            ("current_database" | "current_catalog", 0) => Some(text(self.session.database.as_str())),
             ("current_schema", 0) => Some(text(&self.catalog.current_schema(self.session))),
             ("current_schemas", 1)
                 if self.session.schemas.iter().any(|schema| self.catalog.schema(schema).is_some()) =>

@@ -187,6 +187,7 @@ fn behind_barrier(query: Query) -> Query {
 pub fn view_path(schema: &SchemaName, creators: &[SchemaName], session: &SearchPath) -> SearchPath {
     let schemas = [schema].into_iter().chain(creators).cloned().collect();
     SearchPath {
+        database: session.database,
         schemas,
         temporary: schema.is_temporary().then(|| schema.clone()),
         visible: session.visible.clone().filter(|_| schema.is_temporary()),

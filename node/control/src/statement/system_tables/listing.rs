@@ -1,6 +1,6 @@
 //! The rows of the system tables that show the catalog.
 
-use raftduck_model::catalog::{Catalog, DATABASE, Definition, Object, QualifiedName, SchemaName, View};
+use raftduck_model::catalog::{Catalog, DATABASE, DatabaseName, Definition, Object, QualifiedName, SchemaName, View};
 use raftduck_model::ident::quote;
 use raftduck_model::{ColumnType, Table};
 use raftduck_sql::expression::with_current_names;
@@ -18,15 +18,16 @@ const FIRST_OBJECT_OID: u64 = 1 << 32;
 pub(super) struct Lister<'a> {
     /// Only what the caller may see.
     catalog: &'a Catalog,
+    database: DatabaseName,
     /// Whether the rows are for `information_schema`, which also lists the system tables, and has no booleans.
     is_standard: bool,
     system_tables: Vec<Table>,
 }
 
 impl<'a> Lister<'a> {
-    pub(super) fn new(catalog: &'a Catalog, is_standard: bool) -> Self {
+    pub(super) fn new(catalog: &'a Catalog, database: DatabaseName, is_standard: bool) -> Self {
         let system_tables = definitions::all().filter(|table| is_standard && &*table.schema != FUNCTIONS).collect();
-        Self { catalog, is_standard, system_tables }
+        Self { catalog, database, is_standard, system_tables }
     }
 
     pub(super) fn rows(&self, listing: Listing) -> Box<dyn Iterator<Item = Row> + Send + '_> {
@@ -59,7 +60,7 @@ impl<'a> Lister<'a> {
 
     /// The fields that say where an object is. As in DuckDB, temporary ones are in `temp.main`.
     fn schema(&self, name: &SchemaName) -> Row {
-        let (database, schema) = if name.is_temporary() { ("temp", "main") } else { (DATABASE, &**name) };
+        let (database, schema) = if name.is_temporary() { ("temp", "main") } else { (self.database.as_str(), &**name) };
         let oid = self.catalog.schema(name).map_or(0, |schema| schema.id.0);
         of(json!({
             "database_name": database, "catalog_name": database, "table_catalog": database, "constraint_catalog": database,
