@@ -19,6 +19,7 @@ pub(crate) mod file;
 mod given;
 pub(crate) mod jobs;
 pub(crate) mod keys;
+mod locations;
 pub(crate) mod roles;
 pub(crate) mod secret;
 mod spill;
@@ -161,6 +162,8 @@ pub(crate) struct DevOptions {
     pub no_result_cache: bool,
     #[command(flatten)]
     pub local: LocalOptions,
+    #[command(flatten)]
+    pub locations: locations::LocationOptions,
 }
 
 #[derive(Args, Debug)]

@@ -48,15 +48,17 @@ pub(crate) async fn plan(
         shares: ResourceShares::of(budget, options.workers, machine::cores()),
         log_level: log_level.to_owned(),
         caches_answers: true,
+        gateway_flags: Vec::new(),
     })
 }
 
 /// Runs the command `dev`: serves until a signal.
 pub(crate) async fn dev(options: DevOptions, log_level: &str) -> anyhow::Result<()> {
     let stop = shutdown::on_signal()?;
+    let gateway_flags = options.locations.flags()?;
     let folder = options.data.map_or_else(data_folder::default_folder, Ok)?;
     let plan = plan(&options.local, &folder, log_level, &stop).await?;
-    let plan = ClusterPlan { caches_answers: !options.no_result_cache, ..plan };
+    let plan = ClusterPlan { caches_answers: !options.no_result_cache, gateway_flags, ..plan };
     let mut local = LocalCluster::start(plan, &stop).await?;
     // The cluster serves even if nobody reads this.
     let _ = print_summary(&local.plan);

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use raftduck_model::limits;
+use raftduck_objects::Locations;
 use raftduck_wire::credential::Credential;
 
 #[derive(Clone, Debug)]
@@ -44,6 +45,8 @@ pub struct ControlConfig {
     pub cors_origins: Vec<String>,
     /// The folder for the results of queries that run as jobs. Without it, there are no exports.
     pub exports: Option<PathBuf>,
+    /// The buckets and directories for backups and `COPY`.
+    pub locations: Locations,
     /// The newest level that this release knows: [`raftduck_model::meta::LEVEL`], except when an upgrade is rehearsed.
     pub level: u32,
 }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use anyhow::Context;
 use raftduck_engine::resources::query_processes;
 use raftduck_engine::{SpillFolder, is_in_memory, spill_limit};
+use raftduck_objects::Locations;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -45,6 +46,8 @@ pub struct Control {
     pub threads: usize,
     /// Where such statements write what exceeds their memory.
     pub spill: Option<SpillFolder>,
+    /// The buckets and directories for backups and `COPY`.
+    pub locations: Locations,
 }
 
 impl Control {
@@ -71,6 +74,7 @@ impl Control {
             memory_bytes: config.memory_bytes,
             threads: config.threads,
             spill: config.spill.as_ref().and_then(|spill| spill_folder(spill, config)),
+            locations: config.locations.clone(),
         });
         Ok((control, following))
     }
@@ -111,6 +115,7 @@ impl Control {
             memory_bytes: 0,
             threads: 1,
             spill: None,
+            locations: Locations::default(),
         }
     }
 }

@@ -124,6 +124,7 @@ mod tests {
             limits: Limits::default(),
             cors_origins: Vec::new(),
             exports: None,
+            locations: Default::default(),
             level: LEVEL,
         };
         EmbeddedGateway { config, worker: "worker:8081".to_owned(), stop: CancellationToken::new(), started }

@@ -17,6 +17,7 @@ use raftduck_worker::WorkerConfig;
 use tokio_util::sync::CancellationToken;
 
 use super::clocks::{Clocks, SignedTime, Time};
+use super::locations::LocationOptions;
 use super::secret::{ClusterToken, secret};
 use super::spill::SpillOptions;
 use super::tls::TlsOptions;
@@ -189,6 +190,11 @@ pub(crate) struct ControlOptions {
     /// How long UNDROP TABLE can bring a dropped table back. Its space is freed earlier if a volume runs short.
     #[arg(long, env = "RAFTDUCK_KEEP_DROPPED", default_value = "1h", value_name = "TIME", help_heading = "Resources")]
     pub keep_dropped: Time,
+    #[command(flatten)]
+    pub locations: LocationOptions,
+    /// Lets backups and restores use any directory of this machine, besides the named locations.
+    #[arg(long, env = "RAFTDUCK_BACKUP_ANYWHERE", help_heading = "Object storage")]
+    pub backup_anywhere: bool,
     /// The size of a table from which on stores exchange its rows, for tests with small tables.
     #[arg(long, env = "RAFTDUCK_EXCHANGE_FROM", value_name = "BYTES", hide = true)]
     pub exchange_from: Option<ByteSize>,
@@ -246,6 +252,7 @@ impl ControlOptions {
             },
             cors_origins: self.cors_origins.clone(),
             exports: self.exports.clone(),
+            locations: self.locations.locations(self.backup_anywhere)?,
             level: self.level,
         })
     }
@@ -308,6 +315,7 @@ impl WorkerOptions {
             limits: Limits { bodies_bytes: PLAIN_GATEWAY_BYTES as usize, ..Limits::default() },
             cors_origins: Vec::new(),
             exports: None,
+            locations: Default::default(),
             level: self.level,
         }
     }

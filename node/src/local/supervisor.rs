@@ -57,6 +57,8 @@ pub(crate) struct ClusterPlan {
     pub log_level: String,
     /// Whether the workers cache answers, which is their default.
     pub caches_answers: bool,
+    /// Further options of the gateway.
+    pub gateway_flags: Vec<String>,
 }
 
 impl ClusterPlan {
@@ -189,6 +191,7 @@ impl LocalCluster {
         command.args(self.plan.postgres_port.map(|port| format!("--postgres-listen=127.0.0.1:{port}")));
         command.args(self.plan.flight_port.map(|port| format!("--flight-listen=127.0.0.1:{port}")));
         command.arg("--exports").arg(self.plan.data_folder.exports());
+        command.arg("--backup-anywhere").args(&self.plan.gateway_flags);
         command.arg("--spill-folder").arg(&self.plan.data_folder.path);
         self.spawn(CONTROL.to_owned(), command)
     }

@@ -344,7 +344,8 @@ fn without_tls() -> reqwest::ClientBuilder {
 fn builder() -> reqwest::ClientBuilder {
     // Fails if another call has done this already.
     let _ = rustls::crypto::ring::default_provider().install_default();
-    reqwest::Client::builder()
+    // HTTP/2 would put concurrent requests on one connection, and so on one gateway.
+    reqwest::Client::builder().http1_only()
 }
 
 /// Whether the URL points to this machine.
