@@ -30,7 +30,8 @@ impl RowChange<'_> {
                 ));
             }
             let set = match &clause.action {
-                MergeAction::Update(values) | MergeAction::Insert(values) => self.merged_values(merge, values).await?,
+                MergeAction::Update(values) => self.merged_values(merge, values).await?,
+                MergeAction::Insert(values) => self.inserted_values(merge, values).await?,
                 _ => Assignments::new(),
             };
             if clause.when == Match::TargetOnly { &mut unmatched } else { &mut joined }.push((clause, set));
@@ -102,6 +103,20 @@ impl RowChange<'_> {
         sql.push(" END::VARCHAR AS \"merge action\"");
     }
 
+    /// INSERT sees only the source, but the query has the table's columns too. So their bare names are qualified.
+    async fn inserted_values(&self, merge: &Merge, values: &MergeValues) -> Result<Assignments, StatementError> {
+        let mut set = self.merged_values(merge, values).await?;
+        for value in set.values_mut() {
+            if let NewValue::Written(text) = value
+                && let [token] = tokens(self.work.asked.sql.get(text.clone()).unwrap_or_default()).as_slice()
+                && let Some(name) = token.name().filter(|name| self.table.column(name).is_some())
+            {
+                *value = NewValue::column(&merge.source_alias, &name);
+            }
+        }
+        Ok(set)
+    }
+
     async fn merged_values(&self, merge: &Merge, values: &MergeValues) -> Result<Assignments, StatementError> {
         let statement = &self.work.asked.sql;
         let (names, values): (_, Vec<_>) = match values {
@@ -156,7 +171,7 @@ impl RowChange<'_> {
         let Some(source) = source else { return Ok(false) };
         for clause in &merge.clauses {
             let MergeAction::Insert(values) = &clause.action else { continue };
-            match self.merged_values(merge, values).await?.get(&position) {
+            match self.inserted_values(merge, values).await?.get(&position) {
                 Some(NewValue::Written(value)) if self.words_of(value) == source => {}
                 Some(NewValue::Generated(value)) if words(value) == source => {}
                 _ => return Ok(false),
