@@ -21,6 +21,9 @@ use crate::statement::Evaluator;
 use crate::write::{self, Splitter, Target, Write};
 
 mod evolve;
+mod sender;
+
+pub use sender::{EVOLVE_OPTION, SENDER_TABLES};
 
 /// Bodies up to this size are parsed on the thread that received them. Passing them to another thread would take
 /// longer.

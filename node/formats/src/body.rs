@@ -4,6 +4,7 @@ use std::sync::{Arc, OnceLock};
 
 use arrow::array::RecordBatch;
 use arrow::compute::concat_batches;
+use arrow::ipc::writer::StreamWriter;
 use bytes::Bytes;
 use raftduck_model::Table;
 use raftduck_rows::{batch, draft};
@@ -53,6 +54,16 @@ impl Body {
         let content = if format == Format::Arrow { Content::ArrowStream } else { Content::Text };
         let files = vec![DataFile::new(Input::Memory(bytes), content)];
         Self { files, options, format: Some(format), detects: false, planned: OnceLock::new() }
+    }
+
+    /// Rows whose columns are matched by name, and converted.
+    pub fn of_rows(rows: &RecordBatch) -> Result<Self, IngestError> {
+        let stream = StreamWriter::try_new(Vec::new(), &rows.schema()).and_then(|mut stream| {
+            stream.write(rows)?;
+            stream.into_inner()
+        });
+        let stream = stream.map_err(|error| IngestError::File(error.to_string()))?;
+        Ok(Self::exact(Format::Arrow, stream.into(), ReadOptions::default()))
     }
 
     pub fn size(&self) -> usize {

@@ -45,7 +45,7 @@ async fn serve_until(config: ControlConfig, stop: CancellationToken) -> anyhow::
     let _tokens = AbortOnDropHandle::new(tokio::spawn(auth.clone().follow()));
     let _renewal = certificate.clone().map(|renewed| AbortOnDropHandle::new(tokio::spawn(renewed.follow())));
     let gateway = Gateway::new(control, auth, stop.clone());
-    let app = App::new(gateway.clone(), raftduck_compat::endpoints);
+    let app = App::new(gateway.clone(), crate::endpoints);
     let statements = AbortOnDropHandle::new(tokio::spawn(gateway.clone().run_jobs(config.exports)));
     let apart =
         |listener| serve_on_own_thread(listener, raftduck_http::scrapes(app.clone()), config.limits, stop.clone());

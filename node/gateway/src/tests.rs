@@ -22,8 +22,7 @@ async fn routes() -> [Router; 2] {
     std::fs::write(file.path(), "limited admin keys=mine/ queues=mine\n").unwrap();
     let auth = Auth::load(None, Some(file.path())).unwrap();
     let control = Arc::new(catalog::testkit::behind(testkit::table(Vec::new())).await);
-    let app =
-        App::new(raftduck_control::Gateway::new(control, auth, CancellationToken::new()), raftduck_compat::endpoints);
+    let app = App::new(raftduck_control::Gateway::new(control, auth, CancellationToken::new()), endpoints);
     [router(app.clone(), &[]), for_worker(app, "worker:8081".to_owned())]
 }
 
@@ -37,7 +36,10 @@ async fn status(routes: &Router, method: &str, path: &str, body: &'static str) -
 async fn no_route_serves_a_limited_token_what_it_may_not_use() {
     let [gateway, worker] = routes().await;
     let public = [path::CONSOLE, path::OPENAPI, path::HEALTH, path::LIVEZ, path::READYZ];
-    // No route can be added without being in this document.
+    for path in ["/api/v1/write", "/api/v1/read", "/v1/logs", "/write"] {
+        assert_eq!(status(&gateway, "POST", path, "").await, StatusCode::FORBIDDEN, "{path}");
+    }
+    // No other route can be added without being in this document.
     let document = openapi();
     let operations = document["paths"].as_object().unwrap().iter().flat_map(|(path, methods)| {
         methods.as_object().unwrap().keys().map(move |method| (path.as_str(), method.as_str()))

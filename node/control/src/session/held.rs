@@ -5,9 +5,8 @@ use std::sync::Arc;
 
 use arrow::array::RecordBatch;
 use arrow::compute::concat_batches;
-use arrow::ipc::writer::StreamWriter;
 use futures::future::BoxFuture;
-use raftduck_formats::{Body, Format, MESSAGE_BYTES, ReadOptions};
+use raftduck_formats::{Body, MESSAGE_BYTES};
 use raftduck_model::catalog::ObjectName;
 use raftduck_model::hash::body_digest;
 use raftduck_model::{BodyDigest, Table};
@@ -38,13 +37,9 @@ impl Session {
 
     /// Inserts rows, whose columns are matched by name and converted. Returns their number.
     pub async fn write(&self, table: &Table, rows: RecordBatch) -> Result<u64, Problem> {
-        let stream = StreamWriter::try_new(Vec::new(), &rows.schema()).and_then(|mut stream| {
-            stream.write(&rows)?;
-            stream.into_inner()
-        });
+        let body = Body::of_rows(&rows).inspect_err(|_| self.fail())?;
         drop(rows);
-        let stream = stream.map_err(|error| Problem::internal(&error)).inspect_err(|_| self.fail())?;
-        self.write_body(table, Body::exact(Format::Arrow, stream.into(), ReadOptions::default())).await
+        self.write_body(table, body).await
     }
 
     /// Inserts the rows of a file. Returns their number.

@@ -23,7 +23,7 @@ mod store;
 
 /// The routes, for [`App::new`].
 pub fn endpoints() -> Endpoints {
-    Endpoints { with_bodies: routes_with_bodies(), without_bodies: routes_without_bodies() }
+    Endpoints { with_bodies: routes_with_bodies(), without_bodies: routes_without_bodies(), protocols: Vec::new() }
 }
 
 fn routes_with_bodies() -> Routes {

@@ -59,6 +59,11 @@ pub(super) async fn decompress(app: &App, request: &mut Request) -> Result<(), P
     Ok(())
 }
 
+/// Whether the body is one block of snappy, which cannot be decompressed while it is read.
+pub fn is_snappy(headers: &HeaderMap) -> bool {
+    headers.get(header::CONTENT_ENCODING).is_some_and(|name| name.as_bytes().eq_ignore_ascii_case(b"snappy"))
+}
+
 /// A window beyond the usual one, as from `zstd --long`, counts as a part of the body.
 async fn unpack_zstd(app: &App, caller: Caller, body: Body) -> Result<Body, Problem> {
     let turn = timeout(BODY_TIME, app.bodies.windows.take(caller.number())).await;
@@ -279,7 +284,7 @@ pub fn media_type(headers: &HeaderMap) -> Option<String> {
 }
 
 /// A parameter of the body's media type, in lower case.
-pub(super) fn media_parameter(headers: &HeaderMap, name: &str) -> Option<String> {
+pub fn media_parameter(headers: &HeaderMap, name: &str) -> Option<String> {
     let mut parameters =
         headers.get(header::CONTENT_TYPE)?.to_str().ok()?.split(';').filter_map(|pair| pair.split_once('='));
     let (_, value) = parameters.find(|(given, _)| given.trim().eq_ignore_ascii_case(name))?;

@@ -18,8 +18,9 @@ fn authorization(headers: &HeaderMap) -> Option<&[u8]> {
     headers.get(header::AUTHORIZATION).map(|value| value.as_bytes())
 }
 
+/// The clients of InfluxDB call this scheme `Token`.
 fn bearer(value: &[u8]) -> Option<&[u8]> {
-    of_scheme(value, b"bearer ").filter(|token| !token.is_empty())
+    of_scheme(value, b"bearer ").or_else(|| of_scheme(value, b"token ")).filter(|token| !token.is_empty())
 }
 
 /// The token of clients that only support names and passwords (RFC 7617): the password, or the name if the password is
@@ -47,6 +48,7 @@ mod tests {
         for (sent, expected) in [
             ("bearer beta", Some("beta")),
             ("BEARER  gamma ", Some("gamma")),
+            ("Token delta", Some("delta")),
             ("Bearer", None),
             ("Bearer ", None),
             ("Basic alpha", None),

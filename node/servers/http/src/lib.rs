@@ -31,6 +31,7 @@ mod middleware;
 pub mod openapi;
 mod parquet;
 mod probes;
+mod protocol;
 mod queries;
 mod queues;
 mod render;
@@ -51,6 +52,7 @@ use queues::{bulk, schedules};
 
 pub use error::HttpError;
 pub use openapi::document;
+pub use protocol::Protocol;
 
 pub type Answered = Result<Response, HttpError>;
 
@@ -75,6 +77,8 @@ struct Shared {
 pub struct Endpoints {
     pub with_bodies: Routes,
     pub without_bodies: Routes,
+    /// Only on a gateway's own port.
+    pub protocols: Vec<Protocol>,
 }
 
 /// The session of a request, and the meter that measures it.
@@ -194,7 +198,10 @@ pub fn router(mut app: App, origins: &[String]) -> Router {
         (Access::Token, routes_without_bodies().merge(extension.without_bodies).router),
         (Access::Public, public_routes().router),
     ];
-    let routes = middleware::router(app, routes);
+    let protocols = extension.protocols.into_iter().flat_map(|Protocol { routes, public, refusal }| {
+        [(Access::Protocol(refusal), routes), (Access::Public, public)]
+    });
+    let routes = middleware::router(app, routes.into_iter().chain(protocols));
     match cors::layer(origins) {
         Some(layer) => routes.layer(layer),
         None => routes,
@@ -229,7 +236,7 @@ async fn tls_required() -> HttpError {
 /// Only the endpoints beside the API, for the port of the worker at `worker`.
 pub fn for_worker(mut app: App, worker: String) -> Router {
     Arc::make_mut(&mut app.0).worker = Some(worker);
-    let Endpoints { with_bodies, without_bodies } = (app.0.extension)();
+    let Endpoints { with_bodies, without_bodies, .. } = (app.0.extension)();
     middleware::router(app, [(Access::TokenAndBody, with_bodies.router), (Access::Token, without_bodies.router)])
 }
 

@@ -17,6 +17,7 @@ use raftduck_wire::http::path;
 
 use super::{Answered, App, HttpError, body, compression, cors, request, scope, unsent};
 use crate::credentials::{self, has_ambient_credentials};
+use crate::protocol::{self, Refusal};
 use crate::service::RequestGuard;
 
 /// For those who try the paths of other databases, or the port of a worker, which has only the plain endpoints.
@@ -24,12 +25,14 @@ const ENDPOINTS: &str =
     "gateways, usually on port 8080, take statements at POST /v1/sql; GET /v1/openapi.json lists all";
 
 /// What the requests of a route need.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy)]
 pub(super) enum Access {
     Public,
     Token,
     /// The body is also limited, and decompressed.
     TokenAndBody,
+    /// The same, for a [`crate::Protocol`].
+    Protocol(Refusal),
 }
 
 /// One router for these routes, which also answers requests for any others.
@@ -46,13 +49,18 @@ async fn serve(State((app, access)): State<(App, Access)>, mut request: Request,
     let unread = body::UnreadBody::of(&mut request);
     let encodings = compression::AcceptedEncodings::of(&request);
     let (observed, refusal) = request::Observed::begin(&app, &mut request);
-    let response = match refusal {
-        Some(problem) => {
+    let response = match (refusal, access) {
+        (Some(problem), _) => {
             drop(request);
             HttpError(problem).into_response()
         }
-        None if access == Access::Public => observed.within(next.run(request)).await,
-        None => observed.within(authenticate(&app, access, request, next)).await.into_response(),
+        (None, Access::Public) => observed.within(next.run(request)).await,
+        (None, Access::Protocol(refusal)) => {
+            let media_type = body::media_type(request.headers());
+            let response = observed.within(authenticate(&app, access, request, next)).await.into_response();
+            protocol::restate(response, refusal, media_type.as_deref())
+        }
+        (None, _) => observed.within(authenticate(&app, access, request, next)).await.into_response(),
     };
     let response = encodings.compress(observed.end(&app, response)).await;
     unread.drain(response.status()).await;
@@ -74,12 +82,19 @@ async fn authenticate(app: &App, access: Access, mut request: Request, next: Nex
     if caller.is_public() || uses_ambient_credentials {
         cors::check(&request, &app.0.origins)?;
     }
-    scope::check(&bearer, &mut request).await?;
+    // The session checks the names of a protocol's tables.
+    if !(matches!(access, Access::Protocol(_)) && bearer.has_tables()) {
+        scope::check(&bearer, &mut request).await?;
+    }
     request.extensions_mut().insert(bearer.clone());
     let session = app.session(bearer, "http")?;
     request.extensions_mut().insert(session.clone());
     let working = request.extensions().get::<Arc<Connection>>().map(Connection::work);
-    let readable = if access == Access::TokenAndBody { body::decompress(app, &mut request).await } else { Ok(()) };
+    let readable = match access {
+        Access::Protocol(_) if body::is_snappy(request.headers()) => Ok(()),
+        Access::Protocol(_) | Access::TokenAndBody => body::decompress(app, &mut request).await,
+        Access::Public | Access::Token => Ok(()),
+    };
     let response = match readable {
         Ok(()) => next.run(request).await,
         Err(problem) => HttpError(problem).into_response(),

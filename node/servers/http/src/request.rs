@@ -88,13 +88,15 @@ impl Observed {
         let Self { id, span, meter, method, route, .. } = self;
         let (metrics, status) = (&app.control.metrics, response.status());
         metrics.request(route.as_ref().map_or("other", MatchedPath::as_str), method, status.as_str(), meter.elapsed());
-        let mut code = None;
+        let mut code = response.extensions_mut().remove::<Code>();
         if let Some(told) = response.extensions_mut().remove::<Problem>() {
-            metrics.problem(told.code().as_str());
             code = Some(told.code());
             let plain = route.as_ref().is_some_and(|route| plain::path::ALL.contains(&route.as_str()));
             // The body also contains the id, because users who ask for help send the body without its headers.
             *response.body_mut() = HttpError(told).naming(&id.0, plain).into();
+        }
+        if let Some(code) = code {
+            metrics.problem(code.as_str());
         }
         let headers = response.headers_mut();
         // Some clients, such as Excel, would otherwise show a stored answer again.

@@ -1,0 +1,94 @@
+//! Prometheus' data model, in which OTLP's metrics are stored too.
+
+use std::ops::RangeInclusive;
+
+use raftduck_control::Problem;
+use serde::Serializer;
+
+use crate::batch::Batch;
+use crate::rows::Value;
+use crate::tables::{HISTOGRAMS, SAMPLES};
+
+pub(crate) const NAME_LABEL: &str = "__name__";
+const MAX_LABELS: usize = 256;
+/// All names and values of a series together.
+const LABELS_BYTES: usize = 64 << 10;
+
+/// The scales that Prometheus can read.
+pub(crate) const SCALES: RangeInclusive<i32> = -4..=8;
+
+pub(crate) struct Series<'a> {
+    pub name: &'a str,
+    labels: String,
+}
+
+impl<'a> Series<'a> {
+    /// A label with an empty value is the same as none.
+    pub(crate) fn new(labels: impl Iterator<Item = (&'a str, &'a str)>) -> Result<Self, String> {
+        let mut labels: Vec<_> = labels.take(MAX_LABELS + 1).collect();
+        let name = labels.iter().find(|(label, value)| *label == NAME_LABEL && !value.is_empty());
+        let name = name.ok_or("a series has no metric name")?.1;
+        let bytes: usize = labels.iter().map(|(label, value)| label.len() + value.len()).sum();
+        if labels.len() > MAX_LABELS || bytes > LABELS_BYTES {
+            return Err(format!("{name:.200} has more than {MAX_LABELS} labels, or {LABELS_BYTES} bytes of them"));
+        }
+        labels.sort_unstable();
+        if let Some([(label, _), _]) = labels.array_windows().find(|[a, b]| a.0 == b.0) {
+            return Err(format!("{name:.200} has the label {label:.200} twice"));
+        }
+        if labels.first().is_some_and(|(label, _)| label.is_empty()) {
+            return Err(format!("{name:.200} has a label without a name"));
+        }
+        let mut text = Vec::with_capacity(bytes + 6 * labels.len());
+        labels.retain(|(label, value)| *label != NAME_LABEL && !value.is_empty());
+        serde_json::Serializer::new(&mut text).collect_map(labels).map_err(|error| error.to_string())?;
+        Ok(Self { name, labels: String::from_utf8(text).map_err(|error| error.to_string())? })
+    }
+
+    /// No value marks the series as stale.
+    pub(crate) fn push_sample(&self, batch: &mut Batch, micros: i64, value: Option<f64>) -> Result<(), Problem> {
+        let value = value.map_or(Value::Null, Value::Float);
+        batch.push(&SAMPLES, &[Value::text(self.name), Value::text(&self.labels), Value::Int(micros), value])
+    }
+
+    pub(crate) fn push_histogram(&self, batch: &mut Batch, micros: i64, histogram: &Histogram) -> Result<(), Problem> {
+        let row = [
+            Value::text(self.name),
+            Value::text(&self.labels),
+            Value::Int(micros),
+            histogram.count.map_or(Value::Null, Value::Float),
+            histogram.sum.map_or(Value::Null, Value::Float),
+            Value::Int(histogram.scale.into()),
+            Value::Float(histogram.zero_threshold),
+            Value::Float(histogram.zero_count),
+            Value::Ints(&histogram.positive.indexes),
+            Value::Floats(&histogram.positive.counts),
+            Value::Ints(&histogram.negative.indexes),
+            Value::Floats(&histogram.negative.counts),
+            Value::Floats(&histogram.custom_bounds),
+            Value::Int(histogram.reset_hint.into()),
+        ];
+        batch.push(&HISTOGRAMS, &row)
+    }
+}
+
+/// A native or exponential histogram. The default, without a count, marks the series as stale.
+#[derive(Default, PartialEq, Debug)]
+pub(crate) struct Histogram {
+    pub count: Option<f64>,
+    pub sum: Option<f64>,
+    pub scale: i32,
+    pub zero_threshold: f64,
+    pub zero_count: f64,
+    pub positive: Buckets,
+    pub negative: Buckets,
+    pub custom_bounds: Vec<f64>,
+    pub reset_hint: i32,
+}
+
+/// The bucket with index `i` ends at `2^(i / 2^scale)`. Indexes ascend.
+#[derive(Default, PartialEq, Debug)]
+pub(crate) struct Buckets {
+    pub indexes: Vec<i32>,
+    pub counts: Vec<f64>,
+}
