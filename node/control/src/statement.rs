@@ -48,6 +48,7 @@ pub(crate) use computed::Evaluator;
 pub use ddl::{table_info, tables_answer};
 pub use describe::Description;
 pub(crate) use describe::describe;
+pub(crate) use dml::change::enforce_retention;
 pub(crate) use error::StatementError;
 pub use params::Params;
 pub use parsed::Statement;
@@ -204,6 +205,7 @@ impl Execution<'_> {
             | ParsedStatement::Describe { .. }
             | ParsedStatement::CreateTable(_)
             | ParsedStatement::AlterTable(_)
+            | ParsedStatement::AlterOptions { .. }
             | ParsedStatement::Catalog(_)
             | ParsedStatement::CreateSequence { .. }
             | ParsedStatement::CreateType { .. }
@@ -246,6 +248,9 @@ impl Execution<'_> {
                     .map(StatementOutcome::Done)
             }
             ParsedStatement::Catalog(head) => Box::pin(ddl::objects::run(self, head)).await.map(StatementOutcome::Done),
+            ParsedStatement::AlterOptions { table, if_exists, changes } => {
+                Box::pin(alter::set_options(self, &table, if_exists, changes)).await.map(StatementOutcome::Done)
+            }
             ParsedStatement::AlterTable(head) => Box::pin(alter::run(self, &head)).await.map(StatementOutcome::Done),
             ParsedStatement::InsertValues(head) if !head.is_plain() => {
                 Box::pin(dml::upsert::insert(self, &head, true)).await
@@ -308,6 +313,7 @@ pub(crate) fn required_role(head: &ParsedStatement) -> Role {
         | ParsedStatement::Catalog(_)
         | ParsedStatement::CreateSequence { .. }
         | ParsedStatement::CreateType { .. }
+        | ParsedStatement::AlterOptions { .. }
         | ParsedStatement::AlterTable(_) => Role::Admin,
     }
 }

@@ -6,6 +6,7 @@
 
 pub(crate) mod appendable;
 pub(crate) mod catalog;
+mod compaction;
 mod conflicts;
 pub(crate) mod conversion;
 pub(crate) mod decode;
@@ -38,6 +39,7 @@ use raftduck_model::{LogId, LogIndex, LogTime, PartitionId, Table, TableId};
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
 use crate::apply::catalog::Catalog;
+use crate::apply::compaction::Compactor;
 use crate::apply::decode::Action;
 use crate::apply::entry::ApplyBatch;
 use crate::apply::plan::{DecodedEntry, PlacedRows, StateBefore, TransactionPlan};
@@ -93,6 +95,7 @@ pub(crate) struct Applier {
     /// Partitions that were removed since the store was opened. Some of their entries may still arrive.
     removed: BTreeSet<PartitionId>,
     removals: Removals,
+    compactor: Compactor,
 }
 
 impl Applier {
@@ -100,8 +103,8 @@ impl Applier {
         connection.set_prepared_statement_cache_capacity(PREPARED_STATEMENTS);
         let partitions = shared.partitions.all().into_iter().map(|(id, _)| id);
         let replaced = ReplacedValues::new(stale_values, partitions.collect());
-        let removals = Removals::default();
-        Self { connection, catalog, shared, stale_rows: 0, replaced, removed: BTreeSet::new(), removals }
+        let (removals, compactor) = (Removals::default(), Compactor::new());
+        Self { connection, catalog, shared, stale_rows: 0, replaced, removed: BTreeSet::new(), removals, compactor }
     }
 
     /// Runs until a job tells it to stop or the store halts.
@@ -113,18 +116,20 @@ impl Applier {
         let mut next = None;
         loop {
             let job = next.take().map_or_else(|| self.wait_for_job(jobs), |job| Ok(Some(job)));
-            let Some(Some(job)) = self.or_halt("deleting a partition's rows", job) else { break };
+            let Some(Some(job)) = self.or_halt("deleting or compacting a partition's rows", job) else { break };
             match job {
                 Job::Stop => break,
                 Job::Wake => {}
                 // Sending fails if the caller no longer waits.
                 Job::Install { part, snapshot, finished } => {
                     let installed = self.install(part, &snapshot);
+                    self.compactor.forget(part);
                     let Some(outcome) = self.or_halt("installing a snapshot", installed) else { break };
                     let _ = finished.send(outcome);
                 }
                 Job::Remove { part, finished } => {
                     let removed = self.remove(part);
+                    self.compactor.forget(part);
                     match self.or_halt(&format!("removing partition {part}"), removed) {
                         Some(Some(removal)) => self.removals.add(removal, finished),
                         Some(None) => _ = finished.send(self.shared.checkpoints.request()),
@@ -269,7 +274,8 @@ impl Applier {
             self.shared.partitions.change_values(*part, changes);
         }
         for (table, placed) in &plan.rows {
-            for PlacedRows { part, index, .. } in placed {
+            for PlacedRows { part, index, rows, .. } in placed {
+                self.compactor.note(*table, *part, rows.count);
                 self.shared.partitions.get(*part).0.changes.lock().note(*table, LogIndex(*index));
             }
         }

@@ -47,6 +47,7 @@ pub use snapshot::{ExportError, Exported, InstallError};
 pub use spill::{ProcessFolder, SpillFolder, is_in_memory, spill_limit};
 pub use store::damage::Damage;
 pub use store::inspect::{StoreContents, inspect};
+pub use store::layout::{Compaction, SortKeys};
 pub use store::opening::OpenError;
 pub use store::options::{HaltHook, MAX_GATHER_BYTES, StoreOptions};
 pub use store::state::{Applied, Partition};

@@ -7,6 +7,7 @@ pub(crate) mod damage;
 pub(crate) mod doublewrite;
 pub(crate) mod inspect;
 pub(crate) mod instance;
+pub(crate) mod layout;
 pub(crate) mod memory;
 pub(crate) mod opening;
 pub(crate) mod options;
@@ -40,6 +41,7 @@ use crate::snapshot::export::{self, ExportError, Exported, Exporter};
 use crate::snapshot::install::{self, InstallError};
 use crate::store::damage::Damage;
 use crate::store::instance::Connector;
+use crate::store::layout::SortKeys;
 use crate::store::opening::{FILE, OpenError};
 use crate::store::options::StoreOptions;
 use crate::store::shared::Shared;
@@ -338,6 +340,16 @@ impl Store {
     /// Sets the cluster's level. Record it on the volume first, so that no older release opens the file.
     pub fn set_level(&self, level: u32) {
         self.0.shared.schemas.set_level(level);
+    }
+
+    /// Sets which tables are compacted. Logs do not say it, since a sort key changes without a new version.
+    pub fn set_sort_keys(&self, sort_keys: SortKeys) {
+        self.0.shared.layout.lock().sort_keys = Arc::new(sort_keys);
+    }
+
+    /// Whether most of the table's rows are in row groups of one partition, so that reading a few partitions is cheap.
+    pub fn lies_by_partition(&self, table: TableId) -> bool {
+        self.0.shared.layout.lock().by_partition.contains(&table)
     }
 
     /// The memory that keys and their values take, in bytes.

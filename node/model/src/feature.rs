@@ -46,6 +46,10 @@ pub enum Feature {
     PrimaryKeys,
     /// UPDATE, DELETE and INSERT … SELECT of any size.
     LargeChanges,
+    /// Rows are deleted by [`crate::EntrySpan`]s.
+    EntrySpans,
+    /// Stores sort their rows, and record how far they are.
+    Compaction,
     /// Queries carry their session's settings.
     SessionSettings,
     /// Workers keep the query log.
@@ -68,6 +72,8 @@ impl Feature {
             | Self::ColumnExpressions
             | Self::PrimaryKeys
             | Self::LargeChanges
+            | Self::EntrySpans
+            | Self::Compaction
             | Self::SessionSettings
             | Self::QueryLog => 8,
         }

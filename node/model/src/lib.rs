@@ -35,6 +35,6 @@ pub use ids::{
 };
 pub use json::json_depth;
 pub use notice::LogThrottle;
-pub use row_ids::{RowIds, RowRange};
+pub use row_ids::{EntrySpan, RowIds, RowRange};
 pub use table::{Column, Distribution, Table};
 pub use units::{ByteSize, ParseByteSizeError};

@@ -5,9 +5,24 @@ use bytes::{BufMut, BytesMut};
 use crate::codec::{DecodeError, Reader, Write};
 use crate::limits::REWRITTEN_ROWS;
 
-/// A sorted set of rows of one table in one partition.
+/// Stands where runs have their number, if spans follow instead. From [`crate::Feature::EntrySpans`] on.
+const SPANS_FORM: u32 = u32::MAX;
+
+/// A sorted set of rows of one table in one partition. It has either runs or spans.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct RowIds(Vec<RowRange>);
+pub struct RowIds {
+    runs: Vec<RowRange>,
+    spans: Vec<EntrySpan>,
+}
+
+/// All rows that are left of the log entries from `first` to `last`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct EntrySpan {
+    pub first: u64,
+    pub last: u64,
+    /// How many there were when they were read. Applied entries gain no rows, so the same number means the same rows.
+    pub rows: u32,
+}
 
 /// Consecutive rows of one log entry. They are identified by the hidden columns `_idx` and `_ord` of the physical
 /// table.
@@ -27,6 +42,8 @@ impl RowRange {
 }
 
 impl RowIds {
+    pub const MAX_SPANS: usize = 32;
+
     /// The rows with these entries and positions, which may be unsorted and contain duplicates.
     pub fn new(mut places: Vec<(u64, u32)>) -> Self {
         places.sort_unstable();
@@ -38,30 +55,56 @@ impl RowIds {
                 _ => runs.push(RowRange { index, first: place, last: place }),
             }
         }
-        Self(runs)
+        Self { runs, spans: Vec::new() }
+    }
+
+    /// At most [`Self::MAX_SPANS`], which are sorted, not empty, and do not overlap.
+    pub fn of_spans(spans: Vec<EntrySpan>) -> Self {
+        Self { runs: Vec::new(), spans }
+    }
+
+    pub fn spans(&self) -> &[EntrySpan] {
+        &self.spans
+    }
+
+    /// The SQL condition that a row of the partition is in one of the spans. None if there are none.
+    pub fn span_condition(&self) -> Option<String> {
+        let each: Vec<_> =
+            self.spans.iter().map(|span| format!("_idx BETWEEN {} AND {}", span.first, span.last)).collect();
+        (!each.is_empty()).then(|| format!("({})", each.join(" OR ")))
     }
 
     /// The rows as runs, with gaps between all runs of an entry.
     pub fn runs(&self) -> &[RowRange] {
-        &self.0
+        &self.runs
     }
 
-    /// The entry and the position of each row.
+    /// The entry and the position of each row in the runs.
     pub fn iter(&self) -> impl Iterator<Item = (u64, u32)> {
-        self.0.iter().flat_map(|run| (run.first..=run.last).map(|place| (run.index, place)))
+        self.runs.iter().flat_map(|run| (run.first..=run.last).map(|place| (run.index, place)))
     }
 
     pub fn rows(&self) -> usize {
-        self.0.iter().map(|run| run.rows()).sum()
+        self.runs.iter().map(|run| run.rows()).chain(self.spans.iter().map(|span| span.rows as usize)).sum()
     }
 
     /// Appends the encoded rows. Each run has three numbers: its entry, relative to that of the previous run; its first
     /// position, relative to the last one of the previous run if that has the same entry; and the number of positions
     /// that follow.
     pub fn encode(&self, out: &mut BytesMut) {
-        out.put_u32_le(self.0.len() as u32);
+        if !self.spans.is_empty() {
+            out.put_u32_le(SPANS_FORM);
+            out.put_u32_le(self.spans.len() as u32);
+            for span in &self.spans {
+                out.put_u64_le(span.first);
+                out.put_u64_le(span.last);
+                out.put_u32_le(span.rows);
+            }
+            return;
+        }
+        out.put_u32_le(self.runs.len() as u32);
         let (mut index, mut last_place) = (0, 0);
-        for run in &self.0 {
+        for run in &self.runs {
             if run.index != index {
                 last_place = 0;
             }
@@ -75,12 +118,15 @@ impl RowIds {
     /// Decodes what [`RowIds::encode`] wrote.
     ///
     /// # Errors
-    /// If the rows are not sorted, or more than [`REWRITTEN_ROWS`].
+    /// If the rows are not sorted, or runs have more than [`REWRITTEN_ROWS`].
     pub fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
         const MALFORMED: DecodeError = DecodeError::Invalid("the rows are not valid, or not sorted");
         let (mut index, mut last_place, mut rows) = (0_u64, None, 0);
-        let count = input.count("runs of rows", 3)?;
-        let mut runs = Vec::with_capacity(count);
+        let count = input.u32("runs of rows")?;
+        if count == SPANS_FORM {
+            return Self::decode_spans(input);
+        }
+        let mut runs = Vec::new();
         for _ in 0..count {
             let step = input.varint("entry")?;
             if step > 0 {
@@ -102,7 +148,22 @@ impl RowIds {
             last_place = Some(run.last);
             runs.push(run);
         }
-        Ok(Self(runs))
+        Ok(Self { runs, spans: Vec::new() })
+    }
+
+    fn decode_spans(input: &mut Reader) -> Result<Self, DecodeError> {
+        let mut spans = Vec::new();
+        for _ in 0..input.count("spans of entries", 20)? {
+            spans.push(EntrySpan { first: input.u64("entry")?, last: input.u64("entry")?, rows: input.u32("rows")? });
+        }
+        let is_valid = (1..=Self::MAX_SPANS).contains(&spans.len())
+            && spans.iter().all(|span| span.first <= span.last && span.rows > 0)
+            && spans.is_sorted_by(|one, next| one.last < next.first);
+        if is_valid {
+            Ok(Self::of_spans(spans))
+        } else {
+            Err(DecodeError::Invalid("the spans are not valid, or not sorted"))
+        }
     }
 }
 
@@ -139,6 +200,17 @@ mod tests {
         assert!(decoded(runs(&[[1, 0, 0], [0, 0, 0]])).is_err(), "twice");
         let many = [&1_u32.to_le_bytes()[..], &[1, 0], &[0xff, 0xff, 0x7f]].concat();
         assert!(decoded(many).is_err(), "too many");
+    }
+
+    #[test]
+    fn spans_keep_their_bytes_and_may_not_overlap() {
+        let span = [3, 0, 0, 0, 0, 0, 0, 0, 9, 0, 0, 0, 0, 0, 0, 0, 5, 0, 0, 0];
+        let golden = [&[255, 255, 255, 255, 1, 0, 0, 0][..], &span].concat();
+        let (rows, mut bytes) = (RowIds::of_spans(vec![EntrySpan { first: 3, last: 9, rows: 5 }]), BytesMut::new());
+        rows.encode(&mut bytes);
+        assert_eq!(bytes, golden);
+        assert_eq!(decoded(golden).unwrap(), rows);
+        assert!(decoded([&[255, 255, 255, 255, 2, 0, 0, 0][..], &span, &span].concat()).is_err());
     }
 
     proptest! {

@@ -12,12 +12,14 @@ use crate::name::{QualifiedName, SchemaName};
 mod codec;
 mod conversion;
 mod history;
+mod options;
 mod widening;
 
 pub use conversion::Projection;
 pub use history::{ColumnChange, Conversion, History, PendingChange};
+pub use options::{OPTION_NAMES, OptionChanges, Retention};
 
-/// One version of a table's definition. Its name and all comments change without a new version.
+/// One version of a table's definition. Its name, options and comments change without a new version.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Table {
     /// Never reused.

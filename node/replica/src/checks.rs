@@ -68,7 +68,15 @@ pub(crate) fn rewrite(part: &RowsPart, meta: &Meta) -> Result<Option<RowIds>, Re
     }
     let mut named = Reader::new(part.gone.clone());
     let gone = RowIds::decode(&mut named).and_then(|gone| named.finish().map(|()| gone));
-    gone.map(Some).map_err(|error| refused(Code::Invalid, format!("the list of rows to delete is not valid: {error}")))
+    let gone =
+        gone.map_err(|error| refused(Code::Invalid, format!("the list of rows to delete is not valid: {error}")))?;
+    if !gone.spans().is_empty() {
+        level(meta, Feature::EntrySpans.level())?;
+        if part.rows > 0 {
+            return Err(refused(Code::Invalid, "a part that deletes spans of entries has no new rows"));
+        }
+    }
+    Ok(Some(gone))
 }
 
 /// What happens to rows of the part whose primary keys are taken. None if there can be no such rows.

@@ -50,15 +50,14 @@ pub fn table(table: &Table, catalog: &Catalog) -> String {
         lines.push(format!("PRIMARY KEY ({})", listed(key.map(|column| &column.name))));
     }
     lines.extend(table.checks.iter().map(|check| format!("CHECK ({})", with_current_names(check, table))));
-    let placement = match table.key_column() {
-        Some(key) => format!(" PARTITIONED BY ({})", quote(&key.name)),
-        None if table.is_replicated() => " WITH (replicated)".to_owned(),
-        None => String::new(),
-    };
+    let placement = table.key_column().map(|key| format!(" PARTITIONED BY ({})", quote(&key.name))).unwrap_or_default();
+    let mut options = Vec::from_iter(table.is_replicated().then(|| "replicated".to_owned()));
+    options.extend(table.options.iter().map(|(name, value)| format!("{name} = {}", literal(value))));
+    let with = if options.is_empty() { String::new() } else { format!(" WITH ({})", options.join(", ")) };
     let name = name(&table.qualified_name());
     let of_columns = column_comments(&name, table.columns.iter().map(|column| (&column.name, &column.comment)));
     let comment = comment("TABLE", &name, &table.comment);
-    format!("CREATE TABLE {name} (\n    {}\n){placement};\n{comment}{of_columns}", lines.join(",\n    "))
+    format!("CREATE TABLE {name} (\n    {}\n){placement}{with};\n{comment}{of_columns}", lines.join(",\n    "))
 }
 
 fn column(column: &Column, table: &Table, catalog: &Catalog) -> String {

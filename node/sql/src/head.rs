@@ -4,6 +4,7 @@ use std::ops::Range;
 
 use raftduck_model::catalog::ObjectName;
 use raftduck_model::limits::STATEMENT_BYTES;
+use raftduck_model::table::OptionChanges;
 
 use crate::token::{Kind, Token, tokens};
 
@@ -16,6 +17,7 @@ mod create_object;
 mod drop;
 mod insert;
 mod merge;
+mod options;
 mod parse;
 mod parser;
 mod sequence;
@@ -65,6 +67,12 @@ pub enum ParsedStatement {
         existing: Existing,
     },
     AlterTable(AlterTable),
+    /// ALTER TABLE … SET (…) and RESET (…).
+    AlterOptions {
+        table: ObjectName,
+        if_exists: bool,
+        changes: OptionChanges,
+    },
     CreateTableAs(CreateTable),
     InsertSelect(Insert),
     /// UPDATE, DELETE, TRUNCATE and MERGE.
@@ -102,6 +110,7 @@ pub struct CreateTable {
     pub aliases: Vec<String>,
     /// How the table's rows are distributed.
     pub placement: Placement,
+    pub options: OptionChanges,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -98,6 +98,8 @@ metrics! {
     TRANSACTIONS = counter("raftduck_apply_transactions_total", NONE, "DuckDB transactions of apply.");
     CHECKPOINTS = counter("raftduck_checkpoints_total", NONE, "Checkpoints.");
     CHECKPOINT_SECONDS = counter("raftduck_checkpoint_seconds_total", NONE, "Time in checkpoints.");
+    COMPACTED = counter("raftduck_compaction_rows_total", NONE, "Rows that compaction has rewritten.");
+    UNCOMPACTED = gauge("raftduck_compaction_pending_rows", NONE, "Rows that await compaction.");
     BLOCKED = gauge(
         "raftduck_blocked_entry",
         &["partition"],
@@ -217,6 +219,8 @@ fn add_store_samples(store: &Store, samples: &mut Vec<Sample>) {
         (ROWS, rows.rows as f64),
         (TRANSACTIONS, rows.transactions as f64),
         (CHECKPOINTS, rows.checkpoints as f64),
+        (COMPACTED, rows.compacted_rows as f64),
+        (UNCOMPACTED, rows.pending_compaction_rows as f64),
         (CHECKPOINT_SECONDS, seconds(rows.checkpoint_micros)),
         (QUERIES, rows.running_queries as f64),
     ];

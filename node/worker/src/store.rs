@@ -143,6 +143,20 @@ pub(crate) async fn follow_level(member: Arc<Member>, engine: Engine, records: R
     }
 }
 
+/// Tells the engine which tables to compact, and by which columns.
+pub(crate) async fn follow_sort_keys(member: Arc<Member>, engine: Engine) {
+    let mut meta = member.meta.clone();
+    loop {
+        let now = meta.borrow_and_update().clone();
+        // A replicated table has only one partition.
+        let tables = now.tables.values().filter(|table| !table.is_replicated() || !table.sort_key().is_empty());
+        engine.set_sort_keys(tables.map(|table| (table.id, table.sort_key())).collect());
+        if meta.changed().await.is_err() {
+            return;
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

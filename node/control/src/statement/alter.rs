@@ -1,12 +1,12 @@
-//! ALTER TABLE for columns: turns a statement into a change of the table's newest version.
+//! ALTER TABLE for columns and options: turns a statement into a change of the table's newest version.
 
 use std::sync::Arc;
 
 use raftduck_engine::cast_sql;
-use raftduck_model::catalog::{CatalogOp, ObjectKind, QualifiedName, TableChange};
+use raftduck_model::catalog::{CatalogOp, ObjectKind, ObjectName, QualifiedName, TableChange};
 use raftduck_model::ident::quote;
 use raftduck_model::meta::{Meta, MetaCommand, MetaError};
-use raftduck_model::table::{ColumnChange, Conversion};
+use raftduck_model::table::{ColumnChange, Conversion, OptionChanges};
 use raftduck_model::{Column, ColumnType, Feature, Table};
 use raftduck_sql::head::{AlterAction, AlterTable};
 use raftduck_sql::token::tokens;
@@ -60,6 +60,20 @@ pub(super) async fn run(work: Execution<'_>, head: &AlterTable) -> Result<DdlAns
             return Ok(answer);
         }
     }
+}
+
+pub(super) async fn set_options(
+    work: Execution<'_>,
+    name: &ObjectName,
+    if_exists: bool,
+    changes: OptionChanges,
+) -> Result<DdlAnswer, StatementError> {
+    let meta = work.control.view().meta.clone();
+    let table = meta.resolve(ObjectKind::Table, name, &work.search_path());
+    work.authorize_definition(&table)?;
+    let is_skipped = if_exists && meta.table_named(&table).is_none();
+    let op = CatalogOp::AlterTable { table, change: TableChange::SetOptions(changes) };
+    ddl::apply(work, if is_skipped { Vec::new() } else { vec![op] }, DONE).await
 }
 
 /// None if there is nothing to do.

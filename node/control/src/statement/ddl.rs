@@ -22,6 +22,7 @@ pub(super) async fn create(work: Execution<'_>, head: CreateTable) -> Result<Ddl
         Placement::Unsaid if !table.primary_key.is_empty() => definition::by_primary_key(&table)?,
         placement => partition_key(work.control, &placement, &table.columns)?.into(),
     };
+    let table = table.with_options(&head.options)?;
     ops.extend(work.replacing(ObjectKind::Table, &name, head.existing));
     ops.push(CatalogOp::CreateTable { table: Box::new(table), if_not_exists: head.existing == Existing::Keep });
     apply(work, ops, "CREATE TABLE").await
@@ -116,7 +117,7 @@ pub fn table_info(table: &Table, meta: &Meta) -> TableInfo {
         replicated: table.is_replicated(),
         partitions: if table.is_replicated() { 1 } else { meta.partitions.len() as u32 },
         columns: table.columns.iter().map(column).collect(),
-        definition: (table.has_expressions() || !table.primary_key.is_empty())
+        definition: (table.has_expressions() || !table.primary_key.is_empty() || !table.options.is_empty())
             .then(|| raftduck_sql::dump::table(table, meta)),
         rows: None,
         bytes: None,

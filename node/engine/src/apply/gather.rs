@@ -87,7 +87,9 @@ impl Applier {
                 job = self.next_job(jobs, until);
             }
         }
+        let begun = Instant::now();
         let applied = self.apply(waiting).and_then(|()| self.prune());
+        self.compactor.yield_to(begun.elapsed());
         if self.or_halt("applying", applied).is_none() {
             return false;
         }

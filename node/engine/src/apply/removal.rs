@@ -67,7 +67,7 @@ impl Applier {
                 Err(mpsc::RecvTimeoutError::Disconnected) => return Ok(None),
             }
         }
-        Ok(jobs.recv().ok())
+        self.compact_until_job(jobs)
     }
 
     /// Begins to remove the partition. Returns None if the store has nothing of it. The first transaction and a

@@ -19,6 +19,7 @@ use raftduck_rows::primary_key::PrimaryKeys;
 
 use super::{Applier, no_outcome};
 use crate::apply::catalog::PhysicalTable;
+use crate::apply::compaction::run::RUN_GROUPS;
 use crate::apply::conflicts::{KeyHolders, RowId, Verdict};
 use crate::apply::decode::{Action, EncodedRows};
 use crate::apply::plan::{DecodedEntry, TransactionPlan};
@@ -29,6 +30,8 @@ use crate::fault::Fault;
 use crate::store::options::BLOCK_BYTES;
 
 const OVERTAKEN: &str = "rows that this entry deletes no longer exist, or have changed";
+/// So many rows of spans bring the next checkpoint as much closer as one other row. A restart deletes them that much faster.
+const SPAN_DISCOUNT: usize = 64;
 
 pub(super) struct RewriteEntry {
     /// The entry as an append of its new rows.
@@ -55,6 +58,7 @@ impl Applier {
     fn is_rewritten_alone(&self, entry: &RewriteEntry) -> bool {
         let DecodedEntry { part, id, action, .. } = &entry.append;
         !matches!(action, Action::Rows(_))
+            || !entry.gone.spans().is_empty()
             || self.shared.failed_entries.piece(*part, id.index).is_some()
             || self.shared.partitions.get(*part).0.keys.lock().find(entry.request).is_some()
     }
@@ -92,11 +96,20 @@ impl Applier {
     fn try_rewrite(&mut self, table: TableId, entries: &[RewriteEntry]) -> Result<Vec<ApplyOutcome>, Fault> {
         let Effects { replaced_keys, appends, gone } = self.effects(table, entries)?;
         // A row that two entries delete counts twice, so the transaction fails.
-        let expected: usize = gone.values().map(Vec::len).sum();
+        let listed: usize = gone.values().map(Vec::len).sum();
         let gone = gone.into_iter().filter(|(_, rows)| !rows.is_empty());
-        let gone: Vec<(PartitionId, RowIds)> = gone.map(|(part, rows)| (part, RowIds::new(rows))).collect();
+        let mut gone: Vec<(PartitionId, RowIds)> = gone.map(|(part, rows)| (part, RowIds::new(rows))).collect();
         let by_key = replaced_keys.as_ref().map_or(0, |keys| 2 * keys.num_rows() as u64);
-        let blocks = by_key + gone.iter().map(|(_, rows)| most_blocks(rows)).sum::<u64>();
+        let mut blocks = by_key + gone.iter().map(|(_, rows)| most_blocks(rows)).sum::<u64>();
+        let mut expected = listed;
+        for entry in entries {
+            let Some(rows) = span_rows(entry.append.part, table, &entry.gone) else { continue };
+            let groups = format!("SELECT count(DISTINCT rowid // {}) {rows}", self.shared.row_group_rows());
+            blocks += 2 * self
+                .write(|connection, _, _| Ok(connection.query_row(&groups, [], |row| row.get::<_, u64>(0))?))?;
+            expected += entry.gone.rows();
+            gone.push((entry.append.part, entry.gone.clone()));
+        }
         let (held, is_large) = self.held_by_deleting(table, blocks)?;
         if is_large && entries.len() > 1 {
             return Err(Fault::Statement("they delete too many rows for one transaction".into()));
@@ -133,7 +146,7 @@ impl Applier {
         }
         let outcomes = self.publish(plan);
         drop(committed);
-        shared.checkpoints.note(&shared.options, 0, expected as u64);
+        shared.checkpoints.note(&shared.options, 0, (listed + (expected - listed) / SPAN_DISCOUNT) as u64);
         self.sweep_tombstones()?;
         Ok(outcomes)
     }
@@ -252,10 +265,17 @@ fn is_accepted(plan: &TransactionPlan) -> bool {
     }
 }
 
-/// The most blocks that DuckDB holds for these deleted rows. Rows of the same entry are stored together.
+/// The most blocks that DuckDB holds for these deleted rows. Rows of the same entry are stored together, or
+/// sorted within the runs of compaction.
 fn most_blocks(gone: &RowIds) -> u64 {
-    let entries = gone.runs().chunk_by(|one, next| one.index == next.index).count();
-    (2 * entries + gone.rows() / 2_048) as u64
+    let entries = gone.runs().chunk_by(|one, next| one.index == next.index);
+    let rows = entries.map(|runs| runs.iter().map(|run| u64::from(run.last - run.first) + 1).sum::<u64>());
+    rows.map(|rows| rows.clamp(2, 2 * RUN_GROUPS) + rows / 2_048).sum()
+}
+
+/// The clauses FROM and WHERE for the rows of spans. None if the rows are listed.
+fn span_rows(part: PartitionId, table: TableId, gone: &RowIds) -> Option<String> {
+    Some(format!("FROM store.main.{} WHERE _part = {part} AND {}", table.physical_name(), gone.span_condition()?))
 }
 
 /// The number of rows in the table. None while a checkpoint re-attaches the file, since there are no tables then.
@@ -283,6 +303,10 @@ fn lists(gone: &RowIds) -> [String; 3] {
 /// Writes a tombstone for each row, and returns how many of the rows exist. They are deleted later: see
 /// [`Applier::sweep_tombstones`].
 fn write_tombstones(connection: &Connection, part: PartitionId, table: TableId, gone: &RowIds) -> Result<usize, Fault> {
+    if let Some(rows) = span_rows(part, table, gone) {
+        let insert = format!("INSERT INTO store.main.gone SELECT _part, {}, _idx, _ord {rows}", table.0);
+        return Ok(connection.execute(&insert, [])?);
+    }
     let insert = format!("INSERT INTO store.main.gone SELECT {}, {}, * FROM ({ROWS})", part.0, table.0);
     connection.execute(&insert, lists(gone))?;
     let (table, part) = (table.physical_name(), part.0);
@@ -292,6 +316,9 @@ fn write_tombstones(connection: &Connection, part: PartitionId, table: TableId, 
 
 /// Deletes the rows, and returns how many existed.
 fn delete(connection: &Connection, part: PartitionId, table: TableId, gone: &RowIds) -> Result<usize, Fault> {
+    if let Some(rows) = span_rows(part, table, gone) {
+        return Ok(connection.execute(&format!("DELETE {rows}"), [])?);
+    }
     let (Some(first), Some(last)) = (gone.runs().first(), gone.runs().last()) else { return Ok(0) };
     let delete = format!(
         "DELETE FROM store.main.{} USING ({ROWS}) AS gone

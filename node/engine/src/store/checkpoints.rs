@@ -21,6 +21,8 @@ const BEGIN_POLL_INTERVAL: Duration = Duration::from_micros(200);
 /// limit is not higher because the log's next segment may take nearly all free space, and segments are only removed
 /// after a checkpoint.
 const MIN_FREE_BYTES: u64 = 4 << 20;
+/// With this much free space, or a fifth of the volume, a worker is not about to refuse rows.
+const SPARE_BYTES: u64 = 20 << 30;
 /// How often a checkpoint that waits for free space checks for it.
 const SPACE_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -210,6 +212,13 @@ impl Checkpoints {
         let folder = self.marker.parent().unwrap_or(Path::new("."));
         statvfs(folder)
             .is_ok_and(|volume| volume.f_blocks > 0 && volume.f_bavail.saturating_mul(volume.f_frsize) < MIN_FREE_BYTES)
+    }
+
+    /// Whether the volume has room for work that can wait.
+    pub(crate) fn has_spare_room(&self) -> bool {
+        !statvfs(self.marker.parent().unwrap_or(Path::new("."))).is_ok_and(|volume| {
+            volume.f_bavail < volume.f_blocks / 5 && volume.f_bavail.saturating_mul(volume.f_frsize) < SPARE_BYTES
+        })
     }
 
     /// Waits until a checkpoint is due, and returns the number of requests that it completes. None if the thread should

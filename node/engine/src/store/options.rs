@@ -7,6 +7,7 @@ use std::time::Duration;
 use raftduck_model::limits;
 use raftduck_model::meta::LEVEL;
 
+use crate::store::layout::Compaction;
 use crate::{resources, system_memory};
 
 /// The most bytes of entries that are taken from the queue at once.
@@ -51,6 +52,7 @@ pub struct StoreOptions {
     /// The time after which a checkpoint again waits for all running queries, to have the file to itself. See
     /// [`crate::store::attachment::Attachment::wait_for_readers`].
     pub exclusive_checkpoint_interval: Duration,
+    pub compaction: Compaction,
     /// The number of queries that run at the same time. One more may run if its caller has no other.
     pub concurrent_queries: usize,
     /// The number of queries that may wait. If there are more, those of the caller with the most are refused.
@@ -97,6 +99,7 @@ impl StoreOptions {
             checkpoint_rows: 250_000,
             checkpoint_age: Duration::from_secs(30),
             exclusive_checkpoint_interval: Duration::from_secs(600),
+            compaction: Compaction::default(),
             concurrent_queries,
             waiting_queries: 64,
             longest_query: limits::STATEMENT_TIME,

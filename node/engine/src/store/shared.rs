@@ -21,6 +21,7 @@ use crate::store::attachment::Attachment;
 use crate::store::checkpoints::Checkpoints;
 use crate::store::damage::Damage;
 use crate::store::doublewrite::Doublewrite;
+use crate::store::layout::Layout;
 use crate::store::opening::{FILE, LoadedState};
 use crate::store::options::StoreOptions;
 use crate::store::state::Partitions;
@@ -66,6 +67,7 @@ pub(crate) struct Shared {
     /// The partition and table whose rows have tombstones. These rows count as deleted, but are still in the file. See
     /// [`crate::apply::sweep`].
     pub tombstones: Mutex<Option<(PartitionId, TableId)>>,
+    pub layout: Mutex<Layout>,
     halted: OnceLock<String>,
 }
 
@@ -90,6 +92,7 @@ impl Shared {
             uncheckpointed: AtomicU64::new(0),
             shortage: Mutex::default(),
             tombstones: Mutex::default(),
+            layout: Mutex::default(),
             halted: OnceLock::new(),
             options,
         }

@@ -14,6 +14,9 @@ pub struct EngineStats {
     pub checkpoint_micros: u64,
     /// How often the file was re-attached, to free what DuckDB keeps in memory about its segments.
     pub reattachments: u64,
+    /// Rows that compaction has moved, and rows that await it.
+    pub compacted_rows: u64,
+    pub pending_compaction_rows: u64,
     pub running_queries: u64,
     pub file_bytes: u64,
 }

@@ -1,4 +1,4 @@
-//! Changes of a table's columns.
+//! Changes of a table's columns and options.
 
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -8,7 +8,7 @@ use crate::column::ColumnType;
 use crate::ids::{SchemaVersion, TableId};
 use crate::limits;
 use crate::reply::MetaError;
-use crate::table::{Column, ColumnChange, Conversion, PendingChange, Table};
+use crate::table::{Column, ColumnChange, Conversion, OptionChanges, PendingChange, Table};
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -25,6 +25,8 @@ pub enum TableChange {
     Commit { id: Uuid },
     /// Gives the change up, if it is still pending.
     Abort { id: Uuid },
+    /// See [`Table::with_options`].
+    SetOptions(OptionChanges),
 }
 
 impl ColumnChange {
@@ -74,6 +76,7 @@ impl Table {
                 let pending = pending.ok_or_else(|| MetaError::invalid("the change was aborted: try again"))?;
                 return self.with_change(&pending.column, pending.change);
             }
+            TableChange::SetOptions(changes) => return self.with_options(&changes),
             TableChange::Abort { id } => drop(self.history.pending.take_if(|pending| pending.id == id)),
         }
         Ok(self)
@@ -102,6 +105,7 @@ impl Table {
         };
         if after.as_ref() != Some(before) || conversion.using().is_some() {
             self.check_versions()?;
+            self.follow_column(position, after.as_ref())?;
             self.revise(position, after, conversion);
         }
         Ok(self)

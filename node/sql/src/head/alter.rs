@@ -54,6 +54,9 @@ impl Parser<'_> {
         }
         let if_exists = self.take_words(&["IF", "EXISTS"]);
         let table = self.object_name()?;
+        if let Some(changes) = self.option_changes()? {
+            return self.end(ParsedStatement::AlterOptions { table, if_exists, changes });
+        }
         let (column, action) = if self.take("ADD") {
             self.add_column()?
         } else if self.take("DROP") {

@@ -2,6 +2,7 @@
 
 use raftduck_model::catalog::ObjectName;
 use raftduck_model::ident::quote;
+use raftduck_model::table::OptionChanges;
 
 use super::parser::Parser;
 use super::{CreateTable, Existing, HeadError, ParsedStatement, Placement};
@@ -36,50 +37,64 @@ impl Parser<'_> {
         };
         let (columns_from, columns_to) = (columns.offset, self.skip_brackets()?);
         let columns = self.text.get(columns_from..columns_to).unwrap_or_default();
-        let placement = self.placement()?;
+        let (placement, options) = self.table_clauses()?;
         if self.is("AS") {
             return Err(self.refuse("CREATE TABLE (…) AS", "leave the types out: the query has them"));
         }
         if self.peek().is_some() {
-            return Err(self.syntax_error("PARTITIONED BY (column), WITH (replicated) or the end of the statement"));
+            return Err(self.syntax_error("PARTITIONED BY (column), WITH (options) or the end of the statement"));
         }
         let sql = format!("CREATE TABLE {} {columns}", quote(&name.name));
-        Ok(ParsedStatement::CreateTable(CreateTable { sql, name, existing, aliases: Vec::new(), placement }))
+        Ok(ParsedStatement::CreateTable(CreateTable { sql, name, existing, aliases: Vec::new(), placement, options }))
     }
 
     /// Parses the rest of a CREATE TABLE without columns.
     fn create_as(&mut self, name: ObjectName, existing: Existing) -> Result<ParsedStatement, HeadError> {
         let aliases = self.column_aliases()?;
-        let placement = self.placement()?;
+        let (placement, options) = self.table_clauses()?;
         if !self.take("AS") {
             return Err(self.syntax_error("'(' and the columns, or AS and a query"));
         }
         if self.is_query() {
-            Ok(ParsedStatement::CreateTableAs(CreateTable { sql: self.rest(), name, existing, aliases, placement }))
+            Ok(ParsedStatement::CreateTableAs(CreateTable {
+                sql: self.rest(),
+                name,
+                existing,
+                aliases,
+                placement,
+                options,
+            }))
         } else {
             Err(self.syntax_error("a query"))
         }
     }
 
-    /// Parses PARTITIONED BY or WITH, if one of them follows.
-    fn placement(&mut self) -> Result<Placement, HeadError> {
-        let placement = if self.take("PARTITIONED") || self.take("PARTITION") {
-            Placement::By(self.partitioned_by()?)
-        } else if self.take("WITH") {
-            self.expect_symbol('(', "'('")?;
-            if !self.take("REPLICATED") {
-                return Err(self.refuse("this option of a table", "WITH (replicated) is all there is"));
-            }
-            self.expect_symbol(')', "')' after replicated")?;
-            Placement::Everywhere
-        } else {
-            return Ok(Placement::Unsaid);
-        };
-        if self.is("PARTITIONED") || self.is("PARTITION") || self.is("WITH") {
+    /// Parses PARTITIONED BY and WITH, in any order.
+    fn table_clauses(&mut self) -> Result<(Placement, OptionChanges), HeadError> {
+        let (mut placement, mut options) = (Placement::Unsaid, OptionChanges::new());
+        let mut place = |parser: &Self, new| {
             const ADVICE: &str = "a table is partitioned by one column or replicated: leave this clause out";
-            return Err(self.refuse("PARTITIONED BY or WITH behind another", ADVICE));
+            match std::mem::replace(&mut placement, new) {
+                Placement::Unsaid => Ok(()),
+                _ => Err(parser.refuse("PARTITIONED BY or WITH behind another", ADVICE)),
+            }
+        };
+        loop {
+            if self.take("PARTITIONED") || self.take("PARTITION") {
+                let column = self.partitioned_by()?;
+                place(self, Placement::By(column))?;
+            } else if self.take("WITH") {
+                self.option_list(|parser| {
+                    if parser.take("REPLICATED") {
+                        place(parser, Placement::Everywhere)
+                    } else {
+                        parser.table_option(true, &mut options)
+                    }
+                })?;
+            } else {
+                return Ok((placement, options));
+            }
         }
-        Ok(placement)
     }
 
     fn partitioned_by(&mut self) -> Result<String, HeadError> {

@@ -48,6 +48,7 @@ fn shown(sql: &str) -> String {
             format!("{with}change [{table}] {alias} [{}] {others:?} {set:?} {filter:?}", of(&target))
         }
         Ok(ParsedStatement::AlterTable(AlterTable { column, action, .. })) => format!("alter [{column}] {action:?}"),
+        Ok(ParsedStatement::AlterOptions { changes, .. }) => format!("options {changes:?}"),
         Err(HeadError::Refused { what, .. }) => format!("refused {what}"),
         Err(error) => format!("error {error}"),
     }

@@ -43,7 +43,11 @@ use crate::write::WriteError;
 mod lease;
 mod merge;
 mod query;
+mod retention;
+mod spans;
 mod steps;
+
+pub(crate) use retention::enforce_retention;
 
 /// The most rows that a DELETE searches for at once if it decides about each row independently. It repeats this until
 /// no rows are left.
@@ -109,6 +113,8 @@ struct RowChange<'a> {
     /// Whether another attempt under the same key has begun before. It may still run.
     is_repeated: bool,
     lock: Option<Lock>,
+    /// None until a DELETE has looked for [`spans`].
+    rounds: Option<spans::Rounds>,
 }
 
 impl<'a> RowChange<'a> {
@@ -134,6 +140,7 @@ impl<'a> RowChange<'a> {
             returning: Returning::default(),
             is_repeated: false,
             lock: None,
+            rounds: None,
         }
     }
 
@@ -202,8 +209,15 @@ impl<'a> RowChange<'a> {
         let mut left: Option<BTreeSet<PartitionId>> = None;
         let (mut rows, mut done, mut begun, mut conflicts) = (0, BTreeSet::new(), false, 0);
         let mut duplicate: Option<String> = None;
+        let takes_spans =
+            self.deletes() && self.by_row && !self.returning.is_wanted() && self.view.meta.has(Feature::EntrySpans);
         loop {
-            let found = match self.find(left.as_ref()).await {
+            let found = if takes_spans {
+                Box::pin(self.find_with_spans()).await
+            } else {
+                self.find(left.as_ref(), DELETE_BATCH_ROWS).await
+            };
+            let found = match found {
                 Err(error) if !done.is_empty() => {
                     // If the whole statement began again, it would not count the rows that are already changed.
                     if error.staleness() == CatalogStaleness::Certain && self.refresh_columns().await {
@@ -249,6 +263,8 @@ impl<'a> RowChange<'a> {
                     done.extend(error.written.into_iter().chain(error.partly));
                     left = (self.by_partition && !self.deletes()).then(|| error.failed.into_keys().collect());
                     conflicts += 1;
+                    // Planning again takes long, so later conflicts leave their rows to the last search.
+                    self.rounds.take_if(|_| conflicts <= MAX_CONFLICTS);
                     self.refresh_columns().await;
                     // If many statements change the same rows, one of them might always be too slow. If this runs into
                     // the timeout, the next search reports it.
@@ -318,8 +334,12 @@ impl<'a> RowChange<'a> {
     }
 
     /// Finds the rows, in all partitions or only in the given ones. Returns the changes, and whether there may be more
-    /// rows.
-    async fn find(&self, only: Option<&BTreeSet<PartitionId>>) -> Result<(Vec<PlannedPart>, bool), StatementError> {
+    /// rows. A DELETE that decides about each row independently finds at most `batch_rows`.
+    async fn find(
+        &self,
+        only: Option<&BTreeSet<PartitionId>>,
+        batch_rows: u64,
+    ) -> Result<(Vec<PlannedPart>, bool), StatementError> {
         let listed = only.map(|only| only.iter().map(PartitionId::to_string).collect::<Vec<_>>().join(", "));
         let sql = self.query(listed.map(|listed| format!("{}._part IN ({listed})", quote(&self.head.alias)))).await?;
         let asked = StatementRequest {
@@ -327,7 +347,7 @@ impl<'a> RowChange<'a> {
             partial: Partial::Deny,
             max_rows: match &self.head.set {
                 Some(_) => Some(REWRITTEN_ROWS as u64 * u64::from(self.partitions.get())),
-                None => self.by_row.then_some(DELETE_BATCH_ROWS),
+                None => self.by_row.then_some(batch_rows),
             },
             ..self.request_for(&sql)
         };

@@ -153,8 +153,8 @@ impl InsertSelect<'_> {
         let positions: Vec<usize> = (0..columns.len()).collect();
         let QualifiedName { schema, name } = full.clone();
         let (version, distribution) = (SchemaVersion(1), key.into());
-        let planned =
-            Arc::new(Table { schema, name: name.clone(), version, columns, distribution, ..Table::default() });
+        let planned = Table { schema, name: name.clone(), version, columns, distribution, ..Table::default() };
+        let planned = Arc::new(planned.with_options(&head.options)?);
         // The table gets its final name only when it has all rows. So if it has to be dropped, nobody else has written
         // to it.
         let is_renamed = control.view().meta.has(Feature::RenameTable);

@@ -20,7 +20,7 @@ use crate::statement::error::internal;
 /// The most bytes of a row's id. Ids are that long if the rows come from log entries that are far apart.
 const ID_BYTES: usize = 12;
 /// The most rows that one log entry deletes.
-const DELETIONS_PER_ENTRY: usize = limits::REWRITE_BYTES / ID_BYTES;
+pub(super) const DELETIONS_PER_ENTRY: usize = limits::REWRITE_BYTES / ID_BYTES;
 const _: () = assert!(DELETIONS_PER_ENTRY <= limits::REWRITTEN_ROWS);
 
 /// What a statement does with the rows that it finds.

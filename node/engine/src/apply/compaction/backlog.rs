@@ -1,0 +1,97 @@
+//! Which rows await compaction, and whose turn it is. Pure.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use raftduck_model::PartitionId;
+
+use super::progress::Progress;
+use super::run::RUN_GROUPS;
+
+/// A table with fewer row groups is read fast in any order.
+const MIN_TABLE_GROUPS: u64 = 8;
+/// After a table has had no new rows for this long, those that do not complete a run are compacted too.
+const QUIET: Duration = Duration::from_secs(10);
+
+#[derive(Clone, Copy)]
+pub(super) struct Policy {
+    pub group_rows: u64,
+    pub is_eager: bool,
+}
+
+/// One table's rows. Their numbers may include rows that were deleted since they were counted.
+pub(super) struct Backlog {
+    /// The ORDER BY of its runs.
+    pub order: String,
+    pub rows: Option<u64>,
+    pub partitions: BTreeMap<PartitionId, PartitionBacklog>,
+    written: Instant,
+    /// Set after a failure.
+    pub retry_at: Option<Instant>,
+}
+
+#[derive(Clone, Copy)]
+pub(super) struct PartitionBacklog {
+    pub progress: Progress,
+    /// The rows that are in no complete run.
+    pub rows: u64,
+}
+
+#[derive(Clone, Copy)]
+pub(super) enum Task {
+    CountTable,
+    CountPartition(PartitionId),
+    Compact(PartitionId, PartitionBacklog),
+}
+
+impl Policy {
+    /// The number of rows of which a partition's next run has a multiple.
+    pub(super) fn unit(self, backlog: PartitionBacklog) -> u64 {
+        if self.is_eager { (backlog.rows / RUN_GROUPS).clamp(1, self.group_rows) } else { self.group_rows }
+    }
+
+    fn pending_rows(self, backlog: PartitionBacklog) -> u64 {
+        (backlog.rows - backlog.rows % self.unit(backlog)).saturating_sub(backlog.progress.open_rows)
+    }
+}
+
+impl Backlog {
+    pub(super) fn new(order: String, now: Instant) -> Self {
+        Self { order, rows: None, partitions: BTreeMap::new(), written: now, retry_at: None }
+    }
+
+    pub(super) fn add(&mut self, part: PartitionId, rows: u64, now: Instant) {
+        self.written = now;
+        self.rows = self.rows.map(|before| before + rows);
+        self.partitions.entry(part).and_modify(|backlog| backlog.rows += rows);
+    }
+
+    /// The rows that will be compacted even if no others arrive.
+    pub(super) fn pending_rows(&self, policy: Policy) -> u64 {
+        self.partitions.values().map(|backlog| policy.pending_rows(*backlog)).sum()
+    }
+
+    /// Whether three quarters of the rows are compacted, on a store with so many partitions.
+    pub(super) fn lies_by_partition(&self, partitions: usize) -> bool {
+        let left = self.partitions.values().map(|backlog| backlog.rows.saturating_sub(backlog.progress.open_rows));
+        self.partitions.len() >= partitions && self.rows.is_some_and(|rows| 4 * left.sum::<u64>() < rows)
+    }
+
+    /// The partition with the most rows goes first. So all advance together, and the row groups that they shared
+    /// become empty before DuckDB merges what is left of them.
+    pub(super) fn next_task(&self, partitions: &[PartitionId], policy: Policy, now: Instant) -> Option<Task> {
+        if self.retry_at.is_some_and(|at| now < at) {
+            return None;
+        }
+        let Some(rows) = self.rows else { return Some(Task::CountTable) };
+        if rows < if policy.is_eager { 1 } else { MIN_TABLE_GROUPS * policy.group_rows } {
+            return None;
+        }
+        if let Some(part) = partitions.iter().find(|part| !self.partitions.contains_key(part)) {
+            return Some(Task::CountPartition(*part));
+        }
+        let least = if policy.is_eager || now >= self.written + QUIET { 0 } else { RUN_GROUPS * policy.group_rows };
+        let due = self.partitions.iter().filter(|(_, it)| it.rows >= least && policy.pending_rows(**it) > 0);
+        due.max_by_key(|(_, backlog)| backlog.rows).map(|(part, backlog)| Task::Compact(*part, *backlog))
+    }
+}

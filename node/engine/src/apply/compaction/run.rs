@@ -1,0 +1,171 @@
+//! Finds and moves a run: rows of one partition that follow each other in its log, and fill whole row groups. DuckDB
+//! would merge a row group that is not full with those of other partitions.
+
+use duckdb::Connection;
+use raftduck_model::table::HIDDEN_BYTES;
+use raftduck_model::{ColumnType, PartitionId, Table};
+
+use crate::apply::catalog::physical_column;
+use crate::apply::conflicts::RowId;
+use crate::apply::padding;
+use crate::fault::Fault;
+
+/// The row groups of a complete run. A condition on the sort key reads one of them, and one on time reads all.
+pub(crate) const RUN_GROUPS: u64 = 4;
+/// The most memory that a value of fixed size takes, or that another takes besides its content.
+const VALUE_BYTES: usize = 16;
+
+/// A partition's rows in a physical table, from one of them on.
+pub(super) struct Tail<'a> {
+    pub connection: &'a Connection,
+    pub table: &'a Table,
+    pub part: PartitionId,
+    pub first: RowId,
+}
+
+/// The first rows of a [`Tail`].
+#[derive(Clone, Copy)]
+pub(super) struct Run {
+    pub last: RowId,
+    pub rows: u64,
+    pub bytes: u64,
+    /// DuckDB's lowest and highest row id among them. A checkpoint may change these.
+    rowids: (i64, i64),
+}
+
+pub(super) enum NextRun {
+    /// No more rows can join it.
+    Complete(Run),
+    Open(Run),
+    /// These rows stay where they are: they take too much memory, or have to keep their padding.
+    Immovable(Run),
+}
+
+impl Tail<'_> {
+    pub(super) fn count(&self) -> Result<u64, Fault> {
+        let count = format!("SELECT count(*) {}", self.rows(self.part, self.first, None));
+        Ok(self.connection.query_row(&count, [], |row| row.get(0))?)
+    }
+
+    /// The longest run within `max_bytes`. None if the rows fill no row group.
+    pub(super) fn next_run(&self, group_rows: u64, max_bytes: u64, is_padded: bool) -> Result<Option<NextRun>, Fault> {
+        let mut run: Option<Run> = None;
+        for last in self.group_ends(group_rows)? {
+            let first = run.map_or(self.first, Run::next);
+            let group = self.measure(first, last)?;
+            let longer = run.map_or(group, |run| run.followed_by(group));
+            if longer.bytes > max_bytes || is_padded && self.has_padding(first, last)? {
+                return Ok(Some(run.map_or(NextRun::Immovable(group), NextRun::Complete)));
+            }
+            run = Some(longer);
+        }
+        Ok(run.map(|run| if run.rows < RUN_GROUPS * group_rows { NextRun::Open(run) } else { NextRun::Complete(run) }))
+    }
+
+    /// About how many row groups have rows of the run.
+    pub(super) fn groups_of(&self, run: Run, group_rows: u64) -> Result<u64, Fault> {
+        let count = format!("SELECT count(DISTINCT rowid // {group_rows}) {}", self.rows_of(run));
+        Ok(self.connection.query_row(&count, [], |row| row.get(0))?)
+    }
+
+    /// Moves the run to the end of the table, in the current transaction. No checkpoint may have run since it was found.
+    pub(super) fn relocate(&self, run: Run, order: &str) -> Result<(), Fault> {
+        let (name, rows) = (self.table.id.physical_name(), self.rows_of(run));
+        // With this LIMIT, one thread writes all rows. Several would each end with a row group that is not full.
+        let copy = format!("INSERT INTO store.main.{name} SELECT * {rows} ORDER BY {order} LIMIT 100%");
+        let copied = self.connection.execute(&copy, [])? as u64;
+        let deleted = self.connection.execute(&format!("DELETE {rows}"), [])? as u64;
+        if [copied, deleted] != [run.rows; 2] {
+            return Err(Fault::Statement(format!("of {} rows, {copied} were copied and {deleted} deleted", run.rows)));
+        }
+        Ok(())
+    }
+
+    /// The last row of each row group that the next run can fill.
+    fn group_ends(&self, group_rows: u64) -> Result<Vec<RowId>, Fault> {
+        let (rows, most) = (self.rows(self.part, self.first, None), RUN_GROUPS * group_rows);
+        // Any such number of rows bounds the run. Those that DuckDB finds first are about the oldest.
+        let bound = format!("SELECT coalesce(max(_idx), 0) FROM (SELECT _idx {rows} LIMIT {most})");
+        let bound: u64 = self.connection.query_row(&bound, [], |row| row.get(0))?;
+        let mut ends = self.connection.prepare(&format!(
+            "SELECT _idx, _ord {rows} AND _idx <= {bound}
+             QUALIFY row_number() OVER (ORDER BY _idx, _ord) % {group_rows} = 0 ORDER BY _idx, _ord LIMIT {RUN_GROUPS}"
+        ))?;
+        let ends = ends.query_map([], |row| Ok((row.get(0)?, row.get(1)?)))?;
+        Ok(ends.collect::<Result<_, _>>()?)
+    }
+
+    fn measure(&self, first: RowId, last: RowId) -> Result<Run, Fault> {
+        let sizes = self.table.columns.iter().enumerate();
+        let sizes =
+            sizes.filter_map(|(place, column)| content_bytes(&physical_column(self.table, place), &column.kind));
+        let sizes: String = sizes.map(|size| format!(", sum({size})")).collect();
+        let fixed = HIDDEN_BYTES + VALUE_BYTES * self.table.columns.len();
+        let rows = self.rows(self.part, first, Some(last));
+        let sql =
+            format!("SELECT count(*), list_sum([count(*) * {fixed}{sizes}])::UBIGINT, min(rowid), max(rowid) {rows}");
+        Ok(self.connection.query_row(&sql, [], |row| {
+            Ok(Run { last, rows: row.get(0)?, bytes: row.get(1)?, rowids: (row.get(2)?, row.get(3)?) })
+        })?)
+    }
+
+    fn has_padding(&self, first: RowId, last: RowId) -> Result<bool, Fault> {
+        let rows = self.rows(padding::partition_of(self.part), first, Some(last));
+        Ok(self.connection.query_row(&format!("SELECT EXISTS ({rows})"), [], |row| row.get(0))?)
+    }
+
+    /// Selects the run's rows, and not their copies, which have higher row ids.
+    fn rows_of(&self, Run { last, rowids: (lowest, highest), .. }: Run) -> String {
+        format!("{} AND rowid BETWEEN {lowest} AND {highest}", self.rows(self.part, self.first, Some(last)))
+    }
+
+    /// The clauses FROM and WHERE, in a form by which DuckDB skips row groups.
+    fn rows(&self, part: PartitionId, (index, place): RowId, last: Option<RowId>) -> String {
+        let end = last.map(|(index, place)| format!(" AND _idx <= {index} AND (_idx < {index} OR _ord <= {place})"));
+        let (name, end) = (self.table.id.physical_name(), end.unwrap_or_default());
+        format!(
+            "FROM store.main.{name} WHERE _part = {part} AND _idx >= {index} AND (_idx > {index} OR _ord >= {place}){end}"
+        )
+    }
+}
+
+impl Run {
+    /// The lowest id that a row after the run can have.
+    pub(super) fn next(self) -> RowId {
+        (self.last.0, self.last.1 + 1)
+    }
+
+    fn followed_by(self, next: Self) -> Self {
+        let rowids = (self.rowids.0.min(next.rowids.0), self.rowids.1.max(next.rowids.1));
+        Self { last: next.last, rows: self.rows + next.rows, bytes: self.bytes + next.bytes, rowids }
+    }
+}
+
+/// The SQL for a value's size beyond [`VALUE_BYTES`]. None if it has no more.
+fn content_bytes(value: &str, kind: &ColumnType) -> Option<String> {
+    let items = |list: &str, item| match content_bytes("item", item) {
+        Some(size) => format!("list_sum(list_transform({list}, lambda item: {VALUE_BYTES} + coalesce({size}, 0)))"),
+        None => format!("{VALUE_BYTES} * len({list})"),
+    };
+    Some(match kind {
+        ColumnType::Varchar | ColumnType::Json => format!("strlen({value})"),
+        ColumnType::Blob => format!("octet_length({value})"),
+        ColumnType::List(item) => items(value, item),
+        // A NULL takes the room of all items too.
+        ColumnType::Array(item, length) => format!("coalesce({}, {VALUE_BYTES} * {length})", items(value, item)),
+        ColumnType::Map(key, item) => {
+            format!("{} + {}", items(&format!("map_keys({value})"), key), items(&format!("map_values({value})"), item))
+        }
+        ColumnType::Struct(fields) => {
+            let sizes = (1..).zip(fields);
+            let sizes =
+                sizes.filter_map(|(at, (_, kind))| content_bytes(&format!("struct_extract_at({value}, {at})"), kind));
+            format!(
+                "list_sum([{}{}])",
+                VALUE_BYTES * fields.len(),
+                sizes.map(|size| format!(", {size}")).collect::<String>()
+            )
+        }
+        _ => return None,
+    })
+}

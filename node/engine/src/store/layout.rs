@@ -1,0 +1,41 @@
+//! What compaction is to do, and how far it is.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::str::FromStr;
+use std::sync::Arc;
+
+use raftduck_model::{ColumnId, TableId};
+
+/// When a store compacts its tables.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum Compaction {
+    /// Large tables, as far as other work leaves time.
+    #[default]
+    On,
+    Off,
+    /// Every row at once, for tests.
+    Eager,
+}
+
+impl FromStr for Compaction {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        match text {
+            "on" => Ok(Self::On),
+            "off" => Ok(Self::Off),
+            "eager" => Ok(Self::Eager),
+            _ => Err("it is on, off or eager"),
+        }
+    }
+}
+
+/// The tables to compact, each with its [`raftduck_model::Table::sort_key`].
+pub type SortKeys = BTreeMap<TableId, Vec<ColumnId>>;
+
+#[derive(Default)]
+pub(crate) struct Layout {
+    pub sort_keys: Arc<SortKeys>,
+    /// See [`crate::Store::lies_by_partition`].
+    pub by_partition: BTreeSet<TableId>,
+}

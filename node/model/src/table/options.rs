@@ -1,0 +1,154 @@
+//! A table's sort key and retention. They are kept as text in [`Table::options`], and change without a new version.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::{Column, Table};
+use crate::column::ColumnType;
+use crate::ident::quote;
+use crate::ids::ColumnId;
+use crate::reply::MetaError;
+
+const SORT_KEY: &str = "sort_key";
+const RETENTION: &str = "retention";
+const RETENTION_COLUMN: &str = "retention_column";
+pub const OPTION_NAMES: [&str; 3] = [SORT_KEY, RETENTION, RETENTION_COLUMN];
+
+const DAY: u64 = 86_400;
+/// Months and years are as long as they can be, so that no row is deleted early.
+const UNITS: [(&str, u64); 7] = [
+    ("second", 1),
+    ("minute", 60),
+    ("hour", 3_600),
+    ("day", DAY),
+    ("week", 7 * DAY),
+    ("month", 31 * DAY),
+    ("year", 366 * DAY),
+];
+const MAX_AGE_SECONDS: u64 = 100 * 366 * DAY;
+
+/// New values of options, by their names. None resets an option.
+pub type OptionChanges = BTreeMap<String, Option<String>>;
+
+/// Rows expire when the time in `column` is more than `age` ago.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Retention<'a> {
+    pub column: &'a Column,
+    pub age: Duration,
+}
+
+impl Table {
+    /// The columns by which stores sort older rows. Empty for the order of arrival.
+    pub fn sort_key(&self) -> Vec<ColumnId> {
+        let Some(names) = self.options.get(SORT_KEY).and_then(|list| parse_names(list)) else {
+            return self.primary_key.clone();
+        };
+        names.iter().filter_map(|name| self.column(name)).map(|(position, _)| self.column_id(position)).collect()
+    }
+
+    pub fn retention(&self) -> Option<Retention<'_>> {
+        let age = parse_age(self.options.get(RETENTION)?)?;
+        let (_, column) = self.column(self.options.get(RETENTION_COLUMN)?)?;
+        is_time(&column.kind).then_some(Retention { column, age })
+    }
+
+    /// The table with these options changed, if they are valid together.
+    pub fn with_options(mut self, changes: &OptionChanges) -> Result<Self, MetaError> {
+        if changes.get(RETENTION) == Some(&None) {
+            self.options.remove(RETENTION_COLUMN);
+        }
+        for (name, value) in changes {
+            match value {
+                Some(value) => self.options.insert(name.clone(), self.checked_option(name, value)?),
+                None => self.options.remove(name),
+            };
+        }
+        match (self.options.contains_key(RETENTION), self.options.contains_key(RETENTION_COLUMN)) {
+            (true, false) => {
+                let mut times = self.columns.iter().filter(|column| is_time(&column.kind));
+                let (Some(only), None) = (times.next(), times.next()) else {
+                    return Err(MetaError::invalid(
+                        "retention needs a retention_column, unless the table has exactly one DATE or TIMESTAMP column",
+                    ));
+                };
+                self.options.insert(RETENTION_COLUMN.to_owned(), only.name.clone());
+            }
+            (false, true) => return Err(MetaError::invalid("retention_column needs a retention, such as '30 days'")),
+            _ => {}
+        }
+        Ok(self)
+    }
+
+    /// The value as it is stored.
+    fn checked_option(&self, name: &str, value: &str) -> Result<String, MetaError> {
+        let invalid = |expected: &str| MetaError::invalid(format!("{name} is {value:?}, and has to be {expected}"));
+        match name {
+            SORT_KEY => {
+                let mut columns = Vec::new();
+                for name in parse_names(value).ok_or_else(|| invalid("a list of columns, such as 'site, ts'"))? {
+                    let column = quote(&self.require_column(&name)?.1.name);
+                    if columns.contains(&column) {
+                        return Err(invalid("a list of different columns"));
+                    }
+                    columns.push(column);
+                }
+                Ok(columns.join(", "))
+            }
+            RETENTION if parse_age(value).is_some() => Ok(value.trim().to_owned()),
+            RETENTION => Err(invalid("a whole number and a unit, from '1 second' to '100 years'")),
+            RETENTION_COLUMN => match self.require_column(value)?.1 {
+                column if is_time(&column.kind) => Ok(column.name.clone()),
+                _ => Err(invalid("a DATE or TIMESTAMP column")),
+            },
+            _ => Err(MetaError::invalid(format!("tables have no option {name:?}"))),
+        }
+    }
+
+    /// Updates the options for a column that is about to be replaced with `after`, or dropped.
+    pub(crate) fn follow_column(&mut self, position: usize, after: Option<&Column>) -> Result<(), MetaError> {
+        let old = &self.columns[position].name;
+        if let Some(name) = self.options.get_mut(RETENTION_COLUMN).filter(|name| name.eq_ignore_ascii_case(old)) {
+            let Some(after) = after.filter(|after| is_time(&after.kind)) else {
+                return Err(MetaError::invalid(format!(
+                    "column {old:?} decides when rows expire: set another retention_column, or RESET (retention) first"
+                )));
+            };
+            name.clone_from(&after.name);
+        }
+        let names = self.options.remove(SORT_KEY).and_then(|list| parse_names(&list)).unwrap_or_default();
+        let kept = names.iter().filter_map(|name| {
+            if name.eq_ignore_ascii_case(old) { after.map(|after| quote(&after.name)) } else { Some(quote(name)) }
+        });
+        let list = kept.collect::<Vec<_>>().join(", ");
+        if !list.is_empty() {
+            self.options.insert(SORT_KEY.to_owned(), list);
+        }
+        Ok(())
+    }
+}
+
+fn is_time(kind: &ColumnType) -> bool {
+    kind.is_timestamp() || *kind == ColumnType::Date
+}
+
+fn parse_age(text: &str) -> Option<Duration> {
+    let text = text.trim().to_ascii_lowercase();
+    let (number, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit())?);
+    let unit = unit.strip_suffix('s').unwrap_or(unit).trim_start();
+    let seconds = number.parse::<u64>().ok()?.checked_mul(UNITS.iter().find(|(name, _)| *name == unit)?.1)?;
+    (1..=MAX_AGE_SECONDS).contains(&seconds).then(|| Duration::from_secs(seconds))
+}
+
+/// Names with commas between them, each of which may be in double quotes.
+fn parse_names(list: &str) -> Option<Vec<String>> {
+    let mut is_quoted = false;
+    let items = list.split(|c| {
+        is_quoted ^= c == '"';
+        c == ',' && !is_quoted
+    });
+    let name = |item: &str| match item.strip_prefix('"') {
+        Some(rest) => Some(rest.strip_suffix('"')?.replace("\"\"", "\"")),
+        None => (!item.is_empty() && !item.contains([' ', '('])).then(|| item.to_owned()),
+    };
+    items.map(str::trim).map(name).collect()
+}
