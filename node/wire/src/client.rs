@@ -22,6 +22,7 @@ use crate::http::{
 };
 use crate::moment::moment;
 
+mod backups;
 mod events;
 mod jobs;
 mod keys;

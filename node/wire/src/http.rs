@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 mod admin;
+mod backups;
 mod bulk_jobs;
 mod cluster;
 mod jobs;
@@ -22,6 +23,7 @@ mod queues;
 mod schedules;
 
 pub use admin::{BootstrapRequest, EntryReport, FinaliseRequest, Identity, PassOverRequest, Safety, Space};
+pub use backups::{BackupInfo, BackupsAnswer, OperationInfo, OperationKind, OperationRequest, OperationState, OperationsAnswer, RestorePoint, UnusableBackup};
 pub use bulk_jobs::{
     CancelJobsAnswer, CancelJobsRequest, CompletedJob, CompletedJobs, JobToComplete, RequeueAnswer, RequeueRequest,
 };
@@ -95,6 +97,12 @@ pub mod path {
     pub const JOB_EVENTS: &str = "/v1/queues/{queue}/events";
     /// A schedule that adds jobs to a queue.
     pub const SCHEDULE: &str = "/v1/queues/{queue}/schedules/{schedule}";
+    /// The backups at a location.
+    pub const BACKUPS: &str = "/v1/backups";
+    /// Backups and restores that run, or have run.
+    pub const OPERATIONS: &str = "/v1/operations";
+    /// One of them.
+    pub const OPERATION: &str = "/v1/operations/{id}";
     /// The OpenAPI description of this API.
     pub const OPENAPI: &str = "/v1/openapi.json";
     /// The cluster's health, for people.
