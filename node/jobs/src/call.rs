@@ -7,6 +7,7 @@ use raftduck_wire::http::{
 use serde::{Deserialize, Serialize};
 
 use crate::JobId;
+use crate::record::Record;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Request {
@@ -61,6 +62,11 @@ pub enum Call {
     /// Creates or changes a schedule.
     Schedule(String, Box<Schedule>),
     Unschedule(String),
+    /// Adds records from the backup of a partition that had this log time.
+    Restore {
+        log_time: u64,
+        records: Vec<(Record, String)>,
+    },
 }
 
 impl Call {

@@ -24,6 +24,7 @@ pub use job::JobId;
 pub use partition_queues::{MAX_LISTED_JOBS, PartitionQueues, parse_job_change, parse_schedule};
 pub use queue::add::MAX_ADDED_JOBS;
 pub use queue::leases::{LEASE_EXPIRED, TIMED_OUT};
+pub use queue::restore::{last_queue_time, restore_calls};
 pub use record::{ALL_JOBS_PREFIX, MAX_PENDING_BYTES, Record, SEQUENCE_KEY, job_key_prefix};
 
 /// The current time by a leader's two clocks, in microseconds.

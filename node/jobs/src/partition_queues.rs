@@ -116,6 +116,7 @@ impl PartitionQueues {
             Call::Set(settings) => queue.set(settings).map(|()| Reply::Done),
             Call::Schedule(schedule, definition) => queue.schedule(schedule, *definition, now).map(|()| Reply::Done),
             Call::Unschedule(schedule) => queue.unschedule(schedule).map(|()| Reply::Done),
+            Call::Restore { log_time, records } => queue.restore(records, log_time, now).map(|()| Reply::Done),
             Call::Lease(_) | Call::Look | Call::Job(_) | Call::Jobs { .. } | Call::Queues => Ok(Reply::Done),
         })
     }

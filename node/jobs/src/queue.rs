@@ -20,6 +20,7 @@ pub(crate) mod add;
 mod answers;
 mod dependencies;
 pub(crate) mod leases;
+pub(crate) mod restore;
 
 /// Dead jobs wait for a person, who may be away for some days.
 const KEEP_DEAD_MS: u64 = 7 * 24 * 60 * 60 * 1_000;

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use raftduck_model::kv::{ANSWERS, JOBS, SCHEDULES, SYSTEM_PREFIX};
+use serde::{Deserialize, Serialize};
 
 use crate::job::JobId;
 
@@ -15,7 +16,8 @@ pub const ALL_JOBS_PREFIX: &[u8] = &JOBS;
 pub const MAX_PENDING_BYTES: usize = 3 << 18;
 
 /// A record of a queue. Each has a key of its own in the log.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
 pub enum Record {
     /// A job, without its payload and its result.
     Job(JobId),

@@ -23,7 +23,10 @@ mod queues;
 mod schedules;
 
 pub use admin::{BootstrapRequest, EntryReport, FinaliseRequest, Identity, PassOverRequest, Safety, Space};
-pub use backups::{BackupInfo, BackupsAnswer, OperationInfo, OperationKind, OperationRequest, OperationState, OperationsAnswer, RestorePoint, UnusableBackup};
+pub use backups::{
+    BackupInfo, BackupsAnswer, OperationInfo, OperationKind, OperationRequest, OperationState, OperationsAnswer,
+    RestorePoint, UnusableBackup,
+};
 pub use bulk_jobs::{
     CancelJobsAnswer, CancelJobsRequest, CompletedJob, CompletedJobs, JobToComplete, RequeueAnswer, RequeueRequest,
 };

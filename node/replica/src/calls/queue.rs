@@ -112,6 +112,7 @@ fn is_known(call: &Call, local: &LocalReplica) -> bool {
 fn memory_bytes(call: &Call, sent: usize) -> usize {
     match call {
         Call::Add { jobs, .. } => sent + jobs.len() * JOB_BYTES,
+        Call::Restore { records, .. } => sent + records.len() * JOB_BYTES,
         _ => sent,
     }
 }
@@ -135,7 +136,7 @@ fn fit(call: &mut Call, space: Space, check_room: impl Fn() -> Result<(), Failur
         _ if call.is_read() => {}
         // Nothing else is possible: no other store would accept the entry, or this store's log has no room.
         _ if space == Space::Spent => return Err(refuse(Code::DiskFull, FULL)),
-        Call::Add { .. } | Call::Schedule(..) => return check_room(),
+        Call::Add { .. } | Call::Schedule(..) | Call::Restore { .. } => return check_room(),
         Call::Set(settings) if *settings != QueueSettings::default() => return check_room(),
         Call::Complete(id, CompleteRequest { lease, result: Some(_) }) if check_room().is_err() => {
             *call = Call::CompleteInShort(*id, *lease);
