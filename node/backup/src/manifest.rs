@@ -1,0 +1,159 @@
+//! What a restore point consists of. The fields' names are in backups: add new ones, and never rename or reuse one.
+
+use std::collections::BTreeMap;
+
+use jiff::Timestamp;
+use raftduck_model::catalog::Catalog;
+use raftduck_model::{ClusterId, PartitionId, SchemaVersion, TableId};
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+use xxhash_rust::xxh3::xxh3_64;
+
+pub(crate) const DATA_FOLDER: &str = "data";
+
+/// A state of a cluster that can be restored.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Point {
+    pub cluster: ClusterId,
+    /// Whether it belongs to an archive, which gets further points.
+    pub is_continuous: bool,
+    /// A backup's points are numbered from 1, without gaps.
+    pub number: u64,
+    pub id: Uuid,
+    /// It has every write that was acknowledged before this time.
+    pub began: Timestamp,
+    /// It has no write that began after this time.
+    pub ended: Timestamp,
+    /// The number of rows in all tables.
+    pub rows: u64,
+    /// The size of its Parquet files.
+    pub bytes: u64,
+}
+
+#[derive(Clone, Debug)]
+pub struct Manifest {
+    pub point: Point,
+    /// It has nothing that is temporary or dropped.
+    pub catalog: Catalog,
+    pub(crate) catalog_file: File,
+    pub(crate) contents: Contents,
+    pub(crate) index: Index,
+}
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Contents {
+    /// See [`crate::Snapshot::timeline`].
+    pub timeline: u64,
+    pub positions: Positions,
+    /// Each table's segments, in the order of the logs. No list is empty.
+    pub tables: BTreeMap<TableId, Vec<Segment>>,
+    /// Each partition's layers, the oldest first. No list is empty.
+    pub keys: BTreeMap<PartitionId, Vec<KeyLayer>>,
+}
+
+/// A file with the segments of an earlier point. Later points refer to these by their place in it.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Index {
+    pub file: Option<File>,
+    pub tables: BTreeMap<TableId, Vec<Segment>>,
+}
+
+/// A log index for each partition.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct Positions(Vec<u64>);
+
+/// A table's rows from a range of each partition's log. The range begins after that of the previous segment.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Segment {
+    /// The version of the table whose columns the files have.
+    pub(crate) version: SchemaVersion,
+    pub(crate) upto: Positions,
+    /// The number of its rows that are not deleted.
+    pub rows: u64,
+    pub files: Vec<File>,
+    /// Bitmaps of those rows. Empty if no row of `files` is deleted.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) live: Vec<File>,
+}
+
+/// The keys of a partition that were written or deleted after the previous layer.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(crate) struct KeyLayer {
+    pub upto: u64,
+    pub files: Vec<File>,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct File {
+    /// Its path in the backup's folder. No other file ever has the same.
+    pub name: String,
+    pub bytes: u64,
+    /// The number of its rows, including deleted ones.
+    pub rows: u64,
+    pub(crate) xxh3: String,
+}
+
+impl Manifest {
+    pub fn segments(&self, table: TableId) -> &[Segment] {
+        self.contents.tables.get(&table).map_or(&[], Vec::as_slice)
+    }
+
+    /// The partitions that may have keys.
+    pub fn key_partitions(&self) -> Vec<PartitionId> {
+        self.contents.keys.keys().copied().collect()
+    }
+
+    /// All files that the point needs, besides its own.
+    pub fn files(&self) -> impl Iterator<Item = &File> {
+        self.contents.files().chain([&self.catalog_file]).chain(&self.index.file)
+    }
+}
+
+impl Contents {
+    pub(crate) fn files(&self) -> impl Iterator<Item = &File> {
+        let segments = self.tables.values().flatten();
+        segments.flat_map(|segment| segment.files.iter().chain(&segment.live)).chain(self.key_files())
+    }
+
+    pub(crate) fn key_files(&self) -> impl Iterator<Item = &File> {
+        self.keys.values().flatten().flat_map(|layer| &layer.files)
+    }
+}
+
+impl Positions {
+    /// 0 if it was never set.
+    pub fn get(&self, partition: PartitionId) -> u64 {
+        self.0.get((partition.0 as usize).wrapping_sub(1)).copied().unwrap_or_default()
+    }
+
+    pub fn set(&mut self, partition: PartitionId, index: u64) {
+        let Some(place) = (partition.0 as usize).checked_sub(1) else { return };
+        self.0.resize(self.0.len().max(place + 1), 0);
+        self.0[place] = index;
+    }
+
+    pub(crate) fn partitions(&self) -> impl Iterator<Item = PartitionId> + use<> {
+        (1..=self.0.len() as u32).map(PartitionId)
+    }
+}
+
+impl File {
+    /// Names a file that is written for the point with this number.
+    pub(crate) fn new(point: u64, suffix: &str, content: &[u8], rows: u64) -> Self {
+        let name = format!("{DATA_FOLDER}/{point:010}-{}-{suffix}", Uuid::new_v4().simple());
+        Self { name, bytes: content.len() as u64, rows, xxh3: checksum(content) }
+    }
+
+    /// The number of the point for which the file of this name was written.
+    pub(crate) fn first_point(name: &str) -> Option<u64> {
+        name.strip_prefix(DATA_FOLDER)?.strip_prefix('/')?.split_once('-')?.0.parse().ok()
+    }
+}
+
+pub(crate) fn checksum(content: &[u8]) -> String {
+    format!("{:016x}", xxh3_64(content))
+}
+
+pub(crate) fn row_count(files: &[File]) -> u64 {
+    files.iter().map(|file| file.rows).sum()
+}

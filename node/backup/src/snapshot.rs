@@ -1,0 +1,64 @@
+//! What a backup needs of a cluster.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use arrow::array::RecordBatch;
+use futures::stream::BoxStream;
+use jiff::Timestamp;
+use raftduck_model::meta::{Meta, Recovery};
+use raftduck_model::{PartitionId, Table, TableId};
+
+use crate::error::Error;
+use crate::manifest::Positions;
+
+pub type Batches<'a> = BoxStream<'a, Result<RecordBatch, Error>>;
+
+/// The log entries after which a snapshot has to report changes.
+#[derive(Clone, Debug, Default)]
+pub struct Since {
+    pub rows: Positions,
+    pub keys: Positions,
+}
+
+/// A cluster with each partition at one position of its log. Stores hold read transactions until it is dropped.
+pub struct Snapshot {
+    /// See [`crate::Point`].
+    pub began: Timestamp,
+    pub ended: Timestamp,
+    /// Its sequences are past all values in the rows.
+    pub meta: Arc<Meta>,
+    pub positions: Positions,
+    /// The tables whose rows may have changed.
+    pub changed_tables: BTreeSet<TableId>,
+    /// The partitions whose keys may have changed.
+    pub changed_keys: BTreeMap<PartitionId, KeyExport>,
+    pub source: Box<dyn Source>,
+}
+
+/// Which keys [`Source::keys`] returns.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum KeyExport {
+    Changes,
+    All,
+}
+
+/// Reads a snapshot. Each result must be read to its end before the next is asked for.
+pub trait Source: Send {
+    /// Runs a SELECT over `ids`, which has the hidden columns and DuckDB's `rowid` of a table's rows. Several stores
+    /// may run it, each over other partitions, and their results are interleaved.
+    fn query_ids(&mut self, table: &Table, sql: String) -> Batches<'_>;
+
+    /// The rows that meet a condition on the same columns. The hidden columns follow the table's own.
+    fn rows(&mut self, table: &Table, condition: String) -> Batches<'_>;
+
+    /// The columns `key`, `value` and `revision`. A deleted key has no value.
+    fn keys(&mut self, partition: PartitionId) -> Batches<'_>;
+}
+
+impl Snapshot {
+    /// A number that changes with each `raftduck recover`, after which log indexes may be used again.
+    pub fn timeline(&self) -> u64 {
+        self.meta.next_replica.0 / u64::from(Recovery::ID_GAP)
+    }
+}
