@@ -89,6 +89,9 @@ const STORE_ANSWERS_BYTES: usize = 16 << 20;
 /// send.
 const MAX_PUSHDOWNS: usize = 2;
 
+/// The most files that COPY statements read at the same time. Each takes disk space, a thread, and perhaps a process.
+const MAX_IMPORTS: usize = 2;
+
 /// State that all statements share, beside [`Control`].
 pub(crate) struct Statements {
     parsed: cache::Cache<prepare::Parsed>,
@@ -113,12 +116,13 @@ pub(crate) struct Statements {
     rotation: AtomicUsize,
     table_locks: locks::TableLocks,
     pushdowns: Arc<Semaphore>,
+    imports: Arc<Semaphore>,
 }
 
 pub enum StatementOutcome {
     /// CREATE, DROP, ALTER.
     Done(DdlAnswer),
-    /// INSERT, UPDATE, DELETE and CREATE TABLE … AS.
+    /// INSERT, UPDATE, DELETE, COPY and CREATE TABLE … AS.
     Written(RowsAnswer),
     Answer(Answer),
 }
@@ -143,6 +147,7 @@ impl Default for Statements {
             store_failures: AtomicUsize::new(0),
             rotation: AtomicUsize::new(0),
             table_locks: locks::TableLocks::default(),
+            imports: Arc::new(Semaphore::new(MAX_IMPORTS)),
             pushdowns: Arc::new(Semaphore::new(MAX_PUSHDOWNS)),
         }
     }
@@ -210,6 +215,7 @@ impl Execution<'_> {
             | ParsedStatement::CreateSequence { .. }
             | ParsedStatement::CreateType { .. }
             | ParsedStatement::CreateTableAs(_)
+            | ParsedStatement::Copy(_)
             | ParsedStatement::InsertValues(Insert { columns: None, .. })
             | ParsedStatement::InsertSelect(Insert { columns: None, .. }) => true,
             ParsedStatement::InsertValues(head) | ParsedStatement::InsertSelect(head) if !head.is_plain() => true,
@@ -269,6 +275,7 @@ impl Execution<'_> {
             ParsedStatement::CreateTableAs(head) => {
                 insert_select::create(self, &head).await.map(StatementOutcome::Written)
             }
+            ParsedStatement::Copy(head) => dml::copy::run(self, &head).await.map(StatementOutcome::Written),
             ParsedStatement::Change(head) => change::change(self, head).await,
             ParsedStatement::Select { text, explain } => {
                 let text = if explain.is_none() { self.select_next_values(text).await? } else { text };
@@ -305,9 +312,10 @@ pub(crate) fn required_role(head: &ParsedStatement) -> Role {
         ParsedStatement::Select { .. } | ParsedStatement::ShowTables { .. } | ParsedStatement::Describe { .. } => {
             Role::Read
         }
-        ParsedStatement::InsertValues { .. } | ParsedStatement::InsertSelect { .. } | ParsedStatement::Change(_) => {
-            Role::Write
-        }
+        ParsedStatement::InsertValues { .. }
+        | ParsedStatement::InsertSelect { .. }
+        | ParsedStatement::Change(_)
+        | ParsedStatement::Copy(_) => Role::Write,
         ParsedStatement::CreateTable(_)
         | ParsedStatement::CreateTableAs(_)
         | ParsedStatement::Catalog(_)

@@ -4,6 +4,7 @@
 //! [`ReadOptions`], and [`NewTable`] joins the types that it saw. [`ChunkReader`] cuts a long text into bodies, and
 //! [`read_within`] parses a body by those options. Only detection guesses.
 
+mod arrow_chunks;
 mod body;
 mod detect;
 mod encoding;
@@ -27,10 +28,12 @@ mod tests;
 mod unpack;
 mod workbook;
 
+pub use arrow_chunks::ArrowChunks;
 pub use body::{Body, Plan};
 pub use detect::{Detected, Malformed, Request, detect, detect_batches};
 pub use error::{IngestError, MemoryReserver, ReserveError};
 pub use format::Format;
+pub use hive::hive_folder;
 pub use input::{Content, Input, Storage, decompressed};
 pub use new_table::NewTable;
 pub use options::ReadOptions;

@@ -12,6 +12,7 @@ mod alter;
 mod catalog;
 mod change;
 mod conflict;
+mod copy;
 mod create;
 mod create_object;
 mod drop;
@@ -25,6 +26,7 @@ mod show;
 mod with;
 
 pub use conflict::{Conflict, ConflictAction};
+pub use copy::{CopyStatement, Files};
 pub use merge::{Match, Merge, MergeAction, MergeClause, MergeValues};
 
 pub use alter::{AlterAction, AlterTable};
@@ -78,6 +80,7 @@ pub enum ParsedStatement {
     /// UPDATE, DELETE, TRUNCATE and MERGE.
     Change(Change),
     InsertValues(Insert),
+    Copy(CopyStatement),
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -1,6 +1,7 @@
 //! Checks statements that are added as jobs, so that one that no gateway would run is refused at once and not when it
 //! is due.
 
+use raftduck_sql::head::CopyStatement;
 use raftduck_sql::token::{Kind, Token, tokens};
 use raftduck_sql::{ParsedStatement, classify};
 use raftduck_wire::http::{NewJob, STATEMENTS};
@@ -32,6 +33,8 @@ pub async fn check_schedule(gateway: &Gateway, queue: &str, job: &NewJob) -> Res
     let (table, query) = match classify(&sql).map_err(StatementError::from)? {
         ParsedStatement::InsertSelect(insert) => (Some(insert.table), Some(insert.rows)),
         ParsedStatement::InsertValues(insert) => (Some(insert.table), None),
+        ParsedStatement::Copy(CopyStatement::From { table, .. }) => (Some(table), None),
+        ParsedStatement::Copy(CopyStatement::To { query, .. }) => (None, Some(query)),
         ParsedStatement::Change(change) => (Some(change.table), None),
         ParsedStatement::Select { text, explain: None } => (None, Some(text)),
         _ => return Ok(()),

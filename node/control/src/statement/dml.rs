@@ -1,4 +1,4 @@
-//! Statements that write rows: INSERT, UPDATE, DELETE, MERGE and CREATE TABLE … AS.
+//! Statements that write rows: INSERT, UPDATE, DELETE, MERGE, COPY and CREATE TABLE … AS.
 
 use super::parsed::parameters_in;
 use super::{StatementError, StatementRequest};
@@ -7,6 +7,7 @@ use crate::write::WriteError;
 mod assignments;
 pub(super) mod change;
 mod columns;
+pub(super) mod copy;
 pub(super) mod defaults;
 mod found;
 mod idempotency;

@@ -26,6 +26,9 @@ pub(crate) enum StatementError {
     /// The token lacks a right.
     #[error(transparent)]
     Forbidden(crate::problem::Problem),
+    /// COPY cannot read or write its files. It says if some were written.
+    #[error(transparent)]
+    Files(crate::problem::Problem),
     /// The statement is wrong, as DuckDB or this gateway says.
     #[error("{detail}")]
     Statement { detail: String, offset: Option<usize> },

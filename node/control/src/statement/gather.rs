@@ -11,7 +11,7 @@ use raftduck_wire::http::{Consistency, Partial};
 use tokio::time::{sleep, timeout_at};
 
 use super::{Execution, StatementError, StatementRequest};
-use crate::answer::{ResultError, ResultItem, ResultStream};
+use crate::answer::{Answer, ResultError, ResultItem, ResultStream};
 use crate::view::ClusterView;
 
 /// How many copies of the rows there are in the end: as received, as the table stores them, and as they are sent.
@@ -57,6 +57,15 @@ pub(super) async fn open(
     view: Arc<ClusterView>,
     sql: &str,
 ) -> Result<ResultStream, StatementError> {
+    Ok(open_answer(work, view, sql).await?.pieces)
+}
+
+/// Like [`open`], with the result's schema.
+pub(super) async fn open_answer(
+    work: Execution<'_>,
+    view: Arc<ClusterView>,
+    sql: &str,
+) -> Result<Answer, StatementError> {
     let asked = StatementRequest {
         consistency: Consistency::Linearizable,
         partial: Partial::Deny,
@@ -67,7 +76,7 @@ pub(super) async fn open(
     reserve(&asked, 0)?;
     let answer = timeout_at(asked.deadline, Box::pin(Execution { asked: &asked, ..work }.select(view, sql, None)));
     let answer = asked.unless_cancelled(answer).await?.unwrap_or_else(|_| Err(asked.timeout_error()));
-    Ok(answer.map_err(|error| error.map_offset(|_| None))?.pieces)
+    answer.map_err(|error| error.map_offset(|_| None))
 }
 
 /// Reserves memory for writing rows of this size, instead of what the statement had reserved.

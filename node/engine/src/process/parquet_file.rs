@@ -4,8 +4,9 @@
 //! trusts these lengths, so a few bytes could end a process that serves others.
 
 use std::collections::HashMap;
+use std::fs::File;
 use std::io::{self, BufWriter, Read, Write};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -42,6 +43,8 @@ struct Head {
     memory_bytes: u64,
     time_millis: u64,
     file_bytes: usize,
+    /// The file to read, if none is sent.
+    path: Option<PathBuf>,
 }
 
 /// A Parquet file that is being read. Dropping it kills the process.
@@ -50,8 +53,23 @@ pub struct ParquetFile(QueryProcess);
 impl ParquetFile {
     /// Starts `exe query-process` and sends it the file.
     pub async fn open(exe: &Path, limits: ProcessLimits, file: &[u8]) -> Result<Self, ProcessError> {
+        Self::start(exe, limits, file, None).await
+    }
+
+    /// Like [`Self::open`], for a file that need not fit into memory.
+    pub async fn open_path(exe: &Path, limits: ProcessLimits, path: &Path) -> Result<Self, ProcessError> {
+        Self::start(exe, limits, &[], Some(path.to_owned())).await
+    }
+
+    async fn start(
+        exe: &Path,
+        limits: ProcessLimits,
+        file: &[u8],
+        path: Option<PathBuf>,
+    ) -> Result<Self, ProcessError> {
         let time_millis = u64::try_from(limits.time.as_millis()).unwrap_or(u64::MAX);
-        let head = Head { version: VERSION, memory_bytes: limits.memory_bytes, time_millis, file_bytes: file.len() };
+        let head =
+            Head { version: VERSION, memory_bytes: limits.memory_bytes, time_millis, file_bytes: file.len(), path };
         let mut process = QueryProcess::begin(exe, limits, request_tag::PARQUET, &head).await?;
         for piece in file.chunks(PIECE_BYTES) {
             process.write(request_tag::ROWS, &[piece]).await?;
@@ -79,6 +97,8 @@ pub(super) fn serve(head: &[u8], input: &mut impl Read, output: &mut impl Write)
     if head.version != VERSION {
         return Err(broken("the request is from another build"));
     }
+    // Once it is confined, the process can open nothing.
+    let opened = head.path.map(File::open).transpose()?;
     let ((), confinement) = confine(head.memory_bytes, None, || Ok::<_, ChildError>(()))?;
     confinement.watchdog.begin(Duration::from_millis(head.time_millis), None);
     let mut file = Vec::with_capacity(head.file_bytes);
@@ -90,13 +110,17 @@ pub(super) fn serve(head: &[u8], input: &mut impl Read, output: &mut impl Write)
         }
     }
     let mut pieces = BufWriter::with_capacity(PIECE_BYTES, Pieces(&mut *output));
-    rewrite(file.into(), &mut pieces).map_err(|error| QueryError::Statement(error.to_string()))?;
+    let rewritten = match opened {
+        Some(opened) => rewrite(opened, &mut pieces),
+        None => rewrite(Bytes::from(file), &mut pieces),
+    };
+    rewritten.map_err(|error| QueryError::Statement(error.to_string()))?;
     pieces.flush()?;
     drop(pieces);
     Ok(write_frame(output, response_tag::END, &[])?)
 }
 
-fn rewrite(file: Bytes, output: impl Write) -> Result<(), ArrowError> {
+fn rewrite(file: impl ChunkReader + 'static, output: impl Write) -> Result<(), ArrowError> {
     let rows = parquet_rows(file, BATCH_ROWS)?;
     let mut writer = StreamWriter::try_new(output, &rows.schema())?;
     for rows in rows {

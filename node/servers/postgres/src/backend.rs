@@ -115,7 +115,7 @@ pub(crate) fn counted_tag(command: &str, rows: u64) -> String {
     match command {
         "INSERT" => format!("INSERT 0 {rows}"),
         "CREATE TABLE" => format!("SELECT {rows}"),
-        "SELECT" | "UPDATE" | "DELETE" | "MERGE" => format!("{command} {rows}"),
+        "SELECT" | "UPDATE" | "DELETE" | "MERGE" | "COPY" => format!("{command} {rows}"),
         _ => command.to_owned(),
     }
 }

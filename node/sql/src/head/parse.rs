@@ -5,11 +5,6 @@ use super::{Explain, HeadError, ParsedStatement};
 
 /// First words of unsupported statements, with advice on what to do instead.
 const REFUSED: &[(&str, &str)] = &[
-    (
-        "COPY",
-        "`raftduck ingest` loads files and `raftduck export` writes them; over HTTP, POST rows to \
-         /v1/tables/<table>/rows, and SELECT them with an Accept header",
-    ),
     ("EXPORT IMPORT", "`raftduck dump` writes all tables to a folder, with a script that restores them"),
     ("ATTACH DETACH USE", "all tables are in one catalog"),
     ("PRAGMA SET RESET", "settings belong to the cluster's configuration"),
@@ -51,6 +46,7 @@ impl Parser<'_> {
             "COMMENT" => return self.comment(),
             "ALTER" => return self.alter_name()?.map_or_else(|| self.alter(), Ok),
             "INSERT" => return self.insert(with),
+            "COPY" => return self.copy(),
             "DELETE" => return self.delete(with),
             "UPDATE" => return self.update(with),
             "MERGE" => return self.merge(with),

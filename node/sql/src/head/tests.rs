@@ -15,6 +15,7 @@ fn shown(sql: &str) -> String {
             let if_not_exists = existing == Existing::Keep;
             format!("create [{name}] {if_not_exists} {placement:?} [{sql}]")
         }
+        Ok(ParsedStatement::Copy(copy)) => format!("{copy:?}"),
         Ok(ParsedStatement::Catalog(CatalogStatement::Drop { names, if_exists, .. })) => {
             format!("drop [{}] {if_exists}", names[0])
         }
@@ -218,7 +219,7 @@ fn brackets_count_outside_of_texts_and_only_while_they_are_open() {
 #[test]
 fn unsupported_statements_are_refused_by_name() {
     for (sql, expected) in [
-        ("COPY t TO 'x'", "refused COPY"),
+        ("COPY t TO STDOUT", "refused COPY with STDIN or STDOUT"),
         ("ATTACH ':memory:'", "refused ATTACH"),
         ("PRAGMA version", "refused PRAGMA"),
         ("SET threads = 1", "refused SET"),

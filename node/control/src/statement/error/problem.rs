@@ -11,7 +11,7 @@ impl From<StatementError> for Problem {
             (detail, _) => detail,
         };
         let problem = match error {
-            StatementError::Forbidden(problem) => problem,
+            StatementError::Forbidden(problem) | StatementError::Files(problem) => problem,
             StatementError::Request(_) => Self::new(Code::BadRequest, detail),
             StatementError::Statement { .. } => Self::new(Code::BadStatement, detail),
             StatementError::Refused { advice, .. } if advice.is_empty() => Self::new(Code::NotSupported, detail),

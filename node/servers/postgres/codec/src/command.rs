@@ -95,6 +95,7 @@ pub fn parse(sql: &str, prepared: impl Fn(&str) -> Result<String>) -> Result<Com
         |destination| Ok(Command::Query(Sql { text: sql.to_owned(), offset: Some(0), copied: None }, destination));
     let command = match lexer.next().unwrap_or_default().to_ascii_uppercase().as_str() {
         "" => Command::Local(Local::Empty),
+        "COPY" if names_files(lexer.clone()) => return whole(Destination::Client),
         "COPY" => copy(lexer)?,
         "DECLARE" => declare(lexer)?,
         "FETCH" => Command::Local(Local::Fetch { direction: direction(lexer)?, cursor: lexer.identifier()? }),
@@ -112,6 +113,18 @@ pub fn parse(sql: &str, prepared: impl Fn(&str) -> Result<String>) -> Result<Com
         _ => return whole(Destination::Client),
     };
     if lexer.peek().is_some() { Err(lexer.expected("the end of the statement")) } else { Ok(command) }
+}
+
+/// Whether a COPY has a path instead of STDIN or STDOUT. The core runs those.
+fn names_files(mut lexer: Lexer<'_>) -> bool {
+    while !lexer.eat("FROM") && !lexer.eat("TO") {
+        match lexer.next() {
+            Some("(") => _ = lexer.until(")"),
+            Some(_) => {}
+            None => return false,
+        }
+    }
+    lexer.peek().is_some_and(|token| token.starts_with('\''))
 }
 
 fn copy(lexer: &mut Lexer<'_>) -> Result<Command<Sql>> {
@@ -145,7 +158,7 @@ fn copy(lexer: &mut Lexer<'_>) -> Result<Command<Sql>> {
 
 fn copy_options(lexer: &mut Lexer<'_>) -> Result<copy::Options> {
     if !lexer.eat("STDIN") && !lexer.eat("STDOUT") {
-        let error = Error::unsupported("COPY reads only from STDIN and writes only to STDOUT").at(lexer.offset());
+        let error = Error::unsupported("COPY takes STDIN, STDOUT, or a path in single quotes").at(lexer.offset());
         return Err(error.hint("psql's \\copy reads and writes files on the client"));
     }
     copy::Options::parse(lexer)
