@@ -1,11 +1,12 @@
 //! `raftduck bench`: gives a benchmark the cluster that it measures.
 
-use raftduck_bench::{Benchmark, Target};
+use raftduck_bench::{Benchmark, Scale, ScaleOptions, Target};
+use raftduck_engine::resources::Machine;
 
 use crate::cli::LocalOptions;
-use crate::cli::bench::{BenchCommand, On};
+use crate::cli::bench::{BenchCommand, On, ScaleClusters};
 use crate::local::supervisor::{ClusterPlan, LocalCluster, REPLICAS};
-use crate::{client, local, shutdown};
+use crate::{client, local, machine, shutdown};
 
 pub(crate) async fn run(command: BenchCommand) -> anyhow::Result<()> {
     let (On { options, cluster }, benchmark) = match command {
@@ -20,6 +21,7 @@ pub(crate) async fn run(command: BenchCommand) -> anyhow::Result<()> {
         BenchCommand::Raft(On { options, cluster }) => {
             return raftduck_bench::raft(options, client::connect(&cluster)?, &cluster.url).await;
         }
+        BenchCommand::Scale(On { options, cluster }) => return scale(&options, &cluster).await,
         BenchCommand::Compare(On { options, cluster }) => {
             // The single DuckDB caches no results either.
             return on_new_cluster(&cluster, false, async |target, local| {
@@ -30,6 +32,16 @@ pub(crate) async fn run(command: BenchCommand) -> anyhow::Result<()> {
     };
     benchmark.check(&options)?;
     on_new_cluster(&cluster, true, async |target, _| benchmark.run(&options, target).await).await
+}
+
+async fn scale(options: &ScaleOptions, clusters: &ScaleClusters) -> anyhow::Result<()> {
+    let folder = tempfile::Builder::new().prefix("raftduck-bench-").tempdir()?;
+    let memory = clusters.memory.map_or_else(|| Machine::current().memory_bytes / 2, |memory| memory.0);
+    let scale = Scale::prepare(options, folder.path(), memory / 2, machine::cores().get().into())?;
+    for workers in &options.workers {
+        on_new_cluster(&clusters.with(*workers), false, async |target, _| scale.measure(target).await).await?;
+    }
+    Ok(())
 }
 
 /// Starts a cluster in a temporary directory, and stops it after `benchmark` or on a signal.

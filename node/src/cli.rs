@@ -137,6 +137,9 @@ pub(crate) struct LocalOptions {
     /// The bearer token that clients send.
     #[arg(long, env = "RAFTDUCK_TOKEN", default_value = LOCAL_TOKEN, hide_env_values = true)]
     pub token: String,
+    /// Spreads a query over all workers if it reads this much, as on machines of their own [default: never].
+    #[arg(long, env = "RAFTDUCK_SPREAD_FROM", value_name = "BYTES")]
+    pub spread_from: Option<ByteSize>,
     /// Memory for the queries and rows of all processes together, such as 4GiB; keys and jobs take up to half as much
     /// again [default: half of the machine's].
     #[arg(long, env = "RAFTDUCK_MEMORY", value_name = "BYTES")]

@@ -48,6 +48,7 @@ pub(crate) async fn plan(
         shares: ResourceShares::of(budget, options.workers, machine::cores()),
         log_level: log_level.to_owned(),
         caches_answers: true,
+        spread_from: options.spread_from.map(|bytes| bytes.0),
         gateway_flags: Vec::new(),
     })
 }

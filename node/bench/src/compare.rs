@@ -3,29 +3,24 @@
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
-use std::io;
-use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
 use arrow::array::RecordBatch;
-use arrow::compute::concat_batches;
 use arrow::ipc::reader::StreamReader;
 use raftduck_engine::plain::{Durability, PlainDuckDb};
-use raftduck_model::ident::quote;
 use raftduck_terminal::{TextTable, new_table};
-use raftduck_wire::client::{Client, ClientConfig, ClientError, Rows, RowsOptions};
+use raftduck_wire::client::{Client, ClientConfig, ClientError};
 use raftduck_wire::http::{SqlRequest, media};
-use tokio::task::JoinSet;
 use tokio::time::sleep;
 
+use super::dataset::{Dataset, queries_in};
 use super::{CompareOptions, Target, median, usage, with_comment};
 
-/// The rows in one request, and the number of concurrent requests.
+/// The rows in one request.
 const BATCH_ROWS: i64 = 100_000;
-const MAX_REQUESTS: usize = 4;
 /// The time limit of one query.
-const QUERY_TIMEOUT: Duration = Duration::from_secs(600);
+pub(crate) const QUERY_TIMEOUT: Duration = Duration::from_secs(600);
 /// The relative difference up to which floating-point numbers count as equal, since their sums depend on the order.
 const RELATIVE_TOLERANCE: f64 = 1e-9;
 /// The workers are idle after [`IDLE_SECONDS`] in each of which they used less than [`IDLE_CPU_SECONDS`] of CPU time.
@@ -33,18 +28,6 @@ const RELATIVE_TOLERANCE: f64 = 1e-9;
 const IDLE_SECONDS: u32 = 3;
 const IDLE_CPU_SECONDS: f64 = 0.5;
 const MAX_WAIT_SECONDS: u32 = 120;
-
-/// The folder's files with this extension: each file's name without it, and its path.
-fn files_with_extension(folder: &Path, extension: &str) -> anyhow::Result<Vec<(String, PathBuf)>> {
-    let entries = std::fs::read_dir(folder).with_context(|| format!("reading {}", folder.display()))?;
-    let paths = entries.map(|entry| Ok(entry?.path())).collect::<io::Result<Vec<_>>>()?;
-    let wanted = paths.into_iter().filter(|path| path.extension().is_some_and(|end| end == extension));
-    let mut files: Vec<_> =
-        wanted.filter_map(|path| Some((path.file_stem()?.to_str()?.to_owned(), path.clone()))).collect();
-    files.sort();
-    ensure!(!files.is_empty(), "{} has no file that ends with .{extension}", folder.display());
-    Ok(files)
-}
 
 /// Loads the rows into both, runs each query on both in turns, and prints the times side by side.
 pub async fn run(
@@ -58,24 +41,14 @@ pub async fn run(
     let memory = target.worker_memory * u64::from(workers);
     let plain = PlainDuckDb::open_file(&target.folder.join("one.duckdb"), Durability::OwnLog, memory, threads)?;
     print_line!("{workers} workers and one DuckDB on the same {threads} cores");
-    let mut tables = Vec::new();
-    for (name, path) in files_with_extension(&options.folder, "parquet")? {
-        let (table, key) =
-            name.split_once('.').map_or((name.as_str(), None), |(table, key)| (table, Some(key.to_owned())));
-        let path = path.to_string_lossy().replace('\'', "''");
-        plain.execute(&format!("CREATE TABLE {} AS FROM '{path}'", quote(table)))?;
-        tables.push((table.to_owned(), key));
-    }
-    plain.execute("CHECKPOINT")?;
-    Comparison { options, tables, client, plain }.run(target, kill_worker).await
+    let dataset = Dataset::read(plain, &options.folder)?;
+    Comparison { options, dataset, client }.run(target, kill_worker).await
 }
 
 struct Comparison<'a> {
     options: &'a CompareOptions,
-    /// Each table's name, with its partition key if it has one.
-    tables: Vec<(String, Option<String>)>,
+    dataset: Dataset,
     client: Client,
-    plain: PlainDuckDb,
 }
 
 impl Comparison<'_> {
@@ -85,7 +58,7 @@ impl Comparison<'_> {
         mut kill_worker: impl AsyncFnMut() -> anyhow::Result<()>,
     ) -> anyhow::Result<()> {
         let began = Instant::now();
-        let rows = self.load().await?;
+        let rows = self.dataset.load(&self.client, BATCH_ROWS, &self.options.replicated).await?;
         print_line!("{rows} rows loaded in {:.1} s\n", began.elapsed().as_secs_f64());
         wait_until_idle(target).await;
 
@@ -94,7 +67,7 @@ impl Comparison<'_> {
         head.extend(clickhouse.as_ref().map(|_| "ClickHouse"));
         let (mut table, mut reasons) = (new_table(head), BTreeMap::new());
         let (mut cluster, mut single, mut wrong) = (Duration::ZERO, Duration::ZERO, 0);
-        let queries = self.queries()?;
+        let queries = queries_in(&self.options.folder, &self.options.queries)?;
         for (place, (name, sql)) in queries.iter().enumerate() {
             if self.options.kill && place == queries.len() / 2 {
                 kill_worker().await?;
@@ -134,73 +107,16 @@ impl Comparison<'_> {
         Ok(())
     }
 
-    /// Copies the rows from the single DuckDB to the cluster.
-    async fn load(&self) -> anyhow::Result<u64> {
-        let mut loaded = 0;
-        for (name, key) in &self.tables {
-            self.create(name, key.as_deref()).await?;
-            let (mut from, mut sending) = (0, JoinSet::new());
-            loop {
-                let to = from + BATCH_ROWS;
-                let batches = self
-                    .plain
-                    .query(&format!("SELECT * FROM {} WHERE rowid >= {from} AND rowid < {to}", quote(name)))?;
-                let schema = batches.first().context("an answer without columns")?.schema();
-                let batch = concat_batches(&schema, &batches)?;
-                if batch.num_rows() == 0 {
-                    break;
-                }
-                loaded += batch.num_rows() as u64;
-                let rows = Rows { body: raftduck_terminal::encode_ipc(&batch)?, content_type: media::ARROW };
-                let (client, table) = (self.client.clone(), name.clone());
-                sending.spawn(async move { client.insert(&table, &rows, &RowsOptions::default()).await });
-                while sending.len() >= MAX_REQUESTS {
-                    sending.join_next().await.transpose()?.transpose()?;
-                }
-                from = to;
-            }
-            while let Some(sent) = sending.join_next().await {
-                sent??;
-            }
-        }
-        Ok(loaded)
-    }
-
-    /// Creates a table in the cluster with the columns that it has in the single DuckDB.
-    async fn create(&self, name: &str, key: Option<&str>) -> anyhow::Result<()> {
-        let sql = format!("SELECT sql FROM duckdb_tables() WHERE table_name = '{}'", name.replace('\'', "''"));
-        let made = TextTable::from_batches(&self.plain.query(&sql)?)?.rows.pop().and_then(|mut row| row.pop());
-        let made = made.with_context(|| format!("DuckDB has no table {name}"))?;
-        let by = match key {
-            _ if self.options.replicated.iter().any(|table| table == name) => " WITH (replicated)".to_owned(),
-            Some(key) => format!(" PARTITIONED BY ({})", quote(key)),
-            None => String::new(),
-        };
-        self.client.ddl(&format!("{}{by}", made.trim_end_matches(';'))).await?;
-        Ok(())
-    }
-
-    fn queries(&self) -> anyhow::Result<Vec<(String, String)>> {
-        let mut queries = Vec::new();
-        for (name, path) in files_with_extension(&self.options.folder, "sql")? {
-            if self.options.queries.is_empty() || self.options.queries.contains(&name) {
-                let text = std::fs::read_to_string(&path).with_context(|| format!("reading {}", path.display()))?;
-                queries.push((name, text.trim().trim_end_matches(';').to_owned()));
-            }
-        }
-        Ok(queries)
-    }
-
     /// Runs a query on both in turns.
     async fn ask(&self, sql: &str) -> anyhow::Result<QueryComparison> {
         let (mut cluster, mut single, mut outcome) = (Vec::new(), Vec::new(), Ok(()));
         for time in 0..self.options.runs {
             let statement = with_comment(sql, time);
             let began = Instant::now();
-            let answer = self.answer(&statement).await;
+            let answer = answer(&self.client, &statement).await;
             cluster.push(began.elapsed());
             let began = Instant::now();
-            let expected = self.plain.query(sql)?;
+            let expected = self.dataset.plain.query(sql)?;
             single.push(began.elapsed());
             let compared = match answer {
                 Ok(answer) if have_equal_rows(&answer, &expected)? => Ok(()),
@@ -212,21 +128,21 @@ impl Comparison<'_> {
         Ok(QueryComparison { cluster: median(cluster), single: median(single), outcome })
     }
 
-    async fn answer(&self, sql: &str) -> anyhow::Result<Vec<RecordBatch>> {
-        let timeout_ms = u64::try_from(QUERY_TIMEOUT.as_millis()).ok();
-        let answer = self.client.bytes(&SqlRequest { timeout_ms, ..SqlRequest::new(sql) }, media::ARROW).await?;
-        let batches = StreamReader::try_new(answer.as_ref(), None).and_then(Iterator::collect);
-        batches.context("the answer's stream is cut off")
-    }
-
     /// The reasons why the stores did not execute more of a query themselves.
     async fn reasons(&self, sql: &str) -> anyhow::Result<Vec<String>> {
-        let plan = self.answer(&format!("EXPLAIN {sql}")).await.unwrap_or_default();
+        let plan = answer(&self.client, &format!("EXPLAIN {sql}")).await.unwrap_or_default();
         let lines = TextTable::from_batches(&plan)?.rows.into_iter().flatten();
         Ok(lines
             .filter_map(|line| Some(line.trim().strip_prefix("not by the stores together: ")?.to_owned()))
             .collect())
     }
+}
+
+pub(crate) async fn answer(client: &Client, sql: &str) -> anyhow::Result<Vec<RecordBatch>> {
+    let timeout_ms = u64::try_from(QUERY_TIMEOUT.as_millis()).ok();
+    let answer = client.bytes(&SqlRequest { timeout_ms, ..SqlRequest::new(sql) }, media::ARROW).await?;
+    let batches = StreamReader::try_new(answer.as_ref(), None).and_then(Iterator::collect);
+    batches.context("the answer's stream is cut off")
 }
 
 /// Waits until the workers have written their rows to disk, as the single DuckDB has: until their processes have used
@@ -253,7 +169,7 @@ struct QueryComparison {
 }
 
 /// Whether two answers have the same rows, in any order.
-fn have_equal_rows(answer: &[RecordBatch], expected: &[RecordBatch]) -> anyhow::Result<bool> {
+pub(crate) fn have_equal_rows(answer: &[RecordBatch], expected: &[RecordBatch]) -> anyhow::Result<bool> {
     let (cluster, single) = (sorted_rows(answer)?, sorted_rows(expected)?);
     Ok(cluster.len() == single.len() && cluster.iter().zip(&single).all(|(cluster, single)| cluster.equals(single)))
 }

@@ -17,6 +17,7 @@ mod changes;
 mod chart;
 mod compare;
 mod data;
+mod dataset;
 mod exchange;
 mod ingest;
 mod load;
@@ -24,13 +25,16 @@ pub mod measurement;
 mod mixed;
 mod options;
 mod query;
+mod quota;
 mod raft;
+mod scale;
 mod small;
 mod usage;
 
 pub use compare::run as compare;
 pub use options::{BenchOptions, CompareOptions, RaftOptions};
 pub use raft::run as raft;
+pub use scale::{Scale, ScaleOptions};
 
 /// An empty cluster that runs on this machine.
 pub struct Target {

@@ -77,6 +77,9 @@ pub struct Limits {
     /// The size in bytes from which on stores exchange the rows of a table, if that lets them run a query. They send
     /// this process all rows of smaller ones.
     pub min_exchange_bytes: u64,
+    /// The size in bytes of the columns that a query reads, from which on it is spread over all replicas. The default
+    /// depends on whether the workers have machines of their own.
+    pub min_spread_bytes: Option<u64>,
     /// How long a dropped table can be brought back.
     pub keep_dropped: Duration,
 }
@@ -95,6 +98,7 @@ impl Default for Limits {
             drain_time: Duration::from_secs(50),
             // An exchange starts a process on each store, which takes as long as sending a few MiB.
             min_exchange_bytes: 32 << 20,
+            min_spread_bytes: None,
             keep_dropped: Duration::from_secs(60 * 60),
         }
     }

@@ -169,6 +169,10 @@ impl Meter {
         counted.read = Some((rows_before.saturating_add(rows), bytes_before.saturating_add(bytes)));
     }
 
+    pub(crate) fn rows_read(&self) -> u64 {
+        self.counted.lock().read.map_or(0, |(rows, _)| rows)
+    }
+
     /// Adds to the size of the rows that stores have sent.
     pub(crate) fn received(&self, bytes: u64) {
         self.counted.lock().from_stores += bytes;

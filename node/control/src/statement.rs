@@ -103,6 +103,7 @@ pub(crate) struct Statements {
     defaults: cache::Cache<defaults::EvaluatedTable>,
     store_answers: cache::Cache<remote::CachedAnswer>,
     sizes: size::TableSizes,
+    history: Arc<select::history::History>,
     sequences: sequences::Sequences,
     /// Created by the first statement that needs a process, because the gateway's memory is known by then.
     process_turns: OnceLock<FairQueue>,
@@ -140,6 +141,7 @@ impl Default for Statements {
             defaults: cache::Cache::new(DEFAULTS_BYTES),
             store_answers: cache::Cache::new(STORE_ANSWERS_BYTES),
             sizes: size::TableSizes::default(),
+            history: Arc::default(),
             process_turns: OnceLock::new(),
             caller_limits: CallerLimits::default(),
             process_pool: process_pool::ProcessPool::default(),
@@ -281,7 +283,7 @@ impl Execution<'_> {
                 let text = if explain.is_none() { self.select_next_values(text).await? } else { text };
                 let expanded = self.expand_pivots(&text).await?;
                 let query = expanded.text().unwrap_or(&text);
-                let answer = timeout_at(asked.deadline, self.select(self.view_for(query), query, explain)).await;
+                let answer = timeout_at(asked.deadline, self.select_for_client(query, explain)).await;
                 let answer = answer.unwrap_or_else(|_| Err(asked.timeout_error()));
                 let answer = answer.map_err(|error| error.map_offset(|offset| expanded.user_offset(offset)));
                 // Recorded here and not in `select`: a statement that writes what it selects counts only as a write.

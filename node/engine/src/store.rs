@@ -269,6 +269,11 @@ impl Store {
         (partitions.last_changes(tables, since.keys().copied()) == *since).then_some(applied)
     }
 
+    /// The last entry of each of these partitions that may have changed the tables.
+    pub fn last_changes(&self, tables: &[TableId], partitions: &[PartitionId]) -> BTreeMap<PartitionId, LogIndex> {
+        self.0.shared.partitions.last_changes(tables, partitions.iter().copied())
+    }
+
     /// Exports the partition's state, as of its last applied entry or later, to a folder of files. Entries are still
     /// applied during an export. Only one export runs at a time, and others wait. Dropping the future cancels the
     /// export.

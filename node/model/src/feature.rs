@@ -54,6 +54,8 @@ pub enum Feature {
     SessionSettings,
     /// Workers keep the query log.
     QueryLog,
+    /// Large queries are spread over all replicas.
+    SpreadQueries,
 }
 
 impl Feature {
@@ -75,6 +77,7 @@ impl Feature {
             | Self::EntrySpans
             | Self::Compaction
             | Self::SessionSettings
+            | Self::SpreadQueries
             | Self::QueryLog => 8,
         }
     }

@@ -216,6 +216,8 @@ pub struct Statement {
     pub timeout: Duration,
     /// Tables for which the answer also contains the last entry of each partition that changed them.
     pub watched: Vec<TableId>,
+    /// Whether a cached answer will do, whichever tables are watched.
+    pub accepts_cached: bool,
     /// Those entries from an earlier answer. If they are still the last ones, the new answer says so and has no rows.
     /// Empty if there was no earlier answer.
     pub unless_changed_since: BTreeMap<PartitionId, LogIndex>,

@@ -43,11 +43,11 @@ pub use params::{BindError, Param, Params};
 pub use pivot::{MissingPivotValues, unlisted};
 pub use plan::{
     Destination, Plan, PlanError, PlanLine, SemiJoin, Shipment, StorePartitions, all_read_replicated, explain, plan,
-    unsplit_reason,
+    spread, unsplit_reason,
 };
 pub use reduce::{
-    AGGREGATES, Cut, Describe, EarlySubqueries, EarlySubquery, MAX_EARLY_ROWS, SplitContext, cut, early_subqueries,
-    has_early_subqueries, is_by_row, keys, not_a_row_value,
+    AGGREGATES, Cut, Describe, Division, EarlySubqueries, EarlySubquery, MAX_EARLY_ROWS, SplitContext, cut,
+    early_subqueries, has_early_subqueries, is_by_row, keys, not_a_row_value,
 };
 pub use resolve::{Environment, Resolution, resolve, view_path};
 pub use tree::{Tree, TreeError};

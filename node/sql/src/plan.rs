@@ -11,8 +11,10 @@ use raftduck_model::table::{Column, Table};
 use crate::check::{Columns, StatementInfo};
 
 mod explain;
+mod spread;
 
 pub use explain::{PlanLine, explain, unsplit_reason};
+pub use spread::spread;
 
 /// The partitions of which a store has a replica that can answer queries now.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -76,6 +78,9 @@ pub enum Destination {
     /// To the stores that exchange rows for another shipment's query, which then reads only exchanged rows. The hash of
     /// this column selects the store. Without a column, every store gets all rows.
     Exchange { column: Option<usize> },
+    /// Nowhere: each store has all partitions, and reads these columns of a table as input for another shipment's query.
+    /// With a column, it reads only its share of the rows, as after an exchange.
+    InPlace { column: Option<usize> },
 }
 
 /// Rows that stores send.
@@ -115,6 +120,12 @@ impl Shipment {
             is_reduced: false,
             is_groups: false,
         }
+    }
+
+    /// The shipments of all rows of a statement's tables.
+    pub fn all(facts: &StatementInfo, catalog: &Meta) -> Result<Vec<Self>, PlanError> {
+        let table = |id| catalog.tables.get(id).ok_or(PlanError::TableGone);
+        facts.tables.iter().map(|(id, columns)| Ok(shipment(table(id)?, columns))).collect()
     }
 
     /// Whether a gateway keeps its rows for later statements, while their tables do not change.
@@ -189,8 +200,7 @@ pub fn plan(facts: &StatementInfo, catalog: &Meta, holdings: &[StorePartitions])
         }
         (None, _) => "no store holds every partition".to_owned(),
     };
-    let tables = facts.tables.iter().map(|(id, columns)| Ok(shipment(table(id)?, columns)));
-    let tables = tables.collect::<Result<_, PlanError>>()?;
+    let tables = Shipment::all(facts, catalog)?;
     Ok(Plan::Ship { tables, from, statement: None, reason, refused: Vec::new(), missing })
 }
 

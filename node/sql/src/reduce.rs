@@ -36,7 +36,7 @@ mod values;
 mod whole;
 
 pub use by_row::{is_by_row, not_a_row_value};
-pub use cut::{Cut, SplitContext, cut};
+pub use cut::{Cut, Division, SplitContext, cut};
 pub use early::{EarlySubqueries, EarlySubquery, MAX_EARLY_ROWS, early_subqueries, has_early_subqueries};
 pub use keys::keys;
 pub use merge::AGGREGATES;

@@ -1,8 +1,9 @@
 //! The subcommands of `raftduck bench`.
 
 use clap::{Args, Subcommand};
-use raftduck_bench::{BenchOptions, CompareOptions, RaftOptions};
+use raftduck_bench::{BenchOptions, CompareOptions, RaftOptions, ScaleOptions};
 
+use super::{ByteSize, LOCAL_TOKEN};
 use super::{LocalOptions, ServerOptions};
 
 /// The benchmarks.
@@ -26,8 +27,30 @@ pub(crate) enum BenchCommand {
     Raft(On<RaftOptions, ServerOptions>),
     /// Your own tables and queries, compared with one DuckDB with the same rows and as much memory as the workers.
     Compare(On<CompareOptions>),
-    /// All of them but `changes`, `raft` and `compare` in one run.
+    /// How much faster queries get with more workers, in CPU time and in wall time with a CPU quota for each process.
+    Scale(On<ScaleOptions, ScaleClusters>),
+    /// All of them but `changes`, `raft`, `scale` and `compare` in one run.
     All(On<BenchOptions>),
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct ScaleClusters {
+    /// The gateway's port. The workers have the ports after it.
+    #[arg(long, env = "RAFTDUCK_BASE_PORT", default_value_t = 8080, value_parser = clap::value_parser!(u16).range(1..))]
+    base_port: u16,
+    /// Memory for all processes of a cluster together [default: half of the machine's].
+    #[arg(long, env = "RAFTDUCK_MEMORY", value_name = "BYTES")]
+    pub memory: Option<ByteSize>,
+    /// Spreads a query over all workers if it reads this much.
+    #[arg(long, env = "RAFTDUCK_SPREAD_FROM", default_value = "8MiB", value_name = "BYTES")]
+    spread_from: ByteSize,
+}
+
+impl ScaleClusters {
+    pub(crate) fn with(&self, workers: u16) -> LocalOptions {
+        let Self { base_port, memory, spread_from } = *self;
+        LocalOptions { workers, base_port, token: LOCAL_TOKEN.to_owned(), memory, spread_from: Some(spread_from) }
+    }
 }
 
 // A benchmark's options, and those of the cluster that it runs on.

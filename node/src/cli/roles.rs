@@ -195,6 +195,9 @@ pub(crate) struct ControlOptions {
     /// Lets backups and restores use any directory of this machine, besides the named locations.
     #[arg(long, env = "RAFTDUCK_BACKUP_ANYWHERE", help_heading = "Object storage")]
     pub backup_anywhere: bool,
+    /// Spreads a query over all replicas if it reads this much [default: 8MiB; never if all workers are on one host].
+    #[arg(long, env = "RAFTDUCK_SPREAD_FROM", value_name = "BYTES", help_heading = "Resources")]
+    pub spread_from: Option<ByteSize>,
     /// The size of a table from which on stores exchange its rows, for tests with small tables.
     #[arg(long, env = "RAFTDUCK_EXCHANGE_FROM", value_name = "BYTES", hide = true)]
     pub exchange_from: Option<ByteSize>,
@@ -247,6 +250,7 @@ impl ControlOptions {
                 bodies_bytes: limits.bodies_bytes.min(bodies),
                 busy_wait,
                 keep_dropped: self.keep_dropped.0,
+                min_spread_bytes: self.spread_from.map(|bytes| bytes.0),
                 min_exchange_bytes: self.exchange_from.map_or(limits.min_exchange_bytes, |bytes| bytes.0),
                 ..limits
             },

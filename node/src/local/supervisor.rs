@@ -57,6 +57,8 @@ pub(crate) struct ClusterPlan {
     pub log_level: String,
     /// Whether the workers cache answers, which is their default.
     pub caches_answers: bool,
+    /// The gateway's `--spread-from`.
+    pub spread_from: Option<u64>,
     /// Further options of the gateway.
     pub gateway_flags: Vec<String>,
 }
@@ -192,6 +194,7 @@ impl LocalCluster {
         command.args(self.plan.flight_port.map(|port| format!("--flight-listen=127.0.0.1:{port}")));
         command.arg("--exports").arg(self.plan.data_folder.exports());
         command.arg("--backup-anywhere").args(&self.plan.gateway_flags);
+        command.args(self.plan.spread_from.map(|bytes| format!("--spread-from={bytes}")));
         command.arg("--spill-folder").arg(&self.plan.data_folder.path);
         self.spawn(CONTROL.to_owned(), command)
     }

@@ -1,5 +1,7 @@
 //! With more workers than replicas, no store has all rows, and several stores answer a query together.
 
+mod spread;
+
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
@@ -70,6 +72,21 @@ fn queries_with_results() -> Vec<(&'static str, Value, &'static str)> {
         ("SELECT celsius FROM readings WHERE id = 7", json!([[2.0]]), "Local: "),
         ("SELECT r.id, note FROM readings r JOIN notes n ON r.id = n.id WHERE n.id = '6'", json!([[6, "seen"]]), "Local: "),
     ]
+}
+
+async fn load(client: &Client) -> Result<()> {
+    // No size is known before the first checkpoint, and then the older table is sent to the stores.
+    client.ddl("CREATE TABLE devices (id BIGINT, name VARCHAR) PARTITIONED BY (id)").await?;
+    client.ddl("CREATE TABLE notes (id INTEGER, note VARCHAR) PARTITIONED BY (id)").await?;
+    client.ddl("CREATE TABLE readings (id BIGINT, device INTEGER, celsius DOUBLE) PARTITIONED BY (id)").await?;
+    for insert in [
+        format!("INSERT INTO readings SELECT i, i % {DEVICES}, i % 5 FROM range({READINGS}) r(i)"),
+        format!("INSERT INTO devices SELECT i, 'device ' || i FROM range({DEVICES}) r(i)"),
+        format!("INSERT INTO notes SELECT i, 'seen' FROM range({}) r(i)", READINGS / 3),
+    ] {
+        client.insert_sql(&SqlRequest::new(insert), None).await?;
+    }
+    Ok(())
 }
 
 async fn check_results(client: &Client) -> Result<()> {
@@ -264,17 +281,7 @@ async fn five_workers_answer_as_one_also_when_one_is_gone() -> Result<()> {
     let control_flags = &["--exchange-from=0B"];
     let config = ClusterConfig { workers: 5, control_flags, ..ClusterConfig::default() };
     let (mut cluster, client) = Cluster::start_with(config).await?.with_client()?;
-    // No size is known before the first checkpoint, and then the older table is sent to the stores.
-    client.ddl("CREATE TABLE devices (id BIGINT, name VARCHAR) PARTITIONED BY (id)").await?;
-    client.ddl("CREATE TABLE notes (id INTEGER, note VARCHAR) PARTITIONED BY (id)").await?;
-    client.ddl("CREATE TABLE readings (id BIGINT, device INTEGER, celsius DOUBLE) PARTITIONED BY (id)").await?;
-    for insert in [
-        format!("INSERT INTO readings SELECT i, i % {DEVICES}, i % 5 FROM range({READINGS}) r(i)"),
-        format!("INSERT INTO devices SELECT i, 'device ' || i FROM range({DEVICES}) r(i)"),
-        format!("INSERT INTO notes SELECT i, 'seen' FROM range({}) r(i)", READINGS / 3),
-    ] {
-        client.insert_sql(&SqlRequest::new(insert), None).await?;
-    }
+    load(&client).await?;
     check_results(&client).await?;
     check_explain_analyze(&client).await?;
     check_late_error(&client).await?;

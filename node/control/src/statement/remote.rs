@@ -45,6 +45,8 @@ pub(super) struct StoreQuery<'a> {
     pub in_any_order: bool,
     /// The store says when these tables last changed, because its answer will be cached.
     pub watched: &'a [TableId],
+    /// Whether the store may answer from its own cache, whichever tables are watched.
+    pub accepts_cached: bool,
     /// The store's earlier answer to the query, if it is cached. If it is still valid, the store sends no rows.
     pub cached: Option<&'a CachedAnswer>,
     pub max_rows: Option<u64>,
@@ -78,6 +80,8 @@ pub(super) enum StoreRefusal {
     Behind { store: StoreId, partition: PartitionId },
     /// The tables that stores would be given along with a query are larger than estimated, and exceed a message.
     TooMuchGiven,
+    /// The stores of a spread query send more rows than the gateway should merge.
+    TooMuchGathered,
     /// The query would fail on every store.
     Final(StatementError),
 }
@@ -196,6 +200,7 @@ async fn call(work: Execution<'_>, query: StoreQuery<'_>, began: Instant) -> Res
         kept: Vec::new(),
         in_any_order: query.in_any_order,
         watched,
+        accepts_cached: query.accepts_cached && !is_explained,
         unless: cached.map(|cached| cached.changed.clone()).unwrap_or_default(),
         checked_by: raftduck_engine::build().into(),
         caller: asked.call.caller.number().unwrap_or_default(),

@@ -9,9 +9,9 @@ use arrow::array::RecordBatch;
 use futures::future::join_all;
 use raftduck_engine::Scratch;
 use raftduck_model::meta::Meta;
-use raftduck_model::{Feature, PartitionId, TableId};
+use raftduck_model::{Feature, PartitionId, StoreId, TableId};
 use raftduck_sql::token::without_comments;
-use raftduck_sql::{Explain, Plan, Shipment, SplitContext, all_read_replicated, plan};
+use raftduck_sql::{Division, Explain, Plan, Shipment, SplitContext, all_read_replicated};
 use raftduck_wire::http::Partial;
 use tokio::time::Instant;
 
@@ -19,7 +19,7 @@ use super::names::with_named_tables;
 use super::prepare::{Names, Query};
 use super::remote::size::{self, MAX_AGE};
 use super::remote::{Holdings, Permission, QuarantineHandle, StoreRefusal};
-use super::ship::{self, Reduction, ShippedStatement};
+use super::ship::{self, Reduction, ShippedStatement, Spread};
 use super::{Execution, StatementError, StatementRequest, hidden_columns, system_tables};
 use crate::answer::{Answer, Coverage};
 use crate::meter::Stage;
@@ -28,10 +28,16 @@ use crate::view::ClusterView;
 mod attempts;
 pub(super) mod early;
 mod explain;
+pub(super) mod history;
 mod pushdown;
+mod spread;
 
 use attempts::{Attempts, Means};
 use pushdown::Pushdown;
+use spread::Spreading;
+
+/// Stores that have all partitions divide rows by a column without moving them, so that pays from this size on.
+const MIN_IN_PLACE_BYTES: u64 = 1 << 20;
 
 impl Execution<'_> {
     /// Runs a query on the cluster as `view` describes it.
@@ -41,7 +47,16 @@ impl Execution<'_> {
         text: &str,
         explain: Option<Explain>,
     ) -> Result<Answer, StatementError> {
-        self.select_as(view, text, explain, Names::Written(self.search_path())).await
+        self.select_as(view, text, explain, Names::Written(self.search_path()), false).await
+    }
+
+    /// The same for a query whose rows go to the client. If it is large, all replicas work on it.
+    pub(super) async fn select_for_client(
+        self,
+        text: &str,
+        explain: Option<Explain>,
+    ) -> Result<Answer, StatementError> {
+        self.select_as(self.view_for(text), text, explain, Names::Written(self.search_path()), true).await
     }
 
     async fn select_as(
@@ -50,6 +65,7 @@ impl Execution<'_> {
         text: &str,
         explain: Option<Explain>,
         names: Names,
+        may_spread: bool,
     ) -> Result<Answer, StatementError> {
         let Self { statements, asked, .. } = self;
         let quarantine = QuarantineHandle::new(statements.quarantine.clone(), asked.digest());
@@ -73,34 +89,46 @@ impl Execution<'_> {
             Permission::Anywhere => self.with_early_results(&view, &query, holdings.list(), explain).await,
             _ => None,
         };
-        if explain == Some(Explain::Plan) {
-            let query = known.as_ref().unwrap_or(&query);
-            let plan = plan(&query.facts, &view.meta, holdings.list())?;
-            let plan = self.reduced(query, &view.meta, plan, Means::default()).await?;
-            meter.plan("explain");
-            return Ok(Answer::of(explain::planned(&query.early, &plan)?, coverage(&view), asked.max_rows));
-        }
+        let mut spreading = Spreading::new(self, &view.meta, &query, may_spread, explain.is_some());
         let mut attempts = Attempts::new(self, holdings);
         loop {
-            let is_quarantined = quarantine.permission(Instant::now()) != Permission::Anywhere;
+            let is_quarantined =
+                explain != Some(Explain::Plan) && quarantine.permission(Instant::now()) != Permission::Anywhere;
             if is_quarantined {
                 query.facts.process = Some("a store ended while it ran the statement".to_owned());
                 known = None;
             }
             let query = known.as_ref().unwrap_or(&query);
-            let plan = attempts.plan(&view, query, is_quarantined).await?;
+            let spread = if is_quarantined { None } else { spreading.plan(&view, query, attempts.holdings()).await };
+            let (plan, spread) = match spread {
+                Some((plan, spread)) => (plan, Some(spread)),
+                None => (attempts.plan(&view, query, is_quarantined).await?, None),
+            };
+            if explain == Some(Explain::Plan) {
+                meter.plan("explain");
+                let lines = explain::planned(&query.early, &plan, spreading.obstacle)?;
+                return Ok(Answer::of(lines, coverage(&view), asked.max_rows));
+            }
             meter.enter(Stage::Run);
             if explain.is_some() {
                 meter.trace();
             }
-            match self.run_plan(&view, query, &plan, &quarantine).await {
+            match self.run_plan(&view, query, &plan, spread.as_ref(), &quarantine).await {
                 Ok(answer) => {
-                    attempts.remember_reduction_error(&view, query, &plan);
+                    if spread.is_none() {
+                        attempts.remember_reduction_error(&view, query, &plan);
+                    }
+                    let answer = spreading.observe(answer);
                     meter.plan(plan_name(&plan));
                     return match explain {
-                        Some(_) => explain::analyzed(asked, &query.early, &plan, answer).await,
+                        Some(_) => explain::analyzed(asked, &query.early, &plan, spreading.obstacle, answer).await,
                         None => Ok(answer),
                     };
+                }
+                Err(refusal) if spread.is_some() => {
+                    if let Some(refusal) = spreading.handle_refusal(refusal) {
+                        attempts.handle_refusal(refusal, &plan, &quarantine, is_quarantined)?;
+                    }
                 }
                 // The statement may fail only with the results of its subqueries in it.
                 Err(StoreRefusal::Final(StatementError::Statement { .. })) if known.is_some() => known = None,
@@ -124,6 +152,7 @@ impl Execution<'_> {
         view: &ClusterView,
         query: &Query,
         plan: &Plan,
+        spread: Option<&Spread>,
         quarantine: &QuarantineHandle,
     ) -> Result<Answer, StoreRefusal> {
         let (asked, version) = (self.asked, view.meta.catalog_version);
@@ -133,7 +162,7 @@ impl Execution<'_> {
                 Ok(Answer::of(rows, coverage(view), asked.max_rows))
             }
             Plan::Process(_) => {
-                let shipped = ShippedStatement { sql: &query.sql, tables: &[], version, from: &[], quarantine };
+                let shipped = ShippedStatement { sql: &query.sql, tables: &[], version, from: &[], quarantine, spread };
                 self.ship(shipped, coverage(view)).await
             }
             Plan::Local { store, partitions, tables, missing } => {
@@ -151,7 +180,7 @@ impl Execution<'_> {
                 asked.call.meter.partitions(from.iter().flat_map(|(_, held)| held).collect::<BTreeSet<_>>().len());
                 let coverage = self.permitted(view, missing)?;
                 let sql = statement.as_deref().unwrap_or(&query.sql);
-                self.ship(ShippedStatement { sql, tables, version, from, quarantine }, coverage).await
+                self.ship(ShippedStatement { sql, tables, version, from, quarantine, spread }, coverage).await
             }
         }
     }
@@ -184,38 +213,8 @@ impl Execution<'_> {
         if system_tables::are_read(&query.facts) {
             return Ok(plan);
         }
-        let Plan::Ship { mut tables, from, reason, missing, .. } = plan else { return Ok(plan) };
-        let (version, everywhere) = (catalog.catalog_version, all_read_replicated(&from));
-        let (reductions, key, max_rows) = (&self.statements.reductions, self.reduction_key(query), self.asked.max_rows);
-        let known =
-            reductions.get(&key, version).filter(|known| means == Means::default() && known.everywhere == everywhere);
-        let reduction = match known.filter(|reduction| Instant::now() < reduction.valid_until) {
-            Some(reduction) => reduction,
-            None => {
-                let may_exchange = means.exchange && from.len() > 1;
-                let (bytes, valid_until) = self.sizes_of(&tables, everywhere, may_exchange).await;
-                let min_exchange_bytes = may_exchange.then_some(self.control.limits.min_exchange_bytes);
-                tables.sort_by_key(|shipment| bytes.get(&shipment.table.id).copied().unwrap_or(u64::MAX));
-                let (sql, catalog) = (query.sql.clone(), catalog.clone());
-                let reduce = move |scratch: &Scratch| {
-                    let can_broadcast = means.give && catalog.has(Feature::BroadcastTables);
-                    let known = SplitContext {
-                        catalog: &catalog,
-                        bytes: &bytes,
-                        can_broadcast,
-                        can_broadcast_groups: means.give_groups,
-                        everywhere,
-                        min_exchange_bytes,
-                    };
-                    ship::reduce(scratch, &sql, tables, &known, max_rows)
-                };
-                let reduction = Arc::new(Reduction { valid_until, ..self.scratch(reduce).await?? });
-                if Instant::now() < valid_until && means.exchange && (means.give_groups || is_for_all(self.asked)) {
-                    reductions.put(&key, version, reduction.clone());
-                }
-                reduction
-            }
-        };
+        let Plan::Ship { tables, from, reason, missing, .. } = plan else { return Ok(plan) };
+        let reduction = self.reduction(query, catalog, tables, &from, means).await?;
         let has_turn = self.statements.pushdowns.available_permits() > 0;
         if reduction.is_by_store && query.facts.process.is_none() && catalog.has(Feature::TypedAnswers) && has_turn {
             let tables = query.facts.tables.keys().filter_map(|table| catalog.tables.get(table)).cloned().collect();
@@ -225,9 +224,52 @@ impl Execution<'_> {
         Ok(Plan::Ship { tables, from, statement, reason, refused, missing })
     }
 
+    /// Splits a query for the stores in `from`, which would otherwise send `tables`.
+    async fn reduction(
+        self,
+        query: &Query,
+        catalog: &Arc<Meta>,
+        mut tables: Vec<Shipment>,
+        from: &[(StoreId, Vec<PartitionId>)],
+        means: Means,
+    ) -> Result<Arc<Reduction>, StatementError> {
+        let (version, everywhere, division) = (catalog.catalog_version, all_read_replicated(from), means.division);
+        let (reductions, key) = (&self.statements.reductions, self.reduction_key(query, division));
+        if means == (Means { division, ..Means::default() })
+            && let Some(known) = reductions.get(&key, version)
+            && known.everywhere == everywhere
+            && Instant::now() < known.valid_until
+        {
+            return Ok(known);
+        }
+        let may_exchange = means.exchange && from.len() > 1;
+        let (bytes, valid_until) = self.sizes_of(&tables, everywhere, may_exchange).await;
+        let least = self.control.limits.min_exchange_bytes;
+        let least = if division.in_place { least.min(MIN_IN_PLACE_BYTES) } else { least };
+        tables.sort_by_key(|shipment| bytes.get(&shipment.table.id).copied().unwrap_or(u64::MAX));
+        let (sql, catalog, max_rows) = (query.sql.clone(), catalog.clone(), self.asked.max_rows);
+        let reduce = move |scratch: &Scratch| {
+            let known = SplitContext {
+                catalog: &catalog,
+                bytes: &bytes,
+                can_broadcast: means.give && catalog.has(Feature::BroadcastTables),
+                can_broadcast_groups: means.give_groups,
+                everywhere,
+                min_exchange_bytes: may_exchange.then_some(least),
+                division,
+            };
+            ship::reduce(scratch, &sql, tables, &known, max_rows)
+        };
+        let reduction = Arc::new(Reduction { valid_until, ..self.scratch(reduce).await?? });
+        if Instant::now() < valid_until && means.exchange && (means.give_groups || is_for_all(self.asked)) {
+            reductions.put(&key, version, reduction.clone());
+        }
+        Ok(reduction)
+    }
+
     /// The cache key of a query's reduction. It includes the row limit, because stores send fewer rows for a lower one.
-    fn reduction_key(self, query: &Query) -> String {
-        format!("{:?} {}", self.asked.max_rows, without_comments(&query.sql))
+    fn reduction_key(self, query: &Query, division: Division) -> String {
+        format!("{division:?} {:?} {}", self.asked.max_rows, without_comments(&query.sql))
     }
 
     /// The known sizes of tables in bytes, and until when they are valid. With `everywhere`, the sizes of replicated

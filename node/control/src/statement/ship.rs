@@ -5,13 +5,13 @@ use std::collections::hash_map::Entry;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures::StreamExt;
 use futures::stream::{self, FuturesUnordered};
+use futures::{FutureExt, StreamExt};
 use raftduck_engine::resources::{engine_threads, query_processes};
 use raftduck_engine::{FairQueue, ProcessAnswer, ProcessError, ProcessLimits, QueryProcess, QueuePermit, Scratch};
 use raftduck_model::{Column, PartitionId, StoreId, Table};
 use raftduck_sql::token::shape;
-use raftduck_sql::{Cut, Destination, Shipment, SplitContext, Tree, cut, unsplit_reason};
+use raftduck_sql::{Cut, Destination, Shipment, SplitContext, StorePartitions, Tree, cut, unsplit_reason};
 use raftduck_wire::proto::store::GivenTable;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout_at};
@@ -26,6 +26,9 @@ use crate::scratch::ScratchError;
 
 mod answer_cache;
 mod exchange;
+mod fragment;
+mod hedge;
+mod in_place;
 pub(super) mod local;
 pub(super) mod process_pool;
 mod slow_reader;
@@ -51,6 +54,19 @@ pub(super) struct ShippedStatement<'a> {
     /// The stores that send the rows, and for which partitions.
     pub from: &'a [(StoreId, Vec<PartitionId>)],
     pub quarantine: &'a QuarantineHandle,
+    pub spread: Option<&'a Spread>,
+}
+
+/// The terms on which a statement is spread over all replicas.
+pub(super) struct Spread {
+    /// The stores that may be asked in place of a slow one.
+    pub stores: Vec<StorePartitions>,
+    /// Whether each of them has all partitions.
+    pub in_place: bool,
+    /// Whether the statement can also run without a query process. It then does not wait for one.
+    pub is_optional: bool,
+    /// The most bytes that the stores may send to that process.
+    pub max_bytes: u64,
 }
 
 impl Execution<'_> {
@@ -58,7 +74,12 @@ impl Execution<'_> {
     /// process may already have rows of others, so the caller has to begin again with a new process.
     pub(super) async fn ship(self, shipped: ShippedStatement<'_>, coverage: Coverage) -> Result<Answer, StoreRefusal> {
         self.try_plans(shipped.tables, shipped.version).await?;
-        let LeasedProcess { mut process, turn, limits } = self.spawn(shipped.sql).await?;
+        let turn = if shipped.spread.is_some_and(|spread| spread.is_optional) {
+            self.turns().take(self.asked.call.caller.number()).now_or_never().flatten().ok_or(StatementError::Busy)?
+        } else {
+            self.wait_for_turn().await?
+        };
+        let LeasedProcess { mut process, turn, limits } = self.spawn_with(turn, shipped.sql).await?;
         let numbers =
             declare_tables(&mut process, shipped.tables).await.map_err(|error| self.asked.process_error(error))?;
         let transfer = Transfer {
@@ -69,11 +90,14 @@ impl Execution<'_> {
             first_starts: Default::default(),
             replicated: self.control.view().meta.everywhere.as_ref().map(|partition| partition.id),
             states: Default::default(),
+            gathered_bytes: Default::default(),
             exchanging: Mutex::default(),
         };
-        // Tables that stores exchange are sent together with the query that reads them.
-        let (exchanged, mut waiting): (Vec<_>, Vec<_>) =
-            shipped.tables.iter().partition(|sent| matches!(sent.destination, Destination::Exchange { .. }));
+        // Tables that stores exchange or read in place are handled together with the query that reads them.
+        let (exchanged, mut waiting): (Vec<_>, Vec<_>) = shipped
+            .tables
+            .iter()
+            .partition(|sent| matches!(sent.destination, Destination::Exchange { .. } | Destination::InPlace { .. }));
         // The finished tables. Those that stores are given along with queries for other tables have their rows here.
         let mut done: HashMap<&str, Option<GivenTable>> =
             exchanged.into_iter().map(|sent| (sent.table.name.as_str(), None)).collect();
@@ -83,12 +107,12 @@ impl Execution<'_> {
             let is_done = |name: &String| done.contains_key(name.as_str());
             let is_ready = |shipment: &&Shipment| {
                 let met = shipment.semi_joins.iter().map(|meeting| &meeting.table);
-                shipment.inputs.iter().chain(met).all(is_done)
+                transfer.inputs_of(shipment).into_iter().chain(met).all(is_done)
             };
             let (ready, others): (Vec<_>, Vec<_>) = waiting.into_iter().partition(is_ready);
             waiting = others;
             for shipment in ready {
-                let inputs = shipment.inputs.iter();
+                let inputs = transfer.inputs_of(shipment).into_iter();
                 let given: Vec<GivenTable> = inputs.filter_map(|name| done.get(name.as_str())?.clone()).collect();
                 let (name, transfer) = (shipment.table.name.as_str(), &transfer);
                 transfers
@@ -141,12 +165,20 @@ impl Execution<'_> {
         self.statements.process_turns.get_or_init(|| FairQueue::new(query_processes(self.control.memory_bytes), 1))
     }
 
-    async fn spawn(self, sql: &str) -> Result<LeasedProcess, StatementError> {
-        let Self { statements, control, asked } = self;
+    async fn wait_for_turn(self) -> Result<QueuePermit, StatementError> {
+        let asked = self.asked;
         asked.call.meter.enter(Stage::Queue);
         let turn = timeout_at(asked.deadline, self.turns().take(asked.call.caller.number())).await;
+        turn.ok().flatten().ok_or(StatementError::Busy)
+    }
+
+    async fn spawn(self, sql: &str) -> Result<LeasedProcess, StatementError> {
+        self.spawn_with(self.wait_for_turn().await?, sql).await
+    }
+
+    async fn spawn_with(self, turn: QueuePermit, sql: &str) -> Result<LeasedProcess, StatementError> {
+        let Self { statements, control, asked } = self;
         asked.call.meter.enter(Stage::Run);
-        let turn = turn.ok().flatten().ok_or(StatementError::Busy)?;
         let share = control.memory_bytes / query_processes(control.memory_bytes) as u64;
         let memory_bytes = asked.call.bounds.memory.map_or(share, |memory| memory.0.min(share));
         let limits = ProcessLimits {
@@ -220,6 +252,10 @@ pub(super) struct Reduction {
     pub everywhere: bool,
     /// See [`SplitContext::is_by_store`]. If stores may run the statement in full, the rest of this is not needed.
     pub is_by_store: bool,
+    /// See [`Cut::gathered_bytes`].
+    pub gathered_bytes: u64,
+    /// See [`Cut::can_divide`].
+    pub can_divide: bool,
     /// When the statement has to be reduced again, as its tables may have grown.
     pub valid_until: Instant,
 }
@@ -229,7 +265,16 @@ impl Reduction {
     pub(crate) fn none(tables: Vec<Shipment>, everywhere: bool, why: Option<String>) -> Self {
         let refused = why.into_iter().collect();
         let valid_until = Instant::now() + size::MAX_AGE;
-        Self { tables, statement: None, refused, everywhere, is_by_store: false, valid_until }
+        Self {
+            tables,
+            statement: None,
+            refused,
+            everywhere,
+            is_by_store: false,
+            gathered_bytes: 0,
+            can_divide: false,
+            valid_until,
+        }
     }
 }
 
@@ -276,7 +321,7 @@ pub(super) fn reduce(
     if let Some(error) = failed {
         return Err(error);
     }
-    let Some(Cut { steps, statement, refused }) = cut else {
+    let Some(Cut { steps, statement, refused, gathered_bytes, can_divide }) = cut else {
         let without_rows = |sent: Shipment| Shipment { query: Some(format!("{} LIMIT 0", select_all(&sent))), ..sent };
         if is_description {
             let tables = tables.into_iter().map(without_rows).collect();
@@ -290,7 +335,14 @@ pub(super) fn reduce(
         tables.push(Shipment { query: Some(text_of(scratch, &query, &mut texts)?), ..shipment });
     }
     let statement = Some(scratch.unparse(&statement.to_json())?);
-    Ok(Reduction { statement, refused, is_by_store, ..Reduction::none(tables, known.everywhere, None) })
+    Ok(Reduction {
+        statement,
+        refused,
+        is_by_store,
+        gathered_bytes,
+        can_divide,
+        ..Reduction::none(tables, known.everywhere, None)
+    })
 }
 
 /// A query's text. `texts` remembers it under the tree.

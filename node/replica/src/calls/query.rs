@@ -47,6 +47,7 @@ async fn start(member: &Member, mut request: QueryRequest) -> Result<QueryAnswer
         caller: request.caller,
         timeout: Duration::ZERO,
         watched: request.watched.into_iter().map(TableId).collect(),
+        accepts_cached: request.accepts_cached,
         unless_changed_since: request
             .unless
             .iter()

@@ -73,6 +73,10 @@ pub fn explain(plan: &Plan) -> Vec<PlanLine> {
                         Some(column) => format!("  exchanges {name} by {column}: {what}"),
                         None => format!("  exchanges {name}, of which every store gets all rows: {what}"),
                     },
+                    Destination::InPlace { column } => match column.and_then(|column| columns.get(column)) {
+                        Some(column) => format!("  each store reads its share by {column} of {name}: {what}"),
+                        None => format!("  each store reads all of {name}: {what}"),
+                    },
                     Destination::Process if is_itself => format!("  ships {what}"),
                     Destination::Process => format!("  ships {name}: {what}"),
                 };

@@ -6,6 +6,7 @@
 //! that the statement can need ([`remaining`]).
 
 mod broadcast;
+mod divide;
 mod duplicates;
 mod exchange;
 mod inputs;
@@ -21,6 +22,7 @@ use raftduck_model::ids::{SchemaVersion, TableId};
 use raftduck_model::meta::Meta;
 use raftduck_model::table::{Column, Table};
 
+pub use self::divide::Division;
 use self::inputs::Inputs;
 use super::columns::name_columns;
 use super::group::{SplitQuery, split_groups};
@@ -56,6 +58,7 @@ pub struct SplitContext<'a> {
     /// The size in bytes from which on stores exchange the rows of a table instead of sending all of them to the query
     /// process. None if they cannot.
     pub min_exchange_bytes: Option<u64>,
+    pub division: Division,
 }
 
 /// A statement that was split into queries for the stores, in this order, and the statement for their answers.
@@ -66,6 +69,10 @@ pub struct Cut {
     pub statement: Tree,
     /// Why stores cannot do more of the statement, for EXPLAIN.
     pub refused: Vec<String>,
+    /// The approximate size of the tables of which the query process gets all rows.
+    pub gathered_bytes: u64,
+    /// Whether stores may send less with [`Division::many_groups`].
+    pub can_divide: bool,
 }
 
 /// The passes that simplify a statement, in their order. Each leaves its result the same.
@@ -98,7 +105,11 @@ pub fn cut(mut tree: Tree, known: &SplitContext<'_>, describe: &mut Describe<'_>
     for tree in splitter.steps.iter_mut().map(|(_, query)| query).chain([&mut statement]) {
         keep_limits(tree);
     }
-    Some(Cut { steps: splitter.steps, statement, refused: splitter.refused })
+    let is_gathered =
+        |(sent, query): &&Step| sent.destination == Destination::Process && remaining::has_all_rows(query);
+    let gathered_bytes = splitter.steps.iter().filter(is_gathered).map(|step| splitter.bytes_sent(step)).sum();
+    let can_divide = known.division.may_help(&statement);
+    Some(Cut { steps: splitter.steps, statement, refused: splitter.refused, gathered_bytes, can_divide })
 }
 
 /// The outermost SELECTs in a part of the tree, beginning with the last one. Each comes with whether its reader ignores
@@ -173,6 +184,9 @@ impl Splitter<'_, '_> {
     /// Makes the stores run a query, and returns the rest of it, which reads their answers. With `is_set`, its reader
     /// ignores duplicate rows.
     fn run_on_stores(&mut self, query: &Select, is_set: bool) -> Result<Select, Obstacle> {
+        if let Some(rest) = self.divide(query) {
+            return Ok(rest);
+        }
         // If a query reads a single table and does not group, the stores would send the same rows as for the table
         // alone.
         let is_simple = table_names_in(query).len() < 2 && !groups(query) && !query.has(Expr::is_window);
@@ -185,7 +199,8 @@ impl Splitter<'_, '_> {
         }
         let is_cheap =
             |(given, local_query): &(_, LocalQuery)| local_query.is_whole || self.are_cheap_to_send(query, given);
-        if !tables_to_send.as_ref().is_ok_and(is_cheap)
+        if !self.known.division.in_place
+            && !tables_to_send.as_ref().is_ok_and(is_cheap)
             && groups(query)
             && let Some((rest, called)) = self.group_before_join(query)
         {
@@ -196,7 +211,7 @@ impl Splitter<'_, '_> {
         let (given, local_query) = tables_to_send?;
         let distinct = is_set.then(|| self.without_duplicates(query)).flatten();
         let query = distinct.as_ref().unwrap_or(query);
-        if self.may_multiply_rows(query, &given) {
+        if !self.known.division.in_place && self.may_multiply_rows(query, &given) {
             return Err(Some("it joins tables of similar size, and may have more rows than they do".to_owned()));
         }
         self.ask(query, &given, &local_query)
@@ -209,7 +224,8 @@ impl Splitter<'_, '_> {
         let split = self.split(query, local_query, &names, &answers);
         let SplitQuery { stores, rest } =
             split.ok_or_else(|| Some("its result cannot be merged from partial results".to_owned()))?;
-        let inputs = self.plan_inputs(stores, given, &|_, _| Some(Destination::Stores)).ok_or(None)?;
+        let to = if self.known.division.in_place { Destination::InPlace { column: None } } else { Destination::Stores };
+        let inputs = self.plan_inputs(stores, given, &|_, _| Some(to)).ok_or(None)?;
         let reads = self.own_tables(query, &inputs);
         self.add_answers(&answers, inputs, reads, rest)
     }
@@ -226,7 +242,7 @@ impl Splitter<'_, '_> {
     fn split(&self, query: &Select, local_query: &LocalQuery, names: &[String], answers: &str) -> Option<SplitQuery> {
         let whole = if local_query.is_whole { whole(&local_query.scope, query, names, answers) } else { None };
         // Once all groups are there, they can also be ordered by expressions over their aggregates, for example.
-        let halves = || split_groups(&self.table_refs, &local_query.scope, query, names, answers);
+        let halves = || split_groups(&self.table_refs, local_query, query, names, answers);
         whole.or_else(|| groups(query).then(halves)?)
     }
 

@@ -9,6 +9,7 @@ use super::eager::IGNORE_NULL;
 use super::grouping::{
     Grouping, Groups, generated_name, index_of, is_generated_name, merge_groups, named_items, single_grouping_set,
 };
+use super::local::LocalQuery;
 use super::merge::is_plain;
 use super::scope::Scope;
 use super::states::has_large_state;
@@ -34,7 +35,7 @@ const PART_PREFIX: &str = "part";
 /// name of the table with the stores' answers.
 pub(super) fn split_groups(
     table_refs: &TableRefs<'_>,
-    scope: &Scope,
+    &LocalQuery { ref scope, counts_distinct, .. }: &LocalQuery,
     query: &Select,
     names: &[String],
     answers: &str,
@@ -47,7 +48,8 @@ pub(super) fn split_groups(
     let own = grouping.keys()?;
     let keys = (0..own.len()).map(|key| reference(&generated_name(KEY_PREFIX, key))).collect();
     let is_one_group = own.is_empty() && !query.exprs().filter_map(Expr::as_call).any(|call| call.distinct);
-    let mut store_groups = StoreGroups { scope, is_one_group, groups: own.len(), keys: own, parts: Vec::new() };
+    let mut store_groups =
+        StoreGroups { scope, is_one_group, counts_distinct, groups: own.len(), keys: own, parts: Vec::new() };
     let rest = grouping.over(&mut store_groups, names, keys)?;
     // The rest of the query no longer needs these parts.
     let rest = Select { with: With::default(), where_clause: None, from: table(answers), ..rest };
@@ -67,6 +69,8 @@ struct StoreGroups<'a> {
     scope: &'a Scope,
     /// Whether each store returns a single group, because there will be no keys.
     is_one_group: bool,
+    /// See [`LocalQuery::counts_distinct`].
+    counts_distinct: bool,
     /// The number of keys that come from the query's own GROUP BY.
     groups: usize,
     /// The expressions by which the stores group: those of the query's GROUP BY, followed by the arguments of DISTINCT
@@ -86,7 +90,7 @@ impl Groups for StoreGroups<'_> {
     fn aggregate(&mut self, aggregate: &Expr) -> Option<Expr> {
         let function @ Function { call, filter, order, .. } = aggregate.as_function()?;
         let is_ordered = !order.items.is_empty();
-        if call.distinct || has_large_state(call) && !self.is_one_group {
+        if call.distinct && !self.counts_distinct || has_large_state(call) && !self.is_one_group {
             // With only constants, the stores would return a group even if there are no rows.
             if is_ordered || !aggregate.has(Expr::is_column) {
                 return None;

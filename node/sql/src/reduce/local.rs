@@ -24,6 +24,7 @@ use raftduck_model::ColumnType;
 
 use super::scope::{Column, Resolved, Scope, column_in};
 use super::source::conditions;
+use super::states::has_large_state;
 use super::table_refs::{TableRefs, table_names_in};
 use crate::ast::{Expr, ExprKind, GroupMode, Modifier, Query, Select, Visit, WithClause};
 use crate::tree::index_of_alias;
@@ -37,6 +38,16 @@ pub(super) struct LocalQuery {
     /// Whether the union of the stores' answers is the result of the query. If not, stores can only group their own
     /// rows, and the query then runs on these groups.
     pub is_whole: bool,
+    /// Whether it counts the distinct values of partitioning columns, and needs no other distinct values. No value is on
+    /// two stores, so their counts can be added.
+    pub counts_distinct: bool,
+}
+
+impl LocalQuery {
+    /// Whether each group, or each distinct value that is counted, has all of its rows on one store.
+    pub(crate) fn completes_groups(&self) -> bool {
+        self.is_whole || self.counts_distinct
+    }
 }
 
 /// Where the rows of table references are while stores run a query. All names are in lower case.
@@ -47,6 +58,8 @@ pub(super) struct Placement {
     /// The columns by which stores have exchanged the rows of all other references. Empty if there was no exchange: the
     /// tables' own keys then decide.
     pub exchanged: BTreeMap<String, usize>,
+    /// Whether the rows of `replicated` may be in another order on each store.
+    pub is_unordered: bool,
 }
 
 /// Checks an uncorrelated query.
@@ -75,8 +88,9 @@ pub(super) fn check_local(
     }
     // Stores can still group their rows, whatever the query computes from the groups.
     let mut checker = LocalChecker::new(table_refs, Some(placement));
-    checker.rows(query)?;
-    Ok(checker.local_query(false))
+    let counts_distinct =
+        checker.rows(query)?.is_some_and(|partitioning| checker.counts_distinct(query, &partitioning));
+    Ok(LocalQuery { counts_distinct, ..checker.local_query(false) })
 }
 
 /// Whether the union of the stores' answers is the result of an uncorrelated query, in any order. No table is assumed
@@ -177,7 +191,7 @@ impl<'a> LocalChecker<'a> {
     }
 
     fn local_query(mut self, is_whole: bool) -> LocalQuery {
-        LocalQuery { scope: self.scopes.pop().unwrap_or_default(), is_whole }
+        LocalQuery { scope: self.scopes.pop().unwrap_or_default(), is_whole, counts_distinct: false }
     }
 
     /// Checks the query's FROM and WHERE. Returns the partitioning of the rows that satisfy them, or `None` if they are
@@ -298,6 +312,18 @@ impl<'a> LocalChecker<'a> {
         };
         // With several grouping sets, each one would need a partitioning column.
         query.group_sets.len() == 1 && query.group_by.iter().any(is_grouped)
+    }
+
+    /// See [`LocalQuery::counts_distinct`].
+    fn counts_distinct(&self, query: &Select, partitioning: &Partitioning) -> bool {
+        let calls = query.outputs().flat_map(|output| output.exprs()).filter_map(Expr::as_call);
+        let mut calls = calls.filter(|call| call.distinct || has_large_state(call)).peekable();
+        // With several grouping sets, a value may be in several of the groups that are merged into one.
+        query.group_sets.len() <= 1
+            && calls.peek().is_some()
+            && calls.all(|call| {
+                call.lower_name() == "count" && call.values().all(|it| self.is_partitioning_column(it, partitioning))
+            })
     }
 
     /// Whether an expression of the innermost query is one of its partitioning columns.

@@ -244,6 +244,7 @@ mod tests {
             memory_bytes: None,
             caller: 0,
             timeout: Duration::from_secs(60),
+            accepts_cached: false,
             watched: Vec::new(),
             unless_changed_since: BTreeMap::new(),
             least: BTreeMap::new(),

@@ -54,15 +54,25 @@ pub(crate) async fn query(
         caller: statement.caller,
         timeout: statement.timeout.saturating_sub(started.elapsed()),
     };
+    let mut changed_before = None;
     if slot.is_some() {
-        spec.watched = spec.tables.iter().map(|table| table.id).collect();
+        let tables: Vec<_> = spec.tables.iter().map(|table| table.id).collect();
+        if statement.accepts_cached && !spec.watched.is_empty() {
+            // The caller compares the states of its tables in several answers, so writes to others must not count.
+            changed_before = Some(engine.last_changes(&tables, spec.partitions.as_deref().unwrap_or_default()));
+        } else {
+            spec.watched = tables;
+        }
     }
     let answer = engine.query(spec).await.map_err(|error| failure(&error, engine.damage()))?;
     let (applied, without_rows) = (answer.info.applied.clone(), answer.info.without_rows);
     let damage = engine.damage().clone();
+    let has_seen_changes = changed_before.as_ref().is_none_or(|changed| {
+        applied.iter().all(|(partition, applied)| changed.get(partition).is_some_and(|changed| changed <= applied))
+    });
     let frames = match slot {
-        Some(slot) if applied.len() == held && !without_rows => {
-            let changed = answer.info.changed.clone();
+        Some(slot) if applied.len() == held && !without_rows && has_seen_changes => {
+            let changed = changed_before.unwrap_or_else(|| answer.info.changed.clone());
             slot.record(applied.clone(), changed, frames(answer, damage)).boxed()
         }
         _ => frames(answer, damage).boxed(),

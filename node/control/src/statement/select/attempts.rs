@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use raftduck_sql::{Destination, Plan, PlanError, all_read_replicated, plan};
+use raftduck_sql::{Destination, Division, Plan, PlanError, StorePartitions, all_read_replicated, plan};
 use tokio::time::Instant;
 
 use super::is_for_all;
@@ -23,11 +23,12 @@ pub(super) struct Means {
     pub give_groups: bool,
     /// In an exchange between the stores.
     pub exchange: bool,
+    pub division: Division,
 }
 
 impl Default for Means {
     fn default() -> Self {
-        Self { give: true, give_groups: true, exchange: true }
+        Self { give: true, give_groups: true, exchange: true, division: Division::default() }
     }
 }
 
@@ -54,6 +55,10 @@ pub(super) struct Attempts<'a> {
 impl<'a> Attempts<'a> {
     pub(crate) fn new(work: Execution<'a>, holdings: Holdings) -> Self {
         Self { work, holdings, last_refusal: None, means: Means::default(), reduction_error: None }
+    }
+
+    pub(crate) fn holdings(&self) -> &[StorePartitions] {
+        self.holdings.list()
     }
 
     pub(crate) async fn plan(
@@ -83,7 +88,7 @@ impl<'a> Attempts<'a> {
             && is_for_all(asked)
         {
             let reduction = Reduction::none(tables.clone(), all_read_replicated(from), Some(first_line(why)));
-            let key = self.work.reduction_key(query);
+            let key = self.work.reduction_key(query, Division::default());
             statements.reductions.put(&key, view.meta.catalog_version, Arc::new(reduction));
         }
     }
@@ -111,7 +116,7 @@ impl<'a> Attempts<'a> {
                 tracing::debug!(%store, %partition, "a store was behind others, a query runs again without it");
                 self.holdings.pass_over(store, partition);
             }
-            StoreRefusal::TooMuchGiven => {
+            StoreRefusal::TooMuchGiven | StoreRefusal::TooMuchGathered => {
                 tracing::info!("a statement runs again with fewer tables given to the stores: they are too large");
                 self.means.give_less(plan);
             }

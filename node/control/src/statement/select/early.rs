@@ -224,7 +224,7 @@ impl<'a> Execution<'a> {
     /// Runs a part of the statement as a query of its own. The future has a fixed type, because [`Self::select`] is
     /// called within itself here.
     fn select_apart(self, view: Arc<ClusterView>, sql: &'a str) -> BoxFuture<'a, Result<Answer, StatementError>> {
-        self.select_as(view, sql, None, Names::Resolved).boxed()
+        self.select_as(view, sql, None, Names::Resolved, true).boxed()
     }
 }
 

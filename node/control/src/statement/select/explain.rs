@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arrow::array::{ArrayRef, Float64Array, Int64Array, RecordBatch};
-use raftduck_sql::{Plan, explain};
+use raftduck_sql::{Plan, PlanLine, explain};
 
 use crate::answer::{Answer, record_batch, string_array};
 use crate::meter::{StoreAnswer, StoreTrace};
@@ -13,9 +13,14 @@ use crate::statement::gather::for_each_batch;
 use crate::statement::prepare::EarlyStep;
 use crate::statement::{StatementError, StatementRequest};
 
+/// The lines of a plan, and the `obstacle` to spreading it.
+fn lines_of(plan: &Plan, obstacle: Option<&str>) -> impl Iterator<Item = PlanLine> {
+    explain(plan).into_iter().chain(obstacle.map(|why| format!("  not spread over all replicas: {why}").into()))
+}
+
 /// The plan, with one line in each row. `early` are the subqueries that ran before.
-pub(super) fn planned(early: &[EarlyStep], plan: &Plan) -> Result<RecordBatch, StatementError> {
-    let lines = early.iter().map(EarlyStep::line).chain(explain(plan).into_iter().map(|line| line.text));
+pub(super) fn planned(early: &[EarlyStep], plan: &Plan, obstacle: Option<&str>) -> Result<RecordBatch, StatementError> {
+    let lines = early.iter().map(EarlyStep::line).chain(lines_of(plan, obstacle).map(|line| line.text));
     record_batch(vec![("plan", string_array(lines))]).map_err(internal)
 }
 
@@ -24,6 +29,7 @@ pub(super) async fn analyzed(
     asked: &StatementRequest,
     early: &[EarlyStep],
     plan: &Plan,
+    obstacle: Option<&str>,
     answer: Answer,
 ) -> Result<Answer, StatementError> {
     let mut rows = 0;
@@ -33,7 +39,7 @@ pub(super) async fn analyzed(
     };
     for_each_batch(asked, answer.pieces, count).await?;
     let meter = &asked.call.meter;
-    let measured = table(early, plan, &meter.traced(), rows, meter.elapsed())?;
+    let measured = table(early, plan, obstacle, &meter.traced(), rows, meter.elapsed())?;
     Ok(Answer::of(measured, answer.coverage, asked.max_rows))
 }
 
@@ -50,6 +56,7 @@ struct Row {
 fn table(
     early: &[EarlyStep],
     plan: &Plan,
+    obstacle: Option<&str>,
     traced: &[StoreTrace],
     rows: u64,
     took: Duration,
@@ -64,7 +71,7 @@ fn table(
         lines.push(Row { text: step.line(), ..Row::default() });
         lines.extend(step.traced.iter().map(by_store));
     }
-    for line in explain(plan) {
+    for line in lines_of(plan, obstacle) {
         lines.push(Row { text: line.text, ..Row::default() });
         let of_it = traced.iter().filter(|(answer, ..)| line.answers.as_ref() == Some(&answer.name));
         lines.extend(of_it.map(by_store));

@@ -37,6 +37,7 @@ impl Execution<'_> {
                 may_have_given: false,
                 in_any_order: pushdown.from.len() > 1,
                 watched: &[],
+                accepts_cached: false,
                 cached: None,
                 max_rows: asked.max_rows,
                 delivery: None,

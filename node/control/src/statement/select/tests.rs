@@ -1,5 +1,5 @@
 use raftduck_model::Feature;
-use raftduck_sql::StorePartitions;
+use raftduck_sql::{StorePartitions, plan};
 
 use super::attempts::may_be_at_fault;
 use super::*;

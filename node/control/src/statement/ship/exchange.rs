@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures::future::{join, join_all, try_join, try_join_all};
 use raftduck_model::StoreId;
 use raftduck_sql::{Destination, Shipment};
-use raftduck_wire::proto::store::{Delivery, ExchangeRequest, ExchangedTable, QueryFrame};
+use raftduck_wire::proto::store::{Delivery, ExchangeRequest, ExchangedTable, GivenTable, QueryFrame};
 use tokio::time::{Instant, timeout, timeout_at};
 use tonic::{Code, Streaming};
 use uuid::Uuid;
@@ -27,6 +27,11 @@ impl Transfer<'_> {
         self.shipped.tables.iter().filter(is_input).collect()
     }
 
+    /// The names of the tables that a query reads, and of those that the stores need for the rows that they exchange.
+    pub(crate) fn inputs_of<'s>(&'s self, shipment: &'s Shipment) -> Vec<&'s String> {
+        self.exchanged_inputs(shipment).into_iter().chain([shipment]).flat_map(|sent| &sent.inputs).collect()
+    }
+
     /// Has the stores exchange the rows of `inputs` and run a query on them. The process gets the result, for the table
     /// that it knows by `number`.
     pub(crate) async fn exchange(
@@ -34,6 +39,7 @@ impl Transfer<'_> {
         shipment: &Shipment,
         number: Option<u32>,
         inputs: &[&Shipment],
+        given: &[GivenTable],
     ) -> Result<(), StoreRefusal> {
         let (asked, _turn) = (self.work.asked, self.exchanging.lock().await);
         let sql = shipment.query.clone().unwrap_or_else(|| select_all(shipment));
@@ -53,11 +59,11 @@ impl Transfer<'_> {
         let sending = (0..).zip(inputs).map(async |(table, input)| {
             let column = match input.destination {
                 Destination::Exchange { column } => column.map(|column| column as u32),
-                Destination::Process | Destination::Stores => None,
+                Destination::Process | Destination::Stores | Destination::InPlace { .. } => None,
             };
             let stores = stores.iter().map(StoreId::to_string).collect();
             let delivery = Delivery { exchange: request.exchange.clone(), table, stores, column };
-            self.ask_stores(input, None, &[], Some(&delivery)).await
+            self.ask_stores(input, None, given, Some(&delivery)).await
         });
         let receiving = stores.iter().zip(opened).map(async |(store, frames)| {
             let query = StoreQuery {
@@ -71,6 +77,7 @@ impl Transfer<'_> {
                 may_have_given: false,
                 in_any_order: true,
                 watched: &[],
+                accepts_cached: false,
                 cached: None,
                 max_rows: None,
                 delivery: None,

@@ -1,4 +1,4 @@
-//! Checks that all stores' answers for a statement are based on the same state of each replicated table.
+//! Checks that all stores' answers for a statement are based on the same state of rows that several of them read.
 //!
 //! DuckDB can only read its newest state, so no state can be requested. But each answer has the last log entry that
 //! changed the table, and the last one that was applied. The answer is valid for the table's state at any entry between
@@ -6,11 +6,11 @@
 
 use std::collections::BTreeMap;
 
-use raftduck_model::{LogIndex, StoreId, TableId};
+use raftduck_model::{LogIndex, PartitionId, StoreId, TableId};
 
-/// What the answers so far have in common, by table.
+/// What the answers so far have in common, by table and partition.
 #[derive(Default)]
-pub(super) struct States(BTreeMap<TableId, State>);
+pub(super) struct States(BTreeMap<(TableId, PartitionId), State>);
 
 struct State {
     /// The newest change that any of the answers includes.
@@ -22,16 +22,16 @@ struct State {
 impl States {
     /// Adds a store's answer, for which it had applied the log up to `applied`. No entry after `changed` had changed
     /// the table.
-    pub(crate) fn add(&mut self, table: TableId, store: StoreId, changed: LogIndex, applied: LogIndex) {
+    pub(crate) fn add(&mut self, rows: (TableId, PartitionId), store: StoreId, changed: LogIndex, applied: LogIndex) {
         let applied = (applied, store);
-        let state = self.0.entry(table).or_insert(State { changed, applied });
+        let state = self.0.entry(rows).or_insert(State { changed, applied });
         *state = State { changed: state.changed.max(changed), applied: state.applied.min(applied) };
     }
 
-    /// If the answers are based on different states of a table, returns the store that is furthest behind.
-    pub(crate) fn behind(&self) -> Option<StoreId> {
-        let apart = self.0.values().find(|state| state.changed > state.applied.0);
-        apart.map(|state| state.applied.1)
+    /// If the answers are based on different states of a table, returns the store that is furthest behind, and where.
+    pub(crate) fn behind(&self) -> Option<(StoreId, PartitionId)> {
+        let apart = self.0.iter().find(|(_, state)| state.changed > state.applied.0);
+        apart.map(|((_, partition), state)| (state.applied.1, *partition))
     }
 }
 
@@ -45,11 +45,12 @@ mod tests {
     fn behind(answers: &[(u64, u64)]) -> Option<StoreId> {
         let mut states = States::default();
         for (number, (changed, applied)) in (1..).zip(answers) {
-            states.add(TableId(1), store(number), LogIndex(*changed), LogIndex(*applied));
+            states.add((TableId(1), PartitionId(1)), store(number), LogIndex(*changed), LogIndex(*applied));
         }
-        // Changes of another table do not matter.
-        states.add(TableId(2), store(9), LogIndex(99), LogIndex(99));
-        states.behind()
+        // Changes of another table or partition do not matter.
+        states.add((TableId(2), PartitionId(1)), store(9), LogIndex(99), LogIndex(99));
+        states.add((TableId(1), PartitionId(2)), store(9), LogIndex(99), LogIndex(99));
+        states.behind().map(|(store, _)| store)
     }
 
     #[test]

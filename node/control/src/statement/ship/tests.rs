@@ -14,6 +14,7 @@ mod pushdown;
 mod random;
 mod replicated;
 mod semi_joins;
+mod spread;
 mod texts;
 mod top_groups;
 mod top_per_group;
@@ -60,6 +61,7 @@ fn reduction(sql: &str, max_rows: Option<u64>) -> Reduction {
         can_broadcast_groups: true,
         everywhere: true,
         min_exchange_bytes: None,
+        division: Default::default(),
     };
     reduce(&Scratch::open().unwrap(), sql, Vec::new(), &known, max_rows).unwrap()
 }

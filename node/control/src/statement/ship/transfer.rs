@@ -2,25 +2,24 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use futures::StreamExt;
-use futures::future::try_join_all;
 use raftduck_engine::QueryProcess;
 use raftduck_model::ident::quote;
-use raftduck_model::{Distribution, Feature, LogIndex, PartitionId, StoreId, Table, TableId};
+use raftduck_model::{Distribution, Feature, LogIndex, PartitionId, StoreId, Table};
 use raftduck_sql::{SemiJoin, Shipment};
-use raftduck_wire::proto::store::{Delivery, GivenTable, PartitionBound, QueryStart};
+use raftduck_wire::proto::store::{GivenTable, PartitionBound, QueryStart};
 use tokio::sync::Mutex;
 use tokio::time::timeout_at;
 use uuid::Uuid;
 
 use super::ShippedStatement;
-use super::answer_cache::Question;
 use super::states::States;
 use crate::answer::ResultError;
 use crate::statement::error::internal;
-use crate::statement::remote::{self, CachedAnswer, Frame, OpenAnswer, StoreQuery, StoreRefusal};
+use crate::statement::remote::{CachedAnswer, Frame, OpenAnswer, StoreRefusal};
 use crate::statement::{Execution, StatementError, hidden_columns, system_tables};
 
 /// The most bytes of tables that stores are given with one query, so that they fit into one message.
@@ -42,8 +41,10 @@ pub(super) struct Transfer<'a> {
     pub first_starts: parking_lot::Mutex<BTreeMap<StoreId, Arc<QueryStart>>>,
     /// The partition of the replicated tables, which every store has.
     pub replicated: Option<PartitionId>,
-    /// The states of the replicated tables that the answers are based on.
+    /// The states that the answers are based on, of rows that several of them read.
     pub states: parking_lot::Mutex<States>,
+    /// The size of the rows that the process has got.
+    pub gathered_bytes: AtomicU64,
     /// Locked during an exchange. Stores take part in few at a time, so those of one statement follow each other.
     pub exchanging: Mutex<()>,
 }
@@ -64,31 +65,30 @@ impl<'a> Transfer<'a> {
         self.replicated.is_some_and(|replicated| partitions.contains(&replicated))
     }
 
-    /// Records the states of replicated tables that a store's answer is based on.
-    fn record_states(
+    /// Records the states of these tables that a store's answer is based on.
+    pub(super) fn record_states(
         &self,
-        shipment: &Shipment,
+        tables: &[Table],
         store: StoreId,
         applied: &[PartitionBound],
         answer: Option<&CachedAnswer>,
     ) {
-        let at = |bounds: &[PartitionBound]| {
-            let bound = bounds.iter().find(|bound| Some(PartitionId(bound.partition)) == self.replicated);
-            bound.map(|bound| LogIndex(bound.least_index))
-        };
-        let Some(applied) = at(applied) else { return };
-        let changed = answer.and_then(|answer| at(&answer.changed)).unwrap_or(applied);
-        for table in shipment.reads.iter().filter(|table| table.is_replicated()) {
-            self.states.lock().add(hidden_columns::stored_id(table), store, changed, applied);
+        for bound in applied {
+            let partition = PartitionId(bound.partition);
+            for table in tables.iter().filter(|table| table.is_replicated() == (Some(partition) == self.replicated)) {
+                let changed = answer.and_then(|answer| answer.changed.iter().find(|it| it.partition == partition.0));
+                let [changed, applied] = [changed.unwrap_or(bound), bound].map(|it| LogIndex(it.least_index));
+                self.states.lock().add((hidden_columns::stored_id(table), partition), store, changed, applied);
+            }
         }
     }
 
-    /// Makes sure that all answers are based on the same state of each replicated table.
+    /// Makes sure that all answers are based on the same state of the rows that several of them read.
     pub(crate) fn check_same_state(&self) -> Result<(), StoreRefusal> {
-        let Some(store) = self.states.lock().behind() else { return Ok(()) };
+        let Some((store, partition)) = self.states.lock().behind() else { return Ok(()) };
         let why = "a table that every store has was changed between their answers".to_owned();
         let stores = self.shipped.from.iter().filter(|one| self.has_replicated(one)).count();
-        Err(match self.replicated.filter(|_| stores > 1) {
+        Err(match (stores > 1 || self.shipped.spread.is_some()).then_some(partition) {
             // If this repeats, one store finally sends the table for all.
             Some(partition) => StoreRefusal::Behind { store, partition },
             // The only store was asked for several parts of the statement, which then runs without being reduced.
@@ -100,7 +100,7 @@ impl<'a> Transfer<'a> {
 
     /// The query that the stores are asked for a table. If tables that the process already has contain only few join
     /// keys, it leaves out rows without a match, and the keys are added to `given`. `tables` are all that stores see.
-    async fn query_of(
+    pub(super) async fn query_of(
         &self,
         shipment: &Shipment,
         tables: &[Table],
@@ -148,7 +148,7 @@ impl<'a> Transfer<'a> {
         }
         let exchanged = self.exchanged_inputs(shipment);
         if !exchanged.is_empty() {
-            return self.exchange(shipment, number, &exchanged).await.map(|()| None);
+            return self.exchange(shipment, number, &exchanged, &given).await.map(|()| None);
         }
         let definition = serde_json::to_vec(&shipment.table).map_err(internal)?;
         let answers = self.ask_stores(shipment, number, &given, None).await?;
@@ -156,66 +156,6 @@ impl<'a> Transfer<'a> {
         let is_kept = shipment.is_cached() && rows.iter().map(Bytes::len).sum::<usize>() >= MIN_KEPT_BYTES;
         let id = answers.iter().flatten().filter(|_| is_kept).flat_map(|answer| answer.id.into_bytes()).collect();
         Ok(number.is_none().then(|| GivenTable { table: definition.into(), rows, id }))
-    }
-
-    /// Asks the stores for the rows of a table. They go to the process, which knows the table by `number`, or to other
-    /// stores if there is a `delivery`. Otherwise, they are returned, in the order of the stores.
-    pub(super) async fn ask_stores(
-        &self,
-        shipment: &Shipment,
-        number: Option<u32>,
-        given: &[GivenTable],
-        delivery: Option<&Delivery>,
-    ) -> Result<Vec<Option<Arc<CachedAnswer>>>, StoreRefusal> {
-        let Self { work, shipped, first_starts, .. } = self;
-        let Execution { statements, control, .. } = *work;
-        let all = shipped.tables.iter().flat_map(|shipment| &shipment.reads);
-        let all = all.filter(|table| !system_tables::contains(table.id));
-        let all: BTreeMap<TableId, &Table> = all.map(|table| (table.id, table)).collect();
-        let all: Vec<Table> = all.into_values().cloned().collect();
-        let mut given = given.to_vec();
-        let query = self.query_of(shipment, &all, &mut given).await?;
-        let given = given.as_slice();
-        let watched = shipment.reads.iter().filter(|table| shipment.is_cached() || table.is_replicated());
-        let watched = watched.map(hidden_columns::stored_id).collect::<Vec<_>>();
-        let oldest =
-            control.view().meta.partitions.iter().flat_map(|partition| &partition.replicas).map(|one| one.id).min();
-        let stores = self.stores_for(shipment);
-        let in_any_order = stores.len() > 1;
-        let answers = stores.into_iter().map(async |(store, partitions)| {
-            let first = first_starts.lock().get(store).cloned();
-            let zoned = self.work.asked.zoned(&query);
-            let question = Question { shipment, sql: &zoned, partitions, given, oldest };
-            let cached = statements.store_answers.find(question);
-            let store_query = StoreQuery {
-                store: *store,
-                name: &shipment.table.name,
-                sql: &query,
-                // At its first query, a store makes sure that it knows the current definitions of all tables of the
-                // statement.
-                tables: if first.is_some() { &shipment.reads } else { &all },
-                partitions,
-                read_bounds: first.as_ref().map(|first| first.answered.as_slice()),
-                given,
-                may_have_given: first.as_ref().is_some_and(|first| first.keeps_given),
-                in_any_order,
-                watched: &watched,
-                cached: cached.as_deref(),
-                max_rows: None,
-                delivery,
-                quarantine: shipped.quarantine,
-            };
-            let opened = remote::open(*work, store_query).await?;
-            let start = opened.start.clone();
-            let new = self.rows(number, *store, opened).await?;
-            let answer = new.map(|new| statements.store_answers.keep(question, new)).or(cached);
-            self.record_states(shipment, *store, &start.answered, answer.as_deref());
-            first_starts.lock().entry(*store).or_insert_with(|| Arc::new(start));
-            Ok::<_, StoreRefusal>(answer)
-        });
-        // The answers stay in the order of the stores. A store recognises a table that it was given before only by the
-        // same rows.
-        try_join_all(answers).await
     }
 
     /// Receives one store's rows and passes them to the process, which knows their table by `number`. Without a number,
@@ -247,6 +187,10 @@ impl<'a> Transfer<'a> {
 
     async fn take(&self, number: Option<u32>, rows: Bytes, received: &mut Vec<Bytes>) -> Result<(), StoreRefusal> {
         if let Some(number) = number {
+            let bytes = self.gathered_bytes.fetch_add(rows.len() as u64, Ordering::Relaxed) + rows.len() as u64;
+            if self.shipped.spread.is_some_and(|spread| bytes > spread.max_bytes) {
+                return Err(StoreRefusal::TooMuchGathered);
+            }
             let taken = self.process.lock().await.rows(number, &rows).await;
             return Ok(taken.map_err(|error| self.work.asked.process_error(error))?);
         }

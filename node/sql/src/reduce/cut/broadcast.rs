@@ -7,6 +7,7 @@ use raftduck_model::table::{Column, Table};
 
 use super::{Obstacle, Splitter, read_columns, result_names};
 use crate::ast::{Query, Select, Visit};
+use crate::check::Columns;
 use crate::node::statement;
 use crate::reduce::eager::{JoinedTables, group_eagerly};
 use crate::reduce::local::{LocalQuery, Placement, check_local, groups, type_of_answer};
@@ -48,7 +49,7 @@ impl Splitter<'_, '_> {
     fn can_be_sent(&self, query: &Select, given: &BTreeSet<String>) -> bool {
         let query = statement(query.clone());
         let read = self.bytes_read(&query, given);
-        if read.values().sum::<u64>() <= MAX_SENT_BYTES {
+        if self.known.division.in_place || read.values().sum::<u64>() <= MAX_SENT_BYTES {
             return true;
         }
         let filters = self.filters_among(&query, given);
@@ -132,7 +133,11 @@ impl Splitter<'_, '_> {
             return Err(None);
         }
         let check = |given: &BTreeSet<String>| {
-            let placement = Placement { replicated: given | &there, ..Placement::default() };
+            let placement = Placement {
+                replicated: given | &there,
+                is_unordered: self.known.division.in_place,
+                ..Placement::default()
+            };
             check_local(&self.table_refs, &placement, query)
         };
         let why = match check(&BTreeSet::new()) {
@@ -228,6 +233,13 @@ fn with_counterparts(query: &Select, name: &str, table_refs: &[(u64, &String)]) 
         }
     }
     own
+}
+
+impl Columns {
+    /// The approximate size of these columns in a table of `bytes`.
+    pub fn bytes_of(&self, table: &Table, bytes: u64) -> u64 {
+        bytes / width_of(&table.columns) * self.of(table).iter().map(|column| width(&column.kind)).sum::<u64>()
+    }
 }
 
 /// The approximate size of a row with these columns in bytes, relative to others.

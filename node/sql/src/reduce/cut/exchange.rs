@@ -12,6 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use raftduck_model::table::Table;
 
 use super::broadcast::{CHEAP_BYTES, FILTERED_FRACTION, width_of};
+use super::divide::is_distinct;
 use super::remaining::{SIMILAR_SIZE_FACTOR, has_all_rows};
 use super::{Inputs, Splitter, Step, inner_queries, queries};
 use crate::ast::{Expr, ExprKind, Select, TableRef, Visit};
@@ -73,7 +74,7 @@ impl Splitter<'_, '_> {
     }
 
     /// The approximate number of bytes that a step sends. With semi-joins, it sends few rows.
-    fn bytes_sent(&self, (sent, query): &Step) -> u64 {
+    pub(super) fn bytes_sent(&self, (sent, query): &Step) -> u64 {
         let stored = self.known.catalog.tables.get(&sent.table.id);
         let Some((stored, bytes)) = stored.zip(self.known.bytes.get(&sent.table.id)) else { return 0 };
         if !sent.semi_joins.is_empty() {
@@ -84,17 +85,27 @@ impl Splitter<'_, '_> {
     }
 
     /// Makes stores run a query on exchanged rows, and returns the rest of the query, which reads their answers.
-    fn exchange(&mut self, query: &Select) -> Option<Select> {
+    pub(super) fn exchange(&mut self, query: &Select) -> Option<Select> {
+        self.exchange_if(query, |_| true)
+    }
+
+    /// The same, but only if `is_useful` accepts what the stores can do after the exchange.
+    pub(super) fn exchange_if(&mut self, query: &Select, is_useful: fn(&LocalQuery) -> bool) -> Option<Select> {
         let read = table_names_in(query);
         // Without groups, joins or windows, exchanging the rows would not reduce them.
-        let has_work = groups(query) || query.has(Expr::is_window) || read.len() > 1;
+        let has_work = groups(query)
+            || query.has(Expr::is_window)
+            || read.len() > 1
+            || self.known.division.many_groups && is_distinct(query);
         let is_answer = |name: &String| self.answers.iter().any(|table| table.name.eq_ignore_ascii_case(name));
         if !has_work || read.iter().any(is_answer) {
             return None;
         }
         let names = result_names(&self.table_refs, self.describe, query)?;
         let answers = self.table_refs.unused_name("answers");
-        for Exchange { placement, local_query, .. } in self.exchanges(query) {
+        for Exchange { placement, local_query, .. } in
+            self.exchanges(query).into_iter().filter(|it| is_useful(&it.local_query))
+        {
             let Some(SplitQuery { stores, rest }) = self.split(query, &local_query, &names, &answers) else { continue };
             let all = placement.replicated.iter().chain(placement.exchanged.keys()).cloned().collect();
             let inputs: Option<Inputs> =
@@ -108,10 +119,12 @@ impl Splitter<'_, '_> {
 
     /// Where the rows of a reference go, if `sent` has the column that decides this.
     fn exchanged_by(&self, placement: &Placement, name: &str, sent: &Table) -> Option<Destination> {
-        let Some(column) = placement.exchanged.get(name) else { return Some(Destination::Exchange { column: None }) };
+        let in_place = self.known.division.in_place;
+        let by = |column| if in_place { Destination::InPlace { column } } else { Destination::Exchange { column } };
+        let Some(column) = placement.exchanged.get(name) else { return Some(by(None)) };
         let column = self.table_refs.table(name)?.columns.get(*column)?;
         let (place, _) = sent.column(&column.name)?;
-        Some(Destination::Exchange { column: Some(place) })
+        Some(by(Some(place)))
     }
 
     /// The ways to exchange rows so that stores can run a query, at least in part. The best one is the first.
@@ -141,6 +154,7 @@ impl Splitter<'_, '_> {
             let mut placement = Placement {
                 replicated: others.iter().map(|(_, table)| table.name.to_ascii_lowercase()).collect(),
                 exchanged: BTreeMap::from([(largest.name.to_ascii_lowercase(), column)]),
+                is_unordered: true,
             };
             let mut local_query = check(&placement)?;
             let mut replicated_bytes = 0_u64;

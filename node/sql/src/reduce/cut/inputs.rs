@@ -40,7 +40,12 @@ impl Splitter<'_, '_> {
             .iter()
             .map(|table| (lower(table), self.table_refs.unused_name(&format!("{}_given", table.name))))
             .collect();
-        let Needed { mut tables, mut rest } = self.needed(&stores, tables);
+        let Needed { mut tables, mut rest } = if self.known.division.in_place {
+            // No rows travel, and DuckDB pushes conditions into its scans by itself.
+            Needed { tables: tables.into_iter().map(|table| (table, None)).collect(), rest: stores.clone() }
+        } else {
+            self.needed(&stores, tables)
+        };
         self.table_refs.for_stores(&mut rest, &names);
         let name = |table: &Table| names.get(&lower(table)).cloned().unwrap_or_default();
         let called = tables.iter().map(|(table, _)| Table { name: name(table), ..Table::clone(table) });

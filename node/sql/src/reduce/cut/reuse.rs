@@ -15,7 +15,9 @@ pub(super) fn reuse_groups(steps: &[Step], stores: &Tree, rest: &Select) -> Opti
     let own = stores.query().as_select()?;
     // For `GROUP BY ()`, each store returns a row even if it has no rows. Subqueries use names of their own.
     let needs_row = own.group_by.is_empty() && !rest.group_sets.is_empty();
-    if needs_row || rest.has(Expr::is_subquery) {
+    // A value may be in several of the finer groups.
+    let counts_distinct = own.items.iter().filter_map(Expr::as_call).any(|call| call.distinct);
+    if needs_row || counts_distinct || rest.has(Expr::is_subquery) {
         return None;
     }
     let (names, table) =

@@ -49,7 +49,7 @@ impl<'a> LocalChecker<'a> {
                 let Some(placement) = self.placement else { return Ok(Joined::Replicated) };
                 let lower = name.to_ascii_lowercase();
                 if placement.replicated.contains(&lower) {
-                    self.own_copies += usize::from(table.is_replicated() || !placement.exchanged.is_empty());
+                    self.own_copies += usize::from(table.is_replicated() || placement.is_unordered);
                     return Ok(Joined::Replicated);
                 }
                 let own = || table.key();

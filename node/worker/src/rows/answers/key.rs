@@ -25,6 +25,8 @@ pub(super) struct CacheKey {
     /// The tables that came with the statement, each with its rows.
     given: Vec<(String, Vec<Vec<u8>>)>,
     max_rows: Option<u64>,
+    /// The answer says when these tables have changed.
+    watched: Vec<TableId>,
 }
 
 impl CacheKey {
@@ -42,7 +44,14 @@ impl CacheKey {
             (format!("{table:?}"), rows.iter().map(|rows| rows.to_vec()).collect::<Vec<_>>())
         });
         let (partitions, max_rows) = (statement.partitions.clone(), statement.max_rows);
-        Some(Self { sql: statement.sql.clone(), tables, partitions, given: given.collect(), max_rows })
+        Some(Self {
+            sql: statement.sql.clone(),
+            tables,
+            partitions,
+            given: given.collect(),
+            max_rows,
+            watched: statement.watched.clone(),
+        })
     }
 
     /// The memory that the key and its cache entry need, in bytes.
@@ -55,11 +64,13 @@ impl CacheKey {
     }
 }
 
-/// Whether the caller accepts a cached answer. A caller that watches all tables wants the query explained, or caches
-/// the answer itself. For a join with replicated tables, it watches only these, to compare the stores' answers.
+/// Whether the caller accepts a cached answer. Unless it says so, one that watches all tables wants the query
+/// explained, or caches the answer itself. For a join with replicated tables, it watches only these, to compare the
+/// stores' answers.
 fn may_be_cached(statement: &Statement) -> bool {
     let is_watched = |table: &Table| statement.watched.contains(&table.id);
-    statement.watched.is_empty()
+    statement.accepts_cached
+        || statement.watched.is_empty()
         || statement.tables.iter().any(|table| !is_watched(table))
             && statement.tables.iter().all(|table| is_watched(table) == table.is_replicated())
 }

@@ -63,6 +63,7 @@ pub(super) async fn stored_rows(
                 may_have_given: false,
                 in_any_order: true,
                 watched: &[],
+                accepts_cached: false,
                 cached: None,
                 max_rows: None,
                 delivery: None,

@@ -9,9 +9,10 @@ use raftduck_engine::plain::PlainDuckDb;
 use raftduck_engine::{Fault, Scratch};
 use raftduck_model::hash::{KeyValue, key_hash};
 use raftduck_model::meta::Meta;
-use raftduck_model::{Column, ColumnType, Table, TableId};
-use raftduck_sql::{Destination, Shipment, SplitContext, Tree, has_early_subqueries, keep_limits, keys};
+use raftduck_model::{Column, ColumnType, PartitionId, Table, TableId};
+use raftduck_sql::{Destination, Division, Shipment, SplitContext, Tree, has_early_subqueries, keep_limits, keys};
 
+use super::super::in_place::{InPlace, Share};
 use super::super::{Reduction, reduce};
 use super::has_answers;
 use crate::statement::select::early::{EarlyQueries, texts};
@@ -32,6 +33,7 @@ pub(super) struct Cluster {
     pub everywhere: bool,
     /// See [`SplitContext::min_exchange_bytes`].
     pub min_exchange_bytes: Option<u64>,
+    pub division: Division,
 }
 
 impl Cluster {
@@ -42,7 +44,15 @@ impl Cluster {
             plain.execute(&format!("CREATE TABLE {}", definition(table))).unwrap();
         }
         let (scratch, bytes) = (Scratch::open().unwrap(), bytes.clone());
-        Self { plain, scratch, catalog, bytes, everywhere: true, min_exchange_bytes: None }
+        Self {
+            plain,
+            scratch,
+            catalog,
+            bytes,
+            everywhere: true,
+            min_exchange_bytes: None,
+            division: Division::default(),
+        }
     }
 
     /// Runs statements that insert rows, and distributes these over the stores.
@@ -51,8 +61,7 @@ impl Cluster {
         for store in 0..STORES {
             let mut views = format!("CREATE OR REPLACE SCHEMA store{store}; ");
             for table in self.catalog.tables.values() {
-                // NULL belongs to a partition like any other key. Rows without a key can be anywhere.
-                let home = table.key_column().map_or("rowid".to_owned(), hash);
+                let home = home(table);
                 let here = match (table.is_replicated(), self.everywhere) {
                     (true, true) => "true".to_owned(),
                     (true, false) => format!("{store} = 0"),
@@ -81,6 +90,7 @@ impl Cluster {
             can_broadcast_groups: true,
             everywhere,
             min_exchange_bytes,
+            division: self.division,
         };
         reduce(&self.scratch, sql, Vec::new(), &known, None).unwrap()
     }
@@ -196,8 +206,26 @@ impl Cluster {
         answer
     }
 
+    /// Runs a query on stores that have all rows, each in an order of its own, and inserts the results into a table.
+    fn send_in_place(&self, in_place: &InPlace<'_>, query: &str, into: &str) {
+        for place in 0..STORES {
+            let mut steps = "CREATE SCHEMA replicas; ".to_owned();
+            for table in in_place.tables() {
+                let (name, stored, home) = (&table.name, &self.catalog.tables[&table.id].name, home(&table));
+                let rows = format!("SELECT *, {home} % {STORES} AS _part FROM main.{stored}");
+                steps += &format!("CREATE TABLE replicas.\"{name}\" AS {rows} ORDER BY hash(rowid + {place}); ");
+            }
+            let query = in_place.query(query, Share { partitions: &[PartitionId(place as u32)], place, count: STORES });
+            steps += &format!("USE replicas; INSERT INTO {into} {query}; USE main; DROP SCHEMA replicas CASCADE");
+            self.plain.execute(&steps).unwrap_or_else(|error| panic!("{error}: {steps}"));
+        }
+    }
+
     /// Sends the rows of a shipment, which is one of `all`.
     fn send(&self, shipment: &Shipment, all: &[Shipment]) {
+        if matches!(shipment.destination, Destination::InPlace { .. }) {
+            return;
+        }
         let to = if shipment.destination == Destination::Process { "sent" } else { "given" };
         let met = shipment
             .semi_joins
@@ -208,6 +236,9 @@ impl Cluster {
         let query = shipment.query.as_ref().unwrap();
         let query = format!("SELECT {items} FROM ({query}) WHERE {}", met.join(" AND "));
         self.plain.execute(&format!("CREATE TABLE {to}.{}", definition(&shipment.table))).unwrap();
+        if let Some(in_place) = InPlace::of(shipment, all) {
+            return self.send_in_place(&in_place, &query, &format!("{to}.{}", shipment.table.name));
+        }
         // One store sends the replicated tables for all.
         let stores = if shipment.is_everywhere() { 1 } else { STORES };
         for store in 0..stores {
@@ -229,6 +260,12 @@ impl Cluster {
             self.plain.execute(&steps).unwrap_or_else(|error| panic!("{error}: {steps}"));
         }
     }
+}
+
+/// The number that selects a row's store. NULL belongs to a partition like any other key. Rows without a key can be
+/// anywhere.
+fn home(table: &Table) -> String {
+    table.key_column().map_or("rowid".to_owned(), hash)
 }
 
 /// The hash of a column that distributes rows.

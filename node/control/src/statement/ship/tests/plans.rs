@@ -79,6 +79,7 @@ fn plans_of_the_tpch_queries_are_as_recorded() {
             can_broadcast_groups: true,
             everywhere: true,
             min_exchange_bytes: None,
+            division: Default::default(),
         };
         let reduction = reduce(&scratch, &sql, Vec::new(), &known, None).unwrap();
         let Reduction { tables, statement, refused, is_by_store, .. } = reduction;

@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 use arrow::array::RecordBatch;
 use raftduck_engine::{Fault, Scratch};
 use raftduck_model::{Distribution, Table, TableId};
-use raftduck_sql::Tree;
+use raftduck_sql::{Division, Tree};
 
 use super::cluster::Cluster;
 use super::{catalog_of, has_answers};
@@ -52,6 +52,7 @@ const ROWS: &str = r#"
         CASE WHEN i % 8 > 0 THEN {'x': i % 5, 'city': chr((65 + i % 4)::INTEGER)} END, i FROM range(90) r(i);"#;
 
 /// What decides how stores share their work.
+#[derive(Clone, Copy)]
 struct Placement {
     replicated: &'static [&'static str],
     /// Whether every store has the replicated tables.
@@ -62,27 +63,53 @@ struct Placement {
     sizes: [u64; TABLES.len()],
     /// The size in MiB from which on stores exchange the rows of a table.
     exchange: Option<u64>,
+    division: Division,
 }
+
+const UNDIVIDED: Division = Division { in_place: false, many_groups: false };
 
 static PLACEMENTS: [Placement; 5] = [
     // Stores can be given each of these tables.
-    Placement { replicated: &[], everywhere: true, keyless: &["event"], sizes: [2, 3, 1, 1, 2], exchange: None },
+    Placement {
+        replicated: &[],
+        everywhere: true,
+        keyless: &["event"],
+        sizes: [2, 3, 1, 1, 2],
+        exchange: None,
+        division: UNDIVIDED,
+    },
     // They can be given few of these.
-    Placement { replicated: &[], everywhere: true, keyless: &[], sizes: [50, 90, 40, 1, 60], exchange: Some(30) },
+    Placement {
+        replicated: &[],
+        everywhere: true,
+        keyless: &[],
+        sizes: [50, 90, 40, 1, 60],
+        exchange: Some(30),
+        division: UNDIVIDED,
+    },
     Placement {
         replicated: &["customer", "part"],
         everywhere: true,
         keyless: &["event"],
         sizes: [50, 90, 0, 0, 60],
         exchange: Some(30),
+        division: UNDIVIDED,
     },
-    Placement { replicated: &["part"], everywhere: false, keyless: &[], sizes: [50, 90, 3, 1, 2], exchange: Some(0) },
+    Placement {
+        replicated: &["part"],
+        everywhere: false,
+        keyless: &[],
+        sizes: [50, 90, 3, 1, 2],
+        exchange: Some(0),
+        division: UNDIVIDED,
+    },
     Placement {
         replicated: &[],
         everywhere: true,
         keyless: &["orders", "item", "part"],
         sizes: [8, 9, 7, 1, 6],
         exchange: Some(1),
+        division: UNDIVIDED,
     },
 ];
 
@@ -99,6 +126,7 @@ fn open(placement: &Placement) -> Cluster {
     let mut cluster = Cluster::of(catalog, &sizes);
     cluster.everywhere = placement.everywhere;
     cluster.min_exchange_bytes = placement.exchange.map(|size| size << 20);
+    cluster.division = placement.division;
     cluster.fill(ROWS);
     cluster
 }
@@ -118,20 +146,36 @@ enum Outcome {
     Undefined,
 }
 
-/// `cargo xtask random` sets the variables.
 #[test]
 fn random_statements_have_the_results_of_a_single_duckdb() {
+    check_statements(&PLACEMENTS);
+}
+
+#[test]
+fn random_statements_have_the_results_of_a_single_duckdb_when_spread() {
+    let spread = |(number, in_place, many_groups): (usize, bool, bool)| Placement {
+        division: Division { in_place, many_groups },
+        exchange: Some(1),
+        ..PLACEMENTS[number]
+    };
+    check_statements(
+        &[(0, true, false), (1, true, true), (2, true, false), (0, false, true), (2, false, true)].map(spread),
+    );
+}
+
+/// `cargo xtask random` sets the variables.
+fn check_statements(placements: &[Placement; 5]) {
     let setting = |name: &str| std::env::var(name).ok().map(|value| value.parse::<u64>().unwrap());
     let (first, most) = (setting("RANDOM_SEED").unwrap_or(1), setting("RANDOM_STATEMENTS").unwrap_or(STATEMENTS));
     let (begun, time) = (Instant::now(), setting("RANDOM_SECONDS").map(Duration::from_secs));
-    let mut clusters = PLACEMENTS.each_ref().map(open);
+    let mut clusters = placements.each_ref().map(open);
     let (mut outcomes, mut failures) = (BTreeMap::<Outcome, u64>::new(), Vec::new());
     for seed in (first..).take(most as usize) {
         if failures.len() == MAX_FAILURES || time.is_some_and(|time| begun.elapsed() > time) {
             break;
         }
-        let number = (seed % PLACEMENTS.len() as u64) as usize;
-        let (placement, cluster) = (&PLACEMENTS[number], &mut clusters[number]);
+        let number = (seed % placements.len() as u64) as usize;
+        let (placement, cluster) = (&placements[number], &mut clusters[number]);
         let mut generator = Generator::new(seed);
         let outcome = if seed.is_multiple_of(PER_FILTER) {
             let filter = generator.filter();

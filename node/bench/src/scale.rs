@@ -1,0 +1,211 @@
+//! `raftduck bench scale`: how much faster queries get with more workers.
+//!
+//! Workers that share this machine's cores cannot show that in wall time, but in CPU time. On machines of their own, a
+//! query lasts at least as long as its busiest worker plus the gateway. The speed-up is one DuckDB's CPU time over that
+//! sum. Wall time confirms it, while each process is limited to the same small part of a core.
+
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, ensure};
+use arrow::array::RecordBatch;
+use clap::Args;
+use raftduck_engine::plain::{Durability, PlainDuckDb};
+use raftduck_model::ident::quote;
+use raftduck_terminal::new_table;
+use raftduck_wire::client::{Client, ClientConfig};
+use tokio::time::sleep;
+
+use crate::Target;
+use crate::compare::{QUERY_TIMEOUT, answer, have_equal_rows};
+use crate::dataset::{Dataset, queries_in};
+use crate::quota::Quota;
+use crate::usage::{self, CpuClock};
+
+/// The part of the machine that all quotas of the largest cluster add up to.
+const QUOTAS_FRACTION: f64 = 0.9;
+/// Workers compact and checkpoint their last rows only once no more have come for a while.
+const QUIET_TIME: Duration = Duration::from_secs(11);
+/// They have finished once they use no more than this many cores beyond those of the empty cluster.
+const IDLE_MARGIN: f64 = 0.25;
+const MAX_SETTLE_TIME: Duration = Duration::from_secs(900);
+
+const EVENTS: &str = "CREATE TABLE events AS SELECT TIMESTAMP '2026-01-01' + to_milliseconds(i * 25) AS ts,
+    (hash(i) % 1000000)::BIGINT AS user_id, ['view', 'click', 'cart', 'buy'][(hash(i, 1) % 4 + 1)::BIGINT] AS kind,
+    (hash(i, 2) % 500009)::BIGINT AS page, (hash(i, 3) % 100003) / 4 AS amount";
+const QUERIES: [(&str, &str); 3] = [
+    ("few groups", "SELECT kind, count(*), avg(amount), max(ts) FROM events GROUP BY kind"),
+    ("many groups", "SELECT page, sum(amount) AS total FROM events GROUP BY page ORDER BY total DESC, page LIMIT 10"),
+    ("distinct users", "SELECT count(DISTINCT user_id) FROM events"),
+];
+
+#[derive(Args, Debug)]
+pub struct ScaleOptions {
+    /// Tables and queries as for `compare`, such as TPC-H's [default: generated events].
+    pub folder: Option<PathBuf>,
+    /// The numbers of workers to measure.
+    #[arg(long, value_delimiter = ',', default_value = "1,3,6,12", value_parser = clap::value_parser!(u16).range(1..=64))]
+    pub workers: Vec<u16>,
+    /// Events to generate.
+    #[arg(long, default_value_t = 100_000_000, conflicts_with = "folder")]
+    pub rows: u64,
+    /// Rows in one request. All rows are loaded and measured once for each number.
+    #[arg(
+        long,
+        value_delimiter = ',',
+        default_value = "100000,1000",
+        value_parser = clap::value_parser!(u32).range(1..=1_000_000)
+    )]
+    pub batches: Vec<u32>,
+    /// How often each query runs; the best counts.
+    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..=99))]
+    pub runs: u8,
+    /// Leaves out the run in wall time, with a CPU quota for each process.
+    #[arg(long)]
+    pub no_quota: bool,
+}
+
+/// A query, with one DuckDB's result and CPU seconds.
+struct Baseline {
+    name: String,
+    sql: String,
+    rows: Vec<RecordBatch>,
+    seconds: f64,
+}
+
+/// The CPU seconds of a query on a cluster.
+#[derive(Clone, Copy, Default)]
+struct Cost {
+    busiest_worker: f64,
+    gateway: f64,
+    all: f64,
+}
+
+impl Cost {
+    fn critical_path(self) -> f64 {
+        self.busiest_worker + self.gateway
+    }
+
+    fn plus(self, other: Self) -> Self {
+        let busiest_worker = self.busiest_worker + other.busiest_worker;
+        Self { busiest_worker, gateway: self.gateway + other.gateway, all: self.all + other.all }
+    }
+
+    fn row(self, name: &str, duckdb: f64) -> Vec<String> {
+        let times = [duckdb, self.busiest_worker, self.gateway, self.all].map(|time| format!("{:.0} ms", time * 1e3));
+        [name.to_owned(), format!("{:.2}", duckdb / self.critical_path())].into_iter().chain(times).collect()
+    }
+}
+
+/// The benchmark, which measures one cluster after the other.
+pub struct Scale<'a> {
+    options: &'a ScaleOptions,
+    dataset: Dataset,
+    baselines: Vec<Baseline>,
+    /// The cores that each process gets in the run in wall time.
+    quota: f64,
+}
+
+impl<'a> Scale<'a> {
+    /// Measures one DuckDB, whose file is in `folder`.
+    pub fn prepare(options: &'a ScaleOptions, folder: &Path, memory: u64, threads: usize) -> anyhow::Result<Self> {
+        let plain = PlainDuckDb::open_file(&folder.join("one.duckdb"), Durability::OwnLog, memory, threads)?;
+        let (queries, dataset) = match &options.folder {
+            Some(folder) => (queries_in(folder, &[])?, Dataset::read(plain, folder)?),
+            None => {
+                plain.execute(&format!("{EVENTS} FROM range({}) r(i); CHECKPOINT", options.rows))?;
+                let tables = vec![("events".to_owned(), Some("user_id".to_owned()))];
+                (QUERIES.map(|(name, sql)| (name.to_owned(), sql.to_owned())).to_vec(), Dataset { plain, tables })
+            }
+        };
+        let mut baselines = Vec::new();
+        for (name, sql) in queries {
+            let (mut rows, mut seconds) = (Vec::new(), f64::INFINITY);
+            for _ in 0..options.runs {
+                let before = usage::own_seconds();
+                rows = dataset.plain.query(&sql).with_context(|| format!("asking one DuckDB {name}"))?;
+                seconds = seconds.min(usage::own_seconds() - before);
+            }
+            baselines.push(Baseline { name, sql, rows, seconds });
+        }
+        let processes = f64::from(options.workers.iter().max().map_or(1, |workers| workers + 1));
+        print_line!("CPU times. Speed-up: one DuckDB's, over the busiest worker's plus the gateway's.");
+        Ok(Self { options, dataset, baselines, quota: (QUOTAS_FRACTION * threads as f64 / processes).min(1.0) })
+    }
+
+    /// Loads an empty cluster in each way, and prints what the queries cost.
+    pub async fn measure(&self, target: &Target) -> anyhow::Result<()> {
+        let client = target.client(ClientConfig { attempt_timeout: QUERY_TIMEOUT, ..ClientConfig::default() })?;
+        let idle = cores_used(target).await;
+        for batch in &self.options.batches {
+            let began = Instant::now();
+            let rows = self.dataset.load(&client, (*batch).into(), &[]).await?;
+            let (workers, seconds) = (target.workers, began.elapsed().as_secs_f64());
+            print_line!("\n{workers} workers, {rows} rows loaded by {batch} in {seconds:.0} s");
+            settle(target, idle).await?;
+            self.measure_queries(&client, target).await?;
+            for (name, _) in &self.dataset.tables {
+                client.ddl(&format!("DROP TABLE {}", quote(name))).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn measure_queries(&self, client: &Client, target: &Target) -> anyhow::Result<()> {
+        let mut table = new_table(["query", "speed-up", "one DuckDB", "busiest worker", "gateway", "all processes"]);
+        let mut total = Cost::default();
+        for query in &self.baselines {
+            let cost = self.cost(client, target, query).await.with_context(|| format!("asking {}", query.name))?;
+            table.add_row(cost.row(&query.name, query.seconds));
+            total = total.plus(cost);
+        }
+        let duckdb: f64 = self.baselines.iter().map(|query| query.seconds).sum();
+        table.add_row(total.row("all", duckdb));
+        print_line!("{table}");
+        if !self.options.no_quota {
+            let (_enforced, began) = (Quota::enforce(target.pids(), self.quota), Instant::now());
+            for query in &self.baselines {
+                answer(client, &query.sql).await.with_context(|| format!("asking {} under a quota", query.name))?;
+            }
+            let (quota, wall) = (self.quota, began.elapsed().as_secs_f64());
+            let speed_up = duckdb / quota / wall;
+            print_line!("wall time with {quota:.2} cores for each process: {wall:.1} s, speed-up {speed_up:.2}");
+        }
+        Ok(())
+    }
+
+    async fn cost(&self, client: &Client, target: &Target, query: &Baseline) -> anyhow::Result<Cost> {
+        let mut costs = Vec::new();
+        for _ in 0..self.options.runs {
+            let clocks: Vec<CpuClock> = target.pids().map(CpuClock::start).collect();
+            let rows = answer(client, &query.sql).await?;
+            let mut cost = Cost::default();
+            for ((name, _), seconds) in target.processes.iter().zip(clocks.iter().map(CpuClock::seconds)) {
+                let most = if name.starts_with("worker") { &mut cost.busiest_worker } else { &mut cost.gateway };
+                *most = most.max(seconds);
+                cost.all += seconds;
+            }
+            ensure!(have_equal_rows(&rows, &query.rows)?, "the answer is not DuckDB's");
+            ensure!(cost.all > 0.0, "this system does not report the CPU time of threads in /proc");
+            costs.push(cost);
+        }
+        costs.into_iter().min_by(|one, other| one.critical_path().total_cmp(&other.critical_path())).context("no run")
+    }
+}
+
+/// The cores that the cluster uses during the next two seconds.
+async fn cores_used(target: &Target) -> f64 {
+    let (before, began) = (usage::cpu_seconds(target.pids()), Instant::now());
+    sleep(Duration::from_secs(2)).await;
+    (usage::cpu_seconds(target.pids()) - before) / began.elapsed().as_secs_f64()
+}
+
+/// Waits for the background work that follows a load. Without any, the cluster uses `idle` cores.
+async fn settle(target: &Target, idle: f64) -> anyhow::Result<()> {
+    let began = Instant::now();
+    sleep(QUIET_TIME).await;
+    while cores_used(target).await > idle + IDLE_MARGIN {
+        ensure!(began.elapsed() < MAX_SETTLE_TIME, "the workers are still busy {MAX_SETTLE_TIME:?} after the load");
+    }
+    Ok(())
+}

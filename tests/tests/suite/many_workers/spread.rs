@@ -1,0 +1,64 @@
+//! All replicas work on one query, even if each of them could answer alone.
+
+use anyhow::{Context, Result, ensure};
+use raftduck_tests::cluster::{Cluster, ClusterConfig, Role, TIMEOUT};
+use raftduck_tests::wait;
+use raftduck_wire::client::Client;
+use raftduck_wire::http::SqlRequest;
+use serde_json::{Value, json};
+
+use super::{load, queries_with_results};
+
+const JOIN: &str = "SELECT count(*) FROM readings JOIN devices d ON device = d.id WHERE name LIKE 'device%'";
+
+async fn expect(client: &Client, sql: &str, expected: Value) -> Result<()> {
+    let answer = client.query(&SqlRequest::new(sql)).await?;
+    ensure!(json!(answer.rows) == expected && !answer.is_partial, "{sql}: {answer:?}");
+    Ok(())
+}
+
+/// Runs a query until its plan contains `part`. A store that was slow is left out for a while.
+async fn wait_for_plan(client: &Client, sql: &str, part: &'static str) -> Result<()> {
+    wait::until(part, TIMEOUT, async || {
+        let plan = client.query(&SqlRequest::new(format!("EXPLAIN ANALYZE {sql}"))).await.ok()?;
+        json!(plan.rows).to_string().contains(part).then_some(())
+    })
+    .await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn three_workers_share_a_query_unless_one_alone_is_better() -> Result<()> {
+    let config = ClusterConfig { control_flags: &["--spread-from=0B"], ..ClusterConfig::default() };
+    let (mut cluster, client) = Cluster::start_with(config).await?.with_client()?;
+    load(&client).await?;
+    wait_for_plan(&client, JOIN, "each store reads all of").await?;
+    for (sql, expected, _) in queries_with_results() {
+        expect(&client, sql, expected).await?;
+    }
+    // Stores cache their answers until either table changes.
+    expect(&client, JOIN, json!([[6000]])).await?;
+    for (change, count) in [("DELETE FROM devices WHERE id = 1", 5850), ("DELETE FROM readings WHERE id = 0", 5849)] {
+        client.insert_sql(&SqlRequest::new(change), None).await?;
+        expect(&client, JOIN, json!([[count]])).await?;
+        expect(&client, JOIN, json!([[count]])).await?;
+    }
+    let invalid = client.query(&SqlRequest::new("SELECT sum(name::INTEGER) FROM devices")).await;
+    let error = invalid.err().context("a name is a number")?.to_string();
+    ensure!(error.contains("Could not convert"), "{error}");
+
+    client.ddl("CREATE TABLE visits (id BIGINT, page VARCHAR) PARTITIONED BY (id)").await?;
+    let insert = "INSERT INTO visits SELECT i, md5((i // 2)::VARCHAR) FROM range(200000) r(i)";
+    client.insert_sql(&SqlRequest::new(insert), None).await?;
+    let pages = "SELECT count(DISTINCT page) FROM visits";
+    wait_for_plan(&client, pages, "each store reads its share by page").await?;
+    expect(&client, pages, json!([[100_000]])).await?;
+    wait_for_plan(&client, "SELECT mode(page) FROM visits", "would have to gather too many rows").await?;
+
+    cluster.process(Role::Worker(2))?.kill()?;
+    let answer = wait::until("the others answer", TIMEOUT, async || {
+        client.query(&SqlRequest::new(pages)).await.ok().filter(|answer| !answer.is_partial)
+    })
+    .await?;
+    ensure!(json!(answer.rows) == json!([[100_000]]), "{answer:?}");
+    Ok(())
+}
