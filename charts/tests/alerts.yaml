@@ -47,6 +47,32 @@ tests:
         runbook_url: https://example.com/raftduck/procedures.md#raftduckmetagroupwithoutleader
   - {alertname: RaftduckMetaGroupWithoutLeader, eval_time: 5m}
 
+- name: an overdue restore point is told, and a long interval is not
+  interval: 30s
+  input_series:
+  - series: raftduck_archive_lag_seconds{namespace="n", app_kubernetes_io_instance="flights", pod="a"}
+    values: 10+30x15 5x5 # overdue from 5m30s, to 7m30s
+  - series: raftduck_archive_interval_seconds{namespace="n", app_kubernetes_io_instance="flights", pod="a"}
+    values: 10x21
+  - series: raftduck_archive_lag_seconds{namespace="n", app_kubernetes_io_instance="flights", pod="b"}
+    values: 0x21 # not restarted with the setting yet
+  - series: raftduck_archive_interval_seconds{namespace="n", app_kubernetes_io_instance="flights", pod="b"}
+    values: 0x21
+  - series: raftduck_archive_lag_seconds{namespace="n", app_kubernetes_io_instance="hourly", pod="c"}
+    values: 10+30x21
+  - series: raftduck_archive_interval_seconds{namespace="n", app_kubernetes_io_instance="hourly", pod="c"}
+    values: 3600x21
+  alert_rule_test:
+  - {alertname: RaftduckArchiveBehind, eval_time: 6m}
+  - alertname: RaftduckArchiveBehind
+    eval_time: 6m30s
+    exp_alerts:
+    - exp_labels: {severity: warning, namespace: n, app_kubernetes_io_instance: flights}
+      exp_annotations:
+        summary: "flights: a restore point is more than 5 minutes overdue, newer writes are in no backup"
+        runbook_url: https://example.com/raftduck/procedures.md#raftduckarchivebehind
+  - {alertname: RaftduckArchiveBehind, eval_time: 8m}
+
 - name: a copy that has stopped is told after a minute, whoever else goes on
   interval: 30s
   input_series:

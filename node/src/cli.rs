@@ -11,6 +11,7 @@ use raftduck_wire::http::LOCAL_TOKEN;
 use crate::logs::LogOptions;
 
 pub(crate) mod admin;
+mod archive;
 pub(crate) mod bench;
 mod clocks;
 pub(crate) mod data;
@@ -167,6 +168,8 @@ pub(crate) struct DevOptions {
     pub local: LocalOptions,
     #[command(flatten)]
     pub locations: locations::LocationOptions,
+    #[command(flatten)]
+    pub archive: archive::ArchiveOptions,
 }
 
 #[derive(Args, Debug)]

@@ -56,7 +56,8 @@ pub(crate) async fn plan(
 /// Runs the command `dev`: serves until a signal.
 pub(crate) async fn dev(options: DevOptions, log_level: &str) -> anyhow::Result<()> {
     let stop = shutdown::on_signal()?;
-    let gateway_flags = options.locations.flags()?;
+    let mut gateway_flags = options.locations.flags()?;
+    gateway_flags.extend(options.archive.flags(&options.locations.locations(true)?)?);
     let folder = options.data.map_or_else(data_folder::default_folder, Ok)?;
     let plan = plan(&options.local, &folder, log_level, &stop).await?;
     let plan = ClusterPlan { caches_answers: !options.no_result_cache, gateway_flags, ..plan };

@@ -69,6 +69,12 @@ alerts:
   for: 10m
   expr: max by (namespace, app_kubernetes_io_instance) (sum by (namespace, app_kubernetes_io_instance, route) (rate(raftduck_http_requests_total{route=~"/v1/.*", status=~"5.."}[5m])) / sum by (namespace, app_kubernetes_io_instance, route) (rate(raftduck_http_requests_total{route=~"/v1/.*"}[5m]))) > 0.05
   summary: "{{ $labels.app_kubernetes_io_instance }}: more than 5 % of one kind of request fail"
+# Uses the age of the archive, which also grows if archiving hangs without an error. Every gateway reports it.
+- name: RaftduckArchiveBehind
+  severity: warning
+  for: 1m
+  expr: min by (namespace, app_kubernetes_io_instance) (raftduck_archive_lag_seconds - (raftduck_archive_interval_seconds > 0)) > 300
+  summary: "{{ $labels.app_kubernetes_io_instance }}: a restore point is more than 5 minutes overdue, newer writes are in no backup"
 - name: RaftduckQueueWaits
   severity: warning
   for: 15m

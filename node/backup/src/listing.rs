@@ -96,16 +96,18 @@ fn candidates(Listing { mut backups, unusable }: Listing, target: &Target) -> Re
         return Err(error);
     }
     backups.retain(|one| Some(one.last.cluster) != target.except && target.at.is_none_or(|at| one.first.ended <= at));
-    // Archives of one cluster overlap in time only if its volumes were copied.
+    // Archives of one cluster overlap if its volumes were copied. After a wrong clock, times do not say which is newer.
+    let is_future = |point: &Point| point.ended.duration_since(Timestamp::now()).as_mins() > 0;
     let diverges = |one: &Summary, newest: &Summary| {
         let are_archives = one.last.is_continuous && newest.last.is_continuous;
-        one.last.cluster != newest.last.cluster || are_archives && one.last.ended > newest.first.ended
+        one.last.cluster != newest.last.cluster
+            || are_archives && (one.last.ended > newest.first.ended || is_future(&newest.last))
     };
     if let Some((newest, older)) = backups.split_last()
         && let Some(other) = older.iter().rfind(|one| diverges(one, newest))
     {
         let [one, other] = [newest, other].map(|summary| format!("{} (until {})", summary.id, summary.last.ended));
-        return Err(Error::Ambiguous(format!("the backups {one} and {other} are of different clusters: name one")));
+        return Err(Error::Ambiguous(format!("the backups {one} and {other} have different histories: name one")));
     }
     Ok(backups.into_iter().map(|summary| summary.id).collect())
 }

@@ -96,6 +96,8 @@ export interface Cluster {
   /** The meta group, with id 0. It holds the list of tables and the partition map. */
   meta: Partition;
   partitions: Partition[];
+  /** Absent if the cluster is not archived. */
+  archive?: { location: string; state: string; restorable_to: string | null; error: string | null };
 }
 
 /** What a store reports about itself. */

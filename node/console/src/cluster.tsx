@@ -18,6 +18,7 @@ export function ClusterPage() {
       {cluster && (
         <>
           {clusterProblem.value ? <h1 class="bad">This is how it was at {clockTime(clusterStateTime.value)}.</h1> : <Health cluster={cluster} />}
+          <Archive cluster={cluster} />
           <LeaderlessPartitions cluster={cluster} />
           <PartitionMoves cluster={cluster} />
           <section aria-label="Workers" class="stores">
@@ -45,6 +46,18 @@ function Health({ cluster }: { cluster: Cluster }) {
     <h1 class={isHealthy ? "good" : "bad"}>
       {stores}, and {partitions}.
     </h1>
+  );
+}
+
+function Archive({ cluster: { archive } }: { cluster: Cluster }) {
+  if (!archive) return null;
+  const isBad = archive.state === "failing" || archive.state === "behind";
+  const reach = archive.restorable_to ? `can be restored up to ${new Date(archive.restorable_to).toLocaleString()}` : "has no restore point yet";
+  return (
+    <p>
+      <span class={isBad ? "badge bad" : "badge"}>{archive.state}</span> The archive at <code>{archive.location}</code> {reach}
+      {archive.error ? `: ${archive.error}` : "."}
+    </p>
   );
 }
 

@@ -47,8 +47,20 @@ pub struct ControlConfig {
     pub exports: Option<PathBuf>,
     /// The buckets and directories for backups and `COPY`.
     pub locations: Locations,
+    pub archive: Option<ArchiveConfig>,
     /// The newest level that this release knows: [`raftduck_model::meta::LEVEL`], except when an upgrade is rehearsed.
     pub level: u32,
+}
+
+/// The continuous archive.
+#[derive(Clone, Debug)]
+pub struct ArchiveConfig {
+    /// What [`Locations::resolve`] takes.
+    pub target: String,
+    /// The time between two restore points.
+    pub interval: Duration,
+    /// How far back the cluster can be restored.
+    pub retention: Duration,
 }
 
 /// Disk space for statements that exceed their memory.

@@ -13,6 +13,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
+use crate::archive_status::ArchiveView;
 use crate::caller::AnswerMemory;
 use crate::catalog::temporary::TemporarySchemas;
 use crate::config::{ControlConfig, Limits, SpillConfig};
@@ -48,6 +49,7 @@ pub struct Control {
     pub spill: Option<SpillFolder>,
     /// The buckets and directories for backups and `COPY`.
     pub locations: Locations,
+    pub archive: ArchiveView,
 }
 
 impl Control {
@@ -75,6 +77,7 @@ impl Control {
             threads: config.threads,
             spill: config.spill.as_ref().and_then(|spill| spill_folder(spill, config)),
             locations: config.locations.clone(),
+            archive: ArchiveView::new(config.archive.clone()),
         });
         Ok((control, following))
     }
@@ -116,6 +119,7 @@ impl Control {
             threads: 1,
             spill: None,
             locations: Locations::default(),
+            archive: ArchiveView::new(None),
         }
     }
 }

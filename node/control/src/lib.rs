@@ -7,6 +7,8 @@
 //! Path of a statement: `session` → `statement` → `answer`. Both read the cluster's state from `view`.
 
 pub mod answer;
+pub mod archive;
+mod archive_status;
 pub mod caller;
 pub mod catalog;
 mod config;
@@ -35,7 +37,7 @@ mod write;
 
 pub use answer::Answer;
 pub use caller::{Bearer, Caller, Role};
-pub use config::{ControlConfig, Limits, SpillConfig, TlsFiles};
+pub use config::{ArchiveConfig, ControlConfig, Limits, SpillConfig, TlsFiles};
 pub use control::Control;
 pub use gateway::Gateway;
 pub use metrics::DEFINITIONS as METRICS;

@@ -3,7 +3,9 @@
 use std::time::{Duration, SystemTime};
 
 use prometheus::core::Collector;
-use prometheus::{Gauge, GaugeVec, HistogramOpts, HistogramVec, IntCounterVec, Opts, Registry, TextEncoder};
+use prometheus::{
+    Gauge, GaugeVec, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, Opts, Registry, TextEncoder,
+};
 use raftduck_wire::metric::{Definition, Kind};
 
 use crate::problem::Code;
@@ -68,6 +70,22 @@ const LEADERLESS: Definition = define(
     "Partitions without a leader that has a quorum and takes writes.",
 );
 const EPOCH: Definition = define(Kind::Gauge, "raftduck_map_epoch", NONE, "The partition map's version here.");
+const ARCHIVE_LAG: Definition = define(
+    Kind::Gauge,
+    "raftduck_archive_lag_seconds",
+    NONE,
+    "Age of the newest state in the archive; 0 without an archive.",
+);
+const ARCHIVE_INTERVAL: Definition = define(
+    Kind::Gauge,
+    "raftduck_archive_interval_seconds",
+    NONE,
+    "The setting `--archive-interval`; 0 without an archive.",
+);
+const ARCHIVE_FAILING: Definition =
+    define(Kind::Gauge, "raftduck_archive_failing", NONE, "1 if the last attempt to archive failed.");
+const ARCHIVE_BYTES: Definition =
+    define(Kind::Counter, "raftduck_archive_bytes_total", NONE, "Bytes of Parquet that this gateway has archived.");
 
 /// The definitions of all gateway metrics.
 pub const DEFINITIONS: &[Definition] = &[
@@ -87,6 +105,10 @@ pub const DEFINITIONS: &[Definition] = &[
     STORES,
     LEADERLESS,
     EPOCH,
+    ARCHIVE_LAG,
+    ARCHIVE_INTERVAL,
+    ARCHIVE_FAILING,
+    ARCHIVE_BYTES,
 ];
 
 /// Fine for appends and point queries, coarse for scans.
@@ -108,6 +130,10 @@ pub struct Metrics {
     stores: GaugeVec,
     leaderless: Gauge,
     epoch: Gauge,
+    archive_lag: Gauge,
+    archive_interval: Gauge,
+    archive_failing: Gauge,
+    archive_bytes: IntCounter,
 }
 
 impl Metrics {
@@ -141,6 +167,10 @@ impl Metrics {
             stores,
             leaderless: gauge(LEADERLESS)?,
             epoch: gauge(EPOCH)?,
+            archive_lag: gauge(ARCHIVE_LAG)?,
+            archive_interval: gauge(ARCHIVE_INTERVAL)?,
+            archive_failing: gauge(ARCHIVE_FAILING)?,
+            archive_bytes: add(&registry, IntCounter::new(ARCHIVE_BYTES.name, ARCHIVE_BYTES.help)?)?,
             registry,
         })
     }
@@ -183,6 +213,13 @@ impl Metrics {
     /// Records a call to a store. `outcome` is `ok`, `broken` or `timeout`.
     pub(crate) fn store_call(&self, call: &'static str, outcome: &'static str, elapsed: Duration) {
         self.round_trips.with_label_values(&[call, outcome]).observe(elapsed.as_secs_f64());
+    }
+
+    pub(crate) fn archive(&self, lag: Duration, interval: Duration, is_failing: bool, new_bytes: u64) {
+        self.archive_lag.set(lag.as_secs_f64());
+        self.archive_interval.set(interval.as_secs_f64());
+        self.archive_failing.set(is_failing.into());
+        self.archive_bytes.inc_by(new_bytes);
     }
 
     /// All metrics in Prometheus' text format. Some are computed from `view` and the bytes reserved for bodies.

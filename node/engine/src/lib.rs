@@ -38,6 +38,7 @@ pub use process::{
 };
 pub use query::fair_queue::{FairQueue, QueuePermit};
 pub use query::given::QueryTable;
+pub use query::pinned::{Copied, PinSpec, PinnedRead};
 pub use query::scanned::ScanStats;
 pub use query::spec::QuerySpec;
 pub use query::{QueryStream, ResultInfo};
@@ -45,6 +46,7 @@ pub use scratch::Scratch;
 pub use scratch::literal::cast_sql;
 pub use snapshot::{ExportError, Exported, InstallError};
 pub use spill::{ProcessFolder, SpillFolder, is_in_memory, spill_limit};
+pub use store::changed_keys::KeyCopy;
 pub use store::damage::Damage;
 pub use store::inspect::{StoreContents, inspect};
 pub use store::layout::{Compaction, SortKeys};

@@ -10,6 +10,7 @@ pub(crate) mod coalesce;
 pub(crate) mod crowd;
 pub(crate) mod fair_queue;
 pub(crate) mod given;
+pub(crate) mod pinned;
 pub(crate) mod pool;
 pub(crate) mod running;
 pub(crate) mod scanned;

@@ -1,6 +1,7 @@
 //! A store: one DuckDB file, its threads, and the handle through which all callers use it.
 
 pub(crate) mod attachment;
+pub(crate) mod changed_keys;
 pub(crate) mod checkpoint_marker;
 pub(crate) mod checkpoints;
 pub(crate) mod damage;
@@ -33,6 +34,7 @@ use crate::checkpoint;
 use crate::error::{CheckpointError, CreateError, QueryError, StoreHalted};
 use crate::nice::STATEMENT_STACK_BYTES;
 use crate::query::allocation_limit::AllocationLimit;
+use crate::query::pinned::{self, PinSpec, PinnedRead};
 use crate::query::running::RunningQueries;
 use crate::query::slots::Slots;
 use crate::query::spec::QuerySpec;
@@ -250,6 +252,11 @@ impl Store {
     /// Runs one SELECT over the tables that it names, and returns once the columns of its result are known.
     pub async fn query(&self, spec: QuerySpec) -> Result<QueryStream, QueryError> {
         query::start(self.shared(), self.connector(), &self.0.slots, spec).await
+    }
+
+    /// Begins a read transaction for several queries.
+    pub async fn pin(&self, spec: PinSpec) -> Result<PinnedRead, QueryError> {
+        pinned::start(Arc::clone(self.shared()), self.connector().clone(), spec).await
     }
 
     /// Checks whether an earlier result is still current. `since` is its

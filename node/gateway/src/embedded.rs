@@ -125,6 +125,7 @@ mod tests {
             cors_origins: Vec::new(),
             exports: None,
             locations: Default::default(),
+            archive: None,
             level: LEVEL,
         };
         EmbeddedGateway { config, worker: "worker:8081".to_owned(), stop: CancellationToken::new(), started }

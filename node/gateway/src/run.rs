@@ -44,6 +44,7 @@ async fn serve_until(config: ControlConfig, stop: CancellationToken) -> anyhow::
     info!(listen = %listener.local_addr()?, stores = ?config.stores, "the gateway starts");
     let _tokens = AbortOnDropHandle::new(tokio::spawn(auth.clone().follow()));
     let _renewal = certificate.clone().map(|renewed| AbortOnDropHandle::new(tokio::spawn(renewed.follow())));
+    let archiver = AbortOnDropHandle::new(tokio::spawn(raftduck_control::archive::run(control.clone(), stop.clone())));
     let gateway = Gateway::new(control, auth, stop.clone());
     let app = App::new(gateway.clone(), crate::endpoints);
     let statements = AbortOnDropHandle::new(tokio::spawn(gateway.clone().run_jobs(config.exports)));
@@ -66,6 +67,7 @@ async fn serve_until(config: ControlConfig, stop: CancellationToken) -> anyhow::
             OptionFuture::from(flight),
             gateway.drain(),
             statements,
+            archiver,
             OptionFuture::from(scraping)
         )
     };

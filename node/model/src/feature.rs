@@ -54,6 +54,8 @@ pub enum Feature {
     SessionSettings,
     /// Workers keep the query log.
     QueryLog,
+    /// Stores hold read transactions for backups, and take the keys under [`crate::kv::BACKUPS`].
+    Backups,
     /// Large queries are spread over all replicas.
     SpreadQueries,
 }
@@ -78,6 +80,7 @@ impl Feature {
             | Self::Compaction
             | Self::SessionSettings
             | Self::SpreadQueries
+            | Self::Backups
             | Self::QueryLog => 8,
         }
     }

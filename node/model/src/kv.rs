@@ -195,6 +195,8 @@ const ENTRY_OVERHEAD: usize = 200;
 /// The memory that the partition's leader needs for the timer of each expiring value. Any replica may become leader.
 const TIMER_OVERHEAD: usize = 170;
 
+/// The prefix of the keys in which gateways keep the state of backups and restores. Backups leave them out.
+pub const BACKUPS: [u8; 2] = [SYSTEM_PREFIX, b'b'];
 /// The prefix of the keys of a queue's jobs.
 pub const JOBS: [u8; 3] = [SYSTEM_PREFIX, b'q', b'j'];
 /// The prefix of the keys of its schedules.

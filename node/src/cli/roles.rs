@@ -16,6 +16,7 @@ use raftduck_wire::credential::Credential;
 use raftduck_worker::WorkerConfig;
 use tokio_util::sync::CancellationToken;
 
+use super::archive::ArchiveOptions;
 use super::clocks::{Clocks, SignedTime, Time};
 use super::locations::LocationOptions;
 use super::secret::{ClusterToken, secret};
@@ -195,6 +196,8 @@ pub(crate) struct ControlOptions {
     /// Lets backups and restores use any directory of this machine, besides the named locations.
     #[arg(long, env = "RAFTDUCK_BACKUP_ANYWHERE", help_heading = "Object storage")]
     pub backup_anywhere: bool,
+    #[command(flatten)]
+    pub archive: ArchiveOptions,
     /// Spreads a query over all replicas if it reads this much [default: 8MiB; never if all workers are on one host].
     #[arg(long, env = "RAFTDUCK_SPREAD_FROM", value_name = "BYTES", help_heading = "Resources")]
     pub spread_from: Option<ByteSize>,
@@ -231,6 +234,7 @@ impl ControlOptions {
         let (limits, busy_wait) = (Limits::default(), self.busy_wait.0);
         let is_valid = (MIN_BUSY_WAIT..=limits.append_time).contains(&busy_wait);
         anyhow::ensure!(is_valid, "--busy-wait is from 100ms to 30s, such as 5s");
+        let locations = self.locations.locations(self.backup_anywhere)?;
         Ok(ControlConfig {
             listen: self.listen,
             tls: self.tls.files()?,
@@ -256,7 +260,8 @@ impl ControlOptions {
             },
             cors_origins: self.cors_origins.clone(),
             exports: self.exports.clone(),
-            locations: self.locations.locations(self.backup_anywhere)?,
+            archive: self.archive.config(&locations)?,
+            locations,
             level: self.level,
         })
     }
@@ -320,6 +325,7 @@ impl WorkerOptions {
             cors_origins: Vec::new(),
             exports: None,
             locations: Default::default(),
+            archive: None,
             level: self.level,
         }
     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use comfy_table::Table;
 use raftduck_terminal::{cells, new_table, print};
 use raftduck_wire::client::{Client, ClientError};
-use raftduck_wire::http::{ChangeStatus, ClusterAnswer, PartitionStatus, StoreStatus};
+use raftduck_wire::http::{ArchiveStatus, ChangeStatus, ClusterAnswer, PartitionStatus, StoreStatus};
 use serde::Serialize;
 
 use crate::cli::{StatusOptions, StatusOutput};
@@ -93,7 +93,23 @@ fn summary_text(cluster: &ClusterAnswer) -> String {
         }
         _ => String::new(),
     };
-    text + &upgrade + &leaderless_warning(cluster) + &full_volumes_warning(cluster)
+    let archive = cluster.archive.as_ref().map(archive_line).unwrap_or_default();
+    text + &archive + &upgrade + &leaderless_warning(cluster) + &full_volumes_warning(cluster)
+}
+
+fn archive_line(
+    ArchiveStatus { location, state, restorable_from, restorable_to, error, .. }: &ArchiveStatus,
+) -> String {
+    let range = match (restorable_from, restorable_to) {
+        (Some(from), Some(to)) => format!("restorable from {from} to {to}"),
+        _ => "no restore point yet".to_owned(),
+    };
+    let line = match error {
+        Some(error) => format!("ARCHIVE FAILING at {location}, {range}: {error}"),
+        None if state == "behind" => format!("ARCHIVE BEHIND at {location}, {range}"),
+        None => format!("archive at {location}, {range}"),
+    };
+    cells([&line]).concat() + "\n"
 }
 
 /// A warning that names volumes that are nearly full, and what to do. Empty if all have room.

@@ -31,7 +31,8 @@ pub use bulk_jobs::{
     CancelJobsAnswer, CancelJobsRequest, CompletedJob, CompletedJobs, JobToComplete, RequeueAnswer, RequeueRequest,
 };
 pub use cluster::{
-    ChangeStatus, ClusterAnswer, HealthAnswer, PartitionStatus, ReplicaStatus, StoreFigures, StoreStatus, StoresAnswer,
+    ArchiveStatus, ChangeStatus, ClusterAnswer, HealthAnswer, PartitionStatus, ReplicaStatus, StoreFigures,
+    StoreStatus, StoresAnswer,
 };
 pub use jobs::{
     AddedJob, AddedJobs, CompleteRequest, ExtendRequest, FailRequest, JobFailure, JobInfo, JobState, JobsAnswer,

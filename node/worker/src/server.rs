@@ -1,5 +1,6 @@
 //! A worker's port: its connections, and the gRPC service. [`crate::admin`] has the HTTP endpoints on the same port.
 
+mod backup;
 pub(crate) mod encryption;
 mod figures;
 pub(crate) mod incoming;

@@ -120,6 +120,7 @@ mod tests {
 
     fn cluster(stores: &[&str], partitions: Vec<PartitionStatus>) -> ClusterAnswer {
         ClusterAnswer {
+            archive: None,
             cluster: None,
             level: 1,
             epoch: 1,

@@ -49,6 +49,7 @@ pub fn cluster(view: &ClusterView) -> ClusterAnswer {
         nearly_full: is_nearly_full(view, *id),
     });
     ClusterAnswer {
+        archive: None,
         cluster: view.meta.cluster.map(|cluster| cluster.to_string()),
         level: view.meta.level,
         epoch: view.meta.epoch.0,

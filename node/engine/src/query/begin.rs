@@ -38,7 +38,7 @@ pub(crate) struct StartedQuery {
 ///
 /// Opening an appender is the cheapest way: DuckDB looks up a table and plans nothing, which takes a fifth of the time
 /// of any SELECT.
-fn pin_snapshot(connection: &Connection) -> Result<(), Fault> {
+pub(super) fn pin_snapshot(connection: &Connection) -> Result<(), Fault> {
     drop(connection.appender_to_catalog_and_db("format", "store", "main")?);
     Ok(())
 }
@@ -144,7 +144,7 @@ pub(super) fn check_current(shared: &Shared, spec: &QuerySpec) -> Result<(), Que
 }
 
 /// The views that the query needs now, and the last applied entry of each partition that it reads.
-fn current_views(shared: &Shared, spec: &QuerySpec) -> (Views, BTreeMap<PartitionId, LogIndex>) {
+pub(super) fn current_views(shared: &Shared, spec: &QuerySpec) -> (Views, BTreeMap<PartitionId, LogIndex>) {
     let mut others = shared.partitions.indexes();
     let applied = match &spec.partitions {
         // Not the reverse: a search for each held partition in the list takes long if there are many, and commits wait.

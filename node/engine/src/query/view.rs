@@ -89,9 +89,7 @@ pub(crate) fn create(
             let mut visible = table.clone();
             let hidden = visible.columns.extract_if(.., |column| HIDDEN_COLUMNS.contains(&column.name.as_str()));
             let hidden: Vec<String> = hidden.map(|column| column.name).collect();
-            let join = if has_tombstones { WITHOUT_TOMBSTONE } else { "" };
-            let clauses = format!("{join} WHERE {} AND {PLAN_ONCE}", shown.condition());
-            let rows = conversion::stored_rows(&visible.at(stored), &clauses);
+            let rows = conversion::stored_rows(&visible.at(stored), &visible_rows(shown, has_tombstones));
             let Projection { values, from } = visible.convert(stored, rows, &HIDDEN_COLUMNS);
             ([values, hidden].concat(), format!("FROM {from}"))
         }
@@ -104,6 +102,12 @@ pub(crate) fn create(
     let columns: Vec<String> = values.iter().zip(&table.columns).map(column).collect();
     let (name, columns) = (quoted(&table.name), columns.join(", "));
     Ok(connection.execute_batch(&format!("CREATE TEMP VIEW {name} AS SELECT {columns} {from}"))?)
+}
+
+/// The clauses after a physical table's name that select the rows that queries see. They end in a condition.
+pub(super) fn visible_rows(shown: &Shown, has_tombstones: bool) -> String {
+    let join = if has_tombstones { WITHOUT_TOMBSTONE } else { "" };
+    format!("{join} WHERE {} AND {PLAN_ONCE}", shown.condition())
 }
 
 /// Creates empty temporary tables, for a DuckDB that does not have the physical ones.

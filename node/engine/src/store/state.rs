@@ -12,6 +12,7 @@ use raftduck_model::{KeyDigest, LogId, LogIndex, LogTime, PartitionId, TableId};
 use tokio::sync::watch;
 
 use crate::apply::keys::{KeyIndex, KeyRecord};
+use crate::store::changed_keys::{ChangedKeys, KeyCopy};
 
 /// The number of keys that are copied under one lock. Writers of keys and jobs wait for it, on threads that others need
 /// too.
@@ -47,6 +48,8 @@ pub(crate) struct PartitionState {
     pub checkpointed: watch::Sender<Option<LogId>>,
     pub keys: Mutex<KeyIndex>,
     pub values: Mutex<KeyValues>,
+    /// Locked after `values`.
+    changed_keys: Mutex<ChangedKeys>,
     pub history: Mutex<History>,
     pub changes: Mutex<LastChanges>,
 }
@@ -86,6 +89,7 @@ impl Partition {
             checkpointed: watch::Sender::new(applied.last),
             keys: Mutex::new(keys),
             values: Mutex::new(values),
+            changed_keys: Mutex::default(),
             history: Mutex::new(History::since(applied.index())),
             changes: Mutex::new(LastChanges::since(applied.index())),
             applied: watch::Sender::new(applied),
@@ -157,7 +161,14 @@ impl Partition {
         }
     }
 
+    /// The keys that a backup lacks if it has those at the entry `after`. The caller holds `Shared::commits`.
+    pub(crate) fn copy_keys(&self, after: LogIndex) -> KeyCopy {
+        let (applied, values) = (self.applied().index(), self.0.values.lock());
+        self.0.changed_keys.lock().copy(after, &values, applied)
+    }
+
     pub(crate) fn replace_values(&self, values: KeyValues) {
+        *self.0.changed_keys.lock() = ChangedKeys::default();
         let before = std::mem::replace(&mut *self.0.values.lock(), values);
         // Free the old ones after the lock is released, since that takes a while with millions of keys.
         drop(before);
@@ -219,6 +230,7 @@ impl Partitions {
         let mut values = partition.0.values.lock();
         let before = values.bytes();
         values.change(changes);
+        partition.0.changed_keys.lock().note(changes, &values);
         // Both operations wrap around, so the sum is also right if the values take less than before.
         self.value_bytes.fetch_add(values.bytes().wrapping_sub(before), Relaxed);
     }

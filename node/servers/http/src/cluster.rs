@@ -10,7 +10,7 @@ use super::openapi::Operation;
 use super::{App, json};
 
 pub(super) async fn cluster(State(app): State<App>) -> Response {
-    json(&status::cluster(&app.control.view()))
+    json(&ClusterAnswer { archive: app.control.archive.status(), ..status::cluster(&app.control.view()) })
 }
 
 pub(super) fn about() -> Operation {

@@ -88,6 +88,28 @@ pub struct ClusterAnswer {
     pub meta: PartitionStatus,
     /// Every partition.
     pub partitions: Vec<PartitionStatus>,
+    /// The continuous archive. Absent if this gateway has no such setting.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub archive: Option<ArchiveStatus>,
+}
+
+/// The state of the continuous archive.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ArchiveStatus {
+    /// Where it is written.
+    pub location: String,
+    /// The backup's id at that location.
+    pub backup: Option<String>,
+    /// The gateway that wrote it last.
+    pub gateway: Option<String>,
+    /// `starting` before the first restore point, `ok`, `behind` if a point is a minute overdue, or `failing`.
+    pub state: String,
+    /// The earliest time to which it can be restored, in RFC 3339.
+    pub restorable_from: Option<String>,
+    /// The latest such time.
+    pub restorable_to: Option<String>,
+    /// Why the last attempt failed.
+    pub error: Option<String>,
 }
 
 /// Disk usage and load of one store.

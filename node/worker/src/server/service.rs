@@ -12,13 +12,13 @@ use raftduck_wire::proto::peer::Frame;
 use raftduck_wire::proto::peer::peer_server::Peer;
 use raftduck_wire::proto::store::store_server;
 use raftduck_wire::proto::store::{
-    AppendQueryLogResponse, AppendRequest, AppendResponse, CancelQuery, DeliverRequest, DeliverResponse,
-    ExchangeRequest, FiguresRequest, FiguresResponse, HearCancelsRequest, IdentifyRequest, IdentifyResponse,
-    InviteRequest, InviteResponse, JoinRequest, JoinResponse, KeysChanged, KeysRequest, KeysResponse, MetaRequest,
-    MetaResponse, MultiplexRequest, MultiplexResponse, QueryFrame, QueryLogBatch, QueryRequest, QueueRequest,
-    QueueResponse, QuorumsRequest, QuorumsResponse, ReadIndexRequest, ReadIndexResponse, ReadQueryLogRequest,
-    TableSizeRequest, TableSizeResponse, TellCancelResponse, TransferLeaderRequest, TransferLeaderResponse,
-    WatchKeysRequest, WatchRequest, WatchUpdate,
+    AppendQueryLogResponse, AppendRequest, AppendResponse, BackupRequest, BackupResponse, CancelQuery, DeliverRequest,
+    DeliverResponse, ExchangeRequest, FiguresRequest, FiguresResponse, HearCancelsRequest, IdentifyRequest,
+    IdentifyResponse, InviteRequest, InviteResponse, JoinRequest, JoinResponse, KeysChanged, KeysRequest, KeysResponse,
+    MetaRequest, MetaResponse, MultiplexRequest, MultiplexResponse, QueryFrame, QueryLogBatch, QueryRequest,
+    QueueRequest, QueueResponse, QuorumsRequest, QuorumsResponse, ReadIndexRequest, ReadIndexResponse,
+    ReadQueryLogRequest, TableSizeRequest, TableSizeResponse, TellCancelResponse, TransferLeaderRequest,
+    TransferLeaderResponse, WatchKeysRequest, WatchRequest, WatchUpdate,
 };
 use tokio::sync::broadcast;
 use tokio_stream::wrappers::BroadcastStream;
@@ -27,6 +27,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use crate::exchange;
 use crate::join::Worker;
+use crate::server::backup;
 use crate::server::figures::figures;
 use crate::server::query_log::QueryLog;
 use crate::store::Store;
@@ -171,6 +172,14 @@ impl store_server::Store for StoreService {
     ) -> Result<Response<BoxStream<QueryLogBatch>>, Status> {
         let batches = futures::stream::iter(self.query_log.batches(Instant::now()));
         Ok(Response::new(batches.map(|entries| QueryLogBatch { entries }).map(Ok).boxed()))
+    }
+
+    async fn backup(
+        &self,
+        request: Request<Streaming<BackupRequest>>,
+    ) -> Result<Response<BoxStream<BackupResponse>>, Status> {
+        let until_refused = self.until_refused(&request);
+        Ok(Response::new(backup::answer(self.store()?.clone(), request.into_inner()).take_until(until_refused).boxed()))
     }
 
     async fn figures(&self, _: Request<FiguresRequest>) -> Result<Response<FiguresResponse>, Status> {

@@ -1,0 +1,184 @@
+//! A read transaction that stays open for several queries, so that a backup sees each partition at one position.
+//!
+//! It takes no slot, but counts as a running query: it has the same time limit, and a store that needs memory ends it.
+
+use std::cell::Cell;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
+use std::time::{Duration, Instant};
+
+use duckdb::Connection;
+use raftduck_model::table::{HIDDEN_COLUMNS, Projection};
+use raftduck_model::{LogIndex, PartitionId, SchemaVersion, Table, TableId};
+use tokio::sync::{Semaphore, mpsc, oneshot};
+
+use super::running::{Query, RunningQueries};
+use super::session::Views;
+use super::spec::QuerySpec;
+use super::{
+    MAX_WAITING_BATCHES, Message, QueryStream, ResultInfo, ResultSender, begin, end_error, run, scanned, view,
+};
+use crate::apply::conversion;
+use crate::error::QueryError;
+use crate::fault::Fault;
+use crate::nice::{self, Priority};
+use crate::store::changed_keys::KeyCopy;
+use crate::store::instance::Connector;
+use crate::store::shared::Shared;
+use crate::transaction;
+
+/// How often an idle transaction checks whether it has to end.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// What is to be read.
+pub struct PinSpec {
+    pub tables: Vec<TableId>,
+    pub partitions: BTreeMap<PartitionId, Copied>,
+}
+
+/// Up to which entries the caller has a partition already.
+#[derive(Clone, Copy)]
+pub struct Copied {
+    pub rows: LogIndex,
+    pub keys: LogIndex,
+}
+
+/// Dropping it ends the transaction.
+pub struct PinnedRead {
+    /// See [`ResultInfo::applied`].
+    pub applied: BTreeMap<PartitionId, LogIndex>,
+    /// The tables whose rows may differ from those that the caller has.
+    pub changed_tables: Vec<TableId>,
+    pub keys: BTreeMap<PartitionId, KeyCopy>,
+    views: Views,
+    statements: Sender<Statement>,
+    running: Arc<RunningQueries>,
+    query: Arc<Query>,
+}
+
+type Statement = (String, mpsc::Sender<Message>);
+
+pub(crate) async fn start(shared: Arc<Shared>, connector: Connector, spec: PinSpec) -> Result<PinnedRead, QueryError> {
+    let (reply, pinned) = oneshot::channel();
+    let read = move || {
+        let registered = shared.running.register(Instant::now() + shared.options.longest_query);
+        let (statements, received) = channel();
+        match pin(&shared, &connector, &spec, &registered.0, statements) {
+            Ok((connection, pinned)) => {
+                drop(reply.send(Ok(pinned)));
+                nice::lower_this_thread(Priority::Engine);
+                // The reader has received any error.
+                let _ = registered.0.on(&connection, |connection| serve(connection, &registered.0, &received));
+            }
+            Err(fault) => drop(reply.send(Err(fault))),
+        }
+    };
+    nice::spawn_for_statements("backup", read).map_err(|error| QueryError::Store(error.to_string()))?;
+    Ok(pinned.await.map_err(|_| QueryError::Closing)??)
+}
+
+fn pin(
+    shared: &Shared,
+    connector: &Connector,
+    PinSpec { tables, partitions }: &PinSpec,
+    query: &Arc<Query>,
+    statements: Sender<Statement>,
+) -> Result<(Connection, PinnedRead), Fault> {
+    let unnamed = tables.iter().map(|id| Table { id: *id, ..Table::default() }).collect();
+    let mut spec = QuerySpec::new("", unnamed, Duration::ZERO);
+    spec.partitions = Some(partitions.keys().copied().collect());
+    let _attached = shared.attachment.keep_attached();
+    shared.check_halted()?;
+    let connection = connector.connect()?;
+    // Caching operators hold long rows without counting their memory.
+    let memory = shared.options.query_memory_bytes;
+    connection
+        .execute_batch(&format!("SET operator_memory_limit = '{memory}B'; SET enable_caching_operators = false"))?;
+    scanned::begin(&connection)?;
+    transaction::begin_read(&connection)?;
+
+    let between_commits = shared.commits.read();
+    let (views, applied) = begin::current_views(shared, &spec);
+    begin::pin_snapshot(&connection)?;
+    let keys = applied.keys().map(|id| (*id, shared.partitions.get(*id).copy_keys(partitions[id].keys))).collect();
+    drop(between_commits);
+    query.reads_on(&connection);
+
+    // Later commits can only add tables to these.
+    let is_changed = |table: &TableId| {
+        let changes = shared.partitions.last_changes(&[*table], partitions.keys().copied());
+        partitions.iter().any(|(id, copied)| changes.get(id).is_none_or(|last| *last > copied.rows))
+    };
+    let changed_tables = tables.iter().copied().filter(is_changed).collect();
+    let (running, query) = (Arc::clone(&shared.running), Arc::clone(query));
+    Ok((connection, PinnedRead { applied, changed_tables, keys, views, statements, running, query }))
+}
+
+fn serve(connection: &Connection, query: &Arc<Query>, statements: &Receiver<Statement>) -> Result<(), QueryError> {
+    while query.ended().is_none() {
+        let (sql, sender) = match statements.recv_timeout(POLL_INTERVAL) {
+            Ok(statement) => statement,
+            Err(RecvTimeoutError::Timeout) => continue,
+            Err(RecvTimeoutError::Disconnected) => break,
+        };
+        // The budget for waiting rows is left to users' queries.
+        let unread_budget = Arc::new(Semaphore::new(0));
+        let output = ResultSender { sender, query: Arc::clone(query), unread_budget, has_unreserved: Cell::new(false) };
+        let spec = QuerySpec::new(sql, Vec::new(), Duration::ZERO);
+        if let Err(error) = view::check_one_select(connection, &spec.sql).and_then(|_| run(connection, &spec, &output))
+        {
+            return output.send(Message::Failed(query.ended().map_or(error, end_error)));
+        }
+    }
+    Ok(())
+}
+
+impl PinnedRead {
+    /// Runs a SELECT over `ids`, which has the hidden columns and the `rowid` of the table's rows.
+    pub async fn query_ids(&self, table: &Table, sql: &str) -> Result<QueryStream, QueryError> {
+        let ids = match self.stored(table)? {
+            Some((_, clauses)) => {
+                format!("_part, _idx, _ord, rowid FROM store.main.{}{clauses}", table.id.physical_name())
+            }
+            None => "0::UINTEGER, 0::UBIGINT, 0::UINTEGER, 0::BIGINT WHERE false".to_owned(),
+        };
+        self.run(format!("WITH ids(_part, _idx, _ord, rowid) AS NOT MATERIALIZED (SELECT {ids}) {sql}")).await
+    }
+
+    /// The rows that meet a condition on the same columns. The hidden columns follow the table's own.
+    pub async fn rows(&self, table: &Table, condition: &str) -> Result<QueryStream, QueryError> {
+        let Some((stored, clauses)) = self.stored(table)? else { return self.query_ids(table, "FROM ids").await };
+        let rows = conversion::stored_rows(&table.at(stored), &format!("{clauses} AND ({condition})"));
+        let Projection { values, from } = table.convert(stored, rows, &HIDDEN_COLUMNS);
+        let named = values.iter().zip(&table.columns);
+        let named: Vec<_> = named.map(|(value, column)| format!("{value} AS {}", view::quoted(&column.name))).collect();
+        self.run(format!("SELECT {}, {} FROM {from}", named.join(", "), HIDDEN_COLUMNS.join(", "))).await
+    }
+
+    /// The version of the physical table, and the clauses that select its visible rows. None if the store has none.
+    fn stored(&self, table: &Table) -> Result<Option<(SchemaVersion, String)>, QueryError> {
+        let Views { tables, stored, shown, tombstones, .. } = &self.views;
+        let stored = tables.iter().position(|pinned| pinned.id == table.id).map(|place| stored[place]);
+        let stored = stored.filter(|stored| *stored <= Some(table.version));
+        let stored = stored.ok_or_else(|| QueryError::Altered(table.name.clone()))?;
+        let has_tombstones = tombstones.is_some_and(|(_, deleted_from)| deleted_from == table.id);
+        Ok(stored.map(|version| (version, view::visible_rows(shown, has_tombstones))))
+    }
+
+    async fn run(&self, sql: String) -> Result<QueryStream, QueryError> {
+        let (sender, mut messages) = mpsc::channel(MAX_WAITING_BATCHES + 1);
+        // If the transaction has ended, no message comes.
+        drop(self.statements.send((sql, sender)));
+        match messages.recv().await {
+            Some(Message::Start(schema, thread)) => {
+                let info =
+                    ResultInfo { schema, applied: BTreeMap::new(), changed: BTreeMap::new(), without_rows: false };
+                let (running, query) = (Arc::clone(&self.running), Arc::clone(&self.query));
+                Ok(QueryStream { info, queued: Duration::ZERO, messages, thread, running, query, ended: None })
+            }
+            Some(Message::Failed(error)) => Err(error),
+            _ => Err(self.query.ended().map_or(QueryError::Closing, end_error)),
+        }
+    }
+}

@@ -1,0 +1,146 @@
+//! The call Backup: answers a gateway's requests from one read transaction.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context, bail, ensure};
+use arrow::array::{ArrayRef, BinaryArray, RecordBatch, UInt64Array};
+use bytes::Bytes;
+use futures::stream::BoxStream;
+use futures::{FutureExt, StreamExt};
+use raftduck_engine::{Copied, KeyCopy, PinSpec, PinnedRead, QueryError, QueryStream};
+use raftduck_model::{LogIndex, PartitionId, TableId, limits};
+use raftduck_rows::batch::{self, Pieces};
+use raftduck_wire::proto::store::backup_request::Request;
+use raftduck_wire::proto::store::backup_response::Response;
+use raftduck_wire::proto::store::{BackupBegin, BackupBegun, BackupRequest, BackupResponse, PinnedPartition};
+use tokio::sync::{Semaphore, mpsc};
+use tokio::time::{Instant, sleep};
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::{Status, Streaming};
+
+use crate::store::Store;
+
+const CATCH_UP: Duration = Duration::from_secs(10);
+const KEY_BATCH_BYTES: usize = 1 << 20;
+/// Each call has a thread, and may have a list of all keys.
+static CALLS: Semaphore = Semaphore::const_new(4);
+
+pub(super) fn answer(
+    store: Arc<Store>,
+    requests: Streaming<BackupRequest>,
+) -> BoxStream<'static, Result<BackupResponse, Status>> {
+    let (responses, received) = mpsc::channel(2);
+    tokio::spawn(async move {
+        let call = Call { store, responses };
+        let error = tokio::select! {
+            served = call.serve(requests).boxed() => served.err(),
+            () = call.responses.closed() => None,
+            () = call.store.member.stop.cancelled() => None,
+            () = sleep(limits::STATEMENT_TIME) => None,
+        };
+        let Some(error) = error else { return };
+        if let Some(QueryError::Store(why)) = error.downcast_ref() {
+            call.store.engine.damage().note(why);
+        }
+        let _ = call.responses.send(Err(Status::unavailable(format!("{error:#}")))).await;
+    });
+    ReceiverStream::new(received).boxed()
+}
+
+struct Call {
+    store: Arc<Store>,
+    responses: mpsc::Sender<Result<BackupResponse, Status>>,
+}
+
+impl Call {
+    async fn serve(&self, mut requests: Streaming<BackupRequest>) -> anyhow::Result<()> {
+        let _permit = CALLS.try_acquire().ok().context("too many backups are running")?;
+        let Some(Request::Begin(begin)) = requests.message().await?.and_then(|first| first.request) else {
+            bail!("the first request must begin the transaction");
+        };
+        let mut pinned = self.pin(begin).await?;
+        self.send(Response::Begun(begun(&pinned))).await?;
+        while let Some(BackupRequest { request, table }) = requests.message().await? {
+            let table = || serde_json::from_slice(&table);
+            match request {
+                Some(Request::Ids(sql)) => self.send_result(pinned.query_ids(&table()?, &sql).await?).await?,
+                Some(Request::Rows(condition)) => self.send_result(pinned.rows(&table()?, &condition).await?).await?,
+                Some(Request::Keys(id)) => {
+                    self.send_keys(pinned.keys.remove(&PartitionId(id)).context("the keys are not here")?).await?;
+                }
+                Some(Request::Begin(_)) | None => bail!("a request is unknown"),
+            }
+            self.send(Response::End(true)).await?;
+        }
+        Ok(())
+    }
+
+    /// Begins a transaction that sees all that was acknowledged before.
+    async fn pin(&self, BackupBegin { tables, partitions }: BackupBegin) -> anyhow::Result<PinnedRead> {
+        let partitions = partitions.iter().map(|copied| {
+            (PartitionId(copied.partition), Copied { rows: LogIndex(copied.rows), keys: LogIndex(copied.keys) })
+        });
+        let spec = PinSpec { tables: tables.into_iter().map(TableId).collect(), partitions: partitions.collect() };
+        let member = &self.store.member;
+        let groups: Option<Vec<_>> = spec.partitions.keys().map(|id| member.group(id.group())).collect();
+        let groups = groups.context("a partition is not here")?;
+        let least = raftduck_replica::catch_up(member, &groups, Instant::now() + CATCH_UP).await;
+        let least = least.ok().context("partitions have no leader, or are too far behind")?;
+        let pinned = self.store.engine.pin(spec).await?;
+        let is_here = pinned.applied.iter().all(|(id, applied)| Some(applied) >= least.get(&id.group()));
+        ensure!(is_here && pinned.applied.len() == groups.len(), "a partition has just moved");
+        Ok(pinned)
+    }
+
+    async fn send_result(&self, mut result: QueryStream) -> anyhow::Result<()> {
+        self.send(Response::Schema(batch::encode_schema(&result.info.schema))).await?;
+        while let Some(rows) = result.next().await? {
+            self.send_rows(&rows).await?;
+        }
+        Ok(())
+    }
+
+    async fn send_keys(&self, KeyCopy { keys, .. }: KeyCopy) -> anyhow::Result<()> {
+        self.send(Response::Schema(batch::encode_schema(&key_rows(&[])?.schema()))).await?;
+        let (mut start, mut bytes) = (0, 0);
+        for (place, (key, _, value)) in keys.iter().enumerate() {
+            bytes += key.len() + value.as_ref().map_or(0, Bytes::len);
+            if bytes >= KEY_BATCH_BYTES || place + 1 == keys.len() {
+                self.send_rows(&key_rows(&keys[start..=place])?).await?;
+                (start, bytes) = (place + 1, 0);
+            }
+        }
+        Ok(())
+    }
+
+    async fn send_rows(&self, rows: &RecordBatch) -> anyhow::Result<()> {
+        for piece in Pieces::of(rows) {
+            self.send(Response::Batch(piece?)).await?;
+        }
+        Ok(())
+    }
+
+    async fn send(&self, response: Response) -> anyhow::Result<()> {
+        self.responses.send(Ok(BackupResponse { response: Some(response) })).await.ok().context("the caller has gone")
+    }
+}
+
+fn begun(pinned: &PinnedRead) -> BackupBegun {
+    let partitions = pinned.applied.iter().zip(pinned.keys.values()).map(|((id, applied), copy)| PinnedPartition {
+        partition: id.0,
+        applied: applied.0,
+        keys: copy.keys.len() as u64,
+        all_keys: copy.is_complete,
+    });
+    let changed_tables = pinned.changed_tables.iter().map(|table| table.0).collect();
+    BackupBegun { partitions: partitions.collect(), changed_tables }
+}
+
+fn key_rows(keys: &[(Bytes, LogIndex, Option<Bytes>)]) -> anyhow::Result<RecordBatch> {
+    let names: ArrayRef = Arc::new(BinaryArray::from_iter_values(keys.iter().map(|(key, ..)| key)));
+    let values: ArrayRef = Arc::new(BinaryArray::from_iter(keys.iter().map(|(.., value)| value.as_ref())));
+    let revisions: ArrayRef = Arc::new(UInt64Array::from_iter_values(keys.iter().map(|(_, index, _)| index.0)));
+    let columns = [("key", names, true), ("value", values, true), ("revision", revisions, true)];
+    Ok(RecordBatch::try_from_iter_with_nullable(columns)?)
+}
