@@ -17,9 +17,9 @@ watchNamespaces: []
 readNodes: true
 
 crd:
-  # Whether the chart installs and upgrades the definition of AnalyticsCluster.
+  # Whether the chart installs and upgrades the definitions of AnalyticsCluster and AnalyticsBackup.
   install: true
-  # Whether the definition stays when the chart is uninstalled. Otherwise, all clusters are deleted with it.
+  # Whether they stay when the chart is uninstalled. Otherwise, all clusters are deleted with them.
   keep: true
 
 log:
@@ -36,7 +36,14 @@ resources:
 nodeSelector: {}
 tolerations: []
 affinity: {}
+topologySpreadConstraints: []
 priorityClassName: ""
+
+# Further variables of the operator's container.
+env: []
+
+# Leaves the operator's user and group to the platform, as OpenShift requires.
+arbitraryUser: false
 
 serviceAccount:
   annotations: {}

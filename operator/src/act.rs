@@ -21,6 +21,8 @@ use crate::observe;
 use crate::observe::read::read_pod;
 use crate::reconcile::StepError;
 
+mod backups;
+
 impl Kubernetes<'_> {
     pub(crate) async fn act(&self, plane: &DataPlane, step: &Step) -> Result<(), StepError> {
         let name = &self.cluster.name;

@@ -40,6 +40,7 @@ pub async fn reconcile_resource(cached: Arc<ResourceMeta>, context: Arc<Context>
                 template: template::revision(&resource, context.newest_template),
                 operator_namespace: &context.namespace,
                 now: Instant::now(),
+                wall_time: Timestamp::now(),
                 order_time_limit: ORDER_TIME_LIMIT,
             };
             let mut state = context.states.take(&cached);
@@ -80,7 +81,7 @@ async fn publish(
     let mut now = status::status(report, resource.metadata.generation, resource.status.as_ref());
     now.template_revision = Some(request.template);
     let holds = |kind: &str| now.conditions.iter().any(|one| one.type_ == kind && one.status == "True");
-    let quiet = !holds("Progressing") && (holds("Available") || !holds("Degraded"));
+    let quiet = !holds("Progressing") && !report.outcome.backups.is_busy && (holds("Available") || !holds("Degraded"));
     if !status::can_postpone(resource, &now, Timestamp::now()) {
         publisher.status(&now).await?;
     }

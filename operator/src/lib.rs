@@ -8,6 +8,7 @@
 
 mod act;
 pub mod apply;
+pub mod backup;
 pub mod build;
 pub mod check;
 pub mod context;
@@ -15,6 +16,7 @@ pub mod controller;
 mod credential;
 mod dataplane;
 pub mod decide;
+mod gateway;
 mod kubernetes;
 pub mod lease;
 mod live;

@@ -1,6 +1,7 @@
 //! The effects of a reconcile on Kubernetes and on the cluster's stores.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 
 use k8s_openapi::api::core::v1::Secret;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
@@ -8,15 +9,19 @@ use kube::core::ApiResource;
 use kube::runtime::events::EventType;
 use raftduck_model::ClusterId;
 use raftduck_model::meta::Meta;
+use raftduck_operator_api::AnalyticsBackup;
 use raftduck_wire::admin::AdminError;
+use raftduck_wire::client::Client;
 use raftduck_wire::credential::Credential;
 use raftduck_wire::tls::{ClusterTls, FILES};
 use serde_json::Value;
 
 use crate::apply::{Applied, Expected};
+use crate::backup::{BackupError, BackupStep, GatewayView};
 use crate::context::Context;
 use crate::dataplane::{DataPlane, http};
 use crate::decide::Step;
+use crate::gateway;
 use crate::kubernetes::Kubernetes;
 use crate::observe::read::stores;
 use crate::observe::{Observed, Pod, StoresView};
@@ -32,6 +37,7 @@ pub(crate) struct Live<'a> {
     plane: DataPlane,
     /// The cluster's TLS, and the HTTP client that uses it.
     tls: Option<(ClusterTls, reqwest::Client)>,
+    gateway: Option<Client>,
 }
 
 impl<'a> Live<'a> {
@@ -43,7 +49,13 @@ impl<'a> Live<'a> {
     ) -> Self {
         let plane = DataPlane::new(context.http.clone(), Credential::new(""), context.store_port);
         let kubernetes = Kubernetes { client: &context.client, cluster, owner };
-        Self { context, publisher, kubernetes, plane, tls: None }
+        Self { context, publisher, kubernetes, plane, tls: None, gateway: None }
+    }
+
+    async fn step_done(&self, reason: &str, step: &str) {
+        tracing::info!(cluster = %self.kubernetes.cluster.name, %step, "step done");
+        self.context.metrics.step(reason);
+        self.publisher.event(EventType::Normal, reason, step).await;
     }
 
     fn written(&self, kind: &ApiResource, applied: &Applied) {
@@ -117,9 +129,27 @@ impl Effects for Live<'_> {
         let name = &self.kubernetes.cluster.name;
         let done = self.kubernetes.act(&self.plane, step).await;
         done.inspect_err(|error| tracing::info!(cluster = %name, %step, %error, "step not done"))?;
-        tracing::info!(cluster = %name, %step, "step done");
-        self.context.metrics.step(step.reason());
-        self.publisher.event(EventType::Normal, step.reason(), &step.to_string()).await;
+        self.step_done(step.reason(), &step.to_string()).await;
+        Ok(())
+    }
+
+    async fn backups(&mut self) -> kube::Result<Vec<AnalyticsBackup>> {
+        self.kubernetes.backups().await
+    }
+
+    async fn gateway(&mut self, ip: IpAddr) -> Result<GatewayView, String> {
+        let explain = |error: anyhow::Error| format!("the gateways cannot be asked about backups: {error:#}");
+        let client = self.kubernetes.gateway(ip).await.map_err(explain)?;
+        gateway::view(self.gateway.insert(client)).await.map_err(explain)
+    }
+
+    async fn act_on_backups(&mut self, step: &BackupStep) -> Result<(), BackupError> {
+        let name = &self.kubernetes.cluster.name;
+        let done = Box::pin(self.kubernetes.act_on_backups(self.gateway.as_ref(), step)).await;
+        done.inspect_err(|error| tracing::info!(cluster = %name, %step, %error, "step not done"))?;
+        if let Some(reason) = step.reason() {
+            self.step_done(reason, &step.to_string()).await;
+        }
         Ok(())
     }
 }

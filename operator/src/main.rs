@@ -11,6 +11,7 @@ use raftduck_operator::check::check;
 use raftduck_operator::metrics::DEFINITIONS;
 use raftduck_operator::names::Namespace;
 use raftduck_operator::run::{Settings, run};
+use raftduck_operator_api as api;
 use tokio::signal::unix::{SignalKind, signal};
 use tracing_subscriber::EnvFilter;
 
@@ -28,7 +29,11 @@ struct Cli {
 #[derive(Subcommand)]
 enum Command {
     /// Prints the CustomResourceDefinition as YAML: what `crds/` holds.
-    Crd,
+    Crd {
+        /// That of AnalyticsBackup, instead of AnalyticsCluster.
+        #[arg(long)]
+        backups: bool,
+    },
     /// Prints the table of the operator's metrics, as docs/reference/metrics.md shows it.
     Metrics,
     /// Checks the definition, the permissions, and that an operator holds the lease.
@@ -77,7 +82,7 @@ enum LogFormat {
 
 fn main() -> anyhow::Result<()> {
     match Cli::parse().command {
-        Command::Crd => print!("{}", definition()?),
+        Command::Crd { backups } => print!("{}", definition(backups)?),
         Command::Metrics => print!("{}", raftduck_wire::metric::markdown(DEFINITIONS)),
         Command::Check(arguments) => run_check(arguments)?,
         Command::Run(arguments) => run_operator(*arguments)?,
@@ -143,8 +148,9 @@ async fn run_operator(arguments: Run) -> anyhow::Result<()> {
     run(client, settings, stop).await
 }
 
-fn definition() -> anyhow::Result<String> {
-    Ok(serde_yaml::to_string(&raftduck_operator_api::definition())?)
+fn definition(of_backups: bool) -> anyhow::Result<String> {
+    let definition = if of_backups { api::backup_definition() } else { api::definition() };
+    Ok(serde_yaml::to_string(&definition)?)
 }
 
 #[cfg(test)]
@@ -166,9 +172,11 @@ mod tests {
     #[test]
     fn the_committed_definition_is_the_codes() {
         // Cargo runs tests in the folder of their package.
-        for committed in ["../crds/analyticsclusters.yaml", "../charts/raftduck/files/analyticsclusters.yaml"] {
-            let text = std::fs::read_to_string(committed).unwrap();
-            assert_eq!(text, definition().unwrap(), "{committed} is old: run charts/render");
+        for (file, of_backups) in [("analyticsclusters.yaml", false), ("analyticsbackups.yaml", true)] {
+            for committed in [format!("../crds/{file}"), format!("../charts/raftduck/files/{file}")] {
+                let text = std::fs::read_to_string(&committed).unwrap();
+                assert_eq!(text, definition(of_backups).unwrap(), "{committed} is old: run charts/render");
+            }
         }
     }
 }

@@ -44,6 +44,11 @@ pub struct Observed {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ControlStatus {
     pub ready: i32,
+    /// The number of pods that the Deployment asks for, and the generation of that spec.
+    pub replicas: i32,
+    pub generation: Option<i64>,
+    /// The address of the newest ready pod.
+    pub address: Option<IpAddr>,
     /// Whether some pods may have an older template, and thus an older release.
     pub is_outdated: bool,
     /// What is not yet as specified, as text.
@@ -64,6 +69,10 @@ pub struct RecordedIdentity {
     pub default_resources: bool,
     /// Whether the cluster was created. That happens only once.
     pub bootstrapped: bool,
+    /// Whether the cluster is to begin with a backup, and does not have all of it yet.
+    pub is_restoring: bool,
+    /// What was restored, as text.
+    pub restored: Option<String>,
     /// Whether Kubernetes deletes the ConfigMap with the resource.
     pub owned: bool,
 }

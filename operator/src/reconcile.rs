@@ -5,17 +5,21 @@
 
 use std::collections::BTreeMap;
 use std::future::Future;
+use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
+use k8s_openapi::jiff::Timestamp;
 use kube::core::ApiResource;
 use raftduck_model::ClusterId;
 use raftduck_model::meta::{LEVEL, Meta};
+use raftduck_operator_api::AnalyticsBackup;
 use raftduck_wire::admin::AdminError;
 use serde_json::Value;
 use uuid::Uuid;
 
 use crate::apply::{Applied, Expected};
+use crate::backup::{BackupError, BackupStep, GatewayView};
 use crate::build::{self, BuildContext};
 use crate::credential;
 use crate::decide::{Decision, Step, decide, keep_fixed_settings, keep_volumes, origin};
@@ -26,6 +30,7 @@ use crate::state::ReconcileState;
 use crate::status::{ReconcileOutcome, Refused, Report, allowed_evictions};
 use crate::validate::Cluster;
 
+mod backups;
 mod objects;
 mod secrets;
 
@@ -102,6 +107,14 @@ pub trait Effects: Send {
     fn remove(&mut self, kind: &ApiResource, name: &str) -> impl Future<Output = kube::Result<Applied>> + Send;
 
     fn act(&mut self, step: &Step) -> impl Future<Output = Result<(), StepError>> + Send;
+
+    /// The cluster's AnalyticsBackups, the oldest first.
+    fn backups(&mut self) -> impl Future<Output = kube::Result<Vec<AnalyticsBackup>>> + Send;
+
+    /// Asks the gateway at `ip` about backups. All later steps of backups use that gateway.
+    fn gateway(&mut self, ip: IpAddr) -> impl Future<Output = Result<GatewayView, String>> + Send;
+
+    fn act_on_backups(&mut self, step: &BackupStep) -> impl Future<Output = Result<(), BackupError>> + Send;
 }
 
 pub struct ReconcileRequest<'a> {
@@ -113,6 +126,8 @@ pub struct ReconcileRequest<'a> {
     pub template: i32,
     pub operator_namespace: &'a Namespace,
     pub now: Instant,
+    /// The time for schedules and retention.
+    pub wall_time: Timestamp,
     /// The time limit for orders to the stores; the rest wait for the next reconcile. Tests set a shorter one.
     pub order_time_limit: Duration,
 }
@@ -141,7 +156,14 @@ pub async fn reconcile(
         );
         return Ok(refused("VolumesFound", "BeingDeleted", message));
     }
-    let mut reconciler = Reconciler { effects, state, request, outcome: ReconcileOutcome::default(), order_time: None };
+    let mut reconciler = Reconciler {
+        effects,
+        state,
+        request,
+        outcome: ReconcileOutcome::default(),
+        order_time: None,
+        has_called_gateway: false,
+    };
     // Even if the cluster is paused, and before anything can be refused: the resource may be deleted at any moment.
     reconciler.steps(&keep_volumes(spec, &observed)).await?;
     let existing = match origin(spec, &request.owner.uid, &observed) {
@@ -152,6 +174,8 @@ pub async fn reconcile(
     let adopted = existing.is_some() && observed.identity.is_none();
     let default_resources = observed.identity.as_ref().map_or(!adopted, |identity| identity.default_resources);
     let lacks_tls = observed.lacks_tls;
+    let is_new_from_backup = !adopted && spec.restore.is_some();
+    let is_restoring = observed.identity.as_ref().map_or(is_new_from_backup, |identity| identity.is_restoring);
     let context = |worker_pods, evictions| BuildContext {
         cluster_uuid: uuid,
         adopted,
@@ -162,6 +186,7 @@ pub async fn reconcile(
         worker_pods,
         evictions,
         lacks_tls,
+        is_restoring,
     };
     let initial = context(0, build::Evictions::OnlyUnready);
     if !spec.paused && observed.identity.is_none() {
@@ -191,10 +216,14 @@ pub async fn reconcile(
         return Ok(refused("Degraded", "CertificateUnusable", why));
     }
     observed.stores = reconciler.effects.stores(&credential, &observed.pods, ClusterId(uuid)).await;
-    let (cluster, conflicts) = match &observed.stores.meta {
+    let (mut cluster, conflicts) = match &observed.stores.meta {
         Some(meta) => keep_fixed_settings(spec, meta),
         None => (spec.clone(), Vec::new()),
     };
+    // Leaving the field out instead would reset it to 1, and no autoscaler starts a stopped cluster's gateways.
+    if cluster.control.is_autoscaled && observed.control.replicas > 0 {
+        cluster.control.replicas = observed.control.replicas;
+    }
     let mut decision = decide(&cluster, uuid, &observed);
     if !cluster.paused {
         reconciler.steps(&decision.before).await?;
@@ -204,6 +233,11 @@ pub async fn reconcile(
         let objects = build::objects(&cluster, &context(decision.pods.count, allowed_evictions(&observed, &decision)));
         reconciler.apply(&cluster, &objects, &observed).await?;
         reconciler.steps(&decision.after).await?;
+    }
+    if is_restoring {
+        Box::pin(reconciler.restore(&observed)).await;
+    } else {
+        Box::pin(reconciler.back_up(uuid, &observed)).await;
     }
     decision.manual_actions.extend(conflicts.into_iter().chain(missing_tokens));
     let outcome = reconciler.outcome;
@@ -221,6 +255,8 @@ struct Reconciler<'a, E> {
     outcome: ReconcileOutcome,
     /// The total time that orders to the stores have taken. None before the first order.
     order_time: Option<Duration>,
+    /// Whether this reconcile has tried to start or cancel an operation.
+    has_called_gateway: bool,
 }
 
 impl<E: Effects> Reconciler<'_, E> {
@@ -241,6 +277,8 @@ impl<E: Effects> Reconciler<'_, E> {
             adopted: context.adopted,
             default_resources: context.default_resources,
             bootstrapped: false,
+            is_restoring: context.is_restoring,
+            restored: None,
             owned: false,
         }))
     }

@@ -11,6 +11,7 @@ use raftduck_operator_api::{
     AnalyticsCluster, AnalyticsClusterStatus, Member, MemberState, PartitionMapStatus, RaftStatus,
 };
 
+use crate::backup::BackupOutcome;
 use crate::build::labels::of_workers;
 use crate::build::{Evictions, endpoint};
 use crate::decide::{Decision, held_by_pods};
@@ -18,8 +19,10 @@ use crate::kubernetes::FIELD_MANAGER;
 use crate::observe::Observed;
 use crate::validate::Cluster;
 
+mod backups;
 mod conditions;
 
+pub(crate) use backups::{backup_status, restore_summary};
 use conditions::{UndatedCondition, conditions};
 
 /// Fields that change all the time are written at most this often. With a reconcile every 15 s, that is at most twice a
@@ -40,6 +43,7 @@ pub struct ReconcileOutcome {
     pub refused: Vec<String>,
     /// Changes that were made. Their effects are unknown until a reconcile has nothing to change.
     pub changed: Vec<String>,
+    pub backups: BackupOutcome,
 }
 
 /// Why a reconcile changed nothing: the condition that says so, its reason, and its message.
@@ -114,6 +118,7 @@ pub fn status(
         template_revision: None,
         raft,
         partition_map: map,
+        backup: backups::restore_points(report, was),
         members: members(cluster, observed),
         conditions: with_times(facts, generation, was),
     }
@@ -169,7 +174,8 @@ pub fn refused(refused: Refused, resource: &AnalyticsCluster) -> AnalyticsCluste
     let before = progressing.map(|one| one.message.clone());
     status.conditions.retain(|old| new.iter().all(|new| new.type_ != old.type_));
     let was_refused = |one: &Condition| one.status == "True" && before.as_ref() == Some(&one.message);
-    let is_known = |one: &&mut Condition| one.status != "Unknown" && (one.type_ == "Available" || was_refused(one));
+    let is_checked = |one: &Condition| matches!(one.type_.as_str(), "Available" | "Restorable");
+    let is_known = |one: &&mut Condition| one.status != "Unknown" && (is_checked(one) || was_refused(one));
     status.conditions.iter_mut().filter(is_known).for_each(|one| {
         one.status = "Unknown".to_owned();
         one.last_transition_time = Time(Timestamp::now());
@@ -193,12 +199,15 @@ pub fn can_postpone(resource: &AnalyticsCluster, now: &AnalyticsClusterStatus, a
     recent && resource.status.as_ref().is_some_and(|was| without_volatile_fields(was) == without_volatile_fields(now))
 }
 
-/// Removes the epoch and who leads what. Whether all groups have a leader remains.
+/// Removes the epoch, who leads what, and the times of restore points. Whether all groups have a leader remains.
 fn without_volatile_fields(status: &AnalyticsClusterStatus) -> AnalyticsClusterStatus {
     let mut status = status.clone();
     status.raft.iter_mut().for_each(|raft| raft.leader = None);
     status.partition_map.iter_mut().for_each(|map| map.epoch.clear());
     status.members.iter_mut().for_each(|member| member.leads = 0);
+    status.backup = None;
+    let restorable = status.conditions.iter_mut().filter(|one| one.type_ == "Restorable");
+    restorable.for_each(|one| one.message.clear());
     status
 }
 
@@ -214,7 +223,7 @@ pub fn condition_events(
         old.map_or(new.status == "True", |old| old.status != new.status)
     });
     let events = turned.map(|new| {
-        let good = (new.status == "True") == (new.type_ == "Available");
+        let good = (new.status == "True") == matches!(new.type_.as_str(), "Available" | "Restorable" | "Restored");
         // A change in progress is neither good nor bad.
         let warns = !good && !matches!(new.type_.as_str(), "Progressing" | "Paused");
         let kind = if warns { EventType::Warning } else { EventType::Normal };

@@ -13,7 +13,12 @@ use uuid::Uuid;
 use crate::names::{ClusterName, InvalidName, Namespace, SecretName};
 use crate::quantity::{Bytes, InvalidBytes};
 
+mod backup;
 mod parts;
+mod pod;
+
+pub use backup::{Backup, Schedule};
+pub use pod::PodOptions;
 
 /// The port on which a worker serves other stores, gateways, the operator and metrics.
 pub const STORE_PORT: u16 = 8081;
@@ -36,6 +41,10 @@ pub struct Cluster {
     /// The level that the cluster is to be raised to.
     pub level: Option<u32>,
     pub origin: Origin,
+    /// The backup that the cluster begins with, if it is new.
+    pub restore: Option<api::Restore>,
+    pub locations: Vec<api::Location>,
+    pub backup: Option<Backup>,
     pub tokens: Tokens,
     /// Encryption between the cluster's processes.
     pub tls: Option<Tls>,
@@ -72,6 +81,7 @@ pub struct Workers {
     /// Whether two workers may share a node.
     pub spread: Spread,
     pub priority_class: Option<String>,
+    pub pod: PodOptions,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -82,8 +92,9 @@ pub struct Placement {
 
 #[derive(Clone, Debug, PartialEq)]
 pub struct Control {
-    /// The number of gateways, 1 to 64.
-    pub replicas: u8,
+    /// The number of gateways: 1 to 64, unless an autoscaler has chosen it.
+    pub replicas: i32,
+    pub is_autoscaled: bool,
     pub resources: ResourceRequirements,
     /// DuckDB's memory. None if it depends on the container's limit.
     pub memory: Option<Bytes>,
@@ -96,6 +107,8 @@ pub struct Control {
     /// The Secret with the gateways' certificate. None if clients use plain HTTP.
     pub tls: Option<SecretName>,
     pub exports: Option<api::Exports>,
+    pub priority_class: Option<String>,
+    pub pod: PodOptions,
 }
 
 /// Where a new resource's data comes from.
@@ -145,10 +158,12 @@ pub enum InvalidResource {
     TooFewWorkers { copies: u8, workers: u8 },
     #[error("{field} is {found:?}: {rule}")]
     Text { field: &'static str, found: String, rule: &'static str },
-    #[error("spec.bootstrap names {found} ways to begin: choose one of new and adopt, or leave it out")]
+    #[error("spec.bootstrap names {found} ways to begin: choose one of new, adopt and restore, or leave it out")]
     Bootstrap { found: usize },
     #[error("{field} is reserved for a later release: leave it out")]
     Reserved { field: &'static str },
+    #[error("{field}: {why}")]
+    Other { field: &'static str, why: String },
 }
 
 impl Cluster {
@@ -159,6 +174,7 @@ impl Cluster {
         let namespace = resource.metadata.namespace.as_deref().ok_or(InvalidResource::NotStored("namespace"))?;
         let at = |field: &'static str| move |source: InvalidName| InvalidResource::Name { field, source };
         let workers = parts::workers(&spec.workers)?;
+        let restore = spec.bootstrap.as_ref().and_then(|bootstrap| bootstrap.restore.as_ref());
         Ok(Self {
             name: ClusterName::new(name).map_err(at("metadata.name"))?,
             namespace: Namespace::new(namespace).map_err(at("metadata.namespace"))?,
@@ -170,6 +186,9 @@ impl Cluster {
             paused: spec.paused,
             level: spec.level.map(|level| parts::in_range("spec.level", level, 1, i32::MAX)).transpose()?,
             origin: parts::origin(spec.bootstrap.as_ref())?,
+            restore: restore.map(|restore| backup::restore(restore, &spec.locations)).transpose()?,
+            locations: backup::locations(&spec.locations)?,
+            backup: spec.backup.as_ref().map(|policy| backup::policy(policy, &spec.locations)).transpose()?,
             tokens: parts::tokens(&spec.auth)?,
             tls: spec.tls.as_ref().map(parts::tls).transpose()?,
             monitoring: parts::monitoring(&spec.monitoring)?,

@@ -21,6 +21,16 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" | trunc 63 | trimSuffix "-" }}
 {{- end }}
 
+{{- define "raftduck.podSecurityContext" -}}
+runAsNonRoot: true
+{{- if not .Values.arbitraryUser }}
+runAsUser: 10001
+runAsGroup: 10001
+{{- end }}
+seccompProfile:
+  type: RuntimeDefault
+{{- end }}
+
 {{- define "raftduck.image" -}}
 {{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}
 {{- end }}
@@ -34,8 +44,12 @@ owner of objects that have lost theirs: after `kubectl delete --cascade=orphan`,
 - apiGroups: [raftduck.io]
   resources: [analyticsclusters]
   verbs: [get, list, watch]
+# A schedule creates backups, and the retention deletes them.
 - apiGroups: [raftduck.io]
-  resources: [analyticsclusters/status]
+  resources: [analyticsbackups]
+  verbs: [list, create, delete]
+- apiGroups: [raftduck.io]
+  resources: [analyticsclusters/status, analyticsbackups/status]
   verbs: [get, patch]
 # To set a cluster as the owner of its objects, if the API server requires this permission.
 - apiGroups: [raftduck.io]
@@ -55,7 +69,7 @@ owner of objects that have lost theirs: after `kubectl delete --cascade=orphan`,
   resources: [serviceaccounts, configmaps]
   verbs: [get, create, patch, delete]
 # The operator reads the credential and the certificate of a cluster's processes, and creates the credential. It creates
-# tokens, but reads only their metadata.
+# tokens. It reads them, and the gateways' certificate, only for backups and restores.
 - apiGroups: [""]
   resources: [secrets]
   verbs: [get, create]

@@ -26,12 +26,7 @@ spec:
       {{- with .Values.priorityClassName }}
       priorityClassName: {{ . }}
       {{- end }}
-      securityContext:
-        runAsNonRoot: true
-        runAsUser: 10001
-        runAsGroup: 10001
-        seccompProfile:
-          type: RuntimeDefault
+      securityContext: {{- include "raftduck.podSecurityContext" . | nindent 8 }}
       containers:
       - name: operator
         image: {{ include "raftduck.image" . }}
@@ -54,6 +49,7 @@ spec:
           valueFrom:
             fieldRef:
               fieldPath: metadata.namespace
+        {{- with .Values.env }}{{ toYaml . | nindent 8 }}{{ end }}
         ports:
         - name: http
           containerPort: 8080
@@ -83,4 +79,7 @@ spec:
       {{- end }}
       {{- with .Values.affinity }}
       affinity: {{- toYaml . | nindent 8 }}
+      {{- end }}
+      {{- with .Values.topologySpreadConstraints }}
+      topologySpreadConstraints: {{- toYaml . | nindent 8 }}
       {{- end }}

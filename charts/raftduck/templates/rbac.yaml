@@ -116,7 +116,7 @@ metadata:
     rbac.authorization.k8s.io/aggregate-to-edit: "true"
 rules:
 - apiGroups: [raftduck.io]
-  resources: [analyticsclusters, analyticsclusters/scale]
+  resources: [analyticsclusters, analyticsclusters/scale, analyticsbackups]
   verbs: [get, list, watch, create, update, patch, delete, deletecollection]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
@@ -128,6 +128,6 @@ metadata:
     rbac.authorization.k8s.io/aggregate-to-view: "true"
 rules:
 - apiGroups: [raftduck.io]
-  resources: [analyticsclusters, analyticsclusters/scale]
+  resources: [analyticsclusters, analyticsclusters/scale, analyticsbackups]
   verbs: [get, list, watch]
 {{- end }}

@@ -15,8 +15,9 @@ use jiff::{Timestamp, ToSpan};
 /// of the partition.
 const MAX_BYTES: usize = 1_000;
 
+/// A cron expression in a time zone.
 #[derive(Clone, Debug)]
-pub(crate) struct Cron {
+pub struct Cron {
     fields: Box<Crontab>,
     /// The fields for the last week of December, if they contain `L`.
     december: Option<Box<Crontab>>,
@@ -28,7 +29,7 @@ pub(crate) struct Cron {
 
 impl Cron {
     /// Parses the five fields. The error is a text for users.
-    pub(crate) fn parse(fields: &str, zone: &str) -> Result<Self, String> {
+    pub fn parse(fields: &str, zone: &str) -> Result<Self, String> {
         if fields.len() + zone.len() > MAX_BYTES {
             return Err(format!("cron and time_zone have up to {MAX_BYTES} bytes together"));
         }
@@ -49,7 +50,7 @@ impl Cron {
     }
 
     /// The first time after `from`. None if there is none within four years.
-    pub(crate) fn after(&self, from: Timestamp) -> Option<Timestamp> {
+    pub fn after(&self, from: Timestamp) -> Option<Timestamp> {
         let mut changes = self.zone.following(from).map(|change| change.timestamp());
         let (mut offset, mut change) = (self.zone.to_offset(from), changes.next());
         let mut clock = offset.to_datetime(from);
@@ -92,7 +93,7 @@ impl Cron {
 
 /// Converts an expression for `cronexpr`, which does not know names such as `@daily`, and takes SUN for the first day
 /// of a week even at the end of a range. Expressions that it accepts are not changed.
-pub(crate) fn in_fields(cron: &str) -> String {
+pub fn in_fields(cron: &str) -> String {
     let fields = match cron.trim() {
         "@yearly" | "@annually" => "0 0 1 1 *",
         "@monthly" => "0 0 1 * *",

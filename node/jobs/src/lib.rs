@@ -20,6 +20,7 @@ mod schedule;
 mod stored;
 
 pub use call::{Call, QueueRefusal, Reply, Request, check_name};
+pub use cron::{Cron, in_fields};
 pub use job::JobId;
 pub use partition_queues::{MAX_LISTED_JOBS, PartitionQueues, parse_job_change, parse_schedule};
 pub use queue::add::MAX_ADDED_JOBS;

@@ -140,6 +140,11 @@ impl Client {
         let bad = || ClientError::BadAddress(base.to_owned());
         let base = Url::parse(base).map_err(|_| bad())?;
         let http = builder_for(&base).ok_or_else(bad)?;
+        Self::with_builder(base, http, config)
+    }
+
+    /// Like [`Self::new`], with the caller's settings for TLS and proxies.
+    pub fn with_builder(base: Url, http: reqwest::ClientBuilder, config: ClientConfig) -> Result<Self, ClientError> {
         // A redirected request would arrive without its token.
         let http = http.redirect(Policy::none()).connect_timeout(Duration::from_secs(2));
         let http = http.timeout(config.attempt_timeout).tcp_nodelay(true);

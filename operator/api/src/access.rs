@@ -6,6 +6,8 @@ use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::Restore;
+
 /// Authentication of clients.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
@@ -37,8 +39,8 @@ pub struct SecretKey {
          (has(self.recover) ? 1 : 0) == 1"
     )
         .message("bootstrap takes exactly one of new, adopt, restore and recover"),
-    validation = Rule::new("!has(self.restore) && !has(self.recover)")
-        .message("restore and recover are reserved: this release makes a new cluster, or adopts one's volumes")
+    validation = Rule::new("!has(self.recover)")
+        .message("recover is reserved: this release makes a new cluster, adopts one's volumes, or restores a backup")
 )]
 pub struct Bootstrap {
     /// The cluster is new. Existing volumes are an error.
@@ -47,9 +49,9 @@ pub struct Bootstrap {
     /// Adopts the volumes that an earlier cluster of this name left.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub adopt: Option<Adopt>,
-    /// Reserved: a backup.
+    /// A new cluster begins with a backup. If volumes exist, their cluster continues instead.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub restore: Option<Reserved>,
+    pub restore: Option<Restore>,
     /// Reserved: the volumes that remain after a majority was lost.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub recover: Option<Reserved>,

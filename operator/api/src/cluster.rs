@@ -4,7 +4,7 @@ use kube::{CustomResource, KubeSchema};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::{AnalyticsClusterStatus, Auth, Bootstrap, Control, Monitoring, Workers};
+use crate::{AnalyticsClusterStatus, Auth, Backup, Bootstrap, Control, Location, Monitoring, Workers};
 
 /// The desired state.
 #[derive(CustomResource, Clone, Debug, PartialEq, Serialize, Deserialize, KubeSchema)]
@@ -117,6 +117,14 @@ pub struct AnalyticsClusterSpec {
     /// Where the data of a new resource comes from. If absent, from existing volumes, if there are any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bootstrap: Option<Bootstrap>,
+    /// The buckets and volumes that backups and COPY may use.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 64))]
+    #[x_kube(merge_strategy = ListMerge::Map(vec!["name".to_owned()]))]
+    pub locations: Vec<Location>,
+    /// The continuous archive, and scheduled backups. If absent, there are none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub backup: Option<Backup>,
     /// Authentication of clients.
     #[serde(default)]
     pub auth: Auth,

@@ -6,6 +6,7 @@ use k8s_openapi::api::core::v1::Toleration;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::PodOptions;
 use crate::schema::{Resources, tolerations};
 use crate::workers::BYTES;
 
@@ -17,6 +18,9 @@ pub struct Control {
     #[serde(default = "replicas")]
     #[schemars(range(min = 1, max = 64))]
     pub replicas: i32,
+    /// Leaves the number of gateways to an autoscaler of their Deployment. They only start with that of replicas.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub autoscaled: bool,
     /// Processors and memory of each gateway.
     #[serde(default)]
     pub resources: Resources,
@@ -53,12 +57,19 @@ pub struct Control {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(schema_with = "tolerations")]
     pub tolerations: Vec<Toleration>,
+    /// The priority class of the gateways' pods.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub priority_class_name: Option<String>,
+    /// Additions to the gateways' pods.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pod: Option<PodOptions>,
 }
 
 impl Default for Control {
     fn default() -> Self {
         Self {
             replicas: replicas(),
+            autoscaled: false,
             resources: Resources::default(),
             memory: None,
             busy_wait_milliseconds: None,
@@ -70,6 +81,8 @@ impl Default for Control {
             exports: None,
             node_selector: BTreeMap::new(),
             tolerations: Vec::new(),
+            priority_class_name: None,
+            pod: None,
         }
     }
 }

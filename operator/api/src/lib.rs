@@ -1,4 +1,4 @@
-//! The resource `AnalyticsCluster`: its spec, its status, and the rules by which the API server refuses invalid specs.
+//! The resources `AnalyticsCluster` and `AnalyticsBackup`, and the rules by which the API server refuses invalid specs.
 //!
 //! No field is an unsigned integer, since the API server does not support them. There is no field for the cluster's
 //! phase, since conditions describe its state. `raftduck-operator crd` prints the definition, which is also in `crds/`.
@@ -10,15 +10,21 @@ use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
 use kube::CustomResourceExt;
 
 mod access;
+mod backup;
 mod cluster;
 mod control;
+mod locations;
+mod pod;
 mod schema;
 mod status;
 mod workers;
 
 pub use access::{Adopt, Auth, Bootstrap, Monitoring, NewCluster, PodMonitoring, Reserved, SecretKey, TOKENS_KEY};
+pub use backup::{AnalyticsBackup, AnalyticsBackupSpec, AnalyticsBackupStatus, Backup, BackupStatus, Restore};
 pub use cluster::{AnalyticsCluster, AnalyticsClusterSpec, ClusterTls, DesiredState, PullPolicy, PullSecret};
 pub use control::{ClientService, Control, Exports, IngressSpec, ServiceType, Tls};
+pub use locations::{Location, LocationAccess, LocationIdentity};
+pub use pod::PodOptions;
 pub use schema::Resources;
 pub use status::{AnalyticsClusterStatus, Member, MemberState, PartitionMapStatus, RaftStatus};
 pub use workers::{ClaimPolicy, ReplaceLost, Settings, Spread, Storage, Workers};
@@ -30,7 +36,15 @@ pub use workers::{ClaimPolicy, ReplaceLost, Settings, Spread, Storage, Workers};
 /// `additionalProperties: false`, which kube writes for objects without fields, because the API server refuses such a
 /// definition.
 pub fn definition() -> CustomResourceDefinition {
-    let mut definition = AnalyticsCluster::crd();
+    settled(AnalyticsCluster::crd())
+}
+
+/// The same for [`AnalyticsBackup`].
+pub fn backup_definition() -> CustomResourceDefinition {
+    settled(AnalyticsBackup::crd())
+}
+
+fn settled(mut definition: CustomResourceDefinition) -> CustomResourceDefinition {
     for version in &mut definition.spec.versions {
         if let Some(schema) = version.schema.as_mut().and_then(|schema| schema.open_api_v3_schema.as_mut()) {
             settle(schema);

@@ -46,6 +46,15 @@ pub(crate) fn tolerations(_: &mut SchemaGenerator) -> Schema {
     })
 }
 
+/// A part of a pod, which the operator checks. Its schema would be larger than the rest of the definition.
+pub(crate) fn any_object(_: &mut SchemaGenerator) -> Schema {
+    json_schema!({"type": "object", "x-kubernetes-preserve-unknown-fields": true})
+}
+
+pub(crate) fn any_objects(generator: &mut SchemaGenerator) -> Schema {
+    json_schema!({"type": "array", "x-kubernetes-list-type": "atomic", "items": any_object(generator)})
+}
+
 /// Kubernetes' own conditions, at most one of each type.
 pub(crate) fn conditions(_: &mut SchemaGenerator) -> Schema {
     json_schema!({

@@ -5,6 +5,7 @@ use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::BackupStatus;
 use crate::schema::conditions;
 
 /// The last observed state.
@@ -42,6 +43,9 @@ pub struct AnalyticsClusterStatus {
     /// The partitions and their copies.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub partition_map: Option<PartitionMapStatus>,
+    /// What the cluster can be restored to.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub backup: Option<BackupStatus>,
     /// The workers, by pod.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["name".to_owned()]))]

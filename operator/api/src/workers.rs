@@ -7,6 +7,7 @@ use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::PodOptions;
 use crate::schema::{Resources, tolerations};
 
 /// The processes that hold the rows.
@@ -38,6 +39,9 @@ pub struct Workers {
     /// The priority class of the workers' pods.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub priority_class_name: Option<String>,
+    /// Additions to the workers' pods.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pod: Option<PodOptions>,
 }
 
 /// Whether workers may share a node.

@@ -2,8 +2,8 @@
 
 use k8s_openapi::api::apps::v1::{Deployment, DeploymentSpec, DeploymentStrategy, RollingUpdateDeployment};
 use k8s_openapi::api::core::v1::{
-    Container, EnvVar, Lifecycle, LifecycleHandler, PersistentVolumeClaimVolumeSource, PodSpec, Service, ServicePort,
-    ServiceSpec, SleepAction, Volume, VolumeMount,
+    Container, EnvVar, Lifecycle, LifecycleHandler, PodSpec, Service, ServicePort, ServiceSpec, SleepAction, Volume,
+    VolumeMount,
 };
 use k8s_openapi::api::networking::v1::{
     HTTPIngressPath, HTTPIngressRuleValue, Ingress, IngressBackend, IngressRule, IngressServiceBackend, IngressSpec,
@@ -13,9 +13,9 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use raftduck_operator_api::{DesiredState, Exports, ServiceType};
 
-use super::labels::Component;
+use super::labels::{Component, RESTORED};
 use super::pod::{self, HTTP, HTTP_PORT, METRICS, METRICS_PORT, ProbeTimings};
-use super::{Builder, protocols};
+use super::{Builder, locations, protocols};
 use crate::validate::Cluster;
 
 const TOKENS: &str = "tokens";
@@ -40,7 +40,7 @@ pub(crate) fn deployment(builder: &Builder) -> Deployment {
     Deployment {
         metadata: builder.component_metadata(Component::Control),
         spec: Some(DeploymentSpec {
-            replicas: Some(i32::from(replicas)),
+            replicas: Some(replicas),
             selector: builder.pod_selector(Some(Component::Control)),
             strategy: Some(DeploymentStrategy {
                 type_: Some("RollingUpdate".to_owned()),
@@ -60,9 +60,10 @@ fn pod_spec(builder: &Builder) -> PodSpec {
     let control = &builder.cluster.control;
     let (tmp_volume, tmp_mount) = pod::tmp_volume();
     let (exports, exports_mount) = control.exports.as_ref().map(exports).unzip();
-    let certificate = control.tls.as_ref().map(|secret| pod::certificate(TLS, secret, TLS_DIR));
+    let certificate = control.tls.as_ref().map(|secret| pod::whole_secret(TLS, secret, TLS_DIR));
     let certificates = certificate.into_iter().chain(builder.cluster_tls());
-    let (certificates, certificate_mounts): (Vec<_>, Vec<_>) = certificates.unzip();
+    let locations = builder.cluster.locations.iter().flat_map(locations::volumes);
+    let (others, other_mounts): (Vec<_>, Vec<_>) = certificates.chain(locations).unzip();
     let (secret, key) = builder.cluster.token_secret();
     let volumes = [builder.credential_volume(), pod::secret_volume(TOKENS, &secret, key), tmp_volume];
     let mounts = [pod::credential_mount(), pod::secret_mount(TOKENS, TOKENS_DIR), tmp_mount.clone()];
@@ -74,6 +75,7 @@ fn pod_spec(builder: &Builder) -> PodSpec {
     PodSpec {
         service_account_name: Some(builder.cluster.name.control()),
         termination_grace_period_seconds: Some(TERMINATION_S),
+        priority_class_name: control.priority_class.clone(),
         containers: vec![Container {
             name: Component::Control.text().to_owned(),
             image: Some(builder.cluster.image.name.clone()),
@@ -89,23 +91,18 @@ fn pod_spec(builder: &Builder) -> PodSpec {
             lifecycle: Some(Lifecycle { pre_stop: Some(sleep), ..Lifecycle::default() }),
             security_context: Some(pod::restricted_security_context()),
             termination_message_policy: builder.termination_message_policy(),
-            volume_mounts: Some(mounts.into_iter().chain(exports_mount).chain(certificate_mounts).collect()),
+            volume_mounts: Some(mounts.into_iter().chain(exports_mount).chain(other_mounts).collect()),
             ..Container::default()
         }],
-        volumes: Some(volumes.into_iter().chain(exports).chain(certificates).collect()),
+        volumes: Some(volumes.into_iter().chain(exports).chain(others).collect()),
         ..builder.base_pod_spec(Component::Control, &control.placement)
     }
 }
 
 /// The volume for exports, and its mount. The claim belongs to the user, and outlives the cluster.
 fn exports(spec: &Exports) -> (Volume, VolumeMount) {
-    let name = EXPORTS.to_owned();
-    let claim = PersistentVolumeClaimVolumeSource { claim_name: spec.claim_name.clone(), read_only: None };
-    let (mount_path, sub_path) = (EXPORTS_DIR.to_owned(), spec.sub_path.clone());
-    (
-        Volume { name: name.clone(), persistent_volume_claim: Some(claim), ..Volume::default() },
-        VolumeMount { name, mount_path, sub_path, ..VolumeMount::default() },
-    )
+    let (volume, mount) = pod::claim(EXPORTS, &spec.claim_name, EXPORTS_DIR);
+    (volume, VolumeMount { sub_path: spec.sub_path.clone(), ..mount })
 }
 
 fn env(builder: &Builder) -> Vec<EnvVar> {
@@ -120,6 +117,7 @@ fn env(builder: &Builder) -> Vec<EnvVar> {
         env.push(pod::env_var("RAFTDUCK_URL", endpoint(cluster)));
         env.push(pod::env_var("SSL_CERT_DIR", format!("/etc/ssl/certs:{TLS_DIR}")));
     }
+    env.extend(locations::env(builder));
     env
 }
 
@@ -168,6 +166,9 @@ pub(crate) fn service(builder: &Builder) -> Service {
     // The pods' port is always called the same, so the Service reaches the old pods until new ones are ready.
     let port = ServicePort { name: Some(protocol(builder.cluster).to_owned()), ..pod::service_port(HTTP, HTTP_PORT) };
     let others = protocols::enabled(&builder.cluster.control).map(|other| pod::service_port(other.name, other.port));
+    let mut selector = super::labels::selector(&builder.cluster.name, Some(Component::Control));
+    // No pod has this label. Clients would find no tables, and one that created any would make the restore fail.
+    selector.extend(builder.context.is_restoring.then(|| (RESTORED.to_owned(), true.to_string())));
     Service {
         metadata: ObjectMeta {
             annotations,
@@ -175,7 +176,7 @@ pub(crate) fn service(builder: &Builder) -> Service {
         },
         spec: Some(ServiceSpec {
             type_: Some(kind.to_owned()),
-            selector: Some(super::labels::selector(&builder.cluster.name, Some(Component::Control))),
+            selector: Some(selector),
             ports: Some([port].into_iter().chain(others).collect()),
             // PostgreSQL's clients cancel a query over a second connection, which has to reach the same gateway.
             session_affinity: builder.cluster.control.postgres.then(|| "ClientIP".to_owned()),

@@ -17,6 +17,10 @@ pub(crate) const BOOTSTRAPPED: &str = "raftduck.io/bootstrapped";
 pub(crate) const ADOPTED: &str = "raftduck.io/adopted";
 /// Annotation of the identity's ConfigMap: whether the cluster's pods have default requests and memory limits.
 pub(crate) const DEFAULT_RESOURCES: &str = "raftduck.io/default-resources";
+/// Annotation of the identity's ConfigMap: the cluster does not have all of its backup yet.
+pub(crate) const RESTORING: &str = "raftduck.io/restoring";
+/// Annotation of the identity's ConfigMap: what was restored, as text.
+pub(crate) const RESTORED: &str = "raftduck.io/restored";
 /// Annotation of a claim whose store was retired.
 pub(crate) const RETIRED: &str = "raftduck.io/retired";
 /// Annotation of every object: the hash of what was last applied.

@@ -24,12 +24,14 @@ pub mod template;
 pub use control::endpoint;
 pub(crate) use identity::UUID_KEY;
 pub use monitor::kind as pod_monitor_kind;
-pub(crate) use pod::{CLUSTER_TLS, CREDENTIAL};
+pub(crate) use pod::{CLUSTER_TLS, CREDENTIAL, HTTP_PORT};
 
 mod access;
 mod control;
 mod identity;
+mod locations;
 mod monitor;
+mod options;
 mod pod;
 mod protocols;
 mod resources;
@@ -55,6 +57,8 @@ pub struct BuildContext {
     /// Whether pods run that were made without the certificate for traffic between processes. Until all have it, no
     /// process may require TLS.
     pub lacks_tls: bool,
+    /// Whether the cluster is new, and does not have all of its backup yet.
+    pub is_restoring: bool,
 }
 
 /// Which workers can be evicted.

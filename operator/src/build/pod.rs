@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::{
     Affinity, Capabilities, ContainerPort, EmptyDirVolumeSource, EnvVar, HTTPGetAction, KeyToPath,
-    LocalObjectReference, PodAffinityTerm, PodAntiAffinity, PodSecurityContext, PodSpec, PodTemplateSpec, Probe,
-    ResourceRequirements, SeccompProfile, SecretVolumeSource, SecurityContext, ServicePort, Volume, VolumeMount,
-    WeightedPodAffinityTerm,
+    LocalObjectReference, PersistentVolumeClaimVolumeSource, PodAffinityTerm, PodAntiAffinity, PodSecurityContext,
+    PodSpec, PodTemplateSpec, Probe, ResourceRequirements, SeccompProfile, SecretVolumeSource, SecurityContext,
+    ServicePort, Volume, VolumeMount, WeightedPodAffinityTerm,
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
@@ -77,12 +77,11 @@ impl Builder<'_> {
         if self.context.template > 2 {
             annotations.insert(EXPENDABLE_VOLUMES.to_owned(), TMP.to_owned());
         }
-        let metadata = ObjectMeta {
-            labels: Some(self.labels(Some(component))),
-            annotations: Some(annotations),
-            ..ObjectMeta::default()
-        };
-        PodTemplateSpec { metadata: Some(metadata), spec: Some(spec) }
+        let (options, mut labels) = (self.pod_options(component), self.labels(Some(component)));
+        labels.extend(options.labels.clone());
+        annotations.extend(options.annotations.clone());
+        let metadata = ObjectMeta { labels: Some(labels), annotations: Some(annotations), ..ObjectMeta::default() };
+        PodTemplateSpec { metadata: Some(metadata), spec: Some(self.with_options(component, spec)) }
     }
 
     /// Spreads pods over nodes, then over zones. Topology spread constraints would not work: Kubernetes ignores all
@@ -134,7 +133,7 @@ impl Builder<'_> {
 
     /// The volume with the certificate for traffic between processes, and its mount.
     pub(crate) fn cluster_tls(&self) -> Option<(Volume, VolumeMount)> {
-        self.cluster.tls.as_ref().map(|tls| certificate(CLUSTER_TLS, &tls.secret, CLUSTER_TLS_DIR))
+        self.cluster.tls.as_ref().map(|tls| whole_secret(CLUSTER_TLS, &tls.secret, CLUSTER_TLS_DIR))
     }
 
     /// The flag for it. An older release does not start with it, so the rollout stops at the first pod.
@@ -165,7 +164,7 @@ pub(crate) fn credential_mount() -> VolumeMount {
 }
 
 /// Mounts one key of a Secret as a file with the volume's name.
-pub(crate) fn secret_volume(name: &str, secret: &SecretName, key: &str) -> Volume {
+pub(crate) fn secret_volume(name: &str, secret: &impl ToString, key: &str) -> Volume {
     Volume {
         name: name.to_owned(),
         secret: Some(SecretVolumeSource {
@@ -178,8 +177,17 @@ pub(crate) fn secret_volume(name: &str, secret: &SecretName, key: &str) -> Volum
     }
 }
 
-/// The volume with a certificate and its key, and its mount.
-pub(crate) fn certificate(name: &str, secret: &SecretName, folder: &str) -> (Volume, VolumeMount) {
+/// The volume of a claim that belongs to the user, and its mount.
+pub(crate) fn claim(name: &str, claim: &str, folder: &str) -> (Volume, VolumeMount) {
+    let source = PersistentVolumeClaimVolumeSource { claim_name: claim.to_owned(), read_only: None };
+    (
+        Volume { name: name.to_owned(), persistent_volume_claim: Some(source), ..Volume::default() },
+        VolumeMount { name: name.to_owned(), mount_path: folder.to_owned(), ..VolumeMount::default() },
+    )
+}
+
+/// The volume with all keys of a Secret, and its mount.
+pub(crate) fn whole_secret(name: &str, secret: &impl ToString, folder: &str) -> (Volume, VolumeMount) {
     let source = SecretVolumeSource {
         secret_name: Some(secret.to_string()),
         default_mode: Some(0o440),

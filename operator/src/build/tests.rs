@@ -1,4 +1,5 @@
 mod golden;
+mod options;
 mod traits;
 
 use raftduck_operator_api::AnalyticsCluster;
@@ -23,6 +24,7 @@ fn read(text: &str) -> (Cluster, BuildContext) {
         worker_pods: cluster.workers.replicas,
         evictions: Evictions::OneReady,
         lacks_tls: false,
+        is_restoring: false,
     };
     (cluster, context)
 }

@@ -15,11 +15,12 @@ use k8s_openapi::jiff::Timestamp;
 use kube::ResourceExt;
 use kube::api::{Api, ListParams};
 use raftduck_model::ClusterId;
+use raftduck_operator_api::AnalyticsBackup;
 
 use super::{Claim, ControlStatus, DOWN_AFTER, Growth, Observed, Pod, RecordedIdentity, StatefulSet, StoresView};
 use crate::build::labels::{
-    ADOPTED, ARGO_CD, BOOTSTRAPPED, CLUSTER_UUID, Component, DEFAULT_RESOURCES, NODE, RESOURCE_UID, RETIRED, ZONE,
-    of_component,
+    ADOPTED, ARGO_CD, BOOTSTRAPPED, CLUSTER_UUID, Component, DEFAULT_RESOURCES, NODE, RESOURCE_UID, RESTORED,
+    RESTORING, RETIRED, ZONE, of_component,
 };
 use crate::build::{CLUSTER_TLS, CREDENTIAL, UUID_KEY};
 use crate::dataplane::DataPlane;
@@ -72,6 +73,14 @@ impl Kubernetes<'_> {
         let secret = self.api::<Secret>().get_opt(&self.cluster.name.credential().to_string()).await?;
         let bytes = secret.and_then(|secret| secret.data).and_then(|mut data| data.remove(CREDENTIAL));
         Ok(bytes.and_then(|bytes| String::from_utf8(bytes.0).ok()))
+    }
+
+    /// The cluster's AnalyticsBackups, the oldest first.
+    pub(crate) async fn backups(&self) -> kube::Result<Vec<AnalyticsBackup>> {
+        let mut backups = self.api::<AnalyticsBackup>().list(&ListParams::default()).await?.items;
+        backups.retain(|backup| backup.spec.cluster == self.cluster.name.as_str());
+        backups.sort_by_key(ResourceExt::creation_timestamp);
+        Ok(backups)
     }
 
     async fn pods(&self, listed: Vec<KubePod>) -> BTreeMap<u8, Pod> {
@@ -203,6 +212,8 @@ fn recorded_identity(map: &ConfigMap, resource: &str) -> Option<RecordedIdentity
         adopted: annotation(ADOPTED).is_some_and(|text| text == "true"),
         default_resources: annotation(DEFAULT_RESOURCES).is_some_and(|text| text == "true"),
         bootstrapped: annotation(BOOTSTRAPPED).is_some(),
+        is_restoring: annotation(RESTORING).is_some(),
+        restored: annotation(RESTORED),
         owned: is_owned(&map.metadata, resource),
     })
 }
@@ -249,7 +260,10 @@ fn control(deployment: &Deployment, pods: &[KubePod]) -> ControlStatus {
     let problem = fails("ReplicaFailure", "True").or_else(of_pods).or_else(|| fails("Progressing", "False"));
     // Until the controller has processed the newest template, the status counts pods of an older one as updated.
     let is_outdated = old > 0 || status.observed_generation != deployment.metadata.generation;
-    ControlStatus { ready, is_outdated, waits, problem }
+    let serving = pods.iter().filter(|pod| matches!(read_pod(pod), Pod { ready: true, deleting: false, .. }));
+    let address = serving.max_by_key(|pod| pod.creation_timestamp()).and_then(|pod| read_pod(pod).ip);
+    let generation = deployment.metadata.generation;
+    ControlStatus { ready, replicas: wanted, generation, address, is_outdated, waits, problem }
 }
 
 /// Whether the pod may run, and was made without a certificate for traffic between processes.

@@ -30,6 +30,7 @@ impl<E: Effects> Reconciler<'_, E> {
             let name = object.pointer("/metadata/name").and_then(Value::as_str).unwrap_or_default().to_owned();
             let expected = match kind.kind.as_str() {
                 "StatefulSet" => Expected::Generation(seen),
+                "Deployment" if cluster.control.is_autoscaled => Expected::Generation(observed.control.generation),
                 _ => Expected::Anything,
             };
             match self.effects.apply(&kind, object, expected).await {

@@ -3,7 +3,7 @@
 use raftduck_operator_api::{AnalyticsClusterStatus, DesiredState, PartitionMapStatus};
 use raftduck_wire::http::Space;
 
-use super::{Report, count};
+use super::{Report, backups, count};
 use crate::observe::Observed;
 use crate::validate::Cluster;
 
@@ -44,9 +44,12 @@ pub(crate) fn conditions(
         let message = "nothing is changed until spec.paused is false, and nodes may refuse to be drained";
         ("PausedBySpec", message.to_owned())
     });
-    let available = available(cluster, observed, map, lacks_leader, was.is_some_and(was_available));
+    let mut available = available(cluster, observed, map, lacks_leader, was.is_some_and(was_available));
+    if let Some((reason, message)) = backups::restoring(report).filter(|_| available.holds) {
+        available = UndatedCondition { holds: false, reason, message, ..available };
+    }
     let progressing = progressing(report, map);
-    vec![
+    let mut conditions = vec![
         ready(cluster, &available, &progressing),
         available,
         progressing,
@@ -55,7 +58,11 @@ pub(crate) fn conditions(
         UndatedCondition::new("NameConflict", foreign, "NoConflict"),
         UndatedCondition::new("VolumesFound", None, "NoVolumes"),
         UndatedCondition::new("Paused", paused, "NotPaused"),
-    ]
+    ];
+    for (kind, found) in [("Restorable", backups::restorable(report, was)), ("Restored", backups::restored(report))] {
+        conditions.extend(found.map(|(holds, (reason, message))| UndatedCondition { kind, holds, reason, message }));
+    }
+    conditions
 }
 
 /// Whether groups without a known leader may still have one, and the cluster was available until now. That is possible
@@ -136,6 +143,7 @@ fn progressing(report: &Report, map: Option<&PartitionMapStatus>) -> UndatedCond
         what.push(format!("{lacking} partitions are to get more copies"));
     }
     what.extend(observed.control.waits.clone());
+    what.extend(backups::restoring(report).map(|(_, message)| message));
     if moving > 0 {
         what.push(format!("{moving} partitions are being moved"));
     }
@@ -176,6 +184,7 @@ fn degraded(report: &Report, map: Option<&PartitionMapStatus>) -> UndatedConditi
         what.push(("ControlNotRunning", format!("gateway pods do not run: {problem}")));
     }
     what.extend(outcome.refused.iter().map(|refused| ("ChangeRefused", format!("Kubernetes refuses to {refused}"))));
+    what.extend(backups::problem(report));
     // The reason is that of the worst problem, which is the first. The message has all of them.
     let reason = what.first().map_or("AsExpected", |(reason, _)| *reason);
     let messages: Vec<String> = what.into_iter().map(|(_, message)| message).collect();

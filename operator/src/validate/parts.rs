@@ -6,7 +6,7 @@ use k8s_openapi::api::core::v1::ResourceRequirements;
 use raftduck_operator_api as api;
 use uuid::Uuid;
 
-use super::{Control, Image, InvalidResource, Origin, Placement, Tls, Tokens, Workers};
+use super::{Control, Image, InvalidResource, Origin, Placement, Tls, Tokens, Workers, pod};
 use crate::names::{ClaimName, Namespace, SecretName};
 use crate::quantity::{Bytes, is_quantity};
 
@@ -53,6 +53,7 @@ pub(crate) fn workers(spec: &api::Workers) -> Result<Workers, InvalidResource> {
         placement: Placement { node_selector: spec.node_selector.clone(), tolerations: spec.tolerations.clone() },
         spread: spec.spread,
         priority_class: spec.priority_class_name.clone(),
+        pod: pod::options("spec.workers.pod", spec.pod.as_ref())?,
     })
 }
 
@@ -69,6 +70,7 @@ pub(crate) fn control(spec: &api::Control) -> Result<Control, InvalidResource> {
     let busy_wait = |ms| in_range("spec.control.busyWaitMilliseconds", ms, 100, 30_000);
     Ok(Control {
         replicas: in_range("spec.control.replicas", spec.replicas, 1, 64)?,
+        is_autoscaled: spec.autoscaled,
         resources: resources("spec.control.resources", &spec.resources)?,
         memory: amount("spec.control.memory", spec.memory.as_deref())?,
         busy_wait_ms: spec.busy_wait_milliseconds.map(busy_wait).transpose()?,
@@ -79,6 +81,8 @@ pub(crate) fn control(spec: &api::Control) -> Result<Control, InvalidResource> {
         ingress: spec.ingress.as_ref().map(ingress).transpose()?,
         tls: spec.tls.as_ref().map(|tls| secret_name("spec.control.tls.secretName", &tls.secret_name)).transpose()?,
         exports: spec.exports.as_ref().map(exports).transpose()?,
+        priority_class: spec.priority_class_name.clone(),
+        pod: pod::options("spec.control.pod", spec.pod.as_ref())?,
     })
 }
 
@@ -112,15 +116,14 @@ fn exports(spec: &api::Exports) -> Result<api::Exports, InvalidResource> {
 
 pub(crate) fn origin(spec: Option<&api::Bootstrap>) -> Result<Origin, InvalidResource> {
     let Some(spec) = spec else { return Ok(Origin::ExistingOrNew) };
-    if spec.restore.is_some() {
-        return Err(InvalidResource::Reserved { field: "spec.bootstrap.restore" });
-    }
     if spec.recover.is_some() {
         return Err(InvalidResource::Reserved { field: "spec.bootstrap.recover" });
     }
-    match (&spec.new, &spec.adopt) {
-        (Some(_), None) => Ok(Origin::New),
-        (None, Some(adopt)) => {
+    match (&spec.new, &spec.adopt, &spec.restore) {
+        (Some(_), None, None) => Ok(Origin::New),
+        // A resource that is applied again finds its volumes, which are newer than the backup.
+        (None, None, Some(_)) => Ok(Origin::ExistingOrNew),
+        (None, Some(adopt), None) => {
             let rule = "give the cluster's UUID, as the label raftduck.io/cluster-uuid of its claims says";
             Uuid::try_parse(&adopt.cluster_uuid).map(Origin::Adopt).map_err(|_| InvalidResource::Text {
                 field: "spec.bootstrap.adopt.clusterUuid",
@@ -128,8 +131,9 @@ pub(crate) fn origin(spec: Option<&api::Bootstrap>) -> Result<Origin, InvalidRes
                 rule,
             })
         }
-        (new, adopt) => {
-            Err(InvalidResource::Bootstrap { found: usize::from(new.is_some()) + usize::from(adopt.is_some()) })
+        (new, adopt, restore) => {
+            let found = [new.is_some(), adopt.is_some(), restore.is_some()].into_iter().map(usize::from).sum();
+            Err(InvalidResource::Bootstrap { found })
         }
     }
 }

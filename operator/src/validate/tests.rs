@@ -69,7 +69,6 @@ fn amounts_and_texts_of_the_wrong_form_say_where_and_what_instead() {
 
 #[test]
 fn what_is_reserved_is_refused() {
-    refused_for(json!({"bootstrap": {"restore": {}}}), &["spec.bootstrap.restore"]);
     refused_for(json!({"bootstrap": {"recover": {}}}), &["spec.bootstrap.recover"]);
 }
 
@@ -89,4 +88,31 @@ fn a_resource_without_a_namespace_was_never_stored() {
     let spec = json!({"image": "raftduck:1", "workers": {"storage": {"size": "10Gi"}}});
     let resource = AnalyticsCluster::new("flights", serde_json::from_value(spec).unwrap());
     assert_eq!(Cluster::read(&resource).unwrap_err(), InvalidResource::NotStored("namespace"));
+}
+
+#[test]
+fn backups_need_a_location_and_times_that_exist() {
+    let locations = json!([{"name": "b", "claimName": "b"}, {"name": "r", "claimName": "r", "access": "Read"}]);
+    let backup = |backup: Value| json!({"locations": locations, "backup": backup});
+    refused_for(backup(json!({"location": "bb"})), &["spec.backup.location", "spec.locations"]);
+    refused_for(backup(json!({"location": "r/x"})), &["spec.backup.location", "Read"]);
+    refused_for(backup(json!({"location": "b", "retention": "0d"})), &["spec.backup.retention"]);
+    for (schedule, zone) in [("nightly", "UTC"), ("@daily", "Mars"), ("0 0 30 2 *", "UTC")] {
+        refused_for(backup(json!({"location": "b", "schedule": schedule, "timeZone": zone})), &["backup.schedule"]);
+    }
+    let restore = json!({"restore": {"location": "r", "at": "2026-03-01 09:30"}});
+    refused_for(json!({"locations": locations, "bootstrap": restore}), &["restore.at", "offset"]);
+    refused_for(json!({"locations": [{"name": "b", "url": "s3://b"}]}), &["secretName and identity"]);
+}
+
+#[test]
+fn additions_to_pods_are_checked_and_leave_what_the_operator_needs() {
+    for (pod, cause) in [
+        (json!({"env": [{"name": "A", "valueFrom": {"secretRef": {}}}]}), "no field env[0].valueFrom.secretRef"),
+        (json!({"securityContext": {"runAsUser": "me"}}), "securityContext: invalid type"),
+        (json!({"labels": {"app.kubernetes.io/instance": "other"}}), "the operator sets"),
+        (json!({"volumes": [{"name": "data", "emptyDir": {}}]}), "a volume called data"),
+    ] {
+        refused_for(json!({"workers": {"pod": pod}}), &["spec.workers.pod", cause]);
+    }
 }

@@ -282,3 +282,20 @@ fn nobody_is_told_to_delete_volumes_where_a_quota_refuses_larger_ones() {
     assert!(grow.if_refused(class).contains("delete the claims"));
     assert_eq!(grow.if_refused("exceeded quota: disks, requested: requests.storage=10Gi"), "");
 }
+
+#[test]
+fn an_autoscaler_has_the_last_word_on_running_gateways() {
+    let autoscaled = |state: &str| cluster(json!({"control": {"autoscaled": true}, "desiredState": state}));
+    let mut world = World::settled(cluster(json!({"control": {"replicas": 4}}))).0;
+    for (spec, scales_to, replicas) in [
+        (autoscaled("Running"), None, 4),
+        (autoscaled("Running"), Some(7), 7),
+        (autoscaled("Stopped"), None, 0),
+        (autoscaled("Running"), None, 2),
+        (cluster(json!({})), Some(7), 2),
+    ] {
+        world.gateways.scales_to = scales_to;
+        world.reconcile_times(&spec, 2);
+        assert_eq!(world.gateways.replicas, replicas);
+    }
+}

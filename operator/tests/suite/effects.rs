@@ -1,6 +1,7 @@
 //! The operator's effects on the simulated cluster.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 
 use k8s_openapi::api::apps::v1::StatefulSet as KubeStatefulSet;
 use k8s_openapi::api::core::v1::{ConfigMap, Secret};
@@ -8,10 +9,12 @@ use kube::core::{ApiResource, Status};
 use raftduck_model::ClusterId;
 use raftduck_model::meta::{Meta, MetaCommand, MetaError};
 use raftduck_operator::apply::{Applied, Expected};
+use raftduck_operator::backup::{BackupError, BackupStep, GatewayView};
 use raftduck_operator::decide::Step;
 use raftduck_operator::observe::{Observed, Pod, RecordedIdentity, StatefulSet, StoresView};
 use raftduck_operator::reconcile::{Effects, StepError};
 use raftduck_operator::validate::Cluster;
+use raftduck_operator_api::AnalyticsBackup;
 use raftduck_wire::admin::{AdminError, Code};
 use serde_json::{Value, json};
 
@@ -89,6 +92,8 @@ impl Effects for SimulatedEffects<'_> {
                 adopted: annotations["raftduck.io/adopted"] == "true",
                 default_resources: annotations["raftduck.io/default-resources"] == "true",
                 bootstrapped: false,
+                is_restoring: annotations.contains_key("raftduck.io/restoring"),
+                restored: None,
                 owned: false,
             });
             return Ok(Applied::Written);
@@ -118,7 +123,7 @@ impl Effects for SimulatedEffects<'_> {
             return Err(refusal(500, "failed calling webhook"));
         }
         if kind.kind != "StatefulSet" {
-            return Ok(Applied::Unchanged);
+            return Ok(self.world.gateways.apply(object, expected));
         }
         let world = &mut self.world;
         let built: KubeStatefulSet = serde_json::from_value(object).unwrap();
@@ -166,6 +171,23 @@ impl Effects for SimulatedEffects<'_> {
             return Err(refusal(403, "a policy keeps it"));
         }
         Ok(Applied::Unchanged)
+    }
+
+    async fn backups(&mut self) -> kube::Result<Vec<AnalyticsBackup>> {
+        let gateways = &self.world.gateways;
+        if gateways.lacks_definition { Err(refusal(404, "404 page not found")) } else { Ok(gateways.backups.clone()) }
+    }
+
+    async fn gateway(&mut self, _: IpAddr) -> Result<GatewayView, String> {
+        let gateways = &self.world.gateways;
+        if gateways.is_silent { Err("no reply".to_owned()) } else { Ok(gateways.view.clone()) }
+    }
+
+    async fn act_on_backups(&mut self, step: &BackupStep) -> Result<(), BackupError> {
+        self.world.change().map_err(kube::Error::from)?;
+        self.world.gateways.act(step, self.world.identity.as_mut().unwrap())?;
+        self.world.done.push(step.to_string());
+        Ok(())
     }
 
     async fn act(&mut self, step: &Step) -> Result<(), StepError> {

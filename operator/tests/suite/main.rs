@@ -2,11 +2,13 @@
 
 #![allow(clippy::unwrap_used, clippy::panic)]
 
+mod backups;
 mod changes;
 mod credential;
 mod decisions;
 mod effects;
 mod failures;
+mod gateways;
 mod lease;
 mod monitoring;
 mod requeue;

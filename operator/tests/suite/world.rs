@@ -7,9 +7,10 @@ use std::time::{Duration, Instant};
 
 use futures::FutureExt;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
+use k8s_openapi::jiff::Timestamp;
 use raftduck_model::meta::Meta;
 use raftduck_operator::names::Namespace;
-use raftduck_operator::observe::{Claim, ControlStatus, Observed, Pod, RecordedIdentity, StatefulSet, StoresView};
+use raftduck_operator::observe::{Claim, Observed, Pod, RecordedIdentity, StatefulSet, StoresView};
 use raftduck_operator::quantity::Bytes;
 use raftduck_operator::reconcile::{ORDER_TIME_LIMIT, ReconcileRequest, Reconciled, reconcile};
 use raftduck_operator::state::ReconcileState;
@@ -19,6 +20,7 @@ use raftduck_operator_api::{AnalyticsCluster, AnalyticsClusterSpec, AnalyticsClu
 use serde_json::{Value, json};
 
 use crate::effects::SimulatedEffects;
+use crate::gateways::Gateways;
 use crate::stores::Stores;
 
 pub(crate) const RESOURCE: &str = "7d5f8f3c-0000-4000-8000-000000000001";
@@ -50,6 +52,7 @@ static BEGIN: LazyLock<Instant> = LazyLock::new(Instant::now);
 #[derive(Default)]
 pub(crate) struct World {
     pub stores: Stores,
+    pub gateways: Gateways,
     /// The outdated cluster state that stores report. None if they know the newest.
     pub stale_meta: Option<Meta>,
     /// Workers that only the operator cannot reach.
@@ -116,6 +119,10 @@ impl World {
         (world, cluster)
     }
 
+    pub(crate) fn wall_time(&self) -> Timestamp {
+        Timestamp::UNIX_EPOCH + self.now
+    }
+
     pub(crate) fn uid(&mut self) -> String {
         self.made += 1;
         format!("uid-{}", self.made)
@@ -141,7 +148,7 @@ impl World {
             claims: self.claims.clone(),
             pods: self.pods.clone(),
             stateful_set: self.set.clone(),
-            control: ControlStatus { ready: 1, ..ControlStatus::default() },
+            control: self.gateways.status(self.stores.meta.cluster.is_some()),
             lacks_tls: false,
             gateway_with_tokens: self.gateway_tokens.as_ref().map(|_| "flights-control-a".to_owned()),
             stores: StoresView::default(),
@@ -169,8 +176,16 @@ impl World {
         let owner = OwnerReference { uid: RESOURCE.into(), ..OwnerReference::default() };
         let operator_namespace = &Namespace::new("operators").unwrap();
         let (now, order_time_limit) = (*BEGIN + self.now, if self.is_slow { Duration::ZERO } else { ORDER_TIME_LIMIT });
-        let request =
-            ReconcileRequest { cluster, owner: &owner, template: 1, operator_namespace, now, order_time_limit };
+        let wall_time = self.wall_time();
+        let request = ReconcileRequest {
+            cluster,
+            owner: &owner,
+            template: 1,
+            operator_namespace,
+            now,
+            wall_time,
+            order_time_limit,
+        };
         let mut operator_state = std::mem::take(&mut self.operator_state);
         let done =
             reconcile(&request, &mut operator_state, &mut SimulatedEffects { world: self, cluster }).now_or_never();
@@ -283,6 +298,7 @@ impl World {
         let texts: BTreeSet<&String> = self.known_credentials.values().collect();
         assert!(texts.len() <= 1, "workers have different credentials: {:?}", self.done);
         self.stores.work(2);
+        self.gateways.work(self.wall_time());
     }
 
     fn make_pod(&mut self, ordinal: u8) {

@@ -16,12 +16,7 @@ spec:
   {{- with .Values.image.pullSecrets }}
   imagePullSecrets: {{- toYaml . | nindent 4 }}
   {{- end }}
-  securityContext:
-    runAsNonRoot: true
-    runAsUser: 10001
-    runAsGroup: 10001
-    seccompProfile:
-      type: RuntimeDefault
+  securityContext: {{- include "raftduck.podSecurityContext" . | nindent 4 }}
   containers:
   - name: check
     image: {{ include "raftduck.image" . }}

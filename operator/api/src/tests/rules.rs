@@ -101,10 +101,10 @@ fn names_that_make_no_pod_names_are_refused() {
 }
 
 #[test]
-fn bootstrap_is_one_of_four_and_two_are_reserved() {
+fn bootstrap_is_one_of_four_and_one_is_reserved() {
     assert_eq!(refused(&with("/spec/bootstrap", json!({"new": {}})), None), Vec::<String>::new());
     refused_for(&with("/spec/bootstrap", json!({})), None, &["exactly one"]);
-    refused_for(&with("/spec/bootstrap", json!({"restore": {}})), None, &["reserved"]);
+    assert_eq!(refused(&with("/spec/bootstrap", json!({"restore": {"location": "b"}})), None), Vec::<String>::new());
     refused_for(&with("/spec/bootstrap", json!({"recover": {}})), None, &["reserved"]);
     let two = json!({"new": {}, "adopt": {"clusterUuid": "00000000-0000-0000-0000-000000000000"}});
     refused_for(&with("/spec/bootstrap", two), None, &["exactly one"]);
@@ -116,5 +116,15 @@ fn encryption_ends_only_after_it_was_optional() {
     refused_for(&small(), Some(&tls(false)), &["first set tls.optional"]);
     for (new, old) in [(small(), tls(true)), (tls(true), tls(false)), (tls(false), small())] {
         assert_eq!(refused(&new, Some(&old)), Vec::<String>::new());
+    }
+}
+
+#[test]
+fn a_location_is_a_volume_or_a_bucket_with_credentials() {
+    let located = |location: Value| with("/spec/locations", json!([location]));
+    refused_for(&located(json!({"name": "b"})), None, &["url or claimName"]);
+    refused_for(&located(json!({"name": "b", "url": "s3://b"})), None, &["secretName or identity"]);
+    for good in [json!({"name": "b", "claimName": "c"}), json!({"name": "b", "url": "s3://b", "secretName": "s"})] {
+        assert_eq!(refused(&located(good), None), Vec::<String>::new());
     }
 }

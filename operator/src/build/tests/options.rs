@@ -1,0 +1,65 @@
+//! Locations, and the user's additions to pods.
+
+use serde_json::json;
+
+use super::*;
+
+fn built(spec: Value) -> Objects {
+    objects(&crate::validate::tests::read(spec).unwrap(), &read(MINIMAL).1)
+}
+
+#[test]
+fn empty_additions_change_nothing() {
+    assert_eq!(built(json!({"workers": {"pod": {}}, "control": {"pod": {"affinity": {}}}})), built(json!({})));
+}
+
+#[test]
+fn additions_join_what_the_operator_sets() {
+    let required = "requiredDuringSchedulingIgnoredDuringExecution";
+    let pod = json!({
+        "labels": {"team": "data"},
+        "annotations": {"mesh": "off"},
+        "serviceAccountAnnotations": {"role": "backups"},
+        "env": [{"name": "RAFTDUCK_APPLY_DELAY", "value": "1s"}],
+        "envFrom": [{"secretRef": {"name": "proxy"}}],
+        "affinity": {"podAntiAffinity": {required: [{"topologyKey": "rack"}]}},
+        "topologySpreadConstraints": [{"maxSkew": 1, "topologyKey": "zone", "whenUnsatisfiable": "DoNotSchedule"}],
+        "securityContext": {},
+        "volumes": [{"name": "more", "emptyDir": {}}],
+        "volumeMounts": [{"name": "more", "mountPath": "/more"}],
+    });
+    let all = built(json!({"workers": {"pod": pod, "spread": "Required", "settings": {"applyDelayMilliseconds": 5}}}));
+    assert_eq!(all.deployment, built(json!({})).deployment);
+    assert_eq!(json!(all.accounts.map(|account| account.metadata.annotations)), json!([{"role": "backups"}, null]));
+    let set = json!(all.stateful_set.spec);
+    assert_eq!(set["selector"], json!(built(json!({})).stateful_set.spec)["selector"]);
+    for (path, expected) in [
+        ("/metadata/labels/team", &json!("data")),
+        ("/metadata/annotations/mesh", &json!("off")),
+        ("/spec/containers/0/env/1", &pod["env"][0]),
+        ("/spec/containers/0/envFrom", &pod["envFrom"]),
+        ("/spec/containers/0/volumeMounts/3", &pod["volumeMounts"][0]),
+        ("/spec/volumes/2", &pod["volumes"][0]),
+        ("/spec/securityContext", &json!({})),
+        ("/spec/topologySpreadConstraints/0/labelSelector", &set["selector"]),
+    ] {
+        assert_eq!(set["template"].pointer(path), Some(expected), "{path}");
+    }
+    assert_eq!(set["template"]["spec"]["affinity"]["podAntiAffinity"][required][1]["topologyKey"], "rack");
+}
+
+#[test]
+fn only_gateways_get_locations_and_their_secrets() {
+    let all = built(json!({"backup": {"location": "a/flights", "retention": "2d"}, "locations": [
+        {"name": "a", "url": "s3://b/x,y", "region": "eu", "secretName": "keys", "caSecretName": "ca"},
+        {"name": "c", "claimName": "files", "access": "Read"},
+    ]}));
+    assert_eq!(all.stateful_set, built(json!({})).stateful_set);
+    let container = all.deployment.spec.unwrap().template.spec.unwrap().containers.remove(0);
+    let values: Vec<_> = container.env.unwrap().into_iter().filter_map(|variable| variable.value).collect();
+    let locations = "a=s3://b/x%2Cy?access=backup&credentials=/etc/raftduck/location-keys/a&region=eu\
+                     &ca=/etc/raftduck/location-ca/a/location-ca-a,c=/var/lib/raftduck-locations/c?access=read";
+    assert_eq!(values, [locations, "a/flights", "48h"]);
+    let mounts = container.volume_mounts.unwrap();
+    assert_eq!(mounts.iter().filter(|mount| locations.contains(&mount.mount_path)).count(), 3);
+}
