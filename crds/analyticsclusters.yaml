@@ -71,6 +71,36 @@ spec:
                     - name
                     type: object
                 type: object
+              backup:
+                description: The continuous archive, and scheduled backups. If absent, there are none.
+                properties:
+                  continuous:
+                    default: true
+                    description: Whether changes are archived all the time, so that the cluster can be restored to a point in time.
+                    type: boolean
+                  intervalSeconds:
+                    description: The time between two restore points of the archive. If absent, 10 seconds.
+                    format: int32
+                    maximum: 3600.0
+                    minimum: 1.0
+                    type: integer
+                  location:
+                    description: The name of one of spec.locations, or a folder in it, such as backups/flights.
+                    type: string
+                  retention:
+                    default: 7d
+                    description: How long restore points and scheduled backups are kept, such as 36h or 30d. The newest always stays.
+                    pattern: ^[1-9][0-9]{0,3}[hd]$
+                    type: string
+                  schedule:
+                    description: 'When to take a full backup: cron''s five fields, or a name such as @daily. The first is taken at once.'
+                    type: string
+                  timeZone:
+                    description: The schedule's time zone, such as Europe/Paris. If absent, UTC.
+                    type: string
+                required:
+                - location
+                type: object
               bootstrap:
                 description: Where the data of a new resource comes from. If absent, from existing volumes, if there are any.
                 properties:
@@ -91,14 +121,26 @@ spec:
                     description: 'Reserved: the volumes that remain after a majority was lost.'
                     type: object
                   restore:
-                    description: 'Reserved: a backup.'
+                    description: A new cluster begins with a backup. If volumes exist, their cluster continues instead.
+                    properties:
+                      at:
+                        description: Takes the last restore point up to this time, such as 2026-03-01T09:30:00Z. If absent, the latest.
+                        type: string
+                      backup:
+                        description: The id of a backup or archive there. Needed if the location has those of several clusters.
+                        type: string
+                      location:
+                        description: The name of one of spec.locations, or a folder in it.
+                        type: string
+                    required:
+                    - location
                     type: object
                 type: object
                 x-kubernetes-validations:
                 - message: bootstrap takes exactly one of new, adopt, restore and recover
                   rule: '(has(self.new) ? 1 : 0) + (has(self.adopt) ? 1 : 0) + (has(self.restore) ? 1 : 0) + (has(self.recover) ? 1 : 0) == 1'
-                - message: 'restore and recover are reserved: this release makes a new cluster, or adopts one''s volumes'
-                  rule: '!has(self.restore) && !has(self.recover)'
+                - message: 'recover is reserved: this release makes a new cluster, adopts one''s volumes, or restores a backup'
+                  rule: '!has(self.recover)'
               control:
                 default:
                   replicas: 2
@@ -107,6 +149,9 @@ spec:
                     type: ClusterIP
                 description: The gateways that take rows and SQL.
                 properties:
+                  autoscaled:
+                    description: Leaves the number of gateways to an autoscaler of their Deployment. They only start with that of replicas.
+                    type: boolean
                   busyWaitMilliseconds:
                     description: How long new rows wait while workers have no room for them, before their request gets 429. If absent, 500 ms.
                     format: int32
@@ -168,9 +213,78 @@ spec:
                       type: string
                     description: Labels of the nodes that gateways may run on.
                     type: object
+                  pod:
+                    description: Additions to the gateways' pods.
+                    properties:
+                      affinity:
+                        description: As in a pod. The operator's anti-affinity stays.
+                        type: object
+                        x-kubernetes-preserve-unknown-fields: true
+                      annotations:
+                        additionalProperties:
+                          type: string
+                        description: Further annotations of the pods.
+                        type: object
+                      containerSecurityContext:
+                        description: Replaces the container's security context.
+                        type: object
+                        x-kubernetes-preserve-unknown-fields: true
+                      env:
+                        description: Further variables, as in a container. One that the operator also sets replaces the operator's.
+                        items:
+                          type: object
+                          x-kubernetes-preserve-unknown-fields: true
+                        type: array
+                        x-kubernetes-list-type: atomic
+                      envFrom:
+                        description: Secrets and ConfigMaps with variables, as in a container.
+                        items:
+                          type: object
+                          x-kubernetes-preserve-unknown-fields: true
+                        type: array
+                        x-kubernetes-list-type: atomic
+                      labels:
+                        additionalProperties:
+                          type: string
+                        description: Further labels of the pods.
+                        type: object
+                      securityContext:
+                        description: Replaces the pods' security context. On OpenShift, set it to {}.
+                        type: object
+                        x-kubernetes-preserve-unknown-fields: true
+                      serviceAccountAnnotations:
+                        additionalProperties:
+                          type: string
+                        description: Annotations of the pods' service account, such as those for workload identity.
+                        type: object
+                      topologySpreadConstraints:
+                        description: As in a pod. A constraint without a labelSelector counts these pods.
+                        items:
+                          type: object
+                          x-kubernetes-preserve-unknown-fields: true
+                        type: array
+                        x-kubernetes-list-type: atomic
+                      volumeMounts:
+                        description: Their mounts, as in a container.
+                        items:
+                          type: object
+                          x-kubernetes-preserve-unknown-fields: true
+                        type: array
+                        x-kubernetes-list-type: atomic
+                      volumes:
+                        description: Further volumes, as in a pod.
+                        items:
+                          type: object
+                          x-kubernetes-preserve-unknown-fields: true
+                        type: array
+                        x-kubernetes-list-type: atomic
+                    type: object
                   postgres:
                     description: Serves PostgreSQL's protocol on port 5432 of the Service.
                     type: boolean
+                  priorityClassName:
+                    description: The priority class of the gateways' pods.
+                    type: string
                   replicas:
                     default: 2
                     description: The number of gateways.
@@ -292,6 +406,68 @@ spec:
                 format: int32
                 minimum: 1.0
                 type: integer
+              locations:
+                description: The buckets and volumes that backups and COPY may use.
+                items:
+                  description: A folder in a bucket, or a volume.
+                  properties:
+                    access:
+                      default: Backup
+                      description: 'What it may be used for: backups and restores (Backup), COPY FROM and restores (Read), or everything (Write).'
+                      enum:
+                      - Backup
+                      - Read
+                      - Write
+                      type: string
+                    account:
+                      description: Azure's storage account.
+                      type: string
+                    caSecretName:
+                      description: A Secret whose ca.crt has the authority of the server's certificate.
+                      type: string
+                    claimName:
+                      description: Instead of a bucket, a PersistentVolumeClaim that all gateways can mount at once (ReadWriteMany).
+                      type: string
+                    endpoint:
+                      description: The server's URL, if it is not the cloud's own.
+                      type: string
+                    identity:
+                      description: Who the gateways are to a bucket, without a Secret.
+                      enum:
+                      - Machine
+                      - Anonymous
+                      type: string
+                    name:
+                      description: The name by which backups and statements refer to it.
+                      maxLength: 40
+                      pattern: ^[a-z]([-a-z0-9]*[a-z0-9])?$
+                      type: string
+                    region:
+                      description: S3's region.
+                      type: string
+                    secretName:
+                      description: |-
+                        A Secret with AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, GOOGLE_SERVICE_ACCOUNT_KEY, or
+                        AZURE_STORAGE_ACCOUNT_KEY. Gateways read it again when it changes.
+                      type: string
+                    url:
+                      description: 'The bucket and folder: `s3://bucket/folder`, `gs://bucket/folder` or `az://container/folder`.'
+                      maxLength: 1024
+                      pattern: ^(s3|gs|az)://[^?@]+$
+                      type: string
+                  required:
+                  - name
+                  type: object
+                  x-kubernetes-validations:
+                  - message: a location has either url or claimName
+                    rule: has(self.url) != has(self.claimName)
+                  - message: a bucket needs either secretName or identity
+                    rule: '!has(self.url) || has(self.secretName) != has(self.identity)'
+                maxItems: 64
+                type: array
+                x-kubernetes-list-map-keys:
+                - name
+                x-kubernetes-list-type: map
               monitoring:
                 default:
                   podMonitor: WhereKnown
@@ -363,6 +539,72 @@ spec:
                     additionalProperties:
                       type: string
                     description: Labels of the nodes that workers may run on.
+                    type: object
+                  pod:
+                    description: Additions to the workers' pods.
+                    properties:
+                      affinity:
+                        description: As in a pod. The operator's anti-affinity stays.
+                        type: object
+                        x-kubernetes-preserve-unknown-fields: true
+                      annotations:
+                        additionalProperties:
+                          type: string
+                        description: Further annotations of the pods.
+                        type: object
+                      containerSecurityContext:
+                        description: Replaces the container's security context.
+                        type: object
+                        x-kubernetes-preserve-unknown-fields: true
+                      env:
+                        description: Further variables, as in a container. One that the operator also sets replaces the operator's.
+                        items:
+                          type: object
+                          x-kubernetes-preserve-unknown-fields: true
+                        type: array
+                        x-kubernetes-list-type: atomic
+                      envFrom:
+                        description: Secrets and ConfigMaps with variables, as in a container.
+                        items:
+                          type: object
+                          x-kubernetes-preserve-unknown-fields: true
+                        type: array
+                        x-kubernetes-list-type: atomic
+                      labels:
+                        additionalProperties:
+                          type: string
+                        description: Further labels of the pods.
+                        type: object
+                      securityContext:
+                        description: Replaces the pods' security context. On OpenShift, set it to {}.
+                        type: object
+                        x-kubernetes-preserve-unknown-fields: true
+                      serviceAccountAnnotations:
+                        additionalProperties:
+                          type: string
+                        description: Annotations of the pods' service account, such as those for workload identity.
+                        type: object
+                      topologySpreadConstraints:
+                        description: As in a pod. A constraint without a labelSelector counts these pods.
+                        items:
+                          type: object
+                          x-kubernetes-preserve-unknown-fields: true
+                        type: array
+                        x-kubernetes-list-type: atomic
+                      volumeMounts:
+                        description: Their mounts, as in a container.
+                        items:
+                          type: object
+                          x-kubernetes-preserve-unknown-fields: true
+                        type: array
+                        x-kubernetes-list-type: atomic
+                      volumes:
+                        description: Further volumes, as in a pod.
+                        items:
+                          type: object
+                          x-kubernetes-preserve-unknown-fields: true
+                        type: array
+                        x-kubernetes-list-type: atomic
                     type: object
                   priorityClassName:
                     description: The priority class of the workers' pods.
@@ -519,6 +761,19 @@ spec:
           status:
             description: The last observed state.
             properties:
+              backup:
+                description: What the cluster can be restored to.
+                properties:
+                  archive:
+                    description: The id of the continuous archive, for spec.bootstrap.restore.backup.
+                    type: string
+                  firstRestorableTime:
+                    description: The time of the archive's oldest restore point.
+                    type: string
+                  lastRestorableTime:
+                    description: The time of the archive's newest restore point, or without an archive, of the newest AnalyticsBackup.
+                    type: string
+                type: object
               clusterUuid:
                 description: The cluster's UUID, which never changes.
                 type: string

@@ -104,6 +104,43 @@ spec:
                     - name
                     type: object
                 type: object
+              backup:
+                description: The continuous archive, and scheduled backups. If absent,
+                  there are none.
+                properties:
+                  continuous:
+                    default: true
+                    description: Whether changes are archived all the time, so that
+                      the cluster can be restored to a point in time.
+                    type: boolean
+                  intervalSeconds:
+                    description: The time between two restore points of the archive.
+                      If absent, 10 seconds.
+                    format: int32
+                    maximum: 3600
+                    minimum: 1
+                    type: integer
+                  location:
+                    description: The name of one of spec.locations, or a folder in
+                      it, such as backups/flights.
+                    type: string
+                  retention:
+                    default: 7d
+                    description: How long restore points and scheduled backups are
+                      kept, such as 36h or 30d. The newest always stays.
+                    pattern: ^[1-9][0-9]{0,3}[hd]$
+                    type: string
+                  schedule:
+                    description: 'When to take a full backup: cron''s five fields,
+                      or a name such as @daily. The first is taken at once.'
+                    type: string
+                  timeZone:
+                    description: The schedule's time zone, such as Europe/Paris. If
+                      absent, UTC.
+                    type: string
+                required:
+                - location
+                type: object
               bootstrap:
                 description: Where the data of a new resource comes from. If absent,
                   from existing volumes, if there are any.
@@ -128,7 +165,23 @@ spec:
                       was lost.'
                     type: object
                   restore:
-                    description: 'Reserved: a backup.'
+                    description: A new cluster begins with a backup. If volumes exist,
+                      their cluster continues instead.
+                    properties:
+                      at:
+                        description: Takes the last restore point up to this time,
+                          such as 2026-03-01T09:30:00Z. If absent, the latest.
+                        type: string
+                      backup:
+                        description: The id of a backup or archive there. Needed if
+                          the location has those of several clusters.
+                        type: string
+                      location:
+                        description: The name of one of spec.locations, or a folder
+                          in it.
+                        type: string
+                    required:
+                    - location
                     type: object
                 type: object
                 x-kubernetes-validations:
@@ -136,9 +189,9 @@ spec:
                     recover
                   rule: '(has(self.new) ? 1 : 0) + (has(self.adopt) ? 1 : 0) + (has(self.restore)
                     ? 1 : 0) + (has(self.recover) ? 1 : 0) == 1'
-                - message: 'restore and recover are reserved: this release makes a
-                    new cluster, or adopts one''s volumes'
-                  rule: '!has(self.restore) && !has(self.recover)'
+                - message: 'recover is reserved: this release makes a new cluster,
+                    adopts one''s volumes, or restores a backup'
+                  rule: '!has(self.recover)'
               control:
                 default:
                   replicas: 2
@@ -147,6 +200,10 @@ spec:
                     type: ClusterIP
                 description: The gateways that take rows and SQL.
                 properties:
+                  autoscaled:
+                    description: Leaves the number of gateways to an autoscaler of
+                      their Deployment. They only start with that of replicas.
+                    type: boolean
                   busyWaitMilliseconds:
                     description: How long new rows wait while workers have no room
                       for them, before their request gets 429. If absent, 500 ms.
@@ -218,9 +275,84 @@ spec:
                       type: string
                     description: Labels of the nodes that gateways may run on.
                     type: object
+                  pod:
+                    description: Additions to the gateways' pods.
+                    properties:
+                      affinity:
+                        description: As in a pod. The operator's anti-affinity stays.
+                        type: object
+                        x-kubernetes-preserve-unknown-fields: true
+                      annotations:
+                        additionalProperties:
+                          type: string
+                        description: Further annotations of the pods.
+                        type: object
+                      containerSecurityContext:
+                        description: Replaces the container's security context.
+                        type: object
+                        x-kubernetes-preserve-unknown-fields: true
+                      env:
+                        description: Further variables, as in a container. One that
+                          the operator also sets replaces the operator's.
+                        items:
+                          type: object
+                          x-kubernetes-preserve-unknown-fields: true
+                        type: array
+                        x-kubernetes-list-type: atomic
+                      envFrom:
+                        description: Secrets and ConfigMaps with variables, as in
+                          a container.
+                        items:
+                          type: object
+                          x-kubernetes-preserve-unknown-fields: true
+                        type: array
+                        x-kubernetes-list-type: atomic
+                      labels:
+                        additionalProperties:
+                          type: string
+                        description: Further labels of the pods.
+                        type: object
+                      securityContext:
+                        description: Replaces the pods' security context. On OpenShift,
+                          set it to {}.
+                        type: object
+                        x-kubernetes-preserve-unknown-fields: true
+                      serviceAccountAnnotations:
+                        additionalProperties:
+                          type: string
+                        description: Annotations of the pods' service account, such
+                          as those for workload identity.
+                        type: object
+                      topologySpreadConstraints:
+                        description: As in a pod. A constraint without a labelSelector
+                          counts these pods.
+                        items:
+                          type: object
+                          x-kubernetes-preserve-unknown-fields: true
+                        type: array
+                        x-kubernetes-list-type: atomic
+                      volumeMounts:
+                        description: Their mounts, as in a container.
+                        items:
+                          type: object
+                          x-kubernetes-preserve-unknown-fields: true
+                        type: array
+                        x-kubernetes-list-type: atomic
+                      volumes:
+                        description: Further volumes, as in a pod.
+                        items:
+                          type: object
+                          x-kubernetes-preserve-unknown-fields: true
+                        type: array
+                        x-kubernetes-list-type: atomic
+                    type: object
                   postgres:
-                    description: Serves PostgreSQL's protocol on port 5432 of the Service.
+                    description: Serves PostgreSQL's protocol on port 5432 of the
+                      Service.
                     type: boolean
+                  priorityClassName:
+                    description: The priority class of the gateways' pods.
+                    type: string
                   replicas:
                     default: 2
                     description: The number of gateways.
@@ -347,6 +479,73 @@ spec:
                 format: int32
                 minimum: 1
                 type: integer
+              locations:
+                description: The buckets and volumes that backups and COPY may use.
+                items:
+                  description: A folder in a bucket, or a volume.
+                  properties:
+                    access:
+                      default: Backup
+                      description: 'What it may be used for: backups and restores
+                        (Backup), COPY FROM and restores (Read), or everything (Write).'
+                      enum:
+                      - Backup
+                      - Read
+                      - Write
+                      type: string
+                    account:
+                      description: Azure's storage account.
+                      type: string
+                    caSecretName:
+                      description: A Secret whose ca.crt has the authority of the
+                        server's certificate.
+                      type: string
+                    claimName:
+                      description: Instead of a bucket, a PersistentVolumeClaim that
+                        all gateways can mount at once (ReadWriteMany).
+                      type: string
+                    endpoint:
+                      description: The server's URL, if it is not the cloud's own.
+                      type: string
+                    identity:
+                      description: Who the gateways are to a bucket, without a Secret.
+                      enum:
+                      - Machine
+                      - Anonymous
+                      type: string
+                    name:
+                      description: The name by which backups and statements refer
+                        to it.
+                      maxLength: 40
+                      pattern: ^[a-z]([-a-z0-9]*[a-z0-9])?$
+                      type: string
+                    region:
+                      description: S3's region.
+                      type: string
+                    secretName:
+                      description: |-
+                        A Secret with AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, GOOGLE_SERVICE_ACCOUNT_KEY, or
+                        AZURE_STORAGE_ACCOUNT_KEY. Gateways read it again when it changes.
+                      type: string
+                    url:
+                      description: 'The bucket and folder: `s3://bucket/folder`, `gs://bucket/folder`
+                        or `az://container/folder`.'
+                      maxLength: 1024
+                      pattern: ^(s3|gs|az)://[^?@]+$
+                      type: string
+                  required:
+                  - name
+                  type: object
+                  x-kubernetes-validations:
+                  - message: a location has either url or claimName
+                    rule: has(self.url) != has(self.claimName)
+                  - message: a bucket needs either secretName or identity
+                    rule: '!has(self.url) || has(self.secretName) != has(self.identity)'
+                maxItems: 64
+                type: array
+                x-kubernetes-list-map-keys:
+                - name
+                x-kubernetes-list-type: map
               monitoring:
                 default:
                   podMonitor: WhereKnown
@@ -428,6 +627,77 @@ spec:
                     additionalProperties:
                       type: string
                     description: Labels of the nodes that workers may run on.
+                    type: object
+                  pod:
+                    description: Additions to the workers' pods.
+                    properties:
+                      affinity:
+                        description: As in a pod. The operator's anti-affinity stays.
+                        type: object
+                        x-kubernetes-preserve-unknown-fields: true
+                      annotations:
+                        additionalProperties:
+                          type: string
+                        description: Further annotations of the pods.
+                        type: object
+                      containerSecurityContext:
+                        description: Replaces the container's security context.
+                        type: object
+                        x-kubernetes-preserve-unknown-fields: true
+                      env:
+                        description: Further variables, as in a container. One that
+                          the operator also sets replaces the operator's.
+                        items:
+                          type: object
+                          x-kubernetes-preserve-unknown-fields: true
+                        type: array
+                        x-kubernetes-list-type: atomic
+                      envFrom:
+                        description: Secrets and ConfigMaps with variables, as in
+                          a container.
+                        items:
+                          type: object
+                          x-kubernetes-preserve-unknown-fields: true
+                        type: array
+                        x-kubernetes-list-type: atomic
+                      labels:
+                        additionalProperties:
+                          type: string
+                        description: Further labels of the pods.
+                        type: object
+                      securityContext:
+                        description: Replaces the pods' security context. On OpenShift,
+                          set it to {}.
+                        type: object
+                        x-kubernetes-preserve-unknown-fields: true
+                      serviceAccountAnnotations:
+                        additionalProperties:
+                          type: string
+                        description: Annotations of the pods' service account, such
+                          as those for workload identity.
+                        type: object
+                      topologySpreadConstraints:
+                        description: As in a pod. A constraint without a labelSelector
+                          counts these pods.
+                        items:
+                          type: object
+                          x-kubernetes-preserve-unknown-fields: true
+                        type: array
+                        x-kubernetes-list-type: atomic
+                      volumeMounts:
+                        description: Their mounts, as in a container.
+                        items:
+                          type: object
+                          x-kubernetes-preserve-unknown-fields: true
+                        type: array
+                        x-kubernetes-list-type: atomic
+                      volumes:
+                        description: Further volumes, as in a pod.
+                        items:
+                          type: object
+                          x-kubernetes-preserve-unknown-fields: true
+                        type: array
+                        x-kubernetes-list-type: atomic
                     type: object
                   priorityClassName:
                     description: The priority class of the workers' pods.
@@ -608,6 +878,20 @@ spec:
           status:
             description: The last observed state.
             properties:
+              backup:
+                description: What the cluster can be restored to.
+                properties:
+                  archive:
+                    description: The id of the continuous archive, for spec.bootstrap.restore.backup.
+                    type: string
+                  firstRestorableTime:
+                    description: The time of the archive's oldest restore point.
+                    type: string
+                  lastRestorableTime:
+                    description: The time of the archive's newest restore point, or
+                      without an archive, of the newest AnalyticsBackup.
+                    type: string
+                type: object
               clusterUuid:
                 description: The cluster's UUID, which never changes.
                 type: string
@@ -787,6 +1071,150 @@ spec:
         statusReplicasPath: .status.replicas
       status: {}
 ---
+# Source: raftduck/templates/crd.yaml
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata:
+  annotations:
+    argocd.argoproj.io/sync-options: Prune=false,Delete=false
+    helm.sh/resource-policy: keep
+    kustomize.toolkit.fluxcd.io/prune: disabled
+  labels:
+    app.kubernetes.io/instance: raftduck
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: raftduck-operator
+    app.kubernetes.io/part-of: raftduck
+    app.kubernetes.io/version: 0.1.0
+    helm.sh/chart: raftduck-0.1.0
+  name: analyticsbackups.raftduck.io
+spec:
+  group: raftduck.io
+  names:
+    categories:
+    - analytics
+    kind: AnalyticsBackup
+    plural: analyticsbackups
+    shortNames:
+    - ab
+    singular: analyticsbackup
+  scope: Namespaced
+  versions:
+  - additionalPrinterColumns:
+    - jsonPath: .spec.cluster
+      name: Cluster
+      type: string
+    - jsonPath: .status.conditions[0].reason
+      name: State
+      type: string
+    - jsonPath: .status.backup
+      name: Backup
+      type: string
+    - jsonPath: .status.rows
+      name: Rows
+      type: integer
+    - jsonPath: .metadata.creationTimestamp
+      name: Age
+      type: date
+    name: v1alpha1
+    schema:
+      openAPIV3Schema:
+        description: One full backup of an AnalyticsCluster. Deleting the resource
+          keeps the backup's files.
+        properties:
+          spec:
+            description: What to back up, and where to.
+            properties:
+              cluster:
+                description: The name of an AnalyticsCluster in the same namespace.
+                maxLength: 40
+                minLength: 1
+                type: string
+              location:
+                description: The name of one of the cluster's spec.locations, or a
+                  folder in it. If absent, its spec.backup.location.
+                maxLength: 1024
+                minLength: 1
+                type: string
+            required:
+            - cluster
+            type: object
+            x-kubernetes-validations:
+            - message: 'a backup cannot be changed: create another'
+              rule: self == oldSelf
+          status:
+            description: How far a backup is.
+            properties:
+              backup:
+                description: The backup's id, for spec.bootstrap.restore.backup.
+                type: string
+              bytes:
+                default: 0
+                description: The size of the files that are written.
+                format: int64
+                type: integer
+              clusterUuid:
+                description: The UUID of the cluster that wrote it.
+                type: string
+              conditions:
+                description: The condition Ready, with the reason Pending, Running,
+                  Retrying or Complete.
+                items:
+                  properties:
+                    lastTransitionTime:
+                      format: date-time
+                      type: string
+                    message:
+                      maxLength: 32768
+                      type: string
+                    observedGeneration:
+                      format: int64
+                      minimum: 0
+                      type: integer
+                    reason:
+                      maxLength: 1024
+                      minLength: 1
+                      type: string
+                    status:
+                      enum:
+                      - "True"
+                      - "False"
+                      - Unknown
+                      type: string
+                    type:
+                      maxLength: 316
+                      type: string
+                  required:
+                  - lastTransitionTime
+                  - message
+                  - reason
+                  - status
+                  - type
+                  type: object
+                type: array
+                x-kubernetes-list-map-keys:
+                - type
+                x-kubernetes-list-type: map
+              location:
+                description: The location that has it.
+                type: string
+              rows:
+                default: 0
+                description: The rows that are written.
+                format: int64
+                type: integer
+              time:
+                description: The time of its restore point, once it is complete.
+                type: string
+            type: object
+        required:
+        - spec
+        title: AnalyticsBackup
+        type: object
+    served: true
+    storage: true
+    subresources:
+      status: {}
+---
 # Source: raftduck/templates/rbac.yaml
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
@@ -823,8 +1251,12 @@ rules:
 - apiGroups: [raftduck.io]
   resources: [analyticsclusters]
   verbs: [get, list, watch]
+# A schedule creates backups, and the retention deletes them.
 - apiGroups: [raftduck.io]
-  resources: [analyticsclusters/status]
+  resources: [analyticsbackups]
+  verbs: [list, create, delete]
+- apiGroups: [raftduck.io]
+  resources: [analyticsclusters/status, analyticsbackups/status]
   verbs: [get, patch]
 # To set a cluster as the owner of its objects, if the API server requires this permission.
 - apiGroups: [raftduck.io]
@@ -844,7 +1276,7 @@ rules:
   resources: [serviceaccounts, configmaps]
   verbs: [get, create, patch, delete]
 # The operator reads the credential and the certificate of a cluster's processes, and creates the credential. It creates
-# tokens, but reads only their metadata.
+# tokens. It reads them, and the gateways' certificate, only for backups and restores.
 - apiGroups: [""]
   resources: [secrets]
   verbs: [get, create]
@@ -888,7 +1320,7 @@ metadata:
     rbac.authorization.k8s.io/aggregate-to-edit: "true"
 rules:
 - apiGroups: [raftduck.io]
-  resources: [analyticsclusters, analyticsclusters/scale]
+  resources: [analyticsclusters, analyticsclusters/scale, analyticsbackups]
   verbs: [get, list, watch, create, update, patch, delete, deletecollection]
 ---
 # Source: raftduck/templates/rbac.yaml
@@ -906,7 +1338,7 @@ metadata:
     rbac.authorization.k8s.io/aggregate-to-view: "true"
 rules:
 - apiGroups: [raftduck.io]
-  resources: [analyticsclusters, analyticsclusters/scale]
+  resources: [analyticsclusters, analyticsclusters/scale, analyticsbackups]
   verbs: [get, list, watch]
 ---
 # Source: raftduck/templates/rbac.yaml
