@@ -23,7 +23,7 @@ use crate::write::{self, Splitter, Target, Write};
 mod evolve;
 mod sender;
 
-pub use sender::{EVOLVE_OPTION, SENDER_TABLES};
+pub use sender::SENDER_TABLES;
 
 /// Bodies up to this size are parsed on the thread that received them. Passing them to another thread would take
 /// longer.

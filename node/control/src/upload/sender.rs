@@ -15,9 +15,7 @@ use crate::problem::{Code, Problem, SOON};
 use crate::session::Session;
 use crate::write::Target;
 
-/// Senders may add columns to tables in which this option is `true`.
-pub const EVOLVE_OPTION: &str = "evolve";
-/// Senders create no more such tables than this, so that they cannot fill the catalog.
+/// Senders create no more tables with the option `evolve` than this, so that they cannot fill the catalog.
 pub const SENDER_TABLES: usize = 512;
 
 impl Session {
@@ -71,15 +69,11 @@ impl Upload<'_> {
     }
 }
 
-fn evolves(table: &Table) -> bool {
-    table.options.get(EVOLVE_OPTION).is_some_and(|value| value.eq_ignore_ascii_case("true"))
-}
-
 fn creation(meta: &Meta, wanted: &Table) -> Result<CatalogOp, Problem> {
     // Senders keep their rows until the upgrade has ended.
     meta.require(Feature::Catalog)
         .map_err(|error| Problem::new(Code::NotReady, error.to_string()).retry_after(SOON))?;
-    if evolves(wanted) && meta.tables.values().filter(|table| evolves(table)).count() >= SENDER_TABLES {
+    if wanted.evolves() && meta.tables.values().filter(|table| table.evolves()).count() >= SENDER_TABLES {
         let detail = format!("senders may create {SENDER_TABLES} tables: an admin has to create {:?}", wanted.name);
         return Err(Problem::new(Code::BadTable, detail));
     }
@@ -88,7 +82,7 @@ fn creation(meta: &Meta, wanted: &Table) -> Result<CatalogOp, Problem> {
 }
 
 fn additions(table: &Table, wanted: &Table) -> Vec<CatalogOp> {
-    let room = if evolves(table) { limits::COLUMNS.saturating_sub(table.columns.len()) } else { 0 };
+    let room = if table.evolves() { limits::COLUMNS.saturating_sub(table.columns.len()) } else { 0 };
     let missing = wanted.columns.iter().filter(|column| table.column(&column.name).is_none()).take(room);
     let changes = missing.map(|column| TableChange::AddColumn { column: column.clone(), if_not_exists: true });
     changes.map(|change| CatalogOp::AlterTable { table: table.qualified_name(), change }).collect()

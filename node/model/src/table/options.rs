@@ -1,4 +1,5 @@
-//! A table's sort key and retention. They are kept as text in [`Table::options`], and change without a new version.
+//! A table's options, such as its sort key and retention. They are kept as text in [`Table::options`], and change
+//! without a new version.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,7 +13,8 @@ use crate::reply::MetaError;
 const SORT_KEY: &str = "sort_key";
 const RETENTION: &str = "retention";
 const RETENTION_COLUMN: &str = "retention_column";
-pub const OPTION_NAMES: [&str; 3] = [SORT_KEY, RETENTION, RETENTION_COLUMN];
+pub const EVOLVE_OPTION: &str = "evolve";
+pub const OPTION_NAMES: [&str; 4] = [SORT_KEY, RETENTION, RETENTION_COLUMN, EVOLVE_OPTION];
 
 const DAY: u64 = 86_400;
 /// Months and years are as long as they can be, so that no row is deleted early.
@@ -50,6 +52,11 @@ impl Table {
         let age = parse_age(self.options.get(RETENTION)?)?;
         let (_, column) = self.column(self.options.get(RETENTION_COLUMN)?)?;
         is_time(&column.kind).then_some(Retention { column, age })
+    }
+
+    /// Whether senders of telemetry may add columns.
+    pub fn evolves(&self) -> bool {
+        self.options.get(EVOLVE_OPTION).is_some_and(|value| value == "true")
     }
 
     /// The table with these options changed, if they are valid together.
@@ -100,6 +107,8 @@ impl Table {
                 column if is_time(&column.kind) => Ok(column.name.clone()),
                 _ => Err(invalid("a DATE or TIMESTAMP column")),
             },
+EVOLVE_OPTION if matches!(value, "true" | "false") => Ok(value.to_owned()),
+EVOLVE_OPTION => Err(invalid("'true' or 'false'")),
             _ => Err(MetaError::invalid(format!("tables have no option {name:?}"))),
         }
     }

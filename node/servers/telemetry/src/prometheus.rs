@@ -10,7 +10,7 @@ use raftduck_wire::http::media;
 use crate::batch::Batch;
 use crate::request::Received;
 use crate::store::store;
-use crate::tables::{HISTOGRAMS, SAMPLES};
+use crate::tables::{EXEMPLARS, HISTOGRAMS, SAMPLES};
 use crate::{message, status};
 
 mod histogram;
@@ -20,24 +20,25 @@ mod remote_write;
 
 pub(crate) async fn write(State(app): State<App>, request: Request) -> Answered {
     let (kind, message) = (body::media_type(request.headers()), body::media_parameter(request.headers(), "proto"));
-    let decode = match (kind.as_deref(), message.as_deref()) {
-        (None | Some(media::PROTOBUF), None | Some("prometheus.writerequest")) => remote_write::decode_v1,
-        (Some(media::PROTOBUF), Some("io.prometheus.write.v2.request")) => remote_write::decode_v2,
+    let is_v2 = match (body::is_snappy(request.headers()), kind.as_deref(), message.as_deref()) {
+        (true, None | Some(media::PROTOBUF), None | Some("prometheus.writerequest")) => false,
+        (true, Some(media::PROTOBUF), Some("io.prometheus.write.v2.request")) => true,
         _ => {
-            let detail = "send application/x-protobuf, with proto=io.prometheus.write.v2.Request for version 2";
+            let detail = "send application/x-protobuf in snappy, for version 2 with proto=io.prometheus.write.v2.Request";
             return Err(Problem::new(Code::UnsupportedMediaType, detail).into());
         }
     };
+    let decode = if is_v2 { remote_write::decode_v2 } else { remote_write::decode_v1 };
     let (request, budget) = Received::read(&app, request, Role::Write).await?;
     let mut batch = Batch::new(budget);
     let batch = request.decode(move |body| decode(body, &mut batch).map(|()| batch)).await?;
     let stored = store(&request, batch).await?;
-    let [samples, histograms] = [&SAMPLES, &HISTOGRAMS].map(|table| stored.rows.get(&table.name).copied().unwrap_or(0));
+    let counts = [&SAMPLES, &HISTOGRAMS, &EXEMPLARS].map(|table| stored.rows.get(&table.name).copied().unwrap_or(0));
     let response = match stored.rejected.message() {
         None => StatusCode::NO_CONTENT.into_response(),
         Some(message) => HttpError(Problem::new(Code::BadValue, message)).into_response(),
     };
-    Ok((written(samples, histograms), response).into_response())
+    Ok((is_v2.then(|| written(counts)), response).into_response())
 }
 
 pub(crate) async fn read(State(app): State<App>, request: Request) -> Answered {
@@ -49,14 +50,14 @@ pub(crate) async fn read(State(app): State<App>, request: Request) -> Answered {
 }
 
 pub(crate) fn refusal(problem: &Problem, _media_type: Option<&str>) -> Response {
-    (status::of(problem), written(0, 0), format!("{problem}\n")).into_response()
+    (status::of(problem), written([0; 3]), format!("{problem}\n")).into_response()
 }
 
 /// Version 2 requires these headers, also in errors.
-fn written(samples: usize, histograms: usize) -> [(&'static str, HeaderValue); 3] {
+fn written([samples, histograms, exemplars]: [usize; 3]) -> [(&'static str, HeaderValue); 3] {
     [
         ("x-prometheus-remote-write-samples-written", samples.into()),
         ("x-prometheus-remote-write-histograms-written", histograms.into()),
-        ("x-prometheus-remote-write-exemplars-written", 0.into()),
+        ("x-prometheus-remote-write-exemplars-written", exemplars.into()),
     ]
 }

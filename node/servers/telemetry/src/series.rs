@@ -7,7 +7,7 @@ use serde::Serializer;
 
 use crate::batch::Batch;
 use crate::rows::Value;
-use crate::tables::{HISTOGRAMS, SAMPLES};
+use crate::tables::{EXEMPLARS, HISTOGRAMS, SAMPLES};
 
 pub(crate) const NAME_LABEL: &str = "__name__";
 const MAX_LABELS: usize = 256;
@@ -23,26 +23,25 @@ pub(crate) struct Series<'a> {
 }
 
 impl<'a> Series<'a> {
-    /// A label with an empty value is the same as none.
     pub(crate) fn new(labels: impl Iterator<Item = (&'a str, &'a str)>) -> Result<Self, String> {
-        let mut labels: Vec<_> = labels.take(MAX_LABELS + 1).collect();
-        let name = labels.iter().find(|(label, value)| *label == NAME_LABEL && !value.is_empty());
-        let name = name.ok_or("a series has no metric name")?.1;
-        let bytes: usize = labels.iter().map(|(label, value)| label.len() + value.len()).sum();
-        if labels.len() > MAX_LABELS || bytes > LABELS_BYTES {
-            return Err(format!("{name:.200} has more than {MAX_LABELS} labels, or {LABELS_BYTES} bytes of them"));
+        let mut name = "";
+        let others = labels.filter(|&(label, value)| {
+            let is_name = label == NAME_LABEL && name.is_empty();
+            if is_name {
+                name = value;
+            }
+            !is_name
+        });
+        match label_set(others) {
+            Err(reason) => Err(format!("{name:.200}: {reason}")),
+            Ok(_) if name.is_empty() => Err("a series has no metric name".to_owned()),
+            Ok(labels) => Ok(Self { name, labels }),
         }
-        labels.sort_unstable();
-        if let Some([(label, _), _]) = labels.array_windows().find(|[a, b]| a.0 == b.0) {
-            return Err(format!("{name:.200} has the label {label:.200} twice"));
-        }
-        if labels.first().is_some_and(|(label, _)| label.is_empty()) {
-            return Err(format!("{name:.200} has a label without a name"));
-        }
-        let mut text = Vec::with_capacity(bytes + 6 * labels.len());
-        labels.retain(|(label, value)| *label != NAME_LABEL && !value.is_empty());
-        serde_json::Serializer::new(&mut text).collect_map(labels).map_err(|error| error.to_string())?;
-        Ok(Self { name, labels: String::from_utf8(text).map_err(|error| error.to_string())? })
+    }
+
+    pub(crate) fn push_exemplar(&self, batch: &mut Batch, micros: i64, value: f64, labels: &str) -> Result<(), Problem> {
+        let row = [Value::text(self.name), Value::text(&self.labels), Value::Int(micros), Value::Float(value), Value::text(labels)];
+        batch.push(&EXEMPLARS, &row)
     }
 
     /// No value marks the series as stale.
@@ -70,6 +69,26 @@ impl<'a> Series<'a> {
         ];
         batch.push(&HISTOGRAMS, &row)
     }
+}
+
+/// The canonical text of labels. One with an empty value is the same as none.
+pub(crate) fn label_set<'a>(labels: impl Iterator<Item = (&'a str, &'a str)>) -> Result<String, String> {
+    let mut labels: Vec<_> = labels.take(MAX_LABELS + 1).collect();
+    let bytes: usize = labels.iter().map(|(label, value)| label.len() + value.len()).sum();
+    if labels.len() > MAX_LABELS || bytes > LABELS_BYTES {
+        return Err(format!("there are more than {MAX_LABELS} labels, or {LABELS_BYTES} bytes of them"));
+    }
+    labels.sort_unstable();
+    if let Some([(label, _), _]) = labels.array_windows().find(|[a, b]| a.0 == b.0) {
+        return Err(format!("the label {label:.200} is there twice"));
+    }
+    if labels.iter().any(|(label, _)| matches!(*label, "" | NAME_LABEL)) {
+        return Err(format!("a label has no name, or is another {NAME_LABEL}"));
+    }
+    labels.retain(|(_, value)| !value.is_empty());
+    let mut text = Vec::with_capacity(bytes + 6 * labels.len() + 2);
+    serde_json::Serializer::new(&mut text).collect_map(labels).map_err(|error| error.to_string())?;
+    String::from_utf8(text).map_err(|error| error.to_string())
 }
 
 /// A native or exponential histogram. The default, without a count, marks the series as stale.

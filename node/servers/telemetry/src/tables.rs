@@ -35,6 +35,11 @@ pub(crate) static HISTOGRAMS: LazyLock<Table> = LazyLock::new(|| {
     table("metric_histograms", &columns, Some("labels"), Some("name, labels, ts"))
 });
 
+pub(crate) static EXEMPLARS: LazyLock<Table> = LazyLock::new(|| {
+    let columns = [("name", Varchar), ("labels", Varchar), ("ts", Timestamp), ("value", Double), ("exemplar_labels", Varchar)];
+    table("metric_exemplars", &columns, Some("labels"), Some("name, labels, ts"))
+});
+
 pub(crate) static LOGS: LazyLock<Table> = LazyLock::new(|| {
     let columns = [
         ("ts", Timestamp),
@@ -75,7 +80,7 @@ pub(crate) static SPANS: LazyLock<Table> = LazyLock::new(|| {
 });
 
 pub(crate) fn is_builtin(name: &str) -> bool {
-    [&SAMPLES, &HISTOGRAMS, &LOGS, &SPANS].iter().any(|table| table.name.eq_ignore_ascii_case(name))
+    [&SAMPLES, &HISTOGRAMS, &EXEMPLARS, &LOGS, &SPANS].iter().any(|table| table.name.eq_ignore_ascii_case(name))
 }
 
 fn table(name: &str, columns: &[(&str, ColumnType)], partition_key: Option<&str>, sort_key: Option<&str>) -> Table {

@@ -7,7 +7,8 @@ use std::borrow::Cow;
 use std::collections::HashMap;
 
 use jiff::Timestamp;
-use raftduck_control::upload::{EVOLVE_OPTION, SENDER_TABLES};
+use raftduck_control::upload::SENDER_TABLES;
+use raftduck_model::table::EVOLVE_OPTION;
 use raftduck_control::{Code, Problem, Session};
 use raftduck_model::{Column, ColumnType, Table, limits};
 

@@ -16,7 +16,7 @@ pub(super) fn decode(sent: &proto::Histogram) -> Result<Histogram, &'static str>
         return Err("a histogram's schema is unknown");
     }
     let invalid = "a histogram's spans do not match its buckets, or a count is negative";
-    Ok(Histogram {
+    let histogram = Histogram {
         count: Some(sent.count_float.unwrap_or(sent.count_int.unwrap_or(0) as f64)),
         sum: Some(sent.sum),
         scale: sent.schema,
@@ -26,7 +26,15 @@ pub(super) fn decode(sent: &proto::Histogram) -> Result<Histogram, &'static str>
         negative: buckets(&sent.negative_spans, &sent.negative_deltas, &sent.negative_counts).ok_or(invalid)?,
         custom_bounds: sent.custom_values.clone(),
         reset_hint: sent.reset_hint,
-    })
+    };
+    // Observed NaNs are in no bucket, and the counts of float histograms are rounded.
+    if let Some(count) = sent.count_int.filter(|count| !sent.sum.is_nan() && *count < 1 << f64::MANTISSA_DIGITS) {
+        let in_buckets: f64 = histogram.positive.counts.iter().chain(&histogram.negative.counts).sum();
+        if count as f64 != in_buckets + histogram.zero_count {
+            return Err("a histogram's count is not that of its buckets");
+        }
+    }
+    Ok(histogram)
 }
 
 fn buckets(spans: &[BucketSpan], deltas: &[i64], counts: &[f64]) -> Option<Buckets> {

@@ -13,7 +13,13 @@ messages! {
     TimeSeries {
         labels: Vec<Label> = 1 (message, repeated),
         samples: Vec<Sample> = 2 (message, repeated),
+        exemplars: Vec<Exemplar> = 3 (message, repeated),
         histograms: Vec<Histogram> = 4 (message, repeated),
+    }
+    Exemplar {
+        labels: Vec<Label> = 1 (message, repeated),
+        value: f64 = 2 (double),
+        timestamp: i64 = 3 (int64),
     }
     Label {
         name: String = 1 (string),
@@ -55,6 +61,12 @@ messages! {
         labels_refs: Vec<u32> = 1 (uint32, repeated),
         samples: Vec<Sample> = 2 (message, repeated),
         histograms: Vec<Histogram> = 3 (message, repeated),
+        exemplars: Vec<ExemplarV2> = 4 (message, repeated),
+    }
+    ExemplarV2 {
+        labels_refs: Vec<u32> = 1 (uint32, repeated),
+        value: f64 = 2 (double),
+        timestamp: i64 = 3 (int64),
     }
 
     ReadRequest {

@@ -79,8 +79,8 @@ pub(super) async fn run(work: Execution<'_>, name: &ObjectName, files: &Files) -
     let mut import = Import { work, table, location, options, notes: Vec::new(), piece: Vec::new() };
     let source = Box::pin(in_time(work, import.read_all(&pattern)));
     let answer = Load { work, table, conflicts, returning: &mut Returning::default() }.run(source).await?;
-    import.notes.iter().for_each(|note| work.asked.call.notices.add(note.clone()));
-    Ok(RowsAnswer { notes: import.notes, ..answer })
+    import.notes.into_iter().for_each(|note| work.asked.call.notices.add(note));
+    Ok(answer)
 }
 
 struct Import<'a> {
