@@ -107,8 +107,8 @@ impl Table {
                 column if is_time(&column.kind) => Ok(column.name.clone()),
                 _ => Err(invalid("a DATE or TIMESTAMP column")),
             },
-EVOLVE_OPTION if matches!(value, "true" | "false") => Ok(value.to_owned()),
-EVOLVE_OPTION => Err(invalid("'true' or 'false'")),
+            EVOLVE_OPTION if matches!(value, "true" | "false") => Ok(value.to_owned()),
+            EVOLVE_OPTION => Err(invalid("'true' or 'false'")),
             _ => Err(MetaError::invalid(format!("tables have no option {name:?}"))),
         }
     }

@@ -24,7 +24,8 @@ pub(crate) async fn write(State(app): State<App>, request: Request) -> Answered 
         (true, None | Some(media::PROTOBUF), None | Some("prometheus.writerequest")) => false,
         (true, Some(media::PROTOBUF), Some("io.prometheus.write.v2.request")) => true,
         _ => {
-            let detail = "send application/x-protobuf in snappy, for version 2 with proto=io.prometheus.write.v2.Request";
+            let detail =
+                "send application/x-protobuf in snappy, for version 2 with proto=io.prometheus.write.v2.Request";
             return Err(Problem::new(Code::UnsupportedMediaType, detail).into());
         }
     };

@@ -39,8 +39,20 @@ impl<'a> Series<'a> {
         }
     }
 
-    pub(crate) fn push_exemplar(&self, batch: &mut Batch, micros: i64, value: f64, labels: &str) -> Result<(), Problem> {
-        let row = [Value::text(self.name), Value::text(&self.labels), Value::Int(micros), Value::Float(value), Value::text(labels)];
+    pub(crate) fn push_exemplar(
+        &self,
+        batch: &mut Batch,
+        micros: i64,
+        value: f64,
+        labels: &str,
+    ) -> Result<(), Problem> {
+        let row = [
+            Value::text(self.name),
+            Value::text(&self.labels),
+            Value::Int(micros),
+            Value::Float(value),
+            Value::text(labels),
+        ];
         batch.push(&EXEMPLARS, &row)
     }
 

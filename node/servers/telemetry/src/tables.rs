@@ -36,7 +36,8 @@ pub(crate) static HISTOGRAMS: LazyLock<Table> = LazyLock::new(|| {
 });
 
 pub(crate) static EXEMPLARS: LazyLock<Table> = LazyLock::new(|| {
-    let columns = [("name", Varchar), ("labels", Varchar), ("ts", Timestamp), ("value", Double), ("exemplar_labels", Varchar)];
+    let columns =
+        [("name", Varchar), ("labels", Varchar), ("ts", Timestamp), ("value", Double), ("exemplar_labels", Varchar)];
     table("metric_exemplars", &columns, Some("labels"), Some("name, labels, ts"))
 });
 

@@ -191,7 +191,7 @@ fn sorted(found: Found) -> Result<SeriesList, Problem> {
             labels: labels.into_iter().map(|(name, value)| Label { name, value }).collect(),
             samples,
             histograms,
-exemplars: Vec::new(),
+            exemplars: Vec::new(),
         }
     });
     Ok(SeriesList { timeseries: timeseries.collect() })

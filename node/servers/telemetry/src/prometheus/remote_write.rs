@@ -25,7 +25,10 @@ pub(super) fn decode_v2(body: Bytes, batch: &mut Batch) -> Result<(), Problem> {
     let RequestV2 { symbols, timeseries } = message::decode(body, &mut batch.budget)?;
     for sent in timeseries {
         let series = || Series::new(resolve(&sent.labels_refs, &symbols)?);
-        let exemplars = sent.exemplars.iter().map(|one| (resolve(&one.labels_refs, &symbols).and_then(label_set), one.value, one.timestamp));
+        let exemplars = sent
+            .exemplars
+            .iter()
+            .map(|one| (resolve(&one.labels_refs, &symbols).and_then(label_set), one.value, one.timestamp));
         push(batch, series, &sent.samples, &sent.histograms, exemplars)?;
     }
     Ok(())
@@ -50,7 +53,7 @@ fn push<'a>(
     series: impl FnOnce() -> Result<Series<'a>, String>,
     samples: &[Sample],
     histograms: &[Histogram],
-exemplars: impl ExactSizeIterator<Item = Exemplar>,
+    exemplars: impl ExactSizeIterator<Item = Exemplar>,
 ) -> Result<(), Problem> {
     let count = samples.len() + histograms.len() + exemplars.len();
     // It has only metadata.
@@ -96,8 +99,12 @@ mod tests {
         let series = |refs: &[u32], bits, timestamp| TimeSeriesV2 {
             labels_refs: refs.into(),
             samples: vec![Sample { bits, timestamp }],
-            exemplars: Vec::from_iter((timestamp == 2).then(|| ExemplarV2 { labels_refs: vec![3, 2], value: 1.5, timestamp })),
-histograms: Vec::new(),
+            exemplars: Vec::from_iter((timestamp == 2).then(|| ExemplarV2 {
+                labels_refs: vec![3, 2],
+                value: 1.5,
+                timestamp,
+            })),
+            histograms: Vec::new(),
         };
         let mut timeseries = vec![
             series(&[4, 3, 1, 2, 3, 4, 2, 0], f64::NAN.to_bits(), 1),
@@ -113,7 +120,7 @@ histograms: Vec::new(),
             batch.lines("metric_samples"),
             [r#"up|{"a":"ü\"","ü\"":"a"}|1970-01-01T00:00:00.001|NaN"#, "up|{}|1970-01-01T00:00:00.002|"]
         );
-assert_eq!(batch.lines("metric_exemplars"), [r#"up|{}|1970-01-01T00:00:00.002|1.5|{"a":"up"}"#]);
+        assert_eq!(batch.lines("metric_exemplars"), [r#"up|{}|1970-01-01T00:00:00.002|1.5|{"a":"up"}"#]);
         assert_eq!(batch.rejected.count, 6);
     }
 }
