@@ -9,6 +9,7 @@
 pub mod answer;
 pub mod archive;
 mod archive_status;
+mod backup;
 pub mod caller;
 pub mod catalog;
 mod config;

@@ -6,6 +6,7 @@ use raftduck_formats::render::ResultFormat;
 use raftduck_model::{PartitionId, error_chain, limits};
 use raftduck_wire::http;
 
+mod backup;
 mod from;
 mod sqlstate;
 mod write;
@@ -43,6 +44,10 @@ raftduck_wire::codes! {
     NoSuchJob = 404 "no_such_job",
     /// No such schedule.
     NoSuchSchedule = 404 "no_such_schedule",
+    /// No such backup, or none with a restore point up to that time.
+    NoSuchBackup = 404 "no_such_backup",
+    /// No such operation on backups, or it was cancelled.
+    NoSuchOperation = 404 "no_such_operation",
     /// The path does not support the method.
     MethodNotAllowed = 405 "method_not_allowed",
     /// No answer in any of the requested media types.
@@ -65,6 +70,8 @@ raftduck_wire::codes! {
     LeaseOver = 409 "lease_over",
     /// The queue is being drained.
     QueueDraining = 409 "queue_draining",
+    /// The cluster's content, another backup or another operation is in the way of a backup or restore.
+    BackupConflict = 409 "backup_conflict",
     /// The history no longer has the changes right after the revision.
     RevisionGone = 410 "revision_gone",
     /// A key does not meet the request's conditions.
@@ -85,10 +92,14 @@ raftduck_wire::codes! {
     KeyReused = 422 "idempotency_key_reused",
     /// A store ended while it ran the statement, which no store runs again for a while.
     StoreEnded = 422 "store_ended",
+    /// A file of the backup is damaged or missing.
+    BackupDamaged = 422 "backup_damaged",
     /// Too much is in progress: nothing happened.
     Busy = 429 "busy",
     /// An internal error of the server.
     Internal = 500 "internal",
+    /// A bucket or directory cannot be reached.
+    LocationUnavailable = 502 "location_unavailable",
     /// The gateway does not know the cluster yet, the cluster was not bootstrapped yet, or an upgrade has to end first.
     NotReady = 503 "not_ready",
     /// A group that is needed has no leader: nothing happened.

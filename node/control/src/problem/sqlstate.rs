@@ -58,6 +58,10 @@ impl Problem {
             Code::OutOfMemory | Code::MemoryFull => "53200",
             Code::NotReady => "57P03",
             Code::NoLeader | Code::PartitionsMissing | Code::StoreEnded => "58000",
+            Code::NoSuchBackup | Code::NoSuchOperation => "58P01",
+            Code::BackupConflict => "55006",
+            Code::BackupDamaged => "XX001",
+            Code::LocationUnavailable => "58030",
             Code::Internal => "XX000",
         })
     }

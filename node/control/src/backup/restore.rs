@@ -1,0 +1,112 @@
+//! Restores a cluster or a table through the ordinary write path, so the numbers of stores and partitions may differ.
+//!
+//! Rows go into tables of a staging schema, then keys and queues follow. Only when every file was read and every table
+//! counted do the tables get their names. Each step can be repeated, so a restore resumes from its last checkpoint.
+
+use raftduck_backup::{Backup, Manifest};
+use raftduck_model::catalog::{Catalog, CatalogOp, ObjectKind};
+use raftduck_model::limits;
+use raftduck_wire::http::Consistency;
+
+use super::record::{Claim, Record};
+use super::retry::retry;
+use crate::control::Control;
+use crate::gateway::Gateway;
+use crate::keys::KeyReader;
+use crate::problem::{Code, Problem};
+use crate::{catalog, jobs};
+
+mod keys;
+mod plan;
+mod rows;
+
+use plan::Plan;
+
+/// The most operations in one change of the catalog. The meta group measures the whole catalog for each.
+const BATCH_OPS: usize = 512;
+
+struct Restore<'a> {
+    gateway: &'a Gateway,
+    control: &'a Control,
+    claim: &'a Claim,
+    backup: &'a Backup,
+    manifest: &'a Manifest,
+}
+
+/// Refuses a cluster whose content a restore would mix with the backup's.
+pub(super) async fn check_empty(control: &Control) -> Result<(), Problem> {
+    let (live, deadline) = (live_catalog(control).await?, control.deadline());
+    let reader = KeyReader { control, consistency: Consistency::Linearizable, deadline };
+    let found = if let Some(table) = live.tables.values().find(|table| !table.schema.is_temporary()) {
+        format!("table {}", table.qualified_name())
+    } else if let Some(object) = live.objects.iter().find(|object| !object.name.schema.is_temporary()) {
+        format!("{} {}", object.definition.kind(), object.name)
+    } else if let Some(found) = reader.list("", "", 1, true).await?.keys.first() {
+        format!("key {}", String::from_utf8_lossy(&found.key))
+    } else if let Some(found) = jobs::queues(control, deadline).await?.first() {
+        format!("queue {}", found.queue)
+    } else {
+        return Ok(());
+    };
+    Err(Problem::new(Code::BackupConflict, format!("this cluster is not empty: it has the {found}"))
+        .hint("restore into a new cluster, or restore one table"))
+}
+
+/// Checks that the tables' names are free. Returns the number of their rows.
+pub(super) async fn check(control: &Control, record: &Record, manifest: &Manifest) -> Result<u64, Problem> {
+    let live = live_catalog(control).await?;
+    let plan = Plan::new(&manifest.catalog, &live, record)?;
+    for table in plan.tables.iter().filter(|table| live.has_schema(&table.name.schema)) {
+        let taken = |error| Problem::from(error).hint("restore it under another name");
+        live.check_vacant(ObjectKind::Table, &table.name).map_err(taken)?;
+    }
+    Ok(plan.tables.iter().map(|table| rows::expected(manifest, table)).sum())
+}
+
+pub(super) async fn run(gateway: &Gateway, claim: &Claim, backup: &Backup, manifest: &Manifest) -> Result<(), Problem> {
+    let (control, record) = (&*gateway.control, claim.record());
+    let restore = Restore { gateway, control, claim, backup, manifest };
+    let plan = Plan::new(&manifest.catalog, &retry(|| live_catalog(control)).await?, &record)?;
+    Box::pin(restore.load_tables(&plan.tables)).await?;
+    let mut notes = plan.notes.clone();
+    if record.holds_cluster() {
+        notes.extend(Box::pin(restore.load_keys()).await?);
+    }
+    // From here on, no attempt may stage the tables again.
+    claim.save(control).await?;
+    retry(|| publish(control, &plan)).await?;
+    retry(|| discard(control, &record)).await?;
+    claim.update(|record| record.info.notes = notes);
+    Ok(())
+}
+
+/// Gives the tables their names, and creates all else. That is one change, unless the catalog is very large.
+async fn publish(control: &Control, plan: &Plan) -> Result<(), Problem> {
+    let (mut batch, mut bytes) = (Vec::new(), 0);
+    for step in plan.remaining_steps(&live_catalog(control).await?)? {
+        let size = serde_json::to_vec(&step).map_or(0, |json| json.len());
+        if !batch.is_empty() && (bytes + size > limits::ENTRY_BYTES || batch.len() >= BATCH_OPS) {
+            change(control, std::mem::take(&mut batch)).await?;
+            bytes = 0;
+        }
+        bytes += size;
+        batch.extend(step);
+    }
+    change(control, batch).await
+}
+
+/// Drops the staging schema with what is left in it.
+pub(super) async fn discard(control: &Control, record: &Record) -> Result<(), Problem> {
+    let name = plan::staging_schema(record);
+    change(control, vec![CatalogOp::DropSchema { name, if_exists: true, cascade: true, keep_until: None }]).await
+}
+
+async fn live_catalog(control: &Control) -> Result<Catalog, Problem> {
+    Ok(catalog::newest_view(control, control.deadline()).await?.meta.catalog.clone())
+}
+
+async fn change(control: &Control, ops: Vec<CatalogOp>) -> Result<(), Problem> {
+    let command = control.view().meta.command(ops)?;
+    Box::pin(catalog::change(control, None, command, control.deadline())).await?;
+    Ok(())
+}

@@ -1,0 +1,146 @@
+//! Decides what a restore adds to the catalog. Pure.
+
+use raftduck_backup::STAGING_PREFIX;
+use raftduck_model::catalog::{
+    Catalog, CatalogOp, CommentTarget, Definition, Object, QualifiedName, Schema, SchemaName, Sequence, TableChange,
+};
+use raftduck_model::{Column, ColumnId, Table};
+use raftduck_sql::expression::with_current_names;
+
+use crate::backup::record::Record;
+use crate::problem::{Code, Problem};
+
+/// The table options that delete old rows.
+const RETENTION: [&str; 2] = ["retention", "retention_column"];
+
+#[derive(Default)]
+pub(super) struct Plan {
+    schemas: Vec<Schema>,
+    objects: Vec<Object>,
+    pub tables: Vec<PlannedTable>,
+    pub notes: Vec<String>,
+}
+
+pub(super) struct PlannedTable {
+    /// Its definition in the backup.
+    pub source: Table,
+    /// Its definition while it is loaded.
+    pub staged: Table,
+    pub name: QualifiedName,
+    /// It is set last, since it would delete rows before they are counted.
+    retention: Vec<(String, String)>,
+}
+
+pub(super) fn staging_schema(record: &Record) -> SchemaName {
+    format!("{STAGING_PREFIX}{:08x}", record.nonce).as_str().into()
+}
+
+impl Plan {
+    pub(super) fn new(backup: &Catalog, live: &Catalog, record: &Record) -> Result<Self, Problem> {
+        let Some(path) = &record.info.request.table else {
+            return Ok(Self {
+                schemas: backup.schemas.clone(),
+                objects: backup.objects.iter().map(|object| Object::clone(object)).collect(),
+                tables: backup.tables.values().map(|table| PlannedTable::new(table, record)).collect(),
+                notes: Vec::new(),
+            });
+        };
+        let source = backup.table_by_path(path).ok_or_else(|| {
+            let time = record.info.point.as_ref().map_or("", |point| &point.ended);
+            Problem::new(Code::NoSuchTable, format!("the backup has no table {path:?} at {time}"))
+                .hint("if it was dropped or renamed, name a time before that")
+        })?;
+        let mut table = PlannedTable::new(source, record);
+        if let Some(path) = &record.info.request.new_name {
+            // The name may be in a schema that was dropped since.
+            let schemas = [&live.schemas[..], &backup.schemas].concat();
+            table.name = Catalog { schemas, ..Catalog::default() }.name_of_path(path);
+        }
+        let mut plan = Self { objects: table.take_sequences(backup, record.nonce), ..Self::default() };
+        let is_needed = |schema: &&Schema| {
+            schema.name == table.name.schema || plan.objects.iter().any(|object| object.name.schema == schema.name)
+        };
+        plan.schemas = backup.schemas.iter().filter(is_needed).cloned().collect();
+        if !table.retention.is_empty() {
+            let option = |(name, value): (String, String)| format!("{name} = '{}'", value.replace('\'', "''"));
+            let options: Vec<String> = table.retention.drain(..).map(option).collect();
+            let set = format!("ALTER TABLE {} SET ({})", table.name.sql(), options.join(", "));
+            plan.notes.push(format!("the table has no retention, which would delete restored rows: {set} sets it"));
+        }
+        plan.tables.push(table);
+        Ok(plan)
+    }
+
+    /// The steps that `live` still lacks. The operations of one step belong into one batch.
+    pub(super) fn remaining_steps(&self, live: &Catalog) -> Result<Vec<Vec<CatalogOp>>, Problem> {
+        let commented = |create, on, comment: Option<String>| match comment {
+            None => vec![create],
+            comment => vec![create, CatalogOp::Comment { on, comment }],
+        };
+        let mut steps = Vec::new();
+        for Schema { name, comment, .. } in self.schemas.iter().filter(|schema| !live.has_schema(&schema.name)).cloned() {
+            let create = CatalogOp::CreateSchema { name: name.clone(), if_not_exists: true, expires: None };
+            steps.push(commented(create, CommentTarget::Schema(name), comment));
+        }
+        for Object { name, comment, definition, .. } in self.objects.iter().cloned() {
+            let kind = definition.kind();
+            if live.object(kind, &name).is_none() {
+                let create = CatalogOp::Create { name: name.clone(), definition, if_not_exists: false };
+                steps.push(commented(create, CommentTarget::Object { kind, name }, comment));
+            }
+        }
+        for PlannedTable { staged, name, retention, .. } in &self.tables {
+            let staged = staged.qualified_name();
+            if live.table_named(&staged).is_some() {
+                let mut step = vec![CatalogOp::MoveTable { table: staged, to: name.clone() }];
+                if !retention.is_empty() {
+ let options = retention.iter().cloned().map(|(option, value)| (option, Some(value))).collect();
+ step.push(CatalogOp::AlterTable { table: name.clone(), change: TableChange::SetOptions(options) });
+}
+                steps.push(step);
+            } else if live.table_named(name).is_none() {
+                let detail = format!("{staged}, which had the rows of table {name}, was dropped");
+                return Err(Problem::new(Code::BackupConflict, detail).hint("cancel the restore, and start it again"));
+            }
+        }
+        Ok(steps)
+    }
+}
+
+impl PlannedTable {
+    /// The new table has the columns that the source had last, and none of its history.
+    fn new(source: &Table, record: &Record) -> Self {
+        let current = |sql: &String| with_current_names(sql, source);
+        let column = |old: &Column| Column { id: None, generated: old.generated.as_ref().map(current), ..old.clone() };
+        let mut staged = Table {
+            schema: staging_schema(record),
+            name: format!("table_{}", source.id),
+            columns: source.columns.iter().map(column).collect(),
+            primary_key: source.primary_key_positions().into_iter().map(|position| ColumnId(position as u32)).collect(),
+            checks: source.checks.iter().map(current).collect(),
+            history: Default::default(),
+            renames: 0,
+            ..source.clone()
+        };
+        let retention = RETENTION.into_iter().filter_map(|name| staged.options.remove_entry(name)).collect();
+Self { retention, source: source.clone(), staged, name: source.qualified_name() }
+    }
+
+    /// The sequences that the table's defaults call. Those of SERIAL and IDENTITY columns get new names: one with the
+    /// old name may belong to a newer table, and would repeat the restored values.
+    fn take_sequences(&mut self, backup: &Catalog, nonce: u32) -> Vec<Object> {
+        let mut taken = Vec::new();
+        for object in &backup.objects {
+            let Definition::Sequence(sequence) = object.definition else { continue };
+            let own = || QualifiedName::new(self.name.schema.clone(), format!("restored_{nonce:08x}_{}_seq", object.id.0));
+            let (name, call) = (if sequence.is_owned { own() } else { object.name.clone() }, Sequence::call(&object.name));
+            let defaults = self.staged.columns.iter_mut().filter_map(|column| column.default_expression.as_mut());
+            let mut callers = defaults.filter(|sql| sql.contains(&call)).peekable();
+            if callers.peek().is_some() {
+                callers.for_each(|sql| *sql = sql.replace(&call, &Sequence::call(&name)));
+                taken.push(Object { name, ..Object::clone(object) });
+            }
+        }
+        taken
+    }
+}
