@@ -1,6 +1,8 @@
 //! `raftduck bench`: gives a benchmark the cluster that it measures.
 
-use raftduck_bench::{Benchmark, Scale, ScaleOptions, Target};
+use std::convert::identity;
+
+use raftduck_bench::{BackupBaseline, BackupOptions, Benchmark, Scale, ScaleOptions, Target};
 use raftduck_engine::resources::Machine;
 
 use crate::cli::LocalOptions;
@@ -22,16 +24,17 @@ pub(crate) async fn run(command: BenchCommand) -> anyhow::Result<()> {
             return raftduck_bench::raft(options, client::connect(&cluster)?, &cluster.url).await;
         }
         BenchCommand::Scale(On { options, cluster }) => return scale(&options, &cluster).await,
+        BenchCommand::Backup(On { options, cluster }) => return backup(&options, &cluster).await,
         BenchCommand::Compare(On { options, cluster }) => {
             // The single DuckDB caches no results either.
-            return on_new_cluster(&cluster, false, async |target, local| {
+            return on_new_cluster(&cluster, without_cache, async |target, local| {
                 raftduck_bench::compare(&options, target, async || local.kill_worker(1).await).await
             })
             .await;
         }
     };
     benchmark.check(&options)?;
-    on_new_cluster(&cluster, true, async |target, _| benchmark.run(&options, target).await).await
+    on_new_cluster(&cluster, identity, async |target, _| benchmark.run(&options, target).await).await
 }
 
 async fn scale(options: &ScaleOptions, clusters: &ScaleClusters) -> anyhow::Result<()> {
@@ -39,21 +42,34 @@ async fn scale(options: &ScaleOptions, clusters: &ScaleClusters) -> anyhow::Resu
     let memory = clusters.memory.map_or_else(|| Machine::current().memory_bytes / 2, |memory| memory.0);
     let scale = Scale::prepare(options, folder.path(), memory / 2, machine::cores().get().into())?;
     for workers in &options.workers {
-        on_new_cluster(&clusters.with(*workers), false, async |target, _| scale.measure(target).await).await?;
+        on_new_cluster(&clusters.with(*workers), without_cache, async |target, _| scale.measure(target).await).await?;
     }
     Ok(())
 }
 
+async fn backup(options: &BackupOptions, cluster: &LocalOptions) -> anyhow::Result<()> {
+    let folder = tempfile::Builder::new().prefix("raftduck-bench-").tempdir()?;
+    let [single, archive] = ["single", "archive"].map(|name| folder.path().join(name));
+    let baseline = on_new_cluster(cluster, identity, async |target, _| BackupBaseline::back_up(options, &single, target).await).await?;
+    on_new_cluster(cluster, identity, async |target, _| baseline.restore(target).await).await?;
+    let archiving = |plan| ClusterPlan { gateway_flags: vec![format!("--archive={}", archive.display())], ..plan };
+    on_new_cluster(cluster, archiving, async |target, _| baseline.archive(target).await).await
+}
+
+fn without_cache(plan: ClusterPlan) -> ClusterPlan {
+    ClusterPlan { caches_answers: false, ..plan }
+}
+
 /// Starts a cluster in a temporary directory, and stops it after `benchmark` or on a signal.
-async fn on_new_cluster(
+async fn on_new_cluster<T>(
     options: &LocalOptions,
-    caches_answers: bool,
-    benchmark: impl AsyncFnOnce(&Target, &mut LocalCluster) -> anyhow::Result<()>,
-) -> anyhow::Result<()> {
+    configure: impl FnOnce(ClusterPlan) -> ClusterPlan,
+    benchmark: impl AsyncFnOnce(&Target, &mut LocalCluster) -> anyhow::Result<T>,
+) -> anyhow::Result<T> {
     let stop = shutdown::on_signal()?;
     let folder = tempfile::Builder::new().prefix("raftduck-bench-").tempdir()?;
     let plan = local::plan(options, &folder.path().join("cluster"), "warn", &stop).await?;
-    let mut local = LocalCluster::start(ClusterPlan { caches_answers, ..plan }, &stop).await?;
+    let mut local = LocalCluster::start(configure(plan), &stop).await?;
     let plan = &local.plan;
     let target = Target {
         url: plan.url(),

@@ -12,6 +12,7 @@ use crate::logs::LogOptions;
 
 pub(crate) mod admin;
 mod archive;
+pub(crate) mod backup;
 pub(crate) mod bench;
 mod clocks;
 pub(crate) mod data;
@@ -27,6 +28,7 @@ mod spill;
 mod tls;
 
 use admin::{AdminOptions, PassOverOptions, RecoverOptions, StoreCommand};
+use backup::{BackupCommand, RestoreOptions};
 use bench::BenchCommand;
 use data::{DumpOptions, ExportOptions, IngestOptions, SqlOptions};
 use given::Given;
@@ -68,6 +70,15 @@ pub(crate) enum Command {
     Export(ExportOptions),
     /// Writes all tables to a folder, with a script that restores them.
     Dump(DumpOptions),
+    /// Creates, lists, verifies and deletes backups in a bucket or a directory.
+    Backup {
+        #[command(subcommand)]
+        command: BackupCommand,
+        #[command(flatten)]
+        server: ServerOptions,
+    },
+    /// Restores a backup into an empty cluster, or one table into any. The same command again resumes it.
+    Restore(RestoreOptions),
     /// Reads and writes keys with values.
     Kv {
         #[command(subcommand)]

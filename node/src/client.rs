@@ -1,5 +1,6 @@
 //! The commands that call a gateway, and the HTTP clients that they use.
 
+pub(crate) mod backup;
 pub(crate) mod dump;
 pub(crate) mod export;
 pub(crate) mod health;

@@ -23,7 +23,7 @@ use admin::{bootstrap, finalise, pass_over, recover, store};
 use clap::CommandFactory;
 use cli::{Cli, Command};
 use client::status::{self, Section};
-use client::{dump, export, health, ingest, kv, queue, shell, work};
+use client::{backup, dump, export, health, ingest, kv, queue, shell, work};
 use mimalloc::MiMalloc;
 use raftduck_engine::resources::Machine;
 use raftduck_terminal::print;
@@ -86,6 +86,8 @@ async fn run(cli: Cli) -> anyhow::Result<()> {
             let client = client::for_statements(&options.server, options.timeout)?;
             dump::run(options, client).await
         }
+        Command::Backup { command, server } => backup::run(command, client::connect(&server)?).await,
+        Command::Restore(options) => backup::restore(options).await,
         Command::Kv { command, server } => kv::run(command, client::connect(&server)?).await,
         Command::Queue { command, server } => queue::run(command, client::connect(&server)?).await,
         Command::Schedule(options) => queue::schedule_statement(options).await,

@@ -13,6 +13,7 @@ use anyhow::{Context, ensure};
 use raftduck_engine::plain::{Durability, PlainDuckDb};
 use raftduck_wire::client::{Client, ClientConfig};
 
+mod backup;
 mod changes;
 mod chart;
 mod compare;
@@ -31,6 +32,7 @@ mod scale;
 mod small;
 mod usage;
 
+pub use backup::{BackupOptions, Baseline as BackupBaseline};
 pub use compare::run as compare;
 pub use options::{BenchOptions, CompareOptions, RaftOptions};
 pub use raft::run as raft;

@@ -65,6 +65,11 @@ fn stat(pid: u32) -> Option<String> {
     std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()
 }
 
+/// Makes [`peak_bytes`] start again from what the process has now.
+pub(crate) fn reset_peak(pid: u32) -> std::io::Result<()> {
+    std::fs::write(format!("/proc/{pid}/clear_refs"), "5")
+}
+
 /// The peak resident memory of a process. None if it has ended.
 pub(crate) fn peak_bytes(pid: u32) -> Option<u64> {
     kernel_bytes(&std::fs::read_to_string(format!("/proc/{pid}/status")).ok()?, "VmHWM:")

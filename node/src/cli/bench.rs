@@ -1,7 +1,7 @@
 //! The subcommands of `raftduck bench`.
 
 use clap::{Args, Subcommand};
-use raftduck_bench::{BenchOptions, CompareOptions, RaftOptions, ScaleOptions};
+use raftduck_bench::{BackupOptions, BenchOptions, CompareOptions, RaftOptions, ScaleOptions};
 
 use super::{ByteSize, LOCAL_TOKEN};
 use super::{LocalOptions, ServerOptions};
@@ -23,13 +23,15 @@ pub(crate) enum BenchCommand {
     Mixed(On<BenchOptions>),
     /// Upserts in batches of 10,000 into a table with a primary key, and an UPDATE of all its rows.
     Changes(On<BenchOptions>),
+    /// A backup beside one DuckDB's Parquet export, its restore beside ingest, and what archiving costs ingest.
+    Backup(On<BackupOptions>),
     /// Health, answers, consistency, writes and elections of any running cluster.
     Raft(On<RaftOptions, ServerOptions>),
     /// Your own tables and queries, compared with one DuckDB with the same rows and as much memory as the workers.
     Compare(On<CompareOptions>),
     /// How much faster queries get with more workers, in CPU time and in wall time with a CPU quota for each process.
     Scale(On<ScaleOptions, ScaleClusters>),
-    /// All of them but `changes`, `raft`, `scale` and `compare` in one run.
+    /// All of them but `changes`, `backup`, `raft`, `scale` and `compare` in one run.
     All(On<BenchOptions>),
 }
 
