@@ -50,7 +50,9 @@ async fn scale(options: &ScaleOptions, clusters: &ScaleClusters) -> anyhow::Resu
 async fn backup(options: &BackupOptions, cluster: &LocalOptions) -> anyhow::Result<()> {
     let folder = tempfile::Builder::new().prefix("raftduck-bench-").tempdir()?;
     let [single, archive] = ["single", "archive"].map(|name| folder.path().join(name));
-    let baseline = on_new_cluster(cluster, identity, async |target, _| BackupBaseline::back_up(options, &single, target).await).await?;
+    let baseline =
+        on_new_cluster(cluster, identity, async |target, _| BackupBaseline::back_up(options, &single, target).await)
+            .await?;
     on_new_cluster(cluster, identity, async |target, _| baseline.restore(target).await).await?;
     let archiving = |plan| ClusterPlan { gateway_flags: vec![format!("--archive={}", archive.display())], ..plan };
     on_new_cluster(cluster, archiving, async |target, _| baseline.archive(target).await).await

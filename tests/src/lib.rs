@@ -5,6 +5,7 @@
 
 pub mod admin;
 pub mod alterations;
+pub mod backup;
 pub mod chaos;
 pub mod check;
 pub mod clock;

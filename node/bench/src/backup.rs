@@ -35,12 +35,25 @@ pub struct Baseline {
 
 impl Baseline {
     /// Loads the rows and backs them up to `folder`, beside one DuckDB that exports them.
-    pub async fn back_up(&BackupOptions { rows }: &BackupOptions, folder: &Path, target: &Target) -> anyhow::Result<Self> {
-        print_line!("{rows} rows; {} workers, a gateway and a directory on the same {} cores", target.workers, target.threads);
+    pub async fn back_up(
+        &BackupOptions { rows }: &BackupOptions,
+        folder: &Path,
+        target: &Target,
+    ) -> anyhow::Result<Self> {
+        print_line!(
+            "{rows} rows; {} workers, a gateway and a directory on the same {} cores",
+            target.workers,
+            target.threads
+        );
         let ingest_seconds = measure("ingest", rows, target, ingest(rows, target)).await?;
         let location = folder.to_string_lossy().into_owned();
         let baseline = Self { rows, location, ingest_seconds, digest: digest(target).await? };
-        let plain = PlainDuckDb::open_file(&target.folder.join("plain.duckdb"), Durability::None, target.worker_memory, target.threads)?;
+        let plain = PlainDuckDb::open_file(
+            &target.folder.join("plain.duckdb"),
+            Durability::None,
+            target.worker_memory,
+            target.threads,
+        )?;
         plain.execute(data::CREATE)?;
         for (from, count) in batches(rows, 20 * BATCH_ROWS) {
             plain.append("readings", &data::batch(from, count)?)?;
@@ -86,13 +99,20 @@ impl Baseline {
     }
 
     async fn operate(&self, name: &str, kind: OperationKind, target: &Target) -> anyhow::Result<f64> {
-        let (client, request) = (target.client(ClientConfig::default())?, OperationRequest::new(kind, self.location.clone()));
-        measure(name, self.rows, target, async { Ok(client.run_operation(name, &request, &|_| {}).await.map(drop)?) }).await
+        let (client, request) =
+            (target.client(ClientConfig::default())?, OperationRequest::new(kind, self.location.clone()));
+        measure(name, self.rows, target, async { Ok(client.run_operation(name, &request, &|_| {}).await.map(drop)?) })
+            .await
     }
 }
 
 /// Prints the time, CPU time and peak memory of `work`. Returns its seconds.
-async fn measure(name: &str, rows: u64, target: &Target, work: impl Future<Output = anyhow::Result<()>>) -> anyhow::Result<f64> {
+async fn measure(
+    name: &str,
+    rows: u64,
+    target: &Target,
+    work: impl Future<Output = anyhow::Result<()>>,
+) -> anyhow::Result<f64> {
     target.pids().try_for_each(usage::reset_peak).context("cannot reset the peak memory")?;
     let (began, used) = (Instant::now(), usage::cpu_seconds(target.pids()));
     work.await.with_context(|| name.to_owned())?;
@@ -102,7 +122,9 @@ async fn measure(name: &str, rows: u64, target: &Target, work: impl Future<Outpu
         processes.filter_map(|(_, pid)| usage::peak_bytes(*pid)).max().unwrap_or_default() >> 20
     });
     let rate = rows as f64 / seconds;
-    print_line!("  {name:<24} {seconds:>7.1} s {rate:>10.0} rows/s {cpu:>7.1} CPU s; peak MiB: gateway {gateway}, worker {worker}");
+    print_line!(
+        "  {name:<24} {seconds:>7.1} s {rate:>10.0} rows/s {cpu:>7.1} CPU s; peak MiB: gateway {gateway}, worker {worker}"
+    );
     Ok(seconds)
 }
 

@@ -31,13 +31,18 @@ impl Session {
         Box::pin(async move {
             let request = OperationRequest::new(OperationKind::Verify, location);
             let listing = raftduck_backup::list(&run::location(self.for_backups()?, &request)?).await?;
-            let unusable = listing.unusable.into_iter().map(|(id, error)| UnusableBackup { id, reason: error.to_string() });
+            let unusable =
+                listing.unusable.into_iter().map(|(id, error)| UnusableBackup { id, reason: error.to_string() });
             Ok(BackupsAnswer { backups: listing.backups.into_iter().map(info).collect(), unusable: unusable.collect() })
         })
     }
 
     /// Starts an operation, or resumes the one with this id.
-    pub fn start_operation(&self, id: String, request: OperationRequest) -> BoxFuture<'_, Result<OperationInfo, Problem>> {
+    pub fn start_operation(
+        &self,
+        id: String,
+        request: OperationRequest,
+    ) -> BoxFuture<'_, Result<OperationInfo, Problem>> {
         Box::pin(async move {
             let control = self.for_backups()?;
             check(&id, &request)?;
@@ -155,7 +160,8 @@ async fn prepare(control: &Control, id: String, request: OperationRequest) -> Re
             }
             // A new cluster may already archive its own, empty state to the same location.
             let except = control.view().meta.cluster.filter(|_| record.holds_cluster());
-            let (backup, manifest) = raftduck_backup::find(&location, &Target { backup: request.backup, at, except }).await?;
+            let (backup, manifest) =
+                raftduck_backup::find(&location, &Target { backup: request.backup, at, except }).await?;
             (record.info.backup, record.info.point) = (backup.id().to_owned(), Some(run::point(&manifest.point)));
             if request.kind == OperationKind::Restore {
                 record.info.total_rows = Some(restore::check(control, &record, &manifest).await?);

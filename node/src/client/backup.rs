@@ -12,7 +12,9 @@ use crate::exit;
 
 pub(crate) async fn run(command: BackupCommand, client: Client) -> anyhow::Result<()> {
     let request = match command {
-        BackupCommand::Create { to, backup } => OperationRequest { backup, ..OperationRequest::new(OperationKind::Backup, to) },
+        BackupCommand::Create { to, backup } => {
+            OperationRequest { backup, ..OperationRequest::new(OperationKind::Backup, to) }
+        }
         BackupCommand::Verify(point) => of_point(OperationKind::Verify, point),
         BackupCommand::Delete { id, source } => {
             OperationRequest { backup: Some(id), ..OperationRequest::new(OperationKind::Delete, source.from) }
@@ -23,7 +25,9 @@ pub(crate) async fn run(command: BackupCommand, client: Client) -> anyhow::Resul
         }
         BackupCommand::Status { json } => {
             let answer = client.operations().await?;
-            return print(if json { serde_json::to_string_pretty(&answer)? } else { operations(answer.operations) } + "\n");
+            return print(
+                if json { serde_json::to_string_pretty(&answer)? } else { operations(answer.operations) } + "\n",
+            );
         }
         BackupCommand::Cancel { operation } => {
             let is_done = client.cancel_operation(&operation).await?.state == OperationState::Done;
@@ -75,7 +79,9 @@ async fn follow(client: &Client, id: &str, request: &OperationRequest) -> anyhow
         OperationKind::Backup => "{spinner} {msg}, {elapsed}",
         OperationKind::Verify | OperationKind::Delete => "{spinner} {elapsed}",
     };
-    let bar = ProgressBar::no_length().with_style(ProgressStyle::with_template(template)?).with_finish(ProgressFinish::AndClear);
+    let bar = ProgressBar::no_length()
+        .with_style(ProgressStyle::with_template(template)?)
+        .with_finish(ProgressFinish::AndClear);
     let show = |info: &OperationInfo| {
         bar.set_length(info.total_rows.unwrap_or_default());
         bar.set_position(info.rows);
@@ -99,13 +105,17 @@ fn backups(BackupsAnswer { backups, unusable }: BackupsAnswer) -> String {
         let (rows, size) = (HumanCount(backup.rows).to_string(), HumanBytes(backup.bytes).to_string());
         table.add_row(cells([backup.id, kind, backup.first, backup.last, rows, size, backup.cluster]));
     }
-    unusable.iter().fold(table.to_string(), |text, one| format!("{text}\n{} cannot be restored: {}", one.id, one.reason))
+    unusable
+        .iter()
+        .fold(table.to_string(), |text, one| format!("{text}\n{} cannot be restored: {}", one.id, one.reason))
 }
 
 fn operations(all: Vec<OperationInfo>) -> String {
-    let (mut table, mut errors) = (new_table(["operation", "kind", "state", "started", "backup", "done"]), String::new());
+    let (mut table, mut errors) =
+        (new_table(["operation", "kind", "state", "started", "backup", "done"]), String::new());
     for info in all {
-        let [kind, state] = [format!("{:?}", info.request.kind), format!("{:?}", info.state)].map(|name| name.to_lowercase());
+        let [kind, state] =
+            [format!("{:?}", info.request.kind), format!("{:?}", info.state)].map(|name| name.to_lowercase());
         table.add_row(cells([&info.id, &kind, &state, &info.started_at, &info.backup, &amount(&info)]));
         errors.extend(info.error.map(|error| format!("\n{}: {}", info.id, error.detail)));
     }

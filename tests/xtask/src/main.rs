@@ -1,5 +1,6 @@
 //! The project's development tasks: `cargo xtask TASK`. CI and GitHub run the same tasks.
 
+mod backup;
 mod ci;
 mod console;
 mod cycles;
@@ -198,6 +199,12 @@ enum Task {
     Results(Arguments),
     /// Measures how long a store with much data takes to open.
     Opening(Arguments),
+    /// Archives to MinIO under writes and kills, and checks restores (needs micromamba).
+    Backup {
+        /// Repeats the faults for so long, and adds wrong clocks, `recover`, retention and a killed restore.
+        #[arg(long, default_value_t = 0)]
+        minutes: u64,
+    },
     /// Compares keys with etcd, tables with PostgreSQL and jobs with NATS, with three replicas each (needs Go).
     Peers(Arguments),
     /// Runs TPC-H or TPC-DS on a cluster, a single DuckDB and ClickHouse's engine (needs Python).
@@ -278,6 +285,7 @@ fn main() -> Result<()> {
         Task::Idle(arguments) => run_real_processes("idle", arguments),
         Task::Results(arguments) => run_real_processes("results", arguments),
         Task::Opening(arguments) => run_real_processes("opening", arguments),
+        Task::Backup { minutes } => backup::backup(minutes),
         Task::Peers(Arguments { arguments }) => peers::peers(&arguments),
         Task::Tpc { which, scale, arguments } => tpc::tpc(which, scale, &arguments),
         Task::Package => package::package(),

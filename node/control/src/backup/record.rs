@@ -98,7 +98,8 @@ impl Record {
         if all.iter().filter(is_running).count() >= MAX_RUNNING {
             return Err(Problem::busy(format!("{MAX_RUNNING} operations are running already")));
         }
-        let mut over: Vec<_> = all.iter().rev().filter(|record| !is_running(record) && !record.is_unfinished_restore()).collect();
+        let mut over: Vec<_> =
+            all.iter().rev().filter(|record| !is_running(record) && !record.is_unfinished_restore()).collect();
         for _ in MAX_RECORDS..=all.len() {
             let full = || Problem::new(Code::BackupConflict, "too many restores are unfinished: cancel some");
             over.pop().ok_or_else(full)?.delete(control).await?;
@@ -162,7 +163,8 @@ impl Claim {
         let expected = record.revision.map_or(Expected::Absent, Expected::Revision);
         let mut compare = vec![Compare { key: record.key(RECORDS), expected }];
         let restoring = (record.holds_cluster() && record.revision.is_none()).then(|| Bytes::from_static(RESTORING));
-        let claim = Self { record: record.into(), owner: Uuid::new_v4().to_string().into(), saving: Default::default() };
+        let claim =
+            Self { record: record.into(), owner: Uuid::new_v4().to_string().into(), saving: Default::default() };
         let mut changes = claim.renewal()?;
         if let Some(key) = restoring {
             compare.push(Compare { key: key.clone(), expected: Expected::Absent });
@@ -212,7 +214,11 @@ impl Claim {
     async fn write_held(&self, control: &Control, changes: Vec<Change>) -> Result<(), Problem> {
         let lease = Compare { key: self.record.lock().key(LEASES), expected: Expected::Value(self.owner.clone()) };
         let is_held = retry(|| write(control, vec![lease.clone()], changes.clone())).await?;
-        if is_held { Ok(()) } else { Err(Problem::new(Code::Cancelled, "the operation was cancelled, or its lease expired")) }
+        if is_held {
+            Ok(())
+        } else {
+            Err(Problem::new(Code::Cancelled, "the operation was cancelled, or its lease expired"))
+        }
     }
 }
 
@@ -226,7 +232,11 @@ async fn write(control: &Control, compare: Vec<Compare>, then: Vec<Change>) -> R
 }
 
 /// Returns whether the conditions held. Unlike a client's transaction, this one may have any keys of the partition.
-pub(super) async fn transact(control: &Control, partition: PartitionId, transaction: &Transaction) -> Result<bool, Problem> {
+pub(super) async fn transact(
+    control: &Control,
+    partition: PartitionId,
+    transaction: &Transaction,
+) -> Result<bool, Problem> {
     let (key, digest) = (transaction.request, transaction.body);
     let part = Part { partition, key, digest, rows: 0, data: transaction.to_bytes(), gone: Bytes::new() };
     Ok(control.router.transact(part, control.deadline()).await.map_err(|error| Problem::from(&error))?.held)

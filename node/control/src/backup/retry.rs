@@ -11,7 +11,9 @@ const PATIENCE: Duration = Duration::from_secs(120);
 const PAUSE: Duration = Duration::from_millis(250);
 
 /// Repeats an idempotent step while its error may pass.
-pub(super) async fn retry<T, E: Into<Problem>, F: Future<Output = Result<T, E>>>(step: impl Fn() -> F) -> Result<T, Problem> {
+pub(super) async fn retry<T, E: Into<Problem>, F: Future<Output = Result<T, E>>>(
+    step: impl Fn() -> F,
+) -> Result<T, Problem> {
     let mut until = None;
     loop {
         let problem: Problem = match Box::pin(step()).await {

@@ -68,13 +68,20 @@ async fn execute(gateway: &Gateway, claim: &Claim, progress: &Arc<Progress>) -> 
             let manifest = manifest().await?;
             let faults: Vec<String> = backup.verify(&manifest).await?.iter().map(ToString::to_string).collect();
             if !faults.is_empty() {
-                let detail = format!("{} of {} files cannot be used: {}", faults.len(), manifest.files().count(), faults.join("; "));
+                let detail = format!(
+                    "{} of {} files cannot be used: {}",
+                    faults.len(),
+                    manifest.files().count(),
+                    faults.join("; ")
+                );
                 return Err(Problem::new(Code::BackupDamaged, detail));
             }
             manifest.point
         }
     };
-    claim.update(|record| (record.info.point, record.info.rows, record.info.bytes) = (Some(point(&done)), done.rows, done.bytes));
+    claim.update(|record| {
+        (record.info.point, record.info.rows, record.info.bytes) = (Some(point(&done)), done.rows, done.bytes)
+    });
     Ok(())
 }
 

@@ -144,7 +144,7 @@ fn routes_with_bodies() -> Routes {
         .post(path::JOB_ACTION, queues::act, queues::about_act())
         .put(path::QUEUE, queues::set, queues::about_set())
         .put(path::SCHEDULE, schedules::put, schedules::about_put())
-.put(path::OPERATION, backups::start, backups::about_start())
+        .put(path::OPERATION, backups::start, backups::about_start())
 }
 
 /// The other routes that require a token.
@@ -169,10 +169,10 @@ fn routes_without_bodies() -> Routes {
         .delete(path::JOB, queues::delete, queues::about_delete())
         .get(path::SCHEDULE, schedules::get, schedules::about_get())
         .delete(path::SCHEDULE, schedules::delete, schedules::about_delete())
-.get(path::BACKUPS, backups::list, backups::about_list())
-.get(path::OPERATIONS, backups::all, backups::about_all())
-.get(path::OPERATION, backups::one, backups::about_one())
-.delete(path::OPERATION, backups::cancel, backups::about_cancel())
+        .get(path::BACKUPS, backups::list, backups::about_list())
+        .get(path::OPERATIONS, backups::all, backups::about_all())
+        .get(path::OPERATION, backups::one, backups::about_one())
+        .delete(path::OPERATION, backups::cancel, backups::about_cancel())
         .get(path::METRICS, probes::metrics, probes::about_metrics())
 }
 

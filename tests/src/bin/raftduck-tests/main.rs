@@ -10,13 +10,22 @@ use std::time::Duration;
 use anyhow::Result;
 use clap::Parser;
 use raftduck_tests::scale::{self, ScaleConfig};
-use raftduck_tests::{idle, opening, results, rowfuzz, statements, upgrade};
+use raftduck_tests::{backup, idle, opening, results, rowfuzz, statements, upgrade};
 
 /// Checks and measures clusters of real processes.
 #[derive(Parser)]
 enum Run {
     Chaos(chaos::Arguments),
     Logic(logic::Arguments),
+    /// Archives to MinIO under writes and kills, and checks restores.
+    Backup {
+        /// The program `minio`.
+        #[arg(long)]
+        minio: PathBuf,
+        /// Faults are repeated until this time has passed. Above 0, the slow scenarios run too.
+        #[arg(long, default_value_t = 0)]
+        minutes: u64,
+    },
     /// Sends random rows in every format and checks that all formats store the same, then sends damaged ones.
     Rows {
         /// New tables of random types are begun until this time has passed.
@@ -75,6 +84,7 @@ async fn main() -> Result<()> {
     match Run::parse() {
         Run::Chaos(arguments) => chaos::run(arguments).await?,
         Run::Logic(arguments) => logic::run(arguments).await?,
+        Run::Backup { minio, minutes } => backup::run(&minio, Duration::from_secs(minutes * 60)).await?,
         Run::Rows { minutes, seed } => {
             println!("{:#?}", rowfuzz::run(seed, 1, Duration::from_secs(minutes * 60)).await?);
         }

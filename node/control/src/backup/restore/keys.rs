@@ -42,7 +42,9 @@ impl Restore<'_> {
                 // It fails only if its keys' lease has expired meanwhile, which would have deleted them anyway.
                 retry(|| transact(control, partition, &transaction)).await?;
             }
-            for call in restore_calls(&keys, log_time(&keys)).map_err(|reason| Problem::new(Code::BackupDamaged, reason))? {
+            for call in
+                restore_calls(&keys, log_time(&keys)).map_err(|reason| Problem::new(Code::BackupDamaged, reason))?
+            {
                 retry(|| jobs::call(control, call.clone(), control.deadline())).await?;
             }
             self.claim.update(|record| record.checkpoint.partitions += 1);
@@ -73,26 +75,36 @@ fn transactions(keys: &Keys, partitions: NonZeroU32) -> Vec<(PartitionId, Vec<Ch
         // System keys are not UTF-8. The rows that a job was about to write are split for the old partitions.
         let Some(name) = str::from_utf8(key).ok().filter(|name| !name.starts_with(INSERT_KEYS)) else { continue };
         let mut changes = vec![Change { key: key.clone(), value: Some(stored.value.clone()) }];
-        if let Some((key, mark)) = keys.get_key_value(&Expiry::mark(key)).filter(|(_, mark)| mark.revision == stored.revision) {
+        if let Some((key, mark)) =
+            keys.get_key_value(&Expiry::mark(key)).filter(|(_, mark)| mark.revision == stored.revision)
+        {
             let written = points.get(points.partition_point(|point| point.entry < stored.revision));
             let age = Duration::from_micros(written.map_or(0, |point| now - point.time.0));
             changes.push(match Expiry::read(key, &mark.value) {
-                Some(expiry) => Expiry { after: expiry.after.saturating_sub(age).max(Duration::from_millis(1)), ..expiry }.change(),
+                Some(expiry) => {
+                    Expiry { after: expiry.after.saturating_sub(age).max(Duration::from_millis(1)), ..expiry }.change()
+                }
                 None => Change { key: key.clone(), value: Some(mark.value.clone()) },
             });
         }
         let lease = changes.last().and_then(kv::lease_of).map(Bytes::copy_from_slice);
-        let size: usize = changes.iter().map(|change| change.key.len() + change.value.as_ref().map_or(0, Bytes::len)).sum();
+        let size: usize =
+            changes.iter().map(|change| change.key.len() + change.value.as_ref().map_or(0, Bytes::len)).sum();
         let batches = groups.entry((kv::partition_of(name, partitions), lease)).or_default();
         match batches.last_mut() {
-            Some((open, bytes)) if open.len() < limits::TRANSACTION_PARTS && *bytes + size <= limits::TRANSACTION_BYTES => {
+            Some((open, bytes))
+                if open.len() < limits::TRANSACTION_PARTS && *bytes + size <= limits::TRANSACTION_BYTES =>
+            {
                 open.extend(changes);
                 *bytes += size;
             }
             _ => batches.push((changes, size)),
         }
     }
-    groups.into_iter().flat_map(|((partition, _), all)| all.into_iter().map(move |(changes, _)| (partition, changes))).collect()
+    groups
+        .into_iter()
+        .flat_map(|((partition, _), all)| all.into_iter().map(move |(changes, _)| (partition, changes)))
+        .collect()
 }
 
 #[cfg(test)]
@@ -104,8 +116,10 @@ mod tests {
     #[test]
     fn keys_keep_their_leases_and_the_time_that_they_have_left() {
         let put = |key: &'static str| Change { key: key.into(), value: Some("v".into()) };
-        let expiry = |key: &'static str, seconds| Expiry { key: key.into(), after: Duration::from_secs(seconds) }.change();
-        let point = |entry, seconds: u64| TimePoint { entry: LogIndex(entry), time: LogTime(seconds * 1_000_000) }.change();
+        let expiry =
+            |key: &'static str, seconds| Expiry { key: key.into(), after: Duration::from_secs(seconds) }.change();
+        let point =
+            |entry, seconds: u64| TimePoint { entry: LogIndex(entry), time: LogTime(seconds * 1_000_000) }.change();
         let leased = kv::with_lease(b"a/held", b"a/lease");
         let entries = [
             vec![put("a/lease"), expiry("a/lease", 600), expiry("a/rewritten", 5)],
@@ -115,7 +129,9 @@ mod tests {
         ];
         let mut keys = Keys::new();
         for (index, changes) in (0..).zip(entries) {
-            let stored = |change: Change| (change.key, VersionedValue { value: change.value.unwrap(), revision: LogIndex(index) });
+            let stored = |change: Change| {
+                (change.key, VersionedValue { value: change.value.unwrap(), revision: LogIndex(index) })
+            };
             keys.extend(changes.into_iter().map(stored));
         }
         let expected = [vec![put("a/lease"), expiry("a/lease", 400), put("a/rewritten")], vec![put("a/held"), leased]];

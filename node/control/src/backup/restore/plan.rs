@@ -78,7 +78,8 @@ impl Plan {
             comment => vec![create, CatalogOp::Comment { on, comment }],
         };
         let mut steps = Vec::new();
-        for Schema { name, comment, .. } in self.schemas.iter().filter(|schema| !live.has_schema(&schema.name)).cloned() {
+        for Schema { name, comment, .. } in self.schemas.iter().filter(|schema| !live.has_schema(&schema.name)).cloned()
+        {
             let create = CatalogOp::CreateSchema { name: name.clone(), if_not_exists: true, expires: None };
             steps.push(commented(create, CommentTarget::Schema(name), comment));
         }
@@ -94,9 +95,9 @@ impl Plan {
             if live.table_named(&staged).is_some() {
                 let mut step = vec![CatalogOp::MoveTable { table: staged, to: name.clone() }];
                 if !retention.is_empty() {
- let options = retention.iter().cloned().map(|(option, value)| (option, Some(value))).collect();
- step.push(CatalogOp::AlterTable { table: name.clone(), change: TableChange::SetOptions(options) });
-}
+                    let options = retention.iter().cloned().map(|(option, value)| (option, Some(value))).collect();
+                    step.push(CatalogOp::AlterTable { table: name.clone(), change: TableChange::SetOptions(options) });
+                }
                 steps.push(step);
             } else if live.table_named(name).is_none() {
                 let detail = format!("{staged}, which had the rows of table {name}, was dropped");
@@ -123,7 +124,7 @@ impl PlannedTable {
             ..source.clone()
         };
         let retention = RETENTION.into_iter().filter_map(|name| staged.options.remove_entry(name)).collect();
-Self { retention, source: source.clone(), staged, name: source.qualified_name() }
+        Self { retention, source: source.clone(), staged, name: source.qualified_name() }
     }
 
     /// The sequences that the table's defaults call. Those of SERIAL and IDENTITY columns get new names: one with the
@@ -132,8 +133,10 @@ Self { retention, source: source.clone(), staged, name: source.qualified_name() 
         let mut taken = Vec::new();
         for object in &backup.objects {
             let Definition::Sequence(sequence) = object.definition else { continue };
-            let own = || QualifiedName::new(self.name.schema.clone(), format!("restored_{nonce:08x}_{}_seq", object.id.0));
-            let (name, call) = (if sequence.is_owned { own() } else { object.name.clone() }, Sequence::call(&object.name));
+            let own =
+                || QualifiedName::new(self.name.schema.clone(), format!("restored_{nonce:08x}_{}_seq", object.id.0));
+            let (name, call) =
+                (if sequence.is_owned { own() } else { object.name.clone() }, Sequence::call(&object.name));
             let defaults = self.staged.columns.iter_mut().filter_map(|column| column.default_expression.as_mut());
             let mut callers = defaults.filter(|sql| sql.contains(&call)).peekable();
             if callers.peek().is_some() {

@@ -85,7 +85,9 @@ impl Restore<'_> {
         for segment in self.manifest.segments(planned.source.id) {
             let live = Arc::new(tokio::sync::OnceCell::new());
             for file in segment.files.iter().skip(skipped) {
-                if loading.len() == FILES_AT_ONCE && let Some(loaded) = loading.try_next().await? {
+                if loading.len() == FILES_AT_ONCE
+                    && let Some(loaded) = loading.try_next().await?
+                {
                     advance(loaded);
                 }
                 let (live, table) = (live.clone(), table.clone());
@@ -134,9 +136,12 @@ impl Restore<'_> {
         let options = Options { timeout: Some(limits::STATEMENT_TIME), ..Options::default() };
         let context = RequestContext::of(Bearer::new(Caller::Anonymous, Role::Read), Meter::default());
         let request = StatementRequest::new(&statement, Params::default(), &options, context)?;
-        if let StatementOutcome::Answer(mut answer) = statement::run(self.control, &self.gateway.statements, &request).await? {
+        if let StatementOutcome::Answer(mut answer) =
+            statement::run(self.control, &self.gateway.statements, &request).await?
+        {
             while let Some(ResultItem::Rows(rows)) = answer.pieces.try_next().await? {
-                if let Some(count) = rows.column(0).as_primitive_opt::<Int64Type>().and_then(|all| all.values().first()) {
+                if let Some(count) = rows.column(0).as_primitive_opt::<Int64Type>().and_then(|all| all.values().first())
+                {
                     return Ok(count.unsigned_abs());
                 }
             }

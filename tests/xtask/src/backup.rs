@@ -1,0 +1,20 @@
+//! Installs MinIO, and tests archives and restores against it.
+
+use anyhow::{Context, Result};
+
+use crate::run::{CommandLine, build_programs, cache, program_path};
+
+const MINIO: &str = "2025.01.20.14.49.07";
+
+pub(crate) fn backup(minutes: u64) -> Result<()> {
+    let prefix = cache("minio")?.join(MINIO);
+    let minio = prefix.join("bin/minio");
+    if !minio.exists() {
+        let create = ["create", "--yes", "--quiet", "--channel", "conda-forge", &format!("minio-server={MINIO}")];
+        let install = CommandLine::new("micromamba").args(create).arg("--prefix", &prefix);
+        install.run().context("MinIO cannot be installed (micromamba is needed)")?;
+    }
+    build_programs()?;
+    let test = CommandLine::new(program_path("raftduck-tests")).args(["backup"]);
+    test.arg("--minio", minio).arg("--minutes", minutes.to_string()).run()
+}
