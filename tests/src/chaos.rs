@@ -228,6 +228,7 @@ impl Run {
             controls: 2,
             fault_injection: true,
             apply_settings: ClusterConfig::MIXED_APPLY_SETTINGS,
+            worker_flags: &["--compaction=eager"],
             control_memory: check::CONTROL_MEMORY,
             ..ClusterConfig::default()
         };

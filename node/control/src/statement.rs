@@ -293,7 +293,10 @@ impl Execution<'_> {
                 answer.map(StatementOutcome::Answer).map_err(|error| error.shifted(offset_of(&asked.sql, &text)))
             }
             ParsedStatement::ShowTables { schema } => show::tables(self, schema).map(StatementOutcome::Answer),
-            ParsedStatement::Describe { table } => {
+            ParsedStatement::Describe { table, as_sql: true } => {
+                show::create_table(self, &table).map(StatementOutcome::Answer)
+            }
+            ParsedStatement::Describe { table, as_sql: false } => {
                 Box::pin(show::describe(self, &table)).await.map(StatementOutcome::Answer)
             }
         }

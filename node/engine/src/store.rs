@@ -356,12 +356,7 @@ impl Store {
 
     /// Sets which tables are compacted. Logs do not say it, since a sort key changes without a new version.
     pub fn set_sort_keys(&self, sort_keys: SortKeys) {
-        self.0.shared.layout.lock().sort_keys = Arc::new(sort_keys);
-    }
-
-    /// Whether most of the table's rows are in row groups of one partition, so that reading a few partitions is cheap.
-    pub fn lies_by_partition(&self, table: TableId) -> bool {
-        self.0.shared.layout.lock().by_partition.contains(&table)
+        *self.0.shared.sort_keys.lock() = Arc::new(sort_keys);
     }
 
     /// The memory that keys and their values take, in bytes.

@@ -44,6 +44,8 @@ pub(crate) fn prepare(connection: &Connection) -> Result<(), Fault> {
              part UINTEGER, table_id UINTEGER, version UINTEGER, definition VARCHAR);
          CREATE TABLE IF NOT EXISTS store.main.gone (
              part UINTEGER, table_id UINTEGER, idx UBIGINT, ord UINTEGER);
+         CREATE TABLE IF NOT EXISTS store.main.compacted (
+             part UINTEGER, table_id UINTEGER, sort_key VARCHAR, idx UBIGINT, ord UINTEGER, open_rows UBIGINT);
          {}
          COMMIT;",
         values::TABLES

@@ -55,6 +55,8 @@ pub enum ParsedStatement {
     },
     Describe {
         table: ObjectName,
+        /// SHOW CREATE TABLE.
+        as_sql: bool,
     },
     CreateTable(CreateTable),
     Catalog(CatalogStatement),

@@ -8,8 +8,8 @@ use std::time::Duration;
 use anyhow::bail;
 use clap::Args;
 use raftduck_control::{ControlConfig, Limits};
-use raftduck_engine::MAX_GATHER_BYTES;
 use raftduck_engine::resources::{MIN_ENGINE_BYTES, Machine};
+use raftduck_engine::{Compaction, MAX_GATHER_BYTES};
 use raftduck_model::ByteSize;
 use raftduck_model::meta::LEVEL;
 use raftduck_wire::credential::Credential;
@@ -94,6 +94,9 @@ pub(crate) struct WorkerOptions {
         help_heading = "Resources"
     )]
     pub apply_bytes: ByteSize,
+    /// `on`, `off`, or `eager` for tests with small tables.
+    #[arg(long, env = "RAFTDUCK_COMPACTION", default_value = "on", hide = true)]
+    pub compaction: Compaction,
     /// Memory for the last changes of keys and jobs, for those who watch them; all partitions here have equal shares
     /// [default: 96MiB, or a quarter of `--memory` if that is less].
     #[arg(long, env = "RAFTDUCK_WATCH_HISTORY", value_name = "BYTES", help_heading = "Resources")]
@@ -296,6 +299,7 @@ impl WorkerOptions {
             log_bytes: self.log_size.0.min(2 * memory_bytes),
             apply_delay,
             apply_bytes,
+            compaction: self.compaction,
             history_bytes: history_bytes(self.watch_history, memory_bytes),
             history_age: self.watch_history_age.map_or(Duration::MAX, |age| age.0),
             answer_bytes: usize::try_from(self.answer_cache.0).unwrap_or(usize::MAX),

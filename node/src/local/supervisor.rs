@@ -184,6 +184,7 @@ impl LocalCluster {
         if !self.plan.caches_answers {
             command.arg("--answer-cache=0");
         }
+        command.args(std::env::var("RAFTDUCK_COMPACTION").map(|mode| format!("--compaction={mode}")));
         self.spawn(worker_name(number), command)
     }
 

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use raftduck_consensus::Timing;
+use raftduck_engine::Compaction;
 use raftduck_wire::credential::Credential;
 
 /// A worker's options. Whoever reads them from the command line has validated them.
@@ -39,6 +40,7 @@ pub struct WorkerConfig {
     pub apply_delay: Duration,
     /// Nor do they wait once their log entries have this many bytes together.
     pub apply_bytes: usize,
+    pub compaction: Compaction,
     /// Memory for the latest changes of keys and jobs, in bytes. Clients that watch keys or jobs read the changes from
     /// there.
     pub history_bytes: usize,

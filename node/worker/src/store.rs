@@ -68,6 +68,7 @@ impl Store {
             history_age: config.history_age,
             gather_time: config.apply_delay,
             gather_bytes: config.apply_bytes,
+            compaction: config.compaction,
             ..StoreOptions::new(config.memory_bytes, config.threads, spill, on_halt)
         };
         let rows = volume.subfolder(ROWS_FOLDER)?;

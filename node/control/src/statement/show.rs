@@ -1,4 +1,4 @@
-//! SHOW TABLES and DESCRIBE, which are answered from the catalog alone.
+//! SHOW TABLES, SHOW CREATE TABLE and DESCRIBE, which are answered from the catalog alone.
 
 use std::sync::Arc;
 
@@ -31,6 +31,14 @@ pub(super) fn tables(work: Execution<'_>, schema: Option<String>) -> Result<Answ
         all.filter(|name| searched.iter().any(|place| place.schema == name.schema)).map(|name| name.name).collect();
     names.sort_unstable();
     answer(work, &view, vec![("name", string_array(names))])
+}
+
+pub(super) fn create_table(work: Execution<'_>, name: &ObjectName) -> Result<Answer, StatementError> {
+    let view = work.control.view();
+    let catalog = work.asked.call.visible_catalog(&view.meta);
+    let table = catalog.find_table(name, &work.search_path());
+    let table = table.ok_or_else(|| MetaError::NoSuchTable { name: name.to_string() })?;
+    answer(work, &view, vec![("sql", string_array([raftduck_sql::dump::table(table, &catalog).trim_end()]))])
 }
 
 /// DESCRIBE, with DuckDB's columns. The column `key` marks the primary key, or else the partition key.

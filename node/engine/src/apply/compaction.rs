@@ -35,6 +35,8 @@ const YIELD_FACTOR: u32 = 4;
 const MAX_PAUSE_FACTOR: u32 = 19;
 /// The most bytes of a run, which bounds how long a step holds up entries.
 const MAX_RUN_BYTES: u64 = 64 << 20;
+/// No rows move while a query or an export is older than this. DuckDB would hold memory for them until its end.
+const LONG_READ: Duration = Duration::from_secs(2);
 /// Only a checkpoint frees the space that moved rows had.
 const CHECKPOINT_ROWS: u64 = 1 << 21;
 
@@ -47,14 +49,12 @@ pub(super) struct Compactor {
     latest: Instant,
     /// The rows that were moved since a checkpoint was last requested.
     moved: u64,
-    /// Whether the file has the table for [`Progress`].
-    is_prepared: bool,
 }
 
 impl Compactor {
     pub(super) fn new() -> Self {
         let (tables, now) = (BTreeMap::new(), Instant::now());
-        Self { tables, last: TableId(0), due: now, latest: now, moved: 0, is_prepared: false }
+        Self { tables, last: TableId(0), due: now, latest: now, moved: 0 }
     }
 
     pub(super) fn note(&mut self, table: TableId, part: PartitionId, rows: u32) {
@@ -133,7 +133,7 @@ impl Applier {
 
     /// Brings the backlogs in line with the catalog, publishes their state, and chooses a task.
     fn next_task(&mut self, policy: Policy) -> Option<(TableId, Task)> {
-        let (sort_keys, now) = (Arc::clone(&self.shared.layout.lock().sort_keys), Instant::now());
+        let (sort_keys, now) = (Arc::clone(&self.shared.sort_keys.lock()), Instant::now());
         let Compactor { tables, last, .. } = &mut self.compactor;
         let current = sort_keys.iter().filter_map(|(table, key)| {
             let order = order_by(&self.catalog.physical(*table)?.definition, key);
@@ -143,14 +143,12 @@ impl Applier {
         *tables = current.collect();
 
         let partitions: Vec<PartitionId> = self.shared.partitions.indexes().into_keys().collect();
-        let compacted = tables.iter().filter(|(_, backlog)| backlog.lies_by_partition(partitions.len()));
-        self.shared.layout.lock().by_partition = compacted.map(|(table, _)| *table).collect();
         self.shared.stats.lock().pending_compaction_rows = tables.values().map(|it| it.pending_rows(policy)).sum();
         let mut in_turn = tables.iter().filter(|(table, _)| **table > *last).chain(tables.range(..=*last));
         in_turn.find_map(|(table, backlog)| Some((*table, backlog.next_task(&partitions, policy, now)?)))
     }
 
-    /// Returns false if the task has to wait for memory or space.
+    /// Returns false if the task has to wait for readers, memory or space.
     fn run_task(&mut self, id: TableId, task: Task, policy: Policy) -> Result<bool, Fault> {
         let Self { connection, catalog, shared, compactor, .. } = self;
         let Some((physical, backlog)) = catalog.physical(id).zip(compactor.tables.get_mut(&id)) else {
@@ -164,13 +162,10 @@ impl Applier {
                 backlog.rows = Some(connection.query_row(&count, [], |row| row.get(0))?);
             }
             Task::CountPartition(part) => {
-                if !compactor.is_prepared {
-                    progress::prepare(connection)?;
-                    compactor.is_prepared = true;
-                }
                 let progress = Progress::read(connection, id, part, &backlog.order)?;
                 backlog.partitions.insert(part, PartitionBacklog { progress, rows: tail(part, progress).count()? });
             }
+            Task::Compact(..) if !policy.is_eager && shared.running.reads_for(LONG_READ) => return Ok(false),
             Task::Compact(part, before) => {
                 let has_room = has_room(shared, connection)?;
                 if compactor.moved >= if has_room { CHECKPOINT_ROWS } else { 1 } {
@@ -200,7 +195,7 @@ fn has_room(shared: &Shared, connection: &Connection) -> Result<bool, Fault> {
     shared.force_memory_check();
     Ok(shared.add_uncheckpointed(connection, 0)? <= shared.options.memory_bytes / 4
         && !shared.attachment.is_too_wide(shared.schemas.widest())
-        && shared.checkpoints.has_spare_room())
+        && (shared.options.compaction == Compaction::Eager || shared.checkpoints.has_spare_room()))
 }
 
 /// Moves the partition's next run. Returns what is left, and the number of rows that were moved.

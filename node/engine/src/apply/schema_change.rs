@@ -315,6 +315,7 @@ pub(crate) fn drop_table(
 /// Drops a physical table that no partition here knows any more.
 pub(crate) fn drop_physical(connection: &Connection, table: TableId) -> Result<(), Fault> {
     system_tables::set_physical(connection, table, None)?;
+    connection.execute("DELETE FROM store.main.compacted WHERE table_id = ?", [table.0])?;
     Ok(connection.execute_batch(&format!("DROP TABLE IF EXISTS store.main.{}", table.physical_name()))?)
 }
 

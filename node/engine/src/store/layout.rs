@@ -1,8 +1,7 @@
-//! What compaction is to do, and how far it is.
+//! The settings that decide how a store lays out its rows.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::str::FromStr;
-use std::sync::Arc;
 
 use raftduck_model::{ColumnId, TableId};
 
@@ -32,10 +31,3 @@ impl FromStr for Compaction {
 
 /// The tables to compact, each with its [`raftduck_model::Table::sort_key`].
 pub type SortKeys = BTreeMap<TableId, Vec<ColumnId>>;
-
-#[derive(Default)]
-pub(crate) struct Layout {
-    pub sort_keys: Arc<SortKeys>,
-    /// See [`crate::Store::lies_by_partition`].
-    pub by_partition: BTreeSet<TableId>,
-}

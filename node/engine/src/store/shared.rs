@@ -21,7 +21,7 @@ use crate::store::attachment::Attachment;
 use crate::store::checkpoints::Checkpoints;
 use crate::store::damage::Damage;
 use crate::store::doublewrite::Doublewrite;
-use crate::store::layout::Layout;
+use crate::store::layout::SortKeys;
 use crate::store::opening::{FILE, LoadedState};
 use crate::store::options::StoreOptions;
 use crate::store::state::Partitions;
@@ -67,7 +67,7 @@ pub(crate) struct Shared {
     /// The partition and table whose rows have tombstones. These rows count as deleted, but are still in the file. See
     /// [`crate::apply::sweep`].
     pub tombstones: Mutex<Option<(PartitionId, TableId)>>,
-    pub layout: Mutex<Layout>,
+    pub sort_keys: Mutex<Arc<SortKeys>>,
     halted: OnceLock<String>,
 }
 
@@ -92,7 +92,7 @@ impl Shared {
             uncheckpointed: AtomicU64::new(0),
             shortage: Mutex::default(),
             tombstones: Mutex::default(),
-            layout: Mutex::default(),
+            sort_keys: Mutex::default(),
             halted: OnceLock::new(),
             options,
         }

@@ -6,6 +6,7 @@ mod apply;
 mod attachment;
 mod checkpoint;
 mod checkpoint_crash;
+mod compaction;
 mod contradictions;
 mod damaged_snapshots;
 mod inspect;

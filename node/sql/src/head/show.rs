@@ -23,6 +23,8 @@ impl Parser<'_> {
     pub(super) fn show_catalog(&mut self) -> Result<Option<ParsedStatement>, HeadError> {
         let statement = if let Some((_, query)) = LISTS.into_iter().find(|(words, _)| self.take_words(words)) {
             ParsedStatement::Select { text: query.to_owned(), explain: None }
+        } else if self.take_words(&["CREATE", "TABLE"]) {
+            ParsedStatement::Describe { table: self.object_name()?, as_sql: true }
         } else if self.take("TABLES") {
             ParsedStatement::ShowTables { schema: if self.take("FROM") { Some(self.schema_name()?) } else { None } }
         } else {
@@ -38,6 +40,6 @@ impl Parser<'_> {
             return Ok(ParsedStatement::Select { text: self.text.to_owned(), explain: None });
         }
         let table = self.object_name()?;
-        self.end(ParsedStatement::Describe { table })
+        self.end(ParsedStatement::Describe { table, as_sql: false })
     }
 }

@@ -71,12 +71,6 @@ impl Backlog {
         self.partitions.values().map(|backlog| policy.pending_rows(*backlog)).sum()
     }
 
-    /// Whether three quarters of the rows are compacted, on a store with so many partitions.
-    pub(super) fn lies_by_partition(&self, partitions: usize) -> bool {
-        let left = self.partitions.values().map(|backlog| backlog.rows.saturating_sub(backlog.progress.open_rows));
-        self.partitions.len() >= partitions && self.rows.is_some_and(|rows| 4 * left.sum::<u64>() < rows)
-    }
-
     /// The partition with the most rows goes first. So all advance together, and the row groups that they shared
     /// become empty before DuckDB merges what is left of them.
     pub(super) fn next_task(&self, partitions: &[PartitionId], policy: Policy, now: Instant) -> Option<Task> {

@@ -15,15 +15,6 @@ pub(super) struct Progress {
     pub open_rows: u64,
 }
 
-/// Creates the system table, or removes dropped tables from it.
-pub(super) fn prepare(connection: &Connection) -> Result<(), Fault> {
-    Ok(connection.execute_batch(
-        "CREATE TABLE IF NOT EXISTS store.main.compacted (
-             part UINTEGER, table_id UINTEGER, sort_key VARCHAR, idx UBIGINT, ord UINTEGER, open_rows UBIGINT);
-         DELETE FROM store.main.compacted WHERE table_id NOT IN (SELECT table_id FROM store.main.schemas)",
-    )?)
-}
-
 impl Progress {
     /// Progress under another sort key does not count.
     pub(super) fn read(connection: &Connection, table: TableId, part: PartitionId, order: &str) -> Result<Self, Fault> {

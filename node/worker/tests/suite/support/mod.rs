@@ -90,6 +90,7 @@ impl Worker {
             log_bytes: 256 << 20,
             apply_delay: Duration::from_millis(50),
             apply_bytes: 4 << 20,
+            compaction: Default::default(),
             history_bytes: 8 << 20,
             history_age: Duration::MAX,
             answer_bytes: 4 << 20,
