@@ -123,3 +123,33 @@ async fn point_at(backup: &Backup, time: Timestamp) -> Result<Option<Point>, Err
     }
     Ok(found)
 }
+
+#[cfg(test)]
+mod tests {
+    use uuid::Uuid;
+
+    use super::*;
+
+    /// Archives are given by their cluster and their first and last second. None if the choice is ambiguous.
+    fn count(archives: [(u128, i64, i64); 2], target: &Target) -> Option<usize> {
+        let backups = archives.map(|(cluster, first, last)| {
+            let [first, last] = [first, last].map(|second| {
+                let (cluster, ended) = (ClusterId(Uuid::from_u128(cluster)), Timestamp::from_second(second).unwrap());
+                Point { cluster, is_continuous: true, number: 1, id: Uuid::nil(), began: ended, ended, rows: 0, bytes: 0 }
+            });
+            Summary { id: String::new(), points: 2, first, last }
+        });
+        candidates(Listing { backups: backups.into(), unusable: Vec::new() }, target).ok().map(|ids| ids.len())
+    }
+
+    #[test]
+    fn backups_with_different_histories_have_to_be_named() {
+        let (latest, two_clusters) = (Target::default(), [(1, 10, 20), (2, 30, 40)]);
+        assert_eq!(count([(1, 10, 20), (1, 30, 40)], &latest), Some(2));
+        assert_eq!(count([(1, 10, 35), (1, 30, 40)], &latest), None);
+        assert_eq!(count([(1, 10, 20), (1, 1 << 36, 1 << 37)], &latest), None);
+        assert_eq!(count(two_clusters, &latest), None);
+        assert_eq!(count(two_clusters, &Target { at: Timestamp::from_second(25).ok(), ..latest.clone() }), Some(1));
+        assert_eq!(count(two_clusters, &Target { except: Some(ClusterId(Uuid::from_u128(2))), ..latest }), Some(1));
+    }
+}

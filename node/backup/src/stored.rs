@@ -157,3 +157,42 @@ impl From<StoredCatalog> for Catalog {
 pub(crate) fn json(value: &impl Serialize) -> Result<Bytes, Error> {
     serde_json::to_vec(value).map(Bytes::from).map_err(Error::encode)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const POINT: &str = include_str!("../../../tests/fixtures/backup-format-1/archive/points/0000000008.json");
+
+    #[test]
+    fn a_point_keeps_its_bytes_and_any_change_of_them_is_noticed() {
+        let decode = |text: &str| StoredManifest::decode(text.as_bytes(), "point");
+        assert_eq!(decode(POINT).unwrap().encode().unwrap(), POINT);
+        for damaged in [&POINT[1..], &POINT[..POINT.len() / 2], &POINT.replace("\"rows\":", "\"rows\":1")] {
+            assert!(matches!(decode(damaged), Err(Error::Damaged { .. })));
+        }
+        assert!(matches!(decode(&POINT.replace("\"format\":1", "\"format\":2")), Err(Error::NewerFormat { .. })));
+    }
+
+    #[test]
+    fn segments_that_the_index_has_are_named_by_ranges() {
+        let segment = |rows| Segment {
+            version: Default::default(),
+            upto: Positions::default(),
+            rows,
+            files: vec![File::new(1, "t1.parquet", b"", rows)],
+            live: Vec::new(),
+        };
+        let indexed: Vec<Segment> = (1..100).map(segment).collect();
+        let mut segments = indexed.clone();
+        segments.remove(10);
+        segments[50].rows -= 1;
+        segments.push(segment(7));
+        let tables = [(TableId(1), runs(&segments, &indexed)), (TableId(2), Vec::new())].into();
+        let stored = StoredManifest { tables, ..StoredManifest::decode(POINT.as_bytes(), "point").unwrap() };
+        let index = Index { file: None, tables: [1, 2, 3].map(|id| (TableId(id), indexed.clone())).into() };
+        assert_eq!(stored.run_count(), 5);
+        assert_eq!(stored.segments(&index), Some([(TableId(1), segments), (TableId(3), indexed)].into()));
+        assert_eq!(stored.segments(&Index::default()), None);
+    }
+}

@@ -224,7 +224,15 @@ impl Draft {
         (self.catalog, self.contents.positions) = (catalog, snapshot.positions.clone());
         let mut copier = TableCopier::new(snapshot, uploads);
         for (id, table) in &self.catalog.tables {
-            if !self.current.contains(id) && !copier.copy(table, self.contents.tables.entry(*id).or_default()).await? {
+            if self.current.contains(id) {
+                continue;
+            }
+            let copied = copier.copy(table, self.contents.tables.entry(*id).or_default()).await;
+            let name_table = |error| match error {
+                Error::Cluster(why) => Error::Cluster(format!("table {:?} cannot be copied: {why}", table.name)),
+                error => error,
+            };
+            if !copied.map_err(name_table)? {
                 return Ok(false);
             }
             self.current.insert(*id);

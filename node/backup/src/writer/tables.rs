@@ -63,7 +63,8 @@ impl<'a> TableCopier<'a> {
                 self.note_deletions(table, segments, first).await?;
             }
         }
-        expect_rows(table, live_rows(segments) + new, stored)?;
+        // If the segments cannot explain the table, the next attempt copies all of it.
+        expect_rows(live_rows(segments) + new, stored).inspect_err(|_| segments.clear())?;
         self.append(table, segments, chunks).await
     }
 
@@ -125,7 +126,7 @@ impl<'a> TableCopier<'a> {
             bits += words.map(|word| u64::from(word.count_ones())).sum::<u64>();
         });
         let files = self.uploads.write(&format!("t{}-live", table.id), Box::pin(bitmaps)).await?;
-        expect_rows(table, bits, rows).map(|()| files)
+        expect_rows(bits, rows).map(|()| files)
     }
 
     /// Adds segments for the chunks. Returns whether there was time for all.
@@ -164,7 +165,7 @@ impl<'a> TableCopier<'a> {
     ) -> Result<Segment, Error> {
         let condition = self.queries(table).is_between(after, &upto, extent);
         let files = self.uploads.write(&format!("t{}", table.id), self.snapshot.source.rows(table, condition)).await?;
-        expect_rows(table, row_count(&files), extent.rows)?;
+        expect_rows(row_count(&files), extent.rows)?;
         self.uploads.progress.rows.fetch_add(extent.rows, Relaxed);
         Ok(Segment { version: table.version, upto, rows: extent.rows, files, live: Vec::new() })
     }
@@ -206,9 +207,9 @@ fn live_rows(segments: &[Segment]) -> u64 {
     segments.iter().map(|segment| segment.rows).sum()
 }
 
-fn expect_rows(table: &Table, found: u64, counted: u64) -> Result<(), Error> {
+fn expect_rows(found: u64, counted: u64) -> Result<(), Error> {
     if found == counted {
         return Ok(());
     }
-    Err(Error::Cluster(format!("{found} rows of table {:?} were found where stores count {counted}", table.name)))
+    Err(Error::Cluster(format!("{found} rows were found where stores count {counted}")))
 }
