@@ -34,7 +34,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
 use crate::error::QueryError;
 use crate::fault::Fault;
-use crate::query::arrow_result::MAX_CACHED_SQL_BYTES;
+use crate::query::arrow_result::{MAX_CACHED_SQL_BYTES, Prepared};
 use crate::query::begin::{Admitted, StartedQuery};
 use crate::query::coalesce::BatchCoalescer;
 use crate::query::running::{EndReason, Query, RunningQueries};
@@ -217,7 +217,8 @@ impl Drop for EndOnDrop<'_> {
 fn answer(session: QuerySession, spec: &QuerySpec, output: &ResultSender) -> Option<QuerySession> {
     let ran = |connection: &Connection| {
         let checked = if spec.is_one_select { Ok(()) } else { view::check_one_select(connection, &spec.sql).map(drop) };
-        checked.and_then(|()| run(connection, spec, output)).map_err(|error| {
+        let prepared = checked.and_then(|()| Ok(arrow_result::prepare(connection, &spec.sql)?));
+        prepared.and_then(|prepared| run(connection, prepared, spec, output)).map_err(|error| {
             // DuckDB may report an interrupt as any error of the operation that it interrupted.
             let error = output.query.ended().map_or(error, end_error);
             // Sending fails only if the reader has gone, and then nobody needs the error.
@@ -310,8 +311,7 @@ fn end_error(ended: EndReason) -> QueryError {
     }
 }
 
-fn run(connection: &Connection, spec: &QuerySpec, output: &ResultSender) -> Result<(), QueryError> {
-    let mut prepared = arrow_result::prepare(connection, &spec.sql)?;
+fn run(connection: &Connection, mut prepared: Prepared<'_>, spec: &QuerySpec, output: &ResultSender) -> Result<(), QueryError> {
     let batches = prepared.statement.stream_arrow([])?;
     let schema = arrow_result::schema(&batches.get_schema(), &prepared.kinds);
     let mut coalescer = BatchCoalescer::new(Arc::clone(&schema), spec.max_rows);

@@ -46,6 +46,20 @@ pub(crate) fn schema(schema: &Schema, kinds: &[String]) -> SchemaRef {
 }
 
 pub(crate) fn prepare<'a>(connection: &'a Connection, sql: &str) -> Result<Prepared<'a>, duckdb::Error> {
+    prepare_with(connection, sql, conversion)
+}
+
+/// Does the same for a SELECT of stored values. Their intervals fit into Arrow, and the check, which refuses a few that
+/// do, is left out.
+pub(crate) fn prepare_stored<'a>(connection: &'a Connection, sql: &str) -> Result<Prepared<'a>, duckdb::Error> {
+    prepare_with(connection, sql, |kind| Conversion { interval: Interval::Nowhere, ..conversion(kind) })
+}
+
+fn prepare_with<'a>(
+    connection: &'a Connection,
+    sql: &str,
+    conversion: fn(&LogicalTypeHandle) -> Conversion,
+) -> Result<Prepared<'a>, duckdb::Error> {
     let statement = connection.prepare_cached(sql)?;
     let columns: Vec<Conversion> =
         (0..statement.column_count()).map(|place| conversion(&statement.column_logical_type(place))).collect();

@@ -13,6 +13,7 @@ use raftduck_model::table::{HIDDEN_COLUMNS, Projection};
 use raftduck_model::{LogIndex, PartitionId, SchemaVersion, Table, TableId};
 use tokio::sync::{Semaphore, mpsc, oneshot};
 
+use super::arrow_result::prepare_stored;
 use super::running::{Query, RunningQueries};
 use super::session::Views;
 use super::spec::QuerySpec;
@@ -126,7 +127,9 @@ fn serve(connection: &Connection, query: &Arc<Query>, statements: &Receiver<Stat
         let unread_budget = Arc::new(Semaphore::new(0));
         let output = ResultSender { sender, query: Arc::clone(query), unread_budget, has_unreserved: Cell::new(false) };
         let spec = QuerySpec::new(sql, Vec::new(), Duration::ZERO);
-        if let Err(error) = view::check_one_select(connection, &spec.sql).and_then(|_| run(connection, &spec, &output))
+        let checked = view::check_one_select(connection, &spec.sql);
+        let prepared = checked.and_then(|_| Ok(prepare_stored(connection, &spec.sql)?));
+        if let Err(error) = prepared.and_then(|prepared| run(connection, prepared, &spec, &output))
         {
             return output.send(Message::Failed(query.ended().map_or(error, end_error)));
         }
