@@ -135,7 +135,16 @@ mod tests {
         let backups = archives.map(|(cluster, first, last)| {
             let [first, last] = [first, last].map(|second| {
                 let (cluster, ended) = (ClusterId(Uuid::from_u128(cluster)), Timestamp::from_second(second).unwrap());
-                Point { cluster, is_continuous: true, number: 1, id: Uuid::nil(), began: ended, ended, rows: 0, bytes: 0 }
+                Point {
+                    cluster,
+                    is_continuous: true,
+                    number: 1,
+                    id: Uuid::nil(),
+                    began: ended,
+                    ended,
+                    rows: 0,
+                    bytes: 0,
+                }
             });
             Summary { id: String::new(), points: 2, first, last }
         });

@@ -311,7 +311,12 @@ fn end_error(ended: EndReason) -> QueryError {
     }
 }
 
-fn run(connection: &Connection, mut prepared: Prepared<'_>, spec: &QuerySpec, output: &ResultSender) -> Result<(), QueryError> {
+fn run(
+    connection: &Connection,
+    mut prepared: Prepared<'_>,
+    spec: &QuerySpec,
+    output: &ResultSender,
+) -> Result<(), QueryError> {
     let batches = prepared.statement.stream_arrow([])?;
     let schema = arrow_result::schema(&batches.get_schema(), &prepared.kinds);
     let mut coalescer = BatchCoalescer::new(Arc::clone(&schema), spec.max_rows);

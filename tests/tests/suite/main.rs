@@ -2,6 +2,8 @@
 //! each further one would compile the client and the cluster code again.
 
 mod alter;
+mod archive;
+mod backups;
 mod bad_input;
 mod catalog;
 mod changes;

@@ -1,0 +1,174 @@
+//! The continuous archive, as plain DuckDB and the library read it.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::Path;
+
+use anyhow::{Context, Result};
+use arrow::array::AsArray;
+use jiff::Timestamp;
+use raftduck_backup::{Backup, Error, Manifest, Target, expire, find, list};
+use raftduck_engine::plain::PlainDuckDb;
+use raftduck_objects::Location;
+use raftduck_tests::cluster::{Cluster, ClusterConfig, Role, TIMEOUT};
+use raftduck_tests::wait::until;
+use raftduck_wire::client::{Client, KeyIs};
+use raftduck_wire::http::{ArchiveStatus, OperationKind, OperationRequest, OperationState, SqlRequest};
+use serde_json::{Value, json};
+
+async fn execute(client: &Client, script: &str) -> Result<()> {
+    for sql in script.split(';') {
+        let key = uuid::Uuid::new_v4().to_string();
+        client.statement::<Value>(&SqlRequest::new(sql), Some(&key)).await.with_context(|| sql.to_owned())?;
+    }
+    Ok(())
+}
+
+async fn status(client: &Client, is_wanted: impl Fn(&ArchiveStatus) -> bool) -> Result<ArchiveStatus> {
+    until("the archive's status", TIMEOUT, async || client.cluster().await.ok()?.archive.filter(&is_wanted)).await
+}
+
+/// Waits for a round that began after this call, and returns the newest point.
+async fn archived(client: &Client, folder: &Path) -> Result<(Backup, Manifest)> {
+    let mut last = ArchiveStatus { restorable_to: Some(format!("{:.9}", Timestamp::now())), ..Default::default() };
+    for _ in 0..2 {
+        last = status(client, |now| now.restorable_to > last.restorable_to).await?;
+    }
+    Ok(find(&Location::directory(folder), &Target { backup: last.backup, ..Target::default() }).await?)
+}
+
+fn open_script(folder: &Path) -> Result<PlainDuckDb> {
+    let (plain, script) = (PlainDuckDb::open_in_memory(256 << 20, 1)?, fs::read_to_string(folder.join("read.sql"))?);
+    plain.execute(&format!("SET VARIABLE backup = '{}'; {script}", folder.display()))?;
+    Ok(plain)
+}
+
+/// Checks that plain DuckDB and the cluster have the same rows, and returns their number.
+async fn compare(client: &Client, plain: &PlainDuckDb, relation: &str) -> Result<usize> {
+    let sql = format!("SELECT concat(count(*), ' ', sum(hash(r))) FROM {relation} AS r");
+    let archived = plain.query(&sql)?[0].column(0).as_string::<i32>().value(0).to_owned();
+    assert_eq!(client.query(&SqlRequest::new(sql)).await?.rows[0][0], archived, "{relation}");
+    Ok(archived.split(' ').next().unwrap_or_default().parse()?)
+}
+
+async fn check(client: &Client, folder: &Path) -> Result<(Backup, Manifest)> {
+    let (backup, manifest) = archived(client, folder).await?;
+    let plain = open_script(&folder.join(backup.id()))?;
+    compare(client, &plain, "(SELECT key, value::VARCHAR AS value FROM raftduck.kv)").await?;
+    for table in manifest.catalog.tables.values() {
+        let mut rows = 0;
+        for segment in manifest.segments(table.id) {
+            let live = backup.live_rows(segment).await?;
+            for file in &segment.files {
+                rows += backup.rows(table, segment, &live, file).await?.iter().map(|it| it.num_rows()).sum::<usize>();
+            }
+        }
+        assert_eq!(rows, compare(client, &plain, &table.qualified_name().sql()).await?, "{}", table.name);
+    }
+    Ok((backup, manifest))
+}
+
+fn names(manifest: &Manifest) -> BTreeSet<String> {
+    manifest.files().map(|file| file.name.clone()).collect()
+}
+
+async fn start(workers: u16, flags: &[String]) -> Result<(Cluster, Client)> {
+    let control_flags = flags.iter().map(|flag| &*flag.clone().leak()).collect::<Vec<_>>().leak();
+    let config = ClusterConfig { workers, partitions: 4, control_flags, ..ClusterConfig::default() };
+    Cluster::start_with(config).await?.with_client()
+}
+
+async fn start_archiving(workers: u16, folder: &Path) -> Result<(Cluster, Client)> {
+    let location = format!("--location=b={}", folder.display());
+    start(workers, &[location, "--archive=b".to_owned(), "--archive-interval=100ms".to_owned()]).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_archive_follows_every_kind_of_change_and_copies_only_that() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let folder = folder.path();
+    let (mut cluster, client) = start_archiving(4, folder).await?;
+    let tables = "CREATE TABLE t (k INTEGER PRIMARY KEY, rowid INTEGER, s VARCHAR);
+        INSERT INTO t SELECT i, i % 7, 's' || i FROM range(5000) AS r(i);
+        CREATE SCHEMA s; CREATE TABLE s.small (n INTEGER) WITH (replicated); INSERT INTO s.small VALUES (1), (2)";
+    execute(&client, tables).await?;
+    client.put("a", "1", KeyIs::Anything).await?;
+    client.put("b", "1", KeyIs::Anything).await?;
+    let (backup, first) = check(&client, folder).await?;
+
+    cluster.process(Role::Control(0))?.terminate()?;
+    until("the gateway's end", TIMEOUT, async || cluster.process(Role::Control(0)).ok()?.exit_status()).await?;
+    cluster.restart().await?;
+    let changes = "DELETE FROM t WHERE k % 10 = 3; INSERT OR REPLACE INTO t VALUES (1, 1, 'new'), (-1, 1, 'new');
+        ALTER TABLE t RENAME s TO was_s; ALTER TABLE t ADD s DATE; UPDATE t SET s = '2020-01-01' WHERE k = 2";
+    execute(&client, changes).await?;
+    client.delete("a", KeyIs::Anything).await?;
+    client.put("b", "2", KeyIs::Anything).await?;
+    let (_, second) = check(&client, folder).await?;
+    let kept = first.files().filter(|file| names(&second).contains(&file.name));
+    assert!(kept.map(|file| file.rows).sum::<u64>() >= 5_000, "rows were copied again");
+
+    for changes in [
+        "ALTER TABLE t ALTER rowid TYPE VARCHAR USING 'r' || rowid; ALTER TABLE s.small ADD d INTEGER DEFAULT 7",
+        "ALTER TABLE t DROP was_s; DELETE FROM t WHERE k > 100; TRUNCATE s.small",
+    ] {
+        execute(&client, changes).await?;
+        check(&client, folder).await?;
+    }
+
+    let (location, (_, last)) = (Location::directory(folder), archived(&client, folder).await?);
+    let at = |manifest: &Manifest| Target { at: Some(manifest.point.ended), ..Target::default() };
+    expire(&location, &backup, second.point.ended).await?;
+    assert!(matches!(find(&location, &at(&first)).await, Err(Error::NotFound(_))));
+    assert_eq!(find(&location, &at(&second)).await?.1.point, second.point);
+    assert!(backup.verify(&second).await?.is_empty());
+    expire(&location, &backup, last.point.ended).await?;
+    assert!(backup.verify(&last).await?.is_empty());
+    let unused = &(&names(&first) | &names(&second)) - &names(&last);
+    assert!(!unused.is_empty() && unused.iter().all(|name| !folder.join(backup.id()).join(name).exists()));
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_archive_that_cannot_be_written_says_so_and_one_that_is_gone_begins_anew() -> Result<()> {
+    let parent = tempfile::tempdir()?;
+    let folder = parent.path().join("archive");
+    let (_cluster, client) = start_archiving(1, &folder).await?;
+    execute(&client, "CREATE TABLE t AS SELECT 1 AS n").await?;
+    let (backup, _) = archived(&client, &folder).await?;
+
+    let (data, away) = (folder.join(backup.id()).join("data"), parent.path().join("away"));
+    fs::rename(&data, &away)?;
+    fs::write(&data, "no folder")?;
+    execute(&client, "INSERT INTO t VALUES (2)").await?;
+    let failing = status(&client, |now| now.error.as_ref().is_some_and(|it| it.contains(backup.id()))).await?;
+    assert_eq!(failing.state, "failing");
+    execute(&client, "INSERT INTO t VALUES (3)").await?;
+
+    fs::rename(folder.join(backup.id()), parent.path().join("deleted"))?;
+    let (new, manifest) = check(&client, &folder).await?;
+    assert!(new.id() != backup.id() && manifest.point.rows == 3);
+    assert_eq!(list(&Location::directory(&folder)).await?.backups.len(), 1);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_of_the_first_format_is_restored_and_read_by_plain_duckdb() -> Result<()> {
+    let fixture = Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures/backup-format-1");
+    let (_cluster, client) = start(1, &[format!("--location=b={}", fixture.display())]).await?;
+    client.start_operation("r", &OperationRequest::new(OperationKind::Restore, "b".to_owned())).await?;
+    let ended = async || client.operation("r").await.ok().filter(|it| it.state != OperationState::Running);
+    let restore = until("the restore", TIMEOUT, ended).await?;
+    assert_eq!(restore.state, OperationState::Done, "{restore:?}");
+
+    let (expected, script) = (PlainDuckDb::open_in_memory(256 << 20, 1)?, open_script(&fixture.join("archive"))?);
+    expected.execute(&fs::read_to_string(fixture.join("statements.sql"))?.replace(" WITH (replicated)", ""))?;
+    for (table, rows) in [("shop.orders", 180), ("scalars", 3), ("nested", 3), ("\"it's empty\"", 0)] {
+        assert_eq!((compare(&client, &expected, table).await?, compare(&client, &script, table).await?), (rows, rows));
+    }
+    compare(&client, &expected, "total").await?;
+    let sql =
+        "SELECT key, value, j.queue, schedule FROM raftduck.kv, raftduck.jobs AS j, raftduck.schedules GROUP BY ALL";
+    assert_eq!(json!(client.query(&SqlRequest::new(sql)).await?.rows), json!([["b", "2", "mail", "digest"]]));
+    Ok(())
+}
