@@ -19,6 +19,7 @@ pub(crate) async fn run(command: BenchCommand) -> anyhow::Result<()> {
         BenchCommand::Jobs(on) => (on, Benchmark::Jobs),
         BenchCommand::Mixed(on) => (on, Benchmark::Mixed),
         BenchCommand::Changes(on) => (on, Benchmark::Changes),
+        BenchCommand::Storage(on) => (on, Benchmark::Storage),
         BenchCommand::All(on) => (on, Benchmark::All),
         BenchCommand::Raft(On { options, cluster }) => {
             return raftduck_bench::raft(options, client::connect(&cluster)?, &cluster.url).await;

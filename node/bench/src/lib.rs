@@ -30,6 +30,7 @@ mod quota;
 mod raft;
 mod scale;
 mod small;
+mod storage;
 mod usage;
 
 pub use backup::{BackupOptions, Baseline as BackupBaseline};
@@ -74,6 +75,7 @@ pub enum Benchmark {
     Jobs,
     Mixed,
     Changes,
+    Storage,
     All,
 }
 
@@ -81,7 +83,7 @@ impl Benchmark {
     /// Rejects options that do not apply, before a cluster is started.
     pub fn check(self, options: &BenchOptions) -> anyhow::Result<()> {
         ensure!(
-            options.chart.is_none() || !matches!(self, Self::Ingest | Self::Mixed | Self::Changes),
+            options.chart.is_none() || !matches!(self, Self::Ingest | Self::Mixed | Self::Changes | Self::Storage),
             "leave out --chart: it draws what `insert`, `query`, `keys`, `jobs` and `all` measure"
         );
         Ok(())
@@ -150,6 +152,9 @@ impl<'a> Bench<'a> {
         }
         if benchmark == Benchmark::Changes {
             changes::run(self, target, &plain).await?;
+        }
+        if benchmark == Benchmark::Storage {
+            Box::pin(storage::run(self, target, &plain)).await?;
         }
         if let Some(path) = &self.options.chart {
             chart::draw(path, &workloads)?;

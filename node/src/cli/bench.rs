@@ -23,6 +23,8 @@ pub(crate) enum BenchCommand {
     Mixed(On<BenchOptions>),
     /// Upserts in batches of 10,000 into a table with a primary key, and an UPDATE of all its rows.
     Changes(On<BenchOptions>),
+    /// The file's size under a retention, one user's rows with a sort key, and a DELETE of the older half.
+    Storage(On<BenchOptions>),
     /// A backup beside one DuckDB's Parquet export, its restore beside ingest, and what archiving costs ingest.
     Backup(On<BackupOptions>),
     /// Health, answers, consistency, writes and elections of any running cluster.
@@ -31,7 +33,7 @@ pub(crate) enum BenchCommand {
     Compare(On<CompareOptions>),
     /// How much faster queries get with more workers, in CPU time and in wall time with a CPU quota for each process.
     Scale(On<ScaleOptions, ScaleClusters>),
-    /// All of them but `changes`, `backup`, `raft`, `scale` and `compare` in one run.
+    /// All of them but `changes`, `storage`, `backup`, `raft`, `scale` and `compare` in one run.
     All(On<BenchOptions>),
 }
 

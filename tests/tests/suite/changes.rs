@@ -1,5 +1,7 @@
 //! Statements that update, delete and copy rows: their results, and their effects while workers are killed.
 
+mod retention;
+
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
