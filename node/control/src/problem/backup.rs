@@ -24,8 +24,8 @@ impl From<raftduck_objects::Error> for Problem {
     fn from(error: raftduck_objects::Error) -> Self {
         use raftduck_objects::Error::{Denied, Exists, Invalid, NotFound, Unavailable};
         let code = match error {
-            Invalid(_) | NotFound(_) | Exists(_) => Code::BadRequest,
-            Denied(_) => Code::Forbidden,
+            // Not `Forbidden`: no other token would help.
+            Invalid(_) | NotFound(_) | Exists(_) | Denied(_) => Code::BadRequest,
             Unavailable(_) => Code::LocationUnavailable,
         };
         Self::new(code, error.to_string())
