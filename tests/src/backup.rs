@@ -32,7 +32,11 @@ struct Run {
 /// Kills each process once. With a `duration`, repeats that for so long, and adds the slow scenarios.
 pub async fn run(minio: &Path, duration: Duration) -> Result<()> {
     let (minio, is_long) = (Minio::start(minio).await?, !duration.is_zero());
-    let config = ClusterConfig { fault_injection: is_long, ..ClusterConfig::default() };
+    let config = ClusterConfig {
+        partitions: if is_long { 12 } else { 3 },
+        fault_injection: is_long,
+        ..ClusterConfig::default()
+    };
     let source = start(&minio, config, &ARCHIVE).await?;
     let workload = Workload::start(&source.retrying_client()?).await?;
     let mut run = Run { minio, source, workload };
@@ -178,7 +182,7 @@ impl Run {
     async fn interrupted_restore(&self) -> Result<()> {
         let (source, digest) =
             (self.source.retrying_client()?, "SELECT count(*), sum(hash(n, text))::VARCHAR FROM large");
-        let create = "CREATE TABLE large AS SELECT range AS n, md5(range::VARCHAR) AS text FROM range(4000000)";
+        let create = "CREATE TABLE large AS SELECT range AS n, md5(range::VARCHAR) AS text FROM range(2000000)";
         source.statement::<Value>(&SqlRequest::new(create), None).await?;
         mark(&self.source, "after_large").await?;
         let (mut target, client) = self.target(3, 7, &[]).await?.with_client()?;

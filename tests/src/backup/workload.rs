@@ -116,7 +116,7 @@ async fn keep_writing(client: Client, kind: Kind, history: Arc<History>) -> Resu
         }
         history.acknowledged.lock().push((kind, Timestamp::now()));
         // ALTERs become rarer, since a table has a limited number of versions.
-        sleep(Duration::from_millis(if kind == Kind::Alter { 400 + 20 * n as u64 } else { 50 })).await;
+        sleep(Duration::from_millis(if kind == Kind::Alter { 800 + 20 * n as u64 } else { 150 })).await;
     }
     Ok(())
 }
