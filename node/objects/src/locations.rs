@@ -82,7 +82,7 @@ impl Locations {
         let names: Vec<_> = self.entries.iter().map(|entry| entry.setting.name.as_str()).collect();
         let names = if names.is_empty() { "it has none".to_owned() } else { names.join(", ") };
         Err(Error::Denied(format!(
-            "the path is in none of the gateway's locations ({names}): an administrator adds one with --location NAME=URL"
+            "the path is in none of the gateway's locations ({names}): an admin adds one with --location NAME=URL"
         )))
     }
 }

@@ -1,4 +1,4 @@
-//! The gateways' settings and volumes for locations and the archive. Workers need none, so they do not restart for them.
+//! The gateways' settings and volumes for locations and the archive. Workers need none.
 
 use k8s_openapi::api::core::v1::{EnvVar, Volume, VolumeMount};
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
