@@ -26,7 +26,8 @@ const PARTITION: PartitionId = PartitionId(1);
 const PREFIX: &[u8] = b"\xffbo";
 const RECORDS: &[u8] = b"\xffbor";
 const LEASES: &[u8] = b"\xffbol";
-const LEASE_TIME: Duration = Duration::from_secs(10);
+/// A renewal is applied after the rows before it, of which a restore sends as many as the stores take.
+const LEASE_TIME: Duration = Duration::from_secs(30);
 /// How many operations are remembered.
 const MAX_RECORDS: usize = 100;
 /// How many run at the same time. Each holds some files in memory.
