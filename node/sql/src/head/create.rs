@@ -35,6 +35,11 @@ impl Parser<'_> {
         let Some(columns) = self.peek().filter(|token| token.is_symbol('(') && !has_only_names) else {
             return self.create_as(name, existing);
         };
+        // DuckDB checks the definition without the other tables, and would call the referenced one missing.
+        if let Some(token) = self.tokens.iter().find(|it| it.offset > columns.offset && it.is_word("REFERENCES")) {
+            let (what, advice) = ("a foreign key".to_owned(), "leave it out: joins do not need it");
+            return Err(HeadError::Refused { what, advice, offset: token.offset });
+        }
         let (columns_from, columns_to) = (columns.offset, self.skip_brackets()?);
         let columns = self.text.get(columns_from..columns_to).unwrap_or_default();
         let (placement, options) = self.table_clauses()?;
