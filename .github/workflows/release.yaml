@@ -165,7 +165,7 @@ jobs:
         sed -i "s|repository: raftduck\$|repository: $IMAGE|; s|https://example.com/.*/procedures.md|$procedures|" \
           charts/raftduck/values.yaml
         helm package charts/raftduck --destination files
-        cp crds/analyticsclusters.yaml files
+        cp crds/*.yaml files
         sed "s|image: raftduck:|image: $IMAGE:|" manifests/install.yaml >files/install.yaml
         helm template "files/raftduck-$VERSION.tgz" --set alerts.enabled=true >rendered
         for text in "image: $IMAGE:$VERSION" "runbook_url: \"$procedures#"; do grep -qF "$text" rendered; done

@@ -63,6 +63,7 @@ pub(super) const STEPS: &[Step] = &[
     step(Main, "privileged", "privileged", minutes(1, 1, 15)).after(&["test"]),
     step(Main, "clients", "clients", minutes(1, 2, 15)).after(&["test"]),
     step(Main, "drivers", "drivers --short", minutes(2, 4, 20)).after(&["test"]).unless(no_installers),
+    step(Main, "backup", "backup", minutes(2, 3, 20)).after(&["test"]).unless(no_installers),
     step(Main, "docs", "docs --check", minutes(1, 1, 10)).after(&["test"]),
     step(Main, "demo", "demo", minutes(1, 1, 10)).after(&["test"]),
     step(Main, "tutorial", "tutorial", minutes(1, 1, 10)).after(&["test"]),
@@ -103,7 +104,7 @@ fn no_cargo_deny() -> Option<&'static str> {
 
 fn no_installers() -> Option<&'static str> {
     let are_there = runs("micromamba", &["--version"]) && runs("mvn", &["--version"]);
-    reason_unless(are_there, "micromamba and Maven are needed, which install psql and the JDBC driver")
+    reason_unless(are_there, "micromamba and Maven are needed, which install MinIO, psql and the JDBC driver")
 }
 
 fn no_node() -> Option<&'static str> {
