@@ -97,7 +97,6 @@ async fn the_archive_follows_every_kind_of_change_and_copies_only_that() -> Resu
     let (backup, first) = check(&client, folder).await?;
 
     cluster.process(Role::Control(0))?.terminate()?;
-    until("the gateway's end", TIMEOUT, async || cluster.process(Role::Control(0)).ok()?.exit_status()).await?;
     cluster.restart().await?;
     let changes = "DELETE FROM t WHERE k % 10 = 3; INSERT OR REPLACE INTO t VALUES (1, 1, 'new'), (-1, 1, 'new');
         ALTER TABLE t RENAME s TO was_s; ALTER TABLE t ADD s DATE; UPDATE t SET s = '2020-01-01' WHERE k = 2";
