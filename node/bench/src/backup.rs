@@ -121,10 +121,9 @@ async fn measure(
         let processes = target.processes.iter().filter(|(name, _)| name.starts_with(role));
         processes.filter_map(|(_, pid)| usage::peak_bytes(*pid)).max().unwrap_or_default() >> 20
     });
+    let memory = format!("peak MiB: gateway {gateway}, worker {worker}");
     let rate = rows as f64 / seconds;
-    print_line!(
-        "  {name:<24} {seconds:>7.1} s {rate:>10.0} rows/s {cpu:>7.1} CPU s; peak MiB: gateway {gateway}, worker {worker}"
-    );
+    print_line!("  {name:<24} {seconds:>7.1} s {rate:>10.0} rows/s {cpu:>7.1} CPU s; {memory}");
     Ok(seconds)
 }
 
