@@ -1,4 +1,5 @@
 //! A cluster's backups and its restore, and the resource for a single backup.
+#![allow(clippy::duplicated_attributes, reason = "several printed columns have the same type")]
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::{CustomResource, KubeSchema};
