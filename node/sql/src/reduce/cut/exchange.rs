@@ -137,7 +137,7 @@ impl Splitter<'_, '_> {
             .collect();
         tables.sort_by_key(|(bytes, table)| (Reverse(*bytes), table.name.clone()));
         let Some(((largest_bytes, largest), others)) = tables.split_first() else { return Vec::new() };
-        let named = compared_columns(query);
+        let named = compared_columns(query, self.known.division.many_groups);
         let columns = |table: &Table| {
             let columns = table.columns.iter().enumerate();
             let columns = columns.filter(|(_, column)| {
@@ -182,8 +182,8 @@ impl Splitter<'_, '_> {
 }
 
 /// The names, in lower case, of the columns that a query compares with others, or that it selects or groups by as they
-/// are. Only an exchange by one of these can be of use.
-fn compared_columns(query: &Select) -> BTreeSet<String> {
+/// are. Only an exchange by one of these can be of use. `with_distinct` adds the arguments of DISTINCT aggregates.
+fn compared_columns(query: &Select, with_distinct: bool) -> BTreeSet<String> {
     let mut compared: Vec<&Expr> = Vec::new();
     for select in query.selects().chain([query]) {
         compared.extend(select.items.iter().chain(&select.group_by));
@@ -191,6 +191,9 @@ fn compared_columns(query: &Select) -> BTreeSet<String> {
     for expr in query.exprs() {
         match &expr.kind {
             ExprKind::Subquery(subquery) => compared.extend(&subquery.child),
+            ExprKind::Function(function) if with_distinct && function.call.distinct => {
+                compared.extend(function.call.values())
+            }
             ExprKind::Window(window) => compared.extend(&window.partitions),
             _ => compared.extend(expr.as_equality().into_iter().flatten()),
         }

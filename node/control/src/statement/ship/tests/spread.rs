@@ -37,7 +37,7 @@ fn inputs(cluster: &Cluster, sql: &str) -> String {
 #[test]
 fn stores_with_all_partitions_send_each_other_nothing_and_divide_large_build_sides() {
     let sql = "SELECT c, sum(t.k) AS s FROM t LEFT JOIN u ON t.a = u.k GROUP BY c ORDER BY c";
-    for (mib, expected) in [(1, "read all"), (80, "read all"), (500, "read a, read k")] {
+    for (mib, expected) in [(1, "read all"), (56, "read all"), (500, "read a, read k")] {
         assert_eq!(inputs(&cluster(Division { in_place: true, many_groups: false }, mib), sql), expected);
     }
 }
