@@ -56,7 +56,7 @@ pub(crate) enum Command {
     Demo(DemoOptions),
     /// Runs a whole cluster on this machine and keeps its data.
     Dev(DevOptions),
-    /// Runs a worker, which stores rows in one folder.
+    /// Runs a worker, which stores rows in one directory.
     Worker(WorkerOptions),
     /// Runs a gateway, which takes rows and SQL over HTTP.
     Control(ControlOptions),
@@ -68,7 +68,7 @@ pub(crate) enum Command {
     Ingest(IngestOptions),
     /// Writes a table or a query's result to a file.
     Export(ExportOptions),
-    /// Writes all tables to a folder, with a script that restores them.
+    /// Writes all tables to a directory, with a script that restores them.
     Dump(DumpOptions),
     /// Creates, lists, verifies and deletes backups in a bucket or a directory.
     Backup {
@@ -160,7 +160,7 @@ pub(crate) struct LocalOptions {
 
 #[derive(Args, Debug)]
 pub(crate) struct DemoOptions {
-    /// Ends after the tour; the exit code is 0 only if every answer was right.
+    /// Ends after the tour; the exit code is 0 only if every result was right.
     #[arg(long)]
     pub once: bool,
     #[command(flatten)]
@@ -169,7 +169,7 @@ pub(crate) struct DemoOptions {
 
 #[derive(Args, Debug)]
 pub(crate) struct DevOptions {
-    /// The folder that keeps the cluster [default: raftduck/dev in the user's data folder].
+    /// The directory that keeps the cluster [default: raftduck/dev in the user's data directory].
     #[arg(long, env = "RAFTDUCK_DATA", value_name = "DIR")]
     pub data: Option<PathBuf>,
     /// Runs every query again, for benchmarks: workers cache no results.

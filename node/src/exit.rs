@@ -123,7 +123,7 @@ pub(crate) fn advice(error: &anyhow::Error) -> &'static str {
     if error.downcast_ref::<AdminError>().and_then(AdminError::code) == Some(Code::Unauthorized) {
         return "\n  Name the file with the cluster token: --cluster-token-file or RAFTDUCK_CLUSTER_TOKEN_FILE.\
                 \n  On Kubernetes, the Secret NAME-credential of the cluster NAME has the token; for `raftduck dev`,\
-                \n  the file cluster-token in its --data folder.";
+                \n  the file cluster-token in its --data directory.";
     }
     match client_error(error) {
         // Some calls take no token at all, and their hint says what to do instead.

@@ -8,8 +8,8 @@ use raftduck_model::ident::quote;
 use crate::manifest::{File, Manifest, Segment};
 
 const USAGE: &str = "\
--- Creates a view for each table, and raftduck.kv for the keys. In this folder, run: duckdb -init read.sql
--- From elsewhere, first name this folder: SET VARIABLE backup = 's3://bucket/path';
+-- Creates a view for each table, and raftduck.kv for the keys. In this directory, run: duckdb -init read.sql
+-- From elsewhere, first name this directory: SET VARIABLE backup = 's3://bucket/path';
 CREATE OR REPLACE MACRO backup_files(names) AS TABLE FROM read_parquet(
     [coalesce(getvariable('backup'), '.') || '/' || name FOR name IN names], hive_partitioning = false);
 ";

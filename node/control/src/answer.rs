@@ -69,17 +69,17 @@ pub enum ResultItem {
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum ResultError {
     /// The connection to the process that ran the query was lost. Another one may succeed.
-    #[error("the answer was cut off: {0}")]
+    #[error("the result was cut off: {0}")]
     Lost(String),
     /// The statement fails in the same way wherever it runs.
-    #[error("the answer was cut off: {0}")]
+    #[error("the result was cut off: {0}")]
     Statement(String),
     /// The statement exceeds its memory limit or another resource limit.
-    #[error("the answer was cut off: {0}")]
+    #[error("the result was cut off: {0}")]
     Resources(String),
-    #[error("the answer was cut off after {millis} ms")]
+    #[error("the result was cut off after {millis} ms")]
     Timeout { millis: u64 },
-    #[error("the answer was cut off: the query was cancelled")]
+    #[error("the result was cut off: the query was cancelled")]
     Cancelled,
 }
 

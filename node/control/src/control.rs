@@ -127,7 +127,7 @@ impl Control {
 /// Prepares the folder to which statements spill. Returns none if it would take memory, or cannot be used.
 fn spill_folder(SpillConfig { folder, bytes }: &SpillConfig, config: &ControlConfig) -> Option<SpillFolder> {
     if is_in_memory(folder) {
-        info!(folder = %folder.display(), "statements must fit into memory: files in this folder take memory too");
+        info!(folder = %folder.display(), "statements must fit into memory: files in this directory take memory too");
         return None;
     }
     let process_bytes = spill_limit(folder, *bytes) / query_processes(config.memory_bytes) as u64;

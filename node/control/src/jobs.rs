@@ -234,7 +234,7 @@ fn deadline_error(partition: PartitionId, call: &Call, failure: &AttemptFailure,
     if may_be_done {
         let may_add_twice = matches!(call, Call::Add { body: None, .. });
         let careful = "check whether the jobs exist before you add them again: the request had no Idempotency-Key";
-        return Problem::new(Code::OutcomeUnknown, why).hint(if may_add_twice { careful } else { "repeat it" });
+        return Problem::new(Code::OutcomeUnknown, why).hint(if may_add_twice { careful } else { "retry it" });
     }
     match failure {
         AttemptFailure::Refused(refused) if refused.code() != StoreCode::UnknownOutcome => Problem::busy(why),

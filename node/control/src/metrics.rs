@@ -23,11 +23,11 @@ const STARTED: Definition =
 const REQUESTS: Definition =
     define(Kind::Counter, "raftduck_http_requests_total", &["route", "method", "status"], "Requests answered.");
 const REQUEST_SECONDS: Definition =
-    define(Kind::Histogram, "raftduck_http_request_seconds", &["route"], "From a request's head to its answer's head.");
+    define(Kind::Histogram, "raftduck_http_request_seconds", &["route"], "From a request's head to its response's head.");
 const PROBLEMS: Definition =
     define(Kind::Counter, "raftduck_http_problems_total", &["code"], "Requests that ended in an error, by its code.");
 const IN_FLIGHT: Definition =
-    define(Kind::Gauge, "raftduck_http_requests_in_flight", NONE, "Requests without an answer yet.");
+    define(Kind::Gauge, "raftduck_http_requests_in_flight", NONE, "Requests without a response yet.");
 const BODIES: Definition =
     define(Kind::Gauge, "raftduck_http_body_bytes", NONE, "Bytes set aside for request bodies and their rows.");
 const POSTGRES_CONNECTIONS: Definition =
@@ -54,7 +54,7 @@ const STATEMENT_SECONDS: Definition = define(
     Kind::Histogram,
     "raftduck_statement_seconds",
     &["plan"],
-    "From a statement's arrival to its answer's first byte.",
+    "From a statement's arrival to its response's first byte.",
 );
 const ROUND_TRIPS: Definition = define(
     Kind::Histogram,

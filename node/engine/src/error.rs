@@ -45,7 +45,7 @@ pub enum QueryError {
     #[error("the store failed: {0}")]
     Store(String),
     /// The client stopped reading the result while other queries waited.
-    #[error("the answer was read too slowly while other queries waited: ask for less, or read it faster")]
+    #[error("the result was read too slowly while other queries waited: ask for less, or read it faster")]
     Unread,
 }
 

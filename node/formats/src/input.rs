@@ -239,7 +239,7 @@ impl Storage {
 fn no_copy(error: io::Error) -> IngestError {
     let folder = std::env::temp_dir();
     IngestError::File(format!(
-        "cannot keep a temporary copy of it in {}: {error}; set TMPDIR to another folder",
+        "cannot keep a temporary copy of it in {}: {error}; set TMPDIR to another directory",
         folder.display()
     ))
 }

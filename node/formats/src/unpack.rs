@@ -102,7 +102,7 @@ fn open(mut input: Input, options: &ReadOptions, storage: &mut Storage) -> Resul
 fn check_count(members: usize) -> Result<(), IngestError> {
     if members > MEMBERS {
         return Err(IngestError::File(format!(
-            "the archive has more than {MEMBERS} files: unpack it, and load the folder"
+            "the archive has more than {MEMBERS} files: unpack it, and load the directory"
         )));
     }
     Ok(())

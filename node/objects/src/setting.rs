@@ -127,7 +127,7 @@ impl BucketSetting {
             ("credentials", "machine") => self.credentials = Credentials::Machine,
             ("credentials", "none") => self.credentials = Credentials::Anonymous,
             ("credentials", _) if value.starts_with('/') => self.credentials = Credentials::Folder(value.into()),
-            ("credentials", _) => return invalid("credentials is env, machine, none or a folder's absolute path"),
+            ("credentials", _) => return invalid("credentials is env, machine, none or a directory's absolute path"),
             _ => {
                 let known = "access, credentials, endpoint, ca, region (S3) and account (Azure)";
                 return invalid(&format!("there is no option {key:?}, only {known}"));

@@ -39,7 +39,7 @@ pub struct EncodeError(#[source] ArrowError);
 pub enum PieceError {
     #[error(transparent)]
     Encode(#[from] EncodeError),
-    #[error("a row of the answer takes more than {} MiB", UNPACKED_BYTES >> 20)]
+    #[error("a row of the result takes more than {} MiB", UNPACKED_BYTES >> 20)]
     RowTooLong,
 }
 

@@ -56,7 +56,7 @@ pub(crate) async fn run(
         Err(_) => {
             let who = format!(
                 "some partitions' leaders for {wait:?}: do all stores run, at the addresses given? The cluster is \
-                 made: to wait longer, repeat the command"
+                 made: to wait longer, retry the command"
             );
             Err(AdminError::Silent(who).into())
         }

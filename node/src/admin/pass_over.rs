@@ -54,7 +54,7 @@ pub(crate) async fn run(options: PassOverOptions) -> anyhow::Result<()> {
     let request = PassOverRequest { number: number.to_owned() };
     for (address, report) in &stores {
         let done = client.pass_over(address, id, entry, &request).await;
-        done.with_context(|| format!("store {} did not pass over the entry: repeat the command", report.store))?;
+        done.with_context(|| format!("store {} did not pass over the entry: retry the command", report.store))?;
     }
     print_line!("done: the partition continues after entry {}", options.entry);
     Ok(())

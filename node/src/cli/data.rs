@@ -82,7 +82,7 @@ fn seconds() -> clap::builder::RangedU64ValueParser {
 
 #[derive(Args, Debug)]
 pub(crate) struct IngestOptions {
-    /// CSV, JSON, NDJSON, Parquet, Arrow or xlsx, plain or in gzip, zstd, zip or tar, or folders of them; `-` is standard input.
+    /// CSV, JSON, NDJSON, Parquet, Arrow or xlsx, plain or in gzip, zstd, zip or tar, or directories of them; `-` is standard input.
     #[arg(required = true, value_name = "FILE")]
     pub files: Vec<PathBuf>,
     /// The table.
@@ -144,7 +144,7 @@ pub(crate) struct ExportOptions {
 
 #[derive(Args, Debug)]
 pub(crate) struct DumpOptions {
-    /// A new or empty folder. It gets a Parquet file for each table, schema.sql and restore.sh.
+    /// A new or empty directory. It gets a Parquet file for each table, schema.sql and restore.sh.
     pub folder: PathBuf,
     /// Seconds that each table may take.
     #[arg(long, value_name = "SECONDS", default_value_t = limits::STATEMENT_TIME.as_secs(), value_parser = seconds())]

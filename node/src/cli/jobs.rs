@@ -212,7 +212,7 @@ pub(crate) struct StatementOptions {
     pub schedule: String,
     /// A statement that writes, or a query with --export. $since and $until in it are its last time and this one.
     pub sql: String,
-    /// The file for the query's rows in the gateways' folder for exports, such as flights/{until}.parquet.
+    /// The file for the query's rows in the gateways' directory for exports, such as flights/{until}.parquet.
     #[arg(long, value_name = "FILE")]
     pub export: Option<String>,
     #[command(flatten)]

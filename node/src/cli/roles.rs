@@ -53,7 +53,7 @@ fn memory(text: &str) -> anyhow::Result<ByteSize> {
 
 #[derive(Args, Debug)]
 pub(crate) struct WorkerOptions {
-    /// The folder for the worker's data. No other worker may use it.
+    /// The directory for the worker's data. No other worker may use it.
     #[arg(long, env = "RAFTDUCK_DATA", value_name = "DIR")]
     pub data: PathBuf,
     /// Where to listen for other workers, gateways and Prometheus.
@@ -104,7 +104,7 @@ pub(crate) struct WorkerOptions {
     /// How long these are remembered, such as 10m [default: as long as there is memory for them].
     #[arg(long, env = "RAFTDUCK_WATCH_HISTORY_AGE", value_name = "TIME", help_heading = "Resources")]
     pub watch_history_age: Option<Time>,
-    /// Memory for the cache of small answers, which are valid until a row of their tables changes; 0 for none.
+    /// Memory for the cache of small results, which are valid until a row of their tables changes; 0 for none.
     #[arg(
         long,
         env = "RAFTDUCK_ANSWER_CACHE",
@@ -165,7 +165,7 @@ pub(crate) struct ControlOptions {
     /// for all [default: none].
     #[arg(long, env = "RAFTDUCK_CORS_ORIGINS", value_delimiter = ',', value_parser = origin, value_name = "ORIGIN,…")]
     pub cors_origins: Vec<String>,
-    /// The folder for the rows that scheduled queries export; gateways share it [default: no exports].
+    /// The directory for the rows that scheduled queries export; gateways share it [default: no exports].
     #[arg(long, env = "RAFTDUCK_EXPORTS", value_name = "FOLDER")]
     pub exports: Option<PathBuf>,
     /// This process's name in responses.

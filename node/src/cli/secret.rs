@@ -25,7 +25,7 @@ pub(crate) struct ClusterToken {
         help_heading = "Security"
     )]
     pub cluster_token_file: Option<PathBuf>,
-    /// A folder with ca.crt, tls.crt and tls.key: connections to workers are then encrypted.
+    /// A directory with ca.crt, tls.crt and tls.key: connections to workers are then encrypted.
     #[arg(long, env = "RAFTDUCK_CLUSTER_TLS", value_name = "DIR", help_heading = "Security")]
     pub cluster_tls: Option<PathBuf>,
     /// Also allows connections without TLS, while a running cluster begins to use it.

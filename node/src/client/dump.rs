@@ -29,7 +29,7 @@ pub(crate) async fn run(DumpOptions { folder, timeout, .. }: DumpOptions, client
     let place = || format!("cannot write to {}", folder.display());
     fs::create_dir_all(&folder).with_context(place)?;
     let is_empty = fs::read_dir(&folder).with_context(place)?.next().is_none();
-    ensure!(is_empty, "{} is not empty: name a new folder", folder.display());
+    ensure!(is_empty, "{} is not empty: name a new directory", folder.display());
     let tables = client.tables().await?.tables;
     let mut script = SCRIPT_BEGIN.to_owned();
     for table in &tables {

@@ -65,7 +65,7 @@ async fn load(options: IngestOptions, client: Client) -> anyhow::Result<()> {
     let bar = progress(&files);
     if bar.length().is_some_and(|bytes| bytes > REPEATABLE_BYTES) {
         eprint_line!(
-            "these are more than 50 GB: if the load is interrupted after the first 50, do not repeat it, since rows could \
+            "these are more than 50 GB: if the load is interrupted after the first 50, do not retry it, since rows could \
              be written twice. Better load less with each command"
         );
     }

@@ -81,7 +81,7 @@ pub(crate) async fn run(command: KeyCommand, client: Client) -> anyhow::Result<(
 
 /// Deletes all keys with this prefix, many in each transaction.
 async fn delete_all(client: &Client, prefix: &str) -> anyhow::Result<()> {
-    let advice = "Some keys may be deleted: repeat the command to delete the rest.";
+    let advice = "Some keys may be deleted: retry the command to delete the rest.";
     let in_part = |error| exit::of_write(error, advice, true);
     let (mut after, mut deleted) = (Some(String::new()), 0);
     while let Some(from) = after.take() {
@@ -104,7 +104,7 @@ async fn delete_all(client: &Client, prefix: &str) -> anyhow::Result<()> {
 }
 
 fn not_changed(error: ClientError) -> anyhow::Error {
-    exit::of_write(error, "The change may have been made: read the key before you repeat the command.", false)
+    exit::of_write(error, "The change may have been made: read the key before you retry the command.", false)
 }
 
 impl From<When> for KeyIs {

@@ -47,16 +47,16 @@ impl DataFolder {
     /// If another process uses the folder, or if its cluster has more workers or another base port. The stores know
     /// each other by their addresses, and the rows of a removed worker would be missing.
     pub(crate) fn open(folder: &Path, workers: u16, base_port: u16) -> anyhow::Result<Self> {
-        std::fs::create_dir_all(folder).with_context(|| format!("cannot make the folder {}", folder.display()))?;
+        std::fs::create_dir_all(folder).with_context(|| format!("cannot make the directory {}", folder.display()))?;
         let folder = std::path::absolute(folder)?;
         let lock = OpenOptions::new().create(true).truncate(false).write(true).open(folder.join("lock"));
-        let lock = lock.with_context(|| format!("cannot write in the folder {}", folder.display()))?;
+        let lock = lock.with_context(|| format!("cannot write in the directory {}", folder.display()))?;
         match lock.try_lock() {
             Ok(()) => {}
             Err(TryLockError::WouldBlock) => {
                 bail!("{} is in use by another raftduck: stop it, or pass another --data", folder.display())
             }
-            Err(TryLockError::Error(error)) => return Err(error).context("cannot lock the data folder"),
+            Err(TryLockError::Error(error)) => return Err(error).context("cannot lock the data directory"),
         }
         let path = folder.join("cluster.json");
         let found = match std::fs::read(&path) {

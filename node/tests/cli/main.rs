@@ -102,7 +102,7 @@ fn ingest_errors(begin: &[u8], bytes: u64, temporary: &str) -> String {
 fn a_load_that_is_too_long_to_be_repeated_says_so() {
     for (bytes, is_long) in [(4, false), (50_000_000_001, true)] {
         let said = ingest_errors(b"n\n1\n", bytes, "/tmp");
-        assert_eq!(said.contains("do not repeat it"), is_long, "{said}");
+        assert_eq!(said.contains("do not retry it"), is_long, "{said}");
     }
 }
 

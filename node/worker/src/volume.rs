@@ -60,12 +60,12 @@ pub enum VolumeError {
     #[error("{action} {}", path.display())]
     Io { action: &'static str, path: PathBuf, source: io::Error },
     /// Another process has it open.
-    #[error("{} is in use by another worker: give each worker a folder of its own", .0.display())]
+    #[error("{} is in use by another worker: give each worker a directory of its own", .0.display())]
     InUse(PathBuf),
     /// A record cannot be read.
     #[error(
-        "{} is damaged ({reason}): put this file back, or set the folder aside and let the store join empty. Do \
-         not restore the whole folder from a backup: docs/operating/recovery.md says why",
+        "{} is damaged ({reason}): put this file back, or set the directory aside and let the store join empty. Do \
+         not restore the whole directory from a backup: docs/operating/recovery.md says why",
         path.display()
     )]
     Damaged { path: PathBuf, reason: String },
@@ -77,7 +77,7 @@ pub enum VolumeError {
         /// The level this build writes.
         known: u32,
     },
-    #[error("{} holds no store: name the folder that was a worker's --data", .0.display())]
+    #[error("{} holds no store: name the directory that was a worker's --data", .0.display())]
     NoStore(PathBuf),
     /// A manual recovery was begun and not finished.
     #[error("recovery {plan} of {} was begun and not finished: `raftduck recover --data {} --apply {plan}`", path.display(), path.display())]

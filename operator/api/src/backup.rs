@@ -12,7 +12,7 @@ use crate::schema::conditions;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Backup {
-    /// The name of one of spec.locations, or a folder in it, such as backups/flights.
+    /// The name of one of spec.locations, or a directory in it, such as backups/flights.
     pub location: String,
     /// Whether changes are archived all the time, so that the cluster can be restored to a point in time.
     #[serde(default = "continuous")]
@@ -36,7 +36,7 @@ pub struct Backup {
 /// The backup that a new cluster begins with.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Restore {
-    /// The name of one of spec.locations, or a folder in it.
+    /// The name of one of spec.locations, or a directory in it.
     pub location: String,
     /// The id of a backup or archive there. Needed if the location has those of several clusters.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -85,7 +85,7 @@ pub struct AnalyticsBackupSpec {
     /// The name of an AnalyticsCluster in the same namespace.
     #[schemars(length(min = 1, max = 40))]
     pub cluster: String,
-    /// The name of one of the cluster's spec.locations, or a folder in it. If absent, its spec.backup.location.
+    /// The name of one of the cluster's spec.locations, or a directory in it. If absent, its spec.backup.location.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 1024))]
     pub location: Option<String>,

@@ -21,7 +21,7 @@ pub struct Control {
     /// Leaves the number of gateways to an autoscaler of their Deployment. They only start with that of replicas.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub autoscaled: bool,
-    /// Processors and memory of each gateway.
+    /// CPUs and memory of each gateway.
     #[serde(default)]
     pub resources: Resources,
     /// DuckDB's memory in each gateway, such as 1Gi. If absent, a quarter of the memory limit.
@@ -149,7 +149,7 @@ pub struct Exports {
     /// A PersistentVolumeClaim of the cluster's namespace that all gateways can mount at once (ReadWriteMany).
     #[schemars(length(min = 1, max = 253))]
     pub claim_name: String,
-    /// The folder of the volume that the gateways use. If absent, all of it.
+    /// The directory of the volume that the gateways use. If absent, all of it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 1024))]
     pub sub_path: Option<String>,

@@ -4,7 +4,7 @@ use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// A folder in a bucket, or a volume.
+/// A directory in a bucket, or a volume.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 #[x_kube(
@@ -16,7 +16,7 @@ pub struct Location {
     /// The name by which backups and statements refer to it.
     #[schemars(length(max = 40), regex(pattern = "^[a-z]([-a-z0-9]*[a-z0-9])?$"))]
     pub name: String,
-    /// The bucket and folder: `s3://bucket/folder`, `gs://bucket/folder` or `az://container/folder`.
+    /// The bucket and directory: `s3://bucket/folder`, `gs://bucket/folder` or `az://container/folder`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 1024), regex(pattern = "^(s3|gs|az)://[^?@]+$"))]
     pub url: Option<String>,

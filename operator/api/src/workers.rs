@@ -20,7 +20,7 @@ pub struct Workers {
     pub replicas: i32,
     /// The volume of each worker.
     pub storage: Storage,
-    /// Processors and memory of each worker.
+    /// CPUs and memory of each worker.
     #[serde(default)]
     pub resources: Resources,
     /// Limits within each worker.
@@ -65,7 +65,7 @@ pub struct Settings {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(regex(pattern = BYTES))]
     pub memory: Option<String>,
-    /// Threads for queries. If absent, as many as the worker has processors.
+    /// Threads for queries. If absent, as many as the worker has CPUs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 1024))]
     pub threads: Option<i32>,

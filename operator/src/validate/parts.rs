@@ -108,7 +108,7 @@ fn exports(spec: &api::Exports) -> Result<api::Exports, InvalidResource> {
     ClaimName::new(&spec.claim_name).map_err(|source| InvalidResource::Name { field, source })?;
     let below = |path: &str| Path::new(path).components().all(|part| matches!(part, Component::Normal(_)));
     if let Some(found) = spec.sub_path.clone().filter(|path| path.is_empty() || !below(path)) {
-        let rule = "name a folder below the volume's top, such as exports/flights";
+        let rule = "name a directory below the volume's top, such as exports/flights";
         return Err(InvalidResource::Text { field: "spec.control.exports.subPath", found, rule });
     }
     Ok(spec.clone())

@@ -138,7 +138,7 @@ async fn an_archive_that_cannot_be_written_says_so_and_one_that_is_gone_begins_a
 
     let (data, away) = (folder.join(backup.id()).join("data"), parent.path().join("away"));
     fs::rename(&data, &away)?;
-    fs::write(&data, "no folder")?;
+    fs::write(&data, "no directory")?;
     execute(&client, "INSERT INTO t VALUES (2)").await?;
     let failing = status(&client, |now| now.error.as_ref().is_some_and(|it| it.contains(backup.id()))).await?;
     assert_eq!(failing.state, "failing");

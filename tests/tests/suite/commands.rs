@@ -92,7 +92,7 @@ fn play(transcript: &str, folder: &Path, environment: &Environment) -> Result<St
 /// A command's output on stdout and stderr, and its exit code if that is not 0.
 fn run(command: &str, folder: &Path, environment: &Environment) -> Result<String> {
     let binary = launch::binary()?;
-    let programs = binary.parent().context("the binary is in no folder")?.display().to_string();
+    let programs = binary.parent().context("the binary is in no directory")?.display().to_string();
     let output = Command::new("bash")
         .args(["-c", &format!("exec 2>&1; {command}")])
         .current_dir(folder)

@@ -63,7 +63,7 @@ async fn rows_go_through_files_only_where_a_token_may_put_them() -> Result<()> {
         ("admin", "COPY t FROM 'lake/*.tsv'", "no file matches"),
         ("admin", "COPY (SELECT k::INTEGER FROM t) TO 'lake/a.csv'", "Conversion"),
         ("admin", "COPY t TO 'lake/hive' (PARTITION_BY k)", "not empty"),
-        ("admin", "COPY t TO 'lake/backup/data/1.parquet'", "folder of a backup"),
+        ("admin", "COPY t TO 'lake/backup/data/1.parquet'", "directory of a backup"),
         ("admin", "COPY t TO 'vault/1.parquet'", "only for backups"),
         ("admin", "COPY t FROM 'lake/../tokens'", ".."),
         ("admin", &format!("COPY t FROM '{}'", tokens.display()), "none of the gateway's locations"),

@@ -42,7 +42,7 @@ async fn a_cluster_begins_to_use_tls_while_it_serves() -> Result<()> {
     for (optional, without_tls) in [("true", "served"), ("false", "this worker requires TLS")] {
         for role in cluster.roles() {
             let process = cluster.process(role)?;
-            process.set_variable("RAFTDUCK_CLUSTER_TLS", ours.to_str().context("a folder's name")?);
+            process.set_variable("RAFTDUCK_CLUSTER_TLS", ours.to_str().context("a directory's name")?);
             process.set_variable("RAFTDUCK_CLUSTER_TLS_OPTIONAL", optional);
             process.terminate()?;
             process.restart()?;

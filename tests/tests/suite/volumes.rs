@@ -183,7 +183,7 @@ async fn check_volume_of(level: u32) {
 }
 
 #[tokio::test]
-#[ignore = "writes the fixture: run it by name when a release raises the level, and commit the folder for ever"]
+#[ignore = "writes the fixture: run it by name when a release raises the level, and commit the directory for ever"]
 async fn a_volume_of_this_level_is_written() {
     let folder = tempfile::tempdir().unwrap();
     let data = folder.path().join("volume");

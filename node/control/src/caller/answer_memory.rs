@@ -43,7 +43,7 @@ impl LeavingAnswers {
     /// the memory anyway. Several answers for one token may use three quarters of it, so that some is left for others.
     pub fn reserve(&self, caller: Caller, bytes: usize) -> Result<Reserved, Problem> {
         let (permits, each) = (permits(bytes, self.total), self.total / 4 * 3);
-        let busy = || Problem::busy("clients are taking too many long answers");
+        let busy = || Problem::busy("clients are taking too many long results");
         let own = match caller {
             Caller::Anonymous => None,
             caller => Some(self.callers.try_take(caller, each as usize, permits.min(each)).ok_or_else(busy)?),

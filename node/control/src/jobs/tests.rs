@@ -155,7 +155,7 @@ async fn only_what_changes_something_has_an_unknown_outcome() {
     let control = control(Fake { calls: watch::Sender::new(0), answer: |_| None }).await;
     for (wanted, code, hint) in [
         (Call::Look, Code::NoLeader, "this attempt did nothing"),
-        (Call::Cancel(JobId(1)), Code::OutcomeUnknown, "repeat it"),
+        (Call::Cancel(JobId(1)), Code::OutcomeUnknown, "retry it"),
         (Call::Add { request: JobId(1), body: None, jobs: Vec::new() }, Code::OutcomeUnknown, "check whether"),
     ] {
         let problem = call(&control, to_emails(wanted), Instant::now()).await.err().unwrap();

@@ -88,7 +88,7 @@ impl From<ChangeError> for Problem {
             ChangeError::Untried(_) => Self::busy(detail),
             ChangeError::Unsettled(partitions) => Self::new(Code::OutcomeUnknown, detail)
                 .partitions(&[], partitions)
-                .hint("do not repeat it: it applies everywhere as soon as they have leaders"),
+                .hint("do not retry it: it applies everywhere as soon as they have leaders"),
             ChangeError::Encode(error) => Self::internal(&error),
         }
     }

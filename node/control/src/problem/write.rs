@@ -27,7 +27,7 @@ impl From<WriteError> for Problem {
             WriteError::SplitDifferently | WriteError::Altered => Self::new(Code::KeyReused, error.to_string())
                 .hint("nothing more was written: check which of its rows exist before you send them under a new key"),
             WriteError::Unfinished => Self::new(Code::OutcomeUnknown, error.to_string()).hint(
-                "check what was done, and send the rest under a new key; if that attempt is still running, repeat it",
+                "check what was done, and send the rest under a new key; if that attempt is still running, retry it",
             ),
             WriteError::Interrupted { ref key, .. } => {
                 Self::new(Code::PartlyWritten, error.to_string()).repeat_under(key.clone())
@@ -126,7 +126,7 @@ fn refused(error: &AppendError, partition: PartitionId, reason: &PermanentFailur
 
 fn key_reused(detail: &str) -> Problem {
     Problem::new(Code::KeyReused, detail)
-        .hint("nothing was written: repeat the first body under this key, or take a new key for new rows")
+        .hint("nothing was written: retry the first body under this key, or take a new key for new rows")
 }
 
 /// The error of a write of which nothing was written before the deadline.

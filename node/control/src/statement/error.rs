@@ -271,7 +271,7 @@ impl From<NoFreeProcess> for StatementError {
 impl From<ScratchError> for StatementError {
     fn from(error: ScratchError) -> Self {
         let too_large = |detail: String| {
-            let advice = "do less in one statement, or repeat it in a minute if the server was busy";
+            let advice = "do less in one statement, or retry it in a minute if the server was busy";
             Self::TooLarge { detail: format!("{detail}: {advice}"), offset: None }
         };
         match error.0 {

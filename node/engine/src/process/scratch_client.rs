@@ -158,7 +158,7 @@ impl ScratchProcess {
             Err(error) => {
                 tracing::info!(%error, "a statement ended the process that read it");
                 Err(ScratchError(Fault::Memory(format!(
-                    "reading and planning it takes more than {} s of a processor, {} s in all or {} MiB",
+                    "reading and planning it takes more than {} s of CPU time, {} s in all or {} MiB",
                     CPU_TIME_LIMIT.as_secs(),
                     TIME_LIMIT.as_secs(),
                     self.memory_bytes >> 20

@@ -47,7 +47,7 @@ pub enum OpenError {
     #[error("another process has {0} open: end it first")]
     InUse(PathBuf),
     /// DuckDB would misread the folder's name.
-    #[error("{0} has a '?' in its path, behind which DuckDB reads options: give the store another folder")]
+    #[error("{0} has a '?' in its path, behind which DuckDB reads options: give the store another directory")]
     Name(PathBuf),
     /// DuckDB refused the file or the options.
     #[error("the store's file cannot be opened")]

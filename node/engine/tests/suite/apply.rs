@@ -277,7 +277,7 @@ async fn a_log_of_another_program_beside_the_file_is_refused() {
 
     let question = folder.path().join("who?");
     let error = Store::open(&question.join("rows"), options(&question)).err().unwrap();
-    assert!(error.to_string().contains("another folder"), "{error}");
+    assert!(error.to_string().contains("another directory"), "{error}");
     drop(open(folder.path()));
 }
 

@@ -76,7 +76,7 @@ pub(crate) fn stated_types(body: &[u8]) -> Vec<(String, ColumnType)> {
 impl QueryResult<'_> {
     pub(crate) fn read(&self, sink: &mut impl RowSink) -> Result<(), IngestError> {
         if self.columns.len() > limits::COLUMNS {
-            let reason = format!("the answer has more than {} columns", limits::COLUMNS);
+            let reason = format!("the result has more than {} columns", limits::COLUMNS);
             return Err(IngestError::Syntax { row: 0, reason });
         }
         let names = distinct(self.columns.iter().map(|column| column.name.as_ref()));

@@ -41,7 +41,7 @@ pub(super) async fn submit(
             // A retry writes nothing, and gets the first answer.
             Some(known) if known.index.is_some() => return Ok(leadership.submit(write)),
             Some(_) => {
-                return Err(refuse(Code::UnknownOutcome, "the rows are on their way: repeat them with the same key"));
+                return Err(refuse(Code::UnknownOutcome, "the rows are on their way: retry them with the same key"));
             }
             None if if_current && newest.is_revised_since(write.table.version) => {
                 return Err(refuse(Code::Outdated, "the table was altered"));

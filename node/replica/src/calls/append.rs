@@ -165,7 +165,7 @@ async fn write(
         WriteOutcome::Overtaken => Err(refuse(Code::Overtaken, "some of the rows were changed meanwhile, so none is")),
         WriteOutcome::NotProposed => Err(not_leader(local)),
         WriteOutcome::Unknown => {
-            Err(refuse(Code::UnknownOutcome, "no quorum answered in time: repeat it with the same key"))
+            Err(refuse(Code::UnknownOutcome, "no quorum answered in time: retry it with the same key"))
         }
     }
 }
@@ -212,7 +212,7 @@ async fn remembered(leadership: &Leadership, local: &LocalReplica, part: &RowsPa
             Ok(Written { log_index: index, duplicate: true, ..Written::default() })
         }
         Some(KnownKey { index: None, .. }) => {
-            Err(refuse(Code::UnknownOutcome, "the rows are on their way: repeat them with the same key"))
+            Err(refuse(Code::UnknownOutcome, "the rows are on their way: retry them with the same key"))
         }
     }
 }

@@ -117,7 +117,7 @@ impl Query {
         // In a JSON object, the last of two columns with the same name would win.
         let (tags, aggregates) = self.columns.split_at(before);
         match aggregates.iter().find(|(_, name)| tags.iter().any(|(_, tag)| tag == name)) {
-            Some((_, name)) => Err(bad(format!("the tag {name:?} is called like an aggregate of the answer"))
+            Some((_, name)) => Err(bad(format!("the tag {name:?} is called like an aggregate of the result"))
                 .hint("ask for other aggregates, or by SQL")),
             None => Ok(()),
         }
@@ -132,7 +132,7 @@ impl Query {
         if self.columns.iter().any(|(_, known)| known == name) {
             Ok(format!("{}{direction}", ident::quote(name)))
         } else {
-            Err(bad(format!("order_by names {name:?}, which is not a column of the answer")))
+            Err(bad(format!("order_by names {name:?}, which is not a column of the result")))
         }
     }
 

@@ -169,7 +169,7 @@ pub(super) fn about_aggregate() -> Operation {
         .query("agg", "string", "avg, sum, min, max, count, median, stddev, p95, separated by commas")
         .query("group_by", "string", "Tags, separated by commas")
         .query("tags", "string", "`name:value`, all of which have to match, separated by commas")
-        .query("order_by", "string", "A column of the answer, followed by `:desc` for descending order")
+        .query("order_by", "string", "A column of the result, followed by `:desc` for descending order")
         .query("limit", "integer", "The most groups to return; without it, more than 100000 are refused")
         .answers::<Groups>("One object per group")
         .reads()

@@ -30,7 +30,7 @@ impl Rows {
     /// itself asks for one more row.
     pub fn up_to(self, most: u64) -> Result<Self, Problem> {
         if self.rows.len() as u64 > most {
-            return Err(too_large(format!("the answer would have more than {most} values or groups")));
+            return Err(too_large(format!("the result would have more than {most} values or groups")));
         }
         Ok(self)
     }
@@ -81,13 +81,13 @@ pub async fn run_query(
             ResultItem::End { .. } => return Ok(Rows { names, rows, coverage: answer.coverage, _room: Some(room) }),
         }
     }
-    Err(Problem::new(Code::PartitionsMissing, "the answer was cut off"))
+    Err(Problem::new(Code::PartitionsMissing, "the result was cut off"))
 }
 
 fn refused(no_room: ReserveError) -> Problem {
     match no_room {
         ReserveError::Busy => Problem::busy("too many answers are being made"),
-        ReserveError::TooLarge => too_large("the answer takes more memory than is available"),
+        ReserveError::TooLarge => too_large("the result takes more memory than is available"),
     }
 }
 

@@ -5,7 +5,7 @@ use super::{Explain, HeadError, ParsedStatement};
 
 /// First words of unsupported statements, with advice on what to do instead.
 const REFUSED: &[(&str, &str)] = &[
-    ("EXPORT IMPORT", "`raftduck dump` writes all tables to a folder, with a script that restores them"),
+    ("EXPORT IMPORT", "`raftduck dump` writes all tables to a directory, with a script that restores them"),
     ("ATTACH DETACH USE", "all tables are in one catalog"),
     ("PRAGMA SET RESET", "settings belong to the cluster's configuration"),
     ("BEGIN START COMMIT ROLLBACK ABORT END", "every statement is a transaction of its own"),

@@ -101,7 +101,7 @@ pub fn explain(plan: &Plan) -> Vec<PlanLine> {
         }
     };
     if !missing.is_empty() {
-        lines.push(format!("  missing partitions {}: the answer is partial", numbers(missing)).into());
+        lines.push(format!("  missing partitions {}: the result is partial", numbers(missing)).into());
     }
     lines
 }

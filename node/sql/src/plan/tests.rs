@@ -97,7 +97,7 @@ fn unbounded_functions_run_in_a_process() {
 #[test]
 fn partitions_without_a_store_are_reported_missing() {
     let lines = planned("SELECT count(*) FROM t", &[holding(1, 1..=10)]);
-    assert_eq!(lines.last().unwrap(), "  missing partitions 11,12: the answer is partial");
+    assert_eq!(lines.last().unwrap(), "  missing partitions 11,12: the result is partial");
     let meta = catalog();
     let facts = check(&tree("SELECT count(*) FROM t"), &meta).unwrap();
     assert_eq!(plan(&facts, &meta, &[]), Err(PlanError::Unavailable));

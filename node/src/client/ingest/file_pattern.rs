@@ -56,7 +56,7 @@ fn add(path: PathBuf, files: &mut Vec<PathBuf>) -> anyhow::Result<()> {
         .iter()
         .filter(|file| !file.ends_with("_SUCCESS"))
         .for_each(|file| eprint_line!("{file:?} is not loaded, unless you name it"));
-    ensure!(!data.is_empty(), "the folder {} has no file to load", path.display());
+    ensure!(!data.is_empty(), "the directory {} has no file to load", path.display());
     files.extend(data);
     Ok(())
 }
@@ -105,7 +105,7 @@ fn below(folder: PathBuf, pattern: &Path) -> anyhow::Result<Vec<PathBuf>> {
 /// The entries of a folder with matching names. Empty if there is no such folder.
 fn matching_entries(folder: &Path, names: &Pattern) -> anyhow::Result<Vec<PathBuf>> {
     let place = if folder.as_os_str().is_empty() { Path::new(".") } else { folder };
-    let cannot = || format!("cannot read the folder {}", place.display());
+    let cannot = || format!("cannot read the directory {}", place.display());
     let entries = match fs::read_dir(place) {
         Err(error) if is_absent(&error) => return Ok(Vec::new()),
         // Many volumes have a `lost+found`.

@@ -19,9 +19,9 @@ impl Repetition {
         let is_safe = load.is_some() || pipes == 0;
         let load = load.or_else(|| (pipes > 0 && pipes == files.len()).then(|| Uuid::new_v4().to_string()));
         let advice = match &load {
-            _ if is_safe => "repeat the command: no row is written twice".to_owned(),
-            Some(name) => format!("repeat it only with `--load {name}`: otherwise, rows are written twice"),
-            None => "repeat it without the pipes, whose rows would be written twice".to_owned(),
+            _ if is_safe => "retry the command: no row is written twice".to_owned(),
+            Some(name) => format!("retry it only with `--load {name}`: otherwise, rows are written twice"),
+            None => "retry it without the pipes, whose rows would be written twice".to_owned(),
         };
         (load, Self { advice, is_safe })
     }

@@ -76,7 +76,7 @@ pub(crate) async fn set_aside_if_retired(volume: &mut Volume, config: &WorkerCon
         tracing::warn!(
             %cluster, %other,
             "--join names a store of another cluster, and this volume stays with its own: for the worker to join the \
-             other one, give it an empty folder"
+             other one, give it an empty directory"
         );
     }
     // The recovered cluster's partition map does not name the replicas on this volume, so they would be deleted. But
@@ -85,7 +85,7 @@ pub(crate) async fn set_aside_if_retired(volume: &mut Volume, config: &WorkerCon
         !has_missed_recovery,
         "the cluster was recovered by hand, but the plan was not applied to store {store}: end all workers, and \
          apply it here too (docs/operating/recovery.md). If this volume comes from a backup, give the worker an \
-         empty folder"
+         empty directory"
     );
     // This process does not listen yet, so an answer comes from another one. Two processes with one store id would vote
     // twice, and acknowledged rows would be lost.
@@ -93,7 +93,7 @@ pub(crate) async fn set_aside_if_retired(volume: &mut Volume, config: &WorkerCon
     anyhow::ensure!(
         !probe_stores(&own_addresses, &config.credential).await.contains(&StoreProbe::Running),
         "another worker runs as store {store}, and this volume is a copy of its: end that worker, or give this one an \
-         empty folder"
+         empty directory"
     );
     Ok(cluster_addresses)
 }
@@ -124,7 +124,7 @@ pub(crate) async fn join(worker: Arc<Worker>, cluster_addresses: Vec<String>) ->
             };
             anyhow::ensure!(
                 !answer.retired,
-                "the cluster has retired store {store}: give the worker an empty folder, and it joins as another"
+                "the cluster has retired store {store}: give the worker an empty directory, and it joins as another"
             );
             let membership: Membership =
                 serde_json::from_slice(&answer.membership).context("a store sent a membership that cannot be read")?;
@@ -134,7 +134,7 @@ pub(crate) async fn join(worker: Arc<Worker>, cluster_addresses: Vec<String>) ->
             anyhow::ensure!(
                 !is_member || worker.cluster().is_some(),
                 "the cluster has store {store} already, and this volume has none of its data: give the worker an \
-                 empty folder, and it joins as another"
+                 empty directory, and it joins as another"
             );
             tracing::info!(cluster = %membership.cluster, "joined the cluster");
             worker.join(membership).await?;

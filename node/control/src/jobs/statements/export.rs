@@ -26,7 +26,7 @@ pub(super) struct File {
 pub(crate) fn export_format(name: &str) -> Result<ResultFormat, Problem> {
     let path = Path::new(name);
     if name.is_empty() || !path.components().all(|part| matches!(part, Component::Normal(_))) {
-        let detail = "a file below the gateway's folder for exports is named, such as flights/{until}.parquet";
+        let detail = "a file below the gateway's directory for exports is named, such as flights/{until}.parquet";
         return Err(Problem::new(Code::BadRequest, format!("export {name:?}: {detail}")));
     }
     let extension = path.extension().and_then(|extension| extension.to_str()).unwrap_or_default();
@@ -74,7 +74,7 @@ impl File {
         let format = export_format(&name)?;
         // Another gateway may have such a folder, so the job can be tried again.
         let folder = folder.ok_or_else(|| {
-            Problem::new(Code::Busy, "this gateway has no folder for exports")
+            Problem::new(Code::Busy, "this gateway has no directory for exports")
                 .hint("start it with --exports FOLDER, on Kubernetes by spec.control.exports")
         })?;
         let path = folder.join(&name);

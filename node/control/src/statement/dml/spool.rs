@@ -72,5 +72,5 @@ impl Spooled {
 }
 
 fn unusable(error: io::Error) -> StatementError {
-    StatementError::Resources(format!("this gateway cannot keep the rows in its spill folder: {error}"))
+    StatementError::Resources(format!("this gateway cannot keep the rows in its spill directory: {error}"))
 }

@@ -79,9 +79,9 @@ fn table(
     // The time after the last store's answer belongs to the rest of the statement.
     let sent = traced.iter().map(|(.., to)| *to).max().unwrap_or_default();
     let text = if matches!(plan, Plan::Local { .. } | Plan::PerStore { .. }) {
-        "the answer is sent"
+        "the result is sent"
     } else {
-        "the rest runs, the answer is sent"
+        "the rest runs, the result is sent"
     };
     lines.push(Row { text: text.to_owned(), counted: [Some(rows), None, None], from_to: Some((sent, took)) });
 

@@ -211,7 +211,7 @@ impl Operation {
     /// Adds the idempotency key.
     pub fn repeatable(self) -> Self {
         let key = json!({"type": "string", "minLength": 1, "maxLength": 255, "pattern": "^[!-~]([ -~]*[!-~])?$"});
-        self.optional("header", IDEMPOTENCY_KEY, key, "Identifies the write, so that a repetition writes nothing more")
+        self.optional("header", IDEMPOTENCY_KEY, key, "Identifies the write, so that a retry writes nothing more")
     }
 
     /// The operation as JSON. `plain` selects the errors of the plain endpoints.

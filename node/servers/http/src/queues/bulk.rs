@@ -23,7 +23,7 @@ use crate::unsent::ExemptFromLimit;
 
 /// How many jobs of a request are completed at the same time. They share batches and proposals.
 const COMPLETED_AT_ONCE: usize = 128;
-const INCOMPLETE: &str = "some of the jobs may be completed: repeat the request, which completes none twice";
+const INCOMPLETE: &str = "some of the jobs may be completed: retry the request, which completes none twice";
 
 /// Completes leased jobs, each by a call of its own. So stores of the release before can answer, and if there is no
 /// room for all results, only some are dropped.

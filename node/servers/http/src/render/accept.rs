@@ -4,7 +4,7 @@ use raftduck_formats::render::ResultFormat;
 
 /// The client accepts none of our formats.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-#[error("no answer in {0}: there are {known}", known = ResultFormat::ALL.map(ResultFormat::media_type).join(", "))]
+#[error("no response in {0}: there are {known}", known = ResultFormat::ALL.map(ResultFormat::media_type).join(", "))]
 pub(crate) struct NotAcceptable(pub String);
 
 /// The format that an `Accept` header prefers. JSON if the header is empty.

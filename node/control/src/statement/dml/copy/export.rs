@@ -187,14 +187,14 @@ impl Export<'_> {
         for folder in ends.filter_map(|end| path.get(..end)) {
             match location.child(folder)?.size(BACKUP_SCRIPT).await {
                 Ok(_) => {
-                    return Err(failed(Problem::new(Code::Forbidden, format!("{folder:?} is the folder of a backup"))));
+                    return Err(failed(Problem::new(Code::Forbidden, format!("{folder:?} is the directory of a backup"))));
                 }
                 Err(Error::NotFound(_)) => {}
                 Err(error) => return Err(error.into()),
             }
         }
         if is_folder && !options.appends && !options.overwrites && location.list(path).try_next().await?.is_some() {
-            let detail = format!("the folder {path:?} is not empty: set APPEND or OVERWRITE_OR_IGNORE");
+            let detail = format!("the directory {path:?} is not empty: set APPEND or OVERWRITE_OR_IGNORE");
             return Err(StatementError::Request(detail));
         }
         Ok(())
@@ -204,7 +204,7 @@ impl Export<'_> {
     fn folder_at(&self, rows: &RecordBatch, start: usize) -> Result<(String, usize), StatementError> {
         fn text(column: &ArrayRef, row: usize) -> Result<Option<&str>, StatementError> {
             let texts =
-                column.as_string_opt::<i32>().ok_or_else(|| StatementError::Internal("a folder is no text".into()))?;
+                column.as_string_opt::<i32>().ok_or_else(|| StatementError::Internal("a directory is no text".into()))?;
             Ok(texts.is_valid(row).then(|| texts.value(row)))
         }
         let (mut folder, mut end) = (String::new(), rows.num_rows());
@@ -212,7 +212,7 @@ impl Export<'_> {
             let value = text(column, start)?;
             if value == Some("") && !self.options.writes_partition_columns {
                 let detail =
-                    format!("{name:?} has empty text, which as a folder is read as NULL: set WRITE_PARTITION_COLUMNS");
+                    format!("{name:?} has empty text, which as a directory is read as NULL: set WRITE_PARTITION_COLUMNS");
                 return Err(StatementError::Request(detail));
             }
             folder += &hive_folder(name, value);

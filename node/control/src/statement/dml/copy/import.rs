@@ -166,5 +166,5 @@ impl Import<'_> {
 }
 
 fn no_room(reason: impl Display) -> StatementError {
-    StatementError::Resources(format!("this gateway cannot keep the file in its spill folder: {reason}"))
+    StatementError::Resources(format!("this gateway cannot keep the file in its spill directory: {reason}"))
 }
