@@ -22,8 +22,12 @@ const STARTED: Definition =
     define(Kind::Gauge, "process_start_time_seconds", NONE, "When the gateway started, in seconds since 1970.");
 const REQUESTS: Definition =
     define(Kind::Counter, "raftduck_http_requests_total", &["route", "method", "status"], "Requests answered.");
-const REQUEST_SECONDS: Definition =
-    define(Kind::Histogram, "raftduck_http_request_seconds", &["route"], "From a request's head to its response's head.");
+const REQUEST_SECONDS: Definition = define(
+    Kind::Histogram,
+    "raftduck_http_request_seconds",
+    &["route"],
+    "From a request's head to its response's head.",
+);
 const PROBLEMS: Definition =
     define(Kind::Counter, "raftduck_http_problems_total", &["code"], "Requests that ended in an error, by its code.");
 const IN_FLIGHT: Definition =

@@ -190,7 +190,8 @@ impl Detected {
                 continue;
             }
             if request.table.is_some_and(|table| table.column(name).is_none()) {
-                self.notes.push(format!("the directories name a column {name:?}, which the table lacks: it is not loaded"));
+                self.notes
+                    .push(format!("the directories name a column {name:?}, which the table lacks: it is not loaded"));
             } else {
                 self.notes.push(format!("the column {name:?} comes from the names of the directories"));
                 self.options.set.push(Pair { name: name.to_owned(), value });

@@ -23,6 +23,7 @@ mod reply;
 mod row_ids;
 pub mod table;
 pub mod table_lock;
+pub mod table_options;
 mod units;
 
 pub use column::ColumnType;

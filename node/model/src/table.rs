@@ -12,12 +12,10 @@ use crate::name::{QualifiedName, SchemaName};
 mod codec;
 mod conversion;
 mod history;
-mod options;
 mod widening;
 
 pub use conversion::Projection;
 pub use history::{ColumnChange, Conversion, History, PendingChange};
-pub use options::{EVOLVE_OPTION, OPTION_NAMES, OptionChanges, Retention};
 
 /// One version of a table's definition. Its name, options and comments change without a new version.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]

@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use raftduck_model::catalog::ObjectName;
 use raftduck_model::limits::STATEMENT_BYTES;
-use raftduck_model::table::OptionChanges;
+use raftduck_model::table_options::OptionChanges;
 
 use crate::token::{Kind, Token, tokens};
 

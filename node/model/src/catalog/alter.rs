@@ -8,7 +8,8 @@ use crate::column::ColumnType;
 use crate::ids::{SchemaVersion, TableId};
 use crate::limits;
 use crate::reply::MetaError;
-use crate::table::{Column, ColumnChange, Conversion, OptionChanges, PendingChange, Table};
+use crate::table::{Column, ColumnChange, Conversion, PendingChange, Table};
+use crate::table_options::OptionChanges;
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]

@@ -2,7 +2,7 @@
 
 use raftduck_model::catalog::ObjectName;
 use raftduck_model::ident::quote;
-use raftduck_model::table::OptionChanges;
+use raftduck_model::table_options::OptionChanges;
 
 use super::parser::Parser;
 use super::{CreateTable, Existing, HeadError, ParsedStatement, Placement};

@@ -1,6 +1,6 @@
 //! Parses the options of a table.
 
-use raftduck_model::table::{OPTION_NAMES, OptionChanges};
+use raftduck_model::table_options::{OPTION_NAMES, OptionChanges};
 
 use super::HeadError;
 use super::parser::Parser;

@@ -9,7 +9,7 @@ use std::collections::HashMap;
 use jiff::Timestamp;
 use raftduck_control::upload::SENDER_TABLES;
 use raftduck_control::{Code, Problem, Session};
-use raftduck_model::table::EVOLVE_OPTION;
+use raftduck_model::table_options::EVOLVE_OPTION;
 use raftduck_model::{Column, ColumnType, Table, limits};
 
 use super::line::{Line, TIME_COLUMN, lines};

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use raftduck_model::ident::quote;
-use raftduck_model::table::Retention;
+use raftduck_model::table_options::Retention;
 use raftduck_model::{TableId, limits};
 use raftduck_sql::head::ParsedStatement;
 use tokio::time::{Instant, sleep};

@@ -187,7 +187,10 @@ impl Export<'_> {
         for folder in ends.filter_map(|end| path.get(..end)) {
             match location.child(folder)?.size(BACKUP_SCRIPT).await {
                 Ok(_) => {
-                    return Err(failed(Problem::new(Code::Forbidden, format!("{folder:?} is the directory of a backup"))));
+                    return Err(failed(Problem::new(
+                        Code::Forbidden,
+                        format!("{folder:?} is the directory of a backup"),
+                    )));
                 }
                 Err(Error::NotFound(_)) => {}
                 Err(error) => return Err(error.into()),
@@ -203,16 +206,18 @@ impl Export<'_> {
     /// The folder of a row, and how many rows from there on share it.
     fn folder_at(&self, rows: &RecordBatch, start: usize) -> Result<(String, usize), StatementError> {
         fn text(column: &ArrayRef, row: usize) -> Result<Option<&str>, StatementError> {
-            let texts =
-                column.as_string_opt::<i32>().ok_or_else(|| StatementError::Internal("a directory is no text".into()))?;
+            let texts = column
+                .as_string_opt::<i32>()
+                .ok_or_else(|| StatementError::Internal("a directory is no text".into()))?;
             Ok(texts.is_valid(row).then(|| texts.value(row)))
         }
         let (mut folder, mut end) = (String::new(), rows.num_rows());
         for (name, column) in self.options.partition_by.iter().zip(rows.columns()) {
             let value = text(column, start)?;
             if value == Some("") && !self.options.writes_partition_columns {
-                let detail =
-                    format!("{name:?} has empty text, which as a directory is read as NULL: set WRITE_PARTITION_COLUMNS");
+                let detail = format!(
+                    "{name:?} has empty text, which as a directory is read as NULL: set WRITE_PARTITION_COLUMNS"
+                );
                 return Err(StatementError::Request(detail));
             }
             folder += &hive_folder(name, value);

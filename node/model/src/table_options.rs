@@ -4,11 +4,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::{Column, Table};
 use crate::column::ColumnType;
 use crate::ident::quote;
 use crate::ids::ColumnId;
 use crate::reply::MetaError;
+use crate::table::{Column, Table};
 
 const SORT_KEY: &str = "sort_key";
 const RETENTION: &str = "retention";
