@@ -121,8 +121,8 @@ spec:
                     minimum: 1
                     type: integer
                   location:
-                    description: The name of one of spec.locations, or a folder in
-                      it, such as backups/flights.
+                    description: The name of one of spec.locations, or a directory
+                      in it, such as backups/flights.
                     type: string
                   retention:
                     default: 7d
@@ -177,7 +177,7 @@ spec:
                           the location has those of several clusters.
                         type: string
                       location:
-                        description: The name of one of spec.locations, or a folder
+                        description: The name of one of spec.locations, or a directory
                           in it.
                         type: string
                     required:
@@ -222,8 +222,8 @@ spec:
                         minLength: 1
                         type: string
                       subPath:
-                        description: The folder of the volume that the gateways use.
-                          If absent, all of it.
+                        description: The directory of the volume that the gateways
+                          use. If absent, all of it.
                         maxLength: 1024
                         minLength: 1
                         type: string
@@ -362,7 +362,7 @@ spec:
                     type: integer
                   resources:
                     default: {}
-                    description: Processors and memory of each gateway.
+                    description: CPUs and memory of each gateway.
                     properties:
                       limits:
                         additionalProperties:
@@ -482,7 +482,7 @@ spec:
               locations:
                 description: The buckets and volumes that backups and COPY may use.
                 items:
-                  description: A folder in a bucket, or a volume.
+                  description: A directory in a bucket, or a volume.
                   properties:
                     access:
                       default: Backup
@@ -528,8 +528,8 @@ spec:
                         AZURE_STORAGE_ACCOUNT_KEY. Gateways read it again when it changes.
                       type: string
                     url:
-                      description: 'The bucket and folder: `s3://bucket/folder`, `gs://bucket/folder`
-                        or `az://container/folder`.'
+                      description: 'The bucket and directory: `s3://bucket/folder`,
+                        `gs://bucket/folder` or `az://container/folder`.'
                       maxLength: 1024
                       pattern: ^(s3|gs|az)://[^?@]+$
                       type: string
@@ -712,7 +712,7 @@ spec:
                     type: integer
                   resources:
                     default: {}
-                    description: Processors and memory of each worker.
+                    description: CPUs and memory of each worker.
                     properties:
                       limits:
                         additionalProperties:
@@ -759,7 +759,7 @@ spec:
                         type: string
                       threads:
                         description: Threads for queries. If absent, as many as the
-                          worker has processors.
+                          worker has CPUs.
                         format: int32
                         maximum: 1024
                         minimum: 1
@@ -1131,7 +1131,7 @@ spec:
                 type: string
               location:
                 description: The name of one of the cluster's spec.locations, or a
-                  folder in it. If absent, its spec.backup.location.
+                  directory in it. If absent, its spec.backup.location.
                 maxLength: 1024
                 minLength: 1
                 type: string

@@ -44,7 +44,7 @@ spec:
                 minLength: 1
                 type: string
               location:
-                description: The name of one of the cluster's spec.locations, or a folder in it. If absent, its spec.backup.location.
+                description: The name of one of the cluster's spec.locations, or a directory in it. If absent, its spec.backup.location.
                 maxLength: 1024
                 minLength: 1
                 type: string

@@ -85,7 +85,7 @@ spec:
                     minimum: 1.0
                     type: integer
                   location:
-                    description: The name of one of spec.locations, or a folder in it, such as backups/flights.
+                    description: The name of one of spec.locations, or a directory in it, such as backups/flights.
                     type: string
                   retention:
                     default: 7d
@@ -130,7 +130,7 @@ spec:
                         description: The id of a backup or archive there. Needed if the location has those of several clusters.
                         type: string
                       location:
-                        description: The name of one of spec.locations, or a folder in it.
+                        description: The name of one of spec.locations, or a directory in it.
                         type: string
                     required:
                     - location
@@ -167,7 +167,7 @@ spec:
                         minLength: 1
                         type: string
                       subPath:
-                        description: The folder of the volume that the gateways use. If absent, all of it.
+                        description: The directory of the volume that the gateways use. If absent, all of it.
                         maxLength: 1024
                         minLength: 1
                         type: string
@@ -294,7 +294,7 @@ spec:
                     type: integer
                   resources:
                     default: {}
-                    description: Processors and memory of each gateway.
+                    description: CPUs and memory of each gateway.
                     properties:
                       limits:
                         additionalProperties:
@@ -409,7 +409,7 @@ spec:
               locations:
                 description: The buckets and volumes that backups and COPY may use.
                 items:
-                  description: A folder in a bucket, or a volume.
+                  description: A directory in a bucket, or a volume.
                   properties:
                     access:
                       default: Backup
@@ -451,7 +451,7 @@ spec:
                         AZURE_STORAGE_ACCOUNT_KEY. Gateways read it again when it changes.
                       type: string
                     url:
-                      description: 'The bucket and folder: `s3://bucket/folder`, `gs://bucket/folder` or `az://container/folder`.'
+                      description: 'The bucket and directory: `s3://bucket/folder`, `gs://bucket/folder` or `az://container/folder`.'
                       maxLength: 1024
                       pattern: ^(s3|gs|az)://[^?@]+$
                       type: string
@@ -618,7 +618,7 @@ spec:
                     type: integer
                   resources:
                     default: {}
-                    description: Processors and memory of each worker.
+                    description: CPUs and memory of each worker.
                     properties:
                       limits:
                         additionalProperties:
@@ -658,7 +658,7 @@ spec:
                         pattern: ^[0-9]{1,18}(\.[0-9]{1,3})?([KMGTPE]iB?|[kMGTP])?$
                         type: string
                       threads:
-                        description: Threads for queries. If absent, as many as the worker has processors.
+                        description: Threads for queries. If absent, as many as the worker has CPUs.
                         format: int32
                         maximum: 1024.0
                         minimum: 1.0
