@@ -1,4 +1,4 @@
-# What `.ci/run --all` runs, each chore as a job of its own. `cargo xtask --help` says what they do.
+# Steps of `.ci/run --all`, each as a job of its own. `cargo xtask --help` says what they do.
 name: ci
 on:
   push:

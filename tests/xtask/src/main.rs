@@ -51,7 +51,7 @@ enum Task {
         /// Leaves these steps out. Otherwise, a step that cannot run on this machine counts as failed.
         #[arg(long, value_delimiter = ',', value_name = "STEP,…")]
         skip: Vec<String>,
-        /// Also runs the long steps: stress tests, the simulation, Kubernetes and rustdoc.
+        /// Also runs the long steps: stress tests, the simulation, fuzzing, the console, Kubernetes and rustdoc.
         #[arg(long)]
         all: bool,
     },

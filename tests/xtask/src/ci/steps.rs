@@ -54,10 +54,10 @@ impl Step {
 pub(super) const STEPS: &[Step] = &[
     step(Main, "fmt", "fmt", minutes(1, 1, 5)),
     step(Main, "cycles", "cycles", minutes(1, 1, 5)),
-    step(Main, "build", "build", minutes(10, 40, 75)).after(&["fmt"]),
+    step(Main, "build", "build", minutes(10, 45, 75)).after(&["fmt"]),
     step(Main, "surface", "surface", minutes(1, 1, 10)).after(&["build"]),
     // Includes the short forms of `statements` and `random`.
-    step(Main, "test", "test", minutes(10, 12, 45)).after(&["build"]),
+    step(Main, "test", "test", minutes(17, 20, 45)).after(&["build"]),
     step(Main, "chaos", "stress chaos", minutes(3, 4, 15)).after(&["test"]),
     step(Main, "stress", "stress", minutes(12, 12, 35)).after(&["test"]).extended(),
     step(Main, "privileged", "privileged", minutes(1, 1, 15)).after(&["test"]),
@@ -67,7 +67,7 @@ pub(super) const STEPS: &[Step] = &[
     step(Main, "docs", "docs --check", minutes(1, 1, 10)).after(&["test"]),
     step(Main, "demo", "demo", minutes(1, 1, 10)).after(&["test"]),
     step(Main, "tutorial", "tutorial", minutes(1, 1, 10)).after(&["test"]),
-    step(Main, "console", "console --check", minutes(5, 7, 25)).after(&["build"]).unless(no_node),
+    step(Main, "console", "console --check", minutes(5, 7, 25)).after(&["build"]).unless(no_node).extended(),
     step(Main, "upgrade", "upgrade", minutes(3, 6, 40)).after(&["test"]),
     step(Main, "e2e", "e2e", minutes(8, 12, 30))
         .after(&["test"])
@@ -77,14 +77,14 @@ pub(super) const STEPS: &[Step] = &[
     step(Side, "deny", "deny", minutes(1, 1, 15)).after(&["build"]).unless(no_cargo_deny),
     step(Side, "operator", "e2e --api", minutes(4, 7, 25)).after(&["test", "upgrade"]).unless(no_kubernetes).extended(),
     // The limits of this lane include the time in which the others leave it no processor.
-    step(Background, "clippy", "clippy", minutes(3, 12, 60)).after(&["build"]),
+    step(Background, "clippy", "clippy", minutes(3, 12, 75)).after(&["build"]),
     step(Background, "rustdoc", "rustdoc", minutes(4, 6, 60)).after(&["build"]).extended(),
     // The following steps do not run beside the tests. Those count elections, and generating code slows down the
     // stores' disk.
     // This compiles the stores' core again, with overflow checks and assertions.
     step(Background, "simulate", "simulate --test", minutes(4, 12, 60)).after(&["test", "stress"]).extended(),
     // A process that gets no processor would exceed the fuzzer's time limit for an input.
-    step(Background, "fuzz", "fuzz --runs 20000", minutes(1, 6, 60)).after(&["upgrade", "console"]),
+    step(Background, "fuzz", "fuzz --runs 20000", minutes(1, 6, 60)).after(&["upgrade", "console"]).extended(),
 ];
 
 fn runs(program: &str, arguments: &[&str]) -> bool {
