@@ -283,12 +283,17 @@ async function readResult<T>(text: string, response: Response, read: () => Promi
   }
 }
 
+export const JSON_HEADERS = { "content-type": "application/json", accept: "application/json" };
+
+/** The values of a statement's `$name`s. */
+export type Params = Record<string, string>;
+
 /** Runs one statement. Aborting the signal also cancels it on the server if it is read-only. */
-export async function runStatement(text: string, signal?: AbortSignal, maxRows = MAX_ROWS): Promise<StatementResult> {
+export async function runStatement(text: string, signal?: AbortSignal, params?: Params): Promise<StatementResult> {
   // Only for queries: a write would wait this long for a partition without a leader.
   const timeout = isReadOnly(text) && { timeout_ms: MAX_QUERY_MILLIS };
-  const body = JSON.stringify({ sql: text, numbers: "string", max_rows: maxRows, ...timeout });
-  const headers: Record<string, string> = { "content-type": "application/json", accept: "application/json" };
+  const body = JSON.stringify({ sql: text, params, numbers: "string", max_rows: MAX_ROWS, ...timeout });
+  const headers: Record<string, string> = { ...JSON_HEADERS };
   const wasSentBefore = unansweredWrites.has(text);
   if (!isReadOnly(text)) {
     const previousKey = unansweredWrites.get(text);
@@ -305,10 +310,13 @@ export async function runStatement(text: string, signal?: AbortSignal, maxRows =
     }
     throw error;
   });
-  const answer = await readResult(text, response, async () => JSON.parse(await readLimited(response)) as StatementResult);
+  const answer = await readAnswer(text, response);
   forgetWrite(text);
   return answer;
 }
+
+export const readAnswer = (text: string, response: Response) =>
+  readResult(text, response, async () => JSON.parse(await readLimited(response)) as StatementResult);
 
 /** Reads a body as text, up to the size that a page can hold. */
 async function readLimited(response: Response): Promise<string> {
@@ -336,9 +344,9 @@ const RESULT_MEDIA_TYPES = {
 export type FileKind = keyof typeof RESULT_MEDIA_TYPES;
 
 /** Fetches the whole result as a file. */
-export async function fetchResultFile(text: string, kind: FileKind): Promise<Blob> {
+export async function fetchResultFile(text: string, kind: FileKind, params?: Params): Promise<Blob> {
   const headers = { "content-type": "application/json", accept: RESULT_MEDIA_TYPES[kind] };
-  const body = JSON.stringify({ sql: text, timeout_ms: MAX_QUERY_MILLIS, ...(kind === "csv" && { spreadsheet: true }) });
+  const body = JSON.stringify({ sql: text, params, timeout_ms: MAX_QUERY_MILLIS, ...(kind === "csv" && { spreadsheet: true }) });
   const response = await request("v1/sql", { method: "POST", headers, body });
   return readResult(text, response, () => response.blob());
 }

@@ -1,10 +1,11 @@
 // The root component: asks for the token if necessary, and shows the selected page.
 
-import { signal } from "@preact/signals";
+import { computed, signal } from "@preact/signals";
 import { useEffect, useState } from "preact/hooks";
 import { signOut, takeTokenFromUrl } from "./api.ts";
 import { catalogProblem, refreshCatalog } from "./catalog.ts";
 import { ClusterPage } from "./cluster.tsx";
+import { DashboardsPage } from "./dashboards.tsx";
 import { Icon, Logo } from "./icon.tsx";
 import { pendingFiles, queueFiles } from "./load.tsx";
 import { ShortcutsDialog, shortcutsOpen } from "./shortcuts.tsx";
@@ -14,14 +15,14 @@ import { QueuesPage } from "./queues.tsx";
 import { SignIn } from "./signin.tsx";
 import { type Theme, theme } from "./theme.ts";
 
-/** The pages by URL fragment. Any other fragment shows the first page. */
-const PAGES = { "#query": "Query", "#keys": "Keys", "#queues": "Queues", "#cluster": "Cluster" };
-const pageFromHash = () => (location.hash in PAGES ? (location.hash as keyof typeof PAGES) : "#query");
-const page = signal(pageFromHash());
+/** The pages by URL fragment, up to its `?`. Any other fragment shows the first page. */
+const PAGES = { "#query": "Query", "#dashboards": "Dashboards", "#keys": "Keys", "#queues": "Queues", "#cluster": "Cluster" };
+const fragment = signal(location.hash);
+const page = computed(() => Object.keys(PAGES).find((name) => name === fragment.value.split("?")[0]) ?? "#query");
 addEventListener("hashchange", () => {
   // A link with a token may also be opened in a tab that already shows the page.
   if (takeTokenFromUrl()) void refreshCatalog();
-  page.value = pageFromHash();
+  fragment.value = location.hash;
 });
 
 export function App() {
@@ -39,6 +40,7 @@ export function App() {
       <div class="page" hidden={visiblePage !== "#query"}>
         <QueryPage />
       </div>
+      {visiblePage === "#dashboards" && <DashboardsPage hash={fragment.value} />}
       {visiblePage === "#keys" && <KeysPage />}
       {visiblePage === "#queues" && <QueuesPage />}
       {visiblePage === "#cluster" && <ClusterPage />}
@@ -91,7 +93,7 @@ function DropZone({ children }: { children: preact.ComponentChildren }) {
       event.preventDefault();
       setDragging(false);
       // Show the page on which the rows will appear.
-      if (page.value !== "#query") location.hash = page.value = "#query";
+      if (page.value !== "#query") location.hash = fragment.value = "#query";
       queueFiles(event.dataTransfer!.files);
     };
     addEventListener("dragover", drag);

@@ -1,7 +1,7 @@
 // Converts rows into the data of a chart.
 
 import type { Column, QueryResult, Value } from "./api.ts";
-import { formatCount, formatValue, kindOf, toMillis, toNumber } from "./values.ts";
+import { comparatorFor, formatCount, formatValue, kindOf, toMillis, toNumber } from "./values.ts";
 
 export type ChartShape = "line" | "bar" | "scatter";
 
@@ -137,7 +137,9 @@ function buildSplitSeries(columns: Column[], rows: Value[][], settings: ChartSet
     }
   }
   const positions = [...new Set([...groups.values()].flatMap((group) => [...group.keys()]))].sort((a, b) => a - b);
-  const series = [...groups].map(([name, group]) => ({ name, values: extendGaps(positions.map((at) => group.get(at))) }));
+  // By name, so that a series keeps its colour when the rows come in another order.
+  const compare = comparatorFor("VARCHAR");
+  const series = [...groups].sort(([one], [other]) => compare(one, other)).map(([name, group]) => ({ name, values: extendGaps(positions.map((at) => group.get(at))) }));
   const notes = [
     missingNote(withoutX),
     beyondLimit > 0 ? `Only the first ${MAX_SERIES} values of ${columns[split]!.name} are drawn.` : "",

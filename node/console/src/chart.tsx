@@ -3,38 +3,28 @@
 import { useMemo, useRef } from "preact/hooks";
 import uPlot from "uplot";
 import type { QueryResult } from "./api.ts";
-import { buildChartData, type ChartData, type ChartSettings, type ChartShape, isolatedPoints, suggestChart } from "./chart-data.ts";
+import { buildChartData, type ChartData, type ChartSettings, type ChartShape, isolatedPoints } from "./chart-data.ts";
 import { download } from "./csv.ts";
 import { Icon } from "./icon.tsx";
 import { axis, numberAxis, palette, Plot, timeAxis } from "./plot.tsx";
-import { chartSettings } from "./tabs.ts";
 import { themeVersion } from "./theme.ts";
+import type { Period } from "./time-range.ts";
 import { formatCount, formatRounded, kindOf, shorten } from "./values.ts";
 
 const SHAPES: Record<ChartShape, string> = { line: "Line", bar: "Bar", scatter: "Scatter" };
 
+export const NoChart = () => <p class="empty">A chart needs a column of numbers. Add one, for example with <code>count(*)</code>.</p>;
+
 interface Props {
   answer: QueryResult;
-  /** The tab's id. The tab itself is a new object after each typed character, and would redraw the chart. */
-  tab: number;
+  settings: ChartSettings;
   title: string;
+  onChange(settings: ChartSettings): void;
 }
 
-export function Chart({ answer, tab, title }: Props) {
-  const suggested = useMemo(() => suggestChart(answer), [answer]);
-  const columns = JSON.stringify(answer.columns);
-  const saved = chartSettings.value.get(tab);
-  const settings = saved?.columns === columns ? saved.settings : suggested;
+export function Chart({ answer, settings, title, onChange }: Props) {
   const plot = useRef<uPlot | undefined>(undefined);
-  const chart = useMemo(() => settings && buildChartData(answer, settings), [answer, settings]);
-  const xLabel = settings?.x === undefined ? "row" : answer.columns[settings.x]!.name;
-  const options = useMemo(() => chart && settings && chartOptions(chart, settings.shape, xLabel), [chart, themeVersion.value]);
-  if (!settings || !chart || !options) {
-    return <p class="empty">A chart needs a column of numbers. Add one, for example with <code>count(*)</code>.</p>;
-  }
-
-  const change = (part: Partial<ChartSettings>) =>
-    (chartSettings.value = new Map(chartSettings.value).set(tab, { columns, settings: { ...settings, ...part } }));
+  const change = (part: Partial<ChartSettings>) => onChange({ ...settings, ...part });
   const columnIndexes = [...answer.columns.keys()];
   const numbers = columnIndexes.filter((index) => kindOf(answer.columns[index]!.type) === "number");
   const columnName = (index: number) => answer.columns[index]!.name;
@@ -43,7 +33,6 @@ export function Chart({ answer, tab, title }: Props) {
     const [middle, half] = [(min! + max!) / 2, ((max! - min!) / 2) * factor];
     plot.current!.setScale("x", { min: middle - half, max: middle + half });
   };
-  const data = [chart.x, ...chart.series.map((series) => series.values)] as uPlot.AlignedData;
 
   return (
     <div class="chart">
@@ -89,20 +78,69 @@ export function Chart({ answer, tab, title }: Props) {
           <div class="segments" role="group" aria-label="Zoom">
             <button type="button" aria-label="Zoom in" title="Zoom in, or drag across the chart" onClick={() => zoom(0.5)}><Icon name="plus" /></button>
             <button type="button" aria-label="Zoom out" onClick={() => zoom(2)}><Icon name="minus" /></button>
-            <button type="button" aria-label="Reset the zoom" title="Reset the zoom" onClick={() => plot.current!.setData(data)}><Icon name="refresh" /></button>
+            <button type="button" aria-label="Reset the zoom" title="Reset the zoom" onClick={() => plot.current!.setData(plot.current!.data)}><Icon name="refresh" /></button>
           </div>
-          <button type="button" class="quiet" onClick={() => void savePng(plot.current!, chart, title)}><Icon name="download" /> PNG</button>
+          <button type="button" class="quiet" onClick={() => void savePng(plot.current!, title)}><Icon name="download" /> PNG</button>
         </div>
       </div>
-      {chart.note && <p class="note">{chart.note}</p>}
-      <Plot
-        options={options}
-        data={data}
-        handle={plot}
-        label={`${SHAPES[settings.shape]} chart of ${chart.series.map((series) => series.name).join(", ")}, ${formatCount(chart.x.length)} points`}
-      />
+      <ChartPlot answer={answer} settings={settings} handle={plot} />
     </div>
   );
+}
+
+interface PlotProps {
+  answer: QueryResult;
+  settings: ChartSettings;
+  /** An axis of time covers at least this period. Dragging across it then calls `onZoom`. */
+  period?: Period;
+  onZoom?(period: Period): void;
+  handle?: { current: uPlot | undefined };
+}
+
+/** A chart without its controls. */
+export function ChartPlot({ answer, settings, period, onZoom, handle }: PlotProps) {
+  const chart = useMemo(() => buildChartData(answer, settings), [answer, settings]);
+  const data = useMemo(() => [chart.x, ...chart.series.map((series) => series.values)] as uPlot.AlignedData, [chart]);
+  const zoom = useRef(onZoom);
+  zoom.current = onZoom;
+  const hidden = useRef(new Set<string>()).current;
+  const options = useMemo(() => {
+    const all = chartOptions(chart, settings.shape, settings.x === undefined ? "row" : answer.columns[settings.x]!.name);
+    keepHidden(all, hidden);
+    if (period && chart.axis === "time") coverPeriod(all, period, (chosen) => zoom.current?.(chosen));
+    return all;
+  }, [chart, period, themeVersion.value]);
+  const label = `${SHAPES[settings.shape]} chart of ${chart.series.map((series) => series.name).join(", ")}, ${formatCount(chart.x.length)} points`;
+  return (
+    <>
+      {chart.note && <p class="note">{chart.note}</p>}
+      <Plot options={options} data={data} handle={handle} label={label} />
+    </>
+  );
+}
+
+type Options = Omit<uPlot.Options, "width" | "height">;
+
+/** New rows make a new plot. The series that the user has hidden in the legend stay hidden in it. */
+function keepHidden(options: Options, hidden: Set<string>) {
+  for (const series of options.series.slice(1)) series.show = !hidden.has(String(series.label));
+  const remember = (plot: uPlot) => plot.series.forEach(({ label, show }) => (show ? hidden.delete(String(label)) : hidden.add(String(label))));
+  options.hooks = { ...options.hooks, setSeries: [remember] };
+}
+
+/** Shows where a period has no rows, and lets the user choose a part of it. */
+function coverPeriod(options: Options, { from, to }: Period, onZoom: (period: Period) => void) {
+  const ofRows = options.scales!.x!.range as uPlot.Range.Function;
+  options.scales!.x!.range = (plot, min, max, key) => {
+    const [first, last] = ofRows(plot, min, max, key);
+    return [Math.min(first ?? from, from), Math.max(last ?? to, to)];
+  };
+  options.cursor!.drag = { x: true, y: false, setScale: false, dist: 8 };
+  const select = (plot: uPlot) => {
+    const { left, width } = plot.select;
+    if (width > 0) onZoom({ from: plot.posToVal(left, "x"), to: plot.posToVal(left + width, "x") });
+  };
+  options.hooks = { ...options.hooks, setSelect: [select] };
 }
 
 const selectedColumn = (event: Event) => {
@@ -116,7 +154,7 @@ function toggleColumn({ y }: ChartSettings, index: number): number[] {
   return y.length > 1 ? y.filter((other) => other !== index) : y;
 }
 
-function chartOptions(chart: ChartData, shape: ChartShape, xLabel: string): Omit<uPlot.Options, "width" | "height"> {
+function chartOptions(chart: ChartData, shape: ChartShape, xLabel: string): Options {
   const strokes = palette();
   const step = smallestStep(chart.x);
   const points = chart.x.length < 100;
@@ -153,7 +191,8 @@ function horizontalAxis(chart: ChartData): uPlot.Axis {
   if (chart.axis === "number") return { ...numberAxis(), size: 30 };
   return axis({
     size: 30,
-    space: 90,
+    // Short names need less room, so that more bars get one.
+    space: chart.names.reduce((most, name) => Math.max(most, Math.min(90, 16 + 8 * name.length)), 24),
     grid: { show: false },
     incrs: [1, 2, 5, 10, 20, 50, 100, 200, 500, 1000, 10_000, 100_000],
     values: (_, splits) => splits.map((index) => (Number.isInteger(index) ? shorten(chart.names[index] ?? "") : "")),
@@ -177,7 +216,7 @@ function smallestStep(x: number[]): number {
 }
 
 /** Saves the chart with title and legend, on the page's background colour. */
-async function savePng(plot: uPlot, chart: ChartData, title: string) {
+async function savePng(plot: uPlot, title: string) {
   const source = plot.ctx.canvas;
   const scale = devicePixelRatio;
   const headerHeight = 56 * scale;
@@ -192,7 +231,8 @@ async function savePng(plot: uPlot, chart: ChartData, title: string) {
   context.fillText(title, 14 * scale, 22 * scale);
   context.font = `${12 * scale}px system-ui, sans-serif`;
   let left = 14 * scale;
-  for (const [index, { name }] of chart.series.entries()) {
+  for (const [index, { label }] of plot.series.slice(1).entries()) {
+    const name = String(label);
     context.fillStyle = palette()[index % palette().length]!;
     context.fillRect(left, 34 * scale, 10 * scale, 10 * scale);
     context.fillStyle = css.color;

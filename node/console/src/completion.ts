@@ -14,14 +14,17 @@ const functions: Completion[] = FUNCTIONS.trim()
   .split(/\s+/)
   .map((label) => ({ label, type: "function", apply: `${label}(`, detail: "function", boost: -1 }));
 
+const parameters: Completion[] = ["from", "to", "bucket"].map((label) => ({ label, type: "variable", detail: "time range", boost: 2 }));
+
 /** Maximum number of suggested columns. It matters while the statement names no table yet. */
 const MAX_COLUMNS = 500;
 
 export function columnsAndFunctions(tables: Table[]): CompletionSource {
   return (context) => {
     const word = context.matchBefore(/[\w"]+/);
-    if (!word && !context.explicit) return null;
     const from = word?.from ?? context.pos;
+    if (word && context.state.sliceDoc(from - 1, from) === "$") return { from, options: parameters, validFor: /^\w*$/ };
+    if (!word && !context.explicit) return null;
     // After a dot, CodeMirror suggests the columns of that table. A number is not the start of a name.
     if (context.state.sliceDoc(from - 1, from) === "." || /^\d/.test(word?.text ?? "")) return null;
     const words = new Set(context.state.doc.toString().toLowerCase().match(/[\w]+/g));

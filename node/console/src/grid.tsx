@@ -1,6 +1,6 @@
 // Shows a result as a table. Only the visible part is rendered, so 100,000 rows cost as much as 50.
 
-import { useEffect, useMemo, useRef, useState } from "preact/hooks";
+import { useEffect, useId, useMemo, useRef, useState } from "preact/hooks";
 import type { Column, Value } from "./api.ts";
 import { copyToClipboard } from "./clipboard.ts";
 import { cellText, exactText } from "./csv.ts";
@@ -21,7 +21,7 @@ interface Props {
   rows: Value[][];
   label: string;
   /** Receives the rows in their displayed order, for copying and saving. */
-  displayedRows: { current: Value[][] | undefined };
+  displayedRows?: { current: Value[][] | undefined };
 }
 
 interface CellPosition {
@@ -38,6 +38,7 @@ interface SortOrder {
 const sortOrders = new WeakMap<Value[][], SortOrder>();
 
 export function Grid({ columns, rows, label, displayedRows }: Props) {
+  const id = useId();
   const host = useRef<HTMLDivElement>(null);
   const [view, setView] = useState({ top: 0, left: 0, width: 1200, height: 600 });
   const [activeCell, setActiveCell] = useState<CellPosition>();
@@ -48,15 +49,17 @@ export function Grid({ columns, rows, label, displayedRows }: Props) {
   const columnEdges = useMemo(() => measureColumnEdges(columns, rows, rowNumberWidth), [columns, rows]);
 
   useEffect(() => {
+    if (!displayedRows) return;
     displayedRows.current = sorted;
     return () => (displayedRows.current = undefined);
   }, [sorted]);
 
+  // A dashboard's refresh brings new rows of the same columns, and the user keeps their place in them.
   useEffect(() => {
     setActiveCell(undefined);
     setOrder(sortOrders.get(rows));
     host.current!.scrollTo(0, 0);
-  }, [rows]);
+  }, [JSON.stringify(columns)]);
 
   useEffect(() => {
     const element = host.current!;
@@ -112,7 +115,7 @@ export function Grid({ columns, rows, label, displayedRows }: Props) {
       const next = { row: clamp(from.row + move[0], rows.length), column: clamp(from.column + move[1], columns.length) };
       setActiveCell(next);
       scrollToCell(next);
-    } else if (event.key === "c" && hasModifier && activeCell && getSelection()?.isCollapsed !== false) {
+    } else if (event.key === "c" && hasModifier && activeCell && sorted[activeCell.row] && getSelection()?.isCollapsed !== false) {
       void copyToClipboard(cellText(sorted[activeCell.row]![activeCell.column]!, columns[activeCell.column]!.type));
     } else if (event.key === "s" && !hasModifier && activeCell) {
       sortBy(activeCell.column);
@@ -144,7 +147,7 @@ export function Grid({ columns, rows, label, displayedRows }: Props) {
         aria-label={label}
         aria-rowcount={rows.length + 1}
         aria-colcount={columns.length}
-        aria-activedescendant={activeCell ? `cell-${activeCell.row}-${activeCell.column}` : undefined}
+        aria-activedescendant={activeCell ? `${id}-${activeCell.row}-${activeCell.column}` : undefined}
         onKeyDown={onKey}
       >
         <div class="grid-head" role="row" aria-rowindex={1} style={{ width: px(columnEdges.at(-1)!), height: px(HEADER_HEIGHT) }}>
@@ -179,7 +182,7 @@ export function Grid({ columns, rows, label, displayedRows }: Props) {
                 {visibleColumns.map(({ column, index, left, width }) => (
                   <Cell
                     key={index}
-                    id={`cell-${row}-${index}`}
+                    id={`${id}-${row}-${index}`}
                     value={values[index]!}
                     column={column}
                     index={index + 1}
@@ -193,7 +196,7 @@ export function Grid({ columns, rows, label, displayedRows }: Props) {
           })}
         </div>
       </div>
-      {activeCell && sorted[activeCell.row] && (
+      {activeCell && sorted[activeCell.row] && columns[activeCell.column] && (
         <CellDetail column={columns[activeCell.column]!} value={sorted[activeCell.row]![activeCell.column]!} row={activeCell.row} />
       )}
     </div>
@@ -250,7 +253,8 @@ function CellDetail({ column, value, row }: { column: Column; value: Value; row:
 }
 
 function sort(rows: Value[][], columns: Column[], order: SortOrder | undefined): Value[][] {
-  if (!order) return rows;
+  // The order may be that of earlier rows, which had more columns.
+  if (!order || !columns[order.column]) return rows;
   const { column, descending } = order;
   const compare = comparatorFor(columns[column]!.type);
   return rows.toSorted((one, other) => {

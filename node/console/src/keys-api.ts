@@ -27,7 +27,7 @@ export const fetchKey = async (key: string) => (await fetchKeys(key, 1)).keys.fi
 
 /**
  * Sets the value of a key, or deletes the key if there is no text. If somebody else has changed the key since it was
- * `seen`, this changes nothing, and returns the key as it is `now`.
+ * `seen`, this changes nothing. It returns the key as it is `now`.
  */
 export async function changeKey(key: string, seen?: KeyValue, text?: string): Promise<{ isDone: boolean; now?: KeyValue }> {
   const headers: Record<string, string> = seen ? { "if-match": `"${seen.revision}"` } : { "if-none-match": "*" };
@@ -35,8 +35,9 @@ export async function changeKey(key: string, seen?: KeyValue, text?: string): Pr
   const expiry = seen?.lease !== undefined ? `?lease=${encodeURIComponent(seen.lease)}` : seen?.ttl_ms ? `?ttl_ms=${seen.ttl_ms}` : "";
   const path = `v1/kv/${encodeURIComponent(key)}`;
   try {
-    await (text === undefined ? request(path, { method: "DELETE", headers }) : request(path + expiry, { method: "PUT", headers, body: text }));
-    return { isDone: true };
+    if (text === undefined) return await request(path, { method: "DELETE", headers }).then(() => ({ isDone: true }));
+    const { revision } = (await (await request(path + expiry, { method: "PUT", headers, body: text })).json()) as { revision: number };
+    return { isDone: true, now: { key, value: text, revision, ttl_ms: seen?.ttl_ms, lease: seen?.lease } };
   } catch (error) {
     if (!(error instanceof Problem) || error.code !== "condition_failed") throw error;
     const now = await fetchKey(key);

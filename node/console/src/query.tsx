@@ -10,11 +10,13 @@ import { Icon } from "./icon.tsx";
 import { persistentSignal } from "./persistent-signal.ts";
 import { MODIFIER_KEY } from "./shortcuts.tsx";
 import { LoadDialog } from "./load.tsx";
+import { RangePicker } from "./range-picker.tsx";
 import { Results } from "./results.tsx";
 import { Sidebar } from "./sidebar.tsx";
 import { StartScreen } from "./start.tsx";
 import { suggestQuery } from "./suggested-query.ts";
-import { cancel, closeTab, currentOutcome, currentTab, openTab, outcomes, runInNewTab, runSelection, selectTab, setText, setView, tabs, title, type View } from "./tabs.ts";
+import { cancel, closeTab, currentOutcome, currentTab, openTab, outcomes, queryRange, runInNewTab, runSelection, selectTab, setText, setView, tabs, title, type View } from "./tabs.ts";
+import { rangeParameters } from "./time-range.ts";
 
 /** The editor's share of the height, in percent. */
 const editorShare = persistentSignal("editor-share", 38);
@@ -38,7 +40,7 @@ export function QueryPage() {
     const onKey = (event: KeyboardEvent) => {
       // Browsers do not use these shortcuts. On a Mac, Alt changes the character, so the physical key is compared.
       const act = event.altKey && !event.ctrlKey && !event.metaKey ? altShortcuts[event.code] : event.key === "Escape" ? escape : undefined;
-      if (!act || document.querySelector("dialog[open]")) return;
+      if (!act || document.querySelector("dialog[open], .page[hidden]")) return;
       // On a Mac, Alt types special characters and moves by words in every text field.
       if (MODIFIER_KEY === "⌘" && event.altKey && (event.target as Element).closest(".editor, input")) return;
       if (act() !== false) event.preventDefault();
@@ -78,6 +80,7 @@ export function QueryPage() {
           <button type="button" class="quiet narrow" aria-expanded={sidebarOpen.value} onClick={() => (sidebarOpen.value = !sidebarOpen.value)}><Icon name="table" /> Tables</button>
           <Tabs />
           <span class="spring" />
+          {rangeParameters(tab.text).length > 0 && <RangePicker range={queryRange.value} onChange={(range) => (queryRange.value = range)} />}
           <button type="button" class="quiet" title="History (Alt H)" onClick={() => (historyOpen.value = true)}><Icon name="history" /> <span class="wide">History</span></button>
           {result?.state === "running" ? (
             <button type="button" onClick={() => cancel(tab.id)}>Cancel <kbd>Esc</kbd></button>

@@ -1,17 +1,21 @@
 // Shows the outcome of a tab's last run.
 
-import { useEffect, useRef, useState } from "preact/hooks";
-import type { FileKind, Problem, QueryResult, StatementResult, Value } from "./api.ts";
+import { useEffect, useMemo, useRef, useState } from "preact/hooks";
+import { AddPanel } from "./add-panel.tsx";
+import type { FileKind, Params, Problem, QueryResult, StatementResult, Value } from "./api.ts";
 import { asProblem, fetchResultFile, forgetWrite, RESULT_TOO_LARGE } from "./api.ts";
-import { Chart } from "./chart.tsx";
+import { type ChartSettings, suggestChart } from "./chart-data.ts";
+import { Chart, NoChart } from "./chart.tsx";
 import { copyToClipboard } from "./clipboard.ts";
 import { csvFile, download, toCsv, toTsv } from "./csv.ts";
+import { type PanelView, toSavedChart } from "./dashboard-format.ts";
 import { Grid } from "./grid.tsx";
 import { Icon } from "./icon.tsx";
 import { ProblemBox } from "./problem.tsx";
+import { ModalDialog } from "./shortcuts.tsx";
 import { isReadOnly, isRemoval } from "./statements.ts";
 import { Summary } from "./summary.tsx";
-import { cancel, type Outcome, setView, type Tab, title, type View, views } from "./tabs.ts";
+import { cancel, chartSettings, type Outcome, setView, type Tab, title, type View, views } from "./tabs.ts";
 import { formatMillis, formatQuantity } from "./values.ts";
 
 const VIEWS: Record<View, string> = { table: "Table", chart: "Chart", summary: "Summary" };
@@ -37,7 +41,7 @@ function OutcomeView({ tab, outcome }: { tab: Tab; outcome: Outcome }) {
     case "failed":
       return <Failed tab={tab} outcome={outcome} />;
     case "answered":
-      return isRows(outcome.answer) ? <RowsResult tab={tab} answer={outcome.answer} sql={outcome.sql} /> : <ChangeResult answer={outcome.answer} />;
+      return isRows(outcome.answer) ? <RowsResult tab={tab} answer={outcome.answer} sql={outcome.sql} params={outcome.params} /> : <ChangeResult answer={outcome.answer} />;
   }
 }
 
@@ -75,7 +79,7 @@ function Failed({ tab, outcome }: { tab: Tab; outcome: Outcome & { state: "faile
   const location = lines && `Line ${lines.length}, column ${lines.at(-1)!.length + 1}`;
   return (
     <>
-      {problem.code === RESULT_TOO_LARGE && <SaveOnly tab={tab} sql={sql} />}
+      {problem.code === RESULT_TOO_LARGE && <SaveOnly tab={tab} sql={sql} params={outcome.params} />}
       <ProblemBox problem={problem} location={location}>
         {problem.code === "outcome_unknown" && !problem.idempotency_key && !isRemoval(sql) && <RunAsNewButton sql={sql} />}
       </ProblemBox>
@@ -98,8 +102,8 @@ function RunAsNewButton({ sql }: { sql: string }) {
 }
 
 /** Offers a result that is too large for the page as a file. */
-function SaveOnly({ tab, sql }: { tab: Tab; sql: string }) {
-  const { problem, saving, save } = useSave(tab, sql);
+function SaveOnly({ tab, sql, params }: { tab: Tab; sql: string; params?: Params }) {
+  const { problem, saving, save } = useSave(tab, sql, params);
   return (
     <>
       <header class="result-bar">
@@ -123,7 +127,7 @@ function SaveButtons({ save }: { save(kind: FileKind): Promise<void> }) {
 }
 
 /** Saves a statement's result. `loadedCsv` returns its CSV if the page has all rows. */
-function useSave(tab: Tab, sql: string, loadedCsv?: () => string) {
+function useSave(tab: Tab, sql: string, params?: Params, loadedCsv?: () => string) {
   const [problem, setProblem] = useState<Problem>();
   const [saving, setSaving] = useState(false);
   const attempt = async (act: () => Promise<void>) => {
@@ -135,7 +139,7 @@ function useSave(tab: Tab, sql: string, loadedCsv?: () => string) {
     if (saving) return;
     setSaving(true);
     await attempt(async () => {
-      const file = kind === "csv" && loadedCsv ? csvFile(loadedCsv()) : await fetchResultFile(sql, kind);
+      const file = kind === "csv" && loadedCsv ? csvFile(loadedCsv()) : await fetchResultFile(sql, kind, params);
       download(file, `${title(tab)}.${kind}`);
     });
     setSaving(false);
@@ -159,14 +163,26 @@ function ChangeResult({ answer }: { answer: Exclude<StatementResult, QueryResult
   return <p class="empty">{done} {answer.table} in {formatMillis(answer.elapsed_ms)}.{known}</p>;
 }
 
-function RowsResult({ tab, answer, sql }: { tab: Tab; answer: QueryResult; sql: string }) {
+/** The settings of a tab's chart: the user's if they are for these columns, or else suggested ones if they are `needed`. */
+function useChartSettings(tab: number, answer: QueryResult, needed: boolean): [ChartSettings | undefined, (settings: ChartSettings) => void] {
+  const suggested = useMemo(() => (needed ? suggestChart(answer) : undefined), [answer, needed]);
+  const columns = JSON.stringify(answer.columns);
+  const saved = chartSettings.value.get(tab);
+  const change = (settings: ChartSettings) => (chartSettings.value = new Map(chartSettings.value).set(tab, { columns, settings }));
+  return [saved?.columns === columns ? saved.settings : suggested, change];
+}
+
+function RowsResult({ tab, answer, sql, params }: { tab: Tab; answer: QueryResult; sql: string; params?: Params }) {
   const view = views.value.get(tab.id) ?? "table";
+  const [settings, setSettings] = useChartSettings(tab.id, answer, view === "chart");
+  const [isAdding, setAdding] = useState(false);
+  const panelView: PanelView = answer.rows.length === 1 && answer.columns.length === 1 ? "number" : view === "chart" ? "chart" : "table";
   const [copied, setCopied] = useState(false);
   const displayedRows = useRef<Value[][] | undefined>(undefined);
   const rows = () => displayedRows.current ?? answer.rows;
   // The page does not have all rows of a truncated result.
   const loadedCsv = answer.truncated ? undefined : () => toCsv(answer.columns, rows());
-  const { problem, saving, attempt, save } = useSave(tab, sql, loadedCsv);
+  const { problem, saving, attempt, save } = useSave(tab, sql, params, loadedCsv);
   const copyRows = () =>
     attempt(async () => {
       await copyToClipboard(toTsv(answer.columns, rows()));
@@ -188,12 +204,19 @@ function RowsResult({ tab, answer, sql }: { tab: Tab; answer: QueryResult; sql: 
           {saving && ", saving…"}
         </span>
         <span class="spring" />
+        {isReadOnly(sql) && <button type="button" class="quiet" onClick={() => setAdding(true)}><Icon name="dashboard" /> Add to dashboard</button>}
         <button type="button" class="quiet" title="For a spreadsheet, with the columns' names" onClick={() => void copyRows()}>
           <Icon name="copy" /> Copy rows
         </button>
         <SaveButtons save={save} />
       </header>
       {problem && <ProblemBox problem={problem} />}
+      <ModalDialog open={isAdding} title="Add to a dashboard" onClose={() => setAdding(false)}>
+        <AddPanel
+          proposed={{ title: title({ ...tab, text: sql }), sql, view: panelView, chart: settings && toSavedChart(settings, answer.columns) }}
+          onDone={() => setAdding(false)}
+        />
+      </ModalDialog>
       {answer.is_partial && (
         <p class="note">
           {answer.missing_partitions?.length ?? "Some"} partitions did not respond: their rows are missing here.
@@ -203,7 +226,7 @@ function RowsResult({ tab, answer, sql }: { tab: Tab; answer: QueryResult; sql: 
         <p class="note">Sorting, charts and summaries cover only these rows. ORDER BY and GROUP BY use all, and the files have all.</p>
       )}
       {answer.rows.length === 0 ? <NoRows answer={answer} /> : view === "chart" ? (
-        <Chart answer={answer} tab={tab.id} title={title(tab)} />
+        settings ? <Chart answer={answer} title={title(tab)} settings={settings} onChange={setSettings} /> : <NoChart />
       ) : view === "summary" ? (
         <Summary answer={answer} />
       ) : (

@@ -53,6 +53,17 @@ export function splitStatements(text: string): Span[] {
   return found;
 }
 
+/** The names of a statement's parameters, in lower case. */
+export function parameterNames(text: string): Set<string> {
+  const names = new Set<string>();
+  const parts = new RegExp(`${TOKENS.source}|(?<![\\w$])\\$(\\w+)`, "g");
+  for (let part = parts.exec(text); part; part = parts.exec(text)) {
+    if (part[0] === "/*") parts.lastIndex = commentEnd(text, part.index);
+    else if (part[2]) names.add(part[2].toLowerCase());
+  }
+  return names;
+}
+
 /** The statement at the cursor, or the one before it. */
 export function statementAt(text: string, cursor: number): Span | undefined {
   const all = splitStatements(text);

@@ -1,11 +1,12 @@
 // The query tabs: their texts, and the outcomes of running them.
 
 import { batch, computed, signal } from "@preact/signals";
-import { asProblem, isCancelled, type Problem, runStatement, type StatementResult, storageKey } from "./api.ts";
+import { asProblem, isCancelled, type Params, type Problem, runStatement, type StatementResult, storageKey } from "./api.ts";
 import { catalogProblem, refreshCatalog } from "./catalog.ts";
 import type { ChartSettings } from "./chart-data.ts";
 import { persistentSignal } from "./persistent-signal.ts";
-import { findErrorSpan, isRemoval, type Span, splitStatements, statementAt } from "./statements.ts";
+import { findErrorSpan, isReadOnly, isRemoval, type Span, splitStatements, statementAt } from "./statements.ts";
+import { DEFAULT_RANGE, rangeParams, toPeriod } from "./time-range.ts";
 
 export interface Tab {
   /** Never reused, so that the editor knows whose text it shows. */
@@ -18,8 +19,8 @@ export interface Tab {
 /** The outcome of a tab's last run. */
 export type Outcome =
   | { state: "running"; sql: string; since: number; step: number; steps: number; stop: AbortController }
-  | { state: "answered"; sql: string; answer: StatementResult; millis: number }
-  | { state: "failed"; sql: string; problem: Problem; millis: number; errorSpan?: Span }
+  | { state: "answered"; sql: string; params?: Params; answer: StatementResult; millis: number }
+  | { state: "failed"; sql: string; params?: Params; problem: Problem; millis: number; errorSpan?: Span }
   | { state: "cancelled"; sql: string; millis: number };
 
 export interface HistoryEntry {
@@ -43,6 +44,9 @@ export const tabs = persistentSignal<Tab[]>("tabs", [{ id: 1, number: 1, text: "
 const selectedId = persistentSignal("tab", 1, true);
 export const history = persistentSignal<HistoryEntry[]>("history", []);
 export const outcomes = signal<ReadonlyMap<number, Outcome>>(new Map());
+
+/** Gives queries their `$from`, `$to` and `$bucket`, as a dashboard does. */
+export const queryRange = signal(DEFAULT_RANGE);
 
 export const views = signal<ReadonlyMap<number, View>>(new Map());
 /** The user's settings for each tab's chart. They apply to results with the same `columns`. */
@@ -190,9 +194,11 @@ export async function runSelection(id: number, selection: Span) {
 }
 
 async function execute(sqlText: string, signal: AbortSignal, since: number): Promise<Exclude<Outcome, { state: "running" }>> {
-  const common = () => ({ sql: sqlText, millis: performance.now() - since });
+  // Not for a write, whose retry has to mean the same rows.
+  const params = isReadOnly(sqlText) ? rangeParams(sqlText, toPeriod(queryRange.value)) : undefined;
+  const common = () => ({ sql: sqlText, params, millis: performance.now() - since });
   try {
-    const answer = await runStatement(sqlText, signal);
+    const answer = await runStatement(sqlText, signal, params);
     return { state: "answered", answer, ...common() };
   } catch (error) {
     if (isCancelled(error)) return { state: "cancelled", ...common() };

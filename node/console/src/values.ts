@@ -184,6 +184,15 @@ const count = new Intl.NumberFormat("en");
 /** Formats 1234567 as 1,234,567. */
 export const formatCount = (number: number) => count.format(number);
 
+const headline = new Intl.NumberFormat("en", { maximumFractionDigits: 2, maximumSignificantDigits: 3, roundingPriority: "morePrecision" });
+
+/** Formats a value that stands alone. A number is rounded only after its point. */
+export function formatHeadline(value: Value, type: string): string {
+  const isNumber = kindOf(type) === "number" && Number.isFinite(toNumber(value));
+  // As text, a large integer keeps all its digits.
+  return isNumber ? headline.format(value as number) : formatValue(value, type).slice(0, 100);
+}
+
 /** Formats 1 as "1 row", and 2 as "2 rows". */
 export const formatQuantity = (number: number, one: string) => `${formatCount(number)} ${one}${number === 1 ? "" : "s"}`;
 

@@ -134,14 +134,14 @@ test("a key is changed only if it is as it was seen, and keeps the time after wh
   const [key, now] = ["a/b%", { key: "a/b%", value: "new", revision: 8 }];
   const refused = () => Response.json({ code: "condition_failed" }, { status: 412 });
   const listed = () => Response.json({ keys: [now], more: false });
-  const answers = [() => Response.json({}), refused, listed, refused, listed, refused, listed];
+  const answers = [() => Response.json({ revision: 8 }), refused, listed, refused, listed, refused, listed];
   const asked: (string | null | undefined)[][] = [];
   t.mock.method(globalThis, "fetch", async (path: string, { method, headers }: { method?: string; headers: Headers }) => {
     asked.push([method, path, headers.get("if-match"), headers.get("if-none-match")]);
     return answers.shift()!();
   });
   const seen = { key, value: "old", revision: 7, ttl_ms: 30_000 };
-  assert.deepEqual(await changeKey(key, seen, "new"), { isDone: true });
+  assert.deepEqual(await changeKey(key, seen, "new"), { isDone: true, now: { ...now, ttl_ms: 30_000, lease: undefined } });
   // The answer to an earlier attempt was lost.
   assert.deepEqual(await changeKey(key, seen, "new"), { isDone: true, now });
   assert.deepEqual(await changeKey(key, undefined, "other"), { isDone: false, now });

@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { type ChildProcess, spawn } from "node:child_process";
 import { once } from "node:events";
-import { mkdtemp, rm } from "node:fs/promises";
+import { mkdtemp, rm, writeFile } from "node:fs/promises";
 import { createServer } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -12,6 +12,7 @@ import { setTimeout } from "node:timers/promises";
 import { gzipSync } from "node:zlib";
 import type { Browser, Locator } from "playwright-core";
 import { assertAccessible, launch, openConsole, runStatement, signIn, skip as noBrowser } from "./browser.ts";
+import { dashboardOf, KEY, openDashboard, panelOf } from "./dashboards.ts";
 import { TOKEN } from "./gateway.ts";
 
 const program = process.env.RAFTDUCK;
@@ -21,27 +22,37 @@ let browser: Browser;
 let cluster: ChildProcess;
 let folder: string;
 let url: string;
+/** The address of the first worker. */
+let worker: string;
 
 before(async () => {
   if (skip) return;
   const port = await freeBlock(4);
   url = `http://127.0.0.1:${port}`;
+  worker = `127.0.0.1:${port + 1}`;
   folder = await mkdtemp(join(tmpdir(), "raftduck-console-"));
   const flags = ["--data", folder, "--base-port", String(port), "--token", TOKEN, "--memory", "2GiB"];
   cluster = spawn(program!, ["dev", ...flags], { stdio: ["ignore", "inherit", "inherit"] });
   browser = await launch();
+  await untilReady(cluster, url);
+});
+
+async function untilReady(child: ChildProcess, url: string) {
   while (!(await fetch(`${url}/readyz`).then((answer) => answer.ok, () => false))) {
-    assert.equal(cluster.exitCode, null, "the cluster ended");
+    assert.equal(child.exitCode, null, "the program ended");
     await setTimeout(100);
   }
-});
+}
+
+async function stop(child?: ChildProcess) {
+  if (child?.exitCode !== null) return;
+  child.kill("SIGTERM");
+  await once(child, "exit");
+}
 
 after(async () => {
   await browser?.close();
-  if (cluster?.exitCode === null) {
-    cluster.kill("SIGTERM");
-    await once(cluster, "exit");
-  }
+  await stop(cluster);
   if (folder) await rm(folder, { recursive: true, force: true });
 });
 
@@ -202,6 +213,99 @@ test("rows that the console of an earlier release has sent are recognised", { sk
   await load(earlier, "1 row");
   await load(await chooseFile("resumed.csv", file), "0 rows");
   assert.deepEqual(await rowsOf("FROM resumed"), [[1, 2]]);
+});
+
+async function send(method: string, path: string, body: string) {
+  const answer = await fetch(`${url}/v1/${path}`, { method, body, headers: { authorization: `Bearer ${TOKEN}` } });
+  assert.ok(answer.ok, await answer.text());
+}
+
+test("a query follows the time range in its tab and on a dashboard", { skip }, async () => {
+  await send("POST", "sql", "CREATE TABLE visits (ts TIMESTAMP, zoned TIMESTAMPTZ)");
+  await send("POST", "sql", "INSERT INTO visits SELECT now() - to_hours(n), now() - to_hours(n) FROM (VALUES (2), (3), (50)) t(n)");
+  await send("POST", "sql", "INSERT INTO visits VALUES ('2020-01-01 10:00:00', '2020-01-01 10:00:00Z'), ('2020-01-01 11:00:00', '2020-01-01 11:00:00Z')");
+  const { page, errors } = await openConsole(browser, url, { timezoneId: "Asia/Tokyo" });
+  await signIn(page);
+  await runStatement(page, "-- Visits\nSELECT time_bucket($bucket, ts) AS time, count(*) AS n FROM visits WHERE ts >= $from AND ts < $to GROUP BY ALL");
+  await page.getByText(/^2 rows in/).waitFor();
+  const [file] = await Promise.all([page.waitForEvent("download"), page.getByRole("button", { name: "Parquet" }).click()]);
+  assert.equal(file.suggestedFilename(), "Visits.parquet");
+  await page.getByRole("group", { name: "Show as" }).getByRole("button", { name: "Chart" }).click();
+  await page.getByRole("button", { name: "Add to dashboard" }).click();
+  await page.getByLabel("Name of the dashboard").fill("Site");
+  await page.getByRole("button", { name: "Add", exact: true }).click();
+  const chart = (points: number) => panelOf(page, "Visits").getByRole("img", { name: `Line chart of n, ${points} points` }).waitFor();
+  await chart(2);
+  await page.getByRole("button", { name: "Edit", exact: true }).click();
+  await page.getByRole("button", { name: "Add a panel" }).click();
+  await page.getByRole("textbox", { name: "Title" }).fill("Zoned");
+  await page.getByRole("textbox", { name: "SQL" }).fill("SELECT count(*) FROM visits WHERE zoned >= $from AND zoned < $to -- one; two");
+  await page.getByRole("button", { name: "Number" }).click();
+  await page.getByRole("button", { name: "Save" }).click();
+  await panelOf(page, "Zoned").getByText("2", { exact: true }).waitFor();
+  await page.getByRole("button", { name: /^Time range/ }).click();
+  await page.getByRole("button", { name: "Last 7 days" }).click();
+  await chart(3);
+  await page.getByRole("button", { name: /^Time range/ }).click();
+  await page.getByLabel("From (UTC)").fill("2020-01-01T10:00");
+  await page.getByLabel("To (UTC)").fill("2020-01-01T11:00");
+  await page.getByRole("button", { name: "Apply" }).click();
+  await chart(1);
+  await panelOf(page, "Zoned").getByText("1", { exact: true }).waitFor();
+  await page.getByRole("button", { name: "Keep this range and refresh" }).click();
+  await page.getByText("Changes are saved").waitFor();
+  await page.getByRole("link", { name: "Dashboards" }).first().click();
+  await page.getByRole("link", { name: "Site 2 panels" }).click();
+  await chart(1);
+  assert.deepEqual(errors, []);
+});
+
+test("no panel writes, even with the token of an admin", { skip }, async () => {
+  await send("POST", "sql", "CREATE TABLE kept (n INTEGER); INSERT INTO kept VALUES (1); CREATE SEQUENCE tickets");
+  const off = "SET default_transaction_read_only = off";
+  const refused = {
+    "DELETE FROM kept": "nothing that writes",
+    "DROP TABLE kept;": "nothing that writes",
+    "INSERT INTO kept VALUES (2) RETURNING n": "nothing that writes",
+    "WITH one AS (SELECT 1) UPDATE kept SET n = 3": "nothing that writes",
+    "CREATE TABLE made AS SELECT ';x' AS text": "nothing that writes",
+    "SELECT nextval('tickets')": "nothing that writes",
+    [off]: "nothing that writes",
+    "-- only a comment": "one query",
+    [`${off}; DELETE FROM kept`]: "the end of the statement",
+    "SELECT $from; RESET ALL; DELETE FROM kept": "one statement",
+    // The console's own splitter does not know backticks, and takes this for one statement.
+    [`SELECT 1 AS \`'\`; ${off}; DELETE FROM kept; SELECT 1 AS \`'\``]: "one statement",
+  };
+  const panels = [...Object.keys(refused), "SELECT 'a;b';"].map((sql) => ({ sql, view: "number" as const }));
+  await send("PUT", `kv/${KEY}`, JSON.stringify(dashboardOf(panels)));
+  const { page, errors } = await openDashboard(browser, url);
+  for (const [index, message] of Object.values(refused).entries()) {
+    assert.match(await panelOf(page, `Panel ${index}`).getByRole("alert").innerText(), new RegExp(message));
+  }
+  await panelOf(page, `Panel ${panels.length - 1}`).getByText("a;b").waitFor();
+  assert.deepEqual([await rowsOf("FROM kept"), await rowsOf("SELECT nextval('tickets')"), (await query("FROM made", "json")).ok], [[[1]], [[1]], false]);
+  assert.deepEqual(errors, []);
+});
+
+test("a token sees as much of a dashboard as its limits allow", { skip }, async (t) => {
+  // The gateway of `raftduck dev` has only one token.
+  const [tokens, address] = [join(folder, "tokens"), `127.0.0.1:${await freeBlock(1)}`];
+  await writeFile(tokens, "reads-everything read\ntables-and-dashboards read read=shown keys=console/dashboards/\nonly-some-tables read read=shown\n");
+  const flags = ["--listen", address, "--stores", worker, "--token-file", tokens, "--cluster-token-file", join(folder, "cluster-token")];
+  const gateway = spawn(program!, ["control", "--memory", "1GiB", ...flags], { stdio: ["ignore", "inherit", "inherit"] });
+  t.after(() => stop(gateway));
+  await untilReady(gateway, `http://${address}`);
+  const openWith = async (token: string) => (await openDashboard(browser, `http://${address}`, { token })).page;
+  await send("POST", "sql", "CREATE TABLE shown AS SELECT 7 AS n; CREATE TABLE secret AS SELECT 8 AS n");
+  await send("PUT", `kv/${KEY}`, JSON.stringify(dashboardOf([{ sql: "FROM shown", view: "number" }, { sql: "FROM secret", view: "number" }])));
+  const reader = await openWith("reads-everything");
+  await panelOf(reader, "Panel 1").getByText("8", { exact: true }).waitFor();
+  const guest = await openWith("tables-and-dashboards");
+  await panelOf(guest, "Panel 0").getByText("7", { exact: true }).waitFor();
+  await panelOf(guest, "Panel 1").getByRole("alert").filter({ hasText: /^there is no table/ }).waitFor();
+  const limited = await openWith("only-some-tables");
+  await limited.getByRole("alert").filter({ hasText: "needs keys=console/dashboards/" }).waitFor();
 });
 
 /** The first of several consecutive free ports, below the range from which the kernel assigns ports. */
