@@ -123,33 +123,33 @@ tests:
     exp_alerts:
     - exp_labels: {severity: critical, namespace: n, app_kubernetes_io_instance: lost}
       exp_annotations:
-        summary: "lost: no gateway answers with data, nobody can write or read"
+        summary: "lost: no gateway responds with data, nobody can write or read"
         runbook_url: https://example.com/raftduck/procedures.md#raftducknocontrol
   - alertname: RaftduckNoControl
     eval_time: 5m
     exp_alerts:
     - exp_labels: {severity: critical, namespace: n, app_kubernetes_io_instance: dead}
       exp_annotations:
-        summary: "dead: no gateway answers with data, nobody can write or read"
+        summary: "dead: no gateway responds with data, nobody can write or read"
         runbook_url: https://example.com/raftduck/procedures.md#raftducknocontrol
     - exp_labels: {severity: critical, namespace: n, app_kubernetes_io_instance: flights}
       exp_annotations:
-        summary: "flights: no gateway answers with data, nobody can write or read"
+        summary: "flights: no gateway responds with data, nobody can write or read"
         runbook_url: https://example.com/raftduck/procedures.md#raftducknocontrol
     - exp_labels: {severity: critical, namespace: n, app_kubernetes_io_instance: lost}
       exp_annotations:
-        summary: "lost: no gateway answers with data, nobody can write or read"
+        summary: "lost: no gateway responds with data, nobody can write or read"
         runbook_url: https://example.com/raftduck/procedures.md#raftducknocontrol
   - alertname: RaftduckNoControl
     eval_time: 7m
     exp_alerts:
     - exp_labels: {severity: critical, namespace: n, app_kubernetes_io_instance: dead}
       exp_annotations:
-        summary: "dead: no gateway answers with data, nobody can write or read"
+        summary: "dead: no gateway responds with data, nobody can write or read"
         runbook_url: https://example.com/raftduck/procedures.md#raftducknocontrol
     - exp_labels: {severity: critical, namespace: n, app_kubernetes_io_instance: lost}
       exp_annotations:
-        summary: "lost: no gateway answers with data, nobody can write or read"
+        summary: "lost: no gateway responds with data, nobody can write or read"
         runbook_url: https://example.com/raftduck/procedures.md#raftducknocontrol
 
 - name: a store that is away is told after 5 minutes, one that restarts is not
@@ -168,7 +168,7 @@ tests:
     exp_alerts:
     - exp_labels: {severity: warning, namespace: n, app_kubernetes_io_instance: flights}
       exp_annotations:
-        summary: "flights: 1 stores do not answer; one more may stop writes"
+        summary: "flights: 1 stores do not respond; one more may stop writes"
         runbook_url: https://example.com/raftduck/procedures.md#raftduckstoreaway
   - {alertname: RaftduckStoreAway, eval_time: 8m}
 

@@ -236,7 +236,7 @@ pub(crate) struct ServerOptions {
 pub(crate) enum StatusOutput {
     /// For people.
     Table,
-    /// The answer of `GET /v1/cluster`, or its part, in one line.
+    /// The response of `GET /v1/cluster`, or its part, in one line.
     Json,
 }
 
@@ -260,7 +260,7 @@ pub(crate) struct HealthOptions {
     /// The address of a worker or gateway, instead of --host and --port.
     #[arg(long, alias = "address", env = "RAFTDUCK_URL", value_name = "URL")]
     pub url: Option<String>,
-    /// The port. If there are several, one has to answer.
+    /// The port. If there are several, one has to respond.
     #[arg(long, env = "PORT", value_delimiter = ',', default_values_t = [8080, 8081], conflicts_with = "url")]
     pub port: Vec<u16>,
     /// The address, if it listens on only one.

@@ -42,7 +42,7 @@ pub(crate) async fn with_long_retries(options: &ServerOptions) -> anyhow::Result
     let client = connect(options)?;
     if is_unavailable(&client).await {
         eprint_line!(
-            "{} does not answer or is not healthy: what fails is tried again for two minutes or more",
+            "{} does not respond or is not healthy: what fails is tried again for two minutes or more",
             options.url
         );
     }

@@ -101,7 +101,7 @@ async fn with_timeout<T>(answer: impl Future<Output = Result<T, AdminError>>) ->
 }
 
 fn no_store_answers() -> AdminError {
-    AdminError::Unreachable("the cluster: no pod of a worker answers".to_owned())
+    AdminError::Unreachable("the cluster: no pod of a worker responds".to_owned())
 }
 
 fn older_release() -> AdminError {

@@ -110,7 +110,7 @@ impl LeaderElector {
                 Ok(Ok(Attempt::Succeeded)) => return,
                 Ok(Ok(Attempt::HeldByOther | Attempt::Conflict)) => {}
                 Ok(Err(error)) => tracing::warn!(%error, "the lease cannot be read or written"),
-                Err(_) => tracing::warn!("the API server did not answer in time about the lease"),
+                Err(_) => tracing::warn!("the API server did not respond in time about the lease"),
             }
             sleep(self.timings.retry_period).await;
         }

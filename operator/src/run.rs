@@ -97,7 +97,7 @@ pub async fn run(client: Client, settings: Settings, stop: impl Future<Output = 
         }
     }
     acting.abort();
-    bail!("the lease is lost: another operator acts now, or the API server does not answer")
+    bail!("the lease is lost: another operator acts now, or the API server does not respond")
 }
 
 /// Reconciles until told to stop. Runs one controller for each watched namespace.

@@ -18,12 +18,12 @@ alerts:
   severity: critical
   for: 3m
   expr: group by (namespace, app_kubernetes_io_instance) (up{app_kubernetes_io_name="raftduck", app_kubernetes_io_component="worker"}) unless group by (namespace, app_kubernetes_io_instance) (raftduck_map_epoch > 0)
-  summary: "{{ $labels.app_kubernetes_io_instance }}: no gateway answers with data, nobody can write or read"
+  summary: "{{ $labels.app_kubernetes_io_instance }}: no gateway responds with data, nobody can write or read"
 - name: RaftduckStoreAway
   severity: warning
   for: 5m
   expr: max by (namespace, app_kubernetes_io_instance) (raftduck_stores{state="missing"}) > 0
-  summary: "{{ $labels.app_kubernetes_io_instance }}: {{ $value }} stores do not answer; one more may stop writes"
+  summary: "{{ $labels.app_kubernetes_io_instance }}: {{ $value }} stores do not respond; one more may stop writes"
 # Counts restarts, since a process that restarts each time is never absent for long. Workers have no metric with their
 # start time, but a counter that starts again from 0. Only restarted containers count: a replaced pod has another
 # address, and thus other series.

@@ -40,7 +40,7 @@ fn draw_workload(
         .x_label_area_size(38)
         .y_label_area_size(58)
         .build_cartesian_2d(rates, times.log_scale())?;
-    chart.configure_mesh().x_desc("requests per second").y_desc("ms to the answer").light_line_style(WHITE).draw()?;
+    chart.configure_mesh().x_desc("requests per second").y_desc("ms to the result").light_line_style(WHITE).draw()?;
     for (name, quantile, color) in QUANTILES {
         let points = workload.levels.iter().map(|level| (level.rate, level.ms(quantile).max(least)));
         let line = chart.draw_series(LineSeries::new(points, &color).point_size(3))?;

@@ -63,7 +63,7 @@ impl Comparison<'_> {
         wait_until_idle(target).await;
 
         let clickhouse = self.options.clickhouse.as_ref().map(std::fs::read_to_string).transpose()?;
-        let mut head = vec!["query", "cluster", "one DuckDB", "times", "answer"];
+        let mut head = vec!["query", "cluster", "one DuckDB", "times", "result"];
         head.extend(clickhouse.as_ref().map(|_| "ClickHouse"));
         let (mut table, mut reasons) = (new_table(head), BTreeMap::new());
         let (mut cluster, mut single, mut wrong) = (Duration::ZERO, Duration::ZERO, 0);
@@ -103,7 +103,7 @@ impl Comparison<'_> {
             let Some(peak) = usage::peak_bytes(*pid) else { continue };
             print_line!("{name}: {} MiB at the most", peak >> 20);
         }
-        ensure!(wrong == 0, "{wrong} of {} answers are not DuckDB's", queries.len());
+        ensure!(wrong == 0, "{wrong} of {} results are not DuckDB's", queries.len());
         Ok(())
     }
 
@@ -142,7 +142,7 @@ pub(crate) async fn answer(client: &Client, sql: &str) -> anyhow::Result<Vec<Rec
     let timeout_ms = u64::try_from(QUERY_TIMEOUT.as_millis()).ok();
     let answer = client.bytes(&SqlRequest { timeout_ms, ..SqlRequest::new(sql) }, media::ARROW).await?;
     let batches = StreamReader::try_new(answer.as_ref(), None).and_then(Iterator::collect);
-    batches.context("the answer's stream is cut off")
+    batches.context("the result's stream is cut off")
 }
 
 /// Waits until the workers have written their rows to disk, as the single DuckDB has: until their processes have used

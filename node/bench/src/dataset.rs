@@ -47,7 +47,7 @@ impl Dataset {
                 let batches = self
                     .plain
                     .query(&format!("SELECT * FROM {} WHERE rowid >= {from} AND rowid < {to}", quote(name)))?;
-                let schema = batches.first().context("an answer without columns")?.schema();
+                let schema = batches.first().context("a result without columns")?.schema();
                 let batch = concat_batches(&schema, &batches)?;
                 if batch.num_rows() == 0 {
                     break;

@@ -49,7 +49,7 @@ pub(crate) async fn run(bench: &Bench<'_>, plain: &PlainDuckDb) -> anyhow::Resul
             let batches = plain.query(sql)?;
             single.push(began.elapsed());
             let same = TextTable::from_ipc(&answer)?.rows == TextTable::from_batches(&batches)?.rows;
-            anyhow::ensure!(same, "{name}: the cluster's answer is not plain DuckDB's");
+            anyhow::ensure!(same, "{name}: the cluster's result is not plain DuckDB's");
         }
         let (cluster, single) = (median(cluster), median(single));
         is_goal_met &= cluster <= single.mul_f64(MAX_RATIO) + EXTRA_TIME;

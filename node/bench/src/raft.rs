@@ -20,7 +20,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 pub async fn run(options: RaftOptions, client: Client, url: &str) -> anyhow::Result<()> {
     let RaftOptions { calls, clients, json, page } = options;
     let client = client.with_retries(0);
-    let cluster = client.cluster().await.with_context(|| format!("{url} does not answer"))?;
+    let cluster = client.cluster().await.with_context(|| format!("{url} does not respond"))?;
     let stop = CancellationToken::new();
     let elections = tokio::spawn(watch_elections(client.clone(), stop.clone()));
     let calls = LoadGenerator::new(client, clients, calls);
@@ -31,7 +31,7 @@ pub async fn run(options: RaftOptions, client: Client, url: &str) -> anyhow::Res
             .await?,
         calls
             .measure(
-                "answers",
+                "responses",
                 |client, key| async move { client.value(&key).await.is_ok_and(|found| found.is_some()) },
             )
             .await?,

@@ -185,7 +185,7 @@ impl<'a> Scale<'a> {
                 *most = most.max(seconds);
                 cost.all += seconds;
             }
-            ensure!(have_equal_rows(&rows, &query.rows)?, "the answer is not DuckDB's");
+            ensure!(have_equal_rows(&rows, &query.rows)?, "the result is not DuckDB's");
             ensure!(cost.all > 0.0, "this system does not report the CPU time of threads in /proc");
             costs.push(cost);
         }

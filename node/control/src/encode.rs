@@ -87,7 +87,7 @@ impl ResultWriter {
                     return Ok(false);
                 }
                 Some(Err(broken)) => return Err(io::Error::other(broken)),
-                None => return Err(io::Error::other("the answer ended without its end")),
+                None => return Err(io::Error::other("the result is cut off")),
             }
         }
         let count = self.writer.rows(&self.pending, out).map_err(io::Error::other)?;

@@ -227,7 +227,7 @@ fn permanent_error(failure: &AttemptFailure) -> Option<Problem> {
 fn deadline_error(partition: PartitionId, call: &Call, failure: &AttemptFailure, may_be_done: bool) -> Problem {
     let why = match failure {
         AttemptFailure::Refused(refused) => refused.detail.clone(),
-        AttemptFailure::Late => format!("partition {partition} did not answer in time"),
+        AttemptFailure::Late => format!("partition {partition} did not respond in time"),
         AttemptFailure::NotLeader(_) => format!("partition {partition} has no leader"),
         AttemptFailure::Status(status) => format!("partition {partition} cannot be asked: {}", status.message()),
     };

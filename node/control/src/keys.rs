@@ -141,7 +141,7 @@ fn commit_unknown(error: AppendError, key: String) -> Problem {
     if problem.body().idempotency_key.is_none() {
         return problem;
     }
-    problem.detail("no majority of the replicas answered in time: the change may have been made").hint(hint)
+    problem.detail("no majority of the replicas responded in time: the change may have been made").hint(hint)
 }
 
 /// The number of partitions. Fails if the cluster's level is too low for the feature `what`.
@@ -360,7 +360,7 @@ fn attempt_time(waited: Duration) -> Duration {
 
 /// The error if no replica of a partition answered before the deadline.
 pub(crate) fn unanswered(partition: PartitionId) -> Problem {
-    Problem::no_leader(format!("no replica of partition {partition} answered before the time was up"))
+    Problem::no_leader(format!("no replica of partition {partition} responded before the time was up"))
 }
 
 #[cfg(test)]

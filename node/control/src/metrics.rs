@@ -21,7 +21,7 @@ const UP: Definition = define(Kind::Gauge, "raftduck_control_up", NONE, "1 while
 const STARTED: Definition =
     define(Kind::Gauge, "process_start_time_seconds", NONE, "When the gateway started, in seconds since 1970.");
 const REQUESTS: Definition =
-    define(Kind::Counter, "raftduck_http_requests_total", &["route", "method", "status"], "Requests answered.");
+    define(Kind::Counter, "raftduck_http_requests_total", &["route", "method", "status"], "Requests served.");
 const REQUEST_SECONDS: Definition = define(
     Kind::Histogram,
     "raftduck_http_request_seconds",

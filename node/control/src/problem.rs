@@ -50,7 +50,7 @@ raftduck_wire::codes! {
     NoSuchOperation = 404 "no_such_operation",
     /// The path does not support the method.
     MethodNotAllowed = 405 "method_not_allowed",
-    /// No answer in any of the requested media types.
+    /// No response in any of the requested media types.
     NotAcceptable = 406 "not_acceptable",
     /// The body did not come in time.
     RequestTimeout = 408 "request_timeout",
@@ -104,7 +104,7 @@ raftduck_wire::codes! {
     NotReady = 503 "not_ready",
     /// A group that is needed has no leader: nothing happened.
     NoLeader = 503 "no_leader",
-    /// Partitions did not answer.
+    /// Partitions did not respond.
     PartitionsMissing = 503 "partitions_missing",
     /// Some partitions' rows are in and others' are not.
     PartlyWritten = 504 "partly_written",

@@ -249,7 +249,7 @@ fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T> + Send + 'static
     Box::pin(async {
         match tokio::time::timeout(TIMEOUT, tokio::task::spawn_blocking(work)).await {
             Ok(joined) => joined.map_err(|error| Error::Unavailable(error.to_string()))?,
-            Err(_) => Err(Error::Unavailable(format!("the file system did not answer within {TIMEOUT:?}"))),
+            Err(_) => Err(Error::Unavailable(format!("the file system did not respond within {TIMEOUT:?}"))),
         }
     })
 }

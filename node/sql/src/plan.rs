@@ -156,7 +156,7 @@ pub enum PlanError {
     #[error("the cluster has no partitions yet: run `raftduck bootstrap`")]
     NoPartitions,
     /// No store can answer for any partition.
-    #[error("no store can answer for any partition now: try again later")]
+    #[error("no store can serve any partition now: try again later")]
     Unavailable,
     /// The catalog changed between check and plan.
     #[error("a table was dropped meanwhile: send the statement again")]

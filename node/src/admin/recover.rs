@@ -82,7 +82,7 @@ pub(crate) async fn run(options: RecoverOptions) -> anyhow::Result<()> {
     }
     let alive = probes.iter().filter(|probe| **probe != StoreProbe::NotFound).count();
     if alive > 0 {
-        bail!("nothing is changed: {alive} of these stores answer; end them first, and recover with those not lost");
+        bail!("nothing is changed: {alive} of these stores respond; end them first, and recover with those not lost");
     }
     volume.apply(&plan)?;
     print(format!("\ndone: {}\n", next_steps(&plan)))
@@ -131,9 +131,9 @@ fn describe(plan: &RecoveryPlan, probes: &[StoreProbe]) -> String {
     for ((what, (store, address)), probe) in stores.zip(probes) {
         let says = match probe {
             StoreProbe::NotFound => "",
-            StoreProbe::Running => "  ANSWERS: its worker runs, perhaps on another copy of its volume",
+            StoreProbe::Running => "  RESPONDS: its worker runs, perhaps on another copy of its volume",
             StoreProbe::Unauthorized => {
-                "  something ANSWERS there, and refuses the cluster token or TLS (--cluster-token-file, --cluster-tls)"
+                "  something RESPONDS there, and refuses the cluster token or TLS (--cluster-token-file, --cluster-tls)"
             }
         };
         text += &format!("  {what}  {store}  {address}{says}\n");

@@ -69,7 +69,7 @@ pub(crate) struct RecoverOptions {
     /// Does what was shown: the plan's number, from the last line.
     #[arg(long, value_name = "PLAN")]
     pub apply: Option<String>,
-    /// The cluster's own secret, to ask whether the stores given up still answer.
+    /// The cluster's own secret, to ask whether the stores given up still respond.
     #[command(flatten)]
     pub secret: ClusterToken,
 }

@@ -27,7 +27,7 @@ pub(crate) enum BenchCommand {
     Storage(On<BenchOptions>),
     /// A backup beside one DuckDB's Parquet export, its restore beside ingest, and what archiving costs ingest.
     Backup(On<BackupOptions>),
-    /// Health, answers, consistency, writes and elections of any running cluster.
+    /// Health, responses, consistency, writes and elections of any running cluster.
     Raft(On<RaftOptions, ServerOptions>),
     /// Your own tables and queries, compared with one DuckDB with the same rows and as much memory as the workers.
     Compare(On<CompareOptions>),

@@ -136,7 +136,7 @@ fn leaderless_warning(cluster: &ClusterAnswer) -> String {
     let away = cluster.stores.iter().filter(|store| !store.connected && holds(&store.id));
     let next = recovery_steps(cluster, away);
     let names = groups.iter().map(|group| name(group)).collect::<Vec<_>>().join(", ");
-    format!("NO LEADER in partition {names}. Nothing can be written there until most of the copies answer. {next}\n")
+    format!("NO LEADER in partition {names}. Nothing can be written there until most of the copies respond. {next}\n")
 }
 
 /// What to do about stores that do not answer. If another store has taken the address of one, starting the worker there
@@ -155,7 +155,7 @@ fn recovery_steps<'a>(cluster: &ClusterAnswer, away: impl Iterator<Item = &'a St
         steps.push("If most copies of a partition are lost, see docs/operating/recovery.md.".to_owned());
     }
     if steps.is_empty() {
-        steps.push("All of their stores answer: if this lasts, see their logs.".to_owned());
+        steps.push("All of their stores respond: if this lasts, see their logs.".to_owned());
     }
     steps.join(" ")
 }

@@ -57,7 +57,7 @@ async fn tour(local: &mut LocalCluster) -> anyhow::Result<()> {
     let whole = outage::run(local, &client).await?;
     anyhow::ensure!(are_correct, "some results differ from plain DuckDB's, see above");
     anyhow::ensure!(whole, "rows are missing or doubled, see above");
-    print_line!("\nEvery answer equals plain DuckDB's, and every acknowledged row is there once.");
+    print_line!("\nEvery result equals plain DuckDB's, and every acknowledged row is there once.");
     Ok(())
 }
 

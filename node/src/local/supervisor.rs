@@ -281,7 +281,7 @@ impl LocalCluster {
             Ok(outcome) => outcome,
             Err(_) => {
                 bail!(
-                    "{url} did not answer within {START_TIMEOUT:?}; see the logs in {}",
+                    "{url} did not respond within {START_TIMEOUT:?}; see the logs in {}",
                     self.plan.data_folder.path.display()
                 )
             }

@@ -24,9 +24,9 @@ pub struct TextTable {
 impl TextTable {
     /// Reads a result from an Arrow IPC stream.
     pub fn from_ipc(stream: &[u8]) -> anyhow::Result<Self> {
-        let reader = StreamReader::try_new(stream, None).context("the answer is not an Arrow stream")?;
+        let reader = StreamReader::try_new(stream, None).context("the result is not an Arrow stream")?;
         let head = reader.schema().fields().iter().map(|field| field.name().clone()).collect();
-        let batches: Vec<RecordBatch> = reader.collect::<Result<_, _>>().context("the answer's stream is cut off")?;
+        let batches: Vec<RecordBatch> = reader.collect::<Result<_, _>>().context("the result's stream is cut off")?;
         Ok(Self { head, rows: rows(&batches, NULL)? })
     }
 

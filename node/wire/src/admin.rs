@@ -170,7 +170,7 @@ pub enum AdminError {
     #[error("cannot reach {0}")]
     Unreachable(String),
     /// No complete response arrived. The call may have taken effect, and can be repeated.
-    #[error("no answer from {0}")]
+    #[error("no response from {0}")]
     Silent(String),
 }
 

@@ -75,7 +75,7 @@ pub enum ClientError {
         source: reqwest::Error,
     },
     /// The response has an unexpected format.
-    #[error("{url} did not answer as a Raftduck server does: {found}")]
+    #[error("{url} did not respond as a Raftduck server does: {found}")]
     Unreadable {
         url: String,
         /// The HTTP status of the response.
@@ -84,7 +84,7 @@ pub enum ClientError {
         found: String,
     },
     /// The response is too long to be held in memory.
-    #[error("{url} answered more than {most} bytes, too many to be held in memory: take --format csv, or a LIMIT")]
+    #[error("{url} sent more than {most} bytes, too many to be held in memory: take --format csv, or a LIMIT")]
     TooLong {
         url: String,
         /// The maximum length of a response in bytes.

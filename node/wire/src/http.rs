@@ -162,22 +162,22 @@ pub mod media {
     pub const PROTOBUF: &str = "application/x-protobuf";
 }
 
-/// Which replicas may answer a query.
+/// Which replicas may serve a query.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Consistency {
-    /// The answer includes every acknowledged write.
+    /// The result includes every acknowledged write.
     #[default]
     Linearizable,
-    /// Any replica may answer, however old its state is.
+    /// Any replica may respond, however old its state is.
     Stale,
 }
 
-/// What to do if some partitions do not answer in time.
+/// What to do if some partitions do not respond in time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Partial {
-    /// Answer from the other partitions, and set `is_partial`.
+    /// Return the result of the other partitions, and set `is_partial`.
     Allow,
     /// Fail the request.
     Deny,
@@ -208,10 +208,10 @@ pub struct SqlRequest {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(with = "Parameters")]
     pub params: Vec<Value>,
-    /// Which replicas may answer.
+    /// Which replicas may serve it.
     #[serde(default)]
     pub consistency: Consistency,
-    /// What to do if some partitions do not answer in time. The default depends on the response's media type.
+    /// What to do if some partitions do not respond in time. The default depends on the response's media type.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub partial: Option<Partial>,
     /// The maximum number of rows in the response.
@@ -246,7 +246,7 @@ impl SqlRequest {
     }
 }
 
-/// The answer to `POST /v1/statements`.
+/// The response to `POST /v1/statements`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct PreparedStatement {
     /// The statement's id, valid on every gateway. The same text always has the same id.
@@ -263,7 +263,7 @@ pub struct ColumnInfo {
     pub kind: String,
 }
 
-/// The JSON answer of `POST /v1/sql`.
+/// The JSON response of `POST /v1/sql`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct SqlAnswer {
     /// The columns, in order.
@@ -272,7 +272,7 @@ pub struct SqlAnswer {
     pub rows: Vec<Vec<Value>>,
     /// The number of rows.
     pub row_count: u64,
-    /// Whether partitions are missing from the answer.
+    /// Whether partitions are missing from the result.
     pub is_partial: bool,
     /// The number of registered stores.
     pub total_nodes: u32,
@@ -281,17 +281,17 @@ pub struct SqlAnswer {
     /// The numbers of the missing partitions.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub missing_partitions: Vec<u32>,
-    /// Whether `max_rows` truncated the answer.
+    /// Whether `max_rows` truncated the result.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub truncated: bool,
-    /// Milliseconds from the arrival of the request to the end of the answer.
+    /// Milliseconds from the arrival of the request to the end of the response.
     pub elapsed_ms: f64,
     /// What the statement cost.
     #[serde(default)]
     pub statistics: Statistics,
 }
 
-/// The answer to a write: `POST /v1/tables/{t}/rows`, or INSERT, UPDATE, DELETE and CREATE TABLE … AS through
+/// The response to a write: `POST /v1/tables/{t}/rows`, or INSERT, UPDATE, DELETE and CREATE TABLE … AS through
 /// `POST /v1/sql`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct RowsAnswer {
@@ -314,7 +314,7 @@ pub struct RowsAnswer {
     pub elapsed_ms: f64,
 }
 
-/// The answer to CREATE, DROP and ALTER.
+/// The response to CREATE, DROP and ALTER.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct DdlAnswer {
     /// The kind of statement, such as `CREATE TABLE`.
@@ -373,16 +373,16 @@ pub struct TableInfo {
     pub definition: Option<String>,
     /// The table's columns, in order.
     pub columns: Vec<TableColumn>,
-    /// The number of rows. Absent if it was not requested, or if a partition did not answer.
+    /// The number of rows. Absent if it was not requested, or if a partition did not respond.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rows: Option<u64>,
     /// The bytes that the table takes on all volumes, including replicas, as of their last checkpoints. An estimate
-    /// if the table is large. Absent if not requested, or if a store did not answer.
+    /// if the table is large. Absent if not requested, or if a store did not respond.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bytes: Option<u64>,
 }
 
-/// The answer to `GET /v1/schema`: SQL scripts that create all permanent objects, with their comments.
+/// The response to `GET /v1/schema`: SQL scripts that create all permanent objects, with their comments.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct SchemaAnswer {
     /// Schemas, types, sequences and tables.
@@ -391,7 +391,7 @@ pub struct SchemaAnswer {
     pub views: String,
 }
 
-/// The answer to `GET /v1/tables`.
+/// The response to `GET /v1/tables`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct TablesAnswer {
     /// The tables, sorted by name.
@@ -422,7 +422,7 @@ pub struct ViewInfo {
     pub query: String,
 }
 
-/// The answer to `POST /v1/infer`: the columns of a table that could store all rows of the body.
+/// The response to `POST /v1/infer`: the columns of a table that could store all rows of the body.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct InferAnswer {
     /// The columns, in the order in which the rows name them.

@@ -190,7 +190,7 @@ fn no_cluster() -> Response {
 }
 
 fn no_quorum() -> Response {
-    problem(Code::NoQuorum, "the meta group has no leader that answers: a majority of its stores must be up")
+    problem(Code::NoQuorum, "the meta group has no leader that responds: a majority of its stores must be up")
 }
 
 /// Ready means that the cluster has registered the store, and that each of its running replicas knows a leader and has

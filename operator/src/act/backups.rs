@@ -15,7 +15,7 @@ use crate::reconcile::error_message;
 
 impl Kubernetes<'_> {
     pub(crate) async fn act_on_backups(&self, gateway: Option<&Client>, step: &BackupStep) -> Result<(), BackupError> {
-        let gateway = gateway.ok_or_else(|| BackupError::Other("no gateway answers".to_owned()));
+        let gateway = gateway.ok_or_else(|| BackupError::Other("no gateway responds".to_owned()));
         let backups = self.api::<AnalyticsBackup>();
         match step {
             BackupStep::Start(id, request) => gateway?.start_operation(id, request).await.map(drop)?,

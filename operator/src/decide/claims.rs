@@ -136,7 +136,7 @@ fn replace_lost(cluster: &Cluster, observed: &Observed, decision: &mut Decision)
         let lost = format!("the volume of {name} was on node {node}, which was deleted");
         let gone = stores.get(ordinal).cloned().unwrap_or_default();
         let Some(meta) = &observed.stores.meta else {
-            decision.require_user("VolumeLost", format!("{lost}, and no store answers: bring the node back"));
+            decision.require_user("VolumeLost", format!("{lost}, and no store responds: bring the node back"));
             continue;
         };
         let short = observed.groups_losing_quorum_without(meta, &gone);

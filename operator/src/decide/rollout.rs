@@ -53,7 +53,7 @@ pub(crate) fn decide(cluster: &Cluster, observed: &Observed, decision: &mut Deci
     }
     match rollout.restart_step(ordinal, pod, decision.pods.count) {
         Some(step) => decision.after.push(step),
-        None => decision.waits.push(format!("worker {ordinal} does not answer the operator: the others wait")),
+        None => decision.waits.push(format!("worker {ordinal} does not respond to the operator: the others wait")),
     }
 }
 

@@ -29,7 +29,7 @@ pub(crate) fn decide(cluster: &Cluster, observed: &Observed) -> Decision {
     // A new cluster is created with all existing workers. The surplus ones are drained afterwards.
     let Some(meta) = &observed.stores.meta else {
         if wanted < needed {
-            decision.waits.push(format!("{} surplus workers stay: no store answers for the cluster", needed - wanted));
+            decision.waits.push(format!("{} surplus workers stay: no store responds for the cluster", needed - wanted));
         }
         return decision;
     };

@@ -29,14 +29,14 @@ pub(crate) fn bootstrap(cluster: &Cluster, uuid: Uuid, observed: &Observed, deci
     };
     if silent > 0 || unused {
         let hint = if observed.pods.iter().any(is_cut_off) { CUT_OFF_HINT } else { "" };
-        decision.waits.push(format!("{silent} of {pods} workers do not answer yet{hint}"));
+        decision.waits.push(format!("{silent} of {pods} workers do not respond yet{hint}"));
         return;
     }
     let members = observed.stores.identities.values().filter(|identity| identity.cluster.is_some()).count();
     if observed.identity.as_ref().is_some_and(|identity| identity.bootstrapped) {
         let may_open = observed.stores.identities.values().any(|identity| identity.level < EARLY_IDENTITY_LEVEL);
         if members > 0 || may_open {
-            decision.waits.push("no store answers for the cluster".to_owned());
+            decision.waits.push("no store responds for the cluster".to_owned());
             return;
         }
         // The new cluster needs another UUID, since the old volumes may be found again.

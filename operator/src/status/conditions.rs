@@ -93,9 +93,9 @@ fn available(
         }
         // A worker is only ready while its groups have leaders.
         None if has_silent_ready_worker(observed) => {
-            (was_available, "NoAnswer", "no worker answers the operator, although some are ready".to_owned())
+            (was_available, "NoAnswer", "no worker responds to the operator, although some are ready".to_owned())
         }
-        None => (false, "NoQuorum", "no store answers for the cluster".to_owned()),
+        None => (false, "NoQuorum", "no store responds for the cluster".to_owned()),
         Some(map) if lacks_leader => {
             let message = format!(
                 "{} groups have no leader: a majority of the workers that hold each must be up",
@@ -104,7 +104,7 @@ fn available(
             (false, "NoQuorum", message)
         }
         Some(_) if observed.control.ready == 0 => (false, "NoControl", "no gateway pod is ready".to_owned()),
-        Some(_) => (true, "Serving", "the cluster accepts rows and answers queries".to_owned()),
+        Some(_) => (true, "Serving", "the cluster accepts rows and runs queries".to_owned()),
     };
     UndatedCondition { kind: "Available", holds, reason, message }
 }

@@ -64,7 +64,7 @@ async fn recovery_from_the_last_store_loses_no_acknowledged_row_and_clients_only
     cluster.process(Role::Worker(2))?.restart()?;
     cluster.wait_ready().await?;
     let (done, output) = run(&cluster, launch::recover(&copy, Some(&plan))?)?;
-    ensure!(!done && output.contains("of these stores answer"), "the same cluster exists twice: {output}");
+    ensure!(!done && output.contains("of these stores respond"), "the same cluster exists twice: {output}");
     wait_for_more_rows(&load, "one store writes").await?;
     for _ in 0..2 {
         cluster.add_worker()?;

@@ -106,11 +106,11 @@ pub fn encode_append_answer(answer: &StreamAppendResult<Types>) -> Bytes {
 }
 
 pub fn decode_append_answer(bytes: Bytes) -> Result<StreamAppendResult<Types>, DecodeError> {
-    decode(bytes, "append answer version", |input| match input.u8("append answer")? {
+    decode(bytes, "append response version", |input| match input.u8("append response")? {
         0 => Ok(Ok(position(input, "matched position")?)),
         1 => Ok(Err(StreamAppendError::Conflict(read_log_id(input)?))),
         2 => Ok(Err(StreamAppendError::HigherVote(read_vote(input)?))),
-        other => Err(DecodeError::Unknown { what: "append answer", value: other.into() }),
+        other => Err(DecodeError::Unknown { what: "append response", value: other.into() }),
     })
 }
 
@@ -139,7 +139,7 @@ pub fn encode_vote_answer(answer: &VoteResponse<Types>) -> Bytes {
 }
 
 pub fn decode_vote_answer(bytes: Bytes) -> Result<VoteResponse<Types>, DecodeError> {
-    decode(bytes, "vote answer version", |input| {
+    decode(bytes, "vote response version", |input| {
         let (vote, last_log_id) = (read_vote(input)?, position(input, "voter's last position")?);
         Ok(VoteResponse { vote, vote_granted: read_flag(input, "vote granted")?, last_log_id })
     })
@@ -181,7 +181,7 @@ pub fn encode_transfer_answer(answer: &TransferLeaderResponse<Types>) -> Bytes {
 }
 
 pub fn decode_transfer_answer(bytes: Bytes) -> Result<TransferLeaderResponse<Types>, DecodeError> {
-    decode(bytes, "transfer answer version", |input| match input.u8("transfer answer")? {
+    decode(bytes, "transfer response version", |input| match input.u8("transfer response")? {
         0 => Ok(Ok(())),
         1 => {
             let (expected, actual) = (read_vote(input)?, read_vote(input)?);
@@ -191,7 +191,7 @@ pub fn decode_transfer_answer(bytes: Bytes) -> Result<TransferLeaderResponse<Typ
             let (expected, actual) = (position(input, "expected")?, position(input, "actual")?);
             Ok(Err(TransferLeaderError::LogNotFlushed { expected, actual }))
         }
-        other => Err(DecodeError::Unknown { what: "transfer answer", value: other.into() }),
+        other => Err(DecodeError::Unknown { what: "transfer response", value: other.into() }),
     })
 }
 

@@ -138,8 +138,8 @@ pub fn encode_snapshot_answer(vote: &Vote) -> Bytes {
 }
 
 pub fn decode_snapshot_answer(bytes: Bytes) -> Result<Vote, DecodeError> {
-    decode(bytes, "snapshot answer version", |input| {
-        expect(input, 1, "snapshot answer")?;
+    decode(bytes, "snapshot response version", |input| {
+        expect(input, 1, "snapshot response")?;
         read_vote(input)
     })
 }

@@ -86,7 +86,7 @@ async fn answer(
             }
             Err(_) if idle => continue,
             Err(_) => {
-                reply.refuse(Refusal::new(RefusalCode::Stopped, "the replica did not answer in time")).await;
+                reply.refuse(Refusal::new(RefusalCode::Stopped, "the replica did not respond in time")).await;
                 return;
             }
         };

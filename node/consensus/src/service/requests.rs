@@ -51,7 +51,7 @@ pub(super) fn decode(kind: FrameKind, body: Bytes) -> Result<Request, Refusal> {
 /// Returns the group's answer, or a refusal after [`TIMEOUT`].
 pub(super) async fn handle(group: &Group, request: Request) -> Result<Bytes, Refusal> {
     let answer = tokio::time::timeout(TIMEOUT, ask(group, request)).await;
-    answer.unwrap_or_else(|_| Err(Refusal::new(RefusalCode::Stopped, "the replica did not answer in time")))
+    answer.unwrap_or_else(|_| Err(Refusal::new(RefusalCode::Stopped, "the replica did not respond in time")))
 }
 
 async fn ask(group: &Group, request: Request) -> Result<Bytes, Refusal> {

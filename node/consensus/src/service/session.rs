@@ -175,7 +175,7 @@ impl Session {
             }
             group.heard_leader(heartbeat.vote.leader_id.term);
         }
-        let busy = |_| Refusal::new(RefusalCode::Busy, "too many requests of this peer are being answered");
+        let busy = |_| Refusal::new(RefusalCode::Busy, "too many requests of this peer are in progress");
         let turn = self.requests.clone().try_acquire_owned().map_err(busy)?;
         tokio::spawn(async move {
             match requests::handle(&group, request).await {

@@ -43,13 +43,13 @@ pub(crate) enum CallError {
     Broken,
     #[error("too many bytes wait for the peer")]
     Full,
-    #[error("no answer within {0:?}")]
+    #[error("no response within {0:?}")]
     Timeout(Duration),
     #[error("the peer lacks entries that are about to be purged: it needs a snapshot")]
     Purged,
     #[error("refused: {0}")]
     Refused(#[from] Refusal),
-    #[error("the answer cannot be decoded")]
+    #[error("the response cannot be decoded")]
     Malformed(#[source] DecodeError),
 }
 

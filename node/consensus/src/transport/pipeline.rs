@@ -51,7 +51,7 @@ impl RequestRange {
         if sound {
             Ok(answer)
         } else {
-            Err(CallError::Malformed(DecodeError::Invalid("the answer is to another request")))
+            Err(CallError::Malformed(DecodeError::Invalid("the response is to another request")))
         }
     }
 }
@@ -222,7 +222,7 @@ where
 
     fn take_answer(&mut self, body: Bytes) -> AppendResult {
         let Some(sent) = self.sent.pop_front() else {
-            return Err(CallError::Malformed(DecodeError::Invalid("an answer without a request")));
+            return Err(CallError::Malformed(DecodeError::Invalid("a response without a request")));
         };
         self.sent_bytes = self.sent_bytes.saturating_sub(sent.bytes);
         self.deadline = Instant::now() + ANSWER_TIMEOUT;

@@ -24,7 +24,7 @@ use crate::control::Control;
 
 /// Longer than a store tries to catch up.
 const BEGIN_TIME: Duration = Duration::from_secs(15);
-const SILENT: &str = "it did not answer in time";
+const SILENT: &str = "it did not respond in time";
 const OUT_OF_ORDER: &str = "it sent messages out of order";
 
 /// When each store failed last, so that others are asked first.

@@ -61,7 +61,7 @@ fn assign(view: &ClusterView, failures: &Failures) -> Result<BTreeMap<StoreId, V
         let stores = partition.replicas.iter().map(|replica| replica.store);
         let connected = stores.filter(|store| view.stores.get(store).is_some_and(|store| store.connected));
         let best = connected.min_by_key(|store| (failures.last(*store), Reverse(assigned.contains_key(store)), *store));
-        let best = best.ok_or_else(|| Error::Cluster(format!("no store of partition {} answers", partition.id)))?;
+        let best = best.ok_or_else(|| Error::Cluster(format!("no store of partition {} responds", partition.id)))?;
         assigned.entry(best).or_default().push(partition.id);
     }
     Ok(assigned)

@@ -30,7 +30,7 @@ pub(crate) enum ChangeError {
     #[error(transparent)]
     Refused(MetaError),
     /// No leader accepted the command before the deadline. Nothing was changed.
-    #[error("the catalog's group has no leader that answers: a majority of its stores must be up")]
+    #[error("the catalog's group has no leader that responds: a majority of its stores must be up")]
     NoLeader,
     /// The deadline passed before the outcome was known.
     #[error("the catalog's group did not say in time whether the change was made")]

@@ -26,8 +26,10 @@ pub async fn queues(control: &Control, deadline: Instant) -> Result<Vec<QueueInf
             let _all = control.answers.reserve_for_read(usize::MAX).await?;
             let most = control.answers.most_for_reads() / COPIES;
             gather(control, count, most, deadline).await.map_err(|problem| match problem.code() {
-                Code::TooLarge => Problem::new(Code::TooLarge, "the queues and schedules are too many for one answer")
-                    .hint("GET /v1/queues/{queue} shows one of them; a gateway with more memory lists more"),
+                Code::TooLarge => {
+                    Problem::new(Code::TooLarge, "the queues and schedules are too many for one response")
+                        .hint("GET /v1/queues/{queue} shows one of them; a gateway with more memory lists more")
+                }
                 _ => problem,
             })?
         }

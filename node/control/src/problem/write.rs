@@ -143,7 +143,7 @@ fn not_written(error: &AppendError) -> Problem {
         None if error.failed.values().all(is_unsent) => {
             Problem::busy("the time was up before any rows were sent: allow more time, or send fewer at once")
         }
-        None => Problem::no_leader("a partition's leader did not answer before the time was up"),
+        None => Problem::no_leader("a partition's leader did not respond before the time was up"),
     }
 }
 
@@ -152,7 +152,7 @@ fn outcomes(error: &AppendError) -> Vec<WriteOutcome> {
     let mut groups: BTreeMap<(WriteState, Option<String>), Vec<u32>> = BTreeMap::new();
     for (partition, failure) in &error.failed {
         let (state, detail) = match failure {
-            Failure::Unknown => (WriteState::Unknown, "no quorum answered in time".to_owned()),
+            Failure::Unknown => (WriteState::Unknown, "no quorum responded in time".to_owned()),
             Failure::Final(reason) => (WriteState::Refused, reason.to_string()),
             Failure::NotWritten(reason) => (WriteState::NotWritten, reason.to_string()),
         };

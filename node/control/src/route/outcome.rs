@@ -55,7 +55,7 @@ pub(crate) enum NotWrittenReason {
     #[error("the leader does not know the table's version yet")]
     Schema,
     /// No answer, or one that leaves the outcome unknown.
-    #[error("no leader answered")]
+    #[error("no leader responded")]
     Unanswered,
 }
 

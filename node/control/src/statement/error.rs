@@ -67,7 +67,7 @@ pub(crate) enum StatementError {
     NoQuorum(String),
     #[error("this gateway knows of no cluster yet")]
     NotReady,
-    #[error("{} of {total} partitions cannot answer now", missing.len())]
+    #[error("{} of {total} partitions are unavailable", missing.len())]
     Partial { missing: Vec<PartitionId>, total: u32 },
     /// The statement needs more memory than it may have, or too many others run at the same time.
     #[error("{0}")]

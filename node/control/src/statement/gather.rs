@@ -124,7 +124,7 @@ async fn next(asked: &StatementRequest, pieces: &mut ResultStream) -> Result<Res
         Err(_) => Err(asked.timeout_error()),
         Ok(Some(Ok(item))) => Ok(item),
         Ok(Some(Err(broken))) => Err(asked.answer_error(broken)),
-        Ok(None) => Err(ResultError::Lost("the answer has no end".to_owned()).into()),
+        Ok(None) => Err(ResultError::Lost("the result has no end".to_owned()).into()),
     }
 }
 

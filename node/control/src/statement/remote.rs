@@ -231,13 +231,13 @@ fn lost(query: &StoreQuery<'_>, status: &tonic::Status) -> StoreRefusal {
     match status.code() {
         // A message that exceeds the size limit of a call would do so on every store.
         tonic::Code::OutOfRange | tonic::Code::ResourceExhausted => StoreRefusal::Final(StatementError::Resources(
-            format!("an answer's rows are too long: {}", status.message()),
+            format!("a result's rows are too long: {}", status.message()),
         )),
         _ => {
             if broke_off(status) {
                 query.quarantine.store_ended(Instant::now());
             }
-            elsewhere(query, format!("store {} did not answer: {}", query.store, status.message()))
+            elsewhere(query, format!("store {} did not respond: {}", query.store, status.message()))
         }
     }
 }
@@ -275,7 +275,7 @@ pub(super) async fn first_rows(
             (Some(query_frame::Frame::Batch(rows)), Some(start)) => (start, stats.rows(rows)),
             (Some(query_frame::Frame::End(end)), Some(start)) => (start, stats.end(&end)),
             (Some(query_frame::Frame::Error(error)), _) => return Err(refusal(asked, error, query)),
-            (None, _) => return Err(elsewhere(query, format!("store {} ended its answer early", query.store))),
+            (None, _) => return Err(elsewhere(query, format!("store {} ended its result early", query.store))),
             _ => return Err(elsewhere(query, format!("store {} sent frames out of order", query.store))),
         };
         return Ok(OpenAnswer { start, first, frames, quarantine: query.quarantine.clone(), stats });
@@ -327,7 +327,7 @@ impl OpenAnswer {
                     _ => ResultError::Lost(error.detail),
                 }),
                 Ok(Some(_)) => broken("the store sent frames out of order"),
-                Ok(None) => broken("the store ended its answer early"),
+                Ok(None) => broken("the store ended its result early"),
                 Err(status) => {
                     if broke_off(&status) {
                         quarantine.store_ended(Instant::now());
@@ -347,7 +347,7 @@ impl OpenAnswer {
         deadline: Instant,
     ) -> Result<(arrow::datatypes::SchemaRef, ResultStream), StatementError> {
         let schema = batch::decode_schema(&self.start.schema)
-            .map_err(|error| StatementError::Internal(format!("a store's answer cannot be read: {error}")))?;
+            .map_err(|error| StatementError::Internal(format!("a store's result cannot be read: {error}")))?;
         let of = schema.clone();
         let decoded = self.frames().map(move |frame| match frame? {
             Frame::End { truncated, .. } => Ok(ResultItem::End { truncated }),

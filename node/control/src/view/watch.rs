@@ -108,7 +108,7 @@ async fn merge(
         let misrouted = misrouted(&stores_by_address, &addresses);
         stores.set_addresses(addresses);
         for address in &misrouted {
-            debug!(%address, "another store answers than the one registered there");
+            debug!(%address, "another store than the registered one responds there");
             stores.disconnect(address);
             streams.insert(address.clone(), begin(address, MISROUTED_PAUSE));
         }
@@ -203,7 +203,7 @@ async fn follow(address: String, stores: Arc<Stores>, running: Arc<RunningQuerie
                     let is_lost = pause >= LONGEST_WAIT && stores.addresses.read().is_empty();
                     match told.warning_text(&one, &error, is_lost) {
                         Some((warning_text, reason)) => warn!(address = one, reason, "{warning_text}"),
-                        None => debug!(address = one, %error, "a store does not answer"),
+                        None => debug!(address = one, %error, "a store does not respond"),
                     }
                 }
             }

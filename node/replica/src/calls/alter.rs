@@ -99,6 +99,6 @@ async fn abort(member: &Member, table: &Table, pending: &PendingChange, deadline
         .wait_for(|meta| meta.tables.get(&table.id).is_none_or(|now| now.history.pending.as_deref() != Some(pending)));
     match timeout_at(deadline, ended).await {
         Ok(Ok(_)) => Ok(()),
-        _ => Err(refuse(Code::Busy, "the rows abort an ALTER TABLE, and the catalog's group does not answer")),
+        _ => Err(refuse(Code::Busy, "the rows abort an ALTER TABLE, and the catalog's group does not respond")),
     }
 }

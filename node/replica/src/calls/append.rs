@@ -165,7 +165,7 @@ async fn write(
         WriteOutcome::Overtaken => Err(refuse(Code::Overtaken, "some of the rows were changed meanwhile, so none is")),
         WriteOutcome::NotProposed => Err(not_leader(local)),
         WriteOutcome::Unknown => {
-            Err(refuse(Code::UnknownOutcome, "no quorum answered in time: retry it with the same key"))
+            Err(refuse(Code::UnknownOutcome, "no quorum responded in time: retry it with the same key"))
         }
     }
 }

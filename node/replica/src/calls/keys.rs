@@ -64,7 +64,7 @@ pub(super) async fn transact(
         Decision::KeyReused => Err(key_reused()),
         Decision::NotProposed => Err(not_leader(local)),
         Decision::Rewritten | Decision::Overtaken | Decision::DuplicateKey { .. } | Decision::Unknown => {
-            Err(refuse(Code::UnknownOutcome, "no quorum answered in time: retry it with the same key"))
+            Err(refuse(Code::UnknownOutcome, "no quorum responded in time: retry it with the same key"))
         }
     }
 }

@@ -78,7 +78,7 @@ pub(crate) async fn transfer_leader(member: &Member, request: TransferLeaderRequ
     let to = ReplicaId(to_replica);
     let outcome = match member.group(GroupId(group)) {
         Some(local) if !quorum::has_caught_up(&local, to) => {
-            Err(format!("replica {to} does not answer, or has not caught up yet"))
+            Err(format!("replica {to} does not respond, or has not caught up yet"))
         }
         // A copy may take an hour, and the next leader would start it again. A store with unreadable rows never
         // finishes one.

@@ -87,7 +87,7 @@ async fn answer(
         Ok(Ok(CallOutcome::Reply(reply, room))) => Ok((reply, room)),
         Ok(Ok(CallOutcome::Retry)) => Err(not_leader(&local)),
         Ok(Ok(CallOutcome::Unknown) | Err(_)) | Err(_) => {
-            Err(refuse(Code::UnknownOutcome, "no quorum answered in time: retry it"))
+            Err(refuse(Code::UnknownOutcome, "no quorum responded in time: retry it"))
         }
     }
 }

@@ -126,7 +126,7 @@ pub async fn send(
 
 /// The meta group did not answer in time.
 #[derive(Debug, thiserror::Error)]
-#[error("the meta group has no leader that answers: a majority of its stores must be up")]
+#[error("the meta group has no leader that responds: a majority of its stores must be up")]
 pub struct NoMetaLeader;
 
 async fn attempt(directory: &Directory, store: StoreId, command: bytes::Bytes, deadline: Instant) -> MetaAnswer {

@@ -25,7 +25,7 @@ pub(super) async fn run(State(app): State<App>, mut request: Request) -> Answere
             let text = found.map(|found| String::from_utf8(found.value.into())).transpose();
             text.map_err(|_| {
                 Problem::new(Code::NotAcceptable, format!("the value of key {key:?} is not text"))
-                    .hint("GET it under /v1/kv/, which answers any bytes")
+                    .hint("GET it under /v1/kv/, which returns any bytes")
             })?
         }
         KeyCommandKind::Set | KeyCommandKind::Delete => {

@@ -146,7 +146,7 @@ pub(super) fn about_compute() -> Operation {
         .reads()
 }
 
-/// One of two answers.
+/// One of two responses.
 #[derive(schemars::JsonSchema)]
 #[serde(untagged)]
 #[allow(dead_code)] // Only its schema is of use.

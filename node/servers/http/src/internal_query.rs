@@ -42,7 +42,7 @@ pub fn require_complete(coverage: &Coverage) -> Result<(), Problem> {
         return Ok(());
     }
     let missing = coverage.missing.iter().copied();
-    Err(Problem::new(Code::PartitionsMissing, "partitions did not answer").partitions(&[], missing).retry_after(SOON))
+    Err(Problem::new(Code::PartitionsMissing, "partitions did not respond").partitions(&[], missing).retry_after(SOON))
 }
 
 /// Runs a query over all partitions, or over those that one store leads.
@@ -86,14 +86,14 @@ pub async fn run_query(
 
 fn refused(no_room: ReserveError) -> Problem {
     match no_room {
-        ReserveError::Busy => Problem::busy("too many answers are being made"),
+        ReserveError::Busy => Problem::busy("too many results are being computed"),
         ReserveError::TooLarge => too_large("the result takes more memory than is available"),
     }
 }
 
 fn too_large(detail: impl Into<String>) -> Problem {
     Problem::new(Code::TooLarge, detail).hint(
-        "ask for fewer values or groups, such as with a limit or longer windows, or for them by SQL, whose answers are \
+        "ask for fewer values or groups, such as with a limit or longer windows, or for them by SQL, whose results are \
          sent as they come",
     )
 }

@@ -277,7 +277,7 @@ pub(super) fn about_delete() -> Operation {
 }
 
 const CONSISTENCY: &str =
-    "`linearizable`, or `stale` to read from any replica; the answer says how outdated the data may be";
+    "`linearizable`, or `stale` to read from any replica; the response says how outdated the data may be";
 
 pub(super) fn about_get() -> Operation {
     of_key(Operation::of(Role::Read, "A key's value"))

@@ -79,7 +79,7 @@ pub(super) fn about_health() -> Operation {
 }
 
 pub(super) fn about_livez() -> Operation {
-    Operation::new("The process answers").answers_as("text/plain", "It responds")
+    Operation::new("The process responds").answers_as("text/plain", "It responds")
 }
 
 pub(super) fn about_readyz() -> Operation {

@@ -67,7 +67,7 @@ async fn call(app: &App, queue: String, call: Call) -> Result<Reply, Problem> {
 
 /// A reply of the wrong kind is an internal error.
 fn unexpected(reply: &Reply) -> Problem {
-    tracing::error!(?reply, "a queue answered something else than it was asked");
+    tracing::error!(?reply, "a queue sent a reply of the wrong kind");
     Problem::new(Code::Internal, "the server failed; its log says why")
 }
 

@@ -51,7 +51,7 @@ fn answer(said: Vec<(StoreId, FiguresResponse)>) -> StoresAnswer {
 
 pub(super) fn about() -> Operation {
     let about = Operation::of(Role::Read, "Shows each store's sizes and current load");
-    about.answers::<StoresAnswer>("The stores that answered within a second")
+    about.answers::<StoresAnswer>("The stores that responded within a second")
 }
 
 #[cfg(test)]

@@ -45,7 +45,7 @@ pub fn explain(plan: &Plan) -> Vec<PlanLine> {
         PlanLine::from(format!("  from store {store}: partitions {}", numbers(partitions)))
     };
     let (mut lines, missing) = match plan {
-        Plan::Catalog => return vec!["Catalog: the gateway answers it, no table is read".to_owned().into()],
+        Plan::Catalog => return vec!["Catalog: the gateway runs it, no table is read".to_owned().into()],
         Plan::Process(reason) => return vec![format!("Process: a query process runs it, because {reason}").into()],
         Plan::Local { store, partitions, tables, missing } => {
             let text = format!("Local: store {store} runs it whole over {}", names(tables));

@@ -91,7 +91,7 @@ fn unbounded_functions_run_in_a_process() {
         ["Process: a query process runs it, because the output of repeat is not bounded by its input"]
     );
     assert!(planned("SELECT a FROM t WHERE len(repeat('a', 1500000000)) > 1", &all)[0].starts_with("Ship: "));
-    assert_eq!(planned("SELECT 1 + 1", &all), ["Catalog: the gateway answers it, no table is read"]);
+    assert_eq!(planned("SELECT 1 + 1", &all), ["Catalog: the gateway runs it, no table is read"]);
 }
 
 #[test]

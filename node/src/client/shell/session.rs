@@ -165,7 +165,7 @@ impl Session {
         }
         if answer.is_partial {
             let missing = answer.missing_partitions.len();
-            text.push_str(&format!("INCOMPLETE: {missing} partitions did not answer, their rows are missing\n"));
+            text.push_str(&format!("INCOMPLETE: {missing} partitions did not respond, their rows are missing\n"));
         }
         Ok(self.output.print(&text)?)
     }

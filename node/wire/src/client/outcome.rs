@@ -113,7 +113,7 @@ impl Client {
             ClientError::Problem(Box::new(Problem {
                 status: StatusCode::GATEWAY_TIMEOUT.as_u16(),
                 code: OUTCOME_UNKNOWN.to_owned(),
-                detail: format!("an attempt was not answered, and may be done; the last one failed: {last}"),
+                detail: format!("an attempt got no response, and may be done; the last one failed: {last}"),
                 idempotency_key: Some(key.to_owned()),
                 ..Problem::default()
             }))

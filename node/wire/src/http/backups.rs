@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Problem;
 
-/// The answer to `GET /v1/backups`.
+/// The response to `GET /v1/backups`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct BackupsAnswer {
     /// The backups at the location, the oldest first.
@@ -141,7 +141,7 @@ pub struct OperationInfo {
     pub error: Option<Problem>,
 }
 
-/// The answer to `GET /v1/operations`.
+/// The response to `GET /v1/operations`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct OperationsAnswer {
     /// The unfinished operations and the latest others, the oldest first.

@@ -15,7 +15,7 @@ pub struct RequeueRequest {
     pub state: JobState,
 }
 
-/// The answer to `POST /v1/queues/{queue}/requeue`.
+/// The response to `POST /v1/queues/{queue}/requeue`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RequeueAnswer {
     /// The number of jobs that are ready now.
@@ -32,7 +32,7 @@ pub struct CancelJobsRequest {
     pub state: JobState,
 }
 
-/// The answer to `POST /v1/queues/{queue}/cancel`.
+/// The response to `POST /v1/queues/{queue}/cancel`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct CancelJobsAnswer {
     /// The number of jobs that this request has cancelled.
@@ -55,7 +55,7 @@ pub struct JobToComplete {
     pub result: Option<Box<RawValue>>,
 }
 
-/// The answer to `POST /v1/queues/{queue}/complete`.
+/// The response to `POST /v1/queues/{queue}/complete`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct CompletedJobs {
     /// One element per job of the request, in order.

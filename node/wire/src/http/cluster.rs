@@ -71,7 +71,7 @@ pub struct ChangeStatus {
     pub cancelled: bool,
 }
 
-/// The answer to `GET /v1/cluster`.
+/// The response to `GET /v1/cluster`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ClusterAnswer {
     /// The cluster's UUID. Null until the cluster was created.
@@ -131,14 +131,14 @@ pub struct StoreFigures {
     pub lag: BTreeMap<u32, u64>,
 }
 
-/// The answer to `GET /v1/stores`.
+/// The response to `GET /v1/stores`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct StoresAnswer {
-    /// The stores that answered within a second.
+    /// The stores that responded within a second.
     pub stores: Vec<StoreFigures>,
 }
 
-/// The answer to `GET /health`.
+/// The response to `GET /health`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct HealthAnswer {
     /// `healthy`, or `unhealthy` if a partition has no leader.

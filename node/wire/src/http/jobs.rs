@@ -65,7 +65,7 @@ pub struct Unique {
     pub period_ms: Option<u64>,
 }
 
-/// The answer to a request that adds jobs.
+/// The response to a request that adds jobs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AddedJobs {
     /// One element per job of the request, in order.

@@ -5,7 +5,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// The answer to `PUT` and `DELETE /v1/kv/{key}`.
+/// The response to `PUT` and `DELETE /v1/kv/{key}`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct KeyAnswer {
     /// The key.
@@ -35,18 +35,18 @@ pub struct KeyInfo {
     pub lease: Option<String>,
 }
 
-/// The answer to `GET /v1/kv`.
+/// The response to `GET /v1/kv`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct KeysAnswer {
     /// The keys, sorted by their bytes.
     pub keys: Vec<KeyInfo>,
     /// Whether there are more keys. To get them, repeat the request with `after` set to the last key.
     pub more: bool,
-    /// For a stale read: milliseconds since the replica that answered last heard from its leader, or since it started.
+    /// For a stale read: milliseconds since the replica that responded last heard from its leader, or since it started.
     /// 0 if it is a leader that a majority confirms. For several partitions, the longest of these times.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub leader_heard_ms: Option<u64>,
-    /// If one partition was read: the answer includes every change up to this revision, and a watch after it gets all
+    /// If one partition was read: the result includes every change up to this revision, and a watch after it gets all
     /// others.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub applied: Option<u64>,
@@ -133,7 +133,7 @@ pub struct KeyChanges {
     pub changes: Vec<KeyInfo>,
 }
 
-/// The answer to a transaction.
+/// The response to a transaction.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct TransactionAnswer {
     /// Whether all conditions held.

@@ -80,7 +80,7 @@ pub enum KeyCommandKind {
     Delete,
 }
 
-/// The answer to `GET /status`. A worker describes its replica of the meta group. A gateway describes that group's
+/// The response to `GET /status`. A worker describes its replica of the meta group. A gateway describes that group's
 /// leader, as of the last change of the cluster's state or of a leader.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct NodeStatus {
@@ -102,7 +102,7 @@ pub struct NodeStatus {
     pub peers: Vec<String>,
 }
 
-/// The answer to `POST /command`.
+/// The response to `POST /command`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct KeyResult {
     /// Whether the operation succeeded.
@@ -128,7 +128,7 @@ pub struct Point {
     pub metadata: Option<Map<String, Value>>,
 }
 
-/// The answer to `POST /insert`.
+/// The response to `POST /insert`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Inserted {
     /// Whether a quorum has stored the row.
@@ -139,12 +139,12 @@ pub struct Inserted {
     pub worker: String,
 }
 
-/// The answer to `GET /analytics`.
+/// The response to `GET /analytics`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Analytics {
     /// The average of all inserted values. Null if there are none.
     pub average: Option<f64>,
-    /// Whether partitions are missing from the answer.
+    /// Whether partitions are missing from the result.
     pub is_partial: bool,
     /// The number of registered stores.
     pub total_nodes: u32,
@@ -152,7 +152,7 @@ pub struct Analytics {
     pub responding_nodes: u32,
 }
 
-/// The answer to `POST /compute` without a body.
+/// The response to `POST /compute` without a body.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Computed {
     /// The average of the inserted values in the partitions that this worker leads. Null if there are none.
@@ -209,7 +209,7 @@ pub struct Samples {
     pub metrics: Vec<Sample>,
 }
 
-/// The answer to `POST /metrics` and `POST /metrics/batch`.
+/// The response to `POST /metrics` and `POST /metrics/batch`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Recorded {
     /// Whether a quorum has stored all values.
@@ -218,7 +218,7 @@ pub struct Recorded {
     pub message: String,
 }
 
-/// The answer to `GET /metrics/{name}`.
+/// The response to `GET /metrics/{name}`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Newest {
     /// The metric's name.
@@ -229,7 +229,7 @@ pub struct Newest {
     pub timestamp: String,
 }
 
-/// The answer to `GET /metrics/{name}/aggregate`.
+/// The response to `GET /metrics/{name}/aggregate`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Summary {
     /// The metric's name.
@@ -250,14 +250,14 @@ pub struct Summary {
     pub timestamp: String,
 }
 
-/// The answer to `GET /aggregate`, and to `POST /compute` for a metric.
+/// The response to `GET /aggregate`, and to `POST /compute` for a metric.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Groups {
     /// The metric's name.
     pub metric: String,
     /// One object per group: its tags, its aggregates, and `window` if the request has windows.
     pub groups: Vec<Map<String, Value>>,
-    /// Whether partitions are missing from the answer.
+    /// Whether partitions are missing from the result.
     pub is_partial: bool,
 }
 

@@ -76,7 +76,7 @@ pub struct WriteOutcome {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum WriteState {
-    /// Unknown: no answer arrived in time.
+    /// Unknown: no response arrived in time.
     Unknown,
     /// Some rows were written.
     PartlyWritten,

@@ -27,7 +27,7 @@ pub struct Statistics {
     pub plan_ms: f64,
     /// Milliseconds spent waiting in a queue.
     pub queue_ms: f64,
-    /// Milliseconds spent on running the statement and sending its answer, or on writing its rows.
+    /// Milliseconds spent on running the statement and sending its result, or on writing its rows.
     pub run_ms: f64,
 }
 
@@ -48,7 +48,7 @@ pub struct QueryInfo {
     pub statistics: Statistics,
 }
 
-/// The answer to `GET /v1/queries`.
+/// The response to `GET /v1/queries`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct QueriesAnswer {
     /// The gateway that runs these queries. Other gateways run others.
@@ -57,7 +57,7 @@ pub struct QueriesAnswer {
     pub queries: Vec<QueryInfo>,
 }
 
-/// The answer to `DELETE /v1/queries/{id}`.
+/// The response to `DELETE /v1/queries/{id}`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct CancelAnswer {
     /// The number of queries with this id that were cancelled on this gateway. One that writes by now continues.

@@ -41,7 +41,7 @@ pub struct Rate {
     pub per_ms: u64,
 }
 
-/// The answer to `GET /v1/queues`.
+/// The response to `GET /v1/queues`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct QueuesAnswer {
     /// The queues, sorted by name.

@@ -71,7 +71,7 @@ async fn deliver_all(
         match content {
             Frame::Start(first) => start = Some((decode_schema(&first.schema)?, first)),
             Frame::Batch(rows) => {
-                let (schema, _) = start.as_ref().context("the answer has no schema")?;
+                let (schema, _) = start.as_ref().context("the result has no schema")?;
                 sender.add(rows, schema.clone()).await?;
             }
             Frame::End(end) => {
@@ -82,7 +82,7 @@ async fn deliver_all(
             Frame::Error(error) => return Ok(vec![Frame::Error(error)]),
         }
     }
-    bail!("the answer has no end")
+    bail!("the result has no end")
 }
 
 impl Sender {
@@ -141,7 +141,7 @@ fn shares(
         return Ok((0..count.get() as usize).map(|place| (place, rows.clone())).collect());
     };
     let rows = decode(rows, schema)?;
-    let column = rows.columns().get(column as usize).context("the answer lacks the column that distributes it")?;
+    let column = rows.columns().get(column as usize).context("the result lacks the column that distributes it")?;
     let shares = rows_by_hash(column.as_ref(), count).context("a column of this type cannot distribute rows")?;
     let share = |(partition, share): (PartitionId, Vec<u32>)| -> anyhow::Result<(usize, Bytes)> {
         // Partitions are numbered from 1.

@@ -35,7 +35,7 @@ pub(crate) enum BootstrapError {
     #[error("the store at {address} refuses: {reason}")]
     Refused { address: String, reason: String },
     /// A store did not answer in time. The next call continues from here.
-    #[error("the store at {address} does not answer ({reason}): start it, then ask again")]
+    #[error("the store at {address} does not respond ({reason}): start it, then ask again")]
     Unreachable { address: String, reason: String },
     #[error(transparent)]
     Meta(#[from] MetaError),
@@ -174,7 +174,7 @@ where
                 return Err(BootstrapError::Refused { address: address.into(), reason: status.message().into() });
             }
             Ok(Err(status)) => status.message().to_owned(),
-            Err(_) => "no answer".to_owned(),
+            Err(_) => "no response".to_owned(),
         };
         if Instant::now() >= deadline {
             return Err(BootstrapError::Unreachable { address: address.into(), reason });

@@ -149,7 +149,7 @@ pub(crate) async fn join(worker: Arc<Worker>, cluster_addresses: Vec<String>) ->
 async fn ask(address: &str, store: StoreId, credential: &Credential) -> Result<InviteResponse, Status> {
     let mut client = rpc::store(address, credential).map_err(|_| Status::invalid_argument("this is not host:port"))?;
     let answer = timeout(ANSWER_TIMEOUT, client.invite(InviteRequest { store: store.to_string() })).await;
-    Ok(answer.map_err(|_| Status::deadline_exceeded("no answer"))??.into_inner())
+    Ok(answer.map_err(|_| Status::deadline_exceeded("no response"))??.into_inner())
 }
 
 /// The refusals that were logged, by address and reason. Both are in the key, since the reasons may alternate.
@@ -192,9 +192,12 @@ mod tests {
             ask("127.0.0.1:1", store, &Credential::new("secret")).await.map_err(|status| rpc::reason(&status));
         assert!(refused.as_ref().is_err_and(|reason| reason.contains("refused")), "{refused:?}");
         let mut reported = ReportedRefusals::default();
-        for (address, reason, is_due) in
-            [("a:1", "refused", true), ("a:1", "no answer", true), ("a:1", "refused", false), ("b:1", "refused", true)]
-        {
+        for (address, reason, is_due) in [
+            ("a:1", "refused", true),
+            ("a:1", "no response", true),
+            ("a:1", "refused", false),
+            ("b:1", "refused", true),
+        ] {
             assert_eq!(reported.is_due(address, reason), is_due, "{address} {reason}");
         }
     }

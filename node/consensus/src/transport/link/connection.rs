@@ -41,7 +41,7 @@ enum ConnectError {
     BadAddress(String),
     #[error("it does not accept connections: {0}")]
     Connect(String),
-    #[error("it does not answer")]
+    #[error("it does not respond")]
     Silent,
     #[error("it refused: {}", .0.message())]
     Refused(Status),

@@ -51,7 +51,7 @@ impl Statements {
         }
         let unknown = || {
             Problem::new(Code::NoSuchStatement, format!("there is no prepared statement {id:?}"))
-                .hint("POST /v1/statements answers the id of a statement's text")
+                .hint("POST /v1/statements returns the id of a statement's text")
         };
         // Checked before it becomes part of a key.
         let is_id = id.len() == ID_LENGTH && id.bytes().all(|byte| byte.is_ascii_hexdigit());

@@ -107,7 +107,7 @@ impl<'a> Attempts<'a> {
         let Execution { statements, asked, .. } = self.work;
         match refusal {
             StoreRefusal::Elsewhere { store, partitions, why } => {
-                tracing::debug!(%store, why, "a store cannot answer a query, another one is asked");
+                tracing::debug!(%store, why, "a store cannot run a query, another one is asked");
                 statements.store_failures.fetch_add(1, Ordering::Relaxed);
                 self.holdings.refuse(store, &partitions);
                 self.last_refusal = Some(why);

@@ -50,7 +50,7 @@ impl Execution<'_> {
         for (opened, (store, _)) in opened.into_iter().zip(pushdown.from) {
             let (own, pieces) = opened.pieces(asked.deadline)?;
             if *schema.get_or_insert_with(|| own.clone()) != own {
-                let why = format!("store {store} answers columns of other types than another store does");
+                let why = format!("store {store} returns columns of other types than another store does");
                 // No store is at fault: this happens during an upgrade. The statement then runs on rows that the stores
                 // send.
                 return Err(StatementError::Internal(why).into());

@@ -130,7 +130,7 @@ impl Fragment<'_> {
             opening.push(self.open(*store, Share { partitions, ..share }));
         }
         let opened = try_join_all(opening).await.ok()?;
-        tracing::info!(store = %slow, "a store is slow, and others have answered its share of a query");
+        tracing::info!(store = %slow, "a store is slow, and others have run its share of a query");
         work.statements.history.note_slow(slow);
         Some(opened)
     }

@@ -86,7 +86,7 @@ impl<'a> Transfer<'a> {
     /// Makes sure that all answers are based on the same state of the rows that several of them read.
     pub(crate) fn check_same_state(&self) -> Result<(), StoreRefusal> {
         let Some((store, partition)) = self.states.lock().behind() else { return Ok(()) };
-        let why = "a table that every store has was changed between their answers".to_owned();
+        let why = "a table that every store has was changed between their results".to_owned();
         let stores = self.shipped.from.iter().filter(|one| self.has_replicated(one)).count();
         Err(match (stores > 1 || self.shipped.spread.is_some()).then_some(partition) {
             // If this repeats, one store finally sends the table for all.
@@ -180,7 +180,7 @@ impl<'a> Transfer<'a> {
                 }
                 Ok(Some(Err(ResultError::Lost(why)))) => return elsewhere(why),
                 Ok(Some(Err(broken))) => return Err(StoreRefusal::Final(broken.into())),
-                Ok(None) => return elsewhere("the answer has no end".to_owned()),
+                Ok(None) => return elsewhere("the result has no end".to_owned()),
             }
         }
     }

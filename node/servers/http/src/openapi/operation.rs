@@ -217,7 +217,7 @@ impl Operation {
     /// The operation as JSON. `plain` selects the errors of the plain endpoints.
     pub(super) fn written(self, plain: bool, schemas: &mut SchemaGenerator) -> Value {
         let id = json!({"type": "string", "minLength": 1, "maxLength": 128, "pattern": "^[!-~]+$"});
-        let description = "The request's id in its answer, in the list of queries and in logs; generated if absent";
+        let description = "The request's id in its response, in the list of queries and in logs; generated if absent";
         let call = self.optional("header", REQUEST_ID, id, description);
         let problem: Describe = if plain { schema::<Failure> } else { schema::<Problem> };
         let mut content = |bodies: Bodies| {

@@ -36,7 +36,7 @@ pub(super) async fn select(
 ) -> Result<Vec<Found>, Problem> {
     let ReadRequest { queries, accepted_response_types: accepted } = request;
     if !accepted.is_empty() && !accepted.contains(&RAW_SAMPLES) {
-        return Err(Problem::new(Code::NotSupported, "remote read answers only with the response type SAMPLES"));
+        return Err(Problem::new(Code::NotSupported, "remote read supports only the response type SAMPLES"));
     }
     if queries.len() > MAX_ITEMS || queries.iter().any(|query| query.matchers.len() > MAX_ITEMS) {
         return Err(bad(format!("a request has at most {MAX_ITEMS} queries, with as many matchers each")));

@@ -39,7 +39,7 @@ pub(super) fn check_deterministic(query: &Select, is_exact: &dyn Fn(&Expr) -> bo
     if is_settled && !is_cut {
         Ok(())
     } else {
-        Err("stores could come to different answers for a part of it".to_owned())
+        Err("stores could come to different results for a part of it".to_owned())
     }
 }
 
