@@ -3,27 +3,22 @@
 use std::collections::HashSet;
 
 use jiff::Timestamp;
-use raftduck_objects::Location;
 
 use crate::backup::Backup;
 use crate::error::Error;
-use crate::listing::list;
 use crate::manifest::Manifest;
 
-/// Deletes what is not needed to restore the cluster of `archive` to `cutoff` or later: older points, and its earlier
-/// archives. Returns the time of the oldest point that is left, unless all are after `cutoff`.
-pub async fn expire(location: &Location, archive: &Backup, cutoff: Timestamp) -> Result<Option<Timestamp>, Error> {
+/// Deletes what is not needed to restore `archive` to `cutoff` or later. Returns the time of the oldest point that is
+/// left, unless all are after `cutoff`.
+///
+/// Other archives stay, even with the same cluster id: a cluster from copied volumes has that of the original.
+pub async fn expire(archive: &Backup, cutoff: Timestamp) -> Result<Option<Timestamp>, Error> {
     let mut numbers = archive.numbers().await?;
     let Some(oldest) = archive.search(numbers.clone(), cutoff).await? else { return Ok(None) };
     let manifest = archive.manifest(oldest.number).await?;
     numbers.retain(|number| *number < oldest.number);
     archive.delete_points(numbers).await?;
     delete_unused(archive, &manifest).await?;
-    for other in list(location).await?.backups {
-        if other.last.cluster == oldest.cluster && other.last.is_continuous && other.last.ended < oldest.ended {
-            Backup::open(location, &other.id)?.delete().await?;
-        }
-    }
     Ok(Some(oldest.ended))
 }
 

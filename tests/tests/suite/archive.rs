@@ -16,6 +16,8 @@ use raftduck_wire::client::{Client, KeyIs};
 use raftduck_wire::http::{ArchiveStatus, OperationKind, OperationRequest, OperationState, SqlRequest};
 use serde_json::{Value, json};
 
+const OFTEN: &str = "--archive-interval=100ms";
+
 async fn execute(client: &Client, script: &str) -> Result<()> {
     for sql in script.split(';') {
         let key = uuid::Uuid::new_v4().to_string();
@@ -78,16 +80,17 @@ async fn start(workers: u16, flags: &[String]) -> Result<(Cluster, Client)> {
     Cluster::start_with(config).await?.with_client()
 }
 
-async fn start_archiving(workers: u16, folder: &Path) -> Result<(Cluster, Client)> {
+async fn start_archiving(workers: u16, folder: &Path, timing: &[&str]) -> Result<(Cluster, Client)> {
     let location = format!("--location=b={}", folder.display());
-    start(workers, &[location, "--archive=b".to_owned(), "--archive-interval=100ms".to_owned()]).await
+    let flags = [&[location.as_str(), "--archive=b"], timing].concat();
+    start(workers, &flags.into_iter().map(str::to_owned).collect::<Vec<_>>()).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_archive_follows_every_kind_of_change_and_copies_only_that() -> Result<()> {
     let folder = tempfile::tempdir()?;
     let folder = folder.path();
-    let (mut cluster, client) = start_archiving(4, folder).await?;
+    let (mut cluster, client) = start_archiving(4, folder, &[OFTEN]).await?;
     let tables = "CREATE TABLE t (k INTEGER PRIMARY KEY, rowid INTEGER, s VARCHAR);
         INSERT INTO t SELECT i, i % 7, 's' || i FROM range(5000) AS r(i);
         CREATE SCHEMA s; CREATE TABLE s.small (n INTEGER) WITH (replicated); INSERT INTO s.small VALUES (1), (2)";
@@ -117,11 +120,11 @@ async fn the_archive_follows_every_kind_of_change_and_copies_only_that() -> Resu
 
     let (location, (_, last)) = (Location::directory(folder), archived(&client, folder).await?);
     let at = |manifest: &Manifest| Target { at: Some(manifest.point.ended), ..Target::default() };
-    expire(&location, &backup, second.point.ended).await?;
+    expire(&backup, second.point.ended).await?;
     assert!(matches!(find(&location, &at(&first)).await, Err(Error::NotFound(_))));
     assert_eq!(find(&location, &at(&second)).await?.1.point, second.point);
     assert!(backup.verify(&second).await?.is_empty());
-    expire(&location, &backup, last.point.ended).await?;
+    expire(&backup, last.point.ended).await?;
     assert!(backup.verify(&last).await?.is_empty());
     let unused = &(&names(&first) | &names(&second)) - &names(&last);
     assert!(!unused.is_empty() && unused.iter().all(|name| !folder.join(backup.id()).join(name).exists()));
@@ -132,7 +135,7 @@ async fn the_archive_follows_every_kind_of_change_and_copies_only_that() -> Resu
 async fn an_archive_that_cannot_be_written_says_so_and_one_that_is_gone_begins_anew() -> Result<()> {
     let parent = tempfile::tempdir()?;
     let folder = parent.path().join("archive");
-    let (_cluster, client) = start_archiving(1, &folder).await?;
+    let (_cluster, client) = start_archiving(1, &folder, &[OFTEN]).await?;
     execute(&client, "CREATE TABLE t AS SELECT 1 AS n").await?;
     let (backup, _) = archived(&client, &folder).await?;
 
@@ -148,6 +151,28 @@ async fn an_archive_that_cannot_be_written_says_so_and_one_that_is_gone_begins_a
     let (new, manifest) = check(&client, &folder).await?;
     assert!(new.id() != backup.id() && manifest.point.rows == 3);
     assert_eq!(list(&Location::directory(&folder)).await?.backups.len(), 1);
+    Ok(())
+}
+
+/// A cluster from copied volumes finds such an archive: that of the original, which may have been stopped for long.
+#[tokio::test(flavor = "multi_thread")]
+async fn retention_leaves_another_archive_with_the_same_cluster_id() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let (folder, location) = (folder.path(), Location::directory(folder.path()));
+    let (mut cluster, client) = start_archiving(1, folder, &[OFTEN, "--archive-retention=400ms"]).await?;
+    execute(&client, "CREATE TABLE t AS SELECT 1 AS n").await?;
+    let first = status(&client, |now| now.restorable_to.is_some()).await?.backup.context("no archive")?;
+    cluster.process(Role::Control(0))?.terminate()?;
+    fs::rename(folder.join(&first), folder.join("original"))?;
+    cluster.restart().await?;
+
+    let is_new = |now: &ArchiveStatus| now.restorable_from.is_some() && now.backup.as_ref() != Some(&first);
+    let begun = status(&client, is_new).await?;
+    execute(&client, "INSERT INTO t VALUES (2)").await?;
+    status(&client, |now| now.restorable_from > begun.restorable_from).await?;
+    let (original, manifest) =
+        find(&location, &Target { backup: Some("original".to_owned()), ..Target::default() }).await?;
+    assert!(original.verify(&manifest).await?.is_empty());
     Ok(())
 }
 

@@ -151,7 +151,7 @@ impl Archiver<'_> {
             self.writer = Some(writer);
         }
         added?;
-        self.expire(location)
+        self.expire(&location)
     }
 
     /// Continues the recorded archive if its last point is ours, and otherwise begins a new one.
@@ -206,7 +206,7 @@ impl Archiver<'_> {
     }
 
     /// Deletes old points in the background, when that is due.
-    fn expire(&mut self, location: Location) -> Result<(), Error> {
+    fn expire(&mut self, location: &Location) -> Result<(), Error> {
         match self.expiry.try_join_next() {
             Some(Ok(Ok(Some(oldest)))) => self.record.restorable_from = Some(oldest),
             Some(Ok(Err(error))) => warn!(%error, "old restore points cannot be deleted"),
@@ -215,8 +215,8 @@ impl Archiver<'_> {
         if self.expiry.is_empty() && Instant::now() >= self.next_expiry {
             self.next_expiry = Instant::now() + EXPIRY_INTERVAL.min(self.config.retention / 4);
             let cutoff = Timestamp::now().checked_sub(self.config.retention).unwrap_or(Timestamp::MIN);
-            let backup = self.backup(&location)?;
-            self.expiry.spawn(async move { expire(&location, &backup, cutoff).await });
+            let backup = self.backup(location)?;
+            self.expiry.spawn(async move { expire(&backup, cutoff).await });
         }
         Ok(())
     }
