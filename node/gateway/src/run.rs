@@ -44,7 +44,10 @@ async fn serve_until(config: ControlConfig, stop: CancellationToken) -> anyhow::
     info!(listen = %listener.local_addr()?, stores = ?config.stores, "the gateway starts");
     let _tokens = AbortOnDropHandle::new(tokio::spawn(auth.clone().follow()));
     let _renewal = certificate.clone().map(|renewed| AbortOnDropHandle::new(tokio::spawn(renewed.follow())));
-    let archiver = AbortOnDropHandle::new(tokio::spawn(raftduck_control::archive::run(control.clone(), stop.clone())));
+    // The archive's last point has to follow the last write.
+    let drained = CancellationToken::new();
+    let archiver =
+        AbortOnDropHandle::new(tokio::spawn(raftduck_control::archive::run(control.clone(), drained.clone())));
     let gateway = Gateway::new(control, auth, stop.clone());
     let app = App::new(gateway.clone(), crate::endpoints);
     let statements = AbortOnDropHandle::new(tokio::spawn(gateway.clone().run_jobs(config.exports)));
@@ -61,15 +64,16 @@ async fn serve_until(config: ControlConfig, stop: CancellationToken) -> anyhow::
         let flight =
             flight.map(|listener| raftduck_flight::serve(listener, gateway.clone(), certificate.clone(), stop.clone()));
         let serving = serve(listener, raftduck_http::router(app, &config.cors_origins), tls, config.limits, stop);
-        tokio::join!(
+        let _ = tokio::join!(
             serving,
             OptionFuture::from(postgres),
             OptionFuture::from(flight),
             gateway.drain(),
             statements,
-            archiver,
             OptionFuture::from(scraping)
-        )
+        );
+        drained.cancel();
+        archiver.await
     };
     let gave_up = tokio::select! {
         _ = serving => None,

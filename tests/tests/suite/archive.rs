@@ -177,6 +177,17 @@ async fn retention_leaves_another_archive_with_the_same_cluster_id() -> Result<(
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_gateway_that_is_stopped_adds_a_last_point() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let (mut cluster, client) = start_archiving(1, folder.path(), &["--archive-interval=24h"]).await?;
+    status(&client, |now| now.restorable_to.is_some()).await?;
+    execute(&client, "CREATE TABLE t AS FROM range(3)").await?;
+    cluster.process(Role::Control(0))?.terminate()?;
+    assert_eq!(find(&Location::directory(folder.path()), &Target::default()).await?.1.point.rows, 3);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_backup_of_the_first_format_is_restored_and_read_by_plain_duckdb() -> Result<()> {
     let fixture = Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures/backup-format-1");
     let (_cluster, client) = start(1, &[format!("--location=b={}", fixture.display())]).await?;

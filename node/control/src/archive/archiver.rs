@@ -28,9 +28,11 @@ const IDLE_INTERVAL: SignedDuration = SignedDuration::from_mins(5);
 /// Expiry lists all files, so it runs rarely.
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(60 * 60);
 const MAX_CLOCK_ERROR: SignedDuration = SignedDuration::from_mins(5);
+/// How long a gateway that stops may take for its last point. With the time for draining, it fits into a pod's 60 s.
+const LAST_ROUND_TIME: Duration = Duration::from_secs(5);
 const REMEMBERED_ATTEMPTS: usize = 4;
 
-/// Takes part in archiving until `stop`, if the gateway has the setting.
+/// Takes part in archiving if the gateway has the setting. After `stop`, it adds a last point and ends.
 pub fn run(control: Arc<Control>, stop: CancellationToken) -> BoxFuture<'static, ()> {
     Box::pin(run_until(control, stop))
 }
@@ -39,12 +41,18 @@ async fn run_until(control: Arc<Control>, stop: CancellationToken) {
     let Some(config) = &control.archive.config else { return };
     let (lease, progress) = (Lease::new(&control), Arc::new(Progress::default()));
     let take_turns = async {
-        let _ = control.watch().wait_for(|view| view.reaches_all_leaders()).await;
+        let mut view = control.watch();
+        if stop.run_until_cancelled(view.wait_for(|view| view.reaches_all_leaders())).await.is_none() {
+            return;
+        }
         loop {
-            if let Err(error) = take_turn(&control, config, &lease, &progress).boxed().await {
+            if let Err(error) = take_turn(&control, config, &lease, &progress, &stop).boxed().await {
                 control.archive.record.lock().error = Some(error.to_string());
             }
-            sleep(POLL_INTERVAL.min(config.interval)).await;
+            if stop.is_cancelled() {
+                return;
+            }
+            stop.run_until_cancelled(sleep(POLL_INTERVAL.min(config.interval))).await;
         }
     };
     let measure = async {
@@ -60,19 +68,20 @@ async fn run_until(control: Arc<Control>, stop: CancellationToken) {
         }
     };
     tokio::select! {
-        () = stop.cancelled() => {}
-        never = take_turns => never,
+        () = take_turns => {}
+        () = stop.cancelled().then(|()| sleep(LAST_ROUND_TIME)) => warn!("there is no time for a last restore point"),
         never = measure => never,
     }
     lease.release().await;
 }
 
-/// Reads the archive's state. If the lease is free, archives until it is lost.
+/// Reads the archive's state. If the lease is free, archives until it is lost, or until `stop`.
 async fn take_turn(
     control: &Control,
     config: &ArchiveConfig,
     lease: &Lease<'_>,
     progress: &Arc<Progress>,
+    stop: &CancellationToken,
 ) -> Result<(), Error> {
     cluster(control)?;
     let location = control.locations.resolve(&config.target, Purpose::Backup)?;
@@ -94,7 +103,7 @@ async fn take_turn(
         };
         tokio::select! {
             () = lease.keep() => {}
-            () = archiver.run() => {}
+            () = archiver.run(stop) => {}
         }
     }
     Ok(())
@@ -114,10 +123,11 @@ struct Archiver<'a> {
 }
 
 impl Archiver<'_> {
-    async fn run(mut self) {
+    /// Ends with a round that began after `stop`.
+    async fn run(mut self, stop: &CancellationToken) {
         let mut pause = RETRY_PAUSE;
         loop {
-            let began = Instant::now();
+            let (began, is_last) = (Instant::now(), stop.is_cancelled());
             let error = self.round().boxed().await.err().map(|error| error.to_string());
             match (&error, &self.record.error) {
                 (Some(error), None) => warn!(%error, "archiving fails, and is tried again"),
@@ -134,7 +144,10 @@ impl Archiver<'_> {
             *self.control.archive.record.lock() = self.record.clone();
             // If this fails, other gateways show an older state.
             let _ = self.lease.save(&self.record).await;
-            sleep_until(began + pause).await;
+            if is_last {
+                return;
+            }
+            stop.run_until_cancelled(sleep_until(began + pause)).await;
         }
     }
 
