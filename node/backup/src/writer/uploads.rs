@@ -3,13 +3,15 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::time::Duration;
 
 use arrow::array::RecordBatch;
 use bytes::Bytes;
 use futures::TryStreamExt;
-use raftduck_objects::Location;
+use raftduck_objects::{Error as StorageError, Location};
 use raftduck_rows::batch;
 use tokio::task::{JoinHandle, JoinSet, spawn_blocking};
+use tokio::time::timeout;
 
 use crate::error::Error;
 use crate::manifest::File;
@@ -20,7 +22,9 @@ use crate::snapshot::Batches;
 const FILE_BYTES: usize = 16 << 20;
 const MAX_ENCODING: usize = 3;
 const MAX_UPLOADS: usize = 16;
-const MAX_UPLOAD_BYTES: u64 = 32 << 20;
+const MAX_UPLOAD_BYTES: u64 = 16 << 20;
+/// How long a file waits for an earlier upload to end. Stores hold their read transactions meanwhile.
+const STALL_TIME: Duration = Duration::from_secs(30);
 
 /// What a writer has done so far.
 #[derive(Debug, Default)]
@@ -39,12 +43,21 @@ pub(super) struct Uploads {
     /// Each returns its size.
     running: JoinSet<Result<u64, Error>>,
     running_bytes: u64,
+    stall_time: Duration,
     failure: Option<Error>,
 }
 
 impl Uploads {
     pub(super) fn new(folder: Location, point: u64, progress: Arc<Progress>) -> Self {
-        Self { folder, point, progress, running: JoinSet::new(), running_bytes: 0, failure: None }
+        Self {
+            folder,
+            point,
+            progress,
+            running: JoinSet::new(),
+            running_bytes: 0,
+            stall_time: STALL_TIME,
+            failure: None,
+        }
     }
 
     /// Returns files with `label` in their names. They exist only once [`Self::finish`] has succeeded.
@@ -74,7 +87,11 @@ impl Uploads {
 
     async fn start(&mut self, file: &File, content: Bytes) -> Result<(), Error> {
         while self.running.len() >= MAX_UPLOADS || self.running_bytes >= MAX_UPLOAD_BYTES {
-            self.join_one().await?;
+            let Ok(joined) = timeout(self.stall_time, self.join_one()).await else {
+                let why = format!("{}: no upload has ended within {STALL_TIME:?}", self.folder);
+                return Err(StorageError::Unavailable(why).into());
+            };
+            joined?;
         }
         let (folder, progress, File { name, bytes, .. }) = (self.folder.clone(), self.progress.clone(), file.clone());
         self.running_bytes += bytes;
@@ -112,4 +129,18 @@ async fn gather(batches: &mut Batches<'_>) -> Result<(Vec<RecordBatch>, bool), E
         gathered.push(rows);
     }
     Ok((gathered, true))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_file_does_not_wait_for_uploads_that_hang() {
+        let mut uploads = Uploads::new(Location::directory(std::path::Path::new("/unused")), 1, Arc::default());
+        uploads.running.spawn(std::future::pending());
+        (uploads.running_bytes, uploads.stall_time) = (MAX_UPLOAD_BYTES, Duration::ZERO);
+        let started = uploads.start(&File::new(1, "t1.parquet", b"", 0), Bytes::new()).await;
+        assert!(matches!(started, Err(Error::Storage(StorageError::Unavailable(_)))), "{started:?}");
+    }
 }
