@@ -46,6 +46,11 @@ impl Backup {
         &self.id
     }
 
+    /// Whether it has a point, even a damaged one.
+    pub async fn is_finished(&self) -> Result<bool, Error> {
+        Ok(!self.numbers().await?.is_empty())
+    }
+
     /// The numbers of its points, in order.
     pub(crate) async fn numbers(&self) -> Result<Vec<u64>, Error> {
         let (mut objects, mut numbers) = (self.folder.list(POINTS_FOLDER), Vec::new());

@@ -136,8 +136,9 @@ async fn prepare(control: &Control, id: String, request: OperationRequest) -> Re
     }
     match request.kind {
         OperationKind::Backup | OperationKind::Delete => {
+            let is_named = request.backup.is_some();
             let id = request.backup.unwrap_or_else(raftduck_backup::new_id);
-            Backup::open(&location, &id)?;
+            let backup = Backup::open(&location, &id)?;
             let uses = |other: &&Record| other.info.state == OperationState::Running && other.info.backup == id;
             if let Some(other) = others.iter().find(uses) {
                 return Err(conflict(other, "is using this backup"));
@@ -150,6 +151,10 @@ async fn prepare(control: &Control, id: String, request: OperationRequest) -> Re
                 if all.backups.iter().all(|one| one.id != id) && all.unusable.iter().all(|(one, _)| *one != id) {
                     return Err(Problem::new(Code::NoSuchBackup, format!("{location} has no backup {id}")));
                 }
+            } else if is_named && backup.is_finished().await? {
+                // It would pass for the work of an earlier attempt, and a nightly job would report it for ever.
+                return Err(Problem::new(Code::BackupConflict, format!("backup {id} exists already"))
+                    .hint("choose another id, or leave it out"));
             }
             record.info.backup = id;
         }

@@ -13,11 +13,6 @@ use crate::exit;
 pub(crate) async fn run(command: BackupCommand, client: Client) -> anyhow::Result<()> {
     let request = match command {
         BackupCommand::Create { to, backup } => {
-            // The gateway would take this for a retry, and a nightly job would report its first backup for ever.
-            if let Some(id) = &backup {
-                let is_new = client.backups(to.as_deref()).await?.backups.iter().all(|known| known.id != *id);
-                ensure!(is_new, "backup {id} exists already: choose another id, or leave out --backup");
-            }
             OperationRequest { backup, ..OperationRequest::new(OperationKind::Backup, to) }
         }
         BackupCommand::Verify(point) => of_point(OperationKind::Verify, point),

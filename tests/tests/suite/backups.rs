@@ -73,7 +73,7 @@ async fn a_backup_restores_everything_into_other_partitions_and_nothing_while_a_
     source.succeeds("kv set app/a bound --lease app/lease", "")?;
     old.put("binary", vec![0xff_u8; 1 << 20], KeyIs::Anything).await?;
     source.succeeds("backup create --to ./b --backup first", "wrote backup first")?;
-    source.fails("backup create --to ./b --backup first", "exists already")?;
+    source.fails("backup create --to ./b --backup first", "backup_conflict")?;
     source.fails("restore --from ./b", "not empty")?;
     target.fails("restore --from ./b --at 2001-01-01T00:00:00Z", "no_such_backup")?;
     target.succeeds("backup list --from ./b", "first")?;
