@@ -115,6 +115,7 @@ async fn a_backup_restores_everything_into_other_partitions_and_nothing_while_a_
     old.insert_sql(&SqlRequest::new("DELETE FROM shop.orders"), None).await?;
     source.fails("restore --from ./b --table shop.orders", "table_exists")?;
     source.fails("restore --from ./b --table nothing", "no_such_table")?;
+    source.fails("restore --from ./b --table orders", "with its schema: shop.orders")?;
     source.succeeds("restore --from ./b --table shop.orders --as shop.earlier", "428 rows")?;
     assert_eq!(rows(&old, "FROM shop.earlier ORDER BY id").await?, orders);
     check_orders(&old, "shop.earlier").await?;

@@ -47,8 +47,11 @@ impl Plan {
         };
         let source = backup.table_by_path(path).ok_or_else(|| {
             let time = record.info.point.as_ref().map_or("", |point| &point.ended);
-            Problem::new(Code::NoSuchTable, format!("the backup has no table {path:?} at {time}"))
-                .hint("if it was dropped or renamed, name a time before that")
+            let hint = match backup.tables.values().find(|table| table.name.eq_ignore_ascii_case(path)) {
+                Some(table) => format!("name it with its schema: {}", table.qualified_name()),
+                None => "if it was dropped or renamed, name a time before that".to_owned(),
+            };
+            Problem::new(Code::NoSuchTable, format!("the backup has no table {path:?} at {time}")).hint(hint)
         })?;
         let mut table = PlannedTable::new(source, record);
         if let Some(path) = &record.info.request.new_name {
