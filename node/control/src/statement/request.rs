@@ -10,7 +10,7 @@ use raftduck_model::hash::BodyHasher;
 use raftduck_model::{BodyDigest, ColumnType, StoreId, Table, limits};
 use raftduck_sql::{Clock, ParsedStatement};
 use raftduck_wire::http::{Consistency, Partial, RowsAnswer};
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
@@ -182,6 +182,11 @@ impl StatementRequest {
     /// Does a part of the statement that writes nothing. If the statement is cancelled first, drops `work`.
     pub(super) async fn unless_cancelled<T>(&self, work: impl Future<Output = T>) -> Result<T, StatementError> {
         self.call.cancelled.run_until_cancelled(work).await.ok_or(StatementError::Cancelled)
+    }
+
+    /// Drops `work` at the statement's deadline, or when it is cancelled.
+    pub(super) async fn in_time<T>(&self, work: impl Future<Output = T>) -> Result<T, StatementError> {
+        self.unless_cancelled(timeout_at(self.deadline, work)).await?.map_err(|_| self.timeout_error())
     }
 
     pub(super) fn timeout_error(&self) -> StatementError {

@@ -199,7 +199,7 @@ pub(super) fn about() -> Operation {
     .takes_as(media::TEXT)
     .writes()
     .reads()
-    .fails(&[Code::Cancelled, Code::DuplicateKey, Code::NotReturned, Code::NoSuchStatement])
+    .fails(&[Code::Cancelled, Code::DuplicateKey, Code::NotReturned, Code::NoSuchStatement, Code::LocationUnavailable])
     .answers::<StatementAnswer>("The rows of a query, or what the statement changed")
     .answers_rows()
 }

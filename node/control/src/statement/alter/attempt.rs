@@ -21,7 +21,7 @@ use raftduck_rows::{arrow_schema, batch};
 use raftduck_sql::Params;
 use raftduck_wire::http::{Consistency, DdlAnswer, Partial};
 use rand::RngExt;
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, sleep};
 use uuid::Uuid;
 
 use super::{DONE, refused};
@@ -81,8 +81,7 @@ impl Attempt<'_> {
         self.work.scratch(move |scratch| scratch.try_table(&tried)).await??;
         let Some(id) = self.unless_overtaken(self.prepare(column, change).await, None).await? else { return Ok(None) };
         let committed = async {
-            let validated = asked.unless_cancelled(timeout_at(asked.deadline, self.validate(&next))).await?;
-            validated.map_err(|_| asked.timeout_error())??;
+            asked.in_time(self.validate(&next)).await??;
             ddl::apply(self.work, vec![self.op(TableChange::Commit { id })], DONE).await
         };
         let outcome = self.unless_overtaken(committed.await, Some(id)).await;
@@ -178,7 +177,7 @@ impl Attempt<'_> {
             sleep(pause).await;
             view.wait_for(|view| own.is_none() || pending(view).is_none_or(|id| Some(id) == own)).await.is_ok()
         };
-        asked.unless_cancelled(timeout_at(asked.deadline, turn)).await?.map(|_| None).map_err(|_| asked.timeout_error())
+        asked.in_time(turn).await.map(|_| None)
     }
 
     /// A batch that changes this version of the table, and no other.

@@ -4,9 +4,8 @@ use raftduck_formats::render::ResultFormat;
 use raftduck_objects::{Error, Location, Purpose};
 use raftduck_sql::head::CopyStatement;
 use raftduck_wire::http::RowsAnswer;
-use tokio::time::timeout_at;
 
-use crate::problem::{Code, Problem, SOON};
+use crate::problem::Problem;
 use crate::statement::{Execution, StatementError};
 
 mod export;
@@ -39,15 +38,6 @@ fn locate(work: Execution<'_>, path: &str, purpose: Purpose) -> Result<(Location
     })
 }
 
-/// Drops `part` at the statement's deadline, or when it is cancelled.
-async fn in_time<T>(
-    work: Execution<'_>,
-    part: impl Future<Output = Result<T, StatementError>>,
-) -> Result<T, StatementError> {
-    let asked = work.asked;
-    asked.unless_cancelled(timeout_at(asked.deadline, part)).await?.map_err(|_| asked.timeout_error())?
-}
-
 /// As in DuckDB, `json` has an object on each line.
 fn format_named(name: &str) -> Result<ResultFormat, StatementError> {
     match ResultFormat::of_extension(&name.to_ascii_lowercase()) {
@@ -63,11 +53,6 @@ fn failed(problem: impl Into<Problem>) -> StatementError {
 
 impl From<Error> for StatementError {
     fn from(error: Error) -> Self {
-        let detail = error.to_string();
-        failed(match error {
-            Error::Invalid(_) | Error::NotFound(_) | Error::Exists(_) => Problem::new(Code::BadRequest, detail),
-            Error::Denied(_) => Problem::new(Code::Forbidden, detail),
-            Error::Unavailable(_) => Problem::new(Code::NotReady, detail).retry_after(SOON),
-        })
+        failed(error)
     }
 }

@@ -15,7 +15,7 @@ use raftduck_sql::head::Files;
 use raftduck_wire::http::RowsAnswer;
 use tokio::task::spawn_blocking;
 
-use super::{MAX_FILES, failed, format_named, in_time, locate};
+use super::{MAX_FILES, failed, format_named, locate};
 use crate::problem::{Code, Problem};
 use crate::statement::dml::spool::PIECE_BYTES;
 use crate::statement::error::internal;
@@ -104,7 +104,7 @@ pub(super) async fn run(work: Execution<'_>, query: &str, files: &Files) -> Resu
     let (location, path) = locate(work, &files.path, Purpose::Export)?;
     let mut export =
         Export { work, location, path, options: Options::of(files)?, folders: HashMap::new(), finished: 0 };
-    let rows = match in_time(work, export.write_all(query)).await {
+    let rows = match work.asked.in_time(export.write_all(query)).await.unwrap_or_else(Err) {
         Err(error) if export.finished > 0 => {
             let cause = if matches!(error, StatementError::Cancelled) {
                 "it was cancelled".to_owned()

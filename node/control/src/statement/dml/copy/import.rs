@@ -21,7 +21,7 @@ use tokio::sync::mpsc;
 use tokio::task::spawn_blocking;
 
 use super::reader::{Reader, within};
-use super::{failed, format_named, in_time, listing, locate};
+use super::{failed, format_named, listing, locate};
 use crate::route::split::slices;
 use crate::statement::dml::load::{Conflicts, Load, Source};
 use crate::statement::dml::returning::Returning;
@@ -77,7 +77,7 @@ pub(super) async fn run(work: Execution<'_>, name: &ObjectName, files: &Files) -
     }
     let conflicts = Conflicts::AtApply(options.on_conflict);
     let mut import = Import { work, table, location, options, notes: Vec::new(), piece: Vec::new() };
-    let source = Box::pin(in_time(work, import.read_all(&pattern)));
+    let source = Box::pin(async { work.asked.in_time(import.read_all(&pattern)).await? });
     let answer = Load { work, table, conflicts, returning: &mut Returning::default() }.run(source).await?;
     import.notes.into_iter().for_each(|note| work.asked.call.notices.add(note));
     Ok(answer)
