@@ -44,6 +44,7 @@ pub use gateway::Gateway;
 pub use metrics::DEFINITIONS as METRICS;
 pub use notice::Notice;
 pub use problem::{Code, Problem, SOON};
+pub use raftduck_model::catalog::DatabaseName;
 pub use raftduck_sql::Param;
 pub use session::{Session, TransactionStatus, split_script};
 pub use startup::start;

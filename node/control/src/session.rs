@@ -49,6 +49,7 @@ struct Inner {
     bearer: Bearer,
     temporary: Mutex<Arc<TemporarySchema>>,
     protocol: &'static str,
+    database: DatabaseName,
     state: Mutex<State>,
     notices: Notices,
     /// The parent of the tokens of all statements since the last cancellation.
@@ -57,14 +58,15 @@ struct Inner {
 }
 
 impl Gateway {
-    /// Opens a session, unless the token has too many.
-    pub fn session(&self, bearer: Bearer, protocol: &'static str) -> Result<Session, Problem> {
+    /// Opens a session, unless the token has too many. `protocol` is only for the query log.
+    pub fn session(&self, bearer: Bearer, protocol: &'static str, database: DatabaseName) -> Result<Session, Problem> {
         Ok(Session(Arc::new(Inner {
             _place: self.take_place(bearer.caller)?,
             gateway: self.clone(),
             bearer,
             temporary: Mutex::default(),
             protocol,
+            database,
             state: Mutex::default(),
             notices: Notices::default(),
             cancelled: Mutex::default(),
@@ -192,7 +194,7 @@ impl Session {
         let settings = self.0.state.lock().settings();
         RequestContext {
             settings,
-            database: if self.0.protocol == "http" { DatabaseName::Memory } else { DatabaseName::Own },
+            database: self.0.database,
             temporary: self.0.temporary.lock().clone(),
             ..RequestContext::of(self.bearer().clone(), meter)
         }

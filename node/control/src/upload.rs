@@ -267,7 +267,7 @@ mod tests {
     async fn rows_for_a_table_that_another_gateway_created_do_not_require_the_role_admin() {
         let gateway = Gateway::without_tokens(catalog::testkit::behind(testkit::table(Vec::new())).await.into());
         let upload = Upload {
-            session: &gateway.session(gateway.authenticate(None).unwrap(), "test").unwrap(),
+            session: &gateway.session(gateway.authenticate(None).unwrap(), "test", Default::default()).unwrap(),
             body: Arc::new(Body::new(Vec::new(), None, Default::default())),
             reservation: &gateway.bodies.reserve_none(Caller::Anonymous).unwrap(),
             digest: BodyDigest(0),

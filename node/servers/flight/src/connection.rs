@@ -16,7 +16,7 @@ use hyper::server::conn::http2;
 use hyper::service::service_fn;
 use hyper::{Request, Response};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
-use raftduck_control::Gateway;
+use raftduck_control::{DatabaseName, Gateway};
 use raftduck_listener::{Certificate, Connection, HANDSHAKE_TIME, StalledWrites, WRITE_TIME, acceptor};
 use tokio::net::TcpStream;
 use tokio::sync::SetOnce;
@@ -127,7 +127,7 @@ impl Login {
     async fn authenticate(&self, token: Option<&[u8]>) -> Result<Arc<Client>, Status> {
         let bearer = self.gateway.authenticate(token).map_err(status::of)?;
         if !self.client.initialized() {
-            let session = self.gateway.session(bearer.clone(), "flight").map_err(status::of)?;
+            let session = self.gateway.session(bearer.clone(), "flight", DatabaseName::Own).map_err(status::of)?;
             // Of concurrent first calls, one wins.
             let _ = self.client.set(Arc::new(Client::new(session)));
         }

@@ -11,7 +11,7 @@ use axum::handler::Handler;
 use axum::http::{HeaderValue, Method, Uri, header};
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
-use raftduck_control::{Code, Problem};
+use raftduck_control::{Code, DatabaseName, Problem};
 use raftduck_listener::Connection;
 use raftduck_wire::http::path;
 
@@ -87,7 +87,7 @@ async fn authenticate(app: &App, access: Access, mut request: Request, next: Nex
         scope::check(&bearer, &mut request).await?;
     }
     request.extensions_mut().insert(bearer.clone());
-    let session = app.session(bearer, "http")?;
+    let session = app.session(bearer, "http", DatabaseName::Memory)?;
     request.extensions_mut().insert(session.clone());
     let working = request.extensions().get::<Arc<Connection>>().map(Connection::work);
     let readable = match access {

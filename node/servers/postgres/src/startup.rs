@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::{Buf, BytesMut};
 use pgwire::api::auth::sasl::scram::random_nonce;
 use pgwire::messages::startup::{Authentication, NegotiateProtocolVersion};
-use raftduck_control::{Bearer, Gateway, Session};
+use raftduck_control::{Bearer, DatabaseName, Gateway, Session};
 use raftduck_listener::{Certificate, StalledWrites, WRITE_TIME, acceptor};
 use raftduck_model::catalog::DATABASE;
 use raftduck_postgres_codec::message::{client_first, parameters};
@@ -101,7 +101,7 @@ impl Startup {
             let error = Error::new(sqlstate::INVALID_CATALOG_NAME, format!("database \"{database}\" does not exist"));
             return Err(error.hint(format!("the only database is {DATABASE}")));
         }
-        let session = gateway.session(bearer, "postgres").map_err(from_core)?;
+        let session = gateway.session(bearer, "postgres", DatabaseName::Own).map_err(from_core)?;
         for (name, value) in &parameters {
             session.set(name, value).map_err(from_core)?;
         }
