@@ -6,7 +6,7 @@ use std::fmt::Display;
 use raftduck_control::Problem;
 use raftduck_control::caller::Reservation;
 use raftduck_formats::MESSAGE_BYTES;
-use raftduck_model::Table;
+use raftduck_model::{ByteSize, Table};
 
 use crate::rows::{Rows, Value};
 
@@ -17,21 +17,27 @@ const ROW_COPIES: usize = 3;
 pub(crate) struct Budget {
     pub reservation: Reservation,
     used: usize,
+    /// The limit of the request's token.
+    limit: Option<ByteSize>,
 }
 
 impl Budget {
-    pub(crate) fn new(reservation: Reservation) -> Self {
-        Self { used: reservation.bytes(), reservation }
+    pub(crate) fn new(reservation: Reservation, limit: Option<ByteSize>) -> Self {
+        Self { used: reservation.bytes(), reservation, limit }
     }
 
     #[cfg(test)]
     pub(crate) fn of(bytes: usize) -> Self {
         use raftduck_control::caller::{Bodies, Caller};
-        Self::new(Bodies::new(bytes).reserve_none(Caller::Anonymous).unwrap())
+        Self::new(Bodies::new(bytes).reserve_none(Caller::Anonymous).unwrap(), None)
     }
 
     pub(crate) fn take(&mut self, bytes: usize) -> Result<(), Problem> {
         self.used = self.used.saturating_add(bytes);
+        if let Some(ByteSize(limit)) = self.limit.filter(|limit| self.used as u64 > limit.0) {
+            return Err(Problem::too_large(limit as usize, "the request, with its decoded rows,")
+                .hint("that is the memory limit of its token: send or ask for less at once"));
+        }
         self.reservation.grow_to(self.used)
     }
 }
@@ -102,5 +108,19 @@ impl Batch {
             cells.map(Result::unwrap).collect::<Vec<_>>().join("|")
         };
         (0..rows.num_rows()).map(line).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use raftduck_control::Code;
+
+    use super::*;
+
+    #[test]
+    fn a_request_takes_no_more_memory_than_its_token_may() {
+        let mut budget = Budget::new(Budget::of(8 << 20).reservation, Some(ByteSize(1 << 20)));
+        budget.take(1 << 20).unwrap();
+        assert_eq!(budget.take(1).unwrap_err().code(), Code::TooLarge);
     }
 }

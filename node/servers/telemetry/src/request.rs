@@ -29,8 +29,8 @@ impl Received {
         for part in [request.uri().path_and_query().map_or("", |path| path.as_str()).as_bytes(), b"\n", &body] {
             digest.update(part);
         }
-        let (mut received, mut budget) =
-            (Self { session, meter, body, digest: digest.finish() }, Budget::new(reservation));
+        let mut budget = Budget::new(reservation, session.bearer().bounds.memory);
+        let mut received = Self { session, meter, body, digest: digest.finish() };
         if body::is_snappy(request.headers()) {
             (received.body, budget) =
                 received.decode(move |body| Ok((decompress(&body, &mut budget)?, budget))).await?;
