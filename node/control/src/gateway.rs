@@ -37,7 +37,7 @@ pub struct Shared {
     reading: FairQueue,
     pub(crate) statements: Arc<Statements>,
     /// The shared streams of watched keys and jobs.
-    pub changes: changes::Streams,
+    pub(crate) changes: changes::Streams,
     /// Limits the sessions of each caller.
     sessions: CallerLimits,
     /// Limits the event streams of each caller.

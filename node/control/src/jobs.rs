@@ -21,11 +21,11 @@ use crate::problem::{Code, Problem};
 use crate::route::store_time;
 use crate::view::never_connected;
 
-pub mod admission;
+pub(crate) mod admission;
 mod listing;
-pub mod statements;
+pub(crate) mod statements;
 
-pub use listing::queues;
+pub(crate) use listing::queues;
 
 /// The timeout of one attempt, without the time that a lease waits there, and the pause before the next attempt.
 const ATTEMPT: Duration = Duration::from_secs(2);
@@ -45,7 +45,7 @@ const LISTED_JOB_BYTES: usize = 8 << 10;
 const COPIES: usize = 3;
 
 /// Executes a call to a queue, and returns its result. All calls may be repeated.
-pub async fn call(control: &Control, request: Request, deadline: Instant) -> Result<Reply, Problem> {
+pub(crate) async fn call(control: &Control, request: Request, deadline: Instant) -> Result<Reply, Problem> {
     check_name(&request.queue).map_err(|detail| Problem::new(Code::BadRequest, detail))?;
     let partition = kv::partition_of(&request.queue, partitions(control, "queues", Feature::KeyValues.level())?);
     let ask = |most| ask(control, partition, &request, most, deadline);
@@ -64,7 +64,7 @@ pub async fn call(control: &Control, request: Request, deadline: Instant) -> Res
 }
 
 /// Leases jobs. If there are none, waits for the first as long as the call says, but hardly longer than until `stop`.
-pub async fn lease(
+pub(crate) async fn lease(
     control: &Control,
     queue: String,
     lease: LeaseRequest,
@@ -242,7 +242,7 @@ fn deadline_error(partition: PartitionId, call: &Call, failure: &AttemptFailure,
     }
 }
 
-pub fn refused(refusal: &QueueRefusal) -> Problem {
+pub(crate) fn refused(refusal: &QueueRefusal) -> Problem {
     let problem = |code| Problem::new(code, refusal.to_string());
     match refusal {
         QueueRefusal::Bad(_) => problem(Code::BadRequest),

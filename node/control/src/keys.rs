@@ -54,13 +54,13 @@ pub struct KeyTransaction {
 
 impl KeyTransaction {
     /// The client's keys and the leases that it names, without the internal marks of values that expire.
-    pub fn keys(&self) -> impl Iterator<Item = &[u8]> {
+    fn keys(&self) -> impl Iterator<Item = &[u8]> {
         let changes = self.then.iter().chain(&self.otherwise).map(|change| change.key.as_ref());
         let all = self.compare.iter().map(|compare| compare.key.as_ref()).chain(changes);
         all.filter(|key| key.first() != Some(&SYSTEM_PREFIX)).chain(self.leases())
     }
 
-    fn leases(&self) -> impl Iterator<Item = &[u8]> {
+    pub(crate) fn leases(&self) -> impl Iterator<Item = &[u8]> {
         self.then.iter().filter_map(kv::lease_of)
     }
 
@@ -98,7 +98,7 @@ pub fn too_many_parts() -> Problem {
 
 /// Executes a transaction exactly once. If it is repeated under a client's key, this returns the result of the first
 /// time.
-pub async fn transact(
+pub(crate) async fn transact(
     control: &Control,
     wanted: KeyTransaction,
     key: Option<&str>,
@@ -145,7 +145,7 @@ fn commit_unknown(error: AppendError, key: String) -> Problem {
 }
 
 /// The number of partitions. Fails if the cluster's level is too low for the feature `what`.
-pub fn partitions(control: &Control, what: &str, level: u32) -> Result<NonZeroU32, Problem> {
+pub(crate) fn partitions(control: &Control, what: &str, level: u32) -> Result<NonZeroU32, Problem> {
     let meta = control.view().meta.clone();
     let partitions = meta.partition_count().ok_or_else(Problem::not_ready)?;
     if meta.level < level {
@@ -159,7 +159,7 @@ pub fn partitions(control: &Control, what: &str, level: u32) -> Result<NonZeroU3
 
 /// Reads keys for one request.
 #[derive(Clone, Copy)]
-pub struct KeyReader<'a> {
+pub(crate) struct KeyReader<'a> {
     pub control: &'a Control,
     pub consistency: Consistency,
     pub deadline: Instant,
@@ -167,12 +167,12 @@ pub struct KeyReader<'a> {
 
 impl KeyReader<'_> {
     /// The key with its value, if it exists, and how outdated the answer may be.
-    pub async fn get(self, key: &str) -> Result<(Option<KeyWithValue>, Option<Staleness>), Problem> {
+    pub(crate) async fn get(self, key: &str) -> Result<(Option<KeyWithValue>, Option<Staleness>), Problem> {
         self.get_beside(key, key.to_owned().into()).await
     }
 
     /// Like [`Self::get`], for a key in the partition of the key `other`. A queue's own keys are in that of its name.
-    pub async fn get_beside(
+    pub(crate) async fn get_beside(
         self,
         other: &str,
         key: Bytes,
@@ -185,7 +185,13 @@ impl KeyReader<'_> {
 
     /// The first `limit` keys with this prefix that come after `after`, and whether there are more. Each partition is
     /// read at one moment, but different partitions at different moments.
-    pub async fn list(self, prefix: &str, after: &str, limit: u32, keys_only: bool) -> Result<KeysResponse, Problem> {
+    pub(crate) async fn list(
+        self,
+        prefix: &str,
+        after: &str,
+        limit: u32,
+        keys_only: bool,
+    ) -> Result<KeysResponse, Problem> {
         let count = self.control.view().meta.partition_count().ok_or_else(Problem::not_ready)?;
         let partitions = if prefix.contains('/') {
             vec![kv::partition_of(prefix, count)]
@@ -266,7 +272,7 @@ impl KeyReader<'_> {
 
     /// The next keys of one partition that have this prefix and come after `after`, and whether there are more.
     /// Internal keys are included only if the prefix is one of theirs.
-    pub async fn own(
+    pub(crate) async fn own(
         self,
         partition: PartitionId,
         prefix: &'static [u8],

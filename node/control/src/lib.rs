@@ -1,7 +1,7 @@
 //! The gateway's core, which knows no protocol: rows and statements in, calls to the stores out.
 //!
-//! A server has the [`Gateway`] authenticate a client, and gets a [`Session`]. Only a session runs statements and
-//! writes rows, and it checks the token's rights and budgets itself.
+//! A server has the [`Gateway`] authenticate a client, and gets a [`Session`]. Only a session runs statements,
+//! writes rows, and reaches keys and queues. It checks the token's rights and budgets itself.
 //!
 //! Path of a row: `upload` or `statement::dml` → `write` → `route::split` → `route::Router`.
 //! Path of a statement: `session` → `statement` → `answer`. Both read the cluster's state from `view`.
@@ -16,7 +16,7 @@ mod config;
 mod control;
 pub mod encode;
 mod gateway;
-pub mod jobs;
+mod jobs;
 pub mod keys;
 pub mod meter;
 pub mod metrics;

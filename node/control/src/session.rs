@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
 use uuid::Uuid;
 
-use crate::caller::{Bearer, Role};
+use crate::caller::{Bearer, Role, Target};
 use crate::catalog::temporary::TemporarySchema;
 use crate::gateway::Gateway;
 use crate::meter::Meter;
@@ -28,7 +28,9 @@ use crate::statement::{
 
 mod commands;
 mod held;
+mod keys;
 mod queries;
+mod queues;
 mod results;
 mod script;
 mod state;
@@ -206,12 +208,20 @@ impl Session {
 
     /// Checks that the session may now do with tables what this role may.
     pub(crate) fn require(&self, role: Role) -> Result<(), Problem> {
+        let bearer = self.bearer();
+        self.admit(role, if bearer.has_tables() { Ok(()) } else { bearer.check_unlimited("use tables") })
+    }
+
+    /// The same for keys and queues.
+    fn require_for(&self, role: Role, target: Target<'_>) -> Result<(), Problem> {
+        self.admit(role, self.bearer().check(target))
+    }
+
+    fn admit(&self, role: Role, in_scope: Result<(), Problem>) -> Result<(), Problem> {
         if !self.gateway().auth.is_current(self.bearer()) {
             return Err(Problem::new(Code::Unauthorized, "the token was removed or changed").hint("connect again"));
         }
-        if !self.bearer().has_tables() {
-            self.bearer().check_unlimited("use tables")?;
-        }
+        in_scope?;
         self.bearer().role.require(role)?;
         let state = self.0.state.lock();
         state.check_not_failed()?;

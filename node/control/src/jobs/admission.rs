@@ -12,7 +12,7 @@ use crate::jobs::statements::{check_query, export_format, statement_of};
 use crate::problem::{Code, Problem};
 use crate::statement::StatementError;
 
-pub fn check(bearer: &Bearer, queue: &str, job: &NewJob) -> Result<(), Problem> {
+pub(crate) fn check(bearer: &Bearer, queue: &str, job: &NewJob) -> Result<(), Problem> {
     check_bounds(bearer, queue)?;
     if queue == STATEMENTS
         && let Some(name) = statement_of(&job.payload)?.export
@@ -24,7 +24,7 @@ pub fn check(bearer: &Bearer, queue: &str, job: &NewJob) -> Result<(), Problem> 
 
 /// Refuses a schedule whose statement can never run, as when it names a missing table: its jobs would fail unnoticed
 /// for hours.
-pub async fn check_schedule(gateway: &Gateway, queue: &str, job: &NewJob) -> Result<(), Problem> {
+pub(crate) async fn check_schedule(gateway: &Gateway, queue: &str, job: &NewJob) -> Result<(), Problem> {
     if queue != STATEMENTS {
         return Ok(());
     }
@@ -71,7 +71,7 @@ fn check_parameters(sql: &str) -> Result<(), Problem> {
 }
 
 /// No limits apply to the statements that gateways run, so a token with limits may neither add nor requeue them.
-pub fn check_bounds(bearer: &Bearer, queue: &str) -> Result<(), Problem> {
+pub(crate) fn check_bounds(bearer: &Bearer, queue: &str) -> Result<(), Problem> {
     if queue == STATEMENTS && bearer.bounds != TokenLimits::default() {
         let detail = "this token has limits, but statements of a queue run without any";
         return Err(

@@ -17,7 +17,7 @@ const AT_ONCE: usize = 16;
 pub(super) const LISTED_BYTES: usize = 4 << 20;
 
 /// The state of all queues, by name. Each partition is read at a different time.
-pub async fn queues(control: &Control, deadline: Instant) -> Result<Vec<QueueInfo>, Problem> {
+pub(crate) async fn queues(control: &Control, deadline: Instant) -> Result<Vec<QueueInfo>, Problem> {
     let count = partitions(control, "queues", Feature::KeyValues.level())?.get();
     let usual = |most: Option<usize>| gather(control, count, most.unwrap_or(LISTED_BYTES), deadline);
     let mut queues = match control.answers.read(COPIES * LISTED_BYTES, usual).await {

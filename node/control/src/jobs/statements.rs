@@ -235,14 +235,14 @@ fn writes(payload: &RawValue) -> bool {
 }
 
 /// Refuses to run a completed statement again. It would write under the same job id, and so write nothing.
-pub async fn check_requeue(control: &Control, id: JobId) -> Result<(), Problem> {
+pub(crate) async fn check_requeue(control: &Control, id: JobId) -> Result<(), Problem> {
     let request = Request { queue: STATEMENTS.to_owned(), call: Call::Job(id) };
     let Reply::Jobs(jobs) = jobs::call(control, request, control.deadline()).await? else { return Ok(()) };
     let is_done = |job: &JobInfo| job.state == JobState::Done && job.payload.as_deref().is_some_and(writes);
     if jobs.iter().any(is_done) { Err(done_already()) } else { Ok(()) }
 }
 
-pub fn done_already() -> Problem {
+pub(crate) fn done_already() -> Problem {
     Problem::new(Code::BadRequest, "the statement is done, and a job's statement writes its rows once")
         .hint("add it as a new job")
 }

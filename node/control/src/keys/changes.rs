@@ -17,8 +17,9 @@ use crate::problem::{Code, Problem};
 mod recent;
 mod watcher;
 
-pub use recent::KeyFilter;
-pub use watcher::{Kind, Streams, Watcher};
+pub(crate) use recent::KeyFilter;
+pub(crate) use watcher::Streams;
+pub use watcher::{Kind, Watcher};
 
 /// A replica that sends nothing for this long is given up. It sends something every five seconds, but may have to catch
 /// up before its first message.

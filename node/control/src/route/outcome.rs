@@ -60,7 +60,7 @@ pub(crate) enum NotWrittenReason {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct WrittenPart {
+pub(crate) struct WrittenPart {
     /// An earlier attempt or request has written it.
     pub duplicate: bool,
     /// For a transaction: whether its conditions were met.

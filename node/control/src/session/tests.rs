@@ -1,8 +1,13 @@
+use bytes::Bytes;
+use raftduck_jobs::{Call, JobId};
 use raftduck_model::ColumnType;
+use raftduck_model::kv::{self, Change, Expiry};
+use raftduck_wire::http::{Consistency, JobState, STATEMENTS};
 
 use super::*;
 use crate::answer::{record_batch, string_array};
 use crate::caller::Auth;
+use crate::keys::KeyTransaction;
 use crate::route::testkit::{Cluster, cluster};
 use crate::testkit::{column, table};
 
@@ -42,6 +47,64 @@ async fn a_token_without_the_right_cannot_write() {
         let written = session.write(&table(vec![column("k", ColumnType::Varchar)]), rows).await;
         assert_eq!(written.unwrap_err().code(), Code::Forbidden);
         assert_eq!(cluster.truth.lock().rows(), 0);
+    }
+}
+
+fn refusal<T>(outcome: Result<T, Problem>) -> Option<Code> {
+    outcome.err().map(|problem| problem.code())
+}
+
+async fn change(session: &Session, then: Vec<Change>) -> Option<Code> {
+    refusal(session.change_keys(KeyTransaction { then, ..KeyTransaction::default() }, None).await)
+}
+
+fn put(key: &'static [u8]) -> Change {
+    Change { key: key.into(), value: Some(Bytes::new()) }
+}
+
+#[tokio::test]
+async fn a_token_without_the_right_changes_no_key_and_no_queue() {
+    for rights in ["read", "read keys=a queues=q", "admin keys=b queues=r", "admin tables=t"] {
+        let (_cluster, session) = session(rights).await;
+        let mut refusals = vec![change(&session, vec![put(b"a")]).await];
+        refusals.push(refusal(session.complete_jobs("q", Vec::new()).await));
+        for call in [
+            Call::Add { request: JobId(1), body: None, jobs: Vec::new() },
+            Call::Lease(serde_json::from_str("{}").unwrap()),
+            Call::CancelAll(JobState::Ready),
+            Call::Delete(JobId(1)),
+            Call::Unschedule("nightly".to_owned()),
+        ] {
+            refusals.push(refusal(session.call_queue("q".to_owned(), call).await));
+        }
+        assert_eq!(refusals, [Some(Code::Forbidden); 7], "{rights}");
+    }
+}
+
+#[tokio::test]
+async fn a_limited_token_reaches_only_its_own_keys_and_queues() {
+    let (_cluster, session) = session("admin keys=a/mine queues=mine").await;
+    let refusals = [
+        refusal(session.key("a/b", Consistency::Stale).await),
+        refusal(session.keys("a/", "", 1, true, Consistency::Stale).await),
+        refusal(session.watch_keys("a/", false, None).await),
+        refusal(session.call_queue("q".to_owned(), Call::Look).await),
+        refusal(session.call_queue("mine".to_owned(), Call::Queues).await),
+        refusal(session.queues().await),
+        refusal(session.schedule("q", "nightly".to_owned()).await),
+        refusal(session.watch_jobs("q", None).await),
+        change(&session, vec![put(b"a/mine"), kv::with_lease(b"a/mine", b"a/b")]).await,
+        change(&session, vec![put(b"a/mine"), Change { key: Expiry::mark(b"a/b"), value: None }]).await,
+    ];
+    assert_eq!(refusals, [Some(Code::Forbidden); 10]);
+    assert_eq!(change(&session, vec![put(b"a/mine"), put(crate::archive::RESTORING)]).await, Some(Code::BadRequest));
+}
+
+#[tokio::test]
+async fn a_token_with_bounds_requeues_no_statements() {
+    let (_cluster, session) = session("write time=1s").await;
+    for call in [Call::Requeue(JobId(1)), Call::RequeueAll(JobState::Dead)] {
+        assert_eq!(refusal(session.call_queue(STATEMENTS.to_owned(), call).await), Some(Code::Forbidden));
     }
 }
 

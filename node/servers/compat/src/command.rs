@@ -2,11 +2,10 @@
 
 use axum::extract::{Request, State};
 use bytes::Bytes;
-use raftduck_control::caller::{Role, Target};
-use raftduck_control::keys::{self, KeyTransaction};
-use raftduck_control::{Code, Problem};
+use raftduck_control::keys::KeyTransaction;
+use raftduck_control::{Code, Problem, Role};
 use raftduck_http::openapi::Operation;
-use raftduck_http::{Answered, App, bearer, body, json};
+use raftduck_http::{Answered, App, body, json, session, writer};
 use raftduck_model::kv::Change;
 use raftduck_model::limits;
 use raftduck_wire::http::Consistency;
@@ -16,12 +15,9 @@ pub(super) async fn run(State(app): State<App>, mut request: Request) -> Answere
     const EXAMPLE: &str = r#"{"type": "SET", "key": "greeting", "value": "hello"}"#;
     let (sent, _reservation) = body::read(&app, &mut request, 2 * limits::TRANSACTION_BYTES).await?;
     let KeyCommand { kind, key, value } = body::parsed(&sent, EXAMPLE)?;
-    bearer(&request).check(Target::Key(&key))?;
-    let deadline = app.control.deadline();
     let result = match kind {
         KeyCommandKind::Get => {
-            let consistency = Consistency::Linearizable;
-            let (found, _) = keys::KeyReader { control: &app.control, consistency, deadline }.get(&key).await?;
+            let (found, _) = session(&request)?.key(&key, Consistency::Linearizable).await?;
             let text = found.map(|found| String::from_utf8(found.value.into())).transpose();
             text.map_err(|_| {
                 Problem::new(Code::NotAcceptable, format!("the value of key {key:?} is not text"))
@@ -29,7 +25,7 @@ pub(super) async fn run(State(app): State<App>, mut request: Request) -> Answere
             })?
         }
         KeyCommandKind::Set | KeyCommandKind::Delete => {
-            bearer(&request).role.require(Role::Write)?;
+            let session = writer(&request)?;
             let value = match kind {
                 KeyCommandKind::Set => Some(Bytes::from(value.ok_or_else(|| {
                     Problem::new(Code::BadBody, "a SET has a value").hint(format!("send {EXAMPLE}"))
@@ -38,7 +34,7 @@ pub(super) async fn run(State(app): State<App>, mut request: Request) -> Answere
             };
             let wanted = KeyTransaction { then: vec![Change { key: key.into(), value }], ..KeyTransaction::default() };
             let request_key = body::idempotency_key(request.headers())?;
-            keys::transact(&app.control, wanted, request_key.as_deref(), deadline).await?;
+            session.change_keys(wanted, request_key.as_deref()).await?;
             None
         }
     };

@@ -10,12 +10,11 @@ use axum::http::{HeaderMap, HeaderName, header};
 use axum::response::IntoResponse;
 use bytes::Bytes;
 use futures::{StreamExt, stream};
-use raftduck_control::caller::{Bearer, Caller, Role, Target};
-use raftduck_control::keys::changes::{KeyFilter, Kind, Watcher};
+use raftduck_control::caller::{Bearer, Caller, Role};
+use raftduck_control::keys::changes::{Kind, Watcher};
 use raftduck_control::{Code, Problem};
-use raftduck_jobs::{check_name, job_key_prefix};
 use raftduck_model::kv::KeyEvent;
-use raftduck_model::{kv, limits};
+use raftduck_model::limits;
 use raftduck_wire::http::KeyWatchRequest;
 use serde_json::json;
 use tokio::sync::OwnedSemaphorePermit;
@@ -23,7 +22,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use super::compression::Uncompressed;
 use super::openapi::Operation;
 use super::uri::Names;
-use super::{Answered, App, bad, bearer, body};
+use super::{Answered, App, bad, bearer, body, session};
 
 const EVENTS: &str = "text/event-stream";
 /// The header in which browsers send the id of the last event that they received.
@@ -38,37 +37,23 @@ pub(super) async fn watch_keys(State(app): State<App>, Names(name): Names<String
         let detail = "a key is put, read and deleted; POST goes to /v1/kv and /v1/kv/watch";
         return Err(Problem::new(Code::NotFound, detail).into());
     }
-    let bearer = bearer(&request);
     let (body, _room) = body::read(&app, &mut request, limits::KV_KEY_BYTES * 8).await?;
     let KeyWatchRequest { prefix, key, after } = body::parsed(&body, r#"{"prefix": "users/"}"#)?;
     let (text, exact) = match (prefix, key) {
-        (Some(prefix), None) if prefix.contains('/') => (prefix, false),
-        (Some(_), None) => {
-            return Err(bad("the prefix of watched keys goes beyond their first /")
-                .hint("keys that are alike up to there are kept together; {\"key\": …} watches a single key")
-                .into());
-        }
+        (Some(prefix), None) => (prefix, false),
         (None, Some(key)) if !key.is_empty() => (key, true),
         _ => return Err(bad("a watch is for either a prefix or a key").into()),
     };
-    bearer.check(if exact { Target::Key(&text) } else { Target::Prefix(&text) })?;
-    let partitions = app.control.view().meta.partition_count().ok_or_else(Problem::not_ready)?;
-    let partition = kv::partition_of(&text, partitions);
-    let keys = KeyFilter { prefix: text.into(), exact };
     // A client that reconnects sends the same body, but has received more events since.
     let after = last_event(request.headers())?.max(after);
-    let watching = Watcher::begin(&app.changes, &app.control, bearer.caller, (partition, Kind::Keys), keys, after);
-    answer(&app, bearer, Kind::Keys, watching.await?)
+    let watching = session(&request)?.watch_keys(&text, exact, after).await?;
+    answer(&app, bearer(&request), Kind::Keys, watching)
 }
 
 pub(super) async fn of_jobs(State(app): State<App>, Names(queue): Names<String>, request: Request) -> Answered {
-    check_name(&queue).map_err(bad)?;
-    let partitions = app.control.view().meta.partition_count().ok_or_else(Problem::not_ready)?;
-    let partition = kv::partition_of(&queue, partitions);
-    let (bearer, after) = (bearer(&request), last_event(request.headers())?);
-    let (what, keys) = ((partition, Kind::Jobs), KeyFilter::prefix(job_key_prefix(&queue)));
-    let watching = Watcher::begin(&app.changes, &app.control, bearer.caller, what, keys, after);
-    answer(&app, bearer, Kind::Jobs, watching.await?)
+    let (session, after) = (session(&request)?, last_event(request.headers())?);
+    let watching = session.watch_jobs(&queue, after).await?;
+    answer(&app, session.bearer().clone(), Kind::Jobs, watching)
 }
 
 fn last_event(headers: &HeaderMap) -> Result<Option<u64>, Problem> {
@@ -169,11 +154,13 @@ pub(super) fn about_jobs() -> Operation {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
     use std::time::Duration;
 
     use futures::FutureExt;
     use raftduck_control::caller::Auth;
-    use raftduck_control::keys::changes::testkit::{PARTITION, cluster};
+    use raftduck_control::keys::changes::testkit::cluster_in_view;
+    use raftduck_control::{Control, DatabaseName, testkit};
     use raftduck_model::LogIndex;
     use raftduck_wire::http::KeyChanges;
     use tokio::time::timeout;
@@ -181,9 +168,15 @@ mod tests {
 
     use super::*;
 
+    async fn cluster() -> Arc<Control> {
+        let (_, control, view) = cluster_in_view().await;
+        view.send_modify(|view| *view = testkit::seen([None; 3]).into());
+        control
+    }
+
     async fn begin(app: &App, bearer: Bearer) -> Answered {
-        let (what, keys) = ((PARTITION, Kind::Keys), KeyFilter::prefix("a/"));
-        let watching = Watcher::begin(&app.changes, &app.control, bearer.caller, what, keys, None).await;
+        let session = app.session(bearer.clone(), "http", DatabaseName::Memory).unwrap();
+        let watching = session.watch_keys("a/", false, None).await;
         answer(app, bearer, Kind::Keys, watching.unwrap())
     }
 
@@ -193,7 +186,7 @@ mod tests {
         std::fs::write(file.path(), "old read\nnew read\n").unwrap();
         let auth = Auth::load(None, Some(file.path())).unwrap();
         let [old, new] = [b"old", b"new"].map(|token| auth.bearer(Some(token)).unwrap());
-        let (_store, control) = cluster().await;
+        let control = cluster().await;
         let app = App::new(
             raftduck_control::Gateway::new(control, auth.clone(), CancellationToken::new()),
             crate::Endpoints::default,
@@ -210,7 +203,7 @@ mod tests {
 
     #[tokio::test]
     async fn event_streams_leave_connections_for_other_requests() {
-        let (_store, control) = cluster().await;
+        let control = cluster().await;
         let app = App::without_tokens(control);
         for caller in [Caller::Anonymous, Caller::Token(1)] {
             let bearer = Bearer::new(caller, Role::Read);
@@ -225,7 +218,7 @@ mod tests {
 
     #[tokio::test]
     async fn event_streams_are_not_compressed() {
-        let (_store, control) = cluster().await;
+        let control = cluster().await;
         let answer = begin(&App::without_tokens(control), Bearer::new(Caller::Anonymous, Role::Read)).await.unwrap();
         assert!(answer.extensions().get::<Uncompressed>().is_some());
     }

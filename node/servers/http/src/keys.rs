@@ -8,9 +8,8 @@ use axum::response::IntoResponse;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
-use raftduck_control::caller::{Role, Target};
 use raftduck_control::keys::{self, KeyTransaction};
-use raftduck_control::{Code, Problem};
+use raftduck_control::{Code, Problem, Role, Session};
 use raftduck_model::LogIndex;
 use raftduck_model::kv::{self, Change, Compare, Expected, Expiry};
 use raftduck_model::limits;
@@ -24,7 +23,7 @@ use serde::de::IgnoredAny;
 
 use super::openapi::Operation;
 use super::uri::{Names, query};
-use super::{Answered, App, HttpError, bad, bearer, body, check_number, json};
+use super::{Answered, App, HttpError, bad, body, check_number, json, session, writer};
 
 mod preconditions;
 
@@ -49,19 +48,17 @@ struct PutOptions {
 }
 
 pub(super) async fn put(State(app): State<App>, Names(name): Names<String>, mut request: Request) -> Answered {
-    let bearer = bearer(&request);
-    bearer.role.require(Role::Write)?;
+    let session = writer(&request)?;
     let PutOptions { ttl_ms, lease } = query(&request)?;
-    lease.iter().try_for_each(|lease| bearer.check(Target::Key(lease)))?;
     let (value, _reservation) = body::read(&app, &mut request, limits::KV_VALUE_BYTES).await?;
     let changes = with_expiry(Change { key: name.clone().into(), value: Some(value) }, ttl_ms, lease)?;
-    change(&app, name, changes, request.headers()).await
+    change(&session, name, changes, request.headers()).await
 }
 
-pub(super) async fn delete(State(app): State<App>, Names(name): Names<String>, request: Request) -> Answered {
-    bearer(&request).role.require(Role::Write)?;
+pub(super) async fn delete(Names(name): Names<String>, request: Request) -> Answered {
+    let session = writer(&request)?;
     let changes = with_expiry(Change { key: name.clone().into(), value: None }, None, None)?;
-    change(&app, name, changes, request.headers()).await
+    change(&session, name, changes, request.headers()).await
 }
 
 /// The change, and the internal mark of a value that expires. When a key is deleted, so is its mark, which would
@@ -79,14 +76,13 @@ fn with_expiry(change: Change, ttl_ms: Option<u64>, lease: Option<String>) -> Re
     Ok(vec![change, mark])
 }
 
-async fn change(app: &App, name: String, then: Vec<Change>, headers: &HeaderMap) -> Answered {
+async fn change(session: &Session, name: String, then: Vec<Change>, headers: &HeaderMap) -> Answered {
     let request_key = body::idempotency_key(headers)?;
-    let (preconditions, deadline) = (Preconditions::read(headers)?, app.control.deadline());
+    let preconditions = Preconditions::read(headers)?;
     let (expected, derived_from) = match preconditions.expected() {
         Some(expected) => (expected, None),
         None => {
-            let reader = keys::KeyReader { control: &app.control, consistency: Consistency::Linearizable, deadline };
-            let revision = reader.get(&name).await?.0.map(|found| found.revision);
+            let revision = session.key(&name, Consistency::Linearizable).await?.0.map(|found| found.revision);
             let stated = serde_json::to_vec(&preconditions).map_err(|error| Problem::internal(&error))?;
             (preconditions.expected_after(revision), Some(stated))
         }
@@ -95,13 +91,13 @@ async fn change(app: &App, name: String, then: Vec<Change>, headers: &HeaderMap)
     let lease = then.iter().find_map(kv::lease_of).map(String::from_utf8_lossy);
     let or_lease = lease.map(|lease| format!(", or cannot have the lease {lease:?}")).unwrap_or_default();
     let wanted = KeyTransaction { compare, then, otherwise: Vec::new(), derived_from };
-    let taken = keys::transact(&app.control, wanted, request_key.as_deref(), deadline).await?;
+    let taken = session.change_keys(wanted, request_key.as_deref()).await?;
     if !taken.held {
         let detail = format!("key {name:?} does not meet the request's conditions{or_lease}");
         let problem = Problem::new(Code::ConditionFailed, detail);
         return Err(problem.hint("nothing was written: read it again before you retry").into());
     }
-    let revision = taken.index.0;
+    let revision = taken.revision;
     Ok((etag(revision), json(&KeyAnswer { key: name, revision })).into_response())
 }
 
@@ -116,10 +112,9 @@ struct GetOptions {
     consistency: Consistency,
 }
 
-pub(super) async fn get(State(app): State<App>, Names(name): Names<String>, request: Request) -> Answered {
+pub(super) async fn get(Names(name): Names<String>, request: Request) -> Answered {
     let GetOptions { consistency } = query(&request)?;
-    let reader = keys::KeyReader { control: &app.control, consistency, deadline: app.control.deadline() };
-    let (found, staleness) = reader.get(&name).await?;
+    let (found, staleness) = session(&request)?.key(&name, consistency).await?;
     let recency = [LEADER_HEARD_MS, APPLIED].into_iter().zip(recency(consistency, staleness));
     let headers: HeaderMap =
         recency.filter_map(|(name, value)| Some((HeaderName::from_static(name), HeaderValue::from(value?)))).collect();
@@ -158,13 +153,11 @@ struct ListOptions {
     consistency: Consistency,
 }
 
-pub(super) async fn list(State(app): State<App>, request: Request) -> Answered {
+pub(super) async fn list(request: Request) -> Answered {
     let ListOptions { prefix, after, limit, keys_only, consistency } = query(&request)?;
-    bearer(&request).check(Target::Prefix(&prefix))?;
     let limit = limit.unwrap_or(DEFAULT_LIMIT);
     check_number("limit", limit, MAX_LIMIT)?;
-    let reader = keys::KeyReader { control: &app.control, consistency, deadline: app.control.deadline() };
-    let found = reader.list(&prefix, &after, limit, keys_only).await?;
+    let found = session(&request)?.keys(&prefix, &after, limit, keys_only, consistency).await?;
     let [leader_heard_ms, applied] = recency(consistency, found.staleness);
     let mut keys: Vec<KeyInfo> = found.keys.into_iter().map(keys::info).collect();
     if keys_only {
@@ -195,8 +188,7 @@ fn parsed(body: &[u8]) -> Result<TransactionRequest, Problem> {
 }
 
 pub(super) async fn transact(State(app): State<App>, mut request: Request) -> Answered {
-    let bearer = bearer(&request);
-    bearer.role.require(Role::Write)?;
+    let session = writer(&request)?;
     let (body, _reservation) = body::read(&app, &mut request, ENCODING_FACTOR * limits::TRANSACTION_BYTES).await?;
     let asked = parsed(&body)?;
     if asked.otherwise.iter().any(|change| change.lease.is_some()) {
@@ -208,10 +200,8 @@ pub(super) async fn transact(State(app): State<App>, mut request: Request) -> An
         otherwise: changed(asked.otherwise)?,
         derived_from: None,
     };
-    wanted.keys().try_for_each(|key| bearer.check(Target::Key(&String::from_utf8_lossy(key))))?;
     let request_key = body::idempotency_key(request.headers())?;
-    let taken = keys::transact(&app.control, wanted, request_key.as_deref(), app.control.deadline()).await?;
-    Ok(json(&TransactionAnswer { held: taken.held, revision: taken.index.0 }))
+    Ok(json(&session.change_keys(wanted, request_key.as_deref()).await?))
 }
 
 fn condition(KeyCondition { key, value, base64, revision, exists }: KeyCondition) -> Result<Compare, Problem> {

@@ -261,6 +261,13 @@ pub fn session(request: &Request) -> Result<Session, Problem> {
     request.extensions().get().cloned().ok_or_else(|| Problem::new(Code::Unauthorized, "the request carries no token"))
 }
 
+/// The session of a request that writes. The session checks the role too, but only after the body was read.
+pub fn writer(request: &Request) -> Result<Session, Problem> {
+    let session = session(request)?;
+    session.bearer().role.require(Role::Write)?;
+    Ok(session)
+}
+
 pub fn sender(request: &Request) -> Result<RequestOrigin, Problem> {
     Ok(RequestOrigin { session: session(request)?, meter: meter(request) })
 }

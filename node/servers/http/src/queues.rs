@@ -7,15 +7,13 @@ use axum::extract::{Request, State};
 use axum::http::StatusCode;
 use axum::response::IntoResponse;
 use raftduck_control::caller::{Reservation, Role};
-use raftduck_control::jobs::statements::check_requeue;
-use raftduck_control::jobs::{self, admission};
-use raftduck_control::{Code, Problem};
-use raftduck_jobs::{Call, JobId, MAX_ADDED_JOBS, MAX_LISTED_JOBS, Reply, Request as QueueRequest};
+use raftduck_control::{Code, Problem, Session};
+use raftduck_jobs::{Call, JobId, MAX_ADDED_JOBS, MAX_LISTED_JOBS, Reply};
 use raftduck_model::TableId;
 use raftduck_model::hash::{body_digest, key_digest};
 use raftduck_wire::http::{
     AddedJobs, CompleteRequest, ExtendRequest, FailRequest, JobInfo, JobState, JobsAnswer, LeaseRequest, NewJob,
-    QueueInfo, QueueSettings, QueuesAnswer, STATEMENTS, SnoozeRequest,
+    QueueInfo, QueueSettings, QueuesAnswer, SnoozeRequest,
 };
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -24,13 +22,11 @@ use uuid::Uuid;
 
 use super::openapi::Operation;
 use super::uri::{Names, query};
-use super::{Answered, App, bad, bearer, body, check_number, json};
+use super::{Answered, App, bad, body, check_number, json, session, writer};
 use crate::unsent::ExemptFromLimit;
 
 pub(super) mod bulk;
 pub(super) mod schedules;
-
-use admission::{check, check_bounds};
 
 /// The default number of jobs in a list.
 const DEFAULT_LIMIT: u32 = 100;
@@ -54,15 +50,11 @@ fn parsed<T: DeserializeOwned>(body: &[u8]) -> Result<T, Problem> {
         .map_err(|error| Problem::new(Code::BadBody, format!("the body cannot be read: {error}")))
 }
 
-/// Parses the body of a request that requires the role `write`. Also returns the memory that is reserved for it.
-async fn sent<T: DeserializeOwned>(app: &App, request: &mut Request) -> Result<(T, Reservation), Problem> {
-    bearer(request).role.require(Role::Write)?;
+/// Parses the body of a request that writes. Also returns its session, and the memory that is reserved for it.
+async fn sent<T: DeserializeOwned>(app: &App, request: &mut Request) -> Result<(T, Session, Reservation), Problem> {
+    let session = writer(request)?;
     let (body, reservation) = body::read(app, request, BODY_BYTES).await?;
-    Ok((parsed(&body)?, reservation))
-}
-
-async fn call(app: &App, queue: String, call: Call) -> Result<Reply, Problem> {
-    jobs::call(&app.control, QueueRequest { queue, call }, app.control.deadline()).await
+    Ok((parsed(&body)?, session, reservation))
 }
 
 /// A reply of the wrong kind is an internal error.
@@ -72,8 +64,7 @@ fn unexpected(reply: &Reply) -> Problem {
 }
 
 pub(super) async fn add(State(app): State<App>, Names(queue): Names<String>, mut request: Request) -> Answered {
-    let bearer = bearer(&request);
-    bearer.role.require(Role::Write)?;
+    let session = writer(&request)?;
     let key = body::idempotency_key(request.headers())?;
     let (body, _reservation) = body::read(&app, &mut request, BODY_BYTES).await?;
     let jobs: Vec<NewJob> = match body::without_mark(&body).trim_ascii_start().first() {
@@ -86,12 +77,11 @@ pub(super) async fn add(State(app): State<App>, Names(queue): Names<String>, mut
         // Usually, a variable in a script was not set.
         None => return Err(Problem::new(Code::BadBody, "the body is empty: a job without a payload is {}").into()),
     };
-    jobs.iter().try_for_each(|job| check(&bearer, &queue, job))?;
     let (request, body) = match key {
         Some(key) => (key_digest(TableId::OF_JOBS, &format!("{queue}/{key}")).0, Some(body_digest(&body).0)),
         None => (Uuid::new_v4().as_u128(), None),
     };
-    match call(&app, queue, Call::Add { request: JobId(request), body, jobs }).await? {
+    match session.call_queue(queue, Call::Add { request: JobId(request), body, jobs }).await? {
         Reply::Added(jobs) => Ok(json(&AddedJobs { jobs })),
         reply => Err(unexpected(&reply).into()),
     }
@@ -105,7 +95,7 @@ fn check_lease(ms: u64) -> Result<(), Problem> {
 }
 
 pub(super) async fn lease(State(app): State<App>, Names(queue): Names<String>, mut request: Request) -> Answered {
-    let (lease, _reservation) = sent::<LeaseRequest>(&app, &mut request).await?;
+    let (lease, session, _reservation) = sent::<LeaseRequest>(&app, &mut request).await?;
     check_number("max", lease.max, MAX_LEASED)?;
     if lease.wait_ms > WAIT_MS {
         return Err(bad(format!("wait_ms is up to {WAIT_MS}")).into());
@@ -114,7 +104,7 @@ pub(super) async fn lease(State(app): State<App>, Names(queue): Names<String>, m
     if lease.holder.as_ref().is_some_and(|holder| holder.len() > HOLDER_BYTES) {
         return Err(bad(format!("holder has up to {HOLDER_BYTES} bytes")).into());
     }
-    match jobs::lease(&app.control, queue, lease, &app.stop).await? {
+    match session.call_queue(queue, Call::Lease(lease)).await? {
         Reply::Jobs(jobs) => Ok((Extension(ExemptFromLimit), json(&JobsAnswer { jobs })).into_response()),
         reply => Err(unexpected(&reply).into()),
     }
@@ -126,8 +116,7 @@ pub(super) async fn act(
     Names((queue, job, action)): Names<(String, String, String)>,
     mut request: Request,
 ) -> Answered {
-    let bearer = bearer(&request);
-    bearer.role.require(Role::Write)?;
+    let session = writer(&request)?;
     let (body, _reservation) = body::read(&app, &mut request, BODY_BYTES).await?;
     let id: JobId = job.parse().map_err(bad)?;
     let wanted =
@@ -141,20 +130,14 @@ pub(super) async fn act(
             "fail" => Call::Fail(id, parsed::<FailRequest>(&body)?),
             "snooze" => Call::Snooze(id, parsed::<SnoozeRequest>(&body)?),
             "cancel" => Call::Cancel(id),
-            "requeue" => {
-                check_bounds(&bearer, &queue)?;
-                if queue == STATEMENTS {
-                    check_requeue(&app.control, id).await?;
-                }
-                Call::Requeue(id)
-            }
+            "requeue" => Call::Requeue(id),
             _ => {
                 return Err(Problem::new(Code::NotFound, format!("there is no action {action:.40} for a job")).hint(
                 "a job is extended, completed, failed and snoozed by its holder, and cancelled or requeued by all",
             ).into());
             }
         };
-    done(&call(&app, queue, wanted).await?)
+    done(&session.call_queue(queue, wanted).await?)
 }
 
 fn done(reply: &Reply) -> Answered {
@@ -164,17 +147,14 @@ fn done(reply: &Reply) -> Answered {
     }
 }
 
-pub(super) async fn delete(
-    State(app): State<App>,
-    Names((queue, job)): Names<(String, String)>,
-    request: Request,
-) -> Answered {
-    bearer(&request).role.require(Role::Write)?;
-    done(&call(&app, queue, Call::Delete(job.parse().map_err(bad)?)).await?)
+pub(super) async fn delete(Names((queue, job)): Names<(String, String)>, request: Request) -> Answered {
+    let session = writer(&request)?;
+    done(&session.call_queue(queue, Call::Delete(job.parse().map_err(bad)?)).await?)
 }
 
-pub(super) async fn job(State(app): State<App>, Names((queue, job)): Names<(String, String)>) -> Answered {
-    match call(&app, queue, Call::Job(job.parse().map_err(bad)?)).await? {
+pub(super) async fn job(Names((queue, job)): Names<(String, String)>, request: Request) -> Answered {
+    let session = session(&request)?;
+    match session.call_queue(queue, Call::Job(job.parse().map_err(bad)?)).await? {
         Reply::Jobs(jobs) if jobs.len() == 1 => Ok(json(&jobs.first())),
         reply => Err(unexpected(&reply).into()),
     }
@@ -188,32 +168,34 @@ struct ListOptions {
     limit: Option<u32>,
 }
 
-pub(super) async fn list(State(app): State<App>, Names(queue): Names<String>, request: Request) -> Answered {
+pub(super) async fn list(Names(queue): Names<String>, request: Request) -> Answered {
     let ListOptions { state, after, limit } = query(&request)?;
     let after = after.map(|after| after.parse().map_err(bad)).transpose()?;
     let (state, limit) = (state.unwrap_or(JobState::Ready), limit.unwrap_or(DEFAULT_LIMIT));
     check_number("limit", limit, MAX_LISTED_JOBS)?;
-    match call(&app, queue, Call::Jobs { state, after, limit }).await? {
+    let session = session(&request)?;
+    match session.call_queue(queue, Call::Jobs { state, after, limit }).await? {
         Reply::Jobs(jobs) => Ok(json(&JobsAnswer { jobs })),
         reply => Err(unexpected(&reply).into()),
     }
 }
 
-pub(super) async fn all(State(app): State<App>) -> Answered {
-    let queues = jobs::queues(&app.control, app.control.deadline()).await?;
+pub(super) async fn all(request: Request) -> Answered {
+    let queues = session(&request)?.queues().await?;
     Ok(json(&QueuesAnswer { queues }))
 }
 
-pub(super) async fn one(State(app): State<App>, Names(queue): Names<String>) -> Answered {
-    match call(&app, queue, Call::Look).await? {
+pub(super) async fn one(Names(queue): Names<String>, request: Request) -> Answered {
+    let session = session(&request)?;
+    match session.call_queue(queue, Call::Look).await? {
         Reply::Queues(queues) if queues.len() == 1 => Ok(json(&queues.first())),
         reply => Err(unexpected(&reply).into()),
     }
 }
 
 pub(super) async fn set(State(app): State<App>, Names(queue): Names<String>, mut request: Request) -> Answered {
-    let (settings, _reservation) = sent::<QueueSettings>(&app, &mut request).await?;
-    done(&call(&app, queue, Call::Set(settings)).await?)
+    let (settings, session, _reservation) = sent::<QueueSettings>(&app, &mut request).await?;
+    done(&session.call_queue(queue, Call::Set(settings)).await?)
 }
 
 fn of_queue(operation: Operation) -> Operation {
@@ -315,20 +297,16 @@ pub(super) fn about_set() -> Operation {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use axum::body::Body;
-    use raftduck_control::caller::{Bearer, Caller, TokenLimits};
-    use raftduck_control::testkit;
+    use raftduck_control::{DatabaseName, testkit};
 
     use super::*;
 
     #[tokio::test]
     async fn a_limit_beyond_the_longest_list_is_refused() {
-        let app = App::behind(testkit::table(Vec::new())).await;
         for limit in [0, MAX_LISTED_JOBS + 1] {
             let request = axum::http::Request::get(format!("/?limit={limit}")).body(Body::empty()).unwrap();
-            let refused = list(State(app.clone()), Names("mail".to_owned()), request).await;
+            let refused = list(Names("mail".to_owned()), request).await;
             assert_eq!(refused.err().map(|problem| problem.0.code()), Some(Code::BadRequest), "{limit}");
         }
     }
@@ -338,36 +316,21 @@ mod tests {
         assert_eq!(parsed::<Vec<NewJob>>("\u{feff}[{}]".as_bytes()).unwrap().len(), 1);
     }
 
-    fn request(bounds: TokenLimits, body: &'static str) -> Request {
-        let mut request = Request::new(Body::from(body));
-        request.extensions_mut().insert(Bearer { bounds, ..Bearer::new(Caller::Anonymous, Role::Write) });
-        request
-    }
-
     /// Its job was dead after 20 leases that had ended before their holders could complete it.
     #[tokio::test]
     async fn a_lease_that_would_end_on_its_way_is_refused() {
         let app = App::behind(testkit::table(Vec::new())).await;
-        let request = |body| request(TokenLimits::default(), body);
+        let session = app.session(app.authenticate(None).unwrap(), "http", DatabaseName::Memory).unwrap();
+        let request = |body: &'static str| {
+            let mut request = Request::new(Body::from(body));
+            request.extensions_mut().insert(session.clone());
+            request
+        };
         let leased = lease(State(app.clone()), Names("mail".to_owned()), request(r#"{"lease_ms": 30}"#)).await;
         let job = Names(("mail".to_owned(), JobId(1).to_string(), "extend".to_owned()));
         let extended = act(State(app), job, request(r#"{"lease": 1, "lease_ms": 999}"#)).await;
         for refused in [leased, extended] {
             assert_eq!(refused.err().map(|problem| problem.0.code()), Some(Code::BadRequest));
-        }
-    }
-
-    #[tokio::test]
-    async fn a_token_with_bounds_requeues_no_statements() {
-        let app = App::behind(testkit::table(Vec::new())).await;
-        let bounds = TokenLimits { time: Some(Duration::from_secs(1)), ..TokenLimits::default() };
-        let request = |body| request(bounds, body);
-        let queue = STATEMENTS.to_owned();
-        let job = Names((queue.clone(), JobId(1).to_string(), "requeue".to_owned()));
-        let one = act(State(app.clone()), job, request("")).await;
-        let all = bulk::requeue(State(app), Names(queue), request(r#"{"state": "dead"}"#)).await;
-        for refused in [one, all] {
-            assert_eq!(refused.err().map(|problem| problem.0.code()), Some(Code::Forbidden));
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Requests whose token is limited to some tables, keys and queues.
+//! Refuses requests of limited tokens by their paths, before a body is read. Sessions check all names themselves.
 
 use axum::RequestExt;
 use axum::extract::{MatchedPath, RawPathParams, Request};
@@ -17,7 +17,7 @@ pub(super) async fn check(bearer: &Bearer, request: &mut Request) -> Result<(), 
     let names = request.extract_parts::<RawPathParams>().await.ok();
     let name = names.as_ref().and_then(|names| names.iter().next()).map(|(_, name)| name);
     let target = match (request.method().as_str(), route.as_ref().map_or("", MatchedPath::as_str), name) {
-        // These name their keys in the query string or in the body. Their handlers check them.
+        // These name their keys in the query string or in the body.
         ("GET" | "HEAD" | "POST", path::KEYS, _)
         | ("POST", path::KEY, Some("watch"))
         | ("POST", plain::path::COMMAND, _) => return Ok(()),

@@ -8,14 +8,14 @@ use raftduck_model::kv::{History, KeyEvent, page};
 const TOLD_BYTES: usize = 64 << 10;
 
 /// The keys that a client watches.
-pub struct KeyFilter {
+pub(crate) struct KeyFilter {
     pub prefix: Bytes,
     /// Whether it watches only the key that equals the prefix.
     pub exact: bool,
 }
 
 impl KeyFilter {
-    pub fn prefix(prefix: impl Into<Bytes>) -> Self {
+    pub(crate) fn prefix(prefix: impl Into<Bytes>) -> Self {
         Self { prefix: prefix.into(), exact: false }
     }
 

@@ -73,7 +73,7 @@ impl Kind {
 }
 
 #[derive(Clone, Default)]
-pub struct Streams(Arc<Mutex<HashMap<Watched, Weak<Shared>>>>);
+pub(crate) struct Streams(Arc<Mutex<HashMap<Watched, Weak<Shared>>>>);
 
 type Watched = (PartitionId, Kind);
 
@@ -145,7 +145,7 @@ impl Watcher {
     /// # Errors
     /// If the changes right after the revision are in no replica's history, or if no replica answers in time. Also if
     /// the revision is newer than the newest one.
-    pub async fn begin(
+    pub(crate) async fn begin(
         streams: &Streams,
         control: &Arc<Control>,
         caller: Caller,

@@ -3,45 +3,34 @@
 use axum::Extension;
 use axum::extract::{Request, State};
 use axum::response::IntoResponse;
-use futures::stream::{self, StreamExt};
 use raftduck_control::Code;
 use raftduck_control::caller::Role;
-use raftduck_control::jobs;
-use raftduck_control::jobs::admission::check_bounds;
-use raftduck_control::jobs::statements::done_already;
-use raftduck_jobs::{Call, Reply, Request as QueueRequest, check_name};
+use raftduck_jobs::{Call, Reply, check_name};
 use raftduck_wire::http::{
-    CancelJobsAnswer, CancelJobsRequest, CompleteRequest, CompletedJob, CompletedJobs, JobState, JobToComplete,
-    RequeueAnswer, RequeueRequest, STATEMENTS,
+    CancelJobsAnswer, CancelJobsRequest, CompleteRequest, CompletedJob, CompletedJobs, JobToComplete, RequeueAnswer,
+    RequeueRequest,
 };
 
 use super::super::openapi::Operation;
 use super::super::uri::Names;
-use super::super::{Answered, App, bad, bearer, json};
-use super::{MAX_LEASED, call, of_queue, sent, unexpected};
+use super::super::{Answered, App, bad, json};
+use super::{MAX_LEASED, of_queue, sent, unexpected};
 use crate::unsent::ExemptFromLimit;
 
-/// How many jobs of a request are completed at the same time. They share batches and proposals.
-const COMPLETED_AT_ONCE: usize = 128;
 const INCOMPLETE: &str = "some of the jobs may be completed: retry the request, which completes none twice";
 
-/// Completes leased jobs, each by a call of its own. So stores of the release before can answer, and if there is no
-/// room for all results, only some are dropped.
 pub(crate) async fn complete(State(app): State<App>, Names(queue): Names<String>, mut request: Request) -> Answered {
-    let (wanted, _reservation) = sent::<Vec<JobToComplete>>(&app, &mut request).await?;
+    let (wanted, session, _reservation) = sent::<Vec<JobToComplete>>(&app, &mut request).await?;
     check_name(&queue).map_err(bad)?;
     if wanted.is_empty() || wanted.len() > MAX_LEASED as usize {
         return Err(bad(format!("a request completes 1 to {MAX_LEASED} jobs")).into());
     }
-    let (mut ids, mut calls) = (Vec::new(), Vec::new());
+    let (mut ids, mut leased) = (Vec::new(), Vec::new());
     for JobToComplete { id, lease, result } in wanted {
-        calls.push(Call::Complete(id.parse().map_err(bad)?, CompleteRequest { lease, result }));
+        leased.push((id.parse().map_err(bad)?, CompleteRequest { lease, result }));
         ids.push(id);
     }
-    let deadline = app.control.deadline();
-    let to_queue = |call| QueueRequest { queue: queue.clone(), call };
-    let replies = calls.into_iter().map(|call| jobs::call(&app.control, to_queue(call), deadline));
-    let replies: Vec<_> = stream::iter(replies).buffered(COMPLETED_AT_ONCE).collect().await;
+    let replies = session.complete_jobs(&queue, leased).await?;
     let mut completed = Vec::new();
     for (id, reply) in ids.into_iter().zip(replies) {
         let problem = match reply {
@@ -57,21 +46,16 @@ pub(crate) async fn complete(State(app): State<App>, Names(queue): Names<String>
 }
 
 pub(crate) async fn requeue(State(app): State<App>, Names(queue): Names<String>, mut request: Request) -> Answered {
-    let bearer = bearer(&request);
-    let (wanted, _reservation) = sent::<RequeueRequest>(&app, &mut request).await?;
-    check_bounds(&bearer, &queue)?;
-    if queue == STATEMENTS && wanted.state == JobState::Done {
-        return Err(done_already().into());
-    }
-    match call(&app, queue, Call::RequeueAll(wanted.state)).await? {
+    let (wanted, session, _reservation) = sent::<RequeueRequest>(&app, &mut request).await?;
+    match session.call_queue(queue, Call::RequeueAll(wanted.state)).await? {
         Reply::Requeued(answer) => Ok(json(&answer)),
         reply => Err(unexpected(&reply).into()),
     }
 }
 
 pub(crate) async fn cancel(State(app): State<App>, Names(queue): Names<String>, mut request: Request) -> Answered {
-    let (wanted, _reservation) = sent::<CancelJobsRequest>(&app, &mut request).await?;
-    match call(&app, queue, Call::CancelAll(wanted.state)).await? {
+    let (wanted, session, _reservation) = sent::<CancelJobsRequest>(&app, &mut request).await?;
+    match session.call_queue(queue, Call::CancelAll(wanted.state)).await? {
         Reply::Cancelled(answer) => Ok(json(&answer)),
         reply => Err(unexpected(&reply).into()),
     }

@@ -3,48 +3,31 @@
 use axum::extract::{Request, State};
 use raftduck_control::Code;
 use raftduck_control::caller::Role;
-use raftduck_control::jobs;
-use raftduck_control::jobs::admission::{check, check_schedule};
-use raftduck_control::keys::KeyReader;
-use raftduck_jobs::{Call, QueueRefusal, Record, check_name, parse_schedule};
-use raftduck_wire::http::{Consistency, Schedule};
+use raftduck_jobs::Call;
+use raftduck_wire::http::Schedule;
 
 use super::super::openapi::Operation;
 use super::super::uri::Names;
-use super::super::{Answered, App, bad, bearer, json};
-use super::{call, done, of_queue, sent};
+use super::super::{Answered, App, json, session, writer};
+use super::{done, of_queue, sent};
 
 pub(crate) async fn put(
     State(app): State<App>,
     Names((queue, name)): Names<(String, String)>,
     mut request: Request,
 ) -> Answered {
-    let bearer = bearer(&request);
-    let (schedule, _reservation) = sent::<Schedule>(&app, &mut request).await?;
-    check(&bearer, &queue, &schedule.job)?;
-    check_schedule(&app, &queue, &schedule.job).await?;
-    done(&call(&app, queue, Call::Schedule(name, Box::new(schedule))).await?)
+    let (schedule, session, _reservation) = sent::<Schedule>(&app, &mut request).await?;
+    done(&session.call_queue(queue, Call::Schedule(name, Box::new(schedule))).await?)
 }
 
-/// Returns a schedule as it is stored, which any replica can read, also one of the release before.
-pub(crate) async fn get(State(app): State<App>, Names((queue, name)): Names<(String, String)>) -> Answered {
-    check_name(&queue).map_err(bad)?;
-    let deadline = app.control.deadline();
-    let reader = KeyReader { control: &app.control, consistency: Consistency::Linearizable, deadline };
-    let (found, _) = reader.get_beside(&queue, Record::Schedule(name.clone()).key(&queue)).await?;
-    match found.and_then(|found| parse_schedule(&found.key, &found.value)) {
-        Some((_, _, schedule)) => Ok(json(&schedule)),
-        None => Err(jobs::refused(&QueueRefusal::NoSuchSchedule(name)).into()),
-    }
+pub(crate) async fn get(Names((queue, name)): Names<(String, String)>, request: Request) -> Answered {
+    let session = session(&request)?;
+    Ok(json(&session.schedule(&queue, name).await?))
 }
 
-pub(crate) async fn delete(
-    State(app): State<App>,
-    Names((queue, name)): Names<(String, String)>,
-    request: Request,
-) -> Answered {
-    bearer(&request).role.require(Role::Write)?;
-    done(&call(&app, queue, Call::Unschedule(name)).await?)
+pub(crate) async fn delete(Names((queue, name)): Names<(String, String)>, request: Request) -> Answered {
+    let session = writer(&request)?;
+    done(&session.call_queue(queue, Call::Unschedule(name)).await?)
 }
 
 fn of_schedule(operation: Operation) -> Operation {

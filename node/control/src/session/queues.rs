@@ -1,0 +1,98 @@
+//! A client's job queues. Each call checks the token's role, and that it may use the queue.
+
+use futures::stream::{self, StreamExt};
+use raftduck_jobs::{Call, JobId, QueueRefusal, Record, Reply, Request, check_name, job_key_prefix, parse_schedule};
+use raftduck_model::kv::KeyEvent;
+use raftduck_wire::http::{CompleteRequest, Consistency, JobState, QueueInfo, STATEMENTS, Schedule, path};
+
+use super::Session;
+use crate::caller::{Role, Target};
+use crate::jobs::statements::{check_requeue, done_already};
+use crate::jobs::{self, admission};
+use crate::keys::changes::{KeyFilter, Kind, Watcher};
+use crate::problem::{Code, Problem};
+
+/// How many jobs of a request are completed at the same time. They share batches and proposals.
+const COMPLETED_AT_ONCE: usize = 128;
+
+impl Session {
+    /// Executes a call to a queue. All calls may be retried.
+    pub async fn call_queue(&self, queue: String, call: Call) -> Result<Reply, Problem> {
+        self.require_for(if call.is_read() { Role::Read } else { Role::Write }, Target::Queue(&queue))?;
+        self.check_call(&queue, &call).await?;
+        let gateway = self.gateway();
+        match call {
+            Call::Lease(lease) => jobs::lease(&gateway.control, queue, lease, &gateway.stop).await,
+            call => jobs::call(&gateway.control, Request { queue, call }, gateway.control.deadline()).await,
+        }
+    }
+
+    /// Refuses statements that the token may not have run, and calls that are not for clients.
+    async fn check_call(&self, queue: &str, call: &Call) -> Result<(), Problem> {
+        let (gateway, bearer) = (self.gateway(), self.bearer());
+        match call {
+            Call::Add { jobs, .. } => jobs.iter().try_for_each(|job| admission::check(bearer, queue, job)),
+            Call::Schedule(_, schedule) => {
+                admission::check(bearer, queue, &schedule.job)?;
+                Box::pin(admission::check_schedule(gateway, queue, &schedule.job)).await
+            }
+            Call::Requeue(id) if queue == STATEMENTS => {
+                admission::check_bounds(bearer, queue)?;
+                Box::pin(check_requeue(&gateway.control, *id)).await
+            }
+            Call::RequeueAll(state) if queue == STATEMENTS => {
+                admission::check_bounds(bearer, queue)?;
+                if *state == JobState::Done { Err(done_already()) } else { Ok(()) }
+            }
+            Call::Queues | Call::CompleteInShort(..) | Call::Restore { .. } => {
+                Err(Problem::new(Code::Forbidden, "only the cluster itself makes this call"))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Completes leased jobs, each by a call of its own. So stores of the release before can serve it, and if there is
+    /// no room for all results, only some are dropped.
+    pub async fn complete_jobs(
+        &self,
+        queue: &str,
+        leased: Vec<(JobId, CompleteRequest)>,
+    ) -> Result<Vec<Result<Reply, Problem>>, Problem> {
+        self.require_for(Role::Write, Target::Queue(queue))?;
+        let control = &self.gateway().control;
+        let deadline = control.deadline();
+        let complete = |(id, request)| {
+            jobs::call(control, Request { queue: queue.to_owned(), call: Call::Complete(id, request) }, deadline)
+        };
+        Ok(stream::iter(leased.into_iter().map(complete)).buffered(COMPLETED_AT_ONCE).collect().await)
+    }
+
+    /// The state of all queues, by name.
+    pub async fn queues(&self) -> Result<Vec<QueueInfo>, Problem> {
+        self.require_for(Role::Read, Target::Path(path::QUEUES))?;
+        let control = &self.gateway().control;
+        jobs::queues(control, control.deadline()).await
+    }
+
+    /// A schedule as it is stored, which any replica can read, also one of the release before.
+    pub async fn schedule(&self, queue: &str, name: String) -> Result<Schedule, Problem> {
+        self.require_to_read(queue)?;
+        let key = Record::Schedule(name.clone()).key(queue);
+        let (found, _) = self.key_reader(Consistency::Linearizable).get_beside(queue, key).await?;
+        match found.and_then(|found| parse_schedule(&found.key, &found.value)) {
+            Some((_, _, schedule)) => Ok(schedule),
+            None => Err(jobs::refused(&QueueRefusal::NoSuchSchedule(name))),
+        }
+    }
+
+    /// Watches a queue's jobs, after a revision or from now on. Also returns the first changes.
+    pub async fn watch_jobs(&self, queue: &str, after: Option<u64>) -> Result<(Watcher, Vec<KeyEvent>), Problem> {
+        self.require_to_read(queue)?;
+        self.watch(queue, Kind::Jobs, KeyFilter::prefix(job_key_prefix(queue)), after).await
+    }
+
+    fn require_to_read(&self, queue: &str) -> Result<(), Problem> {
+        self.require_for(Role::Read, Target::Queue(queue))?;
+        check_name(queue).map_err(|detail| Problem::new(Code::BadRequest, detail))
+    }
+}
