@@ -56,6 +56,8 @@ jobs:
         - demo
         - tutorial
         - clients
+        - drivers --short
+        - backup
         - http
     steps:
     # A runner's disk may have as little as 14 GB free, and stores refuse rows on one that is nearly full.
@@ -77,6 +79,13 @@ jobs:
         path: ~/.cache/raftduck/fuzz/corpus
         key: corpora-${{ github.run_id }}
         restore-keys: corpora-
+    # It installs psql and MinIO. The runner has Miniconda, Java and Maven.
+    - name: Install micromamba
+      if: startsWith(matrix.chore, 'drivers') || matrix.chore == 'backup'
+      run: |
+        "$CONDA/bin/conda" create --yes --quiet --prefix "$RUNNER_TEMP/micromamba" \
+          --override-channels --channel conda-forge micromamba=2
+        echo "$RUNNER_TEMP/micromamba/bin" >>"$GITHUB_PATH"
     # The tests of real processes need the programs.
     - run: cargo xtask build
       if: matrix.chore == 'test' || startsWith(matrix.chore, 'console')
