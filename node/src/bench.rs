@@ -55,7 +55,9 @@ async fn backup(options: &BackupOptions, cluster: &LocalOptions) -> anyhow::Resu
         on_new_cluster(cluster, identity, async |target, _| BackupBaseline::back_up(options, &single, target).await)
             .await?;
     on_new_cluster(cluster, identity, async |target, _| baseline.restore(target).await).await?;
-    let archiving = |plan| ClusterPlan { gateway_flags: vec![format!("--archive={}", archive.display())], ..plan };
+    // With the usual interval, a load of seconds would end before its rows are archived.
+    let gateway_flags = vec![format!("--archive={}", archive.display()), "--archive-interval=2s".to_owned()];
+    let archiving = |plan| ClusterPlan { gateway_flags, ..plan };
     on_new_cluster(cluster, archiving, async |target, _| baseline.archive(target).await).await
 }
 

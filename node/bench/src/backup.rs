@@ -17,6 +17,8 @@ const BATCH_ROWS: u64 = 50_000;
 const CLIENTS: usize = 4;
 /// How long the archive may take to catch up after the load.
 const CATCH_UP: Duration = Duration::from_secs(600);
+/// The percentage of the rows that has to be archived when the load ends.
+const MIN_SHARE: u64 = 50;
 
 #[derive(clap::Args, Debug)]
 pub struct BackupOptions {
@@ -89,12 +91,9 @@ impl Baseline {
             tokio::time::sleep(Duration::from_millis(200)).await;
         }
         print_line!("  {share} % of the rows were archived by then, and all {:.1?} later", loaded.elapsed());
+        ensure!(share >= MIN_SHARE, "too few rows were archived during the load to show the cost: raise --rows");
         let ratio = self.ingest_seconds / seconds;
         print_line!("  rate with / without an archive: {ratio:.2}");
-        if share < 50 {
-            print_line!("  too few rows were archived during the load for this to show the cost: raise --rows");
-            return Ok(());
-        }
         print_goal(ratio >= 0.9, "archiving costs at most a tenth")
     }
 
