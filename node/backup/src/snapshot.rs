@@ -11,8 +11,10 @@ use raftduck_model::{PartitionId, Table, TableId};
 
 use crate::error::Error;
 use crate::manifest::Positions;
+use crate::parquet_file::ParquetFile;
 
 pub type Batches<'a> = BoxStream<'a, Result<RecordBatch, Error>>;
+pub type Files<'a> = BoxStream<'a, Result<ParquetFile, Error>>;
 
 /// The log entries after which a snapshot has to report changes.
 #[derive(Clone, Debug, Default)]
@@ -49,8 +51,9 @@ pub trait Source: Send {
     /// may run it, each over other partitions, and their results are interleaved.
     fn query_ids(&mut self, table: &Table, sql: String) -> Batches<'_>;
 
-    /// The rows that meet a condition on the same columns. The hidden columns follow the table's own.
-    fn rows(&mut self, table: &Table, condition: String) -> Batches<'_>;
+    /// The rows that meet a condition on the same columns. The hidden columns follow the table's own. Stores encode
+    /// them with [`crate::to_parquet`], so that only compressed files travel.
+    fn rows(&mut self, table: &Table, condition: String) -> Files<'_>;
 
     /// The columns `key`, `value` and `revision`. A deleted key has no value.
     fn keys(&mut self, partition: PartitionId) -> Batches<'_>;

@@ -13,6 +13,7 @@ use uuid::Uuid;
 use crate::backup::{Backup, SCRIPT, point_path};
 use crate::error::Error;
 use crate::manifest::{Contents, File, Index, KeyLayer, Manifest, Point, row_count};
+use crate::parquet_file::to_parquet;
 use crate::retention;
 use crate::snapshot::{KeyExport, Since, Snapshot};
 use crate::stored::{self, StoredCatalog, StoredManifest};
@@ -202,7 +203,7 @@ impl Backup {
 impl Draft {
     async fn copy_keys(&mut self, snapshot: &mut Snapshot, since: &Since, uploads: &mut Uploads) -> Result<(), Error> {
         for (&partition, &export) in &snapshot.changed_keys {
-            let files = uploads.write("keys", snapshot.source.keys(partition)).await?;
+            let files = uploads.write("keys", to_parquet(snapshot.source.keys(partition))).await?;
             let layers = self.contents.keys.entry(partition).or_default();
             layers.retain(|layer| export == KeyExport::Changes && layer.upto <= since.keys.get(partition));
             if !files.is_empty() {

@@ -15,7 +15,7 @@ use super::queries::{CHUNK_ROWS, Extent, Queries, numbers};
 use super::uploads::Uploads;
 use crate::error::Error;
 use crate::manifest::{File, Positions, Segment, row_count};
-use crate::parquet_file::column;
+use crate::parquet_file::{column, to_parquet};
 use crate::snapshot::Snapshot;
 
 const SEGMENT_ROWS: u64 = 4 << 20;
@@ -125,7 +125,7 @@ impl<'a> TableCopier<'a> {
             let words = column::<UInt64Array>(batch, "_bits").into_iter().flat_map(|words| words.values());
             bits += words.map(|word| u64::from(word.count_ones())).sum::<u64>();
         });
-        let files = self.uploads.write(&format!("t{}-live", table.id), Box::pin(bitmaps)).await?;
+        let files = self.uploads.write(&format!("t{}-live", table.id), to_parquet(Box::pin(bitmaps))).await?;
         expect_rows(bits, rows).map(|()| files)
     }
 

@@ -1,26 +1,20 @@
-//! Cuts results into Parquet files, and uploads these in the background. Its memory does not depend on their number.
+//! Uploads Parquet files in the background. Its memory does not depend on their number.
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
-use arrow::array::RecordBatch;
 use bytes::Bytes;
 use futures::TryStreamExt;
 use raftduck_objects::{Error as StorageError, Location};
-use raftduck_rows::batch;
-use tokio::task::{JoinHandle, JoinSet, spawn_blocking};
+use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use crate::error::Error;
 use crate::manifest::File;
-use crate::parquet_file;
-use crate::snapshot::Batches;
+use crate::parquet_file::ParquetFile;
+use crate::snapshot::Files;
 
-/// The size of a file's rows in Arrow format.
-const FILE_BYTES: usize = 16 << 20;
-const MAX_ENCODING: usize = 3;
 const MAX_UPLOADS: usize = 16;
 const MAX_UPLOAD_BYTES: u64 = 16 << 20;
 /// How long a file waits for an earlier upload to end. Stores hold their read transactions meanwhile.
@@ -61,28 +55,14 @@ impl Uploads {
     }
 
     /// Returns files with `label` in their names. They exist only once [`Self::finish`] has succeeded.
-    pub(super) async fn write(&mut self, label: &str, mut batches: Batches<'_>) -> Result<Vec<File>, Error> {
-        let (mut files, mut encoding, mut has_more) = (Vec::new(), VecDeque::new(), true);
-        loop {
-            while has_more && encoding.len() < MAX_ENCODING {
-                let rows;
-                (rows, has_more) = gather(&mut batches).await?;
-                encoding.extend((!rows.is_empty()).then(|| self.encode(label, rows)));
-            }
-            let Some(encoded) = encoding.pop_front() else { return Ok(files) };
-            let (file, content) = encoded.await.map_err(Error::encode)??;
+    pub(super) async fn write(&mut self, label: &str, mut encoded: Files<'_>) -> Result<Vec<File>, Error> {
+        let mut files = Vec::new();
+        while let Some(ParquetFile { content, rows }) = encoded.try_next().await? {
+            let file = File::new(self.point, &format!("{label}.parquet"), &content, rows);
             self.start(&file, content).await?;
             files.push(file);
         }
-    }
-
-    fn encode(&self, label: &str, batches: Vec<RecordBatch>) -> JoinHandle<Result<(File, Bytes), Error>> {
-        let (point, suffix) = (self.point, format!("{label}.parquet"));
-        spawn_blocking(move || {
-            let rows = batches.iter().map(|batch| batch.num_rows() as u64).sum();
-            let content = parquet_file::encode(batches).map_err(Error::encode)?;
-            Ok((File::new(point, &suffix, &content, rows), content))
-        })
+        Ok(files)
     }
 
     async fn start(&mut self, file: &File, content: Bytes) -> Result<(), Error> {
@@ -118,17 +98,6 @@ impl Uploads {
         }
         self.failure.map_or(Ok(()), Err)
     }
-}
-
-/// The rows of the next file, and whether more may follow.
-async fn gather(batches: &mut Batches<'_>) -> Result<(Vec<RecordBatch>, bool), Error> {
-    let (mut gathered, mut bytes) = (Vec::new(), 0);
-    while bytes < FILE_BYTES {
-        let Some(rows) = batches.try_next().await? else { return Ok((gathered, false)) };
-        bytes += batch::held_bytes(&rows);
-        gathered.push(rows);
-    }
-    Ok((gathered, true))
 }
 
 #[cfg(test)]

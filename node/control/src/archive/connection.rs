@@ -9,7 +9,7 @@ use arrow::array::RecordBatch;
 use arrow::datatypes::SchemaRef;
 use futures::{StreamExt, stream};
 use parking_lot::Mutex;
-use raftduck_backup::{Batches, Error};
+use raftduck_backup::{Batches, Error, Files, ParquetFile};
 use raftduck_model::{StoreId, limits};
 use raftduck_rows::batch;
 use raftduck_wire::proto::store::backup_request::Request;
@@ -81,6 +81,27 @@ impl Connection {
             Ok(rows.map(|rows| (rows, connection)))
         });
         batches.boxed()
+    }
+
+    pub(super) fn ask_for_files(&mut self, request: BackupRequest) -> Files<'_> {
+        let _ = self.requests.try_send(request);
+        let files = stream::try_unfold(self, |connection| async {
+            let file = connection.next_file().await.map_err(|why| connection.failures.note(connection.store, why))?;
+            Ok(file.map(|file| (file, connection)))
+        });
+        files.boxed()
+    }
+
+    async fn next_file(&mut self) -> Result<Option<ParquetFile>, String> {
+        let mut pieces = Vec::new();
+        loop {
+            match receive(&mut self.responses).await? {
+                Response::FilePiece(piece) => pieces.push(piece),
+                Response::FileEnd(rows) => return Ok(Some(ParquetFile { content: pieces.concat().into(), rows })),
+                Response::End(_) if pieces.is_empty() => return Ok(None),
+                _ => return Err(OUT_OF_ORDER.to_owned()),
+            }
+        }
     }
 
     async fn next(&mut self) -> Result<Option<RecordBatch>, String> {

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use futures::future::try_join_all;
 use futures::{StreamExt, stream};
 use jiff::Timestamp;
-use raftduck_backup::{Batches, Error, KeyExport, Positions, Since, Snapshot, Source, is_backed_up};
+use raftduck_backup::{Batches, Error, Files, KeyExport, Positions, Since, Snapshot, Source, is_backed_up};
 use raftduck_model::meta::Meta;
 use raftduck_model::{PartitionId, SchemaVersion, StoreId, Table, TableId};
 use raftduck_wire::proto::store::backup_request::Request;
@@ -91,22 +91,20 @@ fn snapshot(connections: Vec<Connection>, meta: Arc<Meta>, began: Timestamp, end
 
 struct Stores(Vec<Connection>);
 
-impl Stores {
-    fn ask_all(&mut self, table: &Table, request: Request) -> Batches<'_> {
-        // A definition can always be written as JSON.
-        let table = serde_json::to_vec(table).unwrap_or_default().into();
-        let request = BackupRequest { request: Some(request), table };
-        stream::select_all(self.0.iter_mut().map(|connection| connection.ask(request.clone()))).boxed()
-    }
+fn about(table: &Table, request: Request) -> BackupRequest {
+    // A definition can always be written as JSON.
+    BackupRequest { request: Some(request), table: serde_json::to_vec(table).unwrap_or_default().into() }
 }
 
 impl Source for Stores {
     fn query_ids(&mut self, table: &Table, sql: String) -> Batches<'_> {
-        self.ask_all(table, Request::Ids(sql))
+        let request = about(table, Request::Ids(sql));
+        stream::select_all(self.0.iter_mut().map(|connection| connection.ask(request.clone()))).boxed()
     }
 
-    fn rows(&mut self, table: &Table, condition: String) -> Batches<'_> {
-        self.ask_all(table, Request::Rows(condition))
+    fn rows(&mut self, table: &Table, condition: String) -> Files<'_> {
+        let request = about(table, Request::Rows(condition));
+        stream::select_all(self.0.iter_mut().map(|connection| connection.ask_for_files(request.clone()))).boxed()
     }
 
     fn keys(&mut self, partition: PartitionId) -> Batches<'_> {

@@ -6,8 +6,9 @@ use std::time::Duration;
 use anyhow::{Context, bail, ensure};
 use arrow::array::{ArrayRef, BinaryArray, RecordBatch, UInt64Array};
 use bytes::Bytes;
-use futures::stream::BoxStream;
-use futures::{FutureExt, StreamExt};
+use futures::stream::{self, BoxStream};
+use futures::{FutureExt, StreamExt, TryStreamExt};
+use raftduck_backup::{ParquetFile, to_parquet};
 use raftduck_engine::{Copied, KeyCopy, PinSpec, PinnedRead, QueryError, QueryStream};
 use raftduck_model::{LogIndex, PartitionId, TableId, limits};
 use raftduck_rows::batch::{self, Pieces};
@@ -23,6 +24,7 @@ use crate::store::Store;
 
 const CATCH_UP: Duration = Duration::from_secs(10);
 const KEY_BATCH_BYTES: usize = 1 << 20;
+const FILE_PIECE_BYTES: usize = 1 << 20;
 /// Each call has a thread, and may have a list of all keys.
 static CALLS: Semaphore = Semaphore::const_new(4);
 
@@ -65,7 +67,7 @@ impl Call {
             let table = || serde_json::from_slice(&table);
             match request {
                 Some(Request::Ids(sql)) => self.send_result(pinned.query_ids(&table()?, &sql).await?).await?,
-                Some(Request::Rows(condition)) => self.send_result(pinned.rows(&table()?, &condition).await?).await?,
+                Some(Request::Rows(condition)) => self.send_files(pinned.rows(&table()?, &condition).await?).await?,
                 Some(Request::Keys(id)) => {
                     self.send_keys(pinned.keys.remove(&PartitionId(id)).context("the keys are not here")?).await?;
                 }
@@ -97,6 +99,20 @@ impl Call {
         self.send(Response::Schema(batch::encode_schema(&result.info.schema))).await?;
         while let Some(rows) = result.next().await? {
             self.send_rows(&rows).await?;
+        }
+        Ok(())
+    }
+
+    async fn send_files(&self, result: QueryStream) -> anyhow::Result<()> {
+        let batches = stream::try_unfold(result, |mut result| async move {
+            anyhow::Ok(result.next().await?.map(|rows| (rows, result)))
+        });
+        let mut files = to_parquet(batches.boxed());
+        while let Some(ParquetFile { mut content, rows }) = files.try_next().await? {
+            while !content.is_empty() {
+                self.send(Response::FilePiece(content.split_to(FILE_PIECE_BYTES.min(content.len())))).await?;
+            }
+            self.send(Response::FileEnd(rows)).await?;
         }
         Ok(())
     }
