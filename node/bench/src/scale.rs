@@ -33,10 +33,11 @@ const MAX_SETTLE_TIME: Duration = Duration::from_secs(900);
 const EVENTS: &str = "CREATE TABLE events AS SELECT TIMESTAMP '2026-01-01' + to_milliseconds(i * 25) AS ts,
     (hash(i) % 1000000)::BIGINT AS user_id, ['view', 'click', 'cart', 'buy'][(hash(i, 1) % 4 + 1)::BIGINT] AS kind,
     (hash(i, 2) % 500009)::BIGINT AS page, (hash(i, 3) % 100003) / 4 AS amount";
-const QUERIES: [(&str, &str); 3] = [
+const QUERIES: [(&str, &str); 4] = [
     ("few groups", "SELECT kind, count(*), avg(amount), max(ts) FROM events GROUP BY kind"),
     ("many groups", "SELECT page, sum(amount) AS total FROM events GROUP BY page ORDER BY total DESC, page LIMIT 10"),
     ("distinct users", "SELECT count(DISTINCT user_id) FROM events"),
+    ("sort", "SELECT amount, ts, user_id FROM events WHERE page < 25000 ORDER BY amount, ts"),
 ];
 
 #[derive(Args, Debug)]

@@ -42,8 +42,8 @@ pub use limits::keep_limits;
 pub use params::{BindError, Param, Params};
 pub use pivot::{MissingPivotValues, unlisted};
 pub use plan::{
-    Destination, Plan, PlanError, PlanLine, SemiJoin, Shipment, StorePartitions, all_read_replicated, explain, plan,
-    spread, unsplit_reason,
+    Destination, Merge, Plan, PlanError, PlanLine, SemiJoin, Shipment, StorePartitions, all_read_replicated, explain,
+    plan, spread, unsplit_reason,
 };
 pub use reduce::{
     AGGREGATES, Cut, Describe, Division, EarlySubqueries, EarlySubquery, MAX_EARLY_ROWS, SplitContext, cut,

@@ -104,6 +104,21 @@ pub struct Shipment {
     pub is_reduced: bool,
     /// Whether it gives the stores the groups of a large table, instead of the rows of a small one.
     pub is_groups: bool,
+    /// If it is the last shipment, and the statement only sorts its rows: how to do without a query process.
+    pub merge: Option<Merge>,
+}
+
+/// How the gateway makes a statement's result of answers that the stores have sorted.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Merge {
+    /// What the stores run instead of the shipment's query. It returns the result's columns, and then a BLOB by which
+    /// the rows are sorted.
+    pub query: String,
+    /// The names of the result's columns.
+    pub names: Vec<String>,
+    /// The statement's OFFSET and LIMIT.
+    pub offset: usize,
+    pub count: Option<usize>,
 }
 
 impl Shipment {
@@ -119,6 +134,7 @@ impl Shipment {
             destination: Destination::Process,
             is_reduced: false,
             is_groups: false,
+            merge: None,
         }
     }
 

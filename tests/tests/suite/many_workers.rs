@@ -50,6 +50,11 @@ fn queries_with_results() -> Vec<(&'static str, Value, &'static str)> {
             json!([[0.0, 1, 0, 1]]),
             "celsius",
         ),
+        (
+            "SELECT id, celsius FROM readings ORDER BY device DESC, id OFFSET 5998",
+            json!([[5920, 0.0], [5960, 0.0]]),
+            "the gateway merges them",
+        ),
         ("SELECT median(id) FROM readings", json!([[2999.5]]), "ships SELECT id FROM readings"),
         // Groups and windows whose rows are on several stores.
         (

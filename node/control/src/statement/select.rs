@@ -118,7 +118,7 @@ impl Execution<'_> {
                     if spread.is_none() {
                         attempts.remember_reduction_error(&view, query, &plan);
                     }
-                    let answer = spreading.observe(answer);
+                    let answer = spreading.observe(answer, spread.as_ref());
                     meter.plan(plan_name(&plan));
                     return match explain {
                         Some(_) => explain::analyzed(asked, &query.early, &plan, spreading.obstacle, answer).await,
@@ -126,7 +126,7 @@ impl Execution<'_> {
                     };
                 }
                 Err(refusal) if spread.is_some() => {
-                    if let Some(refusal) = spreading.handle_refusal(refusal) {
+                    if let Some(refusal) = spreading.handle_refusal(refusal, spread.is_some_and(|it| it.in_place)) {
                         attempts.handle_refusal(refusal, &plan, &quarantine, is_quarantined)?;
                     }
                 }

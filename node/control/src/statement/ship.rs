@@ -3,16 +3,14 @@
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::sync::Arc;
+use std::time::Duration;
 
-use bytes::Bytes;
-use futures::stream::{self, FuturesUnordered};
-use futures::{FutureExt, StreamExt};
+use futures::{FutureExt, StreamExt, stream};
 use raftduck_engine::resources::{engine_threads, query_processes};
 use raftduck_engine::{FairQueue, ProcessAnswer, ProcessError, ProcessLimits, QueryProcess, QueuePermit, Scratch};
-use raftduck_model::{Column, PartitionId, StoreId, Table};
+use raftduck_model::{Column, Feature, PartitionId, StoreId, Table};
 use raftduck_sql::token::shape;
-use raftduck_sql::{Cut, Destination, Shipment, SplitContext, StorePartitions, Tree, cut, unsplit_reason};
-use raftduck_wire::proto::store::GivenTable;
+use raftduck_sql::{Cut, Destination, Merge, Shipment, SplitContext, StorePartitions, Tree, cut, unsplit_reason};
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout_at};
 
@@ -30,13 +28,14 @@ mod fragment;
 mod hedge;
 mod in_place;
 pub(super) mod local;
+mod merge;
 pub(super) mod process_pool;
 mod slow_reader;
 mod states;
 mod transfer;
 
 use slow_reader::end_if_unread;
-use transfer::{GIVEN_BYTES, Transfer, select_all};
+use transfer::{Transfer, select_all};
 
 /// A query process, and the right to use it.
 struct LeasedProcess {
@@ -67,14 +66,33 @@ pub(super) struct Spread {
     pub is_optional: bool,
     /// The most bytes that the stores may send to that process.
     pub max_bytes: u64,
+    pub effort: parking_lot::Mutex<Effort>,
+}
+
+/// What a spread statement has taken.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Effort {
+    /// The bytes that the stores have sent to the query process.
+    pub gathered_bytes: u64,
+    /// The time that the process took to receive them, and to return its first rows.
+    pub process_time: Duration,
 }
 
 impl Execution<'_> {
     /// Runs the statement in a query process, on the stores' answers for its tables. If a store cannot answer, the
     /// process may already have rows of others, so the caller has to begin again with a new process.
     pub(super) async fn ship(self, shipped: ShippedStatement<'_>, coverage: Coverage) -> Result<Answer, StoreRefusal> {
+        let is_optional = shipped.spread.is_some_and(|spread| spread.is_optional);
+        match Box::pin(self.merged(&shipped, &coverage)).await {
+            Ok(Some(answer)) => return Ok(answer),
+            Ok(None) => {}
+            Err(StoreRefusal::Final(error)) if error.may_be_due_to_plan() && !is_optional => {
+                tracing::info!(error = error.to_string(), "stores failed to sort their rows, a query process does it");
+            }
+            Err(refusal) => return Err(refusal),
+        }
         self.try_plans(shipped.tables, shipped.version).await?;
-        let turn = if shipped.spread.is_some_and(|spread| spread.is_optional) {
+        let turn = if is_optional {
             self.turns().take(self.asked.call.caller.number()).now_or_never().flatten().ok_or(StatementError::Busy)?
         } else {
             self.wait_for_turn().await?
@@ -82,56 +100,46 @@ impl Execution<'_> {
         let LeasedProcess { mut process, turn, limits } = self.spawn_with(turn, shipped.sql).await?;
         let numbers =
             declare_tables(&mut process, shipped.tables).await.map_err(|error| self.asked.process_error(error))?;
-        let transfer = Transfer {
-            work: self,
-            shipped: &shipped,
-            numbers,
-            process: Mutex::new(process),
-            first_starts: Default::default(),
-            replicated: self.control.view().meta.everywhere.as_ref().map(|partition| partition.id),
-            states: Default::default(),
-            gathered_bytes: Default::default(),
-            exchanging: Mutex::default(),
-        };
-        // Tables that stores exchange or read in place are handled together with the query that reads them.
-        let (exchanged, mut waiting): (Vec<_>, Vec<_>) = shipped
-            .tables
-            .iter()
-            .partition(|sent| matches!(sent.destination, Destination::Exchange { .. } | Destination::InPlace { .. }));
-        // The finished tables. Those that stores are given along with queries for other tables have their rows here.
-        let mut done: HashMap<&str, Option<GivenTable>> =
-            exchanged.into_iter().map(|sent| (sent.table.name.as_str(), None)).collect();
-        let mut transfers = FuturesUnordered::new();
-        loop {
-            // A table is requested as soon as the tables that its query needs are complete.
-            let is_done = |name: &String| done.contains_key(name.as_str());
-            let is_ready = |shipment: &&Shipment| {
-                let met = shipment.semi_joins.iter().map(|meeting| &meeting.table);
-                transfer.inputs_of(shipment).into_iter().chain(met).all(is_done)
-            };
-            let (ready, others): (Vec<_>, Vec<_>) = waiting.into_iter().partition(is_ready);
-            waiting = others;
-            for shipment in ready {
-                let inputs = transfer.inputs_of(shipment).into_iter();
-                let given: Vec<GivenTable> = inputs.filter_map(|name| done.get(name.as_str())?.clone()).collect();
-                let (name, transfer) = (shipment.table.name.as_str(), &transfer);
-                transfers
-                    .push(async move { Ok::<_, StoreRefusal>((name, transfer.fetch_table(shipment, given).await?)) });
-            }
-            let Some(transferred) = transfers.next().await else { break };
-            let (name, table) = transferred?;
-            done.insert(name, table);
-            if done.values().flatten().flat_map(|table| &table.rows).map(Bytes::len).sum::<usize>() > GIVEN_BYTES {
-                return Err(StoreRefusal::TooMuchGiven);
-            }
-        }
-        drop(transfers);
-        if !waiting.is_empty() {
-            return Err(StatementError::Internal("the queries for the tables depend on each other".to_owned()).into());
-        }
+        let process = Mutex::new(process);
+        let transfer = Transfer { numbers, process: Some(&process), ..Transfer::new(self, &shipped) };
+        transfer.fetch_tables(shipped.tables).await?;
         transfer.check_same_state()?;
-        let leased = LeasedProcess { process: transfer.process.into_inner(), turn, limits };
-        Ok(self.answer(leased, coverage).await?)
+        drop(transfer);
+        let began = Instant::now();
+        let answer = self.answer(LeasedProcess { process: process.into_inner(), turn, limits }, coverage).await?;
+        if let Some(spread) = shipped.spread {
+            spread.effort.lock().process_time += began.elapsed();
+        }
+        Ok(answer)
+    }
+
+    /// Merges the stores' sorted answers, once the first rows of each have arrived. None if a query process has to run
+    /// the statement.
+    async fn merged(self, shipped: &ShippedStatement<'_>, coverage: &Coverage) -> Result<Option<Answer>, StoreRefusal> {
+        let Some((last @ Shipment { merge: Some(how), .. }, inputs)) = shipped.tables.split_last() else {
+            return Ok(None);
+        };
+        // Such answers keep their places on the stores until they are read, as those of a pushdown do.
+        let turn = self.statements.pushdowns.clone().try_acquire_owned().ok();
+        let Some(turn) = turn.filter(|_| self.control.view().meta.has(Feature::TypedAnswers)) else {
+            let is_optional = shipped.spread.is_some_and(|spread| spread.is_optional);
+            return if is_optional { Err(StatementError::Busy.into()) } else { Ok(None) };
+        };
+        let sorted = Shipment { query: Some(how.query.clone()), ..last.clone() };
+        self.try_plans(&[inputs, std::slice::from_ref(&sorted)].concat(), shipped.version).await?;
+        self.asked.call.meter.enter(Stage::Run);
+        let transfer = Transfer::new(self, shipped);
+        let given = transfer.given_for(&sorted, &transfer.fetch_tables(inputs).await?);
+        let answers = transfer.open_sorted(&sorted, &given).await?;
+        transfer.check_same_state()?;
+        let answers = answers.into_iter().map(|answer| answer.pieces(self.asked.deadline));
+        let (schema, pieces) = merge::merge(answers.collect::<Result<_, _>>()?, how, self.asked.max_rows)?;
+        let pieces = pieces
+            .inspect(move |_| {
+                let _held = &turn;
+            })
+            .boxed();
+        Ok(Some(Answer { schema, coverage: coverage.clone(), pieces }))
     }
 
     /// Plans the stores' queries in a process without data, because planning may end the process. This is done once for
@@ -305,8 +313,7 @@ pub(super) fn reduce(
         tree.limit_rows(rows.saturating_add(1));
     }
     let (whole, mut failed, mut texts) = (tree.clone(), None, HashMap::new());
-    let is_known =
-        |column: &Column| !column.kind.is_extended() || known.catalog.has(raftduck_model::Feature::ExtendedTypes);
+    let is_known = |column: &Column| !column.kind.is_extended() || known.catalog.has(Feature::ExtendedTypes);
     let mut describe = |query: &Tree, tables: &[Table]| {
         // Columns can be named after the text of a subquery, and DuckDB does not print every text as it has read it.
         let text = if *query == whole { Ok(sql.to_owned()) } else { text_of(scratch, query, &mut texts) };
@@ -321,7 +328,7 @@ pub(super) fn reduce(
     if let Some(error) = failed {
         return Err(error);
     }
-    let Some(Cut { steps, statement, refused, gathered_bytes, can_divide }) = cut else {
+    let Some(Cut { steps, statement, merge, refused, gathered_bytes, can_divide }) = cut else {
         let without_rows = |sent: Shipment| Shipment { query: Some(format!("{} LIMIT 0", select_all(&sent))), ..sent };
         if is_description {
             let tables = tables.into_iter().map(without_rows).collect();
@@ -333,6 +340,9 @@ pub(super) fn reduce(
     let mut tables: Vec<Shipment> = Vec::new();
     for (shipment, query) in steps {
         tables.push(Shipment { query: Some(text_of(scratch, &query, &mut texts)?), ..shipment });
+    }
+    if let Some((last, (merge, query))) = tables.last_mut().zip(merge) {
+        last.merge = Some(Merge { query: text_of(scratch, &query, &mut texts)?, ..merge });
     }
     let statement = Some(scratch.unparse(&statement.to_json())?);
     Ok(Reduction {

@@ -87,6 +87,8 @@ objects! {
     }
 
     struct OrderItem {
+        direction: Direction = "type",
+        nulls: NullOrder = "null_order",
         expr: Expr = "expression",
     }
 
@@ -113,6 +115,18 @@ keywords! {
         Default = "CTE_MATERIALIZE_DEFAULT",
         Always = "CTE_MATERIALIZE_ALWAYS",
         Never = "CTE_MATERIALIZE_NEVER",
+    }
+
+    enum Direction {
+        Default = "ORDER_DEFAULT",
+        Ascending = "ASCENDING",
+        Descending = "DESCENDING",
+    }
+
+    enum NullOrder {
+        Default = "ORDER_DEFAULT",
+        First = "NULLS FIRST",
+        Last = "NULLS LAST",
     }
 
     enum LimitUnit {

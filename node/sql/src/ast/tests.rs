@@ -55,6 +55,8 @@ fn duckdb_writes_each_declared_kind_and_keyword() {
         ("aggregate_handling", GroupMode::WORDS),
         ("setop_type", SetOp::WORDS),
         ("materialized", Materialized::WORDS),
+        ("type", Direction::WORDS),
+        ("null_order", NullOrder::WORDS),
         ("limit_type", LimitUnit::WORDS),
         ("join_type", JoinKind::WORDS),
         ("ref_type", Matching::WORDS),

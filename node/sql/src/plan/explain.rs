@@ -58,13 +58,19 @@ pub fn explain(plan: &Plan) -> Vec<PlanLine> {
             (std::iter::once(first).chain(from.iter().map(held)).collect(), missing)
         }
         Plan::Ship { tables, from, statement, reason, refused, missing } => {
-            let first = format!("Ship: a query process runs it on rows from the stores, because {reason}");
-            let mut lines = vec![PlanLine::from(first)];
+            let is_merged = tables.iter().any(|sent| sent.merge.is_some());
+            let how = if is_merged {
+                "the stores sort their rows, and the gateway merges them"
+            } else {
+                "a query process runs it on rows from the stores"
+            };
+            let mut lines = vec![PlanLine::from(format!("Ship: {how}, because {reason}"))];
             lines.extend(refused.iter().map(|why| format!("  not by the stores together: {why}").into()));
             for sent in tables {
                 let name = &sent.table.name;
                 let columns: Vec<&str> = sent.table.columns.iter().map(|column| column.name.as_str()).collect();
-                let what = sent.query.clone().unwrap_or_else(|| format!("{name}({})", columns.join(", ")));
+                let query = sent.merge.as_ref().map(|merge| &merge.query).or(sent.query.as_ref());
+                let what = query.cloned().unwrap_or_else(|| format!("{name}({})", columns.join(", ")));
                 // The name is informative only if the query reads a table of another name.
                 let is_itself = matches!(sent.reads.as_slice(), [table] if table.name == *name);
                 let text = match sent.destination {
@@ -96,7 +102,7 @@ pub fn explain(plan: &Plan) -> Vec<PlanLine> {
                 lines.extend(sent.is_distinct.then(|| "    each once".to_owned().into()));
             }
             lines.extend(from.iter().map(held));
-            lines.extend(statement.iter().map(|statement| format!("  runs {statement}").into()));
+            lines.extend(statement.iter().filter(|_| !is_merged).map(|statement| format!("  runs {statement}").into()));
             (lines, missing)
         }
     };

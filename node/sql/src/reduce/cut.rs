@@ -13,6 +13,7 @@ mod inputs;
 mod remaining;
 mod reuse;
 mod set_order;
+mod sort;
 mod top_groups;
 mod unused_order;
 
@@ -40,7 +41,7 @@ use crate::check::check;
 use crate::limits::{keep_limits, remove_zero_offsets};
 use crate::node::{conjunction, constant, reference, select, statement, table};
 use crate::params::Params;
-use crate::plan::{Destination, Shipment, as_sent};
+use crate::plan::{Destination, Merge, Shipment, as_sent};
 use crate::tree::Tree;
 
 /// What is known about the tables and the stores when a statement is split.
@@ -67,6 +68,8 @@ pub struct Cut {
     pub steps: Vec<(Shipment, Tree)>,
     /// The statement to run on what the stores send.
     pub statement: Tree,
+    /// The last step's [`Shipment::merge`], and the query for it.
+    pub merge: Option<(Merge, Tree)>,
     /// Why stores cannot do more of the statement, for EXPLAIN.
     pub refused: Vec<String>,
     /// The approximate size of the tables of which the query process gets all rows.
@@ -102,6 +105,7 @@ pub fn cut(mut tree: Tree, known: &SplitContext<'_>, describe: &mut Describe<'_>
         Splitter { table_refs, known, describe, answers: Vec::new(), steps: Vec::new(), refused: Vec::new() };
     SPLITTING_PASSES.iter().for_each(|pass| pass(&mut splitter, &mut tree));
     let mut statement = splitter.ship_rest(tree)?;
+    let merge = sort::sort_on_stores(&splitter.steps, &statement, splitter.describe);
     for tree in splitter.steps.iter_mut().map(|(_, query)| query).chain([&mut statement]) {
         keep_limits(tree);
     }
@@ -109,7 +113,7 @@ pub fn cut(mut tree: Tree, known: &SplitContext<'_>, describe: &mut Describe<'_>
         |(sent, query): &&Step| sent.destination == Destination::Process && remaining::has_all_rows(query);
     let gathered_bytes = splitter.steps.iter().filter(is_gathered).map(|step| splitter.bytes_sent(step)).sum();
     let can_divide = known.division.may_help(&statement);
-    Some(Cut { steps: splitter.steps, statement, refused: splitter.refused, gathered_bytes, can_divide })
+    Some(Cut { steps: splitter.steps, statement, merge, refused: splitter.refused, gathered_bytes, can_divide })
 }
 
 /// The outermost SELECTs in a part of the tree, beginning with the last one. Each comes with whether its reader ignores

@@ -12,6 +12,7 @@ use raftduck_model::meta::Meta;
 use raftduck_model::{Feature, PartitionId, StoreId};
 use raftduck_sql::token::{shape, without_comments};
 use raftduck_sql::{Division, Plan, Shipment, StorePartitions, plan, spread};
+use tokio::time::Instant;
 
 use super::attempts::Means;
 use super::history::Strategy;
@@ -36,6 +37,9 @@ const MAX_LAG_ENTRIES: u64 = 4_096;
 const GATHERED_FRACTION: u64 = 4;
 const MIN_GATHERED_BYTES: u64 = 1 << 20;
 const MAX_GATHERED_BYTES: u64 = 32 << 20;
+/// Stores have done most of their work when they send rows. So a run goes on until they have sent this many times as
+/// much as they should. Below that, only later runs may get another plan.
+const OVERRUN_FACTOR: u64 = 4;
 
 const TOO_MANY_ROWS: &str = "the gateway would have to gather too many rows";
 const BUSY: &str = "other queries keep the stores busy";
@@ -51,6 +55,8 @@ pub(super) struct Spreading<'a> {
     after_overflow: Strategy,
     /// The rows that the request had read before the last plan.
     rows_before: u64,
+    /// When that plan was made.
+    planned: Instant,
     /// For EXPLAIN: why a query over large tables is not spread.
     pub obstacle: Option<&'static str>,
 }
@@ -72,7 +78,16 @@ impl<'a> Spreading<'a> {
             Some(shape) if may_gain => work.statements.history.of(shape).strategy(),
             _ => Strategy::Fewest("the workers share the CPUs of one machine"),
         };
-        Self { work, shape, is_explained, strategy, after_overflow: strategy, rows_before: 0, obstacle: None }
+        Self {
+            work,
+            shape,
+            is_explained,
+            strategy,
+            after_overflow: strategy,
+            rows_before: 0,
+            planned: Instant::now(),
+            obstacle: None,
+        }
     }
 
     /// A plan for all replicas. None if the fewest stores are to run the query.
@@ -102,6 +117,7 @@ impl<'a> Spreading<'a> {
             Some(why) => Err(why),
             None => Box::pin(self.plan_large(view, query, holdings, bytes)).await,
         };
+        self.planned = Instant::now();
         planned.inspect_err(|why| self.obstacle = Some(*why)).ok()
     }
 
@@ -148,10 +164,11 @@ impl<'a> Spreading<'a> {
                 u64::MAX
             };
             self.after_overflow = if can_divide { Strategy::Divide } else { Strategy::Fewest(TOO_MANY_ROWS) };
-            if gathered_bytes <= max_bytes {
+            if gathered_bytes <= max_bytes || tables.iter().any(|sent| sent.merge.is_some()) {
                 let reason = format!("it is spread over {} stores, to read about {} MiB", from.len(), bytes >> 20);
                 let plan = Plan::Ship { tables, from, statement, reason, refused, missing: Vec::new() };
-                return Ok((plan, Spread { stores, in_place, is_optional, max_bytes }));
+                let max_bytes = max_bytes.saturating_mul(OVERRUN_FACTOR);
+                return Ok((plan, Spread { stores, in_place, is_optional, max_bytes, effort: Default::default() }));
             }
             self.strategy = self.after_overflow;
         }
@@ -173,12 +190,12 @@ impl<'a> Spreading<'a> {
     }
 
     /// Handles the failure of a spread plan. Returns the refusal if it would be that of any plan.
-    pub(crate) fn handle_refusal(&mut self, refusal: StoreRefusal) -> Option<StoreRefusal> {
+    pub(crate) fn handle_refusal(&mut self, refusal: StoreRefusal, in_place: bool) -> Option<StoreRefusal> {
         let (strategy, may_repeat) = match &refusal {
             StoreRefusal::Elsewhere { .. } => return Some(refusal),
             StoreRefusal::TooMuchGathered => (self.after_overflow, true),
-            // The fewest stores find a plan that gives less, which later runs use too.
-            StoreRefusal::TooMuchGiven => (Strategy::Fewest("the tables for the stores are too large"), false),
+            // The fewest stores find a plan that gives less, which later runs use too. A single one needs none.
+            StoreRefusal::TooMuchGiven => (Strategy::Fewest("the tables for the stores are too large"), in_place),
             StoreRefusal::Behind { .. } => (Strategy::Fewest("a table that several stores read keeps changing"), true),
             StoreRefusal::Final(StatementError::Busy) => (Strategy::Fewest(BUSY), false),
             StoreRefusal::Final(error) if error.may_be_due_to_plan() || matches!(error, StatementError::Killed(_)) => {
@@ -194,9 +211,12 @@ impl<'a> Spreading<'a> {
         None
     }
 
-    /// Notes how many rows the query has scanned, once its answer ends.
-    pub(crate) fn observe(&mut self, answer: Answer) -> Answer {
+    /// Notes whether the gateway has held the query up, and how many rows the query has scanned once its answer ends.
+    pub(crate) fn observe(&mut self, answer: Answer, spread: Option<&Spread>) -> Answer {
         let Some(shape) = self.shape.take() else { return answer };
+        if spread.is_some_and(|spread| is_held_up(spread, self.planned.elapsed())) {
+            self.work.statements.history.note_strategy(&shape, self.after_overflow);
+        }
         let (history, meter) = (self.work.statements.history.clone(), self.work.asked.call.meter.clone());
         let before = self.rows_before;
         let pieces = answer.pieces.inspect(move |piece| {
@@ -215,6 +235,15 @@ struct Replicas {
     in_place: bool,
 }
 
+/// Whether the gateway got too many rows, and spent most of a run on them. While the stores take longer than it does,
+/// fewer of them would be slower, and so would dividing the rows by a hash.
+fn is_held_up(spread: &Spread, run_time: Duration) -> bool {
+    let effort = *spread.effort.lock();
+    // The next plan would be a shuffle otherwise, which pays only for many rows.
+    let least = if spread.is_optional { MIN_GATHERED_BYTES } else { spread.max_bytes / OVERRUN_FACTOR };
+    effort.gathered_bytes > least && effort.process_time > run_time / 2
+}
+
 fn is_behind(view: &ClusterView, store: StoreId) -> bool {
     let mut groups = view.stores.get(&store).into_iter().flat_map(|status| status.groups.values());
     groups.any(|group| group.committed.saturating_sub(group.applied) > MAX_LAG_ENTRIES)
@@ -229,4 +258,26 @@ fn has_several_machines(meta: &Meta) -> bool {
 fn host_of(address: &str) -> &str {
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']']);
     if host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback()) { "localhost" } else { host }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::statement::ship::Effort;
+
+    /// Regression: TPC-H's Q16 stayed spread while the gateway took longer than one store, as its rows compress well.
+    #[test]
+    fn only_a_gateway_that_takes_most_of_a_run_for_many_rows_changes_the_plan() {
+        for (is_optional, mib, millis, expected) in [
+            (true, 2, 60, true),
+            (true, 2, 40, false),
+            (true, 0, 99, false),
+            (false, 2, 60, false),
+            (false, 9, 60, true),
+        ] {
+            let effort = Effort { gathered_bytes: mib << 20, process_time: Duration::from_millis(millis) }.into();
+            let spread = Spread { stores: Vec::new(), in_place: is_optional, is_optional, max_bytes: 32 << 20, effort };
+            assert_eq!(is_held_up(&spread, Duration::from_millis(100)), expected, "{is_optional} {mib} {millis}");
+        }
+    }
 }

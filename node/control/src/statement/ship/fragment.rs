@@ -25,6 +25,8 @@ struct Fragment<'a> {
     given: Vec<GivenTable>,
     delivery: Option<&'a Delivery>,
     in_place: Option<InPlace<'a>>,
+    /// Whether the order of each answer's rows matters.
+    is_sorted: bool,
     /// The tables of the whole statement.
     all: Vec<Table>,
     /// The tables that all answers have to read in the same state.
@@ -52,6 +54,47 @@ impl Transfer<'_> {
         given: &[GivenTable],
         delivery: Option<&Delivery>,
     ) -> Result<Vec<Option<Arc<CachedAnswer>>>, StoreRefusal> {
+        let (fragment, stores) = (self.fragment(shipment, given, delivery).await?, self.stores_for(shipment));
+        let (hedge, mut answers) = (Hedge::new(stores.len()), Vec::new());
+        for (place, (store, partitions)) in stores.iter().enumerate() {
+            let share = Share { partitions, place, count: stores.len() };
+            answers.push(fragment.fetch(&hedge, *store, share, number).boxed());
+        }
+        // The answers stay in the order of the stores. A store recognises a table that it was given before only by the
+        // same rows.
+        Ok(try_join_all(answers).await?.concat())
+    }
+
+    /// Asks the stores for rows with sort keys, and returns the answers unread.
+    pub(super) async fn open_sorted(
+        &self,
+        shipment: &Shipment,
+        given: &[GivenTable],
+    ) -> Result<Vec<OpenAnswer>, StoreRefusal> {
+        let fragment = Fragment { is_sorted: true, ..self.fragment(shipment, given, None).await? };
+        let stores = self.stores_for(shipment);
+        let (hedge, mut opening) = (Hedge::new(stores.len()), Vec::new());
+        for (place, (store, partitions)) in stores.iter().enumerate() {
+            opening
+                .push(fragment.open_hedged(&hedge, *store, Share { partitions, place, count: stores.len() }).boxed());
+        }
+        let mut answers = Vec::new();
+        for Opened { store, answer, .. } in try_join_all(opening).await?.into_iter().flatten() {
+            if answer.start.build != raftduck_engine::build() {
+                return Err(StatementError::Internal(format!("store {store} may make other sort keys")).into());
+            }
+            self.record_states(&fragment.compared, store, &answer.start.answered, &answer.start.changed);
+            answers.push(answer);
+        }
+        Ok(answers)
+    }
+
+    async fn fragment<'f>(
+        &'f self,
+        shipment: &'f Shipment,
+        given: &[GivenTable],
+        delivery: Option<&'f Delivery>,
+    ) -> Result<Fragment<'f>, StatementError> {
         let all = self.shipped.tables.iter().flat_map(|shipment| &shipment.reads);
         let all = all.filter(|table| !system_tables::contains(table.id));
         let all: BTreeMap<TableId, &Table> = all.map(|table| (table.id, table)).collect();
@@ -65,7 +108,7 @@ impl Transfer<'_> {
         let watched = watched.iter().map(hidden_columns::stored_id).collect();
         let (view, zoned) = (self.work.control.view(), self.work.asked.zoned(&sql));
         let oldest = view.meta.partitions.iter().flat_map(|partition| &partition.replicas).map(|one| one.id).min();
-        let fragment = Fragment {
+        Ok(Fragment {
             transfer: self,
             shipment,
             sql,
@@ -73,21 +116,12 @@ impl Transfer<'_> {
             given,
             delivery,
             in_place,
+            is_sorted: false,
             all,
             compared,
             watched,
             oldest,
-        };
-
-        let stores = self.stores_for(shipment);
-        let (hedge, mut answers) = (Hedge::new(stores.len()), Vec::new());
-        for (place, (store, partitions)) in stores.iter().enumerate() {
-            let share = Share { partitions, place, count: stores.len() };
-            answers.push(fragment.fetch(&hedge, *store, share, number).boxed());
-        }
-        // The answers stay in the order of the stores. A store recognises a table that it was given before only by the
-        // same rows.
-        Ok(try_join_all(answers).await?.concat())
+        })
     }
 
     /// Whether several answers read the same rows of a table, and these must not differ. A statement that one store
@@ -108,10 +142,14 @@ impl Fragment<'_> {
         share: Share<'_>,
         number: Option<u32>,
     ) -> Result<Vec<Option<Arc<CachedAnswer>>>, StoreRefusal> {
+        let opened = self.open_hedged(hedge, store, share).await?;
+        try_join_all(opened.into_iter().map(|opened| self.receive(opened, number))).await
+    }
+
+    async fn open_hedged(&self, hedge: &Hedge, store: StoreId, share: Share<'_>) -> Result<Vec<Opened>, StoreRefusal> {
         let own = self.open(store, share).map(|opened| opened.map(|opened| vec![opened])).boxed();
         let backup = self.open_elsewhere(store, share).map(|opened| opened.map(Ok)).boxed();
-        let opened = hedge.run(own, backup).await?;
-        try_join_all(opened.into_iter().map(|opened| self.receive(opened, number))).await
+        hedge.run(own, backup).await
     }
 
     /// Asks other stores for the share of a slow one. None if they cannot answer.
@@ -164,7 +202,7 @@ impl Fragment<'_> {
             read_bounds: read_bounds.as_deref(),
             given: &self.given,
             may_have_given: first.as_ref().is_some_and(|first| first.keeps_given),
-            in_any_order: share.count > 1,
+            in_any_order: share.count > 1 && !self.is_sorted,
             watched: &self.watched,
             accepts_cached: shipped.spread.is_some_and(|spread| spread.in_place),
             cached: cached.as_deref(),
@@ -185,7 +223,8 @@ impl Fragment<'_> {
         let new = transfer.rows(number, store, answer).await?;
         let answer = new.map(|new| transfer.work.statements.store_answers.keep(self.question(&partitions), new));
         let answer = answer.or(cached);
-        transfer.record_states(&self.compared, store, &start.answered, answer.as_deref());
+        let changed = answer.as_ref().map(|answer| answer.changed.as_slice()).unwrap_or_default();
+        transfer.record_states(&self.compared, store, &start.answered, changed);
         transfer.first_starts.lock().entry(store).or_insert_with(|| Arc::new(start));
         Ok(answer)
     }

@@ -14,6 +14,7 @@ mod pushdown;
 mod random;
 mod replicated;
 mod semi_joins;
+mod sorts;
 mod spread;
 mod texts;
 mod top_groups;

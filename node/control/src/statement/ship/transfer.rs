@@ -2,17 +2,17 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use futures::StreamExt;
+use futures::stream::FuturesUnordered;
 use raftduck_engine::QueryProcess;
 use raftduck_model::ident::quote;
 use raftduck_model::{Distribution, Feature, LogIndex, PartitionId, StoreId, Table};
-use raftduck_sql::{SemiJoin, Shipment};
+use raftduck_sql::{Destination, SemiJoin, Shipment};
 use raftduck_wire::proto::store::{GivenTable, PartitionBound, QueryStart};
 use tokio::sync::Mutex;
-use tokio::time::timeout_at;
+use tokio::time::{Instant, timeout_at};
 use uuid::Uuid;
 
 use super::ShippedStatement;
@@ -23,9 +23,12 @@ use crate::statement::remote::{CachedAnswer, Frame, OpenAnswer, StoreRefusal};
 use crate::statement::{Execution, StatementError, hidden_columns, system_tables};
 
 /// The most bytes of tables that stores are given with one query, so that they fit into one message.
-pub(super) const GIVEN_BYTES: usize = 12 << 20;
+const GIVEN_BYTES: usize = 12 << 20;
 /// Stores are not asked to keep a smaller table. Sending it costs less than asking in vain for it.
 const MIN_KEPT_BYTES: usize = 32 << 10;
+
+/// The finished tables by name. Those that stores are given along with queries for other tables have their rows here.
+type Fetched<'a> = HashMap<&'a str, Option<GivenTable>>;
 
 /// Transfers the rows of all tables of a statement.
 pub(super) struct Transfer<'a> {
@@ -34,8 +37,9 @@ pub(super) struct Transfer<'a> {
     /// The numbers by which the process knows the tables, by name. It does not have tables that are only given to
     /// stores.
     pub numbers: HashMap<&'a str, u32>,
-    /// Locked for one message at a time, so that it can receive the answers of several stores at once.
-    pub process: Mutex<QueryProcess>,
+    /// Locked for one message at a time, so that it can receive the answers of several stores at once. None if
+    /// the gateway merges the answers.
+    pub process: Option<&'a Mutex<QueryProcess>>,
     /// The start of each store's first answer, which says how far it had read its partitions. Like `states`, never
     /// locked across an `await`.
     pub first_starts: parking_lot::Mutex<BTreeMap<StoreId, Arc<QueryStart>>>,
@@ -43,13 +47,60 @@ pub(super) struct Transfer<'a> {
     pub replicated: Option<PartitionId>,
     /// The states that the answers are based on, of rows that several of them read.
     pub states: parking_lot::Mutex<States>,
-    /// The size of the rows that the process has got.
-    pub gathered_bytes: AtomicU64,
     /// Locked during an exchange. Stores take part in few at a time, so those of one statement follow each other.
     pub exchanging: Mutex<()>,
 }
 
 impl<'a> Transfer<'a> {
+    /// A transfer without a process.
+    pub(super) fn new(work: Execution<'a>, shipped: &'a ShippedStatement<'a>) -> Self {
+        let replicated = work.control.view().meta.everywhere.as_ref().map(|partition| partition.id);
+        let (numbers, first_starts, states, exchanging) = Default::default();
+        Self { work, shipped, numbers, process: None, first_starts, replicated, states, exchanging }
+    }
+
+    fn process(&self) -> Result<&'a Mutex<QueryProcess>, StatementError> {
+        self.process.ok_or_else(|| StatementError::Internal("a table has no query process to go to".to_owned()))
+    }
+
+    pub(super) async fn fetch_tables(&self, tables: &'a [Shipment]) -> Result<Fetched<'a>, StoreRefusal> {
+        // Tables that stores exchange or read in place are handled together with the query that reads them.
+        let (exchanged, mut waiting): (Vec<_>, Vec<_>) = tables
+            .iter()
+            .partition(|sent| matches!(sent.destination, Destination::Exchange { .. } | Destination::InPlace { .. }));
+        let mut done: Fetched<'a> = exchanged.into_iter().map(|sent| (sent.table.name.as_str(), None)).collect();
+        let mut transfers = FuturesUnordered::new();
+        loop {
+            // A table is requested as soon as the tables that its query needs are complete.
+            let is_done = |name: &String| done.contains_key(name.as_str());
+            let is_ready = |shipment: &&Shipment| {
+                let met = shipment.semi_joins.iter().map(|meeting| &meeting.table);
+                self.inputs_of(shipment).into_iter().chain(met).all(is_done)
+            };
+            let (ready, others): (Vec<_>, Vec<_>) = waiting.into_iter().partition(is_ready);
+            waiting = others;
+            for shipment in ready {
+                let (name, given) = (shipment.table.name.as_str(), self.given_for(shipment, &done));
+                transfers.push(async move { Ok::<_, StoreRefusal>((name, self.fetch_table(shipment, given).await?)) });
+            }
+            let Some(transferred) = transfers.next().await else { break };
+            let (name, table) = transferred?;
+            done.insert(name, table);
+            if done.values().flatten().flat_map(|table| &table.rows).map(Bytes::len).sum::<usize>() > GIVEN_BYTES {
+                return Err(StoreRefusal::TooMuchGiven);
+            }
+        }
+        if !waiting.is_empty() {
+            return Err(StatementError::Internal("the queries for the tables depend on each other".to_owned()).into());
+        }
+        Ok(done)
+    }
+
+    /// The tables that stores are given along with a shipment's query.
+    pub(super) fn given_for(&self, shipment: &Shipment, done: &Fetched<'_>) -> Vec<GivenTable> {
+        self.inputs_of(shipment).into_iter().filter_map(|name| done.get(name.as_str())?.clone()).collect()
+    }
+
     /// The stores to ask for a table. One store has all rows of a replicated table.
     pub(super) fn stores_for(&self, shipment: &Shipment) -> Vec<&'a (StoreId, Vec<PartitionId>)> {
         let from = self.shipped.from.iter();
@@ -71,12 +122,12 @@ impl<'a> Transfer<'a> {
         tables: &[Table],
         store: StoreId,
         applied: &[PartitionBound],
-        answer: Option<&CachedAnswer>,
+        changed: &[PartitionBound],
     ) {
         for bound in applied {
             let partition = PartitionId(bound.partition);
             for table in tables.iter().filter(|table| table.is_replicated() == (Some(partition) == self.replicated)) {
-                let changed = answer.and_then(|answer| answer.changed.iter().find(|it| it.partition == partition.0));
+                let changed = changed.iter().find(|it| it.partition == partition.0);
                 let [changed, applied] = [changed.unwrap_or(bound), bound].map(|it| LogIndex(it.least_index));
                 self.states.lock().add((hidden_columns::stored_id(table), partition), store, changed, applied);
             }
@@ -113,7 +164,7 @@ impl<'a> Transfer<'a> {
             (1..).map(|n| format!("keys_{n}")).filter(|new| !used().any(|old| old.eq_ignore_ascii_case(new)));
         let mut conditions = Vec::new();
         for SemiJoin { column, table, with } in shipment.semi_joins.iter().filter(|_| can_give) {
-            let keys = self.process.lock().await.distinct_values(table, &with.name).await;
+            let keys = self.process()?.lock().await.distinct_values(table, &with.name).await;
             let keys = keys.map_err(|error| self.work.asked.process_error(error))?;
             let Some((keys, name)) = keys.zip(names.next()) else { continue };
             conditions.push(format!("{} IN (FROM {name})", quote(column)));
@@ -136,14 +187,14 @@ impl<'a> Transfer<'a> {
 
     /// Sends all stores' answers for one table to the process. If the table is to be given to other stores, returns it
     /// instead.
-    pub(crate) async fn fetch_table(
+    async fn fetch_table(
         &self,
         shipment: &Shipment,
         given: Vec<GivenTable>,
     ) -> Result<Option<GivenTable>, StoreRefusal> {
         let number = self.numbers.get(shipment.table.name.as_str()).copied();
         if let Some(number) = number.filter(|_| system_tables::contains(shipment.table.id)) {
-            system_tables::send_rows(self.work, &self.process, &shipment.table, number).await?;
+            system_tables::send_rows(self.work, self.process()?, &shipment.table, number).await?;
             return Ok(None);
         }
         let exchanged = self.exchanged_inputs(shipment);
@@ -187,12 +238,14 @@ impl<'a> Transfer<'a> {
 
     async fn take(&self, number: Option<u32>, rows: Bytes, received: &mut Vec<Bytes>) -> Result<(), StoreRefusal> {
         if let Some(number) = number {
-            let bytes = self.gathered_bytes.fetch_add(rows.len() as u64, Ordering::Relaxed) + rows.len() as u64;
-            if self.shipped.spread.is_some_and(|spread| bytes > spread.max_bytes) {
-                return Err(StoreRefusal::TooMuchGathered);
-            }
-            let taken = self.process.lock().await.rows(number, &rows).await;
-            return Ok(taken.map_err(|error| self.work.asked.process_error(error))?);
+            let mut process = self.process()?.lock().await;
+            let began = Instant::now();
+            process.rows(number, &rows).await.map_err(|error| self.work.asked.process_error(error))?;
+            let Some(spread) = self.shipped.spread else { return Ok(()) };
+            let mut effort = spread.effort.lock();
+            effort.gathered_bytes += rows.len() as u64;
+            effort.process_time += began.elapsed();
+            return if effort.gathered_bytes > spread.max_bytes { Err(StoreRefusal::TooMuchGathered) } else { Ok(()) };
         }
         received.push(rows);
         if received.iter().map(Bytes::len).sum::<usize>() > GIVEN_BYTES {

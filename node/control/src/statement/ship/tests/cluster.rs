@@ -5,6 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 
 use arrow::array::RecordBatch;
+use arrow::compute::concat_batches;
+use futures::{FutureExt, StreamExt, stream};
 use raftduck_engine::plain::PlainDuckDb;
 use raftduck_engine::{Fault, Scratch};
 use raftduck_model::hash::{KeyValue, key_hash};
@@ -13,8 +15,10 @@ use raftduck_model::{Column, ColumnType, PartitionId, Table, TableId};
 use raftduck_sql::{Destination, Division, Shipment, SplitContext, Tree, has_early_subqueries, keep_limits, keys};
 
 use super::super::in_place::{InPlace, Share};
+use super::super::merge::merge;
 use super::super::{Reduction, reduce};
 use super::has_answers;
+use crate::answer::ResultItem;
 use crate::statement::select::early::{EarlyQueries, texts};
 
 /// With few keys, one of them has no rows.
@@ -138,6 +142,9 @@ impl Cluster {
             self.compare_as(&known, read)?;
         }
         let reduction = self.reduction(sql);
+        if let Some(answer) = self.run_merged(&reduction).map(|rows| read(&rows)).filter(|answer| *answer != expected) {
+            return Err(format!("{sql}\nis merged into {answer:?}\ninstead of {expected:?}\n{reduction:#?}"));
+        }
         match self.run(sql, &reduction).map(|rows| read(&rows)) {
             Ok(answer) if answer == expected => Ok(Some(reduction)),
             answer => Err(format!("{sql}\n{answer:?}\ninstead of {expected:?}\n{reduction:#?}")),
@@ -206,19 +213,22 @@ impl Cluster {
         answer
     }
 
-    /// Runs a query on stores that have all rows, each in an order of its own, and inserts the results into a table.
-    fn send_in_place(&self, in_place: &InPlace<'_>, query: &str, into: &str) {
-        for place in 0..STORES {
-            let mut steps = "CREATE SCHEMA replicas; ".to_owned();
-            for table in in_place.tables() {
-                let (name, stored, home) = (&table.name, &self.catalog.tables[&table.id].name, home(&table));
-                let rows = format!("SELECT *, {home} % {STORES} AS _part FROM main.{stored}");
-                steps += &format!("CREATE TABLE replicas.\"{name}\" AS {rows} ORDER BY hash(rowid + {place}); ");
-            }
-            let query = in_place.query(query, Share { partitions: &[PartitionId(place as u32)], place, count: STORES });
-            steps += &format!("USE replicas; INSERT INTO {into} {query}; USE main; DROP SCHEMA replicas CASCADE");
-            self.plain.execute(&steps).unwrap_or_else(|error| panic!("{error}: {steps}"));
-        }
+    /// Merges the stores' sorted answers, if the reduction allows for that.
+    fn run_merged(&self, reduction: &Reduction) -> Option<Vec<RecordBatch>> {
+        let (last, inputs) = reduction.tables.split_last()?;
+        let (how, mut answers) = (last.merge.as_ref()?, Vec::new());
+        self.plain.execute("CREATE SCHEMA given").unwrap();
+        inputs.iter().for_each(|shipment| self.send(shipment, &reduction.tables));
+        self.on_stores(last, &reduction.tables, &how.query, &mut |query| {
+            let rows = self.plain.query(query).unwrap_or_else(|error| panic!("{error}: {query}"));
+            let pieces = rows.iter().cloned().map(ResultItem::Rows).chain([ResultItem::End { truncated: false }]);
+            answers.push((rows[0].schema(), stream::iter(pieces.map(Ok).collect::<Vec<_>>()).boxed()));
+        });
+        self.plain.execute("DROP SCHEMA given CASCADE").unwrap();
+        let (schema, pieces) = merge(answers, how, None).unwrap();
+        let pieces = pieces.collect::<Vec<_>>().now_or_never().unwrap().into_iter().map(Result::unwrap);
+        let rows = pieces.filter_map(|piece| if let ResultItem::Rows(rows) = piece { Some(rows) } else { None });
+        Some(vec![concat_batches(&schema, &rows.collect::<Vec<_>>()).unwrap()])
     }
 
     /// Sends the rows of a shipment, which is one of `all`.
@@ -236,29 +246,51 @@ impl Cluster {
         let query = shipment.query.as_ref().unwrap();
         let query = format!("SELECT {items} FROM ({query}) WHERE {}", met.join(" AND "));
         self.plain.execute(&format!("CREATE TABLE {to}.{}", definition(&shipment.table))).unwrap();
-        if let Some(in_place) = InPlace::of(shipment, all) {
-            return self.send_in_place(&in_place, &query, &format!("{to}.{}", shipment.table.name));
-        }
+        self.on_stores(shipment, all, &query, &mut |query| {
+            let insert = format!("INSERT INTO {to}.{} {query}", shipment.table.name);
+            self.plain.execute(&insert).unwrap_or_else(|error| panic!("{error}: {insert}"));
+        });
+    }
+
+    /// Calls `run` with each store's text of a shipment's query, while the tables of that store are in use.
+    fn on_stores(&self, shipment: &Shipment, all: &[Shipment], query: &str, run: &mut dyn FnMut(&str)) {
+        let in_place = InPlace::of(shipment, all);
+        let inputs = all.iter().filter(|other| shipment.inputs.contains(&other.table.name));
+        let given: Vec<_> = inputs.filter(|input| !matches!(input.destination, Destination::InPlace { .. })).collect();
         // One store sends the replicated tables for all.
-        let stores = if shipment.is_everywhere() { 1 } else { STORES };
+        let stores = if shipment.is_everywhere() && in_place.is_none() { 1 } else { STORES };
         for store in 0..stores {
-            let given = || all.iter().filter(|other| shipment.inputs.contains(&other.table.name));
-            let view = |Shipment { table, destination, .. }: &Shipment| {
-                let name = &table.name;
+            let (mut before, mut after) = match &in_place {
+                Some(in_place) => (self.all_replicas(in_place, store), "DROP SCHEMA replicas CASCADE".to_owned()),
+                None => (format!("USE store{store}; "), String::new()),
+            };
+            after.insert_str(0, "USE main; ");
+            for Shipment { table, destination, .. } in &given {
                 let share = match destination {
                     Destination::Exchange { column: Some(column) } => {
                         format!("WHERE {} % {STORES} = {store}", hash(&table.columns[*column]))
                     }
                     _ => String::new(),
                 };
-                format!("CREATE VIEW {name} AS FROM given.{name} {share}; ")
-            };
-            let views: String = given().map(view).collect();
-            let drops: String = given().map(|sent| format!("DROP VIEW {}; ", sent.table.name)).collect();
-            let asked = format!("INSERT INTO {to}.{} {query}", shipment.table.name);
-            let steps = format!("USE store{store}; {views} {asked}; {drops} USE main");
-            self.plain.execute(&steps).unwrap_or_else(|error| panic!("{error}: {steps}"));
+                before += &format!("CREATE VIEW {0} AS FROM given.{0} {share}; ", table.name);
+                after.insert_str(0, &format!("DROP VIEW {}; ", table.name));
+            }
+            self.plain.execute(&before).unwrap_or_else(|error| panic!("{error}: {before}"));
+            let share = Share { partitions: &[PartitionId(store as u32)], place: store, count: STORES };
+            run(&in_place.as_ref().map_or_else(|| query.to_owned(), |in_place| in_place.query(query, share)));
+            self.plain.execute(&after).unwrap();
         }
+    }
+
+    /// The statements that make and use the tables of a store that has all rows, in an order of its own.
+    fn all_replicas(&self, in_place: &InPlace<'_>, store: usize) -> String {
+        let mut steps = "CREATE SCHEMA replicas; ".to_owned();
+        for table in in_place.tables() {
+            let (name, stored, home) = (&table.name, &self.catalog.tables[&table.id].name, home(&table));
+            let rows = format!("SELECT *, {home} % {STORES} AS _part FROM main.{stored}");
+            steps += &format!("CREATE TABLE replicas.\"{name}\" AS {rows} ORDER BY hash(rowid + {store}); ");
+        }
+        steps + "USE replicas; "
     }
 }
 

@@ -5,7 +5,7 @@
 mod expressions;
 mod generator;
 mod queries;
-mod rows;
+pub(super) mod rows;
 mod shrink;
 mod sources;
 
