@@ -203,19 +203,24 @@ impl Splitter<'_, '_> {
         }
         let is_cheap =
             |(given, local_query): &(_, LocalQuery)| local_query.is_whole || self.are_cheap_to_send(query, given);
-        if !self.known.division.in_place
-            && !tables_to_send.as_ref().is_ok_and(is_cheap)
+        let in_place = self.known.division.in_place;
+        if !tables_to_send.as_ref().is_ok_and(is_cheap)
             && groups(query)
             && let Some((rest, called)) = self.group_before_join(query)
         {
-            // Stores would still send the rows of the other tables.
-            let exchanged = self.exchange_similar_tables(query);
-            return Ok(exchanged.or_else(|| self.join_groups_on_stores(&rest, &called)).unwrap_or(rest));
+            // Stores would still send the rows of the other tables. To divide them in place, each would scan them all.
+            let exchanged = if in_place { None } else { self.exchange_similar_tables(query) };
+            if let Some(rest) = exchanged.or_else(|| self.join_groups_on_stores(&rest, &called)) {
+                return Ok(rest);
+            }
+            if !in_place || tables_to_send.is_err() {
+                return Ok(rest);
+            }
         }
         let (given, local_query) = tables_to_send?;
         let distinct = is_set.then(|| self.without_duplicates(query)).flatten();
         let query = distinct.as_ref().unwrap_or(query);
-        if !self.known.division.in_place && self.may_multiply_rows(query, &given) {
+        if !in_place && self.may_multiply_rows(query, &given) {
             return Err(Some("it joins tables of similar size, and may have more rows than they do".to_owned()));
         }
         self.ask(query, &given, &local_query)
@@ -228,8 +233,7 @@ impl Splitter<'_, '_> {
         let split = self.split(query, local_query, &names, &answers);
         let SplitQuery { stores, rest } =
             split.ok_or_else(|| Some("its result cannot be merged from partial results".to_owned()))?;
-        let to = if self.known.division.in_place { Destination::InPlace { column: None } } else { Destination::Stores };
-        let inputs = self.plan_inputs(stores, given, &|_, _| Some(to)).ok_or(None)?;
+        let inputs = self.plan_inputs(stores, given, &|_, _| Some(self.known.division.to_all_stores())).ok_or(None)?;
         let reads = self.own_tables(query, &inputs);
         self.add_answers(&answers, inputs, reads, rest)
     }

@@ -28,6 +28,11 @@ pub struct Division {
 }
 
 impl Division {
+    /// The destination of a table of which each store needs all rows.
+    pub(super) fn to_all_stores(self) -> Destination {
+        if self.in_place { Destination::InPlace { column: None } } else { Destination::Stores }
+    }
+
     /// Whether `many_groups` may help a statement of which this is left for the query process.
     pub(super) fn may_help(self, rest: &Tree) -> bool {
         let has_distinct_call = rest.exprs().filter_map(Expr::as_call).any(|call| call.distinct);

@@ -43,6 +43,14 @@ fn stores_with_all_partitions_send_each_other_nothing_and_divide_large_build_sid
 }
 
 #[test]
+fn stores_with_all_partitions_group_before_a_join_until_the_groups_are_too_many() {
+    let sql = "SELECT u.a, count(t.k) AS n FROM u LEFT JOIN t ON t.a = u.a GROUP BY u.a ORDER BY u.a";
+    for (many_groups, expected) in [(false, ""), (true, "read a, read a")] {
+        assert_eq!(inputs(&cluster(Division { in_place: true, many_groups }, 56), sql), expected);
+    }
+}
+
+#[test]
 fn stores_merge_many_groups() {
     let [with_all, with_some] = [true, false].map(|in_place| cluster(Division { in_place, many_groups: true }, 1));
     for (sql, read, exchanged) in [

@@ -36,7 +36,7 @@ const JOINED: &str = "sale JOIN customer ON customer = buyer";
 
 #[test]
 fn stores_join_the_groups_of_all_with_their_own_rows() {
-    let cluster = cluster(12);
+    let mut cluster = cluster(12);
     for (aggregates, from, expected) in [
         ("sum(price)", JOINED, "groups, answers"),
         ("count(*), count(day)", JOINED, "groups, answers"),
@@ -53,7 +53,10 @@ fn stores_join_the_groups_of_all_with_their_own_rows() {
         for (having, limit) in [("", "LIMIT 5"), ("HAVING count(day) <> 17", "LIMIT 99 OFFSET 2")] {
             let query = format!("SELECT {aggregates}, customer, name, address FROM {from} GROUP BY ALL {having}");
             let sql = format!("{query} ORDER BY ALL DESC {limit}");
-            assert_eq!(sent(&cluster, &sql), expected, "{sql}");
+            for in_place in [false, true] {
+                cluster.division.in_place = in_place;
+                assert_eq!(sent(&cluster, &sql), expected, "{sql}");
+            }
         }
     }
 }
