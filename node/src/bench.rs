@@ -20,6 +20,7 @@ pub(crate) async fn run(command: BenchCommand) -> anyhow::Result<()> {
         BenchCommand::Mixed(on) => (on, Benchmark::Mixed),
         BenchCommand::Changes(on) => (on, Benchmark::Changes),
         BenchCommand::Storage(on) => (on, Benchmark::Storage),
+        BenchCommand::Rollup(on) => (on, Benchmark::Rollup),
         BenchCommand::All(on) => (on, Benchmark::All),
         BenchCommand::Raft(On { options, cluster }) => {
             return raftduck_bench::raft(options, client::connect(&cluster)?, &cluster.url).await;

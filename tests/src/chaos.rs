@@ -1,8 +1,8 @@
 //! Injects faults into processes, links and clocks under load, one after the other, and then runs the checks.
 //!
 //! Two gateways, one of them behind a slow link, receive batches of all sizes, retries, reused idempotency keys,
-//! updates and schema changes. Meanwhile, a reader compares each result with what was acknowledged, clients watch keys
-//! and run jobs, and a history is recorded for Porcupine.
+//! updates and schema changes. Meanwhile, a reader compares each result, also of materialized views, with what was
+//! acknowledged, clients watch keys and run jobs, and a history is recorded for Porcupine.
 
 use std::time::{Duration, Instant};
 
@@ -19,6 +19,7 @@ use crate::jobs::{JobLoad, JobsDone};
 use crate::load::{LargeUpdates, Load, LoadConfig, OF_UPDATES, Updates};
 use crate::probe::Probe;
 use crate::reader::{OF_LOAD, READ_TIMEOUT, ReadStats, Reader};
+use crate::rollups::{self, Rollups};
 use crate::{check, content, wait};
 
 /// The delay between the second gateway and the workers, in each direction.
@@ -133,10 +134,23 @@ pub async fn run(config: ChaosConfig) -> Result<()> {
     run.fault(Fault::KillAll).await.with_context(|| run.cluster.logs())?;
     run.cluster.wait_for_balanced_leaders().await?;
 
-    let Run { cluster, load, updates, large_updates, probe, reader, recorder, jobs, alterations, mut gaps, .. } = run;
+    let Run {
+        cluster,
+        load,
+        updates,
+        rollups,
+        large_updates,
+        probe,
+        reader,
+        recorder,
+        jobs,
+        alterations,
+        mut gaps,
+        ..
+    } = run;
     let client = cluster.retrying_client()?;
     let (reads, updated) = (reader.stats(), updates.progress.acknowledged().ordinals);
-    drop((reader, updates));
+    drop((reader, updates, rollups));
     let mut written = load.stop().await?;
     let violations = std::mem::take(&mut written.violations);
     let repeated = written.repeated as f64 / written.batches.len().max(1) as f64;
@@ -206,6 +220,7 @@ struct Run {
     // Declared before the cluster, so that these clients end before the processes that they call.
     load: Load,
     updates: Updates,
+    rollups: Rollups,
     large_updates: LargeUpdates,
     probe: Probe,
     reader: Reader,
@@ -247,8 +262,10 @@ impl Run {
         let load = Load::start(controls.to_vec(), load);
         load.wait_for_rows(1, "rows are written", TIMEOUT).await?;
         let updates = Updates::start(cluster.retrying_client()?).await?;
-        let queries = OF_LOAD.into_iter().map(|sql| (sql, load.progress.clone()));
-        let queries = queries.chain(OF_UPDATES.into_iter().map(|sql| (sql, updates.progress.clone())));
+        let rollups = Rollups::start(cluster.retrying_client()?).await?;
+        let queries = OF_LOAD.into_iter().chain([rollups::OF_LOAD]).map(|sql| (sql, load.progress.clone()));
+        let of_updates = OF_UPDATES.into_iter().chain([rollups::OF_UPDATES]);
+        let queries = queries.chain(of_updates.map(|sql| (sql, updates.progress.clone())));
         let history = HistoryConfig {
             seed: config.seed,
             clients: 4,
@@ -265,6 +282,7 @@ impl Run {
             jobs: JobLoad::start(&controls, config.seed, if config.jobs > 0 { 48 } else { 6 }).await?,
             load,
             updates,
+            rollups,
             large_updates: LargeUpdates::create(&cluster, if config.large_updates { 8_000 } else { 0 }).await?,
             cluster,
             rows: 0,

@@ -30,6 +30,7 @@ pub mod process;
 pub mod reader;
 pub mod replica;
 pub mod results;
+mod rollups;
 pub mod rowfuzz;
 pub mod scale;
 pub mod statements;

@@ -20,8 +20,9 @@ impl Manifest {
     /// A script for DuckDB that creates a view over the files of each table.
     pub fn read_sql(&self) -> String {
         let mut script = format!("-- Raftduck cluster {} at {}.\n{USAGE}", self.point.cluster, self.point.ended);
-        for schema in &self.catalog.schemas {
-            script += &format!("CREATE SCHEMA IF NOT EXISTS {};\n", quote(&schema.name));
+        let storage = self.catalog.tables.values().map(|table| &table.schema).find(|schema| schema.is_storage());
+        for schema in self.catalog.schemas.iter().map(|schema| &schema.name).chain(storage) {
+            script += &format!("CREATE SCHEMA IF NOT EXISTS {};\n", quote(schema));
         }
         for table in self.catalog.tables.values() {
             let (name, rows) = (table.qualified_name().sql(), rows(table, self.segments(table.id)));

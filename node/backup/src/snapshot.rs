@@ -6,7 +6,7 @@ use std::sync::Arc;
 use arrow::array::RecordBatch;
 use futures::stream::BoxStream;
 use jiff::Timestamp;
-use raftduck_model::meta::{Meta, Recovery};
+use raftduck_model::meta::Meta;
 use raftduck_model::{PartitionId, Table, TableId};
 
 use crate::error::Error;
@@ -57,11 +57,4 @@ pub trait Source: Send {
 
     /// The columns `key`, `value` and `revision`. A deleted key has no value.
     fn keys(&mut self, partition: PartitionId) -> Batches<'_>;
-}
-
-impl Snapshot {
-    /// A number that changes with each `raftduck recover`, after which log indexes may be used again.
-    pub fn timeline(&self) -> u64 {
-        self.meta.next_replica.0 / u64::from(Recovery::ID_GAP)
-    }
 }

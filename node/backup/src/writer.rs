@@ -117,10 +117,10 @@ impl Writer {
     pub async fn copy(&mut self, mut snapshot: Snapshot) -> Result<Option<Point>, Error> {
         let Contents { timeline, positions, .. } = &self.draft.contents;
         let is_rewound = positions.partitions().any(|id| snapshot.positions.get(id) < positions.get(id));
-        if is_rewound || *timeline != snapshot.timeline() {
+        if is_rewound || *timeline != snapshot.meta.timeline() {
             // The ids of the copied rows may name other rows now.
             self.draft = Draft::default();
-            self.draft.contents.timeline = snapshot.timeline();
+            self.draft.contents.timeline = snapshot.meta.timeline();
             return Ok(None);
         }
         let mut uploads = Uploads::new(self.backup.folder.clone(), self.next_number(), self.progress.clone());

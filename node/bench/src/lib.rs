@@ -28,6 +28,7 @@ mod options;
 mod query;
 mod quota;
 mod raft;
+mod rollup;
 mod scale;
 mod small;
 mod storage;
@@ -76,6 +77,7 @@ pub enum Benchmark {
     Mixed,
     Changes,
     Storage,
+    Rollup,
     All,
 }
 
@@ -83,7 +85,8 @@ impl Benchmark {
     /// Rejects options that do not apply, before a cluster is started.
     pub fn check(self, options: &BenchOptions) -> anyhow::Result<()> {
         ensure!(
-            options.chart.is_none() || !matches!(self, Self::Ingest | Self::Mixed | Self::Changes | Self::Storage),
+            options.chart.is_none()
+                || !matches!(self, Self::Ingest | Self::Mixed | Self::Changes | Self::Storage | Self::Rollup),
             "leave out --chart: it draws what `insert`, `query`, `keys`, `jobs` and `all` measure"
         );
         Ok(())
@@ -155,6 +158,9 @@ impl<'a> Bench<'a> {
         }
         if benchmark == Benchmark::Storage {
             Box::pin(storage::run(self, target, &plain)).await?;
+        }
+        if benchmark == Benchmark::Rollup {
+            Box::pin(rollup::run(self, target)).await?;
         }
         if let Some(path) = &self.options.chart {
             chart::draw(path, &workloads)?;

@@ -54,7 +54,7 @@ impl Storage<'_> {
                 ticks.tick().await;
                 let micros = format!("{} + i % {batch}", Timestamp::now().as_microsecond());
                 self.send("recent", &self.events(second * batch..(second + 1) * batch, &micros)).await?;
-                peak = peak.max(self.metric(FILE_BYTES).await? / f64::from(replicas));
+                peak = peak.max(metric(&self.client, FILE_BYTES).await? / f64::from(replicas));
             }
             sizes.push(peak);
         }
@@ -82,7 +82,7 @@ impl Storage<'_> {
             self.send("events", &self.events(from..rows.min(from + batch), &micros)).await?;
         }
         let loaded = Instant::now();
-        self.wait_for_compaction().await?;
+        wait_for_compaction(&self.client).await?;
         print_line!("  compacted {:.0} s after the load", loaded.elapsed().as_secs_f64());
 
         let user = |run| format!("user_id = {}", run * self.users() / RUNS);
@@ -132,31 +132,6 @@ impl Storage<'_> {
         Ok(cluster / single)
     }
 
-    async fn wait_for_compaction(&self) -> anyhow::Result<()> {
-        let (mut least, mut advanced) = (f64::INFINITY, Instant::now());
-        while least > 0.0 {
-            // Workers count the rows once a second.
-            sleep(Duration::from_secs(2)).await;
-            let pending = self.metric(PENDING_ROWS).await?;
-            if pending < least {
-                (least, advanced) = (pending, Instant::now());
-            }
-            ensure!(advanced.elapsed() < STATEMENT_TIME, "{pending} rows are not compacted: is the disk nearly full?");
-        }
-        Ok(())
-    }
-
-    /// The sum of a series over all workers.
-    async fn metric(&self, series: &str) -> anyhow::Result<f64> {
-        let mut sum = 0.0;
-        for store in self.client.cluster().await?.stores {
-            let text = Client::new(&format!("http://{}", store.address), ClientConfig::default())?.metrics().await?;
-            let value = text.lines().find_map(|line| line.strip_prefix(series)?.trim().parse::<f64>().ok());
-            sum += value.with_context(|| format!("{} has no {series}", store.address))?;
-        }
-        Ok(sum)
-    }
-
     fn users(&self) -> u64 {
         (self.bench.options.rows / ROWS_PER_USER).max(RUNS)
     }
@@ -178,4 +153,29 @@ impl Storage<'_> {
         self.client.insert(table, &rows, &RowsOptions::default()).await?;
         Ok(())
     }
+}
+
+pub(crate) async fn wait_for_compaction(client: &Client) -> anyhow::Result<()> {
+    let (mut least, mut advanced) = (f64::INFINITY, Instant::now());
+    while least > 0.0 {
+        // Workers count the rows once a second.
+        sleep(Duration::from_secs(2)).await;
+        let pending = metric(client, PENDING_ROWS).await?;
+        if pending < least {
+            (least, advanced) = (pending, Instant::now());
+        }
+        ensure!(advanced.elapsed() < STATEMENT_TIME, "{pending} rows are not compacted: is the disk nearly full?");
+    }
+    Ok(())
+}
+
+/// The sum of a series over all workers.
+async fn metric(client: &Client, series: &str) -> anyhow::Result<f64> {
+    let mut sum = 0.0;
+    for store in client.cluster().await?.stores {
+        let text = Client::new(&format!("http://{}", store.address), ClientConfig::default())?.metrics().await?;
+        let value = text.lines().find_map(|line| line.strip_prefix(series)?.trim().parse::<f64>().ok());
+        sum += value.with_context(|| format!("{} has no {series}", store.address))?;
+    }
+    Ok(sum)
 }

@@ -22,6 +22,8 @@ pub enum Caller {
     Token(u64),
     /// The gateway itself, which runs queued statements.
     Jobs,
+    /// The gateway itself, which checks the segments of materialized views.
+    Views,
 }
 
 impl Caller {
@@ -31,7 +33,7 @@ impl Caller {
         match self {
             Self::Anonymous => true,
             Self::Token(digest) => digest == body_digest(LOCAL_TOKEN.as_bytes()).0,
-            Self::Jobs => false,
+            Self::Jobs | Self::Views => false,
         }
     }
 
@@ -41,6 +43,7 @@ impl Caller {
             Self::Anonymous => None,
             Self::Token(digest) => Some(digest),
             Self::Jobs => Some(1),
+            Self::Views => Some(2),
         }
     }
 }

@@ -19,7 +19,7 @@ use crate::control::Control;
 use crate::jobs::statements::{self, Runner};
 use crate::keys::changes;
 use crate::problem::Problem;
-use crate::statement::{Statements, enforce_retention};
+use crate::statement::{Statements, enforce_retention, maintain_views};
 use crate::{catalog, query_log};
 
 /// One of this many connections is reserved for other tokens than the one that uses all the rest.
@@ -145,13 +145,14 @@ impl Gateway {
         }
     }
 
-    /// Runs the statements of the job queue, and deletes expired rows, until the gateway stops.
+    /// Runs the statements of the job queue, deletes expired rows and refreshes materialized views, until the gateway stops.
     pub fn run_jobs(self, exports: Option<PathBuf>) -> BoxFuture<'static, ()> {
         let (control, statements, bodies) = (self.control.clone(), self.statements.clone(), self.bodies.clone());
         let jobs = statements::run(Runner { control, statements, bodies, exports }.into(), self.stop.clone());
         Box::pin(async move {
             let retention = enforce_retention(&self.control, &self.statements, &self.bodies);
-            tokio::join!(jobs, self.stop.run_until_cancelled(retention));
+            let views = maintain_views(&self.control, &self.statements, &self.bodies);
+            tokio::join!(jobs, self.stop.run_until_cancelled(retention), self.stop.run_until_cancelled(views));
         })
     }
 

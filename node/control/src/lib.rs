@@ -18,6 +18,7 @@ pub mod encode;
 mod gateway;
 mod jobs;
 pub mod keys;
+mod lease;
 pub mod meter;
 pub mod metrics;
 mod notice;

@@ -19,6 +19,7 @@ use tokio::sync::Semaphore;
 use tokio::time::timeout_at;
 
 mod alter;
+mod background;
 mod cache;
 mod computed;
 mod ddl;
@@ -29,12 +30,14 @@ mod error;
 mod gather;
 pub(crate) mod held;
 mod hidden_columns;
+mod materialized;
 mod names;
 mod params;
 mod parsed;
 mod prepare;
 mod remote;
 mod request;
+mod retention;
 mod select;
 mod sequences;
 mod ship;
@@ -48,14 +51,15 @@ pub(crate) use computed::Evaluator;
 pub use ddl::{table_info, tables_answer};
 pub use describe::Description;
 pub(crate) use describe::describe;
-pub(crate) use dml::change::enforce_retention;
 pub(crate) use error::StatementError;
+pub(crate) use materialized::maintain_views;
 pub use params::Params;
 pub use parsed::Statement;
 pub(crate) use parsed::StatementKind;
 pub use remote::size::table_bytes;
 pub use request::Options;
 pub(crate) use request::{RequestContext, StatementRequest};
+pub(crate) use retention::enforce_retention;
 
 use crate::answer::Answer;
 use crate::caller::{CallerLimits, Role};
@@ -217,6 +221,8 @@ impl Execution<'_> {
             | ParsedStatement::CreateSequence { .. }
             | ParsedStatement::CreateType { .. }
             | ParsedStatement::CreateTableAs(_)
+            | ParsedStatement::CreateMaterializedView(_)
+            | ParsedStatement::Refresh { .. }
             | ParsedStatement::Copy(_)
             | ParsedStatement::InsertValues(Insert { columns: None, .. })
             | ParsedStatement::InsertSelect(Insert { columns: None, .. }) => true,
@@ -256,6 +262,12 @@ impl Execution<'_> {
                     .map(StatementOutcome::Done)
             }
             ParsedStatement::Catalog(head) => Box::pin(ddl::objects::run(self, head)).await.map(StatementOutcome::Done),
+            ParsedStatement::CreateMaterializedView(head) => {
+                Box::pin(materialized::create(self, head)).await.map(StatementOutcome::Done)
+            }
+            ParsedStatement::Refresh { name } => {
+                Box::pin(materialized::refresh(self, &name)).await.map(StatementOutcome::Done)
+            }
             ParsedStatement::AlterOptions { table, if_exists, changes } => {
                 Box::pin(alter::set_options(self, &table, if_exists, changes)).await.map(StatementOutcome::Done)
             }
@@ -320,9 +332,11 @@ pub(crate) fn required_role(head: &ParsedStatement) -> Role {
         ParsedStatement::InsertValues { .. }
         | ParsedStatement::InsertSelect { .. }
         | ParsedStatement::Change(_)
+        | ParsedStatement::Refresh { .. }
         | ParsedStatement::Copy(_) => Role::Write,
         ParsedStatement::CreateTable(_)
         | ParsedStatement::CreateTableAs(_)
+        | ParsedStatement::CreateMaterializedView(_)
         | ParsedStatement::Catalog(_)
         | ParsedStatement::CreateSequence { .. }
         | ParsedStatement::CreateType { .. }

@@ -11,6 +11,8 @@ use crate::table::{Table, is_default};
 mod alter;
 mod apply;
 mod lookup;
+mod materialization;
+mod materialized;
 mod object;
 mod op;
 mod retention;
@@ -19,6 +21,8 @@ mod sequence_users;
 mod validate;
 
 pub use alter::TableChange;
+pub use materialization::{Expired, History, Incremental, Materialization, Positions, Refresh, Storage};
+pub use materialized::MaterializedView;
 pub use object::{Definition, Macro, MacroOverload, MacroParameter, Object, ObjectKind, View, ViewColumn};
 pub use op::{CatalogOp, CommentTarget};
 pub use sequence::Sequence;

@@ -58,6 +58,8 @@ pub enum Feature {
     Backups,
     /// Large queries are spread over all replicas.
     SpreadQueries,
+    /// Views with a [`crate::catalog::Materialization`], and the keys under [`crate::kv::VIEWS`].
+    MaterializedViews,
 }
 
 impl Feature {
@@ -81,6 +83,7 @@ impl Feature {
             | Self::SessionSettings
             | Self::SpreadQueries
             | Self::Backups
+            | Self::MaterializedViews
             | Self::QueryLog => 8,
         }
     }

@@ -29,6 +29,11 @@ pub use page::page;
 /// keys, and are sorted after them.
 pub const SYSTEM_PREFIX: u8 = 0xff;
 
+/// Whether gateways keep state in this key. It is valid only in this cluster, so backups leave it out.
+pub fn is_gateway_state(key: &[u8]) -> bool {
+    key.starts_with(&BACKUPS) || key.starts_with(&VIEWS)
+}
+
 /// The partition of a key. All keys with the same text before the first `/` are in one partition, so that one
 /// transaction can use them together.
 pub fn partition_of(key: &str, partitions: NonZeroU32) -> PartitionId {
@@ -195,8 +200,10 @@ const ENTRY_OVERHEAD: usize = 200;
 /// The memory that the partition's leader needs for the timer of each expiring value. Any replica may become leader.
 const TIMER_OVERHEAD: usize = 170;
 
-/// The prefix of the keys in which gateways keep the state of backups and restores. Backups leave them out.
+/// The prefix of the keys in which gateways keep the state of backups and restores.
 pub const BACKUPS: [u8; 2] = [SYSTEM_PREFIX, b'b'];
+/// The prefix of those with the state of materialized views.
+pub const VIEWS: [u8; 2] = [SYSTEM_PREFIX, b'v'];
 /// The prefix of the keys of a queue's jobs.
 pub const JOBS: [u8; 3] = [SYSTEM_PREFIX, b'q', b'j'];
 /// The prefix of the keys of its schedules.

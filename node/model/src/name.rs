@@ -45,6 +45,8 @@ pub struct SchemaName(Cow<'static, str>);
 impl SchemaName {
     /// The schema that every catalog has.
     pub const MAIN: Self = Self(Cow::Borrowed("main"));
+    /// The schema of the tables in which materialized views store rows. Every catalog has it, and none lists it.
+    pub const STORAGE: Self = Self(Cow::Borrowed("raftduck_storage"));
 
     /// The schema of a session's temporary objects.
     pub fn temporary(session: Uuid) -> Self {
@@ -53,6 +55,15 @@ impl SchemaName {
 
     pub fn is_main(&self) -> bool {
         *self == Self::MAIN
+    }
+
+    pub fn is_storage(&self) -> bool {
+        *self == Self::STORAGE
+    }
+
+    /// Whether its objects are those that users have created to last.
+    pub fn is_permanent(&self) -> bool {
+        !self.is_temporary() && !self.is_storage()
     }
 
     pub fn is_temporary(&self) -> bool {
@@ -66,7 +77,8 @@ impl SchemaName {
 
     /// Whether the schema holds the system's own tables.
     pub fn is_system(&self) -> bool {
-        [DATABASE, "information_schema", "pg_catalog", "system"].iter().any(|name| self.eq_ignore_ascii_case(name))
+        let names = [DATABASE, "information_schema", "pg_catalog", "system"];
+        self.is_storage() || names.iter().any(|name| self.eq_ignore_ascii_case(name))
     }
 }
 

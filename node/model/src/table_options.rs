@@ -49,7 +49,7 @@ impl Table {
     }
 
     pub fn retention(&self) -> Option<Retention<'_>> {
-        let age = parse_age(self.options.get(RETENTION)?)?;
+        let age = parse_duration(self.options.get(RETENTION)?)?;
         let (_, column) = self.column(self.options.get(RETENTION_COLUMN)?)?;
         is_time(&column.kind).then_some(Retention { column, age })
     }
@@ -101,7 +101,7 @@ impl Table {
                 }
                 Ok(columns.join(", "))
             }
-            RETENTION if parse_age(value).is_some() => Ok(value.trim().to_owned()),
+            RETENTION if parse_duration(value).is_some() => Ok(value.trim().to_owned()),
             RETENTION => Err(invalid("a whole number and a unit, from '1 second' to '100 years'")),
             RETENTION_COLUMN => match self.require_column(value)?.1 {
                 column if is_time(&column.kind) => Ok(column.name.clone()),
@@ -140,7 +140,8 @@ fn is_time(kind: &ColumnType) -> bool {
     kind.is_timestamp() || *kind == ColumnType::Date
 }
 
-fn parse_age(text: &str) -> Option<Duration> {
+/// Reads a whole number and a unit, from `1 second` to `100 years`.
+pub fn parse_duration(text: &str) -> Option<Duration> {
     let text = text.trim().to_ascii_lowercase();
     let (number, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit())?);
     let unit = unit.strip_suffix('s').unwrap_or(unit).trim_start();

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use raftduck_consensus::group::COMMAND_BYTES;
 use raftduck_model::codec::Reader;
-use raftduck_model::kv::{BACKUPS, Expiry, SYSTEM_PREFIX, Transaction};
+use raftduck_model::kv::{Expiry, SYSTEM_PREFIX, Transaction, is_gateway_state};
 use raftduck_model::meta::Meta;
 use raftduck_model::table::HIDDEN_BYTES;
 use raftduck_model::{
@@ -101,7 +101,7 @@ pub(crate) fn transaction(transaction: &Transaction) -> Result<(), Refused> {
     let mut keys = transaction.compare.iter().map(|compare| &compare.key).chain(changes().map(|change| &change.key));
     let may = |key: &Bytes| match key.strip_prefix(Expiry::PREFIX) {
         Some(marked) => marked.len() <= limits::KV_KEY_BYTES,
-        None if key.starts_with(table_lock::PREFIX) || key.starts_with(&BACKUPS) => key.len() <= limits::KV_KEY_BYTES,
+        None if key.starts_with(table_lock::PREFIX) || is_gateway_state(key) => key.len() <= limits::KV_KEY_BYTES,
         None => (1..=limits::KV_KEY_BYTES).contains(&key.len()) && key.first() != Some(&SYSTEM_PREFIX),
     };
     let fits = keys.all(may)

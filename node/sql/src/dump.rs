@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 
 use raftduck_model::catalog::{
-    Catalog, Definition, Macro, MacroOverload, MacroParameter, Object, QualifiedName, Sequence,
+    Catalog, Definition, Incremental, Macro, MacroOverload, MacroParameter, Object, QualifiedName, Refresh, Sequence,
+    View,
 };
 use raftduck_model::ident::quote;
 use raftduck_model::{Column, Table};
@@ -37,7 +38,7 @@ pub fn tables(catalog: &Catalog) -> String {
             _ => {}
         }
     }
-    let mut tables: Vec<&Table> = catalog.tables.values().filter(|table| !table.schema.is_temporary()).collect();
+    let mut tables: Vec<&Table> = catalog.tables.values().filter(|table| table.schema.is_permanent()).collect();
     tables.sort_by_key(|table| (&*table.schema, &table.name));
     script + &tables.into_iter().map(|one| table(one, catalog)).collect::<String>()
 }
@@ -125,9 +126,8 @@ fn view_or_macro(object: &Object) -> Option<String> {
     let name = name(&object.name);
     match &object.definition {
         Definition::View(view) => {
-            let aliases = if view.aliases.is_empty() { String::new() } else { format!(" ({})", listed(&view.aliases)) };
             // The line break is for a query that ends in a comment.
-            let create = |name: &str| format!("CREATE VIEW {name}{aliases} AS {}\n;\n", view.sql);
+            let create = |name: &str| format!("CREATE {}\n;\n", view_definition(name, view));
             let path: Vec<String> =
                 view.path.iter().filter(|schema| !schema.is_temporary()).map(ToString::to_string).collect();
             let create = if view.path.iter().all(|schema| schema.is_main() || *schema == object.name.schema) {
@@ -138,6 +138,11 @@ fn view_or_macro(object: &Object) -> Option<String> {
                     literal(&listed(&path)),
                     create(&object.name.sql())
                 )
+            };
+            let zone = view.materialization.as_ref().map(|stored| &stored.time_zone).filter(|zone| *zone != "UTC");
+            let create = match zone {
+                Some(zone) => format!("SET TimeZone = {};\n{create}RESET TimeZone;\n", literal(zone)),
+                None => create,
             };
             let of_columns = column_comments(&name, view.columns.iter().map(|column| (&column.name, &column.comment)));
             Some(create + &comment("VIEW", &name, &object.comment) + &of_columns)
@@ -155,6 +160,18 @@ fn view_or_macro(object: &Object) -> Option<String> {
         }
         Definition::Sequence(_) | Definition::Type { .. } => None,
     }
+}
+
+/// What follows CREATE in the statement for a view. `name` is SQL.
+pub fn view_definition(name: &str, view: &View) -> String {
+    let aliases = if view.aliases.is_empty() { String::new() } else { format!(" ({})", listed(&view.aliases)) };
+    let Some(materialization) = &view.materialization else { return format!("VIEW {name}{aliases} AS {}", view.sql) };
+    let history = match materialization.refresh {
+        Refresh::Incremental(Incremental { history: Some(_), .. }) => ", keep_history",
+        _ => "",
+    };
+    let refresh = literal(materialization.refresh.option());
+    format!("MATERIALIZED VIEW {name}{aliases} WITH (refresh = {refresh}{history}) AS {}", view.sql)
 }
 
 fn parameter(MacroParameter { name, kind, default }: &MacroParameter) -> String {

@@ -17,6 +17,7 @@ mod create;
 mod create_object;
 mod drop;
 mod insert;
+mod materialized;
 mod merge;
 mod options;
 mod parse;
@@ -27,6 +28,7 @@ mod with;
 
 pub use conflict::{Conflict, ConflictAction};
 pub use copy::{CopyStatement, Files};
+pub use materialized::{CreateMaterializedView, RefreshOption};
 pub use merge::{Match, Merge, MergeAction, MergeClause, MergeValues};
 
 pub use alter::{AlterAction, AlterTable};
@@ -60,6 +62,11 @@ pub enum ParsedStatement {
     },
     CreateTable(CreateTable),
     Catalog(CatalogStatement),
+    CreateMaterializedView(CreateMaterializedView),
+    /// REFRESH MATERIALIZED VIEW.
+    Refresh {
+        name: ObjectName,
+    },
     CreateSequence {
         name: ObjectName,
         sequence: raftduck_model::catalog::Sequence,

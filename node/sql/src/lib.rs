@@ -21,6 +21,7 @@ mod functions;
 pub mod head;
 pub mod infer;
 mod limits;
+pub mod materialized;
 mod node;
 mod params;
 mod pivot;
@@ -46,8 +47,9 @@ pub use plan::{
     plan, spread, unsplit_reason,
 };
 pub use reduce::{
-    AGGREGATES, Cut, Describe, Division, EarlySubqueries, EarlySubquery, MAX_EARLY_ROWS, SplitContext, cut,
-    early_subqueries, has_early_subqueries, is_by_row, keys, not_a_row_value,
+    AGGREGATES, Cut, Describe, Division, EarlySubqueries, EarlySubquery, IncrementalQuery, MAX_EARLY_ROWS,
+    SplitContext, cut, early_subqueries, has_early_subqueries, is_by_row, keys, not_a_row_value, split_incremental,
+    without_states,
 };
-pub use resolve::{Environment, Resolution, resolve, view_path};
+pub use resolve::{Environment, Resolution, resolve, storage_path, view_path};
 pub use tree::{Tree, TreeError};

@@ -4,21 +4,23 @@
 //! All later steps know only tables, in one schema. So a table gets a *flat name*, `schema.table`, unless it is in `main`
 //! and has no dot. No schema's name has a dot, so a flat name means the same table in every statement.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use raftduck_model::catalog::{Catalog, QualifiedName, SearchPath};
 use raftduck_model::{ObjectId, Table, TableId, json_depth};
 
 use crate::ast::{Expr, Location, NodeMut, Query, Select, TableKind, TableRef, Visit};
 use crate::check::CheckError;
+use crate::materialized::Coverage;
 use crate::node::{select, statement};
+use crate::reduce::has_states;
 use crate::tree::{Tree, TreeError};
 
 mod expression;
 mod macros;
 mod relation;
 
-pub use relation::view_path;
+pub use relation::{storage_path, view_path};
 
 /// The limit of all definitions and arguments that are copied into a tree, in bytes of JSON.
 const COPIED_BYTES: usize = 8 << 20;
@@ -37,12 +39,18 @@ pub trait Environment {
     fn unparse(&self, json: &str) -> Result<String, Self::Error>;
     /// One of the cluster's own tables. Those of the schema `system` can be called like functions.
     fn system_table(&self, name: &QualifiedName) -> Option<Table>;
+    /// The stored segments to read for an incremental materialized view.
+    fn coverage(&self, view: ObjectId) -> Option<&Coverage>;
 }
 
 #[derive(Default, Debug)]
 pub struct Resolution {
     /// All tables that the tree reads, under their flat names. None if the tree is unchanged.
     pub tables: Option<Vec<Table>>,
+    /// The incremental materialized views that it reads.
+    pub incremental_views: BTreeSet<ObjectId>,
+    /// Whether the states of aggregates in the tree, if any, all come from such views. Users may make none.
+    pub has_trusted_states: bool,
 }
 
 /// Rewrites the tree so that it names only tables, by their flat names.
@@ -62,6 +70,8 @@ pub fn resolve<E: Environment>(
         expanding: Vec::new(),
         parsed: HashMap::new(),
         tables: BTreeMap::new(),
+        incremental_views: BTreeSet::new(),
+        has_user_states: has_states(tree),
         hidden_names: 0,
         changes: 0,
         depth: 0,
@@ -71,7 +81,8 @@ pub fn resolve<E: Environment>(
     resolver.part(tree)?;
     // Later steps must not know of hidden tables, not even by the name of a WITH clause.
     let tables = (resolver.changes > 0 || path.visible.is_some()).then(|| resolver.tables.into_values().collect());
-    Ok(Resolution { tables })
+    let has_trusted_states = !resolver.incremental_views.is_empty() && !resolver.has_user_states;
+    Ok(Resolution { tables, incremental_views: resolver.incremental_views, has_trusted_states })
 }
 
 struct Resolver<'a, E> {
@@ -87,6 +98,8 @@ struct Resolver<'a, E> {
     expanding: Vec<ObjectId>,
     parsed: HashMap<String, String>,
     tables: BTreeMap<TableId, Table>,
+    incremental_views: BTreeSet<ObjectId>,
+    has_user_states: bool,
     /// How often views have named something that the session may not see.
     hidden_names: usize,
     changes: usize,
@@ -198,6 +211,13 @@ impl<E: Environment> Resolver<'_, E> {
 
     /// Parses the text of a definition, to be put at the current node.
     fn definition(&mut self, sql: &str) -> Result<Query, E::Error> {
+        let tree = self.parse(sql)?;
+        self.has_user_states |= has_states(&tree);
+        Ok(tree.0.query)
+    }
+
+    /// The same for a text that no user has written.
+    fn parse(&mut self, sql: &str) -> Result<Tree, E::Error> {
         let json = match self.parsed.remove(sql) {
             Some(json) => json,
             None => self.environment.parse(sql)?,
@@ -210,7 +230,7 @@ impl<E: Environment> Resolver<'_, E> {
         tree.visit_relations(|relation| relation.location = Location::default());
         self.note_column_names(&tree);
         self.changes += 1;
-        Ok(tree.0.query)
+        Ok(tree)
     }
 
     fn defined_expression(&mut self, sql: &str) -> Result<Expr, E::Error> {

@@ -25,6 +25,8 @@ pub(crate) enum BenchCommand {
     Changes(On<BenchOptions>),
     /// The file's size under a retention, one user's rows with a sort key, and a DELETE of the older half.
     Storage(On<BenchOptions>),
+    /// A query of a materialized view beside the same query of its source, after inserts and deletes.
+    Rollup(On<BenchOptions>),
     /// A backup beside one DuckDB's Parquet export, its restore beside ingest, and what archiving costs ingest.
     Backup(On<BackupOptions>),
     /// Health, responses, consistency, writes and elections of any running cluster.
@@ -33,7 +35,7 @@ pub(crate) enum BenchCommand {
     Compare(On<CompareOptions>),
     /// How much faster queries get with more workers, in CPU time and in wall time with a CPU quota for each process.
     Scale(On<ScaleOptions, ScaleClusters>),
-    /// All of them but `changes`, `storage`, `backup`, `raft`, `scale` and `compare` in one run.
+    /// All of them but `changes`, `storage`, `rollup`, `backup`, `raft`, `scale` and `compare` in one run.
     All(On<BenchOptions>),
 }
 

@@ -33,6 +33,11 @@ const SCRIPT: &str = "
     CREATE TABLE empty (at_time TIMESTAMP) WITH (sort_key = 'at_time', retention = '30 days');
     CREATE MACRO taxed(a, b) AS a * b;
     CREATE VIEW shop.total AS SELECT sum(taxed(cents, rate)) FROM shop.orders, rates;
+    CREATE TABLE visits (ts TIMESTAMP) WITH (retention = '16 seconds');
+    CREATE MATERIALIZED VIEW years WITH (keep_history) AS SELECT year(ts), count(*) FROM visits GROUP BY 1;
+    INSERT INTO visits VALUES ('2001-01-01'), ('2001-02-02'), ('2200-01-01');
+    CREATE MATERIALIZED VIEW sizes AS SELECT size, sum(cents) FROM shop.orders GROUP BY size;
+    CREATE MATERIALIZED VIEW drawn AS SELECT random();
     COMMENT ON VIEW shop.total IS 'it''s all'";
 
 async fn start(partitions: u32) -> Result<(Cluster, Client)> {
@@ -98,7 +103,9 @@ async fn a_backup_restores_everything_into_other_partitions_and_nothing_while_a_
     target.succeeds("backup verify --from ./b", "verified")?;
     target.succeeds("restore --from ./b", "resuming")?;
     assert_eq!(json!(new.schema().await?), json!(old.schema().await?));
-    for table in ["shop.orders", "shop.total", "rates", "empty", "plain_types", "nested_types"] {
+    for table in
+        ["shop.orders", "shop.total", "rates", "empty", "years", "sizes", "drawn", "plain_types", "nested_types"]
+    {
         let sql = format!("SELECT COLUMNS(*)::VARCHAR FROM {table} ORDER BY ALL");
         assert_eq!(rows(&new, &sql).await?, rows(&old, &sql).await?, "{table}");
     }

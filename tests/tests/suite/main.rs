@@ -20,6 +20,7 @@ mod keys;
 mod lost_store;
 mod machines;
 mod many_workers;
+mod materialized_views;
 mod memory;
 mod plain_endpoints;
 mod postgres;

@@ -36,7 +36,7 @@ async fn run(client: &Client, sql: &str) -> Result<Value, String> {
 async fn a_limited_token_sees_and_changes_only_its_own() -> Result<()> {
     let config = ClusterConfig { workers: 1, partitions: 2, ..ClusterConfig::default() };
     let (cluster, admin) = Cluster::start_with(config).await?.with_client()?;
-    let (_gateway, shop) = gateway(&cluster, "admin name=shop tables=orders,mine.* read=prices,eu").await?;
+    let (_gateway, shop) = gateway(&cluster, "admin name=shop tables=orders,mine.* read=prices,eu,eu_counts").await?;
     admin.ddl("CREATE SCHEMA mine; CREATE TABLE orders (a INTEGER); CREATE TABLE prices (a INTEGER)").await?;
 
     let probe = async || {
@@ -73,6 +73,12 @@ async fn a_limited_token_sees_and_changes_only_its_own() -> Result<()> {
 
     admin.ddl("CREATE VIEW eu AS SELECT v FROM secret WHERE md5(region) = md5('eu')").await?;
     assert_eq!(run(&shop, "FROM eu WHERE v::INTEGER > 0").await, Ok(json!([["1"]])));
+    let counts = "SELECT v, count(*) FROM secret WHERE md5(region) = md5('eu') GROUP BY v";
+    admin.ddl(&format!("CREATE MATERIALIZED VIEW eu_counts AS {counts}")).await?;
+    assert_eq!(run(&shop, "FROM eu_counts WHERE v::INTEGER > 0").await, Ok(json!([["1", 1]])));
+    let secret = admin.table("secret").await?.id;
+    assert!(run(&admin, &format!("FROM raftduck_storage.\"rows of {secret}\"")).await.is_ok());
+    assert!(run(&shop, &format!("FROM raftduck_storage.\"rows of {secret}\"")).await.is_err());
     let script =
         "CREATE TABLE mine.t AS SELECT 1 AS a; INSERT INTO orders FROM mine.t; UPDATE orders SET a = 2; FROM orders";
     assert_eq!(run(&shop, script).await, Ok(json!([[2]])));
@@ -84,6 +90,8 @@ async fn a_limited_token_sees_and_changes_only_its_own() -> Result<()> {
         "DELETE FROM prices",
         "ALTER TABLE prices ADD COLUMN b INTEGER",
         "DROP VIEW eu",
+        "REFRESH MATERIALIZED VIEW eu_counts",
+        "CREATE MATERIALIZED VIEW mine.v AS SELECT 1",
         "CREATE VIEW mine.v AS SELECT 1",
         "EXPLAIN FROM eu",
     ] {

@@ -9,6 +9,7 @@ use futures::future::try_join_all;
 use futures::{StreamExt, stream};
 use jiff::Timestamp;
 use raftduck_backup::{Batches, Error, Files, KeyExport, Positions, Since, Snapshot, Source, is_backed_up};
+use raftduck_model::catalog::{History, MaterializedView};
 use raftduck_model::meta::Meta;
 use raftduck_model::{PartitionId, SchemaVersion, StoreId, Table, TableId};
 use raftduck_wire::proto::store::backup_request::Request;
@@ -35,7 +36,8 @@ pub(super) async fn open(control: &Control, since: &Since, failures: &Failures) 
         // Sequences must be read after the rows, and the tables must be those of the rows.
         let meta = newest_view(control).await?.meta.clone();
         let ended = Timestamp::now();
-        if tables(&meta) == tables(&before.meta) && meta.everywhere.is_some() == before.meta.everywhere.is_some() {
+        let is_same = tables(&meta) == tables(&before.meta) && histories(&meta).eq(histories(&before.meta));
+        if is_same && meta.everywhere.is_some() == before.meta.everywhere.is_some() {
             shared_state::check_not_restoring(control).await?;
             return Ok(snapshot(connections, meta, began, ended));
         }
@@ -51,6 +53,11 @@ async fn newest_view(control: &Control) -> Result<Arc<ClusterView>, Error> {
 fn tables(meta: &Meta) -> Vec<(TableId, SchemaVersion, u64)> {
     let tables = meta.tables.values().filter(|table| is_backed_up(&table.schema));
     tables.map(|table| (table.id, table.version, table.renames)).collect()
+}
+
+/// A batch of a view's history must not count unless the snapshot has its rows, and the source's that are left.
+fn histories(meta: &Meta) -> impl Iterator<Item = &History> {
+    meta.materialized_views().filter_map(MaterializedView::history)
 }
 
 /// Picks few stores, since a scan of some partitions costs nearly as much as one of all. It picks the same ones each

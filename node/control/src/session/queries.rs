@@ -39,7 +39,7 @@ impl Session {
 async fn forward_cancellation(control: &Control, id: &str, visible_to: Option<Caller>) -> u32 {
     let caller = visible_to.and_then(|caller| match caller {
         Caller::Token(digest) => Some(digest),
-        Caller::Anonymous | Caller::Jobs => None,
+        Caller::Anonymous | Caller::Jobs | Caller::Views => None,
     });
     let view = control.view();
     let stores = view.connected().filter_map(|store| control.stores.client(store));

@@ -141,7 +141,7 @@ pub fn tables_answer(meta: &Meta) -> TablesAnswer {
         columns: view.columns.iter().map(column).collect(),
         query: view.sql.clone(),
     };
-    let tables = meta.tables.values().filter(|table| !table.schema.is_temporary());
+    let tables = meta.tables.values().filter(|table| table.schema.is_permanent());
     let schemas = meta.schemas.iter().filter(|schema| !schema.name.is_temporary());
     let mut answer = TablesAnswer {
         tables: tables.map(|table| table_info(table, meta)).collect(),

@@ -58,7 +58,7 @@ pub(crate) async fn may_read(
     let work = Execution { statements, control, asked };
     let prepare = || async { work.prepare(text, &work.view_for(text).meta).await };
     match with_current_catalog(control, asked.deadline, false, StatementError::staleness, prepare).await {
-        Ok(query) => Ok(tables.iter().any(|table| query.facts.tables.contains_key(table))),
+        Ok(query) => Ok(tables.iter().any(|table| query.reads(*table))),
         // A PIVOT can be prepared only after its values were read.
         Err(_) if text.to_ascii_uppercase().contains("PIVOT") => Ok(true),
         Err(error) => Err(error.shifted(offset_of(&asked.sql, text)).with_offset_in(&asked.sql)),

@@ -1,4 +1,5 @@
-//! The table that an UPDATE or a DELETE changes, with the hidden columns that identify its rows.
+//! The table that an UPDATE or a DELETE changes, or that a materialized view reads, with the hidden columns that identify
+//! its rows.
 //!
 //! Only the query that finds the rows reads this table. Wherever the user's statement names the table, it gets the
 //! ordinary one, so that `*` and whole rows do not include the hidden columns.
@@ -6,7 +7,7 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use raftduck_model::catalog::SchemaName;
+use raftduck_model::catalog::{QualifiedName, SchemaName};
 use raftduck_model::table::HIDDEN_COLUMNS;
 use raftduck_model::{Column, ColumnType, Table, TableId};
 
@@ -14,28 +15,44 @@ use crate::view::ClusterView;
 
 /// A flag in the id of such a table. Stores use the ordinary id.
 pub(super) const EXPOSED: u32 = 1 << 30;
+/// A second flag for the source of a view, since a statement may change that table too.
+const VIEW_SOURCE: u32 = 1 << 29;
 
 /// Adds such a table to the cluster's catalog. Returns both.
 pub(super) fn expose(view: &ClusterView, table: &Table) -> (ClusterView, Table) {
     let mut meta = view.meta.as_ref().clone();
     // Facts about a query are cached by its text, so statements about different tables need different texts.
     let name = format!("rows to change {}", table.id.0);
-    let mut exposed = Table { id: TableId(table.id.0 | EXPOSED), name, schema: SchemaName::MAIN, ..table.clone() };
+    let mut exposed =
+        with_hidden_columns(table, TableId(table.id.0 | EXPOSED), QualifiedName::new(SchemaName::MAIN, name));
     // A user table may have this name.
     while meta.table(&exposed.name).is_some() {
         exposed.name.push('_');
     }
+    meta.tables.insert(exposed.id, exposed.clone());
+    (ClusterView { meta: Arc::new(meta), ..view.clone() }, exposed)
+}
+
+pub(super) fn view_source_id(table: TableId) -> TableId {
+    TableId(table.0 | EXPOSED | VIEW_SOURCE)
+}
+
+pub(super) fn of_view_source(table: &Table, name: &QualifiedName) -> Table {
+    with_hidden_columns(table, view_source_id(table.id), name.clone())
+}
+
+fn with_hidden_columns(table: &Table, id: TableId, QualifiedName { schema, name }: QualifiedName) -> Table {
+    let mut exposed = Table { id, name, schema, ..table.clone() };
     let kinds = [ColumnType::UInteger, ColumnType::UBigInt, ColumnType::UInteger];
     let column = |(name, kind): (&str, _)| Column { nullable: false, ..Column::new(name, kind) };
     exposed.columns.extend(HIDDEN_COLUMNS.into_iter().zip(kinds).map(column));
-    meta.tables.insert(exposed.id, exposed.clone());
-    (ClusterView { meta: Arc::new(meta), ..view.clone() }, exposed)
+    exposed
 }
 
 /// The id that stores use for such a table, or for any other.
 pub(super) fn stored_id(table: &Table) -> TableId {
     // System tables have higher ids, and no store is asked for them.
-    if table.id < TableId::FIRST_RESERVED { TableId(table.id.0 & !EXPOSED) } else { table.id }
+    if table.id < TableId::FIRST_RESERVED { TableId(table.id.0 & !(EXPOSED | VIEW_SOURCE)) } else { table.id }
 }
 
 /// Converts such a table back to one with the id that stores use.

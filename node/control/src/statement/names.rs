@@ -31,10 +31,12 @@ impl RequestContext {
         }
     }
 
-    /// The state without the temporary objects of other sessions, and without what the token may not see.
+    /// The state without the temporary objects of other sessions, the tables of materialized views, and what the token
+    /// may not see.
     pub(crate) fn visible_catalog(&self, meta: &Arc<Meta>) -> Arc<Meta> {
         let path = self.search_path();
-        if path.visible.is_none() && meta.schemas.iter().all(|schema| path.shows(&schema.name)) {
+        let sees_all = path.visible.is_none() && meta.schemas.iter().all(|schema| path.shows(&schema.name));
+        if sees_all && meta.materialized_views().next().is_none() {
             return meta.clone();
         }
         Arc::new(meta.seen_by(&path))
@@ -165,7 +167,10 @@ fn reachable_names(catalog: &Catalog, sql: &str) -> HashSet<String> {
         }
         for (_, definition) in used {
             match definition {
-                Definition::View(view) => names.extend(names_in(&view.sql)),
+                Definition::View(view) => {
+                    let tables = view.materialization.iter().flat_map(|materialization| materialization.tables());
+                    names.extend(names_in(&view.sql).chain(tables.map(|table| table.name.to_ascii_lowercase())));
+                }
                 Definition::Macro(called) => {
                     for overload in &called.overloads {
                         names.extend(names_in(&overload.body).chain(names_in(&overload.signature())));

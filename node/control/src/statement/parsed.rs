@@ -107,9 +107,10 @@ fn tag(sql: &str, head: &ParsedStatement) -> Arc<str> {
     let words = scan(sql).filter(|token| token.kind == token::Kind::Word).map(|word| word.text.to_ascii_uppercase());
     let mut words = words.filter(|word| !MODIFIERS.contains(&word.as_str()));
     let first = words.next().unwrap_or_default();
+    let mut kind = || words.next().unwrap_or_default().replace("MATERIALIZED", "MATERIALIZED VIEW");
     match (head, first.as_str()) {
         _ if required_role(head) == Role::Read => "SELECT".into(),
-        (_, "CREATE" | "DROP" | "ALTER" | "UNDROP") => format!("{first} {}", words.next().unwrap_or_default()).into(),
+        (_, "CREATE" | "DROP" | "ALTER" | "UNDROP" | "REFRESH") => format!("{first} {}", kind()).into(),
         (_, "TRUNCATE") => "TRUNCATE TABLE".into(),
         (ParsedStatement::InsertValues(_) | ParsedStatement::InsertSelect(_), _) => "INSERT".into(),
         (ParsedStatement::Change(change), "WITH") => change.tag().into(),

@@ -1,7 +1,7 @@
 //! Prepares queries: DuckDB parses the text, which is then checked against the catalog and gets its parameters.
 
 use std::borrow::Cow;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant, SystemTime};
@@ -9,16 +9,17 @@ use std::time::{Duration, Instant, SystemTime};
 use raftduck_engine::Scratch;
 use raftduck_model::catalog::{NamePattern, QualifiedName, SearchPath};
 use raftduck_model::meta::Meta;
-use raftduck_model::{Feature, Table, TableId};
+use raftduck_model::{Feature, ObjectId, Table, TableId};
 use raftduck_sql::ast::Visit;
+use raftduck_sql::materialized::{Coverage, table_with_row_ids};
 use raftduck_sql::token::{shape, without_comments};
 use raftduck_sql::{
     Clock, Environment, Resolution, StatementInfo, Tree, bind, check, has_early_subqueries, keep_limits, keys, name,
-    resolve, unnamed_expressions,
+    resolve, storage_path, unnamed_expressions, without_states,
 };
 
 use super::cache::MemorySize;
-use super::hidden_columns::EXPOSED;
+use super::hidden_columns::{self, EXPOSED};
 use super::{Execution, StatementError, system_tables};
 use crate::meter::StoreTrace;
 
@@ -51,6 +52,10 @@ pub(super) struct Parsed {
 #[derive(Clone, Debug)]
 pub(super) enum Names {
     Written(SearchPath),
+    /// The same, and incremental views read these stored segments.
+    Covered(SearchPath, BTreeMap<ObjectId, Coverage>),
+    /// The text is made from the definition of an incremental view.
+    Generated,
     /// The text is made from that of a [`Query`], and goes with its catalog.
     Resolved,
 }
@@ -58,6 +63,11 @@ pub(super) enum Names {
 impl Parsed {
     pub(super) fn has_parameters(&self) -> bool {
         !self.facts.parameters.is_empty()
+    }
+
+    /// Whether the query reads this incremental view.
+    pub(super) fn reads(&self, view: ObjectId) -> bool {
+        self.resolution.incremental_views.contains(&view)
     }
 }
 
@@ -81,6 +91,11 @@ pub(super) struct Query {
 }
 
 impl Query {
+    /// Whether it reads this table of the catalog, by its name or as the source of a view.
+    pub(super) fn reads(&self, table: TableId) -> bool {
+        [table, hidden_columns::view_source_id(table)].iter().any(|id| self.facts.tables.contains_key(id))
+    }
+
     pub(super) fn tables(&self) -> Vec<Table> {
         self.facts.tables.keys().filter_map(|id| self.catalog.tables.get(id)).cloned().collect()
     }
@@ -121,9 +136,13 @@ impl MemorySize for PlanCheck {
 }
 
 impl Execution<'_> {
+    pub(super) fn names(self) -> Names {
+        if self.asked.is_generated { Names::Generated } else { Names::Written(self.search_path()) }
+    }
+
     /// Parses and checks a query, or returns the result from the cache.
     pub(super) async fn parse(self, text: &str, catalog: &Arc<Meta>) -> Result<Arc<Parsed>, StatementError> {
-        self.parse_as(text, catalog, Names::Written(self.search_path())).await
+        self.parse_as(text, catalog, self.names()).await
     }
 
     pub(super) async fn parse_as(
@@ -133,7 +152,7 @@ impl Execution<'_> {
         mut names: Names,
     ) -> Result<Arc<Parsed>, StatementError> {
         // Sessions without temporary objects share their entries in the cache.
-        if let Names::Written(path) = &mut names {
+        if let Names::Written(path) | Names::Covered(path, _) = &mut names {
             path.temporary.take_if(|schema| !catalog.has_schema(schema));
             // The tables that a statement has added to its own copy of the catalog need no right.
             let own = catalog.tables.range(TableId(EXPOSED)..TableId::FIRST_RESERVED);
@@ -154,7 +173,7 @@ impl Execution<'_> {
     /// Binds the query's parameters and the current time, and makes sure that it can be planned. So an invalid query
     /// fails before any store sends rows.
     pub(super) async fn prepare(self, text: &str, catalog: &Arc<Meta>) -> Result<Query, StatementError> {
-        self.prepare_as(text, catalog, Names::Written(self.search_path())).await
+        self.prepare_as(text, catalog, self.names()).await
     }
 
     pub(super) async fn prepare_as(
@@ -255,13 +274,17 @@ impl Execution<'_> {
 
 fn parse(scratch: &Scratch, sql: &str, catalog: &Meta, names: &Names) -> Result<Parsed, StatementError> {
     let mut json = scratch.parse(sql)?;
+    let environment = |coverages| ScratchEnvironment { scratch, catalog, coverages };
     let (mut tree, resolution) = match names {
         Names::Written(path) => resolved(scratch, &mut json, catalog, path)?,
+        Names::Covered(path, coverages) => resolved_in(&environment(Some(coverages)), &mut json, path)?,
+        Names::Generated => resolved_in(&environment(None), &mut json, &storage_path(Default::default()))?,
         Names::Resolved => (read_tree(&json)?, Resolution::default()),
     };
     let flat = flat_catalog(catalog, &resolution);
     let catalog = flat.as_ref().unwrap_or(catalog);
-    let mut facts = check(&tree, catalog)?;
+    let has_trusted_states = resolution.has_trusted_states || matches!(names, Names::Generated | Names::Resolved);
+    let mut facts = if has_trusted_states { check(&without_states(&tree), catalog)? } else { check(&tree, catalog)? };
     if let Some(select) = unnamed_expressions(&tree, &facts) {
         name(&mut tree, &facts, &scratch.unparse(&select.to_json())?);
     }
@@ -326,8 +349,16 @@ pub(super) fn resolved(
     catalog: &Meta,
     path: &SearchPath,
 ) -> Result<(Tree, Resolution), StatementError> {
+    resolved_in(&ScratchEnvironment { scratch, catalog, coverages: None }, json, path)
+}
+
+fn resolved_in(
+    environment: &ScratchEnvironment<'_>,
+    json: &mut String,
+    path: &SearchPath,
+) -> Result<(Tree, Resolution), StatementError> {
     let mut tree = read_tree(json)?;
-    let resolution = resolve(&mut tree, catalog, path, &ScratchEnvironment(scratch))?;
+    let resolution = resolve(&mut tree, environment.catalog, path, environment)?;
     if path.visible.is_some()
         && tree.has(|expr| expr.as_call().is_some_and(|call| call.name.eq_ignore_ascii_case("stats")))
     {
@@ -350,21 +381,32 @@ pub(super) fn flat_catalog(catalog: &Meta, resolution: &Resolution) -> Option<Me
     Some(flat)
 }
 
-struct ScratchEnvironment<'a>(&'a Scratch);
+struct ScratchEnvironment<'a> {
+    scratch: &'a Scratch,
+    catalog: &'a Meta,
+    coverages: Option<&'a BTreeMap<ObjectId, Coverage>>,
+}
 
 impl Environment for ScratchEnvironment<'_> {
     type Error = StatementError;
 
     fn parse(&self, sql: &str) -> Result<String, StatementError> {
-        Ok(self.0.parse(sql)?)
+        Ok(self.scratch.parse(sql)?)
     }
 
     fn unparse(&self, json: &str) -> Result<String, StatementError> {
-        Ok(self.0.unparse(json)?)
+        Ok(self.scratch.unparse(json)?)
     }
 
     fn system_table(&self, name: &QualifiedName) -> Option<Table> {
-        system_tables::find(name)
+        match table_with_row_ids(name) {
+            Some(id) => Some(hidden_columns::of_view_source(self.catalog.tables.get(&id)?, name)),
+            None => system_tables::find(name),
+        }
+    }
+
+    fn coverage(&self, view: ObjectId) -> Option<&Coverage> {
+        self.coverages?.get(&view)
     }
 }
 

@@ -117,6 +117,10 @@ pub(crate) struct StatementRequest {
     pub(super) call: RequestContext,
     /// If set, the query reads only the partitions that this store leads.
     pub led_by: Option<StoreId>,
+    /// Whether its queries are those of an incremental view: see [`super::prepare::Names::Generated`].
+    pub(super) is_generated: bool,
+    /// Whether each store runs the whole query on its own partitions, even if that gives another result.
+    pub(super) is_per_store: bool,
 }
 
 impl StatementRequest {
@@ -152,6 +156,8 @@ impl StatementRequest {
             deadline: call.meter.arrived() + timeout,
             call,
             led_by: options.led_by,
+            is_generated: false,
+            is_per_store: false,
         })
     }
 

@@ -47,7 +47,7 @@ impl Execution<'_> {
         text: &str,
         explain: Option<Explain>,
     ) -> Result<Answer, StatementError> {
-        self.select_as(view, text, explain, Names::Written(self.search_path()), false).await
+        self.select_written(view, text, explain, false).await
     }
 
     /// The same for a query whose rows go to the client. If it is large, all replicas work on it.
@@ -56,10 +56,10 @@ impl Execution<'_> {
         text: &str,
         explain: Option<Explain>,
     ) -> Result<Answer, StatementError> {
-        self.select_as(self.view_for(text), text, explain, Names::Written(self.search_path()), true).await
+        self.select_written(self.view_for(text), text, explain, true).await
     }
 
-    async fn select_as(
+    pub(super) async fn select_as(
         self,
         view: Arc<ClusterView>,
         text: &str,
@@ -214,11 +214,13 @@ impl Execution<'_> {
             return Ok(plan);
         }
         let Plan::Ship { tables, from, reason, missing, .. } = plan else { return Ok(plan) };
+        if self.asked.is_per_store {
+            return Ok(Plan::PerStore { from, tables: query.tables(), missing });
+        }
         let reduction = self.reduction(query, catalog, tables, &from, means).await?;
         let has_turn = self.statements.pushdowns.available_permits() > 0;
         if reduction.is_by_store && query.facts.process.is_none() && catalog.has(Feature::TypedAnswers) && has_turn {
-            let tables = query.facts.tables.keys().filter_map(|table| catalog.tables.get(table)).cloned().collect();
-            return Ok(Plan::PerStore { from, tables, missing });
+            return Ok(Plan::PerStore { from, tables: query.tables(), missing });
         }
         let Reduction { tables, statement, refused, .. } = Reduction::clone(&reduction);
         Ok(Plan::Ship { tables, from, statement, reason, refused, missing })

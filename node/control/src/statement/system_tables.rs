@@ -18,6 +18,7 @@ use serde_json::{Map, Value, json};
 use tokio::sync::Mutex;
 
 use super::error::internal;
+use super::materialized::statuses;
 use super::{Execution, StatementError, StatementRequest};
 use crate::view::status;
 use crate::{keys, query_log};
@@ -34,7 +35,8 @@ const PIECE_BYTES: usize = 1 << 20;
 
 /// Whether a statement may name a system table that shows the catalog.
 pub(super) fn may_name_catalog(sql: &str) -> bool {
-    [INFORMATION_SCHEMA, "duckdb_", "dropped_tables", ".macros", ".types"].into_iter().any(|name| has(sql, name))
+    let names = [INFORMATION_SCHEMA, "duckdb_", "dropped_tables", "materialized_views", ".macros", ".types"];
+    names.into_iter().any(|name| has(sql, name))
 }
 
 fn has(sql: &str, name: &str) -> bool {
@@ -91,6 +93,7 @@ pub(super) async fn send_rows(
             let lister = Lister::new(&catalog, asked.call.database, known.schema == INFORMATION_SCHEMA);
             rows.send(lister.rows(listing)).await?;
         }
+        Source::MaterializedViews => rows.send(Box::pin(statuses(work)).await?.into_iter().map(of)).await?,
         Source::Schedules => {
             rows.send_keys(reader, &kv::SCHEDULES, |found| parse_schedule(&found.key, &found.value).map(schedule))
                 .await?

@@ -59,7 +59,7 @@ impl ChangedKeys {
 }
 
 fn is_backed_up(key: &[u8]) -> bool {
-    !key.strip_prefix(Expiry::PREFIX).unwrap_or(key).starts_with(&kv::BACKUPS)
+    !kv::is_gateway_state(key.strip_prefix(Expiry::PREFIX).unwrap_or(key))
 }
 
 #[cfg(test)]

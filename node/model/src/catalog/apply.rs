@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use super::materialization::History;
 use super::object::{Definition, Object, ObjectKind};
 use super::op::{CatalogOp, CommentTarget};
 use super::validate::{check_name, check_new_table, json_bytes};
@@ -37,6 +38,7 @@ impl Catalog {
             (Ok(applied), _) if applied.is_changed => {
                 self.trim_dropped();
                 self.drop_orphaned_sequences();
+                self.drop_orphaned_storage();
             }
             (Err(_), Some(before)) => *self = before,
             _ => {}
@@ -93,6 +95,7 @@ impl Batch<'_> {
             CatalogOp::Undrop { name } => self.undrop(&name)?,
             CatalogOp::Renew { schemas, expires } => self.applied.is_changed |= self.catalog.renew(&schemas, expires),
             CatalogOp::Purge { tables, now } => self.applied.is_changed |= self.catalog.purge(&tables, now),
+            CatalogOp::SetHistory { key, from, to } => self.set_history(&key, &from, to)?,
         }
         Ok(())
     }
@@ -127,7 +130,9 @@ impl Batch<'_> {
 
     fn drop(&mut self, kind: ObjectKind, name: &QualifiedName, keep_until: Option<u64>) -> Result<(), MetaError> {
         if kind == ObjectKind::Table {
-            let id = self.table(name)?.id;
+            let table = self.table(name)?;
+            self.catalog.check_histories(&table, None)?;
+            let id = table.id;
             self.catalog.remove_table(id, keep_until);
             self.applied.table = Some(id);
         } else {
@@ -244,6 +249,18 @@ impl Batch<'_> {
         Ok(())
     }
 
+    fn set_history(&mut self, key: &str, from: &History, to: History) -> Result<(), MetaError> {
+        let view = self.catalog.materialized_view(key).filter(|view| view.history() == Some(from));
+        let changed = || MetaError::invalid("the materialized view was changed or dropped meanwhile: try again");
+        let mut object = view.ok_or_else(changed)?.object.clone();
+        if let Definition::View(view) = &mut object.definition
+            && let Some(history) = view.history_mut()
+        {
+            *history = to;
+        }
+        self.put_object(object)
+    }
+
     fn table(&self, name: &QualifiedName) -> Result<Table, MetaError> {
         self.catalog.table_named(name).cloned().ok_or_else(|| self.catalog.missing(ObjectKind::Table, name))
     }
@@ -259,6 +276,7 @@ impl Batch<'_> {
         if old == Some(&table) {
             return Ok(());
         }
+        old.map_or(Ok(()), |old| self.catalog.check_histories(old, Some(&table)))?;
         table.feature().map_or(Ok(()), |feature| feature.require(self.level))?;
         if Feature::BoundedDefinitions.is_at(self.level) {
             let replaced = old.map_or(0, Table::definition_bytes);

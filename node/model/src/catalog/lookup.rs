@@ -66,7 +66,7 @@ impl Catalog {
     }
 
     pub fn has_schema(&self, name: &SchemaName) -> bool {
-        name.is_main() || self.schema(name).is_some()
+        name.is_main() || name.is_storage() || self.schema(name).is_some()
     }
 
     /// The kind of the object that has this name, among those that share their names with `kind`.

@@ -4,6 +4,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use super::materialization::Materialization;
 use super::sequence::Sequence;
 use crate::column::ColumnType;
 use crate::ident::quote;
@@ -53,6 +54,8 @@ pub struct View {
     /// Its creator's search path, which is searched after the view's own schema.
     #[serde(default, skip_serializing_if = "is_default")]
     pub path: Vec<SchemaName>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub materialization: Option<Box<Materialization>>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]

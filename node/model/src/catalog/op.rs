@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::alter::TableChange;
+use super::materialization::History;
 use super::object::{Definition, ObjectKind};
 use crate::ids::{SchemaVersion, TableId};
 use crate::name::{QualifiedName, SchemaName};
@@ -78,6 +79,12 @@ pub enum CatalogOp {
     Purge {
         tables: Vec<TableId>,
         now: u64,
+    },
+    /// Fails the batch unless the materialized view with this key has the history `from`.
+    SetHistory {
+        key: String,
+        from: History,
+        to: History,
     },
 }
 

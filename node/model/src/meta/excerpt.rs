@@ -7,7 +7,7 @@ use crate::table::Table;
 impl Meta {
     /// A copy of the state whose catalog has only what a session may know of.
     pub fn seen_by(&self, path: &SearchPath) -> Self {
-        let mut meta = self.with_tables(|table| path.shows_name(&table.qualified_name()));
+        let mut meta = self.with_tables(|table| !table.schema.is_storage() && path.shows_name(&table.qualified_name()));
         meta.catalog.schemas = self.schemas.iter().filter(|schema| path.shows(&schema.name)).cloned().collect();
         meta.catalog.objects = self.objects.iter().filter(|object| path.shows_name(&object.name)).cloned().collect();
         meta.catalog.dropped =

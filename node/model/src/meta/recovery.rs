@@ -38,6 +38,13 @@ impl Recovery {
     pub const ID_GAP: u32 = 1_000_000;
 }
 
+impl Meta {
+    /// A number that changes with each recovery, after which log indexes may be used again.
+    pub fn timeline(&self) -> u64 {
+        self.next_replica.0 / u64::from(Recovery::ID_GAP)
+    }
+}
+
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct RecoveredPartition {
     /// Its only voter.

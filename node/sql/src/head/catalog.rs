@@ -129,9 +129,10 @@ impl From<CatalogStatement> for ParsedStatement {
 
 impl Parser<'_> {
     pub(super) fn object_kind(&mut self) -> Option<ObjectKind> {
-        const KINDS: [(&[&str], ObjectKind); 7] = [
+        const KINDS: [(&[&str], ObjectKind); 8] = [
             (&["TABLE"], ObjectKind::Table),
             (&["VIEW"], ObjectKind::View),
+            (&["MATERIALIZED", "VIEW"], ObjectKind::View),
             (&["MACRO", "TABLE"], ObjectKind::TableMacro),
             (&["MACRO"], ObjectKind::Macro),
             (&["FUNCTION"], ObjectKind::Macro),
@@ -173,7 +174,7 @@ impl Parser<'_> {
                 return self.end(CatalogStatement::Rename { kind, name, to, if_exists }.into()).map(Some);
             }
             if kind == ObjectKind::View {
-                return Err(self.refuse("this change of a view", "use CREATE OR REPLACE VIEW"));
+                return Err(self.refuse("this change of a view", "use CREATE OR REPLACE [MATERIALIZED] VIEW"));
             }
             if self.take_words(&["SET", "SCHEMA"]) {
                 let schema = self.schema_name()?;

@@ -62,6 +62,8 @@ impl Parser<'_> {
                 return Err(self.syntax_error("a query"));
             }
             CatalogStatement::CreateView { name, aliases, sql: self.text_until("a query", |_| false)?, existing }
+        } else if !modifiers.is_temporary && self.take_words(&["MATERIALIZED", "VIEW"]) {
+            return self.create_materialized_view(modifiers).map(Some);
         } else if self.take("MACRO") || self.take("FUNCTION") {
             let (name, existing) = self.new_name(modifiers)?;
             CatalogStatement::CreateMacro { name, definition: self.macro_definition()?, existing }
@@ -160,7 +162,11 @@ impl Parser<'_> {
     }
 
     /// Reads at least one token, up to the end or to where `is_end` holds outside of brackets. It may look ahead.
-    fn text_until(&mut self, expected: &'static str, is_end: impl Fn(&mut Self) -> bool) -> Result<String, HeadError> {
+    pub(super) fn text_until(
+        &mut self,
+        expected: &'static str,
+        is_end: impl Fn(&mut Self) -> bool,
+    ) -> Result<String, HeadError> {
         let start = self.offset();
         while self.peek().is_some() && !is_end(&mut Self { ..*self }) {
             self.skip(expected)?;

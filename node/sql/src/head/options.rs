@@ -42,7 +42,7 @@ impl Parser<'_> {
         Ok(())
     }
 
-    fn option_value(&mut self) -> Result<String, HeadError> {
+    pub(super) fn option_value(&mut self) -> Result<String, HeadError> {
         self.expect_symbol('=', "'=' and a value")?;
         let text = self.peek().and_then(|token| token.text.strip_prefix('\'')?.strip_suffix('\''));
         let text = text.ok_or(self.syntax_error("a value in single quotes"))?;

@@ -43,6 +43,7 @@ impl Parser<'_> {
             "CREATE" => return self.create(),
             "DROP" => return self.drop_objects(),
             "UNDROP" => return self.undrop(),
+            "REFRESH" => return self.refresh(),
             "COMMENT" => return self.comment(),
             "ALTER" => return self.alter_name()?.map_or_else(|| self.alter(), Ok),
             "INSERT" => return self.insert(with),

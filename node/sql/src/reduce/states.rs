@@ -39,8 +39,8 @@ fn combined(Function { call, export_state, .. }: &Function, parts: &[Expr]) -> O
 
 /// The statement with other functions in place of those that merge states. For [`crate::check()`], which refuses them:
 /// DuckDB trusts that a state is valid, so users may not make one.
-pub(super) fn without_states(tree: &Tree) -> Cow<'_, Tree> {
-    if !tree.exprs().filter_map(Expr::as_function).any(uses_state) {
+pub fn without_states(tree: &Tree) -> Cow<'_, Tree> {
+    if !has_states(tree) {
         return Cow::Borrowed(tree);
     }
     let mut tree = tree.clone();
@@ -53,6 +53,10 @@ pub(super) fn without_states(tree: &Tree) -> Cow<'_, Tree> {
         }
     });
     Cow::Owned(tree)
+}
+
+pub(crate) fn has_states(tree: &Tree) -> bool {
+    tree.exprs().filter_map(Expr::as_function).any(uses_state)
 }
 
 fn uses_state(function: &Function) -> bool {

@@ -1,13 +1,15 @@
 //! Resolves tables and views, and the columns that are qualified with their names.
 
+use raftduck_model::Table;
 use raftduck_model::catalog::{
-    Definition, Object, ObjectKind, ObjectName, QualifiedName, SchemaName, SearchPath, View,
+    DatabaseName, Definition, MaterializedView, NamePattern, Object, ObjectKind, ObjectName, QualifiedName, SchemaName,
+    SearchPath, View,
 };
-use raftduck_model::{ObjectId, Table};
 
 use super::{Environment, Resolver, Scope};
 use crate::ast::{self, BaseTable, Expr, Query, Select, Star, TableKind, TableRef};
 use crate::check::CheckError;
+use crate::materialized;
 use crate::node::{limit, select, subquery};
 
 /// A relation in a FROM clause.
@@ -46,10 +48,10 @@ impl<E: Environment> Resolver<'_, E> {
             self.table(node, &table);
         } else if let Some(table) = catalog.table_named(&name) {
             self.table(node, table);
-        } else if let Some(Object { id, name, definition: Definition::View(view), .. }) =
+        } else if let Some(object @ Object { definition: Definition::View(view), .. }) =
             catalog.object(ObjectKind::View, &name)
         {
-            self.view(node, *id, name, view)?;
+            self.view(node, object, view)?;
         } else if self.scope.path.visible.is_none() && !catalog.has_schema(&name.schema) {
             return Err(elsewhere().into());
         } else {
@@ -81,16 +83,19 @@ impl<E: Environment> Resolver<'_, E> {
         self.tables.entry(table.id).or_insert_with(|| Table { name: flat, schema: SchemaName::MAIN, ..table.clone() });
     }
 
-    fn view(&mut self, node: &mut TableRef, id: ObjectId, name: &QualifiedName, view: &View) -> Result<(), E::Error> {
+    fn view(&mut self, node: &mut TableRef, object: &Object, view: &View) -> Result<(), E::Error> {
+        let (id, name) = (object.id, &object.name);
         if self.expanding.contains(&id) {
             return Err(CheckError::Invalid(format!("view {:?} reads itself", name.to_string()), None).into());
         }
-        let mut query = self.definition(&view.sql)?;
-        let scope = Scope {
-            path: view_path(&name.schema, &view.path, self.session),
-            hidden_clauses: self.clauses.len(),
-            ..Scope::default()
+        let mut path = view_path(&name.schema, &view.path, self.session);
+        let mut query = match view.materialization.as_deref() {
+            None => self.definition(&view.sql)?,
+            Some(materialization) => {
+                self.materialized(MaterializedView { object, view, materialization }, &mut path)?
+            }
         };
+        let scope = Scope { path, hidden_clauses: self.clauses.len(), ..Scope::default() };
         let outer = std::mem::replace(&mut self.scope, scope);
         let hidden_names = self.hidden_names;
         self.expanding.push(id);
@@ -105,6 +110,17 @@ impl<E: Environment> Resolver<'_, E> {
         aliases.extend(view.aliases.iter().skip(aliases.len()).cloned());
         node.kind = subquery(query, "", aliases).kind;
         Ok(())
+    }
+
+    /// The query for the rows of a materialized view, whose names are looked up in `path`.
+    fn materialized(&mut self, view: MaterializedView<'_>, path: &mut SearchPath) -> Result<Query, E::Error> {
+        let sql = materialized::query(view, self.catalog, self.environment.coverage(view.object.id))?;
+        if view.incremental().is_none() {
+            return self.definition(&sql);
+        }
+        self.incremental_views.insert(view.object.id);
+        *path = storage_path(path.database);
+        Ok(self.parse(&sql)?.0.query)
     }
 
     /// Records that the node reads a table or view, and gives it an alias if it loses its name.
@@ -180,6 +196,12 @@ fn keeps_all_rows(query: &Query) -> bool {
 fn behind_barrier(query: Query) -> Query {
     let all = select(vec![Expr::new(Star::default())], subquery(query, "", Vec::new()));
     Select { modifiers: vec![limit(None, Some(0))], ..all }.into()
+}
+
+/// The search path within the queries of an incremental view. They are resolved already, so no macro may change them.
+pub fn storage_path(database: DatabaseName) -> SearchPath {
+    let storage = NamePattern { name: QualifiedName::new(SchemaName::STORAGE, ""), is_prefix: true };
+    SearchPath { database, visible: Some([storage].into()), ..SearchPath::default() }
 }
 
 /// The search path within a view of this schema, whose creator had the path `creators`. Only a permanent view

@@ -35,12 +35,23 @@ pub(super) fn staging_schema(record: &Record) -> SchemaName {
     format!("{STAGING_PREFIX}{:08x}", record.nonce).as_str().into()
 }
 
+/// Restored rows get new ids, so the positions that a view's history has in the logs mean nothing.
+fn restored(object: &Object) -> Object {
+    let mut object = object.clone();
+    if let Definition::View(view) = &mut object.definition
+        && let Some(rows) = view.history_mut().and_then(|history| history.deleting.as_mut())
+    {
+        rows.until = None;
+    }
+    object
+}
+
 impl Plan {
     pub(super) fn new(backup: &Catalog, live: &Catalog, record: &Record) -> Result<Self, Problem> {
         let Some(path) = &record.info.request.table else {
             return Ok(Self {
                 schemas: backup.schemas.clone(),
-                objects: backup.objects.iter().map(|object| Object::clone(object)).collect(),
+                objects: backup.objects.iter().map(|object| restored(object)).collect(),
                 tables: backup.tables.values().map(|table| PlannedTable::new(table, record)).collect(),
                 notes: Vec::new(),
             });

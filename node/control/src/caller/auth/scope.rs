@@ -150,6 +150,10 @@ impl Bearer {
 
     /// Checks that it may change what has this name, if its role allows that. It does not matter whether that exists.
     pub fn check_change(&self, name: &QualifiedName) -> Result<(), Problem> {
+        if name.schema.is_storage() {
+            let detail = format!("the schema {} belongs to materialized views, and is read-only", name.schema);
+            return Err(Problem::new(Code::Forbidden, detail));
+        }
         if self.scope.as_ref().is_none_or(|scope| scope.tables.iter().any(|pattern| pattern.matches(name))) {
             return Ok(());
         }

@@ -31,6 +31,38 @@ pub(in crate::statement) async fn run(
     apply(work, ops, done).await
 }
 
+/// The full name and the definition of a view that the statement creates.
+pub(in crate::statement) async fn new_view(
+    work: Execution<'_>,
+    name: &ObjectName,
+    aliases: Vec<String>,
+    sql: String,
+) -> Result<(QualifiedName, View), StatementError> {
+    let (planner, offset) =
+        (Planner { work, meta: work.control.view().meta.clone() }, offset_of(&work.asked.sql, &sql));
+    let name = planner.name_for_code(name).await?;
+    let view = planner.view(&name, aliases, sql).await.map_err(|error| error.shifted(offset))?;
+    Ok((name, view))
+}
+
+/// The operations that create a view or macro.
+pub(in crate::statement) fn creation(
+    work: Execution<'_>,
+    meta: &Meta,
+    name: QualifiedName,
+    definition: Definition,
+    existing: Existing,
+) -> Result<Vec<CatalogOp>, StatementError> {
+    let has_history = meta.materialized_views().any(|view| view.object.name == name && view.history().is_some());
+    if has_history && existing == Existing::Replace && definition.kind() == ObjectKind::View {
+        let what = format!("replacing {:?} would delete its history", name.to_string());
+        return Err(StatementError::refused(what, "copy its rows with CREATE TABLE … AS, and drop it first"));
+    }
+    let drop = work.replacing(definition.kind(), &name, existing);
+    let create = CatalogOp::Create { name, definition, if_not_exists: existing == Existing::Keep };
+    Ok(drop.into_iter().chain([create]).collect())
+}
+
 struct Planner<'a> {
     work: Execution<'a>,
     meta: Arc<Meta>,
@@ -54,15 +86,13 @@ impl Planner<'_> {
                 if existing == Existing::Replace { vec![drop, create] } else { vec![create] }
             }
             CatalogStatement::CreateView { name, aliases, sql, existing } => {
-                let name = self.name_for_code(&name).await?;
-                let offset = offset_of(&work.asked.sql, &sql);
-                let view = self.view(&name, aliases, sql).await.map_err(|error| error.shifted(offset))?;
-                self.create(name, Definition::View(view), existing)
+                let (name, view) = new_view(work, &name, aliases, sql).await?;
+                creation(work, meta, name, Definition::View(view), existing)?
             }
             CatalogStatement::CreateMacro { name, definition, existing } => {
                 let name = self.name_for_code(&name).await?;
                 self.check_macro(&definition).await.map_err(|error| error.map_offset(|_| None))?;
-                self.create(name, Definition::Macro(definition), existing)
+                creation(work, meta, name, Definition::Macro(definition), existing)?
             }
             CatalogStatement::CreateIndex { table } => {
                 let (_, name) = self.existing(ObjectKind::Table, &table)?;
@@ -181,13 +211,6 @@ impl Planner<'_> {
         })
     }
 
-    fn create(&self, name: QualifiedName, definition: Definition, existing: Existing) -> Vec<CatalogOp> {
-        let drop = self.work.replacing(definition.kind(), &name, existing);
-        drop.into_iter()
-            .chain([CatalogOp::Create { name, definition, if_not_exists: existing == Existing::Keep }])
-            .collect()
-    }
-
     /// Binds the query as it will be when the view is read.
     async fn view(&self, name: &QualifiedName, aliases: Vec<String>, sql: String) -> Result<View, StatementError> {
         let mut path = self.work.search_path().schemas;
@@ -209,7 +232,7 @@ impl Planner<'_> {
         let own = found.iter().map(|(name, _)| name).skip(aliases.len());
         let names = distinct(aliases.iter().chain(own).map(String::as_str));
         let columns = names.into_iter().zip(found).map(|(name, (_, kind))| ViewColumn { name, kind, comment: None });
-        Ok(View { sql, aliases, columns: columns.collect(), path })
+        Ok(View { sql, aliases, columns: columns.collect(), path, materialization: None })
     }
 
     /// Checks the syntax, and the tables and functions that the macro names.

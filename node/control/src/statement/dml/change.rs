@@ -40,14 +40,14 @@ use crate::statement::{Execution, StatementError, StatementOutcome, StatementReq
 use crate::view::ClusterView;
 use crate::write::WriteError;
 
+mod condition;
 mod lease;
 mod merge;
 mod query;
-mod retention;
 mod spans;
 mod steps;
 
-pub(crate) use retention::enforce_retention;
+pub(in crate::statement) use condition::delete_where;
 
 /// The most rows that a DELETE searches for at once if it decides about each row independently. It repeats this until
 /// no rows are left.

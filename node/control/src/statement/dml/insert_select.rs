@@ -312,7 +312,7 @@ impl InsertSelect<'_> {
     }
 
     /// The names and types of the query's columns. Fails with DuckDB's error if DuckDB refuses the query.
-    pub(super) async fn known_columns(&self) -> Result<Vec<(String, String)>, StatementError> {
+    pub(in crate::statement) async fn known_columns(&self) -> Result<Vec<(String, String)>, StatementError> {
         if let Some(columns) = self.columns().await? {
             return Ok(columns);
         }
@@ -322,7 +322,7 @@ impl InsertSelect<'_> {
     }
 
     /// The names and types of the query's columns; none if DuckDB refuses the query.
-    async fn columns(&self) -> Result<Option<Vec<(String, String)>>, StatementError> {
+    pub(in crate::statement) async fn columns(&self) -> Result<Option<Vec<(String, String)>>, StatementError> {
         let view = self.work.view_for(self.query);
         let query = self.work.prepare(self.query, &view.meta).await;
         let query = query.map_err(|error| error.shifted(self.offset()))?;
@@ -402,7 +402,10 @@ fn creation_error(error: StatementError) -> StatementError {
 }
 
 /// Table columns for the query's names and types. The names are made distinct, as a join may have equal ones.
-fn table_columns(found: Vec<(String, String)>, keeps_zones: bool) -> Result<Vec<Column>, StatementError> {
+pub(in crate::statement) fn table_columns(
+    found: Vec<(String, String)>,
+    keeps_zones: bool,
+) -> Result<Vec<Column>, StatementError> {
     let names = distinct(found.iter().map(|(name, _)| name.as_str()));
     names.into_iter().zip(found).map(|(name, (_, kind))| column(name, &kind, keeps_zones)).collect()
 }

@@ -17,6 +17,7 @@ pub(super) enum Source {
     Partitions,
     Queries,
     QueryLog,
+    MaterializedViews,
     Catalog(Listing),
 }
 
@@ -90,6 +91,11 @@ const TABLES: &[SystemTable] = &[
         "database_name, schema_name, function_name, function_type, parameters VARCHAR[], macro_definition, comment",
     ),
     own("types", Source::Catalog(Listing::Types), "database_name, schema_name, type_name, data_type, comment"),
+    own(
+        "materialized_views",
+        Source::MaterializedViews,
+        "schema_name, view_name, refresh, keep_history BOOLEAN, refreshed_at TIMESTAMP, covered_rows BIGINT, error",
+    ),
     standard("schemata", Listing::Schemas, "catalog_name, schema_name, schema_owner"),
     standard(
         "tables",

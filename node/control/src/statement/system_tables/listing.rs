@@ -100,8 +100,7 @@ impl<'a> Lister<'a> {
         let written =
             if schema.is_main() || schema.is_temporary() { quote(name).into_owned() } else { object.name.sql() };
         let temporary = if schema.is_temporary() { "TEMP " } else { "" };
-        let aliases = if view.aliases.is_empty() { String::new() } else { format!(" ({})", quoted(&view.aliases)) };
-        let sql = format!("CREATE {temporary}VIEW {written}{aliases} AS {};", view.sql);
+        let sql = format!("CREATE {temporary}{};", raftduck_sql::dump::view_definition(&written, view));
         let fields = json!({
             "view_name": name, "view_oid": oid(object), "table_type": "VIEW", "column_count": view.columns.len(),
             "is_insertable_into": "NO", "is_updatable": "NO", "check_option": "NONE",

@@ -175,9 +175,9 @@ CREATE VIEW pg_foreign_table OID 3118 (ftrelid oid, ftserver oid, ftoptions _tex
 CREATE VIEW pg_inherits OID 2611 (inhrelid oid, inhparent oid, inhseqno int4, inhdetachpending bool) WHERE false;
 
 CREATE VIEW pg_matviews (
-    schemaname name, matviewname name, matviewowner name, tablespace name, hasindexes bool, ispopulated bool,
-    definition text
-) WHERE false;
+    schemaname name = schema_name, matviewname name = name, matviewowner name = $user, tablespace name,
+    hasindexes bool, ispopulated bool = true, definition text = definition
+) FROM _pg_relations WHERE kind = 'm';
 
 CREATE VIEW pg_opclass OID 2616 (
     oid oid, opcmethod oid, opcname name, opcnamespace oid, opcowner oid, opcfamily oid, opcintype oid, opcdefault bool,

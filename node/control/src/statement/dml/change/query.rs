@@ -17,7 +17,7 @@ impl RowChange<'_> {
         let asked = self.request_for(&sql);
         let query = Execution { asked: &asked, ..self.work }.prepare(&sql.text, &self.view.meta).await;
         let query = query.map_err(|error| error.map_offset(|offset| sql.user_offset(offset)))?;
-        let reads_itself = query.facts.tables.contains_key(&self.table.id);
+        let reads_itself = query.reads(self.table.id);
         if let Some(merge) = &self.head.merge {
             self.by_partition = !reads_itself && self.merges_by_partition(merge).await?;
             return Ok(());

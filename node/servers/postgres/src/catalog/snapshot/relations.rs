@@ -111,7 +111,7 @@ impl Snapshot<'_> {
 
     fn view_or_sequence<'o>(&self, oid: u32, object: &'o Object) -> Option<Relation<'o>> {
         let (kind, view) = match &object.definition {
-            Definition::View(view) => ('v', Some(view)),
+            Definition::View(view) => (if view.materialization.is_some() { 'm' } else { 'v' }, Some(view)),
             Definition::Sequence(_) => ('S', None),
             Definition::Macro(_) | Definition::Type { .. } => return None,
         };

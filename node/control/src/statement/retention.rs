@@ -7,20 +7,19 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use jiff::Timestamp;
-use raftduck_model::ident::quote;
+use raftduck_model::TableId;
+use raftduck_model::catalog::Expired;
 use raftduck_model::table_options::Retention;
-use raftduck_model::{TableId, limits};
-use raftduck_sql::head::ParsedStatement;
+use raftduck_sql::materialized::expired;
 use tokio::time::{Instant, sleep};
 
-use super::RowChange;
-use crate::caller::{Bearer, Bodies, Caller, Role};
+use super::dml::change::delete_where;
+use super::materialized::expire_with_history;
+use super::{Execution, StatementRequest, Statements};
+use crate::caller::Bodies;
 use crate::catalog;
 use crate::control::Control;
-use crate::meter::Meter;
 use crate::problem::Problem;
-use crate::statement::names::with_named_tables;
-use crate::statement::{Execution, Options, Params, RequestContext, Statement, StatementRequest, Statements};
 
 /// A table is searched this often within its retention, but within the following intervals.
 const SEARCHES: u32 = 16;
@@ -56,16 +55,22 @@ pub(crate) async fn enforce_retention(control: &Control, statements: &Statements
 async fn expire(control: &Control, statements: &Statements, bodies: &Bodies, id: TableId) -> Result<u64, Problem> {
     let now = Timestamp::now();
     let view = catalog::newest_view(control, control.deadline()).await?;
-    let Some((table, partitions)) = view.meta.tables.get(&id).zip(view.meta.partition_count()) else { return Ok(0) };
+    let Some(table) = view.meta.tables.get(&id) else { return Ok(0) };
     let Some(Retention { column, age }) = table.retention() else { return Ok(0) };
-    let cutoff = now.checked_sub(age).map_err(|error| Problem::internal(&error))?;
-    let sql = format!("DELETE FROM expiring WHERE {} < CAST('{cutoff:.3}' AS {})", quote(&column.name), column.kind);
+    let has_history = view.meta.materialized_views().any(|view| view.keeps_history_of(table));
+    // Each batch of a history has rows of its own for the groups that it touches, so fewer batches make it smaller.
+    let step = if has_history { (age / SEARCHES).as_millis() as i64 } else { 1 };
+    let millis = now.as_millisecond() - age.as_millis() as i64;
+    let cutoff =
+        Timestamp::from_millisecond(millis - millis.rem_euclid(step)).map_err(|error| Problem::internal(&error))?;
+    let cutoff = format!("CAST('{cutoff:.3}' AS {})", column.kind);
+    let rows = Expired { column: column.name.clone(), cutoff, until: None };
 
-    let options = Options { timeout: Some(limits::STATEMENT_TIME), ..Options::default() };
-    let call = RequestContext::of(Bearer::new(Caller::Jobs, Role::Write), Meter::default());
-    let call = RequestContext { room: bodies.growing(Caller::Jobs, 0)?, ..call };
-    let asked = StatementRequest::new(&Statement::parse(&sql)?, Params::default(), &options, call)?;
-    let ParsedStatement::Change(head) = &*asked.head else { return Ok(0) };
+    let asked = StatementRequest::background(bodies)?;
     let work = Execution { control, statements, asked: &asked };
-    Ok(RowChange::new(work, head, &with_named_tables(&view, &sql), table, partitions).run_once().await?.0)
+    Ok(if has_history {
+        expire_with_history(work, &view.meta, table, rows).await?
+    } else {
+        delete_where(work, &view, table, &expired(&rows)).await?
+    })
 }

@@ -1,0 +1,88 @@
+//! A lock that gateways share: a key that expires unless its holder renews it.
+
+use std::future::pending;
+use std::time::Duration;
+
+use bytes::Bytes;
+use raftduck_model::kv::{Change, Compare, Expected, Expiry, Transaction};
+use raftduck_model::{KeyDigest, PartitionId};
+use tokio::time::{Instant, sleep};
+use uuid::Uuid;
+
+use crate::control::Control;
+use crate::route::{AppendError, Part};
+
+const LEASE_TIME: Duration = Duration::from_secs(10);
+const RENEWAL_INTERVAL: Duration = Duration::from_secs(4);
+const CALL_TIME: Duration = Duration::from_secs(5);
+
+pub(crate) struct Lease<'a> {
+    control: &'a Control,
+    partition: PartitionId,
+    key: Bytes,
+    owner: Bytes,
+}
+
+impl<'a> Lease<'a> {
+    pub(crate) fn new(control: &'a Control, partition: PartitionId, key: Bytes) -> Self {
+        Self { control, partition, key, owner: Uuid::new_v4().to_string().into() }
+    }
+
+    /// Returns false if it has a holder.
+    pub(crate) async fn acquire(&self) -> Result<bool, AppendError> {
+        self.transact(Expected::Absent, self.renewal()).await
+    }
+
+    /// Returns false if it was lost.
+    pub(crate) async fn renew(&self) -> Result<bool, AppendError> {
+        self.change(self.renewal()).await
+    }
+
+    /// Renews it until it is lost.
+    pub(crate) async fn keep(&self) {
+        loop {
+            sleep(RENEWAL_INTERVAL).await;
+            if let Ok(false) = self.renew().await {
+                return;
+            }
+        }
+    }
+
+    /// Keeps it until `work` has ended, and then releases it. The work goes on if the lease is lost.
+    pub(crate) async fn during<T>(&self, work: impl Future<Output = T>) -> T {
+        let keep = async {
+            self.keep().await;
+            pending().await
+        };
+        let done = tokio::select! {
+            done = work => done,
+            never = keep => never,
+        };
+        self.release().await;
+        done
+    }
+
+    /// If this fails, the lease expires.
+    pub(crate) async fn release(&self) {
+        let deletions = [Expiry::mark(&self.key), self.key.clone()].map(|key| Change { key, value: None });
+        let _ = self.change(deletions.into()).await;
+    }
+
+    /// Changes keys of the lease's partition. Returns false, and changes nothing, if the lease was lost.
+    pub(crate) async fn change(&self, changes: Vec<Change>) -> Result<bool, AppendError> {
+        self.transact(Expected::Value(self.owner.clone()), changes).await
+    }
+
+    fn renewal(&self) -> Vec<Change> {
+        let expiry = Expiry { key: self.key.clone(), after: LEASE_TIME };
+        vec![Change { key: self.key.clone(), value: Some(self.owner.clone()) }, expiry.change()]
+    }
+
+    async fn transact(&self, expected: Expected, then: Vec<Change>) -> Result<bool, AppendError> {
+        let (key, compare) = (KeyDigest(rand::random()), vec![Compare { key: self.key.clone(), expected }]);
+        let transaction = Transaction { request: key, compare, then, ..Transaction::default() };
+        let (digest, data) = (transaction.body, transaction.to_bytes());
+        let part = Part { partition: self.partition, key, digest, rows: 0, data, gone: Bytes::new() };
+        Ok(Box::pin(self.control.router.transact(part, Instant::now() + CALL_TIME)).await?.held)
+    }
+}

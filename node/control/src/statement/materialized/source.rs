@@ -1,0 +1,109 @@
+//! Counts the rows of a table by where they lie in the partitions' logs.
+
+use arrow::array::AsArray;
+use arrow::compute::cast;
+use arrow::datatypes::{DataType, UInt64Type};
+use raftduck_model::Table;
+use raftduck_model::catalog::Incremental;
+use raftduck_model::meta::Meta;
+use raftduck_sql::materialized::{Span, in_spans, with_row_ids};
+
+use super::segments::{Extent, Segments};
+use crate::caller::Caller;
+use crate::statement::error::internal;
+use crate::statement::gather::for_each_batch;
+use crate::statement::prepare::Names;
+use crate::statement::{Execution, StatementError, StatementRequest};
+
+#[derive(Clone, Copy)]
+pub(super) struct Source<'a> {
+    work: Execution<'a>,
+    pub table: &'a Table,
+    /// The number of positions that divide its rows.
+    pub partitions: usize,
+}
+
+/// The rows of a table, compared with its stored segments.
+pub(super) struct Census {
+    /// Those that were deleted from the segments.
+    pub lost: u64,
+    /// Those that are in none of them.
+    pub uncovered: u64,
+}
+
+impl<'a> Source<'a> {
+    pub(super) fn new(work: Execution<'a>, meta: &Meta, table: &'a Table) -> Self {
+        Self { work, table, partitions: meta.partitions.len() + usize::from(table.is_replicated()) }
+    }
+
+    pub(super) fn of(work: Execution<'a>, meta: &'a Meta, view: &Incremental) -> Result<Self, StatementError> {
+        let missing = || StatementError::NoSuchTable { name: view.source.to_string(), offset: None };
+        Ok(Self::new(work, meta, meta.table_named(&view.source).ok_or_else(missing)?))
+    }
+
+    /// Both counts come from one transaction of each store. DuckDB takes the first from its row groups' sizes, which is
+    /// several times as fast as counting the covered rows.
+    pub(super) async fn census(self, segments: &Segments) -> Result<Census, StatementError> {
+        let (rows, gaps) = (with_row_ids(self.table), in_spans(&segments.coverage().gaps));
+        let sql = format!("SELECT count(*), 0 FROM {rows} UNION ALL SELECT 0, count(*) FROM {rows} WHERE {gaps}");
+        let counts = self.numbers::<2>(&sql).await?;
+        let [all, uncovered] = [0, 1].map(|column| counts.iter().map(|row| row[column]).sum::<u64>());
+        Ok(Census { lost: all.abs_diff(uncovered + segments.stored_rows()), uncovered })
+    }
+
+    pub(super) async fn count(self, span: Span) -> Result<u64, StatementError> {
+        let sql = format!("SELECT count(*) FROM {} WHERE {}", with_row_ids(self.table), in_spans(&[span]));
+        Ok(self.numbers(&sql).await?.into_iter().map(|[rows]| rows).sum())
+    }
+
+    /// Where the rows that meet a condition lie in each partition.
+    pub(super) async fn extents(self, condition: &str) -> Result<Vec<Option<Extent>>, StatementError> {
+        let rows = with_row_ids(self.table);
+        let sql = format!("SELECT _part, min(_idx), max(_idx), count(*) FROM {rows} WHERE {condition} GROUP BY _part");
+        let found = self.numbers(&sql).await?;
+        let mut extents = vec![None; self.partitions];
+        for [partition, first, last, rows] in found {
+            if let Some(extent) = (partition as usize).checked_sub(1).and_then(|index| extents.get_mut(index)) {
+                *extent = Some(Extent { first, last, rows });
+            }
+        }
+        Ok(extents)
+    }
+
+    /// Counts segments until it has found `lost` deleted rows. Those that had some are no longer stored.
+    pub(super) async fn invalidate(self, segments: &mut Segments, mut lost: u64) -> Result<(), StatementError> {
+        for index in segments.suspects() {
+            if lost == 0 {
+                break;
+            }
+            let rows = self.count(segments.span(index..index + 1)).await?;
+            let missing = segments.list[index].rows.abs_diff(rows);
+            if missing > 0 {
+                segments.replace(index..index + 1, None, rows);
+                lost = lost.saturating_sub(missing);
+            }
+        }
+        Ok(())
+    }
+
+    /// Runs a query on each store that is asked, and returns the rows of all.
+    async fn numbers<const N: usize>(self, sql: &str) -> Result<Vec<[u64; N]>, StatementError> {
+        let mut asked = StatementRequest { is_per_store: true, ..self.work.asked.derived() };
+        // A store keeps a slot for other callers. The caller's own slots may all hold results that wait for this count.
+        asked.call.caller = Caller::Views;
+        let work = Execution { asked: &asked, ..self.work };
+        let query = Box::pin(work.select_as(work.control.view(), sql, None, Names::Generated, false));
+        let answer = tokio::time::timeout_at(asked.deadline, query).await.map_err(|_| asked.timeout_error())??;
+        let mut rows = Vec::new();
+        for_each_batch(&asked, answer.pieces, |batch| {
+            let columns = batch.columns().iter().map(|column| cast(column, &DataType::UInt64));
+            let columns = columns.collect::<Result<Vec<_>, _>>().map_err(internal)?;
+            let columns = columns.first_chunk::<N>().ok_or(StatementError::Internal("a count is missing".into()))?;
+            let row = |row| columns.each_ref().map(|column| column.as_primitive::<UInt64Type>().value(row));
+            rows.extend((0..batch.num_rows()).map(row));
+            Ok(())
+        })
+        .await?;
+        Ok(rows)
+    }
+}

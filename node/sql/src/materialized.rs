@@ -1,0 +1,121 @@
+//! Writes the queries by which materialized views are read and filled.
+
+use raftduck_model::catalog::{
+    Catalog, Expired, History, Incremental, MaterializedView, Positions, QualifiedName, SchemaName, Storage,
+};
+use raftduck_model::ident::quote;
+use raftduck_model::{Table, TableId};
+
+use crate::check::CheckError;
+
+/// The first column of the tables with partial results: the number of the segment or batch that a row belongs to.
+pub const BATCH: &str = "batch";
+const SOURCE_PREFIX: &str = "rows of ";
+/// The most terms in the condition for a span. Beyond that, neighbouring partitions share one.
+const SPAN_TERMS: usize = 32;
+
+/// The rows of a table that arrived between two positions.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Span {
+    pub after: Positions,
+    /// None for all later rows.
+    pub until: Option<Positions>,
+}
+
+/// The stored segments that a query reads, and the rows of the source that are in none of them.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Coverage {
+    pub segments: Vec<u64>,
+    pub gaps: Vec<Span>,
+}
+
+/// The name under which queries find a table with its hidden columns.
+pub fn with_row_ids(table: &Table) -> String {
+    QualifiedName::new(SchemaName::STORAGE, format!("{SOURCE_PREFIX}{}", table.id)).sql()
+}
+
+/// The table that a name from [`with_row_ids`] means.
+pub fn table_with_row_ids(name: &QualifiedName) -> Option<TableId> {
+    name.name.strip_prefix(SOURCE_PREFIX).filter(|_| name.schema.is_storage())?.parse().ok().map(TableId)
+}
+
+/// The query for a view's rows. Without a `coverage`, an incremental view reads all rows of its source.
+pub fn query(view: MaterializedView<'_>, catalog: &Catalog, coverage: Option<&Coverage>) -> Result<String, CheckError> {
+    let Some(incremental) = view.incremental() else {
+        let stored = catalog.storage(view, Storage::Rows);
+        return Ok(stored.map_or_else(|| view.view.sql.clone(), |rows| format!("FROM {}", rows.qualified_name().sql())));
+    };
+    let missing = |name: &QualifiedName| CheckError::NoSuchTable(name.to_string(), None);
+    let source = catalog.table_named(&incremental.source).ok_or_else(|| missing(&incremental.source))?;
+    let stored = |storage, condition: String| {
+        let table = catalog.storage(view, storage).ok_or_else(|| missing(&view.materialization.table(storage)))?;
+        let columns: Vec<_> = table.columns.iter().skip(1).map(|column| quote(&column.name)).collect();
+        Ok(format!("SELECT {} FROM {} WHERE {condition}", columns.join(", "), table.qualified_name().sql()))
+    };
+    let (mut parts, mut conditions) = (Vec::new(), Vec::new());
+    if let Some(history) = view.history().filter(|history| !history.committed.is_empty()) {
+        parts.push(stored(Storage::History, committed(history))?);
+        conditions.extend(history.deleting.iter().map(|rows| format!("NOT coalesce({}, false)", expired(rows))));
+    }
+    if let Some(Coverage { segments, gaps }) = coverage {
+        parts.push(stored(Storage::Segments, format!("{BATCH} IN ({})", listed(segments)))?);
+        conditions.push(in_spans(gaps));
+    }
+    let condition = if conditions.is_empty() { "true".to_owned() } else { conditions.join(" AND ") };
+    parts.insert(0, partial(view.key(), incremental, source, &condition));
+    Ok(incremental.merge.replace(view.key(), &format!("({})", parts.join(" UNION ALL "))))
+}
+
+/// The query for the partial result of the source's rows that meet a condition. `key` is the view's.
+pub fn partial(key: &str, incremental: &Incremental, source: &Table, condition: &str) -> String {
+    let columns: Vec<_> = incremental.columns.iter().map(|(name, _)| quote(name)).collect();
+    let columns = if columns.is_empty() { "_part".to_owned() } else { columns.join(", ") };
+    incremental.partial.replace(key, &format!("(SELECT {columns} FROM {} WHERE {condition})", with_row_ids(source)))
+}
+
+/// The condition for the rows of a history's table that count.
+pub fn committed(history: &History) -> String {
+    any(history.committed.iter().map(|(first, last)| format!("{BATCH} BETWEEN {first} AND {last}")))
+}
+
+/// The condition for these rows of the source.
+pub fn expired(Expired { column, cutoff, until }: &Expired) -> String {
+    let arrived =
+        until.iter().map(|until| in_spans(&[Span { after: vec![0; until.len()], until: Some(until.clone()) }]));
+    arrived.fold(format!("{} < {cutoff}", quote(column)), |is_old, arrived| format!("{is_old} AND {arrived}"))
+}
+
+/// The condition for the source's rows in any of the spans.
+pub fn in_spans(spans: &[Span]) -> String {
+    any(spans.iter().map(Span::condition))
+}
+
+impl Span {
+    /// DuckDB skips row groups by the comparisons with constants, and not by a look-up in a list.
+    fn condition(&self) -> String {
+        let width = self.after.len().div_ceil(SPAN_TERMS).max(1);
+        let terms = self.after.chunks(width).enumerate().map(|(number, after)| {
+            let (first, least) = (number * width, after.iter().min().unwrap_or(&0));
+            let most = self.until.iter().flat_map(|until| until.iter().skip(first).take(width)).max();
+            let upper = most.map(|most| format!(" AND _idx <= {most}")).unwrap_or_default();
+            format!("_part BETWEEN {} AND {} AND _idx > {least}{upper}", first + 1, first + after.len())
+        });
+        let mut condition = any(terms);
+        if width > 1 {
+            let bounds = [(">", Some(&self.after)), ("<=", self.until.as_ref())];
+            for (operator, bounds) in bounds.into_iter().filter_map(|(operator, bounds)| Some((operator, bounds?))) {
+                condition += &format!(" AND _idx {operator} ([{}]::UBIGINT[])[_part]", listed(bounds));
+            }
+        }
+        condition
+    }
+}
+
+pub fn listed(numbers: &[u64]) -> String {
+    numbers.iter().map(u64::to_string).collect::<Vec<_>>().join(", ")
+}
+
+fn any(conditions: impl Iterator<Item = String>) -> String {
+    let conditions: Vec<String> = conditions.collect();
+    if conditions.is_empty() { "false".to_owned() } else { format!("({})", conditions.join(" OR ")) }
+}
