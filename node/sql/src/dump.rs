@@ -12,6 +12,8 @@ use raftduck_model::{Column, Table};
 use crate::expression::{lacks_sequence, with_current_names};
 use crate::token::{Token, tokens};
 
+const NO_HISTORY: &str = "-- Without the history of expired rows, which only a backup has.";
+
 /// A script for the schemas, types, sequences and tables, except temporary ones. Sequences go on where they are now.
 pub fn tables(catalog: &Catalog) -> String {
     let mut script = String::new();
@@ -139,6 +141,7 @@ fn view_or_macro(object: &Object) -> Option<String> {
                     create(&object.name.sql())
                 )
             };
+            let create = if keeps_history(view) { format!("{NO_HISTORY}\n{create}") } else { create };
             let zone = view.materialization.as_ref().map(|stored| &stored.time_zone).filter(|zone| *zone != "UTC");
             let create = match zone {
                 Some(zone) => format!("SET TimeZone = {};\n{create}RESET TimeZone;\n", literal(zone)),
@@ -166,12 +169,14 @@ fn view_or_macro(object: &Object) -> Option<String> {
 pub fn view_definition(name: &str, view: &View) -> String {
     let aliases = if view.aliases.is_empty() { String::new() } else { format!(" ({})", listed(&view.aliases)) };
     let Some(materialization) = &view.materialization else { return format!("VIEW {name}{aliases} AS {}", view.sql) };
-    let history = match materialization.refresh {
-        Refresh::Incremental(Incremental { history: Some(_), .. }) => ", keep_history",
-        _ => "",
-    };
+    let history = if keeps_history(view) { ", keep_history" } else { "" };
     let refresh = literal(materialization.refresh.option());
     format!("MATERIALIZED VIEW {name}{aliases} WITH (refresh = {refresh}{history}) AS {}", view.sql)
+}
+
+fn keeps_history(view: &View) -> bool {
+    let refresh = view.materialization.as_ref().map(|materialization| &materialization.refresh);
+    matches!(refresh, Some(Refresh::Incremental(Incremental { history: Some(_), .. })))
 }
 
 fn parameter(MacroParameter { name, kind, default }: &MacroParameter) -> String {
