@@ -131,7 +131,7 @@ export async function startFakeGateway({ port = 0, prefix = "", empty = false } 
   function statement({ sql, max_rows = 1e9 }: { sql: string; max_rows?: number }, response: ServerResponse) {
     gateway.statements.push(sql);
     const elapsed_ms = 12.4;
-    const bare = sql.replace(/^SET .*;|--[^\n]*/g, "").trim();
+    const bare = sql.replace(/--[^\n]*/g, "").trim();
     const unknown = /\b(nobody|selec)\b/i.exec(sql);
     if (unknown) {
       const offset = Buffer.byteLength(sql.slice(0, unknown.index));

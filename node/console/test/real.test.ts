@@ -271,7 +271,7 @@ test("no panel writes, even with the token of an admin", { skip }, async () => {
     "CREATE TABLE made AS SELECT ';x' AS text": "nothing that writes",
     "SELECT nextval('tickets')": "nothing that writes",
     [off]: "nothing that writes",
-    "-- only a comment": "one query",
+    "-- only a comment": "is empty",
     [`${off}; DELETE FROM kept`]: "the end of the statement",
     "SELECT $from; RESET ALL; DELETE FROM kept": "one statement",
     // The console's own splitter does not know backticks, and takes this for one statement.

@@ -175,7 +175,7 @@ impl Session {
 
     /// Every statement for the database passes here.
     fn request(&self, statement: &Statement, params: Params, options: &Options) -> Result<StatementRequest, Problem> {
-        self.require(statement.required_role())?;
+        self.require(if statement.advances_sequences() { Role::Write } else { statement.required_role() })?;
         if let Some(ParsedStatement::Select { explain: Some(_), .. }) = statement.head().map(Arc::as_ref) {
             // A plan names and counts the rows behind a view.
             self.bearer().check_unlimited("use EXPLAIN")?;

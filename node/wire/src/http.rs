@@ -226,6 +226,9 @@ pub struct SqlRequest {
     /// Writes CSV for a spreadsheet: with a byte order mark, and an apostrophe before text that looks like a formula.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub spreadsheet: bool,
+    /// Refuses everything but a single query, whatever the token may do.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub read_only: bool,
 }
 
 /// The parameters of a statement, as the gateway accepts them.

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use raftduck_sql::expression::select_of_sequences;
 use raftduck_sql::session::SessionStatement;
 use raftduck_sql::token::{self, scan};
 use raftduck_sql::{ParsedStatement, classify};
@@ -60,6 +61,17 @@ impl Statement {
 
     pub fn is_read_only(&self) -> bool {
         self.required_role() == Role::Read
+    }
+
+    /// Whether it returns rows and changes nothing.
+    pub fn is_query(&self) -> bool {
+        self.is_read_only() && self.returns_rows() && !self.advances_sequences()
+    }
+
+    /// Such a SELECT needs the rights of a write. Otherwise it runs as a query, since no ROLLBACK has to undo it.
+    pub(crate) fn advances_sequences(&self) -> bool {
+        let head = self.head().map(Arc::as_ref);
+        matches!(head, Some(ParsedStatement::Select { text, explain: None }) if select_of_sequences(text).is_some())
     }
 
     pub fn returns_rows(&self) -> bool {

@@ -37,7 +37,11 @@ pub(super) async fn run(State(app): State<App>, request: Request) -> Answered {
     let response = response.for_spreadsheet(body.spreadsheet)?;
     let session = &response.origin.session;
     let options = Options { key, reservation: Some(reservation.into()), ..response.options(&body) };
-    let outcome = session.run_script(&body.text(session).await?, body.params()?, options).await?;
+    let sql = body.text(session).await?;
+    if body.read_only && !Statement::parse(&sql)?.is_query() {
+        return Err(Problem::new(Code::NotSupported, "a request with read_only runs only queries").into());
+    }
+    let outcome = session.run_script(&sql, body.params()?, options).await?;
     response.respond(&app, outcome, body.numbers).await
 }
 
@@ -63,7 +67,7 @@ pub(super) async fn open(State(app): State<App>, request: Request) -> Answered {
     let format = format.map(|name| ResultFormat::of_extension(&name).ok_or_else(|| unknown(&name))).transpose()?;
     let response = ResponseOptions::of(&request, format)?.for_spreadsheet(spreadsheet)?;
     let statement = Statement::parse(&sql)?;
-    if !(statement.is_read_only() && statement.returns_rows()) {
+    if !statement.is_query() {
         return Err(Problem::new(Code::NotSupported, "a GET runs only queries")
             .hint("send the statement by POST")
             .into());

@@ -11,14 +11,12 @@ use raftduck_sql::expression::{Volatile, replace, select_of_sequences, sequence_
 use raftduck_sql::token::tokens;
 
 use super::Evaluator;
-use crate::caller::Role;
 use crate::statement::{Execution, StatementError, sequences};
 
 impl Execution<'_> {
     /// Evaluates the calls of a SELECT that has only those of `nextval`. Other queries stay as they are.
     pub(in crate::statement) async fn select_next_values(self, sql: String) -> Result<String, StatementError> {
         let Some(sql) = select_of_sequences(&sql) else { return Ok(sql) };
-        self.asked.call.bearer.role.require(Role::Write).map_err(StatementError::Forbidden)?;
         Box::pin(async { self.with_next_values(&sql, sequence_calls(&sql), self.evaluator(&Table::default())).await })
             .await
     }

@@ -24,6 +24,7 @@ pub(super) struct StatementBody {
     pub timeout_ms: Option<u64>,
     pub numbers: Numbers,
     pub spreadsheet: bool,
+    pub read_only: bool,
 }
 
 impl StatementBody {
@@ -72,6 +73,7 @@ impl StatementBody {
             || self.max_rows.is_some()
             || self.timeout_ms.is_some_and(|millis| Duration::from_millis(millis) != Options::USUAL_TIMEOUT)
             || self.numbers != Numbers::default()
+            || self.read_only
     }
 }
 
@@ -92,6 +94,7 @@ mod tests {
             r#""max_rows": 10"#,
             r#""timeout_ms": 1000"#,
             r#""numbers": "string""#,
+            r#""read_only": true"#,
         ] {
             assert!(has(format!(r#"{{"sql": "SELECT 1", {option}}}"#).as_bytes()), "{option}");
         }
