@@ -33,6 +33,11 @@ impl<'a> Lease<'a> {
         self.transact(Expected::Absent, self.renewal()).await
     }
 
+    /// Whether the key has this value while this is its holder.
+    pub(crate) fn is_own(&self, holder: &[u8]) -> bool {
+        self.owner == holder
+    }
+
     /// Returns false if it was lost.
     pub(crate) async fn renew(&self) -> Result<bool, AppendError> {
         self.change(self.renewal()).await

@@ -16,11 +16,12 @@ use tracing::{info, warn};
 use uuid::Uuid;
 
 use super::connection::Failures;
-use super::shared_state::{self, Lease};
+use super::shared_state;
 use super::{RETRY_PAUSE, catch_up, cluster};
 use crate::archive_status::ArchiveRecord;
 use crate::config::ArchiveConfig;
 use crate::control::Control;
+use crate::lease::Lease;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How often an idle cluster gets a point, which shows that the archive is alive and can be written.
@@ -39,7 +40,7 @@ pub fn run(control: Arc<Control>, stop: CancellationToken) -> BoxFuture<'static,
 
 async fn run_until(control: Arc<Control>, stop: CancellationToken) {
     let Some(config) = &control.archive.config else { return };
-    let (lease, progress) = (Lease::new(&control), Arc::new(Progress::default()));
+    let (lease, progress) = (shared_state::lease(&control), Arc::new(Progress::default()));
     let take_turns = async {
         let mut view = control.watch();
         if stop.run_until_cancelled(view.wait_for(|view| view.reaches_all_leaders())).await.is_none() {
@@ -85,7 +86,7 @@ async fn take_turn(
 ) -> Result<(), Error> {
     cluster(control)?;
     let location = control.locations.resolve(&config.target, Purpose::Backup)?;
-    let has_lease = lease.acquire().await?;
+    let has_lease = shared_state::acquire(control, lease).await?;
     let record = shared_state::record(control, &location.to_string()).await?;
     *control.archive.record.lock() = record.clone();
     if has_lease {
@@ -143,7 +144,7 @@ impl Archiver<'_> {
             self.record.error = error;
             *self.control.archive.record.lock() = self.record.clone();
             // If this fails, other gateways show an older state.
-            let _ = self.lease.save(&self.record).await;
+            let _ = shared_state::save(self.lease, &self.record).await;
             if is_last {
                 return;
             }
@@ -187,7 +188,7 @@ impl Archiver<'_> {
         self.record = ArchiveRecord { location: name, gateway, error, ..ArchiveRecord::default() };
         self.expiry = JoinSet::new();
         let backup = self.backup(location)?;
-        self.lease.save(&self.record).await?;
+        shared_state::save(self.lease, &self.record).await?;
         Ok(Writer::continuous(backup, cluster, None, progress))
     }
 
@@ -209,7 +210,7 @@ impl Archiver<'_> {
         if !(writer.is_unchanged() && writer.last().is_some_and(is_recent)) {
             self.record.attempted.insert(0, point.id);
             self.record.attempted.truncate(REMEMBERED_ATTEMPTS);
-            self.lease.save(&self.record).await?;
+            shared_state::save(self.lease, &self.record).await?;
             writer.commit(point).await?;
             self.record.attempted.clear();
         }

@@ -4,16 +4,16 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use raftduck_backup::Error;
-use raftduck_model::kv::{Change, Compare, Expected, Expiry, Transaction};
-use raftduck_model::{KeyDigest, PartitionId};
+use raftduck_model::PartitionId;
+use raftduck_model::kv::Change;
 use raftduck_wire::http::Consistency;
-use tokio::time::{Instant, sleep};
-use uuid::Uuid;
+use tokio::time::Instant;
 
 use crate::archive_status::ArchiveRecord;
 use crate::control::Control;
 use crate::keys::KeyReader;
-use crate::route::Part;
+use crate::lease::Lease;
+use crate::route::AppendError;
 
 const PARTITION: PartitionId = PartitionId(1);
 /// While this key exists, the cluster is incomplete, and no restore point is made of it.
@@ -21,8 +21,6 @@ pub const RESTORING: &[u8] = b"\xffbr";
 const RECORD: &[u8] = b"\xffba";
 const LEASE: &[u8] = b"\xffbl";
 
-const LEASE_TIME: Duration = Duration::from_secs(10);
-const RENEWAL_INTERVAL: Duration = Duration::from_secs(4);
 const CALL_TIME: Duration = Duration::from_secs(5);
 /// The record is padded to this size, since a full volume takes only values that do not grow.
 const RECORD_BYTES: usize = 1 << 10;
@@ -49,69 +47,30 @@ async fn get(control: &Control, key: &'static [u8]) -> Result<Option<Bytes>, Err
 }
 
 /// The right to write the archive.
-pub(super) struct Lease<'a> {
-    control: &'a Control,
-    owner: Bytes,
+pub(super) fn lease(control: &Control) -> Lease<'_> {
+    Lease::new(control, PARTITION, LEASE.into())
 }
 
-impl<'a> Lease<'a> {
-    pub(super) fn new(control: &'a Control) -> Self {
-        Self { control, owner: Uuid::new_v4().to_string().into() }
+/// Returns false if another gateway has the lease. Finding that out writes nothing.
+pub(super) async fn acquire(control: &Control, lease: &Lease<'_>) -> Result<bool, Error> {
+    match get(control, LEASE).await? {
+        None => lease.acquire().await.map_err(unsaved),
+        Some(holder) if lease.is_own(&holder) => lease.renew().await.map_err(unsaved),
+        Some(_) => Ok(false),
     }
+}
 
-    /// Returns false if another gateway has it.
-    pub(super) async fn acquire(&self) -> Result<bool, Error> {
-        match get(self.control, LEASE).await? {
-            None => self.change(Expected::Absent, self.renewal()).await,
-            Some(owner) if owner == self.owner => self.change(self.owned(), self.renewal()).await,
-            Some(_) => Ok(false),
-        }
+/// Fails unless this gateway still has the lease.
+pub(super) async fn save(lease: &Lease<'_>, record: &ArchiveRecord) -> Result<(), Error> {
+    let mut json = serde_json::to_vec(record).map_err(|error| Error::Encode(error.to_string()))?;
+    json.resize(json.len().max(RECORD_BYTES), b' ');
+    if lease.change(vec![Change { key: RECORD.into(), value: Some(json.into()) }]).await.map_err(unsaved)? {
+        Ok(())
+    } else {
+        Err(Error::Cluster("this gateway's lease on the archive has expired".to_owned()))
     }
+}
 
-    /// Renews it until it is lost.
-    pub(super) async fn keep(&self) {
-        loop {
-            sleep(RENEWAL_INTERVAL).await;
-            if let Ok(false) = self.change(self.owned(), self.renewal()).await {
-                return;
-            }
-        }
-    }
-
-    /// If this fails, the lease expires.
-    pub(super) async fn release(&self) {
-        let deletions = [Expiry::mark(LEASE), LEASE.into()].map(|key| Change { key, value: None });
-        let _ = self.change(self.owned(), deletions.into()).await;
-    }
-
-    /// Fails unless this gateway still has the lease.
-    pub(super) async fn save(&self, record: &ArchiveRecord) -> Result<(), Error> {
-        let mut json = serde_json::to_vec(record).map_err(|error| Error::Encode(error.to_string()))?;
-        json.resize(json.len().max(RECORD_BYTES), b' ');
-        let is_saved = self.change(self.owned(), vec![Change { key: RECORD.into(), value: Some(json.into()) }]).await?;
-        if is_saved {
-            Ok(())
-        } else {
-            Err(Error::Cluster("this gateway's lease on the archive has expired".to_owned()))
-        }
-    }
-
-    fn owned(&self) -> Expected {
-        Expected::Value(self.owner.clone())
-    }
-
-    fn renewal(&self) -> Vec<Change> {
-        let expiry = Expiry { key: LEASE.into(), after: LEASE_TIME };
-        vec![Change { key: LEASE.into(), value: Some(self.owner.clone()) }, expiry.change()]
-    }
-
-    /// Returns whether the lease was as expected.
-    async fn change(&self, expected: Expected, then: Vec<Change>) -> Result<bool, Error> {
-        let (key, compare) = (KeyDigest(rand::random()), vec![Compare { key: LEASE.into(), expected }]);
-        let transaction = Transaction { request: key, compare, then, ..Transaction::default() };
-        let (digest, data) = (transaction.body, transaction.to_bytes());
-        let part = Part { partition: PARTITION, key, digest, rows: 0, data, gone: Bytes::new() };
-        let written = Box::pin(self.control.router.transact(part, Instant::now() + CALL_TIME)).await;
-        Ok(written.map_err(|error| Error::Cluster(format!("the archive's state cannot be saved: {error}")))?.held)
-    }
+fn unsaved(error: AppendError) -> Error {
+    Error::Cluster(format!("the archive's state cannot be saved: {error}"))
 }
