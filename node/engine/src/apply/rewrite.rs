@@ -10,10 +10,10 @@ use std::slice;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use arrow::array::{BooleanArray, RecordBatch};
+use arrow::array::{ArrayRef, BooleanArray, RecordBatch, UInt32Array, UInt64Array};
 use arrow::compute::{concat_batches, filter_record_batch};
-use duckdb::{Connection, params};
-use raftduck_model::{KeyDigest, LogIndex, OnConflict, PartitionId, RowIds, RowRange, TableId};
+use duckdb::Connection;
+use raftduck_model::{KeyDigest, LogIndex, OnConflict, PartitionId, RowIds, TableId};
 use raftduck_rows::batch;
 use raftduck_rows::primary_key::PrimaryKeys;
 
@@ -22,6 +22,7 @@ use crate::apply::catalog::PhysicalTable;
 use crate::apply::compaction::run::RUN_GROUPS;
 use crate::apply::conflicts::{KeyHolders, RowId, Verdict};
 use crate::apply::decode::{Action, EncodedRows};
+use crate::apply::insert::{FUNCTION, with_rows};
 use crate::apply::plan::{DecodedEntry, TransactionPlan};
 use crate::apply::reply::{ApplyOutcome, PartOutcome};
 use crate::apply::sweep::HAS_TOMBSTONE;
@@ -285,19 +286,11 @@ fn rows_of(connection: &Connection, table: TableId) -> Result<Option<u64>, Fault
     Ok(connection.query_row(SIZE, [table.physical_name()], |row| row.get(0))?)
 }
 
-/// The SQL that turns the texts of [`lists`] back into rows.
-const ROWS: &str = "
-    SELECT idx, unnest(range(first, last + 1)) AS ord FROM (
-        SELECT unnest(CAST(string_split(?, ',') AS UBIGINT[])) AS idx,
-               unnest(CAST(string_split(?, ',') AS BIGINT[])) AS first,
-               unnest(CAST(string_split(?, ',') AS BIGINT[])) AS last)";
-
-/// The entry, first row and last row of each run, as three texts. DuckDB parses one long text much faster than many
-/// constants.
-fn lists(gone: &RowIds) -> [String; 3] {
-    let list =
-        |of: fn(&RowRange) -> u64| gone.runs().iter().map(|run| of(run).to_string()).collect::<Vec<_>>().join(",");
-    [list(|run| run.index), list(|run| run.first.into()), list(|run| run.last.into())]
+/// Runs a statement for which [`FUNCTION`] returns the entry and the position of each listed row.
+fn execute_with_ids(connection: &Connection, sql: &str, gone: &RowIds) -> Result<usize, Fault> {
+    let (entries, places): (Vec<u64>, Vec<u32>) = gone.iter().unzip();
+    let ids: [ArrayRef; 2] = [Arc::new(UInt64Array::from(entries)), Arc::new(UInt32Array::from(places))];
+    Ok(with_rows(&RecordBatch::try_from_iter(["idx", "ord"].into_iter().zip(ids))?, || connection.execute(sql, []))??)
 }
 
 /// Writes a tombstone for each row, and returns how many of the rows exist. They are deleted later: see
@@ -307,8 +300,8 @@ fn write_tombstones(connection: &Connection, part: PartitionId, table: TableId, 
         let insert = format!("INSERT INTO store.main.gone SELECT _part, {}, _idx, _ord {rows}", table.0);
         return Ok(connection.execute(&insert, [])?);
     }
-    let insert = format!("INSERT INTO store.main.gone SELECT {}, {}, * FROM ({ROWS})", part.0, table.0);
-    connection.execute(&insert, lists(gone))?;
+    let insert = format!("INSERT INTO store.main.gone SELECT {}, {}, * FROM {FUNCTION}()", part.0, table.0);
+    execute_with_ids(connection, &insert, gone)?;
     let (table, part) = (table.physical_name(), part.0);
     let count = format!("SELECT count(*) FROM store.main.{table} WHERE _part = {part} AND {HAS_TOMBSTONE}");
     Ok(connection.query_row(&count, [], |row| row.get::<_, u64>(0))? as usize)
@@ -320,13 +313,12 @@ fn delete(connection: &Connection, part: PartitionId, table: TableId, gone: &Row
         return Ok(connection.execute(&format!("DELETE {rows}"), [])?);
     }
     let (Some(first), Some(last)) = (gone.runs().first(), gone.runs().last()) else { return Ok(0) };
+    let (name, first, last) = (table.physical_name(), first.index, last.index);
     let delete = format!(
-        "DELETE FROM store.main.{} USING ({ROWS}) AS gone
-         WHERE _part = ? AND _idx BETWEEN ? AND ? AND _idx = gone.idx AND _ord = gone.ord",
-        table.physical_name()
+        "DELETE FROM store.main.{name} USING {FUNCTION}() AS gone
+         WHERE _part = {part} AND _idx BETWEEN {first} AND {last} AND _idx = gone.c0 AND _ord = gone.c1"
     );
-    let [entries, firsts, lasts] = lists(gone);
-    Ok(connection.execute(&delete, params![entries, firsts, lasts, part.0, first.index, last.index])?)
+    execute_with_ids(connection, &delete, gone)
 }
 
 #[cfg(test)]
