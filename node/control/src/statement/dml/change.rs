@@ -44,6 +44,7 @@ mod condition;
 mod lease;
 mod merge;
 mod query;
+mod queue;
 mod spans;
 mod steps;
 

@@ -28,6 +28,7 @@ pub(super) struct Spool {
     in_file: u64,
 }
 
+#[derive(Clone)]
 pub(super) enum Spooled {
     Memory(Bytes),
     File { file: Arc<File>, offset: u64, length: usize },
@@ -61,6 +62,13 @@ impl Spool {
 }
 
 impl Spooled {
+    pub(super) fn len(&self) -> usize {
+        match self {
+            Self::Memory(bytes) => bytes.len(),
+            Self::File { length, .. } => *length,
+        }
+    }
+
     pub(super) async fn read(self) -> Result<Bytes, StatementError> {
         let (file, offset, mut bytes) = match self {
             Self::Memory(bytes) => return Ok(bytes),

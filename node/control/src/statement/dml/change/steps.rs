@@ -7,7 +7,7 @@
 //! If the lock expires before the retry, another statement may move a row behind the mark. To detect that, each step's
 //! key names the number of rows that are left after it. A retry that finds a number without such a key has lost rows.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 
 use arrow::array::RecordBatch;
 use bytes::Bytes;
@@ -19,10 +19,11 @@ use raftduck_rows::arrow_schema;
 
 use super::RowChange;
 use super::lease::Lease;
+use super::queue::Queue;
 use crate::route::{AppendError, Failure, Order, Part, PermanentFailure, WriteMode};
 use crate::statement::dml::idempotency::IdempotencyRecord;
 use crate::statement::dml::replace::{PlannedPart, replacement, update_key};
-use crate::statement::dml::spool::{PIECE_BYTES, Spool, Spooled};
+use crate::statement::dml::spool::{PIECE_BYTES, Spool};
 use crate::statement::gather::{next_rows, open};
 use crate::statement::{Execution, StatementError};
 use crate::write::{WriteError, nothing_written};
@@ -30,22 +31,8 @@ use crate::write::{WriteError, nothing_written};
 /// The note in the statement's record that steps may follow. Its random number names the marks and the steps. Until it
 /// exists, each attempt sets marks of its own.
 pub(super) const PLAN: &str = "plan";
-/// The most steps that are in memory and in flight, each for another partition.
+/// The most steps that are in flight, each for another partition. As many more are prepared meanwhile.
 const CONCURRENT_STEPS: usize = 16;
-
-/// What is left to do in one partition.
-#[derive(Default)]
-struct Queue {
-    steps: VecDeque<Step>,
-    rows: u64,
-}
-
-struct Step {
-    changed: u64,
-    inserted: u32,
-    data: Spooled,
-    gone: Spooled,
-}
 
 type Queues = BTreeMap<PartitionId, Queue>;
 
@@ -133,10 +120,7 @@ impl RowChange<'_> {
         loop {
             let (found, end) = asked.unless_cancelled(next_rows(&asked, &mut answer, PIECE_BYTES)).await??;
             for PlannedPart { part, rows, returned } in self.parts(found, true).await? {
-                let (data, gone) = (spool.push(part.data).await?, spool.push(part.gone).await?);
-                let queue = queues.entry(part.partition).or_default();
-                queue.steps.push_back(Step { changed: rows, inserted: part.rows, data, gone });
-                queue.rows += rows;
+                queues.entry(part.partition).or_default().push(spool, part, rows).await?;
                 if let Some(returned) = returned {
                     self.returning.add(&returned).await;
                 }
@@ -189,27 +173,26 @@ impl RowChange<'_> {
     async fn write_steps(&self, plan: u64, queues: &mut Queues, mode: WriteMode) -> Result<(), StatementError> {
         let Execution { control, asked, .. } = self.work;
         let router = control.router.with(mode);
-        loop {
-            let mut parts = Vec::new();
-            for (partition, queue) in queues.iter_mut() {
-                let Some(Step { changed, inserted, data, gone }) = queue.steps.pop_front() else { continue };
-                queue.rows -= changed;
-                let key = self.step_key(plan, queue.rows);
-                let (data, gone) = (data.read().await?, gone.read().await?);
-                parts.push(Part { partition: *partition, key, digest: body_digest(&gone), rows: inserted, data, gone });
-                if parts.len() == CONCURRENT_STEPS {
-                    break;
-                }
-            }
-            if parts.is_empty() {
-                return Ok(());
-            }
+        let mut parts = self.next_steps(plan, queues).await?;
+        while !parts.is_empty() {
             if asked.call.cancelled.is_cancelled() {
                 return Err(StatementError::Cancelled);
             }
-            let written = router.append_unprobed(&self.table, parts, Order::AtOnce, asked.deadline).await;
+            let write = router.append_unprobed(&self.table, parts, Order::AtOnce, asked.deadline);
+            let (written, next) = tokio::join!(write, self.next_steps(plan, queues));
             written.map_err(|error| WriteError::Append { error, key: None, created: false })?;
+            parts = next?;
         }
+        Ok(())
+    }
+
+    async fn next_steps(&self, plan: u64, queues: &mut Queues) -> Result<Vec<Part>, StatementError> {
+        let mut parts = Vec::new();
+        for (partition, queue) in queues.iter_mut().filter(|(_, queue)| queue.rows > 0).take(CONCURRENT_STEPS) {
+            let part = queue.next_step(&self.table, *partition).await?;
+            parts.push(Part { key: self.step_key(plan, queue.rows), digest: body_digest(&part.gone), ..part });
+        }
+        Ok(parts)
     }
 }
 
