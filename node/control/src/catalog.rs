@@ -24,6 +24,7 @@ use crate::view::ClusterView;
 
 mod change;
 mod renewal;
+pub(crate) mod rounds;
 pub(crate) mod temporary;
 
 pub(crate) use change::{ChangeError, change};
@@ -117,7 +118,7 @@ pub(crate) async fn newest_view(control: &Control, deadline: Instant) -> Result<
     let Ok(Ok(_)) = timeout_at(deadline, view.wait_for(|view| view.meta.partition_count().is_some())).await else {
         return Err(CatalogUnavailable::NoCluster);
     };
-    let version = timeout_at(deadline, async {
+    let version = control.version_rounds.version(async {
         loop {
             let view = control.view();
             for (store, groups) in by_leader(&view, &view.meta.all_partitions().map(|found| found.id).collect()) {
@@ -130,7 +131,7 @@ pub(crate) async fn newest_view(control: &Control, deadline: Instant) -> Result<
             sleep(PAUSE).await;
         }
     });
-    let version = version.await.map_err(|_| CatalogUnavailable::Late)?;
+    let version = timeout_at(deadline, version).await.map_err(|_| CatalogUnavailable::Late)?;
     let heard = timeout_at(deadline, view.wait_for(|view| view.meta.catalog_version >= version));
     let view = match heard.await {
         Ok(Ok(view)) => view.clone(),

@@ -15,6 +15,7 @@ use tracing::{info, warn};
 
 use crate::archive_status::ArchiveView;
 use crate::caller::AnswerMemory;
+use crate::catalog::rounds::VersionRounds;
 use crate::catalog::temporary::TemporarySchemas;
 use crate::config::{ControlConfig, Limits, SpillConfig};
 use crate::metrics::Metrics;
@@ -29,6 +30,7 @@ pub struct Control {
     view: watch::Receiver<Arc<ClusterView>>,
     /// The newest catalog version that answers may use, see [`crate::catalog::settle_updates`].
     pub(crate) usable_catalog_version: watch::Sender<u64>,
+    pub(crate) version_rounds: VersionRounds,
     pub(crate) temporary_schemas: TemporarySchemas,
     pub stores: Arc<Stores>,
     pub(crate) router: Router,
@@ -64,6 +66,7 @@ impl Control {
             router: Router::new(view.clone(), stores.clone(), metrics.clone(), config.limits.busy_wait),
             view,
             usable_catalog_version: watch::Sender::new(0),
+            version_rounds: VersionRounds::default(),
             temporary_schemas: TemporarySchemas::default(),
             stores,
             scratch,
@@ -106,6 +109,7 @@ impl Control {
             router: Router::new(view.clone(), stores.clone(), metrics.clone(), Limits::default().busy_wait),
             view,
             usable_catalog_version: watch::Sender::new(u64::MAX),
+            version_rounds: VersionRounds::default(),
             temporary_schemas: TemporarySchemas::default(),
             stores,
             scratch: ScratchPool::in_this_process().unwrap(),

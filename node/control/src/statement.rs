@@ -248,8 +248,9 @@ impl Execution<'_> {
         let Self { control, asked, .. } = self;
         asked.call.meter.enter(Stage::Parse);
         // Writes have deadlines of their own, and their errors say what was written. Queries just end at the deadline.
+        // Large futures are boxed, since each small INSERT would copy their bytes.
         match ParsedStatement::clone(&asked.head) {
-            ParsedStatement::CreateTable(head) => ddl::create(self, head).await.map(StatementOutcome::Done),
+            ParsedStatement::CreateTable(head) => Box::pin(ddl::create(self, head)).await.map(StatementOutcome::Done),
             ParsedStatement::CreateSequence { name, sequence, existing } => {
                 Box::pin(ddl::create_object(self, &name, Definition::Sequence(sequence), existing))
                     .await
@@ -284,18 +285,18 @@ impl Execution<'_> {
                 written.map(StatementOutcome::Written).map_err(|error| error.shifted(offset))
             }
             ParsedStatement::InsertSelect(head) => {
-                insert_select::insert(self, &head).await.map(StatementOutcome::Written)
+                Box::pin(insert_select::insert(self, &head)).await.map(StatementOutcome::Written)
             }
             ParsedStatement::CreateTableAs(head) => {
-                insert_select::create(self, &head).await.map(StatementOutcome::Written)
+                Box::pin(insert_select::create(self, &head)).await.map(StatementOutcome::Written)
             }
-            ParsedStatement::Copy(head) => dml::copy::run(self, &head).await.map(StatementOutcome::Written),
-            ParsedStatement::Change(head) => change::change(self, head).await,
+            ParsedStatement::Copy(head) => Box::pin(dml::copy::run(self, &head)).await.map(StatementOutcome::Written),
+            ParsedStatement::Change(head) => Box::pin(change::change(self, head)).await,
             ParsedStatement::Select { text, explain } => {
-                let text = if explain.is_none() { self.select_next_values(text).await? } else { text };
-                let expanded = self.expand_pivots(&text).await?;
+                let text = if explain.is_none() { Box::pin(self.select_next_values(text)).await? } else { text };
+                let expanded = Box::pin(self.expand_pivots(&text)).await?;
                 let query = expanded.text().unwrap_or(&text);
-                let answer = timeout_at(asked.deadline, self.select_for_client(query, explain)).await;
+                let answer = timeout_at(asked.deadline, Box::pin(self.select_for_client(query, explain))).await;
                 let answer = answer.unwrap_or_else(|_| Err(asked.timeout_error()));
                 let answer = answer.map_err(|error| error.map_offset(|offset| expanded.user_offset(offset)));
                 // Recorded here and not in `select`: a statement that writes what it selects counts only as a write.
