@@ -11,15 +11,16 @@ use jiff::tz::TimeZone;
 use pgwire::api::Type;
 use raftduck_model::limits;
 
-use super::fields::{self, Field, Next};
+use super::fields::{self, Field, Next, Stops};
 use super::{Format, Header, Options, malformed};
-use crate::error::{Error, Result};
+use crate::error::{Error, Result, sqlstate};
 use crate::types::Column;
 use crate::value::{Value, check_size, native, utf8};
 
 /// Takes data in pieces that may end anywhere.
 pub struct Decoder {
     options: Options,
+    stops: Stops,
     columns: Vec<Column>,
     force_null: Vec<bool>,
     force_not_null: Vec<bool>,
@@ -38,6 +39,7 @@ impl Decoder {
             force_null: options.force_null.resolve(&columns)?,
             force_not_null: options.force_not_null.resolve(&columns)?,
             expects_header: options.format == Format::Binary || options.header != Header::Absent,
+            stops: Stops::new(&options),
             options,
             columns,
             zone,
@@ -90,7 +92,7 @@ impl Decoder {
         }
         let mut row = Vec::new();
         while !self.has_ended {
-            match fields::next_row(input, &self.options, &mut row)? {
+            match fields::next_row(input, &self.options, &self.stops, &mut row)? {
                 Next::Incomplete => break,
                 Next::End(rest) => (input, self.has_ended) = (rest, true),
                 Next::Row(rest) => {
@@ -125,6 +127,11 @@ impl Decoder {
                 None => self.force_not_null[index].then_some(null),
                 field => field.filter(|field| !self.force_null[index] || *field != null),
             };
+            if self.options.format != Format::Binary
+                && field.is_some_and(|text| builder.append_plain(text, &column.ty).is_some())
+            {
+                continue;
+            }
             let value = field.map_or(Ok(Value::Null), |field| format.decode(field, &column.ty, &self.zone));
             value
                 .and_then(|value| builder.append(&value))
@@ -151,7 +158,7 @@ impl Builder {
             (&Type::BOOL, _) => Self::Bool(BooleanBuilder::new()),
             (&Type::INT2 | &Type::INT4 | &Type::INT8, _) => Self::Int(Int64Builder::new()),
             (&Type::BYTEA, _) => Self::Bytes(BinaryBuilder::new()),
-            (&Type::FLOAT4 | &Type::FLOAT8, Format::Binary) => Self::Float(Float64Builder::new()),
+            (&Type::FLOAT4, Format::Binary) | (&Type::FLOAT8, _) => Self::Float(Float64Builder::new()),
             (&Type::DATE, Format::Binary) => Self::Date(Date32Builder::new()),
             (&Type::TIMESTAMP, Format::Binary) => Self::Timestamp(TimestampMicrosecondBuilder::new()),
             (&Type::TIMESTAMPTZ, Format::Binary) => {
@@ -161,12 +168,29 @@ impl Builder {
         }
     }
 
+    /// Appends a number or a text in its usual form, without the detour of a [`Value`].
+    fn append_plain(&mut self, text: &[u8], ty: &Type) -> Option<()> {
+        match self {
+            Self::Int(builder) => builder.append_value(natural(text)?),
+            Self::Float(builder) => builder.append_value(double(str::from_utf8(text).ok()?)?),
+            Self::Text(builder) if *ty == Type::TEXT => builder.append_value(str::from_utf8(text).ok()?),
+            _ => return None,
+        }
+        Some(())
+    }
+
     fn append(&mut self, value: &Value<'_>) -> Result<()> {
         match (self, value) {
             (Self::Bool(builder), Value::Bool(value)) => builder.append_value(*value),
             (Self::Int(builder), Value::Int(value)) => builder.append_value(*value),
             (Self::Float(builder), Value::Float4(value)) => builder.append_value((*value).into()),
             (Self::Float(builder), Value::Float8(value)) => builder.append_value(*value),
+            (Self::Float(builder), Value::Text(text)) => builder.append_value(double(text).ok_or_else(|| {
+                Error::new(
+                    sqlstate::INVALID_TEXT_REPRESENTATION,
+                    format!("\"{text:.60}\" is not a value of type float8"),
+                )
+            })?),
             (Self::Bytes(builder), Value::Bytes(bytes)) => builder.append_value(bytes),
             (Self::Date(builder), Value::Date { days }) => builder.append_value(*days),
             (Self::Timestamp(builder), Value::Timestamp { micros } | Value::TimestampTz { micros }) => {
@@ -202,4 +226,15 @@ impl Builder {
             Self::Text(mut builder) => Arc::new(builder.finish()),
         }
     }
+}
+
+/// Reads digits that are too few to overflow.
+fn natural(digits: &[u8]) -> Option<i64> {
+    let add = |number: i64, digit: &u8| digit.is_ascii_digit().then(|| number * 10 + i64::from(digit - b'0'));
+    if (1..=18).contains(&digits.len()) { digits.iter().try_fold(0, add) } else { None }
+}
+
+/// A number that is too large is not infinity.
+fn double(text: &str) -> Option<f64> {
+    text.parse().ok().filter(|value: &f64| value.is_finite() || !text.contains(|char: char| char.is_ascii_digit()))
 }

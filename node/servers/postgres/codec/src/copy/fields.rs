@@ -30,8 +30,27 @@ pub(super) fn binary_header(mut input: &[u8]) -> Result<Option<&[u8]>> {
     Ok(binary::field(&mut input).map(|_extension| input))
 }
 
+/// For each byte, whether it ends a field, or begins a quote or an escape.
+pub(super) struct Stops([bool; 256]);
+
+impl Stops {
+    pub(super) fn new(options: &Options) -> Self {
+        Self(std::array::from_fn(|byte| ends_field(byte as u8, options) || byte as u8 == special(options)))
+    }
+}
+
+fn special(options: &Options) -> u8 {
+    if options.format == Format::Csv { options.quote } else { b'\\' }
+}
+
 /// Reads the first row of `input` into `fields`.
-pub(super) fn next_row<'a>(mut input: &'a [u8], options: &Options, fields: &mut Vec<Field<'a>>) -> Result<Next<'a>> {
+#[inline]
+pub(super) fn next_row<'a>(
+    mut input: &'a [u8],
+    options: &Options,
+    stops: &Stops,
+    fields: &mut Vec<Field<'a>>,
+) -> Result<Next<'a>> {
     fields.clear();
     if options.format == Format::Binary {
         return Ok(binary_row(input, fields).unwrap_or(Next::Incomplete));
@@ -39,11 +58,9 @@ pub(super) fn next_row<'a>(mut input: &'a [u8], options: &Options, fields: &mut 
     if let Some([b'\n', rest @ ..] | [b'\r', b'\n', rest @ ..]) = input.strip_prefix(END_MARKER) {
         return Ok(Next::End(rest));
     }
-    let (delimiter, special) = (options.delimiter, if options.format == Format::Csv { options.quote } else { b'\\' });
+    let special = special(options);
     while fields.len() <= limits::COLUMNS {
-        let stop =
-            input.iter().position(|&byte| byte == delimiter || byte == special || byte == b'\n' || byte == b'\r');
-        let field = match stop {
+        let field = match input.iter().position(|&byte| stops.0[usize::from(byte)]) {
             Some(end) if input[end] != special => Some((Cow::Borrowed(&input[..end]), end)),
             Some(_) if options.format == Format::Csv => quoted_field(input, options),
             Some(_) => escaped_field(input, options),

@@ -1,4 +1,5 @@
 use arrow::array::AsArray;
+use arrow::datatypes::{Float64Type, Int64Type};
 use bytes::BytesMut;
 use jiff::tz::TimeZone;
 
@@ -62,5 +63,31 @@ fn malformed_data_is_refused() {
         ("BINARY", b"this is not the signature", "header"),
     ] {
         assert!(decoded(options, data).unwrap_err().message.contains(message), "{message}");
+    }
+}
+
+#[test]
+fn numbers_are_read_in_any_form_and_within_their_range() {
+    let numbers = |line: &str| {
+        let columns = vec![Column::new("a", "BIGINT"), Column::new("b", "DOUBLE")];
+        let mut decoder =
+            Decoder::new(Options::parse(&mut Lexer::new("CSV")).unwrap(), columns, TimeZone::UTC).unwrap();
+        decoder.push(line.as_bytes());
+        let rows = decoder.decode(true).ok()?;
+        Some((
+            rows.column(0).as_primitive::<Int64Type>().value(0),
+            rows.column(1).as_primitive::<Float64Type>().value(0),
+        ))
+    };
+    for (line, expected) in [
+        ("007,1.5e3", Some((7, 1_500.0))),
+        (" -7 , .5 ", Some((-7, 0.5))),
+        ("9223372036854775807,-Infinity", Some((i64::MAX, f64::NEG_INFINITY))),
+        ("9223372036854775808,1", None),
+        ("\"\",1", None),
+        ("1,1e999", None),
+        ("1,x", None),
+    ] {
+        assert_eq!(numbers(line), expected, "{line}");
     }
 }
