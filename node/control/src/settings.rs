@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use jiff::SignedDuration;
+use jiff::{SignedDuration, Span, SpanRelativeTo};
 use raftduck_model::limits;
 use raftduck_sql::token::{Kind, Token, scan};
 
@@ -22,6 +22,7 @@ enum Values {
 
 const FIXED: Values = Values::Only(&[]);
 const SWITCH: Values = Values::Parsed("on or off", switch);
+const MILLIS: Values = Values::Parsed("a time such as 30s", millis);
 const ISOLATION: Values = Values::Only(&["read uncommitted"]);
 
 /// Names, defaults and possible values. Most exist because PostgreSQL's clients send or read them.
@@ -36,7 +37,8 @@ const DEFINITIONS: &[(&str, &str, Values)] = &[
     ("default_transaction_isolation", "read committed", ISOLATION),
     ("default_transaction_read_only", "off", SWITCH),
     ("extra_float_digits", "1", Values::Any),
-    ("idle_in_transaction_session_timeout", "0", Values::Any),
+    ("idle_in_transaction_session_timeout", "0", MILLIS),
+    ("idle_session_timeout", "0", MILLIS),
     ("in_hot_standby", "off", FIXED),
     ("integer_datetimes", "on", FIXED),
     ("IntervalStyle", "postgres", FIXED),
@@ -165,6 +167,12 @@ fn timeout(text: &str) -> Option<Duration> {
     Some(if time.is_zero() { limits::STATEMENT_TIME } else { time.min(limits::STATEMENT_TIME) })
 }
 
+/// A time as its number of milliseconds.
+fn millis(text: &str) -> Option<String> {
+    let with_unit = || text.parse::<Span>().ok()?.to_duration(SpanRelativeTo::days_are_24_hours()).ok();
+    text.parse::<u64>().ok().or_else(|| with_unit()?.as_millis().try_into().ok()).map(|millis| millis.to_string())
+}
+
 fn time_zone(text: &str) -> Option<String> {
     // JDBC sends `GMT-02:00`. As in POSIX and in the zones `Etc/GMT-2`, the sign means west.
     let west = || text.strip_prefix("GMT")?.strip_suffix(":00")?.parse::<i8>().ok();
@@ -206,6 +214,8 @@ mod tests {
             ("datestyle", "ISO", Some("ISO, MDY")),
             ("datestyle", "German", None),
             ("statement_timeout", "-1s", None),
+            ("idle_session_timeout", "1d", Some("86400000")),
+            ("idle_session_timeout", "-1", None),
             ("memory_limit", "1GB", None),
             ("app.user", "7", Some("7")),
         ] {

@@ -1,5 +1,6 @@
 //! PostgreSQL's protocol, through a driver and message by message.
 
+mod idle;
 mod messages;
 
 use std::pin::pin;

@@ -4,10 +4,10 @@ mod client;
 mod copy_in;
 mod execute;
 mod extended;
+mod idle;
 mod portal;
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use jiff::tz::TimeZone;
 use pgwire::messages::PgWireFrontendMessage as Frontend;
@@ -16,7 +16,6 @@ use pgwire::messages::startup::{BackendKeyData, ParameterStatus, SecretKey};
 use raftduck_control::{Gateway, TransactionStatus};
 use raftduck_postgres_codec::command::ALL_ROWS;
 use raftduck_postgres_codec::lexer::Lexer;
-use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use crate::backend::Backend;
@@ -26,12 +25,8 @@ use crate::memory::Memory;
 use crate::socket::Socket;
 
 use client::Client;
+use idle::IdleLimit;
 use portal::{Named, Portal, Prepared};
-
-/// How long a session may send nothing. Pools replace their connections sooner.
-const IDLE_TIME: Duration = Duration::from_secs(8 * 60 * 60);
-/// The same in a transaction or a COPY, which hold memory.
-const IDLE_IN_TRANSACTION_TIME: Duration = Duration::from_secs(60 * 60);
 
 /// The settings of which clients are told at the start, and whenever they change.
 const REPORTED: [&str; 12] = [
@@ -135,19 +130,18 @@ impl Connection {
     }
 
     async fn wait_for_message(&mut self, stop: &CancellationToken) -> Result<()> {
-        let is_idle = self.phase == Phase::Ready && self.status() == TransactionStatus::Idle;
-        let (patience, code) = if is_idle {
-            (IDLE_TIME, sqlstate::IDLE_SESSION_TIMEOUT)
-        } else {
-            (IDLE_IN_TRANSACTION_TIME, sqlstate::IDLE_IN_TRANSACTION_SESSION_TIMEOUT)
-        };
+        // Some drivers send no Sync after they have prepared a statement.
+        let is_idle = self.status() == TransactionStatus::Idle
+            && (self.phase == Phase::Ready
+                || !self.in_implicit_transaction && self.client.socket.next_type().is_none());
+        let limit = if is_idle { IdleLimit::SESSION } else { IdleLimit::TRANSACTION };
         tokio::select! {
             biased;
             () = stop.cancelled(), if is_idle => {
                 return Err(Error::new(sqlstate::ADMIN_SHUTDOWN, "the gateway shuts down: connect again"));
             }
             readable = self.client.socket.readable() => readable?,
-            () = sleep(patience) => return Err(Error::new(code, format!("the connection was idle for {patience:?}"))),
+            error = limit.exceeded(&self.backend.session) => return Err(error),
         }
         if self.phase == Phase::Ready {
             self.client.key.reset();

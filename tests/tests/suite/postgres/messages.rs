@@ -11,13 +11,13 @@ use tokio_postgres::{Config, NoTls};
 
 use super::{connect, lines, sqlstate, start};
 
-async fn logged_in(cluster: &Cluster) -> Result<TcpStream> {
+pub(super) async fn logged_in(cluster: &Cluster) -> Result<TcpStream> {
     let mut stream = TcpStream::connect(cluster.postgres_address(0)).await?;
     drop(Config::new().user("anyone").password(TOKEN).connect_raw(&mut stream, NoTls).await?);
     Ok(stream)
 }
 
-fn message(kind: u8, body: &[u8]) -> Vec<u8> {
+pub(super) fn message(kind: u8, body: &[u8]) -> Vec<u8> {
     [&[kind][..], &(body.len() as u32 + 4).to_be_bytes(), body].concat()
 }
 
@@ -29,7 +29,7 @@ fn pipeline(statements: &[&str]) -> Vec<u8> {
 }
 
 /// The types of the responses, up to ReadyForQuery with its status, or to the end of the connection.
-async fn exchange(stream: &mut TcpStream, bytes: &[u8]) -> Result<String> {
+pub(super) async fn exchange(stream: &mut TcpStream, bytes: &[u8]) -> Result<String> {
     stream.write_all(bytes).await?;
     let mut kinds = Vec::new();
     while let Ok(kind) = timeout(TIMEOUT, stream.read_u8()).await? {

@@ -9,10 +9,10 @@ use raftduck_postgres_codec::command::CopyFrom;
 use raftduck_postgres_codec::copy::decode::Decoder;
 use raftduck_postgres_codec::types::Column;
 use tokio::task::spawn_blocking;
-use tokio::time::sleep;
 
+use super::Connection;
 use super::client::Client;
-use super::{Connection, IDLE_IN_TRANSACTION_TIME};
+use super::idle::IdleLimit;
 use crate::error::{Error, Result, from_core, sqlstate};
 use crate::memory::{Memory, Reservation};
 
@@ -97,10 +97,7 @@ async fn wait_for_data(client: &mut Client) -> Result<()> {
         biased;
         readable = client.socket.readable() => readable,
         () = client.key.requested() => Err(Error::cancelled()),
-        () = sleep(IDLE_IN_TRANSACTION_TIME) => {
-            let message = format!("the COPY got no data for {IDLE_IN_TRANSACTION_TIME:?}");
-            Err(Error::new(sqlstate::IDLE_IN_TRANSACTION_SESSION_TIMEOUT, message).fatal())
-        }
+        error = IdleLimit::TRANSACTION.exceeded(&client.session) => Err(error),
     }
 }
 
