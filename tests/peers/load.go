@@ -23,7 +23,9 @@ type sample struct {
 	P50       float64 `json:"p50_ms"`
 	P99       float64 `json:"p99_ms"`
 	// The CPU time of all the system's processes per operation. It is missing if there is no /proc.
-	Processor  float64 `json:"processor_us,omitempty"`
+	Processor float64 `json:"processor_us,omitempty"`
+	// The size on disk of what one operation has stored.
+	Bytes      float64 `json:"bytes_each,omitempty"`
 	Calls      int     `json:"calls"`
 	Errors     int     `json:"errors"`
 	FirstError string  `json:"first_error,omitempty"`
@@ -79,20 +81,25 @@ func load(ctx context.Context, clients int, watch watch, call call) sample {
 	}
 	all.Wait()
 	used := -<-taken + watch.taken()
-	found := sample{Calls: len(times), Errors: errorsTotal}
 	if errorsTotal+done == 0 {
 		return failed(errors.New("no call was answered in time"))
 	}
+	found := measured(done, last.Sub(begin), used, times)
 	if firstError != nil {
-		found.FirstError = firstError.Error()
-	}
-	if len(times) > 0 {
-		slices.Sort(times)
-		at := func(share int) float64 { return times[len(times)*share/100].Seconds() * 1000 }
-		found.PerSecond, found.P50, found.P99 = float64(done)/last.Sub(begin).Seconds(), at(50), at(99)
-		found.Processor = float64(used.Microseconds()) / float64(done)
+		found.Errors, found.FirstError = errorsTotal, firstError.Error()
 	}
 	return found
+}
+
+// measured is the sample of calls that took these times, and the CPU time used, for so many operations.
+func measured(done int, length, used time.Duration, times []time.Duration) sample {
+	if len(times) == 0 {
+		return sample{}
+	}
+	slices.Sort(times)
+	at := func(share int) float64 { return times[len(times)*share/100].Seconds() * 1000 }
+	return sample{PerSecond: float64(done) / length.Seconds(), P50: at(50), P99: at(99), Calls: len(times),
+		Processor: float64(used.Microseconds()) / float64(done)}
 }
 
 // failed is the sample of a row that could not be prepared.

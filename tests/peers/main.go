@@ -9,6 +9,9 @@
 // every two minutes. The load comes from this process and uses the same CPUs as the servers, so the ratios say more
 // than the rates. If others use the machine too, the servers' CPU time per operation says most.
 //
+// Prometheus' samples are also sent to VictoriaMetrics and InfluxDB 1, if victoria-metrics and influxd are in PATH. Each
+// of these is one process with one copy.
+//
 // If a peer's module is not available, the tag noetcd, nonats or nopostgres builds the program without it, and its rows
 // are shown as skipped, like PostgreSQL's if its server is not installed. All processes that this one started end with it, however it ends.
 package main
@@ -35,7 +38,10 @@ type options struct {
 	raftduck, data  string
 	port            int
 	seconds, rounds int
+	samples         int
 	only            *regexp.Regexp
+	// How long the preparation of a row may take.
+	preparing time.Duration
 }
 
 // system is one of the compared systems, with a client of type S. start is nil if the system is not available.
@@ -64,12 +70,13 @@ func main() {
 		fail(member(os.Args[2], os.Args[3:]))
 		return
 	}
-	var asked options
+	asked := options{preparing: time.Minute}
 	flag.StringVar(&asked.raftduck, "raftduck", "raftduck", "the `program`")
 	flag.StringVar(&asked.data, "data", ".", "the `folder` on whose disk the data are kept meanwhile")
 	flag.IntVar(&asked.port, "base-port", 21000, "the first of 102 `ports` to use")
 	flag.IntVar(&asked.seconds, "seconds", 5, "how long each row is measured on each system")
 	flag.IntVar(&asked.rounds, "rounds", 1, "how often all is measured; the figures are of each row's middle round")
+	flag.IntVar(&asked.samples, "samples", 5_000_000, "how many of Prometheus' samples each system gets")
 	only := flag.String("only", "", "measure only what matches the `pattern`, such as \"raftduck: put\"")
 	asJSON := flag.Bool("json", false, "print JSON")
 	flag.Parse()
@@ -117,7 +124,11 @@ func measure(ctx context.Context, asked options) ([]line, error) {
 		return nil, err
 	}
 	ofJobs, err := compare(ctx, asked, []system[jobs]{{"raftduck", ourJobs}, nats, natsUnsynced}, jobRows)
-	return slices.Concat(ofKeys, ofTables, ofProtocol, ofJobs), err
+	if err != nil {
+		return nil, err
+	}
+	ofSamples, err := compareSamples(ctx, asked)
+	return slices.Concat(ofKeys, ofTables, ofProtocol, ofJobs, ofSamples), err
 }
 
 // compare measures all rows on one system after the other. Another system is first in each round.
@@ -176,8 +187,7 @@ func alone[S any](ctx context.Context, asked options, system system[S], rows []r
 		}
 		fmt.Fprintln(os.Stderr, title)
 		length := time.Duration(asked.seconds) * time.Second
-		// Limits the preparation of the row too.
-		bounded, cancel := context.WithTimeout(ctx, 2*length+time.Minute)
+		bounded, cancel := context.WithTimeout(ctx, 2*length+asked.preparing)
 		samples[title] = append(samples[title], row.run(bounded, on, watch{length, group.taken}))
 		cancel()
 		if ctx.Err() != nil {
@@ -189,7 +199,7 @@ func alone[S any](ctx context.Context, asked options, system system[S], rows []r
 
 func table(to io.Writer, lines []line) error {
 	columns := tabwriter.NewWriter(to, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(columns, "row\tsystem\tper second\tp50 ms\tp99 ms\tserver µs\tours/theirs\terrors")
+	fmt.Fprintln(columns, "row\tsystem\tper second\tp50 ms\tp99 ms\tserver µs\tbytes each\tours/theirs\terrors")
 	last := ""
 	for _, line := range lines {
 		name := line.Row
@@ -201,7 +211,11 @@ func table(to io.Writer, lines []line) error {
 			fmt.Fprintf(columns, "%s\t%s\tskipped: not available\n", name, line.System)
 			continue
 		}
-		fmt.Fprintf(columns, "%s\t%s\t%.0f\t%.2f\t%.2f\t%.0f\t", name, line.System, line.PerSecond, line.P50, line.P99, line.Processor)
+		fmt.Fprintf(columns, "%s\t%s\t%.0f\t%.2f\t%.2f\t%.1f\t", name, line.System, line.PerSecond, line.P50, line.P99, line.Processor)
+		if line.Bytes > 0 {
+			fmt.Fprintf(columns, "%.2f", line.Bytes)
+		}
+		fmt.Fprint(columns, "\t")
 		if line.Ratio > 0 {
 			fmt.Fprintf(columns, "%.2f", line.Ratio)
 		}

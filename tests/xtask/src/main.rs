@@ -205,7 +205,7 @@ enum Task {
         #[arg(long, default_value_t = 0)]
         minutes: u64,
     },
-    /// Compares keys with etcd, tables with PostgreSQL and jobs with NATS, with three replicas each (needs Go).
+    /// Compares keys with etcd, tables with PostgreSQL, jobs with NATS, samples with VictoriaMetrics (needs Go).
     Peers(Arguments),
     /// Runs TPC-H or TPC-DS on a cluster, a single DuckDB and ClickHouse's engine (needs Python).
     Tpc {

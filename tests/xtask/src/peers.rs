@@ -1,5 +1,5 @@
-//! Compares keys and single rows with etcd, tables with PostgreSQL, and jobs with NATS. `tests/peers` documents how
-//! they are measured.
+//! Compares keys and single rows with etcd, tables with PostgreSQL, jobs with NATS, and samples with VictoriaMetrics and
+//! InfluxDB. `tests/peers` documents how they are measured.
 
 use anyhow::{Context, Result};
 
