@@ -242,7 +242,9 @@ impl<'a> Column<'a> {
     /// The same for dates and timestamps in ISO 8601.
     fn plain_date(&mut self, text: &str) -> bool {
         let bytes = text.as_bytes();
-        if bytes.get(4) != Some(&b'-')
+        // Neither `42.1-` nor `1-12-2026`.
+        if !matches!(bytes, [_, _, _, _, b'-', b'0'..=b'9', ..])
+            || !bytes.iter().take(4).all(u8::is_ascii_digit)
             || text.ends_with(')')
             || self.target.is_none() && time::timestamp(text).is_none()
         {

@@ -3,6 +3,7 @@
 use super::sample::{Look, Record, Sample};
 use crate::error::IngestError;
 use crate::parse::cell::Cell;
+use crate::syntax::Field;
 
 /// Among how many records the header is looked for.
 pub(super) const HEADER_RECORDS: usize = 100;
@@ -60,11 +61,21 @@ pub(super) fn is_row(
         }
         return Ok(false);
     }
-    if heading.values > 4 * heading.names && !is_count {
+    // A code such as `09S` above numbers looks like a name, but names do not recur in their columns.
+    if heading.values + recurring_words(sample, index, first) > 4 * heading.names && !is_count {
         return Ok(true);
     }
     let detail = format!("{line} may be a row, whose columns `header=NAMES` can name, or the header");
     Err(IngestError::ambiguous(detail, "header_rows", [0, 1]))
+}
+
+/// The number of a record's words that most rows below have in the same column.
+fn recurring_words(sample: &Sample<'_>, index: usize, first: &Record<'_>) -> usize {
+    let recurs = |(place, word): &(usize, &Field<'_>)| {
+        let has_it = |row: &&Record<'_>| row.cells.get(*place).is_some_and(|cell| cell.text == word.text);
+        first.look(*place) == Look::Text && sample.below(index).filter(has_it).count() * 2 > sample.below(index).count()
+    };
+    first.cells.iter().enumerate().filter(recurs).count()
 }
 
 /// Whether a cell recurs below, or is unusual as a name.

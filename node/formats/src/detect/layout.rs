@@ -43,9 +43,12 @@ pub(super) fn detect(
     if found.options.trim != given.trim {
         found.notes.push("spaces around cells are removed (`trim=false` keeps them)".to_owned());
     }
-    if given.quote.is_none() && sample.syntax.quote == Some(b'\'') {
+    if given.quote.is_none() && sample.syntax.quote != Some(b'"') {
         found.options.quote = Some(Character(sample.syntax.quote));
-        found.notes.push("cells are in single quotes (`quote='`)".to_owned());
+        found.notes.push(match sample.syntax.quote {
+            Some(_) => "cells are in single quotes (`quote='`)".to_owned(),
+            None => "quotes are ordinary text (`quote=none`)".to_owned(),
+        });
     }
     let Some(first) = sample.records.get(index) else { return Ok(()) };
     if index > 0 {
@@ -96,6 +99,18 @@ impl<'a> Layout<'a> {
         let is_aligned = separator == b' ' && lines().any(|record| record.text.contains("  "));
         if self.given.trim.is_none() && (is_padded && mostly || is_aligned) {
             sample = of(Syntax { trim: true, ..sample.syntax });
+        }
+        // The survey finds stray quotes in later rows. One in the first would hide how many columns there are.
+        if self.given.quote.is_none()
+            && separator == b'\t'
+            && sample.records.first().is_some_and(|first| first.is_malformed)
+        {
+            let bare = of(Syntax { quote: None, ..sample.syntax });
+            if bare.records.first().is_some_and(|first| first.looks.iter().any(|look| look.is_value()))
+                && bare.records.iter().all(|record| record.cells.len() == bare.width)
+            {
+                return bare;
+            }
         }
         if self.given.quote.is_none() && sample.records.first().is_some_and(|first| first.text.contains('\'')) {
             let single = of(Syntax { quote: Some(b'\''), ..sample.syntax });

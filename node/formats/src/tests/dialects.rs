@@ -56,6 +56,12 @@ fn separators_and_headers_are_told_from_the_rows() {
         ("Sales\nid;sales\n1;2", "id INT, sales INT", "", "1|2 !skip=1"),
         ("No;7;\nFrom;1.1.2026;on\n\nk;v;w\nx;1;2", "", "", "k VARCHAR, v BIGINT, w BIGINT: x|1|2 !skip=3"),
         ("a   b   c\n1   22  3", "", "", "a BIGINT, b BIGINT, c BIGINT: 1|22|3"),
+        (
+            "NC,W,A,7,9,09S\nNC,W,A,8,3,10\nNC,W,A,5,1,11",
+            "",
+            "exclude=column1&exclude=column2&exclude=column3&exclude=column4",
+            "column0 VARCHAR, column5 VARCHAR: NC|09S / NC|10 / NC|11 !it has no header",
+        ),
         ("0,1\n7,9", "", "", "!header_rows="),
         (",a,b\nx,y,z", "", "", "column0 VARCHAR, a VARCHAR, b VARCHAR: x|y|z"),
         ("a,a\n1,2", "", "", "a BIGINT, a_1 BIGINT: 1|2 !repeats"),
@@ -72,6 +78,12 @@ fn no_row_is_lost_without_a_word() {
     check(&[
         (albums, "", "", "!quote in line 2"),
         (albums, "", "quote=none", "id BIGINT, title VARCHAR: 1|\"Heroes / 2|Low / 3|Single 12\" / 4|Lodger"),
+        (
+            "1\t\"Heroes\t7\n2\tLow\t5",
+            "",
+            "",
+            "column0 BIGINT, column1 VARCHAR, column2 BIGINT: 1|\"Heroes|7 / 2|Low|5 !quote=none",
+        ),
         ("id\ttitle\n1\t\"Heroes\" live\n2\tLow", "id INT, title TEXT", "", "1|\"Heroes\" live / 2|Low !quote=none"),
         ("id\ttitle\n1\t\"a\nb\"", "id INT, title TEXT", "", "1|a\nb"),
         ("id,title\n1,\"a \\\"b\\\", c\"", "id INT, title TEXT", "", "1|a \"b\", c !escape="),
