@@ -332,7 +332,8 @@ fn compressed(body: &[u8]) -> std::io::Result<Bytes> {
 
 /// The server's message without its row number, which counts from the beginning of the request.
 fn problem_text(problem: &Problem) -> String {
-    let number = problem.row.map(|row| format!("row {row}")).unwrap_or_default();
+    // A problem of the header names row 0 only in its text.
+    let number = format!("row {}", problem.row.unwrap_or(0));
     let detail = problem.detail.strip_prefix(&number).map(|rest| rest.trim_start_matches([',', ':', ' ']));
     let hint = problem.hint.as_ref().map(|hint| format!("; {hint}")).unwrap_or_default();
     format!("{} ({}){hint}", detail.unwrap_or(&problem.detail), problem.code)
