@@ -22,6 +22,7 @@ pub struct Materialization {
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
+#[expect(clippy::large_enum_variant, reason = "a view has its materialization in a box")]
 pub enum Refresh {
     /// The view has its query's result as of the last refresh.
     Complete {

@@ -50,6 +50,10 @@ fn shown(sql: &str) -> String {
         }
         Ok(ParsedStatement::AlterTable(AlterTable { column, action, .. })) => format!("alter [{column}] {action:?}"),
         Ok(ParsedStatement::AlterOptions { changes, .. }) => format!("options {changes:?}"),
+        Ok(ParsedStatement::CreateMaterializedView(view)) => {
+            format!("{:?} {} {} [{}]", view.refresh, view.keeps_history, view.with_data, view.sql)
+        }
+        Ok(ParsedStatement::Refresh { name }) => format!("refresh [{name}]"),
         Err(HeadError::Refused { what, .. }) => format!("refused {what}"),
         Err(error) => format!("error {error}"),
     }
@@ -259,6 +263,21 @@ fn unsupported_statements_are_refused_by_name() {
     }
 }
 
+#[test]
+fn a_materialized_view_has_options_before_its_query_and_after_it() {
+    for (rest, expected) in [
+        ("AS WITH data AS (FROM t) FROM data WITH NO DATA", "None false false [WITH data AS (FROM t) FROM data]"),
+        ("WITH (refresh = '1 Hour') AS FROM t WITH DATA", r#"Some(Every("1 hour")) false true [FROM t]"#),
+        ("(a) WITH (keep_history, refresh = 'incremental') AS FROM t", "Some(Incremental) true true [FROM t]"),
+        ("WITH (keep_history = 'false') AS FROM t", "None false true [FROM t]"),
+        ("WITH (keep_history = 2) AS FROM t", "error at byte 48: true or false expected"),
+        ("WITH (fillfactor = 2) AS FROM t", "refused this option of a materialized view"),
+    ] {
+        assert_eq!(shown(&format!("CREATE MATERIALIZED VIEW v {rest}")), expected, "{rest}");
+    }
+    assert_eq!(shown("REFRESH MATERIALIZED VIEW CONCURRENTLY s.v WITH DATA"), "refresh [s.v]");
+}
+
 proptest! {
     #[test]
     fn no_input_makes_it_panic(sql in ".{0,100}") {
@@ -269,7 +288,7 @@ proptest! {
     fn no_words_make_it_panic(words in prop::collection::vec(
         prop::sample::select(vec![
             "CREATE", "TABLE", "IF", "NOT", "EXISTS", "t", "(", ")", ",", ";", "PARTITIONED", "BY", "INSERT", "INTO", "VALUES",
-            "WITH", "REPLICATED",
+            "WITH", "REPLICATED", "MATERIALIZED", "VIEW", "REFRESH", "DATA",
             "UPDATE", "SET", "DELETE", "FROM", "WHERE", "USING", "=", "ALTER", "ADD", "COLUMN", "DROP", "SELECT", "AS", ".", "\"q\"", "'s'", "EXPLAIN", "DESCRIBE", "SHOW", "[", "}",
         ]), 0..14)) {
         let sql = words.join(" ");
