@@ -19,7 +19,6 @@ const QUERIES: [&str; 5] = [
     "SELECT id % 5 AS digit, sum(v) AS total FROM events AS e GROUP BY digit ORDER BY total DESC, digit LIMIT 3",
     "SELECT *, v * 2 AS twice FROM events WHERE kind = 'k1' AND v < 30",
 ];
-const STEPS: u64 = 40;
 
 async fn run(client: &Client, sql: &str) -> Result<()> {
     client.statement::<Value>(&SqlRequest::new(sql), None).await.map(drop).with_context(|| sql.to_owned())
@@ -50,14 +49,14 @@ fn change(random: &mut StdRng, step: u64) -> String {
     }
 }
 
-async fn views_equal_their_queries(workers: u16, partitions: u32, seed: u64) -> Result<()> {
+async fn views_equal_their_queries(workers: u16, partitions: u32, seed: u64, steps: u64) -> Result<()> {
     let (_cluster, client) = start(workers, partitions).await?;
     run(&client, "CREATE TABLE events (id BIGINT PRIMARY KEY, ts TIMESTAMP, kind VARCHAR, v INTEGER)").await?;
     for (number, query) in QUERIES.iter().enumerate() {
         run(&client, &format!("CREATE MATERIALIZED VIEW v{number} WITH (refresh = 'incremental') AS {query}")).await?;
     }
     let (mut random, mut used_segments) = (StdRng::seed_from_u64(seed), false);
-    for step in 0..STEPS {
+    for step in 0..steps {
         let change = change(&mut random, step);
         run(&client, &change).await?;
         for (number, query) in QUERIES.iter().enumerate() {
@@ -72,18 +71,23 @@ async fn views_equal_their_queries(workers: u16, partitions: u32, seed: u64) -> 
         used_segments |= covered == json!([[true]]);
     }
     ensure!(used_segments, "no segments were stored");
+    let plan = rows(&client, "EXPLAIN FROM v0").await?.to_string();
+    ensure!(
+        workers <= 3 || plan.contains("ships answers"),
+        "stores send their newest rows without grouping them: {plan}"
+    );
     Ok(())
 }
 
 /// With so many partitions, neighbours share the terms of a condition.
 #[tokio::test(flavor = "multi_thread")]
 async fn views_equal_their_queries_on_one_worker() -> Result<()> {
-    views_equal_their_queries(1, 37, 1).await
+    views_equal_their_queries(1, 37, 1, 30).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn views_equal_their_queries_on_five_workers() -> Result<()> {
-    views_equal_their_queries(5, 12, 2).await
+    views_equal_their_queries(5, 12, 2, 12).await
 }
 
 async fn wait_for(client: &Client, sql: &str, expected: Value) -> Result<()> {

@@ -1,5 +1,7 @@
 //! Splits the query of a materialized view into partial results and their merge, as for the stores of a cluster.
 
+use std::collections::BTreeMap;
+
 use raftduck_model::ColumnType;
 use raftduck_model::meta::Meta;
 use raftduck_model::table::{Column, Table};
@@ -49,8 +51,9 @@ pub fn split_incremental(
     let split = if groups(query) {
         let scope = Scope::of(query, vec![Relation::of(source, &query.from, 0)]);
         let local = LocalQuery { scope, is_whole: false, counts_distinct: false };
-        split_groups(&table_refs, &local, query, names, input)
-            .ok_or("its aggregates cannot be merged from partial results, as a median or a list cannot")?
+        let split = split_groups(&table_refs, &local, query, names, input)
+            .ok_or("not all of its aggregates can be merged from partial results")?;
+        with_stored_names(split, names).ok_or("one of its columns has a reserved name")?
     } else {
         split_rows(query, names, input)
             .ok_or("it has DISTINCT, ORDER BY, LIMIT, UNNEST or a window, and no GROUP BY")?
@@ -63,6 +66,24 @@ pub fn split_incremental(
     partial.visit_relations(|relation| rename_table(relation, input));
     let columns = facts.tables.get(&source.id).ok_or(NOT_SIMPLE)?.of(source);
     Ok(IncrementalQuery { columns, partial, merge: statement(rest), is_zoned })
+}
+
+/// Renames the columns between the two steps. Stores could not compute a partial result whose names they use themselves.
+fn with_stored_names(SplitQuery { mut stores, mut rest }: SplitQuery, names: &[String]) -> Option<SplitQuery> {
+    let mut renamed = BTreeMap::new();
+    stores.visit_selects(|select| {
+        for item in &mut select.items {
+            let stored = format!("stored_{}", item.alias);
+            renamed.insert(std::mem::replace(&mut item.alias, stored.clone()), stored);
+        }
+    });
+    rest.visit_exprs(|node| {
+        if let Some(stored) = node.unqualified_name().and_then(|name| renamed.get(name)) {
+            node.kind = reference(stored).kind;
+        }
+    });
+    let is_taken = renamed.values().any(|stored| names.iter().any(|name| name.eq_ignore_ascii_case(stored)));
+    (!is_taken).then_some(SplitQuery { stores, rest })
 }
 
 /// Splits a query that filters and computes each row by itself. Its partial results only have to be concatenated.
