@@ -30,6 +30,7 @@ mod pushdown;
 mod scope;
 mod source;
 mod states;
+mod stored_groups;
 mod table_refs;
 mod top_per_group;
 mod using;

@@ -71,7 +71,13 @@ async fn views_equal_their_queries(workers: u16, partitions: u32, seed: u64, ste
         used_segments |= covered == json!([[true]]);
     }
     ensure!(used_segments, "no segments were stored");
-    let plan = rows(&client, "EXPLAIN FROM v0").await?.to_string();
+    let filter = "WHERE kind = 'k2' AND hour >= '2026-01-01 02:00:00' ORDER BY ALL";
+    let expected = rows(&client, &format!("FROM ({}) {filter}", QUERIES[0])).await?;
+    ensure!(rows(&client, &format!("FROM v0 {filter}")).await? == expected);
+    run(&client, "REFRESH MATERIALIZED VIEW v0").await?;
+    let plan = rows(&client, &format!("EXPLAIN FROM v0 {filter}")).await?.to_string();
+    let is_filtered = plan.split("\"],[\"").any(|line| line.contains("ships SELECT stored") && line.contains("'k2'"));
+    ensure!(workers <= 3 || is_filtered, "stores send all stored groups: {plan}");
     ensure!(
         workers <= 3 || plan.contains("ships answers"),
         "stores send their newest rows without grouping them: {plan}"

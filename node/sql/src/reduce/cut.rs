@@ -34,6 +34,7 @@ use super::pushdown::Pushdown;
 use super::scope::expand_where_aliases;
 use super::source::conditions;
 use super::states::without_states;
+use super::stored_groups::filter_stored_groups;
 use super::table_refs::{TableRefs, clause_names_in, rename, table_names_in};
 use super::whole::whole;
 use crate::ast::{Expr, LiteralKind, Node, NodeMut, Query, Select, TableKind, Visit};
@@ -83,7 +84,7 @@ const SIMPLIFYING_PASSES: &[fn(&mut Tree)] =
     &[remove_zero_offsets, inline, set_order::order_by_number, unused_order::remove_unused_orders];
 
 /// The passes that follow once each table reference has its own name and its columns are known.
-const RESOLVING_PASSES: &[fn(&TableRefs<'_>, &mut Tree)] = &[expand_where_aliases, name_columns];
+const RESOLVING_PASSES: &[fn(&TableRefs<'_>, &mut Tree)] = &[filter_stored_groups, expand_where_aliases, name_columns];
 
 /// The last passes, which move queries to the stores and leave what reads their answers.
 const SPLITTING_PASSES: &[fn(&mut Splitter<'_, '_>, &mut Tree)] =
