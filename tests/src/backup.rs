@@ -205,8 +205,9 @@ impl Run {
 
     /// The latest point has the latest writes, after clocks were set back and after `recover`.
     async fn wrong_clock_and_recovery(&mut self) -> Result<()> {
-        self.source.roles().try_for_each(|role| self.source.shift_clock(role, -3_600))?;
-        self.mark_and_restore("an_hour_ago").await?;
+        // Enough for a new archive. From 15 minutes on, S3 refuses all requests.
+        self.source.roles().try_for_each(|role| self.source.shift_clock(role, -600))?;
+        self.mark_and_restore("ten_minutes_ago").await?;
         self.source.roles().try_for_each(|role| self.source.shift_clock(role, 0))?;
 
         self.source.kill_all()?;
