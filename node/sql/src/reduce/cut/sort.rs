@@ -80,6 +80,8 @@ pub(super) fn sort_on_stores(steps: &[Step], rest: &Tree, describe: &mut Describ
             order.items.push(OrderItem { expr: reference(&column.name), ..item.clone() });
         }
     }
+    // Without a text, a key of up to eight bytes would be a BIGINT.
+    key.extend(["", "ASC NULLS LAST"].map(|text| constant(LiteralKind::String, text)));
     // Sorting by the key itself would take three times as long.
     let modifiers = std::iter::once(Modifier::Order(order)).chain(limit.and_then(first)).collect();
     let sorted = subquery(Select { modifiers, ..stores.query().as_select()?.clone() }, "sorted", Vec::new());

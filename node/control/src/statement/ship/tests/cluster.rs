@@ -228,7 +228,10 @@ impl Cluster {
         let (schema, pieces) = merge(answers, how, None).unwrap();
         let pieces = pieces.collect::<Vec<_>>().now_or_never().unwrap().into_iter().map(Result::unwrap);
         let rows = pieces.filter_map(|piece| if let ResultItem::Rows(rows) = piece { Some(rows) } else { None });
-        Some(vec![concat_batches(&schema, &rows.collect::<Vec<_>>()).unwrap()])
+        // In batches of DuckDB's size.
+        let all = concat_batches(&schema, &rows.collect::<Vec<_>>()).unwrap();
+        let starts = (0..all.num_rows().max(1)).step_by(2_048);
+        Some(starts.map(|start| all.slice(start, 2_048.min(all.num_rows() - start))).collect())
     }
 
     /// Sends the rows of a shipment, which is one of `all`.

@@ -25,6 +25,8 @@ fn stores_sort_if_nothing_but_the_order_needs_the_rows_of_all() {
         for (sql, expected) in [
             ("FROM t ORDER BY a DESC, k", true),
             ("FROM t ORDER BY ALL DESC NULLS FIRST", true),
+            // Regression: DuckDB made so short a key a number.
+            ("SELECT c FROM u ORDER BY c DESC", true),
             ("FROM t WHERE k < 0 ORDER BY a", true),
             ("SELECT b, b, k + 1 FROM t AS x WHERE a > 1 ORDER BY x.a * -1, 3", true),
             ("SELECT -a AS k, k AS sort_key FROM t ORDER BY k NULLS FIRST, t.k", true),

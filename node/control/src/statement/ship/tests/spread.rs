@@ -45,7 +45,7 @@ fn stores_with_all_partitions_send_each_other_nothing_and_divide_large_build_sid
 #[test]
 fn stores_with_all_partitions_group_before_a_join_until_the_groups_are_too_many() {
     let sql = "SELECT u.a, count(t.k) AS n FROM u LEFT JOIN t ON t.a = u.a GROUP BY u.a ORDER BY u.a";
-    for (many_groups, expected) in [(false, ""), (true, "read a, read a")] {
+    for (many_groups, expected) in [(false, ""), (true, "read a")] {
         assert_eq!(inputs(&cluster(Division { in_place: true, many_groups }, 56), sql), expected);
     }
 }
