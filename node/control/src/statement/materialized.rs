@@ -26,7 +26,6 @@ mod storage;
 pub(super) use create::create;
 pub(super) use history::expire_with_history;
 pub(crate) use maintenance::maintain_views;
-pub(super) use status::statuses;
 
 /// REFRESH MATERIALIZED VIEW.
 pub(super) async fn refresh(work: Execution<'_>, name: &ObjectName) -> Result<DdlAnswer, StatementError> {

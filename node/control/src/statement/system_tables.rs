@@ -18,7 +18,6 @@ use serde_json::{Map, Value, json};
 use tokio::sync::Mutex;
 
 use super::error::internal;
-use super::materialized::statuses;
 use super::{Execution, StatementError, StatementRequest};
 use crate::view::status;
 use crate::{keys, query_log};
@@ -93,7 +92,7 @@ pub(super) async fn send_rows(
             let lister = Lister::new(&catalog, asked.call.database, known.schema == INFORMATION_SCHEMA);
             rows.send(lister.rows(listing)).await?;
         }
-        Source::MaterializedViews => rows.send(Box::pin(statuses(work)).await?.into_iter().map(of)).await?,
+        Source::MaterializedViews => rows.send(Box::pin(work.view_statuses()).await?.into_iter().map(of)).await?,
         Source::Schedules => {
             rows.send_keys(reader, &kv::SCHEDULES, |found| parse_schedule(&found.key, &found.value).map(schedule))
                 .await?
