@@ -3,13 +3,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use arrow::array::RecordBatch;
+use arrow::array::{AsArray, RecordBatch};
+use arrow::compute::cast;
+use arrow::datatypes::{DataType, UInt64Type};
 use futures::StreamExt;
 use raftduck_formats::ReserveError;
 use raftduck_rows::batch::{list_item_count, value_bytes};
 use raftduck_wire::http::{Consistency, Partial};
 use tokio::time::{sleep, timeout_at};
 
+use super::error::internal;
 use super::{Execution, StatementError, StatementRequest};
 use crate::answer::{Answer, ResultError, ResultItem, ResultStream};
 use crate::view::ClusterView;
@@ -117,6 +120,15 @@ pub(super) async fn for_each_batch(
             ResultItem::End { truncated } => return Ok(truncated),
         }
     }
+}
+
+/// The rows of a query that selects `N` counts or positions, none of which is NULL.
+pub(super) fn numbers<const N: usize>(batch: &RecordBatch) -> Result<Vec<[u64; N]>, StatementError> {
+    let columns = batch.columns().iter().map(|column| cast(column, &DataType::UInt64));
+    let columns = columns.collect::<Result<Vec<_>, _>>().map_err(internal)?;
+    let columns = columns.first_chunk::<N>().ok_or_else(|| StatementError::Internal("a count is missing".into()))?;
+    let columns = columns.each_ref().map(|column| column.as_primitive::<UInt64Type>());
+    Ok((0..batch.num_rows()).map(|row| columns.map(|column| column.value(row))).collect())
 }
 
 async fn next(asked: &StatementRequest, pieces: &mut ResultStream) -> Result<ResultItem, StatementError> {

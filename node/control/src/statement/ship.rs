@@ -370,13 +370,16 @@ fn text_of(scratch: &Scratch, query: &Tree, texts: &mut HashMap<String, String>)
 /// UNION.
 fn columns_of(scratch: &Scratch, sql: &str, tables: &[Table]) -> Result<Option<Vec<Column>>, StatementError> {
     let columns = scratch.result_columns(sql, tables)?;
-    // Tables have no columns of these types, so the result would have another type.
-    let is_lost = |kind: &str| ["TIMESTAMP_S", "TIMESTAMP_MS"].iter().any(|lost| kind.contains(lost));
     let column = |(name, kind): (String, String)| {
         let kind = (!is_lost(&kind)).then(|| kind.parse().ok()).flatten()?;
         Some(Column::new(name, kind))
     };
     Ok(columns.and_then(|columns| columns.into_iter().map(column).collect()))
+}
+
+/// Whether tables have no columns of this type, so that its values would come back from one with another.
+pub(super) fn is_lost(kind: &str) -> bool {
+    ["TIMESTAMP_S", "TIMESTAMP_MS"].iter().any(|lost| kind.contains(lost))
 }
 
 async fn next(running: &mut ProcessAnswer) -> Result<ResultItem, ResultError> {

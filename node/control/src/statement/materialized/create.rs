@@ -19,6 +19,7 @@ use super::refresh;
 use super::storage::{change, create_table, with_batch};
 use crate::statement::dml::insert_select::{InsertSelect, table_columns};
 use crate::statement::prepare::Names;
+use crate::statement::ship::is_lost;
 use crate::statement::{Execution, StatementError, StatementRequest, ddl};
 
 /// After this time, every reading of the clock has another value: 400 days, one hour, one minute and one second.
@@ -165,9 +166,8 @@ impl Definer<'_> {
         };
         let partial = partial(key, &incremental, source, "true");
         let is_same = self.describe(&incremental.merge.replace(key, &format!("({partial})"))).await? == Some(result);
-        // Tables have no columns of these types, so stored rows would come back with another.
-        let is_lost = |(_, kind): &(String, String)| ["TIMESTAMP_S", "TIMESTAMP_MS"].iter().any(|it| kind.contains(it));
-        let columns = self.describe(&partial).await?.filter(|columns| is_same && !columns.iter().any(is_lost));
+        let columns =
+            self.describe(&partial).await?.filter(|columns| is_same && !columns.iter().any(|(_, kind)| is_lost(kind)));
         let columns = columns.and_then(|columns| table_columns(columns, true).ok());
         Ok(columns.map(|columns| (incremental, columns)).ok_or_else(|| "its types allow no partial results".to_owned()))
     }

@@ -1,8 +1,5 @@
 //! Counts the rows of a table by where they lie in the partitions' logs.
 
-use arrow::array::AsArray;
-use arrow::compute::cast;
-use arrow::datatypes::{DataType, UInt64Type};
 use raftduck_model::Table;
 use raftduck_model::catalog::Incremental;
 use raftduck_model::meta::Meta;
@@ -10,8 +7,7 @@ use raftduck_sql::materialized::{Span, in_spans, with_row_ids};
 
 use super::segments::{Extent, Segments};
 use crate::caller::Caller;
-use crate::statement::error::internal;
-use crate::statement::gather::for_each_batch;
+use crate::statement::gather::{for_each_batch, numbers};
 use crate::statement::prepare::Names;
 use crate::statement::{Execution, StatementError, StatementRequest};
 
@@ -96,11 +92,7 @@ impl<'a> Source<'a> {
         let answer = tokio::time::timeout_at(asked.deadline, query).await.map_err(|_| asked.timeout_error())??;
         let mut rows = Vec::new();
         for_each_batch(&asked, answer.pieces, |batch| {
-            let columns = batch.columns().iter().map(|column| cast(column, &DataType::UInt64));
-            let columns = columns.collect::<Result<Vec<_>, _>>().map_err(internal)?;
-            let columns = columns.first_chunk::<N>().ok_or(StatementError::Internal("a count is missing".into()))?;
-            let row = |row| columns.each_ref().map(|column| column.as_primitive::<UInt64Type>().value(row));
-            rows.extend((0..batch.num_rows()).map(row));
+            rows.extend(numbers(&batch)?);
             Ok(())
         })
         .await?;

@@ -6,9 +6,7 @@
 
 use std::collections::VecDeque;
 
-use arrow::array::{AsArray, RecordBatch};
-use arrow::compute::cast;
-use arrow::datatypes::{DataType, UInt64Type};
+use arrow::array::RecordBatch;
 use bytes::BytesMut;
 use raftduck_model::ident::quote;
 use raftduck_model::limits::REWRITTEN_ROWS;
@@ -19,8 +17,7 @@ use raftduck_wire::http::{Consistency, Partial};
 use super::{DELETE_BATCH_ROWS, RowChange};
 use crate::route::Part;
 use crate::statement::dml::replace::{DELETIONS_PER_ENTRY, PlannedPart, replacement};
-use crate::statement::error::internal;
-use crate::statement::gather::gather;
+use crate::statement::gather::{gather, numbers};
 use crate::statement::{Execution, StatementError, StatementRequest};
 
 /// A DELETE that finds no more rows than this needs no other query.
@@ -101,13 +98,12 @@ impl RowChange<'_> {
         let mut blocks = Vec::new();
         // If a block is missing, no two are known to be neighbours.
         for batch in batches.iter().filter(|_| !more) {
-            let columns = batch.columns().iter().map(|column| cast(column, &DataType::UInt64));
-            let columns = columns.collect::<Result<Vec<_>, _>>().map_err(internal)?;
-            let Some(columns) = columns.first_chunk::<5>() else { return Ok(Vec::new()) };
-            blocks.extend((0..batch.num_rows()).map(|row| {
-                let [partition, first, last, rows, matching] =
-                    columns.each_ref().map(|column| column.as_primitive::<UInt64Type>().value(row));
-                Block { partition: PartitionId(partition as u32), first, last, rows, matching }
+            blocks.extend(numbers(batch)?.into_iter().map(|[partition, first, last, rows, matching]| Block {
+                partition: PartitionId(partition as u32),
+                first,
+                last,
+                rows,
+                matching,
             }));
         }
         blocks.sort_unstable_by_key(|block| (block.partition, block.first));
