@@ -31,7 +31,7 @@ pub async fn run(options: RaftOptions, client: Client, url: &str) -> anyhow::Res
             .await?,
         calls
             .measure(
-                "responses",
+                "answers",
                 |client, key| async move { client.value(&key).await.is_ok_and(|found| found.is_some()) },
             )
             .await?,
