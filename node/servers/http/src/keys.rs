@@ -8,6 +8,7 @@ use axum::response::IntoResponse;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
+use raftduck_control::caller::Target;
 use raftduck_control::keys::{self, KeyTransaction};
 use raftduck_control::{Code, Problem, Role, Session};
 use raftduck_model::LogIndex;
@@ -50,6 +51,8 @@ struct PutOptions {
 pub(super) async fn put(State(app): State<App>, Names(name): Names<String>, mut request: Request) -> Answered {
     let session = writer(&request)?;
     let PutOptions { ttl_ms, lease } = query(&request)?;
+    // The session checks it too, but 403 comes before any 400.
+    lease.iter().try_for_each(|lease| session.bearer().check(Target::Key(lease)))?;
     let (value, _reservation) = body::read(&app, &mut request, limits::KV_VALUE_BYTES).await?;
     let changes = with_expiry(Change { key: name.clone().into(), value: Some(value) }, ttl_ms, lease)?;
     change(&session, name, changes, request.headers()).await
@@ -155,9 +158,12 @@ struct ListOptions {
 
 pub(super) async fn list(request: Request) -> Answered {
     let ListOptions { prefix, after, limit, keys_only, consistency } = query(&request)?;
+    let session = session(&request)?;
+    // The session checks it too, but 403 comes before any 400.
+    session.bearer().check(Target::Prefix(&prefix))?;
     let limit = limit.unwrap_or(DEFAULT_LIMIT);
     check_number("limit", limit, MAX_LIMIT)?;
-    let found = session(&request)?.keys(&prefix, &after, limit, keys_only, consistency).await?;
+    let found = session.keys(&prefix, &after, limit, keys_only, consistency).await?;
     let [leader_heard_ms, applied] = recency(consistency, found.staleness);
     let mut keys: Vec<KeyInfo> = found.keys.into_iter().map(keys::info).collect();
     if keys_only {
