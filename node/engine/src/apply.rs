@@ -122,13 +122,13 @@ impl Applier {
                 Job::Wake => {}
                 // Sending fails if the caller no longer waits.
                 Job::Install { part, snapshot, finished } => {
-                    let installed = self.install(part, &snapshot);
+                    let installed = self.finish_relocation().and_then(|()| self.install(part, &snapshot));
                     self.compactor.forget(part);
                     let Some(outcome) = self.or_halt("installing a snapshot", installed) else { break };
                     let _ = finished.send(outcome);
                 }
                 Job::Remove { part, finished } => {
-                    let removed = self.remove(part);
+                    let removed = self.finish_relocation().and_then(|()| self.remove(part));
                     self.compactor.forget(part);
                     match self.or_halt(&format!("removing partition {part}"), removed) {
                         Some(Some(removal)) => self.removals.add(removal, finished),
@@ -197,6 +197,7 @@ impl Applier {
         table: TableId,
         definition: Option<&Table>,
     ) -> Result<ApplyOutcome, Fault> {
+        self.finish_relocation()?;
         let entries = [DecodedEntry { part, id, time, action: Action::ChangeTable(table) }];
         let plan = self.plan(&entries);
         let shared = Arc::clone(&self.shared);

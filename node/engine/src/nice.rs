@@ -17,7 +17,7 @@ pub(crate) const LONG_QUERY: Duration = Duration::from_millis(500);
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Priority {
     /// A third of the normal share, for work that short queries and writers wait for: DuckDB's own threads, which take
-    /// part in every query and checkpoint, and exporting a partition.
+    /// part in every query and checkpoint, exporting a partition, and compaction.
     Engine = 5,
     /// A ninth of the normal share, for long queries. With less, a thread that is descheduled while it holds the
     /// kernel's address-space lock delays heartbeats for long enough to cause elections.

@@ -1,10 +1,12 @@
 //! Rewrites rows into row groups of one partition, sorted by their table's sort key.
 //!
-//! A step moves one `run` in one transaction, between two jobs of the apply thread. Rows keep their hidden columns, so
-//! no reader, log or other replica can tell, and a crash loses only the work since the last checkpoint.
+//! The apply thread decides between two jobs what is due, and a `relocation` moves one `run` in one transaction. Rows keep
+//! their hidden columns, so no reader, log or other replica can tell, and a crash loses only the work since the last
+//! checkpoint.
 
 mod backlog;
 mod progress;
+mod relocation;
 pub(super) mod run;
 
 use std::collections::BTreeMap;
@@ -16,25 +18,22 @@ use raftduck_model::{ColumnId, Feature, PartitionId, Table, TableId};
 
 use self::backlog::{Backlog, PartitionBacklog, Policy, Task};
 use self::progress::Progress;
-use self::run::{NextRun, Tail};
+use self::relocation::{Relocated, Relocation, Running};
+use self::run::Tail;
 use super::{Applier, Job};
 use crate::apply::catalog::physical_column;
-use crate::apply::write;
 use crate::fault::Fault;
 use crate::store::layout::Compaction;
-use crate::store::options::BLOCK_BYTES;
 use crate::store::shared::Shared;
 
-/// How often to look for work while there is none, and while it has to wait for a checkpoint.
+/// How often to look for work while there is none, and while a checkpoint or a relocation runs.
 const IDLE_INTERVAL: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const RETRY_PAUSE: Duration = Duration::from_secs(60);
 /// The pause after a step is as long as the step. Other work extends it by so many times its own duration...
 const YIELD_FACTOR: u32 = 4;
-/// ...up to so many times the step's. So compaction takes between a half and a twentieth of the thread's time.
+/// ...up to so many times the step's. So compaction takes between a half and a twentieth of a thread's time.
 const MAX_PAUSE_FACTOR: u32 = 19;
-/// The most bytes of a run, which bounds how long a step holds up entries.
-const MAX_RUN_BYTES: u64 = 64 << 20;
 /// No rows move while a query or an export is older than this. DuckDB would hold memory for them until its end.
 const LONG_READ: Duration = Duration::from_secs(2);
 /// Only a checkpoint frees the space that moved rows had.
@@ -49,12 +48,13 @@ pub(super) struct Compactor {
     latest: Instant,
     /// The rows that were moved since a checkpoint was last requested.
     moved: u64,
+    running: Option<Running>,
 }
 
 impl Compactor {
     pub(super) fn new() -> Self {
         let (tables, now) = (BTreeMap::new(), Instant::now());
-        Self { tables, last: TableId(0), due: now, latest: now, moved: 0 }
+        Self { tables, last: TableId(0), due: now, latest: now, moved: 0, running: None }
     }
 
     pub(super) fn note(&mut self, table: TableId, part: PartitionId, rows: u32) {
@@ -73,6 +73,15 @@ impl Compactor {
         (self.due, self.latest) = (Instant::now() + least, Instant::now() + most);
     }
 
+    fn pause_after(&mut self, step: Duration) {
+        self.pause(step, step * MAX_PAUSE_FACTOR);
+    }
+
+    /// Whether rows of this table are being moved.
+    pub(super) fn is_moving(&self, table: TableId) -> bool {
+        self.running.as_ref().is_some_and(|running| running.relocation.table.id == table)
+    }
+
     pub(super) fn yield_to(&mut self, work: Duration) {
         self.due = self.latest.min(self.due + work * YIELD_FACTOR);
     }
@@ -85,22 +94,50 @@ impl Applier {
             return Ok(jobs.recv().ok());
         }
         loop {
+            if self.compactor.running.as_ref().is_some_and(Running::is_finished) {
+                self.finish_relocation()?;
+            }
             if self.compactor.due <= Instant::now() && self.shared.running.count() > 0 {
                 self.compactor.due = self.compactor.latest;
             }
-            if self.compactor.due <= Instant::now() {
+            if self.compactor.due <= Instant::now() && self.compactor.running.is_none() {
                 self.compaction_step()?;
             }
-            match jobs.recv_timeout(self.compactor.due.saturating_duration_since(Instant::now())) {
+            let pause = match self.compactor.running {
+                Some(_) => POLL_INTERVAL,
+                None => self.compactor.due.saturating_duration_since(Instant::now()),
+            };
+            match jobs.recv_timeout(pause) {
                 Err(mpsc::RecvTimeoutError::Timeout) => {}
                 job => return Ok(job.ok()),
             }
         }
     }
 
-    /// Does the next task if there is one, and sets the time of the next step.
+    /// Waits for the run that is being moved, if any. Call it before anything but an append changes a table.
+    pub(super) fn finish_relocation(&mut self) -> Result<(), Fault> {
+        let Some(running) = self.compactor.running.take() else { return Ok(()) };
+        let Relocation { ref table, part, before, .. } = *running.relocation;
+        let table = table.id;
+        match running.wait() {
+            Ok(Some(Relocated { after, rows, took })) => {
+                let backlog = self.compactor.tables.get_mut(&table).and_then(|it| it.partitions.get_mut(&part));
+                if let Some(backlog) = backlog {
+                    let appended = backlog.rows.saturating_sub(before.rows);
+                    *backlog = PartitionBacklog { rows: after.rows + appended, ..after };
+                }
+                self.compactor.moved += rows;
+                self.compactor.pause_after(took);
+            }
+            Ok(None) => self.compactor.pause(POLL_INTERVAL, POLL_INTERVAL),
+            Err(fault) => self.postpone(table, fault)?,
+        }
+        Ok(())
+    }
+
+    /// Begins the next task if there is one, and sets the time of the next step.
     fn compaction_step(&mut self) -> Result<(), Fault> {
-        let (shared, begun) = (Arc::clone(&self.shared), Instant::now());
+        let shared = Arc::clone(&self.shared);
         let is_eager = shared.options.compaction == Compaction::Eager;
         let policy = Policy { group_rows: shared.attachment.max_group_rows(), is_eager };
         let idle = if is_eager { POLL_INTERVAL } else { IDLE_INTERVAL };
@@ -109,25 +146,37 @@ impl Applier {
             return Ok(());
         }
         let Some((table, task)) = self.next_task(policy) else { return Ok(()) };
-        // A checkpoint would change row ids, and may detach the file.
-        let Some(_no_checkpoint) = shared.schema_lock.try_lock() else {
+        // A checkpoint may detach the file.
+        let Some(no_checkpoint) = shared.schema_lock.try_lock() else {
             self.compactor.pause(POLL_INTERVAL, POLL_INTERVAL);
             return Ok(());
         };
         shared.check_halted()?;
         self.compactor.last = table;
-        match self.run_task(table, task, policy) {
-            Ok(true) => self.compactor.pause(begun.elapsed(), begun.elapsed() * MAX_PAUSE_FACTOR),
-            Ok(false) => {}
-            // Queries report a damaged block, and the store goes on serving what it can read.
-            Err(fault @ Fault::Storage(_)) if self.connection.execute_batch("FROM store.main.format").is_err() => {
-                return Err(fault);
-            }
-            Err(fault) => {
-                tracing::warn!(%table, %fault, "a table cannot be compacted now");
-                self.compactor.tables.entry(table).and_modify(|backlog| backlog.retry_at = Some(begun + RETRY_PAUSE));
-            }
+        let relocation = match self.prepare_task(table, task, policy) {
+            Ok(Some(relocation)) => relocation,
+            Ok(None) => return Ok(()),
+            Err(fault) => return self.postpone(table, fault),
+        };
+        drop(no_checkpoint);
+        match self.connection.try_clone().map_err(Fault::from).and_then(|own| relocation.start(shared, own)) {
+            Ok(running) => self.compactor.running = Some(running),
+            Err(fault) => self.postpone(table, fault)?,
         }
+        // A small store does one thing at a time.
+        if self.shared.options.applies_during_checkpoints { Ok(()) } else { self.finish_relocation() }
+    }
+
+    /// Leaves the table alone for a while after a failure, unless the whole file is unusable. Queries report a damaged
+    /// block, and the store goes on serving what it can read.
+    fn postpone(&mut self, table: TableId, fault: Fault) -> Result<(), Fault> {
+        let _attached = self.shared.attachment.keep_attached();
+        self.shared.check_halted()?;
+        if matches!(fault, Fault::Storage(_)) && self.connection.execute_batch("FROM store.main.format").is_err() {
+            return Err(fault);
+        }
+        tracing::warn!(%table, %fault, "a table cannot be compacted now");
+        self.compactor.tables.entry(table).and_modify(|backlog| backlog.retry_at = Some(Instant::now() + RETRY_PAUSE));
         Ok(())
     }
 
@@ -148,14 +197,13 @@ impl Applier {
         in_turn.find_map(|(table, backlog)| Some((*table, backlog.next_task(&partitions, policy, now)?)))
     }
 
-    /// Returns false if the task has to wait for readers, memory or space.
-    fn run_task(&mut self, id: TableId, task: Task, policy: Policy) -> Result<bool, Fault> {
-        let Self { connection, catalog, shared, compactor, .. } = self;
+    /// Counts rows at once, and returns the work of moving some. That has to wait for readers, memory and space.
+    fn prepare_task(&mut self, id: TableId, task: Task, policy: Policy) -> Result<Option<Relocation>, Fault> {
+        let (Self { connection, catalog, shared, compactor, .. }, begun) = (self, Instant::now());
         let Some((physical, backlog)) = catalog.physical(id).zip(compactor.tables.get_mut(&id)) else {
-            return Ok(true);
+            return Ok(None);
         };
-        let tail =
-            |part, progress: Progress| Tail { connection, table: &physical.definition, part, first: progress.next };
+        let (table, applied) = (&physical.definition, |part| shared.partitions.get(part).applied().index());
         match task {
             Task::CountTable => {
                 let count = format!("SELECT count(*) FROM store.main.{}", id.physical_name());
@@ -163,24 +211,23 @@ impl Applier {
             }
             Task::CountPartition(part) => {
                 let progress = Progress::read(connection, id, part, &backlog.order)?;
-                backlog.partitions.insert(part, PartitionBacklog { progress, rows: tail(part, progress).count()? });
+                let rows = Tail { connection, table, part, first: progress.next, applied: applied(part) }.count()?;
+                backlog.partitions.insert(part, PartitionBacklog { progress, rows });
             }
-            Task::Compact(..) if !policy.is_eager && shared.running.reads_for(LONG_READ) => return Ok(false),
+            Task::Compact(..) if !policy.is_eager && shared.running.reads_for(LONG_READ) => return Ok(None),
             Task::Compact(part, before) => {
                 let has_room = has_room(shared, connection)?;
                 if compactor.moved >= if has_room { CHECKPOINT_ROWS } else { 1 } {
                     compactor.moved = 0;
                     shared.checkpoints.request();
                 }
-                if !has_room {
-                    return Ok(false);
-                }
-                let (after, moved) = compact(shared, &tail(part, before.progress), &backlog.order, before, policy)?;
-                backlog.partitions.insert(part, after);
-                compactor.moved += moved;
+                let (table, order) = (Arc::clone(table), backlog.order.clone());
+                let (applied, is_padded) = (applied(part), shared.schemas.pads.are_in(id));
+                return Ok(has_room.then_some(Relocation { table, part, applied, is_padded, before, order, policy }));
             }
         }
-        Ok(true)
+        compactor.pause_after(begun.elapsed());
+        Ok(None)
     }
 }
 
@@ -196,56 +243,4 @@ fn has_room(shared: &Shared, connection: &Connection) -> Result<bool, Fault> {
     Ok(shared.add_uncheckpointed(connection, 0)? <= shared.options.memory_bytes / 4
         && !shared.attachment.is_too_wide(shared.schemas.widest())
         && (shared.options.compaction == Compaction::Eager || shared.checkpoints.has_spare_room()))
-}
-
-/// Moves the partition's next run. Returns what is left, and the number of rows that were moved.
-fn compact(
-    shared: &Shared,
-    tail: &Tail<'_>,
-    order: &str,
-    before: PartitionBacklog,
-    policy: Policy,
-) -> Result<(PartitionBacklog, u64), Fault> {
-    let Tail { connection, table, part, .. } = *tail;
-    let (begun, memory) = (Instant::now(), shared.options.memory_bytes);
-    let found =
-        tail.next_run(policy.unit(before), MAX_RUN_BYTES.min(memory / 16), shared.schemas.pads.are_in(table.id))?;
-    let (run, after) = match found {
-        Some(NextRun::Complete(run) | NextRun::Immovable(run)) => {
-            let progress = Progress { next: run.next(), open_rows: 0 };
-            (run, PartitionBacklog { progress, rows: before.rows.saturating_sub(run.rows) })
-        }
-        Some(NextRun::Open(run)) if run.rows > before.progress.open_rows => {
-            (run, PartitionBacklog { progress: Progress { open_rows: run.rows, ..before.progress }, ..before })
-        }
-        // Rows were deleted since they were counted.
-        _ => return Ok((PartitionBacklog { rows: tail.count()?, ..before }, 0)),
-    };
-    // DuckDB holds a block for each row group with a deleted row.
-    let moves = !matches!(found, Some(NextRun::Immovable(_)))
-        && tail.groups_of(run, policy.group_rows)? * BLOCK_BYTES <= memory / 4;
-    let _journal = shared.checkpoints.journal();
-    let mut is_committing = false;
-    let written = write::atomically(connection, || {
-        if moves {
-            tail.relocate(run, order)?;
-            shared.check_memory(connection, run.bytes)?;
-        }
-        after.progress.write(connection, table.id, part, order)?;
-        is_committing = true;
-        Ok(())
-    });
-    if is_committing && let Err(fault) = &written {
-        // DuckDB may have appended only some columns, which no checkpoint must write.
-        shared.halt(&format!("compacting table {} failed: {fault}", table.id));
-    }
-    written?;
-    let moved = if moves { run.rows } else { 0 };
-    shared.force_memory_check();
-    shared.attachment.count_written(moved * table.columns.len() as u64);
-    // A restart does not have to repeat this, so it makes no checkpoint urgent.
-    shared.checkpoints.note(&shared.options, 0, 0);
-    shared.stats.lock().compacted_rows += moved;
-    tracing::debug!(table = %table.id, %part, moved, took = ?begun.elapsed(), "a run was compacted");
-    Ok((after, moved))
 }

@@ -5,27 +5,28 @@
 //! The gateway read the rows to delete before it proposed the entry. If one of them no longer exists, another statement
 //! has changed it, and the entry changes nothing. So no update is lost.
 
+mod deletion;
+
 use std::collections::BTreeMap;
 use std::slice;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use arrow::array::{ArrayRef, BooleanArray, RecordBatch, UInt32Array, UInt64Array};
+use arrow::array::{BooleanArray, RecordBatch};
 use arrow::compute::{concat_batches, filter_record_batch};
 use duckdb::Connection;
 use raftduck_model::{KeyDigest, LogIndex, OnConflict, PartitionId, RowIds, TableId};
 use raftduck_rows::batch;
 use raftduck_rows::primary_key::PrimaryKeys;
 
+use self::deletion::{Deletion, SortHint};
 use super::{Applier, no_outcome};
 use crate::apply::catalog::PhysicalTable;
 use crate::apply::compaction::run::RUN_GROUPS;
 use crate::apply::conflicts::{KeyHolders, RowId, Verdict};
 use crate::apply::decode::{Action, EncodedRows};
-use crate::apply::insert::{FUNCTION, with_rows};
 use crate::apply::plan::{DecodedEntry, TransactionPlan};
 use crate::apply::reply::{ApplyOutcome, PartOutcome};
-use crate::apply::sweep::HAS_TOMBSTONE;
 use crate::apply::{padding, stored_keys, write};
 use crate::fault::Fault;
 use crate::store::options::BLOCK_BYTES;
@@ -66,6 +67,9 @@ impl Applier {
 
     /// Applies entries of one table, of which all or none check keys.
     pub(super) fn rewrite(&mut self, entries: &[RewriteEntry]) -> Result<Vec<ApplyOutcome>, Fault> {
+        if entries.iter().any(|entry| self.compactor.is_moving(entry.table)) {
+            self.finish_relocation()?;
+        }
         if let [first, _, ..] = entries
             && !entries.iter().any(|entry| self.is_rewritten_alone(entry))
         {
@@ -104,7 +108,8 @@ impl Applier {
         let mut blocks = by_key + gone.iter().map(|(_, rows)| most_blocks(rows)).sum::<u64>();
         let mut expected = listed;
         for entry in entries {
-            let Some(rows) = span_rows(entry.append.part, table, &entry.gone) else { continue };
+            let deletion = Deletion { part: entry.append.part, table, rows: &entry.gone };
+            let Some(rows) = deletion.span_rows() else { continue };
             let groups = format!("SELECT count(DISTINCT rowid // {}) {rows}", self.shared.row_group_rows());
             blocks += 2 * self
                 .write(|connection, _, _| Ok(connection.query_row(&groups, [], |row| row.get::<_, u64>(0))?))?;
@@ -116,17 +121,23 @@ impl Applier {
             return Err(Fault::Statement("they delete too many rows for one transaction".into()));
         }
         let (plan, shared, physical) = (self.plan(&appends), Arc::clone(&self.shared), self.physical_table(table)?);
+        let hint = if listed > 0 { self.sort_hint(physical, &appends) } else { None };
         let (_, committed) = self.write_entries(&appends, None, |connection, catalog, journal| {
             let ((), committed) = shared.commit(connection, || {
                 if let Some(keys) = &replaced_keys {
                     stored_keys::delete(connection, &physical.definition, keys)?;
                 }
                 write::insert(connection, catalog, &plan)?;
-                let (delete, mut found) = (if is_large { write_tombstones } else { delete }, 0);
+                let mut found = 0;
                 for (part, rows) in &gone {
-                    found += delete(connection, *part, table, rows)?;
-                    if !is_large && catalog.learned.pads.are_in(table) {
-                        delete(connection, padding::partition_of(*part), table, rows)?;
+                    let deletion = Deletion { part: *part, table, rows };
+                    if is_large {
+                        found += deletion.write_tombstones(connection)?;
+                        continue;
+                    }
+                    found += deletion.delete(connection, hint.as_ref())?;
+                    if catalog.learned.pads.are_in(table) {
+                        Deletion { part: padding::partition_of(*part), ..deletion }.delete(connection, None)?;
                     }
                 }
                 if found != expected {
@@ -150,6 +161,13 @@ impl Applier {
         shared.checkpoints.note(&shared.options, 0, (listed + (expected - listed) / SPAN_DISCOUNT) as u64);
         self.sweep_tombstones()?;
         Ok(outcomes)
+    }
+
+    /// Several entries get no hint: they share one scan.
+    fn sort_hint(&self, physical: &PhysicalTable, appends: &[DecodedEntry]) -> Option<SortHint> {
+        let [DecodedEntry { action: Action::Rows(rows), .. }] = appends else { return None };
+        let column = *self.shared.sort_keys.lock().get(&physical.definition.id)?.first()?;
+        SortHint::of(&rows.parts.first()?.rows, physical, column)
     }
 
     fn physical_table(&self, table: TableId) -> Result<&PhysicalTable, Fault> {
@@ -274,51 +292,11 @@ fn most_blocks(gone: &RowIds) -> u64 {
     rows.map(|rows| rows.clamp(2, 2 * RUN_GROUPS) + rows / 2_048).sum()
 }
 
-/// The clauses FROM and WHERE for the rows of spans. None if the rows are listed.
-fn span_rows(part: PartitionId, table: TableId, gone: &RowIds) -> Option<String> {
-    Some(format!("FROM store.main.{} WHERE _part = {part} AND {}", table.physical_name(), gone.span_condition()?))
-}
-
 /// The number of rows in the table. None while a checkpoint re-attaches the file, since there are no tables then.
 fn rows_of(connection: &Connection, table: TableId) -> Result<Option<u64>, Fault> {
     const SIZE: &str = "SELECT max(estimated_size)::UBIGINT FROM duckdb_tables()
                         WHERE database_name = 'store' AND table_name = ?";
     Ok(connection.query_row(SIZE, [table.physical_name()], |row| row.get(0))?)
-}
-
-/// Runs a statement for which [`FUNCTION`] returns the entry and the position of each listed row.
-fn execute_with_ids(connection: &Connection, sql: &str, gone: &RowIds) -> Result<usize, Fault> {
-    let (entries, places): (Vec<u64>, Vec<u32>) = gone.iter().unzip();
-    let ids: [ArrayRef; 2] = [Arc::new(UInt64Array::from(entries)), Arc::new(UInt32Array::from(places))];
-    Ok(with_rows(&RecordBatch::try_from_iter(["idx", "ord"].into_iter().zip(ids))?, || connection.execute(sql, []))??)
-}
-
-/// Writes a tombstone for each row, and returns how many of the rows exist. They are deleted later: see
-/// [`Applier::sweep_tombstones`].
-fn write_tombstones(connection: &Connection, part: PartitionId, table: TableId, gone: &RowIds) -> Result<usize, Fault> {
-    if let Some(rows) = span_rows(part, table, gone) {
-        let insert = format!("INSERT INTO store.main.gone SELECT _part, {}, _idx, _ord {rows}", table.0);
-        return Ok(connection.execute(&insert, [])?);
-    }
-    let insert = format!("INSERT INTO store.main.gone SELECT {}, {}, * FROM {FUNCTION}()", part.0, table.0);
-    execute_with_ids(connection, &insert, gone)?;
-    let (table, part) = (table.physical_name(), part.0);
-    let count = format!("SELECT count(*) FROM store.main.{table} WHERE _part = {part} AND {HAS_TOMBSTONE}");
-    Ok(connection.query_row(&count, [], |row| row.get::<_, u64>(0))? as usize)
-}
-
-/// Deletes the rows, and returns how many existed.
-fn delete(connection: &Connection, part: PartitionId, table: TableId, gone: &RowIds) -> Result<usize, Fault> {
-    if let Some(rows) = span_rows(part, table, gone) {
-        return Ok(connection.execute(&format!("DELETE {rows}"), [])?);
-    }
-    let (Some(first), Some(last)) = (gone.runs().first(), gone.runs().last()) else { return Ok(0) };
-    let (name, first, last) = (table.physical_name(), first.index, last.index);
-    let delete = format!(
-        "DELETE FROM store.main.{name} USING {FUNCTION}() AS gone
-         WHERE _part = {part} AND _idx BETWEEN {first} AND {last} AND _idx = gone.c0 AND _ord = gone.c1"
-    );
-    execute_with_ids(connection, &delete, gone)
 }
 
 #[cfg(test)]

@@ -74,6 +74,28 @@ async fn values_of_every_type_are_sorted_and_stay_the_same() {
     assert_eq!(text(&store, &all, &[]).await, before);
 }
 
+#[tokio::test]
+async fn rows_that_are_appended_and_deleted_while_others_move_count_once() {
+    const ROWS: i64 = 2_000;
+    let (_folder, store) = fresh_with(|options| options.compaction = Compaction::Eager);
+    apply(&store, 1, 1, set_schema(&events())).await;
+    sort_by(&store, &events(), 1);
+    let (mut index, mut expected) = (1, 0);
+    for _ in 0..30 {
+        for _ in 0..9 {
+            index += 1;
+            apply(&store, 1, index, insert(&events(), index.into(), &rows(index as i64 * ROWS, ROWS))).await;
+        }
+        index += 1;
+        let delete = rewrite(part(index.into(), &rows(0, 0)), vec![(index - 9, 0), (index - 1, 7)]);
+        assert_eq!(apply(&store, 1, index, command(1, delete)).await, written(0));
+        expected += 9 * ROWS - 2;
+    }
+    until(|| store.stats().compacted_rows > 0 && store.stats().pending_compaction_rows == 0).await;
+    let counts = text(&store, "SELECT count(*), count(DISTINCT k) FROM events", &[events()]).await;
+    assert_eq!(counts, [format!("{expected}|{expected}")]);
+}
+
 /// A sort could read a column back from its normalised key, in which equal values are the same.
 #[tokio::test]
 async fn equal_values_of_a_sort_key_stay_different() {

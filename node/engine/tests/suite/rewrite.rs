@@ -2,7 +2,7 @@
 
 use crate::support::*;
 use raftduck_engine::{ApplyOutcome, PartOutcome};
-use raftduck_model::{CommandBody, KeyDigest, LogIndex, PartitionId};
+use raftduck_model::{ColumnId, CommandBody, KeyDigest, LogIndex, PartitionId};
 
 const ALL: &str = "SELECT c0, _idx, _ord FROM store.main.t1 ORDER BY _part, c0";
 
@@ -63,4 +63,19 @@ async fn many_scattered_rows_are_deleted_at_once() {
     assert_eq!(apply(&store, 1, 54, command(1, rewrite(part(1, &rows(0, 0)), gone))).await, written(0));
     let left = text(&store, "SELECT count(*), min(c0 % 2) FROM store.main.t1", &[]).await;
     assert_eq!(left, ["260000|1"]);
+}
+
+/// The new row's sort key is that of the row that it replaces, of another one, and of none.
+#[tokio::test]
+async fn the_listed_row_is_deleted_whatever_sort_key_its_replacement_has() {
+    for key in [11, 12, 13] {
+        let (_folder, store) = fresh();
+        store.set_sort_keys([(events().id, vec![ColumnId(0)])].into());
+        apply_all(&store, 1, 1, vec![set_schema(&events()), insert(&events(), 1, &rows(10, 3))]).await;
+        let update = |request| command(1, rewrite(part(request, &rows(key, 1)), vec![(2, 1)]));
+        assert_eq!(apply(&store, 1, 3, update(2)).await, written(1));
+        assert!(matches!(apply(&store, 1, 4, update(3)).await, ApplyOutcome::Rejected { .. }));
+        let found = text(&store, "SELECT c0 FROM store.main.t1 ORDER BY _idx, _ord", &[]).await;
+        assert_eq!(found, ["10", "12", &key.to_string()]);
+    }
 }

@@ -3,7 +3,7 @@
 
 use duckdb::Connection;
 use raftduck_model::table::HIDDEN_BYTES;
-use raftduck_model::{ColumnType, PartitionId, Table};
+use raftduck_model::{ColumnType, LogIndex, PartitionId, Table};
 
 use crate::apply::catalog::physical_column;
 use crate::apply::conflicts::RowId;
@@ -15,12 +15,13 @@ pub(crate) const RUN_GROUPS: u64 = 4;
 /// The most memory that a value of fixed size takes, or that another takes besides its content.
 const VALUE_BYTES: usize = 16;
 
-/// A partition's rows in a physical table, from one of them on.
+/// A partition's rows in a physical table, from one of them up to the entry `applied`.
 pub(super) struct Tail<'a> {
     pub connection: &'a Connection,
     pub table: &'a Table,
     pub part: PartitionId,
     pub first: RowId,
+    pub applied: LogIndex,
 }
 
 /// The first rows of a [`Tail`].
@@ -122,7 +123,8 @@ impl Tail<'_> {
     /// The clauses FROM and WHERE, in a form by which DuckDB skips row groups.
     fn rows(&self, part: PartitionId, (index, place): RowId, last: Option<RowId>) -> String {
         let end = last.map(|(index, place)| format!(" AND _idx <= {index} AND (_idx < {index} OR _ord <= {place})"));
-        let (name, end) = (self.table.id.physical_name(), end.unwrap_or_default());
+        let (name, end) =
+            (self.table.id.physical_name(), end.unwrap_or_else(|| format!(" AND _idx <= {}", self.applied.0)));
         format!(
             "FROM store.main.{name} WHERE _part = {part} AND _idx >= {index} AND (_idx > {index} OR _ord >= {place}){end}"
         )
