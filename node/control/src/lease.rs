@@ -4,9 +4,10 @@ use std::future::pending;
 use std::time::Duration;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use raftduck_model::kv::{Change, Compare, Expected, Expiry, Transaction};
 use raftduck_model::{KeyDigest, PartitionId};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep_until, timeout};
 use uuid::Uuid;
 
 use crate::control::Control;
@@ -14,23 +15,27 @@ use crate::route::{AppendError, Part};
 
 const LEASE_TIME: Duration = Duration::from_secs(10);
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(4);
-const CALL_TIME: Duration = Duration::from_secs(5);
+/// A renewal counts from when it enters the log, and is answered once it is applied. Under a full load, waiting for that
+/// would make the next one too late.
+const RENEWAL_TIME: Duration = Duration::from_secs(5);
 
 pub(crate) struct Lease<'a> {
     control: &'a Control,
     partition: PartitionId,
     key: Bytes,
     owner: Bytes,
+    /// When it was last asked for.
+    renewed: Mutex<Instant>,
 }
 
 impl<'a> Lease<'a> {
     pub(crate) fn new(control: &'a Control, partition: PartitionId, key: Bytes) -> Self {
-        Self { control, partition, key, owner: Uuid::new_v4().to_string().into() }
+        Self { control, partition, key, owner: Uuid::new_v4().to_string().into(), renewed: Instant::now().into() }
     }
 
     /// Returns false if it has a holder.
     pub(crate) async fn acquire(&self) -> Result<bool, AppendError> {
-        self.transact(Expected::Absent, self.renewal()).await
+        self.transact(Expected::Absent, self.renewal(), self.control.deadline()).await
     }
 
     /// Whether the key has this value while this is its holder.
@@ -40,13 +45,14 @@ impl<'a> Lease<'a> {
 
     /// Returns false if it was lost.
     pub(crate) async fn renew(&self) -> Result<bool, AppendError> {
-        self.change(self.renewal()).await
+        self.transact(Expected::Value(self.owner.clone()), self.renewal(), Instant::now() + RENEWAL_TIME).await
     }
 
     /// Renews it until it is lost.
     pub(crate) async fn keep(&self) {
         loop {
-            sleep(RENEWAL_INTERVAL).await;
+            let due = *self.renewed.lock() + RENEWAL_INTERVAL;
+            sleep_until(due).await;
             if let Ok(false) = self.renew().await {
                 return;
             }
@@ -70,24 +76,25 @@ impl<'a> Lease<'a> {
     /// If this fails, the lease expires.
     pub(crate) async fn release(&self) {
         let deletions = [Expiry::mark(&self.key), self.key.clone()].map(|key| Change { key, value: None });
-        let _ = self.change(deletions.into()).await;
+        let _ = timeout(RENEWAL_TIME, self.change(deletions.into())).await;
     }
 
     /// Changes keys of the lease's partition. Returns false, and changes nothing, if the lease was lost.
     pub(crate) async fn change(&self, changes: Vec<Change>) -> Result<bool, AppendError> {
-        self.transact(Expected::Value(self.owner.clone()), changes).await
+        self.transact(Expected::Value(self.owner.clone()), changes, self.control.deadline()).await
     }
 
     fn renewal(&self) -> Vec<Change> {
+        *self.renewed.lock() = Instant::now();
         let expiry = Expiry { key: self.key.clone(), after: LEASE_TIME };
         vec![Change { key: self.key.clone(), value: Some(self.owner.clone()) }, expiry.change()]
     }
 
-    async fn transact(&self, expected: Expected, then: Vec<Change>) -> Result<bool, AppendError> {
+    async fn transact(&self, expected: Expected, then: Vec<Change>, deadline: Instant) -> Result<bool, AppendError> {
         let (key, compare) = (KeyDigest(rand::random()), vec![Compare { key: self.key.clone(), expected }]);
         let transaction = Transaction { request: key, compare, then, ..Transaction::default() };
         let (digest, data) = (transaction.body, transaction.to_bytes());
         let part = Part { partition: self.partition, key, digest, rows: 0, data, gone: Bytes::new() };
-        Ok(Box::pin(self.control.router.transact(part, Instant::now() + CALL_TIME)).await?.held)
+        Ok(Box::pin(self.control.router.transact(part, deadline)).await?.held)
     }
 }

@@ -87,7 +87,11 @@ async fn take_turn(
     cluster(control)?;
     let location = control.locations.resolve(&config.target, Purpose::Backup)?;
     let has_lease = shared_state::acquire(control, lease).await?;
-    let record = shared_state::record(control, &location.to_string()).await?;
+    let name = location.to_string();
+    let record = tokio::select! {
+        record = shared_state::record(control, &name) => record?,
+        () = lease.keep(), if has_lease => return Ok(()),
+    };
     *control.archive.record.lock() = record.clone();
     if has_lease {
         info!(%location, "this gateway writes the archive");
@@ -129,6 +133,7 @@ impl Archiver<'_> {
         let mut pause = RETRY_PAUSE;
         loop {
             let (began, is_last) = (Instant::now(), stop.is_cancelled());
+            let committed = self.record.committed;
             let error = self.round().boxed().await.err().map(|error| error.to_string());
             match (&error, &self.record.error) {
                 (Some(error), None) => warn!(%error, "archiving fails, and is tried again"),
@@ -143,8 +148,12 @@ impl Archiver<'_> {
             .min(self.config.interval);
             self.record.error = error;
             *self.control.archive.record.lock() = self.record.clone();
-            // If this fails, other gateways show an older state.
-            let _ = shared_state::save(self.lease, &self.record).await;
+            // Under a full load, saving takes seconds, and the next round does it anyway.
+            let is_behind = self.record.committed != committed && began.elapsed() > self.config.interval;
+            if is_last || !is_behind {
+                // If this fails, other gateways show an older state.
+                let _ = shared_state::save(self.lease, &self.record).await;
+            }
             if is_last {
                 return;
             }

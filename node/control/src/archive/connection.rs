@@ -23,7 +23,7 @@ use tonic::Streaming;
 use crate::control::Control;
 
 /// Longer than a store tries to catch up.
-const BEGIN_TIME: Duration = Duration::from_secs(15);
+const BEGIN_TIME: Duration = Duration::from_secs(25);
 const SILENT: &str = "it did not respond in time";
 const OUT_OF_ORDER: &str = "it sent messages out of order";
 

@@ -1,13 +1,10 @@
 //! What gateways share about the archive, as keys of the first partition: who writes it, and how far it is.
 
-use std::time::Duration;
-
 use bytes::Bytes;
 use raftduck_backup::Error;
 use raftduck_model::PartitionId;
 use raftduck_model::kv::Change;
 use raftduck_wire::http::Consistency;
-use tokio::time::Instant;
 
 use crate::archive_status::ArchiveRecord;
 use crate::control::Control;
@@ -21,7 +18,6 @@ pub const RESTORING: &[u8] = b"\xffbr";
 const RECORD: &[u8] = b"\xffba";
 const LEASE: &[u8] = b"\xffbl";
 
-const CALL_TIME: Duration = Duration::from_secs(5);
 /// The record is padded to this size, since a full volume takes only values that do not grow.
 const RECORD_BYTES: usize = 1 << 10;
 
@@ -40,7 +36,7 @@ pub(super) async fn record(control: &Control, location: &str) -> Result<ArchiveR
 }
 
 async fn get(control: &Control, key: &'static [u8]) -> Result<Option<Bytes>, Error> {
-    let reader = KeyReader { control, consistency: Consistency::Linearizable, deadline: Instant::now() + CALL_TIME };
+    let reader = KeyReader { control, consistency: Consistency::Linearizable, deadline: control.deadline() };
     let found = Box::pin(reader.own(PARTITION, key, Bytes::new())).await;
     let found = found.map_err(|problem| Error::Cluster(problem.body().detail.clone()))?;
     Ok(found.keys.into_iter().find(|found| found.key == key).map(|found| found.value))

@@ -1,6 +1,7 @@
 //! A read transaction that stays open for several queries, so that a backup sees each partition at one position.
 //!
 //! It takes no slot, but counts as a running query: it has the same time limit, and a store that needs memory ends it.
+//! It keeps the normal priority: an archive that gets less CPU time than its rows need falls behind without end.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -23,7 +24,7 @@ use super::{
 use crate::apply::conversion;
 use crate::error::QueryError;
 use crate::fault::Fault;
-use crate::nice::{self, Priority};
+use crate::nice;
 use crate::store::changed_keys::KeyCopy;
 use crate::store::instance::Connector;
 use crate::store::shared::Shared;
@@ -68,7 +69,6 @@ pub(crate) async fn start(shared: Arc<Shared>, connector: Connector, spec: PinSp
         match pin(&shared, &connector, &spec, &registered.0, statements) {
             Ok((connection, pinned)) => {
                 drop(reply.send(Ok(pinned)));
-                nice::lower_this_thread(Priority::Engine);
                 // The reader has received any error.
                 let _ = registered.0.on(&connection, |connection| serve(connection, &registered.0, &received));
             }
