@@ -62,6 +62,8 @@ export interface WriteResult {
 export interface TableChangeResult {
   done: string;
   table?: Table;
+  /** The statement's notices and warnings. */
+  notes?: string[];
   elapsed_ms: number;
 }
 

@@ -11,6 +11,7 @@ import { csvFile, download, toCsv, toTsv } from "./csv.ts";
 import { type PanelView, toSavedChart } from "./dashboard-format.ts";
 import { Grid } from "./grid.tsx";
 import { Icon } from "./icon.tsx";
+import { Notes } from "./load-form.tsx";
 import { ProblemBox } from "./problem.tsx";
 import { ModalDialog } from "./shortcuts.tsx";
 import { isReadOnly, isRemoval } from "./statements.ts";
@@ -41,7 +42,8 @@ function OutcomeView({ tab, outcome }: { tab: Tab; outcome: Outcome }) {
     case "failed":
       return <Failed tab={tab} outcome={outcome} />;
     case "answered":
-      return isRows(outcome.answer) ? <RowsResult tab={tab} answer={outcome.answer} sql={outcome.sql} params={outcome.params} /> : <ChangeResult answer={outcome.answer} />;
+      if (isRows(outcome.answer)) return <RowsResult tab={tab} answer={outcome.answer} sql={outcome.sql} params={outcome.params} />;
+      return <><Notes notes={outcome.answer.notes ?? []} /><ChangeResult answer={outcome.answer} /></>;
   }
 }
 

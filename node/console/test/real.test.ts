@@ -79,6 +79,13 @@ test("an error of the engine is marked at its position", { skip }, async () => {
   assert.equal(await page.locator(".cm-wrong").textContent(), "nobody");
 });
 
+test("the notice of a statement is shown", { skip }, async () => {
+  const { page } = await openConsole(browser, url);
+  await signIn(page);
+  await runStatement(page, "CREATE INDEX cities ON weather (city)");
+  await page.getByText(/^indexes are not kept/).waitFor();
+});
+
 test("a cancelled query ends on the stores", { skip }, async () => {
   const { page } = await openConsole(browser, url);
   await signIn(page);

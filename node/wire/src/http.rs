@@ -318,13 +318,16 @@ pub struct RowsAnswer {
 }
 
 /// The response to CREATE, DROP and ALTER.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct DdlAnswer {
     /// The kind of statement, such as `CREATE TABLE`.
     pub done: String,
     /// The table after the statement. Absent after DROP.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub table: Option<TableInfo>,
+    /// The statement's notices and warnings, for people.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub notes: Vec<String>,
     /// Milliseconds since the arrival of the request.
     pub elapsed_ms: f64,
 }

@@ -85,6 +85,7 @@ impl Session {
         Ok(match self.show(command)? {
             Some(rows) => StatementOutcome::Answer(Answer::of(rows, Coverage::default(), options.max_rows)),
             None => StatementOutcome::Done(DdlAnswer {
+                notes: Vec::new(),
                 done: command.tag().to_owned(),
                 table: None,
                 elapsed_ms: options.meter.elapsed_ms(),

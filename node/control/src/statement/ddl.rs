@@ -66,7 +66,8 @@ pub(super) async fn create_object(
 pub(super) async fn apply(work: Execution<'_>, ops: Vec<CatalogOp>, done: &str) -> Result<DdlAnswer, StatementError> {
     if ops.is_empty() {
         work.asked.record_plan(work.control, "ddl");
-        return Ok(DdlAnswer { done: done.to_owned(), table: None, elapsed_ms: work.asked.call.meter.elapsed_ms() });
+        let elapsed_ms = work.asked.call.meter.elapsed_ms();
+        return Ok(DdlAnswer { done: done.to_owned(), elapsed_ms, ..DdlAnswer::default() });
     }
     let meta = work.control.view().meta.clone();
     meta.cluster.ok_or(StatementError::NotReady)?;
@@ -89,7 +90,7 @@ pub(super) async fn change(work: Execution<'_>, command: MetaCommand, done: &str
         MetaReply::Table { table } => Some(table_info(&table, &control.view().meta)),
     };
     asked.record_plan(control, "ddl");
-    Ok(DdlAnswer { done: done.to_owned(), table, elapsed_ms: asked.call.meter.elapsed_ms() })
+    Ok(DdlAnswer { done: done.to_owned(), table, notes: Vec::new(), elapsed_ms: asked.call.meter.elapsed_ms() })
 }
 
 /// The same statement under the same key counts as the same change, whichever gateway receives it.

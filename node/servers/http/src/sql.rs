@@ -12,7 +12,7 @@ use raftduck_wire::http::{
     Consistency, DdlAnswer, Numbers, PreparedStatement, RowsAnswer, SqlAnswer, SqlRequest, media,
 };
 use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 
 use super::compression::{self, Uncompressed};
 use super::openapi::Operation;
@@ -119,8 +119,8 @@ impl ResponseOptions {
         let notes = self.origin.session.take_notices().into_iter().map(|notice| notice.message);
         match outcome {
             Outcome::Answer(answer) => self.rows(app, answer, numbers).await,
-            Outcome::Done(answer) => {
-                let answer = Noted { answer, notes: notes.collect() };
+            Outcome::Done(mut answer) => {
+                answer.notes.extend(notes);
                 Ok((Extension(ExemptFromLimit), json(&answer)).into_response())
             }
             Outcome::Written(mut answer) => {
@@ -144,14 +144,6 @@ impl ResponseOptions {
         }
         Ok(response)
     }
-}
-
-#[derive(Serialize)]
-struct Noted {
-    #[serde(flatten)]
-    answer: DdlAnswer,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    notes: Vec<String>,
 }
 
 /// Parses the statement in a request's body. Also returns the memory that is reserved for the body.

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use indicatif::{HumanBytes, ProgressBar, ProgressStyle};
 use raftduck_sql::session::{SessionStatement, split_script};
 use raftduck_sql::{ParsedStatement, classify};
+use raftduck_terminal::escape_chars;
 use raftduck_wire::client::Client;
 use raftduck_wire::http::{DdlAnswer, Partial, RowsAnswer, SqlAnswer, SqlRequest, Statistics, TablesAnswer, header};
 use serde_json::Value;
@@ -132,9 +133,10 @@ impl Session {
             return Ok(Some(answer.statistics));
         }
         // Results may be read by programs, and go to the chosen output. These sentences are for people.
-        if reply.get("done").is_some() {
+        let notes = if reply.get("done").is_some() {
             let answer: DdlAnswer = serde_json::from_value(reply)?;
             eprint_line!("{} ({:.1} ms)", answer.done, answer.elapsed_ms);
+            answer.notes
         } else {
             let answer: RowsAnswer = serde_json::from_value(reply)?;
             let (rows, table) = (rows(answer.rows), answer.table);
@@ -143,6 +145,10 @@ impl Session {
                 None => format!("{rows} into {table}"),
             };
             eprint_line!("{done} ({:.1} ms)", answer.elapsed_ms);
+            answer.notes
+        };
+        for note in notes {
+            eprint_line!("note: {}", escape_chars(&note, char::is_control));
         }
         Ok(None)
     }
