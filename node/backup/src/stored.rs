@@ -137,7 +137,11 @@ pub(crate) struct StoredCatalog {
 impl From<&Catalog> for StoredCatalog {
     /// Leaves out what is temporary, dropped or pending.
     fn from(catalog: &Catalog) -> Self {
-        let tables = catalog.tables.values().filter(|table| is_backed_up(&table.schema));
+        let staged = catalog.materialized_views().filter(|view| !is_backed_up(&view.object.name.schema));
+        let staged: Vec<&str> = staged.map(|view| view.key()).collect();
+        let is_staged =
+            |table: &Table| table.schema.is_storage() && staged.iter().any(|key| table.name.starts_with(key));
+        let tables = catalog.tables.values().filter(|table| is_backed_up(&table.schema) && !is_staged(table));
         let objects = catalog.objects.iter().filter(|object| is_backed_up(&object.name.schema));
         Self {
             schemas: catalog.schemas.iter().filter(|schema| is_backed_up(&schema.name)).cloned().collect(),

@@ -180,7 +180,12 @@ pub(crate) async fn run(
     asked: &StatementRequest,
 ) -> Result<StatementOutcome, StatementError> {
     let work = Execution { statements, control, asked };
-    let reply = async { work.run().await.map_err(|error| error.with_offset_in(&asked.sql)) };
+    let reply = async {
+        let before = (required_role(&asked.head) == Role::Admin).then(|| control.view().meta.clone());
+        let outcome = work.run().await.map_err(|error| error.with_offset_in(&asked.sql));
+        before.inspect(|before| materialized::warn_of_broken_views(work, before));
+        outcome
+    };
     let Some(most) = asked.call.bounds.statements else { return reply.await };
     asked.call.meter.enter(Stage::Queue);
     let turn = timeout_at(asked.deadline, statements.caller_limits.take(asked.call.caller, most.get()));

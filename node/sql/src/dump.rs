@@ -12,7 +12,8 @@ use raftduck_model::{Column, Table};
 use crate::expression::{lacks_sequence, with_current_names};
 use crate::token::{Token, tokens};
 
-const NO_HISTORY: &str = "-- Without the history of expired rows, which only a backup has.";
+/// The comment above a view that has a history.
+pub const NO_HISTORY: &str = "-- Without the history of expired rows, which only a backup has.";
 
 /// A script for the schemas, types, sequences and tables, except temporary ones. Sequences go on where they are now.
 pub fn tables(catalog: &Catalog) -> String {
@@ -165,8 +166,15 @@ fn view_or_macro(object: &Object) -> Option<String> {
     }
 }
 
+/// The statement that listings show for a view.
+pub fn view_statement(Object { name, .. }: &Object, view: &View) -> String {
+    let is_temporary = name.schema.is_temporary();
+    let written = if name.schema.is_main() || is_temporary { quote(&name.name).into_owned() } else { name.sql() };
+    format!("CREATE {}{};", if is_temporary { "TEMP " } else { "" }, view_definition(&written, view))
+}
+
 /// What follows CREATE in the statement for a view. `name` is SQL.
-pub fn view_definition(name: &str, view: &View) -> String {
+fn view_definition(name: &str, view: &View) -> String {
     let aliases = if view.aliases.is_empty() { String::new() } else { format!(" ({})", listed(&view.aliases)) };
     let Some(materialization) = &view.materialization else { return format!("VIEW {name}{aliases} AS {}", view.sql) };
     let history = if keeps_history(view) { ", keep_history" } else { "" };

@@ -4,6 +4,7 @@ use std::fs;
 
 use anyhow::{Context, ensure};
 use raftduck_model::ident;
+use raftduck_sql::dump::NO_HISTORY;
 use raftduck_wire::client::{Client, ClientError};
 use raftduck_wire::http::SchemaAnswer;
 
@@ -60,6 +61,9 @@ pub(crate) async fn run(DumpOptions { folder, timeout, .. }: DumpOptions, client
         ensure!(is_kept, "table {:?} was altered or dropped meanwhile: dump again", table.name);
     }
     fs::write(folder.join(SCHEMA), schema.tables).with_context(place)?;
+    if schema.views.contains(NO_HISTORY) {
+        eprint_line!("warning: the dump lacks the histories of materialized views; `raftduck backup create` has them");
+    }
     if !schema.views.is_empty() {
         fs::write(folder.join(VIEWS), schema.views).with_context(place)?;
         script += &format!("raftduck sql --keep-going --file {VIEWS}\n");

@@ -5,7 +5,8 @@
 //! behind all segments. So a segment is right for as long as none of its rows is deleted, which a count shows. Writers
 //! know nothing of views.
 
-use raftduck_model::catalog::{ObjectKind, ObjectName};
+use raftduck_model::catalog::{Incremental, ObjectKind, ObjectName};
+use raftduck_model::meta::Meta;
 use raftduck_wire::http::DdlAnswer;
 
 use super::{Execution, StatementError, ddl};
@@ -26,6 +27,25 @@ mod storage;
 pub(super) use create::create;
 pub(super) use history::expire_with_history;
 pub(crate) use maintenance::maintain_views;
+
+/// Warns of each incremental view that has lost its table, or one of its columns, since the catalog was `before`.
+pub(super) fn warn_of_broken_views(work: Execution<'_>, before: &Meta) {
+    let is_readable = |meta: &Meta, view: &Incremental| {
+        let source = meta.table_named(&view.source);
+        source.is_some_and(|source| view.columns.iter().all(|(name, _)| source.column(name).is_some()))
+    };
+    let (now, path) = (work.control.view().meta.clone(), work.search_path());
+    for view in now.materialized_views().filter(|view| path.shows_name(&view.object.name)) {
+        if let Some(query) = view.incremental().filter(|query| is_readable(before, query) && !is_readable(&now, query))
+        {
+            work.asked.call.notices.warn(format!(
+                "materialized view {:?} cannot be read any more: it needs table {:?} with the same column names",
+                view.object.name.to_string(),
+                query.source.to_string()
+            ));
+        }
+    }
+}
 
 /// REFRESH MATERIALIZED VIEW.
 pub(super) async fn refresh(work: Execution<'_>, name: &ObjectName) -> Result<DdlAnswer, StatementError> {

@@ -4,8 +4,9 @@ use std::sync::Arc;
 
 use arrow::array::{ArrayRef, StringArray};
 use raftduck_model::Table;
-use raftduck_model::catalog::{ObjectName, SchemaName};
+use raftduck_model::catalog::{ObjectKind, ObjectName, SchemaName};
 use raftduck_model::meta::MetaError;
+use raftduck_sql::dump;
 use tokio::time::timeout_at;
 
 use super::error::internal;
@@ -36,9 +37,14 @@ pub(super) fn tables(work: Execution<'_>, schema: Option<String>) -> Result<Answ
 pub(super) fn create_table(work: Execution<'_>, name: &ObjectName) -> Result<Answer, StatementError> {
     let view = work.control.view();
     let catalog = work.asked.call.visible_catalog(&view.meta);
-    let table = catalog.find_table(name, &work.search_path());
-    let table = table.ok_or_else(|| MetaError::NoSuchTable { name: name.to_string() })?;
-    answer(work, &view, vec![("sql", string_array([raftduck_sql::dump::table(table, &catalog).trim_end()]))])
+    let found = catalog.resolve(ObjectKind::Table, name, &work.search_path());
+    let of_view = || {
+        let (object, view) = catalog.views().find(|(object, _)| object.name == found)?;
+        Some(dump::view_statement(object, view))
+    };
+    let sql = catalog.table_named(&found).map(|table| dump::table(table, &catalog)).or_else(of_view);
+    let sql = sql.ok_or_else(|| MetaError::NoSuchTable { name: name.to_string() })?;
+    answer(work, &view, vec![("sql", string_array([sql.trim_end()]))])
 }
 
 /// DESCRIBE, with DuckDB's columns. The column `key` marks the primary key, or else the partition key.

@@ -33,6 +33,8 @@ pub enum CatalogStatement {
         names: Vec<ObjectName>,
         if_exists: bool,
         purge: bool,
+        /// Whether it says MATERIALIZED VIEW.
+        is_materialized: bool,
     },
     DropSchema {
         names: Vec<String>,

@@ -7,11 +7,12 @@ use super::{HeadError, ParsedStatement};
 impl Parser<'_> {
     /// Parses the rest of a DROP after its first word.
     pub(super) fn drop_objects(&mut self) -> Result<ParsedStatement, HeadError> {
+        let is_materialized = self.is("MATERIALIZED");
         let statement = if let Some(kind) = self.object_kind() {
             let (if_exists, names) = (self.take_words(&["IF", "EXISTS"]), self.comma_separated(Self::object_name)?);
             // As in DuckDB, a view does not depend on what it names.
             self.cascade();
-            CatalogStatement::Drop { kind, names, if_exists, purge: self.take("PURGE") }
+            CatalogStatement::Drop { kind, names, if_exists, purge: self.take("PURGE"), is_materialized }
         } else if self.take("SCHEMA") {
             let (if_exists, names) = (self.take_words(&["IF", "EXISTS"]), self.comma_separated(Self::schema_name)?);
             CatalogStatement::DropSchema { names, if_exists, cascade: self.cascade(), purge: self.take("PURGE") }

@@ -2,7 +2,8 @@
 
 use raftduck_backup::STAGING_PREFIX;
 use raftduck_model::catalog::{
-    Catalog, CatalogOp, CommentTarget, Definition, Object, QualifiedName, Schema, SchemaName, Sequence, TableChange,
+    Catalog, CatalogOp, CommentTarget, Definition, Object, ObjectKind, QualifiedName, Schema, SchemaName, Sequence,
+    TableChange,
 };
 use raftduck_model::{Column, ColumnId, Table};
 use raftduck_sql::expression::with_current_names;
@@ -58,7 +59,9 @@ impl Plan {
         };
         let source = backup.table_by_path(path).ok_or_else(|| {
             let time = record.info.point.as_ref().map_or("", |point| &point.ended);
+            let is_view = backup.object(ObjectKind::View, &backup.name_of_path(path)).is_some();
             let hint = match backup.tables.values().find(|table| table.name.eq_ignore_ascii_case(path)) {
+                _ if is_view => "it is a view, which only a restore of the whole cluster brings back".to_owned(),
                 Some(table) => format!("name it with its schema: {}", table.qualified_name()),
                 None => "if it was dropped or renamed, name a time before that".to_owned(),
             };

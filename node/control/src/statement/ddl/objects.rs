@@ -53,14 +53,17 @@ pub(in crate::statement) fn creation(
     definition: Definition,
     existing: Existing,
 ) -> Result<Vec<CatalogOp>, StatementError> {
-    let has_history = meta.materialized_views().any(|view| view.object.name == name && view.history().is_some());
-    if has_history && existing == Existing::Replace && definition.kind() == ObjectKind::View {
+    if has_history(meta, &name) && existing == Existing::Replace && definition.kind() == ObjectKind::View {
         let what = format!("replacing {:?} would delete its history", name.to_string());
         return Err(StatementError::refused(what, "copy its rows with CREATE TABLE … AS, and drop it first"));
     }
     let drop = work.replacing(definition.kind(), &name, existing);
     let create = CatalogOp::Create { name, definition, if_not_exists: existing == Existing::Keep };
     Ok(drop.into_iter().chain([create]).collect())
+}
+
+fn has_history(meta: &Meta, name: &QualifiedName) -> bool {
+    meta.materialized_views().any(|view| view.object.name == *name && view.history().is_some())
 }
 
 struct Planner<'a> {
@@ -104,12 +107,17 @@ impl Planner<'_> {
                 work.asked.call.notices.add(NO_INDEX);
                 Vec::new()
             }
-            CatalogStatement::Drop { kind, names, if_exists, purge } => {
+            CatalogStatement::Drop { kind, names, if_exists, purge, is_materialized } => {
                 let keep_until = work.keep_until().filter(|_| !purge);
-                let names = names.iter().map(|name| self.existing(kind, name));
-                names
-                    .map(|found| found.map(|(kind, name)| CatalogOp::Drop { kind, name, if_exists, keep_until }))
-                    .collect::<Result<_, _>>()?
+                let drop = |name| {
+                    let (kind, name) = self.existing(kind, name)?;
+                    if kind == ObjectKind::View && !is_materialized && has_history(meta, &name) {
+                        let what = format!("DROP VIEW would delete the history of {:?}", name.to_string());
+                        return Err(StatementError::refused(what, "if you mean that, use DROP MATERIALIZED VIEW"));
+                    }
+                    Ok(CatalogOp::Drop { kind, name, if_exists, keep_until })
+                };
+                names.iter().map(drop).collect::<Result<_, _>>()?
             }
             CatalogStatement::DropSchema { names, if_exists, cascade, purge } => {
                 let keep_until = work.keep_until().filter(|_| !purge);

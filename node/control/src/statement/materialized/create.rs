@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use raftduck_engine::Scratch;
 use raftduck_model::catalog::{
-    CatalogOp, CommentTarget, Definition, History, Incremental, Materialization, Object, ObjectKind, QualifiedName,
-    Refresh, Storage, View,
+    CatalogOp, Definition, History, Incremental, Materialization, ObjectKind, ObjectName, QualifiedName, Refresh,
+    Storage, View,
 };
 use raftduck_model::meta::Meta;
 use raftduck_model::{Column, Feature};
@@ -40,25 +40,42 @@ pub(in crate::statement) async fn create(
     let materialization = Materialization { key, time_zone: work.asked.call.settings.time_zone().to_owned(), refresh };
 
     let is_kept = head.existing == Existing::Keep && meta.occupant(ObjectKind::View, &name).is_some();
+    let replaces = head.existing == Existing::Replace && meta.object(ObjectKind::View, &name).is_some();
     let history = history.filter(|_| !is_kept).map(|columns| create_table(&materialization, Storage::History, columns));
     let key = materialization.key.clone();
-    let definition = Definition::View(View { materialization: Some(Box::new(materialization)), ..view });
-    let mut ops = ddl::objects::creation(work, &meta, name.clone(), definition, head.existing)?;
+    let view = View { materialization: Some(Box::new(materialization)), ..view };
+    let mut ops = ddl::objects::creation(work, &meta, name.clone(), Definition::View(view.clone()), head.existing)?;
     ops.extend(history);
+    if head.with_data && replaces {
+        ops.push(drop_view(stage(work, &key, &name, view).await?, false));
+    }
     let done = DdlAnswer { table: None, ..ddl::apply(work, ops, "CREATE MATERIALIZED VIEW").await? };
-    if head.with_data && work.control.view().meta.materialized_view(&key).is_some() {
-        fill(work, &key, name.clone(), meta.object(ObjectKind::View, &name)).await?;
+    if head.with_data && !replaces && work.control.view().meta.materialized_view(&key).is_some() {
+        fill(work, &key, name).await?;
     }
     Ok(DdlAnswer { elapsed_ms: work.asked.call.meter.elapsed_ms(), ..done })
 }
 
-/// Refreshes a new view. If its query fails, the view that it has `replaced` returns, or none.
-async fn fill(
+/// Creates and fills a temporary copy of the view, and returns its name. The view gets its rows, which go with the key.
+/// So the one that it replaces serves until then, and stays as it is after a failure.
+async fn stage(
     work: Execution<'_>,
     key: &str,
-    name: QualifiedName,
-    replaced: Option<&Object>,
-) -> Result<(), StatementError> {
+    name: &QualifiedName,
+    mut view: View,
+) -> Result<QualifiedName, StatementError> {
+    view.path.insert(0, name.schema.clone());
+    if let Some(Refresh::Incremental(incremental)) = view.materialization.as_mut().map(|it| &mut it.refresh) {
+        incremental.history = None;
+    }
+    let staged = work.new_name(&ObjectName { schema: Some("temp".to_owned()), name: key.to_owned() }).await?;
+    let definition = Definition::View(view);
+    change(work, vec![CatalogOp::Create { name: staged.clone(), definition, if_not_exists: false }]).await?;
+    fill(work, key, staged.clone()).await.map(|()| staged)
+}
+
+/// Refreshes a new view, and drops it if its query fails.
+async fn fill(work: Execution<'_>, key: &str, name: QualifiedName) -> Result<(), StatementError> {
     use StatementError::{Cancelled, Refused, Statement, Value};
     let error = match refresh::now(work, key).await {
         Ok(()) => return Ok(()),
@@ -70,15 +87,13 @@ async fn fill(
         }
     };
     if work.control.view().meta.materialized_view(key).is_some() {
-        let kind = ObjectKind::View;
-        let mut undo = vec![CatalogOp::Drop { kind, name, if_exists: true, keep_until: None }];
-        if let Some(Object { name, comment, definition, .. }) = replaced.cloned() {
-            undo.push(CatalogOp::Create { name: name.clone(), definition, if_not_exists: false });
-            undo.push(CatalogOp::Comment { on: CommentTarget::Object { kind, name }, comment });
-        }
-        change(work, undo).await?;
+        change(work, vec![drop_view(name, true)]).await?;
     }
     Err(error)
+}
+
+fn drop_view(name: QualifiedName, if_exists: bool) -> CatalogOp {
+    CatalogOp::Drop { kind: ObjectKind::View, name, if_exists, keep_until: None }
 }
 
 struct Definer<'a> {
@@ -128,6 +143,10 @@ impl Definer<'_> {
     async fn incremental(&self) -> Result<Result<(Incremental, Vec<Column>), String>, StatementError> {
         let Self { work, meta, name, view, key } = *self;
         let names = Names::Written(view_path(&name.schema, &view.path, &work.search_path()));
+        let parsed = work.parse_as(&view.sql, meta, names.clone()).await?;
+        if meta.materialized_views().any(|other| parsed.reads(other.object.id)) {
+            return Ok(Err("it reads an incremental view, over which a plain VIEW is current and fast".to_owned()));
+        }
         let query = work.prepare_as(&view.sql, meta, names.clone()).await?;
         let clock = Clock { micros: work.asked.clock.micros + LATER_MICROS, ..work.asked.clock };
         let later = StatementRequest { clock, ..work.asked.clone() };
@@ -138,6 +157,9 @@ impl Definer<'_> {
         let Some(source) = source.filter(|_| query.facts.tables.len() == 1) else {
             return Ok(Err("it does not read exactly one table".to_owned()));
         };
+        if source.schema.is_storage() {
+            return Ok(Err("it reads a materialized view".to_owned()));
+        }
         let (sql, facts, catalog, input) =
             (query.sql.clone(), query.facts.clone(), query.catalog.clone(), key.to_owned());
         let result = work.result_columns(query).await?.unwrap_or_default();

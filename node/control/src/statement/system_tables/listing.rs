@@ -96,11 +96,7 @@ impl<'a> Lister<'a> {
     }
 
     fn view(&self, object: &Object, view: &View) -> Row {
-        let QualifiedName { schema, name } = &object.name;
-        let written =
-            if schema.is_main() || schema.is_temporary() { quote(name).into_owned() } else { object.name.sql() };
-        let temporary = if schema.is_temporary() { "TEMP " } else { "" };
-        let sql = format!("CREATE {temporary}{};", raftduck_sql::dump::view_definition(&written, view));
+        let (name, sql) = (&object.name.name, raftduck_sql::dump::view_statement(object, view));
         let fields = json!({
             "view_name": name, "view_oid": oid(object), "table_type": "VIEW", "column_count": view.columns.len(),
             "is_insertable_into": "NO", "is_updatable": "NO", "check_option": "NONE",

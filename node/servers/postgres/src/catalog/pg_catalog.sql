@@ -15,7 +15,7 @@ CREATE VIEW pg_class OID 1259 (
     relpages int4, reltuples float4 = -1, relallvisible int4, reltoastrelid oid, relhasindex bool = has_key,
     relisshared bool, relpersistence char = if(is_temporary, 't', 'p'), relkind char = kind, relnatts int2 = width,
     relchecks int2 = checks, relhasrules bool, relhastriggers bool, relhassubclass bool, relrowsecurity bool,
-    relforcerowsecurity bool, relispopulated bool = true, relreplident char = if(kind = 'r', 'd', 'n'),
+    relforcerowsecurity bool, relispopulated bool = true, relreplident char = if(kind IN ('r', 'm'), 'd', 'n'),
     relispartition bool, relrewrite oid, relfrozenxid oid, relminmxid oid, relacl _text, reloptions _text,
     relpartbound text
 ) FROM _pg_relations;
