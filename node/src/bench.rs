@@ -1,6 +1,7 @@
 //! `raftduck bench`: gives a benchmark the cluster that it measures.
 
 use std::convert::identity;
+use std::num::NonZeroU16;
 
 use raftduck_bench::{BackupBaseline, BackupOptions, Benchmark, Scale, ScaleOptions, Target};
 use raftduck_engine::resources::Machine;
@@ -8,6 +9,7 @@ use raftduck_engine::resources::Machine;
 use crate::cli::LocalOptions;
 use crate::cli::bench::{BenchCommand, On, ScaleClusters};
 use crate::local::supervisor::{ClusterPlan, LocalCluster, REPLICAS};
+use crate::machine::ResourceShares;
 use crate::{client, local, machine, shutdown};
 
 pub(crate) async fn run(command: BenchCommand) -> anyhow::Result<()> {
@@ -43,8 +45,12 @@ async fn scale(options: &ScaleOptions, clusters: &ScaleClusters) -> anyhow::Resu
     let folder = tempfile::Builder::new().prefix("raftduck-bench-").tempdir()?;
     let memory = clusters.memory.map_or_else(|| Machine::current().memory_bytes / 2, |memory| memory.0);
     let scale = Scale::prepare(options, folder.path(), memory / 2, machine::cores().get().into())?;
+    let one_thread = |plan: ClusterPlan| ClusterPlan {
+        shares: ResourceShares { threads: NonZeroU16::MIN, ..plan.shares },
+        ..without_cache(plan)
+    };
     for workers in &options.workers {
-        on_new_cluster(&clusters.with(*workers), without_cache, async |target, _| scale.measure(target).await).await?;
+        on_new_cluster(&clusters.with(*workers), one_thread, async |target, _| scale.measure(target).await).await?;
     }
     Ok(())
 }
@@ -56,8 +62,7 @@ async fn backup(options: &BackupOptions, cluster: &LocalOptions) -> anyhow::Resu
         on_new_cluster(cluster, identity, async |target, _| BackupBaseline::back_up(options, &single, target).await)
             .await?;
     on_new_cluster(cluster, identity, async |target, _| baseline.restore(target).await).await?;
-    // With the usual interval, a load of seconds would end before its rows are archived.
-    let gateway_flags = vec![format!("--archive={}", archive.display()), "--archive-interval=2s".to_owned()];
+    let gateway_flags = vec![format!("--archive={}", archive.display())];
     let archiving = |plan| ClusterPlan { gateway_flags, ..plan };
     on_new_cluster(cluster, archiving, async |target, _| baseline.archive(target).await).await
 }

@@ -1,29 +1,36 @@
 //! Measures a backup, its restore, and what archiving costs ingest. Each runs on a new cluster.
 
+use std::cell::Cell;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
 use futures::{StreamExt, TryStreamExt, stream};
+use jiff::{SignedDuration, Timestamp};
 use raftduck_engine::plain::{Durability, PlainDuckDb};
 use raftduck_terminal::encode_ipc;
 use raftduck_wire::client::{ClientConfig, Rows, RowsOptions};
 use raftduck_wire::http::{OperationKind, OperationRequest, SqlRequest, media};
 use serde_json::Value;
+use tokio::time::sleep;
 
+use super::storage::wait_for_compaction;
 use super::{Target, data, print_goal, usage};
 
 const BATCH_ROWS: u64 = 50_000;
 const CLIENTS: usize = 4;
 /// How long the archive may take to catch up after the load.
 const CATCH_UP: Duration = Duration::from_secs(600);
+/// The aim for the age of the newest restore point.
+const RECOVERY_POINT: SignedDuration = SignedDuration::from_secs(15);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// The percentage of the rows that has to be archived when the load ends.
 const MIN_SHARE: u64 = 50;
 
 #[derive(clap::Args, Debug)]
 pub struct BackupOptions {
     /// Rows to load, back up and restore.
-    #[arg(long, default_value_t = 10_000_000, value_parser = clap::value_parser!(u64).range(1..))]
+    #[arg(long, default_value_t = 100_000_000, value_parser = clap::value_parser!(u64).range(1..))]
     pub rows: u64,
 }
 
@@ -62,6 +69,7 @@ impl Baseline {
         }
         plain.execute("CHECKPOINT")?;
         // Otherwise, both would share the cores with the compaction of the new rows.
+        wait_for_compaction(&target.client(ClientConfig::default())?).await?;
         settle(target).await;
         let backup = baseline.operate("backup", OperationKind::Backup, target).await?;
         let (file, began) = (target.folder.join("plain.parquet").to_string_lossy().replace('\'', "''"), Instant::now());
@@ -82,15 +90,28 @@ impl Baseline {
 
     /// Loads the rows into a cluster that archives.
     pub async fn archive(&self, target: &Target) -> anyhow::Result<()> {
-        let seconds = measure("ingest with an archive", self.rows, target, ingest(self.rows, target)).await?;
-        let (client, loaded) = (target.client(ClientConfig::default())?, Instant::now());
-        let archived = async || anyhow::Ok(client.backups(None).await?.backups.last().map_or(0, |backup| backup.rows));
-        let share = 100 * archived().await? / self.rows;
-        while archived().await? < self.rows {
-            ensure!(loaded.elapsed() < CATCH_UP, "the archive does not catch up");
-            tokio::time::sleep(Duration::from_millis(200)).await;
-        }
-        print_line!("  {share} % of the rows were archived by then, and all {:.1?} later", loaded.elapsed());
+        let (client, archived) = (target.client(ClientConfig::default())?, Cell::new(0));
+        let load = async {
+            let seconds = measure("ingest with an archive", self.rows, target, ingest(self.rows, target)).await?;
+            anyhow::Ok((seconds, 100 * archived.get() / self.rows))
+        };
+        let watch = async {
+            let (mut newest, mut oldest) = (Timestamp::now(), SignedDuration::ZERO);
+            while archived.get() < self.rows {
+                sleep(POLL_INTERVAL).await;
+                oldest = oldest.max(Timestamp::now().duration_since(newest));
+                ensure!(oldest.unsigned_abs() < CATCH_UP, "the archive does not catch up");
+                if let Some(archive) = client.backups(None).await?.backups.pop() {
+                    newest = newest.max(archive.last.parse()?);
+                    archived.set(archive.rows);
+                }
+            }
+            Ok(oldest)
+        };
+        let ((seconds, share), oldest) = tokio::try_join!(load, watch)?;
+        print_line!("  the newest restore point was at most {:.1} s old", oldest.as_secs_f64());
+        print_goal(oldest <= RECOVERY_POINT, "a recovery point of 15 s")?;
+        print_line!("  {share} % of the rows were archived during the load");
         ensure!(share >= MIN_SHARE, "too few rows were archived during the load to show the cost: raise --rows");
         let ratio = self.ingest_seconds / seconds;
         print_line!("  rate with / without an archive: {ratio:.2}");
@@ -130,7 +151,7 @@ async fn measure(
 async fn settle(target: &Target) {
     for _ in 0..100 {
         let used = usage::cpu_seconds(target.pids());
-        tokio::time::sleep(Duration::from_secs(3)).await;
+        sleep(Duration::from_secs(3)).await;
         if usage::cpu_seconds(target.pids()) - used < 1.0 {
             break;
         }

@@ -134,6 +134,8 @@ impl<'a> Bench<'a> {
             self.client.ddl(&format!("{} PARTITIONED BY (device)", data::CREATE)).await.context("CREATE TABLE")?;
             ingest::run(self, &plain, runs(Benchmark::Ingest)).await?;
             if runs(Benchmark::Query) {
+                // It would share the cores with all that follows, one DuckDB included.
+                storage::wait_for_compaction(&self.client).await?;
                 query::run(self, &plain).await?;
                 workloads.extend(small::query(self, &plain).await?);
             }

@@ -3,6 +3,9 @@
 //! Workers that share this machine's cores cannot show that in wall time, but in CPU time. On machines of their own, a
 //! query lasts at least as long as its busiest worker plus the gateway. The speed-up is one DuckDB's CPU time over that
 //! sum. Wall time confirms it, while each process is limited to the same small part of a core.
+//!
+//! Each DuckDB has one thread. A thread that streams a result spins while it waits for another, which would add CPU time
+//! whenever that one waits for a shared core.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -16,11 +19,12 @@ use raftduck_terminal::new_table;
 use raftduck_wire::client::{Client, ClientConfig};
 use tokio::time::sleep;
 
-use crate::Target;
 use crate::compare::{QUERY_TIMEOUT, answer, have_equal_rows};
 use crate::dataset::{Dataset, queries_in};
 use crate::quota::Quota;
+use crate::storage::wait_for_compaction;
 use crate::usage::{self, CpuClock};
+use crate::{Target, median};
 
 /// The part of the machine that all quotas of the largest cluster add up to.
 const QUOTAS_FRACTION: f64 = 0.9;
@@ -58,8 +62,8 @@ pub struct ScaleOptions {
         value_parser = clap::value_parser!(u32).range(1..=1_000_000)
     )]
     pub batches: Vec<u32>,
-    /// How often each query runs; the best counts.
-    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..=99))]
+    /// How often each query runs; the median counts.
+    #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u8).range(1..=99))]
     pub runs: u8,
     /// Leaves out the run in wall time, with a CPU quota for each process.
     #[arg(long)]
@@ -119,15 +123,16 @@ impl<'a> Scale<'a> {
                 (QUERIES.map(|(name, sql)| (name.to_owned(), sql.to_owned())).to_vec(), Dataset { plain, tables })
             }
         };
+        dataset.plain.execute("SET threads = 1")?;
         let mut baselines = Vec::new();
         for (name, sql) in queries {
-            let (mut rows, mut seconds) = (Vec::new(), f64::INFINITY);
+            let (mut rows, mut times) = (Vec::new(), Vec::new());
             for _ in 0..options.runs {
                 let before = usage::own_seconds();
                 rows = dataset.plain.query(&sql).with_context(|| format!("asking one DuckDB {name}"))?;
-                seconds = seconds.min(usage::own_seconds() - before);
+                times.push(Duration::from_secs_f64(usage::own_seconds() - before));
             }
-            baselines.push(Baseline { name, sql, rows, seconds });
+            baselines.push(Baseline { name, sql, rows, seconds: median(times).as_secs_f64() });
         }
         let processes = f64::from(options.workers.iter().max().map_or(1, |workers| workers + 1));
         print_line!("CPU times. Speed-up: one DuckDB's, over the busiest worker's plus the gateway's.");
@@ -143,7 +148,7 @@ impl<'a> Scale<'a> {
             let rows = self.dataset.load(&client, (*batch).into(), &[]).await?;
             let (workers, seconds) = (target.workers, began.elapsed().as_secs_f64());
             print_line!("\n{workers} workers, {rows} rows loaded by {batch} in {seconds:.0} s");
-            settle(target, idle).await?;
+            settle(&client, target, idle).await?;
             self.measure_queries(&client, target).await?;
             for (name, _) in &self.dataset.tables {
                 client.ddl(&format!("DROP TABLE {}", quote(name))).await?;
@@ -190,7 +195,8 @@ impl<'a> Scale<'a> {
             ensure!(cost.all > 0.0, "this system does not report the CPU time of threads in /proc");
             costs.push(cost);
         }
-        costs.into_iter().min_by(|one, other| one.critical_path().total_cmp(&other.critical_path())).context("no run")
+        costs.sort_by(|one, other| one.critical_path().total_cmp(&other.critical_path()));
+        costs.get(costs.len() / 2).copied().context("no run")
     }
 }
 
@@ -202,9 +208,10 @@ async fn cores_used(target: &Target) -> f64 {
 }
 
 /// Waits for the background work that follows a load. Without any, the cluster uses `idle` cores.
-async fn settle(target: &Target, idle: f64) -> anyhow::Result<()> {
+async fn settle(client: &Client, target: &Target, idle: f64) -> anyhow::Result<()> {
     let began = Instant::now();
     sleep(QUIET_TIME).await;
+    wait_for_compaction(client).await?;
     while cores_used(target).await > idle + IDLE_MARGIN {
         ensure!(began.elapsed() < MAX_SETTLE_TIME, "the workers are still busy {MAX_SETTLE_TIME:?} after the load");
     }
