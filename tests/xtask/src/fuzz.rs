@@ -37,9 +37,10 @@ pub(crate) fn fuzz(length: Length, only: Option<&str>) -> Result<()> {
     let folder = cache("fuzz")?;
     let triple = triple()?;
     // With --target, the flags do not apply to build scripts and macros, which are not linked with the fuzzer.
-    let build = ["build", "--release", "--bins", "--manifest-path", MANIFEST, "--target", &triple];
+    let profile = if matches!(length, Length::Runs(_)) { "seeded" } else { "release" };
+    let build = ["build", "--profile", profile, "--bins", "--manifest-path", MANIFEST, "--target", &triple];
     cargo(build).env("RUSTFLAGS", FLAGS).env("CARGO_TARGET_DIR", &folder).run()?;
-    let programs = folder.join(&triple).join("release");
+    let programs = folder.join(&triple).join(profile);
     println!("{:<12} {:>12} {:>9} {:>9} {:>9}", "target", "executions", "per s", "edges", "features");
     for some in targets.chunks(AT_ONCE) {
         let running = some.iter().map(|target| Target::start(target, &programs, &folder, length));

@@ -84,7 +84,7 @@ pub(super) const STEPS: &[Step] = &[
     // This compiles the stores' core again, with overflow checks and assertions.
     step(Background, "simulate", "simulate --test", minutes(4, 12, 60)).after(&["test", "stress"]).extended(),
     // A process that gets no processor would exceed the fuzzer's time limit for an input.
-    step(Background, "fuzz", "fuzz --runs 20000", minutes(1, 6, 60)).after(&["upgrade", "console"]).extended(),
+    step(Background, "fuzz", "fuzz --runs 20000", minutes(1, 3, 60)).after(&["upgrade", "console"]),
 ];
 
 fn runs(program: &str, arguments: &[&str]) -> bool {
