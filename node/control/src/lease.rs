@@ -15,8 +15,8 @@ use crate::route::{AppendError, Part};
 
 const LEASE_TIME: Duration = Duration::from_secs(10);
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(4);
-/// A renewal counts from when it enters the log, and is answered once it is applied. Under a full load, waiting for that
-/// would make the next one too late.
+/// How long to wait for a renewal's response. It counts from when it enters the log, but is answered only once it is
+/// applied. Under a full load, waiting for that would make the next one too late.
 const RENEWAL_TIME: Duration = Duration::from_secs(5);
 
 pub(crate) struct Lease<'a> {

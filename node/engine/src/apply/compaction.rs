@@ -1,8 +1,8 @@
 //! Rewrites rows into row groups of one partition, sorted by their table's sort key.
 //!
-//! The apply thread decides between two jobs what is due, and a `relocation` moves one `run` in one transaction. Rows keep
-//! their hidden columns, so no reader, log or other replica can tell, and a crash loses only the work since the last
-//! checkpoint.
+//! The apply thread decides between two jobs what is due, and a `relocation` moves one `run` in one transaction. Rows
+//! keep their hidden columns, so no reader, log or other replica can tell, and a crash loses only the work since the
+//! last checkpoint.
 
 mod backlog;
 mod progress;

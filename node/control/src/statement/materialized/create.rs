@@ -71,7 +71,12 @@ async fn stage(
     let staged = work.new_name(&ObjectName { schema: Some("temp".to_owned()), name: key.to_owned() }).await?;
     let definition = Definition::View(view);
     change(work, vec![CatalogOp::Create { name: staged.clone(), definition, if_not_exists: false }]).await?;
-    fill(work, key, staged.clone()).await.map(|()| staged)
+    let refreshed = refresh::now(work, key).await;
+    if refreshed.is_err() {
+        // If this fails, it is dropped with its session.
+        let _ = change(work, vec![drop_view(staged.clone(), true)]).await;
+    }
+    refreshed.map(|()| staged)
 }
 
 /// Refreshes a new view, and drops it if its query fails.
