@@ -224,7 +224,9 @@ test("rows that the console of an earlier release has sent are recognised", { sk
 
 async function send(method: string, path: string, body: string) {
   const answer = await fetch(`${url}/v1/${path}`, { method, body, headers: { authorization: `Bearer ${TOKEN}` } });
-  assert.ok(answer.ok, await answer.text());
+  const text = await answer.text();
+  assert.ok(answer.ok, text);
+  return text;
 }
 
 test("a query follows the time range in its tab and on a dashboard", { skip }, async () => {
@@ -291,7 +293,8 @@ test("no panel writes, even with the token of an admin", { skip }, async () => {
     assert.match(await panelOf(page, `Panel ${index}`).getByRole("alert").innerText(), new RegExp(message));
   }
   await panelOf(page, `Panel ${panels.length - 1}`).getByText("a;b").waitFor();
-  assert.deepEqual([await rowsOf("FROM kept"), await rowsOf("SELECT nextval('tickets')"), (await query("FROM made", "json")).ok], [[[1]], [[1]], false]);
+  const ticket = JSON.parse(await send("POST", "sql", "SELECT nextval('tickets')")).rows;
+  assert.deepEqual([await rowsOf("FROM kept"), ticket, (await query("FROM made", "json")).ok], [[[1]], [[1]], false]);
   assert.deepEqual(errors, []);
 });
 
