@@ -14,7 +14,7 @@ use raftduck_wire::http::{OperationKind, OperationRequest, SqlRequest, media};
 use serde_json::Value;
 use tokio::time::sleep;
 
-use super::storage::wait_for_compaction;
+use super::settle::settle;
 use super::{Target, data, print_goal, usage};
 
 const BATCH_ROWS: u64 = 50_000;
@@ -68,9 +68,7 @@ impl Baseline {
             plain.append("readings", &data::batch(from, count)?)?;
         }
         plain.execute("CHECKPOINT")?;
-        // Otherwise, both would share the cores with the compaction of the new rows.
-        wait_for_compaction(&target.client(ClientConfig::default())?).await?;
-        settle(target).await;
+        settle(target).await?;
         let backup = baseline.operate("backup", OperationKind::Backup, target).await?;
         let (file, began) = (target.folder.join("plain.parquet").to_string_lossy().replace('\'', "''"), Instant::now());
         plain.execute(&format!("COPY readings TO '{file}' (FORMAT parquet, COMPRESSION zstd)"))?;
@@ -145,17 +143,6 @@ async fn measure(
     let rate = rows as f64 / seconds;
     print_line!("  {name:<24} {seconds:>7.1} s {rate:>10.0} rows/s {cpu:>7.1} CPU s; {memory}");
     Ok(seconds)
-}
-
-/// Waits until the cluster uses less than a third of a core, for five minutes at most.
-async fn settle(target: &Target) {
-    for _ in 0..100 {
-        let used = usage::cpu_seconds(target.pids());
-        sleep(Duration::from_secs(3)).await;
-        if usage::cpu_seconds(target.pids()) - used < 1.0 {
-            break;
-        }
-    }
 }
 
 fn batches(rows: u64, each: u64) -> impl Iterator<Item = (u64, u32)> {

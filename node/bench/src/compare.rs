@@ -12,9 +12,9 @@ use raftduck_engine::plain::{Durability, PlainDuckDb};
 use raftduck_terminal::{TextTable, new_table};
 use raftduck_wire::client::{Client, ClientConfig, ClientError};
 use raftduck_wire::http::{SqlRequest, media};
-use tokio::time::sleep;
 
 use super::dataset::{Dataset, queries_in};
+use super::settle::settle;
 use super::{CompareOptions, Target, median, usage, with_comment};
 
 /// The rows in one request.
@@ -23,11 +23,6 @@ const BATCH_ROWS: i64 = 100_000;
 pub(crate) const QUERY_TIMEOUT: Duration = Duration::from_secs(600);
 /// The relative difference up to which floating-point numbers count as equal, since their sums depend on the order.
 const RELATIVE_TOLERANCE: f64 = 1e-9;
-/// The workers are idle after [`IDLE_SECONDS`] in each of which they used less than [`IDLE_CPU_SECONDS`] of CPU time.
-/// The benchmark waits for that for at most [`MAX_WAIT_SECONDS`].
-const IDLE_SECONDS: u32 = 3;
-const IDLE_CPU_SECONDS: f64 = 0.5;
-const MAX_WAIT_SECONDS: u32 = 120;
 
 /// Loads the rows into both, runs each query on both in turns, and prints the times side by side.
 pub async fn run(
@@ -60,7 +55,7 @@ impl Comparison<'_> {
         let began = Instant::now();
         let rows = self.dataset.load(&self.client, BATCH_ROWS, &self.options.replicated).await?;
         print_line!("{rows} rows loaded in {:.1} s\n", began.elapsed().as_secs_f64());
-        wait_until_idle(target).await;
+        settle(target).await?;
 
         let clickhouse = self.options.clickhouse.as_ref().map(std::fs::read_to_string).transpose()?;
         let mut head = vec!["query", "cluster", "one DuckDB", "times", "result"];
@@ -143,22 +138,6 @@ pub(crate) async fn answer(client: &Client, sql: &str) -> anyhow::Result<Vec<Rec
     let answer = client.bytes(&SqlRequest { timeout_ms, ..SqlRequest::new(sql) }, media::ARROW).await?;
     let batches = StreamReader::try_new(answer.as_ref(), None).and_then(Iterator::collect);
     batches.context("the result's stream is cut off")
-}
-
-/// Waits until the workers have written their rows to disk, as the single DuckDB has: until their processes have used
-/// little CPU time for a few seconds.
-async fn wait_until_idle(target: &Target) {
-    let used = || usage::cpu_seconds(target.pids());
-    let (mut before, mut quiet) = (used(), 0);
-    for _ in 0..MAX_WAIT_SECONDS {
-        sleep(Duration::from_secs(1)).await;
-        let now = used();
-        quiet = if now - before < IDLE_CPU_SECONDS { quiet + 1 } else { 0 };
-        before = now;
-        if quiet == IDLE_SECONDS {
-            return;
-        }
-    }
 }
 
 struct QueryComparison {

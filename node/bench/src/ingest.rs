@@ -55,10 +55,10 @@ pub(crate) async fn run(bench: &Bench<'_>, plain: &PlainDuckDb, compare: bool) -
     if compare {
         let without = bench.plain(Durability::None)?;
         let mut no_log = load_plain(bench, &load, &without)?;
-        let (began, used) = (Instant::now(), own_cpu());
+        let (began, used) = (Instant::now(), usage::own_seconds());
         without.execute("CHECKPOINT")?;
         no_log.wall += began.elapsed();
-        no_log.cpu += own_cpu() - used;
+        no_log.cpu += usage::own_seconds() - used;
         no_log.print("one DuckDB, no log, checkpoint at the end")?;
         print_line!("  cluster / DuckDB without log: {:.2}", cluster.rate() / no_log.rate());
     }
@@ -121,15 +121,11 @@ fn load_plain(bench: &Bench<'_>, load: &Load, plain: &PlainDuckDb) -> anyhow::Re
     while from < load.rows {
         let rows = (load.rows - from).min(bench.options.batch.into()) as u32;
         let batch = (load.batch)(from, rows)?;
-        let (began, used) = (Instant::now(), own_cpu());
+        let (began, used) = (Instant::now(), usage::own_seconds());
         plain.append(load.table, &batch)?;
         result.wall += began.elapsed();
-        result.cpu += own_cpu() - used;
+        result.cpu += usage::own_seconds() - used;
         from += u64::from(rows);
     }
     Ok(result)
-}
-
-fn own_cpu() -> f64 {
-    usage::cpu_seconds([std::process::id()])
 }

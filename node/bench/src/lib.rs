@@ -30,6 +30,7 @@ mod quota;
 mod raft;
 mod rollup;
 mod scale;
+mod settle;
 mod small;
 mod storage;
 mod usage;
@@ -134,8 +135,7 @@ impl<'a> Bench<'a> {
             self.client.ddl(&format!("{} PARTITIONED BY (device)", data::CREATE)).await.context("CREATE TABLE")?;
             ingest::run(self, &plain, runs(Benchmark::Ingest)).await?;
             if runs(Benchmark::Query) {
-                // It would share the cores with all that follows, one DuckDB included.
-                storage::wait_for_compaction(&self.client).await?;
+                settle::settle(target).await?;
                 query::run(self, &plain).await?;
                 workloads.extend(small::query(self, &plain).await?);
             }

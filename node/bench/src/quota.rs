@@ -8,11 +8,11 @@ use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, kill_process_group};
 
-use crate::usage;
+use crate::usage::Family;
 
 const PERIOD: Duration = Duration::from_millis(10);
-/// The CPU seconds that an idle process can save up: a tick of the kernel's count for user time, and one for system time.
-const BURST_SECONDS: f64 = 0.02;
+/// The CPU seconds that an idle process can save up, so that it is not stopped for each heartbeat.
+const BURST_SECONDS: f64 = 0.005;
 
 /// Enforces the quotas until it is dropped.
 pub(crate) struct Quota(Option<(mpsc::Sender<()>, JoinHandle<()>)>);
@@ -20,7 +20,7 @@ pub(crate) struct Quota(Option<(mpsc::Sender<()>, JoinHandle<()>)>);
 impl Quota {
     /// Limits each process, with its children, to `cores`. Each has to lead a process group.
     pub(crate) fn enforce(pids: impl Iterator<Item = u32>, cores: f64) -> Self {
-        let mut buckets: Vec<Bucket> = pids.map(Bucket::new).collect();
+        let mut buckets: Vec<Bucket> = Family::list(pids).into_iter().map(Bucket::new).collect();
         let (end, ended) = mpsc::channel();
         let thread = thread::spawn(move || {
             let mut last = Instant::now();
@@ -45,21 +45,19 @@ impl Drop for Quota {
 
 /// A token bucket of CPU seconds.
 struct Bucket {
-    pid: u32,
-    /// The process and the children that it had at first.
-    family: Vec<u32>,
+    /// Later children are charged when they end.
+    family: Family,
     used: f64,
     left: f64,
 }
 
 impl Bucket {
-    fn new(pid: u32) -> Self {
-        let family = usage::family(pid);
-        Self { pid, used: used(pid, &family), family, left: 0.0 }
+    fn new(family: Family) -> Self {
+        Self { used: family.cpu_seconds(), family, left: 0.0 }
     }
 
     fn settle(&mut self, earned: f64) {
-        let (used, was_stopped) = (used(self.pid, &self.family), self.left < 0.0);
+        let (used, was_stopped) = (self.family.cpu_seconds(), self.left < 0.0);
         self.left = (self.left + earned - (used - self.used)).min(BURST_SECONDS);
         self.used = used;
         if was_stopped != (self.left < 0.0) {
@@ -68,14 +66,9 @@ impl Bucket {
     }
 
     fn signal(&self, signal: Signal) {
-        if let Some(group) = i32::try_from(self.pid).ok().and_then(Pid::from_raw) {
+        if let Some(group) = i32::try_from(self.family.parent).ok().and_then(Pid::from_raw) {
             // If the process has ended, the benchmark's queries report that.
             let _ = kill_process_group(group, signal);
         }
     }
-}
-
-/// Later children are charged when they end.
-fn used(pid: u32, family: &[u32]) -> f64 {
-    usage::cpu_seconds(family.iter().copied()) + usage::ended_children_seconds(pid)
 }

@@ -8,6 +8,7 @@ use raftduck_terminal::TextTable;
 use raftduck_wire::client::{Client, ClientConfig};
 use raftduck_wire::http::{SqlRequest, media};
 
+use super::settle::settle;
 use super::{Bench, Target, median, print_goal};
 
 const CREATE: &str = "CREATE TABLE samples (ts TIMESTAMP, sensor VARCHAR, value BIGINT) PARTITIONED BY (sensor)";
@@ -33,7 +34,7 @@ pub(crate) async fn run(bench: &Bench<'_>, target: &Target) -> anyhow::Result<()
     for from in (0..rows).step_by(STATEMENT_ROWS as usize) {
         timed(&client, &insert(from, rows.min(from + STATEMENT_ROWS))).await?;
     }
-    super::storage::wait_for_compaction(&client).await?;
+    settle(target).await?;
     timed(&client, &format!("CREATE VIEW plain AS {HOURLY}")).await?;
     let (_, created) = timed(&client, &format!("CREATE MATERIALIZED VIEW stored AS {HOURLY}")).await?;
     print_line!("  {:<32} {:>8.1} s", "CREATE MATERIALIZED VIEW", created.as_secs_f64());

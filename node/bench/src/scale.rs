@@ -17,22 +17,16 @@ use raftduck_engine::plain::{Durability, PlainDuckDb};
 use raftduck_model::ident::quote;
 use raftduck_terminal::new_table;
 use raftduck_wire::client::{Client, ClientConfig};
-use tokio::time::sleep;
 
 use crate::compare::{QUERY_TIMEOUT, answer, have_equal_rows};
 use crate::dataset::{Dataset, queries_in};
 use crate::quota::Quota;
-use crate::storage::wait_for_compaction;
-use crate::usage::{self, CpuClock};
+use crate::settle::settle;
+use crate::usage::{self, Family};
 use crate::{Target, median};
 
 /// The part of the machine that all quotas of the largest cluster add up to.
 const QUOTAS_FRACTION: f64 = 0.9;
-/// Workers compact and checkpoint their last rows only once no more have come for a while.
-const QUIET_TIME: Duration = Duration::from_secs(11);
-/// They have finished once they use no more than this many cores beyond those of the empty cluster.
-const IDLE_MARGIN: f64 = 0.25;
-const MAX_SETTLE_TIME: Duration = Duration::from_secs(900);
 
 const EVENTS: &str = "CREATE TABLE events AS SELECT TIMESTAMP '2026-01-01' + to_milliseconds(i * 25) AS ts,
     (hash(i) % 1000000)::BIGINT AS user_id, ['view', 'click', 'cart', 'buy'][(hash(i, 1) % 4 + 1)::BIGINT] AS kind,
@@ -142,13 +136,12 @@ impl<'a> Scale<'a> {
     /// Loads an empty cluster in each way, and prints what the queries cost.
     pub async fn measure(&self, target: &Target) -> anyhow::Result<()> {
         let client = target.client(ClientConfig { attempt_timeout: QUERY_TIMEOUT, ..ClientConfig::default() })?;
-        let idle = cores_used(target).await;
         for batch in &self.options.batches {
             let began = Instant::now();
             let rows = self.dataset.load(&client, (*batch).into(), &[]).await?;
             let (workers, seconds) = (target.workers, began.elapsed().as_secs_f64());
             print_line!("\n{workers} workers, {rows} rows loaded by {batch} in {seconds:.0} s");
-            settle(&client, target, idle).await?;
+            settle(target).await?;
             self.measure_queries(&client, target).await?;
             for (name, _) in &self.dataset.tables {
                 client.ddl(&format!("DROP TABLE {}", quote(name))).await?;
@@ -183,16 +176,17 @@ impl<'a> Scale<'a> {
     async fn cost(&self, client: &Client, target: &Target, query: &Baseline) -> anyhow::Result<Cost> {
         let mut costs = Vec::new();
         for _ in 0..self.options.runs {
-            let clocks: Vec<CpuClock> = target.pids().map(CpuClock::start).collect();
+            let before = cpu_seconds(target);
             let rows = answer(client, &query.sql).await?;
+            let used = cpu_seconds(target).into_iter().zip(before).map(|(after, before)| after - before);
             let mut cost = Cost::default();
-            for ((name, _), seconds) in target.processes.iter().zip(clocks.iter().map(CpuClock::seconds)) {
+            for ((name, _), seconds) in target.processes.iter().zip(used) {
                 let most = if name.starts_with("worker") { &mut cost.busiest_worker } else { &mut cost.gateway };
                 *most = most.max(seconds);
                 cost.all += seconds;
             }
             ensure!(have_equal_rows(&rows, &query.rows)?, "the result is not DuckDB's");
-            ensure!(cost.all > 0.0, "this system does not report the CPU time of threads in /proc");
+            ensure!(cost.all > 0.0, "this system does not report the CPU time of other processes");
             costs.push(cost);
         }
         costs.sort_by(|one, other| one.critical_path().total_cmp(&other.critical_path()));
@@ -200,20 +194,7 @@ impl<'a> Scale<'a> {
     }
 }
 
-/// The cores that the cluster uses during the next two seconds.
-async fn cores_used(target: &Target) -> f64 {
-    let (before, began) = (usage::cpu_seconds(target.pids()), Instant::now());
-    sleep(Duration::from_secs(2)).await;
-    (usage::cpu_seconds(target.pids()) - before) / began.elapsed().as_secs_f64()
-}
-
-/// Waits for the background work that follows a load. Without any, the cluster uses `idle` cores.
-async fn settle(client: &Client, target: &Target, idle: f64) -> anyhow::Result<()> {
-    let began = Instant::now();
-    sleep(QUIET_TIME).await;
-    wait_for_compaction(client).await?;
-    while cores_used(target).await > idle + IDLE_MARGIN {
-        ensure!(began.elapsed() < MAX_SETTLE_TIME, "the workers are still busy {MAX_SETTLE_TIME:?} after the load");
-    }
-    Ok(())
+/// The CPU seconds of each of the cluster's processes so far, with its children.
+fn cpu_seconds(target: &Target) -> Vec<f64> {
+    Family::list(target.pids()).iter().map(Family::cpu_seconds).collect()
 }

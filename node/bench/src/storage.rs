@@ -11,8 +11,9 @@ use raftduck_model::limits::STATEMENT_TIME;
 use raftduck_terminal::{TextTable, encode_ipc};
 use raftduck_wire::client::{Client, ClientConfig, Rows, RowsOptions};
 use raftduck_wire::http::{SqlRequest, media};
-use tokio::time::{interval, sleep};
+use tokio::time::interval;
 
+use super::settle::{metric, settle};
 use super::{Bench, Target, median, print_goal};
 
 const COLUMNS: &str = "(ts TIMESTAMP, user_id BIGINT, kind VARCHAR, page VARCHAR, amount BIGINT)";
@@ -24,7 +25,6 @@ const RUNS: u64 = 11;
 const RETENTION_FACTOR: u64 = 10;
 const PERIODS: u64 = 4;
 
-const PENDING_ROWS: &str = "raftduck_compaction_pending_rows";
 const FILE_BYTES: &str = "raftduck_storage_bytes{part=\"rows\"}";
 
 struct Storage<'a> {
@@ -38,7 +38,7 @@ pub(crate) async fn run(bench: &Bench<'_>, target: &Target, plain: &PlainDuckDb)
     let storage = Storage { bench, client, plain };
     // This needs files without free space.
     storage.retention(target.replicas.min(target.workers)).await?;
-    storage.sort_key().await
+    storage.sort_key(target).await
 }
 
 impl Storage<'_> {
@@ -71,7 +71,7 @@ impl Storage<'_> {
         print_goal(sizes.iter().all(|file| *file < 2.0 * size), "below twice the live rows")
     }
 
-    async fn sort_key(&self) -> anyhow::Result<()> {
+    async fn sort_key(&self, target: &Target) -> anyhow::Result<()> {
         let (rows, batch) = (self.bench.options.rows, u64::from(self.bench.options.batch));
         print_line!("\nstorage: {rows} events of 30 days, sorted by user");
         let (create, micros) =
@@ -82,7 +82,7 @@ impl Storage<'_> {
             self.send("events", &self.events(from..rows.min(from + batch), &micros)).await?;
         }
         let loaded = Instant::now();
-        wait_for_compaction(&self.client).await?;
+        settle(target).await?;
         print_line!("  compacted {:.0} s after the load", loaded.elapsed().as_secs_f64());
 
         let user = |run| format!("user_id = {}", run * self.users() / RUNS);
@@ -153,29 +153,4 @@ impl Storage<'_> {
         self.client.insert(table, &rows, &RowsOptions::default()).await?;
         Ok(())
     }
-}
-
-pub(crate) async fn wait_for_compaction(client: &Client) -> anyhow::Result<()> {
-    let (mut least, mut advanced) = (f64::INFINITY, Instant::now());
-    while least > 0.0 {
-        // Workers count the rows once a second.
-        sleep(Duration::from_secs(2)).await;
-        let pending = metric(client, PENDING_ROWS).await?;
-        if pending < least {
-            (least, advanced) = (pending, Instant::now());
-        }
-        ensure!(advanced.elapsed() < STATEMENT_TIME, "{pending} rows are not compacted: is the disk nearly full?");
-    }
-    Ok(())
-}
-
-/// The sum of a series over all workers.
-async fn metric(client: &Client, series: &str) -> anyhow::Result<f64> {
-    let mut sum = 0.0;
-    for store in client.cluster().await?.stores {
-        let text = Client::new(&format!("http://{}", store.address), ClientConfig::default())?.metrics().await?;
-        let value = text.lines().find_map(|line| line.strip_prefix(series)?.trim().parse::<f64>().ok());
-        sum += value.with_context(|| format!("{} has no {series}", store.address))?;
-    }
-    Ok(sum)
 }
