@@ -2,11 +2,15 @@
 //!
 //! Starting or ending a thread maps and unmaps memory under the kernel's lock of the whole address space, which
 //! heartbeats need too. So a thread runs one job after the other, and ends only if it was demoted.
+//!
+//! The thread that became idle last gets the next job. Allocators keep freed memory for each thread, and only briefly.
+//! If threads took turns, each query would fault its pages in again.
 
+use std::collections::VecDeque;
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::{Arc, mpsc};
-use std::thread::{self, JoinHandle};
+use std::sync::Arc;
+use std::thread::{self, JoinHandle, Thread};
 use std::time::Instant;
 
 use parking_lot::Mutex;
@@ -16,10 +20,18 @@ use crate::fault::panic_text;
 use crate::nice::{self, LONG_QUERY, Priority};
 
 type Job = Box<dyn FnOnce() + Send>;
-type Jobs = Arc<Mutex<mpsc::Receiver<Job>>>;
+type Jobs = Arc<Mutex<Queue>>;
+
+#[derive(Default)]
+struct Queue {
+    waiting: VecDeque<Job>,
+    /// The parked threads, the most recently used one last.
+    idle: Vec<Thread>,
+    is_closed: bool,
+}
 
 /// Threads that run jobs. They end when this is dropped and their current job is done.
-pub(crate) struct ThreadPool(mpsc::Sender<Job>);
+pub(crate) struct ThreadPool(Jobs);
 
 impl ThreadPool {
     /// One thread of this priority.
@@ -40,14 +52,41 @@ impl ThreadPool {
     }
 
     fn without_threads() -> (Self, Jobs) {
-        let (sender, receiver) = mpsc::channel();
-        (Self(sender), Arc::new(Mutex::new(receiver)))
+        let jobs = Jobs::default();
+        (Self(Arc::clone(&jobs)), jobs)
     }
 
     /// Runs the job on one of the threads: at once if one is free, else when one becomes free.
     pub(crate) fn run(&self, job: impl FnOnce() + Send + 'static) {
-        // Sending cannot fail, since the threads outlive this value.
-        let _ = self.0.send(Box::new(job));
+        let mut queue = self.0.lock();
+        queue.waiting.push_back(Box::new(job));
+        let idle = queue.idle.pop();
+        drop(queue);
+        idle.iter().for_each(Thread::unpark);
+    }
+}
+
+impl Drop for ThreadPool {
+    fn drop(&mut self) {
+        let mut queue = self.0.lock();
+        queue.is_closed = true;
+        queue.idle.iter().for_each(Thread::unpark);
+    }
+}
+
+/// Waits for a job. None once the pool is dropped and no job is left.
+fn next_job(jobs: &Jobs) -> Option<Job> {
+    let own = thread::current();
+    loop {
+        let mut queue = jobs.lock();
+        // The reader of an earlier query may have woken this thread.
+        queue.idle.retain(|other| other.id() != own.id());
+        if !queue.waiting.is_empty() || queue.is_closed {
+            return queue.waiting.pop_front();
+        }
+        queue.idle.push(own.clone());
+        drop(queue);
+        thread::park();
     }
 }
 
@@ -97,9 +136,7 @@ fn supervise(name: &str, jobs: &Jobs, mut workers: Vec<Worker>) {
 
 fn work(jobs: &Jobs, state: &Mutex<State>) {
     let thread = nice::this_thread();
-    loop {
-        let job = jobs.lock().recv();
-        let Ok(job) = job else { return };
+    while let Some(job) = next_job(jobs) {
         if let Some(thread) = thread {
             *state.lock() = State::Busy { thread, since: Instant::now() };
         }
@@ -115,7 +152,31 @@ fn work(jobs: &Jobs, state: &Mutex<State>) {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::{Barrier, mpsc};
+
     use super::*;
+
+    #[test]
+    fn consecutive_jobs_share_a_thread_and_concurrent_ones_do_not() {
+        let (pool, (sender, receiver)) = (ThreadPool::demoting("three", 3).unwrap(), mpsc::channel());
+        let threads_of = |count| {
+            while pool.0.lock().idle.len() < 3 {
+                thread::yield_now();
+            }
+            let together = Arc::new(Barrier::new(count));
+            for _ in 0..count {
+                let (sender, together) = (sender.clone(), Arc::clone(&together));
+                pool.run(move || {
+                    together.wait();
+                    sender.send(thread::current().id()).unwrap();
+                });
+            }
+            (0..count).map(|_| receiver.recv_timeout(LONG_QUERY * 120).unwrap()).collect::<Vec<_>>()
+        };
+        // On a busy machine, a thread can be demoted and replaced in between.
+        assert!((0..10).any(|_| threads_of(1) == threads_of(1)));
+        assert_eq!(threads_of(3).len(), 3);
+    }
 
     #[cfg(target_os = "linux")]
     #[test]
