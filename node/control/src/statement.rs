@@ -10,7 +10,8 @@
 use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, OnceLock};
 
-use raftduck_engine::{FairQueue, Scratch};
+use raftduck_engine::resources::MAX_QUERY_PROCESSES;
+use raftduck_engine::{FairQueue, ProcessPool, Scratch};
 use raftduck_model::catalog::Definition;
 use raftduck_sql::head::CatalogStatement;
 use raftduck_sql::{Insert, ParsedStatement};
@@ -70,7 +71,6 @@ use crate::scratch::NoFreeProcess;
 use dml::{change, defaults, insert, insert_select, locks};
 use remote::{Quarantine, size};
 use select::early;
-use ship::process_pool;
 
 /// The cache of parsed queries: their texts, trees and facts, in bytes.
 const PARSED_BYTES: usize = 16 << 20;
@@ -113,7 +113,7 @@ pub(crate) struct Statements {
     process_turns: OnceLock<FairQueue>,
     /// For callers with a limit on concurrent statements.
     caller_limits: CallerLimits,
-    process_pool: process_pool::ProcessPool,
+    process_pool: ProcessPool,
     quarantine: Arc<Quarantine>,
     /// Counts failures of stores. After each, queries begin with another store.
     store_failures: AtomicUsize,
@@ -148,7 +148,7 @@ impl Default for Statements {
             history: Arc::default(),
             process_turns: OnceLock::new(),
             caller_limits: CallerLimits::default(),
-            process_pool: process_pool::ProcessPool::default(),
+            process_pool: ProcessPool::new(MAX_QUERY_PROCESSES),
             quarantine: Arc::default(),
             store_failures: AtomicUsize::new(0),
             rotation: AtomicUsize::new(0),

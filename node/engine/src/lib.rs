@@ -33,8 +33,8 @@ pub use apply::reply::{ApplyOutcome, PartOutcome};
 pub use error::{CheckpointError, CreateError, ParseError, QueryError, ScratchError, StoreHalted};
 pub use fault::Fault;
 pub use process::{
-    IdleProcess, ParquetFile, ProcessAnswer, ProcessError, ProcessLimits, QueryProcess, missing_protections,
-    parquet_rows, program, run_child,
+    IdleProcess, ParquetFile, ProcessAnswer, ProcessError, ProcessLimits, ProcessPool, QueryProcess,
+    missing_protections, parquet_rows, program, run_child,
 };
 pub use query::fair_queue::{FairQueue, QueuePermit};
 pub use query::given::QueryTable;

@@ -22,6 +22,7 @@ mod keys;
 mod parent;
 mod parquet_file;
 mod parquet_reader;
+mod pool;
 mod probe;
 mod scratch_client;
 mod scratch_server;
@@ -31,6 +32,7 @@ mod watchdog;
 pub use child::run_child;
 pub use parent::{IdleProcess, ProcessAnswer, QueryProcess};
 pub use parquet_file::{ParquetFile, parquet_rows};
+pub use pool::ProcessPool;
 pub use probe::missing_protections;
 pub(crate) use scratch_client::{RequestError, ScratchProcess, ScratchRequest};
 

@@ -1,6 +1,6 @@
 //! Runs queries on rows that stores exchange.
 //!
-//! If no partitioning of the tables suits a query, its gateway begins an exchange on every store. Each store starts a
+//! If no partitioning of the tables suits a query, its gateway begins an exchange on every store. Each store takes a
 //! query process. All stores then send their rows of the query's tables to the store that the hash of a column selects
 //! ([`sender`]), so that each process can run the query on its share. A process limits its own memory, and continues on
 //! disk beyond that.
@@ -15,7 +15,7 @@ use futures::StreamExt;
 use futures::stream::BoxStream;
 use parking_lot::Mutex;
 use raftduck_engine::resources::engine_threads;
-use raftduck_engine::{ProcessError, ProcessLimits, QueryProcess, SpillFolder, program};
+use raftduck_engine::{ProcessAnswer, ProcessError, ProcessLimits, ProcessPool, QueryProcess, SpillFolder};
 use raftduck_model::{Table, limits};
 use raftduck_rows::batch;
 use raftduck_wire::proto::store::query_error::{Code, Resource};
@@ -46,6 +46,7 @@ pub(crate) struct Exchanges {
     receiving: Receiving,
     turns: Arc<Semaphore>,
     limits: ProcessLimits,
+    processes: ProcessPool,
 }
 
 /// The rows of an exchange, on their way to the query process.
@@ -80,6 +81,7 @@ impl Exchanges {
             receiving: Arc::default(),
             turns: Arc::new(Semaphore::new(MAX_EXCHANGES)),
             limits: ProcessLimits { memory_bytes, threads, time: limits::STATEMENT_TIME, spill },
+            processes: ProcessPool::new(MAX_EXCHANGES),
         }
     }
 
@@ -95,7 +97,7 @@ impl Exchanges {
         let time = Duration::from_millis(request.timeout_ms.into()).min(limits::STATEMENT_TIME);
         let own = if request.memory_bytes > 0 { request.memory_bytes } else { u64::MAX };
         let limits = ProcessLimits { time, memory_bytes: self.limits.memory_bytes.min(own), ..self.limits.clone() };
-        let mut process = QueryProcess::spawn(&program(), limits, &request.sql, None).await.map_err(failed)?;
+        let mut process = self.processes.take(&limits, &request.sql, None).await.map_err(failed)?;
         let mut unfinished = 0;
         // The process numbers the tables from 0 too.
         for ExchangedTable { table, senders } in &request.tables {
@@ -113,10 +115,14 @@ impl Exchanges {
         self.receiving.lock().insert(request.exchange.clone(), Arc::new(tokio::sync::Mutex::new(incoming)));
         let turn = Turn { receiving: self.receiving.clone(), id: request.exchange, _permit: permit };
         let (sender, frames) = mpsc::channel(WAITING_FRAMES);
+        let processes = self.processes.clone();
         tokio::spawn(async move {
             let answered = async {
                 let ended = |_| ProcessError::Broken("the exchange ended early".to_owned());
-                answer(process_received.await.map_err(ended)??, &sender).await
+                let mut running = process_received.await.map_err(ended)??.run().await?;
+                answer(&mut running, &sender).await?;
+                processes.keep(running, limits);
+                Ok(())
             };
             let answered = tokio::select! {
                 // A frozen gateway neither reads nor goes away.
@@ -181,9 +187,8 @@ impl Incoming {
     }
 }
 
-/// Runs the query, and sends the frames of its answer until nobody reads them.
-async fn answer(process: QueryProcess, sender: &mpsc::Sender<QueryFrame>) -> Result<(), ProcessError> {
-    let mut running = process.run().await?;
+/// Sends the frames of an answer until nobody reads them.
+async fn answer(running: &mut ProcessAnswer, sender: &mpsc::Sender<QueryFrame>) -> Result<(), ProcessError> {
     let (schema, build) = (batch::encode_schema(&running.schema), raftduck_engine::build().into());
     let mut next = Frame::Start(QueryStart { schema, build, ..QueryStart::default() });
     let mut rows = 0;

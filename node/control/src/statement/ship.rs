@@ -29,7 +29,6 @@ mod hedge;
 mod in_place;
 pub(super) mod local;
 mod merge;
-pub(super) mod process_pool;
 mod slow_reader;
 mod states;
 mod transfer;

@@ -4,26 +4,31 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use raftduck_engine::resources::MAX_QUERY_PROCESSES;
-use raftduck_engine::{IdleProcess, ProcessAnswer, ProcessError, ProcessLimits, QueryProcess, program};
+
+use super::{IdleProcess, ProcessAnswer, ProcessError, ProcessLimits, QueryProcess, program};
 
 /// How long a process stays idle before it is ended. It takes about 30 MiB.
 const MAX_IDLE: Duration = Duration::from_secs(60);
 
-/// A pool with at most as many idle processes as may run at once.
-#[derive(Clone, Default)]
-pub(in crate::statement) struct ProcessPool(Arc<Mutex<Pool>>);
+/// Idle query processes. Cheap to clone.
+#[derive(Clone)]
+pub struct ProcessPool(Arc<Mutex<Pool>>);
 
-#[derive(Default)]
 struct Pool {
+    capacity: usize,
     /// The idle processes, oldest first, with numbers that identify them.
     processes: Vec<(u64, IdleProcess)>,
     count: u64,
 }
 
 impl ProcessPool {
+    /// Keeps up to `capacity` processes, and at least one.
+    pub fn new(capacity: usize) -> Self {
+        Self(Arc::new(Mutex::new(Pool { capacity: capacity.max(1), processes: Vec::new(), count: 0 })))
+    }
+
     /// Returns an idle process with these limits, or starts a new one.
-    pub(crate) async fn take(
+    pub async fn take(
         &self,
         limits: &ProcessLimits,
         sql: &str,
@@ -44,7 +49,7 @@ impl ProcessPool {
     }
 
     /// Returns the process of a completed answer to the pool, or a new one in its place.
-    pub(crate) fn keep(&self, answer: ProcessAnswer, limits: ProcessLimits) {
+    pub fn keep(&self, answer: ProcessAnswer, limits: ProcessLimits) {
         let Some(process) = answer.into_idle() else { return };
         let pool = Arc::downgrade(&self.0);
         tokio::spawn(async move {
@@ -59,7 +64,7 @@ impl ProcessPool {
             let number = {
                 let Some(pool) = pool.upgrade() else { return };
                 let mut pool = pool.lock();
-                if pool.processes.len() >= MAX_QUERY_PROCESSES {
+                if pool.processes.len() >= pool.capacity {
                     // The limits that were used last are the most likely to be needed again.
                     pool.processes.remove(0);
                 }
