@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use arrow::array::{ArrayRef, RecordBatch, UInt32Array, UInt64Array};
-use duckdb::Connection;
+use arrow::util::display::array_value_to_string;
+use duckdb::{Connection, params_from_iter};
 use raftduck_model::{ColumnId, ColumnType, PartitionId, RowIds, TableId};
 
 use crate::apply::catalog::{PhysicalTable, physical_column};
@@ -25,9 +26,9 @@ pub(super) struct Deletion<'a> {
 /// The value that deleted rows probably have in the first column of the sort key. Ids say little about where sorted rows
 /// lie, but with this value DuckDB skips most row groups.
 pub(super) struct SortHint {
+    /// Has the value as its parameter. As a condition of the join, it would exclude row groups, but no rows in them.
     condition: String,
-    /// The value, once for each row.
-    values: ArrayRef,
+    value: String,
 }
 
 impl SortHint {
@@ -42,8 +43,9 @@ impl SortHint {
         }
         let values = Arc::clone(replacements.read(physical).ok()?.columns().get(position)?);
         let others = values.len().checked_sub(1)?;
-        let condition = format!("t.{} = TRY_CAST(gone.c2 AS {kind})", physical_column(table, position));
-        (*values.slice(0, others) == *values.slice(1, others)).then_some(Self { condition, values })
+        let condition = format!("t.{} = TRY_CAST(? AS {kind})", physical_column(table, position));
+        let value = array_value_to_string(&values, 0).ok()?;
+        (*values.slice(0, others) == *values.slice(1, others)).then_some(Self { condition, value })
     }
 }
 
@@ -60,8 +62,8 @@ impl Deletion<'_> {
              WHERE _part = {part} AND _idx BETWEEN {first} AND {last} AND _idx = gone.c0 AND _ord = gone.c1"
         );
         let mut found = 0;
-        if let Some(SortHint { condition, values }) = hint.filter(|hint| hint.values.len() == self.rows.rows()) {
-            found += self.execute(connection, &format!("{delete} AND {condition}"), Some(values))?;
+        if let Some(SortHint { condition, value }) = hint {
+            found += self.execute(connection, &format!("{delete} AND {condition}"), Some(value))?;
         }
         if found < self.rows.rows() {
             found += self.execute(connection, &delete, None)?;
@@ -90,11 +92,11 @@ impl Deletion<'_> {
         Some(format!("FROM store.main.{name} WHERE _part = {} AND {spans}", self.part))
     }
 
-    /// Runs a statement for which [`FUNCTION`] returns the entry and the position of each listed row, and any `values`.
-    fn execute(self, connection: &Connection, sql: &str, values: Option<&ArrayRef>) -> Result<usize, Fault> {
+    /// Runs a statement for which [`FUNCTION`] returns the entry and the position of each listed row.
+    fn execute(self, connection: &Connection, sql: &str, parameter: Option<&str>) -> Result<usize, Fault> {
         let (entries, places): (Vec<u64>, Vec<u32>) = self.rows.iter().unzip();
         let ids: [ArrayRef; 2] = [Arc::new(UInt64Array::from(entries)), Arc::new(UInt32Array::from(places))];
-        let columns = ["idx", "ord", "value"].into_iter().zip(ids.into_iter().chain(values.cloned()));
-        Ok(with_rows(&RecordBatch::try_from_iter(columns)?, || connection.execute(sql, []))??)
+        let columns = ["idx", "ord"].into_iter().zip(ids);
+        Ok(with_rows(&RecordBatch::try_from_iter(columns)?, || connection.execute(sql, params_from_iter(parameter)))??)
     }
 }
