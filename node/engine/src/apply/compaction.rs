@@ -211,7 +211,8 @@ impl Applier {
             }
             Task::CountPartition(part) => {
                 let progress = Progress::read(connection, id, part, &backlog.order)?;
-                let rows = Tail { connection, table, part, first: progress.next, applied: applied(part) }.count()?;
+                let (first, applied, stored_group_rows) = (progress.next, applied(part), policy.group_rows);
+                let rows = Tail { connection, table, part, first, applied, stored_group_rows }.count()?;
                 backlog.partitions.insert(part, PartitionBacklog { progress, rows });
             }
             Task::Compact(..) if !policy.is_eager && shared.running.reads_for(LONG_READ) => return Ok(None),

@@ -63,6 +63,22 @@ async fn row_groups_get_the_sorted_rows_of_one_partition_only_once() {
 }
 
 #[tokio::test]
+async fn partitions_that_fill_no_row_group_are_separated_too() {
+    let (_folder, store) = fresh_with(|_| {});
+    for entry in 0..4 {
+        for partition in 1..=10 {
+            let new = insert(&events(), entry as u128, &rows(-entry * 9_000, 9_000));
+            apply(&store, partition, entry as u64 + 1, if entry == 0 { set_schema(&events()) } else { new }).await;
+        }
+    }
+    sort_by(&store, &events(), 0);
+    until(|| store.stats().compacted_rows == 270_000 && store.stats().pending_compaction_rows == 0).await;
+    let breaks = "SELECT _part FROM store.main.t1 WINDOW w AS (ORDER BY rowid)
+                  QUALIFY _part <> lag(_part) OVER w OR c0 < lag(c0) OVER w";
+    assert_eq!(text(&store, breaks, &[]).await.len(), 9);
+}
+
+#[tokio::test]
 async fn values_of_every_type_are_sorted_and_stay_the_same() {
     let (_folder, store) = fresh_with(|options| options.compaction = Compaction::Eager);
     let (table, batch) = all_types();

@@ -12,6 +12,8 @@ use super::run::RUN_GROUPS;
 const MIN_TABLE_GROUPS: u64 = 8;
 /// After a table has had no new rows for this long, those that do not complete a run are compacted too.
 const QUIET: Duration = Duration::from_secs(10);
+/// A scan skips no fewer rows than one of DuckDB's vectors has.
+const MIN_RUN_ROWS: u64 = 2_048;
 
 #[derive(Clone, Copy)]
 pub(super) struct Policy {
@@ -45,13 +47,17 @@ pub(super) enum Task {
 }
 
 impl Policy {
-    /// The number of rows of which a partition's next run has a multiple.
+    /// The number of rows of which a partition's next complete run has a multiple.
     pub(super) fn unit(self, backlog: PartitionBacklog) -> u64 {
         if self.is_eager { (backlog.rows / RUN_GROUPS).clamp(1, self.group_rows) } else { self.group_rows }
     }
 
-    fn pending_rows(self, backlog: PartitionBacklog) -> u64 {
-        (backlog.rows - backlog.rows % self.unit(backlog)).saturating_sub(backlog.progress.open_rows)
+    /// The rows that were never moved, if they are worth a step. An open run is moved again only once it has doubled,
+    /// has grown by a row group, or is complete, which bounds write amplification.
+    pub(super) fn pending_rows(self, PartitionBacklog { progress, rows }: PartitionBacklog) -> u64 {
+        let new = rows.saturating_sub(progress.open_rows);
+        let has_grown = new >= progress.open_rows.max(MIN_RUN_ROWS).min(self.group_rows);
+        if self.is_eager || has_grown || rows >= RUN_GROUPS * self.group_rows { new } else { 0 }
     }
 }
 
@@ -87,5 +93,27 @@ impl Backlog {
         let least = if policy.is_eager || now >= self.written + QUIET { 0 } else { RUN_GROUPS * policy.group_rows };
         let due = self.partitions.iter().filter(|(_, it)| it.rows >= least && policy.pending_rows(**it) > 0);
         due.max_by_key(|(_, backlog)| backlog.rows).map(|(part, backlog)| Task::Compact(*part, *backlog))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rows_that_trickle_in_are_moved_four_times_at_most_on_average() {
+        let policy = Policy { group_rows: 32_768, is_eager: false };
+        for write in [1, 700, 3_000, 20_000, 32_000, 43_000] {
+            let (mut backlog, mut moved) = (PartitionBacklog { progress: Progress::default(), rows: 0 }, 0);
+            while backlog.progress.open_rows < RUN_GROUPS * policy.group_rows {
+                backlog.rows += write;
+                if policy.pending_rows(backlog) > 0 {
+                    backlog.progress.open_rows = backlog.rows;
+                    moved += backlog.rows;
+                }
+                assert!(backlog.rows - backlog.progress.open_rows < MIN_RUN_ROWS.max(backlog.rows / 2 + 1));
+                assert!(moved <= 4 * backlog.rows, "{moved} of {} rows, by {write}", backlog.rows);
+            }
+        }
     }
 }

@@ -78,7 +78,14 @@ impl Relocation {
 
     fn run(&self, shared: &Shared, connection: &Connection) -> Result<Relocated, Fault> {
         let Self { ref table, part, applied, is_padded, before, ref order, policy } = *self;
-        let tail = Tail { connection, table, part, first: before.progress.next, applied };
+        let tail = Tail {
+            connection,
+            table,
+            part,
+            first: before.progress.next,
+            applied,
+            stored_group_rows: policy.group_rows,
+        };
         let (begun, memory) = (Instant::now(), shared.options.memory_bytes);
         let found = tail.next_run(policy.unit(before), MAX_RUN_BYTES.min(memory / 16), is_padded)?;
         let (run, after) = match found {
@@ -86,9 +93,10 @@ impl Relocation {
                 let progress = Progress { next: run.next(), open_rows: 0 };
                 (run, PartitionBacklog { progress, rows: before.rows.saturating_sub(run.rows) })
             }
-            Some(NextRun::Open(run)) if run.rows > before.progress.open_rows => {
-                (run, PartitionBacklog { progress: Progress { open_rows: run.rows, ..before.progress }, ..before })
-            }
+            Some(NextRun::Open(run)) if policy.pending_rows(PartitionBacklog { rows: run.rows, ..before }) > 0 => (
+                run,
+                PartitionBacklog { progress: Progress { open_rows: run.rows, ..before.progress }, rows: run.rows },
+            ),
             // Rows were deleted since they were counted.
             _ => {
                 let after = PartitionBacklog { rows: tail.count()?, ..before };
@@ -96,8 +104,7 @@ impl Relocation {
             }
         };
         // DuckDB holds a block for each row group with a deleted row.
-        let moves = !matches!(found, Some(NextRun::Immovable(_)))
-            && tail.groups_of(run, policy.group_rows)? * BLOCK_BYTES <= memory / 4;
+        let moves = !matches!(found, Some(NextRun::Immovable(_))) && run.source_groups * BLOCK_BYTES <= memory / 4;
         let mut is_committing = false;
         let written = write::atomically(connection, || {
             if moves {

@@ -1,5 +1,5 @@
-//! Finds and moves a run: rows of one partition that follow each other in its log, and fill whole row groups. DuckDB
-//! would merge a row group that is not full with those of other partitions.
+//! Finds and moves a run: rows of one partition that follow each other in its log. A complete run fills whole row
+//! groups, since DuckDB would merge one that is not full with those of other partitions.
 
 use duckdb::Connection;
 use raftduck_model::table::HIDDEN_BYTES;
@@ -22,6 +22,8 @@ pub(super) struct Tail<'a> {
     pub part: PartitionId,
     pub first: RowId,
     pub applied: LogIndex,
+    /// The rows of a full row group in the file.
+    pub stored_group_rows: u64,
 }
 
 /// The first rows of a [`Tail`].
@@ -30,6 +32,8 @@ pub(super) struct Run {
     pub last: RowId,
     pub rows: u64,
     pub bytes: u64,
+    /// About how many row groups have some of the rows now.
+    pub source_groups: u64,
     /// DuckDB's lowest and highest row id among them. A checkpoint may change these.
     rowids: (i64, i64),
 }
@@ -37,6 +41,7 @@ pub(super) struct Run {
 pub(super) enum NextRun {
     /// No more rows can join it.
     Complete(Run),
+    /// All rows of the tail.
     Open(Run),
     /// These rows stay where they are: they take too much memory, or have to keep their padding.
     Immovable(Run),
@@ -48,25 +53,18 @@ impl Tail<'_> {
         Ok(self.connection.query_row(&count, [], |row| row.get(0))?)
     }
 
-    /// The longest run within `max_bytes`. None if the rows fill no row group.
+    /// The longest run within `max_bytes`. None if there are no rows.
     pub(super) fn next_run(&self, group_rows: u64, max_bytes: u64, is_padded: bool) -> Result<Option<NextRun>, Fault> {
         let mut run: Option<Run> = None;
-        for last in self.group_ends(group_rows)? {
+        for group in self.next_groups(group_rows)? {
             let first = run.map_or(self.first, Run::next);
-            let group = self.measure(first, last)?;
             let longer = run.map_or(group, |run| run.followed_by(group));
-            if longer.bytes > max_bytes || is_padded && self.has_padding(first, last)? {
+            if longer.bytes > max_bytes || is_padded && self.has_padding(first, group.last)? {
                 return Ok(Some(run.map_or(NextRun::Immovable(group), NextRun::Complete)));
             }
             run = Some(longer);
         }
         Ok(run.map(|run| if run.rows < RUN_GROUPS * group_rows { NextRun::Open(run) } else { NextRun::Complete(run) }))
-    }
-
-    /// About how many row groups have rows of the run.
-    pub(super) fn groups_of(&self, run: Run, group_rows: u64) -> Result<u64, Fault> {
-        let count = format!("SELECT count(DISTINCT rowid // {group_rows}) {}", self.rows_of(run));
-        Ok(self.connection.query_row(&count, [], |row| row.get(0))?)
     }
 
     /// Moves the run to the end of the table, in the current transaction. No checkpoint may have run since it was found.
@@ -82,32 +80,36 @@ impl Tail<'_> {
         Ok(())
     }
 
-    /// The last row of each row group that the next run can fill.
-    fn group_ends(&self, group_rows: u64) -> Result<Vec<RowId>, Fault> {
+    /// The rows for each row group of the next run. The last may not be full. This takes few statements, since each
+    /// checks the statistics of all row groups in the table.
+    fn next_groups(&self, group_rows: u64) -> Result<Vec<Run>, Fault> {
         let (rows, most) = (self.rows(self.part, self.first, None), RUN_GROUPS * group_rows);
         // Any such number of rows bounds the run. Those that DuckDB finds first are about the oldest.
         let bound = format!("SELECT coalesce(max(_idx), 0) FROM (SELECT _idx {rows} LIMIT {most})");
         let bound: u64 = self.connection.query_row(&bound, [], |row| row.get(0))?;
-        let mut ends = self.connection.prepare(&format!(
-            "SELECT _idx, _ord {rows} AND _idx <= {bound}
-             QUALIFY row_number() OVER (ORDER BY _idx, _ord) % {group_rows} = 0 ORDER BY _idx, _ord LIMIT {RUN_GROUPS}"
+        let (bytes, stored_rows) = (self.row_bytes(), self.stored_group_rows);
+        let mut groups = self.connection.prepare(&format!(
+            "SELECT max(_idx), arg_max(_ord, place), count(*), sum(bytes)::UBIGINT,
+                    count(DISTINCT id // {stored_rows}), min(id), max(id)
+             FROM (SELECT *, row_number() OVER (ORDER BY _idx, _ord) - 1 AS place
+                   FROM (SELECT _idx, _ord, rowid AS id, {bytes} AS bytes {rows} AND _idx <= {bound}))
+             WHERE place < {most} GROUP BY place // {group_rows} ORDER BY place // {group_rows}"
         ))?;
-        let ends = ends.query_map([], |row| Ok((row.get(0)?, row.get(1)?)))?;
-        Ok(ends.collect::<Result<_, _>>()?)
+        let groups = groups.query_map([], |row| {
+            let (last, rowids) = ((row.get(0)?, row.get(1)?), (row.get(5)?, row.get(6)?));
+            Ok(Run { last, rows: row.get(2)?, bytes: row.get(3)?, source_groups: row.get(4)?, rowids })
+        })?;
+        Ok(groups.collect::<Result<_, _>>()?)
     }
 
-    fn measure(&self, first: RowId, last: RowId) -> Result<Run, Fault> {
+    /// The SQL for the memory that a row takes. A sum with `+` would nest too deeply for a wide table.
+    fn row_bytes(&self) -> String {
         let sizes = self.table.columns.iter().enumerate();
         let sizes =
             sizes.filter_map(|(place, column)| content_bytes(&physical_column(self.table, place), &column.kind));
-        let sizes: String = sizes.map(|size| format!(", sum({size})")).collect();
+        let sizes: String = sizes.map(|size| format!(", {size}")).collect();
         let fixed = HIDDEN_BYTES + VALUE_BYTES * self.table.columns.len();
-        let rows = self.rows(self.part, first, Some(last));
-        let sql =
-            format!("SELECT count(*), list_sum([count(*) * {fixed}{sizes}])::UBIGINT, min(rowid), max(rowid) {rows}");
-        Ok(self.connection.query_row(&sql, [], |row| {
-            Ok(Run { last, rows: row.get(0)?, bytes: row.get(1)?, rowids: (row.get(2)?, row.get(3)?) })
-        })?)
+        format!("list_sum([{fixed}{sizes}])::BIGINT")
     }
 
     fn has_padding(&self, first: RowId, last: RowId) -> Result<bool, Fault> {
@@ -139,7 +141,8 @@ impl Run {
 
     fn followed_by(self, next: Self) -> Self {
         let rowids = (self.rowids.0.min(next.rowids.0), self.rowids.1.max(next.rowids.1));
-        Self { last: next.last, rows: self.rows + next.rows, bytes: self.bytes + next.bytes, rowids }
+        let source_groups = self.source_groups + next.source_groups;
+        Self { last: next.last, rows: self.rows + next.rows, bytes: self.bytes + next.bytes, source_groups, rowids }
     }
 }
 
