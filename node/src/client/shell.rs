@@ -122,6 +122,9 @@ async fn run_all(session: &mut Session, text: &str, key: Option<String>) -> anyh
         let is_write = !session::is_read_only(statement);
         let own_key = if written == 0 { key.clone() } else { format!("{key}.{written}") };
         if let Err(mut error) = run_until_interrupt(session, statement, &own_key).await {
+            if let Some(error) = error.downcast_mut::<StatementError>() {
+                error.locate_in(text, statement);
+            }
             if statements.len() > 1 {
                 error = error.context(format!("statement {number} of {}", statements.len()));
             }

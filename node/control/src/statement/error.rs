@@ -7,6 +7,7 @@ use raftduck_model::PartitionId;
 use raftduck_model::meta::MetaError;
 use raftduck_sql::{BindError, CheckError, HeadError, PlanError, TreeError};
 
+use super::hidden_columns;
 use crate::answer::ResultError;
 use crate::catalog::{CatalogStaleness, CatalogUnavailable, ChangeError};
 use crate::route::SplitError;
@@ -153,7 +154,7 @@ impl StatementError {
     }
 
     pub(super) fn statement(detail: impl Into<String>) -> Self {
-        Self::Statement { detail: without_echo(&detail.into()).to_owned(), offset: None }
+        Self::Statement { detail: hidden_columns::remove_from_candidates(without_echo(&detail.into())), offset: None }
     }
 
     pub(super) fn refused(what: impl Into<String>, advice: &str) -> Self {

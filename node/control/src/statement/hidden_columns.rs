@@ -60,3 +60,24 @@ pub(super) fn as_stored(table: &Table) -> Cow<'_, Table> {
     let id = stored_id(table);
     if id == table.id { Cow::Borrowed(table) } else { Cow::Owned(Table { id, ..table.clone() }) }
 }
+
+/// Removes the hidden columns from those that DuckDB suggests in place of an unknown one.
+pub(super) fn remove_from_candidates(message: &str) -> String {
+    const LABEL: &str = "\nCandidate bindings: ";
+    let Some((cause, candidates)) = message.split_once(LABEL) else { return message.to_owned() };
+    let is_hidden = |name: &&str| name.rsplit(['"', '.']).nth(1).is_some_and(|name| HIDDEN_COLUMNS.contains(&name));
+    let visible: Vec<&str> = candidates.split(", ").filter(|name| !is_hidden(name)).collect();
+    if visible.is_empty() { cause.trim_end().to_owned() } else { format!("{cause}{LABEL}{}", visible.join(", ")) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_hidden_column_is_suggested() {
+        let message = |candidates| format!("not found\nCandidate bindings: {candidates}");
+        assert_eq!(remove_from_candidates(&message(r#""a_ord", "_ord", "b""#)), message(r#""a_ord", "b""#));
+        assert_eq!(remove_from_candidates(&message(r#""t._idx", "_part""#)), "not found");
+    }
+}
