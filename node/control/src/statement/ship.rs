@@ -71,8 +71,9 @@ pub(super) struct Spread {
 /// What a spread statement has taken.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Effort {
-    /// The bytes that the stores have sent to the query process.
+    /// What the stores have sent to the query process.
     pub gathered_bytes: u64,
+    pub gathered_rows: u64,
     /// The time that the process took to receive them, and to return its first rows.
     pub process_time: Duration,
 }

@@ -75,7 +75,7 @@ pub struct Cut {
     pub refused: Vec<String>,
     /// The approximate size of the tables of which the query process gets all rows.
     pub gathered_bytes: u64,
-    /// Whether stores may send less with [`Division::many_groups`].
+    /// Whether stores may send less if they divide more of the work: see [`Division`].
     pub can_divide: bool,
 }
 

@@ -20,7 +20,7 @@ use super::is_for_all;
 use crate::answer::{Answer, ResultItem};
 use crate::statement::prepare::Query;
 use crate::statement::remote::{StoreRefusal, size};
-use crate::statement::ship::{Reduction, Spread};
+use crate::statement::ship::{Effort, Reduction, Spread};
 use crate::statement::{Execution, StatementError};
 use crate::view::ClusterView;
 
@@ -40,6 +40,8 @@ const MAX_GATHERED_BYTES: u64 = 32 << 20;
 /// Stores have done most of their work when they send rows. So a run goes on until they have sent this many times as
 /// much as they should. Below that, only later runs may get another plan.
 const OVERRUN_FACTOR: u64 = 4;
+/// The gateway merges fewer rows than this in about the time that a shuffle adds.
+const MIN_SHUFFLED_ROWS: u64 = 200_000;
 
 const TOO_MANY_ROWS: &str = "the gateway would have to gather too many rows";
 const BUSY: &str = "other queries keep the stores busy";
@@ -148,7 +150,11 @@ impl<'a> Spreading<'a> {
             if let Strategy::Fewest(why) = self.strategy {
                 return Err(why);
             }
-            let division = Division { in_place, many_groups: self.strategy == Strategy::Divide };
+            let division = Division {
+                in_place,
+                many_groups: self.strategy != Strategy::Gather,
+                small_groups: self.strategy == Strategy::Shuffle,
+            };
             let means = Means { division, ..Means::default() };
             let tables = Shipment::all(&query.facts, &view.meta).map_err(|_| "a table was dropped")?;
             let reduction = self.work.reduction(query, &view.meta, tables, &from, means).await.ok();
@@ -163,7 +169,11 @@ impl<'a> Spreading<'a> {
             } else {
                 u64::MAX
             };
-            self.after_overflow = if can_divide { Strategy::Divide } else { Strategy::Fewest(TOO_MANY_ROWS) };
+            self.after_overflow = match self.strategy {
+                _ if !can_divide => Strategy::Fewest(TOO_MANY_ROWS),
+                Strategy::Gather => Strategy::Divide,
+                _ => Strategy::Shuffle,
+            };
             if gathered_bytes <= max_bytes || tables.iter().any(|sent| sent.merge.is_some()) {
                 let reason = format!("it is spread over {} stores, to read about {} MiB", from.len(), bytes >> 20);
                 let plan = Plan::Ship { tables, from, statement, reason, refused, missing: Vec::new() };
@@ -214,11 +224,12 @@ impl<'a> Spreading<'a> {
     /// Notes whether the gateway has held the query up, and how many rows the query has scanned once its answer ends.
     pub(crate) fn observe(&mut self, answer: Answer, spread: Option<&Spread>) -> Answer {
         let Some(shape) = self.shape.take() else { return answer };
-        if spread.is_some_and(|spread| is_held_up(spread, self.planned.elapsed())) {
-            self.work.statements.history.note_strategy(&shape, self.after_overflow);
-        }
         let (history, meter) = (self.work.statements.history.clone(), self.work.asked.call.meter.clone());
         let before = self.rows_before;
+        let (run_time, rows_read) = (self.planned.elapsed(), meter.rows_read().saturating_sub(before));
+        if let Some(next) = spread.and_then(|spread| next_strategy(spread, self.after_overflow, run_time, rows_read)) {
+            history.note_strategy(&shape, next);
+        }
         let pieces = answer.pieces.inspect(move |piece| {
             if matches!(piece, Ok(ResultItem::End { .. })) {
                 history.note_rows(&shape, meter.rows_read().saturating_sub(before));
@@ -235,13 +246,24 @@ struct Replicas {
     in_place: bool,
 }
 
-/// Whether the gateway got too many rows, and spent most of a run on them. While the stores take longer than it does,
-/// fewer of them would be slower, and so would dividing the rows by a hash.
-fn is_held_up(spread: &Spread, run_time: Duration) -> bool {
-    let effort = *spread.effort.lock();
-    // The next plan would be a shuffle otherwise, which pays only for many rows.
-    let least = if spread.is_optional { MIN_GATHERED_BYTES } else { spread.max_bytes / OVERRUN_FACTOR };
-    effort.gathered_bytes > least && effort.process_time > run_time / 2
+/// The strategy for later runs, if the gateway has held this one up. `fallback` is the next that can send it less.
+fn next_strategy(spread: &Spread, fallback: Strategy, run_time: Duration, rows_read: u64) -> Option<Strategy> {
+    let Effort { gathered_bytes, gathered_rows, process_time } = *spread.effort.lock();
+    if spread.is_optional {
+        // While the stores take longer than the gateway, fewer would be slower, and so would scanning all rows on each.
+        return (gathered_bytes > MIN_GATHERED_BYTES && process_time > run_time / 2).then_some(fallback);
+    }
+    // A shuffle waits for its slowest store, so it has to save a noticeable part of the run.
+    if gathered_rows < MIN_SHUFFLED_ROWS || process_time < run_time / 10 {
+        return None;
+    }
+    match fallback {
+        Strategy::Fewest(_) => None,
+        // Sending a row costs a store about twice as much as merging one costs the gateway.
+        _ if gathered_rows > 2 * rows_read / spread.stores.len().max(1) as u64 => Some(Strategy::Shuffle),
+        Strategy::Divide => Some(fallback),
+        Strategy::Gather | Strategy::Shuffle => None,
+    }
 }
 
 fn is_behind(view: &ClusterView, store: StoreId) -> bool {
@@ -263,21 +285,38 @@ fn host_of(address: &str) -> &str {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::statement::ship::Effort;
+    use crate::testkit::store;
+
+    /// After a run of 100 ms, in which each of ten stores has read a million rows.
+    fn next(in_place: bool, fallback: Strategy, gathered_rows: u64, millis: u64) -> Option<Strategy> {
+        let process_time = Duration::from_millis(millis);
+        let effort = Effort { gathered_bytes: 8 * gathered_rows, gathered_rows, process_time }.into();
+        let stores = (0..10).map(|number| StorePartitions { store: store(number), partitions: BTreeSet::new() });
+        let spread = Spread { stores: stores.collect(), in_place, is_optional: in_place, max_bytes: 32 << 20, effort };
+        next_strategy(&spread, fallback, Duration::from_millis(100), 10_000_000)
+    }
 
     /// Regression: TPC-H's Q16 stayed spread while the gateway took longer than one store, as its rows compress well.
     #[test]
-    fn only_a_gateway_that_takes_most_of_a_run_for_many_rows_changes_the_plan() {
-        for (is_optional, mib, millis, expected) in [
-            (true, 2, 60, true),
-            (true, 2, 40, false),
-            (true, 0, 99, false),
-            (false, 2, 60, false),
-            (false, 9, 60, true),
+    fn only_a_gateway_that_takes_most_of_a_run_for_many_rows_changes_a_plan_in_place() {
+        for (rows, millis, expected) in [(250_000, 60, true), (250_000, 40, false), (1_000, 99, false)] {
+            assert_eq!(next(true, Strategy::Divide, rows, millis).is_some(), expected, "{rows} {millis}");
+        }
+    }
+
+    #[test]
+    fn many_groups_are_shuffled_and_their_rows_only_if_those_are_hardly_more() {
+        use Strategy::{Divide, Fewest, Shuffle};
+        for (fallback, rows, millis, expected) in [
+            (Divide, 1_000, 99, None),
+            (Divide, 500_000, 5, None),
+            (Divide, 500_000, 30, Some(Divide)),
+            (Divide, 5_000_000, 30, Some(Shuffle)),
+            (Shuffle, 500_000, 30, None),
+            (Shuffle, 5_000_000, 30, Some(Shuffle)),
+            (Fewest(TOO_MANY_ROWS), 5_000_000, 99, None),
         ] {
-            let effort = Effort { gathered_bytes: mib << 20, process_time: Duration::from_millis(millis) }.into();
-            let spread = Spread { stores: Vec::new(), in_place: is_optional, is_optional, max_bytes: 32 << 20, effort };
-            assert_eq!(is_held_up(&spread, Duration::from_millis(100)), expected, "{is_optional} {mib} {millis}");
+            assert_eq!(next(false, fallback, rows, millis), expected, "{fallback:?} {rows} {millis}");
         }
     }
 }

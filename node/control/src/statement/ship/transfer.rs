@@ -227,6 +227,9 @@ impl<'a> Transfer<'a> {
                 Err(_) => return Err(StoreRefusal::Final(asked.timeout_error())),
                 Ok(Some(Ok(Frame::Rows(rows)))) => self.take(number, rows, &mut answer.rows).await?,
                 Ok(Some(Ok(Frame::End { rows: count, .. }))) => {
+                    if let Some(spread) = self.shipped.spread.filter(|_| number.is_some()) {
+                        spread.effort.lock().gathered_rows += count;
+                    }
                     return Ok(is_new.then_some(CachedAnswer { count, ..answer }));
                 }
                 Ok(Some(Err(ResultError::Lost(why)))) => return elsewhere(why),

@@ -150,7 +150,10 @@ impl Splitter<'_, '_> {
         let Some((given, local_query)) = fewest_tables(query, &sizes, &check) else { return Err(Some(why)) };
         let (small, large): (Vec<_>, Vec<_>) = sizes.iter().partition(|(_, name)| given.contains(*name));
         let sum = |sizes: &[&(u64, &String)]| sizes.iter().map(|(bytes, _)| *bytes).sum::<u64>();
-        if sum(&small) > sum(&large) || !self.can_be_sent(query, &given) {
+        if sum(&small) > sum(&large) {
+            return Err(Some(format!("{why}, and the larger side would have to be broadcast")));
+        }
+        if !self.can_be_sent(query, &given) {
             return Err(Some(format!("{why}, and the others are too large to send to every store")));
         }
         Ok((given, local_query))

@@ -3,9 +3,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Inputs, Splitter};
+use super::{Inputs, Splitter, Step};
 use crate::ast::{Expr, Modifier, Select, Visit};
-use crate::node::statement;
+use crate::node::{statement, table};
 use crate::plan::{Destination, Shipment};
 use crate::reduce::group::{SplitQuery, split_groups};
 use crate::reduce::local::{LocalQuery, Placement, check_local, kind};
@@ -25,6 +25,8 @@ pub struct Division {
     pub in_place: bool,
     /// The stores have too many groups or distinct rows for one process to merge.
     pub many_groups: bool,
+    /// In addition, a group has so few rows that stores may as well exchange these.
+    pub small_groups: bool,
 }
 
 impl Division {
@@ -33,14 +35,18 @@ impl Division {
         if self.in_place { Destination::InPlace { column: None } } else { Destination::Stores }
     }
 
-    /// Whether `many_groups` may help a statement of which this is left for the query process.
+    /// Whether the next of `many_groups` and `small_groups` may help, if this is left for the query process.
     pub(super) fn may_help(self, rest: &Tree) -> bool {
+        let is_nested = rest.selects().nth(1).is_some();
+        if self.many_groups {
+            return is_nested && !self.small_groups && !self.in_place;
+        }
         let has_distinct_call = rest.exprs().filter_map(Expr::as_call).any(|call| call.distinct);
         let merges = |query: &Select| !query.group_by.is_empty() || is_distinct(query);
         let drops_rows = |query: &Select| query.having.is_some() || query.modifiers.iter().any(Modifier::is_limit);
         // If all groups are in the result, a single store sends them sooner.
-        let may_be_short = rest.selects().nth(1).is_some() || rest.selects().any(drops_rows);
-        !self.many_groups && (has_distinct_call || rest.selects().any(merges) && (may_be_short || !self.in_place))
+        let may_be_short = is_nested || rest.selects().any(drops_rows);
+        has_distinct_call || rest.selects().any(merges) && (may_be_short || !self.in_place)
     }
 }
 
@@ -52,7 +58,7 @@ impl Splitter<'_, '_> {
     /// Makes the stores divide a query's rows by other columns than the partition keys, if that pays. Returns the rest
     /// of the query.
     pub(super) fn divide(&mut self, query: &Select) -> Option<Select> {
-        let Division { in_place, many_groups } = self.known.division;
+        let Division { in_place, many_groups, small_groups } = self.known.division;
         if self.known.min_exchange_bytes.is_none() || !(in_place || many_groups) {
             return None;
         }
@@ -66,7 +72,7 @@ impl Splitter<'_, '_> {
                 self.exchange_if(query, LocalQuery::completes_groups)
             }
             Ok((given, _)) if in_place && self.is_costly_to_repeat(query, &given) => self.exchange(query),
-            Err(Some(_)) if may_exchange => self.exchange(query),
+            Err(Some(_)) if many_groups && (in_place || small_groups) => self.exchange(query),
             _ => None,
         }
     }
@@ -87,6 +93,12 @@ impl Splitter<'_, '_> {
             return None;
         }
         let inputs = self.plan_inputs(stores, given, &|_, _| Some(Destination::Stores))?;
+        // Copies of a subquery share their answers, so that sums of floating-point numbers are equal in them.
+        let is_same =
+            |(sent, query): &&Step| matches!(sent.destination, Destination::Exchange { .. }) && *query == inputs.query;
+        let earlier = self.steps.iter().find(is_same).map(|(sent, _)| sent.clone());
+        let called = earlier.as_ref().map_or(called, |sent| sent.table.name.clone());
+        let merge = Select { from: table(&called), ..merge };
         let groups = self.shipment_of(&called, &inputs, self.own_tables(query, &inputs)).ok()?;
         self.table_refs.reserve_name(&called);
         self.table_refs.add_given(groups.table.clone());
@@ -100,7 +112,10 @@ impl Splitter<'_, '_> {
         let SplitQuery { stores, rest } = self.split(&merge, &merged, &names, &answers)?;
         let tables = vec![groups.table.clone()];
         let groups = Shipment { destination: Destination::Exchange { column: Some(column) }, ..groups };
-        let steps = inputs.steps.into_iter().chain([(groups, inputs.query)]).collect();
+        let steps = match earlier {
+            Some(earlier) => (earlier.destination == groups.destination).then(Vec::new)?,
+            None => inputs.steps.into_iter().chain([(groups, inputs.query)]).collect(),
+        };
         self.add_answers(&answers, Inputs { tables, steps, query: stores }, Vec::new(), rest).ok()
     }
 }

@@ -150,26 +150,35 @@ impl Splitter<'_, '_> {
             checks.set(checks.get().checked_sub(1)?);
             check_local(&self.table_refs, placement, query).ok()
         };
+        // The placement in which one more table is exchanged instead of replicated.
+        let with_exchanged = |placement: &Placement, table: &Table, must_be_whole: bool| {
+            columns(table).into_iter().find_map(|column| {
+                let (mut next, name) = (placement.clone(), table.name.to_ascii_lowercase());
+                next.replicated.remove(&name);
+                next.exchanged.insert(name, column);
+                check(&next).filter(|local_query| local_query.is_whole || !must_be_whole).map(|it| (next, it))
+            })
+        };
         let found = columns(largest).into_iter().filter_map(|column| {
-            let mut placement = Placement {
+            let alone = Placement {
                 replicated: others.iter().map(|(_, table)| table.name.to_ascii_lowercase()).collect(),
                 exchanged: BTreeMap::from([(largest.name.to_ascii_lowercase(), column)]),
                 is_unordered: true,
             };
-            let mut local_query = check(&placement)?;
+            let (mut placement, mut local_query) = match check(&alone) {
+                Some(local_query) => (alone, local_query),
+                // The preserved side of an outer or anti join cannot be replicated, however small it is.
+                None => others.iter().find_map(|(_, table)| with_exchanged(&alone, table, false))?,
+            };
             let mut replicated_bytes = 0_u64;
             for (bytes, table) in others {
-                let name = table.name.to_ascii_lowercase();
+                if placement.exchanged.contains_key(&table.name.to_ascii_lowercase()) {
+                    continue;
+                }
                 // Every store can get all rows of a small table.
-                let by = columns(table).into_iter().filter(|_| *bytes > CHEAP_BYTES).find_map(|column| {
-                    let mut next = placement.clone();
-                    next.replicated.remove(&name);
-                    next.exchanged.insert(name.clone(), column);
-                    let better = check(&next)?;
-                    (better.is_whole || !local_query.is_whole).then_some((next, better))
-                });
-                match by {
-                    Some((next, better)) => (placement, local_query) = (next, better),
+                match (*bytes > CHEAP_BYTES).then(|| with_exchanged(&placement, table, local_query.is_whole)).flatten()
+                {
+                    Some(better) => (placement, local_query) = better,
                     None => replicated_bytes = replicated_bytes.saturating_add(*bytes),
                 }
             }

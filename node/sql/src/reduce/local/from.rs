@@ -119,8 +119,8 @@ impl<'a> LocalChecker<'a> {
         let is_asof = node.matching == Matching::AsOf;
         let is_known = match node.kind {
             JoinKind::Inner | JoinKind::Left => node.is_plain() || is_asof,
-            JoinKind::Right | JoinKind::Semi | JoinKind::Anti => node.is_plain(),
-            JoinKind::Full | JoinKind::Other(_) => false,
+            JoinKind::Right | JoinKind::Full | JoinKind::Semi | JoinKind::Anti => node.is_plain(),
+            JoinKind::Other(_) => false,
         };
         if !is_known {
             return Err(match &node.matching {
@@ -129,9 +129,9 @@ impl<'a> LocalChecker<'a> {
                 other => format!("it has a {} JOIN", other.word()),
             });
         }
-        // The merged column has the position of the left side's column, but the value of the right side's.
-        if node.kind == JoinKind::Right && !node.using.is_empty() {
-            return Err("it has a RIGHT JOIN by the names of columns".to_owned());
+        // The merged column has the position of the left side's column, but may have the value of the right side's.
+        if matches!(node.kind, JoinKind::Right | JoinKind::Full) && !node.using.is_empty() {
+            return Err(format!("it has a {} JOIN with USING", node.kind.word()));
         }
         let first = relations.len();
         let left = Box::new(self.from(&node.left, relations)?);
@@ -161,6 +161,7 @@ impl<'a> LocalChecker<'a> {
                 self.equal.extend(on);
                 Joined::Inner(left, right)
             }
+            JoinKind::Full => self.full_join([&left, &right], &on)?,
             JoinKind::Right => Joined::Outer { rows: right, others: left, on },
             JoinKind::Inner | JoinKind::Left => Joined::Outer { rows: left, others: right, on },
             _ => {
@@ -174,6 +175,18 @@ impl<'a> LocalChecker<'a> {
             return Err("stores could find different nearest rows".to_owned());
         }
         Ok(joined)
+    }
+
+    /// Both sides have to be colocated, since every store would add the unmatched rows of a replicated one. No column
+    /// determines the partition of the result: each is NULL in rows of all partitions.
+    fn full_join(&mut self, sides: [&Joined; 2], on: &[(usize, usize)]) -> Result<Joined, String> {
+        let [left, right] = sides.map(|side| self.colocated(self.partitionings(side)?));
+        match left?.zip(right?) {
+            Some((left, right)) if self.any_equal(&left.columns, &right.columns, on) => {
+                Ok(Joined::Partitioned(Partitioning { columns: vec![self.new_column(None)], ..left }))
+            }
+            _ => Err("it has a FULL JOIN that is not on partition keys".to_owned()),
+        }
     }
 
     /// The partitionings of all partitioned relations in a FROM clause.

@@ -44,6 +44,10 @@ fn stores_exchange_rows_that_they_need_together() {
         ("SELECT t.b, max(c) AS m FROM t LEFT JOIN u ON t.a = u.k GROUP BY t.b ORDER BY 1", vec!["a", "k"]),
         ("SELECT t.k FROM t WHERE EXISTS (FROM u WHERE u.k = t.a AND u.a > 3) ORDER BY 1", vec!["a", "k"]),
         ("SELECT t.k, u.c FROM t JOIN u ON t.a = u.k ORDER BY ALL LIMIT 7", vec!["a", "k"]),
+        // Rows of the smaller table are kept without a match.
+        ("SELECT u.c, median(t.k) AS m FROM u LEFT JOIN t ON t.a = u.k GROUP BY u.c, u.k ORDER BY ALL", vec!["a", "k"]),
+        ("SELECT u.a FROM u WHERE NOT EXISTS (FROM t WHERE t.a = u.k AND t.k > u.a) ORDER BY 1", vec!["a", "k"]),
+        ("SELECT t.a, count(*) AS n FROM t FULL JOIN u ON t.a = u.k GROUP BY t.a ORDER BY 1", vec!["a", "k"]),
         // Both references to the table need the same rows.
         ("SELECT count(*) AS n FROM t AS x JOIN t AS y ON x.a = y.a AND x.k < y.k", vec!["a"]),
         // Stores can do these without an exchange.
@@ -55,6 +59,28 @@ fn stores_exchange_rows_that_they_need_together() {
     ] {
         assert!(cluster.compare(sql).is_some(), "{sql}");
         assert_eq!(exchanged(&cluster, sql), columns, "{sql}\n{:#?}", cluster.reduction(sql));
+    }
+}
+
+#[test]
+fn stores_run_a_full_join_only_if_each_has_all_matches_of_its_rows() {
+    let mut cluster = cluster();
+    cluster.min_exchange_bytes = None;
+    for (from, is_local) in [
+        ("t FULL JOIN u ON t.k = u.a AND t.a > 2 AND u.k > 4", true),
+        ("t JOIN t AS v ON t.k = v.k AND v.a = 1 FULL JOIN u ON v.k = u.a", true),
+        ("t FULL JOIN u ON t.a = u.k", false),
+        ("t FULL JOIN u ON t.a = u.k WHERE t.k = u.a OR t.k IS NULL", false),
+        ("t FULL JOIN (VALUES (1), (-1)) AS u(a) ON t.k = u.a", false),
+        ("t FULL JOIN (SELECT a AS k, a FROM u) AS u USING (k)", false),
+    ] {
+        // The group NULL has rows on all stores.
+        for key in ["t.k", "u.a"] {
+            let sql = format!("SELECT {key} AS x, count(*) AS n FROM {from} GROUP BY {key} ORDER BY x");
+            assert!(cluster.compare(&sql).is_some(), "{sql}");
+            let mut queries = cluster.reduction(&sql).tables.into_iter().filter_map(|sent| sent.query);
+            assert_eq!(queries.any(|query| query.contains("FULL")), is_local, "{sql}");
+        }
     }
 }
 

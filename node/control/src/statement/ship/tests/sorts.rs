@@ -17,7 +17,7 @@ fn is_merged(cluster: &Cluster, sql: &str) -> bool {
 fn stores_sort_if_nothing_but_the_order_needs_the_rows_of_all() {
     for in_place in [false, true] {
         let mut cluster = Cluster::of(catalog(), &(1..).map(TableId).zip([600 << 20, 1 << 20]).collect());
-        cluster.division = Division { in_place, many_groups: false };
+        cluster.division = Division { in_place, ..Division::default() };
         cluster.fill(
             "INSERT INTO t SELECT nullif(i, 9), nullif(i % 7, 3), chr((65 + i * 8 % 40)::INTEGER) FROM range(200) r(i);
              INSERT INTO u SELECT i, i % 9, DATE '2024-01-01' + (i % 4)::INTEGER FROM range(6) r(i);",

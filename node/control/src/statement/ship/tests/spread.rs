@@ -38,21 +38,22 @@ fn inputs(cluster: &Cluster, sql: &str) -> String {
 fn stores_with_all_partitions_send_each_other_nothing_and_divide_large_build_sides() {
     let sql = "SELECT c, sum(t.k) AS s FROM t LEFT JOIN u ON t.a = u.k GROUP BY c ORDER BY c";
     for (mib, expected) in [(1, "read all"), (56, "read all"), (500, "read a, read k")] {
-        assert_eq!(inputs(&cluster(Division { in_place: true, many_groups: false }, mib), sql), expected);
+        assert_eq!(inputs(&cluster(Division { in_place: true, ..Division::default() }, mib), sql), expected);
     }
 }
 
 #[test]
 fn stores_with_all_partitions_group_before_a_join_until_the_groups_are_too_many() {
     let sql = "SELECT u.a, count(t.k) AS n FROM u LEFT JOIN t ON t.a = u.a GROUP BY u.a ORDER BY u.a";
-    for (many_groups, expected) in [(false, ""), (true, "read a")] {
-        assert_eq!(inputs(&cluster(Division { in_place: true, many_groups }, 56), sql), expected);
+    for (many_groups, expected) in [(false, ""), (true, "read a, read a")] {
+        assert_eq!(inputs(&cluster(Division { in_place: true, many_groups, small_groups: false }, 56), sql), expected);
     }
 }
 
 #[test]
 fn stores_merge_many_groups() {
-    let [with_all, with_some] = [true, false].map(|in_place| cluster(Division { in_place, many_groups: true }, 1));
+    let [with_all, with_some] =
+        [true, false].map(|in_place| cluster(Division { in_place, many_groups: true, small_groups: true }, 1));
     for (sql, read, exchanged) in [
         ("SELECT a, avg(k) AS m FROM t GROUP BY a ORDER BY m, a LIMIT 3", "read a", "exchange key0"),
         ("SELECT a % 4 AS x, count(*) AS n FROM t GROUP BY x HAVING n > 28 ORDER BY x", "", "exchange key0"),
@@ -68,6 +69,31 @@ fn stores_merge_many_groups() {
     ] {
         assert_eq!([inputs(&with_all, sql), inputs(&with_some, sql)], [read, exchanged], "{sql}");
     }
+}
+
+#[test]
+fn stores_exchange_rows_in_place_of_groups_only_if_these_are_small() {
+    let [large, small] =
+        [false, true].map(|small_groups| cluster(Division { in_place: false, many_groups: true, small_groups }, 10));
+    for (sql, rows) in [
+        ("SELECT max(n) AS m FROM (SELECT count(*) AS n FROM t GROUP BY b)", "exchange b"),
+        (
+            "SELECT max(n) AS m FROM (SELECT count(t.k) AS n FROM u LEFT JOIN t ON t.a = u.k GROUP BY u.k)",
+            "exchange a, exchange k",
+        ),
+    ] {
+        assert_eq!([inputs(&large, sql), inputs(&small, sql)], ["exchange key0", rows], "{sql}");
+        assert!(large.reduction(sql).can_divide && !small.reduction(sql).can_divide, "{sql}");
+    }
+}
+
+#[test]
+fn copies_of_a_subquery_share_one_exchange() {
+    let cluster = cluster(Division { many_groups: true, ..Division::default() }, 1);
+    let sums = "(SELECT a, sum(k) AS s FROM t GROUP BY a)";
+    let sql = format!("SELECT a FROM {sums} WHERE s = (SELECT max(s) FROM {sums}) ORDER BY a");
+    assert_eq!(inputs(&cluster, &sql), "exchange key0");
+    assert_eq!(cluster.reduction(&sql).tables.len(), 2);
 }
 
 #[test]
