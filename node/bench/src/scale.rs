@@ -45,6 +45,9 @@ pub struct ScaleOptions {
     /// The numbers of workers to measure.
     #[arg(long, value_delimiter = ',', default_value = "1,3,6,12", value_parser = clap::value_parser!(u16).range(1..=64))]
     pub workers: Vec<u16>,
+    /// Runs only these queries, such as q01,q05 or "few groups".
+    #[arg(long, value_delimiter = ',', value_name = "NAMES")]
+    pub queries: Vec<String>,
     /// Events to generate.
     #[arg(long, default_value_t = 100_000_000, conflicts_with = "folder")]
     pub rows: u64,
@@ -109,7 +112,7 @@ impl<'a> Scale<'a> {
     /// Measures one DuckDB, whose file is in `folder`.
     pub fn prepare(options: &'a ScaleOptions, folder: &Path, memory: u64, threads: usize) -> anyhow::Result<Self> {
         let plain = PlainDuckDb::open_file(&folder.join("one.duckdb"), Durability::OwnLog, memory, threads)?;
-        let (queries, dataset) = match &options.folder {
+        let (mut queries, dataset) = match &options.folder {
             Some(folder) => (queries_in(folder, &[])?, Dataset::read(plain, folder)?),
             None => {
                 plain.execute(&format!("{EVENTS} FROM range({}) r(i); CHECKPOINT", options.rows))?;
@@ -117,6 +120,11 @@ impl<'a> Scale<'a> {
                 (QUERIES.map(|(name, sql)| (name.to_owned(), sql.to_owned())).to_vec(), Dataset { plain, tables })
             }
         };
+        let names: Vec<&str> = queries.iter().map(|(name, _)| name.as_str()).collect();
+        for wanted in &options.queries {
+            ensure!(names.contains(&wanted.as_str()), "there is no query {wanted:?}, only {}", names.join(", "));
+        }
+        queries.retain(|(name, _)| options.queries.is_empty() || options.queries.contains(name));
         dataset.plain.execute("SET threads = 1")?;
         let mut baselines = Vec::new();
         for (name, sql) in queries {

@@ -18,6 +18,9 @@ pub(crate) struct Arguments {
     /// The column by which each table is partitioned.
     #[arg(long, value_enum, default_value_t = PartitionKey::First)]
     key: PartitionKey,
+    /// Treats every table as a large one: its rows are compacted, and its queries spread over all workers.
+    #[arg(long)]
+    as_large: bool,
     /// Writes the differences to this file, one JSON object per line.
     #[arg(long)]
     differences: Option<PathBuf>,
@@ -27,13 +30,17 @@ pub(crate) struct Arguments {
 }
 
 pub(crate) async fn run(arguments: Arguments) -> Result<()> {
-    let Arguments { duckdb, key, differences, tests } = arguments;
+    let Arguments { duckdb, key, as_large, differences, tests } = arguments;
     let mut files = Vec::new();
     for test in &tests {
         find(&duckdb, Path::new(test), &mut files)?;
     }
     let mut out = differences.as_ref().map(std::fs::File::create).transpose()?;
-    let cluster = Cluster::start_with(ClusterConfig { workers: 5, ..ClusterConfig::default() }).await?;
+    let mut config = ClusterConfig { workers: 5, ..ClusterConfig::default() };
+    if as_large {
+        (config.worker_flags, config.control_flags) = (&["--compaction=eager"], &["--spread-from=0B"]);
+    }
+    let cluster = Cluster::start_with(config).await?;
     // A statement may take a minute, and may wait in a queue before that.
     let client = cluster.client(Duration::from_secs(90))?.with_retries(3);
     let mut written = 0;
