@@ -36,7 +36,7 @@ const YIELD_FACTOR: u32 = 4;
 const MAX_PAUSE_FACTOR: u32 = 19;
 /// No rows move while a query or an export is older than this. DuckDB would hold memory for them until its end.
 const LONG_READ: Duration = Duration::from_secs(2);
-/// Only a checkpoint frees the space that moved rows had.
+/// Only a checkpoint frees the space that moved rows had. One follows so many rows, and the end of all work.
 const CHECKPOINT_ROWS: u64 = 1 << 21;
 
 pub(super) struct Compactor {
@@ -75,6 +75,14 @@ impl Compactor {
 
     fn pause_after(&mut self, step: Duration) {
         self.pause(step, step * MAX_PAUSE_FACTOR);
+    }
+
+    /// Requests a checkpoint if at least so many rows were moved since the last request.
+    fn checkpoint_from(&mut self, rows: u64, shared: &Shared) {
+        if self.moved >= rows {
+            self.moved = 0;
+            shared.checkpoints.request();
+        }
     }
 
     /// Whether rows of this table are being moved.
@@ -145,7 +153,12 @@ impl Applier {
         if !Feature::Compaction.is_at(shared.schemas.level()) {
             return Ok(());
         }
-        let Some((table, task)) = self.next_task(policy) else { return Ok(()) };
+        let Some((table, task)) = self.next_task(policy) else {
+            if shared.stats.lock().pending_compaction_rows == 0 {
+                self.compactor.checkpoint_from(policy.group_rows, &shared);
+            }
+            return Ok(());
+        };
         // A checkpoint may detach the file.
         let Some(no_checkpoint) = shared.schema_lock.try_lock() else {
             self.compactor.pause(POLL_INTERVAL, POLL_INTERVAL);
@@ -218,11 +231,8 @@ impl Applier {
             Task::Compact(..) if !policy.is_eager && shared.running.reads_for(LONG_READ) => return Ok(None),
             Task::Compact(part, before) => {
                 let has_room = has_room(shared, connection)?;
-                if compactor.moved >= if has_room { CHECKPOINT_ROWS } else { 1 } {
-                    compactor.moved = 0;
-                    shared.checkpoints.request();
-                }
                 let (table, order) = (Arc::clone(table), backlog.order.clone());
+                compactor.checkpoint_from(if has_room { CHECKPOINT_ROWS } else { 1 }, shared);
                 let (applied, is_padded) = (applied(part), shared.schemas.pads.are_in(id));
                 return Ok(has_room.then_some(Relocation { table, part, applied, is_padded, before, order, policy }));
             }

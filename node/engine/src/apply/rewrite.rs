@@ -6,6 +6,7 @@
 //! has changed it, and the entry changes nothing. So no update is lost.
 
 mod deletion;
+mod sort_hint;
 
 use std::collections::BTreeMap;
 use std::slice;
@@ -19,7 +20,8 @@ use raftduck_model::{KeyDigest, LogIndex, OnConflict, PartitionId, RowIds, Table
 use raftduck_rows::batch;
 use raftduck_rows::primary_key::PrimaryKeys;
 
-use self::deletion::{Deletion, SortHint};
+use self::deletion::Deletion;
+use self::sort_hint::SortHint;
 use super::{Applier, no_outcome};
 use crate::apply::catalog::PhysicalTable;
 use crate::apply::compaction::run::RUN_GROUPS;
@@ -110,9 +112,13 @@ impl Applier {
         for entry in entries {
             let deletion = Deletion { part: entry.append.part, table, rows: &entry.gone };
             let Some(rows) = deletion.span_rows() else { continue };
-            let groups = format!("SELECT count(DISTINCT rowid // {}) {rows}", self.shared.row_group_rows());
-            blocks += 2 * self
-                .write(|connection, _, _| Ok(connection.query_row(&groups, [], |row| row.get::<_, u64>(0))?))?;
+            let mut estimate = most_blocks(&entry.gone);
+            // Counting takes as long as deleting, but less than tombstones.
+            if self.held_by_deleting(table, estimate)?.1 {
+                let groups = format!("SELECT 2 * count(DISTINCT rowid // {}) {rows}", self.shared.row_group_rows());
+                estimate = self.write(|connection, _, _| Ok(connection.query_row(&groups, [], |row| row.get(0))?))?;
+            }
+            blocks += estimate;
             expected += entry.gone.rows();
             gone.push((entry.append.part, entry.gone.clone()));
         }
@@ -121,7 +127,7 @@ impl Applier {
             return Err(Fault::Statement("they delete too many rows for one transaction".into()));
         }
         let (plan, shared, physical) = (self.plan(&appends), Arc::clone(&self.shared), self.physical_table(table)?);
-        let hint = if listed > 0 { self.sort_hint(physical, &appends) } else { None };
+        let hints: Vec<_> = gone.iter().map(|(part, _)| self.sort_hint(physical, *part, &appends)).collect();
         let (_, committed) = self.write_entries(&appends, None, |connection, catalog, journal| {
             let ((), committed) = shared.commit(connection, || {
                 if let Some(keys) = &replaced_keys {
@@ -129,7 +135,7 @@ impl Applier {
                 }
                 write::insert(connection, catalog, &plan)?;
                 let mut found = 0;
-                for (part, rows) in &gone {
+                for ((part, rows), hint) in gone.iter().zip(&hints) {
                     let deletion = Deletion { part: *part, table, rows };
                     if is_large {
                         found += deletion.write_tombstones(connection)?;
@@ -163,11 +169,13 @@ impl Applier {
         Ok(outcomes)
     }
 
-    /// Several entries get no hint: they share one scan.
-    fn sort_hint(&self, physical: &PhysicalTable, appends: &[DecodedEntry]) -> Option<SortHint> {
-        let [DecodedEntry { action: Action::Rows(rows), .. }] = appends else { return None };
+    fn sort_hint(&self, physical: &PhysicalTable, part: PartitionId, appends: &[DecodedEntry]) -> Option<SortHint> {
         let column = *self.shared.sort_keys.lock().get(&physical.definition.id)?.first()?;
-        SortHint::of(&rows.parts.first()?.rows, physical, column)
+        let replacements = appends.iter().filter_map(|append| match &append.action {
+            Action::Rows(rows) if append.part == part => Some(&rows.parts.first()?.rows),
+            _ => None,
+        });
+        SortHint::of(replacements, physical, column)
     }
 
     fn physical_table(&self, table: TableId) -> Result<&PhysicalTable, Fault> {
@@ -289,7 +297,12 @@ fn is_accepted(plan: &TransactionPlan) -> bool {
 fn most_blocks(gone: &RowIds) -> u64 {
     let entries = gone.runs().chunk_by(|one, next| one.index == next.index);
     let rows = entries.map(|runs| runs.iter().map(|run| u64::from(run.last - run.first) + 1).sum::<u64>());
-    rows.map(|rows| rows.clamp(2, 2 * RUN_GROUPS) + rows / 2_048).sum()
+    let listed = rows.map(|rows| rows.clamp(2, 2 * RUN_GROUPS) + rows / 2_048);
+    let spans = gone.spans().iter().map(|span| {
+        let rows = u64::from(span.rows);
+        ((span.last - span.first).min(rows) + 1) * 2 * RUN_GROUPS + rows / 2_048
+    });
+    listed.chain(spans).sum()
 }
 
 /// The number of rows in the table. None while a checkpoint re-attaches the file, since there are no tables then.

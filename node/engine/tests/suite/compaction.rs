@@ -79,6 +79,20 @@ async fn partitions_that_fill_no_row_group_are_separated_too() {
 }
 
 #[tokio::test]
+async fn a_checkpoint_follows_the_last_step() {
+    let (_folder, store) = fresh_with(|options| {
+        options.compaction = Compaction::Eager;
+        options.checkpoint_age = Duration::from_secs(3_600);
+    });
+    apply_all(&store, 1, 1, vec![set_schema(&events()), insert(&events(), 1, &rows(0, 40_000))]).await;
+    store.checkpoint().await.unwrap();
+    let before = store.stats().checkpoints;
+    sort_by(&store, &events(), 0);
+    until(|| store.stats().checkpoints > before).await;
+    assert_eq!(store.stats().compacted_rows, 40_000);
+}
+
+#[tokio::test]
 async fn values_of_every_type_are_sorted_and_stay_the_same() {
     let (_folder, store) = fresh_with(|options| options.compaction = Compaction::Eager);
     let (table, batch) = all_types();
@@ -110,6 +124,19 @@ async fn rows_that_are_appended_and_deleted_while_others_move_count_once() {
     until(|| store.stats().compacted_rows > 0 && store.stats().pending_compaction_rows == 0).await;
     let counts = text(&store, "SELECT count(*), count(DISTINCT k) FROM events", &[events()]).await;
     assert_eq!(counts, [format!("{expected}|{expected}")]);
+}
+
+#[tokio::test]
+async fn updates_that_arrive_together_find_their_rows_whether_or_not_they_change_the_sort_key() {
+    let (_folder, store) = fresh_with(|options| options.compaction = Compaction::Eager);
+    apply_all(&store, 1, 1, vec![set_schema(&events()), insert(&events(), 1, &rows(0, 5))]).await;
+    sort_by(&store, &events(), 0);
+    until(|| store.stats().compacted_rows > 0).await;
+    let keeps = rewrite(part(2, &rows(1, 1)), vec![(2, 1)]);
+    let adds_one = rewrite(part(3, &rows(4, 2)), vec![(2, 3), (2, 4)]);
+    assert_eq!(apply_all(&store, 1, 3, vec![command(1, keeps), command(1, adds_one)]).await, [written(1), written(2)]);
+    let found = text(&store, "SELECT c0, _idx FROM store.main.t1 ORDER BY c0", &[]).await;
+    assert_eq!(found, ["0|2", "1|3", "2|2", "4|4", "5|4"]);
 }
 
 /// A sort could read a column back from its normalised key, in which equal values are the same.

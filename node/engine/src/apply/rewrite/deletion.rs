@@ -3,18 +3,16 @@
 use std::sync::Arc;
 
 use arrow::array::{ArrayRef, RecordBatch, UInt32Array, UInt64Array};
-use arrow::util::display::array_value_to_string;
 use duckdb::{Connection, params_from_iter};
-use raftduck_model::{ColumnId, ColumnType, PartitionId, RowIds, TableId};
+use raftduck_model::{PartitionId, RowIds, TableId};
 
-use crate::apply::catalog::{PhysicalTable, physical_column};
-use crate::apply::decode::EncodedRows;
+use super::sort_hint::SortHint;
 use crate::apply::insert::{FUNCTION, with_rows};
 use crate::apply::sweep::HAS_TOMBSTONE;
 use crate::fault::Fault;
 
-/// Larger rows are not decoded once more for a [`SortHint`].
-const MAX_HINT_BYTES: usize = 1 << 20;
+/// The most ranges of entries that a scan for listed rows is limited to.
+const MAX_RANGES: u64 = 4;
 
 #[derive(Clone, Copy)]
 pub(super) struct Deletion<'a> {
@@ -23,50 +21,24 @@ pub(super) struct Deletion<'a> {
     pub rows: &'a RowIds,
 }
 
-/// The value that deleted rows probably have in the first column of the sort key. Ids say little about where sorted rows
-/// lie, but with this value DuckDB skips most row groups.
-pub(super) struct SortHint {
-    /// Has the value as its parameter. As a condition of the join, it would exclude row groups, but no rows in them.
-    condition: String,
-    value: String,
-}
-
-impl SortHint {
-    /// The value that all of these replacements have in `column`, if there is one. An UPDATE rarely changes it.
-    pub(super) fn of(replacements: &EncodedRows, physical: &PhysicalTable, column: ColumnId) -> Option<Self> {
-        let table = &physical.definition;
-        let position = table.position_of(column)?;
-        let kind = &table.columns.get(position)?.kind;
-        let is_simple = kind.is_integer() || matches!(kind, ColumnType::Varchar | ColumnType::Uuid);
-        if !is_simple || replacements.version != table.version || replacements.bytes > MAX_HINT_BYTES {
-            return None;
-        }
-        let values = Arc::clone(replacements.read(physical).ok()?.columns().get(position)?);
-        let others = values.len().checked_sub(1)?;
-        let condition = format!("t.{} = TRY_CAST(? AS {kind})", physical_column(table, position));
-        let value = array_value_to_string(&values, 0).ok()?;
-        (*values.slice(0, others) == *values.slice(1, others)).then_some(Self { condition, value })
-    }
-}
-
 impl Deletion<'_> {
     /// Deletes the rows, and returns how many existed. A wrong hint only costs time.
     pub(super) fn delete(self, connection: &Connection, hint: Option<&SortHint>) -> Result<usize, Fault> {
         if let Some(rows) = self.span_rows() {
             return Ok(connection.execute(&format!("DELETE {rows}"), [])?);
         }
-        let (Some(first), Some(last)) = (self.rows.runs().first(), self.rows.runs().last()) else { return Ok(0) };
-        let (name, part, first, last) = (self.table.physical_name(), self.part, first.index, last.index);
+        let Some(entries) = entry_condition(self.rows) else { return Ok(0) };
+        let (name, part) = (self.table.physical_name(), self.part);
         let delete = format!(
             "DELETE FROM store.main.{name} AS t USING {FUNCTION}() AS gone
-             WHERE _part = {part} AND _idx BETWEEN {first} AND {last} AND _idx = gone.c0 AND _ord = gone.c1"
+             WHERE _part = {part} AND ({entries}) AND _idx = gone.c0 AND _ord = gone.c1"
         );
         let mut found = 0;
-        if let Some(SortHint { condition, value }) = hint {
-            found += self.execute(connection, &format!("{delete} AND {condition}"), Some(value))?;
+        if let Some(SortHint { condition, values }) = hint {
+            found += self.execute(connection, &format!("{delete} AND {condition}"), values)?;
         }
         if found < self.rows.rows() {
-            found += self.execute(connection, &delete, None)?;
+            found += self.execute(connection, &delete, &[])?;
         }
         Ok(found)
     }
@@ -80,7 +52,7 @@ impl Deletion<'_> {
             return Ok(connection.execute(&insert, [])?);
         }
         let insert = format!("INSERT INTO store.main.gone SELECT {}, {}, * FROM {FUNCTION}()", part.0, table.0);
-        self.execute(connection, &insert, None)?;
+        self.execute(connection, &insert, &[])?;
         let (table, part) = (table.physical_name(), part.0);
         let count = format!("SELECT count(*) FROM store.main.{table} WHERE _part = {part} AND {HAS_TOMBSTONE}");
         Ok(connection.query_row(&count, [], |row| row.get::<_, u64>(0))? as usize)
@@ -93,10 +65,34 @@ impl Deletion<'_> {
     }
 
     /// Runs a statement for which [`FUNCTION`] returns the entry and the position of each listed row.
-    fn execute(self, connection: &Connection, sql: &str, parameter: Option<&str>) -> Result<usize, Fault> {
+    fn execute(self, connection: &Connection, sql: &str, parameters: &[String]) -> Result<usize, Fault> {
         let (entries, places): (Vec<u64>, Vec<u32>) = self.rows.iter().unzip();
         let ids: [ArrayRef; 2] = [Arc::new(UInt64Array::from(entries)), Arc::new(UInt32Array::from(places))];
         let columns = ["idx", "ord"].into_iter().zip(ids);
-        Ok(with_rows(&RecordBatch::try_from_iter(columns)?, || connection.execute(sql, params_from_iter(parameter)))??)
+        Ok(with_rows(&RecordBatch::try_from_iter(columns)?, || connection.execute(sql, params_from_iter(parameters)))??)
+    }
+}
+
+/// A condition that covers the entries of the listed rows. It leaves out wide gaps, such as the one before a few rows
+/// that arrived late. None if there are no rows.
+fn entry_condition(rows: &RowIds) -> Option<String> {
+    let runs = rows.runs();
+    let max_gap = (runs.last()?.index - runs.first()?.index).div_ceil(MAX_RANGES);
+    let ranges = runs.chunk_by(|one, next| next.index - one.index <= max_gap);
+    let ranges = ranges.map(|runs| format!("_idx BETWEEN {} AND {}", runs[0].index, runs[runs.len() - 1].index));
+    Some(ranges.collect::<Vec<_>>().join(" OR "))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_wide_gaps_between_entries_are_left_out() {
+        let of = |entries: &[u64]| entry_condition(&RowIds::new(entries.iter().map(|index| (*index, 0)).collect()));
+        assert_eq!(of(&[]), None);
+        assert_eq!(of(&[7]).unwrap(), "_idx BETWEEN 7 AND 7");
+        assert_eq!(of(&[10, 20, 30, 40, 50]).unwrap(), "_idx BETWEEN 10 AND 50");
+        assert_eq!(of(&[10, 20, 900]).unwrap(), "_idx BETWEEN 10 AND 20 OR _idx BETWEEN 900 AND 900");
     }
 }
