@@ -39,7 +39,7 @@ pub struct CompareOptions {
     #[arg(long, value_delimiter = ',', value_name = "TABLES")]
     pub replicated: Vec<String>,
     /// How often each query runs; the median counts.
-    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..=99))]
+    #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u8).range(1..=99))]
     pub runs: u8,
     /// Kills a worker half-way.
     #[arg(long)]

@@ -170,15 +170,26 @@ impl<'a> Scale<'a> {
         table.add_row(total.row("all", duckdb));
         print_line!("{table}");
         if !self.options.no_quota {
-            let (_enforced, began) = (Quota::enforce(target.pids(), self.quota), Instant::now());
-            for query in &self.baselines {
-                answer(client, &query.sql).await.with_context(|| format!("asking {} under a quota", query.name))?;
-            }
-            let (quota, wall) = (self.quota, began.elapsed().as_secs_f64());
+            let (quota, wall) = (self.quota, self.wall_seconds(client, target).await?);
             let speed_up = duckdb / quota / wall;
             print_line!("wall time with {quota:.2} cores for each process: {wall:.1} s, speed-up {speed_up:.2}");
         }
         Ok(())
+    }
+
+    /// The sum of the queries' median times, while each process has its quota.
+    async fn wall_seconds(&self, client: &Client, target: &Target) -> anyhow::Result<f64> {
+        let (_enforced, mut sum) = (Quota::enforce(target.pids(), self.quota), Duration::ZERO);
+        for query in &self.baselines {
+            let mut times = Vec::new();
+            for _ in 0..self.options.runs {
+                let began = Instant::now();
+                answer(client, &query.sql).await.with_context(|| format!("asking {} under a quota", query.name))?;
+                times.push(began.elapsed());
+            }
+            sum += median(times);
+        }
+        Ok(sum.as_secs_f64())
     }
 
     async fn cost(&self, client: &Client, target: &Target, query: &Baseline) -> anyhow::Result<Cost> {

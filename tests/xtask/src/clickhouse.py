@@ -8,7 +8,7 @@ import time
 from chdb.session import Session
 
 # As often as `raftduck bench compare` does.
-RUNS = 3
+RUNS = 5
 
 
 def run(query):
