@@ -102,6 +102,10 @@ impl Storage<'_> {
             self.compare("DELETE of the older half", 1, &delete).await? <= 5.0,
             "within five times one DuckDB's time",
         )?;
+        // Half of the rows can be deleted only once, but a day often enough for a median.
+        settle(target).await?;
+        let delete = |run| format!("DELETE FROM events WHERE ts < '1970-01-{}'", 17 + run);
+        self.compare("DELETE of the oldest day", RUNS, &delete).await?;
 
         let found = TextTable::from_ipc(&self.client.bytes(&SqlRequest::new(CHECKSUM), media::ARROW).await?)?;
         ensure!(
