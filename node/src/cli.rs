@@ -58,7 +58,7 @@ pub(crate) enum Command {
     Dev(DevOptions),
     /// Runs a worker, which stores rows in one directory.
     Worker(WorkerOptions),
-    /// Runs a gateway, which takes rows and SQL over HTTP.
+    /// Runs a gateway, which accepts rows and SQL from clients.
     Control(ControlOptions),
     /// Creates a cluster from empty stores. Repeating it changes nothing.
     Bootstrap(BootstrapOptions),
@@ -108,7 +108,7 @@ pub(crate) enum Command {
     /// Drains or retires a store, or says whether it is safe to remove.
     #[command(subcommand)]
     Store(StoreCommand),
-    /// Ends an upgrade: from then on, the cluster refuses older releases.
+    /// Completes an upgrade: from then on, the cluster rejects older releases.
     Finalise(AdminOptions),
     /// Skips a log entry that no store can apply. First shows what it contains.
     PassOver(PassOverOptions),

@@ -31,6 +31,7 @@ pub struct BenchOptions {
 pub struct CompareOptions {
     /// Has TABLE.parquet for each table, or TABLE.COLUMN.parquet for one that is partitioned by that column, and a
     /// query in each NAME.sql.
+    #[arg(value_name = "DIR")]
     pub folder: PathBuf,
     /// Runs only these queries, such as q1,q5.
     #[arg(long, value_delimiter = ',', value_name = "NAMES")]

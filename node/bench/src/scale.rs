@@ -41,6 +41,7 @@ const QUERIES: [(&str, &str); 4] = [
 #[derive(Args, Debug)]
 pub struct ScaleOptions {
     /// Tables and queries as for `compare`, such as TPC-H's [default: generated events].
+    #[arg(value_name = "DIR")]
     pub folder: Option<PathBuf>,
     /// The numbers of workers to measure.
     #[arg(long, value_delimiter = ',', default_value = "1,3,6,12", value_parser = clap::value_parser!(u16).range(1..=64))]

@@ -36,7 +36,7 @@ raftduck_wire::codes! {
     NoSuchTable = 404 "no_such_table",
     /// No such key.
     NoSuchKey = 404 "no_such_key",
-    /// No such query, or it has ended.
+    /// No such query, or it has finished.
     NoSuchQuery = 404 "no_such_query",
     /// No such prepared statement.
     NoSuchStatement = 404 "no_such_statement",
@@ -90,7 +90,7 @@ raftduck_wire::codes! {
     BadTable = 422 "bad_table",
     /// The key was used for another body.
     KeyReused = 422 "idempotency_key_reused",
-    /// A store ended while it ran the statement, which no store runs again for a while.
+    /// A worker crashed while it ran the statement, which is quarantined for a while.
     StoreEnded = 422 "store_ended",
     /// A file of the backup is damaged or missing.
     BackupDamaged = 422 "backup_damaged",
@@ -110,9 +110,9 @@ raftduck_wire::codes! {
     PartlyWritten = 504 "partly_written",
     /// The time was up before all was known to be done, an earlier attempt was cut short, or the table was dropped.
     OutcomeUnknown = 504 "outcome_unknown",
-    /// The statement took longer than it may: nothing was written.
+    /// The statement exceeded its timeout: nothing was written.
     StatementTimeout = 504 "statement_timeout",
-    /// The statement took more memory than it may.
+    /// The statement exceeded its memory limit.
     OutOfMemory = 507 "out_of_memory",
     /// The workers have no memory for more keys or jobs.
     MemoryFull = 507 "memory_full",

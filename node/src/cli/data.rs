@@ -145,6 +145,7 @@ pub(crate) struct ExportOptions {
 #[derive(Args, Debug)]
 pub(crate) struct DumpOptions {
     /// A new or empty directory. It gets a Parquet file for each table, schema.sql and restore.sh.
+    #[arg(value_name = "DIR")]
     pub folder: PathBuf,
     /// Seconds that each table may take.
     #[arg(long, value_name = "SECONDS", default_value_t = limits::STATEMENT_TIME.as_secs(), value_parser = seconds())]

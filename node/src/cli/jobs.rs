@@ -177,7 +177,7 @@ pub(crate) struct RunOptions {
     /// Adds nothing while there is another job under the same key.
     #[arg(long, value_name = "KEY")]
     pub unique: Option<String>,
-    /// How long the key stays reserved at least, even after the job has ended.
+    /// How long the key stays reserved at least, even after the job has finished.
     #[arg(long, value_name = "TIME", requires = "unique")]
     pub unique_period: Option<jiff::SignedDuration>,
     /// How many attempts it has before it is dead.

@@ -113,7 +113,7 @@ pub(crate) struct WorkerOptions {
         help_heading = "Resources"
     )]
     pub answer_cache: ByteSize,
-    /// The bearer token of clients that use the plain endpoints on this port; without one they are refused.
+    /// The bearer token of clients that use the legacy API on this port; without one they are refused.
     #[arg(long, env = "RAFTDUCK_TOKEN", hide_env_values = true, help_heading = "Security")]
     pub token: Option<String>,
     /// A file of such tokens, read again when it changes.
@@ -166,7 +166,7 @@ pub(crate) struct ControlOptions {
     #[arg(long, env = "RAFTDUCK_CORS_ORIGINS", value_delimiter = ',', value_parser = origin, value_name = "ORIGIN,…")]
     pub cors_origins: Vec<String>,
     /// The directory for the rows that scheduled queries export; gateways share it [default: no exports].
-    #[arg(long, env = "RAFTDUCK_EXPORTS", value_name = "FOLDER")]
+    #[arg(long, env = "RAFTDUCK_EXPORTS", value_name = "DIR")]
     pub exports: Option<PathBuf>,
     /// This process's name in responses.
     #[arg(long, env = "RAFTDUCK_NAME", default_value = "control")]

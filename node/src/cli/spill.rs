@@ -11,7 +11,7 @@ pub(crate) struct SpillOptions {
     /// Disk space for statements that exceed their memory: at most a tenth of the volume.
     #[arg(long, env = "RAFTDUCK_SPILL", default_value = "4GiB", value_name = "BYTES", help_heading = "Resources")]
     pub spill: ByteSize,
-    /// The directory for that [default: the system's directory for temporary files].
+    /// The directory to which statements spill [default: the system's directory for temporary files].
     #[arg(long, env = "RAFTDUCK_SPILL_FOLDER", value_name = "DIR", help_heading = "Resources")]
     pub spill_folder: Option<PathBuf>,
 }

@@ -50,14 +50,14 @@ pub(crate) fn open(
     fatal: FatalHook,
 ) -> Result<(Arc<Shared>, Writer), OpenError> {
     options.check().map_err(OpenError::Options)?;
-    io("making the log's folder", disk.create_folder(folder))?;
+    io("making the log's directory", disk.create_folder(folder))?;
     let lock = disk.lock(folder).map_err(|source| match source.kind() {
         io::ErrorKind::WouldBlock => OpenError::InUse(folder.to_owned()),
-        _ => OpenError::Io { what: "locking the log's folder", source },
+        _ => OpenError::Io { what: "locking the log's directory", source },
     })?;
     // Files that an earlier process created may be visible, but not durable yet.
-    io("syncing the log's folder", disk.sync_folder(folder))?;
-    let names = io("listing the log's folder", disk.list(folder))?;
+    io("syncing the log's directory", disk.sync_folder(folder))?;
+    let names = io("listing the log's directory", disk.list(folder))?;
     let mut numbers: Vec<u32> = names.iter().filter_map(|name| segment_number(name)).collect();
     numbers.sort_unstable();
     if let Some(missing) = numbers.windows(2).find_map(|pair| match pair {
@@ -155,7 +155,7 @@ fn recover_log(disk: &dyn Disk, folder: &Path, used: UsedSegments) -> Result<Ope
         }
         Some(spare) => {
             io("removing a spare segment of another size", disk.remove(&segment_path(folder, spare.number)))?;
-            io("syncing the log's folder", disk.sync_folder(folder))?;
+            io("syncing the log's directory", disk.sync_folder(folder))?;
             None
         }
         None => None,
@@ -195,7 +195,7 @@ fn create_log(disk: &dyn Disk, folder: &Path, options: &Options, numbers: &[u32]
     if !numbers.is_empty() {
         // An earlier process ended while it created the log.
         io("removing a segment that was never begun", disk.remove(&path))?;
-        io("syncing the log's folder", disk.sync_folder(folder))?;
+        io("syncing the log's directory", disk.sync_folder(folder))?;
     }
     let file = io("making the log's first segment", disk.create(&path, segment_bytes))?;
     io("filling the log's first segment", extend(&*file, segment_bytes))?;
@@ -203,7 +203,7 @@ fn create_log(disk: &dyn Disk, folder: &Path, options: &Options, numbers: &[u32]
     let header = Header { number: 1, first_sequence: 1, salt, segment_bytes, table: GroupTable::default() };
     io("writing the log's first segment", file.write(0, &[IoSlice::new(&header.encode())]))?;
     io("syncing the log's first segment", file.sync())?;
-    io("syncing the log's folder", disk.sync_folder(folder))?;
+    io("syncing the log's directory", disk.sync_folder(folder))?;
     let mut segments = Segments::default();
     segments.push(1, file.clone(), segment_bytes);
     let replay = Replay { sequence: 1, salt, next_request_id: RequestId(1), ..Replay::default() };

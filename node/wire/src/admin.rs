@@ -59,13 +59,13 @@ crate::codes! {
     BadBootstrap = 400 "bad_bootstrap",
     /// A store chosen for the cluster belongs to another cluster, or refuses to join.
     StoreRefuses = 409 "store_refuses",
-    /// A store chosen for the cluster does not answer.
+    /// A store chosen for the cluster does not respond.
     StoreUnreachable = 503 "store_unreachable",
-    /// The store belongs to no cluster yet. Another store may answer.
+    /// The store belongs to no cluster yet. Try another store.
     NoCluster = 503 "no_cluster",
-    /// The store has no replica of the meta group. Another store may answer.
+    /// The store has no replica of the meta group. Try another store.
     NoMetaReplica = 503 "no_meta_replica",
-    /// The meta group has no leader that answers.
+    /// The meta group has no leader that responds.
     NoQuorum = 503 "no_quorum",
     /// The cluster has no such store.
     NoSuchStore = 404 "no_such_store",

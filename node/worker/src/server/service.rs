@@ -119,7 +119,7 @@ impl store_server::Store for StoreService {
 
     async fn query(&self, request: Request<QueryRequest>) -> Result<Response<BoxStream<QueryFrame>>, Status> {
         let (store, mut request) = (self.store()?, request.into_inner());
-        store.kept_tables.complete(&mut request).map_err(|_| Status::not_found("a given table is not kept here"))?;
+        store.kept_tables.complete(&mut request).map_err(|_| Status::not_found("a broadcast table is not cached"))?;
         let delivery = request.deliver.take();
         let frames = calls::query(&store.member, request).await;
         let Some(delivery) = delivery else { return Ok(Response::new(frames.map(Ok).boxed())) };

@@ -75,7 +75,7 @@ impl File {
         // Another gateway may have such a folder, so the job can be tried again.
         let folder = folder.ok_or_else(|| {
             Problem::new(Code::Busy, "this gateway has no directory for exports")
-                .hint("start it with --exports FOLDER, on Kubernetes by spec.control.exports")
+                .hint("start it with --exports DIR, on Kubernetes by spec.control.exports")
         })?;
         let path = folder.join(&name);
         let mut part = path.clone().into_os_string();

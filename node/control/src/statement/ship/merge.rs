@@ -21,7 +21,7 @@ pub(super) fn merge(
 ) -> Result<(SchemaRef, ResultStream), StatementError> {
     let sent = answers.first().map(|(schema, _)| schema.clone());
     let sent = sent.filter(|sent| answers.iter().all(|(schema, _)| schema == sent));
-    let sent = sent.ok_or_else(|| StatementError::Internal("stores answer columns of different types".to_owned()))?;
+    let sent = sent.ok_or_else(|| StatementError::Internal("stores return columns of different types".to_owned()))?;
     let fields = sent.fields().iter().zip(&merge.names).map(|(field, name)| Field::clone(field).with_name(name));
     let schema = Arc::new(Schema::new(fields.collect::<Vec<_>>()));
     let cursor = |(schema, pieces)| Cursor {
@@ -62,7 +62,7 @@ impl Cursor {
     async fn fill(&mut self) -> Result<bool, ResultError> {
         let lost = |why: &str| ResultError::Lost(why.to_owned());
         while self.next == self.keys.len() {
-            match self.pieces.next().await.ok_or_else(|| lost("the answer has no end"))?? {
+            match self.pieces.next().await.ok_or_else(|| lost("the result is cut off"))?? {
                 ResultItem::End { .. } => return Ok(false),
                 ResultItem::Rows(rows) => {
                     let keys = rows.columns().last().and_then(|keys| keys.as_binary_opt());
