@@ -14,7 +14,7 @@ use raftduck_wire::client::{Client, ClientConfig, ClientError};
 use raftduck_wire::http::{SqlRequest, media};
 
 use super::dataset::{Dataset, queries_in};
-use super::settle::settle;
+use super::settle::{PENDING_ROWS, metric, settle};
 use super::{CompareOptions, Target, median, usage, with_comment};
 
 /// The rows in one request.
@@ -55,7 +55,10 @@ impl Comparison<'_> {
         let began = Instant::now();
         let rows = self.dataset.load(&self.client, BATCH_ROWS, &self.options.replicated).await?;
         print_line!("{rows} rows loaded in {:.1} s\n", began.elapsed().as_secs_f64());
-        settle(target).await?;
+        if !self.options.during_compaction {
+            settle(target).await?;
+        }
+        let pending = metric(&self.client, PENDING_ROWS).await?;
 
         let clickhouse = self.options.clickhouse.as_ref().map(std::fs::read_to_string).transpose()?;
         let mut head = vec!["query", "cluster", "one DuckDB", "times", "result"];
@@ -90,6 +93,10 @@ impl Comparison<'_> {
         print_line!("{table}");
         let times = cluster.as_secs_f64() / single.as_secs_f64();
         print_line!("all: {} and {}, {times:.2} times", ms(cluster), ms(single));
+        if self.options.during_compaction {
+            let left = metric(&self.client, PENDING_ROWS).await?;
+            print_line!("rows to compact: {pending} before the queries, {left} after them");
+        }
         for (reason, queries) in reasons {
             print_line!("not by the stores together: {reason} ({})", queries.join(", "));
         }

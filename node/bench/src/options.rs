@@ -45,6 +45,9 @@ pub struct CompareOptions {
     /// Kills a worker half-way.
     #[arg(long)]
     pub kill: bool,
+    /// Runs the queries right after the load, while its rows are being compacted.
+    #[arg(long, conflicts_with = "kill")]
+    pub during_compaction: bool,
     /// What `cargo xtask tpc` measured with ClickHouse's engine: a line `NAME TIME` for each query.
     #[arg(long, hide = true)]
     pub clickhouse: Option<PathBuf>,

@@ -8,7 +8,7 @@ use tokio::time::sleep;
 
 use crate::{Target, usage};
 
-const PENDING_ROWS: &str = "raftduck_compaction_pending_rows";
+pub(crate) const PENDING_ROWS: &str = "raftduck_compaction_pending_rows";
 /// Workers count their pending rows once a second.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// The wait ends if the work makes no progress for this long.
