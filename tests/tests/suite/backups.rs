@@ -126,6 +126,8 @@ async fn a_backup_restores_everything_into_other_partitions_and_nothing_while_a_
     source.succeeds("restore --from ./b --table shop.orders --as shop.earlier", "428 rows")?;
     assert_eq!(rows(&old, "FROM shop.earlier ORDER BY id").await?, orders);
     check_orders(&old, "shop.earlier").await?;
+    source.succeeds("restore --from ./b --table main.plain_types --as main.again", "rows")?;
+    assert_eq!(rows(&old, "SELECT count(*) FROM again").await?, rows(&old, "SELECT count(*) FROM plain_types").await?);
     source.succeeds("backup delete first --from ./b", "deleted")?;
     source.fails("backup verify --from ./b", "no_such_backup")
 }

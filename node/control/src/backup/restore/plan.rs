@@ -47,6 +47,16 @@ fn restored(object: &Object) -> Object {
     object
 }
 
+/// A name as in a URL, except that it may begin with the schema `main`. Released URLs make that part of the name.
+fn name_of_path(catalog: &Catalog, path: &str) -> QualifiedName {
+    match path.split_once('.') {
+        Some((schema, name)) if SchemaName::from(schema).is_main() && catalog.table(path).is_none() => {
+            QualifiedName::main(name)
+        }
+        _ => catalog.name_of_path(path),
+    }
+}
+
 impl Plan {
     pub(super) fn new(backup: &Catalog, live: &Catalog, record: &Record) -> Result<Self, Problem> {
         let Some(path) = &record.info.request.table else {
@@ -57,9 +67,10 @@ impl Plan {
                 notes: Vec::new(),
             });
         };
-        let source = backup.table_by_path(path).ok_or_else(|| {
+        let name = name_of_path(backup, path);
+        let source = backup.table_named(&name).ok_or_else(|| {
             let time = record.info.point.as_ref().map_or("", |point| &point.ended);
-            let is_view = backup.object(ObjectKind::View, &backup.name_of_path(path)).is_some();
+            let is_view = backup.object(ObjectKind::View, &name).is_some();
             let hint = match backup.tables.values().find(|table| table.name.eq_ignore_ascii_case(path)) {
                 _ if is_view => "it is a view, which only a restore of the whole cluster brings back".to_owned(),
                 Some(table) => format!("name it with its schema: {}", table.qualified_name()),
@@ -71,7 +82,7 @@ impl Plan {
         if let Some(path) = &record.info.request.new_name {
             // The name may be in a schema that was dropped since.
             let schemas = [&live.schemas[..], &backup.schemas].concat();
-            table.name = Catalog { schemas, ..Catalog::default() }.name_of_path(path);
+            table.name = name_of_path(&Catalog { schemas, ..Catalog::default() }, path);
         }
         let mut plan = Self { objects: table.take_sequences(backup, record.nonce), ..Self::default() };
         let is_needed = |schema: &&Schema| {
@@ -82,7 +93,7 @@ impl Plan {
             let option = |(name, value): (String, String)| format!("{name} = '{}'", value.replace('\'', "''"));
             let options: Vec<String> = table.retention.drain(..).map(option).collect();
             let set = format!("ALTER TABLE {} SET ({})", table.name.sql(), options.join(", "));
-            plan.notes.push(format!("the table has no retention, which would delete restored rows: {set} sets it"));
+            plan.notes.push(format!("the retention is left off, so that old rows stay. To set it again: {set}"));
         }
         plan.tables.push(table);
         Ok(plan)
