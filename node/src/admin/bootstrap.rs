@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::{bail, ensure};
 use backon::{ConstantBuilder, Retryable};
 use raftduck_model::ClusterId;
-use raftduck_model::meta::PartitionState;
+use raftduck_model::meta::{Meta, PartitionState};
 use raftduck_wire::admin::{AdminClient, AdminError};
 use raftduck_wire::client::{direct, direct_to_workers};
 use raftduck_wire::credential::Credential;
@@ -26,17 +26,29 @@ pub(crate) async fn command(options: BootstrapOptions) -> anyhow::Result<()> {
         replication: options.replication,
     };
     let wait = (!options.no_wait).then(|| Duration::from_secs(options.timeout_s));
-    run(&request, credential, wait).await?;
-    print_line!("cluster {}: {} stores, {} partitions", request.cluster_uuid, request.stores.len(), request.partitions);
+    let asked = (request.partitions, request.replication);
+    let (partitions, replication) = match run(&request, credential, wait).await? {
+        Some(meta) => (meta.partition_count().map_or(0, u32::from), meta.replication),
+        None => asked,
+    };
+    if (partitions, replication) != asked {
+        eprint_line!(
+            "warning: the cluster already exists with --partitions {partitions} and --replication {replication}, \
+             which cannot change. See docs/operating/sizing.md"
+        );
+    }
+    print_line!("cluster {}: {} stores, {partitions} partitions", request.cluster_uuid, request.stores.len());
     Ok(())
 }
 
 /// Asks the first store to create the cluster. With `wait`, also waits until every partition has a leader.
+///
+/// Returns the cluster's state if that store has it yet. A cluster that existed already may differ from the request.
 pub(crate) async fn run(
     request: &BootstrapRequest,
     credential: Credential,
     wait: Option<Duration>,
-) -> anyhow::Result<()> {
+) -> anyhow::Result<Option<Meta>> {
     let Some(first) = request.stores.first() else { bail!("--stores names no store") };
     let client = AdminClient::new(direct_to_workers(&credential).build()?, credential);
     // The store may be about to start, for example if one script starts both. A proxy in front of it may accept the
@@ -44,9 +56,15 @@ pub(crate) async fn run(
     let backoff = ConstantBuilder::new().with_delay(RETRY_DELAY).with_max_times(RETRIES);
     let ask = async || client.bootstrap(first, request).await;
     ask.retry(backoff).when(|error| matches!(error, AdminError::Unreachable(_) | AdminError::Silent(_))).await?;
-    let Some(wait) = wait else { return Ok(()) };
+    if let Some(wait) = wait {
+        wait_for_leaders(&client, first, &request.stores, wait).await?;
+    }
+    Ok(client.cluster(first).await.ok().filter(|meta| meta.cluster.is_some()))
+}
+
+async fn wait_for_leaders(client: &AdminClient, first: &str, stores: &[String], wait: Duration) -> anyhow::Result<()> {
     let waiting = async {
-        while !(is_created(&client, first).await? && are_all_ready(&request.stores).await) {
+        while !(is_created(client, first).await? && are_all_ready(stores).await) {
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
         Ok(())

@@ -147,7 +147,7 @@ impl LocalCluster {
             partitions: self.partitions(),
             replication: u32::from(data_folder.first_workers.min(REPLICAS)),
         };
-        bootstrap::run(&request, Credential::new(&data_folder.cluster_token()?), Some(START_TIMEOUT)).await
+        bootstrap::run(&request, Credential::new(&data_folder.cluster_token()?), Some(START_TIMEOUT)).await.map(drop)
     }
 
     pub(crate) fn partitions(&self) -> u32 {

@@ -253,6 +253,21 @@ fn a_store_that_cannot_join_logs_the_reason() {
 }
 
 #[test]
+fn a_second_bootstrap_reports_the_partitions_that_the_cluster_has() {
+    let (folder, store) = (tempfile::tempdir().unwrap(), free_address().to_string());
+    let (worker, _log) = worker(folder.path(), &store, &[]);
+    let cluster = "00000000-0000-4000-8000-000000000001";
+    for (partitions, warns) in [("2", false), ("2", false), ("3", true)] {
+        let mut bootstrap = command(&["bootstrap", "--cluster-uuid", cluster, "--stores", &store]);
+        let made = bootstrap.args(["--partitions", partitions, "--replication", "1"]).output().unwrap();
+        let [output, errors] = [&made.stdout, &made.stderr].map(|bytes| String::from_utf8_lossy(bytes));
+        assert!(made.status.success() && output.ends_with(", 2 partitions\n"), "{output}{errors}");
+        assert_eq!(errors.contains("already exists with --partitions 2"), warns, "{errors}");
+    }
+    kill(worker);
+}
+
+#[test]
 fn joining_another_cluster_is_refused_with_a_warning() {
     let folder = tempfile::tempdir().unwrap();
     let clusters = ["00000000-0000-4000-8000-000000000001", "00000000-0000-4000-8000-000000000002"];
