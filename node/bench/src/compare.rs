@@ -55,10 +55,11 @@ impl Comparison<'_> {
         let began = Instant::now();
         let rows = self.dataset.load(&self.client, BATCH_ROWS, &self.options.replicated).await?;
         print_line!("{rows} rows loaded in {:.1} s\n", began.elapsed().as_secs_f64());
-        if !self.options.during_compaction {
+        if self.options.during_compaction {
+            self.print_pending_rows("before").await?;
+        } else {
             settle(target).await?;
         }
-        let pending = metric(&self.client, PENDING_ROWS).await?;
 
         let clickhouse = self.options.clickhouse.as_ref().map(std::fs::read_to_string).transpose()?;
         let mut head = vec!["query", "cluster", "one DuckDB", "times", "result"];
@@ -94,8 +95,7 @@ impl Comparison<'_> {
         let times = cluster.as_secs_f64() / single.as_secs_f64();
         print_line!("all: {} and {}, {times:.2} times", ms(cluster), ms(single));
         if self.options.during_compaction {
-            let left = metric(&self.client, PENDING_ROWS).await?;
-            print_line!("rows to compact: {pending} before the queries, {left} after them");
+            self.print_pending_rows("after").await?;
         }
         for (reason, queries) in reasons {
             print_line!("not by the stores together: {reason} ({})", queries.join(", "));
@@ -106,6 +106,11 @@ impl Comparison<'_> {
             print_line!("{name}: {} MiB at the most", peak >> 20);
         }
         ensure!(wrong == 0, "{wrong} of {} results are not DuckDB's", queries.len());
+        Ok(())
+    }
+
+    async fn print_pending_rows(&self, when: &str) -> anyhow::Result<()> {
+        print_line!("{} rows await compaction {when} the queries", metric(&self.client, PENDING_ROWS).await?);
         Ok(())
     }
 

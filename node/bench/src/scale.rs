@@ -11,7 +11,6 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
-use arrow::array::RecordBatch;
 use clap::Args;
 use raftduck_engine::plain::{Durability, PlainDuckDb};
 use raftduck_model::ident::quote;
@@ -68,17 +67,10 @@ pub struct ScaleOptions {
     pub no_quota: bool,
 }
 
-/// A query, with one DuckDB's result and CPU seconds.
-struct Baseline {
-    name: String,
-    sql: String,
-    rows: Vec<RecordBatch>,
-    seconds: f64,
-}
-
-/// The CPU seconds of a query on a cluster.
+/// The CPU seconds of a query in one DuckDB, and on a cluster.
 #[derive(Clone, Copy, Default)]
 struct Cost {
+    duckdb: f64,
     busiest_worker: f64,
     gateway: f64,
     all: f64,
@@ -90,12 +82,17 @@ impl Cost {
     }
 
     fn plus(self, other: Self) -> Self {
-        let busiest_worker = self.busiest_worker + other.busiest_worker;
-        Self { busiest_worker, gateway: self.gateway + other.gateway, all: self.all + other.all }
+        Self {
+            duckdb: self.duckdb + other.duckdb,
+            busiest_worker: self.busiest_worker + other.busiest_worker,
+            gateway: self.gateway + other.gateway,
+            all: self.all + other.all,
+        }
     }
 
-    fn row(self, name: &str, duckdb: f64) -> Vec<String> {
-        let times = [duckdb, self.busiest_worker, self.gateway, self.all].map(|time| format!("{:.0} ms", time * 1e3));
+    fn row(self, name: &str) -> Vec<String> {
+        let Self { duckdb, busiest_worker, gateway, all } = self;
+        let times = [duckdb, busiest_worker, gateway, all].map(|time| format!("{:.0} ms", time * 1e3));
         [name.to_owned(), format!("{:.2}", duckdb / self.critical_path())].into_iter().chain(times).collect()
     }
 }
@@ -104,13 +101,14 @@ impl Cost {
 pub struct Scale<'a> {
     options: &'a ScaleOptions,
     dataset: Dataset,
-    baselines: Vec<Baseline>,
+    /// The name and text of each query.
+    queries: Vec<(String, String)>,
     /// The cores that each process gets in the run in wall time.
     quota: f64,
 }
 
 impl<'a> Scale<'a> {
-    /// Measures one DuckDB, whose file is in `folder`.
+    /// Loads one DuckDB, whose file is in `folder`.
     pub fn prepare(options: &'a ScaleOptions, folder: &Path, memory: u64, threads: usize) -> anyhow::Result<Self> {
         let plain = PlainDuckDb::open_file(&folder.join("one.duckdb"), Durability::OwnLog, memory, threads)?;
         let (mut queries, dataset) = match &options.folder {
@@ -127,19 +125,9 @@ impl<'a> Scale<'a> {
         }
         queries.retain(|(name, _)| options.queries.is_empty() || options.queries.contains(name));
         dataset.plain.execute("SET threads = 1")?;
-        let mut baselines = Vec::new();
-        for (name, sql) in queries {
-            let (mut rows, mut times) = (Vec::new(), Vec::new());
-            for _ in 0..options.runs {
-                let before = usage::own_seconds();
-                rows = dataset.plain.query(&sql).with_context(|| format!("asking one DuckDB {name}"))?;
-                times.push(Duration::from_secs_f64(usage::own_seconds() - before));
-            }
-            baselines.push(Baseline { name, sql, rows, seconds: median(times).as_secs_f64() });
-        }
         let processes = f64::from(options.workers.iter().max().map_or(1, |workers| workers + 1));
         print_line!("CPU times. Speed-up: one DuckDB's, over the busiest worker's plus the gateway's.");
-        Ok(Self { options, dataset, baselines, quota: (QUOTAS_FRACTION * threads as f64 / processes).min(1.0) })
+        Ok(Self { options, dataset, queries, quota: (QUOTAS_FRACTION * threads as f64 / processes).min(1.0) })
     }
 
     /// Loads an empty cluster in each way, and prints what the queries cost.
@@ -162,17 +150,16 @@ impl<'a> Scale<'a> {
     async fn measure_queries(&self, client: &Client, target: &Target) -> anyhow::Result<()> {
         let mut table = new_table(["query", "speed-up", "one DuckDB", "busiest worker", "gateway", "all processes"]);
         let mut total = Cost::default();
-        for query in &self.baselines {
-            let cost = self.cost(client, target, query).await.with_context(|| format!("asking {}", query.name))?;
-            table.add_row(cost.row(&query.name, query.seconds));
+        for (name, sql) in &self.queries {
+            let cost = self.cost(client, target, sql).await.with_context(|| format!("asking {name}"))?;
+            table.add_row(cost.row(name));
             total = total.plus(cost);
         }
-        let duckdb: f64 = self.baselines.iter().map(|query| query.seconds).sum();
-        table.add_row(total.row("all", duckdb));
+        table.add_row(total.row("all"));
         print_line!("{table}");
         if !self.options.no_quota {
             let (quota, wall) = (self.quota, self.wall_seconds(client, target).await?);
-            let speed_up = duckdb / quota / wall;
+            let speed_up = total.duckdb / quota / wall;
             print_line!("wall time with {quota:.2} cores for each process: {wall:.1} s, speed-up {speed_up:.2}");
         }
         Ok(())
@@ -181,11 +168,11 @@ impl<'a> Scale<'a> {
     /// The sum of the queries' median times, while each process has its quota.
     async fn wall_seconds(&self, client: &Client, target: &Target) -> anyhow::Result<f64> {
         let (_enforced, mut sum) = (Quota::enforce(target.pids(), self.quota), Duration::ZERO);
-        for query in &self.baselines {
+        for (name, sql) in &self.queries {
             let mut times = Vec::new();
             for _ in 0..self.options.runs {
                 let began = Instant::now();
-                answer(client, &query.sql).await.with_context(|| format!("asking {} under a quota", query.name))?;
+                answer(client, sql).await.with_context(|| format!("asking {name} under a quota"))?;
                 times.push(began.elapsed());
             }
             sum += median(times);
@@ -193,11 +180,15 @@ impl<'a> Scale<'a> {
         Ok(sum.as_secs_f64())
     }
 
-    async fn cost(&self, client: &Client, target: &Target, query: &Baseline) -> anyhow::Result<Cost> {
-        let mut costs = Vec::new();
+    /// Runs a query on one DuckDB and on the cluster in turns, since a machine's speed drifts within minutes.
+    async fn cost(&self, client: &Client, target: &Target, sql: &str) -> anyhow::Result<Cost> {
+        let (mut costs, mut single) = (Vec::new(), Vec::new());
         for _ in 0..self.options.runs {
+            let before = usage::own_seconds();
+            let expected = self.dataset.plain.query(sql).context("in one DuckDB")?;
+            single.push(Duration::from_secs_f64(usage::own_seconds() - before));
             let before = cpu_seconds(target);
-            let rows = answer(client, &query.sql).await?;
+            let rows = answer(client, sql).await?;
             let used = cpu_seconds(target).into_iter().zip(before).map(|(after, before)| after - before);
             let mut cost = Cost::default();
             for ((name, _), seconds) in target.processes.iter().zip(used) {
@@ -205,12 +196,12 @@ impl<'a> Scale<'a> {
                 *most = most.max(seconds);
                 cost.all += seconds;
             }
-            ensure!(have_equal_rows(&rows, &query.rows)?, "the result is not DuckDB's");
+            ensure!(have_equal_rows(&rows, &expected)?, "the result is not DuckDB's");
             ensure!(cost.all > 0.0, "this system does not report the CPU time of other processes");
             costs.push(cost);
         }
         costs.sort_by(|one, other| one.critical_path().total_cmp(&other.critical_path()));
-        costs.get(costs.len() / 2).copied().context("no run")
+        Ok(Cost { duckdb: median(single).as_secs_f64(), ..*costs.get(costs.len() / 2).context("no run")? })
     }
 }
 
