@@ -34,6 +34,9 @@ const RETRY_PAUSE: Duration = Duration::from_secs(60);
 const YIELD_FACTOR: u32 = 4;
 /// ...up to so many times the step's. So compaction takes between a half and a twentieth of a thread's time.
 const MAX_PAUSE_FACTOR: u32 = 19;
+/// Work delays a step until at most this long after its own end. On an overloaded machine, both take many seconds, and
+/// the pause would otherwise outlast the load by minutes.
+const MAX_DELAY: Duration = Duration::from_secs(5);
 /// No rows move while a query or an export is older than this. DuckDB would hold memory for them until its end.
 const LONG_READ: Duration = Duration::from_secs(2);
 /// Only a checkpoint frees the space that moved rows had. One follows so many rows, and the end of all work.
@@ -91,7 +94,11 @@ impl Compactor {
     }
 
     pub(super) fn yield_to(&mut self, work: Duration) {
-        self.due = self.latest.min(self.due + work * YIELD_FACTOR);
+        self.delay_until(self.due + work * YIELD_FACTOR);
+    }
+
+    fn delay_until(&mut self, wanted: Instant) {
+        self.due = self.due.max(wanted.min(self.latest).min(Instant::now() + MAX_DELAY));
     }
 }
 
@@ -106,7 +113,7 @@ impl Applier {
                 self.finish_relocation()?;
             }
             if self.compactor.due <= Instant::now() && self.shared.running.count() > 0 {
-                self.compactor.due = self.compactor.latest;
+                self.compactor.delay_until(self.compactor.latest);
             }
             if self.compactor.due <= Instant::now() && self.compactor.running.is_none() {
                 self.compaction_step()?;
@@ -254,4 +261,27 @@ fn has_room(shared: &Shared, connection: &Connection) -> Result<bool, Fault> {
     Ok(shared.add_uncheckpointed(connection, 0)? <= shared.options.memory_bytes / 4
         && !shared.attachment.is_too_wide(shared.schemas.widest())
         && (shared.options.compaction == Compaction::Eager || shared.checkpoints.has_spare_room()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn work_delays_a_step_within_bounds_and_not_for_long_after_its_end() {
+        let (mut compactor, minute) = (Compactor::new(), Duration::from_secs(60));
+        compactor.pause_after(Duration::from_millis(100));
+        compactor.yield_to(minute);
+        assert_eq!(compactor.due, compactor.latest);
+
+        let before = Instant::now();
+        compactor.pause(Duration::ZERO, 60 * minute);
+        compactor.yield_to(minute);
+        assert!((before + MAX_DELAY..=Instant::now() + MAX_DELAY).contains(&compactor.due));
+
+        compactor.pause_after(60 * minute);
+        let due = compactor.due;
+        compactor.yield_to(minute);
+        assert_eq!(compactor.due, due);
+    }
 }
