@@ -3,13 +3,12 @@
 use std::sync::Arc;
 
 use bytes::{Buf, BytesMut};
-use pgwire::api::auth::sasl::scram::random_nonce;
 use pgwire::messages::startup::{Authentication, NegotiateProtocolVersion};
 use raftduck_control::{Bearer, DatabaseName, Gateway, Session};
 use raftduck_listener::{Certificate, StalledWrites, WRITE_TIME, acceptor};
 use raftduck_model::catalog::DATABASE;
 use raftduck_postgres_codec::message::{client_first, parameters};
-use raftduck_postgres_codec::scram::{Challenge, MECHANISM};
+use raftduck_postgres_codec::scram::{Challenge, MECHANISM, random_nonce};
 use raftduck_postgres_codec::value::utf8;
 use raftduck_wire::certificate::begins_with_tls;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};

@@ -1,13 +1,21 @@
 //! SCRAM-SHA-256 (RFC 5802 and 7677), on the server's side.
 
+use std::num::NonZeroU32;
+
 use base64::prelude::{BASE64_STANDARD, Engine as _};
-use pgwire::api::auth::sasl::scram::{SCRAM_ITERATIONS, gen_salted_password};
+use ring::pbkdf2;
 use sha2::{Digest, Sha256};
 use subtle::ConstantTimeEq;
 
 use crate::error::{Error, Result};
 
 pub const MECHANISM: &str = "SCRAM-SHA-256";
+/// PostgreSQL's default.
+const ITERATIONS: NonZeroU32 = NonZeroU32::new(4096).unwrap();
+
+pub fn random_nonce() -> String {
+    BASE64_STANDARD.encode(rand::random::<[u8; 18]>())
+}
 
 /// What the server needs to know of a password.
 pub struct Verifier {
@@ -17,7 +25,10 @@ pub struct Verifier {
 
 impl Verifier {
     pub fn new(password: &str, salt: &[u8]) -> Self {
-        let salted = gen_salted_password(password, salt, SCRAM_ITERATIONS);
+        // Like PostgreSQL and its clients, take a password that cannot be normalised as it is.
+        let password = stringprep::saslprep(password).unwrap_or(password.into());
+        let mut salted = [0; 32];
+        pbkdf2::derive(pbkdf2::PBKDF2_HMAC_SHA256, ITERATIONS, salt, password.as_bytes(), &mut salted);
         Self { stored_key: Sha256::digest(sign(&salted, "Client Key")).into(), server_key: sign(&salted, "Server Key") }
     }
 
@@ -51,7 +62,7 @@ impl Challenge {
         let client_nonce = bare.strip_prefix("n=").and_then(|rest| rest.split(',').nth(1)?.strip_prefix("r="));
         let nonce = format!("{}{server_nonce}", client_nonce.ok_or_else(malformed)?);
         Ok(Self {
-            message: format!("r={nonce},s={},i={SCRAM_ITERATIONS}", BASE64_STANDARD.encode(salt)),
+            message: format!("r={nonce},s={},i={ITERATIONS}", BASE64_STANDARD.encode(salt)),
             client_first_bare: bare.to_owned(),
             expected: format!("c={},r={nonce}", BASE64_STANDARD.encode(header)),
         })
