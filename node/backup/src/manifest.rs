@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use jiff::Timestamp;
-use raftduck_model::catalog::Catalog;
+use raftduck_model::catalog::{Catalog, NextValues};
 use raftduck_model::{ClusterId, PartitionId, SchemaVersion, TableId};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -33,7 +33,7 @@ pub struct Point {
 #[derive(Clone, Debug)]
 pub struct Manifest {
     pub point: Point,
-    /// It has nothing that is temporary or dropped.
+    /// It has nothing that is temporary or dropped. For its sequences, see [`Self::next_values`].
     pub catalog: Catalog,
     pub(crate) catalog_file: File,
     pub(crate) contents: Contents,
@@ -49,6 +49,8 @@ pub(crate) struct Contents {
     pub tables: BTreeMap<TableId, Vec<Segment>>,
     /// Each partition's layers, the oldest first. No list is empty.
     pub keys: BTreeMap<PartitionId, Vec<KeyLayer>>,
+    /// They are not in the catalog's file, which would otherwise be written again for most points.
+    pub next_values: NextValues,
 }
 
 /// A file with the segments of an earlier point. Later points refer to these by their place in it.
@@ -96,6 +98,11 @@ pub struct File {
 impl Manifest {
     pub fn segments(&self, table: TableId) -> &[Segment] {
         self.contents.tables.get(&table).map_or(&[], Vec::as_slice)
+    }
+
+    /// Where the sequences go on. The first release with backups did not record that.
+    pub fn next_values(&self) -> &NextValues {
+        &self.contents.next_values
     }
 
     /// The partitions that may have keys.

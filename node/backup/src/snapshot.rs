@@ -6,6 +6,7 @@ use std::sync::Arc;
 use arrow::array::RecordBatch;
 use futures::stream::BoxStream;
 use jiff::Timestamp;
+use raftduck_model::catalog::NextValues;
 use raftduck_model::meta::Meta;
 use raftduck_model::{PartitionId, Table, TableId};
 
@@ -28,8 +29,9 @@ pub struct Snapshot {
     /// See [`crate::Point`].
     pub began: Timestamp,
     pub ended: Timestamp,
-    /// Its sequences are past all values in the rows.
     pub meta: Arc<Meta>,
+    /// Past all values in the rows.
+    pub next_values: NextValues,
     pub positions: Positions,
     /// The tables whose rows may have changed.
     pub changed_tables: BTreeSet<TableId>,

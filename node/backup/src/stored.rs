@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use raftduck_model::catalog::{Catalog, Object, Schema, SchemaName};
+use raftduck_model::catalog::{Catalog, NextValues, Object, Schema, SchemaName};
 use raftduck_model::{PartitionId, Table, TableId};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
@@ -41,6 +41,8 @@ pub(crate) struct StoredManifest {
     /// The tables whose segments differ from those in the index.
     tables: BTreeMap<TableId, Vec<Run>>,
     pub keys: BTreeMap<PartitionId, Vec<KeyLayer>>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub next_values: NextValues,
 }
 
 /// Consecutive segments of a table.
@@ -69,6 +71,7 @@ impl StoredManifest {
             index: index.file.clone(),
             tables,
             keys: contents.keys.clone(),
+            next_values: contents.next_values.clone(),
         }
     }
 

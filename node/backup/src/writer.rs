@@ -125,6 +125,7 @@ impl Writer {
         }
         let mut uploads = Uploads::new(self.backup.folder.clone(), self.next_number(), self.progress.clone());
         let mut draft = self.draft.clone();
+        draft.contents.next_values = snapshot.next_values.clone();
         draft.copy_keys(&mut snapshot, &self.since(), &mut uploads).await?;
         let is_complete = draft.copy_tables(&mut snapshot, &mut uploads).await;
         draft.contents.tables.retain(|_, segments| !segments.is_empty());
@@ -153,7 +154,11 @@ impl Writer {
     /// Whether a commit would add nothing but a later time.
     pub fn is_unchanged(&self) -> bool {
         let Draft { catalog, contents, .. } = &self.draft;
-        let is_same = |last: &Manifest| last.catalog == *catalog && last.contents.files().eq(contents.files());
+        let is_same = |last: &Manifest| {
+            last.catalog == *catalog
+                && last.contents.next_values == contents.next_values
+                && last.contents.files().eq(contents.files())
+        };
         self.has_script && self.last.as_ref().is_some_and(is_same)
     }
 

@@ -25,9 +25,11 @@ use crate::view::ClusterView;
 mod change;
 mod renewal;
 pub(crate) mod rounds;
+mod sequences;
 pub(crate) mod temporary;
 
 pub(crate) use change::{ChangeError, change};
+pub(crate) use sequences::next_values;
 
 /// The timeout of a call to a store. The store may need a quarter of a second to learn the catalog, and as long to ask
 /// its quorum.

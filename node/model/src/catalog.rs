@@ -25,7 +25,7 @@ pub use materialization::{Expired, History, Incremental, Materialization, Positi
 pub use materialized::MaterializedView;
 pub use object::{Definition, Macro, MacroOverload, MacroParameter, Object, ObjectKind, View, ViewColumn};
 pub use op::{CatalogOp, CommentTarget};
-pub use sequence::Sequence;
+pub use sequence::{NextValues, Sequence};
 
 pub use crate::name::{DATABASE, DatabaseName, NamePattern, ObjectName, QualifiedName, SchemaName, SearchPath};
 

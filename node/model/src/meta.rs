@@ -268,6 +268,12 @@ pub enum MetaCommand {
     },
 }
 
+impl MetaCommand {
+    /// Returns [`MetaReply::Sequences`]. No sequence has this id, so a replica of an earlier release refuses it, where an
+    /// unknown command would halt it.
+    pub const READ_SEQUENCES: Self = Self::ReserveValues { sequence: ObjectId(0), count: 0 };
+}
+
 impl Meta {
     pub fn partition(&self, id: PartitionId) -> Option<&Partition> {
         self.all_partitions().nth((id.0 as usize).checked_sub(1)?)

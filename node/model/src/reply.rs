@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::feature::Feature;
-use crate::ids::{ClusterId, StoreId};
+use crate::ids::{ClusterId, ObjectId, StoreId};
 use crate::table::Table;
 
 /// The result of a successful command.
@@ -24,6 +24,10 @@ pub enum MetaReply {
         first: i64,
         increment: i64,
         count: u64,
+    },
+    /// See [`crate::catalog::NextValues`]. The keys of a map would not be read back as numbers.
+    Sequences {
+        next_values: Vec<(ObjectId, Option<i64>)>,
     },
 }
 

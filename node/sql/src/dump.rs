@@ -7,7 +7,7 @@ use raftduck_model::catalog::{
     View,
 };
 use raftduck_model::ident::quote;
-use raftduck_model::{Column, Table};
+use raftduck_model::{Column, Table, TableId};
 
 use crate::expression::{lacks_sequence, with_current_names};
 use crate::token::{Token, tokens};
@@ -17,7 +17,8 @@ pub const NO_HISTORY: &str = "-- Without the history of expired rows, which only
 
 /// A script for the schemas, types, sequences and tables, except temporary ones. Sequences go on where they are now.
 pub fn tables(catalog: &Catalog) -> String {
-    let mut script = String::new();
+    // `last` has what needs the tables, or their sequences.
+    let (mut script, mut last) = (String::new(), String::new());
     for schema in catalog.schemas.iter().filter(|schema| !schema.name.is_temporary()) {
         let name = quote(&schema.name);
         script += &format!("CREATE SCHEMA IF NOT EXISTS {name};\n{}", comment("SCHEMA", &name, &schema.comment));
@@ -28,22 +29,48 @@ pub fn tables(catalog: &Catalog) -> String {
             Definition::Type { kind } => {
                 script += &format!("CREATE TYPE {name} AS {kind};\n{}", comment("TYPE", &name, &object.comment))
             }
-            Definition::Sequence(sequence) if !sequence.is_owned || is_shared(object, catalog) => {
-                script += &format!(
-                    "CREATE SEQUENCE {name} {};\n{}",
-                    options(sequence),
-                    comment("SEQUENCE", &name, &object.comment)
-                );
-                if sequence.next.is_none() {
-                    script += &format!("SELECT {};\n", Sequence::call(&object.name));
-                }
+            Definition::Sequence(sequence) if owner(object, catalog).is_some() => {
+                last += &finish_sequence(object, sequence);
+            }
+            // The sequence of a dropped table's column stays only for UNDROP.
+            Definition::Sequence(sequence) if !sequence.is_owned || callers(object, catalog).next().is_some() => {
+                script += &format!("CREATE SEQUENCE {name} {};\n", options(sequence));
+                script += &finish_sequence(object, sequence);
             }
             _ => {}
         }
     }
-    let mut tables: Vec<&Table> = catalog.tables.values().filter(|table| table.schema.is_permanent()).collect();
-    tables.sort_by_key(|table| (&*table.schema, &table.name));
-    script + &tables.into_iter().map(|one| table(one, catalog)).collect::<String>()
+    let mut tables: Vec<Table> = catalog.tables.values().filter(|table| table.schema.is_permanent()).cloned().collect();
+    tables.sort_by(|one, other| (&*one.schema, &one.name).cmp(&(&*other.schema, &other.name)));
+    for mut one in tables {
+        last += &defer_defaults(&mut one, catalog);
+        script += &table(&one, catalog);
+    }
+    script + &last
+}
+
+/// The statements that follow a sequence's creation.
+fn finish_sequence(object: &Object, sequence: &Sequence) -> String {
+    let take_last =
+        if sequence.next.is_none() { format!("SELECT {};\n", Sequence::call(&object.name)) } else { String::new() };
+    comment("SEQUENCE", &name(&object.name), &object.comment) + &take_last
+}
+
+/// Takes out the defaults that call the sequence of another column, which exists only once that column does. Returns the
+/// statements that set them.
+fn defer_defaults(table: &mut Table, catalog: &Catalog) -> String {
+    let (id, name, mut script) = (table.id, name(&table.qualified_name()), String::new());
+    for column in &mut table.columns {
+        let is_borrowed = |sql: &mut String| {
+            let called = catalog.sequences().filter(|(object, _)| sql.contains(&Sequence::call(&object.name)));
+            let mut owners = called.filter_map(|(object, _)| owner(object, catalog));
+            owners.any(|owner| owner != (id, &column.name)) && !lacks_sequence(sql, catalog)
+        };
+        if let Some(sql) = column.default_expression.take_if(is_borrowed) {
+            script += &format!("ALTER TABLE {name} ALTER COLUMN {} SET DEFAULT ({sql});\n", quote(&column.name));
+        }
+    }
+    script
 }
 
 /// The statements that create one table, with its comments.
@@ -66,19 +93,15 @@ pub fn table(table: &Table, catalog: &Catalog) -> String {
 
 fn column(column: &Column, table: &Table, catalog: &Catalog) -> String {
     let identity = column.default_expression.as_ref().and_then(|sql| {
-        catalog.objects.iter().find_map(|object| match &object.definition {
-            Definition::Sequence(own)
-                if own.is_owned && *sql == Sequence::call(&object.name) && !is_shared(object, catalog) =>
-            {
-                Some(own)
-            }
-            _ => None,
-        })
+        let called = catalog.sequences().find(|(object, _)| *sql == Sequence::call(&object.name));
+        called.filter(|(object, _)| owner(object, catalog) == Some((table.id, &column.name)))
     });
     let value = match (identity, &column.generated, &column.default_expression, &column.default) {
-        (Some(sequence), ..) => {
+        (Some((object, sequence)), ..) => {
             let when = if column.is_always_default { "ALWAYS" } else { "BY DEFAULT" };
-            format!(" GENERATED {when} AS IDENTITY ({})", options(sequence))
+            let has_default_name = object.name == Sequence::default_name(&table.qualified_name(), &column.name);
+            let named = if has_default_name { String::new() } else { format!("SEQUENCE NAME {} ", object.name.sql()) };
+            format!(" GENERATED {when} AS IDENTITY ({named}{})", options(sequence))
         }
         (_, Some(sql), ..) => format!(" GENERATED ALWAYS AS ({})", with_current_names(sql, table)),
         // A new sequence would repeat the stored values.
@@ -92,14 +115,22 @@ fn column(column: &Column, table: &Table, catalog: &Catalog) -> String {
     format!("{} {}{value}{}", quote(&column.name), column.kind, if column.nullable { "" } else { " NOT NULL" })
 }
 
-/// Whether a sequence is used in another way than by one column that IDENTITY describes.
-fn is_shared(sequence: &Object, catalog: &Catalog) -> bool {
+/// The columns whose defaults call a sequence.
+fn callers<'a>(sequence: &Object, catalog: &'a Catalog) -> impl Iterator<Item = (&'a Table, &'a Column)> + use<'a> {
+    let (call, is_temporary) = (Sequence::call(&sequence.name), sequence.name.schema.is_temporary());
+    let tables = catalog.tables.values().filter(move |table| table.schema.is_temporary() == is_temporary);
+    let columns = tables.flat_map(|table| table.columns.iter().map(move |column| (table, column)));
+    columns.filter(move |(_, column)| column.default_expression.as_ref().is_some_and(|sql| sql.contains(&call)))
+}
+
+/// The column whose IDENTITY creates the sequence, if the sequence was made for one and IDENTITY still describes one.
+fn owner<'a>(sequence: &Object, catalog: &'a Catalog) -> Option<(TableId, &'a String)> {
+    let Definition::Sequence(Sequence { is_owned: true, .. }) = sequence.definition else { return None };
     let call = Sequence::call(&sequence.name);
-    let columns = catalog.tables.values().flat_map(|table| &table.columns);
-    let mut users = columns.filter(|column| column.default_expression.as_ref().is_some_and(|sql| sql.contains(&call)));
-    let is_identity =
-        |column: &Column| column.default_sql() == Some(&call) && column.kind.is_integer() && !column.nullable;
-    users.next().is_some_and(|first| !is_identity(first)) || users.next().is_some()
+    let identities = callers(sequence, catalog)
+        .filter(|(_, column)| column.default_sql() == Some(&call) && column.kind.is_integer() && !column.nullable);
+    let first = identities.min_by_key(|(table, column)| (!column.is_always_default, &*table.schema, &table.name));
+    first.map(|(table, column)| (table.id, &column.name))
 }
 
 fn options(&Sequence { increment, min, max, cycle, next, .. }: &Sequence) -> String {

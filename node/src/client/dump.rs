@@ -1,6 +1,7 @@
 //! `raftduck dump`: writes all tables to a folder, with a script that restores them.
 
 use std::fs;
+use std::path::Path;
 
 use anyhow::{Context, ensure};
 use raftduck_model::ident;
@@ -41,7 +42,8 @@ pub(crate) async fn run(DumpOptions { folder, timeout, .. }: DumpOptions, client
             .map(|column| ident::quote(&column.name))
             .collect();
         let exclude = if generated.is_empty() { String::new() } else { format!(" EXCLUDE ({})", generated.join(", ")) };
-        let (file, sql) = (file_name(&table.name), format!("SELECT *{exclude} FROM {}", shell::sql_name(table)));
+        let (file, sql) =
+            (file_name(&table.name, &folder), format!("SELECT *{exclude} FROM {}", shell::sql_name(table)));
         let written =
             export::write(client.clone(), &sql, &folder.join(&file), Format::Parquet, Compression::None, timeout).await;
         written.with_context(|| format!("table {:?}", table.name))?;
@@ -61,8 +63,8 @@ pub(crate) async fn run(DumpOptions { folder, timeout, .. }: DumpOptions, client
         ensure!(is_kept, "table {:?} was altered or dropped meanwhile: dump again", table.name);
     }
     fs::write(folder.join(SCHEMA), schema.tables).with_context(place)?;
-    if schema.views.contains(NO_HISTORY) {
-        eprint_line!("warning: the dump lacks the histories of materialized views; `raftduck backup create` has them");
+    for part in left_out(&client, &schema.views).await {
+        eprint_line!("warning: the dump lacks {part}; `raftduck backup create` has them");
     }
     if !schema.views.is_empty() {
         fs::write(folder.join(VIEWS), schema.views).with_context(place)?;
@@ -73,9 +75,25 @@ pub(crate) async fn run(DumpOptions { folder, timeout, .. }: DumpOptions, client
     Ok(())
 }
 
-/// The file of a table, whose name may have slashes.
-fn file_name(table: &str) -> String {
-    table.replace('%', "%25").replace('/', "%2F") + ".parquet"
+/// What the cluster has and no dump does, as far as the token may see it.
+async fn left_out(client: &Client, views: &str) -> impl Iterator<Item = &'static str> + use<> {
+    let has_keys = client.keys("", "", 1).await.is_ok_and(|page| !page.keys.is_empty());
+    let has_queues = client.queues().await.is_ok_and(|queues| !queues.is_empty());
+    let parts = [
+        (views.contains(NO_HISTORY), "the histories of materialized views"),
+        (has_keys, "the cluster's keys"),
+        (has_queues, "the cluster's jobs and schedules"),
+    ];
+    parts.into_iter().filter_map(|(exists, part)| exists.then_some(part))
+}
+
+/// A new file for a table, whose name may have slashes. Some file systems take `É` and `é` for one name.
+fn file_name(table: &str, folder: &Path) -> String {
+    let mut stem = table.replace('%', "%25").replace('/', "%2F");
+    while folder.join(format!("{stem}.parquet")).exists() {
+        stem.push('%');
+    }
+    stem + ".parquet"
 }
 
 /// The text as one word for a shell.
@@ -89,7 +107,11 @@ mod tests {
 
     #[test]
     fn each_table_has_a_file_of_its_own_and_a_shell_reads_any_name() {
+        let folder = tempfile::tempdir().unwrap();
+        let file_name = |table| file_name(table, folder.path());
         assert_eq!(["flights", "a/b", "a%2Fb"].map(file_name), ["flights.parquet", "a%2Fb.parquet", "a%252Fb.parquet"]);
+        fs::write(folder.path().join("é.parquet"), "").unwrap();
+        assert_eq!(file_name("é"), "é%.parquet");
         assert_eq!(quoted("it's $x"), r"'it'\''s $x'");
     }
 }

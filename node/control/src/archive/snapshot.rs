@@ -11,7 +11,7 @@ use jiff::Timestamp;
 use raftduck_backup::{
     Batches, Error, Files, KeyExport, Positions, STAGING_PREFIX, Since, Snapshot, Source, is_backed_up,
 };
-use raftduck_model::catalog::{History, MaterializedView};
+use raftduck_model::catalog::{History, MaterializedView, NextValues};
 use raftduck_model::meta::Meta;
 use raftduck_model::{PartitionId, SchemaVersion, StoreId, Table, TableId};
 use raftduck_wire::proto::store::backup_request::Request;
@@ -35,13 +35,15 @@ pub(super) async fn open(control: &Control, since: &Since, failures: &Failures) 
             opening.push(Connection::open(control, store, begin(&before.meta, partitions, since), failures));
         }
         let connections = try_join_all(opening).await?;
-        // Sequences must be read after the rows, and the tables must be those of the rows.
+        // The tables must be those of the rows, and sequences must be read after the rows.
         let meta = newest_view(control).await?.meta.clone();
+        let next_values = catalog::next_values(control, &meta).await;
+        let next_values = next_values.map_err(|error| Error::Cluster(format!("sequences cannot be read: {error}")))?;
         let ended = Timestamp::now();
         let is_same = tables(&meta) == tables(&before.meta) && histories(&meta).eq(histories(&before.meta));
         if is_same && meta.everywhere.is_some() == before.meta.everywhere.is_some() {
             check_not_restoring(control, &meta).await?;
-            return Ok(snapshot(connections, meta, began, ended));
+            return Ok(snapshot(connections, meta, next_values, began, ended));
         }
     }
     Err(Error::Cluster("tables were created, altered or dropped during each attempt to read them".to_owned()))
@@ -91,7 +93,13 @@ fn begin(meta: &Meta, partitions: Vec<PartitionId>, Since { rows, keys }: &Since
     BackupBegin { tables, partitions: partitions.into_iter().map(copied).collect() }
 }
 
-fn snapshot(connections: Vec<Connection>, meta: Arc<Meta>, began: Timestamp, ended: Timestamp) -> Snapshot {
+fn snapshot(
+    connections: Vec<Connection>,
+    meta: Arc<Meta>,
+    next_values: NextValues,
+    began: Timestamp,
+    ended: Timestamp,
+) -> Snapshot {
     let (mut positions, mut changed_tables, mut changed_keys) =
         (Positions::default(), BTreeSet::new(), BTreeMap::new());
     for Connection { begun, .. } in &connections {
@@ -104,7 +112,8 @@ fn snapshot(connections: Vec<Connection>, meta: Arc<Meta>, began: Timestamp, end
             }
         }
     }
-    Snapshot { began, ended, meta, positions, changed_tables, changed_keys, source: Box::new(Stores(connections)) }
+    let source = Box::new(Stores(connections));
+    Snapshot { began, ended, meta, next_values, positions, changed_tables, changed_keys, source }
 }
 
 struct Stores(Vec<Connection>);

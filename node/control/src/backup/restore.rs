@@ -19,6 +19,7 @@ use crate::{catalog, jobs};
 mod keys;
 mod plan;
 mod rows;
+mod sequences;
 
 use plan::Plan;
 
@@ -66,9 +67,10 @@ pub(super) async fn check(control: &Control, record: &Record, manifest: &Manifes
 pub(super) async fn run(gateway: &Gateway, claim: &Claim, backup: &Backup, manifest: &Manifest) -> Result<(), Problem> {
     let (control, record) = (&*gateway.control, claim.record());
     let restore = Restore { gateway, control, claim, backup, manifest };
-    let plan = Plan::new(&manifest.catalog, &retry(|| live_catalog(control)).await?, &record)?;
+    let mut plan = Plan::new(&manifest.catalog, &retry(|| live_catalog(control)).await?, &record)?;
     Box::pin(restore.load_tables(&plan.tables)).await?;
     let mut notes = plan.notes.clone();
+    notes.extend(Box::pin(restore.position_sequences(&mut plan)).await?);
     if record.holds_cluster() {
         notes.extend(Box::pin(restore.load_keys()).await?);
     }

@@ -86,7 +86,7 @@ pub(super) async fn change(work: Execution<'_>, command: MetaCommand, done: &str
     let is_temporary = serde_json::to_string(&command).is_ok_and(|json| json.contains(&*asked.call.temporary.name));
     let reply = catalog::change(control, request_id(asked).filter(|_| !is_temporary), command, asked.deadline).await?;
     let table = match reply {
-        MetaReply::Done | MetaReply::Groups { .. } | MetaReply::Values { .. } => None,
+        MetaReply::Done | MetaReply::Groups { .. } | MetaReply::Values { .. } | MetaReply::Sequences { .. } => None,
         MetaReply::Table { table } => Some(table_info(&table, &control.view().meta)),
     };
     asked.record_plan(control, "ddl");

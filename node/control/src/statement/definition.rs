@@ -40,7 +40,7 @@ pub(super) async fn read(
     let mut ops = Vec::new();
     for column in &mut table.columns {
         if let Some(identity) = identities.iter().find(|identity| identity.name.eq_ignore_ascii_case(&column.name)) {
-            ops.push(add_identity(&meta, name, column, identity)?);
+            ops.push(add_identity(work, name, column, identity).await?);
         }
     }
     Ok((table, ops))
@@ -97,9 +97,9 @@ pub(super) fn by_primary_key(table: &Table) -> Result<Distribution, StatementErr
     })
 }
 
-/// Gives the column a sequence of its own, which is named as in PostgreSQL.
-fn add_identity(
-    catalog: &Catalog,
+/// Gives the column a sequence of its own.
+async fn add_identity(
+    work: Execution<'_>,
     table: &QualifiedName,
     column: &mut Column,
     identity: &IdentityColumn,
@@ -110,17 +110,35 @@ fn add_identity(
             column.name
         )));
     }
-    let stem = format!("{:.30}_{:.30}_seq", table.name, column.name);
-    let (mut name, mut number) = (QualifiedName::new(table.schema.clone(), &stem), 0);
-    while catalog.object(ObjectKind::Sequence, &name).is_some() {
-        number += 1;
-        name.name = format!("{stem}{number}");
+    let meta = work.control.view().meta.clone();
+    let name = match &identity.sequence_name {
+        None => free_sequence_name(&meta, Sequence::default_name(table, &column.name)),
+        Some(ObjectName { schema, name }) => {
+            let schema = schema.clone().unwrap_or_else(|| table.schema.to_string());
+            work.new_name(&ObjectName { schema: Some(schema), name: name.clone() }).await?
+        }
+    };
+    if name.schema.is_temporary() != table.schema.is_temporary() {
+        return Err(StatementError::statement("a table and its own sequence are both temporary, or neither is"));
     }
+    // Another gateway may be creating the same table, and IF NOT EXISTS finds the sequence with its table.
+    let if_not_exists = identity.sequence_name.is_none()
+        || meta.table_named(table).and_then(|table| table.column(&column.name)?.1.default_sql())
+            == Some(&Sequence::call(&name));
     column.default_expression = Some(Sequence::call(&name));
     (column.nullable, column.is_always_default) = (false, identity.is_always);
     let definition = Definition::Sequence(Sequence { is_owned: true, ..identity.sequence });
-    // Another gateway may be creating the same table.
-    Ok(CatalogOp::Create { name, definition, if_not_exists: true })
+    Ok(CatalogOp::Create { name, definition, if_not_exists })
+}
+
+/// `stem`, or that with the first number that no sequence has.
+fn free_sequence_name(catalog: &Catalog, stem: QualifiedName) -> QualifiedName {
+    let (mut name, mut number) = (stem.clone(), 0);
+    while catalog.object(ObjectKind::Sequence, &name).is_some() {
+        number += 1;
+        name.name = format!("{}{number}", stem.name);
+    }
+    name
 }
 
 /// Refuses functions that a query could not call either, and expressions that could not be evaluated for a row.

@@ -14,7 +14,7 @@ use raftduck_model::meta::{MetaCommand, MetaReply};
 use tokio::time::{Instant, timeout_at};
 
 use super::StatementError;
-use crate::catalog::{self, ChangeError};
+use crate::catalog;
 use crate::control::Control;
 use crate::problem::Problem;
 
@@ -49,19 +49,10 @@ pub(super) fn find<'a>(
 }
 
 impl Control {
-    /// The catalog with the next value of each sequence. Reservations are not sent to gateways, so it asks for them.
+    /// The catalog with the next value of each sequence.
     pub async fn with_current_sequences(&self, mut known: Catalog) -> Result<Catalog, Problem> {
-        for object in &mut known.objects {
-            let Definition::Sequence(sequence) = object.definition else { continue };
-            let none = MetaCommand::ReserveValues { sequence: object.id, count: 0 };
-            let next = match catalog::change(self, None, none, self.deadline()).await {
-                Ok(MetaReply::Values { first, .. }) => Some(first),
-                // It has no more values.
-                Ok(_) | Err(ChangeError::Refused(_)) => None,
-                Err(error) => return Err(StatementError::from(error).into()),
-            };
-            Arc::make_mut(object).definition = Definition::Sequence(Sequence { next, ..sequence });
-        }
+        let values = catalog::next_values(self, &known).await.map_err(StatementError::from)?;
+        known.set_next_values(&values);
         Ok(known)
     }
 }

@@ -42,6 +42,10 @@ impl Meta {
             | MetaCommand::DropTable { .. }
             | MetaCommand::AddColumn { .. }
             | MetaCommand::RenameTable { .. } => self.change_catalog(command).map(|(reply, _)| reply),
+            MetaCommand::ReserveValues { .. } if command == MetaCommand::READ_SEQUENCES => {
+                let next_values = self.sequences().map(|(object, sequence)| (object.id, sequence.next)).collect();
+                Ok(MetaReply::Sequences { next_values })
+            }
             MetaCommand::ReserveValues { sequence, count } => self.catalog.reserve_values(sequence, count),
             MetaCommand::ChangeOnce { request, since, change } => self.change_once(request, since, *change),
         }

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use raftduck_model::catalog::Sequence;
+use raftduck_model::catalog::{ObjectName, Sequence};
 
 use super::HeadError;
 use super::parser::Parser;
@@ -17,6 +17,8 @@ const SERIALS: &[(&str, &str)] =
 pub struct IdentityColumn {
     pub name: String,
     pub sequence: Sequence,
+    /// The option `SEQUENCE NAME`.
+    pub sequence_name: Option<ObjectName>,
     /// `GENERATED ALWAYS`.
     pub is_always: bool,
 }
@@ -43,14 +45,14 @@ impl Parser<'_> {
         edits: &mut Vec<(Range<usize>, String)>,
     ) -> Result<Option<IdentityColumn>, HeadError> {
         let name = self.peek().and_then(|token| token.name()).filter(|_| !self.is("CONSTRAINT"));
-        let (type_at, mut found) = (self.at + 1, None);
+        let (type_at, mut found, mut sequence_name) = (self.at + 1, None, None);
         while self.peek().is_some_and(|token| !token.is_symbol(',') && !token.closes()) {
             let start = self.offset();
             let is_always = self.take_words(&["GENERATED", "ALWAYS", "AS", "IDENTITY"]);
             let instead = if is_always || self.take_words(&["GENERATED", "BY", "DEFAULT", "AS", "IDENTITY"]) {
                 let mut sequence = Sequence::default();
                 if self.take_symbol('(') {
-                    sequence = self.sequence_options()?;
+                    sequence = self.options(Some(&mut sequence_name))?;
                     self.expect_symbol(')', "an option of a sequence, or ')'")?;
                 }
                 found = Some((sequence, is_always));
@@ -67,11 +69,21 @@ impl Parser<'_> {
             };
             edits.push((start..self.previous_end(), instead.to_owned()));
         }
-        Ok(name.zip(found).map(|(name, (sequence, is_always))| IdentityColumn { name, sequence, is_always }))
+        Ok(name.zip(found).map(|(name, (sequence, is_always))| IdentityColumn {
+            name,
+            sequence,
+            sequence_name,
+            is_always,
+        }))
     }
 
     /// Parses as many options as follow.
     pub(super) fn sequence_options(&mut self) -> Result<Sequence, HeadError> {
+        self.options(None)
+    }
+
+    /// With `name`, one of the options may be `SEQUENCE NAME`.
+    fn options(&mut self, mut name: Option<&mut Option<ObjectName>>) -> Result<Sequence, HeadError> {
         let (mut start, mut increment, mut min, mut max, mut cycle) = (None, 1, None, None, false);
         let mut largest = i64::MAX;
         loop {
@@ -87,6 +99,8 @@ impl Parser<'_> {
                 max = Some(self.integer()?);
             } else if self.take("CYCLE") {
                 cycle = true;
+            } else if let Some(name) = name.as_deref_mut().filter(|_| self.take_words(&["SEQUENCE", "NAME"])) {
+                *name = Some(self.object_name()?);
             } else if self.take("CACHE") {
                 // Gateways decide that by how fast values are used.
                 self.integer()?;

@@ -17,7 +17,7 @@ const RETENTION: [&str; 2] = ["retention", "retention_column"];
 #[derive(Default)]
 pub(super) struct Plan {
     schemas: Vec<Schema>,
-    objects: Vec<Object>,
+    pub objects: Vec<Object>,
     pub tables: Vec<PlannedTable>,
     pub notes: Vec<String>,
 }

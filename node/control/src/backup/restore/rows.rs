@@ -57,7 +57,7 @@ impl Restore<'_> {
         Ok(())
     }
 
-    async fn staged(&self, planned: &PlannedTable) -> Result<Option<Table>, Problem> {
+    pub(super) async fn staged(&self, planned: &PlannedTable) -> Result<Option<Table>, Problem> {
         let view = retry(|| catalog::newest_view(self.control, self.control.deadline())).await?;
         Ok(view.meta.table_named(&planned.staged.qualified_name()).cloned())
     }
@@ -101,7 +101,8 @@ impl Restore<'_> {
         while let Some(loaded) = loading.try_next().await? {
             advance(loaded);
         }
-        retry(|| self.count(&table)).await
+        let count = format!("SELECT count(*) FROM {}", table.qualified_name().sql());
+        Ok(retry(|| self.select_number(&count)).await?.unwrap_or_default().unsigned_abs())
     }
 
     /// Returns the number of the file's live rows. Its name is their idempotency key.
@@ -131,8 +132,9 @@ impl Restore<'_> {
         Ok(parts.iter().map(|part| u64::from(part.rows)).sum())
     }
 
-    async fn count(&self, table: &Table) -> Result<u64, Problem> {
-        let statement = Statement::parse(&format!("SELECT count(*) FROM {}", table.qualified_name().sql()))?;
+    /// Runs a query whose result is one BIGINT.
+    pub(super) async fn select_number(&self, sql: &str) -> Result<Option<i64>, Problem> {
+        let statement = Statement::parse(sql)?;
         let options = Options { timeout: Some(limits::STATEMENT_TIME), ..Options::default() };
         let context = RequestContext::of(Bearer::new(Caller::Anonymous, Role::Read), Meter::default());
         let request = StatementRequest::new(&statement, Params::default(), &options, context)?;
@@ -140,13 +142,12 @@ impl Restore<'_> {
             statement::run(self.control, &self.gateway.statements, &request).await?
         {
             while let Some(ResultItem::Rows(rows)) = answer.pieces.try_next().await? {
-                if let Some(count) = rows.column(0).as_primitive_opt::<Int64Type>().and_then(|all| all.values().first())
-                {
-                    return Ok(count.unsigned_abs());
+                if let Some(number) = rows.column(0).as_primitive_opt::<Int64Type>().and_then(|all| all.iter().next()) {
+                    return Ok(number);
                 }
             }
         }
-        Err(Problem::new(Code::PartitionsMissing, "the restored rows could not be counted"))
+        Err(Problem::new(Code::PartitionsMissing, "the restored rows could not be read"))
     }
 }
 
