@@ -73,6 +73,24 @@ tests:
         runbook_url: https://example.com/raftduck/procedures.md#raftduckarchivebehind
   - {alertname: RaftduckArchiveBehind, eval_time: 8m}
 
+- name: a file with an error is told after two minutes, one that is half written for a moment is not
+  interval: 30s
+  input_series:
+  - series: raftduck_file_errors{namespace="n", app_kubernetes_io_instance="flights", pod="a"}
+    values: 0x3 1x7 0x10 # from 2m, to 5m30s
+  - series: raftduck_file_errors{namespace="n", app_kubernetes_io_instance="flights", pod="b"}
+    values: 0x3 1 0x15
+  alert_rule_test:
+  - {alertname: RaftduckFileError, eval_time: 3m30s}
+  - alertname: RaftduckFileError
+    eval_time: 4m
+    exp_alerts:
+    - exp_labels: {severity: warning, namespace: n, app_kubernetes_io_instance: flights, pod: a}
+      exp_annotations:
+        summary: "flights: a cannot use all of a file of tokens or certificates"
+        runbook_url: https://example.com/raftduck/procedures.md#raftduckfileerror
+  - {alertname: RaftduckFileError, eval_time: 6m}
+
 - name: a copy that has stopped is told after a minute, whoever else goes on
   interval: 30s
   input_series:

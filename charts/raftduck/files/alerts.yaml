@@ -75,6 +75,11 @@ alerts:
   for: 1m
   expr: min by (namespace, app_kubernetes_io_instance) (raftduck_archive_lag_seconds - (raftduck_archive_interval_seconds > 0)) > 300
   summary: "{{ $labels.app_kubernetes_io_instance }}: a restore point is more than 5 minutes overdue, newer writes are in no backup"
+- name: RaftduckFileError
+  severity: warning
+  for: 2m
+  expr: max by (namespace, app_kubernetes_io_instance, pod) (raftduck_file_errors) > 0
+  summary: "{{ $labels.app_kubernetes_io_instance }}: {{ $labels.pod }} cannot use all of a file of tokens or certificates"
 - name: RaftduckQueueWaits
   severity: warning
   for: 15m

@@ -6,6 +6,7 @@ use prometheus::core::Collector;
 use prometheus::{
     Gauge, GaugeVec, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, Opts, Registry, TextEncoder,
 };
+use raftduck_wire::follow;
 use raftduck_wire::metric::{Definition, Kind};
 
 use crate::problem::Code;
@@ -90,6 +91,12 @@ const ARCHIVE_FAILING: Definition =
     define(Kind::Gauge, "raftduck_archive_failing", NONE, "1 if the last attempt to archive failed.");
 const ARCHIVE_BYTES: Definition =
     define(Kind::Counter, "raftduck_archive_bytes_total", NONE, "Bytes of Parquet that this gateway has archived.");
+const FILE_ERRORS: Definition = define(
+    Kind::Gauge,
+    "raftduck_file_errors",
+    NONE,
+    "Files of tokens or certificates that cannot be reloaded in full; the log says why.",
+);
 
 /// The definitions of all gateway metrics.
 pub const DEFINITIONS: &[Definition] = &[
@@ -113,6 +120,7 @@ pub const DEFINITIONS: &[Definition] = &[
     ARCHIVE_INTERVAL,
     ARCHIVE_FAILING,
     ARCHIVE_BYTES,
+    FILE_ERRORS,
 ];
 
 /// Fine for appends and point queries, coarse for scans.
@@ -138,6 +146,7 @@ pub struct Metrics {
     archive_interval: Gauge,
     archive_failing: Gauge,
     archive_bytes: IntCounter,
+    file_errors: Gauge,
 }
 
 impl Metrics {
@@ -175,6 +184,7 @@ impl Metrics {
             archive_interval: gauge(ARCHIVE_INTERVAL)?,
             archive_failing: gauge(ARCHIVE_FAILING)?,
             archive_bytes: add(&registry, IntCounter::new(ARCHIVE_BYTES.name, ARCHIVE_BYTES.help)?)?,
+            file_errors: gauge(FILE_ERRORS)?,
             registry,
         })
     }
@@ -235,6 +245,7 @@ impl Metrics {
             .set(view.meta.all_partitions().count().saturating_sub(status::partitions_with_leader(view)) as f64);
         self.epoch.set(view.meta.epoch.0 as f64);
         self.bodies.set(body_bytes as f64);
+        self.file_errors.set(follow::errors().len() as f64);
         TextEncoder::new().encode_to_string(&self.registry.gather())
     }
 }

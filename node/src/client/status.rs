@@ -94,7 +94,12 @@ fn summary_text(cluster: &ClusterAnswer) -> String {
         _ => String::new(),
     };
     let archive = cluster.archive.as_ref().map(archive_line).unwrap_or_default();
-    text + &archive + &upgrade + &leaderless_warning(cluster) + &full_volumes_warning(cluster)
+    text + &archive + &upgrade + &leaderless_warning(cluster) + &full_volumes_warning(cluster) + &file_warnings(cluster)
+}
+
+fn file_warnings(cluster: &ClusterAnswer) -> String {
+    let lines = cluster.file_errors.iter().map(|(file, error)| format!("FILE ERROR in this gateway's {file}: {error}"));
+    cells(lines).into_iter().map(|line| line + "\n").collect()
 }
 
 fn archive_line(

@@ -15,7 +15,7 @@ use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio::net::TcpStream;
 use tokio::time::sleep;
-use tracing::{info, warn};
+use tracing::info;
 
 use crate::follow::{self, follow_with};
 
@@ -85,18 +85,14 @@ impl<T: Clone + Send + Sync, const N: usize> Certificate<T, N> {
     fn take(&self, texts: Result<&[String; N], &str>, first: bool) {
         let made = texts.map_err(|error| Error::msg(error.to_owned())).and_then(self.make);
         *self.refused.lock() = texts.ok().filter(|_| made.is_err()).cloned();
-        match made {
-            Ok(settings) => {
-                if !first {
-                    info!(files = ?self.files, "the TLS certificate changed");
-                }
-                *self.settings.write() = settings;
+        let outcome = made.map(|settings| {
+            if !first {
+                info!(files = ?self.files, "the TLS certificate changed");
             }
-            Err(error) => {
-                let error = format!("{error:#}");
-                warn!(%error, files = ?self.files, "the new TLS certificate cannot be used: the old one stays");
-            }
-        }
+            *self.settings.write() = settings;
+        });
+        let files = self.files.each_ref().map(|file| file.display().to_string()).join(", ");
+        follow::report(files, outcome.map_err(|error| format!("the old certificate stays in use: {error:#}")));
     }
 }
 
@@ -161,8 +157,10 @@ mod tests {
         }
         certificate.take(Err("gone"), false);
         assert!(Arc::ptr_eq(&before, &certificate.settings()));
+        let is_reported = || follow::errors().keys().any(|files| files.starts_with(file.path().to_str().unwrap()));
+        assert!(is_reported());
         certificate.take(Ok(&[SECOND, SECOND].map(str::to_owned)), false);
-        assert!(!Arc::ptr_eq(&before, &certificate.settings()));
+        assert!(!Arc::ptr_eq(&before, &certificate.settings()) && !is_reported());
     }
 
     #[test]

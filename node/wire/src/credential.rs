@@ -84,12 +84,28 @@ impl Credential {
 
     /// Reads the secrets from a file again whenever it changes. A file that is empty or cannot be read changes nothing.
     pub async fn follow(self, file: PathBuf) {
-        follow(file, |text| match text.map(parse_secrets) {
-            Ok(new) if new.is_empty() => tracing::warn!("the cluster token file is empty: the token stays as it was"),
-            Ok(new) => self.replace(new),
-            Err(error) => tracing::warn!(error, "the cluster token file cannot be read: the token stays as it was"),
-        })
-        .await;
+        follow(file, |text| self.take(text)).await;
+    }
+
+    /// Uses the lines that are valid, so that a mistake in one does not keep a removed secret alive.
+    fn take(&self, text: &str) -> Result<(), String> {
+        let (mut new, mut error) = (parse_secrets(text), None);
+        // No call could carry such a secret.
+        if new.extract_if(.., |secret| !secret.bytes().all(|byte| matches!(byte, b' '..=b'~' | b'\t'))).count() > 0 {
+            error = Some("a line is ignored, since a cluster token has only printable ASCII characters");
+        }
+        // The first letters of a secret would be easy to guess, and other processes would refuse them.
+        if let Some(last) = new.last_mut().filter(|last| text.ends_with(last.as_str()) && !self.accepts(last))
+            && let Some(whole) = self.secrets.read().iter().find(|known| known.starts_with(last.as_str()))
+        {
+            last.clone_from(whole);
+            error = Some("its last line seems half written: complete it, and end it with a line break");
+        }
+        if new.is_empty() {
+            return Err("it has no valid token, so the cluster token stays as it was".to_owned());
+        }
+        self.replace(new);
+        error.map_or(Ok(()), |error| Err(error.to_owned()))
     }
 
     fn replace(&self, new: Vec<String>) {
@@ -241,6 +257,15 @@ mod tests {
         assert!(futures::poll!(refused.as_mut()).is_pending());
         credential.replace(parse_secrets("new"));
         refused.await;
+    }
+
+    #[test]
+    fn a_mistake_in_the_file_neither_keeps_a_removed_secret_nor_makes_a_new_one() {
+        for text in ["sec", "\u{201c}typo\u{201d}\nsecond\n"] {
+            let credential = Credential::new("first\nsecond\n");
+            assert!(credential.take(text).is_err(), "{text:?}");
+            assert_eq!(*credential.secrets.read(), ["second"], "{text:?}");
+        }
     }
 
     #[tokio::test]

@@ -7,6 +7,7 @@ use prometheus::{CounterVec, GaugeVec, Opts, Registry, TextEncoder};
 use raftduck_consensus::Role;
 use raftduck_model::LogIndex;
 use raftduck_replica::LocalReplica;
+use raftduck_wire::follow;
 use raftduck_wire::http::{JobState, JobTotals, QueueInfo};
 use raftduck_wire::metric::{Definition, Kind};
 
@@ -36,6 +37,7 @@ macro_rules! metrics {
 
 metrics! {
     UP = gauge("raftduck_node_up", NONE, "1 while the process serves.");
+    FILE_ERRORS = gauge("raftduck_file_errors", NONE, "Files of tokens or certificates that cannot be reloaded in full; the log says why.");
     LEADERS = gauge("raftduck_node_leaders", NONE, "Groups this store leads and takes writes for.");
     STORAGE = gauge("raftduck_storage_bytes", &["part"], "Bytes on the volume: `log` or `rows`.");
     VOLUME = gauge("raftduck_volume_bytes", NONE, "Bytes of the volume's file system.");
@@ -147,7 +149,7 @@ pub(crate) fn is_leader(local: &LocalReplica) -> bool {
 pub(crate) fn text(store: Option<&Store>, queues: &[QueueInfo]) -> prometheus::Result<String> {
     // A new registry for each scrape, so that groups that have left the store are not reported.
     let registry = Registry::new();
-    let mut samples = vec![Sample::new(UP, [], 1.0)];
+    let mut samples = vec![Sample::new(UP, [], 1.0), Sample::new(FILE_ERRORS, [], follow::errors().len() as f64)];
     if let Some(store) = store {
         add_store_samples(store, &mut samples);
         for local in store.member.replicas() {

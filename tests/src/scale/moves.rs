@@ -121,6 +121,7 @@ mod tests {
     fn cluster(stores: &[&str], partitions: Vec<PartitionStatus>) -> ClusterAnswer {
         ClusterAnswer {
             archive: None,
+            file_errors: Default::default(),
             cluster: None,
             level: 1,
             epoch: 1,

@@ -50,6 +50,7 @@ pub fn cluster(view: &ClusterView) -> ClusterAnswer {
     });
     ClusterAnswer {
         archive: None,
+        file_errors: raftduck_wire::follow::errors(),
         cluster: view.meta.cluster.map(|cluster| cluster.to_string()),
         level: view.meta.level,
         epoch: view.meta.epoch.0,

@@ -91,6 +91,9 @@ pub struct ClusterAnswer {
     /// The continuous archive. Absent if this gateway has no such setting.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub archive: Option<ArchiveStatus>,
+    /// What is wrong with this gateway's files of tokens and certificates, by their paths. Absent if nothing is.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub file_errors: BTreeMap<String, String>,
 }
 
 /// The state of the continuous archive.
