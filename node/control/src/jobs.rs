@@ -22,7 +22,9 @@ use crate::route::store_time;
 use crate::view::never_connected;
 
 pub(crate) mod admission;
+pub(crate) mod author;
 mod listing;
+mod payload;
 pub(crate) mod statements;
 
 pub(crate) use listing::queues;
@@ -72,7 +74,7 @@ pub(crate) async fn lease(
 ) -> Result<Reply, Problem> {
     let until = Instant::now() + Duration::from_millis(lease.wait_ms.into());
     let holder = lease.holder.filter(|_| control.view().meta.has(Feature::JobHolders));
-    let mut request = Request { queue, call: Call::Lease(LeaseRequest { holder, ..lease }) };
+    let mut request = Request::new(queue, Call::Lease(LeaseRequest { holder, ..lease }));
     loop {
         let asked = Instant::now();
         let wait = until.saturating_duration_since(asked).min(WAIT);

@@ -129,6 +129,7 @@ pub struct Problem {
     sqlstate: Option<&'static str>,
     code: Code,
     retry_after: Option<Duration>,
+    is_cut_short: bool,
     body: Box<http::Problem>,
 }
 
@@ -144,7 +145,7 @@ impl Problem {
             detail: detail.into(),
             ..http::Problem::default()
         };
-        Self { sqlstate: None, code, retry_after: None, body: Box::new(body) }
+        Self { sqlstate: None, code, retry_after: None, is_cut_short: false, body: Box::new(body) }
     }
 
     /// An internal error. The client only learns that there is one; the log has the details.
@@ -196,6 +197,15 @@ impl Problem {
     pub fn retry_after(mut self, wait: Duration) -> Self {
         self.retry_after = Some(wait);
         self
+    }
+
+    /// Says that an earlier attempt under the same key has begun to write, and has not ended.
+    pub(crate) fn cut_short(self) -> Self {
+        Self { is_cut_short: true, ..self }
+    }
+
+    pub(crate) fn is_cut_short(&self) -> bool {
+        self.is_cut_short
     }
 
     /// Adds the partitions whose rows are written, and those whose rows are not, or perhaps not.

@@ -6,13 +6,22 @@ use raftduck_wire::http::{
 };
 use serde::{Deserialize, Serialize};
 
-use crate::JobId;
 use crate::record::Record;
+use crate::{Author, JobId};
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Request {
     pub queue: String,
     pub call: Call,
+    /// Is stored with the jobs or the schedule that the call adds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub author: Option<Box<Author>>,
+}
+
+impl Request {
+    pub fn new(queue: String, call: Call) -> Self {
+        Self { queue, call, author: None }
+    }
 }
 
 /// The calls that a queue supports.

@@ -6,7 +6,7 @@ use std::str::FromStr;
 use raftduck_wire::http::{JobFailure, JobInfo, JobState, Period, Unique};
 use serde::{Deserialize, Serialize};
 
-use crate::Now;
+use crate::{Author, Now};
 
 /// A job's id: its request's id plus its position in the request.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -90,6 +90,8 @@ pub(crate) struct Job {
     pub started: u64,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub holder: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub author: Option<Box<Author>>,
     /// There was no room for the result.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub result_dropped: bool,
@@ -245,7 +247,8 @@ impl Job {
         let failures = self.failures.iter().map(|failure| json_bytes(&failure.error) + 60).sum::<usize>();
         let unique = self.unique.as_ref().map_or(0, |unique| json_bytes(&unique.key));
         let holder = self.holder.as_ref().map_or(0, |holder| json_bytes(holder) + 12);
-        330 + failures + unique + holder + 35 * self.after.len()
+        let author = self.author.as_ref().map_or(0, |author| json_bytes(&author.name) + 70);
+        330 + failures + unique + holder + author + 35 * self.after.len()
     }
 
     pub(crate) fn add_failure(&mut self, error: &str, now: Now) {
@@ -285,6 +288,7 @@ impl Job {
             lease,
             lease_ms,
             holder: self.holder.clone(),
+            author: self.author.as_ref().map(|author| author.name.clone()),
             timeout_ms: self.timeout_ms,
             priority: self.priority,
             attempt: self.attempt,
@@ -346,6 +350,7 @@ mod tests {
             returned: Some((4, Returned::Failed)),
             started: 12,
             holder: Some("w".into()),
+            author: Some(Box::new(Author { name: "ann".into(), token: Some(13), is_admin: true })),
             result_dropped: false,
             failures: vec![Failure { attempt: 1, wall: 8, error: "no".into() }],
             state: State::Running { lease: 5, lease_ms: 30_000, began: 6, until: 0 },
@@ -355,6 +360,7 @@ mod tests {
             .to_owned()
             + r#""unique":{"key":"k","period_ms":60000},"unique_until":9,"after":["00000000000000000000000000000001"],"#
             + r#""size":2,"period":[10,11],"body":3,"returned":[4,"failed"],"started":12,"holder":"w","#
+            + r#""author":{"name":"ann","token":13,"is_admin":true},"#
             + r#""failures":[{"attempt":1,"wall":8,"error":"no"}],"#
             + r#""state":{"running":{"lease":5,"lease_ms":30000,"began":6}}}"#;
         assert_eq!(String::from_utf8(encode(&job)).unwrap(), text);

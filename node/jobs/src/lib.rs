@@ -8,6 +8,7 @@
 //! Durations are measured in log time, which runs at the same pace on every leader. Only points in time that a user
 //! names are compared with the wall clock.
 
+mod author;
 mod call;
 mod cron;
 mod idle;
@@ -19,10 +20,11 @@ mod record;
 mod schedule;
 mod stored;
 
+pub use author::Author;
 pub use call::{Call, QueueRefusal, Reply, Request, check_name};
 pub use cron::{Cron, in_fields};
 pub use job::JobId;
-pub use partition_queues::{MAX_LISTED_JOBS, PartitionQueues, parse_job_change, parse_schedule};
+pub use partition_queues::{MAX_LISTED_JOBS, PartitionQueues, parse_job_author, parse_job_change, parse_schedule};
 pub use queue::add::MAX_ADDED_JOBS;
 pub use queue::leases::{LEASE_EXPIRED, TIMED_OUT};
 pub use queue::restore::{last_queue_time, restore_calls};

@@ -81,7 +81,8 @@ impl PartitionQueues {
         self.try_call(request, now).unwrap_or_else(Reply::Refused)
     }
 
-    fn try_call(&mut self, Request { queue: name, call }: Request, now: Now) -> Result<Reply, QueueRefusal> {
+    fn try_call(&mut self, request: Request, now: Now) -> Result<Reply, QueueRefusal> {
+        let Request { queue: name, call, author } = request;
         if let Call::Queues = call {
             return Ok(Reply::Queues(self.infos(now)));
         }
@@ -98,7 +99,7 @@ impl PartitionQueues {
         }
         let withheld_bytes = self.withheld_bytes;
         self.change(&name, |queue, _| match call {
-            Call::Add { request, body, jobs } => queue.add(request, body, jobs, now).map(Reply::Added),
+            Call::Add { request, body, jobs } => queue.add(request, body, jobs, author, now).map(Reply::Added),
             Call::Extend(id, request) => queue.extend(id, &request, now).map(|()| Reply::Done),
             Call::Complete(id, request) => {
                 queue.complete(id, request, false, now, withheld_bytes).map(|()| Reply::Done)
@@ -114,7 +115,9 @@ impl PartitionQueues {
             Call::CancelAll(state) => queue.cancel_all(state, now, withheld_bytes).map(Reply::Cancelled),
             Call::Delete(id) => queue.delete(id).map(|()| Reply::Done),
             Call::Set(settings) => queue.set(settings).map(|()| Reply::Done),
-            Call::Schedule(schedule, definition) => queue.schedule(schedule, *definition, now).map(|()| Reply::Done),
+            Call::Schedule(schedule, definition) => {
+                queue.schedule(schedule, *definition, author, now).map(|()| Reply::Done)
+            }
             Call::Unschedule(schedule) => queue.unschedule(schedule).map(|()| Reply::Done),
             Call::Restore { log_time, records } => queue.restore(records, log_time, now).map(|()| Reply::Done),
             Call::Lease(_) | Call::Look | Call::Job(_) | Call::Jobs { .. } | Call::Queues => Ok(Reply::Done),
@@ -284,6 +287,11 @@ pub fn parse_job_change(key: &[u8], value: &[u8]) -> Option<(String, JobInfo)> {
     let (queue, Record::Job(id)) = Record::read(key)? else { return None };
     // Only the leader knows how much time is left.
     Some((queue.to_owned(), JobInfo { lease_ms: None, ..stored::decode::<Job>(value)?.info(id, Now::default()) }))
+}
+
+/// The author in a job's record.
+pub fn parse_job_author(value: &[u8]) -> Option<crate::Author> {
+    stored::decode::<Job>(value)?.author.map(|author| *author)
 }
 
 /// Parses a schedule's key and value. Returns its queue, its name and its definition.

@@ -254,10 +254,10 @@ impl Queue {
             }
             let Some(period) = self.change_schedule(&schedule, |times| times.fire(now)).flatten() else { continue };
             let Some(found) = self.schedules.get(&schedule) else { continue };
-            let (job, fired) = (found.definition.job.clone(), found.encode_fired());
+            let (job, author, fired) = (found.definition.job.clone(), found.author.clone(), found.encode_fired());
             // Any leader gives the job for this time the same id.
             let id = hash::key_digest(TableId::OF_SCHEDULES, &format!("{name}/{schedule}/{}", period.1));
-            self.add_scheduled(JobId(id.0), &job, period, now);
+            self.add_scheduled(JobId(id.0), &job, author, period, now);
             self.write(Record::FiredTimes(schedule), Some(fired.into()));
         }
     }
@@ -315,10 +315,18 @@ impl Queue {
         Ok(())
     }
 
-    pub(crate) fn schedule(&mut self, name: String, definition: http::Schedule, now: Now) -> Result<(), QueueRefusal> {
+    pub(crate) fn schedule(
+        &mut self,
+        name: String,
+        definition: http::Schedule,
+        author: Option<Box<crate::Author>>,
+        now: Now,
+    ) -> Result<(), QueueRefusal> {
         check_name(&name).map_err(QueueRefusal::Bad)?;
         self.job_of(&definition.job, None, now)?;
-        let schedule = Schedule::create_or_change(self.schedules.get(&name), definition, now)?;
+        let mut schedule = Schedule::create_or_change(self.schedules.get(&name), definition, now)?;
+        // Also if there is none: the new job must not get the rights of whoever wrote the old one.
+        schedule.author = author;
         self.write(Record::Schedule(name.clone()), Some(schedule.encode().into()));
         self.write(Record::FiredTimes(name.clone()), Some(schedule.encode_fired().into()));
         self.insert_schedule(name, schedule);

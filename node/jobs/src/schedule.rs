@@ -14,7 +14,7 @@ use crate::call::QueueRefusal;
 use crate::cron::{Cron, check_zone, in_fields};
 use crate::idle::IdleWindow;
 use crate::job::format_time;
-use crate::{Now, stored};
+use crate::{Author, Now, stored};
 
 /// How many ranges of used times are stored. A new range begins where times were skipped.
 const MAX_RANGES: usize = 32;
@@ -30,6 +30,7 @@ const MAX_CLOCK_LAG: u64 = 30 * 1_000_000;
 #[derive(Clone, Debug)]
 pub(crate) struct Schedule {
     pub definition: http::Schedule,
+    pub author: Option<Box<Author>>,
     times: Times,
     /// The schedule's times are all after this one.
     since: u64,
@@ -50,6 +51,8 @@ enum Times {
 struct Stored {
     schedule: http::Schedule,
     since: u64,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    author: Option<Box<Author>>,
 }
 
 impl Schedule {
@@ -112,11 +115,11 @@ impl Schedule {
             }
             _ => return bad("a schedule has either cron or every_ms".to_owned()),
         };
-        Ok(Self { definition, times, since, fired, idle: (0, 0) })
+        Ok(Self { definition, author: None, times, since, fired, idle: (0, 0) })
     }
 
     pub(crate) fn encode(&self) -> Vec<u8> {
-        stored::encode(&Stored { schedule: self.definition.clone(), since: self.since })
+        stored::encode(&Stored { schedule: self.definition.clone(), since: self.since, author: self.author.clone() })
     }
 
     pub(crate) fn encode_fired(&self) -> Vec<u8> {
@@ -128,8 +131,8 @@ impl Schedule {
     }
 
     pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
-        let Stored { schedule, since } = stored::decode(bytes)?;
-        Self::at(schedule, since, Vec::new()).ok()
+        let Stored { schedule, since, author } = stored::decode(bytes)?;
+        Some(Self { author, ..Self::at(schedule, since, Vec::new()).ok()? })
     }
 
     /// The last used time that ends a range and is in `within`.
@@ -227,7 +230,8 @@ impl Schedule {
         };
         // A time that was used under an earlier definition only says where the next period starts.
         let last = self.last_fired(self.since + 1..=now.wall);
-        ScheduleInfo { when, last: last.map(format_time), next: self.after(now.wall).map(format_time) }
+        let author = self.author.as_ref().map(|author| author.name.clone());
+        ScheduleInfo { when, author, last: last.map(format_time), next: self.after(now.wall).map(format_time) }
     }
 }
 

@@ -251,7 +251,8 @@ fn describe_schedules(queues: &[QueueInfo]) -> String {
     schedules
         .map(|(name, schedule)| {
             let next = schedule.next.as_deref().unwrap_or("never");
-            format!("schedule {name}: {}, next {next}\n", schedule.when)
+            let author = cells(schedule.author.iter().map(|author| format!(", by {author}"))).concat();
+            format!("schedule {name}: {}, next {next}{author}\n", schedule.when)
         })
         .collect()
 }

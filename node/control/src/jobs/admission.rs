@@ -1,21 +1,21 @@
 //! Checks statements that are added as jobs, so that one that no gateway would run is refused at once and not when it
 //! is due.
 
+use raftduck_sql::ParsedStatement;
 use raftduck_sql::head::CopyStatement;
 use raftduck_sql::token::{Kind, Token, tokens};
-use raftduck_sql::{ParsedStatement, classify};
 use raftduck_wire::http::{NewJob, STATEMENTS};
 
+use super::payload::Payload;
 use crate::caller::{Bearer, TokenLimits};
 use crate::gateway::Gateway;
-use crate::jobs::statements::{check_query, export_format, statement_of};
+use crate::jobs::statements::{check_query, export_format};
 use crate::problem::{Code, Problem};
-use crate::statement::StatementError;
 
 pub(crate) fn check(bearer: &Bearer, queue: &str, job: &NewJob) -> Result<(), Problem> {
     check_bounds(bearer, queue)?;
     if queue == STATEMENTS
-        && let Some(name) = statement_of(&job.payload)?.export
+        && let Some(name) = Payload::parse(&job.payload)?.export
     {
         export_format(&name)?;
     }
@@ -24,13 +24,19 @@ pub(crate) fn check(bearer: &Bearer, queue: &str, job: &NewJob) -> Result<(), Pr
 
 /// Refuses a schedule whose statement can never run, as when it names a missing table: its jobs would fail unnoticed
 /// for hours.
-pub(crate) async fn check_schedule(gateway: &Gateway, queue: &str, job: &NewJob) -> Result<(), Problem> {
+pub(crate) async fn check_schedule(
+    gateway: &Gateway,
+    bearer: &Bearer,
+    queue: &str,
+    job: &NewJob,
+) -> Result<(), Problem> {
     if queue != STATEMENTS {
         return Ok(());
     }
-    let sql = statement_of(&job.payload)?.sql;
-    check_parameters(&sql)?;
-    let (table, query) = match classify(&sql).map_err(StatementError::from)? {
+    let payload = Payload::parse(&job.payload)?;
+    check_parameters(&payload.sql)?;
+    let (Some(head), context) = (payload.statement.head(), payload.context(bearer.clone())) else { return Ok(()) };
+    let (table, query) = match ParsedStatement::clone(head) {
         ParsedStatement::InsertSelect(insert) => (Some(insert.table), Some(insert.rows)),
         ParsedStatement::InsertValues(insert) => (Some(insert.table), None),
         ParsedStatement::Copy(CopyStatement::From { table, .. }) => (Some(table), None),
@@ -43,7 +49,7 @@ pub(crate) async fn check_schedule(gateway: &Gateway, queue: &str, job: &NewJob)
     match table {
         Some(table) => {
             _ = catalog?
-                .find_table(&table, &Default::default())
+                .find_table(&table, &context.search_path())
                 .ok_or_else(|| Problem::no_such_table(&table.to_string()))?
         }
         // What the query reads may have been created a moment ago.
@@ -51,7 +57,7 @@ pub(crate) async fn check_schedule(gateway: &Gateway, queue: &str, job: &NewJob)
         None => {}
     }
     match query {
-        Some(query) => check_query(&gateway.control, &gateway.statements, &query).await,
+        Some(query) => check_query(&gateway.control, &gateway.statements, &query, context).await,
         None => Ok(()),
     }
 }
@@ -116,7 +122,7 @@ mod tests {
     fn a_job_that_changes_tables_is_refused_whatever_the_role_of_its_token() {
         for sql in ["DROP TABLE t", "CREATE TABLE u AS FROM t"] {
             let payload = RawValue::from_string(format!(r#"{{"sql": "{sql}"}}"#)).unwrap();
-            let refused = statement_of(&payload).unwrap_err();
+            let refused = Payload::parse(&payload).unwrap_err();
             assert_eq!(refused.code(), Code::Forbidden);
             assert!(refused.body().detail.contains("whatever the role"), "{refused:?}");
         }
@@ -140,7 +146,7 @@ mod tests {
         ] {
             let payload = serde_json::json!({"sql": sql, "export": "a.csv"}).to_string();
             let job = NewJob::new(RawValue::from_string(payload).unwrap());
-            let refused = check_schedule(&gateway, STATEMENTS, &job).await.err();
+            let refused = check_schedule(&gateway, &gateway.authenticate(None).unwrap(), STATEMENTS, &job).await.err();
             assert_eq!(refused.map(|problem| problem.code()), expected, "{sql}");
         }
     }

@@ -42,7 +42,7 @@ pub(crate) async fn queues(control: &Control, deadline: Instant) -> Result<Vec<Q
 /// The queues of `count` partitions, which may answer `most` bytes in all. If they have more, this fails only after all
 /// have answered: the caller then reserves memory, and must not do that for a partition that is down.
 async fn gather(control: &Control, count: u32, most: usize, deadline: Instant) -> Result<Vec<QueueInfo>, Problem> {
-    let request = Request { queue: String::new(), call: Call::Queues };
+    let request = Request::new(String::new(), Call::Queues);
     // The answers that are on their way share this memory, and not all partitions: a queue with hundreds of schedules
     // takes as much as hundreds of others, and is in a single partition.
     let at_once = AT_ONCE.min(count as usize);

@@ -46,7 +46,7 @@ fn idle() -> Fake {
 }
 
 fn to_emails(call: Call) -> Request {
-    Request { queue: "emails".to_owned(), call }
+    Request::new("emails".to_owned(), call)
 }
 
 /// Reads from a store while others use all memory for answers, until its first call. Returns what was read, and the

@@ -26,7 +26,7 @@ impl From<WriteError> for Problem {
             WriteError::KeyReused => key_reused(&error.to_string()),
             WriteError::SplitDifferently | WriteError::Altered => Self::new(Code::KeyReused, error.to_string())
                 .hint("nothing more was written: check which of its rows exist before you send them under a new key"),
-            WriteError::Unfinished => Self::new(Code::OutcomeUnknown, error.to_string()).hint(
+            WriteError::Unfinished => Self::new(Code::OutcomeUnknown, error.to_string()).cut_short().hint(
                 "check what was done, and send the rest under a new key; if that attempt is still running, retry it",
             ),
             WriteError::Interrupted { ref key, .. } => {

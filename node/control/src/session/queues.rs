@@ -3,14 +3,17 @@
 use futures::stream::{self, StreamExt};
 use raftduck_jobs::{Call, JobId, QueueRefusal, Record, Reply, Request, check_name, job_key_prefix, parse_schedule};
 use raftduck_model::kv::KeyEvent;
-use raftduck_wire::http::{CompleteRequest, Consistency, JobState, QueueInfo, STATEMENTS, Schedule, path};
+use raftduck_wire::http::{
+    CompleteRequest, Consistency, JobState, NewJob, QueueInfo, STATEMENTS, Schedule, StatementJob, path,
+};
 
 use super::Session;
 use crate::caller::{Role, Target};
 use crate::jobs::statements::{check_requeue, done_already};
-use crate::jobs::{self, admission};
+use crate::jobs::{self, admission, author};
 use crate::keys::changes::{KeyFilter, Kind, Watcher};
 use crate::problem::{Code, Problem};
+use crate::query_log::Logged;
 
 /// How many jobs of a request are completed at the same time. They share batches and proposals.
 const COMPLETED_AT_ONCE: usize = 128;
@@ -18,12 +21,35 @@ const COMPLETED_AT_ONCE: usize = 128;
 impl Session {
     /// Executes a call to a queue. All calls may be retried.
     pub async fn call_queue(&self, queue: String, call: Call) -> Result<Reply, Problem> {
+        let logged = if queue == STATEMENTS { self.log_statements(&call) } else { Vec::new() };
+        let reply = self.checked_call(queue, call).await;
+        logged.into_iter().for_each(|logged| logged.end(reply.as_ref().map(|_| None)));
+        reply
+    }
+
+    /// Begins an entry for each statement that the call stores. Its runs get entries of their own.
+    fn log_statements(&self, call: &Call) -> Vec<Logged> {
+        let log = |kind, job: &NewJob| {
+            let parsed = serde_json::from_str::<StatementJob>(job.payload.get());
+            self.log(kind, parsed.as_ref().map_or(job.payload.get(), |parsed| parsed.sql.as_str()))
+        };
+        match call {
+            Call::Add { jobs, .. } => jobs.iter().map(|job| log("ENQUEUE", job)).collect(),
+            Call::Schedule(_, schedule) => vec![log("SCHEDULE", &schedule.job)],
+            _ => Vec::new(),
+        }
+    }
+
+    async fn checked_call(&self, queue: String, call: Call) -> Result<Reply, Problem> {
         self.require_for(if call.is_read() { Role::Read } else { Role::Write }, Target::Queue(&queue))?;
         self.check_call(&queue, &call).await?;
         let gateway = self.gateway();
         match call {
             Call::Lease(lease) => jobs::lease(&gateway.control, queue, lease, &gateway.stop).await,
-            call => jobs::call(&gateway.control, Request { queue, call }, gateway.control.deadline()).await,
+            call => {
+                let author = (queue == STATEMENTS).then(|| Box::new(author::of(self.bearer())));
+                jobs::call(&gateway.control, Request { queue, call, author }, gateway.control.deadline()).await
+            }
         }
     }
 
@@ -34,7 +60,7 @@ impl Session {
             Call::Add { jobs, .. } => jobs.iter().try_for_each(|job| admission::check(bearer, queue, job)),
             Call::Schedule(_, schedule) => {
                 admission::check(bearer, queue, &schedule.job)?;
-                Box::pin(admission::check_schedule(gateway, queue, &schedule.job)).await
+                Box::pin(admission::check_schedule(gateway, bearer, queue, &schedule.job)).await
             }
             Call::Requeue(id) if queue == STATEMENTS => {
                 admission::check_bounds(bearer, queue)?;
@@ -61,9 +87,8 @@ impl Session {
         self.require_for(Role::Write, Target::Queue(queue))?;
         let control = &self.gateway().control;
         let deadline = control.deadline();
-        let complete = |(id, request)| {
-            jobs::call(control, Request { queue: queue.to_owned(), call: Call::Complete(id, request) }, deadline)
-        };
+        let complete =
+            |(id, request)| jobs::call(control, Request::new(queue.to_owned(), Call::Complete(id, request)), deadline);
         Ok(stream::iter(leased.into_iter().map(complete)).buffered(COMPLETED_AT_ONCE).collect().await)
     }
 

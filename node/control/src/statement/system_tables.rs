@@ -19,6 +19,7 @@ use tokio::sync::Mutex;
 
 use super::error::internal;
 use super::{Execution, StatementError, StatementRequest};
+use crate::caller::Caller;
 use crate::view::status;
 use crate::{keys, query_log};
 
@@ -76,11 +77,17 @@ pub(super) async fn send_rows(
             rows.send(status::cluster(&control.view()).partitions.into_iter().map(partition)).await?;
         }
         Source::Queries => {
-            let queries = control.running.list(Some(asked.call.caller));
+            let queries = control.running.list(Some(asked.call.bearer.caller));
             rows.send(queries.into_iter().map(|query| with(of(query), [("gateway", json!(control.name))]))).await?;
         }
         Source::QueryLog => {
             control.view().meta.require(Feature::QueryLog)?;
+            if matches!(asked.call.bearer.caller, Caller::Jobs | Caller::Views) {
+                return Err(StatementError::refused(
+                    "the rows of raftduck.query_log depend on the token, and this statement runs without one",
+                    "copy them with a schedule; add a schedule of an earlier release again, so that it has an author",
+                ));
+            }
             let (mut log, only) = (query_log::Reader::open(control).await, asked.call.bearer.sees_only());
             while let Some(mut entries) = log.next().await {
                 entries.retain(|entry| only.is_none_or(|caller| caller.number() == entry.caller));

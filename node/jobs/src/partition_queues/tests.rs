@@ -66,7 +66,7 @@ proptest! {
                 19 => Call::CancelAll(if is_even { JobState::Ready } else { JobState::Running }),
                 _ => Call::Look,
             };
-            if let Reply::Added(added) = partition.call(Request { queue: name.to_owned(), call }, now) {
+            if let Reply::Added(added) = partition.call(Request::new(name.to_owned(), call), now) {
                 last[queue] = added[0].id.parse().unwrap();
             }
             match kind {
@@ -111,7 +111,7 @@ proptest! {
 #[test]
 fn a_job_that_grows_again_before_the_next_proposal_is_counted_in_full() {
     let (mut partition, now) = (PartitionQueues::default(), Now::default());
-    let call = |partition: &mut PartitionQueues, call| partition.call(Request { queue: "a".to_owned(), call }, now);
+    let call = |partition: &mut PartitionQueues, call| partition.call(Request::new("a".to_owned(), call), now);
     call(&mut partition, Call::Add { request: JobId(1), body: None, jobs: vec![NewJob::default()] });
     let lease = partition.lease("a", &LeaseRequest::default(), now)[0].lease.unwrap();
     partition.take_changes(now);

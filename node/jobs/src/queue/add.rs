@@ -6,10 +6,10 @@ use raftduck_wire::http::{AddedJob, JobState, NewJob};
 use serde_json::value::RawValue;
 
 use super::{MAX_WAIT_MS, Queue, micros};
-use crate::Now;
 use crate::call::QueueRefusal;
 use crate::job::{Due, Job, JobId, State};
 use crate::record::Record;
+use crate::{Author, Now};
 
 /// The defaults for the number of attempts and for the first wait between them.
 const DEFAULT_ATTEMPTS: u32 = 20;
@@ -29,6 +29,7 @@ impl Queue {
         request: JobId,
         body: Option<u64>,
         jobs: Vec<NewJob>,
+        author: Option<Box<Author>>,
         now: Now,
     ) -> Result<Vec<AddedJob>, QueueRefusal> {
         if jobs.is_empty() || jobs.len() > MAX_ADDED_JOBS {
@@ -54,7 +55,8 @@ impl Queue {
         for (id, job) in ids.clone().zip(&jobs) {
             // On a retry, the jobs that it waited for may be forgotten.
             let known = self.jobs.get(&id).filter(|_| !is_new).cloned();
-            records.push(known.map_or_else(|| self.job_of(job, body, now), Ok)?);
+            let new = || self.job_of(job, body, now).map(|record| Job { author: author.clone(), ..record });
+            records.push(known.map_or_else(new, Ok)?);
         }
         // These ids are about to get new jobs. A job that waited for itself would never start.
         let mut awaited = records.iter().flat_map(|record| &record.after);
@@ -96,10 +98,17 @@ impl Queue {
     }
 
     /// Adds the job of a schedule. Its id depends on the time that it is for.
-    pub(crate) fn add_scheduled(&mut self, id: JobId, job: &NewJob, period: (u64, u64), now: Now) {
+    pub(crate) fn add_scheduled(
+        &mut self,
+        id: JobId,
+        job: &NewJob,
+        author: Option<Box<Author>>,
+        period: (u64, u64),
+        now: Now,
+    ) {
         // This cannot fail, since it was checked when the schedule was created.
         if let Ok(record) = self.job_of(job, None, now) {
-            self.put(id, job, Job { period: Some(period), ..record }, now);
+            self.put(id, job, Job { period: Some(period), author, ..record }, now);
         }
     }
 
@@ -155,6 +164,7 @@ impl Queue {
             returned: None,
             started: 0,
             holder: None,
+            author: None,
             result_dropped: false,
             failures: Vec::new(),
             state: State::Open { due },

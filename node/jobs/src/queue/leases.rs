@@ -10,6 +10,7 @@ use crate::job::{Due, End, Job, JobId, Returned, State};
 use crate::record::{MAX_PENDING_BYTES, Record};
 
 /// Why an attempt failed whose holder did not report an outcome. The holder may have done any part of the work.
+/// Gateways of all releases recognise this text and the next in stored jobs, so they must never change.
 pub const LEASE_EXPIRED: &str = "its lease ran out";
 /// Like [`LEASE_EXPIRED`], if the attempt reached the job's timeout.
 pub const TIMED_OUT: &str = "it took longer than its timeout";

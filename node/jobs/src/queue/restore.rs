@@ -69,7 +69,7 @@ pub fn restore_calls(keys: &Keys, log_time: u64) -> Result<Vec<Request>, String>
                 }
             }
         }
-        requests.extend(calls.into_iter().map(|call| Request { queue: queue.to_owned(), call }));
+        requests.extend(calls.into_iter().map(|call| Request::new(queue.to_owned(), call)));
     }
     Ok(requests)
 }

@@ -59,7 +59,7 @@ impl Leader {
     }
 
     fn call(&mut self, call: Call) -> Reply {
-        let reply = self.queues.call(Request { queue: "q".into(), call }, self.now);
+        let reply = self.queues.call(Request::new("q".into(), call), self.now);
         self.settle();
         reply
     }
@@ -181,7 +181,7 @@ fn two_leases_of_a_job_in_one_proposal_have_two_numbers() {
     let lease = |queues: &mut PartitionQueues, now| queues.lease("q", &LeaseRequest::default(), now).remove(0);
     let first = lease(&mut leader.queues, leader.now);
     for call in [Call::Cancel(added), Call::Requeue(added)] {
-        assert!(matches!(leader.queues.call(Request { queue: "q".into(), call }, leader.now), Reply::Done));
+        assert!(matches!(leader.queues.call(Request::new("q".into(), call), leader.now), Reply::Done));
     }
     let second = lease(&mut leader.queues, leader.now);
     leader.settle();

@@ -168,7 +168,7 @@ const LIST_TIMEOUT: Duration = Duration::from_millis(500);
 pub(crate) async fn led_queues(member: &Member) -> Vec<QueueInfo> {
     let lists = member.replicas().into_iter().filter_map(|local| local.leadership()).map(|leadership| async move {
         let (reply, answer) = oneshot::channel();
-        let request = Request { queue: String::new(), call: Call::Queues };
+        let request = Request::new(String::new(), Call::Queues);
         let until = Instant::now() + LIST_TIMEOUT;
         let queue_call = QueueCall { request, claim: None, bytes: 0, admission: None, reply };
         timeout_at(until, leadership.call_queue(queue_call)).await.ok()?.ok()?;
@@ -194,7 +194,7 @@ mod tests {
     #[test]
     fn new_jobs_count_as_much_memory_as_they_take() {
         let jobs = vec![NewJob::default(); 1_000];
-        let request = Request { queue: "emails".to_owned(), call: Call::Add { request: JobId(1), body: None, jobs } };
+        let request = Request::new("emails".to_owned(), Call::Add { request: JobId(1), body: None, jobs });
         let counted = memory_bytes(&request.call, serde_json::to_vec(&request).unwrap().len());
         let mut queues = PartitionQueues::default();
         assert!(matches!(queues.call(request, Now::default()), Reply::Added(_)));

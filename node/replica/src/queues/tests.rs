@@ -22,14 +22,14 @@ async fn manager(member: &Member, jobs: usize) -> QueueManager {
     let context = member.leader_context(group, 1, Arc::new(NoRows), LogClock::start(LogTime(0), 0));
     let mut manager = QueueManager::new(LeaderContext { wall_clock: || 0, ..context });
     let call = Call::Add { request: FIRST, body: None, jobs: vec![NewJob::default(); jobs] };
-    let added = manager.queues.call(Request { queue: "q".to_owned(), call }, Now::default());
+    let added = manager.queues.call(Request::new("q".to_owned(), call), Now::default());
     assert!(matches!(added, Reply::Added(_)), "{added:?}");
     manager
 }
 
 fn take(manager: &mut QueueManager, call: Call) -> oneshot::Receiver<CallOutcome> {
     let (reply, answer) = oneshot::channel();
-    let request = Request { queue: "q".to_owned(), call };
+    let request = Request::new("q".to_owned(), call);
     manager.handle(QueueCall { request, claim: None, bytes: 0, admission: None, reply });
     answer
 }
@@ -83,7 +83,7 @@ async fn without_a_quorum_the_queues_are_not_read_again_and_calls_are_refused() 
     let member = member().await;
     let mut manager = manager(&member, 1).await;
     let ((calls, mut queue), (reply, answer)) = (mpsc::channel(1), oneshot::channel());
-    let request = Request { queue: "q".to_owned(), call: Call::Look };
+    let request = Request::new("q".to_owned(), Call::Look);
     calls.try_send(QueueCall { request, claim: None, bytes: 0, admission: None, reply }).unwrap();
     let is_refused = tokio::select! {
         () = manager.reload_with_quorum(&mut queue) => false,
@@ -102,7 +102,7 @@ async fn calls_do_not_wait_for_ever_behind_proposals_without_a_majority() {
     }
     manager.stall = Stall::long();
     let ((calls, queue), (reply, answer)) = (mpsc::channel(1), oneshot::channel());
-    let request = Request { queue: "q".to_owned(), call: Call::Look };
+    let request = Request::new("q".to_owned(), Call::Look);
     calls.try_send(QueueCall { request, claim: None, bytes: 0, admission: None, reply }).unwrap();
     drop(calls);
     manager.run(queue).await;
@@ -124,7 +124,7 @@ async fn log_time_that_something_waits_for_is_written_though_nothing_else_is() {
     let job = NewJob { delay_ms: Some(3_600_000), ..NewJob::default() };
     let call = Call::Add { request: JobId(2 << 64), body: None, jobs: vec![job] };
     let now = manager.now();
-    manager.queues.call(Request { queue: "q".to_owned(), call }, now);
+    manager.queues.call(Request::new("q".to_owned(), call), now);
     manager.queues.take_changes(now);
     assert!(is_written(&mut manager));
 }
@@ -136,7 +136,7 @@ async fn where_memory_is_short_one_proposal_after_another_forgets_jobs() {
     let mut manager = manager(&member, 1_000).await;
     for place in 0..1_000 {
         let call = Call::Cancel(FIRST.at(place));
-        manager.queues.call(Request { queue: "q".to_owned(), call }, Now::default());
+        manager.queues.call(Request::new("q".to_owned(), call), Now::default());
     }
     manager.queues.take_changes(Now::default());
     // Limits a proposal so that it has room for only some of them.

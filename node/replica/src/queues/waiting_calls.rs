@@ -129,7 +129,7 @@ mod tests {
 
     fn add(queues: &mut PartitionQueues, queue: &str) {
         let call = Call::Add { request: JobId(1), body: None, jobs: vec![NewJob::default()] };
-        assert!(matches!(queues.call(Request { queue: queue.to_owned(), call }, Now::default()), Reply::Added(_)));
+        assert!(matches!(queues.call(Request::new(queue.to_owned(), call), Now::default()), Reply::Added(_)));
     }
 
     /// The queues of the calls that get jobs.

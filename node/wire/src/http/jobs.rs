@@ -182,6 +182,9 @@ pub struct JobInfo {
     /// Who leased the job last, if the client gave a name.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub holder: Option<String>,
+    /// For a statement: the name of the token that added the job or its schedule, with whose rights it runs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub author: Option<String>,
     /// The maximum duration of one attempt in milliseconds. No lease is extended beyond it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub timeout_ms: Option<u64>,

@@ -13,7 +13,7 @@ pub const STATEMENTS: &str = "raftduck.sql";
 #[serde(deny_unknown_fields)]
 pub struct StatementJob {
     /// A statement that writes, or a query whose rows are exported. The parameters `$since` and `$until` are the job's
-    /// period.
+    /// period. `SET` statements may come before it.
     pub sql: String,
     /// The file for the query's rows, below the gateway's folder `--exports`. It ends in `.parquet`, `.csv`, `.ndjson`,
     /// `.json` or `.arrow`. `{until}` in its name is replaced with the end of the job's period.
@@ -43,6 +43,9 @@ pub struct Schedule {
 pub struct ScheduleInfo {
     /// The cron expression with its time zone, or the interval, in words.
     pub when: String,
+    /// For a statement: the name of the token that wrote the schedule last, with whose rights it runs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub author: Option<String>,
     /// The last time for which a job was added.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last: Option<String>,

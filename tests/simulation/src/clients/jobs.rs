@@ -112,7 +112,7 @@ impl Clients {
 
     /// Calls a partition's leader, with this number of attempts at most.
     async fn ask_queue(&self, partition: u32, call: Call, attempts: usize) -> Option<Reply> {
-        let request = serde_json::to_vec(&Request { queue: "q".to_owned(), call }).ok()?;
+        let request = serde_json::to_vec(&Request::new("q".to_owned(), call)).ok()?;
         self.pending.fetch_add(1, Ordering::Relaxed);
         let mut to = self.gateway().random_store();
         let mut answer = None;

@@ -56,7 +56,7 @@ proptest! {
                     let after = ids.last().filter(|_| after).cloned();
                     let is_there = |id: &String| !matches!(
                         leader.queues.call(
-                            Request { queue: "q".into(), call: Call::Job(id.parse().unwrap()) },
+                            Request::new("q".into(), Call::Job(id.parse().unwrap())),
                             leader.now
                         ),
                         Reply::Refused(_)
