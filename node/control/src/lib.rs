@@ -47,6 +47,7 @@ pub use notice::Notice;
 pub use problem::{Code, Problem, SOON};
 pub use raftduck_model::catalog::DatabaseName;
 pub use raftduck_sql::Param;
+pub use running::CancelKey;
 pub use session::{Session, TransactionStatus, split_script};
 pub use startup::start;
 pub use statement::{

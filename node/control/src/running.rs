@@ -17,12 +17,20 @@ use crate::answer::{ResultError, ResultStream};
 use crate::caller::Caller;
 use crate::meter::Meter;
 
+mod cancel_keys;
+
+pub use cancel_keys::CancelKey;
+use cancel_keys::CancelKeys;
+
 /// How many characters of a query's text are listed.
 const TEXT_CHARS: usize = 1_000;
 
 /// All running queries, in the order in which they arrived. There are never more than requests may be in progress.
 #[derive(Default)]
-pub(crate) struct RunningQueries(Mutex<BTreeMap<u64, Arc<Query>>>);
+pub(crate) struct RunningQueries {
+    queries: Mutex<BTreeMap<u64, Arc<Query>>>,
+    pub cancel_keys: Arc<CancelKeys>,
+}
 
 struct Query {
     id: Arc<str>,
@@ -62,26 +70,26 @@ impl RunningQueries {
             cancelled,
             pieces: Mutex::new(None),
         });
-        let mut queries = self.0.lock();
+        let mut queries = self.queries.lock();
         let number = queries.last_key_value().map_or(0, |(last, _)| last + 1);
         queries.insert(number, query.clone());
         RunningQuery { running: self.clone(), number, query }
     }
 
     pub(crate) fn len(&self) -> usize {
-        self.0.lock().len()
+        self.queries.lock().len()
     }
 
     /// All queries, or only those of the caller `of`.
     pub(crate) fn list(&self, of: Option<Caller>) -> Vec<QueryInfo> {
-        let queries: Vec<_> = self.0.lock().values().filter(|query| query.is(of)).cloned().collect();
+        let queries: Vec<_> = self.queries.lock().values().filter(|query| query.is(of)).cloned().collect();
         queries.iter().map(|query| query.info()).collect()
     }
 
     /// Cancels the queries with this id, or only those of the caller `of`. Returns their number.
     pub(crate) fn cancel(&self, id: &str, of: Option<Caller>) -> u32 {
         let wanted = |query: &&Arc<Query>| *query.id == *id && query.is(of);
-        let queries: Vec<_> = self.0.lock().values().filter(wanted).cloned().collect();
+        let queries: Vec<_> = self.queries.lock().values().filter(wanted).cloned().collect();
         for query in &queries {
             query.cancelled.cancel();
             // The lock is released before the stream is dropped, which may take a while.
@@ -134,7 +142,7 @@ impl RunningQuery {
 
 impl Drop for RunningQuery {
     fn drop(&mut self) {
-        self.running.0.lock().remove(&self.number);
+        self.running.queries.lock().remove(&self.number);
     }
 }
 

@@ -1,5 +1,6 @@
 //! PostgreSQL's protocol, through a driver and message by message.
 
+mod cancel;
 mod idle;
 mod messages;
 

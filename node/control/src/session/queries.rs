@@ -1,16 +1,18 @@
-//! Lists and cancels the queries that a token may see.
+//! Lists and cancels queries: those that a token may see, or that of the session with a cancel key.
 
 use std::time::Duration;
 
 use futures::future::join_all;
 use raftduck_wire::http::{CancelAnswer, QueryInfo};
 use raftduck_wire::proto::store::CancelQuery;
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep_until, timeout};
 
 use super::Session;
 use crate::caller::Caller;
 use crate::control::Control;
+use crate::gateway::Gateway;
 use crate::problem::{Code, Problem};
+use crate::running::CancelKey;
 
 /// How long a store may take to forward a cancellation.
 const PATIENCE: Duration = Duration::from_secs(1);
@@ -25,7 +27,12 @@ impl Session {
     pub async fn cancel_query(&self, id: &str) -> Result<CancelAnswer, Problem> {
         let (control, visible_to) = (&self.gateway().control, self.bearer().sees_only());
         let cancelled = control.running.cancel(id, visible_to);
-        let told = if cancelled > 0 { 0 } else { forward_cancellation(control, id, visible_to).await };
+        let caller = visible_to.and_then(|caller| match caller {
+            Caller::Token(digest) => Some(digest),
+            Caller::Anonymous | Caller::Jobs | Caller::Views => None,
+        });
+        let request = CancelQuery { id: id.to_owned(), caller };
+        let told = if cancelled > 0 { 0 } else { forward_cancellation(control, &request).await };
         if cancelled == 0 && told == 0 {
             let id: String = id.chars().take(200).collect();
             return Err(Problem::new(Code::NoSuchQuery, format!("no query of yours with the id {id:?} runs"))
@@ -35,17 +42,27 @@ impl Session {
     }
 }
 
+impl Gateway {
+    /// A key for a new session.
+    pub fn cancel_key(&self) -> CancelKey {
+        self.control.running.cancel_keys.register()
+    }
+
+    /// Cancels the statement of the session with this key, on whichever gateway it runs.
+    pub async fn cancel_by_key(&self, pid: i32, secret: i32) {
+        if let Some((request, turn)) = self.control.running.cancel_keys.cancel(pid, secret, Instant::now()) {
+            sleep_until(turn).await;
+            forward_cancellation(&self.control, &request).await;
+        }
+    }
+}
+
 /// Has the stores forward the cancellation to all other gateways, and returns their number.
-async fn forward_cancellation(control: &Control, id: &str, visible_to: Option<Caller>) -> u32 {
-    let caller = visible_to.and_then(|caller| match caller {
-        Caller::Token(digest) => Some(digest),
-        Caller::Anonymous | Caller::Jobs | Caller::Views => None,
-    });
+async fn forward_cancellation(control: &Control, request: &CancelQuery) -> u32 {
     let view = control.view();
     let stores = view.connected().filter_map(|store| control.stores.client(store));
     let told = stores.map(|mut store| async move {
-        let query = CancelQuery { id: id.to_owned(), caller };
-        Some(timeout(PATIENCE, store.tell_cancel(query)).await.ok()?.ok()?.into_inner().gateways)
+        Some(timeout(PATIENCE, store.tell_cancel(request.clone())).await.ok()?.ok()?.into_inner().gateways)
     });
     // This gateway is connected to the stores as well.
     join_all(told).await.into_iter().flatten().max().unwrap_or_default().saturating_sub(1)

@@ -240,6 +240,7 @@ async fn hear_cancels(mut store: rpc::Store, running: Arc<RunningQueries>) {
     let Ok(cancels) = store.hear_cancels(HearCancelsRequest {}).await else { return };
     let mut cancels = cancels.into_inner();
     while let Ok(Some(query)) = cancels.message().await {
+        running.cancel_keys.receive(&query);
         running.cancel(&query.id, query.caller.map(Caller::Token));
     }
 }

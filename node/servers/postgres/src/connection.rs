@@ -13,13 +13,12 @@ use jiff::tz::TimeZone;
 use pgwire::messages::PgWireFrontendMessage as Frontend;
 use pgwire::messages::response::{self, NoticeResponse, ReadyForQuery};
 use pgwire::messages::startup::{BackendKeyData, ParameterStatus, SecretKey};
-use raftduck_control::{Gateway, TransactionStatus};
+use raftduck_control::{CancelKey, Gateway, TransactionStatus};
 use raftduck_postgres_codec::command::ALL_ROWS;
 use raftduck_postgres_codec::lexer::Lexer;
 use tokio_util::sync::CancellationToken;
 
 use crate::backend::Backend;
-use crate::cancel::CancelKey;
 use crate::error::{Error, Result, c_string, from_core, sqlstate};
 use crate::memory::Memory;
 use crate::socket::Socket;

@@ -8,7 +8,6 @@
 //! 1 GiB, and its SCRAM knows one password per user.
 
 mod backend;
-mod cancel;
 mod catalog;
 mod connection;
 mod cursor;

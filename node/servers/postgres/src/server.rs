@@ -13,9 +13,9 @@ use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
 use crate::backend::Backend;
-use crate::cancel::CancelKeys;
 use crate::connection::Connection;
 use crate::error::{Error, Result};
+use crate::socket::STARTUP_BYTES;
 use crate::startup::{Request, negotiate};
 use crate::verifiers::Verifiers;
 
@@ -30,8 +30,8 @@ pub fn serve(
     stop: CancellationToken,
 ) -> BoxFuture<'static, ()> {
     let limits = gateway.limits();
-    let (verifiers, keys) = (Arc::new(Verifiers::new()), CancelKeys::default());
-    let server = Arc::new(Server { gateway, certificate, verifiers, keys, stop: stop.clone() });
+    let verifiers = Arc::new(Verifiers::new());
+    let server = Arc::new(Server { gateway, certificate, verifiers, stop: stop.clone() });
     // Boxed, so that the caller does not compile this crate's futures again.
     Box::pin(accept(listener, limits.connections, limits.drain_time, stop, move |stream, place| {
         let server = server.clone();
@@ -56,7 +56,6 @@ struct Server {
     gateway: Gateway,
     certificate: Option<Certificate>,
     verifiers: Arc<Verifiers>,
-    keys: CancelKeys,
     stop: CancellationToken,
 }
 
@@ -68,12 +67,13 @@ impl Server {
         let (mut socket, request) = negotiate(stream, self.certificate.as_ref()).await?;
         let refusal = match request {
             Request::Cancel { pid, secret } => {
-                self.keys.cancel(pid, secret);
+                self.gateway.cancel_by_key(pid, secret).await;
                 None
             }
+            Request::TooLarge { length } => Some(socket.refuse("a startup message", STARTUP_BYTES, length)),
             Request::Session(startup) => match startup.log_in(&mut socket, &self.gateway, &self.verifiers).await {
                 Ok((session, user)) => {
-                    let key = self.keys.register();
+                    let key = self.gateway.cancel_key();
                     return Connection::new(socket, Backend { session, user, pid: key.pid }, key).map(Some);
                 }
                 Err(error) => {

@@ -16,10 +16,14 @@ use crate::memory::{Memory, Reservation};
 
 /// The largest message before a client is authenticated, as in PostgreSQL.
 pub(crate) const STARTUP_BYTES: usize = 10_000;
+/// PostgreSQL's own limit. A greater length is taken for garbage, and not waited for.
+pub(crate) const FRAME_BYTES: usize = 1 << 30;
 /// Input is read ahead, and output is collected, up to this size.
 pub(crate) const BUFFER_BYTES: usize = 64 << 10;
 /// How long a message may take from its first byte to its last.
 const MESSAGE_TIME: Duration = Duration::from_secs(60);
+/// How long input is discarded after a message that is too large has ended the connection.
+const LINGER_TIME: Duration = Duration::from_secs(5);
 
 pub(crate) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 
@@ -33,11 +37,20 @@ pub(crate) struct Socket {
     copy_bytes: usize,
     /// The memory of the last message.
     reservation: Option<Reservation>,
+    /// Why the message is refused that is still arriving.
+    refusal: Option<String>,
 }
 
 impl Socket {
     pub(crate) fn new(stream: Box<dyn Stream>) -> Self {
-        Self { stream, input: BytesMut::new(), output: BytesMut::new(), copy_bytes: 0, reservation: None }
+        Self {
+            stream,
+            input: BytesMut::new(),
+            output: BytesMut::new(),
+            copy_bytes: 0,
+            reservation: None,
+            refusal: None,
+        }
     }
 
     /// The type of the next message, if it has begun to arrive.
@@ -53,8 +66,11 @@ impl Socket {
 
     /// Reads a message. After an error that is not fatal, the message was skipped.
     pub(crate) async fn receive(&mut self, memory: &Memory) -> Result<PgWireFrontendMessage> {
-        let late = |_| Error::protocol(format!("a message took more than {MESSAGE_TIME:?} to arrive")).fatal();
-        timeout(MESSAGE_TIME, self.message(memory)).await.map_err(late)?
+        let received = timeout(MESSAGE_TIME, self.message(memory)).await;
+        received.map_err(|_| match &self.refusal {
+            Some(refusal) => Error::limit(refusal).fatal(),
+            None => Error::protocol(format!("a message took more than {MESSAGE_TIME:?} to arrive")).fatal(),
+        })?
     }
 
     async fn message(&mut self, memory: &Memory) -> Result<PgWireFrontendMessage> {
@@ -62,7 +78,7 @@ impl Socket {
         if self.copy_bytes == 0 {
             let (kind, length) = self.header().await?;
             if kind != b'd' {
-                return decode(self.frame(length, memory).await?);
+                return decode(self.frame(kind, length, memory).await?);
             }
             self.input.advance(HEADER_BYTES);
             self.copy_bytes = length - HEADER_BYTES;
@@ -73,11 +89,17 @@ impl Socket {
         Ok(PgWireFrontendMessage::CopyData(CopyData::new(data.freeze())))
     }
 
-    async fn frame(&mut self, mut length: usize, memory: &Memory) -> Result<BytesMut> {
+    async fn frame(&mut self, kind: u8, length: usize, memory: &Memory) -> Result<BytesMut> {
         if length > limits::BODY_BYTES {
-            return Err(
-                Error::limit(format!("a message has at most {} bytes, not {length}", limits::BODY_BYTES)).fatal()
-            );
+            let hint = "a statement's parameters share one message: send fewer or smaller values at a time";
+            let error = self.refuse("a message", limits::BODY_BYTES, length).hint(hint);
+            // Clients expect an error, and can go on, after Query, Parse, Bind, Describe, Execute and Close.
+            if length > FRAME_BYTES || !b"QPBDEC".contains(&kind) {
+                return Err(error.fatal());
+            }
+            self.skip(length).await?;
+            self.refusal = None;
+            return Err(error);
         }
         if length <= BUFFER_BYTES {
             self.fill(length).await?;
@@ -87,11 +109,7 @@ impl Socket {
         match memory.reserve(2 * length) {
             Ok(reservation) => self.reservation = Some(reservation),
             Err(error) => {
-                while length > self.input.len() {
-                    length -= self.input.split().len();
-                    self.fill(1).await?;
-                }
-                self.input.advance(length);
+                self.skip(length).await?;
                 return Err(error);
             }
         }
@@ -101,11 +119,29 @@ impl Socket {
         Ok(std::mem::replace(&mut self.input, rest).split_to(length))
     }
 
+    /// The error for a message that is too large, and has not been read.
+    pub(crate) fn refuse(&mut self, what: &str, limit: usize, length: usize) -> Error {
+        let rounded = if limit >= 1 << 20 { format!(" ({} MiB)", limit >> 20) } else { String::new() };
+        Error::limit(self.refusal.insert(format!("{what} has at most {limit} bytes{rounded}, not {length}")).as_str())
+    }
+
+    async fn skip(&mut self, mut length: usize) -> Result<()> {
+        while length > self.input.len() {
+            length -= self.input.split().len();
+            self.fill(1).await?;
+        }
+        self.input.advance(length);
+        Ok(())
+    }
+
     /// Reads the body of the client's next message of authentication.
     pub(crate) async fn receive_password(&mut self) -> Result<BytesMut> {
-        let (b'p', length @ ..=STARTUP_BYTES) = self.header().await? else {
+        let (b'p', length) = self.header().await? else {
             return Err(Error::protocol("expected a SASL response"));
         };
+        if length > STARTUP_BYTES {
+            return Err(self.refuse("a SASL response", STARTUP_BYTES, length));
+        }
         self.fill(length).await?;
         Ok(self.input.split_to(length).split_off(HEADER_BYTES))
     }
@@ -164,6 +200,10 @@ impl Socket {
         }
         if self.flush().await.is_ok() {
             let _ = self.stream.shutdown().await;
+            if self.refusal.is_some() {
+                // Closing with unread input resets the connection, and a client that still sends would miss the error.
+                let _ = timeout(LINGER_TIME, self.skip(usize::MAX)).await;
+            }
         }
     }
 }

@@ -16,7 +16,7 @@ use tokio::net::TcpStream;
 use tokio::task::spawn_blocking;
 
 use crate::error::{Error, Result, from_core, sqlstate};
-use crate::socket::{STARTUP_BYTES, Socket, Stream};
+use crate::socket::{FRAME_BYTES, STARTUP_BYTES, Socket, Stream};
 use crate::verifiers::Verifiers;
 
 const PROTOCOL_3_0: i32 = 3 << 16;
@@ -28,6 +28,7 @@ const GSS_REQUEST: i32 = 80_877_104;
 pub(crate) enum Request {
     Session(Startup),
     Cancel { pid: i32, secret: i32 },
+    TooLarge { length: usize },
 }
 
 pub(crate) struct Startup {
@@ -46,9 +47,13 @@ pub(crate) async fn negotiate(tcp: TcpStream, certificate: Option<&Certificate>)
         if let Some(tls) = tls.take_if(|_| wants_tls) {
             stream = Box::new(tls.accept(stream).await?);
         }
-        let length @ 8..=STARTUP_BYTES = stream.read_u32().await? as usize else {
+        let length = stream.read_u32().await? as usize;
+        if (STARTUP_BYTES + 1..=FRAME_BYTES).contains(&length) && stream.read_i32().await? >> 16 == PROTOCOL_3_0 >> 16 {
+            break Request::TooLarge { length };
+        }
+        if !(8..=STARTUP_BYTES).contains(&length) {
             return Err(Error::protocol("the client does not speak PostgreSQL's protocol"));
-        };
+        }
         let mut body = BytesMut::zeroed(length - 4);
         stream.read_exact(&mut body).await?;
         match body.get_i32() {

@@ -9,7 +9,7 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_postgres::{Config, NoTls};
 
-use super::{connect, lines, sqlstate, start};
+use super::{connect, lines, refusal, sqlstate, start};
 
 pub(super) async fn logged_in(cluster: &Cluster) -> Result<TcpStream> {
     let mut stream = TcpStream::connect(cluster.postgres_address(0)).await?;
@@ -77,6 +77,30 @@ async fn a_malformed_message_ends_only_its_connection() -> Result<()> {
     let mut stranger = TcpStream::connect(cluster.postgres_address(0)).await?;
     assert_eq!(exchange(&mut stranger, b"GET / HTTP/1.1\r\n\r\n").await?, "");
     assert_eq!(lines(&client, "SELECT 1").await?, ["1"]);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_message_that_is_too_large_is_refused_with_its_limit() -> Result<()> {
+    let cluster = start().await?;
+    let (client, large) = (connect(&cluster).await?, "x".repeat(65 << 20));
+    let error = refusal(client.query("SELECT length($1::TEXT)", &[&large]).await)?;
+    assert!(error.code().code() == "54000" && error.message().contains("64 MiB"), "{error}");
+    assert_eq!(lines(&client, "SELECT 1").await?, ["1"]);
+
+    let mut stream = logged_in(&cluster).await?;
+    assert_eq!(exchange(&mut stream, &message(b'Q', large.as_bytes())).await?, "EZI");
+    for kind in *b"PDEC" {
+        let sent = [message(kind, large.as_bytes()), pipeline(&["BEGIN"])].concat();
+        assert_eq!(exchange(&mut stream, &sent).await?, "EZI", "{}", char::from(kind));
+    }
+    // No client could go on after this one, but it may finish sending it.
+    assert_eq!(exchange(&mut stream, &message(b'S', large.as_bytes())).await?, "E");
+
+    let url =
+        format!("postgres://anyone:{TOKEN}@{}?application_name={}", cluster.postgres_address(0), &large[..20_000]);
+    let error = refusal(tokio_postgres::connect(&url, NoTls).await)?;
+    assert!(error.message().starts_with("a startup message has at most 10000 bytes"), "{error}");
     Ok(())
 }
 

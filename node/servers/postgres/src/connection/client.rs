@@ -7,7 +7,7 @@ use bytes::{BufMut, BytesMut};
 use jiff::tz::TimeZone;
 use pgwire::messages::copy::{CopyData, CopyDone, CopyOutResponse, MESSAGE_TYPE_BYTE_COPY_DATA};
 use pgwire::messages::data::{FieldDescription, MESSAGE_TYPE_BYTE_DATA_ROW, RowDescription};
-use raftduck_control::Session;
+use raftduck_control::{CancelKey, Session};
 use raftduck_postgres_codec::command::ALL_ROWS;
 use raftduck_postgres_codec::copy::{self, encode::Encoder};
 use raftduck_postgres_codec::message::write_frame;
@@ -15,7 +15,6 @@ use raftduck_postgres_codec::types::{self, Column};
 use raftduck_postgres_codec::value::Format;
 use raftduck_postgres_codec::value::arrays::{Reader, reader};
 
-use crate::cancel::CancelKey;
 use crate::cursor::Cursor;
 use crate::error::{Error, Result, c_string};
 use crate::socket::{BUFFER_BYTES, Socket};
