@@ -1,66 +1,79 @@
 //! Objects in S3, GCS or Azure.
 
+mod download;
+mod errors;
+mod upload;
+
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use bytes::Bytes;
+use futures::future::{BoxFuture, ready};
 use futures::stream::{self, BoxStream};
 use futures::{StreamExt, TryStreamExt};
 use object_store::path::Path;
-use object_store::{GetOptions, MultipartUpload, ObjectStore, ObjectStoreExt, PutMode, PutPayloadMut};
-use tokio::task::JoinSet;
+use object_store::{ObjectStore, ObjectStoreExt, PutMode, PutPayload};
+use reqwest::StatusCode;
 
 use crate::backend::{Backend, Call, Download, Object, Writer};
 use crate::credentials::Secrets;
 use crate::error::{Error, Result};
+use crate::{listed_keys, path};
 
-/// Some servers want all parts but the last to have one size. S3's 10,000 parts then allow for 78 GiB.
-const PART_BYTES: usize = 8 << 20;
-const PARTS_IN_FLIGHT: usize = 2;
-const MESSAGE_BYTES: usize = 600;
+use upload::Parts;
+
+pub(crate) type Store = Arc<dyn ObjectStore>;
 
 #[derive(Clone)]
 pub(crate) struct Bucket {
-    pub store: Arc<dyn ObjectStore>,
+    store: Store,
+    /// A client that sends a checksum with each write, if the cloud has such checksums.
+    with_checksums: Option<Store>,
+    needs_checksums: Arc<AtomicBool>,
     pub secrets: Arc<Secrets>,
 }
 
 impl Bucket {
-    fn error(&self, error: object_store::Error) -> Error {
-        use object_store::Error as Store;
-        let message = self.describe(&error);
-        match error {
-            // A missing bucket must not look like an empty one.
-            _ if ["NoSuchBucket", "ContainerNotFound"].iter().any(|code| message.starts_with(code)) => {
-                Error::Invalid(message)
+    pub(crate) fn new(store: Store, with_checksums: Option<Store>, secrets: Arc<Secrets>) -> Self {
+        Self { store, with_checksums, needs_checksums: Arc::default(), secrets }
+    }
+
+    /// Runs `attempt`, and once more with checksums if it is refused without. S3's Object Lock requires them, while
+    /// some compatible servers refuse them, and reading a bucket's settings would need further permissions.
+    async fn write<T: Send>(
+        &self,
+        attempt: impl Fn(Store) -> BoxFuture<'static, object_store::Result<T>> + Send + Sync,
+    ) -> Result<T> {
+        let (store, fallback) = match &self.with_checksums {
+            Some(store) if self.needs_checksums.load(Relaxed) => (store, None),
+            fallback => (&self.store, fallback.clone()),
+        };
+        let (refusal, store) = match (attempt(store.clone()).await, fallback) {
+            (Err(error), Some(store)) if errors::status(&error) == Some(StatusCode::BAD_REQUEST) => {
+                (self.error(error), store)
             }
-            Store::NotFound { .. } => Error::not_found(),
-            Store::AlreadyExists { .. } => Error::exists(),
-            Store::PermissionDenied { .. } | Store::Unauthenticated { .. } => Error::Denied(message),
-            // Listings report every status as a generic error.
-            _ if error.to_string().contains("403 Forbidden") => Error::Denied(message),
-            _ => Error::Unavailable(message),
+            (outcome, _) => return outcome.map_err(|error| self.error(error)),
+        };
+        match attempt(store).await.map_err(|error| self.error(error)) {
+            Ok(written) => {
+                self.needs_checksums.store(true, Relaxed);
+                Ok(written)
+            }
+            Err(error @ Error::Invalid(_)) if error != refusal => {
+                Err(error.about(&format!("{refusal}; with a checksum")))
+            }
+            Err(error) => Err(error),
         }
     }
 
-    fn describe(&self, error: &object_store::Error) -> String {
-        let mut text = error.to_string();
-        let causes = std::iter::successors(Some(error as &dyn std::error::Error), |error| error.source());
-        if let Some(cause) = causes.last().map(ToString::to_string).filter(|cause| !text.contains(cause)) {
-            text = format!("{text}: {cause}");
-        }
-        // The other elements of a server's answer can quote the request, with its session token.
-        if let Some(code) = element(&text, "Code") {
-            text = format!("{code}: {}", element(&text, "Message").unwrap_or_default());
-        }
-        let mut text = self.secrets.redact(text);
-        text.truncate(text.floor_char_boundary(MESSAGE_BYTES));
-        text
+    async fn put(&self, path: Path, payload: PutPayload, mode: PutMode) -> Result<()> {
+        self.write(move |store| {
+            let (path, payload, mode) = (path.clone(), payload.clone(), mode.clone());
+            Box::pin(async move { store.put_opts(&path, payload, mode.into()).await.map(drop) })
+        })
+        .await
     }
-}
-
-fn element<'a>(xml: &'a str, name: &str) -> Option<&'a str> {
-    xml.split_once(&format!("<{name}>"))?.1.split(['<', '\n']).next()
 }
 
 /// Not `Path::from`, which would store some characters percent-encoded.
@@ -70,30 +83,26 @@ fn parse(key: &str) -> Result<Path> {
 
 impl Backend for Bucket {
     fn size(&self, key: String) -> Call<'_, u64> {
-        Box::pin(async move { Ok(self.store.head(&parse(&key)?).await.map_err(|error| self.error(error))?.size) })
+        Box::pin(async move {
+            let path = parse(&key)?;
+            match self.store.head(&path).await.map_err(|error| self.error(error)) {
+                // The response to HEAD has no body that could name the cause.
+                Err(Error::Denied(_) | Error::Invalid(_)) => Ok(download::start(self, path, None).await?.size),
+                found => Ok(found?.size),
+            }
+        })
     }
 
     fn get(&self, key: String, range: Option<Range<u64>>) -> Call<'_, Download> {
-        Box::pin(async move {
-            let options = GetOptions { range: range.map(Into::into), ..GetOptions::default() };
-            let found = self.store.get_opts(&parse(&key)?, options).await.map_err(|error| self.error(error))?;
-            let (size, bucket) = (found.meta.size, self.clone());
-            Ok(Download { size, body: found.into_stream().map_err(move |error| bucket.error(error)).boxed() })
-        })
+        Box::pin(async move { download::start(self, parse(&key)?, range).await })
     }
 
     fn create(&self, key: String, bytes: Bytes) -> Call<'_, ()> {
-        Box::pin(async move {
-            let created = self.store.put_opts(&parse(&key)?, bytes.into(), PutMode::Create.into()).await;
-            created.map(drop).map_err(|error| self.error(error))
-        })
+        Box::pin(async move { self.put(parse(&key)?, bytes.into(), PutMode::Create).await })
     }
 
     fn upload(&self, key: String) -> Call<'_, Box<dyn Writer>> {
-        Box::pin(async move {
-            let (bucket, path, buffer) = (self.clone(), parse(&key)?, PutPayloadMut::new());
-            Ok(Box::new(Parts { bucket, path, buffer, upload: None, in_flight: JoinSet::new() }) as Box<dyn Writer>)
-        })
+        Box::pin(async move { Ok(Box::new(Parts::new(self.clone(), parse(&key)?)) as Box<dyn Writer>) })
     }
 
     fn list(&self, folder: String) -> BoxStream<'static, Result<Object>> {
@@ -103,7 +112,13 @@ impl Backend for Bucket {
         };
         let bucket = self.clone();
         listed
-            .map_ok(|meta| Object { path: meta.location.into(), size: meta.size, modified: meta.last_modified.into() })
+            .map_ok(|meta| Object {
+                path: listed_keys::unescape(&meta.location),
+                size: meta.size,
+                modified: meta.last_modified.into(),
+            })
+            // Consoles create a folder as an empty object with such a key.
+            .try_filter(|object| ready(object.size > 0 || !object.path.ends_with('/')))
             .map_err(move |error| bucket.error(error))
             .boxed()
     }
@@ -111,83 +126,16 @@ impl Backend for Bucket {
     fn list_folders(&self, folder: String) -> Call<'_, Vec<String>> {
         Box::pin(async move {
             let listed = self.store.list_with_delimiter(Some(&parse(&folder)?)).await;
-            let folders = listed.map_err(|error| self.error(error))?.common_prefixes;
-            Ok(folders.iter().filter_map(Path::filename).map(str::to_owned).collect())
+            let prefixes = listed.map_err(|error| self.error(error))?.common_prefixes;
+            let names = prefixes.iter().map(listed_keys::unescape).filter_map(|prefix| {
+                let name = path::below(&folder, &prefix)?.trim_end_matches('/');
+                (!name.is_empty()).then(|| name.to_owned())
+            });
+            Ok(names.collect())
         })
     }
 
     fn delete(&self, key: String) -> Call<'_, ()> {
         Box::pin(async move { self.store.delete(&parse(&key)?).await.map_err(|error| self.error(error)) })
-    }
-}
-
-/// One PUT for a small object, and a multipart upload for a larger one.
-struct Parts {
-    bucket: Bucket,
-    path: Path,
-    buffer: PutPayloadMut,
-    upload: Option<Box<dyn MultipartUpload>>,
-    in_flight: JoinSet<object_store::Result<()>>,
-}
-
-impl Parts {
-    async fn send_buffer(&mut self) -> object_store::Result<()> {
-        self.wait_until(PARTS_IN_FLIGHT - 1).await?;
-        let upload = match self.upload.take() {
-            Some(upload) => upload,
-            None => self.bucket.store.put_multipart(&self.path).await?,
-        };
-        self.in_flight.spawn(self.upload.insert(upload).put_part(std::mem::take(&mut self.buffer).freeze()));
-        Ok(())
-    }
-
-    async fn wait_until(&mut self, in_flight: usize) -> object_store::Result<()> {
-        while self.in_flight.len() > in_flight
-            && let Some(sent) = self.in_flight.join_next().await
-        {
-            sent??;
-        }
-        Ok(())
-    }
-
-    async fn complete(&mut self) -> object_store::Result<()> {
-        if self.upload.is_some() {
-            self.send_buffer().await?;
-            self.wait_until(0).await?;
-        }
-        match &mut self.upload {
-            Some(upload) => upload.complete().await?,
-            None => self.bucket.store.put(&self.path, std::mem::take(&mut self.buffer).freeze()).await?,
-        };
-        self.upload = None;
-        Ok(())
-    }
-}
-
-impl Writer for Parts {
-    fn write(&mut self, mut bytes: Bytes) -> Call<'_, ()> {
-        Box::pin(async move {
-            while !bytes.is_empty() {
-                if self.buffer.content_length() == PART_BYTES {
-                    self.send_buffer().await.map_err(|error| self.bucket.error(error))?;
-                }
-                let room = PART_BYTES - self.buffer.content_length();
-                self.buffer.push(bytes.split_to(room.min(bytes.len())));
-            }
-            Ok(())
-        })
-    }
-
-    fn finish(mut self: Box<Self>) -> Call<'static, ()> {
-        Box::pin(async move { self.complete().await.map_err(|error| self.bucket.error(error)) })
-    }
-}
-
-impl Drop for Parts {
-    fn drop(&mut self) {
-        // The parts of an unfinished upload are invisible, but billed.
-        if let (Some(mut upload), Ok(runtime)) = (self.upload.take(), tokio::runtime::Handle::try_current()) {
-            runtime.spawn(async move { upload.abort().await });
-        }
     }
 }

@@ -6,31 +6,38 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use object_store::aws::AmazonS3Builder;
+use object_store::aws::{AmazonS3Builder, Checksum};
 use object_store::azure::MicrosoftAzureBuilder;
 use object_store::gcp::GoogleCloudStorageBuilder;
-use object_store::{Certificate, ClientOptions, ObjectStore, RetryConfig};
+use object_store::{BackoffConfig, Certificate, ClientOptions, ObjectStore, RetryConfig};
 
+use crate::bucket::{Bucket, Store};
 use crate::credentials::{AWS_KEY_ID, AWS_SECRET, AWS_TOKEN, AZURE_KEY, Credentials, GOOGLE_KEY, Secrets};
 use crate::error::{Error, Result};
 use crate::setting::{BucketSetting, Cloud};
+use crate::transport::TransportConnector;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// For the answer to a request, and for each piece of its body. A whole download may take any time.
 const READ_TIMEOUT: Duration = Duration::from_secs(60);
-const RETRIES: usize = 3;
-const RETRY_TIMEOUT: Duration = Duration::from_secs(20);
+/// For every request that fails transiently. The time ends the attempts: it is over long before there are so many.
+pub(crate) const RETRY: RetryConfig = RetryConfig {
+    retry_timeout: Duration::from_secs(20),
+    max_retries: 1_000,
+    backoff: BackoffConfig { init_backoff: Duration::from_millis(100), max_backoff: Duration::from_secs(2), base: 3.0 },
+};
 
-pub(crate) fn connect(setting: &BucketSetting, secrets: &Secrets) -> Result<Arc<dyn ObjectStore>> {
+pub(crate) fn connect(setting: &BucketSetting, secrets: Arc<Secrets>, retry: RetryConfig) -> Result<Bucket> {
     // Fails if another call has done this already.
     let _ = rustls::crypto::ring::default_provider().install_default();
-    let retry = RetryConfig { max_retries: RETRIES, retry_timeout: RETRY_TIMEOUT, ..RetryConfig::default() };
-    let connector = Connector { setting, secrets, options: options(setting)?, retry };
-    match setting.cloud {
-        Cloud::S3 => connector.s3(),
-        Cloud::Google => connector.google(),
-        Cloud::Azure => connector.azure(),
-    }
+    let connector = Connector { setting, secrets: &secrets, options: options(setting)?, retry };
+    let (store, with_checksums) = match setting.cloud {
+        // The request's signature needs that hash anyway.
+        Cloud::S3 => (connector.s3(None)?, Some(connector.s3(Some(Checksum::SHA256))?)),
+        Cloud::Google => (connector.google()?, None),
+        Cloud::Azure => (connector.azure()?, None),
+    };
+    Ok(Bucket::new(store, with_checksums, secrets))
 }
 
 fn options(setting: &BucketSetting) -> Result<ClientOptions> {
@@ -59,7 +66,7 @@ struct Connector<'a> {
 }
 
 impl Connector<'_> {
-    fn s3(&self) -> Result<Arc<dyn ObjectStore>> {
+    fn s3(&self, checksum: Option<Checksum>) -> Result<Store> {
         let mut builder = match self.setting.credentials {
             Credentials::Machine => AmazonS3Builder::from_env(),
             Credentials::Anonymous => AmazonS3Builder::new().with_skip_signature(true),
@@ -76,12 +83,16 @@ impl Connector<'_> {
         if let Some(endpoint) = &self.setting.endpoint {
             builder = builder.with_endpoint(endpoint);
         }
+        if let Some(checksum) = checksum {
+            builder = builder.with_checksum_algorithm(checksum);
+        }
         // Not every compatible server deletes in bulk.
         let builder = builder.with_bucket_name(&self.setting.bucket).with_disable_bulk_delete(true);
-        self.built(builder.with_client_options(self.options.clone()).with_retry(self.retry.clone()).build())
+        let builder = builder.with_client_options(self.options.clone()).with_retry(self.retry.clone());
+        self.built(builder.with_http_connector(TransportConnector).build())
     }
 
-    fn google(&self) -> Result<Arc<dyn ObjectStore>> {
+    fn google(&self) -> Result<Store> {
         let mut builder = match self.setting.credentials {
             Credentials::Machine => GoogleCloudStorageBuilder::from_env(),
             Credentials::Anonymous => GoogleCloudStorageBuilder::new().with_bearer_token("").with_skip_signature(true),
@@ -96,10 +107,11 @@ impl Connector<'_> {
             builder = builder.with_base_url(endpoint);
         }
         let builder = builder.with_bucket_name(&self.setting.bucket).with_disable_bulk_delete(true);
-        self.built(builder.with_client_options(self.options.clone()).with_retry(self.retry.clone()).build())
+        let builder = builder.with_client_options(self.options.clone()).with_retry(self.retry.clone());
+        self.built(builder.with_http_connector(TransportConnector).build())
     }
 
-    fn azure(&self) -> Result<Arc<dyn ObjectStore>> {
+    fn azure(&self) -> Result<Store> {
         let mut builder = match self.setting.credentials {
             Credentials::Machine => MicrosoftAzureBuilder::from_env(),
             Credentials::Anonymous => MicrosoftAzureBuilder::new().with_skip_signature(true),
@@ -114,14 +126,15 @@ impl Connector<'_> {
             builder = builder.with_endpoint(endpoint.clone());
         }
         let builder = builder.with_container_name(&self.setting.bucket);
-        self.built(builder.with_client_options(self.options.clone()).with_retry(self.retry.clone()).build())
+        let builder = builder.with_client_options(self.options.clone()).with_retry(self.retry.clone());
+        self.built(builder.with_http_connector(TransportConnector).build())
     }
 
     fn secret(&self, name: &str) -> Result<&str> {
         self.secrets.get(name).ok_or_else(|| self.setting.credentials.missing(name))
     }
 
-    fn built(&self, store: object_store::Result<impl ObjectStore>) -> Result<Arc<dyn ObjectStore>> {
+    fn built(&self, store: object_store::Result<impl ObjectStore>) -> Result<Store> {
         Ok(Arc::new(store.map_err(|error| Error::Invalid(self.secrets.redact(error.to_string())))?))
     }
 }

@@ -15,7 +15,6 @@ use tempfile::TempPath;
 
 use crate::backend::{Backend, Call, Download, Object, Writer};
 use crate::error::{Error, Result};
-use crate::path;
 
 /// For network file systems that hang. Long enough to sync a large file.
 const TIMEOUT: Duration = Duration::from_secs(300);
@@ -37,7 +36,7 @@ impl Directory {
     }
 
     /// The path for `key`, unless a symbolic link leads it out of the root.
-    fn locate(&self, key: &str) -> Result<PathBuf> {
+    fn locate(&self, key: impl AsRef<Path>) -> Result<PathBuf> {
         let path = self.root.join(key);
         let existing = self.within(&path).find_map(|ancestor| ancestor.canonicalize().ok());
         match existing {
@@ -59,7 +58,7 @@ impl Directory {
         if fs::metadata(&path)?.is_file() { Ok(File::open(path)?) } else { Err(Error::not_found()) }
     }
 
-    fn entries(&self, folder: &str) -> Result<Option<ReadDir>> {
+    fn entries(&self, folder: impl AsRef<Path>) -> Result<Option<ReadDir>> {
         match fs::read_dir(self.locate(folder)?) {
             Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => Ok(None),
             entries => Ok(Some(entries?)),
@@ -124,7 +123,8 @@ impl Backend for Directory {
     }
 
     fn list(&self, folder: String) -> BoxStream<'static, Result<Object>> {
-        let walk = Walk { directory: self.clone(), waiting: vec![folder], folder: String::new(), entries: None };
+        let walk =
+            Walk { directory: self.clone(), waiting: vec![folder.into()], folder: PathBuf::new(), entries: None };
         let pages = stream::try_unfold(walk, |mut walk| {
             blocking(move || {
                 let page: Vec<_> = std::iter::from_fn(|| walk.advance().transpose()).take(PAGE_OBJECTS).collect();
@@ -186,8 +186,9 @@ impl Writer for PartialFile {
 /// A recursive listing. It does not follow symbolic links to folders, which can form cycles.
 struct Walk {
     directory: Directory,
-    waiting: Vec<String>,
-    folder: String,
+    /// Not text: the files in a folder whose name is not UTF-8 are listed too, so that reading them fails visibly.
+    waiting: Vec<PathBuf>,
+    folder: PathBuf,
     entries: Option<ReadDir>,
 }
 
@@ -210,7 +211,7 @@ impl Walk {
 
     fn visit(&mut self, entry: &fs::DirEntry) -> Result<Option<Object>> {
         let Some(name) = name_of(entry) else { return Ok(None) };
-        let (path, kind) = (path::join(&self.folder, &name), entry.file_type()?);
+        let (path, kind) = (self.folder.join(entry.file_name()), entry.file_type()?);
         if kind.is_dir() {
             self.waiting.push(path);
             return Ok(None);
@@ -223,6 +224,7 @@ impl Walk {
             }
             return Ok(None);
         }
+        let path = path.to_string_lossy().into_owned();
         Ok(metadata.is_file().then_some(Object { path, size: metadata.len(), modified }))
     }
 }

@@ -5,7 +5,7 @@ pub type Result<T> = std::result::Result<T, Error>;
 /// Each variant has a whole message for people, without secrets.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// A setting, path or range is wrong.
+    /// A setting, path or range is wrong, or the server refuses the request as it is.
     #[error("{0}")]
     Invalid(String),
     /// The location's setting or its server forbids it.
@@ -21,6 +21,11 @@ pub enum Error {
 }
 
 impl Error {
+    /// Whether the storage has refused, so that the same request would fail again.
+    pub fn is_refusal(&self) -> bool {
+        matches!(self, Self::Invalid(_) | Self::Denied(_) | Self::Exists(_))
+    }
+
     pub(crate) fn not_found() -> Self {
         Self::NotFound("it does not exist".to_owned())
     }

@@ -9,12 +9,14 @@ mod connect;
 mod credentials;
 mod directory;
 mod error;
+mod listed_keys;
 mod location;
 mod locations;
 mod path;
 mod setting;
 #[cfg(test)]
 mod tests;
+mod transport;
 
 pub use backend::{Download, Object};
 pub use error::{Error, Result};

@@ -108,7 +108,8 @@ impl Location {
         Ok(Upload { writer: Some(writer), size: 0, url: self.url_of(path) })
     }
 
-    /// The objects in `folder` and its subfolders, in no order.
+    /// The objects in `folder` and its subfolders, in no order. Other programs may have given some of them paths that
+    /// all other calls refuse, such as `a//b`.
     pub fn list(&self, folder: &str) -> BoxStream<'static, Result<Object>> {
         let objects = match self.folder_key(folder) {
             Ok(key) => self.backend.list(key),

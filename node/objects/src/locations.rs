@@ -6,7 +6,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 use crate::bucket::Bucket;
-use crate::connect::connect;
+use crate::connect::{RETRY, connect};
 use crate::error::{Error, Result};
 use crate::location::Location;
 use crate::path;
@@ -104,7 +104,7 @@ impl Entry {
         let mut client = self.client.lock();
         let bucket = match client.take().filter(|bucket| bucket.secrets == secrets) {
             Some(bucket) => bucket,
-            None => Bucket { store: connect(setting, &secrets)?, secrets },
+            None => connect(setting, secrets, RETRY)?,
         };
         Location::new(Arc::new(client.insert(bucket).clone()), setting.root_url.clone()).child(&setting.prefix)
     }

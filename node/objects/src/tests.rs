@@ -1,3 +1,5 @@
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -6,10 +8,11 @@ use futures::TryStreamExt;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 
 use crate::bucket::Bucket;
+use crate::connect::{RETRY, connect};
 use crate::{Error, Location, Locations, NamedLocation, Purpose, Result};
 
 fn both(folder: &Path) -> [Location; 2] {
-    let bucket = Bucket { store: Arc::new(object_store::memory::InMemory::new()), secrets: Arc::default() };
+    let bucket = Bucket::new(Arc::new(object_store::memory::InMemory::new()), None, Arc::default());
     [Location::directory(folder.join("new")), Location::new(Arc::new(bucket), "s3://b".to_owned())]
         .map(|root| root.child("prefix").unwrap())
 }
@@ -165,4 +168,38 @@ async fn secrets_are_read_again_and_never_shown() {
     std::fs::remove_file(folder.path().join("AWS_SECRET_ACCESS_KEY")).unwrap();
     let error = locations.resolve("b", Purpose::Import).unwrap_err().to_string();
     assert!(error.contains("AWS_SECRET_ACCESS_KEY is missing"), "{error}");
+}
+
+#[tokio::test]
+async fn a_file_in_a_folder_whose_name_is_not_text_is_listed() {
+    let root = tempfile::tempdir().unwrap();
+    let folder = root.path().join(OsStr::from_bytes(b"caf\xE9"));
+    std::fs::create_dir(&folder).unwrap();
+    std::fs::write(folder.join("x"), "x").unwrap();
+    assert_eq!(paths(&Location::directory(root.path()), "").await, ["caf\u{FFFD}/x"]);
+}
+
+#[tokio::test]
+async fn a_download_goes_on_after_the_retry_time_unless_its_object_changes() {
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let setting = format!("b=s3://b?credentials=none&endpoint=http://{}", listener.local_addr().unwrap());
+    // Each response breaks off after one byte.
+    tokio::spawn(async move {
+        loop {
+            let (mut stream, mut head) = (BufReader::new(listener.accept().await.unwrap().0), String::new());
+            while stream.read_line(&mut head).await.unwrap() > 2 {}
+            let start: usize = head.split_once("bytes=").map_or(0, |(_, range)| range[..1].parse().unwrap());
+            let status = if start == 0 { 200 } else { 206 };
+            let e_tag = if head.contains("changing") { start } else { 0 };
+            let headers = format!("etag: {e_tag}\r\ncontent-range: bytes {start}-3/4\r\ncontent-length: {}", 4 - start);
+            let response = format!("HTTP/1.1 {status} -\r\nconnection: close\r\n{headers}\r\n\r\n{start}");
+            stream.write_all(response.as_bytes()).await.unwrap();
+        }
+    });
+    let setting = setting.parse::<NamedLocation>().unwrap().bucket.unwrap();
+    let bucket = connect(&setting, Arc::default(), object_store::RetryConfig { max_retries: 0, ..RETRY }).unwrap();
+    let location = Location::new(Arc::new(bucket), "s3://b".to_owned());
+    assert_eq!(location.read("x", 4).await.unwrap(), "0123");
+    let changed = Error::Unavailable("s3://b/changing: it changed while it was read".to_owned());
+    assert_eq!(location.read("changing", 4).await, Err(changed));
 }
