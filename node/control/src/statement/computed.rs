@@ -31,6 +31,8 @@ const PIECE_BYTES: usize = 4 << 20;
 const COPIES: usize = 3;
 /// The size of one value that a gateway draws, with its place in the lists that merge it with given values.
 const DRAWN_BYTES: usize = 32;
+/// The most rows that the error of a CHECK constraint names.
+const REFUSED_ROWS: usize = 1_000;
 
 /// What the rows of one request are evaluated with.
 #[derive(Clone, Copy)]
@@ -105,10 +107,12 @@ impl Evaluator<'_> {
         for sql in &table.checks {
             let (inputs, sql) = (inputs(sql, &arrays), with_current_names(sql, table));
             let holds = self.evaluate(&sql, &ColumnType::Boolean, inputs, count, &mut held).await?;
-            if let Some(row) = holds.as_boolean().iter().position(|holds| holds == Some(false)) {
-                let row = row as u64 + 1;
+            let refused = (1..).zip(holds.as_boolean()).filter(|(_, holds)| *holds == Some(false));
+            let refused: Vec<u64> = refused.map(|(row, _)| row).take(REFUSED_ROWS).collect();
+            if let Some(&row) = refused.first() {
                 let detail = format!("row {row}: CHECK constraint failed on table {:?}: {sql}", table.name);
-                return Err(StatementError::Value { detail, row: Some(row), column: None });
+                let rows = if refused.len() > 1 { refused } else { Vec::new() };
+                return Err(StatementError::Value { detail, row: Some(row), rows, column: None });
             }
         }
         RecordBatch::try_new(arrow_schema::of_table(table), arrays).map_err(internal)
@@ -241,6 +245,7 @@ fn check_values(column: &Column, array: &ArrayRef) -> Result<(), StatementError>
         Err(StatementError::Value {
             detail: format!("row {row}, column {name:?}: {what}"),
             row: Some(row),
+            rows: Vec::new(),
             column: Some(name.clone()),
         })
     })

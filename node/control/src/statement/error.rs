@@ -52,6 +52,8 @@ pub(crate) enum StatementError {
         detail: String,
         /// The row of VALUES, counted from 1, if it is known.
         row: Option<u64>,
+        /// All such rows, if several are known.
+        rows: Vec<u64>,
         column: Option<String>,
     },
     /// The catalog was not changed, or may not have been.

@@ -72,7 +72,12 @@ pub(super) fn inserted(
 pub(super) fn conform(rows: &RecordBatch, table: &Table) -> Result<RecordBatch, StatementError> {
     let mut arrays = Vec::with_capacity(table.columns.len());
     for (column, array) in table.columns.iter().zip(rows.columns()) {
-        let wrong = |detail: String, row| StatementError::Value { detail, row, column: Some(column.name.clone()) };
+        let wrong = |detail: String, row| StatementError::Value {
+            detail,
+            row,
+            rows: Vec::new(),
+            column: Some(column.name.clone()),
+        };
         if !column.nullable && !column.is_computed() && array.null_count() > 0 {
             let row = (0..array.len()).find(|row| array.is_null(*row)).map_or(1, |row| row as u64 + 1);
             let detail = format!("row {row}, column {:?}: NULL, but the column is NOT NULL", column.name);
@@ -87,6 +92,7 @@ pub(super) fn conform(rows: &RecordBatch, table: &Table) -> Result<RecordBatch, 
     raftduck_formats::check(&rows, table).map_err(|error| StatementError::Value {
         detail: error.to_string(),
         row: Some(error.row),
+        rows: Vec::new(),
         column: Some(error.column.clone()),
     })?;
     Ok(rows)

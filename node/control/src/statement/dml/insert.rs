@@ -221,6 +221,7 @@ impl Values<'_> {
                 return Err(StatementError::Value {
                     detail: format!("row {number} has {} values for {} columns", cells.len(), self.positions.len()),
                     row: Some(number),
+                    rows: Vec::new(),
                     column: None,
                 });
             }

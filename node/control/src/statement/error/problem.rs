@@ -26,8 +26,8 @@ impl From<StatementError> for Problem {
             StatementError::NoSuchTable { name, .. } => Self::no_such_table(&name),
             StatementError::CatalogChanged(_) => Self::new(Code::TableDropped, detail).hint("send it again"),
             StatementError::NoSuchColumn { column, .. } => Self::no_such_column(detail, column),
-            StatementError::Value { row, column, .. } => {
-                let problem = Self::new(Code::BadValue, detail).row(row.unwrap_or(0));
+            StatementError::Value { row, rows, column, .. } => {
+                let problem = Self::new(Code::BadValue, detail).row(row.unwrap_or(0)).refused_rows(rows);
                 match column {
                     Some(column) => problem.column(column),
                     None => problem,
