@@ -12,6 +12,7 @@ use crate::name::{QualifiedName, SchemaName};
 mod codec;
 mod conversion;
 mod history;
+pub mod point;
 mod widening;
 
 pub use conversion::Projection;

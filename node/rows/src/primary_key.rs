@@ -24,10 +24,25 @@ impl PrimaryKeys {
 
     /// The keys of rows that have only the key's columns.
     pub fn new(keys: &RecordBatch) -> Result<Self, ArrowError> {
+        Self::encode(keys, false)
+    }
+
+    /// The same for keys that may have NULLs, which equal each other.
+    pub fn with_nulls(keys: &RecordBatch) -> Result<Self, ArrowError> {
+        Self::encode(keys, true)
+    }
+
+    fn encode(keys: &RecordBatch, is_nullable: bool) -> Result<Self, ArrowError> {
         let columns: Vec<_> = keys.columns().iter().map(|column| (column, column.to_data())).collect();
         let (mut bytes, mut offsets) = (Vec::new(), vec![0]);
         for row in 0..keys.num_rows() {
             for (column, data) in &columns {
+                if is_nullable {
+                    bytes.push(column.is_valid(row).into());
+                    if column.is_null(row) {
+                        continue;
+                    }
+                }
                 let unfit = || ArrowError::InvalidArgumentError(format!("a key of type {}", column.data_type()));
                 write_value(column, data, row, &mut bytes).ok_or_else(unfit)?;
             }

@@ -16,6 +16,7 @@ pub(super) mod insert_select;
 mod load;
 pub(super) mod locks;
 mod on_conflict;
+mod points;
 mod replace;
 pub(super) mod returning;
 mod spool;

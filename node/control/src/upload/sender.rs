@@ -3,9 +3,10 @@
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
-use raftduck_model::catalog::{CatalogOp, TableChange};
+use raftduck_model::catalog::{CatalogOp, CommentTarget, TableChange};
 use raftduck_model::meta::{Meta, MetaReply};
-use raftduck_model::{Feature, OnConflict, SchemaVersion, Table, limits};
+use raftduck_model::table::point;
+use raftduck_model::{Column, Feature, OnConflict, SchemaVersion, Table, limits};
 use raftduck_wire::http::RowsAnswer;
 
 use super::Upload;
@@ -15,18 +16,23 @@ use crate::problem::{Code, Problem, SOON};
 use crate::session::Session;
 use crate::write::Target;
 
+mod points;
+
 /// Senders create no more tables with the option `evolve` than this, so that they cannot fill the catalog.
 pub const SENDER_TABLES: usize = 512;
 
 impl Session {
-    /// The table in `main` with the name of `wanted`. It is created if it is missing, and gets the columns that it lacks
-    /// if its options and the limits allow.
+    /// The table in `main` with the name of `wanted`. It is created if it is missing, and gets the columns and their
+    /// comments that it lacks, if its options and the limits allow.
     pub fn sender_table<'a>(&'a self, wanted: &'a Table) -> BoxFuture<'a, Result<Arc<Table>, Problem>> {
         Box::pin(async move {
             self.require(Role::Write)?;
             self.bearer().check_change(&wanted.qualified_name())?;
             let control = &self.gateway().control;
-            let is_complete = |table: &&Table| wanted.columns.iter().all(|column| table.column(&column.name).is_some());
+            let is_complete = |table: &&Table| {
+                wanted.columns.iter().all(|column| table.column(&column.name).is_some())
+                    && comments(table, wanted).is_empty()
+            };
             if let Some(table) = control.view().meta.table(&wanted.name).filter(is_complete) {
                 return Ok(Arc::new(table.clone()));
             }
@@ -38,7 +44,7 @@ impl Session {
                 let table = meta.table(&wanted.name);
                 let ops = match table {
                     None => vec![creation(&meta, wanted)?],
-                    Some(table) => match additions(table, wanted) {
+                    Some(table) => match [additions(table, wanted), comments(table, wanted)].concat() {
                         ops if may_change && !ops.is_empty() => ops,
                         _ => return Ok(Arc::new(table.clone())),
                     },
@@ -48,6 +54,7 @@ impl Session {
                     Err(ChangeError::Refused(_)) if table.is_some() => may_change = false,
                     Err(error) => return Err(error.into()),
                     Ok(MetaReply::Table { .. }) => {}
+                    Ok(_) if table.is_some() => {}
                     Ok(_) => return Err(Problem::new(Code::BadTable, format!("{:?} is not a table", wanted.name))),
                 }
             }
@@ -58,14 +65,17 @@ impl Session {
 impl Upload<'_> {
     /// Writes to a table from [`Session::sender_table`]. If it has a primary key, later rows replace earlier ones.
     pub fn to_sender_table<'a>(&'a self, table: &'a Table) -> BoxFuture<'a, Result<RowsAnswer, Problem>> {
-        let target = || async {
-            let view = self.session.gateway().control.view();
-            let current = view.meta.tables.get(&table.id).ok_or_else(|| Problem::no_such_table(&table.name))?;
-            self.session.bearer().check_change(&current.qualified_name())?;
-            Ok(Target::Table(Arc::new(current.clone())))
-        };
+        let target = || async { self.current(table).map(Target::Table) };
         let on_conflict = if table.primary_key.is_empty() { OnConflict::Fail } else { OnConflict::Replace };
         Box::pin(self.logged(&table.name, self.write(on_conflict, target)))
+    }
+
+    /// The table as this gateway knows it now.
+    fn current(&self, table: &Table) -> Result<Arc<Table>, Problem> {
+        let view = self.session.gateway().control.view();
+        let current = view.meta.tables.get(&table.id).ok_or_else(|| Problem::no_such_table(&table.name))?;
+        self.session.bearer().check_change(&current.qualified_name())?;
+        Ok(Arc::new(current.clone()))
     }
 }
 
@@ -86,4 +96,14 @@ fn additions(table: &Table, wanted: &Table) -> Vec<CatalogOp> {
     let missing = wanted.columns.iter().filter(|column| table.column(&column.name).is_none()).take(room);
     let changes = missing.map(|column| TableChange::AddColumn { column: column.clone(), if_not_exists: true });
     changes.map(|change| CatalogOp::AlterTable { table: table.qualified_name(), change }).collect()
+}
+
+fn comments(table: &Table, wanted: &Table) -> Vec<CatalogOp> {
+    let comment = |sent: &Column| {
+        let (_, stored) = table.column(&sent.name)?;
+        let comment = Some(point::missing_comment(stored, sent)?.to_owned());
+        let on = CommentTarget::Column { relation: table.qualified_name(), column: stored.name.clone() };
+        Some(CatalogOp::Comment { on, comment })
+    };
+    wanted.columns.iter().filter(|sent| table.evolves() && sent.comment.is_some()).filter_map(comment).collect()
 }

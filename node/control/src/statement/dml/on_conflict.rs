@@ -22,7 +22,7 @@ use tokio::time::timeout;
 use super::assignments::{Assignments, push_row};
 use super::columns::conform;
 use super::found::RowId;
-use super::locks::Access;
+use super::locks::{Access, Lock};
 use super::replace::{replacement, take};
 use super::returning::Returning;
 use super::spool::PIECE_BYTES;
@@ -35,13 +35,13 @@ use crate::statement::ship::local::{LocalQuery, encode_local, local_table};
 use crate::statement::{Execution, StatementError, StatementRequest};
 use crate::write::WriteError;
 
-mod lookup;
+pub(super) mod lookup;
 
 /// The name of the new row in the clause.
 pub(super) const EXCLUDED: &str = "excluded";
 const POSITION: &str = "position of the new row";
 /// The size of the rows whose keys are looked up at once. The keys are sent to stores along with a query.
-const LOOKUP_BYTES: usize = 4 << 20;
+pub(super) const LOOKUP_BYTES: usize = 4 << 20;
 /// After a conflict, statements of this gateway take turns. They go on without one after this time.
 const TURN_TIME: Duration = Duration::from_secs(2);
 
@@ -123,7 +123,7 @@ impl Resolver {
         returning: &mut Returning,
         written: &mut u64,
     ) -> Result<(), StatementError> {
-        let Execution { control, statements, asked } = work;
+        let Execution { control, asked, .. } = work;
         let (digest, mut turn) = (asked.digest(), None);
         while !groups.is_empty() {
             let Resolved { values, writes } = asked.unless_cancelled(self.resolve(work, rows, &groups)).await??;
@@ -152,8 +152,7 @@ impl Resolver {
                 returning.add(&take(&values, done)?).await;
             }
             if !groups.is_empty() && turn.is_none() {
-                let taken = statements.table_locks.take(self.table.id, Access::Exclusive);
-                turn = timeout(TURN_TIME.min(asked.time_left() / 2), taken).await.ok();
+                turn = take_turn(work, &self.table).await;
             }
         }
         Ok(())
@@ -168,7 +167,8 @@ impl Resolver {
         let keys_of = |rows| PrimaryKeys::of(rows, &self.table).map_err(internal);
         let wanted: Vec<u32> = groups.iter().flat_map(|group| &group.rows).copied().collect();
         let partitions = groups.iter().map(|group| group.partition).collect();
-        let stored = lookup::stored_rows(work, &self.table, &take(rows, wanted.clone())?, &partitions).await?;
+        let key = self.table.primary_key_positions();
+        let stored = lookup::stored_rows(work, &self.table, &key, &take(rows, wanted.clone())?, &partitions).await?;
         let keys = keys_of(rows)?;
         let by_key: HashMap<&[u8], u32> = keys.iter().zip(0..).collect();
         let conflicting: Option<Vec<u32>> =
@@ -222,6 +222,12 @@ impl Resolver {
             found.remove_column(0).as_primitive_opt::<UInt32Type>().ok_or_else(not_one_value)?.values().to_vec();
         Ok((positions, work.evaluator(&self.table).complete(conform(&found, &self.table)?).await?))
     }
+}
+
+/// Waits for this gateway's other writes that have met a conflict in the table.
+pub(super) async fn take_turn(work: Execution<'_>, table: &Table) -> Option<Lock> {
+    let taken = work.statements.table_locks.take(table.id, Access::Exclusive);
+    timeout(TURN_TIME.min(work.asked.time_left() / 2), taken).await.ok()
 }
 
 fn not_one_value() -> StatementError {

@@ -1,15 +1,15 @@
-//! Reads a table's rows by their primary keys, which the stores are given along with the query.
+//! Reads a table's rows by their keys, which the stores are given along with the query.
 
 use std::collections::BTreeSet;
 use std::slice;
 use std::sync::Arc;
 use std::time::Duration;
 
-use arrow::array::RecordBatch;
+use arrow::array::{Array, ArrayRef, RecordBatch};
 use bytes::Bytes;
 use raftduck_model::ident::quote;
 use raftduck_model::table::HIDDEN_COLUMNS;
-use raftduck_model::{PartitionId, Table};
+use raftduck_model::{Column, PartitionId, Table};
 use raftduck_rows::batch::value_bytes;
 use raftduck_wire::http::Consistency;
 use raftduck_wire::proto::store::GivenTable;
@@ -26,22 +26,29 @@ use crate::statement::{Execution, StatementError, StatementRequest, hidden_colum
 /// The pause before stores are asked again for partitions that none could answer for.
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// The rows of these partitions that have the keys of `rows`.
-pub(super) async fn stored_rows(
+/// The rows of these partitions that equal one of `rows` in the columns at the positions `key`. NULLs are equal.
+pub(in crate::statement::dml) async fn stored_rows(
     work: Execution<'_>,
     table: &Arc<Table>,
+    key: &[usize],
     rows: &RecordBatch,
     partitions: &BTreeSet<PartitionId>,
 ) -> Result<FoundRows, StatementError> {
     let asked = StatementRequest { consistency: Consistency::Linearizable, ..work.asked.clone() };
     let work = Execution { asked: &asked, ..work };
     let (_, exposed) = hidden_columns::expose(&with_named_tables(&work.control.view(), ""), table);
-    let positions = table.primary_key_positions();
-    let keys = local_table(positions.iter().filter_map(|position| table.columns.get(*position)));
-    let names = |table: &Table| table.columns.iter().map(|column| quote(&column.name)).collect::<Vec<_>>().join(", ");
+    let keys = local_table(key.iter().filter_map(|position| table.columns.get(*position)));
+    let rows = rows.project(key).map_err(internal)?;
+    let equal = |(column, values): (&Column, &ArrayRef)| {
+        // Only `=` lets DuckDB skip row groups by the range of the wanted values.
+        let operator = if values.null_count() == 0 { "=" } else { "IS NOT DISTINCT FROM" };
+        format!("(stored.{0} {operator} wanted.{0})", quote(&column.name))
+    };
+    let same_key = keys.columns.iter().zip(rows.columns()).map(equal).collect::<Vec<_>>().join(" AND ");
+    let names = table.columns.iter().map(|column| quote(&column.name)).collect::<Vec<_>>().join(", ");
     let (ids, from, wanted) = (HIDDEN_COLUMNS.join(", "), quote(&exposed.name), quote(&keys.name));
-    let sql = format!("SELECT {ids}, {} FROM {from} SEMI JOIN {wanted} USING ({})", names(table), names(&keys));
-    let rows = vec![encode_local(rows.project(&positions).map_err(internal)?.columns(), &keys)?];
+    let sql = format!("SELECT {ids}, {names} FROM {from} AS stored SEMI JOIN {wanted} AS wanted ON {same_key}");
+    let rows = vec![encode_local(rows.columns(), &keys)?];
     let given = [GivenTable { table: serde_json::to_vec(&keys).map_err(internal)?.into(), rows, id: Bytes::new() }];
     let quarantine = QuarantineHandle::new(work.statements.quarantine.clone(), asked.digest());
 

@@ -1,0 +1,57 @@
+//! Writes the points of line protocol.
+
+use futures::future::BoxFuture;
+use raftduck_formats::MESSAGE_BYTES;
+use raftduck_model::Table;
+use raftduck_model::table::point;
+use tracing::Instrument;
+
+use crate::caller::{Caller, Role};
+use crate::catalog::with_current_catalog;
+use crate::meter::{Meter, Stage};
+use crate::problem::Problem;
+use crate::statement::{Evaluator, RequestContext};
+use crate::upload::{Upload, staleness};
+
+impl Upload<'_> {
+    /// Writes to a table from [`crate::Session::sender_table`]. The values of a point that is stored already are merged
+    /// into its row. `sent` has the body's columns.
+    pub fn merge_into<'a>(&'a self, table: &'a Table, sent: &'a Table) -> BoxFuture<'a, Result<(), Problem>> {
+        Box::pin(async move {
+            let logged = self.session.log("UPLOAD", &table.name);
+            let control = &self.session.gateway().control;
+            let merge = || self.merge_into_current(table, sent);
+            let rows = with_current_catalog(control, self.deadline, false, staleness, merge).await;
+            logged.end(rows.as_ref().map(|rows| Some(*rows)));
+            rows.map(|rows| control.metrics.rows(rows, false))
+        })
+    }
+
+    /// Returns the number of the body's rows.
+    async fn merge_into_current(&self, table: &Table, sent: &Table) -> Result<u64, Problem> {
+        let Self { session, reservation, deadline, .. } = *self;
+        session.require(Role::Write)?;
+        let (gateway, caller, table) = (session.gateway(), reservation.caller(), self.current(table)?);
+        let (control, statements) = (&gateway.control, &gateway.statements);
+        let (body, with_defaults) = (self.body.clone(), statements.with_defaults(control, deadline, &table).await?);
+        let room = gateway.bodies.growing(Caller::Anonymous, reservation.bytes())?;
+        let read = move || Ok((body.read(&with_defaults, MESSAGE_BYTES, &room)?, room));
+        let ((rows, _), room) = gateway.run_blocking(caller, deadline, read).await?;
+        let evaluator =
+            Evaluator { control, statements, table: &table, caller, room: &room, deadline, repeatable: None };
+        let rows = evaluator.complete(rows).await?;
+
+        self.meter.enter(Stage::Run);
+        let key = point::key(&table, sent);
+        let sent: Vec<usize> = sent.columns.iter().filter_map(|column| Some(table.column(&column.name)?.0)).collect();
+        let call = RequestContext::of(session.bearer().clone(), Meter::default());
+        let (call, owned) = (RequestContext { room: session.reserve()?, ..call }, gateway.clone());
+        // It continues if the sender times out, since it has to merge its rows with those of the sender's retry.
+        let merge = async move {
+            let _room = room;
+            let merged = owned.statements.merge_points(&owned.control, call, &table, &rows, &key, &sent).await;
+            merged.map(|()| rows.num_rows() as u64)
+        };
+        gateway.writes.spawn(merge.in_current_span()).await.map_err(|error| Problem::internal(&error))?
+    }
+}
