@@ -150,12 +150,12 @@ def test_opentelemetry_metrics(cluster: Cluster) -> None:
     meter.create_histogram("size").record(7)
     provider.shutdown()
     assert cluster.rows("SELECT name, labels, value FROM metric_samples WHERE labels LIKE '%shop%' ORDER BY ALL") == [
-        ["orders.placed", '{"job":"shop","paid":"true"}', 3],
+        ["orders.placed", '{"host":"a","job":"shop","otel_scope_name":"test","paid":"true"}', 3],
         ["target_info", '{"host":"a","job":"shop"}', 1],
-        ["wait_bucket", '{"job":"shop","le":"+Inf"}', 1],
-        ["wait_bucket", '{"job":"shop","le":"0.5"}', 0],
-        ["wait_count", '{"job":"shop"}', 1],
-        ["wait_sum", '{"job":"shop"}', 2],
+        ["wait_bucket", '{"host":"a","job":"shop","le":"+Inf","otel_scope_name":"test"}', 1],
+        ["wait_bucket", '{"host":"a","job":"shop","le":"0.5","otel_scope_name":"test"}', 0],
+        ["wait_count", '{"host":"a","job":"shop","otel_scope_name":"test"}', 1],
+        ["wait_sum", '{"host":"a","job":"shop","otel_scope_name":"test"}', 2],
     ]
     assert cluster.rows("SELECT sum, positive_indexes, positive_counts FROM metric_histograms") == [[7, [3], [1]]]
 

@@ -56,9 +56,9 @@ async fn serve(State((app, access)): State<(App, Access)>, mut request: Request,
         }
         (None, Access::Public) => observed.within(next.run(request)).await,
         (None, Access::Protocol(refusal)) => {
-            let media_type = body::media_type(request.headers());
+            let headers = request.headers().clone();
             let response = observed.within(authenticate(&app, access, request, next)).await.into_response();
-            protocol::restate(response, refusal, media_type.as_deref())
+            protocol::restate(response, refusal, &headers)
         }
         (None, _) => observed.within(authenticate(&app, access, request, next)).await.into_response(),
     };

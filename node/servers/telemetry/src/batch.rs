@@ -102,7 +102,7 @@ impl Batch {
     /// A table's rows as text.
     #[cfg(test)]
     pub(crate) fn lines(&mut self, table: &str) -> Vec<String> {
-        let rows = self.tables.get_mut(table).unwrap().finish().unwrap();
+        let rows = self.tables.get_mut(table).unwrap().finish(&Table::default()).unwrap();
         let line = |row| {
             let cells = rows.columns().iter().map(|column| arrow::util::display::array_value_to_string(column, row));
             cells.map(Result::unwrap).collect::<Vec<_>>().join("|")

@@ -1,7 +1,7 @@
 //! The write endpoints of InfluxDB 1 and 2.
 
 use axum::extract::{Form, FromRequest, Request, State};
-use axum::http::StatusCode;
+use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use raftduck_control::{Code, Problem, Role};
 use raftduck_http::{Answered, App, bad, body, json, uri};
@@ -66,9 +66,23 @@ pub(crate) async fn ping() -> Response {
     (StatusCode::NO_CONTENT, [("x-influxdb-version", concat!("raftduck-", env!("CARGO_PKG_VERSION")))]).into_response()
 }
 
+pub(crate) fn refusal(problem: &Problem, _request: &HeaderMap) -> Response {
+    error(status::of(problem), problem)
+}
+
+/// Telegraf's output for version 1 drops a batch at any 4xx. At 503 it keeps the batch until its token is corrected, as
+/// its output for version 2 does at 401 and 403.
+pub(crate) fn refusal_v1(problem: &Problem, request: &HeaderMap) -> Response {
+    let is_telegraf = request.get(header::USER_AGENT).is_some_and(|agent| agent.as_bytes().starts_with(b"Telegraf"));
+    match problem.code() {
+        Code::Unauthorized | Code::Forbidden if is_telegraf => error(StatusCode::SERVICE_UNAVAILABLE, problem),
+        _ => refusal(problem, request),
+    }
+}
+
 /// Clients of version 1 read `error`, and those of version 2 the other fields.
-pub(crate) fn refusal(problem: &Problem, _media_type: Option<&str>) -> Response {
-    let (status, message) = (status::of(problem), problem.to_string());
+fn error(status: StatusCode, problem: &Problem) -> Response {
+    let message = problem.to_string();
     let code = match status {
         StatusCode::UNAUTHORIZED => "unauthorized",
         StatusCode::FORBIDDEN => "forbidden",
@@ -77,4 +91,20 @@ pub(crate) fn refusal(problem: &Problem, _media_type: Option<&str>) -> Response 
         _ => "invalid",
     };
     (status, json(&json!({"code": code, "message": message, "error": message}))).into_response()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn telegraf_keeps_a_batch_until_its_token_is_corrected() {
+        let status = |code, agent: &str| {
+            let request = HeaderMap::from_iter([(header::USER_AGENT, agent.parse().unwrap())]);
+            refusal_v1(&Problem::new(code, ""), &request).status().as_u16()
+        };
+        let codes = [Code::Unauthorized, Code::Forbidden, Code::Busy, Code::BadValue, Code::TooLarge];
+        assert_eq!(codes.map(|code| status(code, "Telegraf/1.36.0 Go/1.25")), [503, 503, 503, 400, 413]);
+        assert_eq!(codes.map(|code| status(code, "curl/8.0")), [401, 403, 503, 400, 413]);
+    }
 }

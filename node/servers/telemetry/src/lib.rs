@@ -29,12 +29,13 @@ pub fn protocols() -> Vec<Protocol> {
         .route("/v1/logs", post(otlp::logs))
         .route("/v1/traces", post(otlp::traces));
     let influx = Router::new()
-        .route("/write", post(influx::write))
         .route("/api/v2/write", post(influx::write))
         .route("/query", get(influx::query).post(influx::query));
+    let influx_v1 = Router::new().route("/write", post(influx::write));
     vec![
         Protocol { routes: prometheus, public: Router::new(), refusal: prometheus::refusal },
         Protocol { routes: otlp, public: Router::new(), refusal: otlp::refusal },
         Protocol { routes: influx, public: Router::new().route("/ping", get(influx::ping)), refusal: influx::refusal },
+        Protocol { routes: influx_v1, public: Router::new(), refusal: influx::refusal_v1 },
     ]
 }

@@ -75,11 +75,21 @@ pub(crate) fn sum_fields(
     Some(sum)
 }
 
+/// Decodes one record of a request. The inner error is why only this record is rejected.
+pub(crate) fn decode_record<T: prost::Message + Default + Footprint>(
+    encoded: Bytes,
+    budget: &mut Budget,
+) -> Result<Result<T, String>, Problem> {
+    let Some(bytes) = T::footprint(&encoded, 0) else {
+        return Ok(Err("it is not the expected protobuf message, or nested too deeply".to_owned()));
+    };
+    budget.take(bytes)?;
+    Ok(T::decode(encoded).map_err(|error| error.to_string()))
+}
+
 pub(crate) fn decode<T: prost::Message + Default + Footprint>(body: Bytes, budget: &mut Budget) -> Result<T, Problem> {
-    let malformed =
-        || Problem::new(Code::BadBody, "the body is not the expected protobuf message, or nested too deeply");
-    budget.take(T::footprint(&body, 0).ok_or_else(malformed)?)?;
-    T::decode(body).map_err(|error| Problem::new(Code::BadBody, error.to_string()))
+    decode_record(body, budget)?
+        .map_err(|reason| Problem::new(Code::BadBody, format!("the body cannot be decoded: {reason}")))
 }
 
 /// A field is `name: Type = tag (prost's attributes)`. The members of a `oneof` are declared as optional fields, which

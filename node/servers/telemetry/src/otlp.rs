@@ -1,85 +1,41 @@
 //! OpenTelemetry's protocol over HTTP, in protobuf and JSON.
 
 use axum::extract::{Request, State};
-use axum::http::header;
+use axum::http::HeaderMap;
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
-use prost::Message;
 use raftduck_control::{Code, Problem, Role};
-use raftduck_http::{Answered, App, body};
-use raftduck_wire::http::media;
-use serde::de::DeserializeOwned;
+use raftduck_http::{Answered, App};
 use serde_json::json;
 
 use crate::batch::Batch;
-use crate::message::{self, Footprint};
 use crate::request::Received;
 use crate::status;
 use crate::store::store;
 
 mod attributes;
+mod encoding;
 mod json;
+mod labels;
 mod points;
 mod proto;
 mod records;
 #[cfg(test)]
 mod tests;
 
+use encoding::Encoding;
 use proto::{ExportResponse, PartialSuccess, RpcStatus};
 
-#[derive(Clone, Copy)]
-enum Encoding {
-    Protobuf,
-    Json,
-}
-
-impl Encoding {
-    fn of(media_type: Option<&str>) -> Option<Self> {
-        match media_type? {
-            media::PROTOBUF | "application/protobuf" => Some(Self::Protobuf),
-            media::JSON => Some(Self::Json),
-            _ => None,
-        }
-    }
-
-    fn decode<T: Message + Default + Footprint + DeserializeOwned>(
-        self,
-        body: Bytes,
-        batch: &mut Batch,
-    ) -> Result<T, Problem> {
-        match self {
-            Self::Protobuf => message::decode(body, &mut batch.budget),
-            Self::Json => json::decode(&body, &mut batch.budget),
-        }
-    }
-
-    fn respond(self, message: &impl Message, json: &serde_json::Value) -> Response {
-        match self {
-            Self::Protobuf => ([(header::CONTENT_TYPE, media::PROTOBUF)], message.encode_to_vec()).into_response(),
-            Self::Json => raftduck_http::json(json),
-        }
-    }
-}
-
 pub(crate) async fn metrics(State(app): State<App>, request: Request) -> Answered {
-    export(&app, request, "rejectedDataPoints", |encoding, body, batch| {
-        points::push(encoding.decode(body, batch)?, batch)
-    })
-    .await
+    export(&app, request, "rejectedDataPoints", points::push).await
 }
 
 pub(crate) async fn logs(State(app): State<App>, request: Request) -> Answered {
-    export(&app, request, "rejectedLogRecords", |encoding, body, batch| {
-        records::push_logs(encoding.decode(body, batch)?, batch)
-    })
-    .await
+    export(&app, request, "rejectedLogRecords", records::push_logs).await
 }
 
 pub(crate) async fn traces(State(app): State<App>, request: Request) -> Answered {
-    export(&app, request, "rejectedSpans", |encoding, body, batch| {
-        records::push_spans(encoding.decode(body, batch)?, batch)
-    })
-    .await
+    export(&app, request, "rejectedSpans", records::push_spans).await
 }
 
 async fn export(
@@ -88,7 +44,7 @@ async fn export(
     rejected_field: &str,
     decode: fn(Encoding, Bytes, &mut Batch) -> Result<(), Problem>,
 ) -> Answered {
-    let encoding = Encoding::of(body::media_type(request.headers()).as_deref())
+    let encoding = Encoding::of(request.headers())
         .ok_or_else(|| Problem::new(Code::UnsupportedMediaType, "send application/x-protobuf or application/json"))?;
     let (request, budget) = Received::read(app, request, Role::Write).await?;
     let mut batch = Batch::new(budget);
@@ -102,8 +58,8 @@ async fn export(
     Ok(encoding.respond(&ExportResponse { partial_success }, &json))
 }
 
-pub(crate) fn refusal(problem: &Problem, media_type: Option<&str>) -> Response {
-    let (encoding, message) = (Encoding::of(media_type).unwrap_or(Encoding::Json), problem.to_string());
+pub(crate) fn refusal(problem: &Problem, request: &HeaderMap) -> Response {
+    let (encoding, message) = (Encoding::of(request).unwrap_or(Encoding::Json), problem.to_string());
     let json = json!({"message": message});
     (status::of(problem), encoding.respond(&RpcStatus { message }, &json)).into_response()
 }

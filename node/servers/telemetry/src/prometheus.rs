@@ -1,7 +1,7 @@
 //! Prometheus' remote write, in versions 1 and 2, and remote read.
 
 use axum::extract::{Request, State};
-use axum::http::{HeaderValue, StatusCode, header};
+use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use raftduck_control::{Code, Problem, Role};
 use raftduck_http::{Answered, App, HttpError, body};
@@ -50,7 +50,7 @@ pub(crate) async fn read(State(app): State<App>, request: Request) -> Answered {
     Ok(([(header::CONTENT_TYPE, media::PROTOBUF), (header::CONTENT_ENCODING, "snappy")], body).into_response())
 }
 
-pub(crate) fn refusal(problem: &Problem, _media_type: Option<&str>) -> Response {
+pub(crate) fn refusal(problem: &Problem, _request: &HeaderMap) -> Response {
     (status::of(problem), written([0; 3]), format!("{problem}\n")).into_response()
 }
 

@@ -1,12 +1,13 @@
 //! Builds Arrow columns row by row.
 
 use std::borrow::Cow;
+use std::sync::Arc;
 
 use arrow::array::{
-    ArrayBuilder, BooleanBuilder, Float64Builder, Int32Builder, Int64Builder, ListBuilder, RecordBatch, StringBuilder,
-    TimestampMicrosecondBuilder, UInt64Builder, make_builder,
+    ArrayBuilder, ArrayRef, BooleanBuilder, Float64Builder, Int32Builder, Int64Builder, ListBuilder, RecordBatch,
+    StringBuilder, TimestampMicrosecondArray, TimestampNanosecondArray, UInt64Builder, make_builder,
 };
-use arrow::datatypes::SchemaRef;
+use arrow::compute::{filter_record_batch, is_not_null};
 use arrow::error::ArrowError;
 use raftduck_model::{ColumnType, Table};
 use raftduck_rows::arrow_schema;
@@ -15,7 +16,8 @@ use raftduck_rows::arrow_schema;
 pub(crate) enum Value<'a> {
     Null,
     Bool(bool),
-    /// Also the microseconds of a TIMESTAMP.
+    /// Nanoseconds since 1970, for a row's one TIMESTAMP.
+    Time(i128),
     Int(i64),
     UInt(u64),
     Float(f64),
@@ -49,27 +51,64 @@ pub(crate) struct Rows {
     pub table: Table,
     /// Some have the time of their arrival, so that an equal request is not a retry.
     pub uses_clock: bool,
-    schema: SchemaRef,
+    /// They are points of line protocol, which are merged with stored ones of the same time and tags.
+    pub merges: bool,
     columns: Vec<Box<dyn ArrayBuilder>>,
+    /// They are not cut until the stored column's type is known.
+    times: Vec<i128>,
 }
 
 impl Rows {
     pub(crate) fn new(table: Table) -> Self {
         let schema = arrow_schema::of_table(&table);
         let columns = schema.fields().iter().map(|field| make_builder(field.data_type(), 0)).collect();
-        Self { table, uses_clock: false, schema, columns }
+        Self { table, uses_clock: false, merges: false, columns, times: Vec::new() }
     }
 
     pub(crate) fn push(&mut self, row: &[Value<'_>]) -> Result<(), ArrowError> {
         for ((builder, column), value) in self.columns.iter_mut().zip(&self.table.columns).zip(row) {
+            if let Value::Time(nanos) = value {
+                self.times.push(*nanos);
+                continue;
+            }
             append(builder.as_mut(), &column.kind, value)
                 .ok_or_else(|| ArrowError::CastError(format!("{value:?} is no {}", column.kind)))?;
         }
         Ok(())
     }
 
-    pub(crate) fn finish(&mut self) -> Result<RecordBatch, ArrowError> {
-        RecordBatch::try_new(self.schema.clone(), self.columns.iter_mut().map(|column| column.finish()).collect())
+    pub(crate) fn count(&self) -> usize {
+        self.times.len()
+    }
+
+    /// The rows, with their times in the precision of the `stored` table. Leaves out those that its TIMESTAMP_NS cannot
+    /// hold.
+    pub(crate) fn finish(&mut self, stored: &Table) -> Result<RecordBatch, ArrowError> {
+        let (nanos, mut columns, mut fits) = (std::mem::take(&mut self.times), Vec::new(), None);
+        for (builder, column) in self.columns.iter_mut().zip(&self.table.columns) {
+            let values = if column.kind == ColumnType::Timestamp {
+                let times = times(&nanos, stored.column(&column.name).map(|(_, stored)| &stored.kind));
+                fits = (times.null_count() > 0).then(|| is_not_null(&times)).transpose()?;
+                times
+            } else {
+                builder.finish()
+            };
+            columns.push((&column.name, values, true));
+        }
+        let rows = RecordBatch::try_from_iter_with_nullable(columns)?;
+        match fits {
+            Some(fits) => filter_record_batch(&rows, &fits),
+            None => Ok(rows),
+        }
+    }
+}
+
+/// NULL for a time that is out of range.
+fn times(nanos: &[i128], stored: Option<&ColumnType>) -> ArrayRef {
+    let in_unit = |unit: i128| nanos.iter().map(move |nanos| i64::try_from(nanos.div_euclid(unit)).ok());
+    match stored {
+        Some(ColumnType::TimestampNs) => Arc::new(in_unit(1).collect::<TimestampNanosecondArray>()),
+        _ => Arc::new(in_unit(1_000).collect::<TimestampMicrosecondArray>()),
     }
 }
 
@@ -91,7 +130,6 @@ fn append(builder: &mut dyn ArrayBuilder, kind: &ColumnType, value: &Value<'_>) 
         ColumnType::BigInt => scalar!(Int64Builder, Value::Int(value) => *value),
         ColumnType::UBigInt => scalar!(UInt64Builder, Value::UInt(value) => *value),
         ColumnType::Double => scalar!(Float64Builder, Value::Float(value) => *value),
-        ColumnType::Timestamp => scalar!(TimestampMicrosecondBuilder, Value::Int(value) => *value),
         ColumnType::Varchar => scalar!(StringBuilder, Value::Text(value) => value),
         _ => {
             let list = builder.downcast_mut::<ListBuilder<Box<dyn ArrayBuilder>>>()?;

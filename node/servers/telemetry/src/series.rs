@@ -10,9 +10,9 @@ use crate::rows::Value;
 use crate::tables::{EXEMPLARS, HISTOGRAMS, SAMPLES};
 
 pub(crate) const NAME_LABEL: &str = "__name__";
-const MAX_LABELS: usize = 256;
+pub(crate) const MAX_LABELS: usize = 256;
 /// All names and values of a series together.
-const LABELS_BYTES: usize = 64 << 10;
+pub(crate) const LABELS_BYTES: usize = 64 << 10;
 
 /// The scales that Prometheus can read.
 pub(crate) const SCALES: RangeInclusive<i32> = -4..=8;
@@ -42,14 +42,14 @@ impl<'a> Series<'a> {
     pub(crate) fn push_exemplar(
         &self,
         batch: &mut Batch,
-        micros: i64,
+        nanos: i128,
         value: f64,
         labels: &str,
     ) -> Result<(), Problem> {
         let row = [
             Value::text(self.name),
             Value::text(&self.labels),
-            Value::Int(micros),
+            Value::Time(nanos),
             Value::Float(value),
             Value::text(labels),
         ];
@@ -57,16 +57,16 @@ impl<'a> Series<'a> {
     }
 
     /// No value marks the series as stale.
-    pub(crate) fn push_sample(&self, batch: &mut Batch, micros: i64, value: Option<f64>) -> Result<(), Problem> {
+    pub(crate) fn push_sample(&self, batch: &mut Batch, nanos: i128, value: Option<f64>) -> Result<(), Problem> {
         let value = value.map_or(Value::Null, Value::Float);
-        batch.push(&SAMPLES, &[Value::text(self.name), Value::text(&self.labels), Value::Int(micros), value])
+        batch.push(&SAMPLES, &[Value::text(self.name), Value::text(&self.labels), Value::Time(nanos), value])
     }
 
-    pub(crate) fn push_histogram(&self, batch: &mut Batch, micros: i64, histogram: &Histogram) -> Result<(), Problem> {
+    pub(crate) fn push_histogram(&self, batch: &mut Batch, nanos: i128, histogram: &Histogram) -> Result<(), Problem> {
         let row = [
             Value::text(self.name),
             Value::text(&self.labels),
-            Value::Int(micros),
+            Value::Time(nanos),
             histogram.count.map_or(Value::Null, Value::Float),
             histogram.sum.map_or(Value::Null, Value::Float),
             Value::Int(histogram.scale.into()),

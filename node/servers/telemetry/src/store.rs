@@ -18,7 +18,7 @@ use crate::status::is_transient;
 
 const CONCURRENT_TABLES: usize = 8;
 /// How often rows that a table refuses are taken out, before the rest is given up too.
-const ATTEMPTS: usize = 32;
+const ATTEMPTS: usize = 100;
 
 pub(crate) struct Stored {
     /// By the table's name. Includes the rows that an earlier attempt has written.
@@ -52,18 +52,31 @@ struct Outcome {
 /// Writes the rows that the table accepts. An admin may have given it narrower types, or constraints.
 async fn write(request: &Received, reservation: &Reservation, mut source: Rows) -> Result<Outcome, Problem> {
     let Received { session, meter, digest, .. } = request;
-    let mut rows = source.finish().map_err(|error| Problem::internal(&error))?;
     let table = session.sender_table(&source.table).await?;
-    let key = (!source.uses_clock).then(|| format!("telemetry-{:016x}", digest.0));
+    let mut outcome = Outcome { sent: source.count(), written: 0, refusal: None };
+    let mut rows = source.finish(&table).map_err(|error| Problem::internal(&error))?;
+    if rows.num_rows() < outcome.sent {
+        outcome.refusal = Some(Problem::new(Code::BadValue, "a TIMESTAMP_NS holds only the years 1678 to 2261"));
+    }
+    let mut key = (!source.uses_clock).then(|| format!("telemetry-{:016x}", digest.0));
     let deadline = session.gateway().control.deadline();
-    let mut outcome = Outcome { sent: rows.num_rows(), written: 0, refusal: None };
     for _ in 0..ATTEMPTS {
         let body = Arc::new(Body::of_rows(&rows)?);
         let upload =
             Upload { session, body, reservation, digest: *digest, key: key.as_deref(), meter: meter.clone(), deadline };
-        let Err(problem) = upload.to_sender_table(&table).await else {
+        let written = if source.merges {
+            upload.merge_into(&table, &source.table).await
+        } else {
+            upload.to_sender_table(&table).await.map(drop)
+        };
+        let Err(problem) = written else {
             return Ok(Outcome { written: rows.num_rows(), ..outcome });
         };
+        // Another release has made other rows of the same bytes, and may have written only some of them.
+        if let Some(key) = key.as_mut().filter(|key| problem.code() == Code::KeyReused && !key.ends_with('+')) {
+            key.push('+');
+            continue;
+        }
         let is_of_request =
             matches!(problem.code(), Code::Unauthorized | Code::TooLarge) && problem.body().row.is_none();
         if is_of_request || is_transient(&problem) {

@@ -4,18 +4,18 @@ use std::borrow::Cow;
 
 use raftduck_model::limits;
 use raftduck_model::table::HIDDEN_COLUMNS;
+use raftduck_model::table::point::{NANOS_COLUMN, TIME_COLUMN};
 
 use crate::rows::Value;
 use crate::tables::TIMES;
-
-pub(super) const TIME_COLUMN: &str = "time";
 
 #[derive(PartialEq, Debug)]
 pub(super) struct Line<'a> {
     pub measurement: Cow<'a, str>,
     /// The tags, and then the fields.
     pub values: Vec<(Cow<'a, str>, Value<'a>)>,
-    pub micros: Option<i64>,
+    pub tag_count: usize,
+    pub nanos: Option<i128>,
 }
 
 type Parsed<T> = Result<T, &'static str>;
@@ -57,6 +57,7 @@ impl<'a> Parser<'a> {
             }
             values.push((key, Value::Text(value)));
         }
+        let tag_count = values.len();
         if !self.eat(b' ') {
             return Err("there are no fields");
         }
@@ -67,24 +68,25 @@ impl<'a> Parser<'a> {
                 break;
             }
         }
-        let micros = match self.until(b"\n").trim_ascii() {
+        let nanos = match self.until(b"\n").trim_ascii() {
             [] => None,
             digits => {
                 let nanos =
                     i128::from(number::<i64>(digits).ok_or("the time is not an integer")?) * i128::from(unit_nanos);
-                let micros = i64::try_from(nanos.div_euclid(1_000)).ok().filter(|micros| TIMES.contains(micros));
-                Some(micros.ok_or("the time is not in the years 1 to 9999: is `precision` right?")?)
+                let is_valid = i64::try_from(nanos.div_euclid(1_000)).is_ok_and(|micros| TIMES.contains(&micros));
+                Some(is_valid.then_some(nanos).ok_or("the time is not in the years 1 to 9999: is `precision` right?")?)
             }
         };
-        Ok(Line { measurement, values, micros })
+        Ok(Line { measurement, values, tag_count, nanos })
     }
 
     /// The key of a tag or field, with its equals sign.
     fn key(&mut self, earlier_keys: usize) -> Parsed<Cow<'a, str>> {
         let key = self.name(b", =\n", b", =")?;
+        let mut reserved = HIDDEN_COLUMNS.iter().chain(&[TIME_COLUMN, NANOS_COLUMN]);
         if !self.eat(b'=') {
             Err("a tag or field has no value")
-        } else if HIDDEN_COLUMNS.iter().chain(&[TIME_COLUMN]).any(|reserved| key.eq_ignore_ascii_case(reserved)) {
+        } else if reserved.any(|reserved| key.eq_ignore_ascii_case(reserved)) {
             Err("a tag or field has a reserved name, such as time")
         } else if earlier_keys + 1 >= limits::COLUMNS {
             Err("there are more tags and fields than a table can have")
@@ -165,7 +167,7 @@ mod tests {
             ("b", Value::Bool(true)),
         ];
         let values = values.map(|(key, value)| (key.into(), value)).into();
-        let expected = Line { measurement: "a b,c".into(), values, micros: Some(-1) };
+        let expected = Line { measurement: "a b,c".into(), values, tag_count: 1, nanos: Some(-1) };
         assert_eq!(lines(body.as_bytes(), 1).collect::<Vec<_>>(), [(8, Ok(expected))]);
     }
 

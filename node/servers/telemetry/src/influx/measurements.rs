@@ -5,14 +5,16 @@
 
 use std::borrow::Cow;
 use std::collections::HashMap;
+use std::sync::atomic::{AtomicI64, Ordering};
 
 use jiff::Timestamp;
 use raftduck_control::upload::SENDER_TABLES;
 use raftduck_control::{Code, Problem, Session};
+use raftduck_model::table::point::{FIELD_COMMENT, NANOS_COLUMN, TAG_COMMENT, TIME_COLUMN};
 use raftduck_model::table_options::EVOLVE_OPTION;
 use raftduck_model::{Column, ColumnType, Table, limits};
 
-use super::line::{Line, TIME_COLUMN, lines};
+use super::line::{Line, lines};
 use crate::batch::{Batch, Budget};
 use crate::rows::Value;
 use crate::status::is_transient;
@@ -31,6 +33,12 @@ struct Measurement {
     positions: HashMap<String, usize>,
     /// Why it has no table.
     refusal: Option<Problem>,
+    /// Some line's time is not a whole microsecond.
+    has_nanos: bool,
+    /// The position of the column for the nanoseconds within a microsecond.
+    nanos_position: Option<usize>,
+    /// Whether points with the same time and tags are merged.
+    merges: bool,
 }
 
 impl Measurements {
@@ -51,9 +59,9 @@ impl Measurements {
     /// Creates tables and adds columns, as far as the sender may.
     pub(super) async fn prepare_tables(&mut self, session: &Session) -> Result<(), Problem> {
         for measurement in self.0.values_mut().filter(|measurement| measurement.refusal.is_none()) {
-            match session.sender_table(&measurement.table).await {
-                Ok(stored) => measurement.conform_to(&stored),
-                // Senders keep a batch until their token is corrected.
+            match measurement.prepare_table(session).await {
+                Ok(()) => {}
+                // Telegraf keeps a batch until its token is corrected.
                 Err(problem)
                     if is_transient(&problem) || matches!(problem.code(), Code::Unauthorized | Code::Forbidden) =>
                 {
@@ -66,9 +74,9 @@ impl Measurements {
     }
 
     pub(super) fn push(&self, body: &[u8], unit_nanos: i64, batch: &mut Batch) -> Result<(), Problem> {
-        let (now, mut row) = (Timestamp::now().as_microsecond(), Vec::new());
+        let (now, mut row) = (arrival_time(), Vec::new());
         for (offset, line) in lines(body, unit_nanos) {
-            let has_time = line.as_ref().is_ok_and(|line| line.micros.is_some());
+            let has_time = line.as_ref().is_ok_and(|line| line.nanos.is_some());
             match line.map_err(String::from).and_then(|line| self.fill(&mut row, line, now)) {
                 Ok(table) => {
                     batch.push(table, &row)?;
@@ -82,20 +90,31 @@ impl Measurements {
                 }
             }
         }
+        for measurement in self.0.values() {
+            if let Some(rows) = batch.tables.get_mut(&measurement.table.name) {
+                rows.merges = measurement.merges;
+            }
+        }
         Ok(())
     }
 
     /// Makes `row` that of the line, and returns its table.
-    fn fill<'a>(&self, row: &mut Vec<Value<'a>>, line: Line<'a>, now: i64) -> Result<&Table, String> {
+    fn fill<'a>(&self, row: &mut Vec<Value<'a>>, line: Line<'a>, now: i128) -> Result<&Table, String> {
         let measurement = self.0.get(&*lower_case(&line.measurement));
-        let Measurement { table, positions, refusal } =
+        let Measurement { table, positions, refusal, nanos_position, .. } =
             measurement.ok_or_else(|| format!("the body has more than {SENDER_TABLES} measurements"))?;
         if let Some(refusal) = refusal {
             return Err(refusal.to_string());
         }
         row.clear();
-        row.push(Value::Int(line.micros.unwrap_or(now)));
+        let time = line.nanos.unwrap_or(now);
+        row.push(Value::Time(time));
         row.resize(table.columns.len(), Value::Null);
+        if let Some((cell, column)) = nanos_position.and_then(|at| row.get_mut(at).zip(table.columns.get(at))) {
+            // The rows from before the column was added have NULL for 0.
+            let nanos = Some(time.rem_euclid(1_000) as i64).filter(|nanos| *nanos > 0 || !column.nullable);
+            *cell = nanos.map_or(Value::Null, Value::Int);
+        }
         for (key, value) in line.values {
             let place = positions.get(&*lower_case(&key)).and_then(|at| row.get_mut(*at).zip(table.columns.get(*at)));
             let (cell, column) = place.ok_or_else(|| {
@@ -122,26 +141,59 @@ impl Measurement {
             ..Table::default()
         };
         let reserved = || Problem::new(Code::BadTable, format!("the table {name:?} is for another protocol"));
-        Self { table, positions: HashMap::new(), refusal: is_builtin(name).then(reserved) }
+        let refusal = is_builtin(name).then(reserved);
+        Self { table, positions: HashMap::new(), refusal, has_nanos: false, nanos_position: None, merges: false }
     }
 
     fn add_columns(&mut self, line: &Line<'_>, budget: &mut Budget) -> Result<(), Problem> {
-        for (key, value) in &line.values {
-            let (name, count) = (lower_case(key), self.table.columns.len());
+        self.has_nanos |= line.nanos.is_some_and(|nanos| nanos % 1_000 != 0);
+        for (place, (key, value)) in line.values.iter().enumerate() {
+            let (name, count, is_tag) = (lower_case(key), self.table.columns.len(), place < line.tag_count);
             match self.positions.get(&*name).and_then(|position| self.table.columns.get_mut(*position)) {
                 Some(Column { kind: kind @ (ColumnType::BigInt | ColumnType::UBigInt), .. })
                     if matches!(value, Value::Float(_)) =>
                 {
                     *kind = ColumnType::Double;
                 }
+                Some(Column { comment: Some(role), .. }) if is_tag && role != TAG_COMMENT => {
+                    TAG_COMMENT.clone_into(role)
+                }
                 None if count < limits::COLUMNS => {
                     budget.take(COLUMN_BYTES)?;
                     self.positions.insert(name.into_owned(), count);
-                    self.table.columns.push(Column::new(&**key, type_of(value)));
+                    let role = if is_tag { TAG_COMMENT } else { FIELD_COMMENT };
+                    let comment = matches!(value, Value::Text(_)).then(|| role.to_owned());
+                    self.table.columns.push(Column { comment, ..Column::new(&**key, type_of(value)) });
                 }
                 _ => {}
             }
         }
+        Ok(())
+    }
+
+    async fn prepare_table(&mut self, session: &Session) -> Result<(), Problem> {
+        let mut stored = session.sender_table(&self.table).await?;
+        let time = stored.column(TIME_COLUMN).map(|(position, column)| (position, column.kind.clone()));
+        let has_micros = matches!(time, Some((_, ColumnType::Timestamp | ColumnType::TimestampTz)));
+        let is_nanos = |column: &Column| column.name.eq_ignore_ascii_case(NANOS_COLUMN) && column.kind.is_integer();
+        if has_micros && self.has_nanos && stored.primary_key.is_empty() {
+            let mut wanted = self.table.clone();
+            wanted.columns.push(Column::new(NANOS_COLUMN, ColumnType::SmallInt));
+            stored = session.sender_table(&wanted).await?;
+        }
+        self.conform_to(&stored);
+        if let Some(column) = stored.columns.iter().find(|column| has_micros && is_nanos(column)) {
+            self.nanos_position = Some(self.table.columns.len());
+            let sent = Column::new(NANOS_COLUMN, ColumnType::BigInt);
+            self.table.columns.push(Column { nullable: column.nullable, ..sent });
+        }
+        self.merges = match time {
+            // A key without the time asks for the latest point alone.
+            Some((position, _)) if !stored.primary_key.is_empty() => stored.primary_key_positions().contains(&position),
+            Some((_, ColumnType::TimestampNs)) => true,
+            // Points that the table cannot tell apart are all kept.
+            _ => has_micros && (!self.has_nanos || self.nanos_position.is_some()),
+        };
         Ok(())
     }
 
@@ -160,10 +212,19 @@ impl Measurement {
                 Float | Double | Decimal { .. } => Double,
                 _ => Varchar,
             };
+            // A line that sends a tag for a column of numbers is rejected.
+            column.comment.take_if(|_| column.kind != Varchar);
             true
         });
         self.positions = self.table.columns.iter().map(|column| column.name.to_ascii_lowercase()).zip(0..).collect();
     }
+}
+
+/// The time of a request's lines without one. No two requests get the same, or their points would be merged.
+fn arrival_time() -> i128 {
+    static LAST: AtomicI64 = AtomicI64::new(0);
+    LAST.fetch_max(Timestamp::now().as_microsecond(), Ordering::Relaxed);
+    i128::from(LAST.fetch_add(1, Ordering::Relaxed)) * 1_000
 }
 
 fn lower_case(name: &str) -> Cow<'_, str> {

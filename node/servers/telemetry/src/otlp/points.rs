@@ -1,18 +1,16 @@
 //! The data points of metrics as Prometheus' series.
 
-use std::borrow::Cow;
-
+use bytes::Bytes;
 use raftduck_control::Problem;
 
+use super::encoding::Encoding;
+use super::labels::{Collisions, Labels, Promoted, Target};
 use super::proto::{
-    DenseBuckets, ExponentialPoint, HistogramPoint, KeyValue, Metric, MetricsRequest, NumberPoint, SummaryPoint,
+    DenseBuckets, ExponentialPoint, HistogramPoint, Metric, MetricsRequest, NumberPoint, ResourceMetrics, SummaryPoint,
 };
-use super::records::micros;
 use crate::batch::Batch;
 use crate::series::{Buckets, Histogram, NAME_LABEL, SCALES, Series};
 
-/// The attributes of a resource that become `job` and `instance`.
-const IDENTITY: [&str; 3] = ["service.namespace", "service.name", "service.instance.id"];
 /// An aggregation temporality.
 const DELTA: i32 = 1;
 /// A flag of data points.
@@ -21,37 +19,81 @@ const NO_RECORDED_VALUE: u32 = 1;
 const GAUGE_HINT: i32 = 3;
 const NAME_BYTES: usize = 1 << 10;
 
-pub(super) fn push(request: MetricsRequest, batch: &mut Batch) -> Result<(), Problem> {
-    for mut group in request.resource_metrics {
-        let [namespace, service, instance] = IDENTITY.map(|key| group.resource.attribute(key).into_owned());
-        let job = if namespace.is_empty() { service } else { format!("{namespace}/{service}") };
-        let mut target = Target { batch, job, instance, newest: 0 };
-        for metric in group.scope_metrics.iter().flat_map(|scoped| &scoped.metrics) {
-            target.push_metric(metric)?;
+/// A resource with its scopes, and their metrics by name.
+struct Group {
+    target: Target,
+    scopes: Vec<(Promoted, Vec<(String, Metric)>)>,
+}
+
+pub(super) fn push(encoding: Encoding, body: Bytes, batch: &mut Batch) -> Result<(), Problem> {
+    let mut groups = Vec::new();
+    for sent in encoding.request::<MetricsRequest>(body, batch)?.resource_metrics {
+        groups.extend(decode(encoding, sent, batch)?);
+    }
+    let mut collisions = Collisions::default();
+    for Group { target, scopes } in &groups {
+        for (scope, metrics) in scopes {
+            metrics.iter().for_each(|(name, _)| collisions.add(target, scope, name));
         }
-        group.resource.attributes.retain(|pair| !IDENTITY.contains(&pair.key.as_str()));
-        if target.newest > 0 && !group.resource.attributes.is_empty() {
-            let head = Head { attributes: &group.resource.attributes, nanos: target.newest, flags: 0 };
-            target.push_point("target_info", 0, head, &|point| point.sample("", None, 1.0))?;
+    }
+    for Group { target, scopes } in &groups {
+        let mut writer = Writer { encoding, batch, target, newest: 0 };
+        for (scope, metrics) in scopes {
+            for (name, metric) in metrics {
+                writer.push_metric(name, metric, &collisions.promoted(target, scope, name))?;
+            }
+        }
+        if writer.newest > 0 && !target.info.is_empty() {
+            let labels = target.labels(&target.info, false, &[]);
+            let head = Head { labels, nanos: writer.newest, flags: 0, is_delta: false };
+            writer.push_point("target_info", head, &|point| point.sample("", None, 1.0))?;
         }
     }
     Ok(())
 }
 
-/// The resource that points belong to.
-struct Target<'a> {
+/// Rejects the points of an invalid resource, scope or name.
+fn decode(encoding: Encoding, sent: ResourceMetrics, batch: &mut Batch) -> Result<Option<Group>, Problem> {
+    let (target, mut scopes) = (encoding.resource(sent.resource, batch)?.map(Target::new), Vec::new());
+    for scoped in sent.scope_metrics {
+        let (scope, mut metrics) = (encoding.scope(scoped.scope, batch)?.map(Promoted::of_scope), Vec::new());
+        for encoded in scoped.metrics {
+            batch.budget.take(2 * size_of::<(String, Metric)>() + Collisions::METRIC_BYTES)?;
+            let Some(metric) = encoding.record::<Metric>("a metric", encoded, batch)? else { continue };
+            let name = encoding.text(&metric.name).map_err(|reason| format!("a metric's name: {reason}"));
+            match (&target, &scope, name) {
+                (Err(reason), ..) | (_, Err(reason), _) => batch.rejected.add(metric.point_count(), reason),
+                (.., Err(reason)) => batch.rejected.add(metric.point_count(), reason),
+                (.., Ok(name)) => metrics.push((name, metric)),
+            }
+        }
+        scopes.extend(scope.ok().filter(|_| !metrics.is_empty()).map(|scope| (scope, metrics)));
+    }
+    Ok(target.ok().filter(|_| !scopes.is_empty()).map(|target| Group { target, scopes }))
+}
+
+impl Metric {
+    fn point_count(&self) -> usize {
+        let Self { gauge, sum, histogram, exponential_histogram, summary, .. } = self;
+        [gauge, sum, histogram, exponential_histogram, summary].iter().map(|data| data.data_points.len()).sum()
+    }
+}
+
+/// Adds the points of one resource to a batch.
+struct Writer<'a> {
+    encoding: Encoding,
     batch: &'a mut Batch,
-    job: String,
-    instance: String,
+    target: &'a Target,
     /// The time of its latest point.
     newest: u64,
 }
 
 /// What all kinds of points have.
 struct Head<'a> {
-    attributes: &'a [KeyValue],
+    labels: Labels<'a>,
     nanos: u64,
     flags: u32,
+    is_delta: bool,
 }
 
 enum Failure {
@@ -66,58 +108,47 @@ fn invalid(reason: &str) -> Failure {
     Failure::Point(reason.to_owned())
 }
 
-impl Target<'_> {
-    fn push_metric(&mut self, metric: &Metric) -> Result<(), Problem> {
-        let Metric { name, gauge, sum, histogram, exponential_histogram, summary } = metric;
+impl Writer<'_> {
+    fn push_metric(&mut self, name: &str, metric: &Metric, promoted: &[&Promoted]) -> Result<(), Problem> {
+        let Metric { gauge, sum, histogram, exponential_histogram, summary, .. } = metric;
+        let target = self.target;
         macro_rules! push {
-            ($data:ident, $temporality:expr, $method:ident) => {
-                for sent in &$data.data_points {
-                    let head = Head { attributes: &sent.attributes, nanos: sent.time_unix_nano, flags: sent.flags };
-                    self.push_point(name, $temporality, head, &|point| point.$method(sent))?;
+            ($data:ident, $kind:ty, $has_temporality:expr, $method:ident) => {
+                let is_delta = $has_temporality && $data.aggregation_temporality == DELTA;
+                for encoded in &$data.data_points {
+                    let sent = self.encoding.record::<$kind>("a data point", encoded.clone(), self.batch)?;
+                    let Some(sent) = sent else { continue };
+                    let labels = target.labels(&sent.attributes, is_delta, promoted);
+                    let head = Head { labels, nanos: sent.time_unix_nano, flags: sent.flags, is_delta };
+                    self.push_point(name, head, &|point| point.$method(&sent))?;
                 }
             };
         }
-        push!(gauge, 0, number);
-        push!(sum, sum.aggregation_temporality, number);
-        push!(histogram, histogram.aggregation_temporality, histogram);
-        push!(exponential_histogram, exponential_histogram.aggregation_temporality, exponential);
-        push!(summary, 0, summary);
+        push!(gauge, NumberPoint, false, number);
+        push!(sum, NumberPoint, true, number);
+        push!(histogram, HistogramPoint, true, histogram);
+        push!(exponential_histogram, ExponentialPoint, true, exponential);
+        push!(summary, SummaryPoint, false, summary);
         Ok(())
     }
 
     fn push_point(
         &mut self,
         name: &str,
-        temporality: i32,
         head: Head<'_>,
         rows: &dyn Fn(&mut Point<'_>) -> Pushed,
     ) -> Result<(), Problem> {
-        let is_delta = temporality == DELTA;
-        let own = [
-            ("job", &*self.job),
-            ("instance", &*self.instance),
-            ("__temporality__", if is_delta { "delta" } else { "" }),
-        ];
-        let own = own.into_iter().filter(|(_, value)| !value.is_empty()).map(|(label, value)| (label, value.into()));
-        let attributes = head.attributes.iter().map(|KeyValue { key, value }| {
-            // As Prometheus renames the labels of a scrape that collide with its target's.
-            let label = match key.as_str() {
-                "job" if !self.job.is_empty() => "exported_job",
-                "instance" if !self.instance.is_empty() => "exported_instance",
-                key => key,
-            };
-            (label, value.text().unwrap_or_default())
-        });
-        let (labels, is_stale) = (own.chain(attributes).collect(), head.flags & NO_RECORDED_VALUE != 0);
-        let pushed = if head.nanos == 0 {
+        let Head { labels, nanos, flags, is_delta } = head;
+        let is_stale = flags & NO_RECORDED_VALUE != 0;
+        let pushed = if nanos == 0 {
             Err(invalid("a point has no time"))
         } else if name.is_empty() || name.len() > NAME_BYTES {
             Err(Failure::Point(format!("a metric's name has 1 to {NAME_BYTES} bytes")))
         } else {
-            rows(&mut Point { batch: self.batch, name, labels, micros: micros(head.nanos), is_stale, is_delta })
+            rows(&mut Point { batch: self.batch, name, labels, nanos: nanos.into(), is_stale, is_delta })
         };
         match pushed {
-            Ok(()) => self.newest = self.newest.max(head.nanos),
+            Ok(()) => self.newest = self.newest.max(nanos),
             Err(Failure::Point(reason)) => self.batch.rejected.add(1, format_args!("{name:.200}: {reason}")),
             Err(Failure::Request(problem)) => return Err(problem),
         }
@@ -129,8 +160,8 @@ impl Target<'_> {
 struct Point<'a> {
     batch: &'a mut Batch,
     name: &'a str,
-    labels: Vec<(&'a str, Cow<'a, str>)>,
-    micros: i64,
+    labels: Labels<'a>,
+    nanos: i128,
     is_stale: bool,
     is_delta: bool,
 }
@@ -138,7 +169,7 @@ struct Point<'a> {
 impl Point<'_> {
     fn sample(&mut self, suffix: &str, extra: Option<(&str, &str)>, value: f64) -> Pushed {
         let (name, value) = ([self.name, suffix].concat(), (!self.is_stale).then_some(value));
-        series(&name, &self.labels, extra)?.push_sample(self.batch, self.micros, value).map_err(Failure::Request)
+        series(&name, &self.labels, extra)?.push_sample(self.batch, self.nanos, value).map_err(Failure::Request)
     }
 
     fn number(&mut self, sent: &NumberPoint) -> Pushed {
@@ -193,17 +224,13 @@ impl Point<'_> {
             }
         };
         series(self.name, &self.labels, None)?
-            .push_histogram(self.batch, self.micros, &histogram)
+            .push_histogram(self.batch, self.nanos, &histogram)
             .map_err(Failure::Request)
     }
 }
 
-fn series<'a>(
-    name: &'a str,
-    labels: &'a [(&str, Cow<'_, str>)],
-    extra: Option<(&'a str, &'a str)>,
-) -> Result<Series<'a>, Failure> {
-    let labels = labels.iter().map(|(label, value)| (*label, &**value));
+fn series<'a>(name: &'a str, labels: &'a Labels<'_>, extra: Option<(&'a str, &'a str)>) -> Result<Series<'a>, Failure> {
+    let labels = labels.iter().map(|(label, value)| (&**label, &**value));
     Series::new([(NAME_LABEL, name)].into_iter().chain(labels).chain(extra)).map_err(Failure::Point)
 }
 

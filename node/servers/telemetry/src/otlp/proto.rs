@@ -1,4 +1,6 @@
 //! The fields that we use of the packages `opentelemetry.proto.*.v1`. A `required` message that is missing is empty.
+//!
+//! Resources, scopes, records and the names of metrics are declared as bytes, and decoded one by one.
 
 use bytes::Bytes;
 use serde::{Deserialize, Deserializer};
@@ -23,16 +25,34 @@ macro_rules! requests {
     )*};
 }
 
-requests! {
+messages! {
+    #[derive(Deserialize)]
+    #[serde(default, rename_all = "camelCase")]
     AnyValue {
+        #[serde(deserialize_with = "json::field")]
         string_value: Option<String> = 1 (string, optional),
+        #[serde(deserialize_with = "json::field")]
         bool_value: Option<bool> = 2 (bool, optional),
+        #[serde(deserialize_with = "json::field")]
         int_value: Option<i64> = 3 (int64, optional),
+        #[serde(deserialize_with = "json::field")]
         double_value: Option<f64> = 4 (double, optional),
+        #[serde(deserialize_with = "json::field")]
         array_value: Option<ArrayValue> = 5 (message, optional),
+        #[serde(deserialize_with = "json::field")]
         kvlist_value: Option<KeyValueList> = 6 (message, optional),
+        #[serde(deserialize_with = "json::base64_field")]
         bytes_value: Option<Bytes> = 7 (bytes = "bytes", optional),
     }
+}
+
+impl FromJson for AnyValue {
+    fn from_json<'de, D: Deserializer<'de>>(input: D) -> Result<Self, D::Error> {
+        Self::deserialize(input)
+    }
+}
+
+requests! {
     ArrayValue {
         values: Vec<AnyValue> = 1 (message, repeated),
     }
@@ -56,34 +76,24 @@ requests! {
         resource_metrics: Vec<ResourceMetrics> = 1 (message, repeated),
     }
     ResourceMetrics {
-        resource: Resource = 1 (message, required),
+        resource: Bytes = 1 (bytes = "bytes"),
         scope_metrics: Vec<ScopeMetrics> = 2 (message, repeated),
     }
     ScopeMetrics {
-        metrics: Vec<Metric> = 2 (message, repeated),
+        scope: Bytes = 1 (bytes = "bytes"),
+        metrics: Vec<Bytes> = 2 (bytes = "bytes", repeated),
     }
     Metric {
-        name: String = 1 (string),
-        gauge: Numbers = 5 (message, required),
-        sum: Numbers = 7 (message, required),
-        histogram: Histograms = 9 (message, required),
-        exponential_histogram: ExponentialHistograms = 10 (message, required),
-        summary: Summaries = 11 (message, required),
+        name: Bytes = 1 (bytes = "bytes"),
+        gauge: DataPoints = 5 (message, required),
+        sum: DataPoints = 7 (message, required),
+        histogram: DataPoints = 9 (message, required),
+        exponential_histogram: DataPoints = 10 (message, required),
+        summary: DataPoints = 11 (message, required),
     }
-    Numbers {
-        data_points: Vec<NumberPoint> = 1 (message, repeated),
+    DataPoints {
+        data_points: Vec<Bytes> = 1 (bytes = "bytes", repeated),
         aggregation_temporality: i32 = 2 (int32),
-    }
-    Histograms {
-        data_points: Vec<HistogramPoint> = 1 (message, repeated),
-        aggregation_temporality: i32 = 2 (int32),
-    }
-    ExponentialHistograms {
-        data_points: Vec<ExponentialPoint> = 1 (message, repeated),
-        aggregation_temporality: i32 = 2 (int32),
-    }
-    Summaries {
-        data_points: Vec<SummaryPoint> = 1 (message, repeated),
     }
     NumberPoint {
         time_unix_nano: u64 = 3 (fixed64),
@@ -134,12 +144,12 @@ requests! {
         resource_logs: Vec<ResourceLogs> = 1 (message, repeated),
     }
     ResourceLogs {
-        resource: Resource = 1 (message, required),
+        resource: Bytes = 1 (bytes = "bytes"),
         scope_logs: Vec<ScopeLogs> = 2 (message, repeated),
     }
     ScopeLogs {
-        scope: Scope = 1 (message, required),
-        log_records: Vec<LogRecord> = 2 (message, repeated),
+        scope: Bytes = 1 (bytes = "bytes"),
+        log_records: Vec<Bytes> = 2 (bytes = "bytes", repeated),
     }
     LogRecord {
         time_unix_nano: u64 = 1 (fixed64),
@@ -157,12 +167,12 @@ requests! {
         resource_spans: Vec<ResourceSpans> = 1 (message, repeated),
     }
     ResourceSpans {
-        resource: Resource = 1 (message, required),
+        resource: Bytes = 1 (bytes = "bytes"),
         scope_spans: Vec<ScopeSpans> = 2 (message, repeated),
     }
     ScopeSpans {
-        scope: Scope = 1 (message, required),
-        spans: Vec<Span> = 2 (message, repeated),
+        scope: Bytes = 1 (bytes = "bytes"),
+        spans: Vec<Bytes> = 2 (bytes = "bytes", repeated),
     }
     Span {
         trace_id: Vec<u8> = 1 (bytes = "vec"),

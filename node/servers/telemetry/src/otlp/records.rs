@@ -1,43 +1,52 @@
 //! Log records and spans as rows.
 
+use bytes::Bytes;
 use jiff::Timestamp;
+use prost::Message;
 use raftduck_control::Problem;
 use serde::ser::{Serialize, SerializeMap, Serializer};
 
 use super::attributes::{Attributes, to_json};
-use super::proto::{Event, Link, LogsRequest, Scope, TracesRequest};
+use super::encoding::Encoding;
+use super::json::FromJson;
+use super::proto::{Event, Link, LogRecord, LogsRequest, Scope, Span, TracesRequest};
 use crate::batch::Batch;
+use crate::message::Footprint;
 use crate::rows::Value;
 use crate::tables::{LOGS, SPANS};
 
 const KINDS: [&str; 6] = ["unspecified", "internal", "server", "client", "producer", "consumer"];
 const STATUSES: [&str; 3] = ["unset", "ok", "error"];
 
-pub(super) fn push_logs(request: LogsRequest, batch: &mut Batch) -> Result<(), Problem> {
-    let now = Timestamp::now().as_microsecond();
-    for group in request.resource_logs {
-        let service = group.resource.attribute("service.name");
-        let resource = to_json(&Attributes(&group.resource.attributes));
-        for scoped in group.scope_logs {
-            let scope = to_json(&scoped.scope);
-            for record in scoped.log_records {
-                let time = [record.time_unix_nano, record.observed_time_unix_nano].into_iter().find(|time| *time > 0);
-                let row = [
-                    Value::Int(time.map_or(now, micros)),
-                    Value::text_or_null(&*service),
-                    Value::text_or_null(record.severity_text),
-                    Value::Int(record.severity_number.into()),
-                    record.body.text().map_or(Value::Null, Value::Text),
-                    trace_id(&record.trace_id).map_or(Value::Null, Value::text),
-                    span_id(&record.span_id).map_or(Value::Null, Value::text),
-                    Value::text(to_json(&Attributes(&record.attributes))),
-                    Value::text(&resource),
-                    Value::text(&scope),
-                    Value::text_or_null(record.event_name),
-                ];
-                batch.push(&LOGS, &row)?;
-                if time.is_none() {
-                    batch.used_clock(&LOGS);
+/// The columns that a record has from its resource and its scope.
+struct Origin {
+    service: String,
+    resource: String,
+    scope: String,
+}
+
+/// Calls `push` with the valid records of one resource. `scopes` has each scope with its records.
+fn push_records<T: Message + Footprint + FromJson>(
+    encoding: Encoding,
+    resource: Bytes,
+    scopes: impl Iterator<Item = (Bytes, Vec<Bytes>)>,
+    batch: &mut Batch,
+    push: impl Fn(T, &Origin, &mut Batch) -> Result<(), Problem>,
+) -> Result<(), Problem> {
+    let mut origin = encoding.resource(resource, batch)?.map(|resource| Origin {
+        service: resource.attribute("service.name").into_owned(),
+        resource: to_json(&Attributes(&resource.attributes)),
+        scope: String::new(),
+    });
+    for (scope, records) in scopes {
+        match (&mut origin, &mut encoding.scope(scope, batch)?) {
+            (Err(reason), _) | (_, Err(reason)) => batch.rejected.add(records.len(), reason),
+            (Ok(origin), Ok(scope)) => {
+                origin.scope = to_json(scope);
+                for encoded in records {
+                    if let Some(record) = encoding.record("a record", encoded, batch)? {
+                        push(record, origin, batch)?;
+                    }
                 }
             }
         }
@@ -45,45 +54,72 @@ pub(super) fn push_logs(request: LogsRequest, batch: &mut Batch) -> Result<(), P
     Ok(())
 }
 
-pub(super) fn push_spans(request: TracesRequest, batch: &mut Batch) -> Result<(), Problem> {
-    for group in request.resource_spans {
-        let service = group.resource.attribute("service.name");
-        let resource = to_json(&Attributes(&group.resource.attributes));
-        for scoped in group.scope_spans {
-            let scope = to_json(&scoped.scope);
-            for span in scoped.spans {
-                let Some((trace, id)) = trace_id(&span.trace_id).zip(span_id(&span.span_id)) else {
-                    batch.rejected.add(1, format_args!("the span {:?} has no valid trace id or span id", span.name));
-                    continue;
-                };
-                let duration = span.end_time_unix_nano.checked_sub(span.start_time_unix_nano);
-                let row = [
-                    Value::Int(micros(span.start_time_unix_nano)),
-                    duration.and_then(|nanos| nanos.try_into().ok()).map_or(Value::Null, Value::Int),
-                    Value::text(trace),
-                    Value::text(id),
-                    span_id(&span.parent_span_id).map_or(Value::Null, Value::text),
-                    Value::text_or_null(&*service),
-                    Value::text(span.name),
-                    variant(&KINDS, span.kind),
-                    variant(&STATUSES, span.status.code),
-                    Value::text(to_json(&Attributes(&span.attributes))),
-                    Value::text(&resource),
-                    Value::text(&scope),
-                    Value::text(to_json(&span.events)),
-                    Value::text(to_json(&span.links)),
-                    Value::text_or_null(span.status.message),
-                    Value::text_or_null(span.trace_state),
-                ];
-                batch.push(&SPANS, &row)?;
-            }
-        }
+pub(super) fn push_logs(encoding: Encoding, body: Bytes, batch: &mut Batch) -> Result<(), Problem> {
+    let now = Timestamp::now().as_nanosecond();
+    for group in encoding.request::<LogsRequest>(body, batch)?.resource_logs {
+        let scopes = group.scope_logs.into_iter().map(|scoped| (scoped.scope, scoped.log_records));
+        push_records(encoding, group.resource, scopes, batch, |record, origin, batch| {
+            push_log(record, origin, now, batch)
+        })?;
     }
     Ok(())
 }
 
-pub(super) fn micros(nanos: u64) -> i64 {
-    (nanos / 1_000) as i64
+pub(super) fn push_spans(encoding: Encoding, body: Bytes, batch: &mut Batch) -> Result<(), Problem> {
+    for group in encoding.request::<TracesRequest>(body, batch)?.resource_spans {
+        let scopes = group.scope_spans.into_iter().map(|scoped| (scoped.scope, scoped.spans));
+        push_records(encoding, group.resource, scopes, batch, push_span)?;
+    }
+    Ok(())
+}
+
+fn push_log(record: LogRecord, origin: &Origin, now: i128, batch: &mut Batch) -> Result<(), Problem> {
+    let time = [record.time_unix_nano, record.observed_time_unix_nano].into_iter().find(|time| *time > 0);
+    let row = [
+        Value::Time(time.map_or(now, i128::from)),
+        Value::text_or_null(&origin.service),
+        Value::text_or_null(record.severity_text),
+        Value::Int(record.severity_number.into()),
+        record.body.text().map_or(Value::Null, Value::Text),
+        trace_id(&record.trace_id).map_or(Value::Null, Value::text),
+        span_id(&record.span_id).map_or(Value::Null, Value::text),
+        Value::text(to_json(&Attributes(&record.attributes))),
+        Value::text(&origin.resource),
+        Value::text(&origin.scope),
+        Value::text_or_null(record.event_name),
+    ];
+    batch.push(&LOGS, &row)?;
+    if time.is_none() {
+        batch.used_clock(&LOGS);
+    }
+    Ok(())
+}
+
+fn push_span(span: Span, origin: &Origin, batch: &mut Batch) -> Result<(), Problem> {
+    let Some((trace, id)) = trace_id(&span.trace_id).zip(span_id(&span.span_id)) else {
+        batch.rejected.add(1, format_args!("the span {:?} has no valid trace id or span id", span.name));
+        return Ok(());
+    };
+    let duration = span.end_time_unix_nano.checked_sub(span.start_time_unix_nano);
+    let row = [
+        Value::Time(span.start_time_unix_nano.into()),
+        duration.and_then(|nanos| nanos.try_into().ok()).map_or(Value::Null, Value::Int),
+        Value::text(trace),
+        Value::text(id),
+        span_id(&span.parent_span_id).map_or(Value::Null, Value::text),
+        Value::text_or_null(&origin.service),
+        Value::text(span.name),
+        variant(&KINDS, span.kind),
+        variant(&STATUSES, span.status.code),
+        Value::text(to_json(&Attributes(&span.attributes))),
+        Value::text(&origin.resource),
+        Value::text(&origin.scope),
+        Value::text(to_json(&span.events)),
+        Value::text(to_json(&span.links)),
+        Value::text_or_null(span.status.message),
+        Value::text_or_null(span.trace_state),
+    ];
+    batch.push(&SPANS, &row)
 }
 
 /// The name of an enum's value, or the number of one from a later version.

@@ -1,4 +1,8 @@
 //! The fields that we use of the packages `prometheus` and `io.prometheus.write.v2`.
+//!
+//! A write's series and texts are declared as bytes, so that an invalid one does not fail the whole request.
+
+use bytes::Bytes;
 
 use crate::message::messages;
 
@@ -6,7 +10,10 @@ use crate::message::messages;
 pub(super) const STALE_BITS: u64 = 0x7ff0_0000_0000_0002;
 
 messages! {
-    /// Both `WriteRequest` and `QueryResult`.
+    RequestV1 {
+        timeseries: Vec<Bytes> = 1 (bytes = "bytes", repeated),
+    }
+    /// `QueryResult`.
     SeriesList {
         timeseries: Vec<TimeSeries> = 1 (message, repeated),
     }
@@ -22,8 +29,8 @@ messages! {
         timestamp: i64 = 3 (int64),
     }
     Label {
-        name: String = 1 (string),
-        value: String = 2 (string),
+        name: Bytes = 1 (bytes = "bytes"),
+        value: Bytes = 2 (bytes = "bytes"),
     }
     Sample {
         /// Of a double, which has the same encoding. As one, prost would leave out a negative zero.
@@ -54,8 +61,8 @@ messages! {
     }
 
     RequestV2 {
-        symbols: Vec<String> = 4 (string, repeated),
-        timeseries: Vec<TimeSeriesV2> = 5 (message, repeated),
+        symbols: Vec<Bytes> = 4 (bytes = "bytes", repeated),
+        timeseries: Vec<Bytes> = 5 (bytes = "bytes", repeated),
     }
     TimeSeriesV2 {
         labels_refs: Vec<u32> = 1 (uint32, repeated),

@@ -188,7 +188,7 @@ fn sorted(found: Found) -> Result<SeriesList, Problem> {
         histograms.sort_unstable_by_key(|histogram| (histogram.timestamp, histogram.sum.to_bits()));
         histograms.dedup_by_key(|histogram| histogram.timestamp);
         TimeSeries {
-            labels: labels.into_iter().map(|(name, value)| Label { name, value }).collect(),
+            labels: labels.into_iter().map(|(name, value)| Label { name: name.into(), value: value.into() }).collect(),
             samples,
             histograms,
             exemplars: Vec::new(),

@@ -1,51 +1,67 @@
 //! Decodes the requests of remote write.
 
 use bytes::Bytes;
+use prost::Message;
 use raftduck_control::Problem;
 
 use super::histogram;
-use super::proto::{Histogram, Label, RequestV2, STALE_BITS, Sample, SeriesList};
+use super::proto::{Histogram, Label, RequestV1, RequestV2, STALE_BITS, Sample, TimeSeries, TimeSeriesV2};
 use crate::batch::Batch;
-use crate::message;
-use crate::series::{Series, label_set};
+use crate::message::{self, Footprint};
+use crate::series::{MAX_LABELS, Series, label_set};
 use crate::tables::TIMES;
 
 /// The text of its labels, its value and its time.
 type Exemplar = (Result<String, String>, f64, i64);
 
+const NAME_AND_LABELS: usize = 1 + MAX_LABELS;
+const NOT_UTF8: &str = "a label is not UTF-8";
+
 pub(super) fn decode_v1(body: Bytes, batch: &mut Batch) -> Result<(), Problem> {
-    for sent in message::decode::<SeriesList>(body, &mut batch.budget)?.timeseries {
-        let exemplars = sent.exemplars.iter().map(|one| (label_set(pairs(&one.labels)), one.value, one.timestamp));
-        push(batch, || Series::new(pairs(&sent.labels)), &sent.samples, &sent.histograms, exemplars)?;
+    for encoded in message::decode::<RequestV1>(body, &mut batch.budget)?.timeseries {
+        let Some(sent) = decode_series::<TimeSeries>(encoded, batch)? else { continue };
+        let series = || Series::new(pairs(&sent.labels)?.into_iter());
+        let exemplars = sent.exemplars.iter().map(|one| (text(pairs(&one.labels)), one.value, one.timestamp));
+        push(batch, series, &sent.samples, &sent.histograms, exemplars)?;
     }
     Ok(())
 }
 
 pub(super) fn decode_v2(body: Bytes, batch: &mut Batch) -> Result<(), Problem> {
     let RequestV2 { symbols, timeseries } = message::decode(body, &mut batch.budget)?;
-    for sent in timeseries {
-        let series = || Series::new(resolve(&sent.labels_refs, &symbols)?);
-        let exemplars = sent
-            .exemplars
-            .iter()
-            .map(|one| (resolve(&one.labels_refs, &symbols).and_then(label_set), one.value, one.timestamp));
+    let symbols: Vec<_> = symbols.iter().map(|symbol| str::from_utf8(symbol).ok()).collect();
+    for encoded in timeseries {
+        let Some(sent) = decode_series::<TimeSeriesV2>(encoded, batch)? else { continue };
+        let series = || Series::new(resolve(&sent.labels_refs, &symbols)?.into_iter());
+        let exemplars =
+            sent.exemplars.iter().map(|one| (text(resolve(&one.labels_refs, &symbols)), one.value, one.timestamp));
         push(batch, series, &sent.samples, &sent.histograms, exemplars)?;
     }
     Ok(())
 }
 
-fn pairs(labels: &[Label]) -> impl Iterator<Item = (&str, &str)> {
-    labels.iter().map(|label| (&*label.name, &*label.value))
+fn decode_series<T: Message + Default + Footprint>(encoded: Bytes, batch: &mut Batch) -> Result<Option<T>, Problem> {
+    let series = message::decode_record(encoded, &mut batch.budget)?;
+    Ok(series.inspect_err(|reason| batch.rejected.add(1, format_args!("a series: {reason}"))).ok())
 }
 
-fn resolve<'a>(references: &[u32], symbols: &'a [String]) -> Result<impl Iterator<Item = (&'a str, &'a str)>, String> {
-    let symbol = move |reference: &u32| symbols.get(*reference as usize).map(String::as_str);
-    match references.as_chunks() {
-        (pairs, []) if references.iter().all(|reference| symbol(reference).is_some()) => {
-            Ok(pairs.iter().filter_map(move |[name, value]| symbol(name).zip(symbol(value))))
-        }
-        _ => Err("labels are not pairs of the request's symbols".to_owned()),
-    }
+/// At most one more than a series may have, which is enough to reject it.
+type Labels<'a> = Result<Vec<(&'a str, &'a str)>, &'static str>;
+
+fn pairs(labels: &[Label]) -> Labels<'_> {
+    let pairs = labels.iter().map(|label| str::from_utf8(&label.name).ok().zip(str::from_utf8(&label.value).ok()));
+    pairs.take(NAME_AND_LABELS + 1).collect::<Option<_>>().ok_or(NOT_UTF8)
+}
+
+fn resolve<'a>(references: &[u32], symbols: &[Option<&'a str>]) -> Labels<'a> {
+    let invalid = "labels are not pairs of the request's symbols";
+    let symbol = |reference: &u32| symbols.get(*reference as usize).ok_or(invalid)?.ok_or(NOT_UTF8);
+    let (pairs, []) = references.as_chunks::<2>() else { return Err(invalid) };
+    pairs.iter().take(NAME_AND_LABELS + 1).map(|[name, value]| Ok((symbol(name)?, symbol(value)?))).collect()
+}
+
+fn text(labels: Labels<'_>) -> Result<String, String> {
+    label_set(labels?.into_iter())
 }
 
 fn push<'a>(
@@ -62,19 +78,19 @@ fn push<'a>(
     }
     let Ok(series) = series().inspect_err(|reason| batch.rejected.add(count, reason)) else { return Ok(()) };
     for &Sample { bits, timestamp } in samples {
-        match micros(timestamp) {
+        match nanos(timestamp) {
             Ok(time) => series.push_sample(batch, time, (bits != STALE_BITS).then_some(f64::from_bits(bits)))?,
             Err(reason) => batch.rejected.add(1, format_args!("{}: {reason}", series.name)),
         }
     }
     for sent in histograms {
-        match (micros(sent.timestamp), histogram::decode(sent)) {
+        match (nanos(sent.timestamp), histogram::decode(sent)) {
             (Ok(time), Ok(histogram)) => series.push_histogram(batch, time, &histogram)?,
             (Err(reason), _) | (_, Err(reason)) => batch.rejected.add(1, format_args!("{}: {reason}", series.name)),
         }
     }
     for (labels, value, timestamp) in exemplars {
-        match (micros(timestamp).map_err(String::from), labels) {
+        match (nanos(timestamp).map_err(String::from), labels) {
             (Ok(time), Ok(labels)) => series.push_exemplar(batch, time, value, &labels)?,
             (Err(reason), _) | (_, Err(reason)) => batch.rejected.add(1, format_args!("{}: {reason}", series.name)),
         }
@@ -82,17 +98,18 @@ fn push<'a>(
     Ok(())
 }
 
-fn micros(millis: i64) -> Result<i64, &'static str> {
-    millis.checked_mul(1_000).filter(|time| TIMES.contains(time)).ok_or("a time is not in the years 1 to 9999")
+fn nanos(millis: i64) -> Result<i128, &'static str> {
+    let micros = millis.checked_mul(1_000).filter(|time| TIMES.contains(time));
+    micros.map(|micros| i128::from(micros) * 1_000).ok_or("a time is not in the years 1 to 9999")
 }
 
 #[cfg(test)]
 mod tests {
-    use prost::Message;
-
-    use super::super::proto::{ExemplarV2, TimeSeriesV2};
+    use super::super::proto::{Exemplar, ExemplarV2};
     use super::*;
     use crate::batch::Budget;
+
+    const NOT_TEXT: &[u8] = b"caf\xe9";
 
     #[test]
     fn valid_series_are_kept_with_canonical_labels() {
@@ -111,9 +128,12 @@ mod tests {
             series(&[1, 2], STALE_BITS, 2),
             series(&[1, 2], 0, i64::MAX),
         ];
-        let invalid = [&[3, 4][..], &[1, 2, 3], &[1, 9], &[1, 2, 0, 3], &[1, 2, 3, 3, 3, 4]];
+        let invalid = [&[3, 4][..], &[1, 2, 3], &[1, 9], &[1, 2, 0, 3], &[1, 2, 3, 3, 3, 4], &[1, 2, 3, 5]];
         timeseries.extend(invalid.map(|refs| series(refs, 0, 0)));
-        let request = RequestV2 { symbols: ["", "__name__", "up", "a", "ü\""].map(String::from).into(), timeseries };
+        let symbols =
+            ["", "__name__", "up", "a", "ü\""].map(Bytes::from).into_iter().chain([NOT_TEXT.into()]).collect();
+        let timeseries = timeseries.iter().map(|series| series.encode_to_vec().into()).collect();
+        let request = RequestV2 { symbols, timeseries };
         let mut batch = Batch::new(Budget::of(1 << 20));
         decode_v2(request.encode_to_vec().into(), &mut batch).unwrap();
         assert_eq!(
@@ -121,6 +141,23 @@ mod tests {
             [r#"up|{"a":"ü\"","ü\"":"a"}|1970-01-01T00:00:00.001|NaN"#, "up|{}|1970-01-01T00:00:00.002|"]
         );
         assert_eq!(batch.lines("metric_exemplars"), [r#"up|{}|1970-01-01T00:00:00.002|1.5|{"a":"up"}"#]);
-        assert_eq!(batch.rejected.count, 6);
+        assert_eq!(batch.rejected.count, 7);
+    }
+
+    #[test]
+    fn an_invalid_series_or_exemplar_of_version_1_is_rejected_alone() {
+        let labels = |name: Bytes| vec![Label { name: "__name__".into(), value: name }];
+        let series = |name| TimeSeries {
+            labels: labels(name),
+            samples: vec![Sample::default()],
+            exemplars: vec![Exemplar { labels: labels(NOT_TEXT.into()), ..Exemplar::default() }],
+            histograms: Vec::new(),
+        };
+        let timeseries = [series(NOT_TEXT.into()).encode_to_vec(), vec![0x0a, 9], series("up".into()).encode_to_vec()];
+        let request = RequestV1 { timeseries: timeseries.map(Bytes::from).into() };
+        let mut batch = Batch::new(Budget::of(1 << 20));
+        decode_v1(request.encode_to_vec().into(), &mut batch).unwrap();
+        assert_eq!(batch.lines("metric_samples"), ["up|{}|1970-01-01T00:00:00|0.0"]);
+        assert_eq!(batch.rejected.count, 4);
     }
 }
