@@ -4,6 +4,7 @@
 //! of them, such as the encoding or the decimal mark, the survey is repeated, so a clean file is read once. Options
 //! that the user gave never change. Where two readings fit, the error names the option that decides.
 
+mod batches;
 mod column;
 mod footer;
 mod header;
@@ -16,9 +17,6 @@ mod values;
 
 use std::io::{BufRead, Read};
 
-use arrow::array::{AsArray, RecordBatch};
-use arrow::datatypes::{DataType, Field, Int64Type, Schema, TimeUnit, UInt64Type};
-use arrow::error::ArrowError;
 use raftduck_model::{ColumnType, Table};
 
 use crate::encoding;
@@ -28,10 +26,10 @@ use crate::hive;
 use crate::input::Content;
 use crate::options::{Character, Charset, Pair, ReadOptions};
 use crate::parse::cell::Cell;
-use crate::parse::{arrow_types, stream};
 use crate::records::{ChunkReader, TextFormat};
 use crate::syntax::{self, Syntax};
 use crate::unpack::DataFile;
+pub use batches::detect_batches;
 pub(crate) use column::Guess;
 use survey::Survey;
 
@@ -219,13 +217,13 @@ impl Detected {
     }
 }
 
-/// Detects how a text is read. Of Arrow in memory, it reads the schema; for larger files, see [`detect_batches`].
+/// Detects how a text is read. Arrow has to be in memory; for larger files, see [`detect_batches`].
 ///
 /// # Errors
 /// If the file cannot be read, or can be read in several ways.
 pub fn detect(file: &DataFile, request: Request<'_>) -> Result<Detected, IngestError> {
     if file.content != Content::Text {
-        return detect_batches(file, &*stream::schema(file.input.bytes()?)?, std::iter::empty(), request);
+        return batches::detect_in_memory(file, request);
     }
     let head = file.input.head(HEAD_BYTES)?;
     let mut known = Detected { is_partial: request.is_partial, ..Detected::new(Format::Csv, request.options) };
@@ -266,6 +264,9 @@ pub fn detect(file: &DataFile, request: Request<'_>) -> Result<Detected, IngestE
             break (found, survey);
         }
     };
+    if header::are_repetitions_rows(&survey, request, &mut found)? {
+        survey = Survey::of(file, &found, request)?;
+    }
     if footer::detect(&survey, request.is_literal(), &mut found)? {
         survey = Survey::of(file, &found, request)?;
     }
@@ -346,58 +347,4 @@ fn are_empty_rows_padding(survey: &Survey<'_>, request: Request<'_>, found: &Det
     });
     let has_title = found.options.skip.is_some_and(|lines| lines > 0);
     has_title || !request.is_literal() && (ends_with_several || found.syntax().separator == b';')
-}
-
-/// Like [`detect`] for Arrow and Parquet. `batches` show what matters beside other files: columns without values, to
-/// which programs give any type, and integers that a DOUBLE would round.
-pub fn detect_batches(
-    file: &DataFile,
-    schema: &Schema,
-    mut batches: impl Iterator<Item = Result<RecordBatch, ArrowError>>,
-    request: Request<'_>,
-) -> Result<Detected, IngestError> {
-    let (mut are_empty, mut are_long) = (None::<Vec<bool>>, vec![false; schema.fields().len()]);
-    let has_integers =
-        schema.fields().iter().any(|field| matches!(field.data_type(), DataType::Int64 | DataType::UInt64));
-    while request.table.is_none()
-        && (has_integers || are_empty.as_ref().is_none_or(|empty| empty.contains(&true)))
-        && let Some(batch) = batches.next()
-    {
-        let batch = batch.map_err(|error| IngestError::File(format!("it cannot be read to its end: {error}")))?;
-        let are_empty = are_empty.get_or_insert_with(|| vec![true; batch.num_columns()]);
-        for ((is_empty, is_long), values) in are_empty.iter_mut().zip(&mut are_long).zip(batch.columns()) {
-            *is_empty &= values.logical_null_count() == values.len();
-            let signed = values.as_primitive_opt::<Int64Type>().into_iter().flatten().flatten().map(i64::unsigned_abs);
-            let unsigned = values.as_primitive_opt::<UInt64Type>().into_iter().flatten().flatten();
-            *is_long |= signed.chain(unsigned).any(|size| size > 1 << f64::MANTISSA_DIGITS);
-        }
-    }
-    let mut found = Detected::new(Format::Arrow, request.options);
-    for (place, field) in schema.fields().iter().enumerate() {
-        let Some(name) = request.options.column_name(field.name()) else { continue };
-        if matches!(field.data_type(), DataType::Timestamp(TimeUnit::Nanosecond, _))
-            && request.target(name) != Some(&ColumnType::TimestampNs)
-        {
-            found.notes.push(format!("column {name:?} is in nanoseconds, and keeps microseconds"));
-        }
-        // Integers that were not read may be of any size.
-        let is_unread = are_empty.is_none() && matches!(field.data_type(), DataType::Int64 | DataType::UInt64);
-        let mut guess = Guess { is_long: is_unread || are_long.get(place) == Some(&true), ..Guess::default() };
-        if request.target(name).is_none() && *field.data_type() != DataType::Null {
-            let is_empty = are_empty.as_ref().is_some_and(|empty| empty.get(place) == Some(&true));
-            *(if is_empty { &mut guess.if_empty } else { &mut guess.stated }) =
-                Some(stated_type(&arrow_types::with_entry_names(field))?);
-        }
-        found.columns.push((name.to_owned(), guess));
-    }
-    found.with_constants(file, request)
-}
-
-fn stated_type(field: &Field) -> Result<ColumnType, IngestError> {
-    let unsupported = |reason| IngestError::Unsupported { column: field.name().clone(), reason };
-    let kind = arrow_types::column_type(field);
-    let kind = kind.ok_or_else(|| unsupported(format!("no column type holds Arrow's {}", field.data_type())))?;
-    // Arrow's structs may have duplicate or empty names, which a table's cannot.
-    kind.to_string().parse::<ColumnType>().map_err(|error| unsupported(error.to_string()))?;
-    Ok(kind)
 }

@@ -4,18 +4,17 @@ use std::fs::File;
 use std::io::{self, BufRead, BufReader, BufWriter, Cursor, ErrorKind, Read, Seek, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
-use flate2::bufread::MultiGzDecoder;
 use tempfile::{NamedTempFile, TempPath};
 
+use crate::compression::{Compression, decompressed, window_bytes};
 use crate::encoding;
 use crate::error::{IngestError, MemoryReserver};
 
 /// How many bytes show what a file is.
 const MAGIC_BYTES: usize = 1 << 10;
-/// The largest window of zstd where memory is counted, as for bodies with `Content-Encoding`.
-const COUNTED_WINDOW_LOG: u32 = 23;
 
 #[derive(Clone, Debug)]
 pub enum Input {
@@ -65,8 +64,12 @@ impl Input {
         Ok(Box::new(BufReader::with_capacity(128 << 10, file)))
     }
 
-    pub(crate) fn is_compressed(&self) -> Result<bool, IngestError> {
-        Ok(is_compressed(self.raw()?.fill_buf()?))
+    fn compression(&self) -> Result<Option<Compression>, IngestError> {
+        Ok(Compression::of(self.raw()?.fill_buf()?))
+    }
+
+    pub fn is_compressed(&self) -> Result<bool, IngestError> {
+        Ok(self.compression()?.is_some())
     }
 
     /// Whether there is nothing to unpack.
@@ -76,7 +79,7 @@ impl Input {
 
     /// Reads the bytes, decompressed.
     pub fn reader(&self) -> Result<Box<dyn BufRead>, IngestError> {
-        Ok(decompress(self.raw()?, matches!(self, Self::Memory(_)))?)
+        Ok(decompressed(self.raw()?)?)
     }
 
     /// The first bytes, decompressed.
@@ -91,29 +94,6 @@ impl Input {
     pub fn content(&self) -> Result<Content, IngestError> {
         Content::of(&self.head(MAGIC_BYTES)?).map_err(|what| IngestError::File(format!("it is {what}")))
     }
-}
-
-fn is_compressed(head: &[u8]) -> bool {
-    matches!(head, [0x1f, 0x8b, ..] | [0x28, 0xb5, 0x2f, 0xfd, ..])
-}
-
-/// Reads input that may be compressed by gzip or zstd.
-pub fn decompressed(input: impl BufRead + 'static) -> io::Result<Box<dyn BufRead>> {
-    decompress(input, false)
-}
-
-fn decompress(mut input: impl BufRead + 'static, is_counted: bool) -> io::Result<Box<dyn BufRead>> {
-    Ok(match input.fill_buf()? {
-        head if !is_compressed(head) => Box::new(input),
-        [0x1f, ..] => Box::new(BufReader::new(MultiGzDecoder::new(input))),
-        _ => {
-            let mut decoder = zstd::stream::read::Decoder::with_buffer(input)?;
-            if is_counted {
-                decoder.window_log_max(COUNTED_WINDOW_LOG)?;
-            }
-            Box::new(BufReader::new(decoder))
-        }
-    })
 }
 
 /// What a file is, once it is decompressed.
@@ -138,7 +118,7 @@ impl Content {
             [0xff, 0xff, 0xff, 0xff, ..] => Ok(Self::ArrowStream),
             [b'P', b'K', 3, 4, ..] | [b'P', b'K', 5, 6, ..] => Ok(Self::Zip),
             _ if matches!(head.get(257..265), Some(b"ustar\x0000" | b"ustar  \0")) => Ok(Self::Tar),
-            _ if is_compressed(head) => Err("compressed twice: decompress it once"),
+            _ if Compression::of(head).is_some() => Err("compressed twice: decompress it once"),
             [b'B', b'Z', b'h', _, b'1', b'A', b'Y', b'&', b'S', b'Y', ..] => {
                 Err("compressed with bzip2, which is not supported: decompress it with `bunzip2`")
             }
@@ -184,15 +164,17 @@ pub struct Storage {
     memory: Option<MemoryReserver>,
     limit: u64,
     used: u64,
+    /// The memory of the largest zstd window so far. It is reserved, but does not count against the limit.
+    window: Arc<AtomicUsize>,
 }
 
 impl Storage {
     pub fn on_disk(limit: u64) -> Self {
-        Self { memory: None, limit, used: 0 }
+        Self { memory: None, limit, used: 0, window: Arc::default() }
     }
 
     pub fn in_memory(limit: u64, room: MemoryReserver) -> Self {
-        Self { memory: Some(room), limit, used: 0 }
+        Self { memory: Some(room), limit, used: 0, window: Arc::default() }
     }
 
     pub(crate) fn is_memory(&self) -> bool {
@@ -210,7 +192,23 @@ impl Storage {
         self.expect(bytes)?;
         self.used += bytes;
         let Some(room) = &self.memory else { return Ok(()) };
-        room(usize::try_from(self.used).unwrap_or(usize::MAX)).map_err(|none| none.at(1))
+        room(self.used_bytes().saturating_add(self.window.load(Ordering::Relaxed))).map_err(|none| none.at(1))
+    }
+
+    fn used_bytes(&self) -> usize {
+        usize::try_from(self.used).unwrap_or(usize::MAX)
+    }
+
+    /// Like [`Input::reader`], but reserves the memory that decompression takes.
+    pub(crate) fn reader(&self, input: &Input) -> Result<Box<dyn Read>, IngestError> {
+        let decoder = input.reader()?;
+        Ok(match (self.memory.clone(), input.compression()?) {
+            (Some(room), Some(Compression::Zstd)) => {
+                let (beside, window) = (self.used_bytes(), self.window.clone());
+                Box::new(ReservingReader { decoder, output: 0, room, beside, window })
+            }
+            _ => Box::new(decoder),
+        })
     }
 
     pub fn copy(&mut self, mut input: impl Read) -> Result<Input, IngestError> {
@@ -242,6 +240,29 @@ fn no_copy(error: io::Error) -> IngestError {
         "cannot keep a temporary copy of it in {}: {error}; set TMPDIR to another directory",
         folder.display()
     ))
+}
+
+/// Reserves memory for a zstd decoder's window as it fills.
+struct ReservingReader {
+    decoder: Box<dyn BufRead>,
+    output: usize,
+    room: MemoryReserver,
+    /// What the storage held when the decoder began.
+    beside: usize,
+    window: Arc<AtomicUsize>,
+}
+
+impl Read for ReservingReader {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let read = self.decoder.read(buffer)?;
+        self.output = self.output.saturating_add(read);
+        let window = window_bytes(self.output);
+        if self.window.fetch_max(window, Ordering::Relaxed) < window {
+            let reserved = (self.room)(self.beside.saturating_add(window));
+            reserved.map_err(|none| io::Error::new(ErrorKind::OutOfMemory, none.at(1)))?;
+        }
+        Ok(read)
+    }
 }
 
 struct Counted<'a> {

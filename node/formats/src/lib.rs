@@ -6,6 +6,7 @@
 
 mod arrow_chunks;
 mod body;
+mod compression;
 mod detect;
 mod encoding;
 mod error;
@@ -19,9 +20,11 @@ pub mod names;
 mod new_table;
 mod options;
 mod parse;
+mod partial_type;
 mod preview;
 mod records;
 pub mod render;
+mod repeated_header;
 mod syntax;
 #[cfg(test)]
 mod tests;
@@ -30,11 +33,12 @@ mod workbook;
 
 pub use arrow_chunks::ArrowChunks;
 pub use body::{Body, Plan};
+pub use compression::{MAX_WINDOW_LOG, decompressed, explain_window, window_bytes};
 pub use detect::{Detected, Malformed, Request, detect, detect_batches};
 pub use error::{IngestError, MemoryReserver, ReserveError};
 pub use format::Format;
 pub use hive::hive_folder;
-pub use input::{Content, Input, Storage, decompressed};
+pub use input::{Content, Input, Storage};
 pub use new_table::NewTable;
 pub use options::ReadOptions;
 pub use parse::{MESSAGE_BYTES, ROWS_BYTES, check, read, read_within, reads_default};

@@ -4,12 +4,11 @@ use std::collections::HashMap;
 
 use raftduck_model::{Column, ColumnType, SchemaVersion, Table, TableId, limits};
 
-use crate::detect::infer::{InferredType, storable};
+use crate::detect::infer::InferredType;
 use crate::detect::{Detected, Guess};
 use crate::error::IngestError;
 use crate::options::ReadOptions;
-
-const DECIMAL_DIGITS: u8 = 38;
+use crate::partial_type::{DECIMAL_DIGITS, PartialType};
 
 /// The columns in order of appearance.
 #[derive(Default)]
@@ -30,8 +29,7 @@ impl NewTable {
             match self.columns.get_mut(place) {
                 Some((_, known)) => {
                     known.merge(&guess);
-                    known.stated = joined(&name, known.stated.take(), guess.stated, known.is_long)?;
-                    known.if_empty = known.if_empty.take().or(guess.if_empty);
+                    known.stated = joined(&name, std::mem::take(&mut known.stated), guess.stated, known.is_long)?;
                 }
                 None if place < limits::COLUMNS => self.columns.push((name, guess)),
                 None => {
@@ -53,13 +51,11 @@ impl NewTable {
         let (mut columns, mut empty) = (Vec::new(), Vec::new());
         for (name, guess) in self.columns {
             let kind = match options.given_types().find(|(given, _)| given.eq_ignore_ascii_case(&name)) {
-                Some((_, kind)) => Some(kind.clone()),
-                None => {
-                    joined(&name, inferred(&guess), guess.stated, guess.is_long || guess.whole > 15)?.or(guess.if_empty)
-                }
+                Some((_, kind)) => kind.clone().into(),
+                None => joined(&name, inferred(&guess), guess.stated, guess.is_long || guess.whole > 15)?,
             };
-            empty.extend(kind.is_none().then(|| name.clone()));
-            columns.push(Column::new(name, kind.unwrap_or(ColumnType::Varchar)));
+            empty.extend(matches!(kind, PartialType::Unknown).then(|| name.clone()));
+            columns.push(Column::new(name, kind.kind()));
         }
         if !empty.is_empty() {
             notes.push(format!("columns without values become text, unless `types=COLUMN=TYPE` is set: {empty:?}"));
@@ -68,63 +64,21 @@ impl NewTable {
     }
 }
 
-fn inferred(guess: &Guess) -> Option<ColumnType> {
-    Some(match &guess.kind {
-        InferredType::Nothing => return None,
+fn inferred(guess: &Guess) -> PartialType {
+    match &guess.kind {
         InferredType::Double if guess.is_long && guess.whole + guess.scale <= DECIMAL_DIGITS.into() => {
-            ColumnType::Decimal { precision: DECIMAL_DIGITS, scale: guess.scale as u8 }
+            ColumnType::Decimal { precision: DECIMAL_DIGITS, scale: guess.scale as u8 }.into()
         }
-        InferredType::Double if guess.is_long => ColumnType::Varchar,
-        kind => storable(kind.clone().kind()),
-    })
+        InferredType::Double if guess.is_long => ColumnType::Varchar.into(),
+        kind => PartialType::of_inferred(kind),
+    }
 }
 
-/// If a value `is_long`, a DOUBLE would round it.
-fn joined(
-    name: &str,
-    one: Option<ColumnType>,
-    other: Option<ColumnType>,
-    is_long: bool,
-) -> Result<Option<ColumnType>, IngestError> {
-    let (Some(one), Some(other)) = (&one, &other) else { return Ok(one.or(other)) };
-    let is_exact = |kind: &ColumnType| !is_long || one == other || *kind != ColumnType::Double;
-    common(one, other).filter(is_exact).map(Some).ok_or_else(|| {
-        let reason = format!("it is {one} in one file and {other} in another: set `types={name}=TYPE`");
+/// See [`PartialType::join`].
+fn joined(name: &str, one: PartialType, other: PartialType, is_long: bool) -> Result<PartialType, IngestError> {
+    let kinds = (one.kind(), other.kind());
+    one.join(other, is_long).ok_or_else(|| {
+        let reason = format!("it is {} in one file and {} in another: set `types={name}=TYPE`", kinds.0, kinds.1);
         IngestError::Unsupported { column: name.to_owned(), reason }
-    })
-}
-
-/// A type that holds the values of both.
-fn common(one: &ColumnType, other: &ColumnType) -> Option<ColumnType> {
-    use ColumnType::{BigInt, Date, Decimal, Double, Float, HugeInt, List, Struct, Timestamp, UBigInt, Varchar};
-    // The digits before and after the point.
-    let digits = |kind: &ColumnType| match kind {
-        Decimal { precision, scale } => Some((precision - scale, *scale)),
-        kind => kind.is_integer().then_some((20, 0)),
-    };
-    Some(match (one, other) {
-        _ if one == other => one.clone(),
-        (Date | Timestamp, Date | Timestamp) => Timestamp,
-        (Float | Double, Float | Double) => Double,
-        (Float | Double, whole) | (whole, Float | Double) if whole.is_integer() => Double,
-        (Varchar, whole) | (whole, Varchar) if whole.is_integer() => Varchar,
-        (HugeInt | UBigInt, whole) | (whole, HugeInt | UBigInt) if whole.is_integer() => HugeInt,
-        _ if one.is_integer() && other.is_integer() => BigInt,
-        (List(one), List(other)) => List(Box::new(common(one, other)?)),
-        (Struct(fields), Struct(more)) => {
-            let mut fields = fields.clone();
-            for (name, kind) in more {
-                match fields.iter_mut().find(|(known, _)| known.eq_ignore_ascii_case(name)) {
-                    Some((_, known)) => *known = common(known, kind)?,
-                    None => fields.push((name.clone(), kind.clone())),
-                }
-            }
-            Struct(fields)
-        }
-        _ => {
-            let (one, other) = (digits(one)?, digits(other)?);
-            let scale = one.1.max(other.1);
-            Decimal { precision: (one.0.max(other.0) + scale).min(DECIMAL_DIGITS), scale }
-        }
     })
 }

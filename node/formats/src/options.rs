@@ -120,6 +120,8 @@ options! {
         ragged,
         /// Rows that consist of separators only are skipped.
         skip_empty,
+        /// Lines that repeat the header are skipped, as in files that were joined.
+        skip_headers,
         /// Refuses numbers that would lose a digit in their column, such as `01067`.
         lossless,
     }

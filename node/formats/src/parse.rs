@@ -67,8 +67,8 @@ pub(crate) trait RowSink {
     fn tolerates(&mut self, _error: &IngestError) -> bool {
         false
     }
-    /// Is told how many rows of separators only were skipped.
-    fn skipped(&mut self, _empty_rows: u64) {}
+    /// Is told how many rows of separators only, and how many repetitions of the header, were skipped.
+    fn skipped(&mut self, _empty_rows: u64, _headers: u64) {}
     /// Sets a column of the current row.
     fn set(&mut self, place: usize, cell: Cell<'_>) -> Result<(), IngestError>;
     fn end_row(&mut self) -> Result<(), IngestError> {

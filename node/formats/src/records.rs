@@ -12,7 +12,8 @@ use crate::format::Format;
 use crate::json_path::rows_at;
 use crate::options::ReadOptions;
 use crate::parse::csv;
-use crate::syntax::{self, BYTE_ORDER_MARK, Syntax, line_count};
+use crate::repeated_header::RepeatedHeader;
+use crate::syntax::{self, BYTE_ORDER_MARK, Syntax, Tokenizer, line_count};
 
 /// The size at which a chunk is cut. The keys by which a repeated load is recognised depend on it: with another value,
 /// earlier loads would not be recognised.
@@ -81,6 +82,8 @@ pub struct Records {
     pub line: u64,
     /// In CSV with one column, an empty line is a value: NULL.
     pub has_one_column: bool,
+    /// Whether lines that repeat the header are no records.
+    pub skips_headers: bool,
 }
 
 impl Records {
@@ -103,11 +106,19 @@ impl Records {
         })
     }
 
-    /// Each record's range in `data`. Blank lines are no records, as for the parser.
+    /// Each record's range in `data`. Blank lines and repeated headers are no records, as for the parser.
     pub fn record_ranges(&self) -> impl Iterator<Item = Range<usize>> {
-        self.all_ranges(self.text).filter(|place| {
+        let header = match self.text {
+            TextFormat::Csv(syntax) if self.skips_headers => {
+                RepeatedHeader::of(&String::from_utf8_lossy(&self.header), syntax)
+            }
+            _ => RepeatedHeader::default(),
+        };
+        self.all_ranges(self.text).filter(move |place| {
             let record = self.data.get(place.clone()).unwrap_or_default();
+            let is_header = |syntax| header.skip(&mut Tokenizer::new(&String::from_utf8_lossy(record), syntax)) > 0;
             match self.text {
+                TextFormat::Csv(syntax) if self.skips_headers && is_header(syntax) => false,
                 TextFormat::Csv(syntax) if self.has_one_column => !syntax.is_comment(record),
                 TextFormat::Csv(syntax) => !syntax.is_blank(record),
                 // The parser ignores the mark before the first line.
@@ -180,7 +191,14 @@ impl ChunkReader<Box<dyn Read>> {
 
 impl<R: Read> ChunkReader<R> {
     fn new(input: R, text: TextFormat, options: ReadOptions) -> Self {
-        let next = Records { text, header: Bytes::new(), data: Bytes::new(), line: 1, has_one_column: false };
+        let next = Records {
+            text,
+            header: Bytes::new(),
+            data: Bytes::new(),
+            line: 1,
+            has_one_column: false,
+            skips_headers: false,
+        };
         let (preamble, buffer, chunk_bytes) = (Vec::new(), Vec::new(), CHUNK_BYTES);
         Self { input, options, next, preamble, buffer, chunk_bytes, is_partial: false, has_begun: false, at_end: false }
     }
@@ -288,6 +306,9 @@ impl<R: Read> ChunkReader<R> {
         let names = csv::header(&encoding::lossy(&header, self.options.encoding), &self.body_options())
             .map(|(names, _)| names.len());
         (self.next.has_one_column, self.next.header) = (names == Ok(1), header.into());
+        // Without the option, either the text has no repeated header, or a gateway detects those of each chunk.
+        let is_detected = !self.next.has_one_column && self.options.header_row_count() > 0;
+        self.next.skips_headers = self.options.skip_headers.unwrap_or(is_detected);
         Ok(())
     }
 

@@ -180,6 +180,10 @@ impl<'a> Tokenizer<'a> {
         Self { rest: text, syntax, most: limits::COLUMNS, empty_rows: 0 }
     }
 
+    pub(crate) fn syntax(&self) -> Syntax {
+        self.syntax
+    }
+
     /// Moves on to the next record.
     pub(crate) fn skip_blank_lines(&mut self) {
         let syntax = self.syntax;

@@ -76,7 +76,8 @@ fn open(mut input: Input, options: &ReadOptions, storage: &mut Storage) -> Resul
     let is_streamed =
         content == Content::Tar || matches!(content, Content::Text | Content::ArrowStream) && !storage.is_memory();
     if !is_streamed && input.is_compressed()? {
-        input = storage.copy(input.reader()?)?;
+        let decompressed = storage.reader(&input)?;
+        input = storage.copy(decompressed)?;
     }
     if content == Content::Zip {
         // The index takes several times its size in memory, so its entries are counted before it is read.
@@ -140,7 +141,7 @@ impl Members<'_> {
     fn add_tar(&mut self, input: &Input) -> Result<(), IngestError> {
         // The library holds long names in memory, whatever their length. So all sizes are checked first.
         let mut stated = 0_u64;
-        for (count, entry) in tar::Archive::new(input.reader()?).entries()?.raw(true).enumerate() {
+        for (count, entry) in tar::Archive::new(self.storage.reader(input)?).entries()?.raw(true).enumerate() {
             let entry = entry?;
             // A file may have an entry for its name before its own.
             check_count(count / 2)?;
@@ -152,7 +153,7 @@ impl Members<'_> {
                 ));
             }
         }
-        let mut archive = tar::Archive::new(input.reader()?);
+        let mut archive = tar::Archive::new(self.storage.reader(input)?);
         for entry in archive.entries()? {
             let entry = entry?;
             let (name, kind) = (String::from_utf8_lossy(&entry.path_bytes()).into_owned(), entry.header().entry_type());

@@ -9,6 +9,7 @@ use crate::parse::local_number::{self, CURRENCIES, fits_double, is_code};
 use crate::parse::local_time::Moment;
 use crate::parse::notation::{self, Notation, is_numeric};
 use crate::parse::time;
+use crate::partial_type::PartialType;
 
 /// What programs and people write for a missing value, in any case.
 const MISSING: [&str; 24] = [
@@ -30,9 +31,8 @@ pub(crate) struct Guess {
     pub whole: usize,
     pub scale: usize,
     pub is_long: bool,
-    /// The type that a file states for its values, or for a column without any.
-    pub stated: Option<ColumnType>,
-    pub if_empty: Option<ColumnType>,
+    /// The type that files state.
+    pub stated: PartialType,
 }
 
 impl Guess {
@@ -162,7 +162,9 @@ impl<'a> Column<'a> {
 
     pub(super) fn merge(&mut self, later: Self) {
         self.guess.merge(&later.guess);
-        self.guess.stated = self.guess.stated.take().or(later.guess.stated);
+        if matches!(self.guess.stated, PartialType::Unknown) {
+            self.guess.stated = later.guess.stated;
+        }
         self.values += later.values;
         self.words += later.words;
         self.doubtful += later.doubtful;

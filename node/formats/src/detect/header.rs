@@ -1,6 +1,8 @@
 //! Tells titles, the header and rows apart by what their cells look like, where no table's names help.
 
 use super::sample::{Look, Record, Sample};
+use super::survey::Survey;
+use super::{Detected, Request};
 use crate::error::IngestError;
 use crate::parse::cell::Cell;
 use crate::syntax::Field;
@@ -136,4 +138,32 @@ pub(super) fn find_by_shape(sample: &Sample<'_>) -> Result<usize, IngestError> {
         fullest = fullest.max(record.filled());
     }
     Ok(best)
+}
+
+/// Decides about the repetitions of the header, which the survey has skipped. Returns whether they are rows.
+pub(super) fn are_repetitions_rows(
+    survey: &Survey<'_>,
+    request: Request<'_>,
+    found: &mut Detected,
+) -> Result<bool, IngestError> {
+    let count = survey.repeated_headers;
+    if request.options.skip_headers.is_some() || count == 0 {
+        found.options.skip_headers = request.options.skip_headers;
+        return Ok(false);
+    }
+    // One column of text may well have its own name as a value.
+    let text_column = survey.columns.first().filter(|only| survey.columns.len() == 1 && !only.is_typed());
+    let note = match text_column {
+        None => format!("lines that repeat the header are skipped: {count} (`skip_headers=false` loads them as rows)"),
+        Some(_) if request.is_literal() => {
+            format!("lines that repeat the header are loaded as rows: {count} (`skip_headers=true` skips them)")
+        }
+        Some(only) => {
+            let detail = format!("the line {:?} occurs again, and may be a repeated header or a row", only.name);
+            return Err(IngestError::ambiguous(detail, "skip_headers", [true, false]));
+        }
+    };
+    found.notes.push(note);
+    found.options.skip_headers = Some(text_column.is_none());
+    Ok(text_column.is_some())
 }

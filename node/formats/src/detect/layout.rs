@@ -65,6 +65,10 @@ pub(super) fn detect(
     if given.header.is_none() {
         layout.read_header(&sample, index, first, found)?;
     }
+    if found.options.header_row_count() > 0 {
+        // So the survey counts them.
+        found.options.skip_headers.get_or_insert(true);
+    }
     Ok(())
 }
 

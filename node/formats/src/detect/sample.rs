@@ -6,6 +6,7 @@ use super::column::is_missing_word;
 use crate::options::{DateOrder, Decimal};
 use crate::parse::local_time::{self, Moment};
 use crate::parse::{local_number, notation};
+use crate::repeated_header::RepeatedHeader;
 use crate::syntax::{Field, Syntax, Tokenizer, line_count};
 
 pub(super) const RECORDS: usize = 200;
@@ -87,9 +88,11 @@ impl<'a> Sample<'a> {
         let mut tokenizer = Tokenizer::new(text, Syntax { skip_empty: false, ..syntax });
         let (mut records, mut count) = (Vec::<Record<'_>>::new(), 0);
         let (mut line, mut uncounted) = (0, text);
+        // Repetitions of the probable header would look like rows of text, or like another table.
+        let (mut header, mut header_width) = (RepeatedHeader::default(), 0);
         while records.len() < most && count < CELLS {
             let (before, mut cells) = (tokenizer.rest.len(), Vec::new());
-            tokenizer.skip_blank_lines();
+            let follows_header = header.skip(&mut tokenizer) > 0;
             let rest = tokenizer.rest;
             let is_malformed = tokenizer.next(&mut cells).is_err();
             if rest.is_empty() || is_cut && tokenizer.rest.is_empty() && !records.is_empty() {
@@ -98,14 +101,19 @@ impl<'a> Sample<'a> {
             count += cells.len();
             line += line_count(uncounted.split_at(uncounted.len() - rest.len()).0.as_bytes());
             uncounted = rest;
-            records.push(Record {
+            let record = Record {
                 line,
                 text: rest.split_at(rest.len() - tokenizer.rest.len()).0.trim_end_matches(['\r', '\n']),
                 looks: cells.iter().map(|cell| Look::of(&cell.text)).collect(),
                 cells,
                 is_malformed,
-                follows_blank: before > rest.len() || records.last().is_some_and(|above| above.filled() == 0),
-            });
+                follows_blank: before > rest.len() && !follows_header
+                    || records.last().is_some_and(|above| above.filled() == 0),
+            };
+            if record.filled() > header_width && !record.looks.iter().any(|look| look.is_value()) {
+                (header, header_width) = (RepeatedHeader::of(record.text, syntax), record.filled());
+            }
+            records.push(record);
         }
         // A few wide rows outweigh more short lines above them.
         let mut weights = BTreeMap::<usize, usize>::new();

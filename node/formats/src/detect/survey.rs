@@ -25,6 +25,7 @@ pub(super) struct Survey<'a> {
     places: HashMap<(String, bool), usize>,
     pub rows: u64,
     pub empty_rows: u64,
+    pub repeated_headers: u64,
     pub header_lines: u64,
     malformed_rows: u64,
     /// The first malformed row, with its chunk.
@@ -104,7 +105,7 @@ impl<'a> Survey<'a> {
             for (name, kind) in answer::stated_types(&body) {
                 let column = survey.columns.iter_mut().find(|column| Some(&*column.name) == options.column_name(&name));
                 column.into_iter().for_each(|column| {
-                    column.guess = super::Guess { stated: Some(kind.clone()), ..Default::default() }
+                    column.guess = super::Guess { stated: kind.clone().into(), ..Default::default() }
                 });
             }
         }
@@ -138,6 +139,7 @@ impl<'a> Survey<'a> {
         self.last = later.last;
         self.rows += later.rows;
         self.empty_rows += later.empty_rows;
+        self.repeated_headers += later.repeated_headers;
         self.encoding.merge(&later.encoding);
         Ok(())
     }
@@ -280,8 +282,9 @@ impl RowSink for Sink<'_, '_> {
         true
     }
 
-    fn skipped(&mut self, empty_rows: u64) {
+    fn skipped(&mut self, empty_rows: u64, headers: u64) {
         self.survey.empty_rows += empty_rows;
+        self.survey.repeated_headers += headers;
     }
 
     #[inline]

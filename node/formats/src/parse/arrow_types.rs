@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
-use arrow::array::{Array, ArrayRef, AsArray, StructArray, make_array, new_null_array};
+use arrow::array::{Array, ArrayRef, AsArray, LargeStringArray, StringArray, StructArray, make_array, new_null_array};
 use arrow::compute::{CastOptions, cast, cast_with_options};
 use arrow::datatypes::{
     ArrowPrimitiveType, DECIMAL128_MAX_PRECISION, DataType, Date32Type, Date64Type, Field, FieldRef, Float64Type,
@@ -29,7 +29,9 @@ pub(crate) fn fits(from: &DataType, kind: &ColumnType) -> bool {
         (ColumnType::Boolean, from) => *from == DataType::Boolean,
         (ColumnType::Float | ColumnType::Double | ColumnType::Decimal { .. }, from) => is_number(from),
         (ColumnType::Blob, from) => is_binary(from),
-        (ColumnType::Varchar, from) => from.is_integer(),
+        // Parquet's older writers, such as Impala, do not mark text as such.
+        (ColumnType::Varchar | ColumnType::Json | ColumnType::Enum(_), from) if is_bytes(from) => true,
+        (ColumnType::Varchar, from) => from.is_integer() || is_empty_struct(from),
         (ColumnType::Time, from) => matches!(from, DataType::Time32(_) | DataType::Time64(_)),
         (ColumnType::Date | ColumnType::Timestamp | ColumnType::TimestampTz | ColumnType::TimestampNs, from) => {
             matches!(from, DataType::Timestamp(..) | DataType::Date32 | DataType::Date64)
@@ -53,6 +55,26 @@ pub(crate) fn fits(from: &DataType, kind: &ColumnType) -> bool {
         }
         (kind, from) => kind.is_integer() && is_number(from),
     }
+}
+
+/// Like [`fits`], but parts without values may have any type, since programs have to guess theirs.
+pub(super) fn values_fit(array: &ArrayRef, kind: &ColumnType) -> bool {
+    if has_no_values(array) || fits(array.data_type(), kind) {
+        return true;
+    }
+    if let (ColumnType::Struct(kinds), Some(rows)) = (kind, array.as_struct_opt()) {
+        let mut names = HashSet::new();
+        return rows.fields().iter().zip(rows.columns()).all(|(field, values)| {
+            let known = kinds.iter().find(|(name, _)| name.eq_ignore_ascii_case(field.name()));
+            names.insert(field.name().to_ascii_lowercase())
+                && known.map_or_else(|| has_no_values(values), |(_, kind)| values_fit(values, kind))
+        });
+    }
+    item_type(kind).is_some_and(|item| arrow_schema::to_list(array).is_ok_and(|list| values_fit(list.values(), &item)))
+}
+
+fn has_no_values(array: &ArrayRef) -> bool {
+    array.logical_null_count() == array.len()
 }
 
 /// The field, with the entries of maps called `key` and `value` like those of a MAP. Arrow prescribes no names, and some
@@ -83,7 +105,16 @@ fn is_text(from: &DataType) -> bool {
 }
 
 fn is_binary(from: &DataType) -> bool {
-    matches!(from, DataType::Binary | DataType::LargeBinary | DataType::BinaryView | DataType::FixedSizeBinary(_))
+    is_bytes(from) || matches!(from, DataType::FixedSizeBinary(_))
+}
+
+/// Whether the values are bytes of any length, and so may be text.
+pub(super) fn is_bytes(from: &DataType) -> bool {
+    matches!(from, DataType::Binary | DataType::LargeBinary | DataType::BinaryView)
+}
+
+fn is_empty_struct(from: &DataType) -> bool {
+    matches!(from, DataType::Struct(fields) if fields.is_empty())
 }
 
 fn is_number(from: &DataType) -> bool {
@@ -138,6 +169,8 @@ pub(crate) fn column_type(field: &Field) -> Option<ColumnType> {
         | DataType::LargeList(item)
         | DataType::FixedSizeList(item, _)
         | DataType::Map(item, _) => ColumnType::List(Box::new(column_type(item)?)),
+        // DuckDB has no STRUCT without fields.
+        kind if is_empty_struct(kind) => ColumnType::Varchar,
         DataType::Struct(fields) => ColumnType::Struct(
             fields.iter().map(|field| Some((field.name().clone(), column_type(field)?))).collect::<Option<_>>()?,
         ),
@@ -203,8 +236,18 @@ pub(super) fn converted(array: &ArrayRef, kind: &ColumnType) -> Result<ArrayRef,
     let strict = CastOptions { safe: false, ..CastOptions::default() };
     let target = arrow_schema::data_type(kind);
     match (kind, array.data_type()) {
+        _ if has_no_values(array) => Ok(new_null_array(&target, array.len())),
         (_, DataType::Dictionary(_, value)) => converted(&cast_with_options(array, value, &strict)?, kind),
-        (_, DataType::Null) => Ok(new_null_array(&target, array.len())),
+        (ColumnType::Varchar | ColumnType::Json | ColumnType::Enum(_), from) if is_bytes(from) => {
+            // The cast of a slice would check the bytes of all rows.
+            let bytes = cast(array, &DataType::LargeBinary)?;
+            let texts = bytes.as_binary::<i64>().iter().map(|bytes| bytes.map(str::from_utf8).transpose());
+            let texts = texts.collect::<Result<LargeStringArray, _>>().map_err(|_| mismatch(kind))?;
+            converted(&(Arc::new(texts) as ArrayRef), kind)
+        }
+        (ColumnType::Varchar, from) if is_empty_struct(from) => {
+            Ok(Arc::new((0..array.len()).map(|row| array.is_valid(row).then_some("{}")).collect::<StringArray>()))
+        }
         (ColumnType::Varchar | ColumnType::Json | ColumnType::Enum(_), _) => cast_with_options(array, &target, &strict),
         (_, from) if is_text(from) => parsed(&cast_with_options(array, &DataType::Utf8, &strict)?, kind, &target),
         (ColumnType::TimestampTz, _) => arrow_schema::conform(&converted(array, &ColumnType::Timestamp)?, kind),

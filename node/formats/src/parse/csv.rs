@@ -8,6 +8,7 @@ use super::cell::Cell;
 use super::{EXCLUDED, IngestError, RefusedRows, RowSink};
 use crate::names::distinct;
 use crate::options::ReadOptions;
+use crate::repeated_header::RepeatedHeader;
 use crate::syntax::{self, Field, Syntax, Tokenizer};
 
 /// An empty line is a row with a NULL if there is one column; otherwise it is skipped.
@@ -21,15 +22,18 @@ pub(super) fn read(text: &str, options: &ReadOptions, rows: &mut impl RowSink) -
         return Err(IngestError::Syntax { row: 0, reason });
     }
     rows.only(|place| known.contains(&place))?;
-    let (mut refused, mut cells) = (RefusedRows::default(), Vec::new());
+    let above = text.get(..text.len() - records.rest.len()).filter(|_| options.skip_headers == Some(true));
+    let header = above.map(|above| RepeatedHeader::of(above, records.syntax()));
+    let (mut refused, mut cells, mut headers) = (RefusedRows::default(), Vec::new(), 0);
     loop {
-        match read_row(&mut records, &mut cells, &places, options.ragged == Some(true), rows) {
+        headers += header.as_ref().map_or(0, |header| header.skip(&mut records));
+        match read_row(&mut records, &mut cells, &places, options.ragged == Some(true), header.as_ref(), rows) {
             Ok(true) => {}
             Ok(false) => break,
             Err(error) => refused.add(error, rows)?,
         }
     }
-    rows.skipped(records.empty_rows);
+    rows.skipped(records.empty_rows, headers);
     refused.settle()
 }
 
@@ -86,11 +90,21 @@ fn read_row<'a>(
     cells: &mut Vec<Field<'a>>,
     places: &[usize],
     is_ragged: bool,
+    header: Option<&RepeatedHeader>,
     rows: &mut impl RowSink,
 ) -> Result<bool, IngestError> {
     let row = rows.row();
     if !records.next(cells).map_err(|reason| IngestError::Syntax { row, reason })? {
         return Ok(false);
+    }
+    if header.is_some_and(|header| header.has_names(cells)) {
+        // This is no fault of one row: those below it would go into the wrong columns.
+        let line = cells.iter().map(|cell| &*cell.text).collect::<Vec<_>>().join(",");
+        return Err(IngestError::File(format!(
+            "{} has the header's names in another order: load each of the joined files by itself, or set \
+             `skip_headers=false` if it is a row",
+            Cell::Text(&line).excerpt()
+        )));
     }
     if cells.len() != places.len() {
         let is_lossless = cells.get(places.len()).is_none_or(|extra| extra.text.trim().is_empty());

@@ -4,18 +4,18 @@
 
 use std::sync::Arc;
 
-use arrow::array::{Array, ArrayRef, RecordBatch, RecordBatchOptions, new_null_array};
+use arrow::array::{Array, ArrayRef, RecordBatch, RecordBatchOptions};
 use arrow::compute::concat_batches;
 use arrow::datatypes::{Fields, Schema, SchemaRef};
 use arrow::error::ArrowError;
 use arrow::ipc::{MessageHeader, root_as_message};
 use arrow::util::display::array_value_to_string;
 use bytes::Bytes;
-use raftduck_model::{Column, Table, error_chain};
+use raftduck_model::{Column, ColumnType, Table, error_chain};
 use raftduck_rows::batch::{self, DecodeError, Dictionaries};
-use raftduck_rows::{arrow_schema, draft};
+use raftduck_rows::draft;
 
-use super::arrow_types::{converted, converted_bytes, fits, with_entry_names};
+use super::arrow_types::{converted, converted_bytes, fits, is_bytes, values_fit, with_entry_names};
 use super::cell::Cell;
 use super::notation::Notation;
 use super::rows::{self, Rows};
@@ -71,6 +71,25 @@ impl Messages {
 
 pub(crate) fn schema(body: Bytes) -> Result<SchemaRef, IngestError> {
     open(body).map(|(schema, _)| schema)
+}
+
+/// The stream's batches as they are. To need no reservation, it fails at a message that unpacks to more than its size.
+pub(crate) fn uncompressed_batches(
+    body: Bytes,
+) -> Result<impl Iterator<Item = Result<RecordBatch, ArrowError>>, IngestError> {
+    let ((schema, mut messages), mut dictionaries) = (open(body)?, Dictionaries::new());
+    let mut next = move || -> Result<Option<RecordBatch>, String> {
+        let unread = |error: DecodeError| error.to_string();
+        while let Some(Message { whole, kind, .. }) = messages.next()? {
+            let limit = whole.len();
+            if kind != MessageHeader::DictionaryBatch {
+                return batch::decode_within(whole, &schema, &dictionaries, limit).map(Some).map_err(unread);
+            }
+            batch::decode_dictionary(whole, &schema, &mut dictionaries, limit).map_err(unread)?;
+        }
+        Ok(None)
+    };
+    Ok(std::iter::from_fn(move || next().map_err(ArrowError::IpcError).transpose()))
 }
 
 /// Reads a stream's rows in the table's columns and types. One message may have up to `message_bytes` when it is
@@ -212,11 +231,9 @@ fn accepted(array: &ArrayRef, column: &Column, options: &ReadOptions) -> Result<
         Some(notation) => notation.standard_array(array, &column.kind).map_err(unsupported)?,
         None => array.clone(),
     };
-    if fits(array.data_type(), &column.kind) {
+    // A batch without rows only serves to check the types.
+    if fits(array.data_type(), &column.kind) || !array.is_empty() && values_fit(&array, &column.kind) {
         Ok(array)
-    } else if !array.is_empty() && array.logical_null_count() == array.len() {
-        // Programs give a column without values any type.
-        Ok(new_null_array(&arrow_schema::data_type(&column.kind), array.len()))
     } else {
         Err(unsupported(format!("Arrow's {} does not become {}", array.data_type(), column.kind)))
     }
@@ -241,6 +258,8 @@ fn convert(array: &ArrayRef, column: &Column) -> Result<ArrayRef, (Vec<usize>, S
         let is_bad = |start, count| converted(&array.slice(start, count), &column.kind).is_err();
         let refused = failing_rows(array.len(), is_bad);
         let value = array_value_to_string(array, refused.first().copied().unwrap_or(0)).unwrap_or_default();
-        (refused, format!("{} is not {}", Cell::Number(&value).excerpt(), column.kind))
+        let why =
+            if is_bytes(array.data_type()) && column.kind == ColumnType::Varchar { ": it is not UTF-8" } else { "" };
+        (refused, format!("{} is not {}{why}", Cell::Number(&value).excerpt(), column.kind))
     })
 }

@@ -1,6 +1,11 @@
 use std::io::{Cursor, Write};
 
-use arrow::array::{Float64Array, Int32Array, NullArray};
+use arrow::array::{
+    BinaryArray, Date32Array, Float64Array, Int32Array, ListArray, NullArray, StringArray, StructArray,
+    new_empty_array, new_null_array,
+};
+use arrow::buffer::OffsetBuffer;
+use arrow::datatypes::{DataType, Field};
 use arrow::ipc::writer::StreamWriter;
 use flate2::write::GzEncoder;
 
@@ -73,14 +78,107 @@ fn all_files_of_a_load_decide_its_types() {
     }
 }
 
+/// An Arrow stream with the column `v`.
+fn stream(values: ArrayRef) -> Vec<u8> {
+    let rows = RecordBatch::try_from_iter_with_nullable([("v", values, true)]).unwrap();
+    let mut writer = StreamWriter::try_new(Vec::new(), &rows.schema()).unwrap();
+    writer.write(&rows).unwrap();
+    writer.into_inner().unwrap()
+}
+
+/// One list with all of the items.
+fn list(items: ArrayRef) -> ArrayRef {
+    let field = Arc::new(Field::new_list_field(items.data_type().clone(), true));
+    Arc::new(ListArray::new(field, OffsetBuffer::from_lengths([items.len()]), items, None))
+}
+
+/// Structs with the field `f`.
+fn structs(values: ArrayRef) -> ArrayRef {
+    Arc::new(StructArray::from(vec![(Arc::new(Field::new("f", values.data_type().clone(), true)), values)]))
+}
+
+#[test]
+fn parts_without_values_take_their_types_from_other_files() {
+    let day: ArrayRef = Arc::new(Date32Array::from(vec![1]));
+    for guessed in [DataType::Null, DataType::Int32, DataType::Utf8] {
+        let (none, null) = (new_empty_array(&guessed), new_null_array(&guessed, 1));
+        for (empty, full, kind, [empty_row, full_row]) in [
+            (null.clone(), day.clone(), "DATE", ["NULL", "1970-01-02"]),
+            (list(none.clone()), list(day.clone()), "DATE[]", ["[]", "[1970-01-02]"]),
+            (list(null.clone()), list(day.clone()), "DATE[]", ["[]", "[1970-01-02]"]),
+            (list(none.clone()), list(structs(day.clone())), "STRUCT(f DATE)[]", ["[]", "[{f: 1970-01-02}]"]),
+            (structs(null.clone()), structs(day.clone()), "STRUCT(f DATE)", ["{f: }", "{f: 1970-01-02}"]),
+            (structs(list(none)), structs(list(day.clone())), "STRUCT(f DATE[])", ["{f: []}", "{f: [1970-01-02]}"]),
+        ] {
+            let (empty, full) = (("a", stream(empty)), ("b", stream(full)));
+            check(&[
+                (zip(&[empty.clone(), full.clone()]), "", "", &*format!("v {kind}: {empty_row} / {full_row}")),
+                (zip(&[full, empty]), "", "", &*format!("v {kind}: {full_row} / {empty_row}")),
+            ]);
+        }
+    }
+    let (no_fields, days) = (stream(Arc::new(StructArray::new_empty_fields(1, None))), stream(list(day.clone())));
+    check(&[
+        (
+            zip(&[("a", no_fields.clone()), ("b", stream(structs(day)))]),
+            "",
+            "",
+            "v STRUCT(f DATE): {f: } / {f: 1970-01-02}",
+        ),
+        (no_fields, "", "", "v VARCHAR: {}"),
+        (zip(&[("a", days.clone()), ("b", b"{\"v\":[]}".to_vec())]), "", "", "v DATE[]: [1970-01-02] / []"),
+        (zip(&[("a", days), ("b", stream(list(Arc::new(Int32Array::from(vec![1])))))]), "", "", "!types=v=TYPE"),
+        (stream(list(Arc::new(Int32Array::from(vec![1])))), "v DATE[]", "", "!does not become DATE[]"),
+    ]);
+}
+
+#[test]
+fn bytes_are_text_where_text_is_wanted() {
+    let bytes = |values: &[&[u8]]| Arc::new(BinaryArray::from(values.to_vec())) as ArrayRef;
+    let (unmarked, marked) = (stream(bytes(&["Köln".as_bytes()])), stream(Arc::new(StringArray::from(vec!["Bonn"]))));
+    check(&[
+        (unmarked.clone(), "v VARCHAR", "", "Köln"),
+        (unmarked.clone(), "", "types=v=VARCHAR", "v VARCHAR: Köln"),
+        (zip(&[("a", unmarked), ("b", marked)]), "", "", "v VARCHAR: Köln / Bonn"),
+        (stream(list(bytes(&[b"a"]))), "v VARCHAR[]", "", "[a]"),
+        (stream(bytes(&[b"a", b"\xff"])), "v VARCHAR", "", "!row 2, column \"v\": ff is not VARCHAR: it is not UTF-8"),
+    ]);
+}
+
+/// A zstd frame with this window, as a power of two, and one block that is not compressed.
+fn zstd_frame(window_log: u8, content: &[u8]) -> Vec<u8> {
+    let block = ((content.len() as u32) << 3 | 1).to_le_bytes();
+    [&[0x28, 0xb5, 0x2f, 0xfd, 0, (window_log - 10) << 3], &block[..3], content].concat()
+}
+
+#[test]
+fn zstd_may_have_any_window_up_to_the_limit() {
+    let rows = "v BIGINT: 1 / 2";
+    let skippable = b"\x50\x2a\x4d\x18\0\0\0\0".to_vec();
+    check(&[
+        (zstd_frame(27, b"v\n1\n2\n"), "", "", rows),
+        ([zstd_frame(10, b"v\n1\n"), zstd_frame(24, b"2\n")].concat(), "", "", rows),
+        ([skippable, zstd_frame(24, b"v\n1\n2\n")].concat(), "", "", rows),
+        (zip(&[("a.csv.zst", zstd_frame(24, b"v\n1\n2\n"))]), "", "", rows),
+        (zstd_frame(28, b"v\n1\n2\n"), "", "", "!window is larger than 128 MiB"),
+    ]);
+}
+
+#[test]
+fn the_window_of_zstd_is_reserved_beside_the_output() {
+    let unpack_within = |most: usize| {
+        let room: MemoryReserver = Arc::new(move |bytes| if bytes > most { Err(ReserveError::Busy) } else { Ok(()) });
+        let input = Input::Memory(zstd_frame(27, &b"1\n".repeat(5_000)).into());
+        unpack(input, &options(""), &mut Storage::in_memory(1 << 20, room)).map(drop)
+    };
+    assert_eq!(unpack_within(20_000), Ok(()));
+    for most in [5_000, 15_000] {
+        assert_eq!(unpack_within(most), Err(IngestError::Busy { row: 1 }));
+    }
+}
+
 #[test]
 fn folders_name_columns_and_stated_types_are_widened() {
-    let stream = |values: ArrayRef| {
-        let rows = RecordBatch::try_from_iter_with_nullable([("v", values, true)]).unwrap();
-        let mut writer = StreamWriter::try_new(Vec::new(), &rows.schema()).unwrap();
-        writer.write(&rows).unwrap();
-        writer.into_inner().unwrap()
-    };
     let archive = zip(&[
         ("s/year=2025/at=A%2FB/part-0", stream(Arc::new(NullArray::new(1)))),
         ("s/year=2026/at=it's/part-0", stream(Arc::new(Int32Array::from(vec![9])))),

@@ -173,3 +173,54 @@ proptest! {
         let _ = load(format!("k,v\n{rows}").as_bytes(), "k TEXT, v TEXT", "");
     }
 }
+
+#[test]
+fn joined_files_are_read_like_one() {
+    for file in [
+        "id,v\n1,9\nid,v\n2,10",
+        "id,v\r\n1,9\r\n\u{feff}id,v\r\n2,10\r\n",
+        "\u{feff}\"id\",\"v\"\n1,9\n\u{feff}\"id\",\"v\"\n2,10\n",
+        "id,v\n1,9\n\"ID\",\"V\"\n2,10\n",
+        "id,v\nid,v\nid,v\n1,9\n2,10\n",
+        "id,v\n1,9\n2,10\nid,v",
+        "id,v\n1,9\n\nid,v\n2,10\n",
+        "id;v\n1;9\nid;v\n2;10\n",
+        "id\tv\n1\t9\nid\tv\n2\t10\n",
+        "Sales report\n\nid,v\n1,9\nid,v\n2,10\n",
+    ] {
+        let rows = "1|9 / 2|10 !lines that repeat the header are skipped";
+        check(&[
+            (file, "", "", &*format!("id BIGINT, v BIGINT: {rows}")),
+            (file, "id INTEGER, v INTEGER", "", rows),
+            (file, "id VARCHAR, v VARCHAR", "", rows),
+        ]);
+    }
+    check(&[
+        (",v\n0,9\n,v\n0,10", "", "", "column0 BIGINT, v BIGINT: 0|9 / 0|10 !are skipped: 1"),
+        ("id,v\n,kg\n1,9\nid,v\n,kg\n2,10", "", "header_rows=2", "id BIGINT, v BIGINT: 1|9 / 2|10 !are skipped: 2"),
+        ("id\n1\nid\n2", "", "", "id BIGINT: 1 / 2 !are skipped: 1"),
+        ("id,v\n1,\"x\nid,v\ny\"", "", "", "id BIGINT, v VARCHAR: 1|x\nid,v\ny"),
+        ("id,v\n1,9\nid,v", "", "skip_headers=false&header_rows=1", "id VARCHAR, v VARCHAR: 1|9 / id|v"),
+        ("id,v\n1,9\nv,id\n10,2", "id INT, v INT", "", "!in another order"),
+        ("word\nan\nword", "", "", "!`skip_headers=true` or `skip_headers=false`"),
+        ("word\nan\nword", "", "skip_headers=true", "word VARCHAR: an"),
+        ("word\nan\nword", "word VARCHAR", "skip_headers=false", "an / word"),
+    ]);
+}
+
+#[test]
+fn a_header_is_skipped_in_any_chunk() {
+    let part = format!("id,v\n{}", format!("1,{}\n", "x".repeat(1_000)).repeat(1_500));
+    let (rows, notes) = load(part.repeat(3).as_bytes(), "", "").unwrap();
+    assert!(rows.starts_with("id BIGINT, v VARCHAR") && notes.contains("are skipped: 2"), "{notes}");
+    assert_eq!(rows.matches("1|x").count(), 4_500);
+}
+
+#[test]
+fn a_program_that_sends_one_text_column_keeps_its_rows() {
+    let file = DataFile::new(Input::Memory("word\nan\nword\n".into()), Content::Text);
+    let body = Body::new(vec![file], Some(Format::Csv), options(""));
+    let (rows, notes) = body.read(&table(&[("word", "VARCHAR")]), MESSAGE_BYTES, &room()).unwrap();
+    assert_eq!(texts(&rows), ["an", "word"]);
+    assert!(notes.concat().contains("`skip_headers=true` skips them"), "{notes:?}");
+}

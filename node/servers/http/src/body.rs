@@ -21,6 +21,7 @@ use hyper::body::{Frame, SizeHint};
 use parking_lot::Mutex;
 use raftduck_control::caller::{Caller, Reservation, STEP_BYTES, ZSTD_WINDOW_LOG};
 use raftduck_control::{Code, Problem};
+use raftduck_formats::{MAX_WINDOW_LOG, explain_window, window_bytes};
 use raftduck_model::limits;
 use raftduck_wire::http::header::IDEMPOTENCY_KEY;
 use serde::de::DeserializeOwned;
@@ -38,8 +39,6 @@ const BODY_TIME: Duration = Duration::from_secs(60);
 /// Another second is allowed for each of this many bytes that have arrived, so that a body that keeps arriving over a
 /// slow connection is not cut off.
 const BYTES_A_SECOND: usize = 128 << 10;
-/// The largest window that zstd itself accepts by default, as a power of two.
-const LONG_WINDOW_LOG: u32 = 27;
 
 /// Decompresses the body while it is read, and limits its size. Refuses unknown encodings.
 pub(super) async fn decompress(app: &App, request: &mut Request) -> Result<(), Problem> {
@@ -52,7 +51,7 @@ pub(super) async fn decompress(app: &App, request: &mut Request) -> Result<(), P
     let body = Body::new(Limited::new(body, limits::BODY_BYTES));
     let body = match encoding {
         Some(Encoding::Zstd) => unpack_zstd(app, bearer(request).caller, body).await?,
-        Some(encoding) => encoding.unpack(body, ZSTD_WINDOW_LOG),
+        Some(encoding) => encoding.unpack(body),
         None => body,
     };
     *request.body_mut() = body;
@@ -64,29 +63,19 @@ pub fn is_snappy(headers: &HeaderMap) -> bool {
     headers.get(header::CONTENT_ENCODING).is_some_and(|name| name.as_bytes().eq_ignore_ascii_case(b"snappy"))
 }
 
-/// A window beyond the usual one, as from `zstd --long`, counts as a part of the body.
+/// What the window may take beyond the usual size, as after `zstd --long`, counts as a part of the body.
 async fn unpack_zstd(app: &App, caller: Caller, body: Body) -> Result<Body, Problem> {
     let turn = timeout(BODY_TIME, app.bodies.windows.take(caller.number())).await;
     let turn = turn.ok().flatten().ok_or_else(|| Problem::busy("too many bodies are unpacked at once"))?;
-    let mut packed = body.into_data_stream().peekable();
-    let log = match timeout(BODY_TIME, Pin::new(&mut packed).peek()).await {
-        Ok(Some(Ok(first))) => window_log(first).unwrap_or(0).clamp(ZSTD_WINDOW_LOG, LONG_WINDOW_LOG),
-        _ => ZSTD_WINDOW_LOG,
-    };
-    let mut window = app.bodies.reserve_none(Caller::Anonymous)?;
-    window.grow_to((1 << log) - (1 << ZSTD_WINDOW_LOG))?;
-    // Holds both until the body is dropped.
-    Ok(Body::new(Encoding::Zstd.unpack(Body::from_stream(packed), log).inspect_frame(move |_| _ = (&turn, &window))))
-}
-
-/// The window of a zstd frame without a dictionary, as a power of two (RFC 8878, section 3.1.1.1).
-fn window_log(frame: &[u8]) -> Option<u32> {
-    match *frame.get(4..)? {
-        [flags, window, ..] if flags & 0x20 == 0 => Some(10 + u32::from(window).div_ceil(8)),
-        // A single segment, whose window is its content.
-        [0x80..=0xff, a, b, c, d, ..] => Some(u32::from_le_bytes([a, b, c, d]).checked_next_power_of_two()?.ilog2()),
-        _ => None,
-    }
+    let (mut window, mut output) = (app.bodies.reserve_none(Caller::Anonymous)?, 0_usize);
+    let unpacked = Encoding::Zstd.unpack(body).into_data_stream().map(move |data| {
+        // The turn is held until the body is dropped.
+        let (data, _turn) = (data?, &turn);
+        output = output.saturating_add(data.len());
+        window.grow_to(window_bytes(output).saturating_sub(1 << ZSTD_WINDOW_LOG)).map_err(axum::Error::new)?;
+        Ok::<_, axum::Error>(data)
+    });
+    Ok(Body::from_stream(unpacked))
 }
 
 /// What a handler leaves of a request's body. None if the request has no body.
@@ -177,7 +166,7 @@ impl Encoding {
     }
 
     /// A body may consist of several compressed files, as log shippers and `cat a.gz b.gz` create them.
-    fn unpack(self, body: Body, window_log: u32) -> Body {
+    fn unpack(self, body: Body) -> Body {
         let packed = StreamReader::new(TryStreamExt::map_err(body.into_data_stream(), io::Error::other));
         match self {
             Self::Gzip => {
@@ -186,9 +175,12 @@ impl Encoding {
                 Body::from_stream(ReaderStream::with_capacity(decoder, STEP_BYTES))
             }
             Self::Zstd => {
-                let mut decoder = ZstdDecoder::with_params(packed, &[DParameter::window_log_max(window_log)]);
+                let mut decoder = ZstdDecoder::with_params(packed, &[DParameter::window_log_max(MAX_WINDOW_LOG)]);
                 decoder.multiple_members(true);
-                Body::from_stream(ReaderStream::with_capacity(decoder, STEP_BYTES))
+                Body::from_stream(TryStreamExt::map_err(
+                    ReaderStream::with_capacity(decoder, STEP_BYTES),
+                    explain_window,
+                ))
             }
         }
     }
@@ -229,6 +221,9 @@ fn broken(error: &(dyn Error + 'static)) -> Problem {
     let causes = || successors(Some(error), |&error| error.source());
     if causes().any(|cause| cause.is::<LengthLimitError>()) {
         return Problem::too_large(limits::BODY_BYTES, "the body");
+    }
+    if let Some(problem) = causes().find_map(|cause| cause.downcast_ref::<Problem>()) {
+        return problem.clone();
     }
     let root = causes().last().unwrap_or(error);
     Problem::new(Code::BadBody, format!("the body cannot be read to its end: {root}"))
@@ -314,10 +309,14 @@ mod tests {
         assert_eq!(accepted(&HeaderMap::new()), "");
     }
 
-    #[test]
-    fn the_window_of_zstd_is_rounded_up() {
-        let log = |head: &[u8]| window_log(&[b"\x28\xb5\x2f\xfd", head].concat());
-        assert_eq!([log(&[0x04, 0x88]), log(&[0x04, 0x69]), log(&[0xa4, 1, 0, 0, 1])], [27, 24, 25].map(Some));
+    #[tokio::test]
+    async fn each_zstd_frame_may_have_a_window_up_to_the_limit() {
+        // A frame with one raw block, which is `x`.
+        let frame = |window_log: u8| vec![0x28, 0xb5, 0x2f, 0xfd, 0, (window_log - 10) << 3, 9, 0, 0, b'x'];
+        let unpack = |frames: Vec<u8>| Encoding::Zstd.unpack(Body::from(frames)).collect();
+        assert_eq!(unpack([frame(10), frame(27)].concat()).await.unwrap().to_bytes(), "xx");
+        let refusal = broken(&unpack(frame(28)).await.unwrap_err()).to_string();
+        assert!(refusal.contains("larger than 128 MiB"), "{refusal}");
     }
 
     #[test]
@@ -357,10 +356,10 @@ mod tests {
         // `{"id":1}` and `{"id":2}`, each on a line of its own and compressed by gzip.
         let first = b"\x1f\x8b\x08\0\0\0\0\0\x02\x03\xabV\xcaLQ\xb22\xac\xe5\x02\0Tm\x9d\xd9\t\0\0\0";
         let second = b"\x1f\x8b\x08\0\0\0\0\0\x02\x03\xabV\xcaLQ\xb22\xaa\xe5\x02\0\r\xd3\xdb\xdb\t\0\0\0";
-        let body = Encoding::Gzip.unpack(Body::from([first.as_slice(), second].concat()), 0);
+        let body = Encoding::Gzip.unpack(Body::from([first.as_slice(), second].concat()));
         assert_eq!(body.collect().await.unwrap().to_bytes(), "{\"id\":1}\n{\"id\":2}\n");
 
-        let cut = Encoding::Gzip.unpack(Body::from([first.as_slice(), &second[..20]].concat()), 0);
+        let cut = Encoding::Gzip.unpack(Body::from([first.as_slice(), &second[..20]].concat()));
         assert!(cut.collect().await.is_err());
     }
 }

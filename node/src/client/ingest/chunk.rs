@@ -152,6 +152,7 @@ mod tests {
         Chunk::Text(Records {
             text: TextFormat::Csv(raftduck_formats::Syntax::standard(b',')),
             has_one_column: false,
+            skips_headers: true,
             header: "n,name\n".into(),
             data: data.into(),
             line: 2,
@@ -166,6 +167,12 @@ mod tests {
         assert_eq!((bad.count(), bad.place()), (2, "line 4".to_owned()));
         assert_eq!(others.body().unwrap().body, "n,name\n1,a\n\n3,c\n");
         assert!(others.without(&refused(&[3])).is_none());
+    }
+
+    #[test]
+    fn a_repeated_header_has_no_row_number() {
+        let (bad, _) = text(b"1,a\n\xef\xbb\xbf\"n\",\"name\"\r\nx,b\n").without(&refused(&[2])).unwrap();
+        assert_eq!((bad.to_text().unwrap(), bad.place()), (b"x,b\n".to_vec(), "line 4".to_owned()));
     }
 
     #[test]

@@ -134,8 +134,7 @@ impl Planner {
             return Ok(detect(file, Request { options: &options, ..request })?);
         }
         let (schema, batches) = source::batches(file, file.input.reader()?)?;
-        let needed = if is_alone || is_partial { 0 } else { usize::MAX };
-        Ok(detect_batches(file, &schema, batches.take(needed), request)?)
+        Ok(detect_batches(file, &schema, (!is_alone && !is_partial).then_some(batches), request)?)
     }
 }
 

@@ -58,10 +58,12 @@ impl Reader {
         self.room = Arc::new(move |more| room(more.saturating_add(bytes)));
     }
 
-    /// Archives and workbooks are unpacked in memory, within the limits of a request's body.
+    /// Archives, workbooks and Parquet within gzip or zstd are unpacked in memory, within the limits of a request's body.
     fn open(&mut self, input: Input) -> Result<Vec<DataFile>, IngestError> {
         let content = input.content()?;
-        if !matches!(content, Content::Zip | Content::Tar) {
+        let is_packed =
+            matches!(content, Content::Zip | Content::Tar) || content == Content::Parquet && input.is_compressed()?;
+        if !is_packed {
             return Ok(vec![DataFile::new(input, content)]);
         }
         let mut storage = Storage::in_memory(limits::INFLATED_BODY_BYTES as u64, self.room.clone());
