@@ -183,6 +183,15 @@ impl KeyReader<'_> {
         Ok((found.keys.into_iter().next(), found.staleness))
     }
 
+    /// The index up to which a replica has applied the partition's log. If the read is linearizable, that includes all
+    /// entries that were committed before.
+    pub(crate) async fn applied_index(self, partition: PartitionId) -> Result<Option<u64>, Problem> {
+        let prefix = Bytes::from_static(&[SYSTEM_PREFIX]);
+        let wanted = KeysRequest { prefix, exact: true, limit: 1, ..request(self.consistency) };
+        let found = ask(self.control, partition, wanted, self.deadline, rpc::MESSAGE_BYTES).await?;
+        Ok(found.staleness.and_then(|staleness| staleness.applied))
+    }
+
     /// The first `limit` keys with this prefix that come after `after`, and whether there are more. Each partition is
     /// read at one moment, but different partitions at different moments.
     pub(crate) async fn list(

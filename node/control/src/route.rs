@@ -20,7 +20,7 @@ pub(crate) use append::Order;
 pub(crate) use call::store_time;
 pub(crate) use mode::WriteMode;
 pub(crate) use outcome::{NotWrittenReason, PermanentFailure, WrittenPart};
-pub(crate) use result::{AppendError, Appended, Failure};
+pub(crate) use result::{AppendError, Appended, DuplicatePart, Failure};
 pub(crate) use split::{Chunk, Part, SplitError, Spread, split};
 
 use crate::metrics::Metrics;

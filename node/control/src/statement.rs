@@ -43,9 +43,11 @@ mod select;
 mod sequences;
 mod ship;
 mod show;
+mod stored_rows;
 mod system_tables;
 #[cfg(test)]
 mod testkit;
+mod truncation;
 
 pub(crate) use alter::evolve;
 pub(crate) use computed::Evaluator;
@@ -61,6 +63,8 @@ pub use remote::size::table_bytes;
 pub use request::Options;
 pub(crate) use request::{RequestContext, StatementRequest};
 pub(crate) use retention::enforce_retention;
+pub(crate) use stored_rows::{RowsByEntry, StoredRows};
+pub(crate) use truncation::Truncation;
 
 use crate::answer::Answer;
 use crate::caller::{CallerLimits, Role};

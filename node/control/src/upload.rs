@@ -17,12 +17,14 @@ use crate::meter::Meter;
 use crate::problem::{Code, Problem};
 use crate::route::Chunk;
 use crate::session::Session;
-use crate::statement::Evaluator;
+use crate::statement::{Evaluator, Truncation};
 use crate::write::{self, Splitter, Target, Write};
 
 mod evolve;
+mod load;
 mod sender;
 
+use load::Load;
 pub use sender::SENDER_TABLES;
 
 /// Bodies up to this size are parsed on the thread that received them. Passing them to another thread would take
@@ -41,6 +43,8 @@ pub struct Options {
     /// The partition key of a table that is created. Without one, the rows of a request stay together.
     pub partition_key: Option<String>,
     pub on_conflict: OnConflict,
+    /// The digest of the request's [`LOAD_ID`](raftduck_wire::http::header::LOAD_ID).
+    pub load_id: Option<BodyDigest>,
 }
 
 /// Rows that a client sent for a table.
@@ -60,7 +64,7 @@ pub struct Upload<'a> {
 impl Upload<'_> {
     /// Writes the rows to the table of this name.
     pub async fn to_table(&self, name: &str, options: &Options) -> Result<RowsAnswer, Problem> {
-        let write = || self.write(options.on_conflict, || self.target(name, options, self.session.bearer().role));
+        let write = || self.write_with(options, || self.target(name, options, self.session.bearer().role));
         self.logged(name, self.evolving(name, options, write)).await
     }
 
@@ -87,12 +91,20 @@ impl Upload<'_> {
         written
     }
 
-    /// Writes the rows to `target`, which is asked again if this gateway's catalog turns out to be outdated.
     async fn write<F>(&self, on_conflict: OnConflict, target: impl Fn() -> F) -> Result<RowsAnswer, Problem>
     where
         F: Future<Output = Result<Target, Problem>>,
     {
+        self.write_with(&Options { on_conflict, ..Options::default() }, target).await
+    }
+
+    /// Writes the rows to `target`, which is asked again if this gateway's catalog turns out to be outdated.
+    async fn write_with<F>(&self, options: &Options, target: impl Fn() -> F) -> Result<RowsAnswer, Problem>
+    where
+        F: Future<Output = Result<Target, Problem>>,
+    {
         let Self { session, digest, key, deadline, .. } = *self;
+        let Options { on_conflict, load_id, .. } = *options;
         session.require(Role::Write)?;
         let gateway = session.gateway();
         let notes = Mutex::default();
@@ -103,6 +115,11 @@ impl Upload<'_> {
             {
                 return Err(Problem::new(Code::BadTable, "on_conflict needs a table with a PRIMARY KEY")
                     .hint("make it with CREATE TABLE"));
+            }
+            if let (Target::Table(table), Some(key), Some(id)) = (&write.target, key, load_id)
+                && Truncation::is_supported(&gateway.control)
+            {
+                return Box::pin(Load { upload: self, table, on_conflict, id, notes: &notes }.write(key)).await;
             }
             write::upsert(&gateway.control, write, on_conflict, |splitter| self.parse_and_split(splitter, &notes)).await
         };

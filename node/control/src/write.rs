@@ -17,7 +17,7 @@ use crate::catalog::{self, CatalogUnavailable, ChangeError};
 use crate::control::Control;
 use crate::meter::{Meter, Stage};
 use crate::route::split::one_row_per_key;
-use crate::route::{AppendError, Chunk, SplitError, Spread, split};
+use crate::route::{AppendError, Chunk, DuplicatePart, SplitError, Spread, WriteMode, split};
 
 mod fingerprint;
 mod key;
@@ -26,7 +26,7 @@ mod remember;
 mod send;
 
 use key::KeyedRequest;
-pub(crate) use key::{nothing_written, partition_of_key};
+pub(crate) use key::{is_registered, nothing_written, partition_of_key, registering_entry};
 pub(crate) use remember::{affects_split, remember};
 use send::{Sender, Sent};
 
@@ -161,7 +161,21 @@ where
     E: From<WriteError>,
     F: Future<Output = SplitResult<E>>,
 {
-    let Write { target, key, digest, meter, deadline } = request;
+    write_in_mode(control, request, on_conflict.into(), read).await.map(|(answer, _)| answer)
+}
+
+/// Like [`upsert`]. Also returns the parts that were written before.
+pub(crate) async fn write_in_mode<E, F>(
+    control: &Control,
+    request: Write<'_>,
+    mode: WriteMode,
+    read: impl Fn(Splitter) -> F,
+) -> Result<(RowsAnswer, Vec<DuplicatePart>), E>
+where
+    E: From<WriteError>,
+    F: Future<Output = SplitResult<E>>,
+{
+    let (Write { target, key, digest, meter, deadline }, on_conflict) = (request, mode.on_conflict);
     // The same body with another action is another request.
     let digest = BodyDigest(digest.0.rotate_left(on_conflict as u32));
     let partitions = control.view().meta.partition_count().ok_or(WriteError::NotReady)?;
@@ -197,7 +211,7 @@ where
     };
 
     let sender = Sender {
-        router: &control.router.with(on_conflict.into()),
+        router: &control.router.with(mode),
         keyed: keyed.as_ref(),
         name: &name,
         digest,
@@ -227,15 +241,17 @@ where
     // A key that was generated here is new, so only an earlier attempt of this very request can have used it.
     let duplicate = appended.duplicate && key.is_some();
     control.metrics.rows(appended.rows, duplicate);
-    Ok(RowsAnswer {
+    let answer = RowsAnswer {
         table: table.qualified_name().to_string(),
         rows: appended.rows,
         change: None,
         duplicate,
+        earlier: None,
         created,
         notes: Vec::new(),
         elapsed_ms: meter.elapsed_ms(),
-    })
+    };
+    Ok((answer, appended.duplicates))
 }
 
 /// Creates a table after its rows were parsed, so that an invalid body leaves no table behind. Returns the table, and

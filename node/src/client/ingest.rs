@@ -2,12 +2,13 @@
 //!
 //! A thread looks at all files, and then splits them into chunks, of which several are sent at once. Each chunk has an
 //! idempotency key that is derived from its first row. When an interrupted load is repeated, the server answers chunks
-//! that were written before as duplicates, and refuses those in which other rows have changed.
+//! that were written before as duplicates, and refuses those in which other rows have changed. It also checks
+//! that the rows of duplicates are still in the table, and takes them as new if the table was emptied since.
 
 use std::io::Write;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
 use anyhow::{Context, anyhow, bail, ensure};
@@ -16,10 +17,12 @@ use flate2::Compression;
 use flate2::write::GzEncoder;
 use futures::{StreamExt, TryStreamExt};
 use indicatif::{ProgressBar, ProgressStyle};
+use parking_lot::Mutex;
 use raftduck_wire::client::{Client, ClientError, RowsOptions};
-use raftduck_wire::http::Problem;
+use raftduck_wire::http::{Problem, RowsAnswer};
 use tokio::sync::{mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
+use uuid::Uuid;
 
 use crate::cli::data::IngestOptions;
 use crate::client::shell::rows;
@@ -34,6 +37,7 @@ mod repetition;
 mod report;
 mod source;
 mod table;
+mod tally;
 
 use bad_rows::BadRows;
 use file_pattern::expand;
@@ -41,6 +45,7 @@ use plan::Planner;
 use reader::{Upload, read_files};
 use repetition::Repetition;
 use report::Notes;
+use tally::Tally;
 
 /// The server's error codes for an unknown parameter, for a value that does not have its column's type, and for a key
 /// that was used with other rows.
@@ -55,7 +60,8 @@ const REPEATABLE_BYTES: u64 = 50_000_000_000;
 /// Runs the command `ingest`.
 ///
 /// # Errors
-/// If the table refuses a row (the error names its file and line), or if the load cannot continue for another reason.
+/// If the table refuses a row (the error names its file and line), if the load cannot continue for another reason, or if
+/// the table lacks rows that an earlier load wrote.
 pub(crate) async fn run(options: IngestOptions, client: Client) -> anyhow::Result<()> {
     load(options, client).await.map_err(|error| exit::reworded(error, report::with_flags))
 }
@@ -111,8 +117,8 @@ async fn load(options: IngestOptions, client: Client) -> anyhow::Result<()> {
         evolves: options.evolve,
         bad,
         notes,
-        loaded: AtomicU64::new(0),
-        duplicates: AtomicU64::new(0),
+        id: Uuid::new_v4(),
+        tally: Mutex::default(),
         created: AtomicBool::new(false),
         is_slow: AtomicBool::new(false),
         repetition,
@@ -147,7 +153,7 @@ async fn load(options: IngestOptions, client: Client) -> anyhow::Result<()> {
     } else if is_new {
         eprint_line!("no table was made: --create takes the columns from rows, and none was loaded");
     }
-    Ok(())
+    loader.tally.lock().check_complete()
 }
 
 /// A progress bar for the bytes of all files, or a counter if the size of one is unknown.
@@ -171,9 +177,9 @@ struct Loader {
     evolves: bool,
     bad: Option<BadRows>,
     notes: Arc<Notes>,
-    /// Rows that the server has accepted, and how many of them had been written before.
-    loaded: AtomicU64,
-    duplicates: AtomicU64,
+    /// Lets the gateway tell this run's retries from an earlier load.
+    id: Uuid,
+    tally: Mutex<Tally>,
     /// Whether this load has created the table.
     created: AtomicBool,
     /// Whether a request body did not arrive in time. Bodies are compressed from then on, which would only take time on
@@ -189,6 +195,7 @@ impl Loader {
         let Upload { file, key, mut chunk } = upload;
         let mut options = RowsOptions {
             key: Some(key),
+            load_id: Some(self.id.to_string()),
             on_conflict: self.on_conflict.clone(),
             dialect: file.dialect.clone(),
             ..RowsOptions::default()
@@ -209,7 +216,7 @@ impl Loader {
             match self.client.insert(&self.table, &rows, &options).await {
                 Ok(answer) => {
                     self.bar.suspend(|| self.notes.tell(&file.name, &answer.notes));
-                    self.count(answer.rows, answer.duplicate);
+                    self.count(&answer);
                     return Ok(());
                 }
                 Err(ClientError::Problem(problem)) if problem.row.is_some() => {
@@ -240,14 +247,8 @@ impl Loader {
                     );
                     options.dialect.clear();
                 }
-                // An earlier release has begun this chunk, and has kept its empty rows.
-                Err(ClientError::Problem(problem))
-                    if problem.code == KEY_REUSED && options.dialect.contains(&("skip_empty", true.to_string())) =>
-                {
-                    options.dialect.retain(|(name, _)| *name != "skip_empty");
-                    options.dialect.push(("skip_empty", false.to_string()));
-                }
-                Err(ClientError::Problem(problem)) if problem.code == KEY_REUSED => bail!(
+                Err(ClientError::Problem(problem)) if problem.code == KEY_REUSED => ensure!(
+                    keep_more_lines(&mut options),
                     "{}, {}: some of the rows from here on were loaded before, and the file or its refused rows have changed \
                      since. Load what is new from a file of its own, or all rows once more under another name with --load",
                     file.name,
@@ -270,7 +271,7 @@ impl Loader {
             }
             repetition => (&*repetition.advice, repetition.is_safe),
         };
-        let loaded = rows(self.loaded.load(Ordering::Relaxed));
+        let loaded = rows(self.tally.lock().accepted());
         exit::advise(error, &format!("{loaded} are written, perhaps more. Once this is solved, {advice}."), is_safe)
     }
 
@@ -286,14 +287,11 @@ impl Loader {
     }
 
     fn has_nothing_new(&self) -> bool {
-        self.loaded.load(Ordering::Relaxed) == self.duplicates.load(Ordering::Relaxed)
+        self.tally.lock().written == 0
     }
 
-    fn count(&self, sent: u64, duplicate: bool) {
-        let loaded = self.loaded.fetch_add(sent, Ordering::Relaxed) + sent;
-        if duplicate {
-            self.duplicates.fetch_add(sent, Ordering::Relaxed);
-        }
+    fn count(&self, answer: &RowsAnswer) {
+        let loaded = self.tally.lock().add(answer).accepted();
         let rate = loaded as f64 / self.bar.elapsed().as_secs_f64().max(0.001);
         self.bar.set_message(format!("{}, {}/s", rows(loaded), rows(rate as u64)));
     }
@@ -308,13 +306,11 @@ impl Loader {
 
     fn report(&self, began: Instant) {
         self.bar.finish_and_clear();
-        let duplicates = self.duplicates.load(Ordering::Relaxed);
-        let new = self.loaded.load(Ordering::Relaxed) - duplicates;
-        let took = began.elapsed().as_secs_f64();
-        eprint_line!("{} into {} in {took:.1} s ({}/s)", rows(new), self.table, rows((new as f64 / took) as u64));
-        if duplicates > 0 {
-            let why = "an earlier load or attempt wrote them; if they were deleted since, set another --load";
-            eprint_line!("{} not written again: {why}", rows(duplicates));
+        let (tally, took) = (*self.tally.lock(), began.elapsed().as_secs_f64());
+        let rate = rows((tally.written as f64 / took) as u64);
+        eprint_line!("{} into {} in {took:.1} s ({rate}/s)", rows(tally.written), self.table);
+        for note in tally.notes() {
+            eprint_line!("{note}");
         }
         if let Some(bad) = &self.bad
             && bad.count() > 0
@@ -322,6 +318,16 @@ impl Loader {
             eprint_line!("refused: {}, kept in {}", rows(bad.count()), bad.path.display());
         }
     }
+}
+
+/// Turns off the next option that skips lines, since an earlier release that has begun a chunk may have loaded them as
+/// rows. Returns false if none is left.
+fn keep_more_lines(options: &mut RowsOptions) -> bool {
+    let position = |option: &str| options.dialect.iter().position(|(name, value)| *name == option && value == "true");
+    let position = position("skip_headers").or_else(|| position("skip_empty"));
+    let Some((_, value)) = position.and_then(|position| options.dialect.get_mut(position)) else { return false };
+    *value = false.to_string();
+    true
 }
 
 fn compressed(body: &[u8]) -> std::io::Result<Bytes> {

@@ -114,6 +114,8 @@ pub struct Rows {
 pub struct RowsOptions {
     /// The idempotency key. If absent, a new one is used.
     pub key: Option<String>,
+    /// See [`header::LOAD_ID`].
+    pub load_id: Option<String>,
     /// Whether to create the table if it does not exist, with columns inferred from the rows.
     pub create: bool,
     /// The partition key of the created table. If absent, it has none.
@@ -170,6 +172,9 @@ impl Client {
             let mut call = call.header(reqwest::header::CONTENT_TYPE, rows.content_type).body(rows.body.clone());
             if let Some(encoding) = options.encoding {
                 call = call.header(reqwest::header::CONTENT_ENCODING, encoding);
+            }
+            if let Some(id) = &options.load_id {
+                call = call.header(header::LOAD_ID, id);
             }
             if options.create {
                 call = call.query(&[("create", "true")]);

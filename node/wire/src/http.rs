@@ -123,6 +123,9 @@ pub mod path {
 pub mod header {
     /// Identifies a write, so that a retry writes nothing twice.
     pub const IDEMPOTENCY_KEY: &str = "idempotency-key";
+    /// Identifies one run of a loader that derives its idempotency keys from a file. The response then has
+    /// [`super::RowsAnswer::earlier`], and the keys end when their table is emptied.
+    pub const LOAD_ID: &str = "x-raftduck-load-id";
     /// Identifies a request: in its response, in the list of queries and in logs.
     pub const REQUEST_ID: &str = "x-request-id";
     /// The number of rows in a response whose body does not contain it. Short responses have it as a header, others as
@@ -307,6 +310,9 @@ pub struct RowsAnswer {
     pub change: Option<String>,
     /// Whether an earlier request with the same idempotency key wrote some or all of the rows.
     pub duplicate: bool,
+    /// What another run has written under the same key. Only for requests with `X-Raftduck-Load-Id`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub earlier: Option<EarlierRows>,
     /// Whether this request created the table.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub created: bool,
@@ -315,6 +321,15 @@ pub struct RowsAnswer {
     pub notes: Vec<String>,
     /// Milliseconds since the arrival of the request.
     pub elapsed_ms: f64,
+}
+
+/// The rows of a request that were not written again, because an earlier run of the same load wrote them.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct EarlierRows {
+    /// Their number.
+    pub rows: u64,
+    /// How many of them were deleted or changed since.
+    pub missing: u64,
 }
 
 /// The response to CREATE, DROP and ALTER.

@@ -1,5 +1,7 @@
 //! An idempotency key stands for one request, whatever happens between its attempts.
 
+mod loads;
+
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};

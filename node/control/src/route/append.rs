@@ -423,9 +423,8 @@ fn summarise(tracks: Vec<PendingPart>) -> Result<Appended, AppendError> {
 }
 
 fn part_result(track: PendingPart) -> PartResult {
-    let ignored = if let State::Written(taken) = track.state { taken.ignored } else { 0 };
     let written = match track.state {
-        State::Written(taken) => Ok(taken.duplicate),
+        State::Written(taken) => Ok(taken),
         // The rows may have been written before the table changed. This does not matter for a part without rows.
         State::Failed(PermanentFailure::TableDropped | PermanentFailure::Outdated)
             if track.uncertain && track.part.rows > 0 =>
@@ -446,7 +445,7 @@ fn part_result(track: PendingPart) -> PartResult {
         State::Due(_) | State::HeldBack | State::GivenUp => Err(Failure::NotWritten(track.why)),
     };
     let Part { partition, key, rows, .. } = track.part;
-    PartResult { partition, key, rows: rows.saturating_sub(ignored), written }
+    PartResult { partition, key, rows, written }
 }
 
 /// An attempt's timeout. It grows with each attempt, since a slow cluster would otherwise exceed it every time.

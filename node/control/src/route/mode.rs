@@ -12,6 +12,8 @@ pub(crate) struct WriteMode {
     pub lock_owner: u64,
     /// The catalog may have been outdated when the request arrived, so its rows must not be converted.
     pub if_current: bool,
+    /// Each part gets a log entry of its own, by which its rows can be counted later.
+    pub alone: bool,
 }
 
 impl WriteMode {
@@ -20,8 +22,8 @@ impl WriteMode {
     }
 
     pub(super) fn apply_to(self, part: RowsPart) -> RowsPart {
-        let Self { on_conflict, keeps_keys, lock_owner, if_current } = self;
-        RowsPart { on_conflict: on_conflict as u32, keeps_keys, lock_owner, if_current, ..part }
+        let Self { on_conflict, keeps_keys, lock_owner, if_current, alone } = self;
+        RowsPart { on_conflict: on_conflict as u32, keeps_keys, lock_owner, if_current, alone, ..part }
     }
 }
 

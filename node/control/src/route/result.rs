@@ -2,16 +2,29 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use raftduck_model::{BodyDigest, KeyDigest, PartitionId};
+use raftduck_model::{BodyDigest, KeyDigest, LogIndex, PartitionId};
 
-use super::outcome::{NotWrittenReason, PermanentFailure};
+use super::outcome::{NotWrittenReason, PermanentFailure, WrittenPart};
 
 /// All rows of a request are durable on a quorum.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Appended {
     pub rows: u64,
     /// An earlier attempt or request has written some part.
     pub duplicate: bool,
+    /// Those parts.
+    pub duplicates: Vec<DuplicatePart>,
+}
+
+/// A part that an earlier attempt or request has written.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct DuplicatePart {
+    pub partition: PartitionId,
+    /// The log entry that contains it.
+    pub index: LogIndex,
+    /// The rows that were stored, and those that were left out because their primary keys were taken.
+    pub rows: u32,
+    pub ignored: u32,
 }
 
 /// Not all rows are known to be written.
@@ -103,21 +116,22 @@ pub(super) struct PartResult {
     pub partition: PartitionId,
     pub key: KeyDigest,
     pub rows: u32,
-    /// `Ok` if the part is written. The value is true if an earlier attempt or request wrote it.
-    pub written: Result<bool, Failure>,
+    pub written: Result<WrittenPart, Failure>,
 }
 
 /// A partition's failure is that of its worst part, and an unknown outcome is worse than a part that is not written.
 pub(super) fn summary(parts: impl Iterator<Item = PartResult>) -> Result<Appended, AppendError> {
-    let mut appended = Appended { rows: 0, duplicate: false };
+    let mut appended = Appended::default();
     let (mut touched, mut keys, mut failed) = (BTreeSet::new(), Vec::new(), BTreeMap::new());
     for PartResult { partition, key, rows, written } in parts {
         match written {
-            Ok(duplicate) => {
+            Ok(WrittenPart { duplicate, index, ignored, .. }) => {
+                let rows = rows.saturating_sub(ignored);
                 touched.insert(partition);
                 keys.push((partition, key));
                 appended.rows += u64::from(rows);
                 appended.duplicate |= duplicate;
+                appended.duplicates.extend(duplicate.then_some(DuplicatePart { partition, index, rows, ignored }));
             }
             Err(failure) => {
                 let worst = failed.entry(partition).or_insert_with(|| failure.clone());

@@ -16,7 +16,7 @@ use crate::settings::Settings;
 
 impl StatementRequest {
     /// The request for work that nobody waits for. It may take as long as any statement.
-    pub(super) fn background(bodies: &Bodies) -> Result<Self, Problem> {
+    pub(crate) fn background(bodies: &Bodies) -> Result<Self, Problem> {
         let options = Options { timeout: Some(limits::STATEMENT_TIME), ..Options::default() };
         let call = RequestContext::of(Bearer::new(Caller::Jobs, Role::Write), Meter::default());
         let call = RequestContext { room: bodies.growing(Caller::Jobs, 0)?, ..call };

@@ -223,6 +223,7 @@ impl StatementRequest {
             rows,
             change: None,
             duplicate,
+            earlier: None,
             created: false,
             notes: Vec::new(),
             elapsed_ms,

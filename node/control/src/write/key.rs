@@ -15,7 +15,7 @@ use std::sync::Arc;
 use arrow::array::RecordBatch;
 use bytes::Bytes;
 use raftduck_model::hash::key_digest;
-use raftduck_model::{BodyDigest, Distribution, KeyDigest, PartitionId, SchemaVersion, Table};
+use raftduck_model::{BodyDigest, Distribution, KeyDigest, LogIndex, PartitionId, SchemaVersion, Table};
 use raftduck_rows::{arrow_schema, batch};
 use tokio::time::{Instant, timeout_at};
 
@@ -36,7 +36,14 @@ pub(super) struct KeyedRequest<'a> {
     pub deadline: Instant,
 }
 
-impl KeyedRequest<'_> {
+impl<'a> KeyedRequest<'a> {
+    /// A request that only asks about the key.
+    fn without_body(control: &'a Control, key: &'a str, deadline: Instant) -> Result<Self, WriteError> {
+        let partitions = control.view().meta.partition_count().ok_or(WriteError::NotReady)?;
+        let home = Spread::of(home(&name(Some(key))), partitions).home;
+        Ok(Self { control, home, key, body: BodyDigest(0), deadline })
+    }
+
     /// Returns the request's rows as they were split when it was first sent, and the table as it was then. `now` is the
     /// result of parsing the rows by `table`. The key is registered when this returns, unless the first rows do that.
     ///
@@ -143,6 +150,32 @@ impl KeyedRequest<'_> {
         let Ok(Ok(view)) = timeout_at(self.deadline, heard).await else { return Err(CatalogUnavailable::Late.into()) };
         Ok(Arc::new(view.meta.tables.get(&table.id).unwrap_or(table).at(version)))
     }
+}
+
+/// Whether a request has used a client's key. Writes nothing.
+pub(crate) async fn is_registered(
+    control: &Control,
+    table: &Table,
+    key: &str,
+    deadline: Instant,
+) -> Result<bool, WriteError> {
+    Ok(KeyedRequest::without_body(control, key, deadline)?.look_up(table).await?.is_some())
+}
+
+/// The log entry that has registered a client's key, if there is one.
+pub(crate) async fn registering_entry(
+    control: &Control,
+    table: &Table,
+    key: &str,
+    deadline: Instant,
+) -> Result<Option<(PartitionId, LogIndex)>, WriteError> {
+    let request = KeyedRequest::without_body(control, key, deadline)?;
+    let Some(fingerprint) = request.look_up(table).await? else { return Ok(None) };
+    // Only the response to a repeated marker names the entry.
+    let written = control.router.append_one(table, request.marker(table, fingerprint)?, deadline).await;
+    let written = written.map_err(|error| WriteError::KeyNotRegistered(nothing_written(error)))?;
+    // If the key has expired between the two calls, the entry is older than any that is remembered.
+    Ok(Some((request.home, if written.duplicate { written.index } else { LogIndex(0) })))
 }
 
 /// Where a client's key is registered: the partition, and the key of the part that registers it.

@@ -112,7 +112,7 @@ async fn write(
     if gone.is_some() {
         caught_up(local, deadline).await?;
     }
-    let if_current = part.if_current;
+    let (if_current, wants_own_entry) = (part.if_current, part.alone);
     let (mut part, admission) = admit_and_check(member, local, part, &table, admit_by).await?;
     // First the leadership, then the catalog: while this call waited, another store may have led and confirmed a DROP
     // TABLE. A leadership that began after that knows of it.
@@ -139,7 +139,7 @@ async fn write(
     }
     let applied = || local.rows.as_ref().and_then(|rows| rows.key(request));
     let (reply, outcome) = oneshot::channel();
-    let is_alone = !may_propose(space_for(&local.group, &member.space_now), limits::ENTRY_BYTES);
+    let is_alone = wants_own_entry || !may_propose(space_for(&local.group, &member.space_now), limits::ENTRY_BYTES);
     let write = Write { table, part, gone, on_conflict, reply, is_alone, admission };
     if !alter::submit(member, local, &leadership, write, if_current, request, deadline).await? {
         return if local.is_ready() {

@@ -19,7 +19,8 @@ pub(crate) struct Write {
     pub gone: Option<RowIds>,
     /// Set if the primary keys of the rows have to be checked. Then `gone` is set too, if only to no rows.
     pub on_conflict: Option<OnConflict>,
-    /// Whether the write must not share its entry, because the volume is so full that only small entries are accepted.
+    /// Whether the write must not share its entry: its sender says so, or the volume is so full that only small entries
+    /// are accepted.
     pub is_alone: bool,
     pub admission: Admission,
 }

@@ -7,7 +7,8 @@ use axum::extract::Request;
 use axum::http::{HeaderName, HeaderValue, Method, header};
 use raftduck_control::{Code, Problem};
 use raftduck_wire::http::header::{
-    APPLIED, IDEMPOTENCY_KEY, LEADER_HEARD_MS, MISSING_PARTITIONS, REQUEST_ID, ROW_COUNT, STATISTICS, TRUNCATED,
+    APPLIED, IDEMPOTENCY_KEY, LEADER_HEARD_MS, LOAD_ID, MISSING_PARTITIONS, REQUEST_ID, ROW_COUNT, STATISTICS,
+    TRUNCATED,
 };
 use tower_http::cors::{AllowOrigin, CorsLayer};
 
@@ -30,7 +31,7 @@ pub(super) fn layer(origins: &[String]) -> Option<CorsLayer> {
         AllowOrigin::list(origins.iter().filter_map(|origin| HeaderValue::from_str(origin).ok()))
     };
     let ours = |names: &[&'static str]| names.iter().copied().map(HeaderName::from_static).collect::<Vec<_>>();
-    let mut sent = ours(&[IDEMPOTENCY_KEY, REQUEST_ID, "last-event-id"]);
+    let mut sent = ours(&[IDEMPOTENCY_KEY, LOAD_ID, REQUEST_ID, "last-event-id"]);
     sent.extend([
         header::IF_MATCH,
         header::IF_NONE_MATCH,

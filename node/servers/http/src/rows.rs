@@ -7,6 +7,8 @@ use raftduck_control::upload::{Options, Upload};
 use raftduck_model::hash::body_digest;
 use raftduck_model::{OnConflict, limits};
 use raftduck_wire::http::RowsAnswer;
+use raftduck_wire::http::header::LOAD_ID;
+use serde_json::json;
 
 use super::files::{self, Described};
 use super::openapi::Operation;
@@ -30,6 +32,7 @@ pub(super) async fn insert(State(app): State<App>, Names(table): Names<String>, 
         evolve: files::switch("evolve", evolve)?,
         partition_key,
         on_conflict,
+        load_id: request.headers().get(LOAD_ID).map(|id| body_digest(id.as_bytes())),
     };
     let key = body::idempotency_key(request.headers())?;
     let (body, mut reservation) = body::read(&app, &mut request, limits::INFLATED_BODY_BYTES).await?;
@@ -55,6 +58,12 @@ pub(super) fn about() -> Operation {
             "partition_key",
             "string",
             "The partition key of a table that is created; without one, a request's rows stay together",
+        )
+        .optional(
+            "header",
+            LOAD_ID,
+            json!({"type": "string"}),
+            "Identifies one run of a loader whose idempotency keys come from a file; they end when the table is emptied",
         );
     files::about(operation).writes().answers::<RowsAnswer>("The rows are on a quorum of volumes")
 }

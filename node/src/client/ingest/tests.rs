@@ -125,6 +125,8 @@ fn what_failed_is_said_while_more_input_may_come() {
 }
 
 fn loader(server: &str, loaded: u64, created: bool) -> Loader {
+    let mut tally = Tally::default();
+    tally.written = loaded;
     Loader {
         evolves: false,
         on_conflict: Default::default(),
@@ -132,8 +134,8 @@ fn loader(server: &str, loaded: u64, created: bool) -> Loader {
         table: "t".to_owned(),
         bad: None,
         notes: Arc::default(),
-        loaded: AtomicU64::new(loaded),
-        duplicates: AtomicU64::new(0),
+        id: Uuid::nil(),
+        tally: Mutex::new(tally),
         created: AtomicBool::new(created),
         is_slow: AtomicBool::new(false),
         repetition: Repetition::of(&[], None).1,
@@ -166,6 +168,7 @@ async fn rows_that_come_too_late_are_sent_again_compressed() {
     let rows = Records {
         text: TextFormat::Csv(Syntax::standard(b',')),
         has_one_column: true,
+        skips_headers: false,
         header: "n\n".into(),
         data: "1\n".into(),
         line: 2,

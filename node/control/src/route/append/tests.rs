@@ -31,7 +31,10 @@ impl Cluster {
 
     async fn append_parts(&self, parts: Vec<Part>, order: Order, time: Duration) -> Result<Appended, AppendError> {
         let table = table(vec![column("k", ColumnType::BigInt)]);
-        self.router.append(&table, parts, order, Instant::now() + time).await
+        let appended = self.router.append(&table, parts, order, Instant::now() + time).await?;
+        assert_eq!(appended.duplicate, !appended.duplicates.is_empty());
+        // Their log indexes depend on the order of the calls.
+        Ok(Appended { duplicates: Vec::new(), ..appended })
     }
 
     /// Sends a small part to the first store, without a timeout that matters. The store was chosen by `known`.
@@ -60,8 +63,8 @@ fn busy() -> NotWrittenReason {
 
 /// Less than an attempt's timeout, but enough for every answer on a busy machine.
 const SHORT: Duration = Duration::from_millis(1_900);
-const ALL: Appended = Appended { rows: 30, duplicate: false };
-const AGAIN: Appended = Appended { rows: 30, duplicate: true };
+const ALL: Appended = Appended { rows: 30, duplicate: false, duplicates: Vec::new() };
+const AGAIN: Appended = Appended { rows: 30, duplicate: true, duplicates: Vec::new() };
 
 #[tokio::test]
 async fn every_partitions_leader_is_asked_once_when_all_is_well() {
@@ -84,7 +87,7 @@ async fn small_parts_share_a_stream_and_each_gets_its_own_outcome_also_if_it_bre
         let outcomes = tokio::task::unconstrained(join_all((0..30).map(|key| send(key, 1)))).await;
         for (key, outcome) in outcomes.into_iter().enumerate() {
             // This key was used for another body.
-            let expected = (key != 5).then_some(Appended { rows: 10, duplicate });
+            let expected = (key != 5).then_some(Appended { rows: 10, duplicate, duplicates: Vec::new() });
             assert_eq!(outcome.ok(), expected, "{key}");
         }
         let truth = cluster.truth.lock();

@@ -36,7 +36,7 @@ use crate::route::{AppendError, Failure, NotWrittenReason, Order, Spread, WriteM
 use crate::statement::error::internal;
 use crate::statement::gather::gather;
 use crate::statement::names::with_named_tables;
-use crate::statement::{Execution, StatementError, StatementOutcome, StatementRequest, hidden_columns};
+use crate::statement::{Execution, StatementError, StatementOutcome, StatementRequest, hidden_columns, truncation};
 use crate::view::ClusterView;
 use crate::write::WriteError;
 
@@ -88,6 +88,9 @@ pub(in crate::statement) async fn change(
     row_change.returning = Returning::prepare(work, &table, &head.alias, &head.returning, head.merge.is_some()).await?;
     let (rows, duplicate) = row_change.run_once().await?;
     row_change.lock = None;
+    if row_change.deletes() && head.filter.is_none() && rows > 0 {
+        Box::pin(truncation::record(work, &table)).await;
+    }
     asked.record_plan(control, if row_change.deletes() { "delete" } else { "update" });
     let written = RowsAnswer { change: Some(name.to_owned()), ..asked.rows_answer(&table, rows, duplicate) };
     row_change.returning.finish(work, written).await

@@ -6,10 +6,8 @@ use raftduck_model::meta::Meta;
 use raftduck_sql::materialized::{Span, in_spans, with_row_ids};
 
 use super::segments::{Extent, Segments};
-use crate::caller::Caller;
-use crate::statement::gather::{for_each_batch, numbers};
-use crate::statement::prepare::Names;
-use crate::statement::{Execution, StatementError, StatementRequest};
+use crate::statement::stored_rows::numbers_per_store;
+use crate::statement::{Execution, StatementError};
 
 #[derive(Clone, Copy)]
 pub(super) struct Source<'a> {
@@ -82,20 +80,7 @@ impl<'a> Source<'a> {
         Ok(())
     }
 
-    /// Runs a query on each store that is asked, and returns the rows of all.
     async fn numbers<const N: usize>(self, sql: &str) -> Result<Vec<[u64; N]>, StatementError> {
-        let mut asked = StatementRequest { is_per_store: true, ..self.work.asked.derived() };
-        // A store keeps a slot for other callers. The caller's own slots may all hold results that wait for this count.
-        asked.call.caller = Caller::Views;
-        let work = Execution { asked: &asked, ..self.work };
-        let query = Box::pin(work.select_as(work.control.view(), sql, None, Names::Generated, false));
-        let answer = tokio::time::timeout_at(asked.deadline, query).await.map_err(|_| asked.timeout_error())??;
-        let mut rows = Vec::new();
-        for_each_batch(&asked, answer.pieces, |batch| {
-            rows.extend(numbers(&batch)?);
-            Ok(())
-        })
-        .await?;
-        Ok(rows)
+        numbers_per_store(self.work, sql).await
     }
 }

@@ -121,6 +121,7 @@ pub(super) async fn run(work: Execution<'_>, query: &str, files: &Files) -> Resu
         rows,
         change: None,
         duplicate: false,
+        earlier: None,
         created: false,
         notes: Vec::new(),
         elapsed_ms: work.asked.call.meter.elapsed_ms(),

@@ -184,6 +184,7 @@ async fn a_partition_without_a_leader_does_not_hide_whether_the_table_exists() {
         rows: 1,
         change: None,
         duplicate: false,
+        earlier: None,
         created: false,
         notes: Vec::new(),
         elapsed_ms: 0.0,

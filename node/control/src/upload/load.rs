@@ -1,0 +1,134 @@
+//! Writes a request of a load: one whose idempotency key is derived from a file, and not chosen by a user.
+//!
+//! Such a key means that the rows are to be in the table once, so it must not outlive them. If the table has been empty
+//! since the key was used, another key takes its place. Otherwise the rows of the earlier run are counted. Missing ones
+//! are reported and not written, since they may have been updated or deleted on purpose.
+
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use raftduck_model::{BodyDigest, OnConflict, Table};
+use raftduck_wire::http::{EarlierRows, RowsAnswer};
+
+use super::Upload;
+use crate::control::Control;
+use crate::problem::{Code, Problem};
+use crate::route::{DuplicatePart, WriteMode};
+use crate::statement::{RowsByEntry, StatementRequest, StoredRows, Truncation};
+use crate::write::{Target, Write, is_registered, registering_entry, remember, write_in_mode};
+
+/// Stands for a run that has used a key without recording its id. No id becomes this number, or 0.
+const UNKNOWN_RUN: u64 = 1;
+
+pub(super) struct Load<'a> {
+    pub upload: &'a Upload<'a>,
+    pub table: &'a Arc<Table>,
+    pub on_conflict: OnConflict,
+    /// The same for all attempts of one run.
+    pub id: BodyDigest,
+    pub notes: &'a Mutex<Vec<String>>,
+}
+
+impl Load<'_> {
+    pub(super) async fn write(self, key: &str) -> Result<RowsAnswer, Problem> {
+        let (gateway, control, deadline) = (self.upload.session.gateway(), self.control(), self.upload.deadline);
+        let mut asked = StatementRequest::background(&gateway.bodies)?;
+        (asked.timeout, asked.deadline) = (deadline.saturating_duration_since(self.upload.meter.arrived()), deadline);
+        let stored = StoredRows { control, statements: &gateway.statements, asked: &asked, table: self.table };
+
+        let known = Truncation::read(control, self.table, deadline).await?;
+        let outcome = self.attempt(key, known.as_ref(), stored).await;
+        let may_be_outdated = match &outcome {
+            Ok(answer) => answer.earlier.is_some_and(|earlier| earlier.missing > 0),
+            Err(problem) => problem.code() == Code::KeyReused,
+        };
+        if !may_be_outdated {
+            return outcome;
+        }
+        // A DELETE with a condition leaves no record, even if it empties the table.
+        Truncation::record_if_empty(stored, known.as_ref()).await?;
+        match Truncation::read(control, self.table, deadline).await? {
+            Some(newer) if known.as_ref().is_none_or(|known| known.revision != newer.revision) => {
+                self.attempt(key, Some(&newer), stored).await
+            }
+            _ => outcome,
+        }
+    }
+
+    async fn attempt(
+        &self,
+        key: &str,
+        truncation: Option<&Truncation>,
+        stored: StoredRows<'_>,
+    ) -> Result<RowsAnswer, Problem> {
+        let (key, is_used) = self.current_key(key, truncation).await?;
+        let (written, is_first_run) = tokio::join!(self.send(Some(&key)), self.is_first_run(&key, is_used));
+        let (answer, duplicates) = written?;
+        if is_first_run || duplicates.is_empty() {
+            return Ok(as_new(answer));
+        }
+        let is_idempotent = self.is_idempotent();
+        let mut expected = RowsByEntry::new();
+        for DuplicatePart { partition, index, rows, ignored } in &duplicates {
+            // The rows that were in the way may be gone.
+            let wanted = u64::from(*rows) + if is_idempotent { u64::from(*ignored) } else { 0 };
+            *expected.entry((*partition, *index)).or_default() += wanted;
+        }
+        let missing = stored.missing(expected).await?;
+        if missing > 0 && is_idempotent {
+            return Ok(as_new(self.send(None).await?.0));
+        }
+        let rows = duplicates.iter().map(|part| u64::from(part.rows)).sum();
+        Ok(RowsAnswer { earlier: Some(EarlierRows { rows, missing }), ..answer })
+    }
+
+    /// The key to write under, and whether a request has used it. The client's own is preferred, since gateways of
+    /// earlier releases know no other.
+    async fn current_key(&self, key: &str, truncation: Option<&Truncation>) -> Result<(String, bool), Problem> {
+        let (control, deadline) = (self.control(), self.upload.deadline);
+        let Some(truncation) = truncation else {
+            return Ok((key.to_owned(), is_registered(control, self.table, key, deadline).await?));
+        };
+        let successor = format!("{key}-after-{}", truncation.revision);
+        // It outlasts the key that it has replaced.
+        if is_registered(control, self.table, &successor, deadline).await? {
+            return Ok((successor, true));
+        }
+        Ok(match registering_entry(control, self.table, key, deadline).await? {
+            Some((partition, index)) if truncation.follows(partition, index) => (successor, false),
+            entry => (key.to_owned(), entry.is_some()),
+        })
+    }
+
+    /// Whether this run was the first to send this body under the key. Duplicates are then its own retries.
+    async fn is_first_run(&self, key: &str, is_used: bool) -> bool {
+        let Upload { digest, deadline, .. } = *self.upload;
+        let (name, own) = (format!("load {:x}", digest.0), self.id.0.max(UNKNOWN_RUN + 1));
+        let proposed = if is_used { UNKNOWN_RUN } else { own };
+        remember(self.control(), self.table, key, &name, proposed, deadline).await.unwrap_or(proposed) == own
+    }
+
+    /// Whether the rows can be written again without a key, since their primary keys keep them from being doubled.
+    fn is_idempotent(&self) -> bool {
+        let is_computed =
+            |position: &usize| self.table.columns.get(*position).is_some_and(|column| column.is_computed());
+        self.on_conflict != OnConflict::Fail && !self.table.primary_key_positions().iter().any(is_computed)
+    }
+
+    async fn send(&self, key: Option<&str>) -> Result<(RowsAnswer, Vec<DuplicatePart>), Problem> {
+        let Upload { digest, deadline, .. } = *self.upload;
+        let (target, meter) = (Target::Table(self.table.clone()), self.upload.meter.clone());
+        let mode = WriteMode { alone: true, ..self.on_conflict.into() };
+        let read = |splitter| self.upload.parse_and_split(splitter, self.notes);
+        write_in_mode(self.control(), Write { target, key, digest, meter, deadline }, mode, read).await
+    }
+
+    fn control(&self) -> &Control {
+        &self.upload.session.gateway().control
+    }
+}
+
+/// The answer for rows that this run has written.
+fn as_new(answer: RowsAnswer) -> RowsAnswer {
+    RowsAnswer { duplicate: false, earlier: Some(EarlierRows::default()), ..answer }
+}
