@@ -23,12 +23,13 @@ use crate::control::Control;
 use crate::view::ClusterView;
 
 mod change;
+pub(crate) mod definitions;
 mod renewal;
 pub(crate) mod rounds;
 mod sequences;
 pub(crate) mod temporary;
 
-pub(crate) use change::{ChangeError, change};
+pub(crate) use change::{ChangeError, change, change_verbatim};
 pub(crate) use sequences::next_values;
 
 /// The timeout of a call to a store. The store may need a quarter of a second to learn the catalog, and as long to ask

@@ -1,7 +1,5 @@
 //! Writes the statements that create what a catalog holds.
 
-use std::collections::BTreeSet;
-
 use raftduck_model::catalog::{
     Catalog, Definition, Incremental, Macro, MacroOverload, MacroParameter, Object, QualifiedName, Refresh, Sequence,
     View,
@@ -10,7 +8,6 @@ use raftduck_model::ident::quote;
 use raftduck_model::{Column, Table, TableId};
 
 use crate::expression::{lacks_sequence, with_current_names};
-use crate::token::{Token, tokens};
 
 /// The comment above a view that has a history.
 pub const NO_HISTORY: &str = "-- Without the history of expired rows, which only a backup has.";
@@ -138,22 +135,10 @@ fn options(&Sequence { increment, min, max, cycle, next, .. }: &Sequence) -> Str
     format!("START {start} INCREMENT {increment} MINVALUE {min} MAXVALUE {max}{}", if cycle { " CYCLE" } else { "" })
 }
 
-/// A script for the views and macros, each after those that it names.
+/// A script for the views and macros, in the catalog's order. Their names have to be qualified: see
+/// [`crate::qualify_stored`].
 pub fn views(catalog: &Catalog) -> String {
-    let mut waiting: Vec<(String, BTreeSet<String>, String)> = Vec::new();
-    for (object, sql) in lasting(catalog).filter_map(|object| Some((object, view_or_macro(object)?))) {
-        let named = tokens(&sql.to_ascii_lowercase()).iter().filter_map(Token::name).collect();
-        waiting.push((object.name.name.to_ascii_lowercase(), named, sql));
-    }
-    let mut script = String::new();
-    while !waiting.is_empty() {
-        let is_ready = |(own, named, _): &(String, BTreeSet<String>, String)| {
-            waiting.iter().all(|(other, ..)| other == own || !named.contains(other))
-        };
-        // A column may have a view's name, and make this look like a cycle. The oldest comes first then.
-        script += &waiting.remove(waiting.iter().position(is_ready).unwrap_or(0)).2;
-    }
-    script
+    lasting(catalog).filter_map(view_or_macro).collect()
 }
 
 fn view_or_macro(object: &Object) -> Option<String> {
@@ -161,18 +146,7 @@ fn view_or_macro(object: &Object) -> Option<String> {
     match &object.definition {
         Definition::View(view) => {
             // The line break is for a query that ends in a comment.
-            let create = |name: &str| format!("CREATE {}\n;\n", view_definition(name, view));
-            let path: Vec<String> =
-                view.path.iter().filter(|schema| !schema.is_temporary()).map(ToString::to_string).collect();
-            let create = if view.path.iter().all(|schema| schema.is_main() || *schema == object.name.schema) {
-                create(&name)
-            } else {
-                format!(
-                    "SET search_path = {};\n{}RESET search_path;\n",
-                    literal(&listed(&path)),
-                    create(&object.name.sql())
-                )
-            };
+            let create = format!("CREATE {}\n;\n", view_definition(&name, view));
             let create = if keeps_history(view) { format!("{NO_HISTORY}\n{create}") } else { create };
             let zone = view.materialization.as_ref().map(|stored| &stored.time_zone).filter(|zone| *zone != "UTC");
             let create = match zone {

@@ -51,5 +51,8 @@ pub use reduce::{
     SplitContext, cut, early_subqueries, has_early_subqueries, is_by_row, keys, not_a_row_value, split_incremental,
     without_states,
 };
-pub use resolve::{Environment, Resolution, resolve, storage_path, view_path};
+pub use resolve::{
+    BuiltInNames, Dialect, Environment, Qualified, Resolution, qualify_new, qualify_stored, quote_stars, resolve,
+    storage_path, view_path,
+};
 pub use tree::{Tree, TreeError};

@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use raftduck_model::catalog::{Catalog, QualifiedName, SearchPath};
+use raftduck_model::catalog::{Catalog, Object, ObjectKind, QualifiedName, SearchPath};
 use raftduck_model::{ObjectId, Table, TableId, json_depth};
 
 use crate::ast::{Expr, Location, NodeMut, Query, Select, TableKind, TableRef, Visit};
@@ -16,11 +16,17 @@ use crate::node::{select, statement};
 use crate::reduce::has_states;
 use crate::tree::{Tree, TreeError};
 
+mod columns;
 mod expression;
+mod lookup;
 mod macros;
+mod qualify;
 mod relation;
 
-pub use relation::{storage_path, view_path};
+pub use columns::quote_stars;
+use lookup::Lookup;
+pub use lookup::{BuiltInNames, storage_path, view_path};
+pub use qualify::{Qualified, qualify_new, qualify_stored};
 
 /// The limit of all definitions and arguments that are copied into a tree, in bytes of JSON.
 const COPIED_BYTES: usize = 8 << 20;
@@ -29,14 +35,21 @@ const COPIED_DEPTH: usize = 900;
 /// A node takes about this many brackets.
 const BRACKETS_PER_NODE: usize = 3;
 
-/// What resolving needs besides the catalog.
-pub trait Environment {
-    type Error: From<CheckError> + From<TreeError>;
+/// What only DuckDB knows of its SQL.
+pub trait Dialect {
+    type Error;
 
-    /// DuckDB's `json_serialize_sql`.
+    /// DuckDB's `json_serialize_sql`, after [`quote_stars`].
     fn parse(&self, sql: &str) -> Result<String, Self::Error>;
     /// DuckDB's `json_deserialize_sql`.
     fn unparse(&self, json: &str) -> Result<String, Self::Error>;
+    fn built_in_names(&self) -> Result<&BuiltInNames, Self::Error>;
+}
+
+/// What resolving needs besides the catalog.
+pub trait Environment: Dialect<Error: From<CheckError> + From<TreeError>> {
+    /// The table whose rows a statement changes, if it reads this one in its place.
+    fn target_of(&self, stand_in: &Table) -> Option<&Table>;
     /// One of the cluster's own tables. Those of the schema `system` can be called like functions.
     fn system_table(&self, name: &QualifiedName) -> Option<Table>;
     /// The stored segments to read for an incremental materialized view.
@@ -51,6 +64,9 @@ pub struct Resolution {
     pub incremental_views: BTreeSet<ObjectId>,
     /// Whether the states of aggregates in the tree, if any, all come from such views. Users may make none.
     pub has_trusted_states: bool,
+    /// The resolved queries of the views that could see other columns of the statement. Each has to bind alone: if its
+    /// table has lost a column, the reader could supply one of that name.
+    pub lateral_views: BTreeMap<ObjectId, String>,
 }
 
 /// Rewrites the tree so that it names only tables, by their flat names.
@@ -60,13 +76,19 @@ pub fn resolve<E: Environment>(
     path: &SearchPath,
     environment: &E,
 ) -> Result<Resolution, E::Error> {
+    let none = BuiltInNames::default();
+    let may_hide = |kind| matches!(kind, ObjectKind::Macro | ObjectKind::TableMacro | ObjectKind::Type);
+    let needs_built_in = catalog.objects.iter().any(|object| may_hide(object.definition.kind()));
     let mut resolver = Resolver {
         catalog,
+        built_in: if needs_built_in { environment.built_in_names()? } else { &none },
         environment,
         session: path,
         scope: Scope { path: path.clone(), ..Scope::default() },
         clauses: Vec::new(),
         column_names: Vec::new(),
+        named_with_schema: BTreeSet::new(),
+        lateral_views: BTreeMap::new(),
         expanding: Vec::new(),
         parsed: HashMap::new(),
         tables: BTreeMap::new(),
@@ -82,18 +104,23 @@ pub fn resolve<E: Environment>(
     // Later steps must not know of hidden tables, not even by the name of a WITH clause.
     let tables = (resolver.changes > 0 || path.visible.is_some()).then(|| resolver.tables.into_values().collect());
     let has_trusted_states = !resolver.incremental_views.is_empty() && !resolver.has_user_states;
-    Ok(Resolution { tables, incremental_views: resolver.incremental_views, has_trusted_states })
+    let (incremental_views, lateral_views) = (resolver.incremental_views, resolver.lateral_views);
+    Ok(Resolution { tables, incremental_views, has_trusted_states, lateral_views })
 }
 
 struct Resolver<'a, E> {
     catalog: &'a Catalog,
+    built_in: &'a BuiltInNames,
     environment: &'a E,
     session: &'a SearchPath,
-    scope: Scope,
+    scope: Scope<'a>,
     /// The names of the WITH clauses around the current node.
     clauses: Vec<String>,
     /// Keywords such as `current_schema` that the statement uses as aliases.
     column_names: Vec<&'static str>,
+    /// The names that may be those of tables in columns such as `s.t.c`, in lower case.
+    named_with_schema: BTreeSet<String>,
+    lateral_views: BTreeMap<ObjectId, String>,
     /// The views around the current node.
     expanding: Vec<ObjectId>,
     parsed: HashMap<String, String>,
@@ -109,29 +136,55 @@ struct Resolver<'a, E> {
 
 /// What names mean in the statement itself, or in one view.
 #[derive(Default)]
-struct Scope {
+struct Scope<'a> {
     path: SearchPath,
-    /// The number of [`Resolver::clauses`] outside of the view.
+    /// The view or macro whose text has the current node.
+    within: Option<&'a Object>,
+    /// Whether the current node is in a join or an expression, where a subquery can see the columns around it.
+    is_lateral: bool,
+    /// The number of [`Resolver::clauses`] outside of the view or macro.
     hidden_clauses: usize,
     /// The relations of the queries around the current node, the innermost last.
-    relations: Vec<relation::Binding>,
+    relations: Vec<columns::Binding>,
     /// The arguments of the macro whose body this is.
     arguments: Vec<macros::BoundArgument>,
 }
 
-impl<E: Environment> Resolver<'_, E> {
+/// Whether an item keeps the name of its column if the names in it change.
+fn is_named(item: &Expr) -> bool {
+    !item.alias.is_empty() || item.is_column() || item.has_outside_subqueries(Expr::is_star)
+}
+
+/// The name that DuckDB gives to the column of any other item.
+fn column_name<D: Dialect>(dialect: &D, item: Expr) -> Result<String, D::Error> {
+    let text = dialect.unparse(&statement(select(vec![item], TableRef::default())).to_json())?;
+    Ok(text.strip_prefix("SELECT ").unwrap_or(&text).to_owned())
+}
+
+impl<'a, E: Environment> Resolver<'a, E> {
+    fn lookup(&self) -> Lookup<'a, '_> {
+        Lookup { catalog: self.catalog, built_in: self.built_in, path: &self.scope.path, within: self.scope.within }
+    }
+
     fn part(&mut self, part: &mut impl Visit) -> Result<(), E::Error> {
         self.nodes(part.roots_mut())
     }
 
     fn nodes(&mut self, nodes: Vec<NodeMut<'_>>) -> Result<(), E::Error> {
         self.depth += 1;
+        let is_lateral = self.scope.is_lateral;
         for node in nodes {
+            self.scope.is_lateral |= match &node {
+                NodeMut::Query(_) => false,
+                NodeMut::Table(table) => table.as_join().is_some(),
+                NodeMut::Expr(_) => true,
+            };
             match node {
                 NodeMut::Query(query) => self.query(query),
                 NodeMut::Table(table) => self.relation(table),
                 NodeMut::Expr(expr) => self.expression(expr),
             }?;
+            self.scope.is_lateral = is_lateral;
         }
         self.depth -= 1;
         Ok(())
@@ -175,17 +228,12 @@ impl<E: Environment> Resolver<'_, E> {
 
     /// DuckDB names a result column after its expression, so an item that changes gets its old text as its alias.
     fn item(&mut self, item: &mut Expr) -> Result<(), E::Error> {
-        let is_named = !item.alias.is_empty() || item.is_column() || item.has_outside_subqueries(Expr::is_star);
-        let (written, changes) = ((!is_named).then(|| item.clone()), self.changes);
+        let (written, changes) = ((!is_named(item)).then(|| item.clone()), self.changes);
         let keyword = item.unqualified_name().filter(|_| item.alias.is_empty()).and_then(expression::session_keyword);
         self.part(item)?;
         match (written, keyword) {
             _ if self.changes == changes => {}
-            (Some(written), _) => {
-                let text =
-                    self.environment.unparse(&statement(select(vec![written], TableRef::default())).to_json())?;
-                item.alias = text.strip_prefix("SELECT ").unwrap_or(&text).to_owned();
-            }
+            (Some(written), _) => item.alias = column_name(self.environment, written)?,
             (None, Some(keyword)) => item.alias = keyword.to_owned(),
             (None, None) => {}
         }
@@ -238,6 +286,11 @@ impl<E: Environment> Resolver<'_, E> {
             [item] => Ok(item.clone()),
             _ => Err(TreeError::NotOne.into()),
         }
+    }
+
+    fn unique_name(&mut self) -> String {
+        self.changes += 1;
+        format!("__macro_{}", self.changes)
     }
 
     fn count_copy(&mut self, json: &str) -> Result<(), CheckError> {

@@ -62,6 +62,14 @@ impl Token<'_> {
             _ => None,
         }
     }
+
+    /// The same, or the content of a string literal, which DuckDB accepts as the name of a table.
+    pub fn name_or_text(&self) -> Option<String> {
+        match self.kind {
+            Kind::Text => Some(self.text.split_once('\'')?.1.strip_suffix('\'')?.replace("''", "'")),
+            _ => self.name(),
+        }
+    }
 }
 
 /// Splits a statement into tokens. This never fails: invalid input becomes a [`Kind::Symbol`] or [`Kind::Unclosed`].

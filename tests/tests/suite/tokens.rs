@@ -112,3 +112,33 @@ async fn a_limited_token_sees_and_changes_only_its_own() -> Result<()> {
     );
     Ok(())
 }
+
+#[tokio::test]
+async fn a_limited_token_cannot_change_what_the_names_in_a_view_mean() -> Result<()> {
+    let config = ClusterConfig { workers: 1, partitions: 2, ..ClusterConfig::default() };
+    let (cluster, admin) = Cluster::start_with(config).await?.with_client()?;
+    let (_gateway, team) = gateway(&cluster, "admin tables=team.*").await?;
+    let script = "CREATE SCHEMA team; CREATE SCHEMA hr;
+        CREATE TABLE hr.people AS FROM (VALUES ('eu', 'Ann'), ('us', 'Bob')) t(region, name);
+        CREATE TABLE allowed AS SELECT 'eu' AS region;
+        CREATE MACRO regions() AS TABLE FROM allowed;
+        CREATE VIEW team.mine AS FROM hr.people SEMI JOIN allowed USING (region);
+        CREATE VIEW team.called AS FROM hr.people SEMI JOIN regions() USING (region);
+        CREATE VIEW team.eu AS SELECT name FROM hr.people WHERE region = 'eu';
+        CREATE MATERIALIZED VIEW team.stored AS FROM hr.people SEMI JOIN allowed USING (region)";
+    admin.ddl(script).await?;
+
+    run(&team, "CREATE TABLE team.allowed AS SELECT 'us' AS region").await.map_err(anyhow::Error::msg)?;
+    run(&team, "REFRESH MATERIALIZED VIEW team.stored").await.map_err(anyhow::Error::msg)?;
+    for view in ["mine", "called", "stored"] {
+        assert_eq!(run(&team, &format!("FROM team.{view}")).await, Ok(json!([["eu", "Ann"]])), "{view}");
+    }
+    assert!(run(&team, "FROM regions()").await.is_err());
+
+    let forged = "SELECT name FROM (SELECT 'eu' AS region), team.eu";
+    assert_eq!(run(&team, forged).await, Ok(json!([["Ann"]])));
+    admin.ddl("ALTER TABLE hr.people RENAME COLUMN region TO area; DROP TABLE allowed").await?;
+    assert!(run(&team, forged).await.is_err_and(|error| error.contains(r#""region" not found"#)));
+    assert!(run(&team, "FROM team.mine").await.is_err_and(|error| error.starts_with("no_such_table")));
+    Ok(())
+}

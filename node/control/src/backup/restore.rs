@@ -76,25 +76,33 @@ pub(super) async fn run(gateway: &Gateway, claim: &Claim, backup: &Backup, manif
     }
     // From here on, no attempt may stage the tables again.
     claim.save(control).await?;
-    retry(|| publish(control, &plan)).await?;
+    retry(|| publish(control, &plan, record.holds_cluster())).await?;
     retry(|| discard(control, &record)).await?;
     claim.update(|record| record.info.notes = notes);
     Ok(())
 }
 
 /// Gives the tables their names, and creates all else. That is one change, unless the catalog is very large.
-async fn publish(control: &Control, plan: &Plan) -> Result<(), Problem> {
+async fn publish(control: &Control, plan: &Plan, is_whole: bool) -> Result<(), Problem> {
+    let apply = |ops: Vec<CatalogOp>| async move {
+        if !is_whole {
+            return change(control, ops).await;
+        }
+        let command = control.view().meta.command(ops)?;
+        Box::pin(catalog::change_verbatim(control, None, command, control.deadline())).await?;
+        Ok(())
+    };
     let (mut batch, mut bytes) = (Vec::new(), 0);
     for step in plan.remaining_steps(&live_catalog(control).await?)? {
         let size = serde_json::to_vec(&step).map_or(0, |json| json.len());
         if !batch.is_empty() && (bytes + size > limits::ENTRY_BYTES || batch.len() >= BATCH_OPS) {
-            change(control, std::mem::take(&mut batch)).await?;
+            apply(std::mem::take(&mut batch)).await?;
             bytes = 0;
         }
         bytes += size;
         batch.extend(step);
     }
-    change(control, batch).await
+    apply(batch).await
 }
 
 /// Drops the staging schema with what is left in it.

@@ -19,6 +19,8 @@ use crate::caller::Caller;
 use crate::control::Control;
 use crate::view::never_connected;
 
+mod pin;
+
 /// The timeout of one attempt: a commit on a quorum and its apply, and perhaps a sync that waits for a checkpoint.
 const ATTEMPT: Duration = Duration::from_secs(1);
 /// The pause before the stores are asked again.
@@ -35,8 +37,8 @@ pub(crate) enum ChangeError {
     /// The deadline passed before the outcome was known.
     #[error("the catalog's group did not say in time whether the change was made")]
     Unknown,
-    /// The new table could not be tested in time. Nothing was changed.
-    #[error("the new table could not be tested: {0}")]
+    /// The new table, or the effect on views and macros, could not be tested in time. Nothing was changed.
+    #[error("the change could not be tested: {0}")]
     Untried(String),
     /// The change was made, but some partitions' leaders may not know it.
     #[error(
@@ -59,6 +61,18 @@ fn list(partitions: &BTreeSet<PartitionId>) -> String {
 /// # Errors
 /// See [`ChangeError`]. If an answer is lost, the change is sent again under the same number, and made only once.
 pub(crate) async fn change(
+    control: &Control,
+    request: Option<Uuid>,
+    change: MetaCommand,
+    deadline: Instant,
+) -> Result<MetaReply, ChangeError> {
+    Box::pin(pin::pin_names(control, &change, deadline)).await?;
+    change_verbatim(control, request, change, deadline).await
+}
+
+/// Like [`change`], but leaves all views and macros as they are. While a catalog is copied in several steps, their names
+/// do not mean yet what they will.
+pub(crate) async fn change_verbatim(
     control: &Control,
     request: Option<Uuid>,
     change: MetaCommand,

@@ -10,7 +10,7 @@ use raftduck_model::catalog::{
 };
 use raftduck_model::meta::{Meta, MetaError};
 use raftduck_sql::head::Existing;
-use raftduck_sql::token::{Kind, Token, tokens};
+use raftduck_sql::token::scan;
 
 use super::{Execution, RequestContext, StatementError};
 use crate::caller::Role;
@@ -184,10 +184,5 @@ fn reachable_names(catalog: &Catalog, sql: &str) -> HashSet<String> {
 
 /// Everything in a text that may be a name, in lower case.
 fn names_in(sql: &str) -> impl Iterator<Item = String> {
-    let name = |token: Token<'_>| match token.kind {
-        // DuckDB accepts a string literal as the name of a table.
-        Kind::Text => Some(token.text.split_once('\'')?.1.strip_suffix('\'')?.replace("''", "'")),
-        _ => token.name(),
-    };
-    tokens(sql).into_iter().filter_map(name).map(|name| name.to_ascii_lowercase())
+    scan(sql).filter_map(|token| token.name_or_text()).map(|name| name.to_ascii_lowercase())
 }

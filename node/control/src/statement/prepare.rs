@@ -14,13 +14,14 @@ use raftduck_sql::ast::Visit;
 use raftduck_sql::materialized::{Coverage, table_with_row_ids};
 use raftduck_sql::token::{shape, without_comments};
 use raftduck_sql::{
-    Clock, Environment, Resolution, StatementInfo, Tree, bind, check, has_early_subqueries, keep_limits, keys, name,
-    resolve, storage_path, unnamed_expressions, without_states,
+    BuiltInNames, Clock, Dialect, Environment, Resolution, StatementInfo, Tree, bind, check, has_early_subqueries,
+    keep_limits, keys, name, resolve, storage_path, unnamed_expressions, without_states,
 };
 
 use super::cache::MemorySize;
 use super::hidden_columns::{self, EXPOSED};
 use super::{Execution, StatementError, system_tables};
+use crate::catalog::definitions::ScratchDialect;
 use crate::meter::StoreTrace;
 
 mod pivot;
@@ -46,6 +47,8 @@ pub(super) struct Parsed {
     text: Option<String>,
     /// Whether the query can be planned, with any parameters.
     planned: AtomicBool,
+    /// Whether each of [`Resolution::lateral_views`] can be planned alone.
+    has_sound_views: AtomicBool,
 }
 
 /// What the names in a query's text mean.
@@ -182,9 +185,28 @@ impl Execution<'_> {
         catalog: &Arc<Meta>,
         names: Names,
     ) -> Result<Query, StatementError> {
-        let asked = self.asked;
         let parsed = self.parse_as(text, catalog, names).await?;
-        let catalog = &flat_catalog(catalog, &parsed.resolution).map_or_else(|| catalog.clone(), Arc::new);
+        let catalog = flat_catalog(catalog, &parsed.resolution).map_or_else(|| catalog.clone(), Arc::new);
+        if !parsed.has_sound_views.load(Ordering::Relaxed) {
+            Box::pin(self.plan_lateral_views(&parsed, &catalog)).await.map_err(|error| error.map_offset(|_| None))?;
+        }
+        self.prepare_parsed(text, &parsed, &catalog).await
+    }
+
+    async fn plan_lateral_views(self, parsed: &Parsed, catalog: &Arc<Meta>) -> Result<(), StatementError> {
+        for sql in parsed.resolution.lateral_views.values() {
+            let asked = self.asked.for_part(sql);
+            let work = Execution { asked: &asked, ..self };
+            let view = work.parse_as(sql, catalog, Names::Resolved).await?;
+            work.prepare_parsed(sql, &view, catalog).await?;
+        }
+        parsed.has_sound_views.store(true, Ordering::Relaxed);
+        Ok(())
+    }
+
+    /// `catalog` has the tables under the names that the resolved query has for them.
+    async fn prepare_parsed(self, text: &str, parsed: &Parsed, catalog: &Arc<Meta>) -> Result<Query, StatementError> {
+        let asked = self.asked;
         let mut facts = parsed.facts.clone();
         if asked.clock.offset.is_some() {
             // An older store would ignore the time zone.
@@ -273,8 +295,8 @@ impl Execution<'_> {
 }
 
 fn parse(scratch: &Scratch, sql: &str, catalog: &Meta, names: &Names) -> Result<Parsed, StatementError> {
-    let mut json = scratch.parse(sql)?;
-    let environment = |coverages| ScratchEnvironment { scratch, catalog, coverages };
+    let mut json = ScratchDialect(scratch).parse(sql)?;
+    let environment = |coverages| ScratchEnvironment { dialect: ScratchDialect(scratch), catalog, coverages };
     let (mut tree, resolution) = match names {
         Names::Written(path) => resolved(scratch, &mut json, catalog, path)?,
         Names::Covered(path, coverages) => resolved_in(&environment(Some(coverages)), &mut json, path)?,
@@ -304,7 +326,8 @@ fn parse(scratch: &Scratch, sql: &str, catalog: &Meta, names: &Names) -> Result<
         tree.forget_positions();
     }
     let text = (is_rewritten && !needs_tree).then(|| scratch.unparse(&tree.to_json())).transpose()?;
-    Ok(Parsed { facts, resolution, tree: needs_tree.then(|| tree.to_json()), text, planned: AtomicBool::new(false) })
+    let (tree, has_sound_views) = (needs_tree.then(|| tree.to_json()), resolution.lateral_views.is_empty().into());
+    Ok(Parsed { facts, resolution, tree, text, planned: AtomicBool::new(false), has_sound_views })
 }
 
 /// Whether a tree is small enough to search it for the rows that the statement needs. `bytes` is the size of its JSON.
@@ -349,7 +372,7 @@ pub(super) fn resolved(
     catalog: &Meta,
     path: &SearchPath,
 ) -> Result<(Tree, Resolution), StatementError> {
-    resolved_in(&ScratchEnvironment { scratch, catalog, coverages: None }, json, path)
+    resolved_in(&ScratchEnvironment { dialect: ScratchDialect(scratch), catalog, coverages: None }, json, path)
 }
 
 fn resolved_in(
@@ -382,20 +405,31 @@ pub(super) fn flat_catalog(catalog: &Meta, resolution: &Resolution) -> Option<Me
 }
 
 struct ScratchEnvironment<'a> {
-    scratch: &'a Scratch,
+    dialect: ScratchDialect<'a>,
     catalog: &'a Meta,
     coverages: Option<&'a BTreeMap<ObjectId, Coverage>>,
 }
 
-impl Environment for ScratchEnvironment<'_> {
+impl Dialect for ScratchEnvironment<'_> {
     type Error = StatementError;
 
     fn parse(&self, sql: &str) -> Result<String, StatementError> {
-        Ok(self.scratch.parse(sql)?)
+        Ok(self.dialect.parse(sql)?)
     }
 
     fn unparse(&self, json: &str) -> Result<String, StatementError> {
-        Ok(self.scratch.unparse(json)?)
+        Ok(self.dialect.unparse(json)?)
+    }
+
+    fn built_in_names(&self) -> Result<&BuiltInNames, StatementError> {
+        Ok(self.dialect.built_in_names()?)
+    }
+}
+
+impl Environment for ScratchEnvironment<'_> {
+    fn target_of(&self, stand_in: &Table) -> Option<&Table> {
+        let id = hidden_columns::stored_id(stand_in);
+        self.catalog.tables.get(&id).filter(|_| id != stand_in.id)
     }
 
     fn system_table(&self, name: &QualifiedName) -> Option<Table> {

@@ -42,7 +42,8 @@ pub enum ObjectKind {
     Type,
 }
 
-/// A named query. As in DuckDB, the names in it are looked up whenever it is read.
+/// A named query. The names in it are looked up whenever it is read, and have their schemas unless only `main` is
+/// searched. Earlier releases stored it as it was written.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct View {
     pub sql: String,

@@ -25,6 +25,7 @@ pub(super) async fn schema(State(app): State<App>, request: Request) -> Answered
     let origin = sender(&request)?;
     let meta = origin.session.catalog().await?;
     let meta = app.control.with_current_sequences(meta.catalog.clone()).await?;
+    let meta = app.control.with_replayable_definitions(meta).await?;
     let write = move || SchemaAnswer { tables: dump::tables(&meta), views: dump::views(&meta) };
     Ok(json(&tokio::task::spawn_blocking(write).await.map_err(|error| Problem::internal(&error))?))
 }

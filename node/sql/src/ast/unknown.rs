@@ -39,6 +39,16 @@ impl Default for Raw {
 }
 
 impl Raw {
+    pub(crate) fn as_str(&self) -> Option<&str> {
+        if let Self::Scalar(value) = self { value.as_str() } else { None }
+    }
+
+    /// A field of an object that is no node.
+    pub(crate) fn field_mut(&mut self, key: &str) -> Option<&mut Self> {
+        let Self::Object(Unknown(fields)) = self else { return None };
+        fields.iter_mut().find(|(own, _)| own == key).map(|(_, value)| value)
+    }
+
     /// The default of the variant that can read this JSON.
     fn empty(json: &Value) -> Self {
         match json {

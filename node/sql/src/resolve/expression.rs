@@ -1,9 +1,9 @@
 //! Resolves expressions: columns, named types, and the functions that return the session's names.
 
-use raftduck_model::catalog::{Definition, ObjectKind, ObjectName, SchemaName};
+use raftduck_model::catalog::{Definition, Object, ObjectKind, SchemaName};
 
 use super::{Environment, Resolver};
-use crate::ast::{Expr, ExprKind, LambdaSyntax, LiteralKind};
+use crate::ast::{Expr, ExprKind, LambdaSyntax, LiteralKind, Visit};
 use crate::node::{cast, constant, function};
 use crate::tree::{Tree, TreeError, defines_alias};
 
@@ -14,7 +14,7 @@ pub(super) fn session_keyword(name: &str) -> Option<&'static str> {
     KEYWORDS.into_iter().find(|keyword| keyword.eq_ignore_ascii_case(name))
 }
 
-impl<'a, E: Environment> Resolver<'a, E> {
+impl<E: Environment> Resolver<'_, E> {
     pub(super) fn expression(&mut self, node: &mut Expr) -> Result<(), E::Error> {
         let is_in_macro = !self.scope.arguments.is_empty();
         match &node.kind {
@@ -33,25 +33,17 @@ impl<'a, E: Environment> Resolver<'a, E> {
 
     /// Resolves a node whose operands are resolved.
     fn replace(&mut self, node: &mut Expr) -> Result<(), E::Error> {
-        if let ExprKind::Star(star) = &mut node.kind
-            && let Some(alias) = self.alias_of(&star.relation)
-        {
-            star.relation = alias;
-        } else if let ExprKind::Function(function) = &mut node.kind
-            && function.call.catalog.eq_ignore_ascii_case("system")
-            && function.call.schema.eq_ignore_ascii_case("main")
-        {
-            // `system.main.f()` is DuckDB's own function, even if a macro hides it.
-            let name = function.call.name.clone();
-            (function.call.catalog, function.call.schema) = Default::default();
-            function.call.rename(&name);
-            self.changes += 1;
+        if let ExprKind::Star(star) = &mut node.kind {
+            self.requalify_star(star);
         } else if let Some(name) = node.as_type()
-            && let Some(Definition::Type { kind }) = self.find(ObjectKind::Type, &name.qualified_name.path)
+            && let Some(Object { definition: Definition::Type { kind }, .. }) =
+                self.lookup().object(ObjectKind::Type, &name.qualified_name.path)
         {
             node.kind = self.type_node(&kind.to_string())?.kind;
-        } else if let Some(call) = node.as_call() {
-            if let Some(Definition::Macro(called)) = self.find(ObjectKind::Macro, &call.qualified_name.path) {
+        } else if let Some(call) = node.as_call_mut() {
+            if !self.call_built_in(call)
+                && let Some(called) = self.find_macro(ObjectKind::Macro, &call.qualified_name.path)
+            {
                 return self.scalar_macro(node, called);
             }
             if let Some(value) = self.session_value(&call.name, call.arguments.len()) {
@@ -80,6 +72,12 @@ impl<'a, E: Environment> Resolver<'a, E> {
 
     pub(super) fn note_column_names(&mut self, tree: &Tree) {
         self.column_names.extend(KEYWORDS.into_iter().filter(|keyword| defines_alias(tree, keyword)));
+        for expr in tree.exprs() {
+            let of_star = expr.as_star().and_then(|star| star.relation.rsplit_once('.')).map(|(_, table)| table);
+            let between = expr.column_names().split_last().and_then(|(_, before)| before.get(1..)).unwrap_or_default();
+            let tables = between.iter().map(String::as_str).chain(of_star);
+            self.named_with_schema.extend(tables.map(str::to_ascii_lowercase));
+        }
     }
 
     fn session_value(&self, name: &str, arguments: usize) -> Option<Expr> {
@@ -104,17 +102,5 @@ impl<'a, E: Environment> Resolver<'a, E> {
             ExprKind::Cast(cast) => Ok(cast.to),
             _ => Err(TreeError::NotOne.into()),
         }
-    }
-
-    pub(super) fn find(&self, kind: ObjectKind, parts: &[String]) -> Option<&'a Definition> {
-        if self.catalog.objects.is_empty() {
-            return None;
-        }
-        let names = self.catalog.candidates(&ObjectName::from_parts(parts)?, &self.scope.path);
-        names
-            .iter()
-            .filter(|name| self.scope.path.shows_name(name))
-            .find_map(|name| self.catalog.object(kind, name))
-            .map(|object| &object.definition)
     }
 }

@@ -1,6 +1,6 @@
 //! Replaces calls of macros by their bodies. Arguments are resolved where the call is, and then copied into the body.
 
-use raftduck_model::catalog::{Definition, Macro, MacroOverload, ObjectKind, QualifiedName};
+use raftduck_model::catalog::{Definition, Macro, MacroOverload, Object, ObjectKind, QualifiedName};
 
 use super::{Environment, Resolver};
 use crate::ast::{
@@ -18,8 +18,20 @@ pub(super) struct BoundArgument {
     may_be_captured: bool,
 }
 
-impl<E: Environment> Resolver<'_, E> {
-    pub(super) fn scalar_macro(&mut self, node: &mut Expr, called: &Macro) -> Result<(), E::Error> {
+/// A macro that a call means.
+#[derive(Clone, Copy)]
+pub(super) struct Called<'a> {
+    object: &'a Object,
+    definition: &'a Macro,
+}
+
+impl<'a, E: Environment> Resolver<'a, E> {
+    pub(super) fn find_macro(&self, kind: ObjectKind, parts: &[String]) -> Option<Called<'a>> {
+        let object = self.lookup().object(kind, parts)?;
+        if let Definition::Macro(definition) = &object.definition { Some(Called { object, definition }) } else { None }
+    }
+
+    pub(super) fn scalar_macro(&mut self, node: &mut Expr, called: Called<'a>) -> Result<(), E::Error> {
         let Some(call) = node.as_call() else { return Ok(()) };
         let (name, offset) = (call.name.clone(), node.location.offset());
         let invalid = |why: &str| CheckError::Invalid(format!("{name} is a macro: {why}"), offset);
@@ -28,7 +40,7 @@ impl<E: Environment> Resolver<'_, E> {
         }
         let (overload, arguments) = self.bind_arguments(called, call, offset)?;
         let mut body = self.defined_expression(&overload.body)?;
-        self.with_arguments(arguments, &mut body)?;
+        self.within_macro(called, arguments, &mut body)?;
         match (&mut node.kind, body.kind) {
             (ExprKind::Window(window), ExprKind::Function(body))
                 if !body.is_operator && body.filter.is_none() && body.order.items.is_empty() =>
@@ -47,30 +59,33 @@ impl<E: Environment> Resolver<'_, E> {
         self.part(&mut table.unknown)?;
         let Some(call) = table.function.as_call() else { return Ok(()) };
         let (name, column_aliases) = (call.name.clone(), table.column_aliases.clone());
-        if let Some(Definition::Macro(called)) = self.find(ObjectKind::TableMacro, &call.qualified_name.path) {
+        if let Some(called) = self.find_macro(ObjectKind::TableMacro, &call.qualified_name.path) {
             let (overload, arguments) = self.bind_arguments(called, call, node.location.offset())?;
             let mut body = self.definition(&overload.body)?;
-            self.with_arguments(arguments, &mut body)?;
+            self.within_macro(called, arguments, &mut body)?;
             node.kind = subquery(body, "", column_aliases).kind;
         } else if call.arguments.is_empty()
             && let Some(system) = self.environment.system_table(&QualifiedName::new("system", &name))
         {
             node.kind = BaseTable { name, column_aliases, ..BaseTable::default() }.into();
             self.table(node, &system);
+        } else if let Some(call) = table.function.as_call_mut() {
+            self.call_built_in(call);
         }
         Ok(())
     }
 
     /// Chooses the overload for a call, and finds a value for each of its parameters.
-    fn bind_arguments<'m>(
+    fn bind_arguments(
         &mut self,
-        called: &'m Macro,
+        called: Called<'a>,
         call: &Call,
         offset: Option<usize>,
-    ) -> Result<(&'m MacroOverload, Vec<BoundArgument>), E::Error> {
-        let mut matching = called.overloads.iter().filter_map(|overload| Some((overload, values_for(overload, call)?)));
+    ) -> Result<(&'a MacroOverload, Vec<BoundArgument>), E::Error> {
+        let Macro { is_table, overloads } = called.definition;
+        let mut matching = overloads.iter().filter_map(|overload| Some((overload, values_for(overload, call)?)));
         let (Some((overload, values)), None) = (matching.next(), matching.next()) else {
-            let signatures: Vec<String> = called.overloads.iter().map(|overload| overload.signature()).collect();
+            let signatures: Vec<String> = overloads.iter().map(|overload| overload.signature()).collect();
             let why =
                 format!("the arguments do not match macro {}, which takes {}", call.name, signatures.join(" or "));
             return Err(CheckError::Invalid(why, offset).into());
@@ -81,20 +96,45 @@ impl<E: Environment> Resolver<'_, E> {
                 Some(value) => value.unnamed(),
                 None => {
                     let mut default = self.defined_expression(parameter.default.as_deref().unwrap_or("NULL"))?;
-                    self.with_arguments(Vec::new(), &mut default)?;
+                    self.within_macro(called, Vec::new(), &mut default)?;
                     default
                 }
             };
             if let Some(kind) = &parameter.kind {
                 let mut kind = self.type_node(kind)?;
-                self.part(&mut kind)?;
+                self.within_macro(called, Vec::new(), &mut kind)?;
                 value = cast_to(value, kind);
             }
             // As in DuckDB, the argument of a table macro may name a column of the body's tables.
-            let may_be_captured = !called.is_table && value.has(Expr::is_column);
+            let may_be_captured = !is_table && value.has(Expr::is_column);
             arguments.push(BoundArgument { parameter: parameter.name.clone(), value, may_be_captured });
         }
         Ok((overload, arguments))
+    }
+
+    /// Resolves a part of the macro's own text, in which the caller's WITH clauses mean nothing.
+    fn within_macro(
+        &mut self,
+        called: Called<'a>,
+        arguments: Vec<BoundArgument>,
+        part: &mut impl Visit,
+    ) -> Result<(), E::Error> {
+        let outer = (self.scope.within, self.scope.hidden_clauses);
+        (self.scope.within, self.scope.hidden_clauses) = (Some(called.object), self.clauses.len());
+        self.with_arguments(arguments, part)?;
+        (self.scope.within, self.scope.hidden_clauses) = outer;
+        Ok(())
+    }
+
+    /// `system.main.f()` is DuckDB's own function, even if a macro hides it. Returns whether the call is such a one.
+    pub(super) fn call_built_in(&mut self, call: &mut Call) -> bool {
+        let is_built_in = call.catalog.eq_ignore_ascii_case("system") && call.schema.eq_ignore_ascii_case("main");
+        if is_built_in {
+            (call.catalog, call.schema) = Default::default();
+            call.rename(&call.name.clone());
+            self.changes += 1;
+        }
+        is_built_in
     }
 
     fn with_arguments(&mut self, arguments: Vec<BoundArgument>, body: &mut impl Visit) -> Result<(), E::Error> {
@@ -129,7 +169,7 @@ impl<E: Environment> Resolver<'_, E> {
         let call = &mut function.call;
         let parts = &call.qualified_name.path;
         let Some((name, before @ [first, ..])) = parts.split_last() else { return };
-        let is_macro = |parts: &[String]| self.find(ObjectKind::Macro, parts).is_some();
+        let is_macro = |parts: &[String]| self.find_macro(ObjectKind::Macro, parts).is_some();
         let schema = first.as_str().into();
         let is_column = !self.catalog.has_schema(&schema) && !schema.is_system() && !is_macro(parts);
         if self.parameter(first).is_some() || is_column && is_macro(std::slice::from_ref(name)) {
@@ -173,11 +213,6 @@ impl<E: Environment> Resolver<'_, E> {
             node.kind = Subquery { statement, ..Subquery::default() }.into();
         }
         Ok(())
-    }
-
-    fn unique_name(&mut self) -> String {
-        self.changes += 1;
-        format!("__macro_{}", self.changes)
     }
 }
 

@@ -1,29 +1,17 @@
-//! Resolves tables and views, and the columns that are qualified with their names.
+//! Resolves tables and views.
 
 use raftduck_model::Table;
 use raftduck_model::catalog::{
-    DatabaseName, Definition, MaterializedView, NamePattern, Object, ObjectKind, ObjectName, QualifiedName, SchemaName,
-    SearchPath, View,
+    Definition, MaterializedView, Object, ObjectKind, ObjectName, QualifiedName, SchemaName, SearchPath, View,
 };
 
-use super::{Environment, Resolver, Scope};
+use super::{Environment, Resolver, Scope, storage_path, view_path};
 use crate::ast::{self, BaseTable, Expr, Query, Select, Star, TableKind, TableRef};
 use crate::check::CheckError;
 use crate::materialized;
-use crate::node::{limit, select, subquery};
+use crate::node::{limit, select, statement, subquery};
 
-/// A relation in a FROM clause.
-pub(super) struct Binding {
-    /// The name that qualifies its columns in the statement.
-    written: String,
-    /// The schema that may precede that name.
-    schema: Option<SchemaName>,
-    /// The name that qualifies them in the resolved tree.
-    alias: String,
-    is_changed: bool,
-}
-
-impl<E: Environment> Resolver<'_, E> {
+impl<'a, E: Environment> Resolver<'a, E> {
     pub(super) fn base_table(&mut self, node: &mut TableRef) -> Result<(), E::Error> {
         // The check refuses AT.
         let Some(base) = node.as_base().filter(|base| base.at.is_none()) else { return Ok(()) };
@@ -38,7 +26,8 @@ impl<E: Environment> Resolver<'_, E> {
             CheckError::Refused(why, offset)
         };
         let written = ObjectName::from_parts(parts).ok_or_else(elsewhere)?;
-        let name = catalog.resolve(ObjectKind::Table, &written, &self.scope.path);
+        let meant = self.lookup().completed(ObjectKind::Table, written.clone());
+        let name = catalog.resolve(ObjectKind::Table, &meant, &self.scope.path);
         let schema = SchemaName::from(written.schema.as_deref().unwrap_or("system"));
         let may_be_system = written.schema.is_some() || catalog.occupant(ObjectKind::Table, &name).is_none();
         if may_be_system
@@ -71,7 +60,11 @@ impl<E: Environment> Resolver<'_, E> {
                 && (base.schema.eq_ignore_ascii_case("main") || base.schema.is_empty() && !is_hidden)
         };
         let is_changed = !(is_flat && node.as_base().is_some_and(is_right));
-        self.bind(node, table.qualified_name(), is_changed);
+        match self.environment.target_of(table).filter(|target| target.name.eq_ignore_ascii_case(&node.alias)) {
+            Some(target) => self.bind_in_schema(node, &target.schema, true),
+            None => self.bind(node, &table.qualified_name(), is_changed),
+        }
+        self.changes += usize::from(is_changed);
         if is_changed && let TableKind::Base(base) = &mut node.kind {
             base.qualified_name = ast::QualifiedName::of(&flat);
             (base.catalog, base.schema, base.name) = (String::new(), String::new(), flat.clone());
@@ -83,7 +76,7 @@ impl<E: Environment> Resolver<'_, E> {
         self.tables.entry(table.id).or_insert_with(|| Table { name: flat, schema: SchemaName::MAIN, ..table.clone() });
     }
 
-    fn view(&mut self, node: &mut TableRef, object: &Object, view: &View) -> Result<(), E::Error> {
+    fn view(&mut self, node: &mut TableRef, object: &'a Object, view: &View) -> Result<(), E::Error> {
         let (id, name) = (object.id, &object.name);
         if self.expanding.contains(&id) {
             return Err(CheckError::Invalid(format!("view {:?} reads itself", name.to_string()), None).into());
@@ -95,17 +88,20 @@ impl<E: Environment> Resolver<'_, E> {
                 self.materialized(MaterializedView { object, view, materialization }, &mut path)?
             }
         };
-        let scope = Scope { path, hidden_clauses: self.clauses.len(), ..Scope::default() };
+        let scope = Scope { path, within: Some(object), hidden_clauses: self.clauses.len(), ..Scope::default() };
         let outer = std::mem::replace(&mut self.scope, scope);
         let hidden_names = self.hidden_names;
         self.expanding.push(id);
         self.part(&mut query)?;
         self.expanding.pop();
         self.scope = outer;
+        if self.scope.is_lateral && !self.lateral_views.contains_key(&id) {
+            self.lateral_views.insert(id, self.environment.unparse(&statement(query.clone()).to_json())?);
+        }
         if self.hidden_names > hidden_names && !keeps_all_rows(&query) {
             query = behind_barrier(query);
         }
-        self.bind(node, name.clone(), true);
+        self.bind(node, name, true);
         let mut aliases = node.column_aliases().to_vec();
         aliases.extend(view.aliases.iter().skip(aliases.len()).cloned());
         node.kind = subquery(query, "", aliases).kind;
@@ -121,63 +117,6 @@ impl<E: Environment> Resolver<'_, E> {
         self.incremental_views.insert(view.object.id);
         *path = storage_path(path.database);
         Ok(self.parse(&sql)?.0.query)
-    }
-
-    /// Records that the node reads a table or view, and gives it an alias if it loses its name.
-    fn bind(&mut self, node: &mut TableRef, name: QualifiedName, mut is_changed: bool) {
-        if node.alias.is_empty() {
-            let written = node.exposed_name().to_owned();
-            // Without their schemas, `a.t` and `b.t` need different aliases.
-            let is_namesake = |other: &Binding| {
-                other.written.eq_ignore_ascii_case(&written)
-                    && (is_changed || other.is_changed)
-                    && other.schema.as_ref().is_some_and(|schema| *schema != name.schema)
-            };
-            let has_namesake = self.scope.relations.iter().any(is_namesake);
-            let alias = if has_namesake { format!("{}.{written}", name.schema) } else { written.clone() };
-            is_changed |= has_namesake;
-            if is_changed {
-                node.alias.clone_from(&alias);
-            }
-            self.scope.relations.push(Binding { written, schema: Some(name.schema.clone()), alias, is_changed });
-        } else {
-            self.bind_alias(node);
-        }
-        self.changes += usize::from(is_changed);
-        self.hidden_names += usize::from(!self.session.shows_name(&name));
-    }
-
-    /// Records a relation whose name has no schema.
-    pub(super) fn bind_alias(&mut self, node: &TableRef) {
-        let alias = node.exposed_name().to_owned();
-        if !alias.is_empty() {
-            self.scope.relations.push(Binding { written: alias.clone(), schema: None, alias, is_changed: false });
-        }
-    }
-
-    /// The name in the resolved tree of the innermost relation that has this name in the statement.
-    pub(super) fn alias_of(&self, written: &str) -> Option<String> {
-        let found = self.scope.relations.iter().rfind(|binding| binding.written.eq_ignore_ascii_case(written))?;
-        (found.alias != found.written).then(|| found.alias.clone())
-    }
-
-    /// Replaces the database, schema and table before a column's name by the table's alias.
-    pub(super) fn requalify(&mut self, names: &mut Vec<String>) {
-        let qualified = (2..names.len().min(4)).rev().find_map(|length| {
-            let written = ObjectName::from_parts(&names[..length])?;
-            let schema = written.schema?;
-            let resolved = self.catalog.resolve_schema(&schema, &self.scope.path);
-            let binding = self.scope.relations.iter().rfind(|binding| {
-                binding.written.eq_ignore_ascii_case(&written.name) && binding.schema.as_ref() == Some(&resolved)
-            })?;
-            let is_right = !binding.is_changed && length == 2 && schema.eq_ignore_ascii_case("main");
-            (!is_right).then(|| (length, binding.alias.clone()))
-        });
-        let bare = || Some((1, self.alias_of(names.first().filter(|_| names.len() > 1)?)?));
-        if let Some((length, alias)) = qualified.or_else(bare) {
-            names.splice(..length, [alias]);
-            self.changes += 1;
-        }
     }
 }
 
@@ -196,22 +135,4 @@ fn keeps_all_rows(query: &Query) -> bool {
 fn behind_barrier(query: Query) -> Query {
     let all = select(vec![Expr::new(Star::default())], subquery(query, "", Vec::new()));
     Select { modifiers: vec![limit(None, Some(0))], ..all }.into()
-}
-
-/// The search path within the queries of an incremental view. They are resolved already, so no macro may change them.
-pub fn storage_path(database: DatabaseName) -> SearchPath {
-    let storage = NamePattern { name: QualifiedName::new(SchemaName::STORAGE, ""), is_prefix: true };
-    SearchPath { database, visible: Some([storage].into()), ..SearchPath::default() }
-}
-
-/// The search path within a view of this schema, whose creator had the path `creators`. Only a permanent view
-/// sees more than the session.
-pub fn view_path(schema: &SchemaName, creators: &[SchemaName], session: &SearchPath) -> SearchPath {
-    let schemas = [schema].into_iter().chain(creators).cloned().collect();
-    SearchPath {
-        database: session.database,
-        schemas,
-        temporary: schema.is_temporary().then(|| schema.clone()),
-        visible: session.visible.clone().filter(|_| schema.is_temporary()),
-    }
 }

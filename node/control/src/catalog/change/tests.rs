@@ -19,6 +19,8 @@ use tonic::{Request, Response, Status};
 use super::*;
 use crate::{testkit, view};
 
+mod pins;
+
 const STORE: StoreId = StoreId(Uuid::from_u128(1));
 
 /// A store that forms the whole cluster.

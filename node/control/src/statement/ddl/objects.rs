@@ -13,10 +13,11 @@ use raftduck_model::meta::{Meta, MetaError};
 use raftduck_sql::expression::lacks_sequence;
 use raftduck_sql::head::{CatalogStatement, Commented, Existing};
 use raftduck_sql::token::{Token, tokens};
-use raftduck_sql::view_path;
+use raftduck_sql::{qualify_new, view_path};
 use raftduck_wire::http::DdlAnswer;
 
 use super::apply;
+use crate::catalog::definitions::ScratchDialect;
 use crate::statement::prepare::Names;
 use crate::statement::{Execution, StatementError, offset_of};
 
@@ -42,7 +43,10 @@ pub(in crate::statement) async fn new_view(
         (Planner { work, meta: work.control.view().meta.clone() }, offset_of(&work.asked.sql, &sql));
     let name = planner.name_for_code(name).await?;
     let view = planner.view(&name, aliases, sql).await.map_err(|error| error.shifted(offset))?;
-    Ok((name, view))
+    match planner.qualified(&name, Definition::View(view)).await? {
+        Definition::View(view) => Ok((name, view)),
+        _ => Err(StatementError::Internal("a view has become another kind of object".to_owned())),
+    }
 }
 
 /// The operations that create a view or macro.
@@ -95,7 +99,8 @@ impl Planner<'_> {
             CatalogStatement::CreateMacro { name, definition, existing } => {
                 let name = self.name_for_code(&name).await?;
                 self.check_macro(&definition).await.map_err(|error| error.map_offset(|_| None))?;
-                creation(work, meta, name, Definition::Macro(definition), existing)?
+                let definition = self.qualified(&name, Definition::Macro(definition)).await?;
+                creation(work, meta, name, definition, existing)?
             }
             CatalogStatement::CreateIndex { table } => {
                 let (_, name) = self.existing(ObjectKind::Table, &table)?;
@@ -184,6 +189,14 @@ impl Planner<'_> {
                 .map_err(StatementError::Forbidden)?;
         }
         Ok(name)
+    }
+
+    /// The definition with the schemas that its names mean to this session.
+    async fn qualified(&self, name: &QualifiedName, definition: Definition) -> Result<Definition, StatementError> {
+        let (schema, path, meta) = (name.schema.clone(), self.work.search_path(), self.meta.clone());
+        let qualified =
+            self.work.scratch(move |scratch| qualify_new(&definition, &schema, &path, &meta, &ScratchDialect(scratch)));
+        Ok(qualified.await??.definition)
     }
 
     /// Resolves the name of an object that the statement changes. MACRO may stand for MACRO TABLE.

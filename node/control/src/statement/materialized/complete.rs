@@ -1,13 +1,19 @@
 //! Refreshes a view by running its whole query.
 
-use raftduck_model::catalog::{CatalogOp, Storage};
+use raftduck_model::catalog::{CatalogOp, Definition, Storage};
+use raftduck_sql::qualify_stored;
 
-use super::storage::{ViewStorage, change, drop_table};
+use super::storage::{ViewStorage, change, drop_table, dropped};
+use crate::catalog::definitions::ScratchDialect;
 use crate::statement::StatementError;
 
 /// Fills a new table, which then takes the old one's place. So readers get all old rows or all new ones.
 pub(super) async fn refresh(storage: ViewStorage<'_>) -> Result<(), StatementError> {
-    let (query, materialization) = (&storage.view.view.sql, storage.view.materialization);
+    // As a statement of its own, the text would call a later macro that hides a built-in function.
+    let (object, meta) = (storage.view.object.clone(), storage.work.control.view().meta.clone());
+    let qualified = storage.work.scratch(move |scratch| qualify_stored(&object, &meta, &ScratchDialect(scratch)));
+    let Definition::View(view) = qualified.await??.definition else { return Err(dropped()) };
+    let (query, materialization) = (&view.sql, storage.view.materialization);
     let next = storage.create(Storage::NextRows, storage.columns(query).await?).await?;
     // Another refresh has replaced the table if this one has lost its lease.
     let is_own = CatalogOp::Expect { table: next.id, version: next.version };

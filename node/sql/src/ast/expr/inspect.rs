@@ -24,6 +24,14 @@ impl Expr {
         }
     }
 
+    pub(crate) fn as_call_mut(&mut self) -> Option<&mut Call> {
+        match &mut self.kind {
+            ExprKind::Function(function) => Some(&mut function.call),
+            ExprKind::Window(window) => Some(&mut window.call),
+            _ => None,
+        }
+    }
+
     pub(crate) fn as_function(&self) -> Option<&Function> {
         if let ExprKind::Function(function) = &self.kind { Some(function) } else { None }
     }
