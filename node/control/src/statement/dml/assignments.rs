@@ -28,8 +28,9 @@ impl NewValue {
         if is_default { Self::Default } else { Self::Written(value.clone()) }
     }
 
+    /// `table` is SQL.
     pub(super) fn column(table: &str, column: &str) -> Self {
-        Self::Generated(format!("{}.{}", quote(table), quote(column)))
+        Self::Generated(format!("{table}.{}", quote(column)))
     }
 
     pub(super) fn assigned(table: &Table, set: &[Assignment], statement: &str) -> Result<Assignments, StatementError> {

@@ -31,7 +31,7 @@ use crate::route::{Order, Part, Spread};
 use crate::statement::error::internal;
 use crate::statement::gather::next_rows;
 use crate::statement::prepare::spliced::SplicedSql;
-use crate::statement::ship::local::{LocalQuery, encode_local, local_table};
+use crate::statement::ship::local::{LocalQuery, encode_local, stand_in};
 use crate::statement::{Execution, StatementError, StatementRequest};
 use crate::write::WriteError;
 
@@ -81,7 +81,7 @@ impl Resolver {
         // As fields of a struct, the new values do not make the names of the stored ones ambiguous.
         let fields = table.columns.iter().map(|column| (column.name.clone(), column.kind.clone())).collect();
         let more = [Column::new(EXCLUDED, ColumnType::Struct(fields)), Column::new(POSITION, ColumnType::UInteger)];
-        let (pairs, statement) = (local_table(table.columns.iter().chain(&more)), &work.asked.sql);
+        let (pairs, statement) = (stand_in(&table, &more), &work.asked.sql);
         let mut sql = SplicedSql::numbering(statement);
         sql.push("SELECT ").push(&quote(POSITION));
         push_row(&mut sql, work.asked, &table, alias, set);

@@ -14,7 +14,7 @@ use crate::answer::Answer;
 use crate::route::split::slices;
 use crate::statement::gather::for_each_batch;
 use crate::statement::prepare::spliced::SplicedSql;
-use crate::statement::ship::local::{LocalQuery, encode_local, local_table};
+use crate::statement::ship::local::{LocalQuery, encode_local, stand_in};
 use crate::statement::{Execution, StatementError, StatementOutcome};
 use crate::write::WriteError;
 
@@ -44,7 +44,7 @@ impl Returning {
             return Ok(Self(None));
         }
         let action = is_merge.then(|| Column::new(MERGE_ACTION, ColumnType::Varchar));
-        let (rows, statement) = (local_table(table.columns.iter().chain(&action)), &work.asked.sql);
+        let (rows, statement) = (stand_in(table, action.as_slice()), &work.asked.sql);
         let mut sql = SplicedSql::numbering(statement);
         for (place, item) in items.iter().enumerate() {
             sql.push(if place == 0 { "SELECT " } else { ", " }).push_user(statement, item);

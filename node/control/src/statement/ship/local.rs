@@ -12,6 +12,7 @@ use raftduck_rows::{answer, batch};
 
 use crate::answer::Answer;
 use crate::statement::error::internal;
+use crate::statement::hidden_columns::EXPOSED;
 use crate::statement::names::with_named_tables;
 use crate::statement::prepare::spliced::SplicedSql;
 use crate::statement::select::coverage;
@@ -22,6 +23,12 @@ pub(in crate::statement) fn local_table<'a>(columns: impl IntoIterator<Item = &'
     let columns: Vec<_> = columns.into_iter().map(|it| Column::new(it.name.clone(), it.kind.clone())).collect();
     let name = format!("rows {:x}", body_digest(format!("{columns:?}").as_bytes()).0);
     Table { id: TableId(TableId::FIRST_RESERVED.0 - 1), name, columns, ..Table::default() }
+}
+
+/// Such a table for rows of `target`, and further columns. A statement may qualify them with the target's schema.
+pub(in crate::statement) fn stand_in(target: &Table, more: &[Column]) -> Table {
+    let table = local_table(target.columns.iter().chain(more));
+    Table { id: TableId(target.id.0 | EXPOSED), name: format!("{} of {}", table.name, target.id), ..table }
 }
 
 /// Encodes rows of such a table, which are in the form in which they are written.

@@ -3,6 +3,7 @@
 
 use std::ops::Range;
 
+use raftduck_model::catalog::{ObjectKind, ObjectName};
 use raftduck_model::ident::quote;
 use raftduck_model::table::HIDDEN_COLUMNS;
 use raftduck_rows::draft;
@@ -41,12 +42,12 @@ impl RowChange<'_> {
         let mut sql = self.with_clause();
         sql.push("SELECT * FROM (");
         if !joined.is_empty() {
-            self.push_items(&mut sql, &joined);
+            self.push_items(&mut sql, merge, &joined);
             sql.push(" FROM ").push_user(statement, &source).push(&format!("\nLEFT JOIN {target} "));
             sql.push_user(statement, &merge.join).push(if unmatched.is_empty() { "" } else { "\nUNION ALL " });
         }
         if !unmatched.is_empty() {
-            self.push_items(&mut sql, &unmatched);
+            self.push_items(&mut sql, merge, &unmatched);
             sql.push(&format!(" FROM {target} ANTI JOIN ")).push_user(statement, &source).push("\n");
             sql.push_user(statement, &merge.join);
         }
@@ -54,8 +55,25 @@ impl RowChange<'_> {
         Ok(sql)
     }
 
-    fn push_items(&self, sql: &mut SplicedSql, clauses: &[Clause<'_>]) {
-        let (statement, alias) = (&self.work.asked.sql, quote(&self.head.alias));
+    /// The SQL that qualifies the columns of the target and of the source. Only their schemas tell `a.t` from `b.t`.
+    fn qualifiers(&self, merge: &Merge) -> (String, String) {
+        let source = || {
+            let text = self.work.asked.sql.get(self.head.others.clone()?)?;
+            let tokens: Vec<_> = tokens(text).into_iter().filter(|token| token.kind != Kind::Blank).collect();
+            let part = |tokens: &[Token<'_>]| if let [name] = tokens { name.name() } else { None };
+            let parts: Vec<String> = tokens.split(|token| token.is_symbol('.')).map(part).collect::<Option<_>>()?;
+            Some(self.view.meta.resolve(ObjectKind::Table, &ObjectName::from_parts(&parts)?, &self.work.search_path()))
+        };
+        let are_namesakes =
+            [&self.head.alias, &merge.source_alias].iter().all(|alias| alias.eq_ignore_ascii_case(&self.table.name));
+        match are_namesakes.then(source).flatten() {
+            Some(source) => (self.table.qualified_name().sql(), source.sql()),
+            None => (quote(&self.head.alias).into_owned(), quote(&merge.source_alias).into_owned()),
+        }
+    }
+
+    fn push_items(&self, sql: &mut SplicedSql, merge: &Merge, clauses: &[Clause<'_>]) {
+        let (statement, (alias, _)) = (&self.work.asked.sql, self.qualifiers(merge));
         let when = |sql: &mut SplicedSql, clause: &MergeClause| {
             sql.push(&format!(
                 " WHEN {alias}._idx IS {}NULL",
@@ -72,7 +90,7 @@ impl RowChange<'_> {
             for (clause, set) in clauses {
                 when(sql, clause);
                 let inserts = matches!(clause.action, MergeAction::Insert(_));
-                let unset = if inserts { NewValue::Default } else { NewValue::column(&self.head.alias, &column.name) };
+                let unset = if inserts { NewValue::Default } else { NewValue::column(&alias, &column.name) };
                 set.get(&position).unwrap_or(&unset).push_to(sql, self.work.asked, column);
             }
             sql.push(&format!(" END AS \"value {position}\""));
@@ -111,7 +129,7 @@ impl RowChange<'_> {
                 && let [token] = tokens(self.work.asked.sql.get(text.clone()).unwrap_or_default()).as_slice()
                 && let Some(name) = token.name().filter(|name| self.table.column(name).is_some())
             {
-                *value = NewValue::column(&merge.source_alias, &name);
+                *value = NewValue::column(&self.qualifiers(merge).1, &name);
             }
         }
         Ok(set)
@@ -123,8 +141,8 @@ impl RowChange<'_> {
             MergeValues::Named(set) => return NewValue::assigned(&self.table, set, statement),
             MergeValues::Listed(values) => (None, values.iter().map(|value| NewValue::of(statement, value)).collect()),
             MergeValues::SourceByName | MergeValues::SourceByPosition => {
-                let names = self.source_columns().await?;
-                let columns = names.iter().map(|name| NewValue::column(&merge.source_alias, name)).collect();
+                let (names, (_, source)) = (self.source_columns().await?, self.qualifiers(merge));
+                let columns = names.iter().map(|name| NewValue::column(&source, name)).collect();
                 ((*values == MergeValues::SourceByName).then_some(names), columns)
             }
         };
