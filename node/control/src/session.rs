@@ -29,6 +29,7 @@ use crate::statement::{
 mod commands;
 mod held;
 mod keys;
+mod portable;
 mod queries;
 mod queues;
 mod results;

@@ -98,6 +98,13 @@ impl Settings {
         names.filter_map(|name| Some((name.to_owned(), self.get(name)?.to_owned()))).collect()
     }
 
+    /// Those that differ from their defaults.
+    pub(crate) fn changed(&self) -> BTreeMap<String, String> {
+        let mut changed = self.changed.clone();
+        changed.retain(|name, value| definition(name).is_none_or(|(_, default, _)| *default != value.as_str()));
+        changed
+    }
+
     pub(crate) fn set(&mut self, name: &str, value: &str) -> Result<(), Problem> {
         let name = canonical_name(name).ok_or_else(|| unknown(name))?;
         let others = self.changed.iter().filter(|(other, _)| **other != name);

@@ -204,6 +204,8 @@ const TIMER_OVERHEAD: usize = 170;
 pub const BACKUPS: [u8; 2] = [SYSTEM_PREFIX, b'b'];
 /// The prefix of those with the state of materialized views.
 pub const VIEWS: [u8; 2] = [SYSTEM_PREFIX, b'v'];
+/// The prefix of those with the state of sessions. It extends [`VIEWS`], since stores of level 8 refuse a new one.
+pub const SESSIONS: [u8; 3] = [SYSTEM_PREFIX, b'v', b'S'];
 /// The prefix of the keys of a queue's jobs.
 pub const JOBS: [u8; 3] = [SYSTEM_PREFIX, b'q', b'j'];
 /// The prefix of the keys of its schedules.

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use futures::TryStreamExt;
+use futures::future::BoxFuture;
 use raftduck_model::limits::STATEMENT_BYTES;
 use raftduck_sql::session::{self, SessionStatement};
 use raftduck_sql::token::scan;
@@ -11,9 +12,14 @@ use sha2::{Digest, Sha256};
 
 use super::Session;
 use crate::problem::{Code, Problem};
-use crate::statement::{Options, Params, Statement, StatementError, StatementKind, StatementOutcome};
+use crate::statement::{
+    self, Description, Options, Params, Statement, StatementError, StatementKind, StatementOutcome,
+};
 
 const MAX_STATEMENTS: usize = 10_000;
+/// The tags of the statements after which every name means what it did before.
+const KEEP_NAMES: [&str; 9] =
+    ["SELECT", "SHOW", "INSERT", "UPDATE", "DELETE", "MERGE", "TRUNCATE TABLE", "BEGIN", "COMMIT"];
 
 /// The statements of a script, each with its offset in bytes.
 pub fn split_script(sql: &str) -> Result<Vec<(usize, &str)>, Problem> {
@@ -64,6 +70,33 @@ impl Session {
         Err(StatementError::from(HeadError::Empty).into())
     }
 
+    /// Describes the last statement of a script, without running any. `None` if that fails, perhaps because it needs
+    /// what the others do. The schema is left out if they could change it.
+    pub fn describe_script<'a>(&'a self, script: &'a [Statement]) -> BoxFuture<'a, Option<Description>> {
+        Box::pin(async move {
+            let (last, before) = script.split_last()?;
+            let gateway = self.gateway();
+            let trial = gateway.session(self.bearer().clone(), self.0.protocol, self.0.database).ok()?;
+            *trial.0.temporary.lock() = self.0.temporary.lock().clone();
+            trial.apply_settings(&self.0.state.lock().settings().changed()).ok()?;
+            let mut is_certain = true;
+            for statement in before {
+                match &statement.kind {
+                    StatementKind::Session(SessionStatement::Set { name, value, is_local: false }) => {
+                        trial.0.state.lock().set(name, value.as_deref(), false).ok()?;
+                    }
+                    _ => is_certain &= KEEP_NAMES.contains(&statement.tag()),
+                }
+            }
+            if last.head().is_none() {
+                return trial.describe(last, &[]).await.ok();
+            }
+            let asked = trial.request(last, Params::default(), &Options::default()).ok()?;
+            let found = statement::describe(&gateway.control, &gateway.statements, &asked, last, &[]).await.ok()?;
+            Some(Description { schema: found.schema.filter(|_| is_certain), parameters: found.parameters })
+        })
+    }
+
     /// Refuses what can be refused before anything has run.
     fn parse_script(&self, texts: &[(usize, &str)]) -> Result<Vec<Statement>, Problem> {
         let parse = |(number, (offset, text)): (usize, &(usize, &str))| {
@@ -92,6 +125,13 @@ impl Session {
         // Such errors promise that the request did nothing, and clients send it again.
         let invites_retry = problem.retry_delay().is_some() || problem.code() == Code::TableDropped;
         if invites_retry && !has_key { Problem::new(Code::PartlyWritten, detail) } else { problem.detail(detail) }
+    }
+}
+
+impl Statement {
+    /// Whether these statements have a BEGIN without its end.
+    pub fn leave_transaction_open(script: &[Self]) -> bool {
+        open_transaction(script).is_some()
     }
 }
 

@@ -1,4 +1,4 @@
-//! A connection's TLS, HTTP/2, token and lifetime.
+//! A connection's TLS, HTTP/2 and lifetime, and who sends each of its calls.
 
 use std::convert::Infallible;
 use std::pin::pin;
@@ -6,20 +6,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arrow_flight::flight_service_server::FlightServiceServer;
-use base64::Engine;
-use base64::prelude::BASE64_STANDARD_NO_PAD;
 use futures::StreamExt;
 use http_body_util::{BodyStream, StreamBody};
 use hyper::body::Incoming;
-use hyper::header::{AUTHORIZATION, HeaderMap, HeaderValue};
 use hyper::server::conn::http2;
 use hyper::service::service_fn;
 use hyper::{Request, Response};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
-use raftduck_control::{DatabaseName, Gateway};
+use raftduck_control::Bearer;
 use raftduck_listener::{Certificate, Connection, HANDSHAKE_TIME, StalledWrites, WRITE_TIME, acceptor};
 use tokio::net::TcpStream;
-use tokio::sync::SetOnce;
+use tokio::sync::watch;
 use tokio::time::timeout;
 use tokio_util::either::Either;
 use tokio_util::sync::CancellationToken;
@@ -27,10 +24,13 @@ use tonic::Status;
 use tonic::body::Body;
 use tower::ServiceExt;
 use tracing::debug;
+use uuid::Uuid;
 
-use crate::client::Client;
+use crate::client::{Client, Server};
+use crate::credentials::Credentials;
 use crate::service::Service;
-use crate::{MESSAGE_BYTES, status};
+use crate::sessions::Identity;
+use crate::{MESSAGE_BYTES, preface, status};
 
 const CONCURRENT_CALLS: u32 = 32;
 /// How long a connection may stay without a valid token.
@@ -41,21 +41,28 @@ const PING_INTERVAL: Duration = Duration::from_secs(60);
 pub(crate) async fn serve(
     stream: TcpStream,
     slot: Arc<Connection>,
-    gateway: Gateway,
+    server: Arc<Server>,
     certificate: Option<Certificate>,
     stop: CancellationToken,
 ) {
-    let login = Arc::new(Login { gateway, client: SetOnce::new() });
+    let (last_bearer, mut bearers) = watch::channel(None);
+    let calls = Arc::new(Calls { server: server.clone(), id: Uuid::new_v4().into(), last_bearer });
+    // The connection counts as idle while the token of its last call is not valid.
     let admitted = async {
-        let client = slot.close.run_until_cancelled(timeout(LOGIN_TIME, login.client.wait())).await;
-        if let Some(Ok(client)) = client {
+        while let Some(Ok(Ok(()))) = slot.close.run_until_cancelled(timeout(LOGIN_TIME, bearers.changed())).await {
             let _active = slot.work();
-            login.gateway.until_removed(client.bearer.clone()).await;
+            loop {
+                let Some(bearer) = bearers.borrow_and_update().clone() else { break };
+                tokio::select! {
+                    () = server.gateway.until_removed(bearer) => break,
+                    Ok(()) = bearers.changed() => {}
+                }
+            }
         }
     };
     tokio::select! {
         () = admitted => {}
-        served = serve_calls(stream, certificate, login.clone(), stop) => {
+        served = serve_calls(stream, certificate, calls, stop) => {
             if let Err(error) = served {
                 debug!(%error, "a Flight SQL connection failed");
             }
@@ -66,7 +73,7 @@ pub(crate) async fn serve(
 async fn serve_calls(
     stream: TcpStream,
     certificate: Option<Certificate>,
-    login: Arc<Login>,
+    calls: Arc<Calls>,
     stop: CancellationToken,
 ) -> Result<(), tower::BoxError> {
     stream.set_nodelay(true)?;
@@ -77,9 +84,11 @@ async fn serve_calls(
         }
         None => Either::Right(stream),
     };
+    let Some(inspected) = stop.run_until_cancelled(preface::inspect(stream)).await else { return Ok(()) };
+    let (is_direct, stream) = inspected?;
     let service = service_fn(move |request| {
-        let login = login.clone();
-        async move { Ok::<_, Infallible>(login.call(request).await.unwrap_or_else(Status::into_http)) }
+        let calls = calls.clone();
+        async move { Ok::<_, Infallible>(calls.call(request, is_direct).await.unwrap_or_else(Status::into_http)) }
     });
     let served = http2::Builder::new(TokioExecutor::new())
         .timer(TokioTimer::new())
@@ -94,16 +103,28 @@ async fn serve_calls(
     Ok(served.await?)
 }
 
-/// The client that the first valid token of a connection has made.
-struct Login {
-    gateway: Gateway,
-    client: SetOnce<Arc<Client>>,
+/// What the calls of one connection share.
+struct Calls {
+    server: Arc<Server>,
+    id: Arc<Uuid>,
+    last_bearer: watch::Sender<Option<Bearer>>,
 }
 
-impl Login {
-    async fn call(&self, request: Request<Incoming>) -> Result<Response<Body>, Status> {
-        let token = token(request.headers());
-        let client = self.authenticate(token.as_deref()).await?;
+impl Calls {
+    async fn call(&self, request: Request<Incoming>, is_direct: bool) -> Result<Response<Body>, Status> {
+        let Server { gateway, sessions, .. } = &*self.server;
+        let Credentials { token, session } = Credentials::of(request.headers());
+        let bearer = gateway.authenticate(token.as_deref()).map_err(status::of)?;
+        self.last_bearer.send_replace(Some(bearer.clone()));
+        let connection = (is_direct && !preface::is_forwarded(request.headers())).then(|| self.id.clone());
+        let has_ids = gateway.has_portable_sessions();
+        let identity = match (session.filter(|_| has_ids), &connection) {
+            (Some(id), _) => Identity::Session(id),
+            (None, Some(id)) => Identity::Connection(**id),
+            (None, None) => Identity::Unknown,
+        };
+        let (caller, removed) = (bearer.caller, gateway.until_removed(bearer.clone()));
+        let client = Client { server: self.server.clone(), bearer, identity, connection };
         let is_handshake = request.uri().path().ends_with("/Handshake");
         // tonic buffers one whole message at a time.
         let (reserve, mut received) = (client.reserve()?, 0);
@@ -115,37 +136,14 @@ impl Login {
             })))
         });
         let server = FlightServiceServer::new(Service(client)).max_decoding_message_size(MESSAGE_BYTES);
-        let Ok(mut response) = server.oneshot(request).await;
-        if is_handshake
-            && let Ok(value) = HeaderValue::try_from([b"Bearer ".to_vec(), token.unwrap_or_default()].concat())
-        {
-            response.headers_mut().insert(AUTHORIZATION, value);
+        let Ok(mut response) = tokio::select! {
+            response = server.oneshot(request) => response,
+            () = removed => return Err(status::token_removed()),
+        };
+        // With an id, a client would leave the state behind that it has on its connection.
+        if is_handshake || (has_ids && session.is_none() && !sessions.is_in_use(caller, identity)) {
+            Credentials { token, session: has_ids.then(Uuid::new_v4) }.offer(response.headers_mut());
         }
         Ok(response)
     }
-
-    async fn authenticate(&self, token: Option<&[u8]>) -> Result<Arc<Client>, Status> {
-        let bearer = self.gateway.authenticate(token).map_err(status::of)?;
-        if !self.client.initialized() {
-            let session = self.gateway.session(bearer.clone(), "flight", DatabaseName::Own).map_err(status::of)?;
-            // Of concurrent first calls, one wins.
-            let _ = self.client.set(Arc::new(Client::new(session)));
-        }
-        let client = self.client.wait().await;
-        if client.bearer.caller != bearer.caller {
-            return Err(Status::unauthenticated("this connection belongs to another token: open a new one"));
-        }
-        Ok(client.clone())
-    }
-}
-
-/// A bearer token, or the password of basic authentication.
-fn token(headers: &HeaderMap) -> Option<Vec<u8>> {
-    let (scheme, value) = str::from_utf8(headers.get(AUTHORIZATION)?.as_bytes()).ok()?.split_once(' ')?;
-    if scheme.eq_ignore_ascii_case("basic") {
-        // Go's client leaves the padding out.
-        let pair = BASE64_STANDARD_NO_PAD.decode(value.trim_end_matches('=')).ok()?;
-        return pair.splitn(2, |&byte| byte == b':').nth(1).map(<[u8]>::to_vec);
-    }
-    scheme.eq_ignore_ascii_case("bearer").then(|| value.trim().into())
 }

@@ -9,16 +9,12 @@ use raftduck_model::ident::quote;
 use raftduck_rows::batch::encode_schema;
 use tonic::Status;
 
-use crate::client::Turn;
 use crate::status;
+use crate::turn::Turn;
 use crate::upload::{Upload, framed};
 
 /// Creates the table if the command says so, and returns the number of rows written.
-pub(crate) async fn run(
-    mut turn: Turn<'_>,
-    command: CommandStatementIngest,
-    mut upload: Upload,
-) -> Result<i64, Status> {
+pub(crate) async fn run(mut turn: Turn, command: CommandStatementIngest, mut upload: Upload) -> Result<i64, Status> {
     if let Some(option) = command.options.keys().next() {
         return Err(Status::invalid_argument(format!("ingest has no option {option:?}")));
     }
@@ -43,7 +39,8 @@ pub(crate) async fn run(
     };
     if let Some(create) = create {
         let name = name.iter().map(|part| quote(part)).collect::<Vec<_>>().join(".");
-        turn.run(&turn.parse(&format!("{create} {name} ({})", columns(&upload.schema)?))?, Params::default()).await?;
+        let script = turn.parse(&format!("{create} {name} ({})", columns(&upload.schema)?))?;
+        turn.run(&script, Params::default()).await?;
     }
     let (table, mut rows) = (turn.session.table(&name).await.map_err(status::of)?, 0);
     turn.hold_rows();

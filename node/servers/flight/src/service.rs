@@ -1,8 +1,8 @@
 //! Flight's calls, and the Flight SQL commands in them.
 
-use std::sync::Arc;
+use std::task::Poll;
 
-use arrow::datatypes::Schema;
+use arrow::datatypes::{DataType, Field, Schema};
 use arrow_flight::flight_service_server::FlightService;
 use arrow_flight::sql::{
     ActionCreatePreparedStatementResult, Any, Command, DoPutPreparedStatementResult, DoPutUpdateResult, ProstMessageExt,
@@ -12,23 +12,29 @@ use arrow_flight::{
     PollInfo, PutResult, SchemaResult, Ticket,
 };
 use bytes::Bytes;
-use futures::{StreamExt, stream};
+use futures::{FutureExt, StreamExt, stream};
 use prost::Message;
-use raftduck_control::{Outcome, Params};
+use raftduck_control::{Description, Options, Outcome, Params, Statement};
 use raftduck_rows::batch::encode_schema;
 use tonic::{Request, Response, Status, Streaming};
 
-use crate::client::{Client, Messages, count};
+use crate::client::Client;
 use crate::parameters::{self, Handle, params};
+use crate::tickets::{Query, Redeemed, Rows};
+use crate::turn::{Turn, count};
 use crate::upload::{Upload, framed};
-use crate::{ingest, metadata, status};
+use crate::{Messages, ingest, metadata, status};
 
 /// Decoded, a command can take many times as much.
 const COMMAND_BYTES: usize = 4 << 20;
 
+const CLOSE_SESSION: &str = "CloseSession";
+/// An encoded `CloseSessionResult` with the status `CLOSED`. Arrow's crate lacks the message.
+const SESSION_CLOSED: &[u8] = &[0x08, 0x01];
+
 type Reply<T> = Result<Response<T>, Status>;
 
-pub(crate) struct Service(pub Arc<Client>);
+pub(crate) struct Service(pub Client);
 
 #[tonic::async_trait]
 impl FlightService for Service {
@@ -46,21 +52,31 @@ impl FlightService for Service {
 
     /// Runs the statement, so that a write happens once, and its errors come before any ticket.
     async fn get_flight_info(&self, request: Request<FlightDescriptor>) -> Reply<FlightInfo> {
-        let (command, turn) = (command(&request.get_ref().cmd)?, self.0.turn().await?);
-        let info = match statement(&command)? {
-            Some(Handle { sql, values }) => match turn.run(&turn.parse(&sql)?, params(values)).await? {
-                Outcome::Answer(answer) => self.0.offer(answer.schema.clone(), answer.batches())?,
-                done => FlightInfo {
-                    schema: encoded(&Schema::empty()),
-                    total_records: count(done).await?,
-                    ..FlightInfo::new()
-                },
-            },
+        let (command, mut turn) = (command(&request.get_ref().cmd)?, Turn::take(&self.0).await?);
+        let (rows, query) = match statement(&command)? {
+            Some(Handle { sql, values }) => {
+                let script = turn.parse(&sql)?;
+                let answer = match turn.run(&script, params(values.clone())).await? {
+                    Outcome::Answer(answer) => answer,
+                    done => {
+                        let (schema, total_records) = (encoded(&Schema::empty()), count(done).await?);
+                        let info = FlightInfo { schema, total_records, ..FlightInfo::new() };
+                        return Ok(info.with_descriptor(request.into_inner()).into());
+                    }
+                };
+                let query = script.last().filter(|last| last.is_query()).zip(turn.session.portable_settings());
+                let query = query
+                    .map(|(last, settings)| Query { handle: Handle { sql: last.sql().to_owned(), values }, settings });
+                (Rows::new(answer.schema.clone(), answer.batches()), query)
+            }
             None => {
                 let rows = metadata::rows(command, &turn.session.catalog().await.map_err(status::of)?.catalog)?;
-                self.0.offer(rows.schema(), stream::iter([Ok(rows)]).boxed())?
+                (Rows::new(rows.schema(), stream::iter([Ok(rows)]).boxed()), None)
             }
         };
+        drop(turn);
+        let Client { server, bearer, connection, .. } = &self.0;
+        let info = server.tickets.issue(bearer.caller, rows, query, connection.is_some()).await?;
         Ok(info.with_descriptor(request.into_inner()).into())
     }
 
@@ -71,14 +87,25 @@ impl FlightService for Service {
     async fn get_schema(&self, request: Request<FlightDescriptor>) -> Reply<SchemaResult> {
         let command = command(&request.get_ref().cmd)?;
         let schema = match statement(&command)? {
-            Some(handle) => self.prepare(handle.sql).await?.dataset_schema,
+            Some(handle) => encoded(self.describe(&handle.sql).await?.0.schema.as_deref().unwrap_or(&Schema::empty())),
             None => encoded(metadata::rows(command, &Default::default())?.schema_ref()),
         };
         Ok(SchemaResult { schema }.into())
     }
 
     async fn do_get(&self, request: Request<Ticket>) -> Reply<Self::DoGetStream> {
-        self.0.fetch(&request.get_ref().ticket).map(Response::new)
+        let Client { server, bearer, .. } = &self.0;
+        let redeemed = server.tickets.redeem(bearer.caller, request.into_inner().ticket)?;
+        let mut rows = match redeemed {
+            Redeemed::Rows(rows) => rows,
+            Redeemed::Query(query) => self.run_again(query).await?.messages,
+        };
+        let mut removed = server.gateway.until_removed(bearer.clone()).boxed().fuse();
+        let rows = stream::poll_fn(move |context| match removed.poll_unpin(context) {
+            Poll::Ready(()) => Poll::Ready(Some(Err(status::token_removed()))),
+            Poll::Pending => rows.poll_next_unpin(context),
+        });
+        Ok(Response::new(rows.boxed()))
     }
 
     async fn do_put(&self, request: Request<Streaming<FlightData>>) -> Reply<Self::DoPutStream> {
@@ -88,7 +115,9 @@ impl FlightService for Service {
             Command::CommandPreparedStatementUpdate(update) => {
                 self.update(&decode::<Handle>(&update.prepared_statement_handle)?.sql, upload).await?
             }
-            Command::CommandStatementIngest(command) => ingest::run(self.0.turn().await?, command, upload).await?,
+            Command::CommandStatementIngest(command) => {
+                ingest::run(Turn::take(&self.0).await?, command, upload).await?
+            }
             Command::CommandPreparedStatementQuery(query) => {
                 let handle = bind(decode(&query.prepared_statement_handle)?, upload).await?;
                 let result = DoPutPreparedStatementResult { prepared_statement_handle: Some(encode(&handle)) };
@@ -100,6 +129,10 @@ impl FlightService for Service {
     }
 
     async fn do_action(&self, request: Request<Action>) -> Reply<Self::DoActionStream> {
+        if request.get_ref().r#type == CLOSE_SESSION {
+            Turn::close(&self.0).await?;
+            return messages([arrow_flight::Result { body: Bytes::from_static(SESSION_CLOSED) }]);
+        }
         match command(&request.get_ref().body) {
             Ok(Command::ActionCreatePreparedStatementRequest(create)) => {
                 messages([arrow_flight::Result { body: encode(&self.prepare(create.query).await?.as_any()) }])
@@ -111,7 +144,7 @@ impl FlightService for Service {
 
     async fn list_actions(&self, _: Request<Empty>) -> Reply<Self::ListActionsStream> {
         let action = |name: &str| ActionType { r#type: name.to_owned(), description: String::new() };
-        messages(["CreatePreparedStatement", "ClosePreparedStatement"].map(action))
+        messages(["CreatePreparedStatement", "ClosePreparedStatement", CLOSE_SESSION].map(action))
     }
 
     async fn list_flights(&self, _: Request<Criteria>) -> Reply<Self::ListFlightsStream> {
@@ -124,24 +157,49 @@ impl FlightService for Service {
 }
 
 impl Service {
+    /// Describes the last statement, and says whether it returns rows.
+    async fn describe(&self, sql: &str) -> Result<(Description, bool), Status> {
+        let turn = Turn::take(&self.0).await?;
+        let script = turn.parse(sql)?;
+        let description = match script.as_slice() {
+            [statement] => turn.session.describe(statement, &[]).await.map_err(status::of)?,
+            script => turn.session.describe_script(script).await.unwrap_or_else(|| Description {
+                parameters: vec![None; script.last().map_or(0, Statement::parameter_count)],
+                schema: None,
+            }),
+        };
+        Ok((description, script.last().is_some_and(Statement::returns_rows)))
+    }
+
     async fn prepare(&self, sql: String) -> Result<ActionCreatePreparedStatementResult, Status> {
-        let (turn, mut prepared) = (self.0.turn().await?, ActionCreatePreparedStatementResult::default());
-        // The statements of a script may need what those before them create.
-        if let [statement] = turn.parse(&sql)?.as_slice() {
-            let description = turn.session.describe(statement, &[]).await.map_err(status::of)?;
-            let parameters = (1..).zip(description.parameters);
-            let fields =
-                parameters.map(|(number, kind)| metadata::field(&format!("${number}"), &kind.unwrap_or_default()));
-            prepared.parameter_schema = encoded(&Schema::new(fields.collect::<Vec<_>>()));
-            prepared.dataset_schema = encoded(description.schema.as_deref().unwrap_or(&Schema::empty()));
+        let (Description { parameters, schema }, returns_rows) = self.describe(&sql).await?;
+        let parameter =
+            |(number, kind): (usize, Option<String>)| metadata::field(&format!("${number}"), &kind.unwrap_or_default());
+        // JDBC runs a statement without columns as an update. It takes the true columns from the result.
+        let unknown = Schema::new(Vec::from_iter(returns_rows.then(|| Field::new("unknown", DataType::Null, true))));
+        Ok(ActionCreatePreparedStatementResult {
+            parameter_schema: encoded(&Schema::new((1..).zip(parameters).map(parameter).collect::<Vec<_>>())),
+            dataset_schema: encoded(schema.as_deref().unwrap_or(&unknown)),
+            prepared_statement_handle: encode(&Handle { sql, values: Vec::new() }),
+        })
+    }
+
+    /// Runs the query of a ticket whose result does not wait here.
+    async fn run_again(&self, Query { handle, settings }: Query) -> Result<Rows, Status> {
+        let (session, statement) = (self.0.new_session()?, Statement::parse(&handle.sql).map_err(status::of)?);
+        session.apply_settings(&settings).map_err(status::of)?;
+        if statement.is_query()
+            && let Outcome::Answer(answer) =
+                session.execute(&statement, params(handle.values), Options::default()).await.map_err(status::of)?
+        {
+            return Ok(Rows::new(answer.schema.clone(), answer.batches()));
         }
-        prepared.prepared_statement_handle = encode(&Handle { sql, values: Vec::new() });
-        Ok(prepared)
+        Err(Status::invalid_argument("the ticket holds no query"))
     }
 
     /// Runs the statement for each row of parameters.
     async fn update(&self, sql: &str, mut upload: Upload) -> Result<i64, Status> {
-        let mut turn = self.0.turn().await?;
+        let mut turn = Turn::take(&self.0).await?;
         let (script, mut rows) = (turn.parse(sql)?, 0);
         if upload.schema.fields().is_empty() {
             return count(turn.run(&script, Params::default()).await?).await;

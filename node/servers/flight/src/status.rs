@@ -10,8 +10,7 @@ use tonic::{Code, Status};
 const TEXT_BYTES: usize = 2 << 10;
 
 pub(crate) fn of(problem: Problem) -> Status {
-    let body = problem.body();
-    let code = match (problem.code(), body.status) {
+    let code = match (problem.code(), problem.body().status) {
         (ErrorCode::Cancelled, _) => Code::Cancelled,
         (ErrorCode::TableExists | ErrorCode::ColumnExists, _) => Code::AlreadyExists,
         (ErrorCode::StatementTimeout, _) | (_, 408) => Code::DeadlineExceeded,
@@ -26,11 +25,25 @@ pub(crate) fn of(problem: Problem) -> Status {
         (_, 504) => Code::Unknown,
         _ => Code::Internal,
     };
+    with_code(code, &problem)
+}
+
+/// For a call that is valid, but not in its session.
+pub(crate) fn of_session(problem: Problem) -> Status {
+    with_code(Code::FailedPrecondition, &problem)
+}
+
+fn with_code(code: Code, problem: &Problem) -> Status {
+    let body = problem.body();
     let mut text = body.hint.iter().fold(body.detail.clone(), |text, hint| format!("{text} ({hint})"));
     text.truncate(text.floor_char_boundary(TEXT_BYTES));
     let mut status = Status::new(code, text);
     status.metadata_mut().insert("x-raftduck-sqlstate", MetadataValue::from_static(problem.sqlstate()));
     status
+}
+
+pub(crate) fn token_removed() -> Status {
+    Status::unauthenticated("the token was removed or changed")
 }
 
 pub(crate) fn invalid(error: impl std::error::Error + 'static) -> Status {
