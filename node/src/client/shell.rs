@@ -23,6 +23,7 @@ mod dot;
 mod output;
 mod prompt;
 mod session;
+mod settings;
 mod split;
 mod table;
 
@@ -205,6 +206,9 @@ async fn interactive(mut session: Session) -> anyhow::Result<()> {
                 Err(error) => Err(anyhow::Error::msg(error)),
             }
         } else {
+            if split::creates_temporary(&text) {
+                eprint_line!("note: temporary objects end with this input: enter it together with what uses them");
+            }
             run_all(&mut session, &text, None).await
         };
         match done {

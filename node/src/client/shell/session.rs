@@ -12,6 +12,7 @@ use serde_json::Value;
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::output::Output;
+use super::settings;
 use super::table::{self, Screen};
 use crate::cli::data::Format;
 use crate::exit::Cancelled;
@@ -69,10 +70,10 @@ impl Session {
     pub(super) async fn run(&mut self, sql: &str, id: &str, key: &str) -> anyhow::Result<()> {
         let (began, client) = (Instant::now(), self.client.with_request_id(id));
         let indicator = RunningIndicator::start(began);
-        if let Ok(Some(SessionStatement::Set { .. } | SessionStatement::ResetAll)) = SessionStatement::parse(sql) {
-            let settings = format!("{}{sql}\n;", self.settings);
-            client.query(&SqlRequest::new(format!("{settings}SHOW ALL"))).await?;
-            self.settings = settings;
+        if settings::are_all(sql) {
+            let script = format!("{}{sql}", self.settings);
+            client.query(&SqlRequest::new(format!("{script}\n;SHOW ALL"))).await?;
+            self.settings = settings::lasting(&script);
             return Ok(());
         }
         let has_rows = split_script(sql).last().is_some_and(|(_, last)| returns_rows(last));
@@ -112,6 +113,7 @@ impl Session {
                 self.print_reply(reply)?
             }
         };
+        self.settings = settings::lasting(sql);
         if self.timing {
             let stages = statistics.as_ref().map(stages).unwrap_or_default();
             eprint_line!("{:.1} ms{stages}", began.elapsed().as_secs_f64() * 1e3);

@@ -1,5 +1,6 @@
 //! Splits a text into statements.
 
+use raftduck_sql::classify;
 use raftduck_sql::session::{SessionStatement, split_script};
 use raftduck_sql::token::{Kind, scan, tokens};
 
@@ -35,11 +36,15 @@ fn grouped(text: &str) -> (Vec<&str>, bool) {
     (found.into_iter().map(str::trim).collect(), is_open)
 }
 
-fn creates_temporary(sql: &str) -> bool {
-    let mut words =
-        scan(sql).filter(|token| token.kind != Kind::Blank && !token.is_word("OR") && !token.is_word("REPLACE"));
-    words.next().is_some_and(|word| word.is_word("CREATE"))
-        && words.next().is_some_and(|word| word.is_word("TEMP") || word.is_word("TEMPORARY"))
+/// Whether a statement of the text creates a temporary object.
+pub(super) fn creates_temporary(text: &str) -> bool {
+    split_script(text).any(|(_, sql)| {
+        let mut words = scan(sql).filter(|token| token.kind != Kind::Blank);
+        // An index is temporary only if its table is.
+        words.next().is_some_and(|word| word.is_word("CREATE"))
+            && words.next().is_some_and(|word| !word.is_word("INDEX") && !word.is_word("UNIQUE"))
+            && classify(sql).is_ok_and(|head| head.may_define_temporary())
+    })
 }
 
 /// Whether the prompt may run the text: it ends with a semicolon, is a command of the prompt, or is empty.
@@ -60,6 +65,10 @@ mod tests {
         let expected = ["FROM a", "BEGIN; FROM b; COMMIT", "CREATE TEMP TABLE c AS FROM a; FROM c"];
         assert_eq!(statements(&expected.join("; ")), expected);
         assert!(!is_complete("BEGIN; FROM b;"));
+        for temporary in ["CREATE LOCAL TEMPORARY TABLE c (n INT); FROM c", "CREATE VIEW pg_temp.c AS FROM a; FROM c"] {
+            assert_eq!(statements(temporary), [temporary]);
+        }
+        assert_eq!(statements("CREATE TABLE temp (n INT); CREATE INDEX i ON temp (n); FROM temp").len(), 3);
     }
 
     #[test]
