@@ -28,5 +28,5 @@ await build({
 const words = process.argv.slice(2);
 const tests = sources.filter((name) => name.endsWith(".test.ts")).map((name) => join(outdir, name.replace(/ts$/, "mjs")));
 const program = words[0] === "serve" ? [join(outdir, "serve.mjs"), ...words.slice(1)] : ["--test", "--test-timeout=600000", ...words, ...tests];
-const { status } = spawnSync(process.execPath, program, { stdio: "inherit" });
+const { status } = spawnSync(process.execPath, program, { stdio: "inherit", cwd: here });
 process.exit(status ?? 1);

@@ -1,6 +1,8 @@
 // The part of the gateway's HTTP API (docs/reference/http.md) that the console uses.
 
-import { isReadOnly, isRemoval } from "./statements.ts";
+import { isReadOnly, isRemoval } from "./session.ts";
+import { basePath, type Vault } from "./storage.ts";
+import { token as ownToken, vault } from "./user.ts";
 
 /** A column of a result or table, with its type in DuckDB's notation. */
 export interface Column {
@@ -168,44 +170,7 @@ export function asProblem(error: unknown): Problem {
   return new Problem({ status: 0, detail: String(error) });
 }
 
-/** The page is the gateway's `/`, so all other paths are relative to the page's own, whatever prefix a proxy adds. */
-const basePath = location.pathname.replace(/\/?$/, "/");
-
-/** The key of a stored value. It includes the path, since other consoles may be served by the same host. */
-export const storageKey = (name: string) => `raftduck${basePath}${name}`;
-
-const TOKEN_KEY = storageKey("token");
-let token = sessionStorage.getItem(TOKEN_KEY) ?? "";
-
-/** Stores the token for this browser tab only. An empty one is removed. */
-export function setToken(text: string) {
-  token = text;
-  if (text) sessionStorage.setItem(TOKEN_KEY, text);
-  else sessionStorage.removeItem(TOKEN_KEY);
-}
-
-/** Reloads the page to discard its data, since the next user's token may have fewer permissions. */
-export function signOut() {
-  setToken("");
-  location.reload();
-}
-
-/**
- * Takes the token from the link that `raftduck dev` prints. Browsers do not send the part after `#`, and it is removed
- * from the history here. Any website can contain such a link, so replacing another token needs the user's consent.
- */
-export function takeTokenFromUrl(): boolean {
-  const found = /^#token=(.+)$/.exec(location.hash)?.[1];
-  if (!found) return false;
-  history.replaceState(undefined, "", location.pathname);
-  const given = decodeURIComponent(found);
-  if (token && token !== given && !confirm("Use the token of this link instead of the one that you signed in with?")) return false;
-  setToken(given);
-  return true;
-}
-takeTokenFromUrl();
-
-export async function request(path: string, init: RequestInit = {}): Promise<Response> {
+export async function request(path: string, init: RequestInit = {}, token = ownToken): Promise<Response> {
   const headers = new Headers(init.headers);
   // fetch accepts only characters that fit into a byte, so each byte of the UTF-8 text becomes one character.
   if (token) headers.set("authorization", `Bearer ${String.fromCharCode(...new TextEncoder().encode(token))}`);
@@ -239,28 +204,29 @@ export const RESULT_TOO_LARGE = "too_much_for_a_page";
 
 /** The longest timeout that the gateway allows. Its default is one minute, but here the user can cancel. */
 const MAX_QUERY_MILLIS = 600_000;
+/** A request's timeout would override that of a SET. */
+const longTimeout = (text: string) => !/\bset\s+(\w+\s+)?statement_timeout\b/i.test(text) && { timeout_ms: MAX_QUERY_MILLIS };
 
 /** The gateway's error code for a key that was used with a different body. */
 export const KEY_REUSED = "idempotency_key_reused";
 
-const UNANSWERED_KEY = storageKey("unanswered");
+const UNANSWERED = "unanswered";
 /**
  * Idempotency keys of writes that got no response, by statement. The same statement with its key writes nothing twice.
- * They are stored, since users reload the page if they get no response, and a new token reloads it too.
+ * They are stored, since users reload the page if they get no response.
  */
-const unansweredWrites = new Map<string, string>(JSON.parse(sessionStorage.getItem(UNANSWERED_KEY) ?? "[]"));
+const unansweredWrites = new Map<string, string>(vault.read<[string, string][]>(sessionStorage, UNANSWERED));
 
 /** Whether a key is less than an hour old. Later, the same text is a new statement, perhaps meant for newer rows. */
 function isRecentKey(key: string): boolean {
   return Date.now() - Number(key.split("-")[1]) < 3_600_000;
 }
 
-function saveUnansweredWrites() {
-  try {
-    sessionStorage.setItem(UNANSWERED_KEY, JSON.stringify([...unansweredWrites]));
-  } catch {
-    // The storage is full or forbidden: the keys are lost when the page is closed.
-  }
+const saveUnansweredWrites = () => vault.write([sessionStorage], UNANSWERED, [...unansweredWrites]);
+
+export function inheritUnansweredWrites(from: Vault) {
+  for (const [text, key] of from.take<[string, string][]>(sessionStorage, UNANSWERED) ?? []) unansweredWrites.set(text, key);
+  saveUnansweredWrites();
 }
 
 /** Removes a statement's key, since its outcome is known. From now on, the same text is a new statement. */
@@ -290,11 +256,10 @@ export const JSON_HEADERS = { "content-type": "application/json", accept: "appli
 /** The values of a statement's `$name`s. */
 export type Params = Record<string, string>;
 
-/** Runs one statement. Aborting the signal also cancels it on the server if it is read-only. */
+/** Runs a statement or script. Aborting the signal also cancels it on the server if it is read-only. */
 export async function runStatement(text: string, signal?: AbortSignal, params?: Params): Promise<StatementResult> {
   // Only for queries: a write would wait this long for a partition without a leader.
-  const timeout = isReadOnly(text) && { timeout_ms: MAX_QUERY_MILLIS };
-  const body = JSON.stringify({ sql: text, params, numbers: "string", max_rows: MAX_ROWS, ...timeout });
+  const body = JSON.stringify({ sql: text, params, numbers: "string", max_rows: MAX_ROWS, ...(isReadOnly(text) && longTimeout(text)) });
   const headers: Record<string, string> = { ...JSON_HEADERS };
   const wasSentBefore = unansweredWrites.has(text);
   if (!isReadOnly(text)) {
@@ -348,7 +313,7 @@ export type FileKind = keyof typeof RESULT_MEDIA_TYPES;
 /** Fetches the whole result as a file. */
 export async function fetchResultFile(text: string, kind: FileKind, params?: Params): Promise<Blob> {
   const headers = { "content-type": "application/json", accept: RESULT_MEDIA_TYPES[kind] };
-  const body = JSON.stringify({ sql: text, params, timeout_ms: MAX_QUERY_MILLIS, ...(kind === "csv" && { spreadsheet: true }) });
+  const body = JSON.stringify({ sql: text, params, ...longTimeout(text), ...(kind === "csv" && { spreadsheet: true }) });
   const response = await request("v1/sql", { method: "POST", headers, body });
   return readResult(text, response, () => response.blob());
 }

@@ -2,7 +2,7 @@
 
 import { computed, signal } from "@preact/signals";
 import { useEffect, useState } from "preact/hooks";
-import { signOut, takeTokenFromUrl } from "./api.ts";
+import { inheritUnansweredWrites } from "./api.ts";
 import { catalogProblem, refreshCatalog } from "./catalog.ts";
 import { ClusterPage } from "./cluster.tsx";
 import { DashboardsPage } from "./dashboards.tsx";
@@ -13,25 +13,37 @@ import { KeysPage } from "./keys.tsx";
 import { QueryPage } from "./query.tsx";
 import { QueuesPage } from "./queues.tsx";
 import { SignIn } from "./signin.tsx";
+import { inheritTabs } from "./tabs.ts";
 import { type Theme, theme } from "./theme.ts";
+import { followUser, forgetToken, signOut, takeInherited } from "./user.ts";
 
 /** The pages by URL fragment, up to its `?`. Any other fragment shows the first page. */
 const PAGES = { "#query": "Query", "#dashboards": "Dashboards", "#keys": "Keys", "#queues": "Queues", "#cluster": "Cluster" };
 const fragment = signal(location.hash);
 const page = computed(() => Object.keys(PAGES).find((name) => name === fragment.value.split("?")[0]) ?? "#query");
-addEventListener("hashchange", () => {
-  // A link with a token may also be opened in a tab that already shows the page.
-  if (takeTokenFromUrl()) void refreshCatalog();
-  fragment.value = location.hash;
-});
+followUser();
+addEventListener("hashchange", () => (fragment.value = location.hash));
+
+/** Finds out whether the gateway accepts the token. */
+async function start() {
+  const inherited = takeInherited();
+  await refreshCatalog();
+  if (catalogProblem.value?.code === "unauthorized") return forgetToken();
+  // Without an answer, the token may be a stranger's guess.
+  if (catalogProblem.value && catalogProblem.value.code !== "forbidden") return;
+  for (const vault of inherited) {
+    inheritTabs(vault);
+    inheritUnansweredWrites(vault);
+  }
+}
 
 export function App() {
   const [isLoaded, setLoaded] = useState(false);
-  useEffect(() => void refreshCatalog().then(() => setLoaded(true)), []);
+  useEffect(() => void start().finally(() => setLoaded(true)), []);
   const problem = catalogProblem.value;
   // A gateway without tokens accepts all requests.
   if (!isLoaded) return null;
-  if (problem?.code === "unauthorized") return <SignIn problem={problem} />;
+  if (problem?.code === "unauthorized") return <SignIn />;
   // The dialog for loading files is part of the query page. On a hidden page it would be open but invisible.
   const visiblePage = pendingFiles.value.length > 0 ? "#query" : page.value;
   return (
@@ -70,7 +82,7 @@ function Header() {
       <button type="button" class="quiet" onClick={() => (theme.value = next)} aria-label={label} title={label}>
         <Icon name={theme.value} />
       </button>
-      <button type="button" class="quiet" onClick={signOut} aria-label="Sign out" title="Sign out: forgets the token"><Icon name="leave" /></button>
+      <button type="button" class="quiet" onClick={signOut} aria-label="Sign out" title="Sign out: forgets the token in all browser tabs"><Icon name="leave" /></button>
     </header>
   );
 }

@@ -10,7 +10,8 @@ import { tags } from "@lezer/highlight";
 import { useEffect, useLayoutEffect, useRef } from "preact/hooks";
 import { quoteIdentifier, sqlName, type Table } from "./api.ts";
 import { columnsAndFunctions } from "./completion.ts";
-import { type Span, splitStatements, statementAt } from "./statements.ts";
+import { planSteps } from "./session.ts";
+import { type Span, splitStatements } from "./statements.ts";
 
 /** CodeMirror expects single spaces between keywords. */
 const singleSpaced = (text: string) => text.replace(/\s+/g, " ");
@@ -90,8 +91,9 @@ const errorMark = StateField.define<DecorationSet>({
 const currentStatement = EditorView.decorations.compute(["doc", "selection"], (state) => {
   const text = state.doc.toString();
   // Longer texts usually insert data. There, this would cost more than it helps.
-  const span = text.length < 100_000 && splitStatements(text).length > 1 && statementAt(text, state.selection.main.head);
-  if (!span || !state.selection.main.empty) return Decoration.none;
+  const { main } = state.selection;
+  const span = main.empty && text.length < 100_000 && splitStatements(text).length > 1 && planSteps(text, main)[0];
+  if (!span) return Decoration.none;
   const marks = [];
   const last = state.doc.lineAt(span.to).number;
   for (let line = state.doc.lineAt(span.from).number; line <= last; line += 1) {

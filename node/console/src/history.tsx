@@ -14,13 +14,13 @@ function describeRun({ end, rows, millis }: HistoryEntry): string {
 export function HistoryDialog({ open, onChoose }: { open: Signal<boolean>; onChoose(text: string): void }) {
   const [search, setSearch] = useState("");
   // Also when the page opens, before the tabs change.
-  useEffect(recoverClosedTexts, [open.value]);
+  useEffect(() => recoverClosedTexts(), [open.value]);
   const wanted = search.toLowerCase();
   const runs = history.value.filter((run) => run.sql.toLowerCase().includes(wanted));
   const when = new Intl.DateTimeFormat(undefined, { dateStyle: "medium", timeStyle: "short" });
   return (
     <ModalDialog open={open.value} title="History" onClose={() => (open.value = false)}>
-      {history.value.length === 0 ? <p class="dim">What you run, or close before you run it, is listed here, in this browser only.</p> : (
+      {history.value.length === 0 ? <p class="dim">What you run, or close before you run it, is listed here, in this browser and for this token only.</p> : (
         <>
           <div class="row">
             <input type="search" autofocus placeholder="Find" aria-label="Find in the history" value={search} onInput={(event) => setSearch(event.currentTarget.value)} />

@@ -1,6 +1,7 @@
 // Shows an error: what happened, and what to do.
 
-import { type Problem, signOut } from "./api.ts";
+import type { Problem } from "./api.ts";
+import { signOut } from "./user.ts";
 import { formatCount } from "./values.ts";
 
 /** Where the error happened, without the row and column if the message starts with them. */
@@ -25,7 +26,6 @@ export function ProblemBox({ problem, location, children }: Props) {
         {problem.message}
       </p>
       {problem.hint && <p class="hint">{problem.hint}</p>}
-      {/* Signing out keeps the texts of the queries. */}
       {problem.code === "unauthorized" && <button type="button" onClick={signOut}>Enter another token</button>}
       {children}
     </div>

@@ -14,12 +14,13 @@ import { RangePicker } from "./range-picker.tsx";
 import { Results } from "./results.tsx";
 import { Sidebar } from "./sidebar.tsx";
 import { StartScreen } from "./start.tsx";
+import { openVault } from "./storage.ts";
 import { suggestQuery } from "./suggested-query.ts";
-import { cancel, closeTab, currentOutcome, currentTab, openTab, outcomes, queryRange, runInNewTab, runSelection, selectTab, setText, setView, tabs, title, type View } from "./tabs.ts";
+import { cancel, closeTab, currentOutcome, currentTab, openTab, outcomes, queryRange, runInNewTab, runSelection, selectTab, setSettings, setText, setView, tabs, title, type View } from "./tabs.ts";
 import { rangeParameters } from "./time-range.ts";
 
 /** The editor's share of the height, in percent. */
-const editorShare = persistentSignal("editor-share", 38);
+const editorShare = persistentSignal(openVault, "editor-share", 38);
 
 export function QueryPage() {
   const editor = useRef<EditorHandle | undefined>(undefined);
@@ -27,6 +28,7 @@ export function QueryPage() {
   const sidebarOpen = useSignal(false);
   const tab = currentTab.value;
   const result = currentOutcome.value;
+  const settings = Object.values(tab.settings ?? {});
 
   const showRows = (table: Table) => runInNewTab(`-- ${table.name}\nSELECT *\nFROM ${sqlName(table)}\nLIMIT 1000`, "table");
   const showChart = async (table: Table) => {
@@ -99,6 +101,12 @@ export function QueryPage() {
           onRun={(selection) => void runSelection(currentTab.value.id, selection)}
         />
         <Divider />
+        {settings.length > 0 && (
+          <p class="note settings">
+            <span>Set in this tab: <code>{settings.join("; ")}</code></span>
+            <button type="button" class="quiet" onClick={() => setSettings(tab.id, {})}>Reset</button>
+          </p>
+        )}
         {result ? <Results key={tab.id} tab={tab} outcome={result} /> : <StartScreen onRows={showRows} onChart={(table) => void showChart(table)} />}
       </main>
       <HistoryDialog open={historyOpen} onChoose={(text) => { openTab(text); editor.current?.focus(); }} />

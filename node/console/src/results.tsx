@@ -2,8 +2,8 @@
 
 import { useEffect, useMemo, useRef, useState } from "preact/hooks";
 import { AddPanel } from "./add-panel.tsx";
-import type { FileKind, Params, Problem, QueryResult, StatementResult, Value } from "./api.ts";
-import { asProblem, fetchResultFile, forgetWrite, RESULT_TOO_LARGE } from "./api.ts";
+import type { FileKind, Params, QueryResult, StatementResult, Value } from "./api.ts";
+import { asProblem, fetchResultFile, forgetWrite, Problem, RESULT_TOO_LARGE } from "./api.ts";
 import { type ChartSettings, suggestChart } from "./chart-data.ts";
 import { Chart, NoChart } from "./chart.tsx";
 import { copyToClipboard } from "./clipboard.ts";
@@ -13,8 +13,8 @@ import { Grid } from "./grid.tsx";
 import { Icon } from "./icon.tsx";
 import { Notes } from "./load-form.tsx";
 import { ProblemBox } from "./problem.tsx";
+import { isOneQuery, isReadOnly, isRemoval } from "./session.ts";
 import { ModalDialog } from "./shortcuts.tsx";
-import { isReadOnly, isRemoval } from "./statements.ts";
 import { Summary } from "./summary.tsx";
 import { cancel, chartSettings, type Outcome, setView, type Tab, title, type View, views } from "./tabs.ts";
 import { formatMillis, formatQuantity } from "./values.ts";
@@ -24,6 +24,7 @@ const VIEWS: Record<View, string> = { table: "Table", chart: "Chart", summary: "
 export function Results({ tab, outcome }: { tab: Tab; outcome: Outcome }) {
   return (
     <section class="results" aria-label="Result">
+      {outcome.state === "answered" && <Notes notes={outcome.notes} />}
       <OutcomeView tab={tab} outcome={outcome} />
     </section>
   );
@@ -141,6 +142,9 @@ function useSave(tab: Tab, sql: string, params?: Params, loadedCsv?: () => strin
     if (saving) return;
     setSaving(true);
     await attempt(async () => {
+      if (!(kind === "csv" && loadedCsv) && !isReadOnly(sql)) {
+        throw new Problem({ status: 0, detail: "This file needs another run, which would write again.", hint: "Run the query alone, and save its result." });
+      }
       const file = kind === "csv" && loadedCsv ? csvFile(loadedCsv()) : await fetchResultFile(sql, kind, params);
       download(file, `${title(tab)}.${kind}`);
     });
@@ -177,6 +181,7 @@ function useChartSettings(tab: number, answer: QueryResult, needed: boolean): [C
 function RowsResult({ tab, answer, sql, params }: { tab: Tab; answer: QueryResult; sql: string; params?: Params }) {
   const view = views.value.get(tab.id) ?? "table";
   const [settings, setSettings] = useChartSettings(tab.id, answer, view === "chart");
+  const isPanel = useMemo(() => isOneQuery(sql), [sql]);
   const [isAdding, setAdding] = useState(false);
   const panelView: PanelView = answer.rows.length === 1 && answer.columns.length === 1 ? "number" : view === "chart" ? "chart" : "table";
   const [copied, setCopied] = useState(false);
@@ -206,7 +211,7 @@ function RowsResult({ tab, answer, sql, params }: { tab: Tab; answer: QueryResul
           {saving && ", saving…"}
         </span>
         <span class="spring" />
-        {isReadOnly(sql) && <button type="button" class="quiet" onClick={() => setAdding(true)}><Icon name="dashboard" /> Add to dashboard</button>}
+        {isPanel && <button type="button" class="quiet" onClick={() => setAdding(true)}><Icon name="dashboard" /> Add to dashboard</button>}
         <button type="button" class="quiet" title="For a spreadsheet, with the columns' names" onClick={() => void copyRows()}>
           <Icon name="copy" /> Copy rows
         </button>

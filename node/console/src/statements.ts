@@ -1,4 +1,4 @@
-// Splits a text into statements, since the gateway runs one at a time.
+// Splits a text into statements and words.
 
 export interface Span {
   from: number;
@@ -64,10 +64,17 @@ export function parameterNames(text: string): Set<string> {
   return names;
 }
 
-/** The statement at the cursor, or the one before it. */
-export function statementAt(text: string, cursor: number): Span | undefined {
-  const all = splitStatements(text);
-  return all.findLast((span) => span.from <= cursor) ?? all[0];
+/** The first words and symbols of a statement, in lower case. Names lose their quotes, and a string is one quote. */
+export function words(sql: string, most = Infinity): string[] {
+  const found: string[] = [];
+  const parts = new RegExp(`${TOKENS.source}|[\\w$\\x80-\\uffff]+|\\S`, "g");
+  for (let part = parts.exec(sql); part && found.length < most; part = parts.exec(sql)) {
+    const [text] = part;
+    if (text === "/*") parts.lastIndex = commentEnd(sql, part.index);
+    else if (text.startsWith('"')) found.push(text.slice(1, -1).replace(/\s/g, "_").toLowerCase());
+    else if (!text.startsWith("--")) found.push(part[1] || text.includes("'") ? "'" : text.toLowerCase());
+  }
+  return found;
 }
 
 /** The part of a statement that an error refers to. `offset` counts bytes. */
@@ -91,11 +98,9 @@ export function findErrorSpan(sql: string, detail: string, offset?: number): Spa
  * Whether a statement changes nothing, judging by its keywords. A WITH clause may come before a change. A word right
  * after a quote, as in `kind = 'delete'`, is none.
  */
-export const isReadOnly = (text: string) =>
+export const isQuery = (text: string) =>
   beginsWith(text, /^(select|with|from|values|table|show|describe|explain|pivot|unpivot|summarize|desc)\b/i) &&
   !(beginsWith(text, /^with\b/i) && /(?<!['"])\b(insert|update|delete)\b/i.test(text));
-/** Whether a statement only removes something. Repeating it is safe, and necessary if new rows have come since. */
-export const isRemoval = (text: string) => beginsWith(text, /^(delete|truncate|drop)\b/i);
 
 function beginsWith(text: string, words: RegExp): boolean {
   // Skip one space, bracket or comment at a time. A single expression for all takes for ever on a line of dashes.

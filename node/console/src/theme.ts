@@ -2,10 +2,11 @@
 
 import { effect, signal } from "@preact/signals";
 import { persistentSignal } from "./persistent-signal.ts";
+import { openVault } from "./storage.ts";
 
 export type Theme = "system" | "light" | "dark";
 
-export const theme = persistentSignal<Theme>("theme", "system");
+export const theme = persistentSignal<Theme>(openVault, "theme", "system");
 /** Increases whenever the colours change, for canvases, which style sheets do not affect. */
 export const themeVersion = signal(0);
 

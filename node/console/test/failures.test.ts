@@ -358,7 +358,7 @@ test("the text of a closed window is in the history, even if other windows have 
   await other.getByRole("textbox", { name: "SQL" }).fill("SELECT 4711");
   await page.getByRole("textbox", { name: "SQL" }).fill("SELECT 4712");
   await other.goto("about:blank");
-  await page.waitForFunction(() => Object.keys(localStorage).some((key) => key.endsWith("SELECT 4711")));
+  await page.waitForFunction(() => Object.keys(localStorage).some((key) => key.includes(" left ")));
   // This page's own text is still in its tab after the reload.
   await page.reload();
   await page.getByRole("button", { name: "History" }).click();
@@ -371,11 +371,10 @@ test("a page reads the current value from the browser's storage, not the one in 
   const { page } = await openConsole(browser, gateway.url);
   await signIn(page);
   const kept = await page.evaluate(() => {
-    const run = (sql: string) => JSON.stringify([{ sql, at: 1, millis: 1 }]);
-    const key = "raftduck/history";
-    localStorage.setItem(key, run("SELECT 'newer'"));
-    dispatchEvent(new StorageEvent("storage", { storageArea: localStorage, key, newValue: run("SELECT 'older'") }));
-    return localStorage.getItem(key);
+    const key = "raftduck/theme";
+    localStorage.setItem(key, '"dark"');
+    dispatchEvent(new StorageEvent("storage", { storageArea: localStorage, key, newValue: '"light"' }));
+    return [localStorage.getItem(key), document.documentElement.dataset.theme];
   });
-  assert.match(kept!, /newer/);
+  assert.deepEqual(kept, ['"dark"', "dark"]);
 });

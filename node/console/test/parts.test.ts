@@ -6,7 +6,8 @@ import { buildChartData, isolatedPoints, suggestChart } from "../src/chart-data.
 import { csvFile, toCsv, toTsv } from "../src/csv.ts";
 import { parseMetrics, quantiles, total } from "../src/metrics.ts";
 import { wholeFile } from "../src/file-reader.ts";
-import { findErrorSpan, splitStatements, statementAt } from "../src/statements.ts";
+import { planSteps } from "../src/session.ts";
+import { findErrorSpan, splitStatements } from "../src/statements.ts";
 import { comparatorFor, formatBytes, formatExactJson, formatHex, formatJson, formatRounded, formatValue, longestText, parseExactJson, prettyPrintJson, shorten, tickLabels } from "../src/values.ts";
 
 // The browser globals that modules need on import if they call the gateway.
@@ -20,7 +21,7 @@ test("semicolons in strings and comments do not end a statement", () => {
     "SELECT 'it''s;'",
   ]);
   assert.deepEqual(splitStatements(" -- nothing\n"), []);
-  const at = statementAt(text, text.indexOf("$x$"))!;
+  const at = planSteps(text, { from: text.indexOf("$x$"), to: text.indexOf("$x$") })[0]!;
   assert.ok(text.slice(at.from, at.to).startsWith("SELECT $$"));
 });
 

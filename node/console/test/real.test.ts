@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { type ChildProcess, spawn } from "node:child_process";
 import { once } from "node:events";
-import { mkdtemp, rm, writeFile } from "node:fs/promises";
+import { mkdtemp, readFile, rm, writeFile } from "node:fs/promises";
 import { createServer } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -183,6 +183,69 @@ test("text of several chunks is written once, however often it is loaded", { ski
   const file = gzipSync(Buffer.from(`\ufeff# Exported today\r\nid\tnote\r\n${lines.join("")}`, "utf16le"));
   for (const written of ["5,000 rows", "0 rows"]) await load(await chooseFile("notes.tsv.gz", file), written);
   assert.deepEqual(await rowsOf("SELECT count(*), count(DISTINCT id), min(length(note)) FROM notes"), [[5000, 5000, 1002]]);
+});
+
+test("the demo's file is loaded, although zstd has packed it with a large window", { skip }, async () => {
+  // The tests run in node/console.
+  const dialog = await chooseFile("flights.csv.zst", await readFile("../data/flights.csv.zst"));
+  // One request parses all of it.
+  dialog.page().setDefaultTimeout(300_000);
+  await load(dialog, "336,776 rows");
+  assert.deepEqual(await rowsOf("SELECT count(*), count(dep_delay), sum(distance)::BIGINT FROM flights"), [[336_776, 328_521, 350_217_607]]);
+});
+
+/** Opens a page, and returns functions that run all of a text or what is at its end, and that wait for a cell. */
+async function openEditor() {
+  const { page, errors } = await openConsole(browser, url);
+  await signIn(page);
+  const enter = (keys: string[]) => async (sql: string) => {
+    // Chromium would copy the colours of replaced text into a style, which the page's policy reports.
+    const editor = page.getByRole("textbox", { name: "SQL" });
+    for (const key of ["Control+a", "Backspace"]) await editor.press(key);
+    await editor.fill(sql);
+    for (const key of [...keys, "Control+Enter"]) await editor.press(key);
+  };
+  const shows = (name: string) => page.getByRole("gridcell", { name, exact: true }).waitFor();
+  return { page, errors, runAll: enter(["Control+a"]), run: enter([]), shows };
+}
+
+test("a setting holds for the rest of its tab", { skip }, async () => {
+  const { page, errors, runAll, run, shows } = await openEditor();
+  const hour = (label: string) => `SELECT '${label} ' || hour(TIMESTAMPTZ '2026-01-01 12:00+00') AS hour`;
+  await run(`SET TimeZone = 'Asia/Tokyo'; ${hour("above")}`);
+  await shows("above 21");
+  await runAll(`SET TimeZone = 'Europe/Berlin'; ${hour("selected")}`);
+  await shows("selected 13");
+  await run("SET TimeZone = 'Nowhere'");
+  await page.getByRole("alert").filter({ hasText: "TimeZone must be" }).waitFor();
+  await page.reload();
+  await run(hour("later"));
+  await shows("later 13");
+  await assertAccessible(page, "settings");
+  const saving = page.waitForRequest("**/v1/sql");
+  await page.getByRole("button", { name: "Parquet" }).click();
+  assert.match((await saving).postData()!, /Europe\/Berlin/);
+  await run("SELECT 1,\n  nobody");
+  await page.getByRole("alert").filter({ hasText: /^Line 2, column 3: (?!statement)/ }).waitFor();
+  await page.getByRole("button", { name: "Reset" }).click();
+  await run(hour("reset"));
+  await shows("reset 12");
+  assert.deepEqual(errors, []);
+});
+
+test("a transaction, and a temporary table with its users, run in one session", { skip }, async () => {
+  const { page, errors, runAll, run, shows } = await openEditor();
+  await runAll(`CREATE SCHEMA shop; USE shop; CREATE TABLE sold (n INTEGER);
+    BEGIN; INSERT INTO sold VALUES (1); ROLLBACK; BEGIN; INSERT INTO sold VALUES (20); COMMIT;
+    CREATE TEMP TABLE more AS SELECT 300 AS n; INSERT INTO sold FROM more; SELECT 'sum ' || sum(n) FROM sold`);
+  await shows("sum 320");
+  await run("BEGIN; INSERT INTO sold VALUES (4000); ROLLBACK");
+  await page.getByText("ROLLBACK: done").waitFor();
+  await run("CREATE TEMP TABLE sold AS SELECT 5 AS n; SELECT 'temporary ' || n FROM sold");
+  await shows("temporary 5");
+  await run("CREATE TEMP TABLE sold AS SELECT 5 AS n; DROP TABLE shop.other; DELETE FROM sold");
+  await page.getByRole("alert").filter({ hasText: '"sold" is temporary' }).waitFor();
+  assert.deepEqual([await rowsOf("FROM shop.sold ORDER BY n"), errors], [[[20], [300]], []]);
 });
 
 test("an exported file of each format is loaded with the same values", { skip }, async () => {

@@ -1,0 +1,103 @@
+// Who is signed in. A page has one token for its whole life, and is loaded anew for another, so that nothing in its
+// memory reaches the next user.
+
+import { openVault, storageKey, Vault } from "./storage.ts";
+
+const TOKEN_KEY = storageKey("token");
+const PREVIOUS_TOKEN_KEY = storageKey("previous token");
+/** Changes with each sign-out. A browser tab keeps the value that it has signed in under. */
+const SIGN_OUT_MARK = "signed out";
+
+/** Stores the token for this browser tab only. */
+function storeToken(token: string) {
+  const owner = new Vault(token);
+  sessionStorage.setItem(TOKEN_KEY, token);
+  owner.write([sessionStorage], SIGN_OUT_MARK, owner.read(localStorage, SIGN_OUT_MARK));
+}
+
+const removeToken = () => sessionStorage.removeItem(TOKEN_KEY);
+
+/** Removes the token from this browser tab, and makes all others with the same one ask for a token. */
+export function forgetToken() {
+  const stored = sessionStorage.getItem(TOKEN_KEY);
+  if (stored) new Vault(stored).write([localStorage], SIGN_OUT_MARK, Date.now());
+  removeToken();
+}
+
+/**
+ * Takes the token from the link that `raftduck dev` prints. Browsers do not send the part after `#`, and it is removed
+ * from the history here. Any website can contain such a link, so replacing another token needs the user's consent.
+ */
+function takeTokenFromUrl(): boolean {
+  const found = /^#token=(.+)$/.exec(location.hash)?.[1];
+  if (!found) return false;
+  history.replaceState(undefined, "", location.pathname);
+  const [given, stored] = [decodeURIComponent(found), sessionStorage.getItem(TOKEN_KEY)];
+  if (stored && stored !== given && !confirm("Use the token of this link instead of the one that you signed in with?")) return false;
+  if (stored !== given) forgetToken();
+  storeToken(given);
+  return true;
+}
+takeTokenFromUrl();
+
+/** Whether the token was signed out in another browser tab, perhaps while this one was closed. */
+const isSignedOut = (owner: Vault) => owner.read(localStorage, SIGN_OUT_MARK) !== owner.read(sessionStorage, SIGN_OUT_MARK);
+
+function currentUser(): [string, Vault] {
+  const stored = sessionStorage.getItem(TOKEN_KEY);
+  const owner = stored && new Vault(stored);
+  if (owner && !isSignedOut(owner)) return [stored, owner];
+  if (owner) removeToken();
+  return ["", openVault];
+}
+
+/** The token, which is empty if there is none, and the stored work of its user. */
+export const [token, vault] = currentUser();
+
+function restart() {
+  // The user's data must not stay on the screen, and no warning about unsaved work may keep it there.
+  document.body.replaceChildren();
+  addEventListener("beforeunload", (event) => event.stopImmediatePropagation(), true);
+  location.reload();
+}
+
+/** `previous` is the same user's former token, whose work the new one takes over. */
+export function signIn(next: string, previous: string) {
+  storeToken(next);
+  if (previous && previous !== next) sessionStorage.setItem(PREVIOUS_TOKEN_KEY, previous);
+  restart();
+}
+
+export function signOut() {
+  forgetToken();
+  leave();
+}
+
+function leave() {
+  removeToken();
+  // The address may name a dashboard.
+  history.replaceState(undefined, "", location.pathname);
+  restart();
+}
+
+/** The work that this user takes over: that of their previous token, and what was stored without one. Call it once. */
+export function takeInherited(): Vault[] {
+  const previous = sessionStorage.getItem(PREVIOUS_TOKEN_KEY);
+  sessionStorage.removeItem(PREVIOUS_TOKEN_KEY);
+  return token ? [openVault, ...(previous ? [new Vault(previous)] : [])] : [];
+}
+
+/** Leaves the page as soon as its token is no longer that of the browser tab. */
+export function followUser() {
+  const check = () => {
+    if (token && isSignedOut(vault)) leave();
+  };
+  addEventListener("storage", (event) => event.key === vault.key(SIGN_OUT_MARK) && check());
+  // The Back button may bring the page back from memory.
+  addEventListener("pageshow", (event) => {
+    if (event.persisted && (sessionStorage.getItem(TOKEN_KEY) ?? "") !== token) restart();
+    else check();
+  });
+  // A link with a token may also be opened in a tab that already shows the page.
+  addEventListener("hashchange", () => takeTokenFromUrl() && restart());
+}
