@@ -20,6 +20,8 @@ pub enum Error {
     /// Somebody else has changed the backup's folder.
     #[error("{0}")]
     Conflict(String),
+    #[error("the archive ends, since its read.sql cannot be replaced and would show an old restore point: {0}")]
+    ScriptLocked(raftduck_objects::Error),
     /// The cluster cannot be read now.
     #[error("{0}")]
     Cluster(String),

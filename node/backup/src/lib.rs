@@ -23,7 +23,7 @@ pub use listing::{Listing, Summary, Target, find, list};
 pub use manifest::{File, Manifest, Point, Positions, Segment};
 pub use parquet_file::{ParquetFile, to_parquet};
 pub use read::LiveRows;
-pub use retention::expire;
+pub use retention::{Expiry, expire};
 pub use snapshot::{Batches, Files, KeyExport, Since, Snapshot, Source};
 pub use stored::{STAGING_PREFIX, is_backed_up};
 pub use writer::{Progress, Writer};

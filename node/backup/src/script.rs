@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use raftduck_model::Table;
 use raftduck_model::ident::quote;
 
-use crate::manifest::{File, Manifest, Segment};
+use crate::manifest::{DATA_FOLDER, File, Manifest, Segment};
 
 const USAGE: &str = "\
 -- Creates a view for each table, and raftduck.kv for the keys. In this directory, run: duckdb -init read.sql
@@ -17,6 +17,11 @@ const IS_LIVE: &str = "l._part = r._part AND l._idx = r._idx AND l._word = r._or
                        AND (l._bits >> (r._ord % 64)) & 1 = 1";
 
 impl Manifest {
+    /// Where the point's script is kept if `read.sql` cannot be replaced. `writer/loader.sql` makes the same name.
+    pub(crate) fn script_folder(&self) -> String {
+        format!("{DATA_FOLDER}/{:010}-{}-script/", self.point.number, self.point.id)
+    }
+
     /// A script for DuckDB that creates a view over the files of each table.
     pub fn read_sql(&self) -> String {
         let mut script = format!("-- Raftduck cluster {} at {}.\n{USAGE}", self.point.cluster, self.point.ended);

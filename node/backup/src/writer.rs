@@ -20,9 +20,11 @@ use crate::stored::{self, StoredCatalog, StoredManifest};
 
 mod merge;
 mod queries;
+mod script_file;
 mod tables;
 mod uploads;
 
+use script_file::ScriptFile;
 use tables::TableCopier;
 pub use uploads::Progress;
 use uploads::Uploads;
@@ -40,6 +42,7 @@ pub struct Writer {
     last: Option<Manifest>,
     /// Whether `read.sql` is known to be that of `last`.
     has_script: bool,
+    script: ScriptFile,
     draft: Draft,
 }
 
@@ -65,7 +68,16 @@ impl Writer {
             contents: last.contents.clone(),
             current: last.catalog.tables.keys().copied().collect(),
         });
-        Self { backup, cluster, is_continuous: true, progress, last, has_script: false, draft }
+        Self {
+            backup,
+            cluster,
+            is_continuous: true,
+            progress,
+            last,
+            has_script: false,
+            script: ScriptFile::default(),
+            draft,
+        }
     }
 
     pub fn last(&self) -> Option<&Point> {
@@ -177,31 +189,37 @@ impl Writer {
         }
         // Some servers ignore the condition of `create`.
         self.check_unchanged().await?;
+        if self.is_continuous {
+            self.has_script = false;
+            self.script.write(&self.backup, &manifest).await?;
+        }
         let folder = &self.backup.folder;
         match folder.create(&point_path(manifest.point.number), StoredManifest::new(&manifest).encode()?).await {
             Err(StorageError::Exists(_)) => return Err(self.conflict()),
             created => created?,
         }
-        self.has_script = false;
-        self.backup.finish(self.last.insert(manifest)).await?;
         self.has_script = true;
-        Ok(())
+        let manifest = self.last.insert(manifest);
+        if self.is_continuous { Ok(()) } else { self.backup.finish(manifest).await }
     }
 
     async fn put_json(&self, suffix: &str, value: &(impl Serialize + Sync)) -> Result<File, Error> {
         let content = stored::json(value)?;
         let file = File::new(self.next_number(), suffix, &content, 0);
-        self.backup.folder.put(&file.name, content).await?;
+        self.backup.folder.create(&file.name, content).await?;
         Ok(file)
     }
 }
 
 impl Backup {
-    /// Does what follows the commit of the newest point, and may be repeated: writes `read.sql`, and deletes the files
-    /// that interrupted attempts have left in a single backup.
+    /// Does what follows the commit of a single backup, and may be repeated: writes `read.sql`, and deletes the files
+    /// that interrupted attempts have left, if the storage allows that.
     pub async fn finish(&self, manifest: &Manifest) -> Result<(), Error> {
-        self.folder.put(SCRIPT, manifest.read_sql().into()).await?;
-        if manifest.point.is_continuous { Ok(()) } else { retention::delete_unused(self, manifest).await }
+        match self.folder.size(SCRIPT).await {
+            Err(StorageError::NotFound(_)) => self.folder.create(SCRIPT, manifest.read_sql().into()).await?,
+            found => _ = found?,
+        }
+        retention::refusal_of(retention::delete_unused(self, manifest).await).map(drop)
     }
 }
 

@@ -76,7 +76,8 @@ impl Uploads {
         let (folder, progress, File { name, bytes, .. }) = (self.folder.clone(), self.progress.clone(), file.clone());
         self.running_bytes += bytes;
         self.running.spawn(async move {
-            folder.put(&name, content).await?;
+            // Not `put`: a bucket's policy may allow only writes that cannot replace anything.
+            folder.create(&name, content).await?;
             progress.bytes.fetch_add(bytes, Relaxed);
             Ok(bytes)
         });

@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use jiff::{SignedDuration, Timestamp};
-use raftduck_backup::{Backup, Error, Point, Progress, Writer, expire, new_id};
+use raftduck_backup::{Backup, Error, Expiry, Point, Progress, Writer, expire, new_id};
 use raftduck_objects::{Location, Purpose};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until};
@@ -123,7 +123,7 @@ struct Archiver<'a> {
     writer: Option<Writer>,
     failures: Failures,
     /// At most one task.
-    expiry: JoinSet<Result<Option<Timestamp>, Error>>,
+    expiry: JoinSet<Result<Expiry, Error>>,
     next_expiry: Instant,
 }
 
@@ -170,8 +170,10 @@ impl Archiver<'_> {
         };
         let added = self.add_point(&mut writer, &location).await;
         self.record.committed = writer.last().map(|last| last.id);
-        if !matches!(added, Err(Error::Conflict(_))) {
-            self.writer = Some(writer);
+        match added {
+            Err(Error::Conflict(_)) => {}
+            Err(Error::ScriptLocked(_)) => self.record.backup = None,
+            _ => self.writer = Some(writer),
         }
         added?;
         self.expire(&location)
@@ -231,7 +233,12 @@ impl Archiver<'_> {
     /// Deletes old points in the background, when that is due.
     fn expire(&mut self, location: &Location) -> Result<(), Error> {
         match self.expiry.try_join_next() {
-            Some(Ok(Ok(Some(oldest)))) => self.record.restorable_from = Some(oldest),
+            Some(Ok(Ok(Expiry { oldest, refusal }))) => {
+                self.record.restorable_from = oldest.or(self.record.restorable_from);
+                if let Some(error) = refusal {
+                    warn!(%error, "the storage keeps old restore points");
+                }
+            }
             Some(Ok(Err(error))) => warn!(%error, "old restore points cannot be deleted"),
             _ => {}
         }

@@ -12,7 +12,7 @@ impl From<Error> for Problem {
             Error::NewerFormat { .. } => Code::NotSupported,
             Error::NotFound(_) => Code::NoSuchBackup,
             Error::Ambiguous(_) | Error::InvalidId(_) => Code::BadRequest,
-            Error::Conflict(_) => Code::BackupConflict,
+            Error::Conflict(_) | Error::ScriptLocked(_) => Code::BackupConflict,
             Error::Cluster(_) => Code::PartitionsMissing,
             Error::Encode(_) => Code::Internal,
         };
