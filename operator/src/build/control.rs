@@ -169,6 +169,8 @@ pub(crate) fn service(builder: &Builder) -> Service {
     let mut selector = super::labels::selector(&builder.cluster.name, Some(Component::Control));
     // No pod has this label. Clients would find no tables, and one that created any would make the restore fail.
     selector.extend(builder.context.is_restoring.then(|| (RESTORED.to_owned(), true.to_string())));
+    // An older revision means an unchanged image, whose gateways may not forward PostgreSQL's cancel requests.
+    let needs_affinity = builder.cluster.control.postgres && builder.context.template < 4;
     Service {
         metadata: ObjectMeta {
             annotations,
@@ -178,8 +180,7 @@ pub(crate) fn service(builder: &Builder) -> Service {
             type_: Some(kind.to_owned()),
             selector: Some(selector),
             ports: Some([port].into_iter().chain(others).collect()),
-            // PostgreSQL's clients cancel a query over a second connection, which has to reach the same gateway.
-            session_affinity: builder.cluster.control.postgres.then(|| "ClientIP".to_owned()),
+            session_affinity: needs_affinity.then(|| "ClientIP".to_owned()),
             ..ServiceSpec::default()
         }),
         ..Service::default()

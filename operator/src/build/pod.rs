@@ -42,6 +42,9 @@ pub(crate) const CLUSTER_TLS: &str = "cluster-tls";
 const CLUSTER_TLS_DIR: &str = "/etc/raftduck/cluster-tls";
 /// The name of the volume of /tmp.
 const TMP: &str = "tmp";
+/// The annotation that gives a service account an identity in Azure, and the label without which its pods get no token.
+const AZURE_CLIENT_ID: &str = "azure.workload.identity/client-id";
+const AZURE_IDENTITY: &str = "azure.workload.identity/use";
 
 impl Builder<'_> {
     /// The settings of every pod, including those of Kubernetes' restricted security standard.
@@ -78,6 +81,9 @@ impl Builder<'_> {
             annotations.insert(EXPENDABLE_VOLUMES.to_owned(), TMP.to_owned());
         }
         let (options, mut labels) = (self.pod_options(component), self.labels(Some(component)));
+        if self.context.template > 3 && options.account_annotations.contains_key(AZURE_CLIENT_ID) {
+            labels.insert(AZURE_IDENTITY.to_owned(), true.to_string());
+        }
         labels.extend(options.labels.clone());
         annotations.extend(options.annotations.clone());
         let metadata = ObjectMeta { labels: Some(labels), annotations: Some(annotations), ..ObjectMeta::default() };

@@ -63,3 +63,16 @@ fn only_gateways_get_locations_and_their_secrets() {
     let mounts = container.volume_mounts.unwrap();
     assert_eq!(mounts.iter().filter(|mount| locations.contains(&mount.mount_path)).count(), 3);
 }
+
+#[test]
+fn an_identity_in_azure_labels_its_pods_once_the_spec_has_changed() {
+    let pod = json!({"serviceAccountAnnotations": {"azure.workload.identity/client-id": "1"}});
+    let cluster = crate::validate::tests::read(json!({"control": {"pod": pod}})).unwrap();
+    let labels = |template| {
+        let all = objects(&cluster, &BuildContext { template, ..read(MINIMAL).1 });
+        let specs = [json!(all.deployment.spec), json!(all.stateful_set.spec)];
+        json!(specs.map(|spec| spec["template"]["metadata"]["labels"]["azure.workload.identity/use"].clone()))
+    };
+    assert_eq!(labels(template::NEWEST), json!(["true", null]));
+    assert_eq!(labels(3), json!([null, null]));
+}

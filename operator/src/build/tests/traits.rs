@@ -305,3 +305,13 @@ fn sql_protocols_are_reachable_and_leave_the_workers_alone() {
         assert!(allowed.contains(&format!("\"port\":{port}")), "{allowed}");
     }
 }
+
+#[test]
+fn only_gateways_that_may_not_forward_cancel_requests_keep_their_clients() {
+    let affinity = |template| {
+        let (mut cluster, context) = read(MINIMAL);
+        cluster.control.postgres = true;
+        objects(&cluster, &BuildContext { template, ..context }).client_service.spec.unwrap().session_affinity
+    };
+    assert_eq!([template::NEWEST, 3].map(affinity), [None, Some("ClientIP".to_owned())]);
+}
