@@ -31,6 +31,12 @@ pub enum IngestError {
         /// The value, and the type that it does not have.
         reason: String,
     },
+    /// A row has no value for a column that needs one.
+    #[error("row {row}, column {column:?}: {reason}")]
+    Null { row: u64, column: String, reason: String },
+    /// No row has a value for a column that needs one.
+    #[error("column {column:?}: the body leaves it out, but the column is NOT NULL and has no default")]
+    Omitted { column: String },
     #[error("row {row}: table {table:?} has no column {column:?}; it has {columns}")]
     UnknownColumn {
         /// The row's number, from 1. In CSV, 0 is the header.

@@ -96,7 +96,11 @@ impl RefusedRows {
         let is_settled = matches!(self.first, Some(IngestError::Syntax { .. }));
         let row = match &error {
             IngestError::Syntax { row, .. } => *row,
-            IngestError::Value { row, .. } | IngestError::UnknownColumn { row, .. } if !is_settled => *row,
+            IngestError::Value { row, .. } | IngestError::Null { row, .. } | IngestError::UnknownColumn { row, .. }
+                if !is_settled =>
+            {
+                *row
+            }
             // Or the memory does not suffice, which is not the fault of a single row.
             _ => return self.settle().and(Err(error)),
         };

@@ -13,6 +13,8 @@ impl From<IngestError> for Problem {
         let detail = error.to_string();
         match error {
             IngestError::Value { row, column, .. } => Self::new(Code::BadValue, detail).row(row).column(column),
+            IngestError::Null { row, column, .. } => Self::not_null(detail).row(row).column(column),
+            IngestError::Omitted { column } => Self::not_null(detail).column(column),
             IngestError::UnknownColumn { row, column, .. } => {
                 let hint = format!(
                     "leave it out (`exclude={column}`), load it into another (`rename={column}=NAME`), or add it with ALTER TABLE … ADD COLUMN"

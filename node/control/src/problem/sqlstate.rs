@@ -18,8 +18,7 @@ const BY_TEXT: &[(&str, &str)] = &[
     ("No function matches", "42883"),
     ("Type with name", "42704"),
     ("GROUP BY clause", "42803"),
-    ("NOT NULL", "23502"),
-    ("CHECK", "23514"),
+    ("NOT NULL constraint failed", "23502"),
     ("Invalid Input Error", "22023"),
 ];
 
@@ -28,12 +27,16 @@ impl Problem {
         Self { sqlstate: Some(sqlstate), ..self }
     }
 
+    pub(crate) fn not_null(detail: String) -> Self {
+        Self::new(Code::BadValue, detail).with_sqlstate("23502")
+    }
+
     /// The SQLSTATE, as PostgreSQL assigns them.
     pub fn sqlstate(&self) -> &'static str {
         let detail = &self.body.detail;
         let by_text = |other| BY_TEXT.iter().find(|(text, _)| detail.contains(text)).map_or(other, |found| found.1);
         self.sqlstate.unwrap_or_else(|| match self.code {
-            Code::BadStatement => by_text(if detail.ends_with(" expected") { "42601" } else { "42000" }),
+            Code::BadStatement => by_text("42000"),
             Code::BadValue => by_text("22P02"),
             Code::BadRequest | Code::KeyReused => "22023",
             Code::BadBody | Code::AmbiguousFile => "22P04",
@@ -64,5 +67,32 @@ impl Problem {
             Code::LocationUnavailable => "58030",
             Code::Internal => "XX000",
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use raftduck_formats::IngestError;
+
+    use super::*;
+    use crate::statement::{Statement, StatementError};
+
+    #[test]
+    fn the_class_of_our_own_errors_does_not_depend_on_their_words() {
+        let (row, column) = (1, String::new);
+        let errors: [(Problem, &str); 5] = [
+            (IngestError::Null { row, column: column(), reason: String::new() }.into(), "23502"),
+            (IngestError::Value { row, column: column(), reason: "'CHECK' or 'NOT NULL'".into() }.into(), "22P02"),
+            (StatementError::Null { row, column: column() }.into(), "23502"),
+            (
+                StatementError::Check { row, rows: Vec::new(), table: String::new(), sql: "a IS NOT NULL".into() }
+                    .into(),
+                "23514",
+            ),
+            (Statement::parse("ALTER TABLE t ALTER COLUMN a nothing").unwrap_err(), "42601"),
+        ];
+        for (problem, expected) in errors {
+            assert_eq!(problem.sqlstate(), expected, "{problem}");
+        }
     }
 }

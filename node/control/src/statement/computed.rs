@@ -110,9 +110,8 @@ impl Evaluator<'_> {
             let refused = (1..).zip(holds.as_boolean()).filter(|(_, holds)| *holds == Some(false));
             let refused: Vec<u64> = refused.map(|(row, _)| row).take(REFUSED_ROWS).collect();
             if let Some(&row) = refused.first() {
-                let detail = format!("row {row}: CHECK constraint failed on table {:?}: {sql}", table.name);
                 let rows = if refused.len() > 1 { refused } else { Vec::new() };
-                return Err(StatementError::Value { detail, row: Some(row), rows, column: None });
+                return Err(StatementError::Check { row, rows, table: table.name.clone(), sql });
             }
         }
         RecordBatch::try_new(arrow_schema::of_table(table), arrays).map_err(internal)
@@ -238,8 +237,10 @@ fn merge(given: &ArrayRef, defaults: ArrayRef, omitted: &BooleanArray) -> Result
 
 fn check_values(column: &Column, array: &ArrayRef) -> Result<(), StatementError> {
     let null = array.nulls().filter(|_| !column.nullable).and_then(|nulls| nulls.iter().position(|is_valid| !is_valid));
-    let null = null.map(|row| (row, "NULL, but the column is NOT NULL".to_owned()));
-    let invalid = null.or_else(|| values::first_invalid(&arrow_schema::field("", &column.kind), array, None));
+    if let Some(row) = null {
+        return Err(StatementError::Null { row: row as u64 + 1, column: column.name.clone() });
+    }
+    let invalid = values::first_invalid(&arrow_schema::field("", &column.kind), array, None);
     invalid.map_or(Ok(()), |(row, what)| {
         let (row, name) = (row as u64 + 1, &column.name);
         Err(StatementError::Value {

@@ -44,7 +44,12 @@ impl StatementError {
                 }
             }
             Self::Cancelled => ("it was cancelled".to_owned(), None),
-            Self::Write(_) | Self::Split(_) | Self::Value { .. } | Self::Statement { .. } => (self.to_string(), None),
+            Self::Write(_)
+            | Self::Split(_)
+            | Self::Value { .. }
+            | Self::Null { .. }
+            | Self::Check { .. }
+            | Self::Statement { .. } => (self.to_string(), None),
             error => (error.to_string(), key),
         };
         WriteError::Interrupted { cause, key }.into()

@@ -56,6 +56,10 @@ pub(crate) enum StatementError {
         rows: Vec<u64>,
         column: Option<String>,
     },
+    #[error("row {row}, column {column:?}: NULL, but the column is NOT NULL")]
+    Null { row: u64, column: String },
+    #[error("row {row}: CHECK constraint failed on table {table:?}: {sql}")]
+    Check { row: u64, rows: Vec<u64>, table: String, sql: String },
     /// The catalog was not changed, or may not have been.
     #[error(transparent)]
     Change(#[from] ChangeError),
@@ -119,6 +123,7 @@ impl StatementError {
             | Self::Change(ChangeError::Refused(MetaError::NoSuchSchema { .. })) => CatalogStaleness::Possible,
             Self::NoSuchTable { .. } => CatalogStaleness::Missing,
             Self::Statement { .. } | Self::Value { .. } | Self::NoSuchColumn { .. } => CatalogStaleness::Possible,
+            Self::Null { .. } | Self::Check { .. } => CatalogStaleness::Possible,
             _ => CatalogStaleness::None,
         }
     }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use raftduck_sql::expression::select_of_sequences;
 use raftduck_sql::session::SessionStatement;
 use raftduck_sql::token::{self, scan};
-use raftduck_sql::{ParsedStatement, classify};
+use raftduck_sql::{HeadError, ParsedStatement, classify};
 
 use super::{StatementError, required_role};
 use crate::caller::Role;
@@ -29,11 +29,11 @@ pub(crate) enum StatementKind {
 impl Statement {
     pub fn parse(sql: &str) -> Result<Self, Problem> {
         let is_of_catalog = |statement: &SessionStatement| matches!(statement, SessionStatement::Show(Some(name)) if settings::canonical_name(name).is_none());
-        let of_session = SessionStatement::parse(sql).map_err(StatementError::from)?;
+        let of_session = SessionStatement::parse(sql).map_err(refusal)?;
         let (tag, kind) = match of_session.filter(|statement| !is_of_catalog(statement)) {
             Some(statement) => (statement.tag().into(), StatementKind::Session(statement)),
             None => {
-                let head = classify(sql).map_err(StatementError::from)?;
+                let head = classify(sql).map_err(refusal)?;
                 (tag(sql, &head), StatementKind::Database(head.into()))
             }
         };
@@ -102,6 +102,12 @@ impl Statement {
     pub fn parameter_count(&self) -> usize {
         self.parameters().iter().filter_map(|name| name.parse::<u16>().ok()).max().unwrap_or(0).into()
     }
+}
+
+fn refusal(error: HeadError) -> Problem {
+    let is_syntax = matches!(error, HeadError::Syntax { .. });
+    let problem = Problem::from(StatementError::from(error));
+    if is_syntax { problem.with_sqlstate("42601") } else { problem }
 }
 
 pub(super) fn parameters_in(sql: &str) -> BTreeSet<String> {

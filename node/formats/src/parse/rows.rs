@@ -122,7 +122,8 @@ impl<'a> Rows<'a> {
         *given = row;
         let cell = cell.in_column(Some(&column.kind));
         if cell == Cell::Null && !column.nullable {
-            return Err(wrong("NULL, but the column is NOT NULL".to_owned()));
+            let reason = "NULL, but the column is NOT NULL".to_owned();
+            return Err(IngestError::Null { row, column: column.name.clone(), reason });
         }
         self.count(place, cell)?;
         self.columns.get_mut(place).ok_or_else(unknown)?.push(cell, &column.kind).map_err(wrong)
@@ -171,10 +172,7 @@ impl RowSink for Rows<'_> {
         let missing = columns.find(|(place, column)| {
             !column.nullable && column.default.is_none() && !column.is_computed() && !is_given(*place)
         });
-        missing.map_or(Ok(()), |(_, column)| {
-            let reason = "the body leaves it out, but the column is NOT NULL and has no default".to_owned();
-            Err(IngestError::Unsupported { column: column.name.clone(), reason })
-        })
+        missing.map_or(Ok(()), |(_, column)| Err(IngestError::Omitted { column: column.name.clone() }))
     }
 
     fn set(&mut self, place: usize, cell: Cell<'_>) -> Result<(), IngestError> {
@@ -210,7 +208,8 @@ impl RowSink for Rows<'_> {
                 None => Cell::Null,
             };
             if cell == Cell::Null && !column.nullable {
-                return Err(wrong("the row leaves it out, but the column is NOT NULL and has no default".to_owned()));
+                let reason = "the row leaves it out, but the column is NOT NULL and has no default".to_owned();
+                return Err(IngestError::Null { row, column: column.name.clone(), reason });
             }
             self.push(place, cell)?;
         }
@@ -262,6 +261,9 @@ pub(super) fn defaults(
     rows.end_row().map_err(|error| match error {
         IngestError::Value { column, reason, .. } => {
             IngestError::Value { row: first_row, column, reason }.of((first_row..).take(count))
+        }
+        IngestError::Null { column, reason, .. } => {
+            IngestError::Null { row: first_row, column, reason }.of((first_row..).take(count))
         }
         other => other,
     })?;

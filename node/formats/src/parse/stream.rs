@@ -207,13 +207,15 @@ fn conform(
     let mut arrays = Vec::with_capacity(places.len());
     for (place, column) in places.iter().zip(&table.columns) {
         let array = match place.and_then(|place| rows.columns().get(place)) {
-            Some(array) => convert(&accepted(array, column, options)?, column).map_err(|(refused, reason)| {
-                let rows = refused.iter().map(|row| first_row + *row as u64);
-                match rows.clone().next() {
-                    Some(row) => IngestError::Value { row, column: column.name.clone(), reason }.of(rows),
-                    None => IngestError::TooLarge { row: first_row },
-                }
-            })?,
+            Some(array) => convert(&not_null(accepted(array, column, options)?, column, first_row)?, column).map_err(
+                |(refused, reason)| {
+                    let rows = refused.iter().map(|row| first_row + *row as u64);
+                    match rows.clone().next() {
+                        Some(row) => IngestError::Value { row, column: column.name.clone(), reason }.of(rows),
+                        None => IngestError::TooLarge { row: first_row },
+                    }
+                },
+            )?,
             None => rows::defaults(table, column, rows.num_rows(), first_row)?,
         };
         arrays.push(array);
@@ -239,16 +241,18 @@ fn accepted(array: &ArrayRef, column: &Column, options: &ReadOptions) -> Result<
     }
 }
 
+/// Refuses the rows with NULL, if the column takes none.
+fn not_null(array: ArrayRef, column: &Column, first_row: u64) -> Result<ArrayRef, IngestError> {
+    let nulls = if column.nullable { None } else { array.logical_nulls() };
+    let Some(nulls) = nulls.filter(|nulls| nulls.null_count() > 0) else { return Ok(array) };
+    let rows = (0..nulls.len()).filter(|row| nulls.is_null(*row)).take(REFUSED_ROWS).map(|row| first_row + row as u64);
+    let (row, reason) = (rows.clone().next().unwrap_or(first_row), "NULL, but the column is NOT NULL".to_owned());
+    Err(IngestError::Null { row, column: column.name.clone(), reason }.of(rows))
+}
+
 /// Converts an array to its column's type. The error has the rows that do not fit, from 0, and the reason of the first.
 /// It names no row if the whole array takes too much memory.
 fn convert(array: &ArrayRef, column: &Column) -> Result<ArrayRef, (Vec<usize>, String)> {
-    if let Some(nulls) = array.logical_nulls()
-        && !column.nullable
-        && nulls.null_count() > 0
-    {
-        let rows = (0..nulls.len()).filter(|row| nulls.is_null(*row)).take(REFUSED_ROWS).collect();
-        return Err((rows, "NULL, but the column is NOT NULL".to_owned()));
-    }
     converted(array, &column.kind).map_err(|error| {
         if let ArrowError::MemoryError(reason) = error {
             // Smaller parts may fit, but trying them one after the other could take minutes.

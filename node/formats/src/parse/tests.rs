@@ -15,9 +15,10 @@ fn try_read(format: Format, columns: &[(&str, &str)], body: impl AsRef<[u8]>) ->
 fn named_rows(error: IngestError) -> (Option<u64>, Vec<u64>) {
     match error {
         IngestError::Several { first, rows } => (named_rows(*first).0, rows),
-        IngestError::Value { row, .. } | IngestError::UnknownColumn { row, .. } | IngestError::Syntax { row, .. } => {
-            ((row > 0).then_some(row), Vec::new())
-        }
+        IngestError::Value { row, .. }
+        | IngestError::Null { row, .. }
+        | IngestError::UnknownColumn { row, .. }
+        | IngestError::Syntax { row, .. } => ((row > 0).then_some(row), Vec::new()),
         _ => (None, Vec::new()),
     }
 }
@@ -183,7 +184,7 @@ fn rows_that_do_not_fit_the_table_are_refused() {
 fn a_header_without_a_column_that_all_rows_need_is_the_fault_of_no_row() {
     let columns = [("a", "INTEGER"), ("b", "INTEGER NOT NULL"), ("c", "INTEGER DEFAULT 1 NOT NULL")];
     let error = try_read(Format::Csv, &columns, "a\n1\n2").unwrap_err();
-    assert!(matches!(&error, IngestError::Unsupported { column, .. } if column == "b"), "{error}");
+    assert!(matches!(&error, IngestError::Omitted { column } if column == "b"), "{error}");
     assert_eq!(try_read(Format::Csv, &columns, "b\n2").unwrap(), ["NULL|2|1"]);
 }
 

@@ -72,19 +72,18 @@ pub(super) fn inserted(
 pub(super) fn conform(rows: &RecordBatch, table: &Table) -> Result<RecordBatch, StatementError> {
     let mut arrays = Vec::with_capacity(table.columns.len());
     for (column, array) in table.columns.iter().zip(rows.columns()) {
-        let wrong = |detail: String, row| StatementError::Value {
+        let wrong = |detail: String| StatementError::Value {
             detail,
-            row,
+            row: None,
             rows: Vec::new(),
             column: Some(column.name.clone()),
         };
         if !column.nullable && !column.is_computed() && array.null_count() > 0 {
             let row = (0..array.len()).find(|row| array.is_null(*row)).map_or(1, |row| row as u64 + 1);
-            let detail = format!("row {row}, column {:?}: NULL, but the column is NOT NULL", column.name);
-            return Err(wrong(detail, Some(row)));
+            return Err(StatementError::Null { row, column: column.name.clone() });
         }
         let array = arrow_schema::conform(array, &column.kind);
-        arrays.push(array.map_err(|error| wrong(format!("column {:?}: {error}", column.name), None))?);
+        arrays.push(array.map_err(|error| wrong(format!("column {:?}: {error}", column.name)))?);
     }
     let schema = if rows.num_columns() > arrays.len() { draft::schema(table) } else { arrow_schema::of_table(table) };
     arrays.extend(rows.columns().iter().skip(table.columns.len()).cloned());

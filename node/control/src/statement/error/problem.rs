@@ -33,6 +33,10 @@ impl From<StatementError> for Problem {
                     None => problem,
                 }
             }
+            StatementError::Null { row, column } => Self::not_null(detail).row(row).column(column),
+            StatementError::Check { row, rows, .. } => {
+                Self::new(Code::BadValue, detail).row(row).refused_rows(rows).with_sqlstate("23514")
+            }
             StatementError::Change(error) => error.into(),
             StatementError::Split(error) => error.into(),
             StatementError::Write(error) => error.into(),

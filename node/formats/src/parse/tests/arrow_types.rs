@@ -106,7 +106,7 @@ fn all_refused_rows_of_a_column_are_named() {
     }
     // All rows leave it out, so this is not the fault of a single row.
     let error = try_read(Format::Arrow, &[("a", "BIGINT"), ("b", "BIGINT NOT NULL")], &body).unwrap_err();
-    assert!(matches!(&error, IngestError::Unsupported { column, .. } if column == "b"), "{error:?}");
+    assert!(matches!(&error, IngestError::Omitted { column } if column == "b"), "{error:?}");
 }
 
 /// Arrow's own types do not limit their values.
