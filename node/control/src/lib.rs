@@ -48,7 +48,7 @@ pub use problem::{Code, Problem, SOON};
 pub use raftduck_model::catalog::DatabaseName;
 pub use raftduck_sql::Param;
 pub use running::CancelKey;
-pub use session::{Session, TransactionStatus, split_script};
+pub use session::{Refused, Session, TransactionStatus, split_script};
 pub use startup::start;
 pub use statement::{
     Description, Options, Params, Statement, StatementOutcome as Outcome, table_bytes, table_info, tables_answer,

@@ -5,6 +5,7 @@
 
 use std::collections::HashSet;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -25,13 +26,14 @@ use crate::meter::Meter;
 use crate::problem::{Code, Problem};
 
 pub(crate) mod entries;
+pub(crate) mod text;
 
-use entries::Entry;
+use entries::{Entry, Unsent};
 
 const TEXT_BYTES: usize = 1_000;
-/// With more unsent entries, the oldest are lost.
-const UNSENT_ENTRIES: usize = 16_384;
-const BATCH_ENTRIES: usize = 512;
+/// About the size of a batch before it is compressed.
+const BATCH_BYTES: usize = 512 << 10;
+const OK: &str = "ok";
 const INTERVAL: Duration = Duration::from_millis(250);
 const COPIES: usize = 2;
 /// How long a worker may take to accept or return a batch.
@@ -43,6 +45,8 @@ pub(crate) struct Logged {
     entry: Entry,
     meter: Meter,
     began: Instant,
+    /// Counts the entries of a session that did not end well.
+    failures: Option<Arc<AtomicU64>>,
 }
 
 fn abridged(text: &str) -> String {
@@ -57,12 +61,17 @@ impl Logged {
             token: bearer.name().to_owned(),
             protocol: protocol.to_owned(),
             kind: abridged(kind),
-            sql: abridged(sql),
+            sql: text::condensed(sql),
             outcome: Code::Cancelled.as_str().to_owned(),
             gateway: control.name.clone(),
             ..Entry::default()
         };
-        Self { control: control.clone(), entry, meter: Meter::default(), began: Instant::now() }
+        Self { control: control.clone(), entry, meter: Meter::default(), began: Instant::now(), failures: None }
+    }
+
+    pub(crate) fn counted_in(mut self, failures: &Arc<AtomicU64>) -> Self {
+        self.failures = Some(failures.clone());
+        self
     }
 
     pub(crate) fn of_request(mut self, id: &str, meter: &Meter) -> Self {
@@ -72,7 +81,7 @@ impl Logged {
 
     /// Sets the outcome: the number of rows that were returned or written, if there is one, or the error.
     pub(crate) fn end(mut self, outcome: Result<Option<u64>, &Problem>) {
-        self.entry.outcome = outcome.map_or_else(|problem| problem.code().as_str(), |_| "ok").to_owned();
+        self.entry.outcome = outcome.map_or_else(|problem| problem.code().as_str(), |_| OK).to_owned();
         self.entry.error = outcome.err().map(|problem| abridged(&problem.body().detail));
         self.entry.row_count = outcome.ok().flatten();
     }
@@ -82,11 +91,10 @@ impl Drop for Logged {
     fn drop(&mut self) {
         self.entry.elapsed_ms = self.began.elapsed().as_micros() as f64 / 1e3;
         self.entry.rows_read = self.meter.statistics().and_then(|statistics| statistics.rows_read);
-        let mut unsent = self.control.query_log.unsent.lock();
-        if unsent.len() >= UNSENT_ENTRIES {
-            unsent.pop_front();
+        if let Some(failures) = self.failures.as_ref().filter(|_| self.entry.outcome != OK) {
+            failures.fetch_add(1, Ordering::Relaxed);
         }
-        unsent.push_back(std::mem::take(&mut self.entry));
+        self.control.query_log.unsent.lock().push(std::mem::take(&mut self.entry));
     }
 }
 
@@ -111,7 +119,11 @@ pub(crate) async fn flush(control: &Control) {
     if workers.is_empty() {
         return;
     }
-    let entries = Vec::from(std::mem::take(&mut *control.query_log.unsent.lock()));
+    let Unsent { entries, lost, .. } = std::mem::take(&mut *control.query_log.unsent.lock());
+    if lost > 0 {
+        tracing::warn!(lost, "entries of the query log are lost: no worker took them in time");
+    }
+    let entries = Vec::from(entries);
     workers.shuffle(&mut rand::rng());
     let send = |entries: Bytes| {
         workers.iter().take(COPIES).cloned().map(move |mut worker| {
@@ -119,10 +131,24 @@ pub(crate) async fn flush(control: &Control) {
             async move { timeout(PATIENCE, worker.append_query_log(batch)).await.is_ok_and(|sent| sent.is_ok()) }
         })
     };
-    let calls: Vec<_> = entries.chunks(BATCH_ENTRIES).filter_map(encode).flat_map(send).collect();
+    let calls: Vec<_> = batches(&entries).filter_map(encode).flat_map(send).collect();
     if join_all(calls).await.contains(&false) {
         tracing::debug!("a worker did not take its copy of the query log");
     }
+}
+
+fn batches(mut entries: &[Entry]) -> impl Iterator<Item = &[Entry]> {
+    std::iter::from_fn(move || {
+        let mut bytes = 0;
+        let fits = |entry: &&Entry| {
+            let has_room = bytes < BATCH_BYTES;
+            bytes += entry.bytes();
+            has_room
+        };
+        let (batch, rest) = entries.split_at_checked(entries.iter().take_while(fits).count())?;
+        entries = rest;
+        (!batch.is_empty()).then_some(batch)
+    })
 }
 
 fn encode(entries: &[Entry]) -> Option<Bytes> {
@@ -149,12 +175,14 @@ impl Reader {
 
     /// The next entries, in no order.
     pub(crate) async fn next(&mut self) -> Option<Vec<Entry>> {
-        let mut entries = Vec::new();
-        while entries.len() < BATCH_ENTRIES
+        let (mut entries, mut bytes) = (Vec::new(), 0);
+        while bytes < BATCH_BYTES
             && let Some(batch) = self.next_batch().await
         {
             if self.seen.insert(body_digest(&batch).0) {
-                entries.extend(decode(&batch).unwrap_or_default());
+                let more = decode(&batch).unwrap_or_default();
+                bytes += more.iter().map(Entry::bytes).sum::<usize>();
+                entries.extend(more);
             }
         }
         (!entries.is_empty()).then_some(entries)

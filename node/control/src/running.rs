@@ -16,6 +16,7 @@ use tokio_util::sync::CancellationToken;
 use crate::answer::{ResultError, ResultStream};
 use crate::caller::Caller;
 use crate::meter::Meter;
+use crate::query_log::text::condensed;
 
 mod cancel_keys;
 
@@ -64,7 +65,7 @@ impl RunningQueries {
         let query = Arc::new(Query {
             id,
             caller,
-            sql: sql.chars().take(TEXT_CHARS).collect(),
+            sql: condensed(sql).chars().take(TEXT_CHARS).collect(),
             began: Timestamp::now(),
             meter,
             cancelled,

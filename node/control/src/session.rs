@@ -1,6 +1,7 @@
 //! The core's door: what one client does, in a connection or in a request.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
@@ -19,7 +20,6 @@ use crate::gateway::Gateway;
 use crate::meter::Meter;
 use crate::notice::{Notice, Notices};
 use crate::problem::{Code, Problem};
-use crate::query_log::Logged;
 use crate::running::RunningQuery;
 use crate::statement::{
     self, Description, Options, Params, RequestContext, Statement, StatementError, StatementKind, StatementOutcome,
@@ -29,6 +29,7 @@ use crate::statement::{
 mod commands;
 mod held;
 mod keys;
+mod logging;
 mod portable;
 mod queries;
 mod queues;
@@ -39,6 +40,7 @@ mod state;
 mod tests;
 mod transaction;
 
+pub use logging::Refused;
 pub use script::split_script;
 use state::State;
 pub use state::TransactionStatus;
@@ -55,6 +57,8 @@ struct Inner {
     database: DatabaseName,
     state: Mutex<State>,
     notices: Notices,
+    /// See [`Session::logged_failures`].
+    failures: Arc<AtomicU64>,
     /// The parent of the tokens of all statements since the last cancellation.
     cancelled: Mutex<CancellationToken>,
     _place: OwnedSemaphorePermit,
@@ -72,6 +76,7 @@ impl Gateway {
             database,
             state: Mutex::default(),
             notices: Notices::default(),
+            failures: Arc::default(),
             cancelled: Mutex::default(),
         })))
     }
@@ -120,17 +125,11 @@ impl Session {
     }
 
     async fn run(&self, statement: &Statement, params: Params, options: Options) -> Result<StatementOutcome, Problem> {
-        if let StatementKind::Session(command) = &statement.kind {
-            let logged =
-                matches!(statement.tag(), "COMMIT" | "ROLLBACK").then(|| self.log(statement.tag(), statement.sql()));
-            let outcome = self.run_command(command, &options).await;
-            return match logged {
-                Some(logged) => results::logged(outcome, logged),
-                None => outcome,
-            };
-        }
         let id = options.id.clone().unwrap_or_else(|| Uuid::now_v7().to_string().into());
         let logged = self.log(statement.tag(), statement.sql()).of_request(&id, &options.meter);
+        if let StatementKind::Session(command) = &statement.kind {
+            return results::logged(self.run_command(command, &options).await, logged);
+        }
         let asked = match self.request(statement, params, &options) {
             Ok(asked) => asked,
             Err(problem) => return results::logged(Err(problem), logged),
@@ -149,10 +148,6 @@ impl Session {
             results::logged(session.change(&statement, &asked).await, logged)
         })
         .await
-    }
-
-    pub(crate) fn log(&self, kind: &str, text: &str) -> Logged {
-        Logged::begin(&self.gateway().control, self.bearer(), self.0.protocol, kind, text)
     }
 
     async fn query(&self, asked: &StatementRequest, listed: RunningQuery) -> Result<StatementOutcome, Problem> {

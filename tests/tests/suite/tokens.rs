@@ -1,4 +1,6 @@
-//! Tokens that are limited to some tables, and the query log.
+//! Tokens that are limited to some tables, and revocation.
+
+mod query_log;
 
 use anyhow::{Context, Result};
 use raftduck_tests::cluster::{Cluster, ClusterConfig, Role, TIMEOUT};
@@ -22,6 +24,21 @@ async fn gateway(cluster: &Cluster, rights: &str) -> Result<(Process, Client)> {
     let client = Client::new(&format!("http://{address}"), config)?;
     wait::until("the gateway is ready", TIMEOUT, async || client.ready().await.then_some(())).await?;
     Ok((process, client))
+}
+
+#[tokio::test]
+async fn a_token_is_revoked_although_another_line_has_a_typo() -> Result<()> {
+    let cluster = Cluster::start_with(ClusterConfig { workers: 1, partitions: 2, ..ClusterConfig::default() }).await?;
+    let (_gateway, leaver) = gateway(&cluster, "write\nann read").await?;
+    let ann = leaver.with_token(Some("ann".to_owned()));
+    assert_eq!(run(&leaver, "SELECT 1").await, Ok(json!([[1]])));
+    std::fs::write(cluster.folder().join("tokens"), "ann read\nbob wrte\n")?;
+    let error = wait::until("the typo is reported", TIMEOUT, async || {
+        ann.cluster().await.ok()?.file_errors.into_values().find(|error| error.starts_with("line"))
+    });
+    assert_eq!(error.await?, "line 2: write `token role`, the role being read, write or admin");
+    assert!(run(&leaver, "SELECT 1").await.is_err_and(|error| error.starts_with("unauthorized")));
+    Ok(())
 }
 
 /// The rows of a statement, or its error.

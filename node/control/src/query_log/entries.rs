@@ -5,6 +5,11 @@ use std::collections::VecDeque;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
+/// With more unsent entries, the oldest are lost.
+const UNSENT_BYTES: usize = 16 << 20;
+/// About what an entry takes beside its statement and its error.
+const ENTRY_BYTES: usize = 512;
+
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Entry {
@@ -24,10 +29,35 @@ pub(crate) struct Entry {
     pub(super) id: Option<String>,
 }
 
+impl Entry {
+    pub(super) fn bytes(&self) -> usize {
+        ENTRY_BYTES + self.sql.len() + self.error.as_ref().map_or(0, String::len)
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Unsent {
+    pub entries: VecDeque<Entry>,
+    /// How many older ones were dropped.
+    pub lost: u64,
+    pub bytes: usize,
+}
+
+impl Unsent {
+    pub(super) fn push(&mut self, entry: Entry) {
+        self.bytes += entry.bytes();
+        self.entries.push_back(entry);
+        while let Some(oldest) = self.entries.pop_front_if(|_| self.bytes > UNSENT_BYTES) {
+            self.bytes -= oldest.bytes();
+            self.lost += 1;
+        }
+    }
+}
+
 /// The entries that this gateway has not sent yet.
 #[derive(Default)]
 pub(crate) struct QueryLog {
-    pub(super) unsent: Mutex<VecDeque<Entry>>,
+    pub(super) unsent: Mutex<Unsent>,
     /// Lets a reader wait for the entries that are on their way.
     pub(super) sending: tokio::sync::Mutex<()>,
 }

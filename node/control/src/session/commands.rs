@@ -46,7 +46,8 @@ impl Session {
             return Ok(());
         }
         if !self.0.state.lock().has_failed() {
-            return self.commit(None).await;
+            // The log has the statements as done, since their rows were only held then.
+            return self.commit(None).await.inspect_err(|problem| self.log("COMMIT", "COMMIT").end(Err(problem)));
         }
         if let Some(effects) = self.abandon() {
             self.0.notices.warn(format!("this took effect before the error, and stays: {effects}"));

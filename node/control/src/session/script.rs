@@ -10,7 +10,7 @@ use raftduck_sql::token::scan;
 use raftduck_sql::{BindError, HeadError};
 use sha2::{Digest, Sha256};
 
-use super::Session;
+use super::{Refused, Session};
 use crate::problem::{Code, Problem};
 use crate::statement::{
     self, Description, Options, Params, Statement, StatementError, StatementKind, StatementOutcome,
@@ -34,6 +34,17 @@ impl Session {
     /// Runs a statement or script that is all that the session does, and returns the outcome of its last statement.
     /// It stops at the first error. Parameters, timeout and idempotency key are those of the whole script.
     pub async fn run_script(&self, sql: &str, params: Params, options: Options) -> Result<StatementOutcome, Problem> {
+        let failures = self.logged_failures();
+        let outcome = self.run_statements(sql, params, options).await;
+        if let Err(problem) = &outcome
+            && self.logged_failures() == failures
+        {
+            self.log_refusal(Refused::Sql(sql), problem);
+        }
+        outcome
+    }
+
+    async fn run_statements(&self, sql: &str, params: Params, options: Options) -> Result<StatementOutcome, Problem> {
         if sql.len() > STATEMENT_BYTES {
             return Err(StatementError::from(HeadError::TooLong(sql.len())).into());
         }

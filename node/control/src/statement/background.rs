@@ -26,7 +26,8 @@ impl StatementRequest {
     /// A new request within this one's time and memory. It sees all tables and partitions, and nothing of the session.
     pub(super) fn derived(&self) -> Self {
         let RequestContext { cancelled, room, bounds, caller, .. } = self.call.clone();
-        let call = RequestContext::of(Bearer::new(caller, Role::Write), Meter::default());
+        // Its result must not depend on whose statement has caused it.
+        let call = RequestContext::of(Bearer::new(Caller::Views, Role::Write), Meter::default());
         Self {
             name: Uuid::new_v4().to_string(),
             params: Default::default(),
@@ -36,7 +37,7 @@ impl StatementRequest {
             max_rows: None,
             led_by: None,
             is_generated: false,
-            call: RequestContext { cancelled, room, bounds, ..call },
+            call: RequestContext { cancelled, room, bounds, caller, ..call },
             ..self.clone()
         }
     }

@@ -2,7 +2,7 @@
 
 use arrow::datatypes::{DataType, Schema};
 use arrow_flight::sql::{CommandStatementIngest, TableExistsOption, TableNotExistOption};
-use raftduck_control::{Code, Params};
+use raftduck_control::{Code, Params, Problem, Refused};
 use raftduck_formats::{Body, Format, ReadOptions};
 use raftduck_model::ColumnType;
 use raftduck_model::ident::quote;
@@ -14,7 +14,24 @@ use crate::turn::Turn;
 use crate::upload::{Upload, framed};
 
 /// Creates the table if the command says so, and returns the number of rows written.
-pub(crate) async fn run(mut turn: Turn, command: CommandStatementIngest, mut upload: Upload) -> Result<i64, Status> {
+pub(crate) async fn run(turn: Turn, command: CommandStatementIngest, upload: Upload) -> Result<i64, Status> {
+    let (session, failures) = (turn.session.clone(), turn.session.logged_failures());
+    let table = command.schema.iter().chain([&command.table]).cloned().collect::<Vec<_>>().join(".");
+    let outcome = ingest(turn, command, upload).await;
+    if let Err(status) = &outcome
+        && session.logged_failures() == failures
+    {
+        let code = match status.code() {
+            tonic::Code::PermissionDenied => Code::Forbidden,
+            tonic::Code::NotFound => Code::NoSuchTable,
+            _ => Code::BadRequest,
+        };
+        session.log_refusal(Refused::Upload(&table), &Problem::new(code, status.message()));
+    }
+    outcome
+}
+
+async fn ingest(mut turn: Turn, command: CommandStatementIngest, mut upload: Upload) -> Result<i64, Status> {
     if let Some(option) = command.options.keys().next() {
         return Err(Status::invalid_argument(format!("ingest has no option {option:?}")));
     }

@@ -4,7 +4,9 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use futures::TryStreamExt;
-use raftduck_control::{Code, Options, Outcome, Params, Problem, Session, Statement, TransactionStatus, split_script};
+use raftduck_control::{
+    Code, Options, Outcome, Params, Problem, Refused, Session, Statement, TransactionStatus, split_script,
+};
 use tokio::sync::OwnedMutexGuard;
 use tonic::Status;
 
@@ -100,6 +102,7 @@ impl Turn {
     pub(crate) fn parse(&self, script: &str) -> Result<Vec<Statement>, Status> {
         let texts = split_script(script);
         let statements = texts.and_then(|texts| texts.into_iter().map(|(_, sql)| Statement::parse(sql)).collect());
+        let statements = statements.inspect_err(|problem| self.session.log_refusal(Refused::Sql(script), problem));
         statements.inspect_err(|_| self.session.fail()).map_err(status::of)
     }
 

@@ -35,6 +35,7 @@ mod probes;
 mod protocol;
 mod queries;
 mod queues;
+mod refusals;
 mod render;
 mod request;
 mod rows;

@@ -11,13 +11,14 @@ use axum::handler::Handler;
 use axum::http::{HeaderValue, Method, Uri, header};
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
-use raftduck_control::{Code, DatabaseName, Problem};
+use raftduck_control::{Bearer, Code, DatabaseName, Problem, Session};
 use raftduck_listener::Connection;
 use raftduck_wire::http::path;
 
 use super::{Answered, App, HttpError, body, compression, cors, request, scope, unsent};
 use crate::credentials::{self, has_ambient_credentials};
 use crate::protocol::{self, Refusal};
+use crate::refusals::RequestLine;
 use crate::service::RequestGuard;
 
 /// For those who try the paths of other databases, or the port of a worker, which has only the plain endpoints.
@@ -77,17 +78,9 @@ async fn authenticate(app: &App, access: Access, mut request: Request, next: Nex
         Err(problem) => return Err(problem.into()),
     };
     let caller = bearer.caller;
-    // A browser remembers passwords by origin, and does not show the answers to pages of other origins.
-    let uses_ambient_credentials = !request.method().is_safe() && has_ambient_credentials(request.headers());
-    if caller.is_public() || uses_ambient_credentials {
-        cors::check(&request, &app.0.origins)?;
-    }
-    // The session checks the names of a protocol's tables.
-    if !(matches!(access, Access::Protocol(_)) && bearer.has_tables()) {
-        scope::check(&bearer, &mut request).await?;
-    }
-    request.extensions_mut().insert(bearer.clone());
-    let session = app.session(bearer, "http", DatabaseName::Memory)?;
+    let line = RequestLine::of(&request, matches!(access, Access::Protocol(_)));
+    let admitted = admit(app, access, &bearer, &mut request).await;
+    let session = admitted.inspect_err(|problem| line.log(app, &bearer, problem))?;
     request.extensions_mut().insert(session.clone());
     let working = request.extensions().get::<Arc<Connection>>().map(Connection::work);
     let readable = match access {
@@ -99,9 +92,27 @@ async fn authenticate(app: &App, access: Access, mut request: Request, next: Nex
         Ok(()) => next.run(request).await,
         Err(problem) => HttpError(problem).into_response(),
     };
+    if let Some(problem) = response.extensions().get::<Problem>().filter(|_| session.logged_failures() == 0) {
+        line.log(app, &bearer, problem);
+    }
     let mut response = unsent::reserve_until_sent(&app.control.answers, caller, response).await?;
     response.extensions_mut().insert(RequestGuard(Arc::new((working, session))));
     Ok(response)
+}
+
+/// Opens the session of a request, unless its token may not make it.
+async fn admit(app: &App, access: Access, bearer: &Bearer, request: &mut Request) -> Result<Session, Problem> {
+    // A browser remembers passwords by origin, and does not show the answers to pages of other origins.
+    let uses_ambient_credentials = !request.method().is_safe() && has_ambient_credentials(request.headers());
+    if bearer.caller.is_public() || uses_ambient_credentials {
+        cors::check(request, &app.0.origins)?;
+    }
+    // The session checks the names of a protocol's tables.
+    if !(matches!(access, Access::Protocol(_)) && bearer.has_tables()) {
+        scope::check(bearer, request).await?;
+    }
+    request.extensions_mut().insert(bearer.clone());
+    app.session(bearer.clone(), "http", DatabaseName::Memory)
 }
 
 /// Requests a password, for clients that only open an address: browsers and others then ask the user for one. The

@@ -5,7 +5,7 @@ use axum::extract::{Request, State};
 use axum::response::IntoResponse;
 use raftduck_control::answer::Answer;
 use raftduck_control::caller::{Reservation, Role};
-use raftduck_control::{Code, Options, Outcome, Problem, Statement};
+use raftduck_control::{Code, Options, Outcome, Problem, Refused, Session, Statement};
 use raftduck_formats::render::{ResultFormat, usual_chunk_bytes};
 use raftduck_model::limits;
 use raftduck_wire::http::{
@@ -38,11 +38,16 @@ pub(super) async fn run(State(app): State<App>, request: Request) -> Answered {
     let session = &response.origin.session;
     let options = Options { key, reservation: Some(reservation.into()), ..response.options(&body) };
     let sql = body.text(session).await?;
-    if body.read_only && !Statement::parse(&sql)?.is_query() {
-        return Err(Problem::new(Code::NotSupported, "a request with read_only runs only queries").into());
+    if body.read_only {
+        only_query(session, &sql, || Problem::new(Code::NotSupported, "a request with read_only runs only queries"))?;
     }
     let outcome = session.run_script(&sql, body.params()?, options).await?;
     response.respond(&app, outcome, body.numbers).await
+}
+
+fn only_query(session: &Session, sql: &str, refusal: impl FnOnce() -> Problem) -> Result<Statement, Problem> {
+    let query = Statement::parse(sql).and_then(|parsed| if parsed.is_query() { Ok(parsed) } else { Err(refusal()) });
+    query.inspect_err(|problem| session.log_refusal(Refused::Sql(sql), problem))
 }
 
 /// A query in the URL.
@@ -66,12 +71,8 @@ pub(super) async fn open(State(app): State<App>, request: Request) -> Answered {
     let unknown = |name: &str| bad(format!("format is json, ndjson, csv, arrow, parquet or xlsx, not {name:.20}"));
     let format = format.map(|name| ResultFormat::of_extension(&name).ok_or_else(|| unknown(&name))).transpose()?;
     let response = ResponseOptions::of(&request, format)?.for_spreadsheet(spreadsheet)?;
-    let statement = Statement::parse(&sql)?;
-    if !statement.is_query() {
-        return Err(Problem::new(Code::NotSupported, "a GET runs only queries")
-            .hint("send the statement by POST")
-            .into());
-    }
+    let refusal = || Problem::new(Code::NotSupported, "a GET runs only queries").hint("send the statement by POST");
+    let statement = only_query(&response.origin.session, &sql, refusal)?;
     let body = StatementBody { consistency, max_rows, timeout_ms, ..StatementBody::default() };
     let outcome = response.origin.session.execute(&statement, body.params()?, response.options(&body)).await?;
     response.respond(&app, outcome, body.numbers).await

@@ -3,7 +3,7 @@
 mod inputs;
 
 use arrow::datatypes::Schema;
-use raftduck_control::{Options, Outcome, Param, Params, Problem, Session, Statement, TransactionStatus};
+use raftduck_control::{Options, Outcome, Param, Params, Problem, Refused, Session, Statement, TransactionStatus};
 use raftduck_formats::render::type_name;
 use raftduck_model::catalog::ObjectName;
 use raftduck_model::ident::quote;
@@ -11,7 +11,7 @@ use raftduck_postgres_codec::types::Column;
 
 use crate::cursor::Cursor;
 use crate::dialect::{Literals, Translation, translate};
-use crate::error::{Error, Result, from_core};
+use crate::error::{Error, Result, from_core, to_core};
 
 pub(crate) struct Backend {
     pub session: Session,
@@ -64,6 +64,13 @@ impl Backend {
         }
         let types = self.literal_types(translation).await?;
         Query::new(translate(sql, Literals::Typed(&types))?)
+    }
+
+    /// Logs the error of work that began when the session had logged `failures`, unless the core has.
+    pub(crate) fn log_refusal(&self, failures: u64, refused: Refused<'_>, error: &Error) {
+        if self.session.logged_failures() == failures {
+            self.session.log_refusal(refused, &to_core(error));
+        }
     }
 
     /// The select list of `COPY table TO`. It has no generated columns, since `COPY FROM` takes none.

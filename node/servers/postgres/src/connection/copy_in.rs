@@ -3,7 +3,7 @@
 use arrow::array::RecordBatch;
 use pgwire::messages::PgWireFrontendMessage as Frontend;
 use pgwire::messages::copy::CopyInResponse;
-use raftduck_control::Session;
+use raftduck_control::{Refused, Session};
 use raftduck_model::Table;
 use raftduck_postgres_codec::command::CopyFrom;
 use raftduck_postgres_codec::copy::decode::Decoder;
@@ -30,6 +30,12 @@ struct Batch {
 impl Connection {
     /// Returns the number of rows.
     pub(super) async fn copy_in(&mut self, copy: &CopyFrom) -> Result<u64> {
+        let failures = self.backend.session.logged_failures();
+        let copied = self.receive_rows(copy).await;
+        copied.inspect_err(|error| self.backend.log_refusal(failures, Refused::Upload(&copy.table.join(".")), error))
+    }
+
+    async fn receive_rows(&mut self, copy: &CopyFrom) -> Result<u64> {
         self.begin_implicit_transaction();
         let session = self.backend.session.clone();
         let table = session.table(&copy.table).await.map_err(from_core)?;

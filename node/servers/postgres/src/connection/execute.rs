@@ -5,7 +5,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use pgwire::messages::extendedquery::PortalSuspended;
 use pgwire::messages::response::{CommandComplete, EmptyQueryResponse, NoticeResponse};
-use raftduck_control::TransactionStatus;
+use raftduck_control::{Refused, TransactionStatus};
 use raftduck_postgres_codec::command::{self, Command, Destination, Direction, Local, forward_only};
 use raftduck_postgres_codec::lexer::Lexer;
 use raftduck_postgres_codec::parameter::{self, Parameter};
@@ -23,6 +23,11 @@ const PARSED_BYTES: usize = 8;
 impl Connection {
     /// Parses a text of at most one statement. `oids` are the types of its first parameters.
     pub(super) async fn prepare(&mut self, sql: &str, oids: &[u32]) -> Result<Arc<Prepared>> {
+        let failures = self.backend.session.logged_failures();
+        self.parse(sql, oids).await.inspect_err(|error| self.backend.log_refusal(failures, Refused::Sql(sql), error))
+    }
+
+    async fn parse(&mut self, sql: &str, oids: &[u32]) -> Result<Arc<Prepared>> {
         let mut lexer = Lexer::new(sql);
         let (start, text) = lexer.statement().unwrap_or_default();
         if let Some((second, _)) = lexer.statement() {

@@ -7,7 +7,7 @@ use pgwire::messages::extendedquery::{
     Bind, BindComplete, Close, CloseComplete, Describe, Execute, Parse, ParseComplete, TARGET_TYPE_BYTE_PORTAL,
     TARGET_TYPE_BYTE_STATEMENT,
 };
-use raftduck_control::Param;
+use raftduck_control::{Param, Refused};
 use raftduck_postgres_codec::command::{ALL_ROWS, Command, Destination, Local};
 use raftduck_postgres_codec::parameter::{self, Parameter};
 use raftduck_postgres_codec::types::Column;
@@ -31,7 +31,13 @@ impl Connection {
     }
 
     pub(super) async fn on_bind(&mut self, bind: Bind) -> Result<()> {
-        let prepared = self.statements.get(&bind.statement_name.unwrap_or_default())?.clone();
+        let prepared = self.statements.get(bind.statement_name.as_deref().unwrap_or_default())?.clone();
+        let failures = self.backend.session.logged_failures();
+        let bound = self.bind(prepared.clone(), bind).await;
+        bound.inspect_err(|error| self.backend.log_refusal(failures, Refused::Sql(&prepared.sql), error))
+    }
+
+    async fn bind(&mut self, prepared: Arc<Prepared>, bind: Bind) -> Result<()> {
         let (given, needed) = (bind.parameters.len(), prepared.declared.len());
         if given != needed {
             return Err(Error::protocol(format!(

@@ -1,0 +1,54 @@
+//! A session's entries in the query log. It logs all that it runs. Servers add what they refuse before it gets there.
+
+use std::sync::atomic::Ordering;
+
+use super::Session;
+use crate::caller::Bearer;
+use crate::gateway::Gateway;
+use crate::problem::Problem;
+use crate::query_log::Logged;
+
+/// What was refused.
+#[derive(Clone, Copy)]
+pub enum Refused<'a> {
+    /// A statement or a script.
+    Sql(&'a str),
+    /// Rows for the table of this name.
+    Upload(&'a str),
+    /// Anything else, by its method and path.
+    Request(&'a str),
+}
+
+impl<'a> Refused<'a> {
+    fn kind_and_text(self) -> (&'static str, &'a str) {
+        match self {
+            Self::Sql(sql) => ("SQL", sql),
+            Self::Upload(table) => ("UPLOAD", table),
+            Self::Request(line) => ("REQUEST", line),
+        }
+    }
+}
+
+impl Gateway {
+    /// For a request that was refused before it had a session.
+    pub fn log_refusal(&self, bearer: &Bearer, protocol: &str, refused: Refused<'_>, problem: &Problem) {
+        let (kind, text) = refused.kind_and_text();
+        Logged::begin(&self.control, bearer, protocol, kind, text).end(Err(problem));
+    }
+}
+
+impl Session {
+    pub(crate) fn log(&self, kind: &str, text: &str) -> Logged {
+        Logged::begin(&self.gateway().control, self.bearer(), self.0.protocol, kind, text).counted_in(&self.0.failures)
+    }
+
+    pub fn log_refusal(&self, refused: Refused<'_>, problem: &Problem) {
+        let (kind, text) = refused.kind_and_text();
+        self.log(kind, text).end(Err(problem));
+    }
+
+    /// How many failures the session has logged. If some work fails and this has not changed, the log lacks it.
+    pub fn logged_failures(&self) -> u64 {
+        self.0.failures.load(Ordering::Relaxed)
+    }
+}
