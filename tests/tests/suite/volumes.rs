@@ -12,8 +12,8 @@ use raftduck_tests::cluster::{Cluster, ClusterConfig, Role, TIMEOUT};
 use raftduck_tests::content::rows;
 use raftduck_tests::{volume, wait};
 use raftduck_wire::client::{Client, KeyIs, Rows, RowsOptions};
-use raftduck_wire::http::{RowsAnswer, SqlRequest, media};
-use serde_json::{Value, json};
+use raftduck_wire::http::{NewJob, RowsAnswer, SqlRequest, media};
+use serde_json::{Value, from_str, json};
 use tokio::runtime::Runtime;
 
 const PARTITIONS: u32 = 2;
@@ -74,6 +74,17 @@ const OBJECT_CHANGES: [&str; 3] = [
     "INSERT OR REPLACE INTO app.users VALUES (2, 'second', 5)",
 ];
 
+/// The volumes that a release wrote, if that of its level is from an earlier commit. These have `MAINTAINED` too.
+const RELEASES: [(&str, u32); 1] = [("92085f8a", 8)];
+
+/// Objects that gateways keep up to date, and the rows that reach them after the last checkpoint.
+const MAINTAINED: &str = "
+    CREATE TABLE app.visits (ts TIMESTAMP, page VARCHAR) WITH (sort_key = 'page', retention = '100 years');
+    INSERT INTO app.visits VALUES ('2024-01-01', 'a'), ('2024-01-02', 'a');
+    CREATE MATERIALIZED VIEW app.pages WITH (keep_history) AS SELECT page, count(*) AS n FROM app.visits GROUP BY ALL;
+    CREATE MATERIALIZED VIEW app.earlier WITH (refresh = 'manual') AS SELECT count(*) AS m FROM app.visits";
+const LATE_VISIT: &str = "INSERT INTO app.visits VALUES ('2024-01-03', 'a')";
+
 /// Queries whose results must equal those of the build that wrote the volume.
 const QUERIES: [&str; 4] = [
     "SELECT * FROM every ORDER BY k",
@@ -82,8 +93,8 @@ const QUERIES: [&str; 4] = [
     "SHOW TABLES",
 ];
 
-fn fixture(level: u32) -> PathBuf {
-    Path::new(&std::env::var("CARGO_MANIFEST_DIR").unwrap()).join(format!("fixtures/volume-level-{level}"))
+fn fixture(name: &str) -> PathBuf {
+    Path::new(&std::env::var("CARGO_MANIFEST_DIR").unwrap()).join(format!("fixtures/volume-{name}"))
 }
 
 async fn insert(client: &Client, key: &str, from: usize) -> RowsAnswer {
@@ -106,7 +117,8 @@ async fn answers(client: &Client) -> Value {
 async fn check_objects(client: &Client) {
     let scores = json!([[1, "FIRST", 10], [2, "SECOND", 5], [3, "THREE", 30]]);
     assert_eq!(rows(client, "FROM app.scores ORDER BY id").await.unwrap(), scores);
-    assert_eq!(rows(client, "SELECT comment FROM duckdb_views()").await.unwrap(), json!([["kept"]]));
+    let comment = "SELECT comment FROM duckdb_views() WHERE view_name = 'scores'";
+    assert_eq!(rows(client, comment).await.unwrap(), json!([["kept"]]));
     let typed = "SELECT hour(tz), ns::VARCHAR, j->>0, m['k'], e > 'low'::app.mood, a[2] FROM app.typed";
     assert_eq!(rows(client, typed).await.unwrap(), json!([[2, "2013-01-02 03:04:05.123456789", "7", 8, true, 9]]));
     for sql in ["INSERT OR IGNORE INTO app.users (id) VALUES (1), (3)", "INSERT INTO app.typed (e) VALUES ('low')"] {
@@ -120,21 +132,22 @@ async fn check_objects(client: &Client) {
 fn a_volume_of_any_level_is_opened_and_goes_on() {
     // All levels at once, since most of the time is spent waiting. A panic names its thread.
     thread::scope(|scope| {
-        for level in 1..=LEVEL {
-            let open = move || Runtime::new().unwrap().block_on(check_volume_of(level));
-            thread::Builder::new().name(format!("level {level}")).spawn_scoped(scope, open).unwrap();
+        let levels = (1..=LEVEL).map(|level| (format!("level-{level}"), level));
+        for (name, level) in levels.chain(RELEASES.map(|(commit, level)| (commit.to_owned(), level))) {
+            let thread = thread::Builder::new().name(name.clone());
+            thread.spawn_scoped(scope, move || Runtime::new().unwrap().block_on(check_volume(&name, level))).unwrap();
         }
     });
 }
 
-async fn check_volume_of(level: u32) {
+async fn check_volume(name: &str, level: u32) {
     let folder = tempfile::tempdir().unwrap();
     let data = folder.path().join("volume");
-    volume::unpack(&fixture(level).join("volume"), &data).unwrap();
+    volume::unpack(&fixture(name).join("volume"), &data).unwrap();
     let mut cluster = Cluster::reopen(&data, PARTITIONS).await.unwrap();
     let client = cluster.retrying_client().unwrap();
     assert_eq!(cluster.status().await.unwrap().level, level, "the fixture is of another level");
-    let expected: Value = serde_json::from_slice(&std::fs::read(fixture(level).join("answers.json")).unwrap()).unwrap();
+    let expected: Value = serde_json::from_slice(&std::fs::read(fixture(name).join("answers.json")).unwrap()).unwrap();
     if Feature::KeyValues.is_at(level) {
         assert_eq!(client.value("before/checkpoint").await.unwrap().unwrap().0, "1");
         assert_eq!(client.value("after").await.unwrap().unwrap().0, "2");
@@ -160,6 +173,12 @@ async fn check_volume_of(level: u32) {
     } else {
         assert_eq!(client.ddl("CREATE SCHEMA app").await.unwrap_err().code(), Some("not_supported"));
     }
+    if level > 8 || RELEASES.contains(&(name, level)) {
+        assert_eq!(rows(&client, "FROM app.pages, app.earlier").await.unwrap(), json!([["a", 3, 2]]));
+        let jobs =
+            "SELECT jobs.queue, state, schedule FROM raftduck.jobs, raftduck.schedules WHERE jobs.queue = 'mail'";
+        assert_eq!(rows(&client, jobs).await.unwrap(), json!([["mail", "ready", "digest"]]));
+    }
     assert_eq!(answers(&client).await, expected);
     // Idempotency keys from before and after the last checkpoint are known.
     for (key, from) in [("first", 0), ("second", ROWS)] {
@@ -182,6 +201,7 @@ async fn check_volume_of(level: u32) {
     client.ddl("UNDROP TABLE new").await.unwrap();
 }
 
+/// For an earlier release, set `RAFTDUCK_BIN` to its program and `FIXTURE` to its commit.
 #[tokio::test]
 #[ignore = "writes the fixture: run it by name when a release raises the level, and commit the directory for ever"]
 async fn a_volume_of_this_level_is_written() {
@@ -190,7 +210,7 @@ async fn a_volume_of_this_level_is_written() {
     let config = ClusterConfig { workers: 1, partitions: PARTITIONS, ..ClusterConfig::default() };
     let mut cluster = Cluster::start_with_data(config, |_| Some(data.clone())).await.unwrap();
     let client = cluster.retrying_client().unwrap();
-    for statement in TABLES.into_iter().chain(OBJECTS) {
+    for statement in TABLES.into_iter().chain(OBJECTS).chain([MAINTAINED]) {
         let _: Value = client.statement(&SqlRequest::new(statement), None).await.unwrap();
     }
     insert(&client, "first", 0).await;
@@ -203,11 +223,16 @@ async fn a_volume_of_this_level_is_written() {
     }
     client.put(LEASE, "4", KeyIs::Absent).await.unwrap();
     client.put_with_lease(LEASED[0], "5", LEASE, KeyIs::Absent).await.unwrap();
+    client.add_jobs("mail", &from_str::<Vec<NewJob>>(r#"[{"payload": 1}]"#).unwrap(), None).await.unwrap();
+    client
+        .schedule("yearly", "digest", &from_str(r#"{"cron": "0 0 1 1 *", "job": {"payload": 2}}"#).unwrap())
+        .await
+        .unwrap();
     // What was written so far goes into DuckDB's file. What follows is only in the log.
     cluster.process(Role::Worker(0)).unwrap().terminate().unwrap();
     cluster.restart().await.unwrap();
     insert(&client, "second", ROWS).await;
-    for change in CHANGES.into_iter().chain(OBJECT_CHANGES) {
+    for change in CHANGES.into_iter().chain(OBJECT_CHANGES).chain([LATE_VISIT]) {
         let _: Value = client.statement(&SqlRequest::new(change), None).await.unwrap();
     }
     client.put("after", "2", KeyIs::Absent).await.unwrap();
@@ -219,7 +244,7 @@ async fn a_volume_of_this_level_is_written() {
         .unwrap();
     let answers = answers(&client).await;
     cluster.kill_all().unwrap();
-    let to = fixture(LEVEL);
+    let to = fixture(&std::env::var("FIXTURE").unwrap_or_else(|_| format!("level-{LEVEL}")));
     volume::pack(&data, &to.join("volume")).unwrap();
     std::fs::write(to.join("answers.json"), serde_json::to_vec_pretty(&answers).unwrap()).unwrap();
 }
