@@ -5,16 +5,22 @@ use raftduck_model::catalog::{
     View,
 };
 use raftduck_model::ident::quote;
-use raftduck_model::{Column, Table, TableId};
+use raftduck_model::{Column, Table};
 
 use crate::expression::{lacks_sequence, with_current_names};
+
+mod identities;
+
+use identities::{creatable, identity, owner};
 
 /// The comment above a view that has a history.
 pub const NO_HISTORY: &str = "-- Without the history of expired rows, which only a backup has.";
 
 /// A script for the schemas, types, sequences and tables, except temporary ones. Sequences go on where they are now.
 pub fn tables(catalog: &Catalog) -> String {
-    // `last` has what needs the tables, or their sequences.
+    let (catalog, changes) = creatable(catalog);
+    let catalog = &catalog;
+    // `last` has what needs the sequences of the tables.
     let (mut script, mut last) = (String::new(), String::new());
     for schema in catalog.schemas.iter().filter(|schema| !schema.name.is_temporary()) {
         let name = quote(&schema.name);
@@ -29,21 +35,17 @@ pub fn tables(catalog: &Catalog) -> String {
             Definition::Sequence(sequence) if owner(object, catalog).is_some() => {
                 last += &finish_sequence(object, sequence);
             }
-            // The sequence of a dropped table's column stays only for UNDROP.
-            Definition::Sequence(sequence) if !sequence.is_owned || callers(object, catalog).next().is_some() => {
+            // One without an owner is that of a dropped table's column, and stays only for UNDROP.
+            Definition::Sequence(sequence) if !sequence.is_owned => {
                 script += &format!("CREATE SEQUENCE {name} {};\n", options(sequence));
                 script += &finish_sequence(object, sequence);
             }
             _ => {}
         }
     }
-    let mut tables: Vec<Table> = catalog.tables.values().filter(|table| table.schema.is_permanent()).cloned().collect();
-    tables.sort_by(|one, other| (&*one.schema, &one.name).cmp(&(&*other.schema, &other.name)));
-    for mut one in tables {
-        last += &defer_defaults(&mut one, catalog);
-        script += &table(&one, catalog);
-    }
-    script + &last
+    let mut tables: Vec<&Table> = catalog.tables.values().filter(|table| table.schema.is_permanent()).collect();
+    tables.sort_by_key(|table| (&*table.schema, &table.name));
+    script + &tables.into_iter().map(|one| table(one, catalog)).collect::<String>() + &last + &changes
 }
 
 /// The statements that follow a sequence's creation.
@@ -51,23 +53,6 @@ fn finish_sequence(object: &Object, sequence: &Sequence) -> String {
     let take_last =
         if sequence.next.is_none() { format!("SELECT {};\n", Sequence::call(&object.name)) } else { String::new() };
     comment("SEQUENCE", &name(&object.name), &object.comment) + &take_last
-}
-
-/// Takes out the defaults that call the sequence of another column, which exists only once that column does. Returns the
-/// statements that set them.
-fn defer_defaults(table: &mut Table, catalog: &Catalog) -> String {
-    let (id, name, mut script) = (table.id, name(&table.qualified_name()), String::new());
-    for column in &mut table.columns {
-        let is_borrowed = |sql: &mut String| {
-            let called = catalog.sequences().filter(|(object, _)| sql.contains(&Sequence::call(&object.name)));
-            let mut owners = called.filter_map(|(object, _)| owner(object, catalog));
-            owners.any(|owner| owner != (id, &column.name)) && !lacks_sequence(sql, catalog)
-        };
-        if let Some(sql) = column.default_expression.take_if(is_borrowed) {
-            script += &format!("ALTER TABLE {name} ALTER COLUMN {} SET DEFAULT ({sql});\n", quote(&column.name));
-        }
-    }
-    script
 }
 
 /// The statements that create one table, with its comments.
@@ -89,45 +74,25 @@ pub fn table(table: &Table, catalog: &Catalog) -> String {
 }
 
 fn column(column: &Column, table: &Table, catalog: &Catalog) -> String {
-    let identity = column.default_expression.as_ref().and_then(|sql| {
-        let called = catalog.sequences().find(|(object, _)| *sql == Sequence::call(&object.name));
-        called.filter(|(object, _)| owner(object, catalog) == Some((table.id, &column.name)))
-    });
-    let value = match (identity, &column.generated, &column.default_expression, &column.default) {
-        (Some((object, sequence)), ..) => {
-            let when = if column.is_always_default { "ALWAYS" } else { "BY DEFAULT" };
-            let has_default_name = object.name == Sequence::default_name(&table.qualified_name(), &column.name);
-            let named = if has_default_name { String::new() } else { format!("SEQUENCE NAME {} ", object.name.sql()) };
-            format!(" GENERATED {when} AS IDENTITY ({named}{})", options(sequence))
-        }
-        (_, Some(sql), ..) => format!(" GENERATED ALWAYS AS ({})", with_current_names(sql, table)),
-        // A new sequence would repeat the stored values.
-        (_, _, Some(sql), _) if !table.schema.is_temporary() && lacks_sequence(sql, catalog) => {
-            " /* no default: its sequence was dropped */".to_owned()
-        }
-        (_, _, Some(sql), _) => format!(" DEFAULT ({sql})"),
-        (.., Some(literal)) => format!(" DEFAULT {literal}"),
-        _ => String::new(),
-    };
+    let value =
+        match (identity(column, table.id, catalog), &column.generated, &column.default_expression, &column.default) {
+            (Some((object, sequence)), ..) => {
+                let when = if column.is_always_default { "ALWAYS" } else { "BY DEFAULT" };
+                let has_default_name = object.name == Sequence::default_name(&table.qualified_name(), &column.name);
+                let named =
+                    if has_default_name { String::new() } else { format!("SEQUENCE NAME {} ", object.name.sql()) };
+                format!(" GENERATED {when} AS IDENTITY ({named}{})", options(sequence))
+            }
+            (_, Some(sql), ..) => format!(" GENERATED ALWAYS AS ({})", with_current_names(sql, table)),
+            // A new sequence would repeat the stored values.
+            (_, _, Some(sql), _) if !table.schema.is_temporary() && lacks_sequence(sql, catalog) => {
+                " /* no default: its sequence was dropped */".to_owned()
+            }
+            (_, _, Some(sql), _) => format!(" DEFAULT ({sql})"),
+            (.., Some(literal)) => format!(" DEFAULT {literal}"),
+            _ => String::new(),
+        };
     format!("{} {}{value}{}", quote(&column.name), column.kind, if column.nullable { "" } else { " NOT NULL" })
-}
-
-/// The columns whose defaults call a sequence.
-fn callers<'a>(sequence: &Object, catalog: &'a Catalog) -> impl Iterator<Item = (&'a Table, &'a Column)> + use<'a> {
-    let (call, is_temporary) = (Sequence::call(&sequence.name), sequence.name.schema.is_temporary());
-    let tables = catalog.tables.values().filter(move |table| table.schema.is_temporary() == is_temporary);
-    let columns = tables.flat_map(|table| table.columns.iter().map(move |column| (table, column)));
-    columns.filter(move |(_, column)| column.default_expression.as_ref().is_some_and(|sql| sql.contains(&call)))
-}
-
-/// The column whose IDENTITY creates the sequence, if the sequence was made for one and IDENTITY still describes one.
-fn owner<'a>(sequence: &Object, catalog: &'a Catalog) -> Option<(TableId, &'a String)> {
-    let Definition::Sequence(Sequence { is_owned: true, .. }) = sequence.definition else { return None };
-    let call = Sequence::call(&sequence.name);
-    let identities = callers(sequence, catalog)
-        .filter(|(_, column)| column.default_sql() == Some(&call) && column.kind.is_integer() && !column.nullable);
-    let first = identities.min_by_key(|(table, column)| (!column.is_always_default, &*table.schema, &table.name));
-    first.map(|(table, column)| (table.id, &column.name))
 }
 
 fn options(&Sequence { increment, min, max, cycle, next, .. }: &Sequence) -> String {

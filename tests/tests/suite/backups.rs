@@ -13,6 +13,10 @@ use raftduck_wire::client::{Client, JobAction, KeyIs, Rows, RowsOptions};
 use raftduck_wire::http::{CompleteRequest, JobInfo, JobState, NewJob, SqlRequest, media};
 use serde_json::{Value, from_str, json};
 
+mod copies;
+mod generator;
+mod sequences;
+
 const SCRIPT: &str = "
     CREATE SCHEMA shop;
     CREATE TYPE shop.size AS ENUM ('s', 'm');
@@ -136,6 +140,10 @@ async fn fill_tables(client: &Client) -> Result<()> {
     for sql in SCRIPT.split(';') {
         client.statement::<Value>(&SqlRequest::new(sql), None).await.context(sql)?;
     }
+    fill_types(client).await
+}
+
+async fn fill_types(client: &Client) -> Result<()> {
     let types = AllTypes::read(client).await?;
     for (table, within) in [("plain_types", "?"), ("nested_types", "{'l': [?, NULL]}")] {
         let body = client.bytes(&SqlRequest::new(types.select("line", within)), media::ARROW).await?;
