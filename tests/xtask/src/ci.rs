@@ -5,16 +5,22 @@
 //! that mostly wait, and the background lane those that only compute. The latter have the lowest priority, so they use
 //! what the others leave. A step waits for the steps that it names. A step that fails or cannot run on this machine
 //! lets the others go on, unless it is the build. The last line of the output names all such steps.
+//!
+//! The table at the end lists each step that did not run, with the reason.
 
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail, ensure};
 
+use crate::run::root;
+
 mod process;
+mod sources;
 mod steps;
 
 use process::{Outcome, StepProcess};
-use steps::{STEPS, Step};
+use sources::Sources;
+use steps::{STEPS, Step, When};
 
 /// Steps in different lanes run at the same time.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -26,17 +32,24 @@ enum Lane {
 
 /// The state of a step.
 enum State {
-    Waiting,
-    Running(StepProcess),
+    /// With its sources, if it runs only when they change.
+    Waiting(Option<Sources>),
+    Running(StepProcess, Option<Sources>),
     Passed {
         time: Duration,
         cpu: Duration,
     },
-    /// The user has left it out.
+    /// It is left out on purpose.
     Skipped(&'static str),
     /// The machine lacks something.
     NotRun(&'static str),
     Failed,
+}
+
+impl State {
+    fn is_open(&self) -> bool {
+        matches!(self, Self::Waiting(_) | Self::Running(..))
+    }
 }
 
 /// Runs the usual steps, all, or only those named, and prints how long each took compared to its budget.
@@ -47,21 +60,15 @@ pub(crate) fn run(only: &[String], skip: &[String], all: bool) -> Result<()> {
     }
     let started = Instant::now();
     let chosen = STEPS.iter().filter(|step| only.is_empty() || only.iter().any(|name| name == step.name));
-    let state = |step: &Step| {
-        if skip.iter().any(|name| name == step.name) {
-            State::Skipped("left out by --skip")
-        } else if step.is_extended && only.is_empty() && !all {
-            State::Skipped("needs --all")
-        } else {
-            State::Waiting
-        }
-    };
-    let mut steps: Vec<(&Step, State)> = chosen.map(|step| (step, state(step))).collect();
-    while steps.iter().any(|(_, state)| matches!(state, State::Waiting | State::Running(_))) {
+    let is_forced = all || !only.is_empty();
+    let with_state = |step| Ok((step, initial_state(step, skip, is_forced)?));
+    let mut steps = chosen.map(with_state).collect::<Result<Vec<(&Step, State)>>>()?;
+    while steps.iter().any(|(_, state)| state.is_open()) {
         for place in 0..steps.len() {
             if can_start(&steps, place) {
-                let step = steps[place].0;
-                steps[place].1 = start(step)?;
+                let (step, state) = &mut steps[place];
+                let State::Waiting(sources) = state else { continue };
+                *state = start(step, sources.take())?;
             }
         }
         std::thread::sleep(process::POLL_INTERVAL);
@@ -71,7 +78,7 @@ pub(crate) fn run(only: &[String], skip: &[String], all: bool) -> Result<()> {
         }
     }
     for (_, state) in &mut steps {
-        if let State::Running(process) = state {
+        if let State::Running(process, _) = state {
             process.terminate();
         }
     }
@@ -80,6 +87,18 @@ pub(crate) fn run(only: &[String], skip: &[String], all: bool) -> Result<()> {
     let tasks: Vec<_> = failed.map(|(step, _)| format!("cargo xtask {}", step.task)).collect();
     ensure!(tasks.is_empty(), "CI FAILED: {}", tasks.join("; "));
     ensure_all_ran(&steps)
+}
+
+fn initial_state(step: &Step, skip: &[String], is_forced: bool) -> Result<State> {
+    Ok(match step.when {
+        _ if skip.iter().any(|name| name == step.name) => State::Skipped("left out by --skip"),
+        When::Extended if !is_forced => State::Skipped("needs --all"),
+        When::Always | When::Extended => State::Waiting(None),
+        When::Changed(paths) => match Sources::read(step.name, &root(), paths)? {
+            sources if sources.have_passed() && !is_forced => State::Skipped("its sources are as when it last passed"),
+            sources => State::Waiting(Some(sources)),
+        },
+    })
 }
 
 fn ensure_all_ran(steps: &[(&Step, State)]) -> Result<()> {
@@ -92,15 +111,14 @@ fn ensure_all_ran(steps: &[(&Step, State)]) -> Result<()> {
 /// Whether a step can start: all earlier steps of its lane, and the steps that it names, have ended.
 fn can_start(steps: &[(&Step, State)], place: usize) -> bool {
     let (step, state) = &steps[place];
-    let open = |state: &State| matches!(state, State::Waiting | State::Running(_));
-    matches!(state, State::Waiting)
-        && !steps[..place].iter().any(|(other, state)| other.lane == step.lane && open(state))
-        && !steps.iter().any(|(other, state)| step.after.contains(&other.name) && open(state))
+    matches!(state, State::Waiting(_))
+        && !steps[..place].iter().any(|(other, state)| other.lane == step.lane && state.is_open())
+        && !steps.iter().any(|(other, state)| step.after.contains(&other.name) && state.is_open())
 }
 
-fn start(step: &'static Step) -> Result<State> {
+fn start(step: &'static Step, sources: Option<Sources>) -> Result<State> {
     match (step.obstacle)() {
-        None => Ok(State::Running(StepProcess::start(step)?)),
+        None => Ok(State::Running(StepProcess::start(step)?, sources)),
         Some(reason) => {
             println!("\n== {} NOT RUN: {reason}", step.name);
             Ok(State::NotRun(reason))
@@ -111,9 +129,12 @@ fn start(step: &'static Step) -> Result<State> {
 /// Records and prints the outcomes of the steps that have ended.
 fn update_states(steps: &mut [(&'static Step, State)]) -> Result<()> {
     for (step, state) in steps {
-        let State::Running(process) = state else { continue };
+        let State::Running(process, sources) = state else { continue };
         let Some(outcome) = process.poll()? else { continue };
         process.print_output()?;
+        if let Some(sources) = sources {
+            sources.record(matches!(outcome, Outcome::Passed { .. }))?;
+        }
         match outcome {
             Outcome::Passed { time, cpu } => *state = State::Passed { time, cpu },
             Outcome::Failed(reason) => {
@@ -139,7 +160,7 @@ fn print_table(steps: &[(&Step, State)], started: Instant) {
             }
             State::Skipped(reason) | State::NotRun(reason) => println!("{name:<12} NOT RUN: {reason}"),
             State::Failed => println!("{name:<12} FAILED"),
-            State::Waiting | State::Running(_) => println!("{name:<12} did not end"),
+            State::Waiting(_) | State::Running(..) => println!("{name:<12} did not end"),
         }
     }
     println!("total {} s", started.elapsed().as_secs());
@@ -157,6 +178,13 @@ mod tests {
         assert!(ensure_all_ran(&[(&STEPS[0], State::Skipped("left out"))]).is_ok());
         let error = ensure_all_ran(&[(&STEPS[0], State::NotRun("no tool"))]).unwrap_err();
         assert!(error.to_string().ends_with("--skip fmt"), "{error}");
+    }
+
+    #[test]
+    fn the_sources_of_all_steps_exist() {
+        for step in STEPS {
+            assert!(matches!(initial_state(step, &[], true).unwrap(), State::Waiting(_)), "{}", step.name);
+        }
     }
 
     #[test]

@@ -19,7 +19,7 @@ const CONTENTS: &[(&str, &[&str])] = &[
         ],
     ),
     ("More checks of `ci` and GitHub", &["lint", "stress", "privileged", "clients"]),
-    ("Compatibility with the last release, which both check too", &["surface", "upgrade"]),
+    ("Compatibility with the last release, which both check too", &["surface", "released", "upgrade"]),
     ("A check of which `ci` runs the short form", &["drivers"]),
     ("A part of `e2e`", &["alerts"]),
     ("Checks that only GitHub runs", &["compose", "http"]),

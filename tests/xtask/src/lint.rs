@@ -7,12 +7,10 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result, ensure};
 
 use crate::python;
-use crate::run::{CommandLine, root};
+use crate::run::{CommandLine, files, root};
 
 /// The files that are not checked, one per line.
 const EXEMPT: &str = "tests/xtask/lint-exempt.txt";
-/// Folders without sources of ours.
-const SKIPPED_FOLDERS: [&str; 5] = [".git", ".venv", "dist", "node_modules", "target"];
 const PYTHON_PACKAGES: &[&str] = &["mypy==2.4.1", "ruff==0.17.5"];
 const OXLINT: &str = "oxlint@1.97.0";
 
@@ -29,7 +27,7 @@ pub(crate) fn lint() -> Result<()> {
     let exempt = fs::read_to_string(root().join(EXEMPT)).with_context(|| format!("reading {EXEMPT}"))?;
     let exempt: BTreeSet<&Path> = exempt.lines().map(Path::new).collect();
     let mut sources = BTreeMap::<Language, Vec<PathBuf>>::new();
-    for file in files(Path::new(""))?.into_iter().filter(|file| !exempt.contains(file.as_path())) {
+    for file in files(&root(), Path::new(""))?.into_iter().filter(|file| !exempt.contains(file.as_path())) {
         if let Some(language) = language(&root().join(&file)) {
             sources.entry(language).or_default().push(file);
         }
@@ -41,21 +39,6 @@ pub(crate) fn lint() -> Result<()> {
         Language::Shell => CommandLine::new("shellcheck").args(files).run(),
         Language::TypeScript => lint_typescript(files),
     })
-}
-
-/// All files below a folder, relative to the root. Git is not asked, since CI runs in a copy without it.
-fn files(folder: &Path) -> Result<Vec<PathBuf>> {
-    let mut found = Vec::new();
-    for entry in fs::read_dir(root().join(folder)).with_context(|| format!("listing ./{}", folder.display()))? {
-        let entry = entry?;
-        let path = folder.join(entry.file_name());
-        if !entry.file_type()?.is_dir() {
-            found.push(path);
-        } else if !SKIPPED_FOLDERS.iter().any(|name| path.ends_with(name)) {
-            found.extend(files(&path)?);
-        }
-    }
-    Ok(found)
 }
 
 /// A file's language, by its extension or, without one, by its interpreter.
@@ -110,7 +93,7 @@ mod tests {
 
     #[test]
     fn scripts_are_found_without_an_extension_and_in_hidden_folders() {
-        assert!(files(Path::new("")).unwrap().contains(&".ci/run".into()));
+        assert!(files(&root(), Path::new("")).unwrap().contains(&".ci/run".into()));
         let languages = [".ci/run", "LICENSE", "a.tsx"].map(|file| language(&root().join(file)));
         assert_eq!(languages, [Some(Language::Shell), None, Some(Language::TypeScript)]);
     }

@@ -51,7 +51,7 @@ enum Task {
         /// Leaves these steps out. Otherwise, a step that cannot run on this machine counts as failed.
         #[arg(long, value_delimiter = ',', value_name = "STEP,…")]
         skip: Vec<String>,
-        /// Also runs the long steps: stress tests, the simulation, fuzzing, the console, Kubernetes and rustdoc.
+        /// Also runs the long steps, and those whose sources have not changed since they passed on this machine.
         #[arg(long)]
         all: bool,
     },
@@ -93,7 +93,9 @@ enum Task {
         #[arg(long, value_name = "DIR")]
         programs: Option<PathBuf>,
     },
-    /// Builds the last release, and upgrades a cluster from it under load, one process after the other.
+    /// Builds the last release, and prints the path of its program.
+    Released,
+    /// Upgrades a cluster from the last release under load, one process after the other.
     Upgrade {
         /// Starts from this `raftduck` instead.
         #[arg(long, value_name = "PROGRAM")]
@@ -253,6 +255,7 @@ fn main() -> Result<()> {
             cargo(["test", "--release", "--workspace", "--lib", "ship::tests::"]).env("ALL_COMBINATIONS", "1").run()
         }
         Task::Surface { record, programs } => surface::check(record, programs),
+        Task::Released => released::program().map(|program| println!("{}", program.display())),
         Task::Upgrade { from } => released::upgrade(from),
         Task::Simulate { test: true, .. } => simulate::test(),
         Task::Simulate { seed, seeds, .. } => simulate::run(seed, seeds),

@@ -1,5 +1,7 @@
 //! Builds the last release from the repository's history, to upgrade from it.
 
+use std::fs::Permissions;
+use std::os::unix::fs::PermissionsExt;
 use std::path::{self, Path, PathBuf};
 use std::{env, fs};
 
@@ -9,6 +11,9 @@ use crate::run::{CommandLine, build_programs, cache, cargo, program_path, root, 
 
 /// What is known about the last release: its commit, and what it offers.
 pub(crate) const FOLDER: &str = "tests/fixtures/released";
+/// Runs the compiler without optimisation, which changes no format and would take most of the time. Unlike another
+/// profile, this keeps the compiled dependencies valid.
+const UNOPTIMISED: &str = "#!/usr/bin/env bash\nexec \"$@\" -C opt-level=0 -C debug-assertions=off\n";
 
 /// Rehearses a rolling upgrade from this program, or else from the last release.
 pub(crate) fn upgrade(from: Option<PathBuf>) -> Result<()> {
@@ -18,7 +23,7 @@ pub(crate) fn upgrade(from: Option<PathBuf>) -> Result<()> {
 }
 
 /// The last release's `raftduck`. It is built once on a machine.
-fn program() -> Result<PathBuf> {
+pub(crate) fn program() -> Result<PathBuf> {
     let commit = fs::read_to_string(root().join(FOLDER).join("commit")).context("reading the released commit")?;
     let commit = commit.trim();
     let folder = cache("released")?.join(commit);
@@ -53,18 +58,14 @@ fn check_out(commit: &str, source: &Path) -> Result<()> {
     CommandLine::new("tar").arg("-xf", archive).arg("-C", source).run()
 }
 
-/// Builds the program, and returns its folder. Our crates are not optimised: that changes no format, and would take
-/// most of the time.
+/// Builds the program, and returns its folder.
 fn build(source: &Path) -> Result<PathBuf> {
-    let target = source.join("target");
+    let (target, wrapper) = (source.join("target"), source.join("unoptimised"));
     copy_dependencies(&target_folder().join("release"), &target.join("release"))?;
-    let lock = fs::read_to_string(source.join("Cargo.lock")).context("reading the release's Cargo.lock")?;
-    let packages = lock.lines().filter_map(|line| line.strip_prefix("name = \"")?.strip_suffix('"'));
-    let settings = packages.filter(|name| name.starts_with("raftduck")).flat_map(|name| {
-        ["opt-level=0", "incremental=false"].map(|setting| format!("--config=profile.release.package.{name}.{setting}"))
-    });
-    let build = cargo(["build", "--release", "--locked", "--workspace", "--bin", "raftduck"]).args(settings);
-    build.current_dir(source).env("CARGO_TARGET_DIR", &target).run()?;
+    fs::write(&wrapper, UNOPTIMISED).context("writing the compiler's wrapper")?;
+    fs::set_permissions(&wrapper, Permissions::from_mode(0o755)).context("making the wrapper executable")?;
+    let build = cargo(["build", "--release", "--locked", "--workspace", "--bin", "raftduck"]).current_dir(source);
+    build.env("CARGO_TARGET_DIR", &target).env("RUSTC_WRAPPER", wrapper).env("CARGO_INCREMENTAL", "0").run()?;
     Ok(target.join("release"))
 }
 

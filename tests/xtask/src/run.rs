@@ -1,10 +1,14 @@
 //! Runs commands, by default in the repository's root.
 
 use std::ffi::OsStr;
+use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result, bail};
+
+/// Folders without sources of ours.
+const SKIPPED_FOLDERS: [&str; 5] = [".git", ".venv", "dist", "node_modules", "target"];
 
 /// The repository's root, from cargo's environment. It is not compiled in: several clones may share a target folder,
 /// and one may run a program that another has built.
@@ -21,6 +25,21 @@ pub(crate) fn target_folder() -> PathBuf {
 pub(crate) fn cache(name: &str) -> Result<PathBuf> {
     let home = std::env::var_os("HOME").context("HOME is not set")?;
     Ok(PathBuf::from(home).join(".cache/raftduck").join(name))
+}
+
+/// All sources below a folder, relative to `root`. Git is not asked, since CI runs in a copy without it.
+pub(crate) fn files(root: &Path, folder: &Path) -> Result<Vec<PathBuf>> {
+    let mut found = Vec::new();
+    for entry in fs::read_dir(root.join(folder)).with_context(|| format!("listing ./{}", folder.display()))? {
+        let entry = entry?;
+        let path = folder.join(entry.file_name());
+        if !entry.file_type()?.is_dir() {
+            found.push(path);
+        } else if !SKIPPED_FOLDERS.iter().any(|name| path.ends_with(name)) {
+            found.extend(files(root, &path)?);
+        }
+    }
+    Ok(found)
 }
 
 /// The machine's target triple.

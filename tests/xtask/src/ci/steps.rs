@@ -12,11 +12,19 @@ pub(super) struct Step {
     pub(super) task: &'static str,
     /// Steps that have to end before this one.
     pub(super) after: &'static [&'static str],
-    /// Whether it runs only by name or with `--all`. The others have to fit into 90 minutes on two cores and no cache.
-    pub(super) is_extended: bool,
+    pub(super) when: When,
     pub(super) budget: Budget,
     /// Returns why the step cannot run here, if so.
     pub(super) obstacle: fn() -> Option<&'static str>,
+}
+
+/// When a step runs, unless it is named or `--all` is given. Those that are not extended have to fit into 75 minutes on
+/// two cores and no cache.
+pub(super) enum When {
+    Always,
+    /// If these files and folders are not as when it last passed on this machine.
+    Changed(&'static [&'static str]),
+    Extended,
 }
 
 /// How long a step may take, in minutes.
@@ -34,7 +42,7 @@ const fn minutes(used: u64, fresh: u64, limit: u64) -> Budget {
 }
 
 const fn step(lane: Lane, name: &'static str, task: &'static str, budget: Budget) -> Step {
-    Step { name, lane, task, after: &[], is_extended: false, budget, obstacle: || None }
+    Step { name, lane, task, after: &[], when: When::Always, budget, obstacle: || None }
 }
 
 impl Step {
@@ -43,7 +51,11 @@ impl Step {
     }
 
     const fn extended(self) -> Self {
-        Self { is_extended: true, ..self }
+        Self { when: When::Extended, ..self }
+    }
+
+    const fn if_changed(self, sources: &'static [&'static str]) -> Self {
+        Self { when: When::Changed(sources), ..self }
     }
 
     const fn unless(self, obstacle: fn() -> Option<&'static str>) -> Self {
@@ -51,15 +63,42 @@ impl Step {
     }
 }
 
+/// The page, its tests, and the API that it calls.
+const CONSOLE: &[&str] = &[
+    "node/console",
+    "node/console/dist",
+    "node/servers/http",
+    "node/wire/src/http",
+    "node/wire/src/http.rs",
+    "tests/xtask/src/console.rs",
+];
+
+/// The operator, what it installs, its tests, and what it relies on in the pods: their flags, the admin contract, and
+/// how replicas are placed and moved.
+const KUBERNETES: &[&str] = &[
+    "Dockerfile",
+    "charts",
+    "crds",
+    "manifests",
+    "node/model/src/placement",
+    "node/replica/src/reconfigure.rs",
+    "node/src/cli/roles.rs",
+    "node/wire/src/admin",
+    "node/wire/src/admin.rs",
+    "node/worker/src/admin",
+    "node/worker/src/admin.rs",
+    "operator",
+    "tests/e2e",
+];
+
 pub(super) const STEPS: &[Step] = &[
     step(Main, "fmt", "fmt", minutes(1, 1, 5)),
     step(Main, "cycles", "cycles", minutes(1, 1, 5)),
-    step(Main, "build", "build", minutes(10, 45, 75)).after(&["fmt"]),
+    step(Main, "build", "build", minutes(10, 35, 75)).after(&["fmt"]),
     step(Main, "surface", "surface", minutes(1, 1, 10)).after(&["build"]),
     // Includes the short forms of `statements` and `random`.
     step(Main, "test", "test", minutes(17, 20, 45)).after(&["build"]),
     step(Main, "chaos", "stress chaos", minutes(3, 4, 15)).after(&["test"]),
-    step(Main, "stress", "stress", minutes(12, 12, 35)).after(&["test"]).extended(),
     step(Main, "privileged", "privileged", minutes(1, 1, 15)).after(&["test"]),
     step(Main, "clients", "clients", minutes(1, 2, 15)).after(&["test"]),
     step(Main, "drivers", "drivers --short", minutes(2, 4, 20)).after(&["test"]).unless(no_installers),
@@ -67,24 +106,27 @@ pub(super) const STEPS: &[Step] = &[
     step(Main, "docs", "docs --check", minutes(1, 1, 10)).after(&["test"]),
     step(Main, "demo", "demo", minutes(1, 1, 10)).after(&["test"]),
     step(Main, "tutorial", "tutorial", minutes(1, 1, 10)).after(&["test"]),
-    step(Main, "console", "console --check", minutes(5, 7, 25)).after(&["build"]).unless(no_node).extended(),
-    step(Main, "upgrade", "upgrade", minutes(3, 6, 40)).after(&["test"]),
+    step(Main, "console", "console --check", minutes(5, 7, 25)).after(&["build"]).unless(no_node).if_changed(CONSOLE),
     step(Main, "e2e", "e2e", minutes(8, 12, 30))
         .after(&["test"])
         .unless(|| no_kubernetes().or_else(no_room))
-        .extended(),
+        .if_changed(KUBERNETES),
     step(Side, "lint", "lint", minutes(1, 2, 15)),
     step(Side, "deny", "deny", minutes(1, 1, 15)).after(&["build"]).unless(no_cargo_deny),
-    step(Side, "operator", "e2e --api", minutes(4, 7, 25)).after(&["test", "upgrade"]).unless(no_kubernetes).extended(),
-    // The limits of this lane include the time in which the others leave it no processor.
-    step(Background, "clippy", "clippy", minutes(3, 12, 75)).after(&["build"]),
-    step(Background, "rustdoc", "rustdoc", minutes(4, 6, 60)).after(&["build"]).extended(),
+    // The times of this lane include those in which the others leave it no processor. It begins at once, since the end
+    // of the build is a chain of crates, which leaves one idle.
+    step(Background, "clippy", "clippy", minutes(10, 45, 85)),
     // The following steps do not run beside the tests. Those count elections, and generating code slows down the
     // stores' disk.
+    step(Background, "released", "released", minutes(1, 15, 60)).after(&["test"]),
     // This compiles the stores' core again, with overflow checks and assertions.
-    step(Background, "simulate", "simulate --test", minutes(4, 12, 60)).after(&["test", "stress"]).extended(),
+    step(Background, "simulate", "simulate --test", minutes(8, 20, 60)).after(&["test"]),
+    step(Main, "upgrade", "upgrade", minutes(3, 3, 40)).after(&["released"]),
     // A process that gets no processor would exceed the fuzzer's time limit for an input.
-    step(Background, "fuzz", "fuzz --runs 20000", minutes(1, 3, 60)).after(&["upgrade", "console"]),
+    step(Background, "fuzz", "fuzz --runs 20000", minutes(1, 3, 60)).after(&["console"]),
+    step(Main, "stress", "stress", minutes(12, 12, 35)).after(&["simulate", "fuzz"]).extended(),
+    step(Side, "operator", "e2e --api", minutes(4, 7, 25)).after(&["upgrade"]).unless(no_kubernetes).extended(),
+    step(Background, "rustdoc", "rustdoc", minutes(4, 6, 60)).after(&["build"]).extended(),
 ];
 
 fn runs(program: &str, arguments: &[&str]) -> bool {
