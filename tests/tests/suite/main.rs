@@ -14,6 +14,7 @@ mod copy;
 mod demo;
 mod durability;
 mod encryption;
+mod flight;
 mod history;
 mod http;
 mod key_values;
