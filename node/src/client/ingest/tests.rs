@@ -119,7 +119,7 @@ fn what_failed_is_said_while_more_input_may_come() {
     });
     answer(&listener, "200 OK");
     // One chunk, and the beginning of another.
-    output.write_all(&b"n\n".repeat(5 << 19)).unwrap();
+    output.write_all(format!("n\n{}", format!("{}\n", "x".repeat(1_023)).repeat(5 << 10)).as_bytes()).unwrap();
     let outcome = ended.recv_timeout(Duration::from_secs(30)).unwrap();
     assert!(format!("{:#}", outcome.unwrap_err()).contains("which no row has"));
 }
