@@ -55,6 +55,8 @@ export interface WriteResult {
   /** Set if existing rows were changed: UPDATE or DELETE. */
   change?: string;
   duplicate: boolean;
+  /** Of an upload: the rows that an earlier load wrote, and how many of them were deleted or changed since. */
+  earlier?: { rows: number; missing: number };
   /** What the gateway has skipped or converted in a file. */
   notes?: string[];
   elapsed_ms: number;

@@ -58,7 +58,7 @@ function FileDialog({ file, waiting, onRows, onChart }: Props & { file: File; wa
   const start = async (preview: Preview, draft: Draft, keySuffix = "") => {
     const stop = new AbortController();
     const since = performance.now();
-    const initialProgress = { bytes: 0, rows: 0, duplicates: 0, notes: [] };
+    const initialProgress = { bytes: 0, rows: 0, duplicates: 0, missing: 0, notes: [] };
     setState({ step: "loading", progress: initialProgress, since, stop });
     const existing = findTable(draft.table);
     // Types from the first rows may not suit later ones, which then have to be rejected rather than changed.
@@ -111,6 +111,7 @@ function FileDialog({ file, waiting, onRows, onChart }: Props & { file: File; wa
           <p>
             <strong>{formatQuantity(state.progress.rows - state.progress.duplicates, "row")}</strong> written to <code>{state.table.name}</code> in {formatMillis(state.millis)}.
             {state.progress.duplicates > 0 && ` ${formatCount(state.progress.duplicates)} were loaded from this file before, and are not written again.`}
+            {state.progress.missing > 0 && <strong> The table lacks {formatCount(state.progress.missing)} of them, which were deleted or changed since.</strong>}
           </p>
           <Notes notes={state.progress.notes} />
           <footer>

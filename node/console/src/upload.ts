@@ -1,6 +1,7 @@
 // Uploads the rows of a file into a table. Retries write no row twice.
 
 import { asProblem, type Column, isCancelled, KEY_REUSED, Problem, quoteIdentifier, request, runStatement, type Table, type WriteResult } from "./api.ts";
+import { newId } from "./dashboard-format.ts";
 import type { Chunk } from "./file-reader.ts";
 import { legacyChunk } from "./legacy-chunk.ts";
 import { withQuery } from "./load-options.ts";
@@ -11,6 +12,8 @@ export interface Progress {
   rows: number;
   /** Rows that an earlier load of the same file had already written. */
   duplicates: number;
+  /** Those of them that were deleted or changed since. */
+  missing: number;
   notes: string[];
 }
 
@@ -26,8 +29,8 @@ export async function createTable(name: string, columns: Column[], key?: string)
 const MAX_WAIT_MILLIS = 60_000;
 
 /**
- * Sends all rows. The gateway recognises those of an earlier load, unless `keySuffix` is new. Row numbers in errors
- * refer to the whole file.
+ * Sends all rows. The gateway recognises those of an earlier load, unless the table was emptied since or `keySuffix`
+ * is new. Row numbers in errors refer to the whole file.
  */
 export async function uploadFile(
   chunks: AsyncIterable<Chunk>,
@@ -36,13 +39,14 @@ export async function uploadFile(
   signal: AbortSignal,
   onProgress: (progress: Progress) => void,
 ) {
-  const progress: Progress = { bytes: 0, rows: 0, duplicates: 0, notes: [] };
+  const progress: Progress = { bytes: 0, rows: 0, duplicates: 0, missing: 0, notes: [] };
+  const loadId = newId();
   for await (const chunk of chunks) {
     try {
       // Chunks with the same table, position and first row have the same key. So the gateway recognises a repeated
       // chunk, and refuses it if the file has changed since. No row is written twice.
       const key = `console-${table.id}${keySuffix}-${progress.bytes}-${fingerprint(chunk.firstRow)}${partSuffix(chunk)}`;
-      const send = (sent: Chunk) => retry(() => sendChunk(sent, table, key, signal), signal);
+      const send = (sent: Chunk) => retry(() => sendChunk(sent, table, key, loadId, signal), signal);
       const written = await send(chunk).catch(async (error: unknown) => {
         if (asProblem(error).code !== KEY_REUSED || chunk.mediaType !== "text/csv") throw error;
         return send(await legacyChunk(chunk)).catch((other: unknown) => {
@@ -50,7 +54,8 @@ export async function uploadFile(
         });
       });
       progress.rows += written.rows;
-      progress.duplicates += written.duplicate ? written.rows : 0;
+      progress.duplicates += written.earlier?.rows ?? (written.duplicate ? written.rows : 0);
+      progress.missing += written.earlier?.missing ?? 0;
       progress.notes = [...new Set([...progress.notes, ...(written.notes ?? [])])];
     } catch (error) {
       if (error instanceof Problem && error.code === KEY_REUSED) {
@@ -76,8 +81,8 @@ function partSuffix({ options }: Chunk): string {
   return parts.length > 0 ? `-${fingerprint(new TextEncoder().encode(parts.sort().join("\n")))}` : "";
 }
 
-async function sendChunk({ body, mediaType, options }: Chunk, table: Table, key: string, signal: AbortSignal): Promise<WriteResult> {
-  const headers = { "content-type": mediaType, "idempotency-key": key };
+async function sendChunk({ body, mediaType, options }: Chunk, table: Table, key: string, loadId: string, signal: AbortSignal): Promise<WriteResult> {
+  const headers = { "content-type": mediaType, "idempotency-key": key, "x-raftduck-load-id": loadId };
   const path = withQuery(`v1/tables/${encodeURIComponent(table.name)}/rows`, options);
   return (await request(path, { method: "POST", headers, body, signal })).json();
 }

@@ -145,9 +145,10 @@ async function chooseFile(name: string, buffer: Buffer): Promise<Locator> {
   return page.getByRole("dialog");
 }
 
-async function load(dialog: Locator, written: string) {
+async function load(dialog: Locator, written: string, remark = written) {
   await dialog.getByRole("button", { name: /Create table and load|Add the rows/ }).click();
   await dialog.getByText(`${written} written`).waitFor();
+  await dialog.getByText(remark).first().waitFor();
   await dialog.page().close();
 }
 
@@ -192,6 +193,18 @@ test("the demo's file is loaded, although zstd has packed it with a large window
   dialog.page().setDefaultTimeout(300_000);
   await load(dialog, "336,776 rows");
   assert.deepEqual(await rowsOf("SELECT count(*), count(dep_delay), sum(distance)::BIGINT FROM flights"), [[336_776, 328_521, 350_217_607]]);
+});
+
+test("a file is loaded again after its table was emptied, and rows that were deleted are reported", { skip }, async () => {
+  const choose = () => chooseFile("again.csv", Buffer.from("n,word\n1,a\n2,b\n3,c\n"));
+  const headers = { authorization: `Bearer ${TOKEN}`, "content-type": "application/json" };
+  const execute = async (sql: string) => assert.ok((await fetch(`${url}/v1/sql`, { method: "POST", headers, body: JSON.stringify({ sql }) })).ok, sql);
+  await load(await choose(), "3 rows");
+  await execute("TRUNCATE again");
+  await load(await choose(), "3 rows");
+  assert.deepEqual(await rowsOf("SELECT count(*) FROM again"), [[3]]);
+  await execute("DELETE FROM again WHERE n = 2");
+  await load(await choose(), "0 rows", "The table lacks 1 of them");
 });
 
 /** Opens a page, and returns functions that run all of a text or what is at its end, and that wait for a cell. */
