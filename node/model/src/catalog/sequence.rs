@@ -1,12 +1,9 @@
 //! Sequences. Gateways reserve their values in blocks.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::Catalog;
-use super::object::{Definition, Object};
 use crate::ident::quote;
 use crate::ids::ObjectId;
 use crate::name::QualifiedName;
@@ -89,25 +86,6 @@ impl Sequence {
         let count = if self.cycle { count } else { count.min(self.remaining(first)?) };
         self.next = self.after(first, count);
         Some((first, count))
-    }
-}
-
-impl Catalog {
-    pub fn sequences(&self) -> impl Iterator<Item = (&Object, &Sequence)> {
-        self.objects.iter().filter_map(|object| match &object.definition {
-            Definition::Sequence(sequence) => Some((&**object, sequence)),
-            _ => None,
-        })
-    }
-
-    pub fn set_next_values(&mut self, values: &NextValues) {
-        for object in &mut self.objects {
-            if let Some(next) = values.get(&object.id)
-                && let Definition::Sequence(sequence) = &mut Arc::make_mut(object).definition
-            {
-                sequence.next = *next;
-            }
-        }
     }
 }
 

@@ -1,12 +1,31 @@
-//! Keeps sequences for as long as defaults call them.
+//! The sequences of a catalog, which it keeps for as long as defaults call them.
+
+use std::sync::Arc;
 
 use super::Catalog;
 use super::object::{Definition, Object};
-use super::sequence::Sequence;
+use super::sequence::{NextValues, Sequence};
 use crate::reply::MetaError;
 use crate::table::Table;
 
 impl Catalog {
+    pub fn sequences(&self) -> impl Iterator<Item = (&Object, &Sequence)> {
+        self.objects.iter().filter_map(|object| match &object.definition {
+            Definition::Sequence(sequence) => Some((&**object, sequence)),
+            _ => None,
+        })
+    }
+
+    pub fn set_next_values(&mut self, values: &NextValues) {
+        for object in &mut self.objects {
+            if let Some(next) = values.get(&object.id)
+                && let Definition::Sequence(sequence) = &mut Arc::make_mut(object).definition
+            {
+                sequence.next = *next;
+            }
+        }
+    }
+
     /// Fails if the object is a sequence that one of the tables for which `counts` holds has in a default.
     pub(super) fn check_unused(&self, object: &Object, counts: impl Fn(&Table) -> bool) -> Result<(), MetaError> {
         let Definition::Sequence(_) = object.definition else { return Ok(()) };
