@@ -156,6 +156,9 @@ async fn a_limited_token_cannot_change_what_the_names_in_a_view_mean() -> Result
     assert_eq!(run(&team, forged).await, Ok(json!([["Ann"]])));
     admin.ddl("ALTER TABLE hr.people RENAME COLUMN region TO area; DROP TABLE allowed").await?;
     assert!(run(&team, forged).await.is_err_and(|error| error.contains(r#""region" not found"#)));
+    for sql in [forged, "FROM team.eu"] {
+        assert!(run(&team, sql).await.is_err_and(|error| !error.contains("area")), "{sql} names a hidden column");
+    }
     assert!(run(&team, "FROM team.mine").await.is_err_and(|error| error.starts_with("no_such_table")));
     Ok(())
 }

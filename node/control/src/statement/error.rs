@@ -150,6 +150,17 @@ impl StatementError {
         self
     }
 
+    /// Removes the names that DuckDB suggests in place of an unknown one.
+    pub(super) fn without_suggestions(mut self) -> Self {
+        if let Self::Statement { detail, .. } = &mut self {
+            let labels = ["Candidate bindings", "Candidate Entries", "Did you mean"];
+            let end = labels.into_iter().filter_map(|label| detail.find(label)).min().unwrap_or(detail.len());
+            detail.truncate(end);
+            detail.truncate(detail.trim_end().len());
+        }
+        self
+    }
+
     /// Removes the key under which the client could repeat the statement.
     pub(super) fn without_key(self) -> Self {
         match self {

@@ -187,10 +187,16 @@ impl Execution<'_> {
     ) -> Result<Query, StatementError> {
         let parsed = self.parse_as(text, catalog, names).await?;
         let catalog = flat_catalog(catalog, &parsed.resolution).map_or_else(|| catalog.clone(), Arc::new);
-        if !parsed.has_sound_views.load(Ordering::Relaxed) {
-            Box::pin(self.plan_lateral_views(&parsed, &catalog)).await.map_err(|error| error.map_offset(|_| None))?;
-        }
-        self.prepare_parsed(text, &parsed, &catalog).await
+        let prepared = async {
+            if !parsed.has_sound_views.load(Ordering::Relaxed) {
+                let planned = Box::pin(self.plan_lateral_views(&parsed, &catalog)).await;
+                planned.map_err(|error| error.map_offset(|_| None))?;
+            }
+            self.prepare_parsed(text, &parsed, &catalog).await
+        };
+        // Through a view, DuckDB could suggest the columns of a table that a limited token may not see.
+        let is_limited = || self.search_path().visible.is_some();
+        prepared.await.map_err(|error| if is_limited() { error.without_suggestions() } else { error })
     }
 
     async fn plan_lateral_views(self, parsed: &Parsed, catalog: &Arc<Meta>) -> Result<(), StatementError> {
