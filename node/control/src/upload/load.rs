@@ -63,7 +63,13 @@ impl Load<'_> {
     ) -> Result<RowsAnswer, Problem> {
         let (key, is_used) = self.current_key(key, truncation).await?;
         let (written, is_first_run) = tokio::join!(self.send(Some(&key)), self.is_first_run(&key, is_used));
-        let (answer, duplicates) = written?;
+        let (answer, duplicates) = match written {
+            // The file or `on_conflict` differs from that of the earlier run.
+            Err(problem) if problem.code() == Code::KeyReused && self.is_idempotent() => {
+                return Ok(as_new(self.send(None).await?.0));
+            }
+            written => written?,
+        };
         if is_first_run || duplicates.is_empty() {
             return Ok(as_new(answer));
         }

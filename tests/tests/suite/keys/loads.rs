@@ -119,6 +119,12 @@ async fn repeat_upserts(client: &Client) -> Result<()> {
         assert_eq!(chunk.send().await?, (0, 0));
         let found = content::rows(client, &format!("SELECT count(*), sum(v)::BIGINT FROM {table}")).await?;
         assert_eq!(found, json!([[10, sum]]), "{table}");
+
+        // The first run had no `on_conflict`, and the file has grown since.
+        let later = Chunk { first: 100, ..chunk };
+        Chunk { on_conflict: None, ..later }.send().await?;
+        assert_eq!([later.send().await?, Chunk { count: 12, ..later }.send().await?], [(0, 0); 2]);
+        chunk.expect_rows(22).await?;
     }
     Ok(())
 }
