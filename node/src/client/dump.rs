@@ -7,7 +7,7 @@ use anyhow::{Context, ensure};
 use raftduck_model::ident;
 use raftduck_sql::dump::NO_HISTORY;
 use raftduck_wire::client::{Client, ClientError};
-use raftduck_wire::http::SchemaAnswer;
+use raftduck_wire::http::{SchemaAnswer, TableInfo};
 
 use crate::cli::data::{DumpOptions, Format};
 use crate::client::export;
@@ -32,6 +32,8 @@ pub(crate) async fn run(DumpOptions { folder, timeout, .. }: DumpOptions, client
     fs::create_dir_all(&folder).with_context(place)?;
     let is_empty = fs::read_dir(&folder).with_context(place)?.next().is_none();
     ensure!(is_empty, "{} is not empty: name a new directory", folder.display());
+    // A token that may not read the definitions fails before any rows are written.
+    definitions(&client, &[]).await?;
     let tables = client.tables().await?.tables;
     let mut script = SCRIPT_BEGIN.to_owned();
     for table in &tables {
@@ -50,13 +52,7 @@ pub(crate) async fn run(DumpOptions { folder, timeout, .. }: DumpOptions, client
         script += &format!("raftduck ingest ./{} --table={}\n", quoted(&file), quoted(&table.name));
     }
     // Read after the rows, so that sequences go on beyond the values in them.
-    let schema = match client.schema().await {
-        // A gateway of an earlier release has only tables.
-        Err(ClientError::Problem(problem)) if problem.status == 404 => {
-            SchemaAnswer { tables: tables.iter().map(shell::definition).collect(), views: String::new() }
-        }
-        schema => schema?,
-    };
+    let schema = definitions(&client, &tables).await?;
     let now = client.tables().await?.tables;
     for table in &tables {
         let is_kept = now.iter().any(|now| now.name == table.name && now.columns.starts_with(&table.columns));
@@ -73,6 +69,16 @@ pub(crate) async fn run(DumpOptions { folder, timeout, .. }: DumpOptions, client
     fs::write(folder.join(SCRIPT), script).with_context(place)?;
     eprint_line!("To restore them: sh {}", quoted(&folder.join(SCRIPT).to_string_lossy()));
     Ok(())
+}
+
+async fn definitions(client: &Client, tables: &[TableInfo]) -> Result<SchemaAnswer, ClientError> {
+    match client.schema().await {
+        // A gateway of an earlier release has only tables.
+        Err(ClientError::Problem(problem)) if problem.status == 404 => {
+            Ok(SchemaAnswer { tables: tables.iter().map(shell::definition).collect(), views: String::new() })
+        }
+        schema => schema,
+    }
 }
 
 /// What the cluster has and no dump does, as far as the token may see it.
