@@ -51,7 +51,7 @@ enum Task {
         /// Leaves these steps out. Otherwise, a step that cannot run on this machine counts as failed.
         #[arg(long, value_delimiter = ',', value_name = "STEP,…")]
         skip: Vec<String>,
-        /// Also runs the long steps, and those whose sources have not changed since they passed on this machine.
+        /// Also runs the long steps, and those whose sources have not changed since they last passed.
         #[arg(long)]
         all: bool,
     },

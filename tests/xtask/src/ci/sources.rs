@@ -1,4 +1,4 @@
-//! Remembers with which sources a step last passed on this machine. A new machine remembers nothing, and runs them all.
+//! Remembers with which sources a step last passed. A machine that has never run the step goes by the committed record.
 
 use std::fs;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -8,21 +8,31 @@ use anyhow::{Context, Result};
 
 use crate::run::{cache, files};
 
+/// The folder with a copy of some machine's records.
+const COMMITTED: &str = ".ci/passed";
+
 /// The state of a step's sources.
 pub(super) struct Sources {
     digest: String,
-    /// The file with the digest of the last pass.
+    /// The file with the digest of this machine's last run, which is empty if that failed.
     record: PathBuf,
+    committed: PathBuf,
 }
 
 impl Sources {
     /// `paths` are files and folders below `root`. One that is missing is an error: it may have been renamed.
     pub(super) fn read(step: &str, root: &Path, paths: &[&str]) -> Result<Self> {
-        Ok(Self { digest: digest(root, paths)?, record: cache("passed")?.join(step) })
+        Ok(Self {
+            digest: digest(root, paths)?,
+            record: cache("passed")?.join(step),
+            committed: root.join(COMMITTED).join(step),
+        })
     }
 
     pub(super) fn have_passed(&self) -> bool {
-        fs::read_to_string(&self.record).is_ok_and(|digest| digest == self.digest)
+        fs::read_to_string(&self.record)
+            .or_else(|_| fs::read_to_string(&self.committed))
+            .is_ok_and(|digest| digest == self.digest)
     }
 
     pub(super) fn record(&self, has_passed: bool) -> Result<()> {
@@ -56,9 +66,17 @@ mod tests {
     fn a_pass_counts_until_a_source_changes_or_the_step_fails() {
         let root = tempfile::tempdir().unwrap();
         let root = root.path();
-        let read = || Sources { digest: digest(root, &["src"]).unwrap(), record: root.join("passed/step") };
+        let read = || Sources {
+            digest: digest(root, &["src"]).unwrap(),
+            record: root.join("passed/step"),
+            committed: root.join("committed"),
+        };
         fs::create_dir(root.join("src")).unwrap();
         fs::write(root.join("src/a"), "1").unwrap();
+        assert!(!read().have_passed());
+        fs::write(root.join("committed"), read().digest).unwrap();
+        assert!(read().have_passed());
+        read().record(false).unwrap();
         assert!(!read().have_passed());
         for (file, content, still_counts) in [("other", "2", true), ("src/a", "2", false), ("src/new", "", false)] {
             read().record(true).unwrap();

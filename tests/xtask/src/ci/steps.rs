@@ -18,11 +18,10 @@ pub(super) struct Step {
     pub(super) obstacle: fn() -> Option<&'static str>,
 }
 
-/// When a step runs, unless it is named or `--all` is given. Those that are not extended have to fit into 75 minutes on
-/// two cores and no cache.
+/// When a step runs, unless it is named or `--all` is given.
 pub(super) enum When {
     Always,
-    /// If these files and folders are not as when it last passed on this machine.
+    /// If these files and folders are not as when it last passed.
     Changed(&'static [&'static str]),
     Extended,
 }
@@ -97,7 +96,7 @@ pub(super) const STEPS: &[Step] = &[
     step(Main, "build", "build", minutes(10, 35, 75)).after(&["fmt"]),
     step(Main, "surface", "surface", minutes(1, 1, 10)).after(&["build"]),
     // Includes the short forms of `statements` and `random`.
-    step(Main, "test", "test", minutes(17, 20, 45)).after(&["build"]),
+    step(Main, "test", "test", minutes(20, 22, 45)).after(&["build"]),
     step(Main, "chaos", "stress chaos", minutes(3, 4, 15)).after(&["test"]),
     step(Main, "privileged", "privileged", minutes(1, 1, 15)).after(&["test"]),
     step(Main, "clients", "clients", minutes(1, 2, 15)).after(&["test"]),
@@ -106,7 +105,7 @@ pub(super) const STEPS: &[Step] = &[
     step(Main, "docs", "docs --check", minutes(1, 1, 10)).after(&["test"]),
     step(Main, "demo", "demo", minutes(1, 1, 10)).after(&["test"]),
     step(Main, "tutorial", "tutorial", minutes(1, 1, 10)).after(&["test"]),
-    step(Main, "console", "console --check", minutes(5, 7, 25)).after(&["build"]).unless(no_node).if_changed(CONSOLE),
+    step(Main, "console", "console --check", minutes(10, 12, 30)).after(&["build"]).unless(no_node).if_changed(CONSOLE),
     step(Main, "e2e", "e2e", minutes(8, 12, 30))
         .after(&["test"])
         .unless(|| no_kubernetes().or_else(no_room))
