@@ -1,7 +1,5 @@
 //! Builds the last release from the repository's history, to upgrade from it.
 
-use std::fs::Permissions;
-use std::os::unix::fs::PermissionsExt;
 use std::path::{self, Path, PathBuf};
 use std::{env, fs};
 
@@ -11,9 +9,6 @@ use crate::run::{CommandLine, build_programs, cache, cargo, program_path, root, 
 
 /// What is known about the last release: its commit, and what it offers.
 pub(crate) const FOLDER: &str = "tests/fixtures/released";
-/// Runs the compiler without optimisation, which changes no format and would take most of the time. Unlike another
-/// profile, this keeps the compiled dependencies valid.
-const UNOPTIMISED: &str = "#!/usr/bin/env bash\nexec \"$@\" -C opt-level=0 -C debug-assertions=off\n";
 
 /// Rehearses a rolling upgrade from this program, or else from the last release.
 pub(crate) fn upgrade(from: Option<PathBuf>) -> Result<()> {
@@ -58,14 +53,21 @@ fn check_out(commit: &str, source: &Path) -> Result<()> {
     CommandLine::new("tar").arg("-xf", archive).arg("-C", source).run()
 }
 
-/// Builds the program, and returns its folder.
+/// Builds the program, and returns its folder. Our crates are not optimised: that changes no format, and would take
+/// most of the time.
 fn build(source: &Path) -> Result<PathBuf> {
-    let (target, wrapper) = (source.join("target"), source.join("unoptimised"));
+    let target = source.join("target");
     copy_dependencies(&target_folder().join("release"), &target.join("release"))?;
-    fs::write(&wrapper, UNOPTIMISED).context("writing the compiler's wrapper")?;
-    fs::set_permissions(&wrapper, Permissions::from_mode(0o755)).context("making the wrapper executable")?;
-    let build = cargo(["build", "--release", "--locked", "--workspace", "--bin", "raftduck"]).current_dir(source);
-    build.env("CARGO_TARGET_DIR", &target).env("RUSTC_WRAPPER", wrapper).env("CARGO_INCREMENTAL", "0").run()?;
+    let lock = fs::read_to_string(source.join("Cargo.lock")).context("reading the release's Cargo.lock")?;
+    // Today's versions wherever the release's requirements allow them. One other version of a macro's dependency would
+    // have most crates compiled again.
+    fs::copy(root().join("Cargo.lock"), source.join("Cargo.lock")).context("copying Cargo.lock")?;
+    let packages = lock.lines().filter_map(|line| line.strip_prefix("name = \"")?.strip_suffix('"'));
+    let settings = packages.filter(|name| name.starts_with("raftduck")).flat_map(|name| {
+        ["opt-level=0", "incremental=false"].map(|setting| format!("--config=profile.release.package.{name}.{setting}"))
+    });
+    let build = cargo(["build", "--release", "--workspace", "--bin", "raftduck"]).args(settings);
+    build.current_dir(source).env("CARGO_TARGET_DIR", &target).run()?;
     Ok(target.join("release"))
 }
 
