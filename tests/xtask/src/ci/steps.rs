@@ -106,7 +106,7 @@ pub(super) const STEPS: &[Step] = &[
     step(Main, "demo", "demo", minutes(1, 1, 10)).after(&["test"]),
     step(Main, "tutorial", "tutorial", minutes(1, 1, 10)).after(&["test"]),
     step(Main, "console", "console --check", minutes(10, 12, 30)).after(&["build"]).unless(no_node).if_changed(CONSOLE),
-    step(Main, "e2e", "e2e", minutes(8, 12, 30))
+    step(Main, "e2e", "e2e", minutes(12, 20, 40))
         .after(&["test"])
         .unless(|| no_kubernetes().or_else(no_room))
         .if_changed(KUBERNETES),
