@@ -236,12 +236,12 @@ fn main() -> Result<()> {
         Task::Cycles => cycles::check(),
         Task::Build => cargo(["build", "--release", "--workspace", "--lib", "--bins", "--tests"]).run(),
         Task::Clippy => {
-            let clippy = cargo(["clippy", "--release", "--workspace", "--all-targets", "--", "-D", "warnings"]);
+            let clippy = cargo(["clippy", "--workspace", "--all-targets", "--", "-D", "warnings"]);
             run_in_own_target(clippy)
         }
         Task::Lint => lint::lint(),
         Task::Rustdoc => {
-            let doc = cargo(["doc", "--release", "--workspace", "--no-deps", "--document-private-items"]);
+            let doc = cargo(["doc", "--workspace", "--no-deps", "--document-private-items"]);
             run_in_own_target(doc.env("RUSTDOCFLAGS", "-D warnings -A rustdoc::private-intra-doc-links"))
         }
         Task::Deny { advisories } => {
@@ -296,7 +296,7 @@ fn main() -> Result<()> {
 }
 
 /// Runs a check of the workspace with a target folder of its own. Builds cannot reuse what it compiles, and this way,
-/// neither waits for the other's lock.
+/// neither waits for the other's lock. Nothing there is run, so the C libraries need not be optimised.
 fn run_in_own_target(check: run::CommandLine) -> Result<()> {
     check.env("CARGO_TARGET_DIR", run::cache("check")?).run()
 }

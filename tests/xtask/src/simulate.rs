@@ -9,7 +9,8 @@ pub(crate) const MANIFEST: &str = "tests/simulation/Cargo.toml";
 
 fn cargo_simulation(command: &str, more: &[&str]) -> Result<CommandLine> {
     let run = cargo([command, "--release", "--manifest-path", MANIFEST]).args(more);
-    Ok(run.env("CARGO_TARGET_DIR", cache("simulation")?))
+    // Clippy lints it while it is compiled. `cargo clippy` would go through all dependencies a second time.
+    Ok(run.env("CARGO_TARGET_DIR", cache("simulation")?).env("RUSTC_WORKSPACE_WRAPPER", "clippy-driver"))
 }
 
 /// Runs one seed, or several from `seed` on.
@@ -21,6 +22,5 @@ pub(crate) fn run(seed: u64, seeds: Option<u64>) -> Result<()> {
 
 /// Lints the simulation and runs its tests.
 pub(crate) fn test() -> Result<()> {
-    cargo_simulation("clippy", &["--lib", "--bins", "--test", "seeds", "--", "-D", "warnings"])?.run()?;
     cargo_simulation("test", &[])?.run()
 }

@@ -90,10 +90,37 @@ const KUBERNETES: &[&str] = &[
     "tests/e2e",
 ];
 
+/// What the processes of two releases send each other or find on a volume, and the test.
+const UPGRADE: &[&str] = &[
+    "node/consensus",
+    "node/engine",
+    "node/jobs",
+    "node/model",
+    "node/replica",
+    "node/rows",
+    "node/wal",
+    "node/wire",
+    "node/worker",
+    "tests/fixtures/released/commit",
+    "tests/src/upgrade.rs",
+    "tests/xtask/src/released.rs",
+];
+
+/// The fuzz targets and the crates that they call. The inputs are the same in every run.
+const FUZZ: &[&str] = &[
+    "node/consensus",
+    "node/model",
+    "node/servers/postgres/codec",
+    "node/wal",
+    "node/wire",
+    "tests/fuzz",
+    "tests/xtask/src/fuzz.rs",
+];
+
 pub(super) const STEPS: &[Step] = &[
     step(Main, "fmt", "fmt", minutes(1, 1, 5)),
     step(Main, "cycles", "cycles", minutes(1, 1, 5)),
-    step(Main, "build", "build", minutes(10, 35, 75)).after(&["fmt"]),
+    step(Main, "build", "build", minutes(15, 35, 75)).after(&["fmt"]),
     step(Main, "surface", "surface", minutes(1, 1, 10)).after(&["build"]),
     // Includes the short forms of `statements` and `random`.
     step(Main, "test", "test", minutes(20, 22, 45)).after(&["build"]),
@@ -105,24 +132,26 @@ pub(super) const STEPS: &[Step] = &[
     step(Main, "docs", "docs --check", minutes(1, 1, 10)).after(&["test"]),
     step(Main, "demo", "demo", minutes(1, 1, 10)).after(&["test"]),
     step(Main, "tutorial", "tutorial", minutes(1, 1, 10)).after(&["test"]),
-    step(Main, "console", "console --check", minutes(10, 12, 30)).after(&["build"]).unless(no_node).if_changed(CONSOLE),
-    step(Main, "e2e", "e2e", minutes(12, 20, 40))
-        .after(&["test"])
-        .unless(|| no_kubernetes().or_else(no_room))
-        .if_changed(KUBERNETES),
     step(Side, "lint", "lint", minutes(1, 2, 15)),
     step(Side, "deny", "deny", minutes(1, 1, 15)).after(&["build"]).unless(no_cargo_deny),
     // The times of this lane include those in which the others leave it no processor. It begins at once, since the end
     // of the build is a chain of crates, which leaves one idle.
     step(Background, "clippy", "clippy", minutes(10, 45, 85)),
     // The following steps do not run beside the tests. Those count elections, and generating code slows down the
-    // stores' disk.
-    step(Background, "released", "released", minutes(1, 15, 60)).after(&["test"]),
-    // This compiles the stores' core again, with overflow checks and assertions.
-    step(Background, "simulate", "simulate --test", minutes(8, 20, 60)).after(&["test"]),
-    step(Main, "upgrade", "upgrade", minutes(3, 3, 40)).after(&["released"]),
+    // stores' disk. This one compiles the stores' core again, with overflow checks and assertions.
+    step(Background, "simulate", "simulate --test", minutes(12, 20, 60)).after(&["test"]),
+    step(Main, "console", "console --check", minutes(10, 12, 30))
+        .after(&["simulate"])
+        .unless(no_node)
+        .if_changed(CONSOLE),
+    step(Main, "e2e", "e2e", minutes(12, 20, 40))
+        .after(&["simulate"])
+        .unless(|| no_kubernetes().or_else(no_room))
+        .if_changed(KUBERNETES),
+    step(Background, "released", "released", minutes(1, 20, 60)).after(&["tutorial"]).if_changed(UPGRADE),
+    step(Main, "upgrade", "upgrade", minutes(3, 3, 40)).after(&["released"]).if_changed(UPGRADE),
     // A process that gets no processor would exceed the fuzzer's time limit for an input.
-    step(Background, "fuzz", "fuzz --runs 20000", minutes(1, 3, 60)).after(&["console"]),
+    step(Background, "fuzz", "fuzz --runs 20000", minutes(2, 5, 60)).after(&["console"]).if_changed(FUZZ),
     step(Main, "stress", "stress", minutes(12, 12, 35)).after(&["simulate", "fuzz"]).extended(),
     step(Side, "operator", "e2e --api", minutes(4, 7, 25)).after(&["upgrade"]).unless(no_kubernetes).extended(),
     step(Background, "rustdoc", "rustdoc", minutes(4, 6, 60)).after(&["build"]).extended(),
