@@ -29,12 +29,15 @@ fn a_seed_always_gives_the_same_result() {
     }
 }
 
-/// Checks that an injected bug is found, as a violation of this rule.
+/// Checks that one of the first seeds finds an injected bug, as a violation of this rule.
 fn check_is_found(bug: &str, rule: u32) {
-    let output = simulation(&["--seeds", "8", "--wrong", bug]);
-    let (text, breach) = (text(&output), format!("s: {rule}: "));
-    let found = text.lines().any(|line| line.trim_start().starts_with("VIOLATION") && line.contains(&breach));
-    assert!(!output.status.success() && found, "{bug} was not found: {text}");
+    let breach = format!("s: {rule}: ");
+    let finds = |seed: u32| {
+        let output = simulation(&["--seed", &seed.to_string(), "--wrong", bug]);
+        let is_breach = |line: &str| line.trim_start().starts_with("VIOLATION") && line.contains(&breach);
+        !output.status.success() && text(&output).lines().any(is_breach)
+    };
+    assert!((1..=8).any(finds), "{bug} was not found");
 }
 
 #[test]
