@@ -11,6 +11,7 @@ use raftduck_model::meta::{Meta, PartitionState, Replica};
 use raftduck_model::placement::{StoreObservations, plan};
 use raftduck_model::{GroupId, LogIndex, ReplicaId, StoreId};
 use raftduck_replica::Member;
+use tempfile::TempDir;
 use turmoil::Sim;
 
 use crate::check::{Checker, EventCounts};
@@ -53,14 +54,15 @@ pub struct Outcome {
 
 /// Runs one simulation, on a thread of its own.
 pub fn run(settings: Settings) -> anyhow::Result<Outcome> {
+    // Before the seed is set: if names are taken by other simulations, this draws random numbers.
+    let folder = tempfile::Builder::new().prefix("simulation-").tempdir().context("making a folder")?;
     mad_turmoil::rand::set_rng(rand::SeedableRng::seed_from_u64(settings.seed));
     // Hash maps choose their keys once per thread, so this needs a new thread.
-    let running = std::thread::Builder::new().name("simulation".into()).spawn(move || simulate(settings))?;
+    let running = std::thread::Builder::new().name("simulation".into()).spawn(move || simulate(settings, &folder))?;
     running.join().map_err(|_| anyhow!("the simulation panicked"))?
 }
 
-fn simulate(Settings { seed, bug }: Settings) -> anyhow::Result<Outcome> {
-    let folder = tempfile::Builder::new().prefix("simulation-").tempdir().context("making a folder")?;
+fn simulate(Settings { seed, bug }: Settings, folder: &TempDir) -> anyhow::Result<Outcome> {
     let check = Arc::new(Checker::default());
     let count = INITIAL_STORES + (seed % 3) as usize;
     let machines =
