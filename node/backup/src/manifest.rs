@@ -42,7 +42,7 @@ pub struct Manifest {
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Contents {
-    /// See [`crate::Snapshot::timeline`].
+    /// See [`raftduck_model::meta::Meta::timeline`].
     pub timeline: u64,
     pub positions: Positions,
     /// Each table's segments, in the order of the logs. No list is empty.
