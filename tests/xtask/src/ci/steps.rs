@@ -120,26 +120,26 @@ const FUZZ: &[&str] = &[
 pub(super) const STEPS: &[Step] = &[
     step(Main, "fmt", "fmt", minutes(1, 1, 5)),
     step(Main, "cycles", "cycles", minutes(1, 1, 5)),
-    step(Main, "build", "build", minutes(15, 35, 75)).after(&["fmt"]),
+    step(Main, "build", "build", minutes(20, 40, 75)).after(&["fmt"]),
     step(Main, "surface", "surface", minutes(1, 1, 10)).after(&["build"]),
     // Includes the short forms of `statements` and `random`.
-    step(Main, "test", "test", minutes(20, 22, 45)).after(&["build"]),
+    step(Main, "test", "test", minutes(17, 20, 45)).after(&["build"]),
     step(Main, "chaos", "stress chaos", minutes(3, 4, 15)).after(&["test"]),
-    step(Main, "privileged", "privileged", minutes(1, 1, 15)).after(&["test"]),
+    step(Main, "privileged", "privileged", minutes(1, 2, 15)).after(&["test"]),
     step(Main, "clients", "clients", minutes(1, 2, 15)).after(&["test"]),
     step(Main, "drivers", "drivers --short", minutes(2, 4, 20)).after(&["test"]).unless(no_installers),
     step(Main, "backup", "backup", minutes(2, 3, 20)).after(&["test"]).unless(no_installers),
     step(Main, "docs", "docs --check", minutes(1, 1, 10)).after(&["test"]),
     step(Main, "demo", "demo", minutes(1, 1, 10)).after(&["test"]),
     step(Main, "tutorial", "tutorial", minutes(1, 1, 10)).after(&["test"]),
-    step(Side, "lint", "lint", minutes(1, 2, 15)),
+    step(Side, "lint", "lint", minutes(1, 6, 15)),
     step(Side, "deny", "deny", minutes(1, 1, 15)).after(&["build"]).unless(no_cargo_deny),
     // The times of this lane include those in which the others leave it no processor. It begins at once, since the end
     // of the build is a chain of crates, which leaves one idle.
-    step(Background, "clippy", "clippy", minutes(10, 45, 85)),
+    step(Background, "clippy", "clippy", minutes(35, 65, 85)),
     // The following steps do not run beside the tests. Those count elections, and generating code slows down the
     // stores' disk. This one compiles the stores' core again, with overflow checks and assertions.
-    step(Background, "simulate", "simulate --test", minutes(12, 20, 60)).after(&["test"]),
+    step(Background, "simulate", "simulate --test", minutes(5, 10, 60)).after(&["test"]),
     step(Main, "console", "console --check", minutes(10, 12, 30))
         .after(&["simulate"])
         .unless(no_node)
@@ -148,13 +148,13 @@ pub(super) const STEPS: &[Step] = &[
         .after(&["simulate"])
         .unless(|| no_kubernetes().or_else(no_room))
         .if_changed(KUBERNETES),
-    step(Background, "released", "released", minutes(1, 20, 60)).after(&["tutorial"]).if_changed(UPGRADE),
+    step(Background, "released", "released", minutes(1, 25, 60)).after(&["tutorial"]).if_changed(UPGRADE),
     step(Main, "upgrade", "upgrade", minutes(3, 3, 40)).after(&["released"]).if_changed(UPGRADE),
     // A process that gets no processor would exceed the fuzzer's time limit for an input.
-    step(Background, "fuzz", "fuzz --runs 20000", minutes(2, 5, 60)).after(&["console"]).if_changed(FUZZ),
+    step(Background, "fuzz", "fuzz --runs 20000", minutes(2, 15, 60)).after(&["console"]).if_changed(FUZZ),
     step(Main, "stress", "stress", minutes(12, 12, 35)).after(&["simulate", "fuzz"]).extended(),
     step(Side, "operator", "e2e --api", minutes(4, 7, 25)).after(&["upgrade"]).unless(no_kubernetes).extended(),
-    step(Background, "rustdoc", "rustdoc", minutes(4, 6, 60)).after(&["build"]).extended(),
+    step(Background, "rustdoc", "rustdoc", minutes(4, 15, 60)).after(&["build"]).extended(),
 ];
 
 fn runs(program: &str, arguments: &[&str]) -> bool {
