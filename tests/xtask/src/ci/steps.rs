@@ -90,14 +90,18 @@ const KUBERNETES: &[&str] = &[
     "tests/e2e",
 ];
 
-/// What the processes of two releases send each other or find on a volume, and the test.
+/// What the processes of two releases send each other or find on a volume, the libraries that encode it, and the
+/// test.
 const UPGRADE: &[&str] = &[
+    "Cargo.lock",
     "node/consensus",
+    "node/control",
     "node/engine",
     "node/jobs",
     "node/model",
     "node/replica",
     "node/rows",
+    "node/sql",
     "node/wal",
     "node/wire",
     "node/worker",
