@@ -155,23 +155,33 @@ impl State {
     fn list(&self, query: &BTreeMap<String, String>) -> Response {
         let prefix = query.get("prefix").map_or("", String::as_str);
         let escaped = |key: &str| key.replace('&', "&amp;").replace('\u{1}', "&#x1;");
-        let mut entries = Vec::new();
-        for (key, content) in self.objects.iter().filter(|(key, _)| key.starts_with(prefix)) {
-            entries.push(match key[prefix.len()..].split_once('/').filter(|_| query.contains_key("delimiter")) {
-                Some((name, _)) => format!("<CommonPrefixes><Prefix>{prefix}{}/</Prefix></CommonPrefixes>", escaped(name)),
+        // The token is the next key, not a number, so that deleting listed objects skips none.
+        let start = query.get("continuation-token").and_then(|token| serde_json::from_str(token).ok());
+        let start = String::from_utf8(start.unwrap_or_default()).unwrap_or_default();
+        let (mut page, mut next) = (Vec::new(), None);
+        for (key, content) in self.objects.range(start..).filter(|(key, _)| key.starts_with(prefix)) {
+            let entry = match key[prefix.len()..].split_once('/').filter(|_| query.contains_key("delimiter")) {
+                Some((name, _)) => {
+                    format!("<CommonPrefixes><Prefix>{prefix}{}/</Prefix></CommonPrefixes>", escaped(name))
+                }
                 None => format!(
                     "<Contents><Key>{}</Key><Size>{}</Size><LastModified>2026-01-01T00:00:00Z</LastModified></Contents>",
                     escaped(key),
                     content.len()
                 ),
-            });
+            };
+            if page.last() == Some(&entry) {
+                continue;
+            }
+            if page.len() == PAGE_KEYS {
+                next = Some(format!("<NextContinuationToken>{:?}</NextContinuationToken>", key.as_bytes()));
+                break;
+            }
+            page.push(entry);
         }
-        entries.dedup();
-        let start = query.get("continuation-token").and_then(|token| token.parse::<usize>().ok()).unwrap_or(0);
-        let (mut page, end) = (Vec::from_iter(entries.iter().skip(start).take(PAGE_KEYS).cloned()), start + PAGE_KEYS);
         // Elements of one name have to be adjacent.
         page.sort();
-        page.extend((end < entries.len()).then(|| format!("<NextContinuationToken>{end}</NextContinuationToken>")));
+        page.extend(next);
         ok(format!("<ListBucketResult>{}</ListBucketResult>", page.concat()))
     }
 }
