@@ -153,7 +153,7 @@ spec:
                     description: Leaves the number of gateways to an autoscaler of their Deployment. They only start with that of replicas.
                     type: boolean
                   busyWaitMilliseconds:
-                    description: How long new rows wait while workers have no room for them, before their request gets 429. If absent, 500 ms.
+                    description: How long new rows wait while workers have no room for them, before their request gets 429. If absent, 10 s.
                     format: int32
                     maximum: 30000.0
                     minimum: 100.0

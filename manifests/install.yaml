@@ -206,7 +206,7 @@ spec:
                     type: boolean
                   busyWaitMilliseconds:
                     description: How long new rows wait while workers have no room
-                      for them, before their request gets 429. If absent, 500 ms.
+                      for them, before their request gets 429. If absent, 10 s.
                     format: int32
                     maximum: 30000
                     minimum: 100

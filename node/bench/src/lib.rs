@@ -14,6 +14,7 @@ use raftduck_engine::plain::{Durability, PlainDuckDb};
 use raftduck_wire::client::{Client, ClientConfig};
 
 mod backup;
+mod beside;
 mod changes;
 mod chart;
 mod compare;
@@ -154,6 +155,9 @@ impl<'a> Bench<'a> {
             if workers > target.replicas {
                 exchange::run(self).await?;
             }
+        }
+        if benchmark == Benchmark::Mixed {
+            Box::pin(beside::run(self, target)).await?;
         }
         if benchmark == Benchmark::Changes {
             changes::run(self, target, &plain).await?;

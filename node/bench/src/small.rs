@@ -95,7 +95,7 @@ pub(crate) async fn jobs(bench: &Bench<'_>) -> anyhow::Result<Vec<Workload>> {
 }
 
 /// Each connection has a thousand keys, so that reads find the keys that were set before.
-fn key(connection: u64, request: u64) -> String {
+pub(super) fn key(connection: u64, request: u64) -> String {
     format!("{connection}/{}", request % 1_000)
 }
 

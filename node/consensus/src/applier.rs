@@ -3,9 +3,10 @@
 //! Openraft passes one commit at a time, and considers it applied when the call returns. A state machine with a fixed
 //! cost per call (one transaction) would then fall behind a fast group. So the call returns once the entries are
 //! queued, and a task applies all queued entries in one call. The index that was really applied is in [`Progress`];
-//! nothing in this crate uses openraft's.
+//! nothing in this crate uses openraft's. The state machine previews each entry before it is queued.
 
 use std::io;
+use std::mem::take;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
@@ -35,8 +36,8 @@ const PIECE_BYTES: usize = 1 << 20;
 const INSTALL_RETRY_DELAYS: [u64; 6] = [100, 500, 2_000, 8_000, 20_000, 30_000];
 /// How long the disk may take to write an entry that a majority has: much longer than any sync, even on a busy disk.
 const DISK_TIMEOUT: Duration = Duration::from_secs(5);
-/// What an entry adds to the size of a queue besides its payload, in bytes.
-const ENTRY_OVERHEAD: usize = 128;
+/// What an entry adds to the size of a queue besides its payload, in bytes. Most of it is for its preview.
+const ENTRY_OVERHEAD: usize = 512;
 
 /// How far a state machine is, and whether it still runs.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
@@ -172,11 +173,35 @@ pub(crate) type Raft = openraft::Raft<Types, Applier>;
 /// since each of them may have a long log to apply after a start. In addition, each partition may always queue one
 /// piece.
 #[derive(Clone)]
-pub(crate) struct ApplyBudget(Arc<Semaphore>);
+pub(crate) struct ApplyBudget {
+    followed: Arc<Semaphore>,
+    /// For entries that were proposed here. So the groups that a store leads go on while it is behind with others.
+    proposed: Arc<Semaphore>,
+}
 
 impl Default for ApplyBudget {
     fn default() -> Self {
-        Self(Arc::new(Semaphore::new(QUEUE_KIB)))
+        Self { followed: Arc::new(Semaphore::new(QUEUE_KIB)), proposed: Arc::new(Semaphore::new(QUEUE_KIB)) }
+    }
+}
+
+/// Committed entries that are queued together.
+#[derive(Default)]
+struct Piece {
+    entries: Vec<CommittedEntry>,
+    bytes: usize,
+    is_proposed_here: bool,
+}
+
+impl Piece {
+    fn add(&mut self, entry: CommittedEntry, is_proposed_here: bool) {
+        self.bytes += ENTRY_OVERHEAD
+            + match &entry.payload {
+                Payload::Blank => 0,
+                Payload::Command(bytes) | Payload::Membership(bytes) => bytes.len(),
+            };
+        self.is_proposed_here |= is_proposed_here;
+        self.entries.push(entry);
     }
 }
 
@@ -213,16 +238,26 @@ impl Applier {
         Ok((applier, progress, task))
     }
 
-    async fn push(&self, entries: Vec<CommittedEntry>, bytes: usize) -> io::Result<()> {
+    async fn push(&self, Piece { entries, bytes, is_proposed_here }: Piece) -> io::Result<()> {
+        if entries.is_empty() {
+            return Ok(());
+        }
+        let shared = if is_proposed_here { &self.budget.proposed } else { &self.budget.followed };
         let kib = bytes.div_ceil(1024).clamp(1, QUEUE_KIB) as u32;
         let permit = tokio::select! {
             biased;
             permit = self.own_budget.clone().acquire_owned() => permit,
-            permit = self.budget.0.clone().acquire_many_owned(kib) => permit,
+            permit = shared.clone().acquire_many_owned(kib) => permit,
         };
         let queued = permit.is_ok_and(|_permit| self.queue.send(QueueItem::Apply { entries, bytes, _permit }).is_ok());
         // If the replica is stopping, the entries are in the log and are applied after the next start.
         if queued || self.progress.stopping() { Ok(()) } else { Err(self.failure()) }
+    }
+
+    /// Queues the piece, and waits until it is applied or the replica stops.
+    async fn push_and_drain(&self, piece: Piece) -> io::Result<()> {
+        self.push(piece).await?;
+        self.drain().await.or_else(|error| if self.progress.stopping() { Ok(()) } else { Err(error) })
     }
 
     /// Waits until everything queued so far is applied.
@@ -312,16 +347,11 @@ async fn run(
     }
 }
 
-/// Converts an entry for the state machine, and returns its size in the queue.
-fn committed((entry, responder): EntryResponder<Types>) -> (CommittedEntry, usize) {
+/// Converts an entry for the state machine.
+fn committed((entry, responder): EntryResponder<Types>) -> CommittedEntry {
     let payload = payload_of(entry.log_id, entry.payload);
-    let bytes = ENTRY_OVERHEAD
-        + match &payload {
-            Payload::Blank => 0,
-            Payload::Command(bytes) | Payload::Membership(bytes) => bytes.len(),
-        };
     let done = responder.map(|responder| Box::new(move |reply| responder.send(reply)) as crate::machine::ReplyCallback);
-    (CommittedEntry { id: from_raft(entry.log_id), payload, done }, bytes)
+    CommittedEntry { id: from_raft(entry.log_id), payload, done }
 }
 
 impl RaftStateMachine<Types> for Applier {
@@ -338,16 +368,23 @@ impl RaftStateMachine<Types> for Applier {
     where
         S: Stream<Item = Result<EntryResponder<Types>, io::Error>> + Unpin + OptionalSend,
     {
-        let (mut piece, mut bytes) = (Vec::new(), 0);
+        let mut piece = Piece::default();
         while let Some(entry) = entries.next().await {
-            let (entry, more) = committed(entry?);
-            piece.push(entry);
-            bytes += more;
-            if bytes >= PIECE_BYTES {
-                self.push(std::mem::take(&mut piece), std::mem::take(&mut bytes)).await?;
+            let mut entry = committed(entry?);
+            let is_proposed_here = entry.done.is_some();
+            // A replica that stops may have skipped the entry before.
+            if self.progress.stopping() || self.progress.machine.preview(&mut entry) {
+                piece.add(entry, is_proposed_here);
+                if piece.bytes >= PIECE_BYTES {
+                    self.push(take(&mut piece)).await?;
+                }
+            } else {
+                self.push_and_drain(take(&mut piece)).await?;
+                piece.add(entry, is_proposed_here);
+                self.push_and_drain(take(&mut piece)).await?;
             }
         }
-        if piece.is_empty() { Ok(()) } else { self.push(piece, bytes).await }
+        self.push(piece).await
     }
 
     async fn get_snapshot_builder(&mut self) -> Self {

@@ -12,11 +12,21 @@ use crate::blocking::detached;
 use crate::codec::encode_stored_membership;
 use crate::types::{Command, Node, RaftLogId, StoredMembership};
 
-/// The state of one replica. There is one call at a time for each group, except that [`StateMachine::applied`] and
-/// [`StateMachine::snapshot`] may run at the same time as [`StateMachine::apply`].
+/// The state of one replica. There is one call at a time for each group, except that [`StateMachine::applied`],
+/// [`StateMachine::preview`] and [`StateMachine::snapshot`] may run at the same time as [`StateMachine::apply`].
 pub trait StateMachine: Send + Sync + 'static {
     /// The last applied entry and the membership, as they would be after a crash.
     fn applied(&self) -> BoxFuture<'_, io::Result<AppliedState>>;
+
+    /// Shows the next committed entry, before it waits for [`StateMachine::apply`]. The machine may answer it at once,
+    /// by taking [`CommittedEntry::done`].
+    ///
+    /// False if it cannot tell the entry's effect yet. The entry is then applied by itself: after all earlier ones, and
+    /// before the next one is shown.
+    fn preview(&self, entry: &mut CommittedEntry) -> bool {
+        let _ = entry;
+        true
+    }
 
     /// Applies entries that directly follow the last applied one. Returns once reads see their effects.
     ///

@@ -105,7 +105,7 @@ impl Default for Limits {
             connections: 1_536,
             append_time: Duration::from_secs(30),
             // About as long as a store takes to apply the half of its limit that one partition may have.
-            busy_wait: Duration::from_millis(500),
+            busy_wait: Duration::from_secs(10),
             // Longer than a write takes. Kubernetes ends a gateway's pod after 60 s, of which its preStop hook takes 5.
             drain_time: Duration::from_secs(50),
             // An exchange starts a process on each store, which takes as long as sending a few MiB.

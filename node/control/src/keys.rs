@@ -22,7 +22,7 @@ use uuid::Uuid;
 
 use crate::control::Control;
 use crate::problem::{Code, Problem};
-use crate::route::{AppendError, Part, WrittenPart};
+use crate::route::{AppendError, WrittenPart};
 use crate::write::WriteError;
 
 pub mod changes;
@@ -129,9 +129,7 @@ pub(crate) async fn transact(
     // If the outcome is unknown, the client learns the generated key.
     let name = key.map_or_else(|| format!("raftduck-{}", Uuid::new_v4().simple()), str::to_owned);
     transaction.request = key_digest(TableId::OF_KEYS, &name);
-    let (key, digest) = (transaction.request, transaction.body);
-    let part = Part { partition, key, digest, rows: 0, data: transaction.to_bytes(), gone: Bytes::new() };
-    control.router.transact(part, deadline).await.map_err(|error| commit_unknown(error, name))
+    control.router.transact(partition, &transaction, deadline).await.map_err(|error| commit_unknown(error, name))
 }
 
 /// The error of a transaction that is not known to be committed. It was sent under `key`.

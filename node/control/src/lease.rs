@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep_until, timeout};
 use uuid::Uuid;
 
 use crate::control::Control;
-use crate::route::{AppendError, Part};
+use crate::route::AppendError;
 
 const LEASE_TIME: Duration = Duration::from_secs(10);
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(4);
@@ -93,8 +93,6 @@ impl<'a> Lease<'a> {
     async fn transact(&self, expected: Expected, then: Vec<Change>, deadline: Instant) -> Result<bool, AppendError> {
         let (key, compare) = (KeyDigest(rand::random()), vec![Compare { key: self.key.clone(), expected }]);
         let transaction = Transaction { request: key, compare, then, ..Transaction::default() };
-        let (digest, data) = (transaction.body, transaction.to_bytes());
-        let part = Part { partition: self.partition, key, digest, rows: 0, data, gone: Bytes::new() };
-        Ok(Box::pin(self.control.router.transact(part, deadline)).await?.held)
+        Ok(Box::pin(self.control.router.transact(self.partition, &transaction, deadline)).await?.held)
     }
 }

@@ -54,7 +54,7 @@ pub fn seen(roles: [Option<Role>; 3]) -> ClusterView {
     let partition = partition(1);
     let said = |(replica, role): (&Replica, Option<Role>)| {
         let groups = role.map(|role| (GroupId(1), GroupView { role, ..GroupView::default() })).into_iter().collect();
-        (replica.store, StoreView { connected: role.is_some(), tight: false, groups })
+        (replica.store, StoreView { connected: role.is_some(), groups, ..StoreView::default() })
     };
     let stores = partition.replicas.iter().map(|replica| (replica.store, StoreInfo::at("a:1"))).collect();
     ClusterView {

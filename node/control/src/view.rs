@@ -47,6 +47,8 @@ pub struct StoreView {
     pub connected: bool,
     /// The store's volume is too full for new rows.
     pub tight: bool,
+    /// The stores that do not keep up with the writes of the partitions that this one leads.
+    pub slow: Vec<StoreId>,
     pub groups: BTreeMap<GroupId, GroupView>,
 }
 
@@ -71,6 +73,11 @@ impl ClusterView {
     /// The last known leader of a group. It may be down meanwhile.
     pub fn leader(&self, group: GroupId) -> Option<Leader> {
         self.leaders.get(&group).copied()
+    }
+
+    /// Whether a leader finds that the store does not keep up with writes. A read there would wait long.
+    pub(crate) fn is_slow(&self, store: StoreId) -> bool {
+        self.stores.values().any(|leader| leader.connected && leader.slow.contains(&store))
     }
 
     /// The stores with a replica of the partition, the leader's first.

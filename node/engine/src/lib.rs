@@ -5,6 +5,7 @@
 //! infers types. [`QueryProcess`] runs a statement that may take any amount of memory in a separate process.
 
 mod apply;
+mod arrow_scan;
 mod checkpoint;
 mod error;
 mod fault;
@@ -41,6 +42,7 @@ pub use query::given::QueryTable;
 pub use query::pinned::{Copied, PinSpec, PinnedRead};
 pub use query::scanned::ScanStats;
 pub use query::spec::QuerySpec;
+pub use query::unapplied::{UnappliedEntry, reads_unapplied};
 pub use query::{QueryStream, ResultInfo};
 pub use scratch::Scratch;
 pub use scratch::literal::cast_sql;

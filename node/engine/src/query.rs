@@ -17,6 +17,7 @@ pub(crate) mod scanned;
 pub(crate) mod session;
 pub(crate) mod slots;
 pub(crate) mod spec;
+pub(crate) mod unapplied;
 pub(crate) mod view;
 
 use std::cell::Cell;

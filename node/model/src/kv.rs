@@ -6,6 +6,7 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::num::NonZeroU32;
+use std::ops::Bound;
 
 use bytes::{BufMut, Bytes, BytesMut};
 
@@ -19,7 +20,7 @@ mod history;
 mod lease;
 mod page;
 
-pub use current::KeyView;
+pub use current::{KeyRange, KeyView, StoredKeys};
 pub use expiry::{Expiry, TimePoint};
 pub use history::{History, KeyEvent};
 pub use lease::{lease_of, with_lease};
@@ -217,7 +218,8 @@ pub const ANSWERS: [u8; 3] = [SYSTEM_PREFIX, b'q', b'v'];
 /// many may expire at once.
 const LEADER_OVERHEAD: usize = 1 << 10;
 
-fn memory_bytes(key: &Bytes, value: &Bytes) -> usize {
+/// The memory that a store needs for a key with this value.
+pub fn memory_bytes(key: &Bytes, value: &Bytes) -> usize {
     let is_led = [&JOBS[..], &SCHEDULES, &ANSWERS, &lease::LINKS].iter().any(|prefix| key.starts_with(prefix));
     let led = if is_led { LEADER_OVERHEAD + value.len() } else { 0 };
     let timer = if Expiry::read(key, value).is_some() { TIMER_OVERHEAD } else { 0 };
@@ -235,8 +237,7 @@ impl KeyValues {
         prefix: &'a [u8],
         after: &[u8],
     ) -> impl Iterator<Item = (&'a Bytes, &'a VersionedValue)> {
-        use std::ops::Bound;
-        let from = if after >= prefix && !after.is_empty() { Bound::Excluded(after) } else { Bound::Included(prefix) };
+        let from = current::range_start(prefix, after);
         self.keys.range::<[u8], _>((from, Bound::Unbounded)).take_while(move |(key, _)| key.starts_with(prefix))
     }
 

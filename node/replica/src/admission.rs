@@ -1,8 +1,8 @@
 //! Admission control: limits the bytes that a store, and each partition on it, has accepted and not applied yet.
 //!
-//! Rows count as they will be stored, unpacked and with their hidden columns, since the time to apply them depends on
-//! that. Only a leader's writes of its own term count: neither what it had not applied when it was elected, nor what a
-//! slower follower leaves in its log.
+//! This bounds memory; `flow_control` bounds time, and usually comes first. Rows count as they will be stored, unpacked
+//! and with their hidden columns. Only a leader's writes of its own term count: neither what it had not applied when it
+//! was elected, nor what a slower follower leaves in its log.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -22,13 +22,37 @@ const RESERVE_BYTES: usize = 8 << 20;
 /// applied, the other partitions still get their writes.
 const PARTITION_FRACTION: usize = 2;
 
+/// Keys and jobs get this fraction of the limit for rows, in addition to it. They hold it only until their commit.
+const KEYS_FRACTION: usize = 4;
+
 /// How many permits of a budget, which counts KiB, `bytes` need.
 pub(crate) fn permits(bytes: usize) -> u32 {
     u32::try_from(bytes.div_ceil(KIB).max(1)).unwrap_or(u32::MAX)
 }
 
-/// A limit, and a reserve beyond it for small writes. So a client that loads many rows delays no locks, jobs and single
-/// rows of others.
+/// The budgets of a store or a partition. Keys and jobs have their own, so that they never wait for rows.
+pub(crate) struct Budgets {
+    pub rows: Budget,
+    pub keys: Budget,
+}
+
+impl Budgets {
+    pub(crate) fn of_store(row_bytes: usize) -> Self {
+        Self { rows: Budget::of_store(row_bytes), keys: Budget::of_store(row_bytes / KEYS_FRACTION) }
+    }
+
+    /// The budgets for one partition of the store that has these.
+    pub(crate) fn for_partition(&self) -> Self {
+        Self { rows: self.rows.for_partition(), keys: self.keys.for_partition() }
+    }
+
+    pub(crate) fn used_bytes(&self) -> usize {
+        self.rows.used_bytes() + self.keys.used_bytes()
+    }
+}
+
+/// A limit, and a reserve beyond it for small writes. So a client that sends large ones delays no locks and single rows
+/// of others.
 pub(crate) struct Budget {
     limit: Pool,
     reserve: Pool,

@@ -5,6 +5,7 @@
 
 mod alter;
 mod append;
+mod applied;
 mod keys;
 mod leader;
 mod meta;
@@ -24,9 +25,10 @@ use raftduck_wire::http::QueueInfo;
 use raftduck_wire::multiplex::{Answer, Call};
 use raftduck_wire::proto::store::refused::Code;
 use raftduck_wire::proto::store::{
-    AppendRequest, AppendResponse, KeysChanged, KeysRequest, KeysResponse, MetaRequest, MetaResponse, MultiplexRequest,
-    MultiplexResponse, QueryFrame, QueryRequest, QueueRequest, QueueResponse, ReadIndexRequest, ReadIndexResponse,
-    Refused, TransferLeaderRequest, TransferLeaderResponse, WatchKeysRequest, WatchRequest, WatchUpdate,
+    AppendRequest, AppendResponse, AppliedRequest, AppliedResponse, KeysChanged, KeysRequest, KeysResponse,
+    MetaRequest, MetaResponse, MultiplexRequest, MultiplexResponse, QueryFrame, QueryRequest, QueueRequest,
+    QueueResponse, ReadIndexRequest, ReadIndexResponse, Refused, TransferLeaderRequest, TransferLeaderResponse,
+    WatchKeysRequest, WatchRequest, WatchUpdate,
 };
 use tokio::time::{Instant, timeout_at};
 use tonic::Status;
@@ -86,6 +88,11 @@ pub fn read_index(member: &Member, request: ReadIndexRequest) -> BoxFuture<'_, R
     Box::pin(leader::read_index(member, request))
 }
 
+/// How far partitions are applied here.
+pub fn applied(member: &Member, request: AppliedRequest) -> BoxFuture<'_, AppliedResponse> {
+    Box::pin(applied::applied(member, request))
+}
+
 /// Hands a group's leadership over to another store.
 pub fn transfer_leader(member: &Member, request: TransferLeaderRequest) -> BoxFuture<'_, TransferLeaderResponse> {
     Box::pin(leader::transfer_leader(member, request))
@@ -134,18 +141,34 @@ fn not_leader(local: &LocalReplica) -> Failure {
     Failure::NotLeader(local.leader_store())
 }
 
-/// Admits a write of so many bytes to a partition. Waits while too many others are not applied yet.
-async fn admit(member: &Member, local: &LocalReplica, bytes: usize, deadline: Instant) -> Result<Admission, Failure> {
-    let (store, partition) = (&member.unapplied_budget, &local.unapplied_budget);
-    let admission = Admission::wait(store, partition, local.rows.as_deref(), bytes, deadline).await;
-    admission.ok_or_else(|| refuse(Code::Busy, "more writes wait to be applied here than this store may hold"))
+/// Admits changes of keys or jobs to a partition. Waits while too many others are not committed yet.
+async fn admit_keys(
+    member: &Member,
+    local: &LocalReplica,
+    bytes: usize,
+    deadline: Instant,
+) -> Result<Admission, Failure> {
+    let admission = Admission::wait(&member.budgets.keys, &local.budgets.keys, None, bytes, deadline).await;
+    admission.ok_or_else(|| refuse(Code::Busy, "more keys and jobs wait for their commit than this store may hold"))
 }
 
-/// Waits until this store, as the partition's leader, has applied everything from before its term. Commands whose
-/// outcome depends on applied state need that.
-async fn caught_up(local: &LocalReplica, deadline: Instant) -> Result<(), Failure> {
-    let leadership = local.leadership().ok_or_else(|| not_leader(local))?;
-    match timeout_at(deadline, leadership.caught_up()).await {
+/// Waits until this store, as the partition's leader, has the keys of all entries from before its term.
+async fn keys_caught_up(local: &LocalReplica, deadline: Instant) -> Result<(), Failure> {
+    let upto = local.leadership().ok_or_else(|| not_leader(local))?.began_after();
+    caught_up_by(local, async { local.wait_previewed(upto).await.is_ok() }, deadline).await
+}
+
+/// Waits until it has applied these entries. Commands whose outcome depends on rows need that.
+async fn rows_caught_up(local: &LocalReplica, deadline: Instant) -> Result<(), Failure> {
+    caught_up_by(local, local.leadership().ok_or_else(|| not_leader(local))?.caught_up(), deadline).await
+}
+
+async fn caught_up_by(
+    local: &LocalReplica,
+    caught_up: impl Future<Output = bool>,
+    deadline: Instant,
+) -> Result<(), Failure> {
+    match timeout_at(deadline, caught_up).await {
         Ok(true) => Ok(()),
         Ok(false) => Err(not_leader(local)),
         Err(_) => Err(refuse(Code::Busy, "this partition's new leader has not applied all earlier writes yet")),

@@ -121,7 +121,7 @@ pub(crate) fn key(part: &RowsPart) -> Result<KeyDigest, Refused> {
 /// The bytes that a part's rows take once they are unpacked, with the hidden columns that every store adds. Refuses the
 /// part if that is too much: a few kilobytes may be tens of millions of rows.
 pub(crate) fn stored_bytes(rows: &dyn RowStore, part: &RowsPart) -> Result<usize, Refused> {
-    let unpacked = rows.unpacked_bytes(part)?;
+    let unpacked = rows.unpacked_bytes(&part.data)?;
     let stored = unpacked.saturating_add(HIDDEN_BYTES.saturating_mul(part.rows as usize));
     if stored > limits::PART_BYTES {
         let detail = format!("rows for one partition take {stored} bytes, {} at most", limits::PART_BYTES);

@@ -9,12 +9,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::join_all;
-use raftduck_consensus::machine::ApplyWaiter;
 use raftduck_model::hash::key_digest;
 use raftduck_model::kv::{Change, Compare, Expected, Expiry, TimePoint, Transaction};
 use raftduck_model::{BodyDigest, CommandBody, KeyDigest, LogIndex, TableId};
 use raftduck_wire::http::Space;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep, timeout_at};
 use tokio_util::sync::CancellationToken;
 
 use self::time_points::TimePoints;
@@ -28,6 +27,8 @@ mod time_points;
 const MAX_DELETIONS: usize = 256;
 /// The longest wait if no timer ends and nothing changes.
 const MAX_SLEEP: Duration = Duration::from_secs(60 * 60);
+/// How long changes of keys are collected before their marks get timers.
+const CHANGE_DELAY: Duration = Duration::from_millis(25);
 /// The wait after a deletion that failed, or for which there was no space.
 const RETRY: Duration = Duration::from_secs(1);
 /// How often a time point is written while some value has longer than this to live. The time since the last entry is
@@ -63,8 +64,8 @@ impl Timers {
 /// Deletes expired values until the leadership has ended. Its first entry follows `upto`.
 pub(crate) async fn run(context: LeaderContext, upto: LogIndex, ended: CancellationToken) {
     let expire = async {
-        // Marks of earlier leaders that are only applied later would count as new.
-        if context.group.wait_applied(upto).await.is_ok() {
+        // Marks of earlier leaders that are only seen later would count as new.
+        if context.rows.reach(&context.group, upto).await.is_ok() {
             expire(&context).await;
         }
     };
@@ -72,12 +73,12 @@ pub(crate) async fn run(context: LeaderContext, upto: LogIndex, ended: Cancellat
 }
 
 async fn expire(context: &LeaderContext) {
-    let (rows, mut status) = (&*context.rows, context.group.status());
+    let (rows, mut key_changes) = (&*context.rows, context.rows.key_changes());
     let mut timers = Timers::default();
     let mut seen = None;
     let mut next_point = Instant::now();
     loop {
-        let applied_before = status.borrow().applied;
+        key_changes.mark_unchanged();
         match seen.and_then(|seen| rows.changes(seen, Expiry::PREFIX)) {
             Some((changes, upto)) => {
                 for change in changes {
@@ -92,7 +93,7 @@ async fn expire(context: &LeaderContext) {
             }
             None => {
                 // Marks that are set meanwhile are seen twice.
-                seen = Some(status.borrow().applied.unwrap_or_default());
+                seen = Some(rows.position().unwrap_or_default());
                 timers = read_marks(rows, context.clock, timers).await;
             }
         }
@@ -109,7 +110,6 @@ async fn expire(context: &LeaderContext) {
             let mut proposal = context.propose(delete(rows, &key, revision, request, level));
             async move { (key, revision, proposal.applied().await) }
         });
-        let awaiting = (!due.is_empty()).then(|| ApplyWaiter::new(rows));
         for (key, revision, applied) in join_all(deletions).await {
             match applied.map(Decision::from_bytes) {
                 Ok(Decision::Done { held: true, .. }) => timers.forget(&key),
@@ -117,7 +117,6 @@ async fn expire(context: &LeaderContext) {
                 Ok(_) | Err(_) => timers.set(key, Instant::now() + RETRY, revision),
             }
         }
-        drop(awaiting);
         let is_lasting = timers.due.last().is_some_and(|(at, _)| *at > now + POINT_INTERVAL);
         if is_lasting && next_point <= now {
             next_point = now + POINT_INTERVAL;
@@ -127,11 +126,11 @@ async fn expire(context: &LeaderContext) {
         }
         let next = timers.due.first().map_or(now + MAX_SLEEP, |(at, _)| if may_propose { *at } else { now + RETRY });
         let next = if is_lasting { next.min(next_point) } else { next };
-        tokio::select! {
-            // The status changes several times with each entry, but marks only change when one is applied.
-            news = status.wait_for(|status| status.applied > applied_before) => if news.is_err() { return },
-            () = sleep_until(next) => {}
-        }
+        let changed = async {
+            let _ = key_changes.changed().await;
+            sleep(CHANGE_DELAY).await;
+        };
+        let _ = timeout_at(next, changed).await;
     }
 }
 
@@ -153,7 +152,7 @@ async fn read_marks(rows: &dyn PartitionRows, clock: LogClock, known: Timers) ->
     timers
 }
 
-/// The command that writes a time point at this entry, which is applied, and deletes those that no mark needs.
+/// The command that writes a time point at this entry, which is committed, and deletes those that no mark needs.
 async fn time_point(context: &LeaderContext, timers: &Timers, entry: LogIndex, level: u32) -> CommandBody {
     let point = TimePoint { entry, time: context.clock.at(Instant::now()) };
     let revisions = timers.marks.values().map(|(_, revision)| *revision).collect();

@@ -5,7 +5,7 @@
 //! entries that this leader has in flight. So a leadership starts once all entries of earlier terms are committed and
 //! the backlog is read. Applying an entry checks the keys again.
 //!
-//! Appends do not wait until the backlog is applied. Commands whose outcome depends on applied state do: see
+//! Appends, keys and jobs do not wait until the backlog is applied. Commands whose outcome depends on rows do: see
 //! [`Leadership::caught_up`].
 
 mod backlog;
@@ -71,7 +71,7 @@ impl Leadership {
         tokio::spawn({
             let (context, ended) = (context.clone(), ended.clone());
             async move {
-                if let Some(Ok(())) = ended.run_until_cancelled(context.group.wait_applied(upto)).await {
+                if let Some(Ok(())) = ended.run_until_cancelled(context.rows.reach(&context.group, upto)).await {
                     QueueManager::new(context).run(calls).await;
                 }
             }
@@ -89,6 +89,11 @@ impl Leadership {
         async move { group.wait_applied(upto).await.is_ok() }
     }
 
+    /// The last entry that was committed before this leadership, or a later one.
+    pub(crate) fn began_after(&self) -> LogIndex {
+        self.0.upto
+    }
+
     /// What the idempotency key was used for. None if the key is not remembered.
     ///
     /// # Errors
@@ -100,7 +105,7 @@ impl Leadership {
     }
 
     /// Proposes a command whose outcome the state machine decides. The caller gets that outcome when the command is
-    /// applied.
+    /// previewed or applied.
     pub(crate) fn propose(&self, body: CommandBody) -> Proposal {
         self.0.context.propose(body)
     }

@@ -5,13 +5,14 @@
 //!
 //! The path of a row: [`calls::append()`] checks and admits it → `leadership` looks up its idempotency key, merges it
 //! with others and proposes an entry → consensus replicates that → the client gets its answer → [`PartitionRows`]
-//! applies it. `checks` makes sure, before a leader proposes a command, that applying it cannot fail.
+//! applies it. `checks` makes sure, before a leader proposes a command, that applying it cannot fail. `flow_control`
+//! bounds the time until it is applied, and `lookahead` lets reads, keys and jobs go on meanwhile.
 //!
 //! # Memory limits
 //! * Rows and jobs in requests that are not answered: [`Config::max_request_bytes`]. Further requests are refused at
 //!   once, except for short ones about jobs.
 //! * Rows that were proposed and are not applied: [`Config::max_unapplied_bytes`], and half of it for one partition.
-//!   Further writes wait, except for small ones: see `admission`.
+//!   Further writes wait, except for small ones: see `admission`. Keys and jobs have a quarter as much of their own.
 //! * Jobs in replies that are not sent: `Member::reply_budget`. Further replies wait.
 
 mod admission;
@@ -19,10 +20,12 @@ pub mod calls;
 mod checks;
 mod directory;
 mod expiry;
+mod flow_control;
 mod follower_memory;
 mod hand_over;
 mod leadership;
 mod local_replica;
+mod lookahead;
 mod member;
 pub mod meta;
 mod queues;

@@ -9,9 +9,9 @@ use raftduck_model::meta::Replica;
 use raftduck_model::{GroupId, LogIndex, ReplicaId, StoreId};
 use tokio::time::timeout;
 
-use crate::admission::Budget;
+use crate::admission::Budgets;
 use crate::leadership::Leadership;
-use crate::rows::PartitionRows;
+use crate::lookahead::Lookahead;
 
 /// How long to wait for a replica to become leader when it is asked to.
 const HAND_OVER: Duration = Duration::from_secs(1);
@@ -31,12 +31,12 @@ pub struct LocalReplica {
     pub group: Group,
     pub replica: Replica,
     /// None for the meta group.
-    pub(crate) rows: Option<Arc<dyn PartitionRows>>,
+    pub(crate) rows: Option<Arc<Lookahead>>,
     /// The last entry that was known to be committed when the replica was opened.
     pub(crate) known: Option<LogIndex>,
     readiness: Arc<RwLock<Readiness>>,
     /// Its part of [`Config::max_unapplied_bytes`](crate::Config::max_unapplied_bytes).
-    pub(crate) unapplied_budget: Arc<Budget>,
+    pub(crate) budgets: Arc<Budgets>,
 }
 
 /// What a replica may do as a leader: see [`LocalReplica::is_ready`].
@@ -56,11 +56,11 @@ impl LocalReplica {
     pub(crate) fn new(
         group: Group,
         replica: Replica,
-        rows: Option<Arc<dyn PartitionRows>>,
+        rows: Option<Arc<Lookahead>>,
         known: Option<LogIndex>,
-        unapplied_budget: Budget,
+        budgets: Budgets,
     ) -> Self {
-        Self { group, replica, rows, known, readiness: Arc::default(), unapplied_budget: Arc::new(unapplied_budget) }
+        Self { group, replica, rows, known, readiness: Arc::default(), budgets: Arc::new(budgets) }
     }
 
     pub fn id(&self) -> GroupId {
@@ -77,6 +77,14 @@ impl LocalReplica {
     /// would have to wait.
     pub fn is_current(&self) -> bool {
         self.group.applied() >= self.known
+    }
+
+    /// Waits until reads of keys see the entry, and its tables are known. The caller has to set a timeout.
+    pub(crate) async fn wait_previewed(&self, index: LogIndex) -> Result<(), Stopped> {
+        match &self.rows {
+            Some(rows) => rows.reach(&self.group, index).await,
+            None => self.group.wait_applied(index).await,
+        }
     }
 
     /// Whether this replica leads, knows everything that was committed before its term, and has the newest catalog.

@@ -19,18 +19,20 @@ use raftduck_wire::proto::store::NotLeader;
 use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 
-use crate::admission::{Budget, KIB};
+use crate::admission::{Budgets, KIB};
 use crate::directory::{Directory, MetaView, Network};
+use crate::flow_control::FlowControl;
 use crate::follower_memory::FollowerMemory;
 use crate::leadership::clock::LogClock;
 use crate::leadership::context::LeaderContext;
 use crate::local_replica::LocalReplica;
+use crate::lookahead::{KeyGrowth, Lookahead};
 use crate::meta::machine::{MetaMachine, publish};
 use crate::queues::REPLY_BYTES;
 use crate::read_index::shared_rounds::SharedRounds;
 use crate::records::{Membership, VolumeRecords};
 use crate::replica_registry::ReplicaRegistry;
-use crate::rows::{PartitionRows, RowStore};
+use crate::rows::RowStore;
 use crate::shared_run::SharedRun;
 use crate::space::{SpaceNow, accepts};
 use crate::speculation::Speculation;
@@ -116,7 +118,9 @@ pub struct Member {
     pub(crate) speculation: Speculation,
     pub(crate) follower_memory: FollowerMemory,
     /// Enforces [`Config::max_unapplied_bytes`].
-    pub(crate) unapplied_budget: Budget,
+    pub(crate) budgets: Budgets,
+    pub(crate) flow_control: FlowControl,
+    pub(crate) key_growth: KeyGrowth,
     /// Free KiB of [`Config::max_request_bytes`].
     pub(crate) request_budget: Arc<Semaphore>,
     /// Free threads of [`CHECK_THREADS`].
@@ -180,7 +184,9 @@ impl Member {
             shared_rounds: SharedRounds::default(),
             meta_catch_ups: SharedRun::default(),
             speculation: Speculation::default(),
-            unapplied_budget: Budget::of_store(config.max_unapplied_bytes),
+            budgets: Budgets::of_store(config.max_unapplied_bytes),
+            flow_control: FlowControl::default(),
+            key_growth: KeyGrowth::default(),
             request_budget: Arc::new(Semaphore::new(config.max_request_bytes / KIB)),
             check_threads: Arc::new(Semaphore::new(CHECK_THREADS)),
             watch_budget: Arc::new(Semaphore::new(WATCH_BYTES / KIB)),
@@ -205,7 +211,7 @@ impl Member {
 
     /// Bytes of rows that were admitted here and are not applied yet.
     pub fn unapplied_bytes(&self) -> usize {
-        self.unapplied_budget.used_bytes()
+        self.budgets.used_bytes()
     }
 
     /// What the tasks of a leadership of `group` in `term` need of this store.
@@ -213,7 +219,7 @@ impl Member {
         &self,
         group: Group,
         term: u64,
-        rows: Arc<dyn PartitionRows>,
+        rows: Arc<Lookahead>,
         clock: LogClock,
     ) -> LeaderContext {
         let (wall_clock, meta, space) = (self.config.wall_clock, self.meta.clone(), self.space_now.clone());

@@ -1,7 +1,7 @@
 //! The job queues of a partition, on its leader.
 //!
 //! The [`QueueManager`] answers calls from a copy in memory ([`raftduck_jobs::PartitionQueues`]). It proposes what a
-//! call has changed, and replies when that is applied. While some proposals are in flight, further calls wait and share
+//! call has changed, and replies when that is decided. While some proposals are in flight, further calls wait and share
 //! the next one. If a proposal fails, those after it fail too, and the copy is read again.
 
 use std::sync::Arc;
@@ -21,7 +21,7 @@ use tokio::time::{Instant, sleep};
 use crate::admission::Admission;
 use crate::leadership::context::LeaderContext;
 use crate::leadership::stall::Stall;
-use crate::rows::{Decision, decided, value_of};
+use crate::rows::{Decision, PartitionRows, decided, value_of};
 use crate::space::proposal_bytes;
 
 pub(crate) use self::waiting_calls::Claim;
@@ -333,11 +333,7 @@ impl QueueManager {
         } else {
             CommandBody::maintenance(transaction, level)
         };
-        let proposal = self.context.propose(body);
-        let rows = self.context.rows.clone();
-        // The task ends with the leadership at the latest.
-        let applied = tokio::spawn(async move { decided(&*rows, proposal).await });
-        Box::pin(async move { applied.await.unwrap_or(Decision::Unknown) })
+        Box::pin(decided(self.context.propose(body)))
     }
 
     /// Asks a quorum whether this replica still leads. If it does, the queues in memory are the newest state.

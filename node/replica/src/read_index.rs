@@ -17,6 +17,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use futures::stream::{FuturesUnordered, Stream, StreamExt};
+use raftduck_consensus::Stopped;
 use raftduck_model::meta::Meta;
 use raftduck_model::{Epoch, GroupId, LogIndex, StoreId};
 use raftduck_wire::proto::store::{ReadIndexOutcome, ReadIndexRequest, WatchRequest};
@@ -43,9 +44,12 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long to wait for a cluster state to be pushed to this store before asking for it.
 const PUSH_WAIT: Duration = Duration::from_millis(100);
 
-/// Waits until this store is ready for a linearizable read of these groups: it has applied everything that was
-/// committed when this was called, and knows every catalog change that was acknowledged to a client. Returns the last
-/// entry of each group that the read has to see.
+/// An index of each of some groups.
+pub(crate) type Indexes = BTreeMap<GroupId, LogIndex>;
+
+/// Waits until this store is ready for a linearizable read of anything in these groups: it has applied everything that
+/// was committed when this was called, and knows every catalog change that was acknowledged to a client. Returns the
+/// last entry of each group that the read has to see.
 ///
 /// # Errors
 /// The groups for which that did not happen before `deadline`, or before this store stopped making progress.
@@ -54,11 +58,31 @@ pub async fn catch_up(
     groups: &[LocalReplica],
     deadline: Instant,
 ) -> Result<BTreeMap<GroupId, LogIndex>, Vec<GroupId>> {
+    let indexes = read_indexes(member, groups, deadline).await?;
+    wait_for_each(member, groups, &indexes, deadline, |local, index| local.group.wait_applied(index)).await?;
+    Ok(indexes)
+}
+
+/// The same for a read of one partition's keys, which does not wait for rows.
+pub(crate) async fn catch_up_keys(member: &Member, local: &LocalReplica, deadline: Instant) -> Option<LogIndex> {
+    let groups = std::slice::from_ref(local);
+    let indexes = read_indexes(member, groups, deadline).await.ok()?;
+    wait_for_each(member, groups, &indexes, deadline, LocalReplica::wait_previewed).await.ok()?;
+    indexes.get(&local.id()).copied()
+}
+
+/// The last entry of each group that a read has to see if it begins now. Waits until this store knows the catalog of
+/// these entries, but not for the entries.
+///
+/// # Errors
+/// The groups that have no leader.
+pub(crate) async fn read_indexes(
+    member: &Member,
+    groups: &[LocalReplica],
+    deadline: Instant,
+) -> Result<Indexes, Vec<GroupId>> {
     let mut found = BTreeMap::new();
-    tokio::select! {
-        () = apply_all(member, groups, &mut found) => {}
-        () = stalled(|| count_applied(member), deadline) => {}
-    }
+    let _ = timeout_at(deadline.min(Instant::now() + STALL_TIMEOUT), ask_until_found(member, groups, &mut found)).await;
     let open: Vec<GroupId> = groups.iter().map(LocalReplica::id).filter(|group| !found.contains_key(group)).collect();
     if !open.is_empty() {
         return Err(open);
@@ -73,19 +97,14 @@ pub async fn catch_up(
     Ok(found.into_iter().map(|(group, found)| (group, found.index)).collect())
 }
 
-/// Asks the leader of every group for its read index, and waits until that entry is applied here. Then adds the group
-/// to `read`. Returns early if a group has no leader.
-async fn apply_all(member: &Member, groups: &[LocalReplica], read: &mut BTreeMap<GroupId, ReadIndex>) {
-    let (began, mut found) = (Instant::now(), BTreeMap::new());
+/// Asks the leader of every group for its read index. Returns early if a group has no leader.
+async fn ask_until_found(member: &Member, groups: &[LocalReplica], found: &mut BTreeMap<GroupId, ReadIndex>) {
+    let began = Instant::now();
     loop {
         let silent = |local: &&LocalReplica| !found.contains_key(&local.id());
         let silent: Vec<LocalReplica> = groups.iter().filter(silent).cloned().collect();
-        if silent.is_empty() {
-            break;
-        }
-        if began.elapsed() > LEADERLESS_TIMEOUT
-            && silent.iter().any(|local| local.group.time_since_contact() > LEADER_HEARD)
-        {
+        let is_leaderless = |local: &LocalReplica| local.group.time_since_contact() > LEADER_HEARD;
+        if silent.is_empty() || began.elapsed() > LEADERLESS_TIMEOUT && silent.iter().any(is_leaderless) {
             return;
         }
         found.extend(find_read_indexes(member, &silent, ATTEMPT.max(began.elapsed())).await);
@@ -93,15 +112,39 @@ async fn apply_all(member: &Member, groups: &[LocalReplica], read: &mut BTreeMap
             tokio::time::sleep(PAUSE).await;
         }
     }
-    let applied = groups.iter().filter_map(|local| Some((local, *found.get(&local.id())?)));
-    let mut applied: FuturesUnordered<_> = applied
-        .map(|(local, found)| async move { (local.id(), found, local.group.wait_applied(found.index).await) })
-        .collect();
-    while let Some((group, found, outcome)) = applied.next().await {
-        if outcome.is_ok() {
-            read.insert(group, found);
-        }
+}
+
+/// Waits until `reach` has returned for each group that has one of the `indexes`.
+///
+/// # Errors
+/// The groups for which that did not happen before `deadline`, or before this store stopped making progress.
+pub(crate) async fn wait_for_each<'a, F: Future<Output = Result<(), Stopped>>>(
+    member: &Member,
+    groups: &'a [LocalReplica],
+    indexes: &Indexes,
+    deadline: Instant,
+    reach: impl Fn(&'a LocalReplica, LogIndex) -> F,
+) -> Result<(), Vec<GroupId>> {
+    let (mut open, mut waits) = (BTreeSet::new(), FuturesUnordered::new());
+    for local in groups {
+        let Some(index) = indexes.get(&local.id()) else { continue };
+        let (group, reached) = (local.id(), reach(local, *index));
+        open.insert(group);
+        waits.push(async move { reached.await.map(|()| group) });
     }
+    let all = async {
+        while let Some(reached) = waits.next().await {
+            if let Ok(group) = reached {
+                open.remove(&group);
+            }
+        }
+    };
+    tokio::select! {
+        biased;
+        () = all => {}
+        () = stalled(|| count_applied(member), deadline) => {}
+    }
+    if open.is_empty() { Ok(()) } else { Err(open.into_iter().collect()) }
 }
 
 /// The entries that this store's replicas have applied, all together.

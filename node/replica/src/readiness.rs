@@ -14,6 +14,7 @@ use crate::leadership::{Backlog, Leadership};
 use crate::local_replica::{LocalReplica, Readiness};
 use crate::member::Member;
 use crate::read_index::catch_up_meta;
+use crate::rows::PartitionRows;
 
 /// The wait before a new leader tries again to confirm its term.
 const RETRY: Duration = Duration::from_millis(50);

@@ -10,6 +10,7 @@ use tokio::sync::oneshot;
 use tokio::task::JoinError;
 
 use crate::local_replica::LocalReplica;
+use crate::lookahead::Lookahead;
 use crate::member::Member;
 use crate::meta::MetaMachine;
 use crate::readiness;
@@ -110,7 +111,13 @@ impl Member {
             self.delete(group).await?;
         }
         self.registry.set(group, Some(replica.id), epoch).await?;
-        let rows = group.partition().map(|partition| self.rows.partition(partition));
+        let rows = match group.partition().map(|partition| self.rows.partition(partition)) {
+            Some(rows) => {
+                let last = rows.applied().await?.last;
+                Some(Arc::new(Lookahead::new(rows, last, self.key_growth.clone())))
+            }
+            None => None,
+        };
         let (machine, meta): (Arc<dyn StateMachine>, _) = match &rows {
             Some(rows) => (rows.clone(), None),
             None => {
@@ -128,7 +135,7 @@ impl Member {
         }
         let known = log.committed.min(log.last).map(|id| LogIndex(id.index));
         let opened = self.host.open(group, replica.id, machine).await?;
-        let local = LocalReplica::new(opened, replica, rows, known, self.unapplied_budget.for_partition());
+        let local = LocalReplica::new(opened, replica, rows, known, self.budgets.for_partition());
         tokio::spawn(readiness::run(local.clone(), self.clone()));
         self.replicas.write().insert(group, local);
         self.groups_changed.send_replace(());

@@ -9,11 +9,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
-use raftduck_consensus::machine::ApplyWaiter;
 use raftduck_consensus::{Proposal, ProposeError, StateMachine};
 use raftduck_model::kv::{KeyEvent, VersionedValue};
 use raftduck_model::{
-    BodyDigest, KeyDigest, LogId, LogIndex, LogTime, Part, PartitionId, SchemaVersion, Table, TableId,
+    Append, BodyDigest, KeyDigest, LogId, LogIndex, LogTime, Part, PartitionId, SchemaVersion, Table, TableId,
 };
 use raftduck_wire::proto::store::{QueryError, QueryFrame, RowsPart};
 use serde::{Deserialize, Serialize};
@@ -47,10 +46,15 @@ pub trait RowStore: Send + Sync + 'static {
     }
 
     /// The size of a part's rows once they are unpacked, computed without unpacking them.
-    fn unpacked_bytes(&self, part: &RowsPart) -> Result<usize, InvalidRows>;
+    fn unpacked_bytes(&self, data: &Bytes) -> Result<usize, InvalidRows>;
 
     /// Checks that a part's rows are valid for the table, so that applying them cannot fail.
     fn check(&self, part: &RowsPart, table: &Table) -> Result<(), InvalidRows>;
+
+    /// Whether a statement can read rows of this table from [`Statement::unapplied`].
+    fn reads_unapplied(&self, _table: &Table) -> bool {
+        false
+    }
 
     /// Runs a statement over the current rows.
     fn query(&self, statement: Statement) -> BoxFuture<'_, Result<QueryAnswer, QueryError>>;
@@ -106,12 +110,9 @@ pub(crate) async fn read_all(rows: &dyn PartitionRows, prefix: &[u8], mut note: 
     }
 }
 
-/// Waits until a command is applied, and returns its outcome.
-pub(crate) async fn decided(rows: &dyn PartitionRows, mut proposal: Proposal) -> Decision {
-    let awaiting = ApplyWaiter::new(rows);
-    let applied = proposal.applied().await;
-    drop(awaiting);
-    match applied {
+/// Waits for a command's outcome.
+pub(crate) async fn decided(mut proposal: Proposal) -> Decision {
+    match proposal.applied().await {
         Ok(answer) => Decision::from_bytes(answer),
         Err(ProposeError::Unknown) => Decision::Unknown,
         Err(_) => Decision::NotProposed,
@@ -221,9 +222,12 @@ pub struct Statement {
     /// Those entries from an earlier answer. If they are still the last ones, the new answer says so and has no rows.
     /// Empty if there was no earlier answer.
     pub unless_changed_since: BTreeMap<PartitionId, LogIndex>,
-    /// The last entry of each partition that a linearizable read has to see. All of them are applied here. Empty for a
-    /// stale read.
+    /// The last entry of each partition that a linearizable read has to see, besides those of `unapplied`. All of them
+    /// are applied here. Empty for a stale read.
     pub least: BTreeMap<PartitionId, LogIndex>,
+    /// Later entries that it has to see. They add their rows to `tables`, in the same versions. Some may be applied by
+    /// the time that the statement begins.
+    pub unapplied: Vec<(PartitionId, LogIndex, Append)>,
 }
 
 /// A running answer. Dropping it ends the statement.

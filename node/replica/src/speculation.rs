@@ -4,23 +4,20 @@
 //! what was applied when it began, it sees all that it has to see, as if it had waited for them. Otherwise it is ended
 //! and runs again. That costs more than waiting would have, so it is tried only while nobody seems to write.
 
-use std::collections::BTreeMap;
 use std::pin::pin;
 use std::time::Duration;
 
 use futures::future::maybe_done;
 use parking_lot::Mutex;
-use raftduck_model::{GroupId, LogIndex};
 use tokio::time::{Instant, sleep};
+
+use crate::read_index::Indexes;
 
 /// For this long after a query had to wait for entries, queries begin only after their read indexes are known.
 const PAUSE: Duration = Duration::from_secs(1);
 /// A query is ended if its read indexes take longer than this. A group may have no leader, and the query would keep
 /// its place while nobody reads its rows.
 const MAX_WAIT: Duration = Duration::from_millis(100);
-
-/// An index of each of some groups.
-pub(crate) type Indexes = BTreeMap<GroupId, LogIndex>;
 
 /// Decides for the queries of a store whether they begin early.
 #[derive(Default)]
@@ -87,6 +84,7 @@ impl Speculation {
 mod tests {
     use std::cell::Cell;
 
+    use raftduck_model::{GroupId, LogIndex};
     use tokio::sync::oneshot;
     use tokio::task::yield_now;
 

@@ -91,8 +91,8 @@ impl RowStore for NoRows {
         Box::pin(async { Ok(()) })
     }
 
-    fn unpacked_bytes(&self, part: &RowsPart) -> Result<usize, InvalidRows> {
-        Ok(part.data.len())
+    fn unpacked_bytes(&self, data: &Bytes) -> Result<usize, InvalidRows> {
+        Ok(data.len())
     }
 
     fn check(&self, _: &RowsPart, _: &Table) -> Result<(), InvalidRows> {

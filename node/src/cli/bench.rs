@@ -19,7 +19,7 @@ pub(crate) enum BenchCommand {
     Keys(On<BenchOptions>),
     /// Requests per second and latency of adding and doing jobs, from 1 to 256 connections.
     Jobs(On<BenchOptions>),
-    /// Rows, keys, jobs and queries, each alone and beside the others; from four workers on, also beside an exchange.
+    /// Rows, keys, jobs and queries, beside each other and beside loads, backups and other heavy work.
     Mixed(On<BenchOptions>),
     /// Upserts in batches of 10,000 into a table with a primary key, and an UPDATE of all its rows.
     Changes(On<BenchOptions>),

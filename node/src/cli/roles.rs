@@ -189,7 +189,7 @@ pub(crate) struct ControlOptions {
     #[command(flatten)]
     pub spill: SpillOptions,
     /// How long new rows wait while stores have no room for them, from 100ms to 30s. The request then gets 429.
-    #[arg(long, env = "RAFTDUCK_BUSY_WAIT", default_value = "500ms", value_name = "TIME", help_heading = "Resources")]
+    #[arg(long, env = "RAFTDUCK_BUSY_WAIT", default_value = "10s", value_name = "TIME", help_heading = "Resources")]
     pub busy_wait: Time,
     /// How long UNDROP TABLE can bring a dropped table back. Its space is freed earlier if a volume runs short.
     #[arg(long, env = "RAFTDUCK_KEEP_DROPPED", default_value = "1h", value_name = "TIME", help_heading = "Resources")]

@@ -87,8 +87,7 @@ metrics! {
     UNAPPLIED = gauge(
         "raftduck_unapplied_bytes",
         NONE,
-        "Unpacked bytes admitted here and not applied yet; above 64 MiB (32 for a partition), clients wait, and then \
-         get `busy`.",
+        "Unpacked bytes admitted here and not applied yet. Writers wait so that they take about a second to apply.",
     );
     VALUES = gauge("raftduck_value_bytes", NONE, "Bytes of memory that keys and jobs take.");
     VALUE_LIMIT = gauge(

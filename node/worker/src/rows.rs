@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use futures::future::BoxFuture;
 use raftduck_engine::{CreateError, Store};
 use raftduck_model::{LogIndex, Part, PartitionId, Table};
@@ -68,8 +69,8 @@ impl RowStore for EngineRows {
         Box::pin(async move { tried.await.map_err(table_error) })
     }
 
-    fn unpacked_bytes(&self, part: &RowsPart) -> Result<usize, InvalidRows> {
-        batch::unpacked_bytes(&part.data).map_err(|error| InvalidRows(error.to_string()))
+    fn unpacked_bytes(&self, data: &Bytes) -> Result<usize, InvalidRows> {
+        batch::unpacked_bytes(data).map_err(|error| InvalidRows(error.to_string()))
     }
 
     fn check(&self, part: &RowsPart, table: &Table) -> Result<(), InvalidRows> {
@@ -85,6 +86,10 @@ impl RowStore for EngineRows {
             Some((column, _)) => Err(InvalidRows(format!("column {:?} is NOT NULL", column.name))),
             None => Ok(()),
         }
+    }
+
+    fn reads_unapplied(&self, table: &Table) -> bool {
+        raftduck_engine::reads_unapplied(table)
     }
 
     fn query(&self, statement: Statement) -> BoxFuture<'_, Result<QueryAnswer, QueryError>> {

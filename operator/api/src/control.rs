@@ -28,7 +28,7 @@ pub struct Control {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(regex(pattern = BYTES))]
     pub memory: Option<String>,
-    /// How long new rows wait while workers have no room for them, before their request gets 429. If absent, 500 ms.
+    /// How long new rows wait while workers have no room for them, before their request gets 429. If absent, 10 s.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 100, max = 30_000))]
     pub busy_wait_milliseconds: Option<i32>,

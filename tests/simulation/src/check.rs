@@ -239,7 +239,10 @@ impl Checker {
         }
         state.counts.reads += 1;
         state.record("read", Some(store), &[partition.0.into(), seen.len() as u64]);
-        let seen: BTreeSet<u64> = seen.iter().copied().collect();
+        let (count, seen) = (seen.len(), seen.iter().copied().collect::<BTreeSet<u64>>());
+        if seen.len() < count {
+            state.fail(format!("4: a read of partition {partition} at {store} has rows twice"));
+        }
         let rows = state.rows.entry((partition, table)).or_default();
         let missed = rows.expected.iter().take(begun).filter(|row| !seen.contains(row)).count();
         seen.iter().for_each(|row| rows.learn(*row));

@@ -1,5 +1,5 @@
 //! The cluster's clients: writers that retry until they are answered, readers, one that alters and drops the table, and
-//! an operator. `jobs` and `counters` have more of their methods.
+//! an operator. `jobs`, `counters` and `bystander` have more of their methods.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,19 +19,25 @@ use tokio::time::{sleep, timeout};
 use uuid::Uuid;
 
 use crate::check::Checker;
-use crate::gateway::{Gateway, TABLE, leader};
+use crate::gateway::{Gateway, QUIET_TABLE, TABLE, leader};
 use crate::machine::{InjectedBug, cluster};
 use crate::random::Random;
 
+mod bystander;
 mod counters;
 mod jobs;
 
+use bystander::Bystander;
 use counters::Counters;
 use jobs::Jobs;
 
 pub const READ_TIMEOUT: Duration = Duration::from_millis(1000);
 /// The longest pause between two writes of a writer.
 pub const PAUSE: Duration = Duration::from_millis(60);
+/// The share of the writes that goes to [`QUIET_TABLE`].
+const QUIET_PERCENT: u32 = 15;
+/// The share of the reads that goes on with the other table.
+const CONTINUED_PERCENT: u32 = 30;
 const WRITERS: u64 = 5;
 const READERS: u64 = 3;
 const COUNTERS: u64 = 2;
@@ -49,6 +55,7 @@ pub struct Clients {
     pub random: Random,
     pub counters: Counters,
     pub jobs: Jobs,
+    pub bystander: Bystander,
     gateways: Vec<Arc<Gateway>>,
     pub partitions: u32,
     /// No new writes and no drains are started any more.
@@ -94,7 +101,8 @@ enum WriteResult {
 
 /// A store's answer to a query.
 enum QueryResult {
-    Rows(Vec<(u32, Vec<u64>)>),
+    /// The rows of each partition, and the entry as of which they are right.
+    Rows(Vec<(PartitionBound, Vec<u64>)>),
     /// The store does not have these partitions.
     NotHere(Vec<u32>),
 }
@@ -114,6 +122,7 @@ impl Clients {
             random: Random::new(seed, 1),
             counters: Counters::default(),
             jobs: Jobs::default(),
+            bystander: Bystander::default(),
             gateways: (0..GATEWAYS).map(gateway).collect(),
             partitions,
             finishing: AtomicBool::new(false),
@@ -136,7 +145,8 @@ impl Clients {
             replication: 3,
         };
         self.gateway().command(&bootstrap).await?;
-        let table = self.create().await?;
+        let (table, quiet) = (self.create(TABLE).await?, self.create(QUIET_TABLE).await?);
+        tokio::spawn(self.clone().run_bystander(quiet));
         self.gateways.iter().for_each(|gateway| _ = tokio::spawn(gateway.clone().follow_catalog()));
         for _ in 0..WRITERS {
             tokio::spawn(self.clone().run_writer());
@@ -171,7 +181,8 @@ impl Clients {
     async fn run_writer(self: Arc<Self>) {
         while !self.is_finishing() {
             sleep(self.random.up_to(PAUSE)).await;
-            let Some(table) = self.gateway().table() else { continue };
+            let name = if self.random.percent(QUIET_PERCENT) { QUIET_TABLE } else { TABLE };
+            let Some(table) = self.gateway().table(name) else { continue };
             let partition = 1 + self.random.below(self.partitions as usize) as u32;
             let chunks = if self.random.percent(15) { PARTS_PER_LARGE_REQUEST } else { 1 };
             let write = |_| {
@@ -245,21 +256,26 @@ impl Clients {
         answer
     }
 
-    /// Reads every partition once, from as many stores as necessary.
+    /// Reads every partition once, from as many stores as necessary. Like a statement with several fragments, it then
+    /// reads the other table at the same store, which does not ask the leaders again.
     async fn run_reader(self: Arc<Self>) {
         loop {
             sleep(self.random.up_to(PAUSE)).await;
             let gateway = self.gateway();
-            let Some(table) = gateway.table() else { continue };
-            let begin = |partition| (partition, self.check.begin_read(table.id, PartitionId(partition)));
-            let mut left: BTreeMap<u32, usize> = (1..=self.partitions).map(begin).collect();
+            let Some((mut first, mut second)) = gateway.table(TABLE).zip(gateway.table(QUIET_TABLE)) else { continue };
+            if self.random.percent(50) {
+                (first, second) = (second, first);
+            }
+            let (mut left, of_second) = (self.begin_read(&first), self.begin_read(&second));
             for _ in 0..MAX_READ_ATTEMPTS {
                 let store = gateway.random_store();
-                for (partition, rows) in self.read_partitions(gateway, store, &table, &left).await.unwrap_or_default() {
-                    match left.remove(&partition) {
-                        Some(begun) => self.check.end_read(store, table.id, PartitionId(partition), begun, &rows),
-                        None => self.check.fail(format!("4: {store} answers for partition {partition} unasked")),
-                    }
+                let bounds = self.read(gateway, store, &first, &mut left).await;
+                if !bounds.is_empty()
+                    && self.random.percent(CONTINUED_PERCENT)
+                    && let Some(QueryResult::Rows(found)) =
+                        self.query(gateway, store, &second, bounds, Consistency::Continued).await
+                {
+                    self.end_read(store, &second, &mut of_second.clone(), found);
                 }
                 if left.is_empty() {
                     break;
@@ -268,28 +284,52 @@ impl Clients {
         }
     }
 
-    /// Reads those of the partitions that a store has. Incomplete answers are ignored.
-    async fn read_partitions(
+    /// How many rows of each partition a read has to see.
+    fn begin_read(&self, table: &Table) -> BTreeMap<u32, usize> {
+        (1..=self.partitions)
+            .map(|partition| (partition, self.check.begin_read(table.id, PartitionId(partition))))
+            .collect()
+    }
+
+    /// Checks the rows of some partitions, and removes these from `left`.
+    fn end_read(
+        &self,
+        store: StoreId,
+        table: &Table,
+        left: &mut BTreeMap<u32, usize>,
+        found: Vec<(PartitionBound, Vec<u64>)>,
+    ) {
+        for (PartitionBound { partition, .. }, rows) in found {
+            match left.remove(&partition) {
+                Some(begun) => self.check.end_read(store, table.id, PartitionId(partition), begun, &rows),
+                None => self.check.fail(format!("4: {store} answers for partition {partition} unasked")),
+            }
+        }
+    }
+
+    /// Reads and checks those of the partitions that a store has, and returns how far. Incomplete answers are ignored.
+    async fn read(
         &self,
         gateway: &Gateway,
         store: StoreId,
         table: &Table,
-        partitions: &BTreeMap<u32, usize>,
-    ) -> Option<Vec<(u32, Vec<u64>)>> {
-        let mut client = gateway.directory.client(store).ok()?;
-        let mut asked: Vec<u32> = partitions.keys().copied().collect();
+        left: &mut BTreeMap<u32, usize>,
+    ) -> Vec<PartitionBound> {
+        let mut asked: Vec<_> = left.keys().map(|id| PartitionBound { partition: *id, least_index: 0 }).collect();
         while !asked.is_empty() {
-            let missing = match timeout(2 * READ_TIMEOUT, self.query(&mut client, table, &asked)).await.ok()?? {
-                QueryResult::Rows(rows) => return Some(rows),
-                QueryResult::NotHere(missing) => missing,
-            };
-            let before = asked.len();
-            asked.retain(|partition| !missing.contains(partition));
-            if asked.len() == before {
-                return None;
+            match self.query(gateway, store, table, asked.clone(), self.consistency()).await {
+                Some(QueryResult::Rows(found)) => {
+                    let bounds = found.iter().map(|(bound, _)| *bound).collect();
+                    self.end_read(store, table, left, found);
+                    return bounds;
+                }
+                Some(QueryResult::NotHere(missing)) if asked.iter().any(|it| missing.contains(&it.partition)) => {
+                    asked.retain(|bound| !missing.contains(&bound.partition));
+                }
+                Some(QueryResult::NotHere(_)) | None => break,
             }
         }
-        None
+        Vec::new()
     }
 
     pub fn consistency(&self) -> Consistency {
@@ -299,15 +339,25 @@ impl Clients {
         }
     }
 
-    async fn query(&self, store: &mut rpc::Store, table: &Table, partitions: &[u32]) -> Option<QueryResult> {
-        let bound = |partition: &u32| PartitionBound { partition: *partition, least_index: 0 };
+    async fn query(
+        &self,
+        gateway: &Gateway,
+        store: StoreId,
+        table: &Table,
+        partitions: Vec<PartitionBound>,
+        consistency: Consistency,
+    ) -> Option<QueryResult> {
         let request = QueryRequest {
             tables: vec![serde_json::to_vec(table).ok()?.into()],
-            partitions: partitions.iter().map(bound).collect(),
-            consistency: self.consistency().into(),
+            partitions,
+            consistency: consistency.into(),
             timeout_ms: READ_TIMEOUT.as_millis() as u32,
             ..QueryRequest::default()
         };
+        timeout(2 * READ_TIMEOUT, Self::result_of(gateway.directory.client(store).ok()?, request)).await.ok()?
+    }
+
+    async fn result_of(mut store: rpc::Store, request: QueryRequest) -> Option<QueryResult> {
         let mut frames = store.query(request).await.ok()?.into_inner();
         let (mut answered, mut batches) = (Vec::new(), Vec::new());
         while let Some(frame) = frames.message().await.ok()? {
@@ -323,8 +373,7 @@ impl Clients {
                         let row = |bytes: &[u8]| u64::from_le_bytes(bytes.try_into().unwrap_or_default());
                         batch.chunks_exact(8).map(row).collect()
                     };
-                    let partitions = answered.iter().map(|bound| bound.partition);
-                    return Some(QueryResult::Rows(partitions.zip(batches.into_iter().map(rows)).collect()));
+                    return Some(QueryResult::Rows(answered.into_iter().zip(batches.into_iter().map(rows)).collect()));
                 }
             }
         }
@@ -332,9 +381,9 @@ impl Clients {
     }
 
     /// Creates the table if it does not exist.
-    async fn create(&self) -> anyhow::Result<Table> {
+    async fn create(&self, name: &str) -> anyhow::Result<Table> {
         let columns = vec![column("row", false)?];
-        let command = MetaCommand::CreateTable { name: TABLE.to_owned(), columns, key: Some(0), if_not_exists: true };
+        let command = MetaCommand::CreateTable { name: name.to_owned(), columns, key: Some(0), if_not_exists: true };
         match self.change_catalog(command).await? {
             MetaReply::Table { table } => Ok(table),
             other => anyhow::bail!("creating the table was answered with {other:?}"),
@@ -355,7 +404,7 @@ impl Clients {
             if self.random.percent(30) {
                 self.check.dropping(table.id);
                 self.change_catalog(MetaCommand::DropTable { name: TABLE.to_owned(), if_exists: true }).await?;
-                table = self.create().await?;
+                table = self.create(TABLE).await?;
             } else {
                 let column = column(&format!("added_{}", self.number()), true)?;
                 self.change_catalog(MetaCommand::AddColumn { table: TABLE.to_owned(), column, if_not_exists: true })

@@ -28,6 +28,8 @@ const ADMIT_MS: u32 = 20;
 const COMMAND_TIMEOUT: Duration = Duration::from_millis(1000);
 /// The table that clients write to.
 pub const TABLE: &str = "rows";
+/// A second one, which gets few rows and is never changed.
+pub const QUIET_TABLE: &str = "quiet";
 
 pub struct Gateway {
     pub directory: Directory,
@@ -55,9 +57,9 @@ impl Gateway {
         self.meta.borrow().catalog_version
     }
 
-    /// The clients' table, as this gateway knows it.
-    pub fn table(&self) -> Option<Table> {
-        self.meta.borrow().table(TABLE).cloned()
+    /// A table, as this gateway knows it.
+    pub fn table(&self, name: &str) -> Option<Table> {
+        self.meta.borrow().table(name).cloned()
     }
 
     /// The newest version of the table that this gateway knows. None if it knows that the table was dropped.

@@ -33,6 +33,8 @@ pub enum InjectedBug {
     LoseRow,
     /// Reads do not ask the leader for the commit index.
     ReadWithoutIndex,
+    /// Queries do not read the rows of entries that are not applied yet.
+    SkipUnappliedRows,
 }
 
 pub struct Machine {

@@ -49,6 +49,7 @@ pub async fn run(machine: Arc<Machine>, membership: Membership) -> anyhow::Resul
     match machine.bug {
         Some(InjectedBug::ForgetKeys) => machine.rows.forget_keys(),
         Some(InjectedBug::LoseRow) => machine.rows.lose_rows(),
+        Some(InjectedBug::SkipUnappliedRows) => machine.rows.skip_unapplied_rows(),
         _ => {}
     }
     let disk = Arc::new(machine.disk.lock().clone());

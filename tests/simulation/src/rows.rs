@@ -39,6 +39,8 @@ pub struct MemoryRows {
     apply_delay: Duration,
     /// How many callers wait for entries to be applied.
     waiting: watch::Sender<usize>,
+    /// While this is true, nothing is applied.
+    is_stuck: watch::Sender<bool>,
 }
 
 #[derive(Default)]
@@ -51,6 +53,8 @@ struct PartitionStates {
     loses_keys: bool,
     /// Whether a bug was injected that loses rows.
     loses_rows: bool,
+    /// Whether a bug was injected by which queries see only applied rows.
+    skips_unapplied: bool,
 }
 
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -191,13 +195,19 @@ impl Partition {
 
 impl MemoryRows {
     pub fn new(store: StoreId, check: Arc<Checker>, folder: PathBuf, random: Random, apply_delay: Duration) -> Self {
-        Self { store, check, partitions: Arc::default(), folder, random, apply_delay, waiting: watch::Sender::new(0) }
+        let (waiting, is_stuck) = (watch::Sender::new(0), watch::Sender::new(false));
+        Self { store, check, partitions: Arc::default(), folder, random, apply_delay, waiting, is_stuck }
+    }
+
+    pub fn set_stuck(&self, is_stuck: bool) {
+        self.is_stuck.send_replace(is_stuck);
     }
 
     /// Returns once a caller waits for entries to be applied, or after `apply_delay`.
     pub async fn hold_back(&self) {
         let mut waiting = self.waiting.subscribe();
         let _ = timeout(self.apply_delay, waiting.wait_for(|count| *count > 0)).await;
+        let _ = self.is_stuck.subscribe().wait_for(|is_stuck| !is_stuck).await;
     }
 
     /// How long an operation takes: usually up to `at_most`, and in one of a hundred cases up to `rarely`.
@@ -302,6 +312,10 @@ impl MemoryRows {
         self.partitions.lock().loses_rows = true;
     }
 
+    pub fn skip_unapplied_rows(&self) {
+        self.partitions.lock().skips_unapplied = true;
+    }
+
     /// Loses all idempotency keys, as a build would that does not store them.
     pub fn forget_keys(&self) {
         let mut partitions = self.partitions.lock();
@@ -336,8 +350,8 @@ impl raftduck_replica::RowStore for MemoryRows {
         Box::pin(async { Ok(()) })
     }
 
-    fn unpacked_bytes(&self, part: &RowsPart) -> Result<usize, InvalidRows> {
-        Ok(part.data.len())
+    fn unpacked_bytes(&self, data: &Bytes) -> Result<usize, InvalidRows> {
+        Ok(data.len())
     }
 
     fn check(&self, part: &RowsPart, _: &Table) -> Result<(), InvalidRows> {
@@ -348,7 +362,14 @@ impl raftduck_replica::RowStore for MemoryRows {
         }
     }
 
-    fn query(&self, statement: Statement) -> BoxFuture<'_, Result<QueryAnswer, QueryError>> {
+    fn reads_unapplied(&self, _: &Table) -> bool {
+        true
+    }
+
+    fn query(&self, mut statement: Statement) -> BoxFuture<'_, Result<QueryAnswer, QueryError>> {
+        if self.partitions.lock().skips_unapplied {
+            statement.unapplied.clear();
+        }
         Box::pin(async move { query::query(self, &statement) })
     }
 }

@@ -31,6 +31,8 @@ const CREATION_TIMEOUT: Duration = Duration::from_secs(10);
 const FAULT_PERIOD: Duration = Duration::from_secs(8);
 /// The time limit for recovering after the last fault.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
+/// The time limit for the calls of [`Clients::bystander`].
+const BYSTANDER_TIMEOUT: Duration = Duration::from_secs(20);
 /// The time between two checks of the whole cluster.
 const TICK: Duration = Duration::from_millis(1);
 
@@ -129,11 +131,20 @@ impl Simulation<'_> {
         faults.heal(&mut self.sim);
         clients.finishing.store(true, Ordering::Relaxed);
         self.check.fault("healed", &[]);
-        self.step_until(RECOVERY_TIMEOUT, "recovering from the faults", |simulation| {
+        let is_settled = |simulation: &Self| {
             clients.pending.load(Ordering::Relaxed) == 0
                 && faults.all_running()
                 && simulation.unfinished_work().is_empty()
+        };
+        self.step_until(RECOVERY_TIMEOUT, "recovering from the faults", is_settled)?;
+
+        self.machines.iter().for_each(|machine| machine.rows.set_stuck(true));
+        clients.bystander.begin.notify_one();
+        self.step_until(BYSTANDER_TIMEOUT, "using keys and a table while no rows are applied", |_| {
+            clients.bystander.is_done.load(Ordering::Relaxed)
         })?;
+        self.machines.iter().for_each(|machine| machine.rows.set_stuck(false));
+        self.step_until(RECOVERY_TIMEOUT, "applying these rows", is_settled)?;
         // After a violation, differences between replicas would only be its consequences.
         if self.check.has_passed() {
             self.compare_replicas();

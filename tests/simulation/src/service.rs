@@ -9,10 +9,10 @@ use raftduck_wire::multiplex::{Answer, Call, serve};
 use raftduck_wire::proto::store::part_outcome::Outcome;
 use raftduck_wire::proto::store::store_server::Store;
 use raftduck_wire::proto::store::{
-    AppendRequest, AppendResponse, KeysRequest, KeysResponse, MetaRequest, MetaResponse, MultiplexRequest,
-    MultiplexResponse, PartOutcome, QueryFrame, QueryRequest, QueueRequest, QueueResponse, QuorumsRequest,
-    QuorumsResponse, ReadIndexRequest, ReadIndexResponse, TransferLeaderRequest, TransferLeaderResponse, WatchRequest,
-    WatchUpdate, Written,
+    AppendRequest, AppendResponse, AppliedRequest, AppliedResponse, KeysRequest, KeysResponse, MetaRequest,
+    MetaResponse, MultiplexRequest, MultiplexResponse, PartOutcome, QueryFrame, QueryRequest, QueueRequest,
+    QueueResponse, QuorumsRequest, QuorumsResponse, ReadIndexRequest, ReadIndexResponse, TransferLeaderRequest,
+    TransferLeaderResponse, WatchRequest, WatchUpdate, Written,
 };
 use tonic::codegen::BoxStream;
 use tonic::{Request, Response, Status, Streaming};
@@ -103,6 +103,10 @@ impl Store for StoreService {
 
     async fn read_index(&self, request: Request<ReadIndexRequest>) -> Result<Response<ReadIndexResponse>, Status> {
         Ok(Response::new(calls::read_index(&self.member, request.into_inner()).await))
+    }
+
+    async fn applied(&self, request: Request<AppliedRequest>) -> Result<Response<AppliedResponse>, Status> {
+        Ok(Response::new(calls::applied(&self.member, request.into_inner()).await))
     }
 
     async fn quorums(&self, request: Request<QuorumsRequest>) -> Result<Response<QuorumsResponse>, Status> {

@@ -59,3 +59,8 @@ fn a_row_that_one_store_loses_is_found() {
 fn reads_without_the_commit_index_are_found() {
     check_is_found("read-without-index", 4);
 }
+
+#[test]
+fn queries_that_skip_unapplied_rows_are_found() {
+    check_is_found("skip-unapplied-rows", 4);
+}

@@ -133,7 +133,6 @@ impl Archiver<'_> {
         let mut pause = RETRY_PAUSE;
         loop {
             let (began, is_last) = (Instant::now(), stop.is_cancelled());
-            let committed = self.record.committed;
             let error = self.round().boxed().await.err().map(|error| error.to_string());
             match (&error, &self.record.error) {
                 (Some(error), None) => warn!(%error, "archiving fails, and is tried again"),
@@ -148,12 +147,8 @@ impl Archiver<'_> {
             .min(self.config.interval);
             self.record.error = error;
             *self.control.archive.record.lock() = self.record.clone();
-            // Under a full load, saving takes seconds, and the next round does it anyway.
-            let is_behind = self.record.committed != committed && began.elapsed() > self.config.interval;
-            if is_last || !is_behind {
-                // If this fails, other gateways show an older state.
-                let _ = shared_state::save(self.lease, &self.record).await;
-            }
+            // If this fails, other gateways show an older state.
+            let _ = shared_state::save(self.lease, &self.record).await;
             if is_last {
                 return;
             }

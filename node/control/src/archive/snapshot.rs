@@ -8,9 +8,7 @@ use bytes::Bytes;
 use futures::future::try_join_all;
 use futures::{StreamExt, stream};
 use jiff::Timestamp;
-use raftduck_backup::{
-    Batches, Error, Files, KeyExport, Positions, STAGING_PREFIX, Since, Snapshot, Source, is_backed_up,
-};
+use raftduck_backup::{Batches, Error, Files, KeyExport, Positions, Since, Snapshot, Source, is_backed_up};
 use raftduck_model::catalog::{History, MaterializedView, NextValues};
 use raftduck_model::meta::Meta;
 use raftduck_model::{PartitionId, SchemaVersion, StoreId, Table, TableId};
@@ -29,7 +27,7 @@ pub(super) async fn open(control: &Control, since: &Since, failures: &Failures) 
     for _ in 0..ATTEMPTS {
         let began = Timestamp::now();
         let before = newest_view(control).await?;
-        check_not_restoring(control, &before.meta).await?;
+        shared_state::check_not_restoring(control).await?;
         let mut opening = Vec::new();
         for (store, partitions) in assign(&before, failures)? {
             opening.push(Connection::open(control, store, begin(&before.meta, partitions, since), failures));
@@ -42,20 +40,11 @@ pub(super) async fn open(control: &Control, since: &Since, failures: &Failures) 
         let ended = Timestamp::now();
         let is_same = tables(&meta) == tables(&before.meta) && histories(&meta).eq(histories(&before.meta));
         if is_same && meta.everywhere.is_some() == before.meta.everywhere.is_some() {
-            check_not_restoring(control, &meta).await?;
+            shared_state::check_not_restoring(control).await?;
             return Ok(snapshot(connections, meta, next_values, began, ended));
         }
     }
     Err(Error::Cluster("tables were created, altered or dropped during each attempt to read them".to_owned()))
-}
-
-/// Reading a key waits for all rows that are not applied yet, so it is left out if the catalog rules a restore out. That
-/// begins without tables, and has a staging schema until all of its tables are in place.
-async fn check_not_restoring(control: &Control, meta: &Meta) -> Result<(), Error> {
-    if tables(meta).is_empty() || meta.schemas.iter().any(|schema| schema.name.starts_with(STAGING_PREFIX)) {
-        shared_state::check_not_restoring(control).await?;
-    }
-    Ok(())
 }
 
 async fn newest_view(control: &Control) -> Result<Arc<ClusterView>, Error> {
@@ -80,7 +69,9 @@ fn assign(view: &ClusterView, failures: &Failures) -> Result<BTreeMap<StoreId, V
     for partition in view.meta.all_partitions() {
         let stores = partition.replicas.iter().map(|replica| replica.store);
         let connected = stores.filter(|store| view.stores.get(store).is_some_and(|store| store.connected));
-        let best = connected.min_by_key(|store| (failures.last(*store), Reverse(assigned.contains_key(store)), *store));
+        let best = connected.min_by_key(|store| {
+            (failures.last(*store), view.is_slow(*store), Reverse(assigned.contains_key(store)), *store)
+        });
         let best = best.ok_or_else(|| Error::Cluster(format!("no store of partition {} responds", partition.id)))?;
         assigned.entry(best).or_default().push(partition.id);
     }

@@ -19,7 +19,6 @@ use crate::archive::RESTORING;
 use crate::control::Control;
 use crate::keys::KeyReader;
 use crate::problem::{Code, Problem};
-use crate::route::Part;
 
 const PARTITION: PartitionId = PartitionId(1);
 /// The prefix of both records and leases, so that one read has them all at one moment.
@@ -238,7 +237,10 @@ pub(super) async fn transact(
     partition: PartitionId,
     transaction: &Transaction,
 ) -> Result<bool, Problem> {
-    let (key, digest) = (transaction.request, transaction.body);
-    let part = Part { partition, key, digest, rows: 0, data: transaction.to_bytes(), gone: Bytes::new() };
-    Ok(control.router.transact(part, control.deadline()).await.map_err(|error| Problem::from(&error))?.held)
+    Ok(control
+        .router
+        .transact(partition, transaction, control.deadline())
+        .await
+        .map_err(|error| Problem::from(&error))?
+        .held)
 }

@@ -4,9 +4,11 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use raftduck_model::{OnConflict, StoreId, Table};
+use raftduck_model::kv::Transaction;
+use raftduck_model::{OnConflict, PartitionId, StoreId, Table};
 use raftduck_rows::{arrow_schema, batch, primary_key};
 use raftduck_wire::rpc;
 use rand::RngExt;
@@ -26,6 +28,10 @@ use crate::view::ClusterView;
 const FIRST_ATTEMPT: Duration = Duration::from_secs(2);
 /// The time that each MiB adds to an attempt's timeout: encoding, loopback or gigabit network, two disks.
 const ATTEMPT_PER_MIB: Duration = Duration::from_millis(150);
+/// The time that calls of more than [`BULK_BYTES`] get in addition, for their wait in a store's flow control. An attempt
+/// that ends there loses its place in the queue.
+const BULK_WAIT: Duration = Duration::from_secs(8);
+const BULK_BYTES: usize = 64 << 10;
 /// If less time than this is left, a store that was busy is not asked again. An answer that came too late would make
 /// the outcome unknown for rows that are certainly not written.
 const LAST_ATTEMPT: Duration = Duration::from_millis(200);
@@ -198,8 +204,14 @@ impl Router {
     }
 
     /// Sends a transaction on keys to its partition, where it is decided exactly once.
-    pub(crate) async fn transact(&self, transaction: Part, deadline: Instant) -> Result<WrittenPart, AppendError> {
-        self.drive_one(None, transaction, deadline).await
+    pub(crate) async fn transact(
+        &self,
+        partition: PartitionId,
+        transaction: &Transaction,
+        deadline: Instant,
+    ) -> Result<WrittenPart, AppendError> {
+        let (key, digest, data) = (transaction.request, transaction.body, transaction.to_bytes());
+        self.drive_one(None, Part { partition, key, digest, rows: 0, data, gone: Bytes::new() }, deadline).await
     }
 
     async fn drive_one(
@@ -451,7 +463,8 @@ fn part_result(track: PendingPart) -> PartResult {
 /// An attempt's timeout. It grows with each attempt, since a slow cluster would otherwise exceed it every time.
 fn attempt_time(attempts: u32, bytes: usize) -> Duration {
     let base = FIRST_ATTEMPT + ATTEMPT_PER_MIB.mul_f64(bytes as f64 / f64::from(1 << 20));
-    base * 2_u32.saturating_pow(attempts.saturating_sub(1).min(3))
+    let queued = if bytes > BULK_BYTES { BULK_WAIT } else { Duration::ZERO };
+    queued + base * 2_u32.saturating_pow(attempts.saturating_sub(1).min(3))
 }
 
 /// The pause before another attempt, which is longer by as much again for each MiB that has to be sent.

@@ -22,7 +22,6 @@ use crate::control::Control;
 use crate::gateway::Gateway;
 use crate::keys::KeyReader;
 use crate::problem::Problem;
-use crate::route::Part;
 use crate::write::WriteError;
 
 /// The key of an unused session expires. Many clients leave without closing theirs.
@@ -126,9 +125,7 @@ impl<'a> SessionKey<'a> {
     async fn transact(&self, compare: Vec<Compare>, then: Vec<Change>) -> Result<(), Problem> {
         let key = KeyDigest(rand::random());
         let transaction = Transaction { request: key, compare, then, ..Transaction::default() };
-        let (digest, data) = (transaction.body, transaction.to_bytes());
-        let part = Part { partition: self.partition, key, digest, rows: 0, data, gone: Bytes::new() };
-        let done = Box::pin(self.control.router.transact(part, self.control.deadline())).await;
+        let done = Box::pin(self.control.router.transact(self.partition, &transaction, self.control.deadline())).await;
         done.map(drop).map_err(|error| {
             let problem = Problem::from(WriteError::Append { error, key: None, created: false });
             let detail = format!("the session's state cannot be stored: {problem}");

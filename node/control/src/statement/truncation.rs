@@ -18,7 +18,6 @@ use super::stored_rows::StoredRows;
 use crate::control::Control;
 use crate::keys::KeyReader;
 use crate::problem::Problem;
-use crate::route::Part;
 use crate::write::nothing_written;
 
 /// A record outlasts the idempotency keys from before it, and then the keys that have replaced these.
@@ -85,15 +84,8 @@ impl Truncation {
             ],
             ..Transaction::default()
         };
-        let part = Part {
-            partition: kv::partition_of(&table.id.to_string(), partitions),
-            key: transaction.request,
-            digest: transaction.body,
-            rows: 0,
-            data: transaction.to_bytes(),
-            gone: Bytes::new(),
-        };
-        let written = control.router.transact(part, asked.deadline).await;
+        let partition = kv::partition_of(&table.id.to_string(), partitions);
+        let written = control.router.transact(partition, &transaction, asked.deadline).await;
         written.map(drop).map_err(|error| Problem::from(&nothing_written(error)))
     }
 }

@@ -14,10 +14,11 @@ use duckdb::Connection;
 use raftduck_model::Table;
 use raftduck_rows::{arrow_schema, batch};
 
-use super::arrow_view::{self, ArrowView};
+use super::arrow_view;
 use super::keys::KeySource;
 use super::parent::TABLE_NUMBER_BYTES;
 use super::{ChildError, broken, read_frame, request_tag, response_tag, write_frame};
+use crate::arrow_scan::{self, ArrowScan};
 use crate::fault::Fault;
 use crate::query::arrow_result::{self, Prepared};
 use crate::query::{given, view};
@@ -36,7 +37,7 @@ const MAX_BLOCK_TABLE_COLUMNS: usize = 64;
 pub(super) struct StatementTables<'a> {
     connection: &'a Connection,
     /// The empty views of earlier statements with their definitions, by name in lower case.
-    kept: HashMap<String, (String, ArrowView)>,
+    kept: HashMap<String, (String, ArrowScan)>,
     /// The tables of the current statement, by their numbers.
     incoming: Vec<IncomingTable>,
     whole_blocks: Option<WholeBlocks>,
@@ -48,7 +49,7 @@ pub(super) struct StatementTables<'a> {
 struct IncomingTable {
     table: Table,
     /// `None` if it is one of DuckDB's tables.
-    view: Option<ArrowView>,
+    view: Option<ArrowScan>,
     /// The encoded rows that are not in one of DuckDB's tables.
     rows: Vec<Bytes>,
     /// The size of all of its rows: encoded, and also decoded if they arrived for a view.
@@ -85,7 +86,7 @@ impl IncomingTable {
 
 impl<'a> StatementTables<'a> {
     pub(crate) fn new(connection: &'a Connection) -> Result<Self, Fault> {
-        arrow_view::register(connection)?;
+        arrow_scan::register(connection)?;
         Ok(Self {
             connection,
             kept: HashMap::new(),
@@ -174,8 +175,8 @@ impl<'a> StatementTables<'a> {
                 if other.is_some() {
                     self.connection.execute_batch(&format!("DROP VIEW {}", view::quoted(&table.name)))?;
                 }
-                if may_be_view && ArrowView::can_show(&table) {
-                    Some(ArrowView::create(self.connection, &table)?)
+                if may_be_view && ArrowScan::can_show(&table) {
+                    Some(arrow_view::create(self.connection, &table)?)
                 } else {
                     self.connection.execute_batch(&format!("CREATE TABLE {definition}"))?;
                     None

@@ -127,6 +127,7 @@ pub(crate) fn begin(
             let changed = shared.partitions.last_changes(&spec.watched, applied.keys().copied());
             drop(between_commits);
             query.reads_on(&session.connection);
+            session.unapplied.iter().try_for_each(|rows| rows.add(&spec.unapplied, &applied))?;
             let without_rows = views.stored.iter().any(Option::is_none);
             return Ok(StartedQuery { session, applied, changed, without_rows });
         }
@@ -162,5 +163,6 @@ pub(super) fn current_views(shared: &Shared, spec: &QuerySpec) -> (Views, BTreeM
     let long = spec.tables.iter().any(|table| shared.schemas.pads.are_in(table.id));
     let tombstones = *shared.tombstones.lock();
     let tombstones = tombstones.filter(|(_, deleted_from)| spec.tables.iter().any(|table| table.id == *deleted_from));
-    (Views { tables: spec.tables.clone(), stored, shown, long, tombstones }, applied)
+    let unapplied = spec.unapplied.iter().map(|(_, _, append)| append.table).collect();
+    (Views { tables: spec.tables.clone(), stored, shown, long, tombstones, unapplied }, applied)
 }

@@ -5,6 +5,8 @@
 //! query often takes longer. Nothing else of a query remains on its connection: `sql` refuses the functions that change
 //! a session, and a connection is closed if its query failed or was ended.
 
+use std::collections::BTreeSet;
+
 use duckdb::Connection;
 use parking_lot::Mutex;
 use raftduck_model::{PartitionId, SchemaVersion, Table, TableId};
@@ -13,6 +15,7 @@ use crate::fault::Fault;
 use crate::query::given::{self, QueryTable};
 use crate::query::running::Query;
 use crate::query::spec::QuerySpec;
+use crate::query::unapplied::UnappliedRows;
 use crate::query::view::Shown;
 use crate::query::{scanned, view};
 use crate::store::instance::Connector;
@@ -33,12 +36,16 @@ pub(crate) struct Views {
     pub long: bool,
     /// The partition and table whose rows have tombstones.
     pub tombstones: Option<(PartitionId, TableId)>,
+    /// The tables that have further rows in [`QuerySpec::unapplied`].
+    pub unapplied: BTreeSet<TableId>,
 }
 
 /// A DuckDB connection with its views. It has no transaction while it is idle.
 pub(crate) struct QuerySession {
     pub connection: Connection,
     pub views: Views,
+    /// They are empty while the session is idle.
+    pub unapplied: Vec<UnappliedRows>,
     /// The tables that were sent with its last query, which still exist.
     given: Vec<QueryTable>,
     given_bytes: u64,
@@ -52,9 +59,16 @@ pub(crate) struct QuerySession {
 impl QuerySession {
     fn open(connector: &Connector, views: &Views) -> Result<Self, Fault> {
         let connection = connector.connect()?;
+        let mut unapplied = Vec::new();
         for (table, stored) in views.tables.iter().zip(&views.stored) {
             let has_tombstones = views.tombstones.is_some_and(|(_, deleted_from)| deleted_from == table.id);
-            view::create(&connection, table, *stored, &views.shown, has_tombstones)?;
+            let mut select = view::select(table, *stored, &views.shown, has_tombstones);
+            if views.unapplied.contains(&table.id) {
+                let rows = UnappliedRows::new(table)?;
+                select = format!("{select} UNION ALL {}", rows.scan.select(table));
+                unapplied.push(rows);
+            }
+            view::create(&connection, table, &select)?;
         }
         if views.long {
             // With these operators, DuckDB collects the rows that pass a filter or a join until they are 2,048, and
@@ -65,6 +79,7 @@ impl QuerySession {
         Ok(Self {
             connection,
             views: views.clone(),
+            unapplied,
             given: Vec::new(),
             given_bytes: 0,
             memory_bytes: 0,
@@ -139,6 +154,7 @@ impl IdleSessions {
         if transaction::end_read(&session.connection).is_err() {
             return;
         }
+        session.unapplied.iter().for_each(|rows| rows.scan.clear());
         let mut closed = Vec::new();
         let mut idle = self.idle.lock();
         idle.push(session);

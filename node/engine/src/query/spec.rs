@@ -5,6 +5,7 @@ use std::time::Duration;
 use raftduck_model::{PartitionId, Table, TableId};
 
 use crate::query::given::QueryTable;
+use crate::query::unapplied::UnappliedEntry;
 
 /// A query to a store, with its limits.
 #[derive(Clone, Debug)]
@@ -20,6 +21,9 @@ pub struct QuerySpec {
     pub partitions: Option<Vec<PartitionId>>,
     /// Tables that are sent with this query and exist only for it. Their names differ from those of `tables`.
     pub query_tables: Vec<QueryTable>,
+    /// Entries whose rows the query sees even if they are not applied yet, oldest first. They have the versions of
+    /// `tables`, and no other entry before them that changes these tables may be unapplied.
+    pub unapplied: Vec<UnappliedEntry>,
     /// For these tables, the result also says which entries changed them last: see [`crate::ResultInfo::changed`].
     pub watched: Vec<TableId>,
     /// Whether rows may come in another order than they are stored in. An ORDER BY is kept anyway. To keep the order
@@ -45,6 +49,7 @@ impl QuerySpec {
             tables,
             partitions: None,
             query_tables: Vec::new(),
+            unapplied: Vec::new(),
             watched: Vec::new(),
             in_any_order: false,
             max_rows: None,

@@ -69,7 +69,12 @@ impl StartedQuery {
             let connection = &self.session.connection;
             connection.execute_batch("DROP VIEW temp.events").unwrap();
             let widths = view::physical_columns(connection).unwrap();
-            view::create(connection, &table(), widths.get("t1").map(|_| table().version), &shown, false).unwrap();
+            view::create(
+                connection,
+                &table(),
+                &view::select(&table(), widths.get("t1").map(|_| table().version), &shown, false),
+            )
+            .unwrap();
             connection.query_row("SELECT count(*) FROM events", [], |row| row.get(0)).unwrap()
         };
         let counts = [Shown::Except(Vec::new()), Shown::Only(vec![ONE]), Shown::Except(vec![ONE])].map(count);
@@ -218,7 +223,7 @@ fn rows_of_other_partitions_are_left_out_within_the_scan() {
         let (wanted, others) = (0..=600).map(PartitionId).partition(|partition| numbers.contains(&partition.0));
         let shown = Shown::cheapest(wanted, others);
         assert_eq!(matches!(shown, Shown::Except(_)), numbers.len() > 590, "{shown:?}");
-        view::create(&connection, &table(), Some(table().version), &shown, false).unwrap();
+        view::create(&connection, &table(), &view::select(&table(), Some(table().version), &shown, false)).unwrap();
         let found = "SELECT list(DISTINCT k % 601 ORDER BY k % 601)::VARCHAR, count(*) FROM events";
         let found = connection.query_row(found, [], |row| Ok((row.get::<_, String>(0)?, row.get::<_, usize>(1)?)));
         assert_eq!(found.unwrap(), (format!("{numbers:?}"), 100 * numbers.len()));

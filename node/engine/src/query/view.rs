@@ -72,18 +72,17 @@ pub(crate) fn check_one_select(connection: &Connection, sql: &str) -> Result<Str
     }
 }
 
-/// Creates the view of a table on a connection. `stored` is the version of the physical table, if there is one.
+/// Creates the view of a table on a connection.
+pub(crate) fn create(connection: &Connection, table: &Table, select: &str) -> Result<(), Fault> {
+    Ok(connection.execute_batch(&format!("CREATE TEMP VIEW {} AS {select}", quoted(&table.name)))?)
+}
+
+/// The SELECT of a table's view. `stored` is the version of the physical table, if there is one.
 ///
 /// The physical table may be older than the definition, or not exist: no log of this store has named this version yet.
 /// The view then converts its rows. If the definition ends in hidden columns, the view has them too. With
 /// `has_tombstones`, the view excludes rows that have a tombstone.
-pub(crate) fn create(
-    connection: &Connection,
-    table: &Table,
-    stored: Option<SchemaVersion>,
-    shown: &Shown,
-    has_tombstones: bool,
-) -> Result<(), Fault> {
+pub(crate) fn select(table: &Table, stored: Option<SchemaVersion>, shown: &Shown, has_tombstones: bool) -> String {
     let (values, from) = match stored {
         Some(stored) => {
             let mut visible = table.clone();
@@ -100,8 +99,7 @@ pub(crate) fn create(
     };
     let column = |(value, column): (&String, &Column)| format!("{value} AS {}", quoted(&column.name));
     let columns: Vec<String> = values.iter().zip(&table.columns).map(column).collect();
-    let (name, columns) = (quoted(&table.name), columns.join(", "));
-    Ok(connection.execute_batch(&format!("CREATE TEMP VIEW {name} AS SELECT {columns} {from}"))?)
+    format!("SELECT {} {from}", columns.join(", "))
 }
 
 /// The clauses after a physical table's name that select the rows that queries see. They end in a condition.

@@ -7,6 +7,7 @@ use duckdb::{Config, Connection};
 use parking_lot::Mutex;
 
 use crate::apply::insert;
+use crate::arrow_scan;
 use crate::fault::Fault;
 use crate::store::options::{BLOCK_BYTES, SEGMENT_BYTES};
 
@@ -45,6 +46,7 @@ pub(crate) fn open(shares: &InstanceLimits<'_>) -> Result<Connection, Fault> {
     }
     let connection = Connection::open_in_memory_with_flags(config)?;
     insert::register(&connection)?;
+    arrow_scan::register(&connection)?;
     if let Some((_, bytes)) = shares.spill {
         // DuckDB 2.0.0 ignores this limit in the configuration.
         connection.execute_batch(&format!("SET GLOBAL max_temp_directory_size = '{bytes}B'"))?;

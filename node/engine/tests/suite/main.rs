@@ -22,3 +22,4 @@ mod rewrite;
 mod size;
 mod snapshots;
 mod support;
+mod unapplied;

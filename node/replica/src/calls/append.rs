@@ -5,7 +5,9 @@ use std::sync::Arc;
 use futures::future::join_all;
 use raftduck_consensus::blocking;
 use raftduck_model::meta::TableStatus;
-use raftduck_model::{BodyDigest, GroupId, KeyDigest, OnConflict, Part, RowIds, SchemaVersion, Table, TableId, limits};
+use raftduck_model::{
+    BodyDigest, GroupId, KeyDigest, LogIndex, OnConflict, Part, RowIds, SchemaVersion, Table, TableId, limits,
+};
 use raftduck_wire::http::Space;
 use raftduck_wire::proto::store::part_outcome::Outcome;
 use raftduck_wire::proto::store::refused::Code;
@@ -13,12 +15,14 @@ use raftduck_wire::proto::store::{AppendRequest, AppendResponse, PartOutcome, Re
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
-use super::{Failure, admit, alter, caught_up, deadline_after, keys, not_leader, refuse};
+use super::{Failure, alter, deadline_after, keys, not_leader, refuse, rows_caught_up};
 use crate::admission::{Admission, permits};
 use crate::checks;
+use crate::flow_control::Permit;
 use crate::leadership::{KnownKey, Leadership, LeadershipEnded, Write, WriteOutcome};
 use crate::local_replica::LocalReplica;
 use crate::member::Member;
+use crate::rows::PartitionRows;
 use crate::space::{may_propose, space_for};
 
 /// Longer parts are checked on another thread, so that Raft's messages do not wait for them. One call may bring
@@ -110,10 +114,12 @@ async fn write(
     let (on_conflict, deletes, lock_owner) = (checks::upsert(&part, &table)?, gone.is_some(), part.lock_owner);
     let gone = gone.or(on_conflict.map(|_| RowIds::default()));
     if gone.is_some() {
-        caught_up(local, deadline).await?;
+        rows_caught_up(local, deadline).await?;
     }
     let (if_current, wants_own_entry) = (part.if_current, part.alone);
-    let (mut part, admission) = admit_and_check(member, local, part, &table, admit_by).await?;
+    let bytes = checks::stored_bytes(&*member.rows, &part)?.max(part.data.len()) + part.gone.len();
+    let (permit, admission) = admit(member, local, table.id, bytes, admit_by).await?;
+    let (mut part, admission) = check(member, part, &table, bytes, admission).await?;
     // First the leadership, then the catalog: while this call waited, another store may have led and confirmed a DROP
     // TABLE. A leadership that began after that knows of it.
     let leadership = local.leadership().ok_or_else(|| not_leader(local))?;
@@ -153,6 +159,9 @@ async fn write(
     let outcome = timeout_at(deadline, outcome).await.ok().and_then(Result::ok);
     match outcome.unwrap_or(WriteOutcome::Unknown) {
         WriteOutcome::Written { index, duplicate } => {
+            if !duplicate {
+                member.flow_control.hold(local.id(), LogIndex(index), permit);
+            }
             let ignored = on_conflict.and_then(|_| applied()).map_or(0, |known| count.saturating_sub(known.rows));
             Ok(Written { log_index: index, duplicate, held: false, ignored })
         }
@@ -170,16 +179,30 @@ async fn write(
     }
 }
 
-/// Checks a part's rows, once they are admitted.
-async fn admit_and_check(
+/// Waits until the replicas have time for so many more bytes of rows, and this store has memory for them.
+async fn admit(
     member: &Member,
     local: &LocalReplica,
+    table: TableId,
+    bytes: usize,
+    deadline: Instant,
+) -> Result<(Permit, Admission), Failure> {
+    let permit = timeout_at(deadline, member.flow_control.acquire(table, bytes)).await.ok().flatten();
+    let permit = permit.ok_or_else(|| refuse(Code::Busy, "more rows arrive than the stores can apply"))?;
+    let rows = local.rows.as_deref().map(|rows| rows as &dyn PartitionRows);
+    let admission = Admission::wait(&member.budgets.rows, &local.budgets.rows, rows, bytes, deadline).await;
+    let full = || refuse(Code::Busy, "more writes wait to be applied here than this store may hold");
+    Ok((permit, admission.ok_or_else(full)?))
+}
+
+/// Checks a part's rows, which are admitted with `bytes`.
+async fn check(
+    member: &Member,
     part: RowsPart,
     table: &Arc<Table>,
-    admit_by: Instant,
+    bytes: usize,
+    admission: Admission,
 ) -> Result<(Part, Admission), Failure> {
-    let bytes = checks::stored_bytes(&*member.rows, &part)?.max(part.data.len()) + part.gone.len();
-    let admission = admit(member, local, bytes, admit_by).await?;
     if bytes <= INLINE_CHECK_BYTES {
         return Ok((checks::append(&*member.rows, part, table)?, admission));
     }

@@ -10,7 +10,7 @@ use raftduck_wire::proto::store::{Consistency, KeyWithValue, KeysRequest, KeysRe
 use tokio::time::{Instant, timeout_at};
 use tonic::Status;
 
-use super::{Failure, admit, caught_up, deadline_after, not_leader, refuse};
+use super::{Failure, admit_keys, deadline_after, keys_caught_up, not_leader, refuse};
 use crate::checks;
 use crate::local_replica::LocalReplica;
 use crate::member::Member;
@@ -35,7 +35,7 @@ pub(super) async fn transact(
     let transaction = Transaction::from_bytes(part.data)
         .map_err(|error| refuse(Code::Invalid, format!("no transaction that this release knows: {error}")))?;
     checks::transaction(&transaction)?;
-    caught_up(local, deadline).await?;
+    keys_caught_up(local, deadline).await?;
     let key_reused = || refuse(Code::KeyReused, "the idempotency key was used for another transaction");
     let space = space_for(&local.group, &member.space_now);
     match rows.key(transaction.request) {
@@ -50,11 +50,11 @@ pub(super) async fn transact(
             room(space, &*rows, value_room, &transaction)?;
         }
     }
-    let admission = admit(member, local, bytes, deadline).await?;
+    let admission = admit_keys(member, local, bytes, deadline).await?;
     let proposal = local.leadership().ok_or_else(|| not_leader(local))?.propose(CommandBody::Transaction(transaction));
-    // The admission is held until the transaction is applied, even if the caller is gone.
+    // The admission is held until the transaction is decided, even if the caller is gone.
     let decided = tokio::spawn(async move {
-        let decision = decided(&*rows, proposal).await;
+        let decision = decided(proposal).await;
         drop(admission);
         decision
     });
@@ -114,12 +114,12 @@ pub(crate) async fn keys(member: &Member, request: KeysRequest) -> Result<KeysRe
         let staleness = staleness(member, &local);
         (staleness.applied.map(LogIndex), staleness)
     } else {
-        let read = read_index::catch_up(member, std::slice::from_ref(&local), deadline).await;
-        let read = read.map_err(|_| Status::unavailable("the partition has no leader, or this store is far behind"))?;
-        let least = read.get(&local.id()).copied();
-        (least, Staleness { leader_heard_ms: 0, applied: least.map(|least| least.0) })
+        let least = read_index::catch_up_keys(member, &local, deadline).await;
+        let least =
+            least.ok_or_else(|| Status::unavailable("the partition has no leader, or this store is far behind"))?;
+        (Some(least), Staleness { leader_heard_ms: 0, applied: Some(least.0) })
     };
-    let was_here = is_here(&*rows, least).await;
+    let was_here = rows.has_keys_of(least).await;
     let limit = if exact { 1 } else { limit.max(1) as usize };
     let (limit, bytes) =
         if keys_only { (limit.min(ANSWER_BYTES / limits::KV_KEY_BYTES), usize::MAX) } else { (limit, ANSWER_BYTES) };
@@ -141,7 +141,7 @@ pub(crate) async fn keys(member: &Member, request: KeysRequest) -> Result<KeysRe
     });
     let keys = keys.collect();
     // Checked before and after, since the installation of a snapshot may begin or end while the keys are read.
-    if !was_here || !is_here(&*rows, least).await {
+    if !was_here || !rows.has_keys_of(least).await {
         return Err(Status::unavailable("the partition's keys are not here now"));
     }
     Ok(KeysResponse { keys, more, staleness: Some(staleness) })
@@ -155,13 +155,6 @@ fn expiry(rows: &dyn PartitionRows, key: &[u8], revision: LogIndex) -> (Option<u
     (ttl, lease_of(&Change { key, value: Some(mark.value) }).map(Bytes::copy_from_slice))
 }
 
-/// Whether everything that was applied up to `least` is still here. The replica may be being removed, or replaced by a
-/// snapshot.
-async fn is_here(rows: &dyn PartitionRows, least: Option<LogIndex>) -> bool {
-    let applied = rows.applied().await.ok().and_then(|state| state.last);
-    applied.is_some_and(|last| Some(LogIndex(last.index)) >= least)
-}
-
 fn staleness(member: &Member, local: &LocalReplica) -> Staleness {
     let silence = local.group.time_since_contact();
     let leads = local.group.status().borrow().role == Role::Leader;
@@ -169,7 +162,7 @@ fn staleness(member: &Member, local: &LocalReplica) -> Staleness {
     let is_newest = leads && silence < member.config.timing.election_max;
     Staleness {
         leader_heard_ms: if is_newest { 0 } else { silence.as_millis() as u64 },
-        applied: local.group.applied().map(|index| index.0),
+        applied: local.rows.as_ref().and_then(|rows| rows.position()).map(|index| index.0),
     }
 }
 

@@ -1,4 +1,6 @@
-//! The call Query: brings the partitions up to date, runs the statement and streams its rows.
+//! The call Query: waits for the writes to the statement's tables, runs it and streams its rows.
+
+mod visible;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,11 +13,11 @@ use raftduck_wire::proto::store::query_error::Code;
 use raftduck_wire::proto::store::{Consistency, PartitionBound, QueryError, QueryFrame, QueryRequest, query_frame};
 use tokio::time::{Instant, timeout_at};
 
+use self::visible::VisibleWrites;
 use crate::local_replica::LocalReplica;
 use crate::member::Member;
-use crate::read_index;
+use crate::read_index::{self, Indexes};
 use crate::rows::{QueryAnswer, Statement};
-use crate::speculation::Indexes;
 
 /// How long partitions may take to catch up before the caller has to ask another store.
 const CATCH_UP: Duration = Duration::from_secs(2);
@@ -54,45 +56,49 @@ async fn start(member: &Member, mut request: QueryRequest) -> Result<QueryAnswer
             .map(|last| (PartitionId(last.partition), LogIndex(last.least_index)))
             .collect(),
         least: BTreeMap::new(),
+        unapplied: Vec::new(),
     };
-    let run = |least: &Indexes| {
-        let least = least.iter().filter_map(|(group, least)| Some((group.partition()?, *least))).collect();
+    let run = |writes: &VisibleWrites| {
         let timeout = deadline.saturating_duration_since(Instant::now());
-        member.rows.query(Statement { least, timeout, ..statement.clone() })
+        member.rows.query(writes.add_to(Statement { timeout, ..statement.clone() }))
     };
-    let (mut read_indexes, mut early) = (Indexes::new(), None);
+    let (mut bounds, mut early, mut wait_until) = (Indexes::new(), None, deadline.min(Instant::now() + CATCH_UP));
     if consistency == Consistency::Linearizable {
         let applied = applied_completely(member, &groups, &request.partitions);
-        (read_indexes, early) =
-            member.speculation.run(applied, caught_up(member, &groups, &tables, deadline), run).await?;
+        let run_early = |applied: &Indexes| run(&VisibleWrites::applied(applied.clone()));
+        (bounds, early) =
+            member.speculation.run(applied, read_indexes(member, &groups, &tables, deadline), run_early).await?;
+        wait_until = deadline;
     }
-    let mut bounds = read_indexes.clone();
-    for bound in &request.partitions {
+    // The caller has to see its own writes at any consistency level. The first entry has no rows, and a replica may be
+    // without any entry.
+    for bound in request.partitions.iter().filter(|bound| bound.least_index > 0) {
         let least = bounds.entry(GroupId(bound.partition)).or_default();
         *least = LogIndex(bound.least_index).max(*least);
     }
-    let answer = match early {
-        Some(answer) => answer?,
+    let (writes, answer) = match early {
+        Some(answer) => (VisibleWrites::applied(bounds), answer?),
         None => {
-            wait_for_least(&groups, &bounds, deadline.min(Instant::now() + CATCH_UP)).await?;
-            run(&read_indexes).await?
+            let writes = VisibleWrites::wait(member, &groups, &statement, bounds, wait_until).await;
+            let writes = writes.map_err(|groups| not_ready(&groups))?;
+            let answer = run(&writes).await?;
+            (writes, answer)
         }
     };
     // Applied entries may have disappeared before the rows were read. A partition that moved away has no rows and no
     // applied index in the answer, and one that came back starts again.
-    let missing = bounds.iter().filter(|(group, least)| {
-        let index = group.partition().and_then(|partition| answer.applied.get(&partition));
-        index.is_none_or(|index| index < *least)
+    let missing = statement.partitions.iter().filter(|partition| {
+        answer.applied.get(partition).is_none_or(|applied| *applied < writes.must_be_applied(**partition))
     });
-    let missing: Vec<u32> = missing.map(|(group, _)| group.0).collect();
+    let missing: Vec<u32> = missing.map(|partition| partition.0).collect();
     if !missing.is_empty() {
         return Err(not_here(missing));
     }
     // A table without a row here is new, or it was dropped between the check of the catalog and the query.
     if consistency != Consistency::Stale && answer.without_rows {
-        caught_up(member, &groups, &tables, deadline).await?;
+        read_indexes(member, &groups, &tables, deadline).await?;
     }
-    Ok(answer)
+    Ok(writes.describe(answer, &statement.watched))
 }
 
 /// The applied index of each group. None if one of their logs has later entries, or if the caller needs later ones.
@@ -104,15 +110,15 @@ fn applied_completely(member: &Member, groups: &[LocalReplica], bounds: &[Partit
     applied.collect()
 }
 
-/// Waits until this store has everything that was acknowledged before this call, both rows and catalog changes. Returns
-/// the index up to which each group has to be read.
-async fn caught_up(
+/// The index up to which each group has to be read, to see all that was acknowledged before this call. Checks the tables
+/// against the catalog of that time.
+async fn read_indexes(
     member: &Member,
     groups: &[LocalReplica],
     tables: &[Table],
     deadline: Instant,
 ) -> Result<Indexes, QueryError> {
-    let bounds = read_index::catch_up(member, groups, deadline).await.map_err(|groups| not_ready(&groups))?;
+    let bounds = read_index::read_indexes(member, groups, deadline).await.map_err(|groups| not_ready(&groups))?;
     let deadline = deadline.min(Instant::now() + CATCH_UP);
     let mut meta = member.meta.clone();
     for table in tables {
@@ -143,20 +149,6 @@ fn held(member: &Member, partitions: &[PartitionBound]) -> Result<Vec<LocalRepli
         }
     }
     if missing.is_empty() { Ok(held) } else { Err(not_here(missing)) }
-}
-
-/// Waits for the caller's own writes, which it has to see at any consistency level.
-async fn wait_for_least(groups: &[LocalReplica], bounds: &Indexes, deadline: Instant) -> Result<(), QueryError> {
-    for local in groups {
-        // Nobody waits for the first entry, which has no rows, and a replica may be without any entry.
-        let least = bounds.get(&local.id()).filter(|least| **least > LogIndex(0));
-        if let Some(least) = least
-            && !matches!(timeout_at(deadline, local.group.wait_applied(*least)).await, Ok(Ok(())))
-        {
-            return Err(not_ready(&[local.id()]));
-        }
-    }
-    Ok(())
 }
 
 fn table(text: &[u8]) -> Result<Table, QueryError> {

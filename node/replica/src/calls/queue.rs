@@ -12,12 +12,13 @@ use raftduck_wire::proto::store::{QueueRequest, QueueResponse, Refused, queue_re
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use tokio::time::{Instant, timeout_at};
 
-use super::{Failure, admit, caught_up, deadline_after, not_leader, refuse};
+use super::{Failure, admit_keys, deadline_after, keys_caught_up, not_leader, refuse};
 use crate::admission::permits;
 use crate::checks::{self, RETRY_AFTER_MS};
 use crate::local_replica::LocalReplica;
 use crate::member::Member;
 use crate::queues::{CallOutcome, QueueCall};
+use crate::rows::PartitionRows;
 use crate::space::{SMALL_BYTES, space_for};
 
 const FULL: &str = "a volume of its partition is nearly full: add space, or drop a table";
@@ -54,9 +55,9 @@ async fn answer(
     let mut call: Request = serde_json::from_slice(&request.request)
         .map_err(|error| refuse(Code::Invalid, format!("no call that this release knows: {error}")))?;
     check_settings(&call.call, member.meta.borrow().level)?;
-    caught_up(&local, deadline).await?;
+    keys_caught_up(&local, deadline).await?;
     let memory = memory_bytes(&call.call, bytes);
-    let admission = admit(member, &local, memory, deadline).await?;
+    let admission = admit_keys(member, &local, memory, deadline).await?;
     // Checked once admitted. Otherwise, all calls that arrive at once could get the memory that is left for one.
     if !is_known(&call.call, &local) {
         let space = space_for(&local.group, &member.space_now);

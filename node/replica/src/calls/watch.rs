@@ -47,7 +47,8 @@ struct Watcher {
     /// How often indexes are sent by themselves, if at all.
     interval: Option<Duration>,
     sent_meta: Option<Arc<Meta>>,
-    sent_groups: Option<(Vec<store::GroupStatus>, [bool; 2], Vec<u64>)>,
+    /// The last update, without its cluster state and its indexes.
+    sent_groups: Option<WatchUpdate>,
     sent_indexes: Vec<store::GroupStatus>,
 }
 
@@ -67,8 +68,9 @@ impl Watcher {
             let spent = space == Space::Spent || self.member.is_damaged.load(Ordering::Relaxed);
             let tight = space != Space::Enough;
             let lost: Vec<u64> = self.member.registry.lost().iter().map(|replica| replica.0).collect();
-            let said = Some((lasting, [tight, spent], lost.clone()));
-            let new_groups = self.sent_groups != said;
+            let slow = self.member.flow_control.slow_stores().iter().map(ToString::to_string).collect();
+            let said = WatchUpdate { groups: lasting, tight, lost, spent, slow, ..WatchUpdate::default() };
+            let new_groups = self.sent_groups.as_ref() != Some(&said);
             let is_due = self.interval.is_some_and(|interval| began.elapsed() >= interval);
             if new_meta || new_groups || (is_due && self.sent_indexes != groups) {
                 let text = if new_meta {
@@ -77,10 +79,10 @@ impl Watcher {
                     Ok(Bytes::new())
                 };
                 self.sent_meta = Some(meta);
-                self.sent_groups = said;
+                self.sent_groups = Some(said.clone());
                 self.sent_indexes.clone_from(&groups);
                 let store = self.member.store.to_string();
-                return Some(text.map(|text| WatchUpdate { meta: text, store, groups, tight, lost, spent }));
+                return Some(text.map(|text| WatchUpdate { meta: text, store, groups, ..said }));
             }
             self.member.stop.run_until_cancelled(self.watch.changed(self.interval)).await?;
         }

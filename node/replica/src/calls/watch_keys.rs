@@ -15,6 +15,7 @@ use tonic::Status;
 
 use crate::admission::permits;
 use crate::local_replica::LocalReplica;
+use crate::lookahead::Lookahead;
 use crate::member::Member;
 use crate::read_index;
 use crate::rows::PartitionRows;
@@ -31,7 +32,7 @@ const SMALL_BYTES: usize = 64 << 10;
 struct Watcher {
     member: Arc<Member>,
     local: LocalReplica,
-    rows: Arc<dyn PartitionRows>,
+    rows: Arc<Lookahead>,
     prefix: Vec<u8>,
     /// Up to where the caller knows the changes. None before the first answer, if the request did not say.
     seen: Option<LogIndex>,
@@ -78,22 +79,21 @@ impl Watcher {
         }
         let began = Instant::now();
         loop {
-            let next = LogIndex(self.applied().0 + 1);
+            let next = LogIndex(self.position().0 + 1);
             let is_keepalive_due = !self.has_sent || began.elapsed() >= KEEPALIVE;
             if is_keepalive_due {
-                let sure =
-                    read_index::catch_up(&self.member, std::slice::from_ref(&self.local), Instant::now() + CATCH_UP);
-                sure.await.map_err(|_| Status::unavailable("the partition has no leader, or this store is behind"))?;
+                let sure = read_index::catch_up_keys(&self.member, &self.local, Instant::now() + CATCH_UP).await;
+                sure.ok_or_else(|| Status::unavailable("the partition has no leader, or this store is behind"))?;
             }
             let gone = || Status::out_of_range("what came right after the revision is forgotten here");
-            if is_keepalive_due && is_lost(self.seen, self.applied()) {
+            if is_keepalive_due && is_lost(self.seen, self.position()) {
                 return Err(gone());
             }
             let after = self.seen.unwrap_or(LogIndex(u64::MAX));
             let (changes, upto) = self.rows.changes(after, &self.prefix).ok_or_else(gone)?;
             let (changes, cut) = kv::page(&changes, MESSAGE_BYTES);
-            // A new watcher starts with what is applied.
-            let upto = cut.unwrap_or_else(|| if self.seen.is_none() { self.applied() } else { upto });
+            // A new watcher starts with the current keys.
+            let upto = cut.unwrap_or_else(|| if self.seen.is_none() { self.position() } else { upto });
             self.seen = Some(upto);
             if is_keepalive_due || !changes.is_empty() {
                 self.room = self.room_for(&changes).await?;
@@ -103,7 +103,7 @@ impl Watcher {
                 return Ok(KeysChanged { revision: upto.0, changes: changes.into_iter().map(changed).collect() });
             }
             let left = KEEPALIVE.saturating_sub(began.elapsed());
-            if let Ok(Err(_)) = timeout(left, self.local.group.observe_applied(next)).await {
+            if let Ok(Err(_)) = timeout(left, self.local.wait_previewed(next)).await {
                 return Err(Status::unavailable("the replica has ended"));
             }
         }
@@ -124,9 +124,8 @@ impl Watcher {
         room.map(Some).ok_or_else(|| Status::unavailable("others who watch keys here take them too slowly"))
     }
 
-    fn applied(&self) -> LogIndex {
-        // The status may be behind, and would make earlier changes look new.
-        self.local.group.applied().unwrap_or_default()
+    fn position(&self) -> LogIndex {
+        self.rows.position().unwrap_or_default()
     }
 }
 

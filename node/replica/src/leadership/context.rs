@@ -11,6 +11,7 @@ use tokio::time::Instant;
 use super::clock::LogClock;
 use crate::directory::MetaView;
 use crate::follower_memory::FollowerMemory;
+use crate::lookahead::Lookahead;
 use crate::rows::PartitionRows;
 use crate::space::{SpaceNow, space_for};
 
@@ -18,7 +19,7 @@ use crate::space::{SpaceNow, space_for};
 pub(crate) struct LeaderContext {
     pub group: Group,
     pub term: u64,
-    pub rows: Arc<dyn PartitionRows>,
+    pub rows: Arc<Lookahead>,
     pub clock: LogClock,
     pub wall_clock: fn() -> u64,
     pub meta: MetaView,

@@ -7,6 +7,7 @@ use std::future::pending;
 use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
+use raftduck_consensus::machine::ApplyWaiter;
 use raftduck_consensus::{Proposal, ProposeError};
 use raftduck_model::{Append, CommandBody, KeyDigest, LogId, Rewrite, SchemaVersion, TableId, limits};
 use tokio::sync::mpsc;
@@ -16,7 +17,7 @@ use super::context::LeaderContext;
 use super::in_flight::{InFlightEntries, answer};
 use super::stall::Stall;
 use super::write::{KnownKey, Lookup, Write, WriteOutcome};
-use crate::rows::{Decision, decided};
+use crate::rows::{Decision, PartitionRows, decided};
 
 /// The most entries that are proposed and not committed. Further writes wait, and then share one entry, which keeps
 /// small writes cheap. Entries that are committed and not applied are limited by their bytes alone.
@@ -238,7 +239,8 @@ impl Proposer {
                 self.in_flight.deciding(entry_id, id.index);
                 let rows = self.context.rows.clone();
                 self.events.push(Box::pin(async move {
-                    Event::Decided { entry_id, decision: decided(&*rows, proposal).await }
+                    let _waiter = ApplyWaiter::new(&*rows);
+                    Event::Decided { entry_id, decision: decided(proposal).await }
                 }));
             }
             Event::Committed { entry_id, mut proposal, is_undecided: false, outcome: Ok(id) } => {

@@ -9,6 +9,7 @@ use raftduck_wire::http::{JobFailure, JobState, LeaseRequest, NewJob};
 use super::*;
 use crate::admission::permits;
 use crate::leadership::clock::LogClock;
+use crate::lookahead::Lookahead;
 use crate::member::Member;
 use crate::replicas::tests::member;
 use crate::testing::NoRows;
@@ -19,7 +20,12 @@ const DONE: Decision = Decision::Done { held: true, index: LogIndex(1) };
 /// A manager with so many jobs in queue `q`.
 async fn manager(member: &Member, jobs: usize) -> QueueManager {
     let group = member.host.open(GroupId(2), ReplicaId(10), Arc::new(NoRows)).await.unwrap();
-    let context = member.leader_context(group, 1, Arc::new(NoRows), LogClock::start(LogTime(0), 0));
+    let context = member.leader_context(
+        group,
+        1,
+        Arc::new(Lookahead::new(Arc::new(NoRows), None, Arc::default())),
+        LogClock::start(LogTime(0), 0),
+    );
     let mut manager = QueueManager::new(LeaderContext { wall_clock: || 0, ..context });
     let call = Call::Add { request: FIRST, body: None, jobs: vec![NewJob::default(); jobs] };
     let added = manager.queues.call(Request::new("q".to_owned(), call), Now::default());

@@ -235,7 +235,7 @@ async fn a_transaction_stays_admitted_if_the_caller_is_dropped() {
     // The transaction is proposed, and not applied yet.
     assert!(futures::poll!(&mut call).is_pending());
     drop(call);
-    assert_eq!([member.unapplied_bytes(), local.unapplied_budget.used_bytes()], [1 << 10; 2]);
+    assert_eq!([member.unapplied_bytes(), local.budgets.keys.used_bytes()], [1 << 10; 2]);
 }
 
 #[tokio::test]
@@ -253,7 +253,7 @@ async fn rows_wait_for_admission_only_as_long_as_their_request_says() {
     let mut meta = map(5, local.replica);
     (meta.catalog.tables, meta.catalog.next_table) = ([(table.id, table)].into(), TableId(2));
     member.learn_meta(&meta);
-    let full = Admission::wait(&member.unapplied_budget, &local.unapplied_budget, None, 1 << 20, Instant::now()).await;
+    let full = Admission::wait(&member.budgets.rows, &local.budgets.rows, None, 1 << 20, Instant::now()).await;
     let is_refused = async |admit_ms| {
         let (key, data) = (vec![1; 16].into(), vec![0; 256 << 10].into());
         let part = RowsPart { partition: 2, table: 1, schema_version: 1, key, rows: 1, data, ..RowsPart::default() };

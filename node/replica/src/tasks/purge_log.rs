@@ -24,6 +24,7 @@ use tokio::time::Instant;
 use crate::local_replica::LocalReplica;
 use crate::member::Member;
 use crate::reconfigure::is_responsive;
+use crate::rows::PartitionRows;
 use copies::CopyProgress;
 
 /// Purging is cheap, and a small delay does no harm.

@@ -30,6 +30,9 @@ const DEPOSED_REST: Duration = Duration::from_secs(20);
 /// How long a volume still counts as full after it has room again.
 const SPACE_HYSTERESIS: Duration = Duration::from_secs(20);
 
+/// How long a store may not keep up with writes before its leaders are moved. A leader admits no more than it applies.
+const SLOW_PATIENCE: Duration = Duration::from_secs(10);
+
 type Reports = Arc<Mutex<BTreeMap<StoreId, Report>>>;
 
 /// The state of a store's groups and volume, and its lost replicas.
@@ -40,6 +43,8 @@ struct Report {
     /// How full the volume was before it last got more room, and when that happened.
     fuller: Option<(Space, Instant)>,
     lost: Vec<u64>,
+    /// The stores that it finds slow, and since when.
+    slow: BTreeMap<StoreId, Instant>,
     /// Whether the store's reports began after the last round.
     is_back: bool,
     /// When the store last lost a leader that nobody had moved, although it kept reporting.
@@ -90,7 +95,7 @@ async fn run_as_leader(member: &Arc<Member>) {
             let mut reports = reports.lock();
             let (map, leaders) = (member.meta.borrow().clone(), leaders(&reports));
             note_deposed(&mut reports, &map, &led, &leaders, &moved);
-            let leaving = &map.draining | &without_room(&reports, &map.draining);
+            let leaving = &(&map.draining | &without_room(&reports, &map.draining)) | &slow_stores(&reports);
             let mut transfers = spread_leaders(&map, &leaders, &may_lead(&reports), &leaving);
             transfers.retain(|transfer| is_current(&reports, transfer));
             led = leaders;
@@ -149,7 +154,10 @@ async fn watch(member: Arc<Member>, store: StoreId, reports: Reports) {
                 let mut reports = reports.lock();
                 let before = reports.get(&store);
                 let (is_back, deposed) = before.map_or((true, None), |report| (report.is_back, report.deposed));
-                let WatchUpdate { groups, tight, spent, lost, .. } = update;
+                let WatchUpdate { groups, tight, spent, lost, slow, .. } = update;
+                let since =
+                    |slow| before.and_then(|report| report.slow.get(&slow).copied()).unwrap_or_else(Instant::now);
+                let slow = slow.iter().filter_map(|slow| slow.parse().ok()).map(|slow| (slow, since(slow))).collect();
                 let space = match (tight, spent) {
                     (_, true) => Space::Spent,
                     (true, false) => Space::Tight,
@@ -157,7 +165,7 @@ async fn watch(member: Arc<Member>, store: StoreId, reports: Reports) {
                 };
                 let eased = before.filter(|report| report.space > space).map(|report| (report.space, Instant::now()));
                 let fuller = eased.or_else(|| before?.fuller);
-                reports.insert(store, Report { groups, space, fuller, lost, is_back, deposed });
+                reports.insert(store, Report { groups, space, fuller, lost, slow, is_back, deposed });
             }
         }
         reports.lock().remove(&store);
@@ -183,6 +191,14 @@ fn without_room(reports: &BTreeMap<StoreId, Report>, draining: &BTreeSet<StoreId
     };
     let most_room = staying.map(|(_, report)| space(report)).min().unwrap_or_default();
     reports.iter().filter(|(_, report)| space(report) > most_room).map(|(store, _)| *store).collect()
+}
+
+/// The stores that have not kept up with writes for a while. None if that is half of all, which are overloaded then.
+fn slow_stores(reports: &BTreeMap<StoreId, Report>) -> BTreeSet<StoreId> {
+    let named = reports.values().flat_map(|report| &report.slow);
+    let slow: BTreeSet<StoreId> =
+        named.filter(|(_, since)| since.elapsed() >= SLOW_PATIENCE).map(|(store, _)| *store).collect();
+    if 2 * slow.len() < reports.len() { slow } else { BTreeSet::new() }
 }
 
 /// The leader of each group. If several stores claim to lead one, the highest term counts.
@@ -300,6 +316,18 @@ mod tests {
         assert_eq!([left([Enough, Enough], &[]), left([Tight, Tight], &[])], [vec![], vec![]]);
         assert_eq!([left([Tight, Enough], &[]), left([Tight, Spent], &[])], [vec![1], vec![2]]);
         assert_eq!(left([Tight, Enough], &[2]), [], "nobody stays who has more");
+    }
+
+    #[test]
+    fn leaders_leave_a_minority_of_stores_that_have_been_slow_for_a_while() {
+        let store = |number| StoreId(Uuid::from_u128(number));
+        let left = |slow: &[u128], time: Duration| {
+            let mut reports: BTreeMap<_, _> = (1..=3).map(|number| (store(number), Report::default())).collect();
+            let since = Instant::now() - time;
+            reports.get_mut(&store(1)).unwrap().slow = slow.iter().map(|number| (store(*number), since)).collect();
+            slow_stores(&reports).len()
+        };
+        assert_eq!([left(&[2], Duration::ZERO), left(&[2], SLOW_PATIENCE), left(&[1, 2], SLOW_PATIENCE)], [0, 1, 0]);
     }
 
     #[test]

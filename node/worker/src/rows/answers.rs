@@ -248,6 +248,7 @@ mod tests {
             watched: Vec::new(),
             unless_changed_since: BTreeMap::new(),
             least: BTreeMap::new(),
+            unapplied: Vec::new(),
         }
     }
 

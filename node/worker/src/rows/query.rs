@@ -22,6 +22,7 @@ pub(crate) async fn query(
     mut statement: Statement,
 ) -> Result<QueryAnswer, store::QueryError> {
     if !statement.unless_changed_since.is_empty()
+        && statement.unapplied.is_empty()
         && let Some(applied) = engine.unchanged(&statement.watched, &statement.unless_changed_since)
     {
         let changed = bounds(&statement.unless_changed_since);
@@ -47,6 +48,7 @@ pub(crate) async fn query(
         tables: statement.tables,
         partitions: Some(statement.partitions),
         query_tables: statement.temporary_tables.into_iter().map(|(table, rows)| QueryTable { table, rows }).collect(),
+        unapplied: statement.unapplied,
         watched: statement.watched,
         in_any_order: statement.in_any_order,
         max_rows: statement.max_rows,

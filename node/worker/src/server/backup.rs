@@ -22,8 +22,8 @@ use tonic::{Status, Streaming};
 
 use crate::store::Store;
 
-/// Under a full load, a store takes seconds to apply the rows that it has admitted.
-const CATCH_UP: Duration = Duration::from_secs(20);
+/// A healthy store is about a second behind. After this time, the gateway asks another one.
+const CATCH_UP: Duration = Duration::from_secs(10);
 const KEY_BATCH_BYTES: usize = 1 << 20;
 const FILE_PIECE_BYTES: usize = 1 << 20;
 /// Each call has a thread, and may have a list of all keys.

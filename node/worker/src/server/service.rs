@@ -12,13 +12,13 @@ use raftduck_wire::proto::peer::Frame;
 use raftduck_wire::proto::peer::peer_server::Peer;
 use raftduck_wire::proto::store::store_server;
 use raftduck_wire::proto::store::{
-    AppendQueryLogResponse, AppendRequest, AppendResponse, BackupRequest, BackupResponse, CancelQuery, DeliverRequest,
-    DeliverResponse, ExchangeRequest, FiguresRequest, FiguresResponse, HearCancelsRequest, IdentifyRequest,
-    IdentifyResponse, InviteRequest, InviteResponse, JoinRequest, JoinResponse, KeysChanged, KeysRequest, KeysResponse,
-    MetaRequest, MetaResponse, MultiplexRequest, MultiplexResponse, QueryFrame, QueryLogBatch, QueryRequest,
-    QueueRequest, QueueResponse, QuorumsRequest, QuorumsResponse, ReadIndexRequest, ReadIndexResponse,
-    ReadQueryLogRequest, TableSizeRequest, TableSizeResponse, TellCancelResponse, TransferLeaderRequest,
-    TransferLeaderResponse, WatchKeysRequest, WatchRequest, WatchUpdate,
+    AppendQueryLogResponse, AppendRequest, AppendResponse, AppliedRequest, AppliedResponse, BackupRequest,
+    BackupResponse, CancelQuery, DeliverRequest, DeliverResponse, ExchangeRequest, FiguresRequest, FiguresResponse,
+    HearCancelsRequest, IdentifyRequest, IdentifyResponse, InviteRequest, InviteResponse, JoinRequest, JoinResponse,
+    KeysChanged, KeysRequest, KeysResponse, MetaRequest, MetaResponse, MultiplexRequest, MultiplexResponse, QueryFrame,
+    QueryLogBatch, QueryRequest, QueueRequest, QueueResponse, QuorumsRequest, QuorumsResponse, ReadIndexRequest,
+    ReadIndexResponse, ReadQueryLogRequest, TableSizeRequest, TableSizeResponse, TellCancelResponse,
+    TransferLeaderRequest, TransferLeaderResponse, WatchKeysRequest, WatchRequest, WatchUpdate,
 };
 use tokio::sync::broadcast;
 use tokio_stream::wrappers::BroadcastStream;
@@ -201,6 +201,10 @@ impl store_server::Store for StoreService {
 
     async fn read_index(&self, request: Request<ReadIndexRequest>) -> Result<Response<ReadIndexResponse>, Status> {
         Ok(Response::new(calls::read_index(self.member()?, request.into_inner()).await))
+    }
+
+    async fn applied(&self, request: Request<AppliedRequest>) -> Result<Response<AppliedResponse>, Status> {
+        Ok(Response::new(calls::applied(self.member()?, request.into_inner()).await))
     }
 
     async fn quorums(&self, request: Request<QuorumsRequest>) -> Result<Response<QuorumsResponse>, Status> {

@@ -24,7 +24,7 @@ pub struct Counters(Mutex<BTreeMap<u32, Vec<u64>>>);
 
 impl Counters {
     /// The highest number that was acknowledged so far.
-    fn highest(&self, partition: u32) -> u64 {
+    pub(super) fn highest(&self, partition: u32) -> u64 {
         self.0.lock().get(&partition).and_then(|set| set.iter().max().copied()).unwrap_or(0)
     }
 
@@ -45,15 +45,19 @@ impl Clients {
     pub async fn run_counter(self: Arc<Self>) {
         while !self.is_finishing() {
             sleep(self.random.up_to(2 * PAUSE)).await;
-            let partition = 1 + self.random.below(self.partitions as usize) as u32;
-            let least = self.counters.highest(partition);
-            let Some(found) = self.read_counter(self.gateway(), partition).await else { continue };
-            if found < least {
-                self.check.fail(format!("4: the counter of partition {partition} reads {found} after {least} was set"));
-            }
-            if self.increment(partition, found).await == Some(true) && !self.counters.record(partition, found + 1) {
-                self.check.fail(format!("2: the counter of partition {partition} was set to {} twice", found + 1));
-            }
+            self.count(1 + self.random.below(self.partitions as usize) as u32).await;
+        }
+    }
+
+    /// Makes one attempt to read and increment a counter.
+    pub(super) async fn count(&self, partition: u32) {
+        let least = self.counters.highest(partition);
+        let Some(found) = self.read_counter(self.gateway(), partition).await else { return sleep(PAUSE).await };
+        if found < least {
+            self.check.fail(format!("4: the counter of partition {partition} reads {found} after {least} was set"));
+        }
+        if self.increment(partition, found).await == Some(true) && !self.counters.record(partition, found + 1) {
+            self.check.fail(format!("2: the counter of partition {partition} was set to {} twice", found + 1));
         }
     }
 

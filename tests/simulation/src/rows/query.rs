@@ -22,6 +22,11 @@ pub fn query(rows: &MemoryRows, statement: &Statement) -> Result<QueryAnswer, Qu
         let (last, batch) = rows.read_partition(*partition, |state| {
             let mut batch = BytesMut::new();
             state.rows.get(&table).into_iter().flatten().for_each(|(row, _)| batch.put_u64_le(*row));
+            for (_, index, append) in statement.unapplied.iter().filter(|(of, ..)| of == partition) {
+                if state.last.is_some_and(|last| last.index < index.0) {
+                    append.parts.iter().for_each(|part| batch.put_slice(&part.data));
+                }
+            }
             (state.last, batch.freeze())
         });
         if let Some(last) = last {

@@ -60,14 +60,16 @@ impl Holdings {
     }
 }
 
-/// Leaves out replicas that know no leader. They may really have none, or may still be applying their logs after a
-/// start, and a read would have to wait. If this holds for all replicas of a partition, they stay.
+/// Leaves out replicas for which a read would have to wait: those of slow stores, and those that know no leader. These
+/// may really have none, or may still be applying their logs after a start. If this holds for all replicas of a
+/// partition, they stay.
 fn without_late(all: &[StorePartitions], view: &ClusterView) -> Vec<StorePartitions> {
     let mut preferred = all.to_vec();
     for holding in &mut preferred {
         let Some(status) = view.stores.get(&holding.store) else { continue };
         let is_late = |id: &PartitionId| status.groups.get(&id.group()).is_some_and(|group| group.leader.is_none());
-        holding.partitions.retain(|partition| !is_late(partition));
+        let is_slow = view.is_slow(holding.store);
+        holding.partitions.retain(|partition| !is_slow && !is_late(partition));
     }
     if preferred != all {
         let others = held(&preferred);
@@ -175,6 +177,15 @@ mod tests {
         assert_eq!(first(&[]), (vec![store(1)], vec![]));
         assert_eq!(first(&[1]), (vec![store(2)], vec![]));
         assert_eq!(first(&[1, 2, 3]), (vec![store(1)], vec![]));
+    }
+
+    #[test]
+    fn a_slow_store_is_asked_only_if_all_are_slow() {
+        let mut view = testkit::view(&[]);
+        for (slow, asked) in [(&[1][..], 2), (&[1, 2], 3), (&[1, 2, 3], 1)] {
+            view.stores.get_mut(&store(3)).unwrap().slow = slow.iter().copied().map(store).collect();
+            assert_eq!(plan(&Holdings::of(&view, 0), &view.meta), (vec![store(asked)], vec![]));
+        }
     }
 
     #[test]

@@ -201,7 +201,12 @@ pub(crate) async fn read_on(mut reader: QueryStream) -> (usize, bool) {
 
 /// The result's rows as text, in order.
 pub(crate) async fn text(store: &Store, sql: &str, tables: &[Table]) -> Vec<String> {
-    let (_, batches) = run(store, spec(sql, tables)).await.unwrap_or_else(|error| panic!("{sql}: {error}"));
+    text_of(store, spec(sql, tables)).await
+}
+
+pub(crate) async fn text_of(store: &Store, spec: QuerySpec) -> Vec<String> {
+    let sql = spec.sql.clone();
+    let (_, batches) = run(store, spec).await.unwrap_or_else(|error| panic!("{sql}: {error}"));
     let options = FormatOptions::default().with_null("NULL");
     let mut lines = Vec::new();
     for batch in batches {

@@ -32,6 +32,10 @@ pub(super) struct CacheKey {
 impl CacheKey {
     /// The statement's key. None if its answer cannot be cached.
     pub(crate) fn of(statement: &Statement) -> Option<Self> {
+        // The cache knows only of applied changes.
+        if !statement.unapplied.is_empty() {
+            return None;
+        }
         let given_bytes = statement.temporary_tables.iter().flat_map(|(_, rows)| rows).map(Bytes::len).sum::<usize>();
         let is_short = statement.sql.len() <= TEXT_BYTES && given_bytes <= GIVEN_BYTES;
         if statement.tables.is_empty() || !is_short || !may_be_cached(statement) || is_volatile(&statement.sql) {

@@ -2,13 +2,12 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures::future::join_all;
 use raftduck_model::kv::{Change, Compare, Expected, Expiry, Transaction};
 use raftduck_model::{KeyDigest, PartitionId, TableId, table_lock};
 use tokio::time::{Instant, sleep};
 
-use crate::route::{AppendError, Part};
+use crate::route::AppendError;
 use crate::statement::{Execution, StatementError};
 use crate::write::{WriteError, nothing_written};
 
@@ -89,14 +88,6 @@ impl Lease<'_> {
     ) -> Result<bool, AppendError> {
         let (key, compare) = (KeyDigest(rand::random()), vec![Compare { key: table_lock::key(self.table), expected }]);
         let transaction = Transaction { request: key, compare, then, ..Transaction::default() };
-        let part = Part {
-            partition,
-            key,
-            digest: transaction.body,
-            rows: 0,
-            data: transaction.to_bytes(),
-            gone: Bytes::new(),
-        };
-        Ok(self.work.control.router.transact(part, deadline).await?.held)
+        Ok(self.work.control.router.transact(partition, &transaction, deadline).await?.held)
     }
 }

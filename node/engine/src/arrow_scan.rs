@@ -1,0 +1,137 @@
+//! A table function through which DuckDB reads Arrow batches where they are.
+
+use std::collections::BTreeMap;
+use std::error::Error;
+use std::hash::{BuildHasher, RandomState};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use arrow::array::RecordBatch;
+use arrow::datatypes::SchemaRef;
+use duckdb::Connection;
+use duckdb::core::{DataChunkHandle, LogicalTypeHandle, LogicalTypeId};
+use duckdb::vtab::{BindInfo, InitInfo, TableFunctionInfo, VTab};
+use parking_lot::{Mutex, RwLock};
+use raftduck_model::{ColumnType, Table};
+
+use crate::apply::appendable;
+use crate::fault::Fault;
+use crate::query::view::{PLAN_ONCE, quoted};
+
+const FUNCTION: &str = "raftduck_sent_rows";
+/// A scan gets one thread for this many rows. Each further thread has groups or hash tables of its own to merge.
+const ROWS_PER_THREAD: usize = 16 << 10;
+
+/// The rows of all scans. Their numbers are random, so that no statement can name those of another.
+static SCANS: Mutex<BTreeMap<i64, Arc<Rows>>> = Mutex::new(BTreeMap::new());
+
+struct Rows {
+    /// The schema of the pieces.
+    schema: SchemaRef,
+    /// See [`appendable::pieces`]. None is empty, which would end the scan.
+    pieces: RwLock<Vec<RecordBatch>>,
+}
+
+impl Rows {
+    fn count(&self) -> usize {
+        self.pieces.read().iter().map(RecordBatch::num_rows).sum()
+    }
+}
+
+/// Makes [`ArrowScan`] available to all connections of this instance.
+pub(crate) fn register(connection: &Connection) -> Result<(), Fault> {
+    Ok(connection.register_table_function::<SentRows>(FUNCTION)?)
+}
+
+/// Rows that statements can read while this exists.
+pub(crate) struct ArrowScan {
+    number: i64,
+    rows: Arc<Rows>,
+}
+
+impl ArrowScan {
+    /// Whether a scan can stand for this table. Some values have to be cast from text. DuckDB takes a cast of a list or
+    /// a struct for reversible, so it might compare these texts instead.
+    pub(crate) fn can_show(table: &Table) -> bool {
+        table.columns.iter().all(|column| !column.kind.is_nested() && !matches!(column.kind, ColumnType::Enum(_)))
+    }
+
+    /// An empty scan for batches with this schema.
+    pub(crate) fn new(schema: SchemaRef) -> Result<Self, Fault> {
+        let rows = Arc::new(Rows { schema: appendable::schema(schema)?, pieces: RwLock::default() });
+        let mut scans = SCANS.lock();
+        let number = loop {
+            let number = (RandomState::new().hash_one(()) >> 1).cast_signed();
+            if !scans.contains_key(&number) {
+                break number;
+            }
+        };
+        scans.insert(number, Arc::clone(&rows));
+        Ok(Self { number, rows })
+    }
+
+    /// The SELECT of the rows, which have the table's columns.
+    pub(crate) fn select(&self, table: &Table) -> String {
+        let columns = table.columns.iter().enumerate();
+        let columns: Vec<String> = columns
+            .map(|(place, column)| format!("CAST(c{place} AS {}) AS {}", column.kind, quoted(&column.name)))
+            .collect();
+        // With the condition, each run is planned for the number of rows that it reads.
+        format!("SELECT {} FROM {FUNCTION}({}) WHERE {PLAN_ONCE}", columns.join(", "), self.number)
+    }
+
+    pub(crate) fn add(&self, rows: &RecordBatch) -> Result<(), Fault> {
+        let pieces = appendable::pieces(rows)?;
+        self.rows.pieces.write().extend(pieces);
+        Ok(())
+    }
+
+    /// Removes all rows.
+    pub(crate) fn clear(&self) {
+        *self.rows.pieces.write() = Vec::new();
+    }
+}
+
+impl Drop for ArrowScan {
+    fn drop(&mut self) {
+        // A cached statement may still refer to the rows.
+        self.clear();
+        SCANS.lock().remove(&self.number);
+    }
+}
+
+struct SentRows;
+
+impl VTab for SentRows {
+    type BindData = Arc<Rows>;
+    /// The position of the next piece.
+    type InitData = AtomicUsize;
+
+    fn parameters() -> Option<Vec<LogicalTypeHandle>> {
+        Some(vec![LogicalTypeId::Bigint.into()])
+    }
+
+    fn bind(bind: &BindInfo) -> Result<Arc<Rows>, Box<dyn Error>> {
+        let number = bind.get_parameter(0).to_int64();
+        let rows = SCANS.lock().get(&number).cloned().ok_or("there are no such rows")?;
+        for (place, kind) in appendable::types(&rows.schema)?.into_iter().enumerate() {
+            bind.add_result_column(&format!("c{place}"), kind);
+        }
+        // DuckDB would drop a LIMIT because of an exact number.
+        bind.set_cardinality(rows.count() as u64, false);
+        Ok(rows)
+    }
+
+    fn init(init: &InitInfo) -> Result<AtomicUsize, Box<dyn Error>> {
+        // SAFETY: The bind data is what `bind` has returned, and DuckDB keeps it until the plan is dropped.
+        #[expect(unsafe_code, reason = "the `duckdb` crate has no wrapper for this function")]
+        let rows = unsafe { &*init.get_bind_data::<Self::BindData>() };
+        init.set_max_threads((rows.count() / ROWS_PER_THREAD).max(1) as u64);
+        Ok(AtomicUsize::new(0))
+    }
+
+    fn func(call: &TableFunctionInfo<Self>, output: &mut DataChunkHandle) -> Result<(), Box<dyn Error>> {
+        let place = call.get_init_data().fetch_add(1, Ordering::Relaxed);
+        appendable::write_chunk(call.get_bind_data().pieces.read().get(place), output)
+    }
+}

@@ -1,0 +1,125 @@
+//! Makes the writes to a statement's tables visible to it, without waiting for those to other tables.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures::StreamExt;
+use raftduck_model::table::HIDDEN_BYTES;
+use raftduck_model::{Append, GroupId, LogIndex, Part, PartitionId, TableId};
+use raftduck_wire::proto::store::QueryStart;
+use raftduck_wire::proto::store::query_frame::Frame;
+use tokio::time::Instant;
+
+use crate::local_replica::LocalReplica;
+use crate::lookahead::TableChanges;
+use crate::member::Member;
+use crate::read_index::{Indexes, wait_for_each};
+use crate::rows::{QueryAnswer, Statement};
+
+/// How long a statement waits for new rows to be applied, before it reads them from their entries. Applied rows are read
+/// faster, and the result can be cached.
+const APPLY_WAIT: Duration = Duration::from_millis(20);
+/// The most bytes of unpacked rows that a statement reads from entries. It waits for more to be applied.
+const MAX_UNAPPLIED_BYTES: usize = 4 << 20;
+
+pub(super) struct VisibleWrites {
+    /// The statement sees its tables as of these entries, or of later ones.
+    bounds: Indexes,
+    /// Up to here, entries are applied.
+    applied: Indexes,
+    /// All entries between the two that change the tables.
+    unapplied: Vec<(PartitionId, LogIndex, Append)>,
+}
+
+impl VisibleWrites {
+    /// For entries that are all applied.
+    pub(super) fn applied(bounds: Indexes) -> Self {
+        Self { applied: bounds.clone(), bounds, unapplied: Vec::new() }
+    }
+
+    /// Waits until the statement can see all entries up to `bounds` that change its tables.
+    ///
+    /// # Errors
+    /// The groups that are too far behind.
+    pub(super) async fn wait(
+        member: &Member,
+        groups: &[LocalReplica],
+        statement: &Statement,
+        bounds: Indexes,
+        deadline: Instant,
+    ) -> Result<Self, Vec<GroupId>> {
+        wait_for_each(member, groups, &bounds, deadline, LocalReplica::wait_previewed).await?;
+        let changes = table_changes(member, groups, statement, &bounds);
+        let wait_applied = async |indexes: &Indexes, deadline| {
+            wait_for_each(member, groups, indexes, deadline, |local, index| local.group.wait_applied(index)).await
+        };
+        let last: Indexes = changes.iter().map(|(group, changes)| (*group, changes.last())).collect();
+        let appends = changes.values().flat_map(|changes| &changes.appends).map(|(_, append)| append);
+        let may_read = are_few(member, appends);
+        match wait_applied(&last, if may_read { deadline.min(Instant::now() + APPLY_WAIT) } else { deadline }).await {
+            Ok(()) => return Ok(Self { bounds, applied: last, unapplied: Vec::new() }),
+            Err(behind) if !may_read => return Err(behind),
+            Err(_) => {}
+        }
+        let applied = changes.iter().map(|(group, changes)| (*group, changes.applied)).collect();
+        wait_applied(&applied, deadline).await?;
+        let unapplied = changes.into_iter().flat_map(|(group, changes)| {
+            changes.appends.into_iter().map(move |(index, append)| (PartitionId(group.0), index, append))
+        });
+        Ok(Self { bounds, applied, unapplied: unapplied.collect() })
+    }
+
+    pub(super) fn add_to(&self, statement: Statement) -> Statement {
+        let least = self.applied.iter().map(|(group, index)| (PartitionId(group.0), *index)).collect();
+        Statement { least, unapplied: self.unapplied.clone(), ..statement }
+    }
+
+    /// The entry that the partition must have applied when the statement begins.
+    pub(super) fn must_be_applied(&self, partition: PartitionId) -> LogIndex {
+        self.applied.get(&partition.group()).copied().unwrap_or_default()
+    }
+
+    /// Adds to the answer's start what the statement has seen beyond the applied entries. The gateway sends these
+    /// positions with the statement's further queries, which read other tables.
+    pub(super) fn describe(self, answer: QueryAnswer, watched: &[TableId]) -> QueryAnswer {
+        let changes = self.unapplied.iter().filter(|(_, _, append)| watched.contains(&append.table));
+        let changed: BTreeMap<u32, u64> = changes.map(|(partition, index, _)| (partition.0, index.0)).collect();
+        let bounds = self.bounds;
+        let frames = answer.frames.map(move |mut frame| {
+            if let Some(Frame::Start(QueryStart { answered, changed: last_changes, .. })) = &mut frame.frame {
+                for seen in answered {
+                    seen.least_index = seen.least_index.max(bounds.get(&GroupId(seen.partition)).map_or(0, |it| it.0));
+                }
+                for last in last_changes {
+                    last.least_index = last.least_index.max(changed.get(&last.partition).copied().unwrap_or_default());
+                }
+            }
+            frame
+        });
+        QueryAnswer { frames: frames.boxed(), ..answer }
+    }
+}
+
+fn table_changes(
+    member: &Member,
+    groups: &[LocalReplica],
+    statement: &Statement,
+    bounds: &Indexes,
+) -> BTreeMap<GroupId, TableChanges> {
+    let tables: Vec<TableId> = statement.tables.iter().map(|table| table.id).chain(statement.watched.clone()).collect();
+    let can_read = |id, version| {
+        let mut named = statement.tables.iter().filter(|table| table.id == id).peekable();
+        named.peek().is_some() && named.all(|table| table.version == version && member.rows.reads_unapplied(table))
+    };
+    let of = |local: &LocalReplica| {
+        Some((local.id(), local.rows.as_ref()?.table_changes(&tables, *bounds.get(&local.id())?, can_read)))
+    };
+    groups.iter().filter_map(of).collect()
+}
+
+fn are_few<'a>(member: &Member, appends: impl Iterator<Item = &'a Append>) -> bool {
+    let take = |left: usize, part: &Part| {
+        left.checked_sub(member.rows.unpacked_bytes(&part.data).ok()? + HIDDEN_BYTES * part.rows as usize)
+    };
+    appends.flat_map(|append| &append.parts).try_fold(MAX_UNAPPLIED_BYTES, take).is_some()
+}

@@ -1,0 +1,221 @@
+//! The entries of a partition that are committed and not applied, and their effects on keys. Pure.
+
+use std::collections::{HashMap, VecDeque};
+
+use bytes::Bytes;
+use raftduck_model::kv::{Changes, KeyEvent, KeyView, StoredKeys, Transaction, memory_bytes};
+use raftduck_model::{Append, Command, CommandBody, KeyDigest, LogIndex, LogTime, SchemaVersion, TableId};
+
+use crate::rows::{AppliedKey, Decision};
+
+/// For how many entries memory is kept after a backlog.
+const IDLE_CAPACITY: usize = 256;
+
+#[derive(Default)]
+pub(super) struct Pending {
+    applied: Option<LogIndex>,
+    last: Option<LogIndex>,
+    time: LogTime,
+    /// Those that have an effect, oldest first.
+    entries: VecDeque<Entry>,
+    values: Changes,
+    /// The last entry with each idempotency key, and the outcome if it is a transaction on keys.
+    requests: HashMap<KeyDigest, (LogIndex, Option<AppliedKey>)>,
+}
+
+struct Entry {
+    index: LogIndex,
+    requests: Vec<KeyDigest>,
+    effect: Effect,
+}
+
+enum Effect {
+    Keys {
+        events: Vec<KeyEvent>,
+        growth: isize,
+    },
+    /// Adds exactly these rows.
+    Rows(Append),
+    /// How it changes the table's rows is known once it is applied.
+    Table(TableId),
+}
+
+pub(super) enum Preview {
+    /// A transaction on keys, after which these take `growth` more bytes.
+    Decided {
+        decision: Decision,
+        growth: isize,
+    },
+    Noted,
+    /// Nothing was noted. See [`raftduck_consensus::StateMachine::preview`].
+    Unknown,
+}
+
+/// The entries of a partition that a query of some tables has to see.
+#[derive(Clone, Default, PartialEq, Eq, Debug)]
+pub(crate) struct TableChanges {
+    /// Up to here, they have to be applied.
+    pub applied: LogIndex,
+    /// The later ones, which only add rows.
+    pub appends: Vec<(LogIndex, Append)>,
+}
+
+impl TableChanges {
+    /// Once this entry is applied, all of them are.
+    pub(crate) fn last(&self) -> LogIndex {
+        self.appends.last().map_or(self.applied, |(index, _)| *index)
+    }
+}
+
+impl Pending {
+    pub(super) fn after(applied: Option<LogIndex>) -> Self {
+        Self { applied, last: applied, ..Self::default() }
+    }
+
+    /// The last entry that is known to be applied.
+    pub(super) fn applied(&self) -> Option<LogIndex> {
+        self.applied
+    }
+
+    /// The last entry that is previewed or applied.
+    pub(super) fn last(&self) -> Option<LogIndex> {
+        self.last
+    }
+
+    pub(super) fn time(&self) -> LogTime {
+        self.time
+    }
+
+    pub(super) fn values(&self) -> &Changes {
+        &self.values
+    }
+
+    /// The outcome of the transaction with this idempotency key.
+    pub(super) fn decided(&self, request: KeyDigest) -> Option<AppliedKey> {
+        self.requests.get(&request)?.1
+    }
+
+    pub(super) fn events_after(&self, after: LogIndex) -> impl Iterator<Item = &KeyEvent> {
+        let later = self.entries.range(self.entries.partition_point(|entry| entry.index <= after)..);
+        later.flat_map(|entry| match &entry.effect {
+            Effect::Keys { events, .. } => events.as_slice(),
+            Effect::Rows(_) | Effect::Table(_) => &[],
+        })
+    }
+
+    /// Adds the next entry. `stored` and `is_remembered` have the values and idempotency keys as of any entry from
+    /// [`Self::applied`] to [`Self::last`].
+    pub(super) fn preview(
+        &mut self,
+        index: LogIndex,
+        command: Option<Command>,
+        stored: &dyn StoredKeys,
+        is_remembered: impl Fn(KeyDigest) -> bool,
+    ) -> Preview {
+        // Whether a used key still counts depends on how many others are remembered by then, and so on the outcome of
+        // every rewrite before. Leaders look keys up, so this is rare.
+        let is_used = |key: KeyDigest| self.requests.contains_key(&key) || is_remembered(key);
+        let Some(Command { time, body }) = command else {
+            self.last = Some(index);
+            return Preview::Noted;
+        };
+        let preview = match body {
+            CommandBody::Transaction(transaction) if is_used(transaction.request) => return Preview::Unknown,
+            CommandBody::Transaction(transaction) => self.decide(index, &transaction, true, stored),
+            CommandBody::Maintenance(transaction) => self.decide(index, &transaction, false, stored),
+            CommandBody::Append(append) => {
+                let requests: Vec<KeyDigest> = append.parts.iter().map(|part| part.key).collect();
+                let is_new = !requests.iter().copied().any(is_used);
+                self.note(index, requests, if is_new { Effect::Rows(append) } else { Effect::Table(append.table) })
+            }
+            CommandBody::Rewrite(rewrite) | CommandBody::Upsert(rewrite, _) => {
+                self.note(index, vec![rewrite.part.key], Effect::Table(rewrite.table))
+            }
+            CommandBody::DropTable(table) => self.note(index, Vec::new(), Effect::Table(table)),
+            // A query converts stored rows to the version that it names.
+            CommandBody::SetSchema(_) => Preview::Noted,
+        };
+        (self.last, self.time) = (Some(index), self.time.max(time));
+        preview
+    }
+
+    fn note(&mut self, index: LogIndex, requests: Vec<KeyDigest>, effect: Effect) -> Preview {
+        self.requests.extend(requests.iter().map(|request| (*request, (index, None))));
+        self.entries.push_back(Entry { index, requests, effect });
+        Preview::Noted
+    }
+
+    fn decide(
+        &mut self,
+        index: LogIndex,
+        transaction: &Transaction,
+        is_keyed: bool,
+        stored: &dyn StoredKeys,
+    ) -> Preview {
+        let (held, changes) = transaction.decide(KeyView { before: stored, since: &self.values });
+        let (mut events, mut growth) = (Vec::with_capacity(changes.len()), 0);
+        for change in changes.iter() {
+            let bytes = |value: Option<&Bytes>| value.map_or(0, |value| memory_bytes(&change.key, value)).cast_signed();
+            let before = KeyView { before: stored, since: &self.values }.get(&change.key);
+            growth += bytes(change.value.as_ref()) - bytes(before.as_ref().map(|before| &before.value));
+            // The map would keep the bytes of an equal key, and with them an entry that is long applied.
+            self.values.remove(&change.key);
+            self.values.insert(change.key.clone(), (index, change.value.clone()));
+            events.push(KeyEvent { revision: index, key: change.key.clone(), value: change.value.clone() });
+        }
+        let requests = Vec::from_iter(is_keyed.then_some(transaction.request));
+        let outcome = AppliedKey { body: transaction.body, index: index.0, held, rows: held.into() };
+        self.requests.extend(requests.iter().map(|request| (*request, (index, Some(outcome)))));
+        self.entries.push_back(Entry { index, requests, effect: Effect::Keys { events, growth } });
+        Preview::Decided { decision: Decision::Done { held, index }, growth }
+    }
+
+    /// Removes the entries up to one that is applied. Returns the sum of their growth.
+    pub(super) fn forget(&mut self, applied: LogIndex) -> isize {
+        (self.applied, self.last) = (Some(applied), self.last.max(Some(applied)));
+        let mut sum = 0;
+        while let Some(Entry { index, requests, effect }) = self.entries.pop_front_if(|entry| entry.index <= applied) {
+            for request in requests {
+                if self.requests.get(&request).is_some_and(|(last, _)| *last == index) {
+                    self.requests.remove(&request);
+                }
+            }
+            let Effect::Keys { events, growth } = effect else { continue };
+            sum += growth;
+            for KeyEvent { key, .. } in events {
+                if self.values.get(&key).is_some_and(|(last, _)| *last == index) {
+                    self.values.remove(&key);
+                }
+            }
+        }
+        if self.entries.is_empty() {
+            self.entries.shrink_to(IDLE_CAPACITY);
+            self.requests.shrink_to(IDLE_CAPACITY);
+        }
+        sum
+    }
+
+    /// See [`super::Lookahead::table_changes`].
+    pub(super) fn table_changes(
+        &self,
+        tables: &[TableId],
+        upto: LogIndex,
+        can_read: impl Fn(TableId, SchemaVersion) -> bool,
+    ) -> TableChanges {
+        let mut changes = TableChanges { applied: self.applied.unwrap_or_default().min(upto), appends: Vec::new() };
+        for Entry { index, effect, .. } in self.entries.iter().take_while(|entry| entry.index <= upto) {
+            match effect {
+                // It only records idempotency keys.
+                Effect::Rows(append) if append.parts.iter().all(|part| part.rows == 0) => {}
+                Effect::Rows(append) if tables.contains(&append.table) && can_read(append.table, append.version) => {
+                    changes.appends.push((*index, append.clone()));
+                }
+                Effect::Rows(Append { table, .. }) | Effect::Table(table) if tables.contains(table) => {
+                    changes = TableChanges { applied: *index, appends: Vec::new() };
+                }
+                Effect::Rows(_) | Effect::Table(_) | Effect::Keys { .. } => {}
+            }
+        }
+        changes
+    }
+}
