@@ -244,11 +244,6 @@ impl Group {
         })
     }
 
-    /// Tells the followers what is committed. Otherwise they learn it with the next entries or heartbeat.
-    pub fn announce_commit(&self) {
-        self.0.reads.request_commit_index();
-    }
-
     /// Runs `of` on openraft's state and returns the result, or none if the replica has stopped. Openraft's own
     /// `with_raft_state` logs an error if the caller no longer waits for the answer.
     pub(crate) async fn state<T: Send + 'static>(

@@ -2,12 +2,14 @@
 //!
 //! Waiting entries of all partitions share a DuckDB transaction (`gather`), since a transaction takes a millisecond
 //! even for a few rows. `plan` decides what the transaction changes, `write` writes the rows to DuckDB, and `journal`
-//! keeps the rest until the next checkpoint. Then [`Applier::publish`] updates the state in memory.
+//! keeps the rest until the next checkpoint. Then [`Applier::publish`] updates the state in memory. The rows of a bulk
+//! load go to the write buffer first (`buffering`).
 
 pub(crate) mod appendable;
+mod buffering;
 pub(crate) mod catalog;
-mod compaction;
-mod conflicts;
+pub(crate) mod compaction;
+pub(crate) mod conflicts;
 pub(crate) mod conversion;
 pub(crate) mod decode;
 pub(crate) mod entry;
@@ -31,6 +33,7 @@ pub(crate) mod waiters;
 pub(crate) mod write;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::mem::take;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, mpsc};
 
@@ -42,6 +45,7 @@ use crate::apply::catalog::Catalog;
 use crate::apply::compaction::Compactor;
 use crate::apply::decode::Action;
 use crate::apply::entry::ApplyBatch;
+use crate::apply::journal::Journal;
 use crate::apply::plan::{DecodedEntry, PlacedRows, StateBefore, TransactionPlan};
 use crate::apply::prune::ReplacedValues;
 use crate::apply::removal::Removals;
@@ -52,6 +56,7 @@ use crate::snapshot::install::VerifiedSnapshot;
 use crate::store::shared::Shared;
 use crate::store::state::Partition;
 use crate::system_tables::values::StoredSize;
+use crate::write_buffer::Scope;
 
 /// The apply thread keeps the INSERT statements of so many tables, those that it has written last. Each takes about
 /// 5 KiB.
@@ -122,14 +127,14 @@ impl Applier {
                 Job::Wake => {}
                 // Sending fails if the caller no longer waits.
                 Job::Install { part, snapshot, finished } => {
-                    let installed = self.finish_relocation().and_then(|()| self.install(part, &snapshot));
-                    self.compactor.forget(part);
+                    let installed = self.settle(Scope::All).and_then(|()| self.install(part, &snapshot));
+                    self.compactor.forget(part, &self.shared);
                     let Some(outcome) = self.or_halt("installing a snapshot", installed) else { break };
                     let _ = finished.send(outcome);
                 }
                 Job::Remove { part, finished } => {
-                    let removed = self.finish_relocation().and_then(|()| self.remove(part));
-                    self.compactor.forget(part);
+                    let removed = self.settle(Scope::Partition(part)).and_then(|()| self.remove(part));
+                    self.compactor.forget(part, &self.shared);
                     match self.or_halt(&format!("removing partition {part}"), removed) {
                         Some(Some(removal)) => self.removals.add(removal, finished),
                         Some(None) => _ = finished.send(self.shared.checkpoints.request()),
@@ -151,6 +156,12 @@ impl Applier {
         done.inspect_err(|fault| self.shared.halt(&format!("{what} failed: {fault}"))).ok()
     }
 
+    /// Makes sure that these rows are in the file, and that none is being moved.
+    fn settle(&mut self, scope: Scope) -> Result<(), Fault> {
+        self.finish_relocation()?;
+        self.flush(scope)
+    }
+
     /// Whether the partition is blocked at this entry or an earlier one.
     fn is_blocked(&self, part: PartitionId, index: u64) -> bool {
         self.shared.failed_entries.blocked(part).is_some_and(|blocked| blocked.entry.index <= index)
@@ -162,13 +173,18 @@ impl Applier {
 
     /// Plans and writes one transaction, and then updates the state in memory.
     fn try_commit(&mut self, entries: &[DecodedEntry]) -> Result<Vec<ApplyOutcome>, Fault> {
-        let plan = self.plan(entries);
+        let mut plan = self.plan(entries);
+        let mut chunks = self.divert_to_buffer(&mut plan)?;
         let shared = Arc::clone(&self.shared);
+        let mut note = |journal: &mut Journal| {
+            journal.note(&plan);
+            self.buffer(take(&mut chunks));
+        };
         let committed = if plan.rows.is_empty() {
             // DuckDB does nothing for these entries, so it cannot fail on them, and there is no need to record them.
             self.write(|_, _, journal| {
                 let committed = shared.commits.write();
-                journal.note(&plan);
+                note(journal);
                 Ok(committed)
             })?
         } else {
@@ -177,7 +193,7 @@ impl Applier {
                     write::insert(connection, catalog, &plan)?;
                     shared.check_memory(connection, plan.bytes())
                 })?;
-                journal.note(&plan);
+                note(journal);
                 Ok(committed)
             });
             written?.1
@@ -197,7 +213,7 @@ impl Applier {
         table: TableId,
         definition: Option<&Table>,
     ) -> Result<ApplyOutcome, Fault> {
-        self.finish_relocation()?;
+        self.settle(Scope::Table(table))?;
         let entries = [DecodedEntry { part, id, time, action: Action::ChangeTable(table) }];
         let plan = self.plan(&entries);
         let shared = Arc::clone(&self.shared);
@@ -255,17 +271,17 @@ impl Applier {
     /// checkpoint thread.
     fn publish(&mut self, plan: TransactionPlan) -> Vec<ApplyOutcome> {
         let rows_of = |placed: &[PlacedRows]| placed.iter().map(|placed| u64::from(placed.rows.count)).sum::<u64>();
-        let rows: u64 = plan.rows.values().map(|placed| rows_of(placed)).sum();
+        let all = || plan.rows.iter().chain(&plan.buffered);
+        let rows: u64 = all().map(|(_, placed)| rows_of(placed)).sum();
         let width = |table| self.shared.schemas.width(table).unwrap_or_default() as u64;
-        self.shared
-            .attachment
-            .count_written(plan.rows.iter().map(|(table, placed)| rows_of(placed) * width(*table)).sum());
+        self.shared.attachment.count_written(all().map(|(table, placed)| rows_of(placed) * width(*table)).sum());
         let bytes = plan.bytes();
         let held = 2 * bytes + plan.rows.keys().map(|table| self.shared.table_bytes(*table)).sum::<u64>();
         self.shared.uncheckpointed.fetch_add(held, Relaxed);
         // Keys and their values wait in memory for the next checkpoint, even if the transaction has no rows. So they
         // count too.
-        let noted = rows.max(plan.keys.len().max(plan.outcomes.len()) as u64);
+        let written: u64 = plan.rows.values().map(|placed| rows_of(placed)).sum();
+        let noted = written.max(plan.keys.len().max(plan.outcomes.len()) as u64);
         for key in &plan.keys {
             self.shared.partitions.get(key.part).0.keys.lock().insert(key.key, key.record, key.time);
         }
@@ -275,9 +291,11 @@ impl Applier {
             self.shared.partitions.change_values(*part, changes);
         }
         for (table, placed) in &plan.rows {
-            for PlacedRows { part, index, rows, .. } in placed {
-                self.compactor.note(*table, *part, rows.count);
-                self.shared.partitions.get(*part).0.changes.lock().note(*table, LogIndex(*index));
+            placed.iter().for_each(|placed| self.compactor.note(*table, placed.part, placed.rows.count.into()));
+        }
+        for (table, placed) in all() {
+            for PlacedRows { part, entry, .. } in placed {
+                self.shared.partitions.get(*part).0.changes.lock().note(*table, LogIndex(entry.index));
             }
         }
         let share = self.shared.options.history_bytes / self.shared.partitions.count().max(1);

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::error::Error;
 use std::hash::{BuildHasher, RandomState};
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -26,16 +27,23 @@ const ROWS_PER_THREAD: usize = 16 << 10;
 static SCANS: Mutex<BTreeMap<i64, Arc<Rows>>> = Mutex::new(BTreeMap::new());
 
 struct Rows {
-    /// The schema of the pieces.
+    /// The schema in which DuckDB gets them.
     schema: SchemaRef,
-    /// See [`appendable::pieces`]. None is empty, which would end the scan.
-    pieces: RwLock<Vec<RecordBatch>>,
+    /// The rows of each vector: a batch, and a range in it. None is empty, which would end the scan.
+    pieces: RwLock<Vec<(Arc<RecordBatch>, Range<usize>)>>,
 }
 
 impl Rows {
     fn count(&self) -> usize {
-        self.pieces.read().iter().map(RecordBatch::num_rows).sum()
+        self.pieces.read().iter().map(|(_, rows)| rows.len()).sum()
     }
+}
+
+/// The state of one run over the rows.
+struct Cursor {
+    /// The position of the next piece.
+    next: AtomicUsize,
+    columns: Vec<usize>,
 }
 
 /// Makes [`ArrowScan`] available to all connections of this instance.
@@ -50,9 +58,9 @@ pub(crate) struct ArrowScan {
 }
 
 impl ArrowScan {
-    /// Whether a scan can stand for this table. Some values have to be cast from text. DuckDB takes a cast of a list or
-    /// a struct for reversible, so it might compare these texts instead.
-    pub(crate) fn can_show(table: &Table) -> bool {
+    /// Whether DuckDB may push conditions into a scan of this table. Some values have to be cast from text. DuckDB takes
+    /// a cast of a list or a struct for reversible, so it might compare these texts instead.
+    pub(crate) fn is_flat(table: &Table) -> bool {
         table.columns.iter().all(|column| !column.kind.is_nested() && !matches!(column.kind, ColumnType::Enum(_)))
     }
 
@@ -77,13 +85,14 @@ impl ArrowScan {
             .map(|(place, column)| format!("CAST(c{place} AS {}) AS {}", column.kind, quoted(&column.name)))
             .collect();
         // With the condition, each run is planned for the number of rows that it reads.
-        format!("SELECT {} FROM {FUNCTION}({}) WHERE {PLAN_ONCE}", columns.join(", "), self.number)
+        let select = format!("SELECT {} FROM {FUNCTION}({}) WHERE {PLAN_ONCE}", columns.join(", "), self.number);
+        // No condition passes an OFFSET.
+        if Self::is_flat(table) { select } else { format!("FROM ({select} OFFSET 0)") }
     }
 
-    pub(crate) fn add(&self, rows: &RecordBatch) -> Result<(), Fault> {
-        let pieces = appendable::pieces(rows)?;
-        self.rows.pieces.write().extend(pieces);
-        Ok(())
+    pub(crate) fn add(&self, batch: &Arc<RecordBatch>) {
+        let piece = |from| (Arc::clone(batch), from..batch.num_rows().min(from + appendable::PIECE));
+        self.rows.pieces.write().extend((0..batch.num_rows()).step_by(appendable::PIECE).map(piece));
     }
 
     /// Removes all rows.
@@ -104,8 +113,11 @@ struct SentRows;
 
 impl VTab for SentRows {
     type BindData = Arc<Rows>;
-    /// The position of the next piece.
-    type InitData = AtomicUsize;
+    type InitData = Cursor;
+
+    fn supports_pushdown() -> bool {
+        true
+    }
 
     fn parameters() -> Option<Vec<LogicalTypeHandle>> {
         Some(vec![LogicalTypeId::Bigint.into()])
@@ -122,16 +134,22 @@ impl VTab for SentRows {
         Ok(rows)
     }
 
-    fn init(init: &InitInfo) -> Result<AtomicUsize, Box<dyn Error>> {
+    fn init(init: &InitInfo) -> Result<Cursor, Box<dyn Error>> {
         // SAFETY: The bind data is what `bind` has returned, and DuckDB keeps it until the plan is dropped.
         #[expect(unsafe_code, reason = "the `duckdb` crate has no wrapper for this function")]
         let rows = unsafe { &*init.get_bind_data::<Self::BindData>() };
         init.set_max_threads((rows.count() / ROWS_PER_THREAD).max(1) as u64);
-        Ok(AtomicUsize::new(0))
+        let columns = init.get_column_indices().into_iter().map(|column| column as usize).collect();
+        Ok(Cursor { next: AtomicUsize::new(0), columns })
     }
 
     fn func(call: &TableFunctionInfo<Self>, output: &mut DataChunkHandle) -> Result<(), Box<dyn Error>> {
-        let place = call.get_init_data().fetch_add(1, Ordering::Relaxed);
-        appendable::write_chunk(call.get_bind_data().pieces.read().get(place), output)
+        let Cursor { next, columns } = call.get_init_data();
+        let piece = call.get_bind_data().pieces.read().get(next.fetch_add(1, Ordering::Relaxed)).cloned();
+        let converted = match piece {
+            Some((batch, rows)) => appendable::pieces(&batch.project(columns)?.slice(rows.start, rows.len()))?,
+            None => Vec::new(),
+        };
+        appendable::write_chunk(converted.first(), output)
     }
 }

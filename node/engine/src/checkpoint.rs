@@ -13,6 +13,7 @@ use crate::apply::journal::Journal;
 use crate::fault::Fault;
 use crate::store::shared::Shared;
 use crate::system_tables::values::ValueLayout;
+use crate::write_buffer::Scope;
 
 /// DuckDB's error if a checkpoint cannot begin yet. Nothing has changed then.
 ///
@@ -37,7 +38,7 @@ pub(crate) fn run(shared: &Arc<Shared>, connection: &Connection) {
     while let Some(requests) = shared.checkpoints.wait(&shared.options)
         && shared.checkpoints.wait_for_room()
     {
-        if let Err(fault) = checkpoint(shared, connection) {
+        if let Err(fault) = drain_buffer(shared, connection).and_then(|()| checkpoint(shared, connection)) {
             halt(shared, &fault);
             break;
         }
@@ -45,6 +46,15 @@ pub(crate) fn run(shared: &Arc<Shared>, connection: &Connection) {
     }
     shared.checkpoints.stop();
     shared.checkpoints.completed.send_replace(u64::MAX);
+}
+
+/// Empties the write buffer. Entries are applied between its runs, and pass it by until the checkpoint begins.
+fn drain_buffer(shared: &Shared, connection: &Connection) -> Result<(), Fault> {
+    shared.buffer.close();
+    while shared.buffer.has(Scope::All, shared.run_limits()) {
+        shared.with_retries(|| shared.flush_run(connection, &shared.checkpoints.journal(), Scope::All))?;
+    }
+    Ok(())
 }
 
 /// Halts the store. DuckDB invalidates a database whose checkpoint failed. The Raft logs have everything that the file
@@ -108,7 +118,11 @@ fn attempt(shared: &Shared, connection: &Connection) -> Result<Duration, Fault> 
     let widest = shared.schemas.widest();
     let reattach = shared.attachment.should_reattach(widest);
     shared.with_retries(|| {
-        let flush = |journal: &mut Journal| journal.flush(connection, ValueLayout::at(shared.schemas.level()));
+        let flush = |journal: &mut Journal| {
+            shared.flush_buffer(connection, journal, Scope::All)?;
+            shared.buffer.open();
+            journal.flush(connection, ValueLayout::at(shared.schemas.level()))
+        };
         shared.checkpoints.write(reattach, flush, || {
             let mut write = || -> Result<(), Fault> {
                 connection.execute_batch("CHECKPOINT store")?;

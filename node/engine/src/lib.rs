@@ -22,6 +22,7 @@ pub mod system_memory;
 mod system_tables;
 mod time_zone;
 mod transaction;
+mod write_buffer;
 
 use std::sync::LazyLock;
 
@@ -42,7 +43,7 @@ pub use query::given::QueryTable;
 pub use query::pinned::{Copied, PinSpec, PinnedRead};
 pub use query::scanned::ScanStats;
 pub use query::spec::QuerySpec;
-pub use query::unapplied::{UnappliedEntry, reads_unapplied};
+pub use query::unapplied::UnappliedEntry;
 pub use query::{QueryStream, ResultInfo};
 pub use scratch::Scratch;
 pub use scratch::literal::cast_sql;

@@ -382,12 +382,15 @@ impl Store {
     pub fn stats(&self) -> EngineStats {
         let shared = &self.0.shared;
         let queued = QUEUE_BYTES.saturating_sub(self.0.queue.available_permits());
+        let ((buffered_rows, buffered_bytes), stats) = (shared.buffer.size(), shared.stats.lock().clone());
         EngineStats {
             queued_bytes: queued as u64,
+            buffered_bytes: buffered_bytes as u64,
+            pending_compaction_rows: stats.pending_compaction_rows + buffered_rows as u64,
             running_queries: shared.running.count() as u64,
             reattachments: shared.attachment.reattachments(),
             file_bytes: fs::metadata(self.0.folder.join(FILE)).map(|file| file.len()).unwrap_or_default(),
-            ..shared.stats.lock().clone()
+            ..stats
         }
     }
 

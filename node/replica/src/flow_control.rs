@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use raftduck_consensus::machine::ApplyWaiter;
-use raftduck_model::{GroupId, LogIndex, StoreId, TableId};
+use raftduck_model::{GroupId, LogIndex, RowIds, StoreId, TableId};
 use raftduck_wire::proto::store::AppliedRequest;
 use tokio::sync::Notify;
 use tokio::task::JoinHandle;
@@ -28,10 +28,13 @@ use crate::read_index::Indexes;
 pub(crate) use self::window::Permit;
 
 /// How often the replicas are asked while writes wait for them, and otherwise.
-const HURRIED_INTERVAL: Duration = Duration::from_millis(20);
+const HURRIED_INTERVAL: Duration = Duration::from_millis(50);
 const RELAXED_INTERVAL: Duration = Duration::from_millis(250);
 /// A store that takes longer to answer is slow.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
+/// Deleting a row takes about as long as writing so many bytes: one that is listed, and one in a span of entries.
+const LISTED_ROW_BYTES: usize = 256;
+const SPANNED_ROW_BYTES: usize = 4;
 
 #[derive(Default)]
 pub(crate) struct FlowControl {
@@ -42,9 +45,10 @@ pub(crate) struct FlowControl {
 }
 
 impl FlowControl {
-    /// Waits until rows of this size may be written to the table. The caller has to set a timeout.
-    pub(crate) async fn acquire(&self, table: TableId, bytes: usize) -> Option<Permit> {
-        match self.window.acquire(table, bytes) {
+    /// Waits until rows of this size may be written to the table, and others deleted. The caller has to set a timeout.
+    pub(crate) async fn acquire(&self, table: TableId, bytes: usize, gone: Option<&RowIds>) -> Option<Permit> {
+        let row_bytes = |gone: &RowIds| if gone.spans().is_empty() { LISTED_ROW_BYTES } else { SPANNED_ROW_BYTES };
+        match self.window.acquire(table, bytes + gone.map_or(0, |gone| gone.rows() * row_bytes(gone))) {
             Ok(permit) => Some(permit),
             Err(granted) => {
                 self.wake.notify_one();
@@ -97,11 +101,8 @@ pub(crate) async fn run(member: Arc<Member>) {
             let ask = || tokio::spawn(ask(member.clone(), store, AppliedRequest { partitions, hurry }));
             calls.entry(store).or_insert_with(ask);
         }
-        let mut waiters = Vec::new();
-        for local in led.iter().filter(|_| hurry) {
-            local.group.announce_commit();
-            waiters.extend(local.rows.as_deref().map(|rows| ApplyWaiter::new(rows)));
-        }
+        let rows = led.iter().filter(|_| hurry).filter_map(|local| local.rows.as_deref());
+        let _waiters: Vec<_> = rows.map(|rows| ApplyWaiter::new(rows)).collect();
         sleep(HURRIED_INTERVAL).await;
 
         let own = led.iter().filter_map(|local| Some((local.id(), local.group.applied()?))).collect();

@@ -51,11 +51,6 @@ pub trait RowStore: Send + Sync + 'static {
     /// Checks that a part's rows are valid for the table, so that applying them cannot fail.
     fn check(&self, part: &RowsPart, table: &Table) -> Result<(), InvalidRows>;
 
-    /// Whether a statement can read rows of this table from [`Statement::unapplied`].
-    fn reads_unapplied(&self, _table: &Table) -> bool {
-        false
-    }
-
     /// Runs a statement over the current rows.
     fn query(&self, statement: Statement) -> BoxFuture<'_, Result<QueryAnswer, QueryError>>;
 }

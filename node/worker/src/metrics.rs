@@ -84,6 +84,7 @@ metrics! {
     LOG_SYNC_SECONDS = counter("raftduck_log_sync_seconds_total", NONE, "Time in syncs of the log.");
     LOG_QUEUE = gauge("raftduck_log_queue_bytes", NONE, "Bytes that wait to be written to the log.");
     APPLY_QUEUE = gauge("raftduck_apply_queue_bytes", NONE, "Bytes that wait to be applied.");
+    BUFFERED = gauge("raftduck_write_buffer_bytes", NONE, "Bytes of memory that loaded rows take until they are written in runs.");
     UNAPPLIED = gauge(
         "raftduck_unapplied_bytes",
         NONE,
@@ -100,7 +101,7 @@ metrics! {
     CHECKPOINTS = counter("raftduck_checkpoints_total", NONE, "Checkpoints.");
     CHECKPOINT_SECONDS = counter("raftduck_checkpoint_seconds_total", NONE, "Time in checkpoints.");
     COMPACTED = counter("raftduck_compaction_rows_total", NONE, "Rows that compaction has rewritten.");
-    UNCOMPACTED = gauge("raftduck_compaction_pending_rows", NONE, "Rows that await compaction.");
+    UNCOMPACTED = gauge("raftduck_compaction_pending_rows", NONE, "Rows that await compaction, or are in the write buffer.");
     BLOCKED = gauge(
         "raftduck_blocked_entry",
         &["partition"],
@@ -214,6 +215,7 @@ fn add_store_samples(store: &Store, samples: &mut Vec<Sample>) {
         (LOG_SYNC_SECONDS, seconds(log.sync_micros)),
         (LOG_QUEUE, log.queue_bytes as f64),
         (APPLY_QUEUE, rows.queued_bytes as f64),
+        (BUFFERED, rows.buffered_bytes as f64),
         (UNAPPLIED, member.unapplied_bytes() as f64),
         (VALUES, store.engine.value_bytes() as f64),
         (VALUE_LIMIT, store.engine.value_limit() as f64),

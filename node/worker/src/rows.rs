@@ -88,10 +88,6 @@ impl RowStore for EngineRows {
         }
     }
 
-    fn reads_unapplied(&self, table: &Table) -> bool {
-        raftduck_engine::reads_unapplied(table)
-    }
-
     fn query(&self, statement: Statement) -> BoxFuture<'_, Result<QueryAnswer, QueryError>> {
         Box::pin(query::query(&self.engine, &self.answer_cache, statement))
     }

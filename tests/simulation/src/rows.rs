@@ -362,10 +362,6 @@ impl raftduck_replica::RowStore for MemoryRows {
         }
     }
 
-    fn reads_unapplied(&self, _: &Table) -> bool {
-        true
-    }
-
     fn query(&self, mut statement: Statement) -> BoxFuture<'_, Result<QueryAnswer, QueryError>> {
         if self.partitions.lock().skips_unapplied {
             statement.unapplied.clear();

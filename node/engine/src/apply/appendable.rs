@@ -21,7 +21,7 @@ use duckdb::ffi;
 use duckdb::vtab::{record_batch_to_duckdb_data_chunk, to_duckdb_logical_type_for_field};
 
 /// DuckDB's vector size.
-const PIECE: usize = 2048;
+pub(crate) const PIECE: usize = 2048;
 
 /// Converts the batch for DuckDB, and divides it into pieces of one vector each.
 pub(crate) fn pieces(batch: &RecordBatch) -> Result<Vec<RecordBatch>, ArrowError> {

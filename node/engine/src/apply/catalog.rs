@@ -12,7 +12,8 @@ use arrow::compute::take;
 use arrow::datatypes::{Fields, Schema, SchemaRef};
 use arrow::error::ArrowError;
 use parking_lot::RwLock;
-use raftduck_model::{ColumnType, PartitionId, SchemaVersion, Table, TableId};
+use raftduck_model::table::HIDDEN_COLUMNS;
+use raftduck_model::{Column, ColumnType, PartitionId, SchemaVersion, Table, TableId};
 
 use raftduck_rows::arrow_schema;
 
@@ -23,6 +24,15 @@ use crate::store::options::StoreOptions;
 /// So they cannot conflict with hidden columns, and renaming a column rewrites nothing.
 pub(crate) fn physical_column(table: &Table, place: usize) -> String {
     format!("c{}", table.column_id(place).0)
+}
+
+/// The physical table's own columns: the hidden ones, and then the table's under their physical names.
+pub(crate) fn physical_columns(table: &Table) -> Table {
+    let hidden = HIDDEN_COLUMNS.into_iter().zip([ColumnType::UInteger, ColumnType::UBigInt, ColumnType::UInteger]);
+    let hidden = hidden.map(|(name, kind)| Column::new(name, kind));
+    let own = table.columns.iter().enumerate();
+    let own = own.map(|(place, column)| Column::new(physical_column(table, place), column.kind.clone()));
+    Table { id: table.id, columns: hidden.chain(own).collect(), ..Table::default() }
 }
 
 /// A physical table, at the newest version that any partition here has learned. An older version follows

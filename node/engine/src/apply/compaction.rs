@@ -2,21 +2,21 @@
 //!
 //! The apply thread decides between two jobs what is due, and a `relocation` moves one `run` in one transaction. Rows
 //! keep their hidden columns, so no reader, log or other replica can tell, and a crash loses only the work since the
-//! last checkpoint.
+//! last checkpoint. Runs that the write buffer has written are passed over.
 
 mod backlog;
 mod progress;
 mod relocation;
-pub(super) mod run;
+pub(crate) mod run;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
 use duckdb::Connection;
-use raftduck_model::{ColumnId, Feature, PartitionId, Table, TableId};
+use raftduck_model::{ColumnId, Feature, LogIndex, PartitionId, Table, TableId};
 
-use self::backlog::{Backlog, PartitionBacklog, Policy, Task};
+use self::backlog::{Backlog, PartitionBacklog, Policy, Sorted, Task};
 use self::progress::Progress;
 use self::relocation::{Relocated, Relocation, Running};
 use self::run::Tail;
@@ -25,6 +25,7 @@ use crate::apply::catalog::physical_column;
 use crate::fault::Fault;
 use crate::store::layout::Compaction;
 use crate::store::shared::Shared;
+use crate::write_buffer::{Flushed, FlushedRun};
 
 /// How often to look for work while there is none, and while a checkpoint or a relocation runs.
 const IDLE_INTERVAL: Duration = Duration::from_secs(1);
@@ -60,15 +61,29 @@ impl Compactor {
         Self { tables, last: TableId(0), due: now, latest: now, moved: 0, running: None }
     }
 
-    pub(super) fn note(&mut self, table: TableId, part: PartitionId, rows: u32) {
-        self.tables.entry(table).and_modify(|backlog| backlog.add(part, rows.into(), Instant::now()));
+    pub(super) fn note(&mut self, table: TableId, part: PartitionId, rows: u64) {
+        self.tables.entry(table).and_modify(|backlog| backlog.add(part, rows, Instant::now()));
+    }
+
+    fn note_flushes(&mut self, shared: &Shared) {
+        for Flushed { table, part, rows, run } in shared.buffer.take_flushed() {
+            let Some(backlog) = self.tables.get_mut(&table) else { continue };
+            match run.filter(|run| run.order == backlog.order) {
+                Some(FlushedRun { ids, is_adjacent, .. }) => {
+                    backlog.add_sorted(part, Sorted { ids, rows, since: Instant::now() }, is_adjacent);
+                }
+                None => backlog.add(part, rows, Instant::now()),
+            }
+        }
     }
 
     /// Has the rows counted again, after a partition was installed or removed.
-    pub(super) fn forget(&mut self, part: PartitionId) {
+    pub(super) fn forget(&mut self, part: PartitionId, shared: &Shared) {
+        self.note_flushes(shared);
         for backlog in self.tables.values_mut() {
             backlog.rows = None;
             backlog.partitions.remove(&part);
+            backlog.sorted.remove(&part);
         }
     }
 
@@ -132,9 +147,16 @@ impl Applier {
     /// Waits for the run that is being moved, if any. Call it before anything but an append changes a table.
     pub(super) fn finish_relocation(&mut self) -> Result<(), Fault> {
         let Some(running) = self.compactor.running.take() else { return Ok(()) };
-        let Relocation { ref table, part, before, .. } = *running.relocation;
-        let table = table.id;
-        match running.wait() {
+        let Relocation { ref table, part, before, ref sorted, .. } = *running.relocation;
+        let (table, sorted) = (table.id, sorted.clone());
+        let relocated = running.wait();
+        let reached = relocated.as_ref().ok().and_then(|done| Some(done.as_ref()?.after.progress.next));
+        if let Some(sorted) = sorted.filter(|sorted| reached < Some(sorted.ids.end))
+            && let Some(backlog) = self.compactor.tables.get_mut(&table)
+        {
+            backlog.sorted.entry(part).or_default().push_front(sorted);
+        }
+        match relocated {
             Ok(Some(Relocated { after, rows, took })) => {
                 let backlog = self.compactor.tables.get_mut(&table).and_then(|it| it.partitions.get_mut(&part));
                 if let Some(backlog) = backlog {
@@ -203,14 +225,16 @@ impl Applier {
     /// Brings the backlogs in line with the catalog, publishes their state, and chooses a task.
     fn next_task(&mut self, policy: Policy) -> Option<(TableId, Task)> {
         let (sort_keys, now) = (Arc::clone(&self.shared.sort_keys.lock()), Instant::now());
-        let Compactor { tables, last, .. } = &mut self.compactor;
+        let tables = &mut self.compactor.tables;
         let current = sort_keys.iter().filter_map(|(table, key)| {
             let order = order_by(&self.catalog.physical(*table)?.definition, key);
             let known = tables.remove(table).filter(|backlog| backlog.order == order);
             Some((*table, known.unwrap_or_else(|| Backlog::new(order, now))))
         });
         *tables = current.collect();
+        self.compactor.note_flushes(&self.shared);
 
+        let Compactor { tables, last, .. } = &self.compactor;
         let partitions: Vec<PartitionId> = self.shared.partitions.indexes().into_keys().collect();
         self.shared.stats.lock().pending_compaction_rows = tables.values().map(|it| it.pending_rows(policy)).sum();
         let mut in_turn = tables.iter().filter(|(table, _)| **table > *last).chain(tables.range(..=*last));
@@ -223,7 +247,11 @@ impl Applier {
         let Some((physical, backlog)) = catalog.physical(id).zip(compactor.tables.get_mut(&id)) else {
             return Ok(None);
         };
-        let (table, applied) = (&physical.definition, |part| shared.partitions.get(part).applied().index());
+        let table = &physical.definition;
+        let applied = |part| match shared.buffer.first_entry(id, part) {
+            Some(buffered) => LogIndex(buffered.0.saturating_sub(1)),
+            None => shared.partitions.get(part).applied().index(),
+        };
         match task {
             Task::CountTable => {
                 let count = format!("SELECT count(*) FROM store.main.{}", id.physical_name());
@@ -231,17 +259,21 @@ impl Applier {
             }
             Task::CountPartition(part) => {
                 let progress = Progress::read(connection, id, part, &backlog.order)?;
-                let (first, applied, stored_group_rows) = (progress.next, applied(part), policy.group_rows);
+                let (first, applied, stored_group_rows) = (progress.next, LogIndex(u64::MAX), policy.group_rows);
                 let rows = Tail { connection, table, part, first, applied, stored_group_rows }.count()?;
+                let rows = rows.saturating_sub(backlog.sorted.get(&part).into_iter().flatten().map(|it| it.rows).sum());
                 backlog.partitions.insert(part, PartitionBacklog { progress, rows });
             }
             Task::Compact(..) if !policy.is_eager && shared.running.reads_for(LONG_READ) => return Ok(None),
             Task::Compact(part, before) => {
                 let has_room = has_room(shared, connection)?;
                 let (table, order) = (Arc::clone(table), backlog.order.clone());
+                let sorted = if has_room { backlog.take_sorted(part) } else { None };
                 compactor.checkpoint_from(if has_room { CHECKPOINT_ROWS } else { 1 }, shared);
-                let (applied, is_padded) = (applied(part), shared.schemas.pads.are_in(id));
-                return Ok(has_room.then_some(Relocation { table, part, applied, is_padded, before, order, policy }));
+                let applied = sorted.as_ref().map_or_else(|| applied(part), Sorted::entry_before);
+                let is_padded = shared.schemas.pads.are_in(id);
+                let relocation = Relocation { table, part, applied, is_padded, before, sorted, order, policy };
+                return Ok(has_room.then_some(relocation));
             }
         }
         compactor.pause_after(begun.elapsed());
@@ -250,7 +282,7 @@ impl Applier {
 }
 
 /// The physical table lacks a column that no log here has named yet. All of its rows have the same value then.
-fn order_by(table: &Table, key: &[ColumnId]) -> String {
+pub(crate) fn order_by(table: &Table, key: &[ColumnId]) -> String {
     let columns = key.iter().filter_map(|id| table.position_of(*id)).map(|place| physical_column(table, place) + ", ");
     columns.collect::<String>() + "_idx, _ord"
 }

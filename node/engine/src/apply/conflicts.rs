@@ -8,7 +8,7 @@ use raftduck_model::{OnConflict, RowIds};
 use raftduck_rows::primary_key::PrimaryKeys;
 
 /// A row of a partition: the index of its entry, and its position there.
-pub(super) type RowId = (u64, u32);
+pub(crate) type RowId = (u64, u32);
 
 /// The rows that have the keys of a transaction's entries, after those that are decided.
 #[derive(Default)]

@@ -14,10 +14,9 @@ use crate::apply::insert;
 use crate::apply::padding::PADDING;
 use crate::fault::Fault;
 
-/// The rows of a physical table with this definition. `clauses` follow its name.
-pub(crate) fn stored_rows(table: &Table, clauses: &str) -> Projection {
-    let values = (0..table.columns.len()).map(|place| physical_column(table, place)).collect();
-    Projection { values, from: format!("store.main.{}{clauses}", table.id.physical_name()) }
+/// The rows of a physical table with this definition. `from` is its name or what stands for it, and further clauses.
+pub(crate) fn stored_rows(table: &Table, from: String) -> Projection {
+    Projection { values: (0..table.columns.len()).map(|place| physical_column(table, place)).collect(), from }
 }
 
 /// The rows of a batch that has the columns `hidden`, and then those of `table`.
@@ -47,7 +46,7 @@ pub(crate) fn append(connection: &Connection, table: &Table, layout: &Table, row
         return insert::append(connection, &name, rows);
     }
     let select = select(table, layout.version, batch_rows(layout, &HIDDEN_COLUMNS));
-    insert::append_selected(connection, &name, &select, rows)
+    insert::append_selected(connection, &name, &select, std::slice::from_ref(rows))
 }
 
 /// Checks that rows of `version` convert to valid rows of `table`.

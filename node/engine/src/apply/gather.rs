@@ -17,6 +17,7 @@ use crate::apply::reply::ApplyOutcome;
 use crate::apply::rewrite::RewriteEntry;
 use crate::fault::Fault;
 use crate::store::options::MAX_GATHER_BYTES;
+use crate::write_buffer::Scope;
 
 /// A partition passes hardly more bytes before these are applied. If they were held back, it would fall behind.
 const FULL_BATCH_BYTES: usize = 4 << 20;
@@ -89,7 +90,6 @@ impl Applier {
         }
         let begun = Instant::now();
         let applied = self.apply(waiting).and_then(|()| self.prune());
-        self.compactor.yield_to(begun.elapsed());
         if self.or_halt("applying", applied).is_none() {
             return false;
         }
@@ -102,7 +102,10 @@ impl Applier {
             // Sending fails if the caller no longer waits. The entries are applied anyway.
             let _ = finished.send(());
         }
-        true
+        // Only now, so that nobody waits for it.
+        let flushed = self.flush_due();
+        self.compactor.yield_to(begun.elapsed());
+        self.or_halt("applying", flushed).is_some()
     }
 
     /// The next job in the queue. If the queue is empty and no caller waits for the entries taken so far, this waits
@@ -266,6 +269,7 @@ impl Applier {
     fn commit(&mut self, next: &mut NextTransaction) -> Result<(), Fault> {
         let NextTransaction { entries, callbacks, rewrites, .. } = std::mem::take(next);
         self.commit_entries(entries, callbacks)?;
+        self.flush(Scope::Above(self.shared.options.buffer_bytes + self.shared.options.unpacked_bytes))?;
         for (done, outcome) in rewrites.callbacks.into_iter().zip(self.rewrite(&rewrites.entries)?) {
             answer(done, outcome);
         }

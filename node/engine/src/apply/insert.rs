@@ -10,6 +10,7 @@
 
 use std::cell::RefCell;
 use std::error::Error;
+use std::slice;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
@@ -59,21 +60,26 @@ pub(crate) fn register(connection: &Connection) -> Result<(), Fault> {
 /// [`Fault::Statement`] only if the rows cannot be converted. If DuckDB refuses them, this store's file is not as its
 /// catalog says, and another replica would accept them.
 pub(crate) fn append(connection: &Connection, table: &str, batch: &RecordBatch) -> Result<(), Fault> {
-    append_selected(connection, table, &format!("FROM {FUNCTION}()"), batch)
+    append_all(connection, table, slice::from_ref(batch))
 }
 
-/// Like [`append`], for the result of a SELECT that reads the batch from [`FUNCTION`].
+/// Like [`append`], for batches with one schema.
+pub(crate) fn append_all(connection: &Connection, table: &str, batches: &[RecordBatch]) -> Result<(), Fault> {
+    append_selected(connection, table, &format!("FROM {FUNCTION}()"), batches)
+}
+
+/// Like [`append`], for the result of a SELECT that reads the batches from [`FUNCTION`].
 pub(super) fn append_selected(
     connection: &Connection,
     table: &str,
     select: &str,
-    batch: &RecordBatch,
+    batches: &[RecordBatch],
 ) -> Result<(), Fault> {
-    if batch.num_rows() == 0 {
+    if batches.iter().all(|batch| batch.num_rows() == 0) {
         return Ok(());
     }
     let insert = || connection.prepare_cached(&format!("INSERT INTO store.main.{table} {select}"))?.execute([]);
-    with_rows(batch, insert)?.map(drop).map_err(local_fault)
+    with_batches(batches, insert)?.map(drop).map_err(local_fault)
 }
 
 /// The fault of a statement that other replicas would not refuse.
@@ -90,7 +96,18 @@ pub(super) fn with_rows<T>(
     batch: &RecordBatch,
     run: impl FnOnce() -> duckdb::Result<T>,
 ) -> Result<duckdb::Result<T>, Fault> {
-    let rows = Arc::new(Rows { pieces: appendable::pieces(batch)?, fault: OnceLock::new() });
+    with_batches(slice::from_ref(batch), run)
+}
+
+fn with_batches<T>(
+    batches: &[RecordBatch],
+    run: impl FnOnce() -> duckdb::Result<T>,
+) -> Result<duckdb::Result<T>, Fault> {
+    let mut pieces = Vec::new();
+    for batch in batches {
+        pieces.extend(appendable::pieces(batch)?);
+    }
+    let rows = Arc::new(Rows { pieces, fault: OnceLock::new() });
     OFFERED.set(Some(Arc::clone(&rows)));
     let result = run();
     OFFERED.set(None);

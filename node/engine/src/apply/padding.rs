@@ -93,13 +93,21 @@ impl PaddedTables {
     }
 }
 
+pub(crate) fn has_long_rows(rows: &RecordBatch) -> bool {
+    shares(rows).is_some()
+}
+
 /// The number of rows that each row takes with its padding. None if no row is long.
 fn shares(rows: &RecordBatch) -> Option<Vec<usize>> {
     let varies = |kind: &DataType| kind.is_nested() || matches!(kind, DataType::Utf8 | DataType::Binary);
     let varying: Vec<_> = rows.columns().iter().filter(|column| varies(column.data_type())).collect();
     let bytes = |places: Range<usize>| varying.iter().map(|column| bytes_of(column, places.clone())).sum::<usize>();
-    // If all rows together take no more than the share of one, none of them is long.
-    if bytes(0..rows.num_rows()) <= SHARE {
+    let longest = |column: &&ArrayRef| match column.data_type() {
+        DataType::Utf8 => column.as_string::<i32>().offsets().lengths().max().unwrap_or_default(),
+        DataType::Binary => column.as_binary::<i32>().offsets().lengths().max().unwrap_or_default(),
+        _ => bytes_of(column, 0..rows.num_rows()),
+    };
+    if varying.iter().map(longest).sum::<usize>() <= SHARE {
         return None;
     }
     let shares: Vec<usize> = (0..rows.num_rows()).map(|row| bytes(row..row + 1).div_ceil(SHARE).max(1)).collect();

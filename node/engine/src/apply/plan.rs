@@ -24,7 +24,7 @@ pub(crate) struct DecodedEntry {
 #[derive(Debug)]
 pub(crate) struct PlacedRows {
     pub part: PartitionId,
-    pub index: u64,
+    pub entry: LogId,
     /// The position of the first row within its entry.
     pub first: u32,
     pub rows: EncodedRows,
@@ -53,6 +53,8 @@ pub(crate) struct Advance {
 #[derive(Debug, Default)]
 pub(crate) struct TransactionPlan {
     pub rows: BTreeMap<TableId, Vec<PlacedRows>>,
+    /// The rows that go to the write buffer instead of the file.
+    pub buffered: BTreeMap<TableId, Vec<PlacedRows>>,
     pub keys: Vec<NewKey>,
     pub values: BTreeMap<PartitionId, Changes>,
     /// Every single change of a key's value, in order.
@@ -63,7 +65,7 @@ pub(crate) struct TransactionPlan {
 }
 
 impl TransactionPlan {
-    /// The size of the unpacked rows, and of the changed keys and values, in bytes.
+    /// The size of the unpacked rows for the file, and of the changed keys and values, in bytes.
     pub(crate) fn bytes(&self) -> u64 {
         let changed = |(key, (_, value)): (&Bytes, &(LogIndex, Option<Bytes>))| {
             (key.len() + value.as_ref().map_or(0, Bytes::len)) as u64
@@ -164,7 +166,7 @@ fn append(
                 keys.insert(*key, record, time);
                 plan.keys.push(NewKey { part: entry.part, key: *key, record, time, ord: ord as u32 });
                 if count > 0 {
-                    let placed = PlacedRows { part: entry.part, index: entry.id.index, first, rows: packed.clone() };
+                    let placed = PlacedRows { part: entry.part, entry: entry.id, first, rows: packed.clone() };
                     plan.rows.entry(rows.table).or_default().push(placed);
                 }
                 PartOutcome::Written { rows: count }

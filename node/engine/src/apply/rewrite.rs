@@ -32,6 +32,7 @@ use crate::apply::reply::{ApplyOutcome, PartOutcome};
 use crate::apply::{padding, stored_keys, write};
 use crate::fault::Fault;
 use crate::store::options::BLOCK_BYTES;
+use crate::write_buffer::Scope;
 
 const OVERTAKEN: &str = "rows that this entry deletes no longer exist, or have changed";
 /// So many rows of spans bring the next checkpoint as much closer as one other row. A restart deletes them that much faster.
@@ -72,6 +73,7 @@ impl Applier {
         if entries.iter().any(|entry| self.compactor.is_moving(entry.table)) {
             self.finish_relocation()?;
         }
+        entries.iter().try_for_each(|entry| self.flush(Scope::Rows(entry.table, entry.append.part)))?;
         if let [first, _, ..] = entries
             && !entries.iter().any(|entry| self.is_rewritten_alone(entry))
         {

@@ -169,7 +169,7 @@ fn rewrite(connection: &Connection, catalog: &Catalog, old: &Table, table: &Tabl
         tracing::info!(table = name, rows, "the table is rewritten with its new columns");
     }
     create(connection, &format!("{name}_next"), table)?;
-    let select = conversion::select(table, old.version, conversion::stored_rows(old, ""));
+    let select = conversion::select(table, old.version, conversion::stored_rows(old, format!("store.main.{name}")));
     let rewritten = connection.execute_batch(&format!(
         "INSERT INTO store.main.{name}_next {select};
          DROP TABLE store.main.{name};

@@ -154,7 +154,7 @@ impl<'a> RowWriter<'a> {
             let count = run.min(rows.num_rows() - from);
             let first = placed.first + from as u32;
             self.hidden.parts.extend(repeat_n(placed.part.0, count));
-            self.hidden.indexes.extend(repeat_n(placed.index, count));
+            self.hidden.indexes.extend(repeat_n(placed.entry.index, count));
             self.hidden.ordinals.extend(first..first + count as u32);
             let slice = (count < rows.num_rows()).then(|| rows.slice(from, count));
             let arrays = self.physical.widen(slice.as_ref().unwrap_or(&rows))?;
@@ -195,7 +195,7 @@ impl<'a> RowWriter<'a> {
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
-    use raftduck_model::SchemaVersion;
+    use raftduck_model::{LogId, SchemaVersion};
 
     use super::*;
     use crate::apply::decode::EncodedRows;
@@ -206,11 +206,11 @@ mod tests {
             (1..=count).map(move |index| {
                 let count = RUN_ROWS as u32 / 2;
                 let rows = EncodedRows { version: SchemaVersion(1), count, data: Bytes::new(), bytes: 0 };
-                PlacedRows { part: PartitionId(partition), index, first: 0, rows }
+                PlacedRows { part: PartitionId(partition), entry: LogId { index, ..LogId::default() }, first: 0, rows }
             })
         };
         let placed: Vec<_> = parts(1, 8).chain(parts(2, 4)).chain(parts(3, 1)).collect();
-        let order: Vec<u64> = interleaved(&placed).map(|rows| u64::from(rows.part.0) * 10 + rows.index).collect();
+        let order: Vec<u64> = interleaved(&placed).map(|rows| u64::from(rows.part.0) * 10 + rows.entry.index).collect();
         assert_eq!(order, [11, 12, 21, 22, 31, 13, 14, 15, 16, 23, 24, 17, 18]);
     }
 }

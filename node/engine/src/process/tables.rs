@@ -8,6 +8,7 @@
 
 use std::collections::HashMap;
 use std::io::{Read, Write};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use duckdb::Connection;
@@ -62,7 +63,7 @@ impl IncomingTable {
         if let Some(view) = &self.view {
             let decoded = batch::decode(rows.clone(), &arrow_schema::of_answer(&self.table)).map_err(broken)?;
             self.bytes += batch::held_bytes(&decoded);
-            view.add(&decoded)?;
+            view.add(&Arc::new(decoded));
         }
         self.bytes += rows.len();
         self.keys.add(&rows)?;
@@ -175,7 +176,7 @@ impl<'a> StatementTables<'a> {
                 if other.is_some() {
                     self.connection.execute_batch(&format!("DROP VIEW {}", view::quoted(&table.name)))?;
                 }
-                if may_be_view && ArrowScan::can_show(&table) {
+                if may_be_view && ArrowScan::is_flat(&table) {
                     Some(arrow_view::create(self.connection, &table)?)
                 } else {
                     self.connection.execute_batch(&format!("CREATE TABLE {definition}"))?;

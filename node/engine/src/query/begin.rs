@@ -125,6 +125,7 @@ pub(crate) fn begin(
             let session = session?;
             pin_snapshot(&session.connection)?;
             let changed = shared.partitions.last_changes(&spec.watched, applied.keys().copied());
+            session.buffered.iter().for_each(|rows| rows.fill(&shared.buffer, &applied));
             drop(between_commits);
             query.reads_on(&session.connection);
             session.unapplied.iter().try_for_each(|rows| rows.add(&spec.unapplied, &applied))?;
@@ -163,6 +164,7 @@ pub(super) fn current_views(shared: &Shared, spec: &QuerySpec) -> (Views, BTreeM
     let long = spec.tables.iter().any(|table| shared.schemas.pads.are_in(table.id));
     let tombstones = *shared.tombstones.lock();
     let tombstones = tombstones.filter(|(_, deleted_from)| spec.tables.iter().any(|table| table.id == *deleted_from));
+    let buffered = spec.tables.iter().filter_map(|table| shared.buffer.definition(table.id)).collect();
     let unapplied = spec.unapplied.iter().map(|(_, _, append)| append.table).collect();
-    (Views { tables: spec.tables.clone(), stored, shown, long, tombstones, unapplied }, applied)
+    (Views { tables: spec.tables.clone(), stored, shown, long, tombstones, buffered, unapplied }, applied)
 }

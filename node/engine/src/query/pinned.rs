@@ -15,6 +15,7 @@ use raftduck_model::{LogIndex, PartitionId, SchemaVersion, Table, TableId};
 use tokio::sync::{Semaphore, mpsc, oneshot};
 
 use super::arrow_result::prepare_stored;
+use super::buffered::{self, BufferedRows};
 use super::running::{Query, RunningQueries};
 use super::session::Views;
 use super::spec::QuerySpec;
@@ -54,6 +55,7 @@ pub struct PinnedRead {
     pub changed_tables: Vec<TableId>,
     pub keys: BTreeMap<PartitionId, KeyCopy>,
     views: Views,
+    buffered: Vec<BufferedRows>,
     statements: Sender<Statement>,
     running: Arc<RunningQueries>,
     query: Arc<Query>,
@@ -103,6 +105,8 @@ fn pin(
     let (views, applied) = begin::current_views(shared, &spec);
     begin::pin_snapshot(&connection)?;
     let keys = applied.keys().map(|id| (*id, shared.partitions.get(*id).copy_keys(partitions[id].keys))).collect();
+    let buffered = views.buffered_rows()?;
+    buffered.iter().for_each(|rows| rows.fill(&shared.buffer, &applied));
     drop(between_commits);
     query.reads_on(&connection);
 
@@ -113,7 +117,7 @@ fn pin(
     };
     let changed_tables = tables.iter().copied().filter(is_changed).collect();
     let (running, query) = (Arc::clone(&shared.running), Arc::clone(query));
-    Ok((connection, PinnedRead { applied, changed_tables, keys, views, statements, running, query }))
+    Ok((connection, PinnedRead { applied, changed_tables, keys, views, buffered, statements, running, query }))
 }
 
 fn serve(connection: &Connection, query: &Arc<Query>, statements: &Receiver<Statement>) -> Result<(), QueryError> {
@@ -140,9 +144,7 @@ impl PinnedRead {
     /// Runs a SELECT over `ids`, which has the hidden columns and the `rowid` of the table's rows.
     pub async fn query_ids(&self, table: &Table, sql: &str) -> Result<QueryStream, QueryError> {
         let ids = match self.stored(table)? {
-            Some((_, clauses)) => {
-                format!("_part, _idx, _ord, rowid FROM store.main.{}{clauses}", table.id.physical_name())
-            }
+            Some((_, from)) => format!("_part, _idx, _ord, rowid FROM {from}"),
             None => "0::UINTEGER, 0::UBIGINT, 0::UINTEGER, 0::BIGINT WHERE false".to_owned(),
         };
         self.run(format!("WITH ids(_part, _idx, _ord, rowid) AS NOT MATERIALIZED (SELECT {ids}) {sql}")).await
@@ -150,22 +152,23 @@ impl PinnedRead {
 
     /// The rows that meet a condition on the same columns. The hidden columns follow the table's own.
     pub async fn rows(&self, table: &Table, condition: &str) -> Result<QueryStream, QueryError> {
-        let Some((stored, clauses)) = self.stored(table)? else { return self.query_ids(table, "FROM ids").await };
-        let rows = conversion::stored_rows(&table.at(stored), &format!("{clauses} AND ({condition})"));
+        let Some((stored, from)) = self.stored(table)? else { return self.query_ids(table, "FROM ids").await };
+        let rows = conversion::stored_rows(&table.at(stored), format!("{from} AND ({condition})"));
         let Projection { values, from } = table.convert(stored, rows, &HIDDEN_COLUMNS);
         let named = values.iter().zip(&table.columns);
         let named: Vec<_> = named.map(|(value, column)| format!("{value} AS {}", view::quoted(&column.name))).collect();
         self.run(format!("SELECT {}, {} FROM {from}", named.join(", "), HIDDEN_COLUMNS.join(", "))).await
     }
 
-    /// The version of the physical table, and the clauses that select its visible rows. None if the store has none.
+    /// The version of the physical table, and the SQL after FROM for its visible rows. None if the store has none.
     fn stored(&self, table: &Table) -> Result<Option<(SchemaVersion, String)>, QueryError> {
         let Views { tables, stored, shown, tombstones, .. } = &self.views;
         let stored = tables.iter().position(|pinned| pinned.id == table.id).map(|place| stored[place]);
         let stored = stored.filter(|stored| *stored <= Some(table.version));
         let stored = stored.ok_or_else(|| QueryError::Altered(table.name.clone()))?;
         let has_tombstones = tombstones.is_some_and(|(_, deleted_from)| deleted_from == table.id);
-        Ok(stored.map(|version| (version, view::visible_rows(shown, has_tombstones))))
+        let from = buffered::relation(table.id, &self.buffered) + &view::visible_rows(shown, has_tombstones);
+        Ok(stored.map(|version| (version, from)))
     }
 
     async fn run(&self, sql: String) -> Result<QueryStream, QueryError> {

@@ -6,12 +6,14 @@
 //! a session, and a connection is closed if its query failed or was ended.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use duckdb::Connection;
 use parking_lot::Mutex;
 use raftduck_model::{PartitionId, SchemaVersion, Table, TableId};
 
 use crate::fault::Fault;
+use crate::query::buffered::{self, BufferedRows};
 use crate::query::given::{self, QueryTable};
 use crate::query::running::Query;
 use crate::query::spec::QuerySpec;
@@ -36,15 +38,24 @@ pub(crate) struct Views {
     pub long: bool,
     /// The partition and table whose rows have tombstones.
     pub tombstones: Option<(PartitionId, TableId)>,
+    /// The physical tables that have rows in the write buffer.
+    pub buffered: Vec<Arc<Table>>,
     /// The tables that have further rows in [`QuerySpec::unapplied`].
     pub unapplied: BTreeSet<TableId>,
+}
+
+impl Views {
+    pub(super) fn buffered_rows(&self) -> Result<Vec<BufferedRows>, Fault> {
+        self.buffered.iter().map(|definition| BufferedRows::new(definition)).collect()
+    }
 }
 
 /// A DuckDB connection with its views. It has no transaction while it is idle.
 pub(crate) struct QuerySession {
     pub connection: Connection,
     pub views: Views,
-    /// They are empty while the session is idle.
+    /// These two are empty while the session is idle.
+    pub buffered: Vec<BufferedRows>,
     pub unapplied: Vec<UnappliedRows>,
     /// The tables that were sent with its last query, which still exist.
     given: Vec<QueryTable>,
@@ -59,10 +70,11 @@ pub(crate) struct QuerySession {
 impl QuerySession {
     fn open(connector: &Connector, views: &Views) -> Result<Self, Fault> {
         let connection = connector.connect()?;
-        let mut unapplied = Vec::new();
+        let (buffered, mut unapplied) = (views.buffered_rows()?, Vec::new());
         for (table, stored) in views.tables.iter().zip(&views.stored) {
             let has_tombstones = views.tombstones.is_some_and(|(_, deleted_from)| deleted_from == table.id);
-            let mut select = view::select(table, *stored, &views.shown, has_tombstones);
+            let stored = stored.map(|version| (version, buffered::relation(table.id, &buffered)));
+            let mut select = view::select(table, stored, &views.shown, has_tombstones);
             if views.unapplied.contains(&table.id) {
                 let rows = UnappliedRows::new(table)?;
                 select = format!("{select} UNION ALL {}", rows.scan.select(table));
@@ -79,6 +91,7 @@ impl QuerySession {
         Ok(Self {
             connection,
             views: views.clone(),
+            buffered,
             unapplied,
             given: Vec::new(),
             given_bytes: 0,
@@ -154,6 +167,7 @@ impl IdleSessions {
         if transaction::end_read(&session.connection).is_err() {
             return;
         }
+        session.buffered.iter().for_each(|rows| rows.scan.clear());
         session.unapplied.iter().for_each(|rows| rows.scan.clear());
         let mut closed = Vec::new();
         let mut idle = self.idle.lock();

@@ -16,6 +16,10 @@ use raftduck_rows::{arrow_schema, batch};
 const ONE: PartitionId = PartitionId(1);
 const TWO: PartitionId = PartitionId(2);
 
+fn stored() -> (SchemaVersion, String) {
+    (table().version, "store.main.t1".to_owned())
+}
+
 fn table() -> Table {
     let column = Column::new("k", ColumnType::BigInt);
     Table {
@@ -72,7 +76,7 @@ impl StartedQuery {
             view::create(
                 connection,
                 &table(),
-                &view::select(&table(), widths.get("t1").map(|_| table().version), &shown, false),
+                &view::select(&table(), widths.get("t1").map(|_| stored()), &shown, false),
             )
             .unwrap();
             connection.query_row("SELECT count(*) FROM events", [], |row| row.get(0)).unwrap()
@@ -223,7 +227,7 @@ fn rows_of_other_partitions_are_left_out_within_the_scan() {
         let (wanted, others) = (0..=600).map(PartitionId).partition(|partition| numbers.contains(&partition.0));
         let shown = Shown::cheapest(wanted, others);
         assert_eq!(matches!(shown, Shown::Except(_)), numbers.len() > 590, "{shown:?}");
-        view::create(&connection, &table(), &view::select(&table(), Some(table().version), &shown, false)).unwrap();
+        view::create(&connection, &table(), &view::select(&table(), Some(stored()), &shown, false)).unwrap();
         let found = "SELECT list(DISTINCT k % 601 ORDER BY k % 601)::VARCHAR, count(*) FROM events";
         let found = connection.query_row(found, [], |row| Ok((row.get::<_, String>(0)?, row.get::<_, usize>(1)?)));
         assert_eq!(found.unwrap(), (format!("{numbers:?}"), 100 * numbers.len()));

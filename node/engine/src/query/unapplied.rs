@@ -16,11 +16,6 @@ use crate::fault::Fault;
 /// A committed entry that adds exactly these rows.
 pub type UnappliedEntry = (PartitionId, LogIndex, Append);
 
-/// Whether a query can read the table's rows from [`crate::QuerySpec::unapplied`].
-pub fn reads_unapplied(table: &Table) -> bool {
-    ArrowScan::can_show(table)
-}
-
 /// Such rows of one table, with the hidden columns if its definition ends in them.
 pub(crate) struct UnappliedRows {
     pub scan: ArrowScan,
@@ -57,7 +52,8 @@ impl UnappliedRows {
                 first += sent.rows;
             }
         }
-        self.scan.add(&concat_batches(&self.schema, &batches)?)
+        self.scan.add(&Arc::new(concat_batches(&self.schema, &batches)?));
+        Ok(())
     }
 
     fn with_ids(

@@ -30,6 +30,7 @@ use crate::store::shared::Shared;
 use crate::store::state::Applied;
 use crate::system_tables;
 use crate::system_tables::values::ValueLayout;
+use crate::write_buffer::Scope;
 
 #[derive(Debug)]
 pub struct Exported {
@@ -165,6 +166,7 @@ fn export(
         // Hold the journal's lock, so that no transaction is written meanwhile, and flush the journal. So the position
         // and the keys match the rows.
         let mut journal = shared.checkpoints.journal();
+        shared.flush_buffer(connection, &journal, Scope::Partition(part))?;
         journal.flush(connection, ValueLayout::at(shared.schemas.level()))?;
         // With this lock, the state in memory includes the last commit.
         let _between_commits = shared.commits.read();

@@ -64,6 +64,8 @@ struct PendingWork {
     bytes: u64,
     rows: u64,
     since: Option<Instant>,
+    /// See [`Checkpoints::begin_after`].
+    deadline: Option<Instant>,
     requests: u64,
     stop: bool,
 }
@@ -126,6 +128,10 @@ impl Checkpoints {
     ) -> Result<T, Fault> {
         let mut gate = self.gate.lock();
         flush(&mut gate.journal)?;
+        // This checkpoint also has what was written since it became due.
+        let mut due = self.due.lock();
+        (due.bytes, due.rows) = (0, 0);
+        drop(due);
         (gate.is_checkpointing, gate.applies_during) = (true, self.applies_during && !alone);
         drop(gate);
         let _checkpointing = CheckpointGuard(&self.gate);
@@ -136,6 +142,20 @@ impl Checkpoints {
     pub(crate) fn note(&self, options: &StoreOptions, bytes: u64, rows: u64) {
         if self.due.lock().add(options, bytes, rows) {
             self.changed.notify_one();
+        }
+    }
+
+    /// Makes a checkpoint due after this time, unless that is set anew before.
+    pub(crate) fn begin_after(&self, pause: Duration) {
+        if self.due.lock().deadline.replace(Instant::now() + pause).is_none() {
+            self.changed.notify_one();
+        }
+    }
+
+    /// Sets the time of [`Self::begin_after`] anew, if there is one.
+    pub(crate) fn postpone(&self, pause: Duration) {
+        if let Some(deadline) = &mut self.due.lock().deadline {
+            *deadline = Instant::now() + pause;
         }
     }
 
@@ -226,20 +246,22 @@ impl Checkpoints {
     pub(crate) fn wait(&self, options: &StoreOptions) -> Option<u64> {
         let mut due = self.due.lock();
         loop {
-            let age = due.since.map(|since| since.elapsed());
+            let deadline = due.since.map(|since| since + options.checkpoint_age).into_iter().chain(due.deadline).min();
             let is_due = due.is_large(options)
-                || age.is_some_and(|age| age >= options.checkpoint_age)
+                || deadline.is_some_and(|deadline| deadline <= Instant::now())
                 || due.requests > *self.completed.borrow()
                 || (due.stop && due.since.is_some());
             if is_due {
-                (due.bytes, due.rows, due.since) = (0, 0, None);
+                *due = PendingWork { requests: due.requests, stop: due.stop, ..PendingWork::default() };
                 return Some(due.requests);
             }
             if due.stop {
                 return None;
             }
-            let left = age.map_or(Duration::from_secs(3_600), |age| options.checkpoint_age.saturating_sub(age));
-            self.changed.wait_for(&mut due, left);
+            match deadline {
+                Some(deadline) => _ = self.changed.wait_until(&mut due, deadline),
+                None => self.changed.wait(&mut due),
+            }
         }
     }
 }

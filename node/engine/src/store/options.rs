@@ -36,6 +36,8 @@ pub struct StoreOptions {
     /// checkpoint, and can spill little of it: a column's newest segments grow from 2 KiB by doubling, and only whole
     /// blocks can be spilled.
     pub unpacked_bytes: usize,
+    /// The memory for rows of bulk loads that wait for a run, in addition to `memory_bytes`.
+    pub buffer_bytes: usize,
     /// How long an entry is held back if no caller waits for it, so that others can share its transaction. A
     /// transaction with one row takes as long as one with a thousand.
     pub gather_time: Duration,
@@ -92,6 +94,7 @@ impl StoreOptions {
             spill,
             spill_bytes: 4 << 30,
             unpacked_bytes: (memory_bytes / 8).min(64 << 20) as usize,
+            buffer_bytes: if is_small { 0 } else { (memory_bytes / 4).min(512 << 20) as usize },
             gather_time: Duration::ZERO,
             gather_bytes: 4 << 20,
             checkpoint_bytes: (memory_bytes / 8).min(64 << 20),
@@ -116,6 +119,11 @@ impl StoreOptions {
     /// The greatest number of queries that run at the same time.
     pub(crate) fn slots(&self) -> usize {
         self.concurrent_queries + 1
+    }
+
+    /// The most bytes of a run, which bounds how long it holds up checkpoints and deletions.
+    pub(crate) fn run_bytes(&self) -> u64 {
+        (self.memory_bytes / 16).min(64 << 20)
     }
 
     /// How many of `threads` a store with this much memory uses.

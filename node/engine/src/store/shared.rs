@@ -26,6 +26,7 @@ use crate::store::opening::{FILE, LoadedState};
 use crate::store::options::StoreOptions;
 use crate::store::state::Partitions;
 use crate::store::stats::EngineStats;
+use crate::write_buffer::WriteBuffer;
 
 /// What all threads of a store share.
 ///
@@ -67,6 +68,7 @@ pub(crate) struct Shared {
     /// The partition and table whose rows have tombstones. These rows count as deleted, but are still in the file. See
     /// [`crate::apply::sweep`].
     pub tombstones: Mutex<Option<(PartitionId, TableId)>>,
+    pub buffer: WriteBuffer,
     pub sort_keys: Mutex<Arc<SortKeys>>,
     halted: OnceLock<String>,
 }
@@ -92,6 +94,7 @@ impl Shared {
             uncheckpointed: AtomicU64::new(0),
             shortage: Mutex::default(),
             tombstones: Mutex::default(),
+            buffer: WriteBuffer::default(),
             sort_keys: Mutex::default(),
             halted: OnceLock::new(),
             options,

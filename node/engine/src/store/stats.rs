@@ -9,12 +9,14 @@ pub struct EngineStats {
     pub rows: u64,
     /// Bytes in the apply queue.
     pub queued_bytes: u64,
+    /// Bytes in the write buffer.
+    pub buffered_bytes: u64,
     pub checkpoints: u64,
     /// The total time that they took, in microseconds.
     pub checkpoint_micros: u64,
     /// How often the file was re-attached, to free what DuckDB keeps in memory about its segments.
     pub reattachments: u64,
-    /// Rows that compaction has moved, and rows that await it.
+    /// Rows that compaction has moved, and rows that await it or are in the write buffer.
     pub compacted_rows: u64,
     pub pending_compaction_rows: u64,
     pub running_queries: u64,

@@ -23,3 +23,4 @@ mod size;
 mod snapshots;
 mod support;
 mod unapplied;
+mod write_buffer;

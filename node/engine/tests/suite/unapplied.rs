@@ -1,7 +1,7 @@
 //! Queries that read rows from log entries, which may or may not be applied.
 
 use arrow::array::RecordBatch;
-use raftduck_engine::{QuerySpec, UnappliedEntry, reads_unapplied};
+use raftduck_engine::{QuerySpec, UnappliedEntry};
 use raftduck_model::{Append, ColumnType, CommandBody, LogIndex, PartitionId, Payload, Table};
 
 use crate::support::types::all_types;
@@ -45,11 +45,8 @@ async fn rows_are_read_once_and_have_the_ids_that_they_will_get() {
 #[tokio::test]
 async fn values_and_types_are_those_of_applied_rows() {
     let ((_folder, store), (all, values)) = (fresh(), all_types());
-    let is_read = |place: &usize| reads_unapplied(&Table { columns: vec![all.columns[*place].clone()], ..events() });
-    let places: Vec<usize> = (0..all.columns.len()).filter(is_read).collect();
-    assert!(places.len() > 20);
-    let table = Table { columns: places.iter().map(|place| all.columns[*place].clone()).collect(), ..events() };
-    let unapplied = entry(&table, 1, 2, &[values.project(&places).unwrap()]);
+    let table = Table { columns: all.columns, ..events() };
+    let unapplied = entry(&table, 1, 2, std::slice::from_ref(&values));
     apply(&store, 1, 1, set_schema(&table)).await;
     let query = spec("SELECT *, typeof(COLUMNS(*)) FROM events", std::slice::from_ref(&table));
     let before = text_of(&store, QuerySpec { unapplied: vec![unapplied.clone()], ..query.clone() }).await;

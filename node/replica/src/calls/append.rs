@@ -118,7 +118,7 @@ async fn write(
     }
     let (if_current, wants_own_entry) = (part.if_current, part.alone);
     let bytes = checks::stored_bytes(&*member.rows, &part)?.max(part.data.len()) + part.gone.len();
-    let (permit, admission) = admit(member, local, table.id, bytes, admit_by).await?;
+    let (permit, admission) = admit(member, local, table.id, bytes, gone.as_ref(), admit_by).await?;
     let (mut part, admission) = check(member, part, &table, bytes, admission).await?;
     // First the leadership, then the catalog: while this call waited, another store may have led and confirmed a DROP
     // TABLE. A leadership that began after that knows of it.
@@ -185,9 +185,10 @@ async fn admit(
     local: &LocalReplica,
     table: TableId,
     bytes: usize,
+    gone: Option<&RowIds>,
     deadline: Instant,
 ) -> Result<(Permit, Admission), Failure> {
-    let permit = timeout_at(deadline, member.flow_control.acquire(table, bytes)).await.ok().flatten();
+    let permit = timeout_at(deadline, member.flow_control.acquire(table, bytes, gone)).await.ok().flatten();
     let permit = permit.ok_or_else(|| refuse(Code::Busy, "more rows arrive than the stores can apply"))?;
     let rows = local.rows.as_deref().map(|rows| rows as &dyn PartitionRows);
     let admission = Admission::wait(&member.budgets.rows, &local.budgets.rows, rows, bytes, deadline).await;

@@ -1,17 +1,22 @@
 //! Which rows await compaction, and whose turn it is. Pure.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
 use std::time::{Duration, Instant};
 
-use raftduck_model::PartitionId;
+use raftduck_model::{LogIndex, PartitionId};
 
 use super::progress::Progress;
 use super::run::RUN_GROUPS;
+use crate::apply::conflicts::RowId;
 
 /// A table with fewer row groups is read fast in any order.
 const MIN_TABLE_GROUPS: u64 = 8;
 /// After a table has had no new rows for this long, those that do not complete a run are compacted too.
 const QUIET: Duration = Duration::from_secs(10);
+/// During a load, the write buffer's runs are passed over this long after they were written. After a restart before
+/// that, they are compacted like other rows.
+const SORTED_AGE: Duration = Duration::from_secs(30);
 /// A scan skips no fewer rows than one of DuckDB's vectors has.
 const MIN_RUN_ROWS: u64 = 2_048;
 
@@ -27,6 +32,8 @@ pub(super) struct Backlog {
     pub order: String,
     pub rows: Option<u64>,
     pub partitions: BTreeMap<PartitionId, PartitionBacklog>,
+    /// The runs that the write buffer has written beyond each partition's progress, oldest first.
+    pub sorted: BTreeMap<PartitionId, VecDeque<Sorted>>,
     written: Instant,
     /// Set after a failure.
     pub retry_at: Option<Instant>,
@@ -37,6 +44,20 @@ pub(super) struct PartitionBacklog {
     pub progress: Progress,
     /// The rows that are in no complete run.
     pub rows: u64,
+}
+
+/// Consecutive runs that need not be moved. [`PartitionBacklog::rows`] does not count them.
+#[derive(Clone)]
+pub(super) struct Sorted {
+    pub ids: Range<RowId>,
+    pub rows: u64,
+    pub since: Instant,
+}
+
+impl Sorted {
+    pub(super) fn entry_before(&self) -> LogIndex {
+        LogIndex(self.ids.start.0.saturating_sub(1))
+    }
 }
 
 #[derive(Clone, Copy)]
@@ -63,13 +84,27 @@ impl Policy {
 
 impl Backlog {
     pub(super) fn new(order: String, now: Instant) -> Self {
-        Self { order, rows: None, partitions: BTreeMap::new(), written: now, retry_at: None }
+        Self { order, rows: None, partitions: BTreeMap::new(), sorted: BTreeMap::new(), written: now, retry_at: None }
     }
 
     pub(super) fn add(&mut self, part: PartitionId, rows: u64, now: Instant) {
         self.written = now;
         self.rows = self.rows.map(|before| before + rows);
         self.partitions.entry(part).and_modify(|backlog| backlog.rows += rows);
+    }
+
+    pub(super) fn add_sorted(&mut self, part: PartitionId, new: Sorted, is_adjacent: bool) {
+        self.written = new.since;
+        self.rows = self.rows.map(|before| before + new.rows);
+        let runs = self.sorted.entry(part).or_default();
+        match runs.back_mut().filter(|_| is_adjacent) {
+            Some(last) => (last.ids.end, last.rows) = (new.ids.end, last.rows + new.rows),
+            None => runs.push_back(new),
+        }
+    }
+
+    pub(super) fn take_sorted(&mut self, part: PartitionId) -> Option<Sorted> {
+        self.sorted.get_mut(&part)?.pop_front()
     }
 
     /// The rows that will be compacted even if no others arrive.
@@ -90,8 +125,12 @@ impl Backlog {
         if let Some(part) = partitions.iter().find(|part| !self.partitions.contains_key(part)) {
             return Some(Task::CountPartition(*part));
         }
-        let least = if policy.is_eager || now >= self.written + QUIET { 0 } else { RUN_GROUPS * policy.group_rows };
-        let due = self.partitions.iter().filter(|(_, it)| it.rows >= least && policy.pending_rows(**it) > 0);
+        let is_quiet = policy.is_eager || now >= self.written + QUIET;
+        let least = if is_quiet { 0 } else { RUN_GROUPS * policy.group_rows };
+        let due = self.partitions.iter().filter(|(part, it)| match self.sorted.get(part).and_then(VecDeque::front) {
+            Some(sorted) => is_quiet || now >= sorted.since + SORTED_AGE,
+            None => it.rows >= least && policy.pending_rows(**it) > 0,
+        });
         due.max_by_key(|(_, backlog)| backlog.rows).map(|(part, backlog)| Task::Compact(*part, *backlog))
     }
 }

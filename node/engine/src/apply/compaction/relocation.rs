@@ -7,17 +7,14 @@ use std::time::{Duration, Instant};
 use duckdb::Connection;
 use raftduck_model::{LogIndex, PartitionId, Table};
 
-use super::backlog::{PartitionBacklog, Policy};
+use super::backlog::{PartitionBacklog, Policy, Sorted};
 use super::progress::Progress;
-use super::run::{NextRun, Tail};
+use super::run::{NextRun, Run, Tail};
 use crate::apply::write;
 use crate::fault::Fault;
 use crate::nice::{self, Priority};
 use crate::store::options::BLOCK_BYTES;
 use crate::store::shared::Shared;
-
-/// The most bytes of a run, which bounds how long it holds up checkpoints and deletions.
-const MAX_RUN_BYTES: u64 = 64 << 20;
 
 /// The next run of a partition. Until it is moved, the table must not be altered, and none of its rows deleted.
 pub(super) struct Relocation {
@@ -27,6 +24,8 @@ pub(super) struct Relocation {
     pub applied: LogIndex,
     pub is_padded: bool,
     pub before: PartitionBacklog,
+    /// The runs that follow `applied`. The progress passes them once it has reached them.
+    pub sorted: Option<Sorted>,
     pub order: String,
     pub policy: Policy,
 }
@@ -77,7 +76,7 @@ impl Relocation {
     }
 
     fn run(&self, shared: &Shared, connection: &Connection) -> Result<Relocated, Fault> {
-        let Self { ref table, part, applied, is_padded, before, ref order, policy } = *self;
+        let Self { ref table, part, applied, is_padded, before, ref sorted, ref order, policy } = *self;
         let tail = Tail {
             connection,
             table,
@@ -87,16 +86,26 @@ impl Relocation {
             stored_group_rows: policy.group_rows,
         };
         let (begun, memory) = (Instant::now(), shared.options.memory_bytes);
-        let found = tail.next_run(policy.unit(before), MAX_RUN_BYTES.min(memory / 16), is_padded)?;
-        let (run, after) = match found {
-            Some(NextRun::Complete(run) | NextRun::Immovable(run)) => {
-                let progress = Progress { next: run.next(), open_rows: 0 };
-                (run, PartitionBacklog { progress, rows: before.rows.saturating_sub(run.rows) })
+        let found = tail.next_run(policy.unit(before), shared.options.run_bytes(), is_padded)?;
+        let after = |next, done: Option<Run>| PartitionBacklog {
+            progress: Progress { next, open_rows: 0 },
+            rows: before.rows.saturating_sub(done.map_or(0, |run| run.rows)),
+        };
+        let (moved, after) = match (found, sorted) {
+            (Some(NextRun::Complete(run)), _) => (Some(run), after(run.next(), Some(run))),
+            (Some(NextRun::Immovable(run)), _) => (None, after(run.next(), Some(run))),
+            // No more rows can join these, and less than a row group would be mixed with others again.
+            (Some(NextRun::Open(run)), Some(sorted)) => {
+                let is_worth = run.rows >= before.progress.open_rows + policy.group_rows;
+                (is_worth.then_some(run), after(sorted.ids.end, Some(run)))
             }
-            Some(NextRun::Open(run)) if policy.pending_rows(PartitionBacklog { rows: run.rows, ..before }) > 0 => (
-                run,
-                PartitionBacklog { progress: Progress { open_rows: run.rows, ..before.progress }, rows: run.rows },
-            ),
+            (None, Some(sorted)) => (None, after(sorted.ids.end.max(before.progress.next), None)),
+            (Some(NextRun::Open(run)), None)
+                if policy.pending_rows(PartitionBacklog { rows: run.rows, ..before }) > 0 =>
+            {
+                let progress = Progress { open_rows: run.rows, ..before.progress };
+                (Some(run), PartitionBacklog { progress, rows: run.rows })
+            }
             // Rows were deleted since they were counted.
             _ => {
                 let after = PartitionBacklog { rows: tail.count()?, ..before };
@@ -104,16 +113,16 @@ impl Relocation {
             }
         };
         // DuckDB holds a block for each row group with a deleted row.
-        let moves = !matches!(found, Some(NextRun::Immovable(_))) && run.source_groups * BLOCK_BYTES <= memory / 4;
+        let moved = moved.filter(|run| run.source_groups * BLOCK_BYTES <= memory / 4);
         let mut is_committing = false;
         let written = write::atomically(connection, || {
-            if moves {
+            if let Some(run) = moved {
                 tail.relocate(run, order)?;
             }
             after.progress.write(connection, table.id, part, order)?;
             // No other transaction may take the memory between the check and the commit.
             let alone = shared.checkpoints.journal();
-            shared.check_memory(connection, if moves { run.bytes } else { 0 })?;
+            shared.check_memory(connection, moved.map_or(0, |run| run.bytes))?;
             is_committing = true;
             Ok(alone)
         });
@@ -122,7 +131,7 @@ impl Relocation {
             shared.halt(&format!("compacting table {} failed: {fault}", table.id));
         }
         let _alone = written?;
-        let (rows, took) = (if moves { run.rows } else { 0 }, begun.elapsed());
+        let (rows, took) = (moved.map_or(0, |run| run.rows), begun.elapsed());
         shared.force_memory_check();
         shared.attachment.count_written(rows * table.columns.len() as u64);
         // A restart does not have to repeat this, so it makes no checkpoint urgent.

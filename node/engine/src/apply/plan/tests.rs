@@ -32,7 +32,7 @@ fn a_key_counts_from_the_entry_that_wrote_it_within_one_transaction_too() {
             ]),
         ]
     );
-    let places: Vec<_> = plan.rows[&TableId(1)].iter().map(|placed| (placed.index, placed.first)).collect();
+    let places: Vec<_> = plan.rows[&TableId(1)].iter().map(|placed| (placed.entry.index, placed.first)).collect();
     assert_eq!(places, [(7, 0), (7, 2)]);
     let advance = &plan.advances[&PartitionId(1)];
     assert_eq!((advance.last.index, advance.time), (8, LogTime(9)), "log time never goes back");

@@ -49,7 +49,7 @@ impl VisibleWrites {
         deadline: Instant,
     ) -> Result<Self, Vec<GroupId>> {
         wait_for_each(member, groups, &bounds, deadline, LocalReplica::wait_previewed).await?;
-        let changes = table_changes(member, groups, statement, &bounds);
+        let changes = table_changes(groups, statement, &bounds);
         let wait_applied = async |indexes: &Indexes, deadline| {
             wait_for_each(member, groups, indexes, deadline, |local, index| local.group.wait_applied(index)).await
         };
@@ -101,7 +101,6 @@ impl VisibleWrites {
 }
 
 fn table_changes(
-    member: &Member,
     groups: &[LocalReplica],
     statement: &Statement,
     bounds: &Indexes,
@@ -109,7 +108,7 @@ fn table_changes(
     let tables: Vec<TableId> = statement.tables.iter().map(|table| table.id).chain(statement.watched.clone()).collect();
     let can_read = |id, version| {
         let mut named = statement.tables.iter().filter(|table| table.id == id).peekable();
-        named.peek().is_some() && named.all(|table| table.version == version && member.rows.reads_unapplied(table))
+        named.peek().is_some() && named.all(|table| table.version == version)
     };
     let of = |local: &LocalReplica| {
         Some((local.id(), local.rows.as_ref()?.table_changes(&tables, *bounds.get(&local.id())?, can_read)))

@@ -1,0 +1,181 @@
+//! Holds the rows of a bulk load in memory until a partition has enough for a run. So they are written once, in the
+//! layout that compaction would give them.
+//!
+//! Buffered rows are applied: queries read them beside the file's (`query::buffered`). Everything else that needs a
+//! table's rows flushes them first, and so does a checkpoint. So no file knows of the buffer, and after a crash the logs
+//! bring its rows back.
+
+mod flush;
+mod partition;
+mod sort;
+
+use std::collections::BTreeMap;
+use std::mem::take;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use arrow::array::RecordBatch;
+use parking_lot::Mutex;
+use raftduck_model::{LogIndex, PartitionId, Table, TableId};
+
+use self::partition::PartitionBuffer;
+use crate::apply::conflicts::RowId;
+
+pub(crate) use self::partition::{Chunk, RunLimits};
+
+/// A table is being loaded if it has got so many row groups' worth of rows in about the last [`RATE_TIME`]. At a lower
+/// rate, its partitions would not fill one between two checkpoints.
+const BULK_GROUPS: u64 = 4;
+const RATE_TIME: Duration = Duration::from_secs(10);
+
+/// Its rows change only under the journal's lock and the write lock of `commits`.
+#[derive(Default)]
+pub(crate) struct WriteBuffer(Mutex<State>);
+
+#[derive(Default)]
+struct State {
+    /// None is empty.
+    tables: BTreeMap<TableId, TableBuffer>,
+    /// The rows that each table has got up to a moment, each weighted by its age.
+    rates: BTreeMap<TableId, (f64, Instant)>,
+    is_closed: bool,
+    flushed: Vec<Flushed>,
+}
+
+struct TableBuffer {
+    /// That of the physical table, which does not change while it has rows here.
+    definition: Arc<Table>,
+    /// None is empty.
+    partitions: BTreeMap<PartitionId, PartitionBuffer>,
+}
+
+/// Which rows to flush.
+#[derive(Clone, Copy)]
+pub(crate) enum Scope {
+    All,
+    Table(TableId),
+    Partition(PartitionId),
+    Rows(TableId, PartitionId),
+    /// Those of partitions that have a complete run.
+    Complete,
+    /// Any, while the buffer has more than so many bytes.
+    Above(usize),
+}
+
+/// What compaction has to know of a flush.
+pub(crate) struct Flushed {
+    pub table: TableId,
+    pub part: PartitionId,
+    pub rows: u64,
+    /// None if the rows are too few to stay as they are.
+    pub run: Option<FlushedRun>,
+}
+
+pub(crate) struct FlushedRun {
+    pub ids: Range<RowId>,
+    /// Its ORDER BY.
+    pub order: String,
+    /// Whether it directly follows the partition's last run.
+    pub is_adjacent: bool,
+}
+
+impl WriteBuffer {
+    /// Counts new rows of a table. Returns whether it is being loaded.
+    pub(crate) fn is_loaded(&self, table: TableId, rows: u64, group_rows: u64) -> bool {
+        let (mut state, now) = (self.0.lock(), Instant::now());
+        let (recent, at) = state.rates.entry(table).or_insert((0.0, now));
+        (*recent, *at) = (*recent * (-(now - *at).div_duration_f64(RATE_TIME)).exp() + rows as f64, now);
+        *recent >= (BULK_GROUPS * group_rows) as f64
+    }
+
+    /// Whether new rows should pass the buffer by, since a checkpoint waits for it to be empty.
+    pub(crate) fn is_closed(&self) -> bool {
+        self.0.lock().is_closed
+    }
+
+    pub(crate) fn close(&self) {
+        let mut state = self.0.lock();
+        state.is_closed = true;
+        state.rates.retain(|_, (_, at)| at.elapsed() < RATE_TIME);
+    }
+
+    pub(crate) fn open(&self) {
+        self.0.lock().is_closed = false;
+    }
+
+    pub(crate) fn push(&self, definition: &Arc<Table>, part: PartitionId, chunk: Chunk) {
+        let new = || TableBuffer { definition: Arc::clone(definition), partitions: BTreeMap::new() };
+        self.0.lock().tables.entry(definition.id).or_insert_with(new).partitions.entry(part).or_default().push(chunk);
+    }
+
+    /// The definition of the physical table, if it has rows here.
+    pub(crate) fn definition(&self, table: TableId) -> Option<Arc<Table>> {
+        self.0.lock().tables.get(&table).map(|buffer| Arc::clone(&buffer.definition))
+    }
+
+    /// The table's rows in these partitions, with all columns of the physical table.
+    pub(crate) fn rows(&self, table: TableId, is_wanted: impl Fn(PartitionId) -> bool) -> Vec<Arc<RecordBatch>> {
+        let state = self.0.lock();
+        let partitions = state.tables.get(&table).into_iter().flat_map(|buffer| &buffer.partitions);
+        partitions.filter(|(part, _)| is_wanted(**part)).flat_map(|(_, buffer)| buffer.batches()).collect()
+    }
+
+    /// The oldest entry that has rows of this table and partition here.
+    pub(crate) fn first_entry(&self, table: TableId, part: PartitionId) -> Option<LogIndex> {
+        Some(LogIndex(self.0.lock().tables.get(&table)?.partitions.get(&part)?.first_entry()?.index))
+    }
+
+    /// The number of rows, and their bytes.
+    pub(crate) fn size(&self) -> (usize, usize) {
+        let state = self.0.lock();
+        (state.partitions().map(|(_, _, buffer)| buffer.rows).sum(), state.bytes())
+    }
+
+    pub(crate) fn has(&self, scope: Scope, limits: RunLimits) -> bool {
+        self.0.lock().largest(scope, limits).is_some()
+    }
+
+    /// The flushes since the last call, oldest first.
+    pub(crate) fn take_flushed(&self) -> Vec<Flushed> {
+        take(&mut self.0.lock().flushed)
+    }
+
+    fn remove(&self, flushed: Flushed) {
+        let mut state = self.0.lock();
+        let Some(table) = state.tables.get_mut(&flushed.table) else { return };
+        if let Some(buffer) = table.partitions.get_mut(&flushed.part) {
+            buffer.remove(flushed.rows as usize, flushed.run.is_some());
+        }
+        table.partitions.retain(|_, buffer| buffer.rows > 0);
+        state.tables.retain(|_, table| !table.partitions.is_empty());
+        state.flushed.push(flushed);
+    }
+}
+
+impl State {
+    fn partitions(&self) -> impl Iterator<Item = (&Arc<Table>, PartitionId, &PartitionBuffer)> {
+        self.tables
+            .values()
+            .flat_map(|table| table.partitions.iter().map(|(part, buffer)| (&table.definition, *part, buffer)))
+    }
+
+    fn bytes(&self) -> usize {
+        self.partitions().map(|(_, _, buffer)| buffer.bytes).sum()
+    }
+
+    /// Flushing the largest first makes partitions fill at different times, and their runs twice as long as the
+    /// buffer's share for each.
+    fn largest(&self, scope: Scope, limits: RunLimits) -> Option<(&Arc<Table>, PartitionId, &PartitionBuffer)> {
+        let bytes = self.bytes();
+        let within = self.partitions().filter(|(definition, part, buffer)| match scope {
+            Scope::All => true,
+            Scope::Table(table) => table == definition.id,
+            Scope::Partition(partition) => partition == *part,
+            Scope::Rows(table, partition) => (table, partition) == (definition.id, *part),
+            Scope::Complete => buffer.next_run(limits).is_complete,
+            Scope::Above(budget) => bytes > budget,
+        });
+        within.max_by_key(|(_, _, buffer)| buffer.bytes)
+    }
+}

@@ -1,0 +1,165 @@
+//! The buffered rows of one table and partition, in log order, and how many of them make the next run. Pure.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use arrow::array::RecordBatch;
+use arrow::compute::concat_batches;
+use raftduck_model::LogId;
+use raftduck_rows::batch::held_bytes;
+
+use crate::apply::compaction::run::RUN_GROUPS;
+
+/// Chunks with fewer rows are merged once there are so many, since each costs a scan as much as a thousand rows.
+const SMALL_ROWS: usize = 1_024;
+const SMALL_CHUNKS: usize = 8;
+
+/// Rows of consecutive entries, with all columns of their physical table. There is at least one.
+pub(crate) struct Chunk {
+    /// Its first entry, or an earlier one.
+    first: LogId,
+    rows: Arc<RecordBatch>,
+    /// The memory that it holds, including rows that were cut off.
+    bytes: usize,
+    row_bytes: usize,
+}
+
+impl Chunk {
+    pub(crate) fn new(first: LogId, rows: RecordBatch) -> Self {
+        let bytes = held_bytes(&rows);
+        Self { first, bytes, row_bytes: bytes.div_ceil(rows.num_rows().max(1)).max(1), rows: Arc::new(rows) }
+    }
+}
+
+#[derive(Clone, Copy)]
+pub(crate) struct RunLimits {
+    pub group_rows: usize,
+    pub bytes: usize,
+}
+
+#[derive(PartialEq, Eq, Debug)]
+pub(super) struct NextRun {
+    /// Whole row groups, if there are rows for one.
+    pub rows: usize,
+    /// Whether more rows would not make it longer.
+    pub is_complete: bool,
+}
+
+#[derive(Default)]
+pub(super) struct PartitionBuffer {
+    chunks: VecDeque<Chunk>,
+    pub rows: usize,
+    pub bytes: usize,
+    /// Whether the rows before these were flushed as a run.
+    pub follows_run: bool,
+}
+
+impl PartitionBuffer {
+    pub(super) fn push(&mut self, chunk: Chunk) {
+        self.append(chunk);
+        let Some(start) = self.chunks.len().checked_sub(SMALL_CHUNKS) else { return };
+        if self.chunks.range(start..).any(|chunk| chunk.rows.num_rows() >= SMALL_ROWS) {
+            return;
+        }
+        let Chunk { first, ref rows, .. } = self.chunks[start];
+        if let Ok(merged) = concat_batches(rows.schema_ref(), self.chunks.range(start..).map(|chunk| &*chunk.rows)) {
+            self.rows -= merged.num_rows();
+            self.bytes -= self.chunks.drain(start..).map(|chunk| chunk.bytes).sum::<usize>();
+            self.append(Chunk::new(first, merged));
+        }
+    }
+
+    fn append(&mut self, chunk: Chunk) {
+        self.rows += chunk.rows.num_rows();
+        self.bytes += chunk.bytes;
+        self.chunks.push_back(chunk);
+    }
+
+    pub(super) fn first_entry(&self) -> Option<LogId> {
+        self.chunks.front().map(|chunk| chunk.first)
+    }
+
+    pub(super) fn batches(&self) -> impl Iterator<Item = Arc<RecordBatch>> {
+        self.chunks.iter().map(|chunk| Arc::clone(&chunk.rows))
+    }
+
+    pub(super) fn next_run(&self, RunLimits { group_rows, mut bytes }: RunLimits) -> NextRun {
+        let (most, mut fitting) = (RUN_GROUPS as usize * group_rows, 0);
+        for chunk in &self.chunks {
+            let rows = chunk.rows.num_rows().min(bytes / chunk.row_bytes).min(most - fitting);
+            fitting += rows;
+            bytes -= rows * chunk.row_bytes;
+            if rows < chunk.rows.num_rows() {
+                break;
+            }
+        }
+        let rows = if fitting < group_rows { fitting.max(1) } else { fitting - fitting % group_rows };
+        NextRun { rows, is_complete: fitting < self.rows || fitting == most }
+    }
+
+    /// The oldest rows.
+    pub(super) fn front(&self, mut rows: usize) -> Vec<RecordBatch> {
+        let cut = |chunk: &Chunk| {
+            let taken = rows.min(chunk.rows.num_rows());
+            rows -= taken;
+            (taken > 0).then(|| chunk.rows.slice(0, taken))
+        };
+        self.chunks.iter().map_while(cut).collect()
+    }
+
+    /// Removes the oldest rows.
+    pub(super) fn remove(&mut self, mut rows: usize, were_run: bool) {
+        self.rows -= rows;
+        self.follows_run = were_run;
+        while let Some(chunk) = self.chunks.pop_front_if(|chunk| chunk.rows.num_rows() <= rows) {
+            rows -= chunk.rows.num_rows();
+            self.bytes -= chunk.bytes;
+        }
+        if let Some(chunk) = self.chunks.front_mut() {
+            chunk.rows = Arc::new(chunk.rows.slice(rows, chunk.rows.num_rows() - rows));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use arrow::array::{ArrayRef, AsArray, Int64Array};
+    use arrow::datatypes::Int64Type;
+
+    use super::*;
+
+    fn filled(chunks: i64, rows: i64) -> PartitionBuffer {
+        let mut buffer = PartitionBuffer::default();
+        for chunk in 0..chunks {
+            let numbers: ArrayRef = Arc::new(Int64Array::from_iter_values(chunk * rows..(chunk + 1) * rows));
+            buffer.push(Chunk::new(LogId::default(), RecordBatch::try_from_iter([("n", numbers)]).unwrap()));
+        }
+        buffer
+    }
+
+    #[test]
+    fn a_run_has_whole_row_groups_within_its_bytes() {
+        let next = |chunks, bytes| filled(chunks, 3_000).next_run(RunLimits { group_rows: 4_000, bytes });
+        assert_eq!(next(1, usize::MAX), NextRun { rows: 3_000, is_complete: false });
+        assert_eq!(next(5, usize::MAX), NextRun { rows: 12_000, is_complete: false });
+        assert_eq!(next(6, usize::MAX), NextRun { rows: 16_000, is_complete: true });
+        assert_eq!(next(5, 90_000), NextRun { rows: 8_000, is_complete: true });
+        assert_eq!(next(5, 0), NextRun { rows: 1, is_complete: true });
+    }
+
+    #[test]
+    fn rows_leave_in_their_order_however_they_were_merged() {
+        for rows in [1, 300, 2_000] {
+            let (mut buffer, mut left) = (filled(100, rows), Vec::new());
+            assert!(rows as usize >= SMALL_ROWS || buffer.chunks.len() < 25, "{}", buffer.chunks.len());
+            while buffer.rows > 0 {
+                let count = buffer.rows.min(777);
+                for batch in buffer.front(count) {
+                    left.extend(batch.column(0).as_primitive::<Int64Type>().values().iter().copied());
+                }
+                buffer.remove(count, false);
+            }
+            assert_eq!((left, buffer.bytes), (Vec::from_iter(0..100 * rows), 0));
+        }
+    }
+}
