@@ -8,7 +8,7 @@
 pub(crate) mod appendable;
 mod buffering;
 pub(crate) mod catalog;
-pub(crate) mod compaction;
+mod compaction;
 pub(crate) mod conflicts;
 pub(crate) mod conversion;
 pub(crate) mod decode;

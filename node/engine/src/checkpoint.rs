@@ -48,9 +48,9 @@ pub(crate) fn run(shared: &Arc<Shared>, connection: &Connection) {
     shared.checkpoints.completed.send_replace(u64::MAX);
 }
 
-/// Empties the write buffer. Entries are applied between its runs, and pass it by until the checkpoint begins.
+/// Empties the write buffer. Entries are applied between its runs.
 fn drain_buffer(shared: &Shared, connection: &Connection) -> Result<(), Fault> {
-    shared.buffer.close();
+    shared.buffer.set_draining(true);
     while shared.buffer.has(Scope::All, shared.run_limits()) {
         shared.with_retries(|| shared.flush_run(connection, &shared.checkpoints.journal(), Scope::All))?;
     }
@@ -72,12 +72,17 @@ fn is_refused(fault: &Fault) -> bool {
 fn checkpoint(shared: &Shared, connection: &Connection) -> Result<(), Fault> {
     let begun = Instant::now();
     let longest = shared.options.longest_query.max(shared.options.longest_export);
-    let mut held_lock = None;
+    let (mut held_lock, vacuum) =
+        (None, shared.vacuum.next_step(shared.attachment.max_group_rows(), shared.options.threads));
+    connection.execute_batch(&format!("SET GLOBAL max_vacuum_tasks = {}", vacuum.tasks))?;
     loop {
         shared.check_halted()?;
         let structure_lock = held_lock.take().unwrap_or_else(|| shared.schema_lock.lock());
         match attempt(shared, connection) {
             Ok(took) => {
+                if !vacuum.is_last {
+                    shared.checkpoints.begin_after(took);
+                }
                 let mut stats = shared.stats.lock();
                 stats.checkpoints += 1;
                 stats.checkpoint_micros += took.as_micros() as u64;
@@ -120,7 +125,7 @@ fn attempt(shared: &Shared, connection: &Connection) -> Result<Duration, Fault> 
     shared.with_retries(|| {
         let flush = |journal: &mut Journal| {
             shared.flush_buffer(connection, journal, Scope::All)?;
-            shared.buffer.open();
+            shared.buffer.set_draining(false);
             journal.flush(connection, ValueLayout::at(shared.schemas.level()))
         };
         shared.checkpoints.write(reattach, flush, || {

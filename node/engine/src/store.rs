@@ -16,6 +16,7 @@ pub(crate) mod shared;
 pub(crate) mod size;
 pub(crate) mod state;
 pub(crate) mod stats;
+pub(crate) mod vacuum;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -382,11 +383,11 @@ impl Store {
     pub fn stats(&self) -> EngineStats {
         let shared = &self.0.shared;
         let queued = QUEUE_BYTES.saturating_sub(self.0.queue.available_permits());
-        let ((buffered_rows, buffered_bytes), stats) = (shared.buffer.size(), shared.stats.lock().clone());
+        let stats = shared.stats.lock().clone();
         EngineStats {
             queued_bytes: queued as u64,
-            buffered_bytes: buffered_bytes as u64,
-            pending_compaction_rows: stats.pending_compaction_rows + buffered_rows as u64,
+            buffered_bytes: shared.buffer.bytes() as u64,
+            pending_compaction_rows: stats.pending_compaction_rows + shared.buffer.row_count() as u64,
             running_queries: shared.running.count() as u64,
             reattachments: shared.attachment.reattachments(),
             file_bytes: fs::metadata(self.0.folder.join(FILE)).map(|file| file.len()).unwrap_or_default(),

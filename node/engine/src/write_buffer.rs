@@ -21,6 +21,7 @@ use raftduck_model::{LogIndex, PartitionId, Table, TableId};
 
 use self::partition::PartitionBuffer;
 use crate::apply::conflicts::RowId;
+use crate::store::layout::RunLayout;
 
 pub(crate) use self::partition::{Chunk, RunLimits};
 
@@ -28,6 +29,8 @@ pub(crate) use self::partition::{Chunk, RunLimits};
 /// rate, its partitions would not fill one between two checkpoints.
 const BULK_GROUPS: u64 = 4;
 const RATE_TIME: Duration = Duration::from_secs(10);
+/// While it is drained, the buffer shrinks by so many times what is added to it.
+const DRAIN_FACTOR: usize = 2;
 
 /// Its rows change only under the journal's lock and the write lock of `commits`.
 #[derive(Default)]
@@ -39,7 +42,8 @@ struct State {
     tables: BTreeMap<TableId, TableBuffer>,
     /// The rows that each table has got up to a moment, each weighted by its age.
     rates: BTreeMap<TableId, (f64, Instant)>,
-    is_closed: bool,
+    /// While a checkpoint waits for the buffer to be empty: the bytes that it may have. They only decrease.
+    drain_limit: Option<usize>,
     flushed: Vec<Flushed>,
 }
 
@@ -74,8 +78,7 @@ pub(crate) struct Flushed {
 
 pub(crate) struct FlushedRun {
     pub ids: Range<RowId>,
-    /// Its ORDER BY.
-    pub order: String,
+    pub layout: RunLayout,
     /// Whether it directly follows the partition's last run.
     pub is_adjacent: bool,
 }
@@ -89,24 +92,26 @@ impl WriteBuffer {
         *recent >= (BULK_GROUPS * group_rows) as f64
     }
 
-    /// Whether new rows should pass the buffer by, since a checkpoint waits for it to be empty.
-    pub(crate) fn is_closed(&self) -> bool {
-        self.0.lock().is_closed
-    }
-
-    pub(crate) fn close(&self) {
+    /// While a checkpoint waits for the buffer, whoever adds rows has to flush more.
+    pub(crate) fn set_draining(&self, is_draining: bool) {
         let mut state = self.0.lock();
-        state.is_closed = true;
+        state.drain_limit = is_draining.then_some(usize::MAX);
         state.rates.retain(|_, (_, at)| at.elapsed() < RATE_TIME);
     }
 
-    pub(crate) fn open(&self) {
-        self.0.lock().is_closed = false;
+    /// The rows beyond what the buffer may have now.
+    pub(crate) fn excess(&self, budget: usize) -> Scope {
+        Scope::Above(self.0.lock().drain_limit.map_or(budget, |limit| limit.min(budget)))
     }
 
-    pub(crate) fn push(&self, definition: &Arc<Table>, part: PartitionId, chunk: Chunk) {
+    pub(crate) fn push(&self, definition: &Arc<Table>, run_groups: u64, part: PartitionId, chunk: Chunk) {
         let new = || TableBuffer { definition: Arc::clone(definition), partitions: BTreeMap::new() };
-        self.0.lock().tables.entry(definition.id).or_insert_with(new).partitions.entry(part).or_default().push(chunk);
+        let mut state = self.0.lock();
+        let shrunk = |limit: usize| limit.min(state.bytes()).saturating_sub(DRAIN_FACTOR * chunk.bytes);
+        state.drain_limit = state.drain_limit.map(shrunk);
+        let buffer = state.tables.entry(definition.id).or_insert_with(new).partitions.entry(part).or_default();
+        buffer.run_groups = run_groups as usize;
+        buffer.push(chunk);
     }
 
     /// The definition of the physical table, if it has rows here.
@@ -126,10 +131,12 @@ impl WriteBuffer {
         Some(LogIndex(self.0.lock().tables.get(&table)?.partitions.get(&part)?.first_entry()?.index))
     }
 
-    /// The number of rows, and their bytes.
-    pub(crate) fn size(&self) -> (usize, usize) {
-        let state = self.0.lock();
-        (state.partitions().map(|(_, _, buffer)| buffer.rows).sum(), state.bytes())
+    pub(crate) fn row_count(&self) -> usize {
+        self.0.lock().partitions().map(|(_, _, buffer)| buffer.rows).sum()
+    }
+
+    pub(crate) fn bytes(&self) -> usize {
+        self.0.lock().bytes()
     }
 
     pub(crate) fn has(&self, scope: Scope, limits: RunLimits) -> bool {

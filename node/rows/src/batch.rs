@@ -4,6 +4,8 @@
 //! The bytes are the IPC format's encapsulated message: the marker `ffffffff`, the length of the metadata, the
 //! metadata, padding to 8 bytes, the body.
 
+mod lz4;
+
 use std::collections::HashMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -17,7 +19,7 @@ use arrow::ipc::writer::{DictionaryTracker, IpcDataGenerator, IpcWriteContext, I
 use arrow::ipc::{CompressionType, Message, MetadataVersion, root_as_message};
 use bytes::Bytes;
 
-/// Smaller batches are not compressed, since LZ4 fills 64 KiB with zeros for each buffer that it unpacks.
+/// Smaller batches are not compressed, since LZ4 has a fixed cost for each buffer.
 const MIN_COMPRESSED_BYTES: usize = 8 << 10;
 /// The most that one batch may unpack to: 16 times the largest body that is ever sent
 /// ([`raftduck_model::limits::FRAME_BYTES`]). A larger batch is damaged or hostile.
@@ -171,9 +173,16 @@ pub fn decode_within(
     limit: usize,
 ) -> Result<RecordBatch, DecodeError> {
     let (metadata, body) = split(&bytes)?;
+    let packed = header(&metadata)?.0;
+    checked_size(&packed, &body, limit)?;
+    let (metadata, body) = match lz4::decompress(&metadata, &packed, &body) {
+        Some((changed, unpacked)) => (changed.into(), unpacked),
+        None => (metadata.clone(), Buffer::from(body)),
+    };
     let (batch, version) = header(&metadata)?;
+    // Damaged metadata may overlap itself, so that more has changed than the positions of the buffers.
     checked_size(&batch, &body, limit)?;
-    catch_panic(|| read_record_batch(&Buffer::from(body), batch, Arc::clone(schema), dictionaries, None, &version))
+    catch_panic(|| read_record_batch(&body, batch, Arc::clone(schema), dictionaries, None, &version))
 }
 
 /// Runs Arrow's reader, and returns a panic as an error. The reader has assertions that fail for damaged messages, such
@@ -238,7 +247,7 @@ fn header(metadata: &[u8]) -> Result<(arrow::ipc::RecordBatch<'_>, MetadataVersi
 
 /// Checks all lengths in the metadata. An array may claim at most eight rows or nested values per byte of `limit`.
 /// Returns what [`unpacked_bytes`] returns.
-fn checked_size(batch: &arrow::ipc::RecordBatch<'_>, body: &Bytes, limit: usize) -> Result<usize, DecodeError> {
+fn checked_size(batch: &arrow::ipc::RecordBatch<'_>, body: &[u8], limit: usize) -> Result<usize, DecodeError> {
     let lengths = 0..=i64::try_from(limit.saturating_mul(8)).unwrap_or(i64::MAX);
     if !lengths.contains(&batch.length()) {
         return Err(DecodeError::Damaged("its row count is out of range"));

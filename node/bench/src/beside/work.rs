@@ -50,8 +50,10 @@ impl Work {
             }
             Self::Load => load(bench, time).await?,
             Self::Compaction => {
+                let sort = format!("ALTER TABLE {TABLE} SET (sort_key = 'c1')");
+                bench.client.ddl(&sort).await.context("ALTER TABLE")?;
                 timeout(time, settle(target)).await.unwrap_or(Ok(()))?;
-                "beside the compaction of these rows".to_owned()
+                "beside the compaction of these rows by a new sort key".to_owned()
             }
             Self::HeavyQueries => {
                 let _ = timeout(time, join_all((0..HEAVY_QUERIES).map(|_| query_heavily(bench)))).await;

@@ -73,7 +73,6 @@ impl Applier {
             && shared.options.buffer_bytes > 0
             && Feature::Compaction.is_at(shared.schemas.level())
             && shared.sort_keys.lock().contains_key(&table)
-            && !shared.buffer.is_closed()
     }
 
     /// None if the rows have to be converted or padded, or may have made an earlier process fail.
@@ -100,7 +99,7 @@ impl Applier {
     pub(super) fn buffer(&self, NewChunks { chunks, bytes, is_load }: NewChunks) {
         let shared = &self.shared;
         for (definition, part, chunk) in chunks {
-            shared.buffer.push(&definition, part, chunk);
+            shared.buffer.push(&definition, shared.layout(&definition).groups, part, chunk);
         }
         if bytes > 0 {
             shared.checkpoints.note(&shared.options, bytes / CHECKPOINT_DISCOUNT, 0);
@@ -113,7 +112,7 @@ impl Applier {
     /// Flushes what exceeds the buffer's memory, or else one complete run. All partitions of a table tend to complete
     /// theirs at once, and entries should not wait for all of them.
     pub(super) fn flush_due(&self) -> Result<(), Fault> {
-        let excess = Scope::Above(self.shared.options.buffer_bytes);
+        let excess = self.shared.buffer.excess(self.shared.options.buffer_bytes);
         if self.flush_run(excess)? { self.flush(excess) } else { self.flush_run(Scope::Complete).map(drop) }
     }
 

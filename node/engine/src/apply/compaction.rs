@@ -7,23 +7,22 @@
 mod backlog;
 mod progress;
 mod relocation;
-pub(crate) mod run;
+mod run;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
 use duckdb::Connection;
-use raftduck_model::{ColumnId, Feature, LogIndex, PartitionId, Table, TableId};
+use raftduck_model::{Feature, LogIndex, PartitionId, TableId};
 
 use self::backlog::{Backlog, PartitionBacklog, Policy, Sorted, Task};
 use self::progress::Progress;
 use self::relocation::{Relocated, Relocation, Running};
 use self::run::Tail;
 use super::{Applier, Job};
-use crate::apply::catalog::physical_column;
 use crate::fault::Fault;
-use crate::store::layout::Compaction;
+use crate::store::layout::{Compaction, RunLayout};
 use crate::store::shared::Shared;
 use crate::write_buffer::{Flushed, FlushedRun};
 
@@ -68,7 +67,7 @@ impl Compactor {
     fn note_flushes(&mut self, shared: &Shared) {
         for Flushed { table, part, rows, run } in shared.buffer.take_flushed() {
             let Some(backlog) = self.tables.get_mut(&table) else { continue };
-            match run.filter(|run| run.order == backlog.order) {
+            match run.filter(|run| run.layout == backlog.layout) {
                 Some(FlushedRun { ids, is_adjacent, .. }) => {
                     backlog.add_sorted(part, Sorted { ids, rows, since: Instant::now() }, is_adjacent);
                 }
@@ -227,9 +226,9 @@ impl Applier {
         let (sort_keys, now) = (Arc::clone(&self.shared.sort_keys.lock()), Instant::now());
         let tables = &mut self.compactor.tables;
         let current = sort_keys.iter().filter_map(|(table, key)| {
-            let order = order_by(&self.catalog.physical(*table)?.definition, key);
-            let known = tables.remove(table).filter(|backlog| backlog.order == order);
-            Some((*table, known.unwrap_or_else(|| Backlog::new(order, now))))
+            let layout = RunLayout::new(&self.catalog.physical(*table)?.definition, key);
+            let known = tables.remove(table).filter(|backlog| backlog.layout == layout);
+            Some((*table, known.unwrap_or_else(|| Backlog::new(layout, now))))
         });
         *tables = current.collect();
         self.compactor.note_flushes(&self.shared);
@@ -258,33 +257,28 @@ impl Applier {
                 backlog.rows = Some(connection.query_row(&count, [], |row| row.get(0))?);
             }
             Task::CountPartition(part) => {
-                let progress = Progress::read(connection, id, part, &backlog.order)?;
+                let progress = Progress::read(connection, id, part, &backlog.layout.order)?;
                 let (first, applied, stored_group_rows) = (progress.next, LogIndex(u64::MAX), policy.group_rows);
-                let rows = Tail { connection, table, part, first, applied, stored_group_rows }.count()?;
+                let run_groups = backlog.layout.groups;
+                let rows = Tail { connection, table, part, first, applied, stored_group_rows, run_groups }.count()?;
                 let rows = rows.saturating_sub(backlog.sorted.get(&part).into_iter().flatten().map(|it| it.rows).sum());
                 backlog.partitions.insert(part, PartitionBacklog { progress, rows });
             }
             Task::Compact(..) if !policy.is_eager && shared.running.reads_for(LONG_READ) => return Ok(None),
             Task::Compact(part, before) => {
                 let has_room = has_room(shared, connection)?;
-                let (table, order) = (Arc::clone(table), backlog.order.clone());
+                let (table, layout) = (Arc::clone(table), backlog.layout.clone());
                 let sorted = if has_room { backlog.take_sorted(part) } else { None };
                 compactor.checkpoint_from(if has_room { CHECKPOINT_ROWS } else { 1 }, shared);
                 let applied = sorted.as_ref().map_or_else(|| applied(part), Sorted::entry_before);
                 let is_padded = shared.schemas.pads.are_in(id);
-                let relocation = Relocation { table, part, applied, is_padded, before, sorted, order, policy };
+                let relocation = Relocation { table, part, applied, is_padded, before, sorted, layout, policy };
                 return Ok(has_room.then_some(relocation));
             }
         }
         compactor.pause_after(begun.elapsed());
         Ok(None)
     }
-}
-
-/// The physical table lacks a column that no log here has named yet. All of its rows have the same value then.
-pub(crate) fn order_by(table: &Table, key: &[ColumnId]) -> String {
-    let columns = key.iter().filter_map(|id| table.position_of(*id)).map(|place| physical_column(table, place) + ", ");
-    columns.collect::<String>() + "_idx, _ord"
 }
 
 /// Whether a step leaves enough for entries, so that neither a query is ended nor a row refused because of it.

@@ -24,7 +24,6 @@ use self::deletion::Deletion;
 use self::sort_hint::SortHint;
 use super::{Applier, no_outcome};
 use crate::apply::catalog::PhysicalTable;
-use crate::apply::compaction::run::RUN_GROUPS;
 use crate::apply::conflicts::{KeyHolders, RowId, Verdict};
 use crate::apply::decode::{Action, EncodedRows};
 use crate::apply::plan::{DecodedEntry, TransactionPlan};
@@ -109,12 +108,13 @@ impl Applier {
         let gone = gone.into_iter().filter(|(_, rows)| !rows.is_empty());
         let mut gone: Vec<(PartitionId, RowIds)> = gone.map(|(part, rows)| (part, RowIds::new(rows))).collect();
         let by_key = replaced_keys.as_ref().map_or(0, |keys| 2 * keys.num_rows() as u64);
-        let mut blocks = by_key + gone.iter().map(|(_, rows)| most_blocks(rows)).sum::<u64>();
+        let run_groups = self.shared.layout(&self.physical_table(table)?.definition).groups;
+        let mut blocks = by_key + gone.iter().map(|(_, rows)| most_blocks(rows, run_groups)).sum::<u64>();
         let mut expected = listed;
         for entry in entries {
             let deletion = Deletion { part: entry.append.part, table, rows: &entry.gone };
             let Some(rows) = deletion.span_rows() else { continue };
-            let mut estimate = most_blocks(&entry.gone);
+            let mut estimate = most_blocks(&entry.gone, run_groups);
             // Counting takes as long as deleting, but less than tombstones.
             if self.held_by_deleting(table, estimate)?.1 {
                 let groups = format!("SELECT 2 * count(DISTINCT rowid // {}) {rows}", self.shared.row_group_rows());
@@ -167,6 +167,7 @@ impl Applier {
         let outcomes = self.publish(plan);
         drop(committed);
         shared.checkpoints.note(&shared.options, 0, (listed + (expected - listed) / SPAN_DISCOUNT) as u64);
+        shared.vacuum.add(listed as u64);
         self.sweep_tombstones()?;
         Ok(outcomes)
     }
@@ -296,13 +297,13 @@ fn is_accepted(plan: &TransactionPlan) -> bool {
 
 /// The most blocks that DuckDB holds for these deleted rows. Rows of the same entry are stored together, or
 /// sorted within the runs of compaction.
-fn most_blocks(gone: &RowIds) -> u64 {
+fn most_blocks(gone: &RowIds, run_groups: u64) -> u64 {
     let entries = gone.runs().chunk_by(|one, next| one.index == next.index);
     let rows = entries.map(|runs| runs.iter().map(|run| u64::from(run.last - run.first) + 1).sum::<u64>());
-    let listed = rows.map(|rows| rows.clamp(2, 2 * RUN_GROUPS) + rows / 2_048);
+    let listed = rows.map(|rows| rows.clamp(2, 2 * run_groups) + rows / 2_048);
     let spans = gone.spans().iter().map(|span| {
         let rows = u64::from(span.rows);
-        ((span.last - span.first).min(rows) + 1) * 2 * RUN_GROUPS + rows / 2_048
+        ((span.last - span.first).min(rows) + 1) * 2 * run_groups + rows / 2_048
     });
     listed.chain(spans).sum()
 }

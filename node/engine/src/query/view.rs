@@ -82,7 +82,12 @@ pub(crate) fn create(connection: &Connection, table: &Table, select: &str) -> Re
 /// The physical table may be older than the definition, or not exist: no log of this store has named this version yet.
 /// The view then converts its rows. If the definition ends in hidden columns, the view has them too. With
 /// `has_tombstones`, the view excludes rows that have a tombstone.
-pub(crate) fn select(table: &Table, stored: Option<(SchemaVersion, String)>, shown: &Shown, has_tombstones: bool) -> String {
+pub(crate) fn select(
+    table: &Table,
+    stored: Option<(SchemaVersion, String)>,
+    shown: &Shown,
+    has_tombstones: bool,
+) -> String {
     let (values, from) = match stored {
         Some((stored, relation)) => {
             let mut visible = table.clone();

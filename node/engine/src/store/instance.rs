@@ -66,7 +66,7 @@ pub(crate) fn harden(connection: &Connection) -> Result<(), Fault> {
         "SET enable_external_access = false;
          SET allowed_configs = ['operator_memory_limit', 'streaming_buffer_size', 'enable_profiling', 'tracked_metrics',
                                 'enable_caching_operators', 'initial_column_segment_size', 'preserve_insertion_order',
-                                'TimeZone'];
+                                'max_vacuum_tasks', 'TimeZone'];
          SET lock_configuration = true;",
     )?;
     Ok(())

@@ -7,7 +7,7 @@ use std::sync::{Arc, OnceLock};
 
 use duckdb::Connection;
 use parking_lot::{Mutex, RwLock, RwLockWriteGuard};
-use raftduck_model::{LogThrottle, PartitionId, TableId};
+use raftduck_model::{LogThrottle, PartitionId, Table, TableId};
 
 use crate::apply::catalog::KnownSchemas;
 use crate::apply::failed_entries::FailedEntries;
@@ -21,11 +21,12 @@ use crate::store::attachment::Attachment;
 use crate::store::checkpoints::Checkpoints;
 use crate::store::damage::Damage;
 use crate::store::doublewrite::Doublewrite;
-use crate::store::layout::SortKeys;
+use crate::store::layout::{RunLayout, SortKeys};
 use crate::store::opening::{FILE, LoadedState};
 use crate::store::options::StoreOptions;
 use crate::store::state::Partitions;
 use crate::store::stats::EngineStats;
+use crate::store::vacuum::VacuumBacklog;
 use crate::write_buffer::WriteBuffer;
 
 /// What all threads of a store share.
@@ -68,6 +69,7 @@ pub(crate) struct Shared {
     /// The partition and table whose rows have tombstones. These rows count as deleted, but are still in the file. See
     /// [`crate::apply::sweep`].
     pub tombstones: Mutex<Option<(PartitionId, TableId)>>,
+    pub vacuum: VacuumBacklog,
     pub buffer: WriteBuffer,
     pub sort_keys: Mutex<Arc<SortKeys>>,
     halted: OnceLock<String>,
@@ -94,6 +96,7 @@ impl Shared {
             uncheckpointed: AtomicU64::new(0),
             shortage: Mutex::default(),
             tombstones: Mutex::default(),
+            vacuum: VacuumBacklog::default(),
             buffer: WriteBuffer::default(),
             sort_keys: Mutex::default(),
             halted: OnceLock::new(),
@@ -109,6 +112,11 @@ impl Shared {
         work: impl FnOnce() -> Result<T, Fault>,
     ) -> Result<(T, RwLockWriteGuard<'_, ()>), Fault> {
         write::commit_with(connection, || self.commits.write(), work)
+    }
+
+    /// The layout of a physical table by its current sort key.
+    pub(crate) fn layout(&self, physical: &Table) -> RunLayout {
+        RunLayout::new(physical, self.sort_keys.lock().get(&physical.id).map_or(&[], Vec::as_slice))
     }
 
     /// Halts the store for good. Only the first reason is kept.

@@ -12,7 +12,6 @@ use raftduck_rows::batch::value_bytes;
 
 use super::partition::{NextRun, RunLimits};
 use super::{Flushed, FlushedRun, Scope, sort};
-use crate::apply::compaction::order_by;
 use crate::apply::conflicts::RowId;
 use crate::apply::failed_entries::Attempt;
 use crate::apply::insert;
@@ -20,8 +19,10 @@ use crate::apply::journal::Journal;
 use crate::fault::Fault;
 use crate::store::shared::Shared;
 
-/// A condition on the sort key skips too little of a run with fewer row groups.
-const MIN_SORTED_GROUPS: usize = 2;
+/// A shorter run is left to compaction. A scan of other partitions skips the vectors of a quarter of a row group, but a
+/// condition on a sort key skips only whole ones.
+const MIN_UNSORTED_GROUPS: f64 = 0.25;
+const MIN_SORTED_GROUPS: f64 = 2.0;
 
 /// The oldest buffered rows of a partition.
 struct Front {
@@ -73,24 +74,33 @@ impl Shared {
         let (limits, state) = (self.run_limits(), self.buffer.0.lock());
         let (definition, part, buffer) = state.largest(scope, limits)?;
         let (definition, run, follows_run) = (Arc::clone(definition), buffer.next_run(limits), buffer.follows_run);
-        Some(Front { definition, part, first: buffer.first_entry()?, batches: buffer.front(run.rows), run, follows_run })
+        Some(Front {
+            definition,
+            part,
+            first: buffer.first_entry()?,
+            batches: buffer.front(run.rows),
+            run,
+            follows_run,
+        })
     }
 
     fn write_front(&self, connection: &Connection, front: &Front) -> Result<(), Fault> {
         let Front { ref definition, part, ref batches, ref run, follows_run, .. } = *front;
-        let key = self.sort_keys.lock().get(&definition.id).cloned().unwrap_or_default();
-        let places = key.iter().filter_map(|id| Some(HIDDEN_COLUMNS.len() + definition.position_of(*id)?));
+        let layout = self.layout(definition);
+        let key: Vec<usize> = layout.key.iter().map(|place| HIDDEN_COLUMNS.len() + place).collect();
         // Arrow cannot sort every type. Compaction can.
-        let sorted = sort::sort(batches, &places.collect::<Vec<_>>()).ok();
-        let (groups, bytes) = (run.rows / self.run_limits().group_rows, batches.iter().map(value_bytes).sum::<usize>());
-        let is_long = groups >= if key.is_empty() || run.is_complete { 1 } else { MIN_SORTED_GROUPS };
+        let sorted = sort::sort(batches, &key).ok();
+        let groups = run.rows as f64 / self.run_limits().group_rows as f64;
+        let is_long = run.is_complete || groups >= if key.is_empty() { MIN_UNSORTED_GROUPS } else { MIN_SORTED_GROUPS };
+        let bytes: usize = batches.iter().map(value_bytes).sum();
         let (first, (index, place)) = front.ids();
-        let flushed_run = (sorted.is_some() && (is_long || follows_run)).then(|| FlushedRun {
+        let flushed_run = (sorted.is_some() && (is_long || follows_run)).then_some(FlushedRun {
             ids: first..(index, place + 1),
-            order: order_by(definition, &key),
+            layout,
             is_adjacent: follows_run,
         });
 
+        tracing::debug!(table = %definition.id, %part, rows = run.rows, is_final = flushed_run.is_some(), "flushing");
         let _early = EarlyCompression::begin(connection)?;
         let ((), committed) = self.commit(connection, || {
             insert::append_all(connection, &definition.id.physical_name(), sorted.as_ref().unwrap_or(batches))?;
@@ -99,7 +109,7 @@ impl Shared {
         self.buffer.remove(Flushed { table: definition.id, part, rows: run.rows as u64, run: flushed_run });
         drop(committed);
         // Whole row groups go straight to the file. Others stay in DuckDB's memory until a checkpoint.
-        let in_memory = if groups == 0 { bytes as u64 } else { 0 };
+        let in_memory = if groups < 1.0 { bytes as u64 } else { 0 };
         self.uncheckpointed.fetch_add(2 * in_memory + self.table_bytes(definition.id), Relaxed);
         self.checkpoints.note(&self.options, in_memory, 0);
         Ok(())

@@ -8,8 +8,6 @@ use arrow::compute::concat_batches;
 use raftduck_model::LogId;
 use raftduck_rows::batch::held_bytes;
 
-use crate::apply::compaction::run::RUN_GROUPS;
-
 /// Chunks with fewer rows are merged once there are so many, since each costs a scan as much as a thousand rows.
 const SMALL_ROWS: usize = 1_024;
 const SMALL_CHUNKS: usize = 8;
@@ -20,7 +18,7 @@ pub(crate) struct Chunk {
     first: LogId,
     rows: Arc<RecordBatch>,
     /// The memory that it holds, including rows that were cut off.
-    bytes: usize,
+    pub(super) bytes: usize,
     row_bytes: usize,
 }
 
@@ -52,6 +50,8 @@ pub(super) struct PartitionBuffer {
     pub bytes: usize,
     /// Whether the rows before these were flushed as a run.
     pub follows_run: bool,
+    /// The row groups of a complete run.
+    pub run_groups: usize,
 }
 
 impl PartitionBuffer {
@@ -84,7 +84,7 @@ impl PartitionBuffer {
     }
 
     pub(super) fn next_run(&self, RunLimits { group_rows, mut bytes }: RunLimits) -> NextRun {
-        let (most, mut fitting) = (RUN_GROUPS as usize * group_rows, 0);
+        let (most, mut fitting) = (self.run_groups * group_rows, 0);
         for chunk in &self.chunks {
             let rows = chunk.rows.num_rows().min(bytes / chunk.row_bytes).min(most - fitting);
             fitting += rows;
@@ -129,7 +129,7 @@ mod tests {
     use super::*;
 
     fn filled(chunks: i64, rows: i64) -> PartitionBuffer {
-        let mut buffer = PartitionBuffer::default();
+        let mut buffer = PartitionBuffer { run_groups: 4, ..PartitionBuffer::default() };
         for chunk in 0..chunks {
             let numbers: ArrayRef = Arc::new(Int64Array::from_iter_values(chunk * rows..(chunk + 1) * rows));
             buffer.push(Chunk::new(LogId::default(), RecordBatch::try_from_iter([("n", numbers)]).unwrap()));

@@ -53,7 +53,8 @@ async fn a_load_is_written_once_in_sorted_row_groups_of_one_partition() {
          WHERE column_path = '[0]' AND count = {GROUP} AND compression = 'Constant'"
     );
     assert!(number(&store, &groups, &[]).await >= 16);
-    let descents = "SELECT count(*) FROM (FROM store.main.t1 QUALIFY c0 < lag(c0) OVER (PARTITION BY _part ORDER BY rowid))";
+    let descents =
+        "SELECT count(*) FROM (FROM store.main.t1 QUALIFY c0 < lag(c0) OVER (PARTITION BY _part ORDER BY rowid))";
     assert!(number(&store, descents, &[]).await <= 6, "each partition has at most four runs");
 
     let passed = "SELECT count(*) FROM store.main.compacted WHERE idx = 7 AND ord = 50000";
@@ -82,7 +83,8 @@ async fn rows_from_before_a_load_are_compacted_and_its_runs_are_not() {
 #[tokio::test]
 async fn the_buffer_stays_within_its_memory() {
     const BUDGET: usize = 1 << 20;
-    let (_folder, store) = fresh_with(|options| (options.compaction, options.buffer_bytes) = (Compaction::Eager, BUDGET));
+    let (_folder, store) =
+        fresh_with(|options| (options.compaction, options.buffer_bytes) = (Compaction::Eager, BUDGET));
     store.set_sort_keys([(events().id, Vec::new())].into());
     for index in 1..20 {
         for partition in 1..=3 {
@@ -141,7 +143,8 @@ async fn a_condition_on_a_list_compares_its_values() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_query_sees_each_row_once_while_rows_are_flushed() {
     const ROWS: i64 = 10_000;
-    let (_folder, store) = fresh_with(|options| (options.compaction, options.buffer_bytes) = (Compaction::Eager, 1 << 20));
+    let (_folder, store) =
+        fresh_with(|options| (options.compaction, options.buffer_bytes) = (Compaction::Eager, 1 << 20));
     store.set_sort_keys([(events().id, Vec::new())].into());
     apply(&store, 1, 1, set_schema(&events())).await;
     let writer = store.clone();
@@ -208,7 +211,8 @@ async fn check_steps(steps: Vec<(u32, Step)>) {
             Step::Append(count) => vec![(partition, insert(&first_version, index.into(), &rows(count, count)))],
             Step::Retry => vec![(partition, insert(&first_version, u128::from(index) - 1, &rows(0, 1)))],
             Step::DeleteLast => {
-                let CommandBody::Rewrite(delete) = rewrite(part(index.into(), &rows(7, 1)), vec![(index - 1, 0)]) else {
+                let CommandBody::Rewrite(delete) = rewrite(part(index.into(), &rows(7, 1)), vec![(index - 1, 0)])
+                else {
                     unreachable!()
                 };
                 let delete = raftduck_model::Rewrite { table: table.id, ..delete };
@@ -251,7 +255,10 @@ async fn check_steps(steps: Vec<(u32, Step)>) {
             let log = logs.entry(partition).or_default();
             log.push(payload.clone());
             let index = log.len() as u64;
-            assert_eq!(apply(&store, partition, index, payload.clone()).await, apply(&plain, partition, index, payload).await);
+            assert_eq!(
+                apply(&store, partition, index, payload.clone()).await,
+                apply(&plain, partition, index, payload).await
+            );
         }
         was_buffered |= store.stats().buffered_bytes > 0;
         assert_eq!(content(&store, &table, partition).await, content(&plain, &table, partition).await);

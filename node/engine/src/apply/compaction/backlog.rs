@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 use raftduck_model::{LogIndex, PartitionId};
 
 use super::progress::Progress;
-use super::run::RUN_GROUPS;
 use crate::apply::conflicts::RowId;
+use crate::store::layout::RunLayout;
 
 /// A table with fewer row groups is read fast in any order.
 const MIN_TABLE_GROUPS: u64 = 8;
@@ -28,8 +28,7 @@ pub(super) struct Policy {
 
 /// One table's rows. Their numbers may include rows that were deleted since they were counted.
 pub(super) struct Backlog {
-    /// The ORDER BY of its runs.
-    pub order: String,
+    pub layout: RunLayout,
     pub rows: Option<u64>,
     pub partitions: BTreeMap<PartitionId, PartitionBacklog>,
     /// The runs that the write buffer has written beyond each partition's progress, oldest first.
@@ -69,22 +68,22 @@ pub(super) enum Task {
 
 impl Policy {
     /// The number of rows of which a partition's next complete run has a multiple.
-    pub(super) fn unit(self, backlog: PartitionBacklog) -> u64 {
-        if self.is_eager { (backlog.rows / RUN_GROUPS).clamp(1, self.group_rows) } else { self.group_rows }
+    pub(super) fn unit(self, backlog: PartitionBacklog, run_groups: u64) -> u64 {
+        if self.is_eager { (backlog.rows / run_groups).clamp(1, self.group_rows) } else { self.group_rows }
     }
 
     /// The rows that were never moved, if they are worth a step. An open run is moved again only once it has doubled,
     /// has grown by a row group, or is complete, which bounds write amplification.
-    pub(super) fn pending_rows(self, PartitionBacklog { progress, rows }: PartitionBacklog) -> u64 {
+    pub(super) fn pending_rows(self, PartitionBacklog { progress, rows }: PartitionBacklog, run_groups: u64) -> u64 {
         let new = rows.saturating_sub(progress.open_rows);
         let has_grown = new >= progress.open_rows.max(MIN_RUN_ROWS).min(self.group_rows);
-        if self.is_eager || has_grown || rows >= RUN_GROUPS * self.group_rows { new } else { 0 }
+        if self.is_eager || has_grown || rows >= run_groups * self.group_rows { new } else { 0 }
     }
 }
 
 impl Backlog {
-    pub(super) fn new(order: String, now: Instant) -> Self {
-        Self { order, rows: None, partitions: BTreeMap::new(), sorted: BTreeMap::new(), written: now, retry_at: None }
+    pub(super) fn new(layout: RunLayout, now: Instant) -> Self {
+        Self { layout, rows: None, partitions: BTreeMap::new(), sorted: BTreeMap::new(), written: now, retry_at: None }
     }
 
     pub(super) fn add(&mut self, part: PartitionId, rows: u64, now: Instant) {
@@ -109,7 +108,7 @@ impl Backlog {
 
     /// The rows that will be compacted even if no others arrive.
     pub(super) fn pending_rows(&self, policy: Policy) -> u64 {
-        self.partitions.values().map(|backlog| policy.pending_rows(*backlog)).sum()
+        self.partitions.values().map(|backlog| policy.pending_rows(*backlog, self.layout.groups)).sum()
     }
 
     /// The partition with the most rows goes first. So all advance together, and the row groups that they shared
@@ -126,10 +125,10 @@ impl Backlog {
             return Some(Task::CountPartition(*part));
         }
         let is_quiet = policy.is_eager || now >= self.written + QUIET;
-        let least = if is_quiet { 0 } else { RUN_GROUPS * policy.group_rows };
+        let least = if is_quiet { 0 } else { self.layout.groups * policy.group_rows };
         let due = self.partitions.iter().filter(|(part, it)| match self.sorted.get(part).and_then(VecDeque::front) {
             Some(sorted) => is_quiet || now >= sorted.since + SORTED_AGE,
-            None => it.rows >= least && policy.pending_rows(**it) > 0,
+            None => it.rows >= least && policy.pending_rows(**it, self.layout.groups) > 0,
         });
         due.max_by_key(|(_, backlog)| backlog.rows).map(|(part, backlog)| Task::Compact(*part, *backlog))
     }
@@ -141,12 +140,13 @@ mod tests {
 
     #[test]
     fn rows_that_trickle_in_are_moved_four_times_at_most_on_average() {
+        const RUN_GROUPS: u64 = 4;
         let policy = Policy { group_rows: 32_768, is_eager: false };
         for write in [1, 700, 3_000, 20_000, 32_000, 43_000] {
             let (mut backlog, mut moved) = (PartitionBacklog { progress: Progress::default(), rows: 0 }, 0);
             while backlog.progress.open_rows < RUN_GROUPS * policy.group_rows {
                 backlog.rows += write;
-                if policy.pending_rows(backlog) > 0 {
+                if policy.pending_rows(backlog, RUN_GROUPS) > 0 {
                     backlog.progress.open_rows = backlog.rows;
                     moved += backlog.rows;
                 }

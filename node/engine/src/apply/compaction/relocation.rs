@@ -13,6 +13,7 @@ use super::run::{NextRun, Run, Tail};
 use crate::apply::write;
 use crate::fault::Fault;
 use crate::nice::{self, Priority};
+use crate::store::layout::RunLayout;
 use crate::store::options::BLOCK_BYTES;
 use crate::store::shared::Shared;
 
@@ -26,7 +27,7 @@ pub(super) struct Relocation {
     pub before: PartitionBacklog,
     /// The runs that follow `applied`. The progress passes them once it has reached them.
     pub sorted: Option<Sorted>,
-    pub order: String,
+    pub layout: RunLayout,
     pub policy: Policy,
 }
 
@@ -76,7 +77,8 @@ impl Relocation {
     }
 
     fn run(&self, shared: &Shared, connection: &Connection) -> Result<Relocated, Fault> {
-        let Self { ref table, part, applied, is_padded, before, ref sorted, ref order, policy } = *self;
+        let Self { ref table, part, applied, is_padded, before, ref sorted, ref layout, policy } = *self;
+        let RunLayout { ref order, groups: run_groups, .. } = *layout;
         let tail = Tail {
             connection,
             table,
@@ -84,9 +86,10 @@ impl Relocation {
             first: before.progress.next,
             applied,
             stored_group_rows: policy.group_rows,
+            run_groups,
         };
         let (begun, memory) = (Instant::now(), shared.options.memory_bytes);
-        let found = tail.next_run(policy.unit(before), shared.options.run_bytes(), is_padded)?;
+        let found = tail.next_run(policy.unit(before, run_groups), shared.options.run_bytes(), is_padded)?;
         let after = |next, done: Option<Run>| PartitionBacklog {
             progress: Progress { next, open_rows: 0 },
             rows: before.rows.saturating_sub(done.map_or(0, |run| run.rows)),
@@ -101,7 +104,7 @@ impl Relocation {
             }
             (None, Some(sorted)) => (None, after(sorted.ids.end.max(before.progress.next), None)),
             (Some(NextRun::Open(run)), None)
-                if policy.pending_rows(PartitionBacklog { rows: run.rows, ..before }) > 0 =>
+                if policy.pending_rows(PartitionBacklog { rows: run.rows, ..before }, run_groups) > 0 =>
             {
                 let progress = Progress { open_rows: run.rows, ..before.progress };
                 (Some(run), PartitionBacklog { progress, rows: run.rows })

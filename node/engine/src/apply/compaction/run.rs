@@ -10,8 +10,6 @@ use crate::apply::conflicts::RowId;
 use crate::apply::padding;
 use crate::fault::Fault;
 
-/// The row groups of a complete run. A condition on the sort key reads one of them, and one on time reads all.
-pub(crate) const RUN_GROUPS: u64 = 4;
 /// The most memory that a value of fixed size takes, or that another takes besides its content.
 const VALUE_BYTES: usize = 16;
 
@@ -24,6 +22,8 @@ pub(super) struct Tail<'a> {
     pub applied: LogIndex,
     /// The rows of a full row group in the file.
     pub stored_group_rows: u64,
+    /// The row groups of a complete run.
+    pub run_groups: u64,
 }
 
 /// The first rows of a [`Tail`].
@@ -64,7 +64,9 @@ impl Tail<'_> {
             }
             run = Some(longer);
         }
-        Ok(run.map(|run| if run.rows < RUN_GROUPS * group_rows { NextRun::Open(run) } else { NextRun::Complete(run) }))
+        Ok(run.map(
+            |run| if run.rows < self.run_groups * group_rows { NextRun::Open(run) } else { NextRun::Complete(run) },
+        ))
     }
 
     /// Moves the run to the end of the table, in the current transaction. No checkpoint may have run since it was found.
@@ -83,7 +85,7 @@ impl Tail<'_> {
     /// The rows for each row group of the next run. The last may not be full. This takes few statements, since each
     /// checks the statistics of all row groups in the table.
     fn next_groups(&self, group_rows: u64) -> Result<Vec<Run>, Fault> {
-        let (rows, most) = (self.rows(self.part, self.first, None), RUN_GROUPS * group_rows);
+        let (rows, most) = (self.rows(self.part, self.first, None), self.run_groups * group_rows);
         // Any such number of rows bounds the run. Those that DuckDB finds first are about the oldest.
         let bound = format!("SELECT coalesce(max(_idx), 0) FROM (SELECT _idx {rows} LIMIT {most})");
         let bound: u64 = self.connection.query_row(&bound, [], |row| row.get(0))?;

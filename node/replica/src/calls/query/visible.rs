@@ -100,11 +100,7 @@ impl VisibleWrites {
     }
 }
 
-fn table_changes(
-    groups: &[LocalReplica],
-    statement: &Statement,
-    bounds: &Indexes,
-) -> BTreeMap<GroupId, TableChanges> {
+fn table_changes(groups: &[LocalReplica], statement: &Statement, bounds: &Indexes) -> BTreeMap<GroupId, TableChanges> {
     let tables: Vec<TableId> = statement.tables.iter().map(|table| table.id).chain(statement.watched.clone()).collect();
     let can_read = |id, version| {
         let mut named = statement.tables.iter().filter(|table| table.id == id).peekable();
