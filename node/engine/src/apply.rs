@@ -53,6 +53,7 @@ use crate::apply::reply::ApplyOutcome;
 use crate::fault::Fault;
 use crate::snapshot::InstallError;
 use crate::snapshot::install::VerifiedSnapshot;
+use crate::store::block_cache::BlockCache;
 use crate::store::shared::Shared;
 use crate::store::state::Partition;
 use crate::system_tables::values::StoredSize;
@@ -101,6 +102,7 @@ pub(crate) struct Applier {
     removed: BTreeSet<PartitionId>,
     removals: Removals,
     compactor: Compactor,
+    cache: BlockCache,
 }
 
 impl Applier {
@@ -108,8 +110,9 @@ impl Applier {
         connection.set_prepared_statement_cache_capacity(PREPARED_STATEMENTS);
         let partitions = shared.partitions.all().into_iter().map(|(id, _)| id);
         let replaced = ReplacedValues::new(stale_values, partitions.collect());
-        let (removals, compactor) = (Removals::default(), Compactor::new());
-        Self { connection, catalog, shared, stale_rows: 0, replaced, removed: BTreeSet::new(), removals, compactor }
+        let (removed, removals) = (BTreeSet::new(), Removals::default());
+        let (compactor, cache) = (Compactor::new(), BlockCache::default());
+        Self { connection, catalog, shared, stale_rows: 0, replaced, removed, removals, compactor, cache }
     }
 
     /// Runs until a job tells it to stop or the store halts.

@@ -1,6 +1,7 @@
 //! A store: one DuckDB file, its threads, and the handle through which all callers use it.
 
 pub(crate) mod attachment;
+pub(crate) mod block_cache;
 pub(crate) mod changed_keys;
 pub(crate) mod checkpoint_marker;
 pub(crate) mod checkpoints;

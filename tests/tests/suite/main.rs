@@ -19,6 +19,7 @@ mod history;
 mod http;
 mod key_values;
 mod keys;
+mod loads;
 mod lost_store;
 mod machines;
 mod many_workers;

@@ -111,9 +111,14 @@ impl Applier {
 
     /// Flushes what exceeds the buffer's memory, or else one complete run. All partitions of a table tend to complete
     /// theirs at once, and entries should not wait for all of them.
-    pub(super) fn flush_due(&self) -> Result<(), Fault> {
+    pub(super) fn flush_due(&mut self) -> Result<(), Fault> {
         let excess = self.shared.buffer.excess(self.shared.options.buffer_bytes);
-        if self.flush_run(excess)? { self.flush(excess) } else { self.flush_run(Scope::Complete).map(drop) }
+        if !self.flush_run(excess)? && !self.flush_run(Scope::Complete)? {
+            return Ok(());
+        }
+        self.flush(excess)?;
+        let Self { cache, shared, connection, .. } = self;
+        shared.with_retries(|| cache.trim(shared, connection, &shared.checkpoints.journal()))
     }
 
     pub(super) fn flush(&self, scope: Scope) -> Result<(), Fault> {

@@ -62,14 +62,19 @@ pub(crate) fn open(shares: &InstanceLimits<'_>) -> Result<Connection, Fault> {
 /// Denies the instance access to files and locks its settings, for all connections and for good. Only settings that our
 /// own connections change at run time stay open.
 pub(crate) fn harden(connection: &Connection) -> Result<(), Fault> {
-    connection.execute_batch(
+    harden_except(connection, &[])
+}
+
+/// Like [`harden`], and leaves further settings open.
+pub(crate) fn harden_except(connection: &Connection, settings: &[&str]) -> Result<(), Fault> {
+    let settings: String = settings.iter().map(|name| format!(", '{name}'")).collect();
+    Ok(connection.execute_batch(&format!(
         "SET enable_external_access = false;
          SET allowed_configs = ['operator_memory_limit', 'streaming_buffer_size', 'enable_profiling', 'tracked_metrics',
                                 'enable_caching_operators', 'initial_column_segment_size', 'preserve_insertion_order',
-                                'max_vacuum_tasks', 'TimeZone'];
-         SET lock_configuration = true;",
-    )?;
-    Ok(())
+                                'TimeZone'{settings}];
+         SET lock_configuration = true;"
+    ))?)
 }
 
 /// Opens connections to an instance. That takes DuckDB's locks, so this uses a connection that does no other work.

@@ -167,7 +167,7 @@ fn read_file(file: &Path, options: &StoreOptions) -> Result<OpenedFile, Fault> {
     let attachment = Attachment::new(&connection, file, options.memory_bytes)?;
     let doublewrite = Doublewrite::new(file)?;
     system_tables::prepare(&connection)?;
-    instance::harden(&connection)?;
+    instance::harden_except(&connection, &["max_vacuum_tasks", "memory_limit"])?;
 
     let applied = system_tables::read_applied(&connection)?;
     let mut keys = system_tables::read_keys(&connection, None, &applied, options.keys_per_partition)?;

@@ -24,6 +24,9 @@ const MAX_OBSERVATION: Duration = Duration::from_millis(100);
 /// A slow store is waited for again once it has caught up, or has applied within this time what was committed at its
 /// beginning.
 const TRIAL: Duration = Duration::from_secs(3);
+/// One that has kept the majority idle stays slow for this long, in which its leaders move. Until then, they may limit
+/// the load to what it can follow.
+const PROBATION: Duration = Duration::from_secs(15);
 
 /// A partition that this store leads.
 pub(super) struct LedGroup {
@@ -55,6 +58,7 @@ struct Store {
 }
 
 struct Trial {
+    /// It may lie in the future.
     began: Instant,
     /// None in the first round, in which even a very slow store is not far behind yet.
     goal: Option<Indexes>,
@@ -65,8 +69,9 @@ impl Store {
         self.applied.get(&group).copied()
     }
 
-    fn set_slow(&mut self, now: Instant) {
-        (self.slow, self.idle_share) = (Some(Trial { began: now, goal: None }), 0.0);
+    fn set_slow(&mut self, until: Instant) {
+        let began = self.slow.as_ref().map_or(until, |trial| trial.began.max(until));
+        (self.slow, self.idle_share) = (Some(Trial { began, goal: None }), 0.0);
     }
 }
 
@@ -143,7 +148,9 @@ impl<T> Replicas<T> {
             store.idle_share =
                 kept * store.idle_share + if is_majority_idle && since.is_some() { observed } else { 0.0 };
             let stands_still = since.is_some_and(|since| now >= store.advanced.max(*since) + MAX_STANDSTILL);
-            if stands_still || store.idle_share > MAX_IDLE_SHARE {
+            if store.idle_share > MAX_IDLE_SHARE {
+                store.set_slow(now + PROBATION);
+            } else if stands_still {
                 store.set_slow(now);
             }
         }
@@ -152,7 +159,7 @@ impl<T> Replicas<T> {
 
     fn end_trials(&mut self, groups: &BTreeMap<GroupId, LedGroup>, now: Instant) {
         for (id, store) in &mut self.stores {
-            let Some(Trial { began, goal }) = &store.slow else { continue };
+            let Some(Trial { began, goal }) = store.slow.as_ref().filter(|trial| now >= trial.began) else { continue };
             let followed = groups.iter().filter(|(_, group)| group.voters.contains(id));
             let committed: Indexes = followed.filter_map(|(id, group)| Some((*id, group.committed?))).collect();
             let has_applied = |goal: &Indexes| committed.keys().all(|id| store.applied(*id) >= goal.get(id).copied());
