@@ -13,6 +13,7 @@ pub(crate) mod layout;
 pub(crate) mod memory;
 pub(crate) mod opening;
 pub(crate) mod options;
+pub(crate) mod run_layout;
 pub(crate) mod shared;
 pub(crate) mod size;
 pub(crate) mod state;

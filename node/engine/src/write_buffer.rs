@@ -21,7 +21,7 @@ use raftduck_model::{LogIndex, PartitionId, Table, TableId};
 
 use self::partition::PartitionBuffer;
 use crate::apply::conflicts::RowId;
-use crate::store::layout::RunLayout;
+use crate::store::run_layout::RunLayout;
 
 pub(crate) use self::partition::{Chunk, RunLimits};
 

@@ -8,30 +8,20 @@ mod replicas;
 mod window;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use raftduck_consensus::machine::ApplyWaiter;
 use raftduck_model::{GroupId, LogIndex, RowIds, StoreId, TableId};
-use raftduck_wire::proto::store::AppliedRequest;
 use tokio::sync::Notify;
-use tokio::task::JoinHandle;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, timeout};
 
-use self::replicas::{LedGroup, Replicas};
+use self::replicas::Replicas;
 use self::window::Window;
-use crate::local_replica::LocalReplica;
-use crate::member::Member;
-use crate::read_index::Indexes;
+use crate::Indexes;
 
+pub(crate) use self::replicas::LedGroup;
 pub(crate) use self::window::Permit;
 
-/// How often the replicas are asked while writes wait for them, and otherwise.
-const HURRIED_INTERVAL: Duration = Duration::from_millis(50);
-const RELAXED_INTERVAL: Duration = Duration::from_millis(250);
-/// A store that takes longer to answer is slow.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 /// Deleting a row takes about as long as writing so many bytes: one that is listed, and one in a span of entries.
 const LISTED_ROW_BYTES: usize = 256;
 const SPANNED_ROW_BYTES: usize = 4;
@@ -71,6 +61,29 @@ impl FlowControl {
         }
     }
 
+    /// Waits until the replicas should be asked how far they are: at once if writes wait for them, and otherwise after
+    /// `pause`. Returns whether they should hurry.
+    pub(crate) async fn next_poll(&self, pause: Duration) -> bool {
+        while self.replicas.lock().is_idle() {
+            self.wake.notified().await;
+        }
+        if !self.is_urgent() {
+            let _ = timeout(pause, self.wake.notified()).await;
+        }
+        self.is_urgent()
+    }
+
+    /// Notes what a store has applied, or that it does not answer.
+    pub(crate) fn report(&self, store: StoreId, applied: Option<Indexes>) {
+        self.update(|replicas| replicas.report(store, applied, Instant::now()));
+    }
+
+    /// Gives back the permits of what is applied. `groups` are all that this store leads.
+    pub(crate) fn release(&self, groups: &BTreeMap<GroupId, LedGroup>) {
+        let released = self.replicas.lock().release(groups, self.window.has_waiters(), Instant::now());
+        released.into_iter().for_each(Permit::applied);
+    }
+
     fn is_urgent(&self) -> bool {
         self.window.is_half_used() || self.replicas.lock().has_stragglers(Instant::now())
     }
@@ -78,85 +91,5 @@ impl FlowControl {
     /// The stores that writers do not wait for, since they do not keep up.
     pub(crate) fn slow_stores(&self) -> BTreeSet<StoreId> {
         self.replicas.lock().slow_stores()
-    }
-}
-
-/// Asks the replicas what they have applied, and releases the permits of those entries.
-pub(crate) async fn run(member: Arc<Member>) {
-    let control = &member.flow_control;
-    let (mut calls, mut reported) = (BTreeMap::<StoreId, JoinHandle<()>>::new(), BTreeSet::new());
-    loop {
-        while control.replicas.lock().is_idle() {
-            control.wake.notified().await;
-        }
-        if !control.is_urgent() {
-            // Most workloads never fill the window, and need not pay for many calls.
-            let _ = timeout(RELAXED_INTERVAL, control.wake.notified()).await;
-        }
-        let hurry = control.is_urgent();
-        let led: Vec<LocalReplica> = member.replicas().into_iter().filter(leads_partition).collect();
-        let groups: BTreeMap<GroupId, LedGroup> = led.iter().map(|local| (local.id(), describe(local))).collect();
-        calls.retain(|_, call| !call.is_finished());
-        for (store, partitions) in followers(&groups, member.store) {
-            let ask = || tokio::spawn(ask(member.clone(), store, AppliedRequest { partitions, hurry }));
-            calls.entry(store).or_insert_with(ask);
-        }
-        let rows = led.iter().filter(|_| hurry).filter_map(|local| local.rows.as_deref());
-        let _waiters: Vec<_> = rows.map(|rows| ApplyWaiter::new(rows)).collect();
-        sleep(HURRIED_INTERVAL).await;
-
-        let own = led.iter().filter_map(|local| Some((local.id(), local.group.applied()?))).collect();
-        let (released, slow) = {
-            let (mut replicas, now) = (control.replicas.lock(), Instant::now());
-            replicas.report(member.store, Some(own), now);
-            (replicas.release(&groups, control.window.has_waiters(), now), replicas.slow_stores())
-        };
-        released.into_iter().for_each(Permit::applied);
-        if slow != reported {
-            tracing::info!(?slow, "the stores that do not keep up with writes have changed");
-            member.groups_changed.send_replace(());
-            reported = slow;
-        }
-    }
-}
-
-/// The other stores that vote in these groups, each with its partitions.
-fn followers(groups: &BTreeMap<GroupId, LedGroup>, own: StoreId) -> BTreeMap<StoreId, Vec<u32>> {
-    let mut followers: BTreeMap<StoreId, Vec<u32>> = BTreeMap::new();
-    for (group, LedGroup { voters, .. }) in groups {
-        for store in voters.iter().filter(|store| **store != own) {
-            followers.entry(*store).or_default().push(group.0);
-        }
-    }
-    followers
-}
-
-fn leads_partition(local: &LocalReplica) -> bool {
-    local.rows.is_some() && local.is_ready()
-}
-
-fn describe(local: &LocalReplica) -> LedGroup {
-    let status = local.group.status();
-    let status = status.borrow();
-    LedGroup { voters: status.voters.iter().map(|voter| voter.store).collect(), committed: status.committed }
-}
-
-/// Asks a store what it has applied, and notes that.
-async fn ask(member: Arc<Member>, store: StoreId, request: AppliedRequest) {
-    let applied = timeout(ANSWER_TIMEOUT, applied_on(&member, store, request)).await.ok().flatten();
-    member.flow_control.update(|replicas| replicas.report(store, applied, Instant::now()));
-}
-
-async fn applied_on(member: &Member, store: StoreId, request: AppliedRequest) -> Option<Indexes> {
-    match member.directory.client(store).ok()?.applied(request.clone()).await {
-        Ok(response) => {
-            let applied = response.into_inner().applied.into_iter();
-            Some(applied.map(|bound| (GroupId(bound.partition), LogIndex(bound.least_index))).collect())
-        }
-        // An older release is not waited for.
-        Err(status) if status.code() == tonic::Code::Unimplemented => {
-            Some(request.partitions.into_iter().map(|partition| (GroupId(partition), LogIndex(u64::MAX))).collect())
-        }
-        Err(_) => None,
     }
 }

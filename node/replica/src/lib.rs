@@ -53,3 +53,6 @@ pub use read_index::catch_up;
 pub use records::{Membership, Replicas, VolumeRecords};
 pub use replicas::ReplicaError;
 pub use rows::{AppliedKey, Decision, InvalidRows, PartitionRows, QueryAnswer, Range, RowStore, Statement, TableError};
+
+/// An index of each of some groups.
+type Indexes = std::collections::BTreeMap<raftduck_model::GroupId, raftduck_model::LogIndex>;

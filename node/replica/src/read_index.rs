@@ -25,6 +25,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use self::request::{ReadIndex, ask};
 use self::round::run_round;
+use crate::Indexes;
 use crate::local_replica::LocalReplica;
 use crate::member::Member;
 
@@ -43,9 +44,6 @@ const LEADER_HEARD: Duration = Duration::from_secs(1);
 const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long to wait for a cluster state to be pushed to this store before asking for it.
 const PUSH_WAIT: Duration = Duration::from_millis(100);
-
-/// An index of each of some groups.
-pub(crate) type Indexes = BTreeMap<GroupId, LogIndex>;
 
 /// Waits until this store is ready for a linearizable read of anything in these groups: it has applied everything that
 /// was committed when this was called, and knows every catalog change that was acknowledged to a client. Returns the

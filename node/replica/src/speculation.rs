@@ -11,7 +11,7 @@ use futures::future::maybe_done;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
-use crate::read_index::Indexes;
+use crate::Indexes;
 
 /// For this long after a query had to wait for entries, queries begin only after their read indexes are known.
 const PAUSE: Duration = Duration::from_secs(1);

@@ -4,6 +4,7 @@
 mod drop_tables;
 mod locate;
 mod meta_sync;
+mod poll_replicas;
 mod purge_catalog;
 mod purge_log;
 mod rebalance;
@@ -17,9 +18,9 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use raftduck_model::{Epoch, GroupId};
 
+use crate::hand_over;
 use crate::member::Member;
 use crate::replicas::ReplicaError;
-use crate::{flow_control, hand_over};
 
 impl Member {
     /// Opens this store's replica of the meta group, if it has one, and starts the background tasks.
@@ -50,7 +51,7 @@ impl Member {
             self.spawn("remember the cluster", save_membership::run(self.clone()));
             self.spawn("open and remove replicas", replica_lifecycle::run(self.clone()));
             self.spawn("change groups' members", reconfigure::run(self.clone()));
-            self.spawn("control the flow of rows", flow_control::run(self.clone()));
+            self.spawn("control the flow of rows", poll_replicas::run(self.clone()));
             self.spawn("drop tables", drop_tables::run(self.clone()));
             self.spawn("purge catalog", purge_catalog::run(self.clone()));
             self.spawn("purge logs", purge_log::run(self.clone()));

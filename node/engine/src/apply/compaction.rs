@@ -22,7 +22,8 @@ use self::relocation::{Relocated, Relocation, Running};
 use self::run::Tail;
 use super::{Applier, Job};
 use crate::fault::Fault;
-use crate::store::layout::{Compaction, RunLayout};
+use crate::store::layout::Compaction;
+use crate::store::run_layout::RunLayout;
 use crate::store::shared::Shared;
 use crate::write_buffer::{Flushed, FlushedRun};
 

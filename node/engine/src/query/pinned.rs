@@ -55,7 +55,7 @@ pub struct PinnedRead {
     pub changed_tables: Vec<TableId>,
     pub keys: BTreeMap<PartitionId, KeyCopy>,
     views: Views,
-    buffered: Vec<BufferedRows>,
+    buffered: Arc<[BufferedRows]>,
     statements: Sender<Statement>,
     running: Arc<RunningQueries>,
     query: Arc<Query>,
@@ -70,6 +70,8 @@ pub(crate) async fn start(shared: Arc<Shared>, connector: Connector, spec: PinSp
         let (statements, received) = channel();
         match pin(&shared, &connector, &spec, &registered.0, statements) {
             Ok((connection, pinned)) => {
+                // A statement may outlive the `PinnedRead`.
+                let _buffered = Arc::clone(&pinned.buffered);
                 drop(reply.send(Ok(pinned)));
                 // The reader has received any error.
                 let _ = registered.0.on(&connection, |connection| serve(connection, &registered.0, &received));
@@ -105,7 +107,7 @@ fn pin(
     let (views, applied) = begin::current_views(shared, &spec);
     begin::pin_snapshot(&connection)?;
     let keys = applied.keys().map(|id| (*id, shared.partitions.get(*id).copy_keys(partitions[id].keys))).collect();
-    let buffered = views.buffered_rows()?;
+    let buffered: Arc<[BufferedRows]> = views.buffered_rows()?.into();
     buffered.iter().for_each(|rows| rows.fill(&shared.buffer, &applied));
     drop(between_commits);
     query.reads_on(&connection);

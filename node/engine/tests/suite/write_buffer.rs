@@ -1,15 +1,19 @@
 //! The write buffer changes when and where rows are written, and nothing else.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use arrow::array::AsArray;
-use arrow::datatypes::Int64Type;
+use arrow::array::{AsArray, ListArray, RecordBatch};
+use arrow::buffer::OffsetBuffer;
+use arrow::datatypes::{DataType, Int64Type};
 use proptest::prelude::*;
 use raftduck_engine::{Compaction, Copied, PinSpec, QuerySpec, Store, StoreOptions};
 use raftduck_model::catalog::TableChange;
+use raftduck_model::ident::quote;
 use raftduck_model::table::{ColumnChange, Conversion};
-use raftduck_model::{ColumnId, ColumnType, CommandBody, LogIndex, PartitionId, Payload, Table};
+use raftduck_model::{ColumnId, ColumnType, CommandBody, LogIndex, PartitionId, Payload, Rewrite, Table, TableId};
+use raftduck_rows::arrow_schema;
 use tempfile::TempDir;
 
 use crate::support::types::all_types;
@@ -24,9 +28,9 @@ fn eager(table: &Table, key: &[u32]) -> (TempDir, Store) {
     (folder, store)
 }
 
-async fn until(is_done: impl Fn() -> bool) {
+async fn until(is_done: impl AsyncFn() -> bool) {
     let begun = Instant::now();
-    while !is_done() {
+    while !is_done().await {
         assert!(begun.elapsed() < Duration::from_secs(120), "the store does not get there");
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
@@ -46,7 +50,7 @@ async fn a_load_is_written_once_in_sorted_row_groups_of_one_partition() {
     }
     assert_eq!(number(&store, "SELECT count(*) FROM events", &[events()]).await, 2 * ENTRIES * ROWS);
     // The end of the load alone brings a checkpoint.
-    until(|| store.stats().buffered_bytes == 0).await;
+    until(async || store.stats().buffered_bytes == 0).await;
     store.checkpoint().await.unwrap();
     let groups = format!(
         "SELECT count(*) FROM pragma_storage_info('store.main.t1')
@@ -58,10 +62,8 @@ async fn a_load_is_written_once_in_sorted_row_groups_of_one_partition() {
     assert!(number(&store, descents, &[]).await <= 6, "each partition has at most four runs");
 
     let passed = "SELECT count(*) FROM store.main.compacted WHERE idx = 7 AND ord = 50000";
-    while number(&store, passed, &[]).await < 2 {
-        tokio::time::sleep(Duration::from_millis(5)).await;
-        assert_eq!(store.stats().compacted_rows, 0);
-    }
+    until(async || number(&store, passed, &[]).await == 2).await;
+    assert_eq!(store.stats().compacted_rows, 0);
     let store = reopen(store, folder.path());
     assert_eq!(number(&store, passed, &[]).await, 2);
 }
@@ -73,9 +75,7 @@ async fn rows_from_before_a_load_are_compacted_and_its_runs_are_not() {
     store.set_sort_keys([(events().id, Vec::new())].into());
     apply(&store, 1, 3, insert(&events(), 2, &rows(0, 8 * GROUP))).await;
     let passed = "SELECT count(*) FROM store.main.compacted WHERE idx = 3 AND ord = 8 * 32768";
-    while number(&store, passed, &[]).await == 0 {
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
+    until(async || number(&store, passed, &[]).await == 1 && store.stats().pending_compaction_rows == 0).await;
     assert!((4 * GROUP..=5 * GROUP).contains(&(store.stats().compacted_rows as i64)));
     assert_eq!(number(&store, "SELECT count(*) FROM events", &[events()]).await, 13 * GROUP);
 }
@@ -98,13 +98,14 @@ async fn the_buffer_stays_within_its_memory() {
 
 #[tokio::test]
 async fn values_of_every_type_are_the_same_in_the_buffer_and_in_the_file() {
-    let (table, batch) = all_types();
+    let (all, batch) = all_types();
+    let table = Table { columns: all.columns, ..events() };
     let (_folder, store) = eager(&table, &Vec::from_iter(0..table.columns.len() as u32));
-    let mut statements = vec![format!("SELECT t::VARCHAR, typeof(t) FROM {} t ORDER BY ALL", table.name)];
-    statements.extend(table.columns.iter().map(|column| {
-        let (table, name) = (&table.name, &column.name);
-        format!("SELECT count(*) FROM {table} WHERE \"{name}\" < (SELECT max(\"{name}\") FROM {table})")
-    }));
+    let mut statements = vec!["SELECT t::VARCHAR, typeof(t) FROM events t ORDER BY ALL".to_owned()];
+    let names = table.columns.iter().map(|column| quote(&column.name));
+    statements.extend(
+        names.map(|name| format!("SELECT count(*) FROM events WHERE {name} < (SELECT max({name}) FROM events)")),
+    );
     let read = async || {
         let mut results = Vec::new();
         for sql in &statements {
@@ -126,11 +127,11 @@ async fn a_condition_on_a_list_compares_its_values() {
     let place = all.columns.iter().position(|column| column.kind == ColumnType::Interval).unwrap();
     let intervals = batch.column(place);
     let table = Table { columns: vec![column("l", ColumnType::List(ColumnType::Interval.into()))], ..events() };
-    let schema = raftduck_rows::arrow_schema::of_table(&table);
-    let arrow::datatypes::DataType::List(item) = schema.field(0).data_type().clone() else { unreachable!() };
-    let offsets = arrow::buffer::OffsetBuffer::from_lengths(vec![1; intervals.len()]);
-    let lists = arrow::array::ListArray::new(item, offsets, intervals.clone(), None);
-    let lists = arrow::array::RecordBatch::try_new(schema, vec![std::sync::Arc::new(lists)]).unwrap();
+    let schema = arrow_schema::of_table(&table);
+    let DataType::List(item) = schema.field(0).data_type().clone() else { unreachable!() };
+    let offsets = OffsetBuffer::from_lengths(vec![1; intervals.len()]);
+    let lists = ListArray::new(item, offsets, intervals.clone(), None);
+    let lists = RecordBatch::try_new(schema, vec![Arc::new(lists)]).unwrap();
     let (_folder, store) = eager(&table, &[]);
     apply_all(&store, 1, 1, vec![set_schema(&table), insert(&table, 1, &lists)]).await;
     let tables = [table];
@@ -215,7 +216,7 @@ async fn check_steps(steps: Vec<(u32, Step)>) {
                 else {
                     unreachable!()
                 };
-                let delete = raftduck_model::Rewrite { table: table.id, ..delete };
+                let delete = Rewrite { table: table.id, ..delete };
                 vec![(partition, command(1, CommandBody::Rewrite(delete)))]
             }
             Step::Alter => {
@@ -231,7 +232,7 @@ async fn check_steps(steps: Vec<(u32, Step)>) {
             }
             Step::DropAndCreate => {
                 let dropped = command(1, CommandBody::DropTable(table.id));
-                table = Table { id: raftduck_model::TableId(table.id.0 + 1), ..events() };
+                table = Table { id: TableId(table.id.0 + 1), ..events() };
                 [1, 2].into_iter().flat_map(|id| [(id, dropped.clone()), (id, set_schema(&table))]).collect()
             }
             Step::Snapshot { removes } => {

@@ -14,9 +14,10 @@ use raftduck_wire::proto::store::{Consistency, PartitionBound, QueryError, Query
 use tokio::time::{Instant, timeout_at};
 
 use self::visible::VisibleWrites;
+use crate::Indexes;
 use crate::local_replica::LocalReplica;
 use crate::member::Member;
-use crate::read_index::{self, Indexes};
+use crate::read_index::{self};
 use crate::rows::{QueryAnswer, Statement};
 
 /// How long partitions may take to catch up before the caller has to ask another store.

@@ -10,7 +10,7 @@ use std::time::Duration;
 use raftduck_model::{GroupId, LogIndex, StoreId};
 use tokio::time::Instant;
 
-use crate::read_index::Indexes;
+use crate::Indexes;
 
 /// From this long after the majority has applied a write, the other replicas are asked to hurry.
 const STRAGGLING: Duration = Duration::from_millis(500);
@@ -29,7 +29,7 @@ const TRIAL: Duration = Duration::from_secs(3);
 const PROBATION: Duration = Duration::from_secs(15);
 
 /// A partition that this store leads.
-pub(super) struct LedGroup {
+pub(crate) struct LedGroup {
     pub voters: Vec<StoreId>,
     pub committed: Option<LogIndex>,
 }

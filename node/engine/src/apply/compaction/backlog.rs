@@ -8,7 +8,7 @@ use raftduck_model::{LogIndex, PartitionId};
 
 use super::progress::Progress;
 use crate::apply::conflicts::RowId;
-use crate::store::layout::RunLayout;
+use crate::store::run_layout::RunLayout;
 
 /// A table with fewer row groups is read fast in any order.
 const MIN_TABLE_GROUPS: u64 = 8;

@@ -13,8 +13,8 @@ use super::run::{NextRun, Run, Tail};
 use crate::apply::write;
 use crate::fault::Fault;
 use crate::nice::{self, Priority};
-use crate::store::layout::RunLayout;
 use crate::store::options::BLOCK_BYTES;
+use crate::store::run_layout::RunLayout;
 use crate::store::shared::Shared;
 
 /// The next run of a partition. Until it is moved, the table must not be altered, and none of its rows deleted.

@@ -10,10 +10,11 @@ use raftduck_wire::proto::store::QueryStart;
 use raftduck_wire::proto::store::query_frame::Frame;
 use tokio::time::Instant;
 
+use crate::Indexes;
 use crate::local_replica::LocalReplica;
 use crate::lookahead::TableChanges;
 use crate::member::Member;
-use crate::read_index::{Indexes, wait_for_each};
+use crate::read_index::wait_for_each;
 use crate::rows::{QueryAnswer, Statement};
 
 /// How long a statement waits for new rows to be applied, before it reads them from their entries. Applied rows are read
