@@ -14,9 +14,11 @@ use duckdb::core::{DataChunkHandle, LogicalTypeHandle, LogicalTypeId};
 use duckdb::vtab::{BindInfo, InitInfo, TableFunctionInfo, VTab};
 use parking_lot::{Mutex, RwLock};
 use raftduck_model::{ColumnType, Table};
+use raftduck_rows::batch::value_bytes;
 
 use crate::apply::appendable;
 use crate::fault::Fault;
+use crate::query::scanned::ScanStats;
 use crate::query::view::{PLAN_ONCE, quoted};
 
 const FUNCTION: &str = "raftduck_sent_rows";
@@ -31,6 +33,8 @@ struct Rows {
     schema: SchemaRef,
     /// The rows of each vector: a batch, and a range in it. None is empty, which would end the scan.
     pieces: RwLock<Vec<(Arc<RecordBatch>, Range<usize>)>>,
+    /// What statements have read, which DuckDB's profiler does not count.
+    read: Mutex<ScanStats>,
 }
 
 impl Rows {
@@ -66,7 +70,8 @@ impl ArrowScan {
 
     /// An empty scan for batches with this schema.
     pub(crate) fn new(schema: SchemaRef) -> Result<Self, Fault> {
-        let rows = Arc::new(Rows { schema: appendable::schema(schema)?, pieces: RwLock::default() });
+        let rows =
+            Arc::new(Rows { schema: appendable::schema(schema)?, pieces: RwLock::default(), read: Mutex::default() });
         let mut scans = SCANS.lock();
         let number = loop {
             let number = (RandomState::new().hash_one(()) >> 1).cast_signed();
@@ -95,9 +100,15 @@ impl ArrowScan {
         self.rows.pieces.write().extend((0..batch.num_rows()).step_by(appendable::PIECE).map(piece));
     }
 
+    /// What was read since the last call.
+    pub(crate) fn take_read(&self) -> ScanStats {
+        std::mem::take(&mut self.rows.read.lock())
+    }
+
     /// Removes all rows.
     pub(crate) fn clear(&self) {
         *self.rows.pieces.write() = Vec::new();
+        self.take_read();
     }
 }
 
@@ -150,6 +161,10 @@ impl VTab for SentRows {
             Some((batch, rows)) => appendable::pieces(&batch.project(columns)?.slice(rows.start, rows.len()))?,
             None => Vec::new(),
         };
+        if let Some(piece) = converted.first() {
+            *call.get_bind_data().read.lock() +=
+                ScanStats { rows: piece.num_rows() as u64, bytes: value_bytes(piece) as u64 };
+        }
         appendable::write_chunk(converted.first(), output)
     }
 }

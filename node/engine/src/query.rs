@@ -34,6 +34,7 @@ use raftduck_model::{LogIndex, PartitionId};
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
+use crate::arrow_scan::ArrowScan;
 use crate::error::QueryError;
 use crate::fault::Fault;
 use crate::query::arrow_result::{MAX_CACHED_SQL_BYTES, Prepared};
@@ -217,10 +218,11 @@ impl Drop for EndOnDrop<'_> {
 /// Runs the query on this thread. Returns its session if another query may use it. If the query fails, its reader
 /// learns that before the connection is closed, which can take long.
 fn answer(session: QuerySession, spec: &QuerySpec, output: &ResultSender) -> Option<QuerySession> {
+    let scans = session.scans();
     let ran = |connection: &Connection| {
         let checked = if spec.is_one_select { Ok(()) } else { view::check_one_select(connection, &spec.sql).map(drop) };
         let prepared = checked.and_then(|()| Ok(arrow_result::prepare(connection, &spec.sql)?));
-        prepared.and_then(|prepared| run(connection, prepared, spec, output)).map_err(|error| {
+        prepared.and_then(|prepared| run(connection, prepared, spec, &scans, output)).map_err(|error| {
             // DuckDB may report an interrupt as any error of the operation that it interrupted.
             let error = output.query.ended().map_or(error, end_error);
             // Sending fails only if the reader has gone, and then nobody needs the error.
@@ -313,10 +315,12 @@ fn end_error(ended: EndReason) -> QueryError {
     }
 }
 
+/// `scans` are those that the statement's views read besides the file.
 fn run(
     connection: &Connection,
     mut prepared: Prepared<'_>,
     spec: &QuerySpec,
+    scans: &[&ArrowScan],
     output: &ResultSender,
 ) -> Result<(), QueryError> {
     let batches = prepared.statement.stream_arrow([])?;
@@ -337,7 +341,8 @@ fn run(
         }
     }
     let rest = coalescer.take()?;
-    let scanned = scanned::end(connection);
+    let mut scanned = scanned::end(connection);
+    scans.iter().for_each(|scan| scanned += scan.take_read());
     if !coalescer.truncated {
         unread.0 = None;
     }

@@ -135,7 +135,7 @@ fn serve(connection: &Connection, query: &Arc<Query>, statements: &Receiver<Stat
         let spec = QuerySpec::new(sql, Vec::new(), Duration::ZERO);
         let checked = view::check_one_select(connection, &spec.sql);
         let prepared = checked.and_then(|_| Ok(prepare_stored(connection, &spec.sql)?));
-        if let Err(error) = prepared.and_then(|prepared| run(connection, prepared, &spec, &output)) {
+        if let Err(error) = prepared.and_then(|prepared| run(connection, prepared, &spec, &[], &output)) {
             return output.send(Message::Failed(query.ended().map_or(error, end_error)));
         }
     }

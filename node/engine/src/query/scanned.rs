@@ -1,6 +1,8 @@
 //! What a query read from its tables, as counted by DuckDB's profiler. Counting takes 0.2 ms of CPU time per query, and
 //! would take 0.8 ms with all metrics.
 
+use std::ops::AddAssign;
+
 use duckdb::Connection;
 use duckdb::profiling::ProfilingInfo;
 
@@ -13,6 +15,12 @@ pub struct ScanStats {
     pub rows: u64,
     /// Bytes of the values that it read from these rows.
     pub bytes: u64,
+}
+
+impl AddAssign for ScanStats {
+    fn add_assign(&mut self, other: Self) {
+        *self = Self { rows: self.rows.saturating_add(other.rows), bytes: self.bytes.saturating_add(other.bytes) };
+    }
 }
 
 /// Turns the counting on for the connection's queries.
@@ -31,8 +39,7 @@ fn of(node: &ProfilingInfo) -> ScanStats {
     // Only table scans have this metric.
     let own =
         number("rows_scanned").map(|rows| ScanStats { rows, bytes: number("intermediate_size_bytes").unwrap_or(0) });
-    node.children.iter().map(of).fold(own.unwrap_or_default(), |sum, one| ScanStats {
-        rows: sum.rows.saturating_add(one.rows),
-        bytes: sum.bytes.saturating_add(one.bytes),
-    })
+    let mut sum = own.unwrap_or_default();
+    node.children.iter().for_each(|child| sum += of(child));
+    sum
 }

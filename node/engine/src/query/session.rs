@@ -12,6 +12,7 @@ use duckdb::Connection;
 use parking_lot::Mutex;
 use raftduck_model::{PartitionId, SchemaVersion, Table, TableId};
 
+use crate::arrow_scan::ArrowScan;
 use crate::fault::Fault;
 use crate::query::buffered::{self, BufferedRows};
 use crate::query::given::{self, QueryTable};
@@ -123,6 +124,11 @@ impl QuerySession {
         Ok(self)
     }
 
+    /// The scans of rows that are not in the file.
+    pub(crate) fn scans(&self) -> Vec<&ArrowScan> {
+        self.buffered.iter().map(|rows| &rows.scan).chain(self.unapplied.iter().map(|rows| &rows.scan)).collect()
+    }
+
     fn allow_any_order(&mut self, in_any_order: bool) -> Result<(), Fault> {
         if self.in_any_order != in_any_order {
             self.connection.execute_batch(&format!("SET SESSION preserve_insertion_order = {}", !in_any_order))?;
@@ -167,8 +173,7 @@ impl IdleSessions {
         if transaction::end_read(&session.connection).is_err() {
             return;
         }
-        session.buffered.iter().for_each(|rows| rows.scan.clear());
-        session.unapplied.iter().for_each(|rows| rows.scan.clear());
+        session.scans().into_iter().for_each(ArrowScan::clear);
         let mut closed = Vec::new();
         let mut idle = self.idle.lock();
         idle.push(session);

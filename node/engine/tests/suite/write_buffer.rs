@@ -81,6 +81,17 @@ async fn rows_from_before_a_load_are_compacted_and_its_runs_are_not() {
 }
 
 #[tokio::test]
+async fn buffered_rows_count_as_read() {
+    let (_folder, store) = eager(&events(), &[]);
+    apply_all(&store, 1, 1, vec![set_schema(&events()), insert(&events(), 1, &rows(0, 5_000))]).await;
+    for _ in 0..2 {
+        let mut answer = store.query(spec("SELECT sum(k) FROM events", &[events()])).await.unwrap();
+        while answer.next().await.unwrap().is_some() {}
+        assert_eq!(answer.scanned().rows, 5_000);
+    }
+}
+
+#[tokio::test]
 async fn the_buffer_stays_within_its_memory() {
     const BUDGET: usize = 1 << 20;
     let (_folder, store) =

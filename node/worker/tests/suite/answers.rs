@@ -25,17 +25,17 @@ async fn reads_rows(cluster: &Workers, request: &QueryRequest, expected: (i64, i
 async fn rows_are_read_again_once_they_have_changed() {
     let cluster = Workers::start(1, 2).await;
     let (table, other) = (cluster.create_table("t").await, cluster.create_table("other").await);
-    let first = cluster.append(&table, PartitionId(1), key(1, 1), &[1, 2]).await;
+    let first = cluster.apply(&table, PartitionId(1), key(1, 1), &[1, 2]).await;
     let linearizable = count_and_sum(&table, BOTH);
     let stale = QueryRequest { consistency: Consistency::Stale.into(), ..linearizable.clone() };
     assert!(reads_rows(&cluster, &linearizable, (2, 3)).await);
     assert!(!reads_rows(&cluster, &linearizable, (2, 3)).await, "the same query over unchanged rows");
     assert!(!reads_rows(&cluster, &stale, (2, 3)).await);
-    cluster.append(&other, PartitionId(1), key(1, 2), &[7]).await;
+    cluster.apply(&other, PartitionId(1), key(1, 2), &[7]).await;
     assert!(!reads_rows(&cluster, &linearizable, (2, 3)).await, "another table was changed");
     assert!(reads_rows(&cluster, &count_and_sum(&table, [PartitionId(1)]), (2, 3)).await, "other partitions");
 
-    cluster.append(&table, PartitionId(2), key(2, 1), &[4]).await;
+    cluster.apply(&table, PartitionId(2), key(2, 1), &[4]).await;
     assert!(reads_rows(&cluster, &linearizable, (3, 7)).await, "a row was added");
     assert!(!reads_rows(&cluster, &linearizable, (3, 7)).await);
 
@@ -47,7 +47,7 @@ async fn rows_are_read_again_once_they_have_changed() {
     assert!(reads_rows(&cluster, &linearizable, (3, 16)).await, "a row was changed");
 
     // A stale read has to include rows that the caller wrote, too.
-    let written = cluster.append(&table, PartitionId(1), key(1, 4), &[100]).await;
+    let written = cluster.apply(&table, PartitionId(1), key(1, 4), &[100]).await;
     let mut own = stale.clone();
     own.partitions[0] = PartitionBound { partition: 1, least_index: written.log_index };
     assert!(reads_rows(&cluster, &own, (4, 116)).await);
@@ -61,8 +61,8 @@ async fn joins_with_replicated_tables_are_cached() {
     let table = cluster.create_table("t").await;
     let shared = cluster.create_table_by("d", Distribution::Replicated.into()).await;
     cluster.wait(|leaders| leaders.contains_key(&2)).await;
-    cluster.append(&table, PartitionId(1), key(1, 1), &[1, 2]).await;
-    let written = cluster.append(&shared, PartitionId(2), key(2, 1), &[2, 3]).await;
+    cluster.apply(&table, PartitionId(1), key(1, 1), &[1, 2]).await;
+    let written = cluster.apply(&shared, PartitionId(2), key(2, 1), &[2, 3]).await;
     let request = QueryRequest {
         sql: "SELECT count(*), coalesce(sum(t.v), 0)::BIGINT FROM t JOIN d ON t.v = d.v".to_owned(),
         tables: vec![serde_json::to_vec(&*table).unwrap().into(), serde_json::to_vec(&*shared).unwrap().into()],
@@ -82,7 +82,7 @@ async fn joins_with_replicated_tables_are_cached() {
 
     let explained = QueryRequest { watched: vec![table.id.0, shared.id.0], ..request.clone() };
     assert!(reads_rows(&cluster, &explained, (1, 2)).await, "an explained query has to show the work");
-    cluster.append(&shared, PartitionId(2), key(2, 2), &[1]).await;
+    cluster.apply(&shared, PartitionId(2), key(2, 2), &[1]).await;
     assert!(reads_rows(&cluster, &request, (2, 3)).await, "a row was added");
 }
 
@@ -91,7 +91,7 @@ async fn large_and_volatile_answers_are_not_cached() {
     let cluster = Workers::start(1, 1).await;
     let table = cluster.create_table("t").await;
     let values: Vec<i64> = (0..10_000).collect();
-    cluster.append(&table, PartitionId(1), key(1, 1), &values).await;
+    cluster.apply(&table, PartitionId(1), key(1, 1), &values).await;
     // Hashes do not compress: these are 80,000 bytes.
     for sql in ["SELECT v, (hash(v) >> 1)::BIGINT FROM t", "SELECT count(*), max((random() * 1e9)::BIGINT) FROM t"] {
         let request = QueryRequest { sql: sql.to_owned(), ..count_and_sum(&table, [PartitionId(1)]) };

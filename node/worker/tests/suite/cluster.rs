@@ -44,7 +44,6 @@ async fn a_repeated_key_writes_nothing_and_a_reused_one_is_refused() {
 async fn jobs_do_not_displace_clients_idempotency_keys() {
     let mut cluster = Workers::start(1, 1).await;
     let table = cluster.create_table("t").await;
-    cluster.append(&table, PartitionId(1), key(1, 1), &[7]).await;
     let add = r#"{"queue": "q", "call": {"add": {"request": "00000000000000000000000000000001", "jobs": [{}]}}}"#;
     eventually(async || {
         let request = QueueRequest { partition: 1, request: add.into(), timeout_ms: 5_000 };
@@ -54,6 +53,7 @@ async fn jobs_do_not_displace_clients_idempotency_keys() {
         }
     })
     .await;
+    cluster.apply(&table, PartitionId(1), key(1, 1), &[7]).await;
     cluster.stop(0).await;
     let (rows, spill) = (cluster.folder(0).join("rows"), cluster.folder(0).join("spill"));
     let options = || StoreOptions::new(256 << 20, 1, spill.clone(), Arc::new(|_: &str| {}));

@@ -96,6 +96,20 @@ impl Workers {
         }
     }
 
+    /// Like [`Self::append`], and waits until the first store has applied the rows. Until then, queries may read them
+    /// from their entry.
+    pub(crate) async fn apply(&self, table: &Table, partition: PartitionId, key: KeyDigest, values: &[i64]) -> Written {
+        let written = self.append(table, partition, key, values).await;
+        let series = format!("raft_last_applied{{group=\"{partition}\"}} ");
+        eventually(async || {
+            let metrics = self.metrics(0).await;
+            let applied = metrics.lines().find_map(|line| line.strip_prefix(&series)?.parse::<u64>().ok());
+            if applied >= Some(written.log_index) { Ok(()) } else { Err(format!("{applied:?} is applied")) }
+        })
+        .await;
+        written
+    }
+
     /// Waits until the store counts this many rows over all partitions.
     pub(crate) async fn wait_rows(&self, store: usize, table: &Table, rows: i64) {
         eventually(async || match self.count_and_sum(store, table).await.0 {
