@@ -39,6 +39,8 @@ pub(crate) fn open(shares: &InstanceLimits<'_>) -> Result<Connection, Fault> {
         ("allow_persistent_secrets", "false".into()),
         // Only the checkpoint thread starts checkpoints. One that a commit starts would stop the apply thread.
         ("checkpoint_threshold", "1TB".into()),
+        // With the default of 5, a whole run of compaction is compressed in its commit, during which no query begins.
+        ("write_buffer_row_group_count", "3".into()),
     ];
     let mut config = Config::default();
     for (name, value) in settings {
