@@ -32,7 +32,8 @@ const FAULT_PERIOD: Duration = Duration::from_secs(8);
 /// The time limit for recovering after the last fault.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
 /// The time limit for the calls of [`Clients::bystander`].
-const BYSTANDER_TIMEOUT: Duration = Duration::from_secs(20);
+/// It includes the minute for which a leader refuses rows after its followers' volumes were full.
+const BYSTANDER_TIMEOUT: Duration = Duration::from_secs(80);
 /// The time between two checks of the whole cluster.
 const TICK: Duration = Duration::from_millis(1);
 
