@@ -15,6 +15,7 @@ pub(crate) mod decode;
 pub(crate) mod entry;
 pub(crate) mod failed_entries;
 mod gather;
+pub(crate) mod hidden;
 pub(crate) mod insert;
 mod install;
 pub(crate) mod journal;

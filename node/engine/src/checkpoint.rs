@@ -51,9 +51,7 @@ pub(crate) fn run(shared: &Arc<Shared>, connection: &Connection) {
 /// Empties the write buffer. Entries are applied between its runs.
 fn drain_buffer(shared: &Shared, connection: &Connection) -> Result<(), Fault> {
     shared.buffer.set_draining(true);
-    while shared.buffer.has(Scope::All, shared.run_limits()) {
-        shared.with_retries(|| shared.flush_run(connection, &shared.checkpoints.journal(), Scope::All))?;
-    }
+    while shared.with_retries(|| shared.flush_run(connection, &shared.checkpoints.journal(), Scope::All))? {}
     Ok(())
 }
 

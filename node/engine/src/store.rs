@@ -377,6 +377,13 @@ impl Store {
         self.value_limit().saturating_sub(self.value_bytes())
     }
 
+    /// The most bytes of unpacked rows that one query should read from [`crate::QuerySpec::unapplied`]. They are
+    /// outside DuckDB's memory.
+    pub fn unapplied_limit(&self) -> usize {
+        let options = &self.0.shared.options;
+        (options.buffer_bytes / 8).max(options.unpacked_bytes / 16)
+    }
+
     /// Free bytes in the file, as of the last checkpoint. New rows are written there before the file grows.
     pub fn free_bytes(&self) -> u64 {
         self.0.shared.attachment.free_bytes()

@@ -48,6 +48,11 @@ pub trait RowStore: Send + Sync + 'static {
     /// The size of a part's rows once they are unpacked, computed without unpacking them.
     fn unpacked_bytes(&self, data: &Bytes) -> Result<usize, InvalidRows>;
 
+    /// The most bytes of unpacked rows that a statement may read from [`Statement::unapplied`].
+    fn unapplied_limit(&self) -> usize {
+        usize::MAX
+    }
+
     /// Checks that a part's rows are valid for the table, so that applying them cannot fail.
     fn check(&self, part: &RowsPart, table: &Table) -> Result<(), InvalidRows>;
 

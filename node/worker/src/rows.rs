@@ -73,6 +73,10 @@ impl RowStore for EngineRows {
         batch::unpacked_bytes(data).map_err(|error| InvalidRows(error.to_string()))
     }
 
+    fn unapplied_limit(&self) -> usize {
+        self.engine.unapplied_limit()
+    }
+
     fn check(&self, part: &RowsPart, table: &Table) -> Result<(), InvalidRows> {
         let partition = PartitionId(part.partition);
         let rows = batch::decode(part.data.clone(), &self.schemas.of_table(table))

@@ -4,7 +4,7 @@ use std::mem::take;
 use std::sync::Arc;
 use std::time::Duration;
 
-use arrow::array::{ArrayRef, RecordBatch, UInt32Array, UInt64Array};
+use arrow::array::RecordBatch;
 use arrow::datatypes::SchemaRef;
 use bytes::Bytes;
 use raftduck_model::table::HIDDEN_BYTES;
@@ -14,6 +14,7 @@ use raftduck_rows::arrow_schema;
 use super::Applier;
 use crate::apply::catalog::{PhysicalTable, physical_columns};
 use crate::apply::decode::EncodedRows;
+use crate::apply::hidden::HiddenValues;
 use crate::apply::padding;
 use crate::apply::plan::{PlacedRows, TransactionPlan};
 use crate::fault::Fault;
@@ -29,7 +30,8 @@ const CHECKPOINT_DISCOUNT: u64 = 16;
 /// Decoded rows that go to the buffer once their transaction is committed.
 #[derive(Default)]
 pub(super) struct NewChunks {
-    chunks: Vec<(Arc<Table>, PartitionId, Chunk)>,
+    /// Each with its table, the row groups of a complete run, and its partition.
+    chunks: Vec<(Arc<Table>, u64, PartitionId, Chunk)>,
     bytes: u64,
     /// Whether some are of a table that is being loaded. Others only join the rest of an earlier load.
     is_load: bool,
@@ -46,12 +48,13 @@ impl Applier {
             let is_wanted = (is_load || shared.buffer.definition(*table).is_some()) && self.may_buffer(*table);
             let Some(physical) = self.catalog.physical(*table).filter(|_| is_wanted) else { continue };
             let schema = arrow_schema::of_table(&physical_columns(&physical.definition));
+            let run_groups = shared.layout(&physical.definition).groups;
             for one in take(placed) {
                 let Some(chunk) = self.chunk(physical, &schema, &one)? else {
                     placed.push(one);
                     continue;
                 };
-                new.chunks.push((Arc::clone(&physical.definition), one.part, chunk));
+                new.chunks.push((Arc::clone(&physical.definition), run_groups, one.part, chunk));
                 new.bytes += (one.rows.bytes + HIDDEN_BYTES * one.rows.count as usize) as u64;
                 new.is_load |= is_load;
                 plan.buffered.entry(*table).or_default().push(one);
@@ -86,11 +89,7 @@ impl Applier {
         // Arrays that are not compressed would keep the whole message in which the entry came.
         let own = EncodedRows { data: Bytes::copy_from_slice(&rows.data), ..rows.clone() };
         let values = physical.widen(&own.read(physical).map_err(Fault::Statement)?)?;
-        let ids: [ArrayRef; 3] = [
-            Arc::new(UInt32Array::from_value(part.0, rows.count as usize)),
-            Arc::new(UInt64Array::from_value(entry.index, rows.count as usize)),
-            Arc::new(UInt32Array::from_iter_values(first..first + rows.count)),
-        ];
+        let ids = HiddenValues::of(part, entry.index, first..first + rows.count).finish();
         let rows = RecordBatch::try_new(Arc::clone(schema), ids.into_iter().chain(values).collect())?;
         Ok((!padding::has_long_rows(&rows)).then(|| Chunk::new(entry, rows)))
     }
@@ -98,8 +97,8 @@ impl Applier {
     /// Call it with the locks of the journal and of `commits`.
     pub(super) fn buffer(&self, NewChunks { chunks, bytes, is_load }: NewChunks) {
         let shared = &self.shared;
-        for (definition, part, chunk) in chunks {
-            shared.buffer.push(&definition, shared.layout(&definition).groups, part, chunk);
+        for (definition, run_groups, part, chunk) in chunks {
+            shared.buffer.push(&definition, run_groups, part, chunk);
         }
         if bytes > 0 {
             shared.checkpoints.note(&shared.options, bytes / CHECKPOINT_DISCOUNT, 0);

@@ -1,20 +1,21 @@
 //! Writes a planned transaction.
 
 use std::collections::BTreeMap;
-use std::iter::repeat_n;
 use std::mem::take;
 use std::sync::Arc;
 
-use arrow::array::{Array, ArrayRef, RecordBatch, UInt32Array, UInt64Array};
+use arrow::array::{Array, ArrayRef, RecordBatch};
 use arrow::compute::concat;
-use arrow::datatypes::{DataType, Field, Schema};
+use arrow::datatypes::SchemaRef;
 use arrow::error::ArrowError;
 use duckdb::Connection;
 use raftduck_model::table::HIDDEN_BYTES;
 use raftduck_model::{PartitionId, Table};
+use raftduck_rows::arrow_schema;
 
-use crate::apply::catalog::{Catalog, PhysicalTable, physical_column};
+use crate::apply::catalog::{Catalog, PhysicalTable, physical_columns};
 use crate::apply::conversion;
+use crate::apply::hidden::HiddenValues;
 use crate::apply::plan::{PlacedRows, TransactionPlan};
 use crate::fault::{Fault, catch_panic};
 use crate::transaction;
@@ -111,31 +112,18 @@ struct RowWriter<'a> {
     /// The physical table's definition, and its [`PhysicalTable::layout`] for the rows.
     stored: &'a Table,
     physical: &'a PhysicalTable,
-    schema: Arc<Schema>,
+    schema: SchemaRef,
     connection: &'a Connection,
     /// The rows that are not written yet, and their size.
-    hidden: HiddenColumns,
+    hidden: HiddenValues,
     columns: Vec<Vec<ArrayRef>>,
     bytes: usize,
 }
 
-#[derive(Default)]
-struct HiddenColumns {
-    parts: Vec<u32>,
-    indexes: Vec<u64>,
-    ordinals: Vec<u32>,
-}
-
 impl<'a> RowWriter<'a> {
     fn begin(connection: &'a Connection, catalog: &'a Catalog, stored: &'a Table, physical: &'a PhysicalTable) -> Self {
-        let hidden = [("_part", DataType::UInt32), ("_idx", DataType::UInt64), ("_ord", DataType::UInt32)];
-        let hidden = hidden.into_iter().map(|(name, kind)| Arc::new(Field::new(name, kind, false)));
-        let columns = physical.schema.fields().iter().enumerate();
-        let columns = columns.map(|(place, field)| {
-            Arc::new(Field::clone(field).with_name(physical_column(&physical.definition, place)))
-        });
-        let schema = Arc::new(Schema::new(hidden.chain(columns).collect::<Vec<_>>()));
-        let (hidden, columns) = (HiddenColumns::default(), vec![Vec::new(); physical.schema.fields().len()]);
+        let schema = arrow_schema::of_table(&physical_columns(&physical.definition));
+        let (hidden, columns) = (HiddenValues::default(), vec![Vec::new(); physical.schema.fields().len()]);
         Self { catalog, stored, physical, schema, connection, hidden, columns, bytes: 0 }
     }
 
@@ -153,9 +141,7 @@ impl<'a> RowWriter<'a> {
         while from < rows.num_rows() {
             let count = run.min(rows.num_rows() - from);
             let first = placed.first + from as u32;
-            self.hidden.parts.extend(repeat_n(placed.part.0, count));
-            self.hidden.indexes.extend(repeat_n(placed.entry.index, count));
-            self.hidden.ordinals.extend(first..first + count as u32);
+            self.hidden.push(placed.part, placed.entry.index, first..first + count as u32);
             let slice = (count < rows.num_rows()).then(|| rows.slice(from, count));
             let arrays = self.physical.widen(slice.as_ref().unwrap_or(&rows))?;
             self.columns.iter_mut().zip(arrays).for_each(|(column, array)| column.push(array));
@@ -169,16 +155,11 @@ impl<'a> RowWriter<'a> {
     }
 
     fn flush(&mut self) -> Result<(), Fault> {
-        let HiddenColumns { parts, indexes, ordinals } = take(&mut self.hidden);
-        if parts.is_empty() {
+        if self.hidden.is_empty() {
             return Ok(());
         }
         self.bytes = 0;
-        let mut arrays: Vec<ArrayRef> = vec![
-            Arc::new(UInt32Array::from(parts)),
-            Arc::new(UInt64Array::from(indexes)),
-            Arc::new(UInt32Array::from(ordinals)),
-        ];
+        let mut arrays = Vec::from(take(&mut self.hidden).finish());
         for column in self.columns.iter_mut().map(take) {
             arrays.push(concat(&column.iter().map(AsRef::as_ref).collect::<Vec<&dyn Array>>())?);
         }

@@ -1,15 +1,18 @@
 //! Rows that a query reads from their log entries, since it should not wait until those are applied.
 
 use std::collections::BTreeMap;
+use std::mem::take;
 use std::sync::Arc;
 
-use arrow::array::{ArrayRef, RecordBatch, UInt32Array, UInt64Array};
+use arrow::array::RecordBatch;
 use arrow::compute::concat_batches;
 use arrow::datatypes::SchemaRef;
 use raftduck_model::table::HIDDEN_COLUMNS;
-use raftduck_model::{Append, LogIndex, PartitionId, Table};
+use raftduck_model::{Append, LogIndex, Part, PartitionId, Table};
 use raftduck_rows::{arrow_schema, batch};
 
+use crate::apply::appendable::PIECE;
+use crate::apply::hidden::HiddenValues;
 use crate::arrow_scan::ArrowScan;
 use crate::fault::Fault;
 
@@ -42,35 +45,27 @@ impl UnappliedRows {
         let is_missing = |(part, index, append): &&UnappliedEntry| {
             append.table == self.table.id && applied.get(part).is_some_and(|applied| applied < index)
         };
-        let mut batches = Vec::new();
+        // Small parts are merged, since each batch costs a scan as much as a thousand rows.
+        let (mut batches, mut rows) = (Vec::new(), 0);
         for (part, index, append) in entries.iter().filter(is_missing) {
             let mut first = 0;
             for sent in append.parts.iter().filter(|sent| sent.rows > 0) {
-                let rows = batch::decode(sent.data.clone(), &self.sent)
-                    .map_err(|error| Fault::Statement(error.to_string()))?;
-                batches.push(self.with_ids(&rows, *part, *index, first)?);
-                first += sent.rows;
+                batches.push(self.decode(sent, HiddenValues::of(*part, index.0, first..first + sent.rows))?);
+                (first, rows) = (first + sent.rows, rows + sent.rows as usize);
+                if rows >= PIECE {
+                    self.scan.add(&Arc::new(concat_batches(&self.schema, &take(&mut batches))?));
+                    rows = 0;
+                }
             }
         }
         self.scan.add(&Arc::new(concat_batches(&self.schema, &batches)?));
         Ok(())
     }
 
-    fn with_ids(
-        &self,
-        rows: &RecordBatch,
-        part: PartitionId,
-        index: LogIndex,
-        first: u32,
-    ) -> Result<RecordBatch, Fault> {
-        let count = rows.num_rows();
-        let hidden = self.table.columns.iter().skip(rows.num_columns()).map(|column| -> ArrayRef {
-            match column.name.as_str() {
-                "_part" => Arc::new(UInt32Array::from_value(part.0, count)),
-                "_idx" => Arc::new(UInt64Array::from_value(index.0, count)),
-                _ => Arc::new(UInt32Array::from_iter_values(first..first + count as u32)),
-            }
-        });
-        Ok(RecordBatch::try_new(Arc::clone(&self.schema), rows.columns().iter().cloned().chain(hidden).collect())?)
+    fn decode(&self, sent: &Part, hidden: HiddenValues) -> Result<RecordBatch, Fault> {
+        let rows = batch::decode(sent.data.clone(), &self.sent).map_err(|error| Fault::Statement(error.to_string()))?;
+        let hidden: BTreeMap<_, _> = HIDDEN_COLUMNS.into_iter().zip(hidden.finish()).collect();
+        let wanted = self.table.columns.iter().filter_map(|column| hidden.get(column.name.as_str()));
+        Ok(RecordBatch::try_new(Arc::clone(&self.schema), rows.columns().iter().chain(wanted).cloned().collect())?)
     }
 }

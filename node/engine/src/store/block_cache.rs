@@ -9,6 +9,7 @@ use duckdb::Connection;
 
 use crate::apply::journal::Journal;
 use crate::fault::Fault;
+use crate::store::memory::CACHED_BLOCKS;
 use crate::store::shared::Shared;
 
 /// The cache is trimmed whenever the file has grown by this much.
@@ -19,12 +20,10 @@ const MAX_TRIM_BYTES: u64 = 512 << 20;
 const RESERVE_BYTES: u64 = 128 << 20;
 const SHORT_QUERY: Duration = Duration::from_millis(100);
 
-/// The used bytes of the file, all of DuckDB's memory, and the part that is its cache.
+/// The used bytes of the file, and all of DuckDB's memory.
 const USAGE: &str = "
-    SELECT (SELECT used_blocks * block_size FROM pragma_database_size() WHERE database_name = 'store')::UBIGINT,
-           (SELECT sum(memory_usage_bytes) FROM duckdb_memory())::UBIGINT,
-           (SELECT 262144 * greatest(sum(approximate_size - dead_nodes), 0)
-            FROM duckdb_eviction_queues() WHERE queue_type LIKE 'BLOCK%')::UBIGINT";
+    (SELECT used_blocks * block_size FROM pragma_database_size() WHERE database_name = 'store')::UBIGINT,
+    (SELECT sum(memory_usage_bytes) FROM duckdb_memory())::UBIGINT";
 
 #[derive(Default)]
 pub(crate) struct BlockCache {
@@ -39,8 +38,9 @@ impl BlockCache {
         if shared.schema_lock.is_locked() || shared.running.reads_for(SHORT_QUERY) {
             return Ok(());
         }
+        let sql = format!("SELECT {USAGE}, ({CACHED_BLOCKS})::UBIGINT");
         let (file, used, cached): (u64, u64, u64) =
-            connection.query_row(USAGE, [], |row| Ok((row.get(0)?, row.get(1)?, row.get(2)?)))?;
+            connection.query_row(&sql, [], |row| Ok((row.get(0)?, row.get(1)?, row.get(2)?)))?;
         let grown = file - *self.file_bytes.insert(self.file_bytes.map_or(file, |before| before.min(file)));
         if grown < STEP_BYTES {
             return Ok(());

@@ -147,7 +147,8 @@ impl Checkpoints {
 
     /// Makes a checkpoint due after this time, unless that is set anew before.
     pub(crate) fn begin_after(&self, pause: Duration) {
-        if self.due.lock().deadline.replace(Instant::now() + pause).is_none() {
+        let deadline = Instant::now() + pause;
+        if self.due.lock().deadline.replace(deadline).is_none_or(|before| deadline < before) {
             self.changed.notify_one();
         }
     }

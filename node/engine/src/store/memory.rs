@@ -29,16 +29,16 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// How long a checkpoint may take to begin before queries are ended, since they may prevent it.
 const CHECKPOINT_PATIENCE: Duration = Duration::from_secs(10);
 
-/// The memory that DuckDB holds, and how much of that is for tables. Both are without the file's blocks that it could
-/// evict, which are the ones in its eviction queues.
+/// A query for `blocks`: the bytes of the file's blocks that DuckDB has cached, and could evict.
+pub(super) const CACHED_BLOCKS: &str = "
+    SELECT 262144 * greatest(sum(approximate_size - dead_nodes), 0) AS blocks
+    FROM duckdb_eviction_queues() WHERE queue_type LIKE 'BLOCK%'";
+/// The memory that DuckDB holds, and how much of that is for tables. Both are without [`CACHED_BLOCKS`].
 const MEMORY_USAGE: &str = "
-    SELECT greatest(sum(memory_usage_bytes) - any_value(blocks), 0)::UBIGINT,
-           greatest(sum(memory_usage_bytes) FILTER (
-               tag IN ('BASE_TABLE', 'IN_MEMORY_TABLE', 'METADATA', 'OVERFLOW_STRINGS', 'TRANSACTION')
-           ) - any_value(blocks), 0)::UBIGINT
-    FROM duckdb_memory(), (
-        SELECT 262144 * sum(approximate_size - dead_nodes) AS blocks
-        FROM duckdb_eviction_queues() WHERE queue_type LIKE 'BLOCK%')";
+    greatest(sum(memory_usage_bytes) - any_value(blocks), 0)::UBIGINT,
+    greatest(sum(memory_usage_bytes) FILTER (
+        tag IN ('BASE_TABLE', 'IN_MEMORY_TABLE', 'METADATA', 'OVERFLOW_STRINGS', 'TRANSACTION')
+    ) - any_value(blocks), 0)::UBIGINT";
 /// How often DuckDB is asked before memory counts as short. While it cleans up its eviction queues, for less than a
 /// millisecond, they seem to have fewer blocks.
 const USAGE_TRIES: usize = 2;
@@ -181,5 +181,6 @@ impl Shared {
 
 /// See [`MEMORY_USAGE`].
 fn memory_usage(connection: &Connection) -> Result<(u64, u64), Fault> {
-    Ok(connection.query_row(MEMORY_USAGE, [], |row| Ok((row.get(0)?, row.get(1)?)))?)
+    let sql = format!("SELECT {MEMORY_USAGE} FROM duckdb_memory(), ({CACHED_BLOCKS})");
+    Ok(connection.query_row(&sql, [], |row| Ok((row.get(0)?, row.get(1)?)))?)
 }

@@ -20,8 +20,9 @@ use crate::rows::{QueryAnswer, Statement};
 /// How long a statement waits for new rows to be applied, before it reads them from their entries. Applied rows are read
 /// faster, and the result can be cached.
 const APPLY_WAIT: Duration = Duration::from_millis(20);
-/// The most bytes of unpacked rows that a statement reads from entries. It waits for more to be applied.
-const MAX_UNAPPLIED_BYTES: usize = 4 << 20;
+/// It also waits as long as it would take to unpack them, at this rate. So it never takes much more than twice the time
+/// of the better choice.
+const UNPACKED_BYTES_PER_SECOND: f64 = 200e6;
 
 pub(super) struct VisibleWrites {
     /// The statement sees its tables as of these entries, or of later ones.
@@ -56,10 +57,11 @@ impl VisibleWrites {
         };
         let last: Indexes = changes.iter().map(|(group, changes)| (*group, changes.last())).collect();
         let appends = changes.values().flat_map(|changes| &changes.appends).map(|(_, append)| append);
-        let may_read = are_few(member, appends);
-        match wait_applied(&last, if may_read { deadline.min(Instant::now() + APPLY_WAIT) } else { deadline }).await {
+        let wait = unpacked_bytes(member, appends)
+            .map(|bytes| APPLY_WAIT + Duration::from_secs_f64(bytes as f64 / UNPACKED_BYTES_PER_SECOND));
+        match wait_applied(&last, wait.map_or(deadline, |wait| deadline.min(Instant::now() + wait))).await {
             Ok(()) => return Ok(Self { bounds, applied: last, unapplied: Vec::new() }),
-            Err(behind) if !may_read => return Err(behind),
+            Err(behind) if wait.is_none() => return Err(behind),
             Err(_) => {}
         }
         let applied = changes.iter().map(|(group, changes)| (*group, changes.applied)).collect();
@@ -113,9 +115,12 @@ fn table_changes(groups: &[LocalReplica], statement: &Statement, bounds: &Indexe
     groups.iter().filter_map(of).collect()
 }
 
-fn are_few<'a>(member: &Member, appends: impl Iterator<Item = &'a Append>) -> bool {
-    let take = |left: usize, part: &Part| {
-        left.checked_sub(member.rows.unpacked_bytes(&part.data).ok()? + HIDDEN_BYTES * part.rows as usize)
+/// None if these are too many rows for a statement to read.
+fn unpacked_bytes<'a>(member: &Member, appends: impl Iterator<Item = &'a Append>) -> Option<usize> {
+    let limit = member.rows.unapplied_limit();
+    let add = |sum: usize, part: &Part| {
+        let bytes = member.rows.unpacked_bytes(&part.data).ok()? + HIDDEN_BYTES * part.rows as usize;
+        sum.checked_add(bytes).filter(|sum| *sum <= limit)
     };
-    appends.flat_map(|append| &append.parts).try_fold(MAX_UNAPPLIED_BYTES, take).is_some()
+    appends.flat_map(|append| &append.parts).try_fold(0, add)
 }
