@@ -5,16 +5,16 @@
 use futures::future::BoxFuture;
 use jiff::Timestamp;
 use raftduck_backup::{Backup, Summary, Target};
+use raftduck_cluster::control::Control;
+use raftduck_cluster::keys;
 use raftduck_model::Feature;
+use raftduck_request::caller::Role;
+use raftduck_request::problem::{Code, Problem};
 use raftduck_wire::http::{
     BackupInfo, BackupsAnswer, OperationInfo, OperationKind, OperationRequest, OperationState, OperationsAnswer,
     UnusableBackup,
 };
 
-use crate::caller::Role;
-use crate::control::Control;
-use crate::keys;
-use crate::problem::{Code, Problem};
 use crate::session::Session;
 
 mod record;

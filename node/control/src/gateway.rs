@@ -6,21 +6,23 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
+use raftduck_cluster::control::Control;
+use raftduck_cluster::keys::changes;
+use raftduck_cluster::{catalog, query_log};
 use raftduck_engine::{FairQueue, QueuePermit};
+use raftduck_maintenance::retention::enforce_retention;
+use raftduck_maintenance::views::maintain_views;
 use raftduck_model::meta::Meta;
+use raftduck_query::Statements;
+use raftduck_request::caller::{Auth, Bearer, Bodies, Caller, CallerLimits};
+use raftduck_request::config::Limits;
+use raftduck_request::problem::Problem;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::caller::{Auth, Bearer, Bodies, Caller, CallerLimits};
-use crate::config::Limits;
-use crate::control::Control;
 use crate::jobs::statements::{self, Runner};
-use crate::keys::changes;
-use crate::problem::Problem;
-use crate::statement::{Statements, enforce_retention, maintain_views};
-use crate::{catalog, query_log};
 
 /// One of this many connections is reserved for other tokens than the one that uses all the rest.
 const RESERVED_SHARE: usize = 8;

@@ -5,8 +5,13 @@ use std::error::Error;
 use std::time::Duration;
 
 use bytes::Bytes;
+use raftduck_cluster::control::Control;
+use raftduck_cluster::keys::partitions;
+use raftduck_cluster::route::store_time;
+use raftduck_cluster::view::never_connected;
 use raftduck_jobs::{Call, MAX_LISTED_JOBS, QueueRefusal, Reply, Request, check_name};
 use raftduck_model::{Feature, PartitionId, StoreId, kv};
+use raftduck_request::problem::{Code, Problem};
 use raftduck_wire::http::LeaseRequest;
 use raftduck_wire::multiplex::{self, Answer};
 use raftduck_wire::proto::store::refused::Code as StoreCode;
@@ -14,12 +19,6 @@ use raftduck_wire::proto::store::{QueueRequest, Refused, queue_response::Outcome
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tonic::{Response, Status};
-
-use crate::control::Control;
-use crate::keys::partitions;
-use crate::problem::{Code, Problem};
-use crate::route::store_time;
-use crate::view::never_connected;
 
 pub(crate) mod admission;
 pub(crate) mod author;

@@ -5,26 +5,26 @@ use std::sync::atomic::AtomicU64;
 
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
+use raftduck_cluster::catalog::temporary::TemporarySchema;
+use raftduck_cluster::running::RunningQuery;
 use raftduck_formats::MemoryReserver;
 use raftduck_model::catalog::{DatabaseName, SearchPath};
 use raftduck_model::meta::Meta;
+use raftduck_query::{
+    Options, Params, RequestContext, Statement, StatementError, StatementKind, StatementOutcome, StatementRequest,
+};
+use raftduck_request::caller::{Bearer, Role, Target};
+use raftduck_request::meter::Meter;
+use raftduck_request::notice::{Notice, Notices};
+use raftduck_request::problem::{Code, Problem};
 use raftduck_sql::ParsedStatement;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
 use uuid::Uuid;
 
-use crate::caller::{Bearer, Role, Target};
-use crate::catalog::temporary::TemporarySchema;
 use crate::gateway::Gateway;
-use crate::meter::Meter;
-use crate::notice::{Notice, Notices};
-use crate::problem::{Code, Problem};
-use crate::running::RunningQuery;
-use crate::statement::{
-    self, Description, Options, Params, RequestContext, Statement, StatementError, StatementKind, StatementOutcome,
-    StatementRequest,
-};
+use crate::statement::{self, Description};
 
 mod commands;
 mod held;
@@ -41,7 +41,7 @@ mod tests;
 mod transaction;
 
 pub use logging::Refused;
-pub use script::split_script;
+pub use script::{leaves_transaction_open, split_script};
 use state::State;
 pub use state::TransactionStatus;
 

@@ -4,21 +4,22 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use raftduck_cluster::catalog::{self, CatalogStaleness};
+use raftduck_cluster::route::Chunk;
 use raftduck_formats::{Body, IngestError, MESSAGE_BYTES, MemoryReserver, ReserveError};
 use raftduck_model::catalog::QualifiedName;
 use raftduck_model::{BodyDigest, Column, OnConflict};
+use raftduck_request::caller::{Caller, Reservation, Role};
+use raftduck_request::meter::Meter;
+use raftduck_request::problem::{Code, Problem};
 use raftduck_wire::http::RowsAnswer;
+use raftduck_write::computed::Evaluator;
+use raftduck_write::rows::{self, Splitter, Target, Write};
+use raftduck_write::truncation::Truncation;
 use tokio::time::Instant;
 
-use crate::caller::{Caller, Reservation, Role};
-use crate::catalog::{self, CatalogStaleness};
 use crate::gateway::Gateway;
-use crate::meter::Meter;
-use crate::problem::{Code, Problem};
-use crate::route::Chunk;
 use crate::session::Session;
-use crate::statement::{Evaluator, Truncation};
-use crate::write::{self, Splitter, Target, Write};
 
 mod evolve;
 mod load;
@@ -121,7 +122,7 @@ impl Upload<'_> {
             {
                 return Box::pin(Load { upload: self, table, on_conflict, id, notes: &notes }.write(key)).await;
             }
-            write::upsert(&gateway.control, write, on_conflict, |splitter| self.parse_and_split(splitter, &notes)).await
+            rows::upsert(&gateway.control, write, on_conflict, |splitter| self.parse_and_split(splitter, &notes)).await
         };
         let answer = catalog::with_current_catalog(&gateway.control, deadline, false, staleness, write).await?;
         Ok(RowsAnswer { notes: notes.into_inner(), ..answer })
@@ -258,10 +259,10 @@ fn staleness(problem: &Problem) -> CatalogStaleness {
 mod tests {
     use std::time::Duration;
 
+    use raftduck_cluster::testkit;
     use raftduck_model::PartitionId;
 
     use super::*;
-    use crate::testkit;
 
     #[tokio::test]
     async fn encoded_rows_are_counted_until_they_are_sent() {

@@ -8,17 +8,17 @@ use std::time::Duration;
 use bytes::Bytes;
 use jiff::Timestamp;
 use parking_lot::Mutex;
+use raftduck_cluster::control::Control;
+use raftduck_cluster::keys::KeyReader;
+use raftduck_maintenance::archive::RESTORING;
 use raftduck_model::kv::{Change, Compare, Expected, Expiry, Transaction};
 use raftduck_model::{KeyDigest, LogIndex, PartitionId};
+use raftduck_request::problem::{Code, Problem};
 use raftduck_wire::http::{Consistency, OperationInfo, OperationKind, OperationRequest, OperationState};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::retry::retry;
-use crate::archive::RESTORING;
-use crate::control::Control;
-use crate::keys::KeyReader;
-use crate::problem::{Code, Problem};
 
 const PARTITION: PartitionId = PartitionId(1);
 /// The prefix of both records and leases, so that one read has them all at one moment.

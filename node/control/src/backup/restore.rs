@@ -4,17 +4,18 @@
 //! counted do the tables get their names. Each step can be repeated, so a restore resumes from its last checkpoint.
 
 use raftduck_backup::{Backup, Manifest};
+use raftduck_cluster::catalog;
+use raftduck_cluster::control::Control;
+use raftduck_cluster::keys::KeyReader;
 use raftduck_model::catalog::{Catalog, CatalogOp, ObjectKind};
 use raftduck_model::limits;
+use raftduck_request::problem::{Code, Problem};
 use raftduck_wire::http::Consistency;
 
 use super::record::{Claim, Record};
 use super::retry::retry;
-use crate::control::Control;
 use crate::gateway::Gateway;
-use crate::keys::KeyReader;
-use crate::problem::{Code, Problem};
-use crate::{catalog, jobs};
+use crate::jobs;
 
 mod keys;
 mod plan;

@@ -2,9 +2,8 @@
 
 use std::time::Duration;
 
+use raftduck_request::problem::{Code, Problem};
 use tokio::time::{Instant, sleep};
-
-use crate::problem::{Code, Problem};
 
 /// How long a step may keep failing before its operation does.
 const PATIENCE: Duration = Duration::from_secs(120);

@@ -6,7 +6,10 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use raftduck_backup::{Backup, Point, Progress};
+use raftduck_cluster::control::Control;
+use raftduck_maintenance::archive;
 use raftduck_objects::{Location, Purpose};
+use raftduck_request::problem::{Code, Problem};
 use raftduck_wire::http::{OperationKind, OperationRequest, RestorePoint};
 use tokio::time::sleep;
 use tracing::{info, warn};
@@ -14,10 +17,7 @@ use tracing::{info, warn};
 use super::record::Claim;
 use super::restore;
 use super::retry::retry;
-use crate::archive;
-use crate::control::Control;
 use crate::gateway::Gateway;
-use crate::problem::{Code, Problem};
 
 /// How often the progress is stored, which also renews the lease.
 const HEARTBEAT: Duration = Duration::from_secs(1);

@@ -1,16 +1,16 @@
 //! Checks statements that are added as jobs, so that one that no gateway would run is refused at once and not when it
 //! is due.
 
+use raftduck_request::caller::{Bearer, TokenLimits};
+use raftduck_request::problem::{Code, Problem};
 use raftduck_sql::ParsedStatement;
 use raftduck_sql::head::CopyStatement;
 use raftduck_sql::token::{Kind, Token, tokens};
 use raftduck_wire::http::{NewJob, STATEMENTS};
 
 use super::payload::Payload;
-use crate::caller::{Bearer, TokenLimits};
 use crate::gateway::Gateway;
 use crate::jobs::statements::{check_query, export_format};
-use crate::problem::{Code, Problem};
 
 pub(crate) fn check(bearer: &Bearer, queue: &str, job: &NewJob) -> Result<(), Problem> {
     check_bounds(bearer, queue)?;
@@ -89,12 +89,12 @@ pub(crate) fn check_bounds(bearer: &Bearer, queue: &str) -> Result<(), Problem> 
 
 #[cfg(test)]
 mod tests {
+    use raftduck_cluster::testkit::{column, table};
     use raftduck_model::ColumnType;
+    use raftduck_request::caller::{Caller, Role};
     use serde_json::value::RawValue;
 
     use super::*;
-    use crate::caller::{Caller, Role};
-    use crate::testkit::{column, table};
 
     fn added(payload: &str) -> Result<(), Code> {
         let bearer = Bearer::new(Caller::Anonymous, Role::Write);
@@ -132,7 +132,7 @@ mod tests {
     #[tokio::test]
     async fn a_schedule_is_refused_if_its_statement_can_never_run() {
         let gateway = Gateway::without_tokens(
-            crate::catalog::testkit::behind(table(vec![column("k", ColumnType::BigInt)])).await.into(),
+            raftduck_cluster::catalog::testkit::behind(table(vec![column("k", ColumnType::BigInt)])).await.into(),
         );
         for (sql, expected) in [
             ("INSERT INTO t SELECT k FROM t WHERE now() > CAST($until AS TIMESTAMP)", None),

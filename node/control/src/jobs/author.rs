@@ -1,12 +1,11 @@
 //! A queued statement runs with the rights that its author had when it was added.
 
+use raftduck_cluster::control::Control;
+use raftduck_cluster::keys::KeyReader;
 use raftduck_jobs::{Author, JobId, Record, parse_job_author};
+use raftduck_request::caller::{Bearer, Caller, Role};
+use raftduck_request::problem::Problem;
 use raftduck_wire::http::{Consistency, JobInfo, STATEMENTS};
-
-use crate::caller::{Bearer, Caller, Role};
-use crate::control::Control;
-use crate::keys::KeyReader;
-use crate::problem::Problem;
 
 /// Quotas and scopes are not recorded: a token that has any cannot add statements.
 pub(crate) fn of(bearer: &Bearer) -> Author {

@@ -1,15 +1,15 @@
 //! Lists all queues. There may be very many, so the list reserves memory of its own.
 
 use futures::stream::{self, StreamExt};
+use raftduck_cluster::control::Control;
+use raftduck_cluster::keys::partitions;
 use raftduck_jobs::{Call, Reply, Request};
 use raftduck_model::{Feature, PartitionId};
+use raftduck_request::problem::{Code, Problem};
 use raftduck_wire::http::QueueInfo;
 use tokio::time::Instant;
 
 use super::{COPIES, ask};
-use crate::control::Control;
-use crate::keys::partitions;
-use crate::problem::{Code, Problem};
 
 /// How many partitions are asked at the same time.
 const AT_ONCE: usize = 16;

@@ -2,15 +2,14 @@
 
 use std::sync::Arc;
 
+use raftduck_query::{RequestContext, Statement, StatementKind, required_role};
+use raftduck_request::caller::{Bearer, Caller, Role};
+use raftduck_request::meter::Meter;
+use raftduck_request::problem::{Code, Problem};
+use raftduck_request::settings::Settings;
 use raftduck_sql::session::{SessionStatement, split_script};
 use raftduck_wire::http::StatementJob;
 use serde_json::value::RawValue;
-
-use crate::caller::{Bearer, Caller, Role};
-use crate::meter::Meter;
-use crate::problem::{Code, Problem};
-use crate::settings::Settings;
-use crate::statement::{RequestContext, Statement, StatementKind, required_role};
 
 #[derive(Debug)]
 pub(super) struct Payload {

@@ -9,8 +9,17 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use raftduck_cluster::control::Control;
+use raftduck_cluster::query_log::Logged;
+use raftduck_cluster::view::ClusterView;
+use raftduck_cluster::write_error::WriteError;
 use raftduck_jobs::{Call, JobId, Reply, Request};
 use raftduck_model::limits;
+use raftduck_query::{
+    Options, Params, RequestContext, Statement, StatementError, StatementOutcome, StatementRequest, Statements,
+};
+use raftduck_request::caller::{Bodies, Caller};
+use raftduck_request::problem::{Code, Problem};
 use raftduck_sql::classify;
 use raftduck_sql::token::tokens;
 use raftduck_wire::http::{
@@ -26,16 +35,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::author;
 use super::payload::Payload;
-use crate::caller::{Bodies, Caller};
-use crate::control::Control;
-use crate::jobs;
-use crate::problem::{Code, Problem};
-use crate::query_log::Logged;
-use crate::statement::{
-    self, Options, Params, RequestContext, Statement, StatementError, StatementOutcome, StatementRequest, Statements,
-};
-use crate::view::ClusterView;
-use crate::write::WriteError;
+use crate::{jobs, statement};
 
 mod export;
 mod failure;
@@ -264,10 +264,10 @@ fn params(sql: &str, period: Option<&Period>) -> Value {
 
 #[cfg(test)]
 mod tests {
+    use raftduck_cluster::testkit::seen;
     use raftduck_wire::proto::store::Role::{Follower, Leader};
 
     use super::*;
-    use crate::testkit::seen;
 
     #[tokio::test]
     async fn a_gateway_that_is_cut_off_from_a_leader_leaves_jobs_to_the_others() {

@@ -2,7 +2,9 @@
 
 use futures::StreamExt;
 use futures::future::join_all;
+use raftduck_cluster::testkit::{control, control_of, partition};
 use raftduck_jobs::JobId;
+use raftduck_request::caller::answer_memory::{AnswerMemory, SHORT_BYTES};
 use raftduck_wire::proto::store::store_server::Store;
 use raftduck_wire::proto::store::{MultiplexRequest, MultiplexResponse, NotLeader, QueueResponse};
 use serde::Serialize;
@@ -12,8 +14,6 @@ use tonic::Streaming;
 use tonic::codegen::BoxStream;
 
 use super::*;
-use crate::caller::answer_memory::{AnswerMemory, SHORT_BYTES};
-use crate::testkit::{control, control_of, partition};
 
 /// What a store answers, by the number of calls before.
 type Answer = fn(usize) -> Option<Outcome>;

@@ -1,14 +1,14 @@
 //! Runs the statements for settings and transactions.
 
 use arrow::array::RecordBatch;
+use raftduck_query::{Options, StatementOutcome};
+use raftduck_request::answer::{Answer, Coverage, record_batch, string_array};
+use raftduck_request::problem::{Code, Problem};
+use raftduck_request::settings;
 use raftduck_sql::session::{Modes, SessionStatement};
 use raftduck_wire::http::DdlAnswer;
 
 use super::{Session, TransactionStatus};
-use crate::answer::{Answer, Coverage, record_batch, string_array};
-use crate::problem::{Code, Problem};
-use crate::settings;
-use crate::statement::{Options, StatementOutcome};
 
 impl Session {
     pub fn setting(&self, name: &str) -> Option<String> {

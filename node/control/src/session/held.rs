@@ -6,22 +6,25 @@ use std::sync::Arc;
 use arrow::array::RecordBatch;
 use arrow::compute::concat_batches;
 use futures::future::BoxFuture;
+use raftduck_cluster::route::SplitError;
 use raftduck_formats::{Body, MESSAGE_BYTES};
 use raftduck_model::catalog::ObjectName;
 use raftduck_model::hash::body_digest;
 use raftduck_model::{BodyDigest, Table};
+use raftduck_query::{Statement, StatementOutcome, StatementRequest};
+use raftduck_request::caller::{Caller, Role};
+use raftduck_request::meter::Meter;
+use raftduck_request::problem::{Code, Problem};
 use raftduck_rows::batch;
 use raftduck_rows::primary_key::{PrimaryKeys, describe};
+use raftduck_write::computed::Evaluator;
+use raftduck_write::held;
+use raftduck_write::rows::{self, Splitter, Target, Write};
 
 use super::state::Transaction;
 use super::transaction::{HeldRows, Position, size_of_rows};
 use super::{Session, TransactionStatus};
-use crate::caller::{Caller, Role};
-use crate::meter::Meter;
-use crate::problem::{Code, Problem};
-use crate::route::SplitError;
-use crate::statement::{self, Evaluator, Statement, StatementOutcome, StatementRequest, held};
-use crate::write::{self, Splitter, Target, Write};
+use crate::statement;
 
 /// Rows up to this size are split on the session's thread. Passing them to another thread would take longer.
 const INLINE_BYTES: usize = 64 << 10;
@@ -120,7 +123,7 @@ impl Session {
             return Ok(());
         }
         let keys = PrimaryKeys::of(rows, table).map_err(|error| Problem::internal(&error))?;
-        write::probe(&self.gateway().control, table, rows).await?;
+        rows::probe(&self.gateway().control, table, rows).await?;
         match self.in_transaction(|open| open.writes.take_keys(table.id, &keys)).flatten() {
             Some(row) => Err(SplitError::DuplicateKey { row: row as u64 + 1, key: describe(rows, table, row) }.into()),
             None => Ok(()),
@@ -216,7 +219,7 @@ impl Session {
             }
         };
         let request = Write { target: Target::Table(table), key, digest, meter: Meter::default(), deadline };
-        Box::pin(write::write(&gateway.control, request, split)).await.map(drop)
+        Box::pin(rows::write(&gateway.control, request, split)).await.map(drop)
     }
 
     /// Notes a write for a later ROLLBACK, unless it is known to have done nothing.

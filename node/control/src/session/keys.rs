@@ -1,14 +1,14 @@
 //! A client's keys. Each call checks the token's role, and that it may use the keys.
 
+use raftduck_cluster::keys::changes::{KeyFilter, Kind, Watcher};
+use raftduck_cluster::keys::{self, KeyReader, KeyTransaction};
 use raftduck_model::kv::{self, Expiry, KeyEvent};
+use raftduck_request::caller::{Role, Target};
+use raftduck_request::problem::{Code, Problem};
 use raftduck_wire::http::{Consistency, TransactionAnswer};
 use raftduck_wire::proto::store::{KeyWithValue, KeysResponse, Staleness};
 
 use super::Session;
-use crate::caller::{Role, Target};
-use crate::keys::changes::{KeyFilter, Kind, Watcher};
-use crate::keys::{self, KeyReader, KeyTransaction};
-use crate::problem::{Code, Problem};
 
 impl Session {
     /// The key with its value, if it exists, and how outdated that may be.

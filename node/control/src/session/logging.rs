@@ -2,11 +2,12 @@
 
 use std::sync::atomic::Ordering;
 
+use raftduck_cluster::query_log::Logged;
+use raftduck_request::caller::Bearer;
+use raftduck_request::problem::Problem;
+
 use super::Session;
-use crate::caller::Bearer;
 use crate::gateway::Gateway;
-use crate::problem::Problem;
-use crate::query_log::Logged;
 
 /// What was refused.
 #[derive(Clone, Copy)]

@@ -10,19 +10,19 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use jiff::Timestamp;
+use raftduck_cluster::control::Control;
+use raftduck_cluster::keys::KeyReader;
+use raftduck_cluster::write_error::WriteError;
 use raftduck_model::kv::{self, Change, Compare, Expected, Expiry, Transaction};
 use raftduck_model::{Feature, KeyDigest, PartitionId};
+use raftduck_request::problem::Problem;
 use raftduck_wire::http::Consistency;
 use raftduck_wire::proto::store::KeyWithValue;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::{Session, TransactionStatus};
-use crate::control::Control;
 use crate::gateway::Gateway;
-use crate::keys::KeyReader;
-use crate::problem::Problem;
-use crate::write::WriteError;
 
 /// The key of an unused session expires. Many clients leave without closing theirs.
 const KEPT_FOR: Duration = Duration::from_secs(7 * 24 * 60 * 60);

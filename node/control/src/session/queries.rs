@@ -3,16 +3,16 @@
 use std::time::Duration;
 
 use futures::future::join_all;
+use raftduck_cluster::control::Control;
+use raftduck_cluster::running::CancelKey;
+use raftduck_request::caller::Caller;
+use raftduck_request::problem::{Code, Problem};
 use raftduck_wire::http::{CancelAnswer, QueryInfo};
 use raftduck_wire::proto::store::CancelQuery;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::Session;
-use crate::caller::Caller;
-use crate::control::Control;
 use crate::gateway::Gateway;
-use crate::problem::{Code, Problem};
-use crate::running::CancelKey;
 
 /// How long a store may take to forward a cancellation.
 const PATIENCE: Duration = Duration::from_secs(1);

@@ -1,19 +1,19 @@
 //! A client's job queues. Each call checks the token's role, and that it may use the queue.
 
 use futures::stream::{self, StreamExt};
+use raftduck_cluster::keys::changes::{KeyFilter, Kind, Watcher};
+use raftduck_cluster::query_log::Logged;
 use raftduck_jobs::{Call, JobId, QueueRefusal, Record, Reply, Request, check_name, job_key_prefix, parse_schedule};
 use raftduck_model::kv::KeyEvent;
+use raftduck_request::caller::{Role, Target};
+use raftduck_request::problem::{Code, Problem};
 use raftduck_wire::http::{
     CompleteRequest, Consistency, JobState, NewJob, QueueInfo, STATEMENTS, Schedule, StatementJob, path,
 };
 
 use super::Session;
-use crate::caller::{Role, Target};
 use crate::jobs::statements::{check_requeue, done_already};
 use crate::jobs::{self, admission, author};
-use crate::keys::changes::{KeyFilter, Kind, Watcher};
-use crate::problem::{Code, Problem};
-use crate::query_log::Logged;
 
 /// How many jobs of a request are completed at the same time. They share batches and proposals.
 const COMPLETED_AT_ONCE: usize = 128;

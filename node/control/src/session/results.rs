@@ -1,34 +1,11 @@
 //! Results as servers read them.
 
-use arrow::array::RecordBatch;
-use futures::stream::{self, BoxStream};
 use futures::{StreamExt, TryStreamExt};
+use raftduck_cluster::query_log::Logged;
+use raftduck_query::{StatementOutcome, StatementRequest};
+use raftduck_request::answer::{Answer, ResultError, ResultItem, ResultStream};
+use raftduck_request::problem::Problem;
 use tokio::time::Instant;
-
-use crate::answer::{Answer, ResultError, ResultItem, ResultStream};
-use crate::problem::Problem;
-use crate::query_log::Logged;
-use crate::statement::{StatementError, StatementOutcome, StatementRequest};
-
-impl Answer {
-    /// The rows. If the stream ends without an error, they are complete.
-    pub fn batches(self) -> BoxStream<'static, Result<RecordBatch, Problem>> {
-        let next = |mut pieces: ResultStream| async move {
-            match pieces.try_next().await? {
-                Some(ResultItem::Rows(rows)) => Ok(Some((rows, pieces))),
-                Some(ResultItem::End { .. }) => Ok(None),
-                None => Err(ResultError::Lost("the result has no end".to_owned())),
-            }
-        };
-        stream::try_unfold(self.pieces, next).map_err(Problem::from).boxed()
-    }
-}
-
-impl From<ResultError> for Problem {
-    fn from(error: ResultError) -> Self {
-        StatementError::from(error).into()
-    }
-}
 
 /// At its deadline, a result ends like that of a lost store. This names the real cause.
 pub(super) fn with_timeout(pieces: ResultStream, asked: &StatementRequest) -> ResultStream {

@@ -5,16 +5,15 @@ use std::collections::BTreeSet;
 use futures::TryStreamExt;
 use futures::future::BoxFuture;
 use raftduck_model::limits::STATEMENT_BYTES;
+use raftduck_query::{Options, Params, Statement, StatementError, StatementKind, StatementOutcome};
+use raftduck_request::problem::{Code, Problem};
 use raftduck_sql::session::{self, SessionStatement};
 use raftduck_sql::token::scan;
 use raftduck_sql::{BindError, HeadError};
 use sha2::{Digest, Sha256};
 
 use super::{Refused, Session};
-use crate::problem::{Code, Problem};
-use crate::statement::{
-    self, Description, Options, Params, Statement, StatementError, StatementKind, StatementOutcome,
-};
+use crate::statement::{self, Description};
 
 const MAX_STATEMENTS: usize = 10_000;
 /// The tags of the statements after which every name means what it did before.
@@ -139,11 +138,9 @@ impl Session {
     }
 }
 
-impl Statement {
-    /// Whether these statements have a BEGIN without its end.
-    pub fn leave_transaction_open(script: &[Self]) -> bool {
-        open_transaction(script).is_some()
-    }
+/// Whether these statements have a BEGIN without its end.
+pub fn leaves_transaction_open(script: &[Statement]) -> bool {
+    open_transaction(script).is_some()
 }
 
 /// The index of a BEGIN whose transaction is open after these statements.

@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
+use raftduck_request::problem::{Code, Problem};
+use raftduck_request::settings::Settings;
+
 use super::transaction::{Position, Writes};
-use crate::problem::{Code, Problem};
-use crate::settings::Settings;
 
 const MAX_SAVEPOINTS: usize = 1_000;
 

@@ -1,15 +1,15 @@
 use bytes::Bytes;
+use raftduck_cluster::keys::KeyTransaction;
+use raftduck_cluster::route::testkit::{Cluster, cluster};
+use raftduck_cluster::testkit::{column, table};
 use raftduck_jobs::{Call, JobId};
 use raftduck_model::ColumnType;
 use raftduck_model::kv::{self, Change, Expiry};
+use raftduck_request::answer::{record_batch, string_array};
+use raftduck_request::caller::Auth;
 use raftduck_wire::http::{Consistency, JobState, STATEMENTS};
 
 use super::*;
-use crate::answer::{record_batch, string_array};
-use crate::caller::Auth;
-use crate::keys::KeyTransaction;
-use crate::route::testkit::{Cluster, cluster};
-use crate::testkit::{column, table};
 
 /// A session of the token `token` with these rights, in a cluster with the table `t`.
 async fn session(rights: &str) -> (Cluster, Session) {
@@ -97,7 +97,10 @@ async fn a_limited_token_reaches_only_its_own_keys_and_queues() {
         change(&session, vec![put(b"a/mine"), Change { key: Expiry::mark(b"a/b"), value: None }]).await,
     ];
     assert_eq!(refusals, [Some(Code::Forbidden); 10]);
-    assert_eq!(change(&session, vec![put(b"a/mine"), put(crate::archive::RESTORING)]).await, Some(Code::BadRequest));
+    assert_eq!(
+        change(&session, vec![put(b"a/mine"), put(raftduck_maintenance::archive::RESTORING)]).await,
+        Some(Code::BadRequest)
+    );
 }
 
 #[tokio::test]

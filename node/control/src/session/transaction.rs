@@ -6,10 +6,9 @@ use std::sync::Arc;
 use arrow::array::RecordBatch;
 use raftduck_formats::MemoryReserver;
 use raftduck_model::{Table, TableId};
+use raftduck_request::problem::{Code, Problem};
 use raftduck_rows::batch::held_bytes;
 use raftduck_rows::primary_key::PrimaryKeys;
-
-use crate::problem::{Code, Problem};
 
 /// The most memory for the held rows of one transaction.
 const HELD_BYTES: usize = 64 << 20;

@@ -1,16 +1,13 @@
 //! The types of a statement's parameters and result, without running it.
 
 use arrow::datatypes::SchemaRef;
-use raftduck_model::ident::quote;
-use raftduck_sql::expression::{select_of_sequences, without_sequences};
+use raftduck_cluster::catalog::with_current_catalog;
+use raftduck_cluster::control::Control;
+use raftduck_query::{Execution, Statement, StatementError, StatementOutcome, StatementRequest, Statements, offset_of};
 use raftduck_sql::{Param, Params, ParsedStatement};
+use raftduck_write::dml::returning;
 
-use super::dml::returning;
-use super::{Execution, Statement, StatementError, StatementOutcome, StatementRequest, Statements, offset_of};
-use crate::catalog::with_current_catalog;
-use crate::control::Control;
-
-mod parameters;
+use super::attempt;
 
 #[derive(Clone, Debug)]
 pub struct Description {
@@ -41,7 +38,7 @@ pub(crate) async fn describe(
             let null =
                 |kind: &Option<String>| Param { text: None, kind: kind.as_deref().or(unknown).map(str::to_owned) };
             let params = Params::typed(parameters.iter().map(null).collect()).only(&statement.parameters());
-            async move { Execution { asked: &StatementRequest { params, ..asked.clone() }, ..work }.result_schema().await }
+            async move { result_schema(Execution { asked: &StatementRequest { params, ..asked.clone() }, ..work }).await }
         };
         // A value of unknown type will be a string literal, which is text unless its place needs another type.
         let schema = match with_nulls(Some("VARCHAR")).await {
@@ -54,41 +51,20 @@ pub(crate) async fn describe(
     described.map_err(|error| error.with_offset_in(&asked.sql))
 }
 
-impl Execution<'_> {
-    async fn result_schema(self) -> Result<Option<SchemaRef>, StatementError> {
-        if let Some(returned) = Box::pin(returning::of_unwritten(self, None)).await? {
-            return Ok(Some(returned.schema));
-        }
-        if let ParsedStatement::Select { text, explain: None } = &*self.asked.head
-            && let Some(schema) =
-                self.schema_of(text).await.map_err(|error| error.shifted(offset_of(&self.asked.sql, text)))?
-        {
-            return Ok(Some(schema));
-        }
-        // What is left is answered from the catalog, or fails with an error that only running it tells.
-        let asked = StatementRequest { max_rows: Some(1), ..self.asked.clone() };
-        Ok(match Box::pin(Execution { asked: &asked, ..self }.attempt()).await? {
-            StatementOutcome::Answer(answer) => Some(answer.schema),
-            _ => None,
-        })
+async fn result_schema(work: Execution<'_>) -> Result<Option<SchemaRef>, StatementError> {
+    if let Some(returned) = Box::pin(returning::of_unwritten(work, None)).await? {
+        return Ok(Some(returned.schema));
     }
-
-    /// `None` if DuckDB cannot describe the query.
-    async fn schema_of(self, text: &str) -> Result<Option<SchemaRef>, StatementError> {
-        let drawing_nothing = select_of_sequences(text).map(|sql| without_sequences(&sql));
-        let text = drawing_nothing.as_deref().unwrap_or(text);
-        let Some(columns) = self.columns_of(text).await? else { return Ok(None) };
-        let nulls: Vec<_> = columns.iter().map(|(name, kind)| format!("NULL::{kind} AS {}", quote(name))).collect();
-        let sql = self.asked.zoned(&format!("SELECT {}", nulls.join(", ")));
-        Ok(self.scratch(move |scratch| scratch.evaluate_values(&sql)).await?.ok().map(|row| row.schema()))
+    if let ParsedStatement::Select { text, explain: None } = &*work.asked.head
+        && let Some(schema) =
+            work.schema_of(text).await.map_err(|error| error.shifted(offset_of(&work.asked.sql, text)))?
+    {
+        return Ok(Some(schema));
     }
-
-    /// The names and types of a query's columns.
-    async fn columns_of(self, text: &str) -> Result<Option<Vec<(String, String)>>, StatementError> {
-        let expanded = Box::pin(self.expand_pivots(text)).await?;
-        let text = expanded.text().unwrap_or(text);
-        let catalog = self.view_for(text).meta.clone();
-        let query = self.prepare(text, &catalog).await?;
-        self.result_columns(query).await
-    }
+    // What is left is answered from the catalog, or fails with an error that only running it tells.
+    let asked = StatementRequest { max_rows: Some(1), ..work.asked.clone() };
+    Ok(match Box::pin(attempt(Execution { asked: &asked, ..work })).await? {
+        StatementOutcome::Answer(answer) => Some(answer.schema),
+        _ => None,
+    })
 }

@@ -2,14 +2,14 @@
 
 use raftduck_formats::{Body, MemoryReserver};
 use raftduck_model::Table;
+use raftduck_request::caller::{Caller, Role};
+use raftduck_request::problem::{Code, Problem};
 use raftduck_wire::http::RowsAnswer;
+use raftduck_write::alter;
+use raftduck_write::rows::Target;
 use tokio::time::Instant;
 
 use super::{Options, Upload};
-use crate::caller::{Caller, Role};
-use crate::problem::{Code, Problem};
-use crate::statement;
-use crate::write::Target;
 
 impl Upload<'_> {
     /// Calls `write`, and alters the table for as long as that helps it to accept the rows.
@@ -43,7 +43,7 @@ impl Upload<'_> {
             match gateway.run_blocking(self.reservation.caller(), self.deadline, evolve).await? {
                 Some(wanted) => {
                     self.session.require(Role::Admin)?;
-                    Box::pin(statement::evolve(
+                    Box::pin(alter::evolve(
                         &gateway.control,
                         &gateway.statements,
                         bearer,

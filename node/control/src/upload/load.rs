@@ -7,15 +7,16 @@
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use raftduck_cluster::control::Control;
+use raftduck_cluster::route::{DuplicatePart, WriteMode};
 use raftduck_model::{BodyDigest, OnConflict, Table};
+use raftduck_query::{RowsByEntry, StatementRequest, StoredRows};
+use raftduck_request::problem::{Code, Problem};
 use raftduck_wire::http::{EarlierRows, RowsAnswer};
+use raftduck_write::rows::{Target, Write, is_registered, registering_entry, remember, write_in_mode};
+use raftduck_write::truncation::Truncation;
 
 use super::Upload;
-use crate::control::Control;
-use crate::problem::{Code, Problem};
-use crate::route::{DuplicatePart, WriteMode};
-use crate::statement::{RowsByEntry, StatementRequest, StoredRows, Truncation};
-use crate::write::{Target, Write, is_registered, registering_entry, remember, write_in_mode};
 
 /// Stands for a run that has used a key without recording its id. No id becomes this number, or 0.
 const UNKNOWN_RUN: u64 = 1;

@@ -3,18 +3,18 @@
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
+use raftduck_cluster::catalog::{self, ChangeError};
 use raftduck_model::catalog::{CatalogOp, CommentTarget, TableChange};
 use raftduck_model::meta::{Meta, MetaReply};
 use raftduck_model::table::point;
 use raftduck_model::{Column, Feature, OnConflict, SchemaVersion, Table, limits};
+use raftduck_request::caller::Role;
+use raftduck_request::problem::{Code, Problem, SOON};
 use raftduck_wire::http::RowsAnswer;
+use raftduck_write::rows::Target;
 
 use super::Upload;
-use crate::caller::Role;
-use crate::catalog::{self, ChangeError};
-use crate::problem::{Code, Problem, SOON};
 use crate::session::Session;
-use crate::write::Target;
 
 mod points;
 

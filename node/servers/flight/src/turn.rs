@@ -109,7 +109,7 @@ impl Turn {
     /// Runs the statements, and returns the outcome of the last, which takes the parameters.
     pub(crate) async fn run(&mut self, script: &[Statement], params: Params) -> Result<Outcome, Status> {
         let (last, before) = script.split_last().ok_or_else(|| Status::invalid_argument("the statement is empty"))?;
-        if self.identity == Identity::Unknown && Statement::leave_transaction_open(script) {
+        if self.identity == Identity::Unknown && raftduck_control::leaves_transaction_open(script) {
             return Err(unidentified());
         }
         for statement in before {

@@ -9,13 +9,13 @@ use raftduck_jobs::{last_queue_time, restore_calls};
 use raftduck_model::hash::key_digest;
 use raftduck_model::kv::{self, Change, Expiry, TimePoint, Transaction, VersionedValue};
 use raftduck_model::{PartitionId, TableId, limits};
+use raftduck_request::caller::reserved_keys::INSERT_KEYS;
+use raftduck_request::problem::{Code, Problem};
 
 use super::Restore;
 use crate::backup::record::transact;
 use crate::backup::retry::retry;
 use crate::jobs;
-use crate::keys::prefixes::INSERT_KEYS;
-use crate::problem::{Code, Problem};
 
 /// How many queues the note names.
 const NAMED_QUEUES: usize = 20;

@@ -6,10 +6,10 @@ use raftduck_model::catalog::{
     TableChange,
 };
 use raftduck_model::{Column, ColumnId, Table};
+use raftduck_request::problem::{Code, Problem};
 use raftduck_sql::expression::with_current_names;
 
 use crate::backup::record::Record;
-use crate::problem::{Code, Problem};
 
 /// The table options that delete old rows.
 const RETENTION: [&str; 2] = ["retention", "retention_column"];

@@ -8,20 +8,21 @@ use arrow::datatypes::Int64Type;
 use futures::TryStreamExt;
 use futures::stream::FuturesOrdered;
 use raftduck_backup::{File, LiveRows, Manifest, Segment};
+use raftduck_cluster::catalog;
+use raftduck_cluster::route::{Order, Part, Spread, split};
 use raftduck_model::catalog::{CatalogOp, ObjectKind};
 use raftduck_model::{BodyDigest, OnConflict, Table, limits};
+use raftduck_query::{Options, Params, RequestContext, Statement, StatementOutcome, StatementRequest};
+use raftduck_request::answer::ResultItem;
+use raftduck_request::caller::{Bearer, Caller, Role};
+use raftduck_request::meter::Meter;
+use raftduck_request::problem::{Code, Problem};
 use raftduck_rows::arrow_schema;
 
 use super::plan::PlannedTable;
 use super::{Restore, change};
-use crate::answer::ResultItem;
 use crate::backup::retry::retry;
-use crate::caller::{Bearer, Caller, Role};
-use crate::catalog;
-use crate::meter::Meter;
-use crate::problem::{Code, Problem};
-use crate::route::{Order, Part, Spread, split};
-use crate::statement::{self, Options, Params, RequestContext, Statement, StatementOutcome, StatementRequest};
+use crate::statement;
 
 /// How many files are in memory, so that downloading, decoding and writing overlap.
 const FILES_AT_ONCE: usize = 3;

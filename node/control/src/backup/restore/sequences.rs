@@ -1,14 +1,14 @@
 //! Makes sure that no sequence hands out a value that a restored row has.
 
+use raftduck_cluster::catalog;
 use raftduck_model::catalog::{Catalog, Definition, Object, ObjectKind, Sequence};
 use raftduck_model::ident::quote;
 use raftduck_model::meta::MetaCommand;
+use raftduck_request::problem::Problem;
 
 use super::plan::{Plan, PlannedTable};
 use super::{Restore, live_catalog};
 use crate::backup::retry::retry;
-use crate::catalog;
-use crate::problem::Problem;
 
 /// How many sequences a note names.
 const NAMED_SEQUENCES: usize = 20;

@@ -4,15 +4,14 @@ use std::io::ErrorKind;
 use std::path::{Component, Path, PathBuf};
 
 use raftduck_formats::render::{RenderError, ResultFormat, count_parquet_file};
+use raftduck_request::answer::Answer;
+use raftduck_request::encode::{self, ResultWriter};
+use raftduck_request::meter::Meter;
+use raftduck_request::problem::{Code, Problem};
 use raftduck_wire::http::{JobInfo, Numbers};
 use serde_json::{Value, json};
 use tokio::fs;
 use tokio::io::AsyncWriteExt;
-
-use crate::answer::Answer;
-use crate::encode::{self, ResultWriter};
-use crate::meter::Meter;
-use crate::problem::{Code, Problem};
 
 /// The file to write. It appears only when it is complete, and replaces the file of an earlier attempt.
 pub(super) struct File {
@@ -133,10 +132,10 @@ mod tests {
     use std::sync::Arc;
 
     use arrow::array::{ArrayRef, Int64Array, RecordBatch};
+    use raftduck_request::answer::Coverage;
 
     use super::super::is_final;
     use super::*;
-    use crate::answer::Coverage;
 
     fn job() -> JobInfo {
         serde_json::from_value(json!({

@@ -5,9 +5,8 @@
 
 use jiff::{SignedDuration, Timestamp};
 use raftduck_jobs::{LEASE_EXPIRED, TIMED_OUT};
+use raftduck_request::problem::{Code, Problem};
 use raftduck_wire::http::{JobInfo, WriteState};
-
-use crate::problem::{Code, Problem};
 
 /// How long after an attempt the partitions still remember it, unless each takes 170 other keys per second.
 const REMEMBERED: SignedDuration = SignedDuration::from_mins(10);
@@ -111,11 +110,11 @@ pub(super) fn is_partly_done(job: &JobInfo) -> bool {
 mod tests {
     use std::time::Duration;
 
+    use raftduck_cluster::write_error::WriteError;
+    use raftduck_query::StatementError;
     use serde_json::json;
 
     use super::*;
-    use crate::statement::StatementError;
-    use crate::write::WriteError;
 
     /// A job whose third attempt failed.
     fn job_at(attempt: u32, error: &str, at: Timestamp) -> JobInfo {

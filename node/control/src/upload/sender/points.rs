@@ -1,16 +1,18 @@
 //! Writes the points of line protocol.
 
 use futures::future::BoxFuture;
+use raftduck_cluster::catalog::with_current_catalog;
 use raftduck_formats::MESSAGE_BYTES;
 use raftduck_model::Table;
 use raftduck_model::table::point;
+use raftduck_query::RequestContext;
+use raftduck_request::caller::{Caller, Role};
+use raftduck_request::meter::{Meter, Stage};
+use raftduck_request::problem::Problem;
+use raftduck_write::computed::Evaluator;
+use raftduck_write::dml::points::merge_points;
 use tracing::Instrument;
 
-use crate::caller::{Caller, Role};
-use crate::catalog::with_current_catalog;
-use crate::meter::{Meter, Stage};
-use crate::problem::Problem;
-use crate::statement::{Evaluator, RequestContext};
 use crate::upload::{Upload, staleness};
 
 impl Upload<'_> {
@@ -49,7 +51,7 @@ impl Upload<'_> {
         // It continues if the sender times out, since it has to merge its rows with those of the sender's retry.
         let merge = async move {
             let _room = room;
-            let merged = owned.statements.merge_points(&owned.control, call, &table, &rows, &key, &sent).await;
+            let merged = merge_points(&owned.control, &owned.statements, call, &table, &rows, &key, &sent).await;
             merged.map(|()| rows.num_rows() as u64)
         };
         gateway.writes.spawn(merge.in_current_span()).await.map_err(|error| Problem::internal(&error))?

@@ -1,0 +1,161 @@
+//! The gateway's shared state, which every request handler uses.
+
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use anyhow::Context;
+use raftduck_engine::resources::query_processes;
+use raftduck_engine::{SpillFolder, is_in_memory, spill_limit};
+use raftduck_objects::Locations;
+use raftduck_request::caller::AnswerMemory;
+use raftduck_request::config::{ControlConfig, Limits, SpillConfig};
+use tokio::sync::watch;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+use tracing::{info, warn};
+
+use crate::archive_status::ArchiveView;
+use crate::catalog::rounds::VersionRounds;
+use crate::catalog::temporary::TemporarySchemas;
+use crate::metrics::Metrics;
+use crate::query_log::entries::QueryLog;
+use crate::route::Router;
+use crate::running::RunningQueries;
+use crate::scratch::ScratchPool;
+use crate::table_locks::TableLocks;
+use crate::view::{self, ClusterView, Stores, ViewTask};
+
+/// One gateway. All of its parts are safe for concurrent use.
+pub struct Control {
+    view: watch::Receiver<Arc<ClusterView>>,
+    /// The newest catalog version that answers may use, see [`crate::catalog::settle_updates`].
+    pub(crate) usable_catalog_version: watch::Sender<u64>,
+    pub(crate) version_rounds: VersionRounds,
+    pub temporary_schemas: TemporarySchemas,
+    pub stores: Arc<Stores>,
+    pub table_locks: TableLocks,
+    pub router: Router,
+    /// DuckDB processes without data, which parse statements and read types.
+    pub scratch: ScratchPool,
+    /// This process's name in answers.
+    pub name: String,
+    pub limits: Limits,
+    pub answers: AnswerMemory,
+    pub(crate) query_log: QueryLog,
+    pub metrics: Arc<Metrics>,
+    pub running: Arc<RunningQueries>,
+    /// The memory limit of statements in this process and its children together, in bytes.
+    pub memory_bytes: u64,
+    /// The number of threads for such statements.
+    pub threads: usize,
+    /// Where such statements write what exceeds their memory.
+    pub spill: Option<SpillFolder>,
+    /// The buckets and directories for backups and `COPY`.
+    pub locations: Locations,
+    pub archive: ArchiveView,
+}
+
+impl Control {
+    /// Starts to follow the cluster, until `stop`. The second value is the task that updates the view.
+    pub(crate) fn start(config: &ControlConfig, stop: CancellationToken) -> anyhow::Result<(Arc<Self>, ViewTask)> {
+        let scratch = ScratchPool::open(config.threads).context("a scratch database cannot be opened")?;
+        let stores = Arc::new(Stores::new(config.credential.clone()));
+        let metrics = Arc::new(Metrics::new().context("the metrics cannot be set up")?);
+        let running = Arc::new(RunningQueries::default());
+        let (view, following) = view::watch(config.stores.clone(), stores.clone(), running.clone(), stop);
+        let control = Arc::new(Self {
+            router: Router::new(view.clone(), stores.clone(), metrics.clone(), config.limits.busy_wait),
+            view,
+            usable_catalog_version: watch::Sender::new(0),
+            version_rounds: VersionRounds::default(),
+            temporary_schemas: TemporarySchemas::default(),
+            table_locks: TableLocks::default(),
+            stores,
+            scratch,
+            name: config.name.clone(),
+            limits: config.limits,
+            answers: AnswerMemory::new(config.limits.bodies_bytes),
+            query_log: QueryLog::default(),
+            metrics,
+            running,
+            memory_bytes: config.memory_bytes,
+            threads: config.threads,
+            spill: config.spill.as_ref().and_then(|spill| spill_folder(spill, config)),
+            locations: config.locations.clone(),
+            archive: ArchiveView::new(config.archive.clone()),
+        });
+        Ok((control, following))
+    }
+
+    /// The newest known state of the cluster.
+    pub fn view(&self) -> Arc<ClusterView> {
+        self.view.borrow().clone()
+    }
+
+    /// A receiver of the cluster's state, which is notified of changes.
+    pub fn watch(&self) -> watch::Receiver<Arc<ClusterView>> {
+        self.view.clone()
+    }
+
+    /// The deadline of a request that begins now.
+    pub fn deadline(&self) -> Instant {
+        Instant::now() + self.limits.append_time
+    }
+
+    /// A gateway for tests: its view is what `view` contains, and it connects to no cluster.
+    #[cfg(any(test, feature = "testkit"))]
+    #[allow(clippy::unwrap_used)]
+    pub fn scripted(view: watch::Receiver<Arc<ClusterView>>, stores: Arc<Stores>) -> Self {
+        let metrics = Arc::new(Metrics::new().unwrap());
+        Self {
+            router: Router::new(view.clone(), stores.clone(), metrics.clone(), Limits::default().busy_wait),
+            view,
+            usable_catalog_version: watch::Sender::new(u64::MAX),
+            version_rounds: VersionRounds::default(),
+            temporary_schemas: TemporarySchemas::default(),
+            table_locks: TableLocks::default(),
+            stores,
+            scratch: ScratchPool::in_this_process().unwrap(),
+            name: "control".to_owned(),
+            limits: Limits::default(),
+            answers: AnswerMemory::new(Limits::default().bodies_bytes),
+            query_log: QueryLog::default(),
+            metrics,
+            running: Arc::default(),
+            memory_bytes: 0,
+            threads: 1,
+            spill: None,
+            locations: Locations::default(),
+            archive: ArchiveView::new(None),
+        }
+    }
+}
+
+/// Prepares the folder to which statements spill. Returns none if it would take memory, or cannot be used.
+fn spill_folder(SpillConfig { folder, bytes }: &SpillConfig, config: &ControlConfig) -> Option<SpillFolder> {
+    if is_in_memory(folder) {
+        info!(folder = %folder.display(), "statements must fit into memory: files in this directory take memory too");
+        return None;
+    }
+    let process_bytes = spill_limit(folder, *bytes) / query_processes(config.memory_bytes) as u64;
+    let spill = SpillFolder::create(own_folder(folder, config.listen), process_bytes);
+    spill.inspect_err(|error| warn!(folder = %folder.display(), %error, "statements must fit into memory")).ok()
+}
+
+/// The folder of one gateway, which it empties when it starts. Other gateways of this machine may use the same parent,
+/// and the same port at another address.
+fn own_folder(parent: &Path, listen: SocketAddr) -> PathBuf {
+    parent.join(format!("raftduck-spill-{listen}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn gateways_on_one_port_of_two_addresses_do_not_spill_to_one_folder() {
+        let folder = |listen: &str| own_folder(Path::new("/tmp"), listen.parse().unwrap());
+        assert_ne!(folder("10.0.0.1:8080"), folder("10.0.0.2:8080"));
+    }
+}

@@ -1,0 +1,21 @@
+//! A gateway's view of the cluster, and its calls to the stores that are no queries.
+//!
+//! `view` follows the stores and the meta group. `route` sends rows to the leaders of their partitions, and `catalog`,
+//! `keys` and `lease` read and change what their names say.
+
+pub mod archive_status;
+pub mod catalog;
+pub mod control;
+pub mod keys;
+pub mod lease;
+pub mod metrics;
+pub mod query_log;
+pub mod route;
+pub mod running;
+pub mod scratch;
+pub mod startup;
+pub mod table_locks;
+#[cfg(any(test, feature = "testkit"))]
+pub mod testkit;
+pub mod view;
+pub mod write_error;

@@ -1,0 +1,56 @@
+//! Sends rows to the leaders of their partitions: splits them by key, and retries under the same keys until the outcome
+//! of each part is known or the time is up.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::watch;
+
+pub(crate) mod append;
+mod call;
+mod crowded;
+mod mode;
+mod outcome;
+mod result;
+pub mod split;
+#[cfg(any(test, feature = "testkit"))]
+pub mod testkit;
+
+pub use append::Order;
+pub use call::store_time;
+pub use mode::WriteMode;
+pub(crate) use outcome::WrittenPart;
+pub use outcome::{NotWrittenReason, PermanentFailure};
+pub use result::{AppendError, Appended, DuplicatePart, Failure};
+pub use split::{Chunk, Part, SplitError, Spread, split};
+
+use crate::metrics::Metrics;
+use crate::view::{ClusterView, Stores};
+use crowded::CrowdedPartitions;
+
+#[derive(Clone)]
+pub struct Router {
+    view: watch::Receiver<Arc<ClusterView>>,
+    stores: Arc<Stores>,
+    metrics: Arc<Metrics>,
+    /// See [`Limits::busy_wait`](raftduck_request::config::Limits::busy_wait).
+    busy_wait: Duration,
+    crowded: Arc<CrowdedPartitions>,
+    mode: WriteMode,
+}
+
+impl Router {
+    pub(crate) fn new(
+        view: watch::Receiver<Arc<ClusterView>>,
+        stores: Arc<Stores>,
+        metrics: Arc<Metrics>,
+        busy_wait: Duration,
+    ) -> Self {
+        Self { view, stores, metrics, busy_wait, crowded: Arc::default(), mode: WriteMode::default() }
+    }
+
+    /// A router that sends all parts in this mode.
+    pub fn with(&self, mode: WriteMode) -> Self {
+        Self { mode, ..self.clone() }
+    }
+}

@@ -1,0 +1,34 @@
+//! How partitions are to treat the parts of a write.
+
+use raftduck_model::OnConflict;
+use raftduck_wire::proto::store::RowsPart;
+
+#[derive(Clone, Copy, Debug, Default)]
+pub struct WriteMode {
+    pub on_conflict: OnConflict,
+    /// The new rows have the primary keys of those that they replace.
+    pub keeps_keys: bool,
+    /// See [`raftduck_model::table_lock`]. 0 without the lock.
+    pub lock_owner: u64,
+    /// The catalog may have been outdated when the request arrived, so its rows must not be converted.
+    pub if_current: bool,
+    /// Each part gets a log entry of its own, by which its rows can be counted later.
+    pub alone: bool,
+}
+
+impl WriteMode {
+    pub fn fails_on_duplicates(self) -> bool {
+        self.on_conflict == OnConflict::Fail && !self.keeps_keys
+    }
+
+    pub(super) fn apply_to(self, part: RowsPart) -> RowsPart {
+        let Self { on_conflict, keeps_keys, lock_owner, if_current, alone } = self;
+        RowsPart { on_conflict: on_conflict as u32, keeps_keys, lock_owner, if_current, alone, ..part }
+    }
+}
+
+impl From<OnConflict> for WriteMode {
+    fn from(on_conflict: OnConflict) -> Self {
+        Self { on_conflict, ..Self::default() }
+    }
+}

@@ -1,0 +1,55 @@
+//! Why a request's rows are not all known to be written.
+
+use crate::catalog::{CatalogUnavailable, ChangeError};
+use crate::route::{AppendError, SplitError};
+
+mod problem;
+
+/// The rows of a request are not all known to be written.
+#[derive(Debug, thiserror::Error)]
+pub enum WriteError {
+    #[error("this gateway knows of no cluster yet")]
+    NotReady,
+    /// The table could not be created; no row was written.
+    #[error("the rows were read, but their table could not be created")]
+    Create(#[source] ChangeError),
+    /// The key was used for another body; nothing was written.
+    #[error("the Idempotency-Key was used for another body")]
+    KeyReused,
+    /// The key was used for this body by a release that parses or splits the rows differently; nothing more was
+    /// written.
+    #[error("the Idempotency-Key was used for this body by another release, which split its rows differently")]
+    SplitDifferently,
+    /// A generated key names a version of the table, and no written part shows that the request is older than the next.
+    #[error("the table was altered since the Idempotency-Key was generated")]
+    Altered,
+    /// An earlier attempt of a statement under this key is not known to have finished. The statement would find or make
+    /// other rows now.
+    #[error("an earlier attempt under the Idempotency-Key has not ended, or was cut short: a part of it may be done")]
+    Unfinished,
+    /// The partition that the key chooses did not accept the request; nothing was written.
+    #[error("{0}")]
+    KeyNotRegistered(AppendError),
+    /// This gateway did not learn in time which columns the table had when the request was first sent.
+    #[error(transparent)]
+    Catalog(#[from] CatalogUnavailable),
+    #[error(transparent)]
+    Split(#[from] SplitError),
+    /// A statement that writes in several steps has ended between them.
+    #[error("the statement may have written some of its rows: {cause}")]
+    Interrupted {
+        cause: String,
+        /// The key under which a retry completes it.
+        key: Option<String>,
+    },
+    #[error("the statement has written its {rows} rows, but RETURNING has no result: {cause}")]
+    NotReturned { rows: u64, cause: String },
+    #[error("{error}")]
+    Append {
+        error: AppendError,
+        /// The key under which the request can be repeated. `None` if a repetition would not write the same rows.
+        key: Option<String>,
+        /// The table was created for these rows.
+        created: bool,
+    },
+}

@@ -1,0 +1,76 @@
+//! Deletes the expired rows of tables with a retention.
+//!
+//! Every gateway does so at times of its own. They need no coordination: a row is deleted only once, and a search that
+//! finds none reads little more than the statistics of row groups.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use jiff::Timestamp;
+use raftduck_cluster::catalog;
+use raftduck_cluster::control::Control;
+use raftduck_model::TableId;
+use raftduck_model::catalog::Expired;
+use raftduck_model::table_options::Retention;
+use raftduck_query::{Execution, StatementRequest, Statements};
+use raftduck_request::caller::Bodies;
+use raftduck_request::problem::Problem;
+use raftduck_sql::materialized::expired;
+use raftduck_write::dml::change::delete_where;
+use tokio::time::{Instant, sleep};
+
+use crate::views::expire_with_history;
+
+/// A table is searched this often within its retention, but within the following intervals.
+const SEARCHES: u32 = 16;
+const MIN_INTERVAL: Duration = Duration::from_secs(1);
+const MAX_INTERVAL: Duration = Duration::from_secs(600);
+
+/// Never returns.
+pub async fn enforce_retention(control: &Control, statements: &Statements, bodies: &Bodies) {
+    // The next search of each table. A changed retention is due at once.
+    let mut due: BTreeMap<(TableId, Duration), Instant> = BTreeMap::new();
+    loop {
+        sleep(MIN_INTERVAL).await;
+        let meta = control.view().meta.clone();
+        let tables = meta.tables.values().filter_map(|table| Some((table.id, table.retention()?.age)));
+        due = tables.map(|table| (table, due.get(&table).copied().unwrap_or_else(Instant::now))).collect();
+        for (&(table, age), next) in &mut due {
+            if *next > Instant::now() || !control.view().reaches_all_leaders() {
+                continue;
+            }
+            match Box::pin(expire(control, statements, bodies, table)).await {
+                Ok(rows) => tracing::debug!(%table, rows, "expired rows were deleted"),
+                Err(problem) => {
+                    tracing::warn!(%table, error = problem.body().detail, "expired rows are left for later")
+                }
+            }
+            *next = Instant::now() + (age / SEARCHES).min(MAX_INTERVAL).mul_f64(rand::random_range(0.5..1.0));
+        }
+    }
+}
+
+/// Deletes by the newest catalog and the table's id, since the retention may have become longer, and another table may
+/// take the name.
+async fn expire(control: &Control, statements: &Statements, bodies: &Bodies, id: TableId) -> Result<u64, Problem> {
+    let now = Timestamp::now();
+    let view = catalog::newest_view(control, control.deadline()).await?;
+    let Some(table) = view.meta.tables.get(&id) else { return Ok(0) };
+    let Some(Retention { column, age }) = table.retention() else { return Ok(0) };
+    let has_history = view.meta.materialized_views().any(|view| view.keeps_history_of(table));
+    // Each batch of a history has rows of its own for the groups that it touches, so fewer batches make it smaller.
+    let step = if has_history { (age / SEARCHES).as_millis() as i64 } else { 1 };
+    let millis = now.as_millisecond() - age.as_millis() as i64;
+    let cutoff =
+        Timestamp::from_millisecond(millis - millis.rem_euclid(step)).map_err(|error| Problem::internal(&error))?;
+    let cutoff = format!("CAST('{cutoff:.3}' AS {})", column.kind);
+    let rows = Expired { column: column.name.clone(), cutoff, until: None };
+
+    let asked = StatementRequest::background(bodies)?;
+    let work = Execution { control, statements, asked: &asked };
+    Ok(if has_history {
+        expire_with_history(work, &view.meta, table, rows).await?
+    } else {
+        delete_where(work, &view, table, &expired(&rows)).await?
+    })
+}

@@ -1,0 +1,53 @@
+//! Creates, refreshes and expires [materialized views](raftduck_query::materialized).
+
+use raftduck_model::catalog::{Incremental, ObjectKind, ObjectName};
+use raftduck_model::meta::Meta;
+use raftduck_query::{Execution, StatementError};
+use raftduck_wire::http::DdlAnswer;
+use raftduck_write::ddl;
+
+mod complete;
+mod create;
+mod history;
+mod incremental;
+mod maintenance;
+mod refresh;
+mod storage;
+
+pub use create::create;
+pub(crate) use history::expire_with_history;
+pub use maintenance::maintain_views;
+
+/// Warns of each incremental view that has lost its table, or one of its columns, since the catalog was `before`.
+pub fn warn_of_broken_views(work: Execution<'_>, before: &Meta) {
+    let is_readable = |meta: &Meta, view: &Incremental| {
+        let source = meta.table_named(&view.source);
+        source.is_some_and(|source| view.columns.iter().all(|(name, _)| source.column(name).is_some()))
+    };
+    let (now, path) = (work.control.view().meta.clone(), work.search_path());
+    for view in now.materialized_views().filter(|view| path.shows_name(&view.object.name)) {
+        if let Some(query) = view.incremental().filter(|query| is_readable(before, query) && !is_readable(&now, query))
+        {
+            work.asked.call.notices.warn(format!(
+                "materialized view {:?} cannot be read any more: it needs table {:?} with the same column names",
+                view.object.name.to_string(),
+                query.source.to_string()
+            ));
+        }
+    }
+}
+
+/// REFRESH MATERIALIZED VIEW.
+pub async fn refresh(work: Execution<'_>, name: &ObjectName) -> Result<DdlAnswer, StatementError> {
+    let meta = work.control.view().meta.clone();
+    let name = meta.resolve(ObjectKind::View, name, &work.search_path());
+    work.asked.call.authorize_change(&name)?;
+    let Some(view) = meta.materialized_views().find(|view| view.object.name == name) else {
+        return Err(match meta.occupant(ObjectKind::View, &name) {
+            Some(kind) => StatementError::statement(format!("{:?} is a {kind}, not a materialized view", name.name)),
+            None => StatementError::statement(format!("there is no materialized view {:?}", name.to_string())),
+        });
+    };
+    refresh::now(work, view.key()).await?;
+    ddl::apply(work, Vec::new(), "REFRESH MATERIALIZED VIEW").await
+}

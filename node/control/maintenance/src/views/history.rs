@@ -1,0 +1,87 @@
+//! Adds a table's expired rows to the histories of its views, and then deletes them.
+//!
+//! Their partial results are written as a batch that does not count yet. One change of the catalog then makes it count,
+//! and hides those rows of the source from the views. Another ends that, after they are deleted. So each row counts once
+//! at every moment, and any gateway can go on after a crash.
+
+use raftduck_cluster::catalog;
+use raftduck_model::catalog::{CatalogOp, Expired, History, MaterializedView, Storage};
+use raftduck_model::meta::Meta;
+use raftduck_model::{Table, TableId};
+use raftduck_query::materialized::record::try_lease;
+use raftduck_query::materialized::source::Source;
+use raftduck_query::{Execution, StatementError};
+use raftduck_sql::materialized::{BATCH, committed, expired, partial};
+use raftduck_write::dml::change::delete_where;
+
+use super::storage::{ViewStorage, change, dropped};
+
+/// Returns the number of deleted rows.
+pub(crate) async fn expire_with_history(
+    work: Execution<'_>,
+    meta: &Meta,
+    table: &Table,
+    rows: Expired,
+) -> Result<u64, StatementError> {
+    let is_unfinished = keepers(meta, table).any(|(_, history)| history.deleting.is_some());
+    if !is_unfinished && Source::new(work, meta, table).extents(&expired(&rows)).await?.iter().all(Option::is_none) {
+        return Ok(0);
+    }
+    let Some(lease) = try_lease(work, &table.id.to_string()).await? else { return Ok(0) };
+    let expire = async {
+        let left = delete_committed(work, table.id).await?;
+        commit(work, table.id, rows).await?;
+        Ok(left + delete_committed(work, table.id).await?)
+    };
+    lease.during(Box::pin(expire)).await
+}
+
+fn keepers<'a>(meta: &'a Meta, table: &Table) -> impl Iterator<Item = (MaterializedView<'a>, &'a History)> {
+    meta.materialized_views()
+        .filter(|view| view.keeps_history_of(table))
+        .filter_map(|view| Some((view, view.history()?)))
+}
+
+/// Adds the rows to all histories or to none.
+async fn commit(work: Execution<'_>, table: TableId, rows: Expired) -> Result<(), StatementError> {
+    let meta = catalog::newest_view(work.control, work.asked.deadline).await?.meta.clone();
+    let Some(table) = meta.tables.get(&table) else { return Ok(()) };
+    let extents = Source::new(work, &meta, table).extents(&expired(&rows)).await?;
+    if extents.iter().all(Option::is_none) || keepers(&meta, table).any(|(_, history)| history.deleting.is_some()) {
+        return Ok(());
+    }
+    // Expired rows that arrive from now on are left to the next batch.
+    let until = Some(extents.iter().map(|extent| extent.map_or(0, |extent| extent.last)).collect());
+    let rows = Expired { until, ..rows };
+    let begun = |history: &History| History { last_batch: history.last_batch + 1, ..history.clone() };
+    let views: Vec<_> = keepers(&meta, table).map(|(view, history)| (view, history, begun(history))).collect();
+    change(work, views.iter().map(|(view, from, to)| set(*view, from, to.clone())).collect()).await?;
+    for (view, history, begun) in &views {
+        let (storage, batch) = (ViewStorage { work, view: *view }, begun.last_batch);
+        if history.committed.last().map_or(0, |(_, last)| *last) < history.last_batch {
+            storage.delete(Storage::History, &format!("{BATCH} < {batch} AND NOT {}", committed(history))).await?;
+        }
+        let (incremental, stored) =
+            view.incremental().zip(meta.storage(*view, Storage::History)).ok_or_else(dropped)?;
+        storage.insert_batch(stored, batch, &partial(view.key(), incremental, table, &expired(&rows))).await?;
+    }
+    change(work, views.iter().map(|(view, _, begun)| set(*view, begun, begun.commit(rows.clone()))).collect()).await?;
+    Ok(())
+}
+
+/// Deletes the rows that histories have and the table may still have. Returns their number.
+async fn delete_committed(work: Execution<'_>, table: TableId) -> Result<u64, StatementError> {
+    let cluster = catalog::newest_view(work.control, work.asked.deadline).await?;
+    let Some(table) = cluster.meta.tables.get(&table) else { return Ok(0) };
+    let deleting: Vec<_> = keepers(&cluster.meta, table).filter(|(_, history)| history.deleting.is_some()).collect();
+    // They were committed together, so all have the same.
+    let Some(rows) = deleting.first().and_then(|(_, history)| history.deleting.as_ref()) else { return Ok(0) };
+    let deleted = delete_where(work, &cluster, table, &expired(rows)).await?;
+    let done = |(view, from): &(_, &History)| set(*view, from, History { deleting: None, ..(*from).clone() });
+    change(work, deleting.iter().map(done).collect()).await?;
+    Ok(deleted)
+}
+
+fn set(view: MaterializedView<'_>, from: &History, to: History) -> CatalogOp {
+    CatalogOp::SetHistory { key: view.key().to_owned(), from: from.clone(), to }
+}

@@ -1,0 +1,95 @@
+//! Creates, fills and prunes the tables of a view, with the settings of the view's creator.
+
+use std::sync::Arc;
+
+use raftduck_cluster::catalog;
+use raftduck_model::catalog::{CatalogOp, Materialization, MaterializedView, ObjectKind, QualifiedName, Storage};
+use raftduck_model::ident::quote;
+use raftduck_model::meta::MetaReply;
+use raftduck_model::{Column, ColumnType, Table};
+use raftduck_query::{Execution, StatementError, StatementRequest};
+use raftduck_sql::materialized::BATCH;
+use raftduck_write::dml::change::delete_where;
+use raftduck_write::dml::insert_select::{InsertSelect, table_columns};
+
+#[derive(Clone, Copy)]
+pub(super) struct ViewStorage<'a> {
+    pub work: Execution<'a>,
+    pub view: MaterializedView<'a>,
+}
+
+impl ViewStorage<'_> {
+    /// The columns for a query's rows.
+    pub(super) async fn columns(self, query: &str) -> Result<Vec<Column>, StatementError> {
+        let asked = self.request()?;
+        let insert = InsertSelect { work: Execution { asked: &asked, ..self.work }, query };
+        table_columns(Box::pin(insert.known_columns()).await?, true)
+    }
+
+    /// Creates an empty table, in place of any that the view has for this purpose.
+    pub(super) async fn create(self, storage: Storage, columns: Vec<Column>) -> Result<Table, StatementError> {
+        let materialization = self.view.materialization;
+        match change(
+            self.work,
+            vec![drop_table(materialization, storage), create_table(materialization, storage, columns)],
+        )
+        .await?
+        {
+            MetaReply::Table { table } => Ok(table),
+            _ => Err(dropped()),
+        }
+    }
+
+    pub(super) async fn insert(self, table: &Table, query: &str) -> Result<(), StatementError> {
+        let asked = self.request()?;
+        let insert = InsertSelect { work: Execution { asked: &asked, ..self.work }, query };
+        let positions: Vec<usize> = (0..table.columns.len()).collect();
+        let written = Box::pin(insert.write(Arc::new(table.clone()), &positions, None)).await;
+        written.map(drop).map_err(|error| error.map_offset(|_| None))
+    }
+
+    /// Stores a partial result under a number.
+    pub(super) async fn insert_batch(self, table: &Table, batch: u64, partial: &str) -> Result<(), StatementError> {
+        self.insert(table, &format!("SELECT {batch}, * FROM ({partial})")).await
+    }
+
+    pub(super) async fn delete(self, storage: Storage, condition: &str) -> Result<(), StatementError> {
+        let cluster = self.work.control.view();
+        let table = cluster.meta.storage(self.view, storage).ok_or_else(dropped)?;
+        delete_where(self.work, &cluster, table, condition).await.map(drop)
+    }
+
+    fn request(self) -> Result<StatementRequest, StatementError> {
+        let MaterializedView { object, view, materialization } = self.view;
+        let path: Vec<_> = [&object.name.schema].into_iter().chain(&view.path).map(|schema| quote(schema)).collect();
+        let settings = [("TimeZone", &materialization.time_zone), ("search_path", &path.join(", "))];
+        let asked = self.work.asked.derived().with_settings(settings)?;
+        Ok(StatementRequest { is_generated: self.view.incremental().is_some(), ..asked })
+    }
+}
+
+/// The columns of a table for partial results that have these.
+pub(super) fn with_batch(columns: Vec<Column>) -> Vec<Column> {
+    [Column::new(BATCH, ColumnType::UBigInt)].into_iter().chain(columns).collect()
+}
+
+pub(super) fn create_table(materialization: &Materialization, storage: Storage, columns: Vec<Column>) -> CatalogOp {
+    let QualifiedName { schema, name } = materialization.table(storage);
+    CatalogOp::CreateTable {
+        table: Box::new(Table { schema, name, columns, ..Table::default() }),
+        if_not_exists: false,
+    }
+}
+
+pub(super) fn drop_table(materialization: &Materialization, storage: Storage) -> CatalogOp {
+    CatalogOp::Drop { kind: ObjectKind::Table, name: materialization.table(storage), if_exists: true, keep_until: None }
+}
+
+pub(super) async fn change(work: Execution<'_>, ops: Vec<CatalogOp>) -> Result<MetaReply, StatementError> {
+    let command = work.control.view().meta.command(ops)?;
+    Ok(Box::pin(catalog::change(work.control, None, command, work.asked.deadline)).await?)
+}
+
+pub(super) fn dropped() -> StatementError {
+    StatementError::statement("the materialized view was dropped or replaced meanwhile")
+}

@@ -1,0 +1,54 @@
+//! Requests for the statements that a gateway runs by itself, or on behalf of another statement.
+
+use std::sync::Arc;
+
+use raftduck_model::limits;
+use raftduck_request::caller::{Bearer, Bodies, Caller, Role};
+use raftduck_request::meter::Meter;
+use raftduck_request::problem::Problem;
+use raftduck_request::settings::Settings;
+use raftduck_sql::Clock;
+use raftduck_wire::http::{Consistency, Partial};
+use uuid::Uuid;
+
+use crate::prepare::clock;
+use crate::{Options, Params, RequestContext, Statement, StatementError, StatementRequest};
+
+impl StatementRequest {
+    /// The request for work that nobody waits for. It may take as long as any statement.
+    pub fn background(bodies: &Bodies) -> Result<Self, Problem> {
+        let options = Options { timeout: Some(limits::STATEMENT_TIME), ..Options::default() };
+        let call = RequestContext::of(Bearer::new(Caller::Jobs, Role::Write), Meter::default());
+        let call = RequestContext { room: bodies.growing(Caller::Jobs, 0)?, ..call };
+        Ok(Self::new(&Statement::parse("SELECT 1")?, Params::default(), &options, call)?)
+    }
+
+    /// A new request within this one's time and memory. It sees all tables and partitions, and nothing of the session.
+    pub fn derived(&self) -> Self {
+        let RequestContext { cancelled, room, bounds, caller, .. } = self.call.clone();
+        // Its result must not depend on whose statement has caused it.
+        let call = RequestContext::of(Bearer::new(Caller::Views, Role::Write), Meter::default());
+        Self {
+            name: Uuid::new_v4().to_string(),
+            params: Default::default(),
+            clock: clock(),
+            consistency: Consistency::Linearizable,
+            partial: Partial::Deny,
+            max_rows: None,
+            led_by: None,
+            is_generated: false,
+            call: RequestContext { cancelled, room, bounds, caller, ..call },
+            ..self.clone()
+        }
+    }
+
+    /// The request with only these settings.
+    pub fn with_settings<const N: usize>(self, values: [(&str, &String); N]) -> Result<Self, StatementError> {
+        let mut settings = Settings::default();
+        for (name, value) in values {
+            settings.set(name, value).map_err(|problem| StatementError::statement(&problem.body().detail))?;
+        }
+        let clock = Clock { offset: settings.utc_offset(), ..self.clock };
+        Ok(Self { clock, call: RequestContext { settings: Arc::new(settings), ..self.call }, ..self })
+    }
+}

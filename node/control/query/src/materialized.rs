@@ -1,0 +1,12 @@
+//! Materialized views.
+//!
+//! A *complete* view stores its query's result, which a refresh replaces. An *incremental* one stores partial results of
+//! `segments` of its source, and a `read` merges them with those of all other rows. Rows never change, and new ones lie
+//! behind all segments. So a segment is right for as long as none of its rows is deleted, which a count shows. Writers
+//! know nothing of views.
+
+mod read;
+pub mod record;
+pub mod segments;
+pub mod source;
+mod status;

@@ -1,0 +1,86 @@
+//! Counts the rows of a table by where they lie in the partitions' logs.
+
+use raftduck_model::Table;
+use raftduck_model::catalog::Incremental;
+use raftduck_model::meta::Meta;
+use raftduck_sql::materialized::{Span, in_spans, with_row_ids};
+
+use super::segments::{Extent, Segments};
+use crate::stored_rows::numbers_per_store;
+use crate::{Execution, StatementError};
+
+#[derive(Clone, Copy)]
+pub struct Source<'a> {
+    work: Execution<'a>,
+    pub table: &'a Table,
+    /// The number of positions that divide its rows.
+    pub partitions: usize,
+}
+
+/// The rows of a table, compared with its stored segments.
+pub struct Census {
+    /// Those that were deleted from the segments.
+    pub lost: u64,
+    /// Those that are in none of them.
+    pub uncovered: u64,
+}
+
+impl<'a> Source<'a> {
+    pub fn new(work: Execution<'a>, meta: &Meta, table: &'a Table) -> Self {
+        Self { work, table, partitions: meta.partitions.len() + usize::from(table.is_replicated()) }
+    }
+
+    pub fn of(work: Execution<'a>, meta: &'a Meta, view: &Incremental) -> Result<Self, StatementError> {
+        let missing = || StatementError::NoSuchTable { name: view.source.to_string(), offset: None };
+        Ok(Self::new(work, meta, meta.table_named(&view.source).ok_or_else(missing)?))
+    }
+
+    /// Both counts come from one transaction of each store. DuckDB takes the first from its row groups' sizes, which is
+    /// several times as fast as counting the covered rows.
+    pub async fn census(self, segments: &Segments) -> Result<Census, StatementError> {
+        let (rows, gaps) = (with_row_ids(self.table), in_spans(&segments.coverage().gaps));
+        let sql = format!("SELECT count(*), 0 FROM {rows} UNION ALL SELECT 0, count(*) FROM {rows} WHERE {gaps}");
+        let counts = self.numbers::<2>(&sql).await?;
+        let [all, uncovered] = [0, 1].map(|column| counts.iter().map(|row| row[column]).sum::<u64>());
+        Ok(Census { lost: all.abs_diff(uncovered + segments.stored_rows()), uncovered })
+    }
+
+    pub async fn count(self, span: Span) -> Result<u64, StatementError> {
+        let sql = format!("SELECT count(*) FROM {} WHERE {}", with_row_ids(self.table), in_spans(&[span]));
+        Ok(self.numbers(&sql).await?.into_iter().map(|[rows]| rows).sum())
+    }
+
+    /// Where the rows that meet a condition lie in each partition.
+    pub async fn extents(self, condition: &str) -> Result<Vec<Option<Extent>>, StatementError> {
+        let rows = with_row_ids(self.table);
+        let sql = format!("SELECT _part, min(_idx), max(_idx), count(*) FROM {rows} WHERE {condition} GROUP BY _part");
+        let found = self.numbers(&sql).await?;
+        let mut extents = vec![None; self.partitions];
+        for [partition, first, last, rows] in found {
+            if let Some(extent) = (partition as usize).checked_sub(1).and_then(|index| extents.get_mut(index)) {
+                *extent = Some(Extent { first, last, rows });
+            }
+        }
+        Ok(extents)
+    }
+
+    /// Counts segments until it has found `lost` deleted rows. Those that had some are no longer stored.
+    pub async fn invalidate(self, segments: &mut Segments, mut lost: u64) -> Result<(), StatementError> {
+        for index in segments.suspects() {
+            if lost == 0 {
+                break;
+            }
+            let rows = self.count(segments.span(index..index + 1)).await?;
+            let missing = segments.list[index].rows.abs_diff(rows);
+            if missing > 0 {
+                segments.replace(index..index + 1, None, rows);
+                lost = lost.saturating_sub(missing);
+            }
+        }
+        Ok(())
+    }
+
+    async fn numbers<const N: usize>(self, sql: &str) -> Result<Vec<[u64; N]>, StatementError> {
+        numbers_per_store(self.work, sql).await
+    }
+}

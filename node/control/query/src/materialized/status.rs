@@ -1,0 +1,26 @@
+//! The rows of `raftduck.materialized_views`.
+
+use serde_json::{Value, json};
+
+use super::record::Record;
+use crate::{Execution, StatementError};
+
+impl Execution<'_> {
+    pub(crate) async fn view_statuses(self) -> Result<Vec<Value>, StatementError> {
+        let (meta, mut rows) = (self.asked.call.visible_catalog(&self.control.view().meta), Vec::new());
+        // An error may quote rows that the view leaves out.
+        let sees_all = self.search_path().visible.is_none();
+        for view in meta.materialized_views() {
+            let Record { refreshed, error, segments, .. } = Record::load(self, view.key()).await?;
+            let refreshed = refreshed.and_then(arrow::temporal_conversions::timestamp_us_to_datetime);
+            rows.push(json!({
+                "schema_name": view.object.name.schema, "view_name": view.object.name.name,
+                "refresh": view.materialization.refresh.option(), "keep_history": view.history().is_some(),
+                "refreshed_at": refreshed.map(|time| time.to_string()),
+                "covered_rows": view.incremental().filter(|_| sees_all).map(|_| segments.stored_rows()),
+                "error": error.map(|error| if sees_all { error } else { "the last refresh failed".to_owned() }),
+            }));
+        }
+        Ok(rows)
+    }
+}

@@ -1,0 +1,188 @@
+//! What names mean for a statement, and where it may create objects.
+
+use std::collections::HashSet;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use raftduck_cluster::catalog::{self, temporary};
+use raftduck_cluster::view::ClusterView;
+use raftduck_model::Table;
+use raftduck_model::catalog::{
+    Catalog, CatalogOp, Definition, ObjectKind, ObjectName, QualifiedName, SchemaName, SearchPath,
+};
+use raftduck_model::meta::{Meta, MetaError};
+use raftduck_request::caller::Role;
+use raftduck_sql::head::Existing;
+use raftduck_sql::token::scan;
+
+use crate::{Execution, RequestContext, StatementError};
+
+/// The most temporary objects of a cluster, so that tokens which only write cannot use up the catalog.
+const TEMPORARY_OBJECTS: usize = 1_024;
+
+impl RequestContext {
+    pub fn search_path(&self) -> SearchPath {
+        let schemas = self.settings.search_path().iter().map(|schema| schema.as_str().into()).collect();
+        SearchPath {
+            database: self.database,
+            schemas,
+            temporary: Some(self.temporary.name.clone()),
+            visible: self.bearer.visible_names(),
+        }
+    }
+
+    /// The state without the temporary objects of other sessions, the tables of materialized views, and what the token
+    /// may not see.
+    pub fn visible_catalog(&self, meta: &Arc<Meta>) -> Arc<Meta> {
+        let path = self.search_path();
+        let sees_all = path.visible.is_none() && meta.schemas.iter().all(|schema| path.shows(&schema.name));
+        if sees_all && meta.materialized_views().next().is_none() {
+            return meta.clone();
+        }
+        Arc::new(meta.seen_by(&path))
+    }
+
+    /// Checks that the token is not limited to other tables, or to reading this one.
+    pub fn authorize_change(&self, name: &QualifiedName) -> Result<(), StatementError> {
+        if name.schema == self.temporary.name {
+            Ok(())
+        } else {
+            self.bearer.check_change(name).map_err(StatementError::Forbidden)
+        }
+    }
+}
+
+impl Execution<'_> {
+    pub fn search_path(self) -> SearchPath {
+        self.asked.call.search_path()
+    }
+
+    /// The table that the statement writes to.
+    pub fn target<'c>(self, catalog: &'c Catalog, name: &ObjectName) -> Result<&'c Table, StatementError> {
+        let full = catalog.resolve(ObjectKind::Table, name, &self.search_path());
+        self.asked.call.authorize_change(&full)?;
+        catalog.table_named(&full).ok_or_else(|| {
+            let is_system = name.schema.as_deref().is_some_and(|schema| SchemaName::from(schema).is_system());
+            match catalog.missing(ObjectKind::Table, &full) {
+                _ if is_system => StatementError::refused(
+                    format!("{name} is no table that can be written to"),
+                    "system tables are read-only",
+                ),
+                MetaError::NoSuchTable { .. } => StatementError::NoSuchTable { name: name.to_string(), offset: None },
+                error => error.into(),
+            }
+        })
+    }
+
+    /// Checks that the caller may create, change or drop the object.
+    pub fn authorize_definition(self, name: &QualifiedName) -> Result<(), StatementError> {
+        let call = &self.asked.call;
+        let role = if name.schema == call.temporary.name { Role::Write } else { Role::Admin };
+        call.bearer.role.require(role).map_err(StatementError::Forbidden)?;
+        call.authorize_change(name)
+    }
+
+    /// The full name of an object that the statement creates. Creates the session's temporary schema if it is needed.
+    pub async fn new_name(self, name: &ObjectName) -> Result<QualifiedName, StatementError> {
+        let (meta, own) = (self.control.view().meta.clone(), &self.asked.call.temporary);
+        let name = meta.place(name, &self.search_path());
+        self.authorize_definition(&name)?;
+        if name.schema != own.name {
+            return Ok(name);
+        }
+        let objects = meta.objects.iter().map(|object| &object.name.schema);
+        let schemas = meta.tables.values().map(|table| &table.schema).chain(objects);
+        if schemas.filter(|schema| schema.is_temporary()).count() >= TEMPORARY_OBJECTS {
+            return Err(MetaError::invalid(format!(
+                "a cluster has at most {TEMPORARY_OBJECTS} temporary objects: drop one first"
+            ))
+            .into());
+        }
+        if !meta.has_schema(&own.name) {
+            let command = meta.command(vec![self.control.temporary_schemas.register(own)])?;
+            catalog::change(self.control, None, command, self.asked.deadline).await?;
+        }
+        own.is_created.store(true, Ordering::Relaxed);
+        Ok(name)
+    }
+
+    /// The operation that comes before the creation in a CREATE OR REPLACE.
+    pub fn replacing(self, kind: ObjectKind, name: &QualifiedName, existing: Existing) -> Option<CatalogOp> {
+        let drop = || CatalogOp::Drop { kind, name: name.clone(), if_exists: true, keep_until: self.keep_until() };
+        (existing == Existing::Replace).then(drop)
+    }
+
+    /// Until when a table that is dropped now can be brought back.
+    pub fn keep_until(self) -> Option<u64> {
+        Some(self.control.limits.keep_dropped).filter(|time| !time.is_zero()).map(temporary::from_now)
+    }
+
+    /// Whether a newer catalog could give the statement another meaning although its tables are unchanged. No store
+    /// would notice that.
+    pub fn depends_on_names(self) -> bool {
+        let meta = self.control.view().meta.clone();
+        let names_object = || {
+            let names: HashSet<String> = names_in(&self.asked.sql).collect();
+            meta.objects.iter().any(|object| names.contains(&object.name.name.to_ascii_lowercase()))
+        };
+        self.asked.call.temporary.is_created.load(Ordering::Relaxed)
+            || self.search_path().schemas.iter().any(|schema| meta.schema(schema).is_some())
+            || !meta.objects.is_empty() && names_object()
+    }
+
+    /// Fails once if the session's temporary tables have expired, since their names may now mean permanent ones.
+    pub async fn check_temporary_schema(self) -> Result<(), StatementError> {
+        let own = &self.asked.call.temporary;
+        if own.is_missing(&self.control.view().meta)
+            && own.is_missing(&catalog::newest_view(self.control, self.asked.deadline).await?.meta)
+        {
+            own.is_created.store(false, Ordering::Relaxed);
+            return Err(StatementError::statement(
+                "this session's temporary tables have expired, because its gateway could not reach the cluster for minutes",
+            ));
+        }
+        Ok(())
+    }
+}
+
+/// The cluster with only the tables and objects that the statement can reach. Each statement that changes rows keeps a
+/// copy while it runs or waits, and the whole catalog may take 80 MB.
+pub fn with_named_tables(view: &ClusterView, sql: &str) -> ClusterView {
+    let names = reachable_names(&view.meta, sql);
+    let mut meta = view.meta.with_tables(|table| names.contains(&table.name.to_ascii_lowercase()));
+    meta.catalog.schemas.clone_from(&view.meta.schemas);
+    meta.catalog.objects.clone_from(&view.meta.objects);
+    ClusterView { meta: Arc::new(meta), ..view.clone() }
+}
+
+/// The names in a statement, and in all views and macros that it may use.
+fn reachable_names(catalog: &Catalog, sql: &str) -> HashSet<String> {
+    let mut names: HashSet<String> = names_in(sql).collect();
+    let mut unused: Vec<_> =
+        catalog.objects.iter().map(|object| (object.name.name.to_ascii_lowercase(), &object.definition)).collect();
+    loop {
+        let used: Vec<_> = unused.extract_if(.., |(name, _)| names.contains(name)).collect();
+        if used.is_empty() {
+            return names;
+        }
+        for (_, definition) in used {
+            match definition {
+                Definition::View(view) => {
+                    let tables = view.materialization.iter().flat_map(|materialization| materialization.tables());
+                    names.extend(names_in(&view.sql).chain(tables.map(|table| table.name.to_ascii_lowercase())));
+                }
+                Definition::Macro(called) => {
+                    for overload in &called.overloads {
+                        names.extend(names_in(&overload.body).chain(names_in(&overload.signature())));
+                    }
+                }
+                Definition::Sequence(_) | Definition::Type { .. } => {}
+            }
+        }
+    }
+}
+
+/// Everything in a text that may be a name, in lower case.
+fn names_in(sql: &str) -> impl Iterator<Item = String> {
+    scan(sql).filter_map(|token| token.name_or_text()).map(|name| name.to_ascii_lowercase())
+}

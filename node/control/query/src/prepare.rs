@@ -1,0 +1,454 @@
+//! Prepares queries: DuckDB parses the text, which is then checked against the catalog and gets its parameters.
+
+use std::borrow::Cow;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant, SystemTime};
+
+use raftduck_cluster::catalog::definitions::ScratchDialect;
+use raftduck_engine::Scratch;
+use raftduck_model::catalog::{NamePattern, QualifiedName, SearchPath};
+use raftduck_model::meta::Meta;
+use raftduck_model::{Feature, ObjectId, Table, TableId};
+use raftduck_request::meter::StoreTrace;
+use raftduck_sql::ast::Visit;
+use raftduck_sql::materialized::{Coverage, table_with_row_ids};
+use raftduck_sql::token::{shape, without_comments};
+use raftduck_sql::{
+    BuiltInNames, Clock, Dialect, Environment, Resolution, StatementInfo, Tree, bind, check, has_early_subqueries,
+    keep_limits, keys, name, resolve, storage_path, unnamed_expressions, without_states,
+};
+
+use crate::cache::MemorySize;
+use crate::hidden_columns::{self, EXPOSED};
+use crate::{Execution, StatementError, system_tables};
+
+mod pivot;
+pub mod spliced;
+mod stored;
+
+/// The size limit of a statement's tree as JSON. Working on the tree takes about ten times as much memory.
+pub(crate) const TREE_BYTES: usize = 8 << 20;
+/// Statements with a longer tree are not reduced: comparing all parts of the tree would take longer than sending the
+/// rows.
+const MAX_TREE_BYTES: usize = 512 << 10;
+/// The same limit for trees that consist mostly of constants in lists. The tree is copied several times, and each copy
+/// takes ten times as much memory.
+pub(crate) const MAX_LIST_TREE_BYTES: usize = 4 << 20;
+
+/// The result of parsing and checking a query under one version of the catalog.
+pub struct Parsed {
+    facts: StatementInfo,
+    resolution: Resolution,
+    /// The query's tree, if something in it has to be bound for each run.
+    tree: Option<String>,
+    /// Otherwise, the text to run in place of the user's, if [`resolve`] or [`keep_limits`] has changed it.
+    text: Option<String>,
+    /// Whether the query can be planned, with any parameters.
+    planned: AtomicBool,
+    /// Whether each of [`Resolution::lateral_views`] can be planned alone.
+    has_sound_views: AtomicBool,
+}
+
+/// What the names in a query's text mean.
+#[derive(Clone, Debug)]
+pub enum Names {
+    Written(SearchPath),
+    /// The same, and incremental views read these stored segments.
+    Covered(SearchPath, BTreeMap<ObjectId, Coverage>),
+    /// The text is made from the definition of an incremental view.
+    Generated,
+    /// The text is made from that of a [`Query`], and goes with its catalog.
+    Resolved,
+}
+
+impl Parsed {
+    pub fn has_parameters(&self) -> bool {
+        !self.facts.parameters.is_empty()
+    }
+
+    /// Whether the query reads this incremental view.
+    pub fn reads(&self, view: ObjectId) -> bool {
+        self.resolution.incremental_views.contains(&view)
+    }
+}
+
+impl MemorySize for Parsed {
+    fn bytes(&self) -> usize {
+        // The names in the facts also occur in the text or in the catalog, so this size is enough.
+        let facts = format!("{:?}", (&self.facts, &self.resolution)).len();
+        self.tree.iter().chain(&self.text).map(String::len).sum::<usize>() + facts
+    }
+}
+
+/// A query that is ready to run.
+pub struct Query {
+    pub facts: StatementInfo,
+    /// The text to run. Parameters and the current time are replaced by constants.
+    pub sql: String,
+    /// The subqueries that have run already. Their results are constants in the text.
+    pub early: Vec<EarlyStep>,
+    /// The cluster's state, with the tables under the names that the text has for them.
+    pub catalog: Arc<Meta>,
+}
+
+impl Query {
+    /// Whether it reads this table of the catalog, by its name or as the source of a view.
+    pub fn reads(&self, table: TableId) -> bool {
+        [table, hidden_columns::view_source_id(table)].iter().any(|id| self.facts.tables.contains_key(id))
+    }
+
+    pub fn tables(&self) -> Vec<Table> {
+        self.facts.tables.keys().filter_map(|id| self.catalog.tables.get(id)).cloned().collect()
+    }
+}
+
+/// A subquery that has run before its statement.
+pub struct EarlyStep {
+    pub sql: String,
+    /// Each store's answer, for EXPLAIN ANALYZE.
+    pub traced: Vec<StoreTrace>,
+}
+
+impl EarlyStep {
+    /// The line of EXPLAIN.
+    pub(crate) fn line(&self) -> String {
+        format!("First: constants replace the result of {}", self.sql)
+    }
+}
+
+/// How long a statement is refused after it could not be parsed or planned within its limits. The machine may only have
+/// been busy.
+const REFUSAL_TIME: Duration = Duration::from_secs(60);
+
+/// The outcome of planning a statement of some shape.
+pub(crate) enum PlanCheck {
+    Passed,
+    /// Planning exceeded a limit: the error's text, and when that was.
+    Refused(String, Instant),
+}
+
+impl MemorySize for PlanCheck {
+    fn bytes(&self) -> usize {
+        match self {
+            Self::Passed => 0,
+            Self::Refused(detail, _) => detail.len(),
+        }
+    }
+}
+
+impl Execution<'_> {
+    pub(crate) fn names(self) -> Names {
+        if self.asked.is_generated { Names::Generated } else { Names::Written(self.search_path()) }
+    }
+
+    /// Parses and checks a query, or returns the result from the cache.
+    pub async fn parse(self, text: &str, catalog: &Arc<Meta>) -> Result<Arc<Parsed>, StatementError> {
+        self.parse_as(text, catalog, self.names()).await
+    }
+
+    pub async fn parse_as(
+        self,
+        text: &str,
+        catalog: &Arc<Meta>,
+        mut names: Names,
+    ) -> Result<Arc<Parsed>, StatementError> {
+        // Sessions without temporary objects share their entries in the cache.
+        if let Names::Written(path) | Names::Covered(path, _) = &mut names {
+            path.temporary.take_if(|schema| !catalog.has_schema(schema));
+            // The tables that a statement has added to its own copy of the catalog need no right.
+            let own = catalog.tables.range(TableId(EXPOSED)..TableId::FIRST_RESERVED);
+            let own = own.map(|(_, table)| NamePattern { name: table.qualified_name(), is_prefix: false });
+            path.visible = path.visible.take().map(|visible| visible.iter().cloned().chain(own).collect());
+        }
+        let (version, key) = (catalog.catalog_version, format!("{names:?} {}", without_comments(text)));
+        if let Some(parsed) = self.statements.parsed.get(&key, version) {
+            return Ok(parsed);
+        }
+        let (sql, catalog) = (text.to_owned(), catalog.clone());
+        let parse = move |scratch: &Scratch| parse(scratch, &sql, &catalog, &names);
+        let parsed = Arc::new(self.within_bounds(shape(text), version, parse).await?);
+        self.statements.parsed.put(&key, version, parsed.clone());
+        Ok(parsed)
+    }
+
+    /// Binds the query's parameters and the current time, and makes sure that it can be planned. So an invalid query
+    /// fails before any store sends rows.
+    pub async fn prepare(self, text: &str, catalog: &Arc<Meta>) -> Result<Query, StatementError> {
+        self.prepare_as(text, catalog, self.names()).await
+    }
+
+    pub async fn prepare_as(self, text: &str, catalog: &Arc<Meta>, names: Names) -> Result<Query, StatementError> {
+        let parsed = self.parse_as(text, catalog, names).await?;
+        let catalog = flat_catalog(catalog, &parsed.resolution).map_or_else(|| catalog.clone(), Arc::new);
+        let prepared = async {
+            if !parsed.has_sound_views.load(Ordering::Relaxed) {
+                let planned = Box::pin(self.plan_lateral_views(&parsed, &catalog)).await;
+                planned.map_err(|error| error.map_offset(|_| None))?;
+            }
+            self.prepare_parsed(text, &parsed, &catalog).await
+        };
+        // Through a view, DuckDB could suggest the columns of a table that a limited token may not see.
+        let is_limited = || self.search_path().visible.is_some();
+        prepared.await.map_err(|error| if is_limited() { error.without_suggestions() } else { error })
+    }
+
+    async fn plan_lateral_views(self, parsed: &Parsed, catalog: &Arc<Meta>) -> Result<(), StatementError> {
+        for sql in parsed.resolution.lateral_views.values() {
+            let asked = self.asked.for_part(sql);
+            let work = Execution { asked: &asked, ..self };
+            let view = work.parse_as(sql, catalog, Names::Resolved).await?;
+            work.prepare_parsed(sql, &view, catalog).await?;
+        }
+        parsed.has_sound_views.store(true, Ordering::Relaxed);
+        Ok(())
+    }
+
+    /// `catalog` has the tables under the names that the resolved query has for them.
+    async fn prepare_parsed(self, text: &str, parsed: &Parsed, catalog: &Arc<Meta>) -> Result<Query, StatementError> {
+        let asked = self.asked;
+        let mut facts = parsed.facts.clone();
+        if asked.clock.offset.is_some() {
+            // An older store would ignore the time zone.
+            catalog.require(Feature::SessionSettings)?;
+        }
+        facts.process = facts.needs_process(&asked.params);
+        let sql = match parsed.tree.clone() {
+            None => {
+                // There is nothing to bind, but this reports unused parameters as an error.
+                bind(&mut Tree::default(), &facts, asked.clock, &asked.params)?;
+                parsed.text.clone().unwrap_or_else(|| text.to_owned())
+            }
+            Some(json) => {
+                let (bound_facts, params, clock) = (facts.clone(), asked.params.clone(), asked.clock);
+                let catalog = catalog.clone();
+                let bound = move |scratch: &Scratch| {
+                    let mut tree = Tree::parse(&json)?;
+                    bind(&mut tree, &bound_facts, clock, &params)?;
+                    Ok::<_, StatementError>((scratch.unparse(&tree.to_json())?, searched(&tree, json.len(), &catalog)))
+                };
+                let (sql, found) = self.scratch(bound).await??;
+                (facts.keys, facts.has_early_subqueries) = found;
+                sql
+            }
+        };
+        // With `led_by`, the catalog has only some of the partitions that the keys are spread over.
+        facts.keys = facts.keys.filter(|_| asked.led_by.is_none());
+        if !facts.tables.is_empty() && !parsed.planned.load(Ordering::Relaxed) {
+            // Errors quote the text, so the user's is planned if only its limits differ.
+            self.try_plan(
+                if parsed.text.is_some() && parsed.resolution.tables.is_none() { text } else { &sql },
+                &facts,
+                catalog,
+            )
+            .await?;
+            // With other parameters, the query may have another shape.
+            parsed.planned.store(parsed.facts.parameters.is_empty(), Ordering::Relaxed);
+        }
+        Ok(Query { facts, sql, early: Vec::new(), catalog: catalog.clone() })
+    }
+
+    /// The names and types of the query's columns; none if DuckDB refuses the query.
+    pub async fn result_columns(self, query: Query) -> Result<Option<Vec<(String, String)>>, StatementError> {
+        Ok(self.scratch(move |scratch| scratch.result_columns(&query.sql, &query.tables())).await??)
+    }
+
+    /// Plans a query in a process without data, because planning may end the process. This is done once for all queries
+    /// of the same shape.
+    async fn try_plan(self, sql: &str, facts: &StatementInfo, catalog: &Meta) -> Result<(), StatementError> {
+        let (shape, version, planned) = (shape(sql), catalog.catalog_version, &self.statements.planned);
+        if matches!(planned.get(&shape, version).as_deref(), Some(PlanCheck::Passed)) {
+            return Ok(());
+        }
+        let tables: Vec<Table> = facts.tables.keys().filter_map(|id| catalog.tables.get(id)).cloned().collect();
+        let sql = sql.to_owned();
+        let plan = move |scratch: &Scratch| Ok(scratch.try_plan(&sql, &tables)?);
+        if facts.process.is_none() && !system_tables::are_read(facts) {
+            self.within_bounds(shape.clone(), version, plan).await?;
+        } else if let Err(error) = self.scratch(plan).await? {
+            // The query process has more time and memory to evaluate constant expressions.
+            return if matches!(error, StatementError::TooLarge { .. }) { Ok(()) } else { Err(error) };
+        }
+        planned.put(&shape, version, Arc::new(PlanCheck::Passed));
+        Ok(())
+    }
+
+    /// Runs work that may end its process. If it exceeds the limits, statements of this shape are refused for a while.
+    async fn within_bounds<T: Send + 'static>(
+        self,
+        shape: String,
+        version: u64,
+        work: impl FnOnce(&Scratch) -> Result<T, StatementError> + Send + 'static,
+    ) -> Result<T, StatementError> {
+        let planned = &self.statements.planned;
+        if let Some(PlanCheck::Refused(detail, since)) = planned.get(&shape, version).as_deref()
+            && since.elapsed() < REFUSAL_TIME
+        {
+            return Err(StatementError::TooLarge { detail: detail.clone(), offset: None });
+        }
+        let done = self.scratch(work).await?;
+        if let Err(StatementError::TooLarge { detail, .. }) = &done {
+            planned.put(&shape, version, Arc::new(PlanCheck::Refused(detail.clone(), Instant::now())));
+        }
+        done
+    }
+}
+
+fn parse(scratch: &Scratch, sql: &str, catalog: &Meta, names: &Names) -> Result<Parsed, StatementError> {
+    let mut json = ScratchDialect(scratch).parse(sql)?;
+    let environment = |coverages| ScratchEnvironment { dialect: ScratchDialect(scratch), catalog, coverages };
+    let (mut tree, resolution) = match names {
+        Names::Written(path) => resolved(scratch, &mut json, catalog, path)?,
+        Names::Covered(path, coverages) => resolved_in(&environment(Some(coverages)), &mut json, path)?,
+        Names::Generated => resolved_in(&environment(None), &mut json, &storage_path(Default::default()))?,
+        Names::Resolved => (read_tree(&json)?, Resolution::default()),
+    };
+    let flat = flat_catalog(catalog, &resolution);
+    let catalog = flat.as_ref().unwrap_or(catalog);
+    let has_trusted_states = resolution.has_trusted_states || matches!(names, Names::Generated | Names::Resolved);
+    let mut facts = if has_trusted_states { check(&without_states(&tree), catalog)? } else { check(&tree, catalog)? };
+    if let Some(select) = unnamed_expressions(&tree, &facts) {
+        name(&mut tree, &facts, &scratch.unparse(&select.to_json())?);
+    }
+    let is_rewritten = keep_limits(&mut tree) || flat.is_some();
+    let mut bound = tree.clone();
+    let needs_tree = if facts.parameters.is_empty() {
+        bind(&mut bound, &facts, clock(), &raftduck_sql::Params::default())?;
+        bound != tree
+    } else {
+        true
+    };
+    if !needs_tree {
+        (facts.keys, facts.has_early_subqueries) = searched(&tree, json.len(), catalog);
+    }
+    if needs_tree && matches!(without_comments(sql), Cow::Owned(_)) {
+        // Queries with longer or shorter comments use the same tree. Errors would have wrong positions there.
+        tree.forget_positions();
+    }
+    let text = (is_rewritten && !needs_tree).then(|| scratch.unparse(&tree.to_json())).transpose()?;
+    let (tree, has_sound_views) = (needs_tree.then(|| tree.to_json()), resolution.lateral_views.is_empty().into());
+    Ok(Parsed { facts, resolution, tree, text, planned: AtomicBool::new(false), has_sound_views })
+}
+
+/// Whether a tree is small enough to search it for the rows that the statement needs. `bytes` is the size of its JSON.
+pub(crate) fn is_reducible(tree: &Tree, bytes: usize) -> bool {
+    // The time grows with the parts to compare, and with the size of the tree in which each part is searched.
+    let is_quick = || {
+        let compared = bytes.saturating_sub(tree.listed_bytes());
+        compared.saturating_mul(bytes) <= MAX_TREE_BYTES.pow(2)
+    };
+    bytes <= MAX_TREE_BYTES || bytes <= MAX_LIST_TREE_BYTES && is_quick()
+}
+
+/// The partition keys that a statement needs, and whether it has subqueries that may run first. The statement is not
+/// searched if that would take longer than asking all partitions.
+fn searched(tree: &Tree, bytes: usize, catalog: &Meta) -> (Option<BTreeSet<u64>>, bool) {
+    if is_reducible(tree, bytes) { (keys(tree, catalog), has_early_subqueries(tree, catalog)) } else { (None, false) }
+}
+
+/// Parses DuckDB's JSON into a tree that is small enough to work on, and returns it with what the statement reads and
+/// where it may run.
+pub fn checked(json: &str, catalog: &Meta) -> Result<(Tree, StatementInfo), StatementError> {
+    let tree = read_tree(json)?;
+    let facts = check(&tree, catalog)?;
+    Ok((tree, facts))
+}
+
+fn read_tree(json: &str) -> Result<Tree, StatementError> {
+    if json.len() > TREE_BYTES {
+        let bytes = json.len();
+        return Err(StatementError::refused(
+            format!("the statement has too many parts: its tree takes {bytes} bytes, at most {TREE_BYTES}"),
+            "send many rows to /v1/tables/<table>/rows, and write fewer values in one statement",
+        ));
+    }
+    Ok(Tree::parse(json)?)
+}
+
+/// Reads DuckDB's JSON and resolves its names. If that changes the tree, `json` becomes that of the new one.
+pub fn resolved(
+    scratch: &Scratch,
+    json: &mut String,
+    catalog: &Meta,
+    path: &SearchPath,
+) -> Result<(Tree, Resolution), StatementError> {
+    resolved_in(&ScratchEnvironment { dialect: ScratchDialect(scratch), catalog, coverages: None }, json, path)
+}
+
+fn resolved_in(
+    environment: &ScratchEnvironment<'_>,
+    json: &mut String,
+    path: &SearchPath,
+) -> Result<(Tree, Resolution), StatementError> {
+    let mut tree = read_tree(json)?;
+    let resolution = resolve(&mut tree, environment.catalog, path, environment)?;
+    if path.visible.is_some()
+        && tree.has(|expr| expr.as_call().is_some_and(|call| call.name.eq_ignore_ascii_case("stats")))
+    {
+        // It would show the extreme values of rows that a view leaves out.
+        return Err(StatementError::refused("stats() is not supported for limited tokens", "use min() and max()"));
+    }
+    if resolution.tables.is_some() {
+        // The limits of size and depth hold for the new tree too.
+        *json = std::mem::take(&mut tree).to_json();
+        tree = read_tree(json)?;
+    }
+    Ok((tree, resolution))
+}
+
+/// The state with only a resolved query's tables. None if the query is as it was written.
+pub fn flat_catalog(catalog: &Meta, resolution: &Resolution) -> Option<Meta> {
+    let tables = resolution.tables.as_ref()?;
+    let mut flat = catalog.with_tables(|_| false);
+    flat.catalog.tables.extend(tables.iter().map(|table| (table.id, table.clone())));
+    Some(flat)
+}
+
+struct ScratchEnvironment<'a> {
+    dialect: ScratchDialect<'a>,
+    catalog: &'a Meta,
+    coverages: Option<&'a BTreeMap<ObjectId, Coverage>>,
+}
+
+impl Dialect for ScratchEnvironment<'_> {
+    type Error = StatementError;
+
+    fn parse(&self, sql: &str) -> Result<String, StatementError> {
+        Ok(self.dialect.parse(sql)?)
+    }
+
+    fn unparse(&self, json: &str) -> Result<String, StatementError> {
+        Ok(self.dialect.unparse(json)?)
+    }
+
+    fn built_in_names(&self) -> Result<&BuiltInNames, StatementError> {
+        Ok(self.dialect.built_in_names()?)
+    }
+}
+
+impl Environment for ScratchEnvironment<'_> {
+    fn target_of(&self, stand_in: &Table) -> Option<&Table> {
+        let id = hidden_columns::stored_id(stand_in);
+        self.catalog.tables.get(&id).filter(|_| id != stand_in.id)
+    }
+
+    fn system_table(&self, name: &QualifiedName) -> Option<Table> {
+        match table_with_row_ids(name) {
+            Some(id) => Some(hidden_columns::of_view_source(self.catalog.tables.get(&id)?, name)),
+            None => system_tables::find(name),
+        }
+    }
+
+    fn coverage(&self, view: ObjectId) -> Option<&Coverage> {
+        self.coverages?.get(&view)
+    }
+}
+
+/// The current time, for `now()`.
+pub fn clock() -> Clock {
+    Clock::utc(SystemTime::UNIX_EPOCH.elapsed().map_or(0, |since| i64::try_from(since.as_micros()).unwrap_or(0)))
+}
+
+#[cfg(test)]
+mod tests;

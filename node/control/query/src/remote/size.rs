@@ -1,0 +1,199 @@
+//! Estimates the sizes of tables, which the planner uses.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::StreamExt;
+use futures::future::join_all;
+use futures::stream::FuturesUnordered;
+use parking_lot::Mutex;
+use raftduck_cluster::control::Control;
+use raftduck_cluster::view::{ClusterView, Stores};
+use raftduck_model::{Table, TableId, limits};
+use raftduck_wire::proto::store::TableSizeRequest;
+use raftduck_wire::rpc;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::StatementRequest;
+
+/// The size of a table on all volumes together; none if a store does not answer in time.
+pub async fn table_bytes(control: &Control, table: TableId, patience: Duration) -> Option<u64> {
+    let stores: Vec<_> =
+        control.view().meta.stores.keys().map(|store| control.stores.client(*store)).collect::<Option<_>>()?;
+    join_all(stores.into_iter().map(|store| ask(store, table, patience))).await.into_iter().sum()
+}
+
+async fn ask(mut store: rpc::Store, table: TableId, patience: Duration) -> Option<u64> {
+    let answer = timeout(patience, store.table_size(TableSizeRequest { table: table.0 })).await.ok()?;
+    Some(answer.ok()?.into_inner().bytes)
+}
+
+/// The answers of the calls that end first, which are at least half of them. The other calls are left in `calls`.
+async fn first_answers(calls: &mut FuturesUnordered<impl Future<Output = Option<u64>>>) -> Vec<Option<u64>> {
+    let half = calls.len().div_ceil(2);
+    let mut answers: Vec<_> = calls.by_ref().take(half).collect().await;
+    answers.extend(calls.take_until(sleep(SHORT_WAIT)).collect::<Vec<_>>().await);
+    answers
+}
+
+/// How long a statement waits for a size that is not known at all. Sizes affect only its speed, but by much: without
+/// them, a join of TPC-H at scale 10 took 16 s instead of 1 s.
+const MAX_WAIT: Duration = Duration::from_secs(3);
+/// It waits for at most this fraction of its remaining time: a quarter.
+const WAIT_FRACTION: u32 = 4;
+/// How long it waits for a better size than one that is known, and the least time between two calls for a table.
+const SHORT_WAIT: Duration = Duration::from_millis(300);
+/// How long the call continues for later statements. On a busy store, it waits for other queries.
+const CALL_TIMEOUT: Duration = Duration::from_secs(10);
+/// The bounds of how long a size is recent enough for planning: see [`Size::after`].
+const MIN_AGE: Duration = Duration::from_secs(10);
+pub(crate) const MAX_AGE: Duration = Duration::from_secs(600);
+/// The assumed size of a table that has no rows in any checkpoint yet. It is small, or new.
+const SMALL_BYTES: u64 = 256 << 10;
+
+/// How long a statement waits for the sizes that it needs.
+pub(crate) fn patience(asked: &StatementRequest) -> Duration {
+    MAX_WAIT.min(asked.time_left() / WAIT_FRACTION)
+}
+
+#[derive(Clone, Default)]
+pub(crate) struct TableSizes(Arc<Mutex<HashMap<TableId, TableSize>>>);
+
+/// The last known size of a table.
+#[derive(Default)]
+struct TableSize {
+    size: watch::Sender<Option<Size>>,
+    /// When the stores answered last.
+    updated: Option<Instant>,
+    /// Whether the stores are being asked.
+    is_asked: bool,
+}
+
+#[derive(Clone, Copy)]
+pub(crate) struct Size {
+    /// The approximate size on a single volume that has the whole table.
+    pub bytes: u64,
+    /// Whether the size may soon change.
+    pub is_new: bool,
+    /// When the stores have to be asked again, and plans that depend on the size made again.
+    pub valid_until: Instant,
+    /// The size when it last changed by much, and the time of that.
+    stable: (u64, Instant),
+}
+
+impl Size {
+    /// The size that follows `last`, if the stores report `bytes`.
+    ///
+    /// A table may be in the middle of its load, and stores only count what their checkpoints have. So a size is
+    /// trusted for half as long as it has been about the same. A large one is trusted for a second per MiB, since more
+    /// rows would hardly change a plan.
+    fn after(last: Option<Self>, bytes: u64, now: Instant) -> Self {
+        let stable = last.map(|last| last.stable).filter(|(then, _)| then.abs_diff(bytes) <= then / 4);
+        let stable = stable.unwrap_or((bytes, now));
+        let age = ((now - stable.1) / 2).max(Duration::from_secs(bytes >> 20)).clamp(MIN_AGE, MAX_AGE);
+        Self { bytes: bytes.max(SMALL_BYTES), is_new: bytes == 0, valid_until: now + age, stable }
+    }
+}
+
+impl TableSizes {
+    /// Estimates a table's size from the answers of the connected stores. Returns none if it is not known in time. An
+    /// old estimate is still returned, while the stores are asked for a new one for later statements.
+    pub(crate) async fn of(&self, control: &Control, table: TableId, patience: Duration) -> Option<Size> {
+        let (known, mut size) = {
+            let mut sizes = self.0.lock();
+            if sizes.len() >= limits::TABLES && !sizes.contains_key(&table) {
+                sizes.clear();
+            }
+            let entry = sizes.entry(table).or_default();
+            let known = *entry.size.borrow();
+            let is_valid = known.is_some_and(|size| !size.is_new && Instant::now() < size.valid_until);
+            if !entry.is_asked && !is_valid && entry.updated.is_none_or(|updated| updated.elapsed() >= SHORT_WAIT) {
+                entry.is_asked = true;
+                // This continues for later statements, even if this one does not wait any longer.
+                tokio::spawn(self.clone().update(control.view(), control.stores.clone(), table));
+            } else if !entry.is_asked || known.is_some() {
+                return known;
+            }
+            (known, entry.size.subscribe())
+        };
+        if known.is_none_or(|size| size.is_new) {
+            let _ = timeout(if known.is_some() { patience.min(SHORT_WAIT) } else { patience }, size.changed()).await;
+        }
+        *size.borrow()
+    }
+
+    async fn update(self, view: Arc<ClusterView>, stores: Arc<Stores>, table: TableId) {
+        let asked = view.connected().filter_map(|store| stores.client(store));
+        let all = view.meta.stores.len() as u64;
+        let is_everywhere = view.meta.tables.get(&table).is_some_and(Table::is_replicated);
+        let copies = if is_everywhere { all } else { u64::from(view.meta.replication.max(1)) };
+        let publish = |answers: &[Option<u64>], is_final: bool| {
+            let (sum, count) = answers.iter().flatten().fold((0, 0), |(sum, count), bytes| (sum + bytes, count + 1));
+            let bytes = (sum * all).checked_div(copies * count);
+            let mut sizes = self.0.lock();
+            let Some(entry) = sizes.get_mut(&table) else { return };
+            let last = *entry.size.borrow();
+            if is_final {
+                (entry.is_asked, entry.updated) = (false, Some(Instant::now()));
+            } else if last.is_some() || bytes.is_none() {
+                // The stores that answer first may be those with the fewest rows.
+                return;
+            }
+            // This also ends the wait of statements if no store has answered.
+            entry.size.send_replace(bytes.map(|bytes| Size::after(last, bytes, Instant::now())).or(last));
+        };
+        let mut calls = asked.map(|store| ask(store, table, CALL_TIMEOUT)).collect();
+        let mut answers = first_answers(&mut calls).await;
+        if !calls.is_empty() {
+            // A frozen store must not delay the first plans.
+            publish(&answers, false);
+            answers.extend(calls.collect::<Vec<_>>().await);
+        }
+        publish(&answers, true);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use raftduck_cluster::testkit;
+    use raftduck_wire::proto::store::store_server::Store;
+
+    use super::*;
+
+    struct Silent;
+
+    impl Store for Silent {}
+
+    /// Regression: a table that was queried during its load counted as small for ten minutes.
+    #[test]
+    fn a_size_is_trusted_for_longer_if_it_is_large_or_has_not_changed() {
+        let (began, mut last) = (Instant::now(), None);
+        let mut seconds_valid = |second: u64, mib: u64| {
+            let now = began + Duration::from_secs(second);
+            let size = Size::after(last, mib << 20, now);
+            last = Some(size);
+            (size.valid_until - now).as_secs()
+        };
+        let answers = [(0, 4), (100, 4), (200, 5), (300, 6), (9_000, 6), (9_600, 90), (9_700, 9_000)];
+        assert_eq!(answers.map(|(second, mib)| seconds_valid(second, mib)), [10, 50, 100, 10, 600, 90, 600]);
+    }
+
+    #[tokio::test]
+    async fn frozen_stores_are_waited_for_only_if_most_are_frozen() {
+        let answers = async |sizes: [Option<u64>; 3]| {
+            let call = async |size: Option<u64>| if size.is_some() { size } else { std::future::pending().await };
+            first_answers(&mut sizes.into_iter().map(call).collect()).await
+        };
+        assert_eq!(answers([Some(7), None, Some(7)]).await, [Some(7); 2]);
+        assert!(timeout(2 * SHORT_WAIT, answers([Some(7), None, None])).await.is_err());
+    }
+
+    #[tokio::test]
+    async fn statements_do_not_wait_for_a_size_that_no_store_knows() {
+        let (control, sizes) = (testkit::control(Silent).await, TableSizes::default());
+        let size = sizes.of(&control, TableId(1), Duration::from_secs(3_600));
+        assert!(timeout(Duration::from_secs(30), size).await.is_ok_and(|size| size.is_none()));
+    }
+}

@@ -1,0 +1,340 @@
+//! Runs a query: plans it, asks stores, and plans it again without a store that fails before its first rows.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use arrow::array::RecordBatch;
+use futures::future::join_all;
+use raftduck_cluster::view::ClusterView;
+use raftduck_engine::Scratch;
+use raftduck_model::meta::Meta;
+use raftduck_model::{Feature, PartitionId, StoreId, TableId};
+use raftduck_request::answer::{Answer, Coverage};
+use raftduck_request::meter::Stage;
+use raftduck_sql::token::without_comments;
+use raftduck_sql::{Division, Explain, Plan, Shipment, SplitContext, all_read_replicated};
+use raftduck_wire::http::Partial;
+use tokio::time::Instant;
+
+use crate::names::with_named_tables;
+use crate::prepare::{Names, Query};
+use crate::remote::size::{self, MAX_AGE};
+use crate::remote::{Holdings, Permission, QuarantineHandle, StoreRefusal};
+use crate::ship::{self, Reduction, ShippedStatement, Spread};
+use crate::{Execution, StatementError, StatementRequest, hidden_columns, system_tables};
+
+mod attempts;
+pub(crate) mod early;
+mod explain;
+pub(crate) mod history;
+mod pushdown;
+mod spread;
+
+use attempts::{Attempts, Means};
+use pushdown::Pushdown;
+use spread::Spreading;
+
+/// Stores that have all partitions divide rows by a column without moving them, so that pays from this size on.
+const MIN_IN_PLACE_BYTES: u64 = 1 << 20;
+
+impl Execution<'_> {
+    /// Runs a query on the cluster as `view` describes it.
+    pub async fn select(
+        self,
+        view: Arc<ClusterView>,
+        text: &str,
+        explain: Option<Explain>,
+    ) -> Result<Answer, StatementError> {
+        self.select_written(view, text, explain, false).await
+    }
+
+    /// The same for a query whose rows go to the client. If it is large, all replicas work on it.
+    pub async fn select_for_client(self, text: &str, explain: Option<Explain>) -> Result<Answer, StatementError> {
+        self.select_written(self.view_for(text), text, explain, true).await
+    }
+
+    pub(crate) async fn select_as(
+        self,
+        view: Arc<ClusterView>,
+        text: &str,
+        explain: Option<Explain>,
+        names: Names,
+        may_spread: bool,
+    ) -> Result<Answer, StatementError> {
+        let Self { statements, asked, .. } = self;
+        let quarantine = QuarantineHandle::new(statements.quarantine.clone(), asked.digest());
+        if let Permission::Refused(again) = quarantine.permission(Instant::now()) {
+            return Err(StatementError::StoreEnded { why: "a query process that ran it ended too".to_owned(), again });
+        }
+        let mut query = self.prepare_as(text, &view.meta, names).await?;
+        let view = if Arc::ptr_eq(&view.meta, &query.catalog) {
+            view
+        } else {
+            Arc::new(ClusterView { meta: query.catalog.clone(), ..ClusterView::clone(&view) })
+        };
+        if system_tables::are_read(&query.facts) {
+            query.facts.process.get_or_insert_with(|| "it reads the cluster's own tables".to_owned());
+        }
+        let meter = &asked.call.meter;
+        meter.enter(Stage::Plan);
+        let holdings = Holdings::of(&view, self.first_store(&query));
+        // The query with the results of some subqueries, which it needs no more.
+        let mut known = match quarantine.permission(Instant::now()) {
+            Permission::Anywhere => self.with_early_results(&view, &query, holdings.list(), explain).await,
+            _ => None,
+        };
+        let mut spreading = Spreading::new(self, &view.meta, &query, may_spread, explain.is_some());
+        let mut attempts = Attempts::new(self, holdings);
+        loop {
+            let is_quarantined =
+                explain != Some(Explain::Plan) && quarantine.permission(Instant::now()) != Permission::Anywhere;
+            if is_quarantined {
+                query.facts.process = Some("a store ended while it ran the statement".to_owned());
+                known = None;
+            }
+            let query = known.as_ref().unwrap_or(&query);
+            let spread = if is_quarantined { None } else { spreading.plan(&view, query, attempts.holdings()).await };
+            let (plan, spread) = match spread {
+                Some((plan, spread)) => (plan, Some(spread)),
+                None => (attempts.plan(&view, query, is_quarantined).await?, None),
+            };
+            if explain == Some(Explain::Plan) {
+                meter.plan("explain");
+                let lines = explain::planned(&query.early, &plan, spreading.obstacle)?;
+                return Ok(Answer::of(lines, coverage(&view), asked.max_rows));
+            }
+            meter.enter(Stage::Run);
+            if explain.is_some() {
+                meter.trace();
+            }
+            match self.run_plan(&view, query, &plan, spread.as_ref(), &quarantine).await {
+                Ok(answer) => {
+                    if spread.is_none() {
+                        attempts.remember_reduction_error(&view, query, &plan);
+                    }
+                    let answer = spreading.observe(answer, spread.as_ref());
+                    meter.plan(plan_name(&plan));
+                    return match explain {
+                        Some(_) => explain::analyzed(asked, &query.early, &plan, spreading.obstacle, answer).await,
+                        None => Ok(answer),
+                    };
+                }
+                Err(refusal) if spread.is_some() => {
+                    if let Some(refusal) = spreading.handle_refusal(refusal, spread.is_some_and(|it| it.in_place)) {
+                        attempts.handle_refusal(refusal, &plan, &quarantine, is_quarantined)?;
+                    }
+                }
+                // The statement may fail only with the results of its subqueries in it.
+                Err(StoreRefusal::Final(StatementError::Statement { .. })) if known.is_some() => known = None,
+                Err(refusal) => attempts.handle_refusal(refusal, &plan, &quarantine, is_quarantined)?,
+            }
+        }
+    }
+
+    /// The store to begin with, for [`Holdings::of`]. Queries of the same tables begin with the same store, which has
+    /// them in memory. Queries that run at the same time are spread over the stores.
+    fn first_store(self, query: &Query) -> usize {
+        let tables = query.facts.tables.keys().map(|table| table.0 as usize).sum::<usize>();
+        // Several that arrive together are parsed first, so here their number would be the same for all of them.
+        let turn =
+            if self.control.running.count() > 1 { self.statements.rotation.fetch_add(1, Ordering::Relaxed) } else { 0 };
+        tables + turn + self.statements.store_failures.load(Ordering::Relaxed)
+    }
+
+    async fn run_plan(
+        self,
+        view: &ClusterView,
+        query: &Query,
+        plan: &Plan,
+        spread: Option<&Spread>,
+        quarantine: &QuarantineHandle,
+    ) -> Result<Answer, StoreRefusal> {
+        let (asked, version) = (self.asked, view.meta.catalog_version);
+        match plan {
+            Plan::Catalog => {
+                let rows = self.evaluated(asked.zoned(&query.sql)).await?;
+                Ok(Answer::of(rows, coverage(view), asked.max_rows))
+            }
+            Plan::Process(_) => {
+                let shipped = ShippedStatement { sql: &query.sql, tables: &[], version, from: &[], quarantine, spread };
+                self.ship(shipped, coverage(view)).await
+            }
+            Plan::Local { store, partitions, tables, missing } => {
+                asked.call.meter.partitions(partitions.len());
+                let from = [(*store, partitions.clone())];
+                let pushdown = Pushdown { sql: &query.sql, tables, from: &from, quarantine };
+                self.run_pushdown(pushdown, self.permitted(view, missing)?).await
+            }
+            Plan::PerStore { from, tables, missing } => {
+                asked.call.meter.partitions(from.iter().map(|(_, held)| held.len()).sum());
+                let pushdown = Pushdown { sql: &query.sql, tables, from, quarantine };
+                self.run_pushdown(pushdown, self.permitted(view, missing)?).await
+            }
+            Plan::Ship { tables, from, statement, missing, .. } => {
+                asked.call.meter.partitions(from.iter().flat_map(|(_, held)| held).collect::<BTreeSet<_>>().len());
+                let coverage = self.permitted(view, missing)?;
+                let sql = statement.as_deref().unwrap_or(&query.sql);
+                self.ship(ShippedStatement { sql, tables, version, from, quarantine, spread }, coverage).await
+            }
+        }
+    }
+
+    /// Returns which part of the data the answer will cover, or an error if partitions are missing and the caller does
+    /// not accept a partial answer.
+    fn permitted(self, view: &ClusterView, missing: &[PartitionId]) -> Result<Coverage, StatementError> {
+        let missing = missing.to_vec();
+        if self.asked.partial == Partial::Deny && !missing.is_empty() {
+            return Err(StatementError::Partial { missing, total: view.meta.all_partitions().count() as u32 });
+        }
+        Ok(Coverage { missing, ..coverage(view) })
+    }
+
+    /// Evaluates a query that reads no tables and calls no function of unbounded cost.
+    async fn evaluated(self, sql: String) -> Result<RecordBatch, StatementError> {
+        Ok(self.scratch(move |scratch| scratch.evaluate_values(&sql)).await??)
+    }
+
+    /// Has the stores do as much of a statement as possible, so that they send fewer rows or run all of it. Plans that
+    /// send no rows stay unchanged.
+    async fn reduced(
+        self,
+        query: &Query,
+        catalog: &Arc<Meta>,
+        plan: Plan,
+        means: Means,
+    ) -> Result<Plan, StatementError> {
+        // Stores do not have the system tables.
+        if system_tables::are_read(&query.facts) {
+            return Ok(plan);
+        }
+        let Plan::Ship { tables, from, reason, missing, .. } = plan else { return Ok(plan) };
+        if self.asked.is_per_store {
+            return Ok(Plan::PerStore { from, tables: query.tables(), missing });
+        }
+        let reduction = self.reduction(query, catalog, tables, &from, means).await?;
+        let has_turn = self.statements.pushdowns.available_permits() > 0;
+        if reduction.is_by_store && query.facts.process.is_none() && catalog.has(Feature::TypedAnswers) && has_turn {
+            return Ok(Plan::PerStore { from, tables: query.tables(), missing });
+        }
+        let Reduction { tables, statement, refused, .. } = Reduction::clone(&reduction);
+        Ok(Plan::Ship { tables, from, statement, reason, refused, missing })
+    }
+
+    /// Splits a query for the stores in `from`, which would otherwise send `tables`.
+    async fn reduction(
+        self,
+        query: &Query,
+        catalog: &Arc<Meta>,
+        mut tables: Vec<Shipment>,
+        from: &[(StoreId, Vec<PartitionId>)],
+        means: Means,
+    ) -> Result<Arc<Reduction>, StatementError> {
+        let (version, everywhere, division) = (catalog.catalog_version, all_read_replicated(from), means.division);
+        let (reductions, key) = (&self.statements.reductions, self.reduction_key(query, division));
+        if means == (Means { division, ..Means::default() })
+            && let Some(known) = reductions.get(&key, version)
+            && known.everywhere == everywhere
+            && Instant::now() < known.valid_until
+        {
+            return Ok(known);
+        }
+        let may_exchange = means.exchange && from.len() > 1;
+        let (bytes, valid_until) = self.sizes_of(&tables, everywhere, may_exchange).await;
+        let least = self.control.limits.min_exchange_bytes;
+        let least = if division.in_place { least.min(MIN_IN_PLACE_BYTES) } else { least };
+        tables.sort_by_key(|shipment| bytes.get(&shipment.table.id).copied().unwrap_or(u64::MAX));
+        let (sql, catalog, max_rows) = (query.sql.clone(), catalog.clone(), self.asked.max_rows);
+        let reduce = move |scratch: &Scratch| {
+            let known = SplitContext {
+                catalog: &catalog,
+                bytes: &bytes,
+                can_broadcast: means.give && catalog.has(Feature::BroadcastTables),
+                can_broadcast_groups: means.give_groups,
+                everywhere,
+                min_exchange_bytes: may_exchange.then_some(least),
+                division,
+            };
+            ship::reduce(scratch, &sql, tables, &known, max_rows)
+        };
+        let reduction = Arc::new(Reduction { valid_until, ..self.scratch(reduce).await?? });
+        if Instant::now() < valid_until && means.exchange && (means.give_groups || is_for_all(self.asked)) {
+            reductions.put(&key, version, reduction.clone());
+        }
+        Ok(reduction)
+    }
+
+    /// The cache key of a query's reduction. It includes the row limit, because stores send fewer rows for a lower one.
+    fn reduction_key(self, query: &Query, division: Division) -> String {
+        format!("{division:?} {:?} {}", self.asked.max_rows, without_comments(&query.sql))
+    }
+
+    /// The known sizes of tables in bytes, and until when they are valid. With `everywhere`, the sizes of replicated
+    /// tables may change, because no store has to be given these tables.
+    async fn sizes_of(
+        self,
+        tables: &[Shipment],
+        everywhere: bool,
+        may_exchange: bool,
+    ) -> (BTreeMap<TableId, u64>, Instant) {
+        let now = Instant::now();
+        // The plan for a single table depends on its size only if stores can exchange its rows.
+        if tables.len() < 2 && !may_exchange {
+            return (BTreeMap::new(), now + MAX_AGE);
+        }
+        // Few statements over one table need an exchange, so they do not wait for its size.
+        let patience = if tables.len() < 2 { Duration::ZERO } else { size::patience(self.asked) };
+        let sizes = tables.iter().map(async |shipment| {
+            let stored = hidden_columns::stored_id(&shipment.table);
+            let is_there = everywhere && shipment.is_everywhere();
+            let patience = if is_there { Duration::ZERO } else { patience };
+            let size = self.statements.sizes.of(self.control, stored, patience).await;
+            let valid_until = match size {
+                _ if is_there => now + MAX_AGE,
+                Some(size) if !size.is_new || tables.len() < 2 => size.valid_until,
+                _ => now,
+            };
+            (size.map(|size| (shipment.table.id, size.bytes)), valid_until)
+        });
+        let sizes = join_all(sizes).await;
+        let valid_until = sizes.iter().map(|(_, until)| *until).fold(now + MAX_AGE, Instant::min);
+        (sizes.into_iter().filter_map(|(size, _)| size).collect(), valid_until)
+    }
+
+    /// The cluster as the query sees it.
+    pub fn view_for(self, text: &str) -> Arc<ClusterView> {
+        let view = self.control.view();
+        match self.asked.led_by {
+            // This copies the catalog, so it is reduced first.
+            Some(store) => with_named_tables(&view, text).led_by(store).into(),
+            None => view,
+        }
+    }
+}
+
+/// Whether the outcome of this request tells something about the requests of other callers. A caller with a memory
+/// limit of its own may fail where others do not.
+fn is_for_all(asked: &StatementRequest) -> bool {
+    asked.call.bounds.memory.is_none()
+}
+
+/// The plan's name in metrics and in the answer's statistics.
+fn plan_name(plan: &Plan) -> &'static str {
+    match plan {
+        Plan::Catalog => "catalog",
+        Plan::Process(_) => "process",
+        Plan::Local { .. } | Plan::PerStore { .. } => "local",
+        Plan::Ship { .. } => "ship",
+    }
+}
+
+/// The coverage of an answer that includes all partitions.
+pub(crate) fn coverage(view: &ClusterView) -> Coverage {
+    let connected = view.connected().filter(|store| view.meta.stores.contains_key(store));
+    let (total_nodes, responding_nodes) = (view.meta.stores.len() as u32, connected.count() as u32);
+    Coverage { total_nodes, responding_nodes, missing: Vec::new() }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,136 @@
+//! Lets stores exchange the rows of tables, so that each can run a part of the statement on its share.
+
+use std::time::Duration;
+
+use futures::future::{join, join_all, try_join, try_join_all};
+use raftduck_model::StoreId;
+use raftduck_sql::{Destination, Shipment};
+use raftduck_wire::proto::store::{Delivery, ExchangeRequest, ExchangedTable, GivenTable, QueryFrame};
+use tokio::time::{Instant, timeout, timeout_at};
+use tonic::{Code, Streaming};
+use uuid::Uuid;
+
+use super::transfer::{Transfer, select_all};
+use crate::StatementError;
+use crate::error::internal;
+use crate::remote::{self, StoreQuery, StoreRefusal};
+
+/// How long an exchange waits for stores that send no rows. It does not need them.
+const OTHERS_PATIENCE: Duration = Duration::from_millis(500);
+
+impl Transfer<'_> {
+    /// The tables whose rows stores exchange for this query.
+    pub(crate) fn exchanged_inputs(&self, shipment: &Shipment) -> Vec<&Shipment> {
+        let is_input = |other: &&Shipment| {
+            matches!(other.destination, Destination::Exchange { .. }) && shipment.inputs.contains(&other.table.name)
+        };
+        self.shipped.tables.iter().filter(is_input).collect()
+    }
+
+    /// The names of the tables that a query reads, and of those that the stores need for the rows that they exchange.
+    pub(crate) fn inputs_of<'s>(&'s self, shipment: &'s Shipment) -> Vec<&'s String> {
+        self.exchanged_inputs(shipment).into_iter().chain([shipment]).flat_map(|sent| &sent.inputs).collect()
+    }
+
+    /// Has the stores exchange the rows of `inputs` and run a query on them. The process gets the result, for the table
+    /// that it knows by `number`.
+    pub(crate) async fn exchange(
+        &self,
+        shipment: &Shipment,
+        number: Option<u32>,
+        inputs: &[&Shipment],
+        given: &[GivenTable],
+    ) -> Result<(), StoreRefusal> {
+        let (asked, _turn) = (self.work.asked, self.exchanging.lock().await);
+        let sql = shipment.query.clone().unwrap_or_else(|| select_all(shipment));
+        let tables = inputs.iter().map(|input| {
+            let table = serde_json::to_vec(&input.table)?.into();
+            Ok::<_, serde_json::Error>(ExchangedTable { table, senders: self.stores_for(input).len() as u32 })
+        });
+        let request = ExchangeRequest {
+            exchange: Uuid::new_v4().to_string(),
+            sql: asked.zoned(&sql),
+            tables: tables.collect::<Result<_, _>>().map_err(internal)?,
+            timeout_ms: u32::try_from(asked.time_left().as_millis()).unwrap_or(u32::MAX),
+            memory_bytes: asked.call.bounds.memory.map_or(0, |memory| memory.0),
+        };
+        // All stores have to be ready before any of them sends rows.
+        let (stores, opened): (Vec<StoreId>, Vec<_>) = self.open_all(&request).await?.into_iter().unzip();
+        let sending = (0..).zip(inputs).map(async |(table, input)| {
+            let column = match input.destination {
+                Destination::Exchange { column } => column.map(|column| column as u32),
+                Destination::Process | Destination::Stores | Destination::InPlace { .. } => None,
+            };
+            let stores = stores.iter().map(StoreId::to_string).collect();
+            let delivery = Delivery { exchange: request.exchange.clone(), table, stores, column };
+            self.ask_stores(input, None, given, Some(&delivery)).await
+        });
+        let receiving = stores.iter().zip(opened).map(async |(store, frames)| {
+            let query = StoreQuery {
+                store: *store,
+                name: &shipment.table.name,
+                sql: &sql,
+                tables: &[],
+                partitions: &[],
+                read_bounds: None,
+                given: &[],
+                may_have_given: false,
+                in_any_order: true,
+                watched: &[],
+                accepts_cached: false,
+                cached: None,
+                max_rows: None,
+                delivery: None,
+                quarantine: self.shipped.quarantine,
+            };
+            let refused = |refusal: StoreRefusal| match refusal {
+                // The next attempt would try a store without partitions of the statement again.
+                StoreRefusal::Elsewhere { why, .. } if !self.sends_rows(*store) => {
+                    StoreRefusal::Final(StatementError::Resources(why))
+                }
+                refusal => refusal,
+            };
+            let first = remote::first_rows(asked, &query, frames, None, Instant::now());
+            let first = timeout_at(asked.deadline, first).await.map_err(|_| asked.timeout_error())?;
+            self.rows(number, *store, first.map_err(refused)?).await.map_err(refused)
+        });
+        try_join(try_join_all(sending), try_join_all(receiving)).await.map(drop)
+    }
+
+    fn sends_rows(&self, store: StoreId) -> bool {
+        self.shipped.from.iter().any(|(sender, _)| *sender == store)
+    }
+
+    /// Begins an exchange on all stores that send rows, so that each is known to understand it, and on all others that
+    /// are ready for it.
+    async fn open_all(&self, request: &ExchangeRequest) -> Result<Vec<(StoreId, Streaming<QueryFrame>)>, StoreRefusal> {
+        let view = self.work.control.view();
+        // The senders have no address of a store that is not registered.
+        let others = view.connected().filter(|store| view.meta.stores.contains_key(store) && !self.sends_rows(*store));
+        let open = async |store| Ok::<_, StoreRefusal>((store, self.open(store, request.clone()).await?));
+        let others = others.map(|store| timeout(OTHERS_PATIENCE, open(store)));
+        let senders = self.shipped.from.iter().map(|(store, _)| open(*store));
+        let (senders, others) = join(try_join_all(senders), join_all(others)).await;
+        let others = others.into_iter().filter_map(|opened| opened.ok()?.ok());
+        Ok(senders?.into_iter().chain(others).collect())
+    }
+
+    /// Begins an exchange on a store.
+    async fn open(&self, store: StoreId, request: ExchangeRequest) -> Result<Streaming<QueryFrame>, StoreRefusal> {
+        let asked = self.work.asked;
+        let elsewhere = |why: &str| StoreRefusal::Elsewhere { store, partitions: Vec::new(), why: why.to_owned() };
+        let mut client = self.work.control.stores.client(store).ok_or_else(|| elsewhere("it has no address"))?;
+        // A process starts within a fraction of a second.
+        let patience = asked.deadline.min(Instant::now() + Duration::from_secs(10));
+        match timeout_at(patience, client.exchange(request)).await {
+            Ok(Ok(frames)) => Ok(frames.into_inner()),
+            Ok(Err(status)) if status.code() == Code::Unavailable => Err(elsewhere(status.message())),
+            // The store is busy with other exchanges, or its release does not know them.
+            Ok(Err(status)) => {
+                let why = format!("store {store} cannot exchange rows now: {}", status.message());
+                Err(StatementError::Resources(why).into())
+            }
+            Err(_) => Err(elsewhere("it did not start a process in time")),
+        }
+    }
+}

@@ -1,0 +1,139 @@
+//! Statements that are spread over all replicas.
+
+use std::collections::BTreeSet;
+
+use raftduck_cluster::testkit::store;
+use raftduck_model::{PartitionId, TableId};
+use raftduck_sql::{Destination, Division, Shipment, StorePartitions, spread};
+
+use super::catalog;
+use super::cluster::Cluster;
+
+/// `t` has 600 MiB.
+fn cluster(division: Division, mib_of_u: u64) -> Cluster {
+    let mut cluster = Cluster::of(catalog(), &(1..).map(TableId).zip([600 << 20, mib_of_u << 20]).collect());
+    (cluster.min_exchange_bytes, cluster.division) = (Some(1 << 20), division);
+    cluster.fill(
+        "INSERT INTO t SELECT nullif(i % 41, 9), nullif(i % 7, 3), chr((97 + i % 5)::INTEGER) FROM range(200) r(i);
+         INSERT INTO u SELECT nullif(i % 13, 5), i % 9, DATE '2024-01-01' + (i % 6)::INTEGER FROM range(60) r(i);",
+    );
+    cluster
+}
+
+/// Compares a statement's result with DuckDB's, and says how the stores get their inputs.
+fn inputs(cluster: &Cluster, sql: &str) -> String {
+    assert_eq!(cluster.compare(sql), Some(true), "{sql}");
+    let input = |sent: &Shipment| {
+        let by = |column: Option<usize>| column.map_or("all", |column| &sent.table.columns[column].name);
+        match sent.destination {
+            Destination::InPlace { column } => Some(format!("read {}", by(column))),
+            Destination::Exchange { column } => Some(format!("exchange {}", by(column))),
+            Destination::Stores => Some("broadcast".to_owned()),
+            Destination::Process => None,
+        }
+    };
+    cluster.reduction(sql).tables.iter().filter_map(input).collect::<Vec<_>>().join(", ")
+}
+
+#[test]
+fn stores_with_all_partitions_send_each_other_nothing_and_divide_large_build_sides() {
+    let sql = "SELECT c, sum(t.k) AS s FROM t LEFT JOIN u ON t.a = u.k GROUP BY c ORDER BY c";
+    for (mib, expected) in [(1, "read all"), (56, "read all"), (500, "read a, read k")] {
+        assert_eq!(inputs(&cluster(Division { in_place: true, ..Division::default() }, mib), sql), expected);
+    }
+}
+
+#[test]
+fn stores_with_all_partitions_group_before_a_join_until_the_groups_are_too_many() {
+    let sql = "SELECT u.a, count(t.k) AS n FROM u LEFT JOIN t ON t.a = u.a GROUP BY u.a ORDER BY u.a";
+    for (many_groups, expected) in [(false, ""), (true, "read a, read a")] {
+        assert_eq!(inputs(&cluster(Division { in_place: true, many_groups, small_groups: false }, 56), sql), expected);
+    }
+}
+
+#[test]
+fn stores_merge_many_groups() {
+    let [with_all, with_some] =
+        [true, false].map(|in_place| cluster(Division { in_place, many_groups: true, small_groups: true }, 1));
+    for (sql, read, exchanged) in [
+        ("SELECT a, avg(k) AS m FROM t GROUP BY a ORDER BY m, a LIMIT 3", "read a", "exchange key0"),
+        ("SELECT a % 4 AS x, count(*) AS n FROM t GROUP BY x HAVING n > 28 ORDER BY x", "", "exchange key0"),
+        ("SELECT count(DISTINCT a) AS n, count(a) AS m FROM t", "read a", "exchange key0"),
+        ("SELECT DISTINCT b FROM t ORDER BY b", "read b", "exchange b"),
+        ("SELECT max(n) AS m FROM (SELECT count(*) AS n FROM t GROUP BY b)", "read b", "exchange b"),
+        (
+            "SELECT b, max(c) AS m FROM t JOIN u ON t.a = u.k GROUP BY b ORDER BY b",
+            "read b, read all",
+            "broadcast, exchange key0",
+        ),
+        ("SELECT a, count(*) AS n FROM t GROUP BY ROLLUP (a) ORDER BY ALL", "", ""),
+    ] {
+        assert_eq!([inputs(&with_all, sql), inputs(&with_some, sql)], [read, exchanged], "{sql}");
+    }
+}
+
+#[test]
+fn stores_exchange_rows_in_place_of_groups_only_if_these_are_small() {
+    let [large, small] =
+        [false, true].map(|small_groups| cluster(Division { in_place: false, many_groups: true, small_groups }, 10));
+    for (sql, rows) in [
+        ("SELECT max(n) AS m FROM (SELECT count(*) AS n FROM t GROUP BY b)", "exchange b"),
+        (
+            "SELECT max(n) AS m FROM (SELECT count(t.k) AS n FROM u LEFT JOIN t ON t.a = u.k GROUP BY u.k)",
+            "exchange a, exchange k",
+        ),
+    ] {
+        assert_eq!([inputs(&large, sql), inputs(&small, sql)], ["exchange key0", rows], "{sql}");
+        assert!(large.reduction(sql).can_divide && !small.reduction(sql).can_divide, "{sql}");
+    }
+}
+
+#[test]
+fn copies_of_a_subquery_share_one_exchange() {
+    let cluster = cluster(Division { many_groups: true, ..Division::default() }, 1);
+    let sums = "(SELECT a, sum(k) AS s FROM t GROUP BY a)";
+    let sql = format!("SELECT a FROM {sums} WHERE s = (SELECT max(s) FROM {sums}) ORDER BY a");
+    assert_eq!(inputs(&cluster, &sql), "exchange key0");
+    assert_eq!(cluster.reduction(&sql).tables.len(), 2);
+}
+
+#[test]
+fn stores_count_distinct_partition_keys_themselves() {
+    let cluster = cluster(Division::default(), 1);
+    for (sql, is_counted) in [
+        ("SELECT count(DISTINCT k) AS n, count(k) AS m FROM t", true),
+        ("SELECT count(DISTINCT k) AS n FROM t WHERE a > 99", true),
+        ("SELECT b, count(DISTINCT k) FILTER (a > 2) AS n FROM t GROUP BY b ORDER BY b", true),
+        ("SELECT b, count(DISTINCT k) / (SELECT count(DISTINCT k) FROM t) AS n FROM t GROUP BY b ORDER BY b", true),
+        ("SELECT count(DISTINCT k) AS n, count(DISTINCT a) AS m FROM t", false),
+        ("SELECT b, count(DISTINCT k) AS n FROM t GROUP BY ROLLUP (b) ORDER BY b", false),
+        ("SELECT count(DISTINCT u.k) AS n FROM t LEFT JOIN u ON t.a = u.k", false),
+    ] {
+        assert_eq!(cluster.compare(sql), Some(true), "{sql}");
+        let counts = |sent: &Shipment| sent.query.as_ref().unwrap().contains("count(DISTINCT");
+        assert_eq!(cluster.reduction(sql).tables.iter().any(counts), is_counted, "{sql}");
+    }
+}
+
+#[test]
+fn each_partition_is_read_once_and_all_stores_read_equally_many() {
+    for (count, down, most) in [(3, 0, 4), (3, 1, 6), (6, 0, 4), (12, 0, 4), (12, 2, 5), (100, 0, 4)] {
+        let all: BTreeSet<PartitionId> = (1..=4 * count).map(PartitionId).collect();
+        let holding = |number: u32| StorePartitions {
+            store: store(number.into()),
+            partitions: all.iter().copied().filter(|partition| (partition.0 + number) % count < 3).collect(),
+        };
+        let holdings: Vec<_> = (down..count).map(holding).collect();
+        let from = spread(&all, None, &holdings).unwrap();
+        assert_eq!(from.iter().map(|(_, read)| read.len()).max(), Some(most), "{count} stores");
+        let mut read = Vec::new();
+        for (store, partitions) in from {
+            let held = &holdings.iter().find(|held| held.store == store).unwrap().partitions;
+            assert!(partitions.iter().all(|partition| held.contains(partition)));
+            read.extend(partitions);
+        }
+        read.sort();
+        assert_eq!(read, Vec::from_iter(all.clone()));
+        assert_eq!(spread(&all, None, &(3..count).map(holding).collect::<Vec<_>>()), None);
+    }
+}

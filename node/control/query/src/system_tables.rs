@@ -1,0 +1,186 @@
+//! System tables. Those of the schema `raftduck`, such as `raftduck.kv`, show what the API says about keys, jobs,
+//! schedules, stores, partitions and queries. Those of `information_schema` show the catalog, which many tools read
+//! first.
+//!
+//! Statements that read them run in a query process, which receives their rows like those of stores.
+
+use bytes::Bytes;
+use raftduck_cluster::view::status;
+use raftduck_cluster::{keys, query_log};
+use raftduck_engine::QueryProcess;
+use raftduck_formats::Format;
+use raftduck_jobs::{ALL_JOBS_PREFIX, parse_job_change, parse_schedule};
+use raftduck_model::{Feature, PartitionId, Table, TableId, kv};
+use raftduck_request::caller::Caller;
+use raftduck_rows::batch;
+use raftduck_sql::StatementInfo;
+use raftduck_wire::http::{JobInfo, PartitionStatus, Schedule};
+use raftduck_wire::proto::store::KeyWithValue;
+use serde::Serialize;
+use serde_json::{Map, Value, json};
+use tokio::sync::Mutex;
+
+use crate::error::internal;
+use crate::{Execution, StatementError, StatementRequest};
+
+mod definitions;
+mod listing;
+
+pub(crate) use definitions::find;
+use definitions::{INFORMATION_SCHEMA, Source};
+use listing::Lister;
+
+/// Rows are sent in pieces, since a catalog may have a million columns.
+const PIECE_BYTES: usize = 1 << 20;
+
+/// Whether a statement may name a system table that shows the catalog.
+pub fn may_name_catalog(sql: &str) -> bool {
+    let names = [INFORMATION_SCHEMA, "duckdb_", "dropped_tables", "materialized_views", ".macros", ".types"];
+    names.into_iter().any(|name| has(sql, name))
+}
+
+fn has(sql: &str, name: &str) -> bool {
+    sql.as_bytes().windows(name.len()).any(|part| part.eq_ignore_ascii_case(name.as_bytes()))
+}
+
+pub(crate) fn are_read(facts: &StatementInfo) -> bool {
+    facts.tables.keys().any(|table| contains(*table))
+}
+
+pub(crate) fn contains(table: TableId) -> bool {
+    table >= TableId::FIRST_RESERVED
+}
+
+/// Sends the rows of a system table to a process, which knows it as `table` and by `number`.
+pub(crate) async fn send_rows(
+    work: Execution<'_>,
+    process: &Mutex<QueryProcess>,
+    table: &Table,
+    number: u32,
+) -> Result<(), StatementError> {
+    let Execution { control, asked, .. } = work;
+    let rows = Rows { asked, process, table, number };
+    let reader = keys::KeyReader { control, consistency: asked.consistency, deadline: asked.deadline };
+    let unknown = || StatementError::Internal(format!("the cluster has no table {}", table.name));
+    let known = definitions::by_id(table.id).ok_or_else(unknown)?;
+    match known.source {
+        Source::Keys => rows.send_keys(reader, b"", |found| Some(of(keys::info(found)))).await?,
+        Source::Jobs => {
+            rows.send_keys(reader, ALL_JOBS_PREFIX, |found| parse_job_change(&found.key, &found.value).map(job)).await?
+        }
+        Source::Stores => rows.send(status::cluster(&control.view()).stores.into_iter().map(of)).await?,
+        Source::Partitions => {
+            let partition = |partition: PartitionStatus| {
+                let stores: Vec<_> = partition.replicas.iter().map(|replica| replica.store.clone()).collect();
+                with(of(partition), [("replicas", json!(stores))])
+            };
+            rows.send(status::cluster(&control.view()).partitions.into_iter().map(partition)).await?;
+        }
+        Source::Queries => {
+            let queries = control.running.list(Some(asked.call.bearer.caller));
+            rows.send(queries.into_iter().map(|query| with(of(query), [("gateway", json!(control.name))]))).await?;
+        }
+        Source::QueryLog => {
+            control.view().meta.require(Feature::QueryLog)?;
+            if matches!(asked.call.bearer.caller, Caller::Jobs | Caller::Views) {
+                return Err(StatementError::refused(
+                    "the rows of raftduck.query_log depend on the token, and this statement runs without one",
+                    "copy them with a schedule; add a schedule of an earlier release again, so that it has an author",
+                ));
+            }
+            let (mut log, only) = (query_log::Reader::open(control).await, asked.call.bearer.sees_only());
+            while let Some(mut entries) = log.next().await {
+                entries.retain(|entry| only.is_none_or(|caller| caller.number() == entry.caller));
+                rows.send(entries.into_iter().map(of)).await?;
+            }
+        }
+        Source::Catalog(listing) => {
+            let catalog = asked.call.visible_catalog(&control.view().meta);
+            let lister = Lister::new(&catalog, asked.call.database, known.schema == INFORMATION_SCHEMA);
+            rows.send(lister.rows(listing)).await?;
+        }
+        Source::MaterializedViews => rows.send(Box::pin(work.view_statuses()).await?.into_iter().map(of)).await?,
+        Source::Schedules => {
+            rows.send_keys(reader, &kv::SCHEDULES, |found| parse_schedule(&found.key, &found.value).map(schedule))
+                .await?
+        }
+    }
+    Ok(())
+}
+
+fn job((queue, job): (String, JobInfo)) -> Map<String, Value> {
+    let failure = job.failures.last().map(|failure| failure.error.clone());
+    with(of(job), [("queue", json!(queue)), ("last_failure", json!(failure))])
+}
+
+fn schedule((queue, name, schedule): (String, String, Schedule)) -> Map<String, Value> {
+    of(json!({
+        "queue": queue, "schedule": name, "cron": schedule.cron, "time_zone": schedule.time_zone,
+        "every_ms": schedule.every_ms, "payload": schedule.job.payload.get(),
+    }))
+}
+
+fn of(answer: impl Serialize) -> Map<String, Value> {
+    match serde_json::to_value(answer) {
+        Ok(Value::Object(fields)) => fields,
+        _ => Map::new(),
+    }
+}
+
+fn with<const FIELDS: usize>(mut row: Map<String, Value>, fields: [(&str, Value); FIELDS]) -> Map<String, Value> {
+    row.extend(fields.map(|(name, value)| (name.to_owned(), value)));
+    row
+}
+
+/// Sends a table's rows to a process.
+struct Rows<'a> {
+    asked: &'a StatementRequest,
+    process: &'a Mutex<QueryProcess>,
+    table: &'a Table,
+    /// The number by which the process knows the table.
+    number: u32,
+}
+
+impl Rows<'_> {
+    /// Sends a row for each key with this prefix, as `row` converts it.
+    async fn send_keys(
+        &self,
+        reader: keys::KeyReader<'_>,
+        prefix: &'static [u8],
+        row: fn(KeyWithValue) -> Option<Map<String, Value>>,
+    ) -> Result<(), StatementError> {
+        // Listing the keys of all partitions in order would read most of them once for each partition.
+        for partition in 1..=reader.control.view().meta.partitions.len() as u32 {
+            let mut after = Some(Bytes::new());
+            while let Some(from) = after.take() {
+                let page = reader.own(PartitionId(partition), prefix, from).await;
+                let page = page.map_err(|problem| StatementError::NoQuorum(problem.body().detail.clone()))?;
+                after = page.keys.last().filter(|_| page.more).map(|last| last.key.clone());
+                self.send(page.keys.into_iter().filter_map(row)).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn send(&self, rows: impl Iterator<Item = Map<String, Value>>) -> Result<(), StatementError> {
+        let mut lines = Vec::new();
+        for mut row in rows {
+            row.retain(|name, _| self.table.columns.iter().any(|column| column.name == *name));
+            serde_json::to_writer(&mut lines, &row).map_err(internal)?;
+            lines.push(b'\n');
+            if lines.len() >= PIECE_BYTES {
+                self.send_lines(std::mem::take(&mut lines)).await?;
+            }
+        }
+        self.send_lines(lines).await
+    }
+
+    async fn send_lines(&self, lines: Vec<u8>) -> Result<(), StatementError> {
+        if lines.is_empty() {
+            return Ok(());
+        }
+        let rows = raftduck_formats::read(Format::Ndjson, &lines.into(), self.table);
+        let rows = batch::encode(&rows.map_err(internal)?).map_err(internal)?;
+        self.process.lock().await.rows(self.number, &rows).await.map_err(|error| self.asked.process_error(error))
+    }
+}

@@ -1,0 +1,223 @@
+//! The names and columns of the system tables. Programs may read columns by position, so new ones come last.
+
+use raftduck_model::catalog::{DATABASE, QualifiedName};
+use raftduck_model::{Column, SchemaVersion, Table, TableId};
+
+pub(super) const INFORMATION_SCHEMA: &str = "information_schema";
+/// The schema of DuckDB's table functions.
+pub(super) const FUNCTIONS: &str = "system";
+
+/// Where a system table's rows come from. A row has the fields of all tables with the same source.
+#[derive(Clone, Copy)]
+pub(crate) enum Source {
+    Keys,
+    Jobs,
+    Schedules,
+    Stores,
+    Partitions,
+    Queries,
+    QueryLog,
+    MaterializedViews,
+    Catalog(Listing),
+}
+
+#[derive(Clone, Copy)]
+pub(super) enum Listing {
+    Databases,
+    Schemas,
+    Relations,
+    Tables,
+    Views,
+    Columns,
+    Constraints,
+    KeyColumns,
+    Sequences,
+    Types,
+    Macros,
+    Indexes,
+    DroppedTables,
+}
+
+pub(super) struct SystemTable {
+    pub schema: &'static str,
+    name: &'static str,
+    pub source: Source,
+    /// As in a CREATE TABLE. A column without a type is VARCHAR.
+    columns: &'static str,
+}
+
+const fn own(name: &'static str, source: Source, columns: &'static str) -> SystemTable {
+    SystemTable { schema: DATABASE, name, source, columns }
+}
+
+const fn standard(name: &'static str, listing: Listing, columns: &'static str) -> SystemTable {
+    SystemTable { schema: INFORMATION_SCHEMA, name, source: Source::Catalog(listing), columns }
+}
+
+const fn function(name: &'static str, listing: Listing, columns: &'static str) -> SystemTable {
+    SystemTable { schema: FUNCTIONS, name, source: Source::Catalog(listing), columns }
+}
+
+const TABLES: &[SystemTable] = &[
+    own("kv", Source::Keys, "key, value, base64, revision BIGINT, ttl_ms BIGINT, lease"),
+    own(
+        "jobs",
+        Source::Jobs,
+        "queue, id, state, priority INTEGER, attempt BIGINT, attempts BIGINT, added_at TIMESTAMP, run_at TIMESTAMP, \
+         started_at TIMESTAMP, finished_at TIMESTAMP, holder, unique, last_failure",
+    ),
+    own(
+        "stores",
+        Source::Stores,
+        "id, address, connected BOOLEAN, leads INTEGER, groups INTEGER, draining BOOLEAN, level INTEGER",
+    ),
+    own("partitions", Source::Partitions, "id INTEGER, term BIGINT, leader, replicas VARCHAR[]"),
+    own("queries", Source::Queries, "gateway, id, sql, began TIMESTAMP, elapsed_ms DOUBLE, state"),
+    own(
+        "query_log",
+        Source::QueryLog,
+        "began TIMESTAMP, token, protocol, kind, sql, elapsed_ms DOUBLE, outcome, error, row_count BIGINT, \
+         rows_read BIGINT, gateway, id",
+    ),
+    own("schedules", Source::Schedules, "queue, schedule, cron, time_zone, every_ms BIGINT, payload"),
+    own(
+        "dropped_tables",
+        Source::Catalog(Listing::DroppedTables),
+        "schema_name, table_name, table_oid BIGINT, expires_at TIMESTAMP",
+    ),
+    own(
+        "macros",
+        Source::Catalog(Listing::Macros),
+        "database_name, schema_name, function_name, function_type, parameters VARCHAR[], macro_definition, comment",
+    ),
+    own("types", Source::Catalog(Listing::Types), "database_name, schema_name, type_name, data_type, comment"),
+    own(
+        "materialized_views",
+        Source::MaterializedViews,
+        "schema_name, view_name, refresh, keep_history BOOLEAN, refreshed_at TIMESTAMP, covered_rows BIGINT, error",
+    ),
+    standard("schemata", Listing::Schemas, "catalog_name, schema_name, schema_owner"),
+    standard(
+        "tables",
+        Listing::Relations,
+        "table_catalog, table_schema, table_name, table_type, is_insertable_into, table_comment",
+    ),
+    standard(
+        "columns",
+        Listing::Columns,
+        "table_catalog, table_schema, table_name, column_name, ordinal_position INTEGER, column_default, is_nullable, \
+         data_type, character_maximum_length INTEGER, numeric_precision INTEGER, numeric_precision_radix INTEGER, \
+         numeric_scale INTEGER, datetime_precision INTEGER, collation_name, udt_name, is_generated, \
+         generation_expression, column_comment",
+    ),
+    standard(
+        "views",
+        Listing::Views,
+        "table_catalog, table_schema, table_name, view_definition, check_option, is_updatable, is_insertable_into",
+    ),
+    standard(
+        "table_constraints",
+        Listing::Constraints,
+        "constraint_catalog, constraint_schema, constraint_name, table_catalog, table_schema, table_name, \
+         constraint_type",
+    ),
+    standard(
+        "key_column_usage",
+        Listing::KeyColumns,
+        "constraint_catalog, constraint_schema, constraint_name, table_catalog, table_schema, table_name, column_name, \
+         ordinal_position BIGINT",
+    ),
+    function(
+        "duckdb_databases",
+        Listing::Databases,
+        "database_name, database_oid BIGINT, path, comment, internal BOOLEAN, type, readonly BOOLEAN",
+    ),
+    function(
+        "duckdb_schemas",
+        Listing::Schemas,
+        "oid BIGINT, database_name, database_oid BIGINT, schema_name, comment, internal BOOLEAN, sql",
+    ),
+    function(
+        "duckdb_tables",
+        Listing::Tables,
+        "database_name, database_oid BIGINT, schema_name, schema_oid BIGINT, table_name, table_oid BIGINT, comment, \
+         internal BOOLEAN, temporary BOOLEAN, has_primary_key BOOLEAN, estimated_size BIGINT, column_count BIGINT, \
+         index_count BIGINT, check_constraint_count BIGINT, sql",
+    ),
+    function(
+        "duckdb_views",
+        Listing::Views,
+        "database_name, database_oid BIGINT, schema_name, schema_oid BIGINT, view_name, view_oid BIGINT, comment, \
+         internal BOOLEAN, temporary BOOLEAN, column_count BIGINT, sql",
+    ),
+    function(
+        "duckdb_columns",
+        Listing::Columns,
+        "database_name, database_oid BIGINT, schema_name, schema_oid BIGINT, table_name, table_oid BIGINT, \
+         column_name, column_index INTEGER, comment, internal BOOLEAN, column_default, is_nullable BOOLEAN, data_type, \
+         character_maximum_length INTEGER, numeric_precision INTEGER, numeric_precision_radix INTEGER, \
+         numeric_scale INTEGER, is_generated BOOLEAN, generation_expression",
+    ),
+    function(
+        "duckdb_constraints",
+        Listing::Constraints,
+        "database_name, database_oid BIGINT, schema_name, schema_oid BIGINT, table_name, table_oid BIGINT, \
+         constraint_index BIGINT, constraint_type, constraint_text, expression, constraint_column_indexes BIGINT[], \
+         constraint_column_names VARCHAR[], constraint_name",
+    ),
+    function(
+        "duckdb_sequences",
+        Listing::Sequences,
+        "database_name, database_oid BIGINT, schema_name, schema_oid BIGINT, sequence_name, sequence_oid BIGINT, \
+         comment, temporary BOOLEAN, start_value BIGINT, min_value BIGINT, max_value BIGINT, increment_by BIGINT, \
+         cycle BOOLEAN",
+    ),
+    function(
+        "duckdb_indexes",
+        Listing::Indexes,
+        "database_name, database_oid BIGINT, schema_name, schema_oid BIGINT, index_name, index_oid BIGINT, table_name, \
+         table_oid BIGINT, comment, is_unique BOOLEAN, is_primary BOOLEAN, expressions, sql",
+    ),
+];
+
+pub(super) fn by_id(id: TableId) -> Option<&'static SystemTable> {
+    TABLES.get(id.0.checked_sub(TableId::FIRST_RESERVED.0)? as usize)
+}
+
+pub(crate) fn find(name: &QualifiedName) -> Option<Table> {
+    let is_it = |known: &SystemTable| {
+        known.name.eq_ignore_ascii_case(&name.name) && name.schema.eq_ignore_ascii_case(known.schema)
+    };
+    (0..).zip(TABLES).find(|(_, known)| is_it(known)).map(table)
+}
+
+pub(super) fn all() -> impl Iterator<Item = Table> {
+    (0..).zip(TABLES).map(table)
+}
+
+fn table((number, known): (u32, &SystemTable)) -> Table {
+    let column = |text: &str| {
+        let (name, kind) = text.split_once(' ').unwrap_or((text, "VARCHAR"));
+        Some(Column::new(name, kind.parse().ok()?))
+    };
+    Table {
+        id: TableId(TableId::FIRST_RESERVED.0 + number),
+        schema: known.schema.into(),
+        name: known.name.to_owned(),
+        version: SchemaVersion(1),
+        columns: known.columns.split(", ").filter_map(column).collect(),
+        ..Table::default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_column_has_a_type() {
+        for (table, known) in all().zip(TABLES) {
+            assert_eq!(table.columns.len(), known.columns.split(',').count(), "{}", known.name);
+        }
+    }
+}

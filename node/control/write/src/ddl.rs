@@ -1,0 +1,157 @@
+//! CREATE TABLE, DROP TABLE.
+
+use raftduck_cluster::catalog;
+use raftduck_cluster::control::Control;
+use raftduck_model::catalog::{CatalogOp, Definition, Object, ObjectKind, ObjectName, View, ViewColumn};
+use raftduck_model::hash::body_digest;
+use raftduck_model::meta::{Meta, MetaCommand, MetaReply};
+use raftduck_model::{Column, Distribution, Feature, Table};
+use raftduck_query::{Execution, StatementError, StatementRequest};
+use raftduck_request::meter::Stage;
+use raftduck_sql::head::{CreateTable, Existing, Placement};
+use raftduck_wire::http::{DdlAnswer, TableColumn, TableInfo, TablesAnswer, ViewInfo};
+use uuid::Uuid;
+
+use crate::definition;
+
+pub mod objects;
+
+pub async fn create(work: Execution<'_>, head: CreateTable) -> Result<DdlAnswer, StatementError> {
+    let name = work.new_name(&head.name).await?;
+    let (mut table, mut ops) = definition::read(work, &name, &head.sql).await?;
+    table.distribution = match head.placement {
+        Placement::Unsaid if !table.primary_key.is_empty() => definition::by_primary_key(&table)?,
+        placement => partition_key(work.control, &placement, &table.columns)?.into(),
+    };
+    let table = table.with_options(&head.options)?;
+    ops.extend(work.replacing(ObjectKind::Table, &name, head.existing));
+    ops.push(CatalogOp::CreateTable { table: Box::new(table), if_not_exists: head.existing == Existing::Keep });
+    apply(work, ops, "CREATE TABLE").await
+}
+
+/// Determines the new table's [`Table::key`].
+pub(crate) fn partition_key(
+    control: &Control,
+    placement: &Placement,
+    columns: &[Column],
+) -> Result<Option<usize>, StatementError> {
+    let name = match placement {
+        Placement::Unsaid => return Ok(control.view().meta.default_key()),
+        Placement::Everywhere if !control.view().meta.has(Feature::ReplicatedTables) => {
+            let advice = "`raftduck finalise` ends the upgrade once every store runs this release";
+            return Err(StatementError::refused("WITH (replicated) is not supported during an upgrade", advice));
+        }
+        Placement::Everywhere => return Ok(Distribution::Replicated.into()),
+        Placement::By(name) => name,
+    };
+    let place = columns.iter().position(|column| column.name.eq_ignore_ascii_case(name));
+    let none =
+        || StatementError::statement(format!("PARTITIONED BY names {name:?}, which is not a column of the table"));
+    place.ok_or_else(none).map(Some)
+}
+
+/// CREATE SEQUENCE and CREATE TYPE.
+pub async fn create_object(
+    work: Execution<'_>,
+    name: &ObjectName,
+    definition: Definition,
+    existing: Existing,
+) -> Result<DdlAnswer, StatementError> {
+    let (name, kind) = (work.new_name(name).await?, definition.kind());
+    let drop = work.replacing(kind, &name, existing);
+    let create = CatalogOp::Create { name, definition, if_not_exists: existing == Existing::Keep };
+    apply(work, drop.into_iter().chain([create]).collect(), &format!("create {kind}").to_ascii_uppercase()).await
+}
+
+/// Applies all operations or none. `done` names the statement in the answer.
+pub async fn apply(work: Execution<'_>, ops: Vec<CatalogOp>, done: &str) -> Result<DdlAnswer, StatementError> {
+    if ops.is_empty() {
+        work.asked.record_plan(work.control, "ddl");
+        let elapsed_ms = work.asked.call.meter.elapsed_ms();
+        return Ok(DdlAnswer { done: done.to_owned(), elapsed_ms, ..DdlAnswer::default() });
+    }
+    let meta = work.control.view().meta.clone();
+    meta.cluster.ok_or(StatementError::NotReady)?;
+    let command = meta.command(ops)?;
+    change(work, command, done).await
+}
+
+/// Sends the change to the meta group. `done` names it in the answer.
+pub async fn change(work: Execution<'_>, command: MetaCommand, done: &str) -> Result<DdlAnswer, StatementError> {
+    let Execution { control, asked, .. } = work;
+    if control.view().meta.cluster.is_none() {
+        return Err(StatementError::NotReady);
+    }
+    asked.call.meter.enter(Stage::Run);
+    // A retry of a script is another session, which needs temporary objects of its own.
+    let is_temporary = serde_json::to_string(&command).is_ok_and(|json| json.contains(&*asked.call.temporary.name));
+    let reply = catalog::change(control, request_id(asked).filter(|_| !is_temporary), command, asked.deadline).await?;
+    let table = match reply {
+        MetaReply::Done | MetaReply::Groups { .. } | MetaReply::Values { .. } | MetaReply::Sequences { .. } => None,
+        MetaReply::Table { table } => Some(table_info(&table, &control.view().meta)),
+    };
+    asked.record_plan(control, "ddl");
+    Ok(DdlAnswer { done: done.to_owned(), table, notes: Vec::new(), elapsed_ms: asked.call.meter.elapsed_ms() })
+}
+
+/// The same statement under the same key counts as the same change, whichever gateway receives it.
+pub(crate) fn request_id(asked: &StatementRequest) -> Option<Uuid> {
+    let key = asked.call.key.as_ref()?;
+    Some(Uuid::from_u64_pair(body_digest(key.as_bytes()).0, body_digest(asked.sql.as_bytes()).0))
+}
+
+/// Describes a table for the API, without the number of its rows.
+pub fn table_info(table: &Table, meta: &Meta) -> TableInfo {
+    let column = |column: &Column| TableColumn {
+        name: column.name.clone(),
+        kind: column.kind.to_string(),
+        nullable: column.nullable,
+        default: column.default_sql().map(str::to_owned),
+        generated: column.generated.clone(),
+    };
+    TableInfo {
+        name: meta.path_of(&table.qualified_name()),
+        sql_name: (!table.schema.is_main()).then(|| table.qualified_name().sql()),
+        comment: table.comment.clone(),
+        id: table.id.0,
+        version: table.version.0,
+        partition_key: table.key_column().map(|column| column.name.clone()),
+        replicated: table.is_replicated(),
+        partitions: if table.is_replicated() { 1 } else { meta.partitions.len() as u32 },
+        columns: table.columns.iter().map(column).collect(),
+        definition: (table.has_expressions() || !table.primary_key.is_empty() || !table.options.is_empty())
+            .then(|| raftduck_sql::dump::table(table, meta)),
+        rows: None,
+        bytes: None,
+    }
+}
+
+/// Describes all permanent tables, views and schemas for the API.
+pub fn tables_answer(meta: &Meta) -> TablesAnswer {
+    let column = |column: &ViewColumn| TableColumn {
+        name: column.name.clone(),
+        kind: column.kind.clone(),
+        nullable: true,
+        default: None,
+        generated: None,
+    };
+    let view_info = |(object, view): (&Object, &View)| ViewInfo {
+        name: object.name.to_string(),
+        sql_name: object.name.sql(),
+        comment: object.comment.clone(),
+        id: object.id.0,
+        columns: view.columns.iter().map(column).collect(),
+        query: view.sql.clone(),
+    };
+    let tables = meta.tables.values().filter(|table| table.schema.is_permanent());
+    let schemas = meta.schemas.iter().filter(|schema| !schema.name.is_temporary());
+    let mut answer = TablesAnswer {
+        tables: tables.map(|table| table_info(table, meta)).collect(),
+        views: meta.views().filter(|(view, _)| !view.name.schema.is_temporary()).map(view_info).collect(),
+        schemas: schemas.map(|schema| schema.name.to_string()).collect(),
+    };
+    answer.tables.sort_by(|one, other| one.name.cmp(&other.name));
+    answer.views.sort_by(|one, other| one.name.cmp(&other.name));
+    answer.schemas.sort();
+    answer
+}

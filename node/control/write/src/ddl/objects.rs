@@ -1,0 +1,317 @@
+//! Turns statements about schemas, views, macros, names and comments into operations on the catalog.
+
+use std::sync::Arc;
+
+use raftduck_cluster::catalog::definitions::ScratchDialect;
+use raftduck_formats::names::distinct;
+use raftduck_model::Table;
+use raftduck_model::catalog::{
+    CatalogOp, CommentTarget, Definition, Macro, MacroOverload, ObjectKind, ObjectName, QualifiedName, SchemaName,
+    View, ViewColumn,
+};
+use raftduck_model::ident::quote;
+use raftduck_model::meta::{Meta, MetaError};
+use raftduck_query::prepare::Names;
+use raftduck_query::{Execution, StatementError, offset_of};
+use raftduck_sql::expression::lacks_sequence;
+use raftduck_sql::head::{CatalogStatement, Commented, Existing};
+use raftduck_sql::token::{Token, tokens};
+use raftduck_sql::{qualify_new, view_path};
+use raftduck_wire::http::DdlAnswer;
+
+use super::apply;
+
+const NO_INDEX: &str = "indexes are not kept: every column has the minimum and maximum of each row group instead";
+
+pub async fn run(work: Execution<'_>, statement: CatalogStatement) -> Result<DdlAnswer, StatementError> {
+    let done = statement.tag();
+    let ops = Planner { work, meta: work.control.view().meta.clone() }.ops(statement).await?;
+    apply(work, ops, done).await
+}
+
+/// The full name and the definition of a view that the statement creates.
+pub async fn new_view(
+    work: Execution<'_>,
+    name: &ObjectName,
+    aliases: Vec<String>,
+    sql: String,
+) -> Result<(QualifiedName, View), StatementError> {
+    let (planner, offset) =
+        (Planner { work, meta: work.control.view().meta.clone() }, offset_of(&work.asked.sql, &sql));
+    let name = planner.name_for_code(name).await?;
+    let view = planner.view(&name, aliases, sql).await.map_err(|error| error.shifted(offset))?;
+    match planner.qualified(&name, Definition::View(view)).await? {
+        Definition::View(view) => Ok((name, view)),
+        _ => Err(StatementError::Internal("a view has become another kind of object".to_owned())),
+    }
+}
+
+/// The operations that create a view or macro.
+pub fn creation(
+    work: Execution<'_>,
+    meta: &Meta,
+    name: QualifiedName,
+    definition: Definition,
+    existing: Existing,
+) -> Result<Vec<CatalogOp>, StatementError> {
+    if has_history(meta, &name) && existing == Existing::Replace && definition.kind() == ObjectKind::View {
+        let what = format!("replacing {:?} would delete its history", name.to_string());
+        return Err(StatementError::refused(what, "copy its rows with CREATE TABLE … AS, and drop it first"));
+    }
+    let drop = work.replacing(definition.kind(), &name, existing);
+    let create = CatalogOp::Create { name, definition, if_not_exists: existing == Existing::Keep };
+    Ok(drop.into_iter().chain([create]).collect())
+}
+
+fn has_history(meta: &Meta, name: &QualifiedName) -> bool {
+    meta.materialized_views().any(|view| view.object.name == *name && view.history().is_some())
+}
+
+struct Planner<'a> {
+    work: Execution<'a>,
+    meta: Arc<Meta>,
+}
+
+impl Planner<'_> {
+    async fn ops(&self, statement: CatalogStatement) -> Result<Vec<CatalogOp>, StatementError> {
+        let (work, meta) = (self.work, &self.meta);
+        Ok(match statement {
+            CatalogStatement::CreateSchema { name, existing } => {
+                let if_not_exists = existing == Existing::Keep;
+                // A tool that makes sure of `public` must not hide the tables that it has under this name.
+                let name = if if_not_exists {
+                    self.schema(&name)?
+                } else {
+                    self.schema(&name).map(|_| name.as_str().into())?
+                };
+                let drop =
+                    CatalogOp::DropSchema { name: name.clone(), if_exists: true, cascade: false, keep_until: None };
+                let create = CatalogOp::CreateSchema { name, if_not_exists, expires: None };
+                if existing == Existing::Replace { vec![drop, create] } else { vec![create] }
+            }
+            CatalogStatement::CreateView { name, aliases, sql, existing } => {
+                let (name, view) = new_view(work, &name, aliases, sql).await?;
+                creation(work, meta, name, Definition::View(view), existing)?
+            }
+            CatalogStatement::CreateMacro { name, definition, existing } => {
+                let name = self.name_for_code(&name).await?;
+                self.check_macro(&definition).await.map_err(|error| error.map_offset(|_| None))?;
+                let definition = self.qualified(&name, Definition::Macro(definition)).await?;
+                creation(work, meta, name, definition, existing)?
+            }
+            CatalogStatement::CreateIndex { table } => {
+                let (_, name) = self.existing(ObjectKind::Table, &table)?;
+                meta.table_named(&name).ok_or_else(|| meta.missing(ObjectKind::Table, &name))?;
+                work.asked.call.notices.add(NO_INDEX);
+                Vec::new()
+            }
+            CatalogStatement::DropIndex => {
+                work.asked.call.notices.add(NO_INDEX);
+                Vec::new()
+            }
+            CatalogStatement::Drop { kind, names, if_exists, purge, is_materialized } => {
+                let keep_until = work.keep_until().filter(|_| !purge);
+                let drop = |name| {
+                    let (kind, name) = self.existing(kind, name)?;
+                    if kind == ObjectKind::View && !is_materialized && has_history(meta, &name) {
+                        let what = format!("DROP VIEW would delete the history of {:?}", name.to_string());
+                        return Err(StatementError::refused(what, "if you mean that, use DROP MATERIALIZED VIEW"));
+                    }
+                    Ok(CatalogOp::Drop { kind, name, if_exists, keep_until })
+                };
+                names.iter().map(drop).collect::<Result<_, _>>()?
+            }
+            CatalogStatement::DropSchema { names, if_exists, cascade, purge } => {
+                let keep_until = work.keep_until().filter(|_| !purge);
+                let drop = |name| CatalogOp::DropSchema { name, if_exists, cascade, keep_until };
+                names.iter().map(|name| self.schema(name).map(drop)).collect::<Result<_, _>>()?
+            }
+            CatalogStatement::Undrop { name } => {
+                let path = work.search_path();
+                let is_kept =
+                    |name: &QualifiedName| meta.dropped.iter().any(|dropped| dropped.table.qualified_name() == *name);
+                let name =
+                    meta.candidates(&name, &path).into_iter().find(is_kept).unwrap_or_else(|| meta.place(&name, &path));
+                work.authorize_definition(&name)?;
+                let dropped = meta.dropped.iter().rfind(|dropped| dropped.table.qualified_name() == name);
+                for column in dropped.into_iter().flat_map(|dropped| &dropped.table.columns) {
+                    if let Some(sql) = column.default_expression.as_deref().filter(|sql| lacks_sequence(sql, meta)) {
+                        work.asked.call.notices.warn(format!(
+                            "the default of column {:?}, {sql}, has lost its sequence: create it again, with a START \
+                             beyond the stored values",
+                            column.name
+                        ));
+                    }
+                }
+                vec![CatalogOp::Undrop { name }]
+            }
+            CatalogStatement::Rename { kind, name, to, if_exists } => {
+                let (_, name) = self.existing(kind, &name)?;
+                work.authorize_definition(&QualifiedName::new(name.schema.clone(), &to))?;
+                match meta.occupant(kind, &name) {
+                    None if if_exists => Vec::new(),
+                    // ALTER TABLE renames views too.
+                    Some(ObjectKind::View) => vec![CatalogOp::Rename { kind: ObjectKind::View, name, to }],
+                    _ => vec![CatalogOp::Rename { kind, name, to }],
+                }
+            }
+            CatalogStatement::Move { name, schema, if_exists } => {
+                let (kind, table) = self.existing(ObjectKind::Table, &name)?;
+                if table.schema.is_temporary() {
+                    return Err(StatementError::refused(
+                        "a temporary table cannot move",
+                        "copy it with CREATE TABLE … AS",
+                    ));
+                }
+                let name = meta.table_named(&table).map_or(&table.name, |table| &table.name);
+                let to = QualifiedName::new(self.schema(&schema)?, name);
+                let is_skipped = if_exists && meta.occupant(kind, &table).is_none();
+                if is_skipped { Vec::new() } else { vec![CatalogOp::MoveTable { table, to }] }
+            }
+            CatalogStatement::Comment { on, comment } => {
+                vec![CatalogOp::Comment { on: self.comment_target(on)?, comment }]
+            }
+        })
+    }
+
+    /// The name of a new view or macro. A permanent one may later be run with all rights.
+    async fn name_for_code(&self, name: &ObjectName) -> Result<QualifiedName, StatementError> {
+        let name = self.work.new_name(name).await?;
+        if !name.schema.is_temporary() {
+            self.work
+                .asked
+                .call
+                .bearer
+                .check_unlimited("create permanent views and macros")
+                .map_err(StatementError::Forbidden)?;
+        }
+        Ok(name)
+    }
+
+    /// The definition with the schemas that its names mean to this session.
+    async fn qualified(&self, name: &QualifiedName, definition: Definition) -> Result<Definition, StatementError> {
+        let (schema, path, meta) = (name.schema.clone(), self.work.search_path(), self.meta.clone());
+        let qualified =
+            self.work.scratch(move |scratch| qualify_new(&definition, &schema, &path, &meta, &ScratchDialect(scratch)));
+        Ok(qualified.await??.definition)
+    }
+
+    /// Resolves the name of an object that the statement changes. MACRO may stand for MACRO TABLE.
+    fn existing(&self, kind: ObjectKind, name: &ObjectName) -> Result<(ObjectKind, QualifiedName), StatementError> {
+        let resolve = |kind| (kind, self.meta.resolve(kind, name, &self.work.search_path()));
+        let kinds = [kind].into_iter().chain((kind == ObjectKind::Macro).then_some(ObjectKind::TableMacro));
+        let found = kinds.map(resolve).find(|(kind, name)| self.meta.occupant(*kind, name).is_some());
+        let (kind, name) = found.unwrap_or_else(|| resolve(kind));
+        self.work.authorize_definition(&name)?;
+        Ok((kind, name))
+    }
+
+    /// Resolves the name of a schema that the statement changes.
+    fn schema(&self, written: &str) -> Result<SchemaName, StatementError> {
+        let name = self.meta.resolve_schema(written, &self.work.search_path());
+        if name.is_temporary() {
+            return Err(MetaError::invalid(format!("the schema name {written:?} is reserved")).into());
+        }
+        self.work.authorize_definition(&QualifiedName::new(name.clone(), ""))?;
+        Ok(name)
+    }
+
+    fn comment_target(&self, on: Commented) -> Result<CommentTarget, StatementError> {
+        Ok(match on {
+            Commented::Schema(name) => CommentTarget::Schema(self.schema(&name)?),
+            Commented::Object(kind, name) => {
+                let (kind, name) = self.existing(kind, &name)?;
+                CommentTarget::Object { kind: self.meta.occupant(kind, &name).unwrap_or(kind), name }
+            }
+            Commented::Column(name, column) => {
+                CommentTarget::Column { relation: self.existing(ObjectKind::Table, &name)?.1, column }
+            }
+        })
+    }
+
+    /// Binds the query as it will be when the view is read.
+    async fn view(&self, name: &QualifiedName, aliases: Vec<String>, sql: String) -> Result<View, StatementError> {
+        let mut path = self.work.search_path().schemas;
+        path.retain(|schema| self.meta.has_schema(schema) && !schema.is_temporary());
+        let names = Names::Written(view_path(&name.schema, &path, &self.work.search_path()));
+        if self.work.parse_as(&sql, &self.meta, names.clone()).await?.has_parameters() {
+            return Err(StatementError::refused("a view cannot have parameters", "create a table macro"));
+        }
+        let query = self.work.prepare_as(&sql, &self.meta, names).await?;
+        let Some(found) = self.work.result_columns(query).await? else {
+            // Running the query gives the error.
+            self.work.select(self.work.view_for(&sql), &sql, None).await?;
+            return Err(StatementError::statement("the query's columns are unknown"));
+        };
+        if aliases.len() > found.len() {
+            let detail = format!("the view names {} columns, and its query has {}", aliases.len(), found.len());
+            return Err(StatementError::statement(detail));
+        }
+        let own = found.iter().map(|(name, _)| name).skip(aliases.len());
+        let names = distinct(aliases.iter().chain(own).map(String::as_str));
+        let columns = names.into_iter().zip(found).map(|(name, (_, kind))| ViewColumn { name, kind, comment: None });
+        Ok(View { sql, aliases, columns: columns.collect(), path, materialization: None })
+    }
+
+    /// Checks the syntax, and the tables and functions that the macro names.
+    async fn check_macro(&self, definition: &Macro) -> Result<(), StatementError> {
+        for overload in &definition.overloads {
+            let kinds = overload.parameters.iter().filter_map(|parameter| parameter.kind.as_ref());
+            let values = overload.parameters.iter().filter_map(|parameter| parameter.default.as_ref());
+            let items = values.chain([&overload.body]).map(|value| format!("({value}\n)"));
+            let items: Vec<String> = items.chain(kinds.map(|kind| format!("CAST(NULL AS {kind}\n)"))).collect();
+            if self.work.parse(&format!("SELECT {}", items.join(", ")), &self.meta).await?.has_parameters() {
+                return Err(StatementError::statement("a macro cannot contain $1 or ?: give it a parameter instead"));
+            }
+            if definition.is_table {
+                self.work.parse(&overload.body, &self.meta).await?;
+            } else {
+                self.check_macro_columns(overload).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks that each column in a scalar macro is either a parameter or a column of its own tables.
+    async fn check_macro_columns(
+        &self,
+        MacroOverload { parameters, body }: &MacroOverload,
+    ) -> Result<(), StatementError> {
+        let names = || parameters.iter().map(|parameter| parameter.name.as_str());
+        for default in parameters.iter().filter_map(|parameter| parameter.default.as_ref()) {
+            self.bind(default, Vec::new()).await?;
+        }
+        let (tables, tokens) = (self.bind(body, names().collect()).await?, tokens(body));
+        for name in names().filter(|name| tables.iter().any(|table| table.column(name).is_some())) {
+            let is_use = |pair: &[Token<'_>]| {
+                !pair[0].is_symbol('.') && pair[1].name().is_some_and(|own| own.eq_ignore_ascii_case(name))
+            };
+            // In `WHERE id = id`, both sides would be the argument.
+            if tokens.windows(2).any(is_use)
+                && self.bind(body, names().filter(|other| *other != name).collect()).await.is_ok()
+            {
+                return Err(StatementError::statement(format!(
+                    "{name:?} is both a parameter and a column: rename the parameter"
+                )));
+            }
+        }
+        Ok(())
+    }
+
+    /// Binds an expression with NULL for these parameters, and returns its tables. Of the binder's errors, only an
+    /// unknown column counts: the others may depend on the arguments' types.
+    async fn bind(&self, expression: &str, parameters: Vec<&str>) -> Result<Vec<Table>, StatementError> {
+        let nulls: String = parameters.into_iter().map(|name| format!(", NULL AS {}", quote(name))).collect();
+        let bound: Result<_, StatementError> = async {
+            let query =
+                self.work.prepare(&format!("SELECT ({expression}\n) FROM (SELECT 1{nulls})"), &self.meta).await?;
+            let tables = query.tables();
+            Ok(self.work.scratch(move |scratch| scratch.try_plan(&query.sql, &tables).map(|()| tables)).await??)
+        }
+        .await;
+        match bound {
+            Err(StatementError::Statement { detail, .. }) if !detail.contains("Referenced column") => Ok(Vec::new()),
+            bound => bound,
+        }
+    }
+}

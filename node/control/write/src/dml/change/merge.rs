@@ -1,0 +1,214 @@
+//! The query of a MERGE. It joins the source with the table, and has for each row to write: the id of the row that it
+//! replaces, its values, and the action.
+
+use std::ops::Range;
+
+use raftduck_model::catalog::{ObjectKind, ObjectName};
+use raftduck_model::ident::quote;
+use raftduck_model::table::HIDDEN_COLUMNS;
+use raftduck_query::prepare::spliced::SplicedSql;
+use raftduck_query::{Execution, StatementError};
+use raftduck_rows::draft;
+use raftduck_sql::head::{Match, Merge, MergeAction, MergeClause, MergeValues};
+use raftduck_sql::token::{Kind, Token, tokens};
+
+use super::RowChange;
+use crate::dml::assignments::{Assignments, NewValue};
+use crate::dml::columns::positions;
+use crate::dml::insert_select::InsertSelect;
+
+type Clause<'a> = (&'a MergeClause, Assignments);
+
+impl RowChange<'_> {
+    pub(super) async fn merge_query(&self, merge: &Merge) -> Result<SplicedSql, StatementError> {
+        let (mut joined, mut unmatched) = (Vec::new(), Vec::new());
+        for clause in &merge.clauses {
+            // The query evaluates a condition once for each column.
+            if clause.condition.iter().flat_map(|it| self.words_of(it)).any(|word| word == "random") {
+                return Err(StatementError::refused(
+                    "random() in WHEN is not supported",
+                    "make it a column of the source",
+                ));
+            }
+            let set = match &clause.action {
+                MergeAction::Update(values) => self.merged_values(merge, values).await?,
+                MergeAction::Insert(values) => self.inserted_values(merge, values).await?,
+                _ => Assignments::new(),
+            };
+            if clause.when == Match::TargetOnly { &mut unmatched } else { &mut joined }.push((clause, set));
+        }
+        let (statement, source) = (&self.work.asked.sql, self.head.others.clone().unwrap_or_default());
+        let target = format!("{} AS {}", quote(&self.exposed.name), quote(&self.head.alias));
+        let mut sql = self.with_clause();
+        sql.push("SELECT * FROM (");
+        if !joined.is_empty() {
+            self.push_items(&mut sql, merge, &joined);
+            sql.push(" FROM ").push_user(statement, &source).push(&format!("\nLEFT JOIN {target} "));
+            sql.push_user(statement, &merge.join).push(if unmatched.is_empty() { "" } else { "\nUNION ALL " });
+        }
+        if !unmatched.is_empty() {
+            self.push_items(&mut sql, merge, &unmatched);
+            sql.push(&format!(" FROM {target} ANTI JOIN ")).push_user(statement, &source).push("\n");
+            sql.push_user(statement, &merge.join);
+        }
+        sql.push("\n) WHERE \"merge action\" IS NOT NULL");
+        Ok(sql)
+    }
+
+    /// The SQL that qualifies the columns of the target and of the source. Only their schemas tell `a.t` from `b.t`.
+    fn qualifiers(&self, merge: &Merge) -> (String, String) {
+        let source = || {
+            let text = self.work.asked.sql.get(self.head.others.clone()?)?;
+            let tokens: Vec<_> = tokens(text).into_iter().filter(|token| token.kind != Kind::Blank).collect();
+            let part = |tokens: &[Token<'_>]| if let [name] = tokens { name.name() } else { None };
+            let parts: Vec<String> = tokens.split(|token| token.is_symbol('.')).map(part).collect::<Option<_>>()?;
+            Some(self.view.meta.resolve(ObjectKind::Table, &ObjectName::from_parts(&parts)?, &self.work.search_path()))
+        };
+        let are_namesakes =
+            [&self.head.alias, &merge.source_alias].iter().all(|alias| alias.eq_ignore_ascii_case(&self.table.name));
+        match are_namesakes.then(source).flatten() {
+            Some(source) => (self.table.qualified_name().sql(), source.sql()),
+            None => (quote(&self.head.alias).into_owned(), quote(&merge.source_alias).into_owned()),
+        }
+    }
+
+    fn push_items(&self, sql: &mut SplicedSql, merge: &Merge, clauses: &[Clause<'_>]) {
+        let (statement, (alias, _)) = (&self.work.asked.sql, self.qualifiers(merge));
+        let when = |sql: &mut SplicedSql, clause: &MergeClause| {
+            sql.push(&format!(
+                " WHEN {alias}._idx IS {}NULL",
+                if clause.when == Match::SourceOnly { "" } else { "NOT " }
+            ));
+            if let Some(condition) = &clause.condition {
+                sql.push(" AND (").push_user(statement, condition).push("\n)");
+            }
+            sql.push(" THEN ");
+        };
+        sql.push("SELECT ").push(&HIDDEN_COLUMNS.map(|column| format!("{alias}.{column}")).join(", "));
+        for (position, column) in self.table.columns.iter().enumerate() {
+            sql.push(", CASE");
+            for (clause, set) in clauses {
+                when(sql, clause);
+                let inserts = matches!(clause.action, MergeAction::Insert(_));
+                let unset = if inserts { NewValue::Default } else { NewValue::column(&alias, &column.name) };
+                set.get(&position).unwrap_or(&unset).push_to(sql, self.work.asked, column);
+            }
+            sql.push(&format!(" END AS \"value {position}\""));
+        }
+        for position in draft::positions(&self.table) {
+            sql.push(", CASE");
+            for (clause, set) in clauses {
+                when(sql, clause);
+                let inserts = matches!(clause.action, MergeAction::Insert(_));
+                sql.push(&set.get(&position).map_or(inserts, NewValue::is_default).to_string());
+            }
+            sql.push(&format!(" END AS \"default {position}\""));
+        }
+        sql.push(", CASE");
+        for (clause, _) in clauses {
+            when(sql, clause);
+            match &clause.action {
+                MergeAction::Update(_) => sql.push("'UPDATE'"),
+                MergeAction::Insert(_) => sql.push("'INSERT'"),
+                MergeAction::Delete => sql.push("'DELETE'"),
+                MergeAction::Nothing => sql.push("NULL"),
+                MergeAction::Error(None) => sql.push("error('Merge error condition')"),
+                MergeAction::Error(Some(text)) => {
+                    sql.push("error(concat('Merge error condition: ', ").push_user(statement, text).push("\n))")
+                }
+            };
+        }
+        sql.push(" END::VARCHAR AS \"merge action\"");
+    }
+
+    /// INSERT sees only the source, but the query has the table's columns too. So their bare names are qualified.
+    async fn inserted_values(&self, merge: &Merge, values: &MergeValues) -> Result<Assignments, StatementError> {
+        let mut set = self.merged_values(merge, values).await?;
+        for value in set.values_mut() {
+            if let NewValue::Written(text) = value
+                && let [token] = tokens(self.work.asked.sql.get(text.clone()).unwrap_or_default()).as_slice()
+                && let Some(name) = token.name().filter(|name| self.table.column(name).is_some())
+            {
+                *value = NewValue::column(&self.qualifiers(merge).1, &name);
+            }
+        }
+        Ok(set)
+    }
+
+    async fn merged_values(&self, merge: &Merge, values: &MergeValues) -> Result<Assignments, StatementError> {
+        let statement = &self.work.asked.sql;
+        let (names, values): (_, Vec<_>) = match values {
+            MergeValues::Named(set) => return NewValue::assigned(&self.table, set, statement),
+            MergeValues::Listed(values) => (None, values.iter().map(|value| NewValue::of(statement, value)).collect()),
+            MergeValues::SourceByName | MergeValues::SourceByPosition => {
+                let (names, (_, source)) = (self.source_columns().await?, self.qualifiers(merge));
+                let columns = names.iter().map(|name| NewValue::column(&source, name)).collect();
+                ((*values == MergeValues::SourceByName).then_some(names), columns)
+            }
+        };
+        let positions = positions(&self.table, names.as_deref())?;
+        if positions.len() != values.len() {
+            return Err(StatementError::statement(format!(
+                "MERGE has {} values for {} columns",
+                values.len(),
+                positions.len()
+            )));
+        }
+        NewValue::checked(&self.table, positions.into_iter().zip(values).collect())
+    }
+
+    async fn source_columns(&self) -> Result<Vec<String>, StatementError> {
+        let mut sql = self.with_clause();
+        sql.push("SELECT * FROM ").push_user(&self.work.asked.sql, &self.head.others.clone().unwrap_or_default());
+        let asked = self.work.asked.for_part(&sql.text);
+        let columns =
+            InsertSelect { work: Execution { asked: &asked, ..self.work }, query: &sql.text }.known_columns().await;
+        let columns = columns.map_err(|error| error.map_offset(|offset| sql.user_offset(offset)))?;
+        Ok(columns.into_iter().map(|(name, _)| name).collect())
+    }
+
+    /// Whether a source row can only match, and be inserted, in one partition. Then a partition can be merged again
+    /// without the others.
+    pub(super) async fn merges_by_partition(&self, merge: &Merge) -> Result<bool, StatementError> {
+        let (Some(position), Some(key)) = (self.table.key(), self.table.key_column()) else { return Ok(false) };
+        let column = |table: &str| words(&format!("{}.{}", quote(table), quote(&key.name)));
+        let (target, join) = (column(&self.head.alias), self.words_of(&merge.join));
+        let equal_to_key = |term: &[String]| match term.split(|word| word == "=").collect::<Vec<_>>().as_slice() {
+            [one, other] | [other, one] if *one == target && other.len() == target.len() => Some(other.to_vec()),
+            _ => None,
+        };
+        let source = match join.split_first() {
+            Some((first, names)) if first == "using" => {
+                names.contains(&key.name.to_ascii_lowercase()).then(|| column(&merge.source_alias))
+            }
+            Some((_, terms)) if !terms.iter().any(|word| word == "or" || word == "not") => {
+                terms.split(|word| word == "and").find_map(equal_to_key)
+            }
+            _ => None,
+        };
+        let Some(source) = source else { return Ok(false) };
+        for clause in &merge.clauses {
+            let MergeAction::Insert(values) = &clause.action else { continue };
+            match self.inserted_values(merge, values).await?.get(&position) {
+                Some(NewValue::Written(value)) if self.words_of(value) == source => {}
+                Some(NewValue::Generated(value)) if words(value) == source => {}
+                _ => return Ok(false),
+            }
+        }
+        Ok(true)
+    }
+
+    fn words_of(&self, part: &Range<usize>) -> Vec<String> {
+        words(self.work.asked.sql.get(part.clone()).unwrap_or_default())
+    }
+}
+
+/// The tokens in lower case, without the quotes of names, and without blanks and brackets.
+fn words(sql: &str) -> Vec<String> {
+    let counts = |token: &Token<'_>| token.kind != Kind::Blank && !token.is_symbol('(') && !token.is_symbol(')');
+    tokens(sql)
+        .into_iter()
+        .filter(counts)
+        .map(|it| it.name().as_deref().unwrap_or(it.text).to_ascii_lowercase())
+        .collect()
+}

@@ -1,0 +1,156 @@
+//! Deletes many rows by cutoffs in the partitions' logs, instead of listing them.
+//!
+//! The statement's own condition cannot be replicated. Partitions share a physical table, so a replica may apply another
+//! partition's DROP COLUMN first. But rows that are deleted together have mostly arrived together. So stores count the
+//! matching rows in blocks of log entries, and neighbouring blocks in which all rows match become an [`EntrySpan`].
+
+use std::collections::VecDeque;
+
+use arrow::array::RecordBatch;
+use bytes::BytesMut;
+use raftduck_cluster::route::Part;
+use raftduck_model::ident::quote;
+use raftduck_model::limits::REWRITTEN_ROWS;
+use raftduck_model::{EntrySpan, KeyDigest, PartitionId, RowIds};
+use raftduck_query::gather::{gather, numbers};
+use raftduck_query::{Execution, StatementError, StatementRequest};
+use raftduck_rows::arrow_schema;
+use raftduck_wire::http::{Consistency, Partial};
+
+use super::{DELETE_BATCH_ROWS, RowChange};
+use crate::dml::replace::{DELETIONS_PER_ENTRY, PlannedPart, replacement};
+
+/// A DELETE that finds no more rows than this needs no other query.
+const PROBED_ROWS: u64 = 1 << 14;
+/// The number of blocks into which the entries of all partitions are divided.
+const BLOCKS: u64 = 1 << 15;
+/// The rows of a smaller span are listed, which is faster than a condition of its own.
+const MIN_SPAN_ROWS: u32 = 1_024;
+
+/// The entries that are still to be written. Each round has at most one for each partition, so that row groups which
+/// partitions share become empty together.
+pub(super) type Rounds = VecDeque<Vec<(PartitionId, RowIds)>>;
+
+impl RowChange<'_> {
+    /// Like [`Self::find`], for a DELETE that needs no values of its rows.
+    pub(super) async fn find_with_spans(&mut self) -> Result<(Vec<PlannedPart>, bool), StatementError> {
+        if self.rounds.is_none() {
+            if let (parts, false) = self.find(None, PROBED_ROWS).await? {
+                return Ok((parts, false));
+            }
+            // The search for the remaining rows finds them all, or reports the error.
+            let rounds = self.plan_rounds().await.inspect_err(|error| tracing::debug!(%error, "no spans were found"));
+            self.rounds = Some(rounds.unwrap_or_default());
+        }
+        let Some(round) = self.rounds.as_mut().and_then(Rounds::pop_front) else {
+            return self.find(None, DELETE_BATCH_ROWS).await;
+        };
+        if self.work.asked.call.cancelled.is_cancelled() {
+            return Err(StatementError::Cancelled);
+        }
+        let parts = round.iter().map(|(partition, spans)| self.deletion(*partition, spans));
+        Ok((parts.collect::<Result<_, _>>()?, true))
+    }
+
+    fn deletion(&self, partition: PartitionId, spans: &RowIds) -> Result<PlannedPart, StatementError> {
+        let (no_rows, mut gone) = (RecordBatch::new_empty(arrow_schema::of_table(&self.table)), BytesMut::new());
+        spans.encode(&mut gone);
+        let (key, digest) = (KeyDigest(rand::random()), self.work.asked.digest());
+        let part = Part { key, digest, gone: gone.freeze(), ..replacement(partition, &no_rows, [].into_iter())? };
+        Ok(PlannedPart { part, rows: spans.rows() as u64, returned: None })
+    }
+
+    async fn plan_rounds(&self) -> Result<Rounds, StatementError> {
+        const SELECT: &str = "SELECT _part, min(_idx), max(_idx), count(*)";
+        let from = format!("FROM {} AS {}", quote(&self.exposed.name), quote(&self.head.alias));
+        let matches = self.blocks(&format!("{SELECT}, count(*) {from} WHERE"), "GROUP BY _part").await?;
+        // Partitions delete so few rows all at once.
+        if matches.iter().map(|block| block.rows).sum::<u64>() <= DELETE_BATCH_ROWS
+            && matches.iter().all(|block| block.rows <= DELETIONS_PER_ENTRY as u64)
+        {
+            return Ok(Rounds::new());
+        }
+        let first = matches.iter().map(|block| block.first).min().unwrap_or_default();
+        let last = matches.iter().map(|block| block.last).max().unwrap_or_default();
+        let entries: u64 = matches.iter().map(|block| block.last - block.first + 1).sum();
+        let shift = entries.div_ceil(BLOCKS).next_power_of_two().ilog2();
+        let rest =
+            format!("THEN true END) {from} WHERE _idx BETWEEN {first} AND {last} GROUP BY _part, _idx >> {shift}");
+        Ok(rounds(&self.blocks(&format!("{SELECT}, count(CASE WHEN"), &rest).await?))
+    }
+
+    /// Runs the query that has the statement's condition between these texts. Returns its blocks in order.
+    async fn blocks(&self, before: &str, after: &str) -> Result<Vec<Block>, StatementError> {
+        let mut sql = self.with_clause();
+        sql.push(before).push(" (");
+        match &self.head.filter {
+            Some(filter) => sql.push_user(&self.work.asked.sql, filter),
+            None => sql.push("true"),
+        };
+        sql.push("\n) ").push(after);
+        let asked = StatementRequest {
+            consistency: Consistency::Linearizable,
+            partial: Partial::Deny,
+            max_rows: Some(DELETE_BATCH_ROWS),
+            ..self.request_for(&sql)
+        };
+        let (batches, more) = gather(Execution { asked: &asked, ..self.work }, || self.view_now(), &sql.text).await?;
+        let mut blocks = Vec::new();
+        // If a block is missing, no two are known to be neighbours.
+        for batch in batches.iter().filter(|_| !more) {
+            blocks.extend(numbers(batch)?.into_iter().map(|[partition, first, last, rows, matching]| Block {
+                partition: PartitionId(partition as u32),
+                first,
+                last,
+                rows,
+                matching,
+            }));
+        }
+        blocks.sort_unstable_by_key(|block| (block.partition, block.first));
+        Ok(blocks)
+    }
+}
+
+/// The rows of consecutive entries.
+struct Block {
+    partition: PartitionId,
+    first: u64,
+    last: u64,
+    rows: u64,
+    matching: u64,
+}
+
+fn rounds(blocks: &[Block]) -> Rounds {
+    let mut rounds = Rounds::new();
+    for blocks in blocks.chunk_by(|one, next| one.partition == next.partition) {
+        let mut entries: Vec<Vec<EntrySpan>> = Vec::new();
+        for span in blocks.split(|block| block.matching < block.rows).flat_map(spans) {
+            let rows = |entry: &[EntrySpan]| entry.iter().chain([&span]).map(|span| span.rows as usize).sum::<usize>();
+            match entries.last_mut() {
+                Some(entry) if entry.len() < RowIds::MAX_SPANS && rows(entry) <= REWRITTEN_ROWS => entry.push(span),
+                _ => entries.push(vec![span]),
+            }
+        }
+        rounds.resize_with(rounds.len().max(entries.len()), Vec::new);
+        for (round, entry) in rounds.iter_mut().zip(entries) {
+            round.push((blocks[0].partition, RowIds::of_spans(entry)));
+        }
+    }
+    rounds
+}
+
+/// Joins neighbouring blocks, up to the rows that one entry should delete.
+fn spans(blocks: &[Block]) -> Vec<EntrySpan> {
+    let mut spans: Vec<EntrySpan> = Vec::new();
+    for block in blocks {
+        let Ok(rows) = u32::try_from(block.rows) else { break };
+        match spans.last_mut() {
+            Some(span) if span.rows as usize + rows as usize <= REWRITTEN_ROWS => {
+                (span.last, span.rows) = (block.last, span.rows + rows);
+            }
+            _ => spans.push(EntrySpan { first: block.first, last: block.last, rows }),
+        }
+    }
+    spans.retain(|span| span.rows >= MIN_SPAN_ROWS);
+    spans
+}

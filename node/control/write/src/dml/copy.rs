@@ -1,0 +1,51 @@
+//! COPY from and to the locations that an admin has named. The gateway moves the bytes, and DuckDB sees no path.
+
+use raftduck_formats::render::ResultFormat;
+use raftduck_objects::{Error, Location, Purpose};
+use raftduck_query::{Execution, StatementError};
+use raftduck_request::problem::Problem;
+use raftduck_sql::head::CopyStatement;
+use raftduck_wire::http::RowsAnswer;
+
+mod export;
+mod import;
+mod listing;
+mod reader;
+
+/// The most files that one statement reads or writes.
+const MAX_FILES: usize = 100_000;
+
+pub(crate) async fn run(work: Execution<'_>, head: &CopyStatement) -> Result<RowsAnswer, StatementError> {
+    // Files belong to no table: a location may have the exports and backups of any.
+    work.asked.call.bearer.check_unlimited("use COPY with files").map_err(StatementError::Forbidden)?;
+    let answer = match head {
+        CopyStatement::From { table, files } => Box::pin(import::run(work, table, files)).await?,
+        CopyStatement::To { query, files } => Box::pin(export::run(work, query, files)).await?,
+    };
+    work.asked.record_plan(work.control, "insert");
+    Ok(answer)
+}
+
+/// The named location, and the path within it.
+fn locate(work: Execution<'_>, path: &str, purpose: Purpose) -> Result<(Location, String), StatementError> {
+    work.control.locations.split(path, purpose).map_err(|error| match error {
+        Error::Denied(reason) => StatementError::refused(
+            format!("COPY cannot use this path: {reason}"),
+            "`raftduck ingest` and `raftduck export` read and write the client's files",
+        ),
+        error => error.into(),
+    })
+}
+
+/// As in DuckDB, `json` has an object on each line.
+fn format_named(name: &str) -> Result<ResultFormat, StatementError> {
+    match ResultFormat::of_extension(&name.to_ascii_lowercase()) {
+        Some(ResultFormat::Json) => Ok(ResultFormat::Ndjson),
+        Some(format) => Ok(format),
+        None => Err(StatementError::Request(format!("FORMAT is parquet, csv, json, arrow or xlsx, not {name:?}"))),
+    }
+}
+
+fn failed(problem: impl Into<Problem>) -> StatementError {
+    StatementError::Files(problem.into())
+}

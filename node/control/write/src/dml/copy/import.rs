@@ -1,0 +1,171 @@
+//! COPY FROM. One file after the other is downloaded and parsed, and the rows are spooled. They are written only when
+//! all are valid, as those of a large INSERT … SELECT are.
+
+use std::fmt::Display;
+use std::path::Path;
+use std::sync::Arc;
+
+use arrow::array::RecordBatch;
+use arrow::compute::concat_batches;
+use futures::TryStreamExt;
+use raftduck_cluster::route::split::slices;
+use raftduck_formats::ReadOptions;
+use raftduck_formats::render::ResultFormat;
+use raftduck_model::catalog::ObjectName;
+use raftduck_model::{OnConflict, Table};
+use raftduck_objects::{Location, Purpose};
+use raftduck_query::error::internal;
+use raftduck_query::{Execution, StatementError};
+use raftduck_rows::batch::held_bytes;
+use raftduck_sql::head::Files;
+use raftduck_wire::http::RowsAnswer;
+use tokio::io::AsyncWriteExt;
+use tokio::sync::mpsc;
+use tokio::task::spawn_blocking;
+
+use super::reader::{Reader, within};
+use super::{failed, format_named, listing, locate};
+use crate::computed::Evaluator;
+use crate::dml::load::{Conflicts, Load, Source};
+use crate::dml::returning::Returning;
+use crate::dml::spool::PIECE_BYTES;
+
+const MAX_NOTES: usize = 100;
+/// Batches without many rows still take memory.
+const PIECE_BATCHES: usize = 256;
+
+#[derive(Default)]
+struct Options {
+    read: ReadOptions,
+    format: Option<ResultFormat>,
+    on_conflict: OnConflict,
+}
+
+impl Options {
+    /// Takes the options of `raftduck ingest`, and DuckDB's names for them.
+    fn of(files: &Files) -> Result<Self, StatementError> {
+        let mut options = Self::default();
+        for (name, value) in &files.options {
+            let mut set = |name, value| options.read.set(name, value).map_err(failed);
+            match (name.as_str(), value.to_ascii_lowercase().as_str()) {
+                ("format", _) => options.format = Some(format_named(value)?),
+                ("on_conflict", "error") => options.on_conflict = OnConflict::Fail,
+                ("on_conflict", "ignore") => options.on_conflict = OnConflict::Ignore,
+                ("on_conflict", "replace") => options.on_conflict = OnConflict::Replace,
+                ("on_conflict", _) => {
+                    return Err(StatementError::Request("ON_CONFLICT is error, ignore or replace".into()));
+                }
+                ("header", "true" | "1" | "on") => set("header_rows", "1")?,
+                ("header", "false" | "0" | "off") => set("header_rows", "0")?,
+                ("delimiter" | "delim" | "sep", _) => set("separator", value)?,
+                ("nullstr", _) => set("null", value)?,
+                ("dateformat", _) => set("date_format", value)?,
+                ("timestampformat", _) => set("timestamp_format", value)?,
+                ("hive_partitioning" | "auto_detect", "true" | "1") => {}
+                _ => set(name, value)?,
+            }
+        }
+        Ok(options)
+    }
+}
+
+pub(super) async fn run(work: Execution<'_>, name: &ObjectName, files: &Files) -> Result<RowsAnswer, StatementError> {
+    let (location, pattern) = locate(work, &files.path, Purpose::Import)?;
+    let table = &Arc::new(work.target(&work.control.view().meta, name)?.clone());
+    let options = Options::of(files)?;
+    if options.on_conflict != OnConflict::Fail && table.primary_key.is_empty() {
+        return Err(StatementError::Request("ON_CONFLICT needs a table with a PRIMARY KEY".to_owned()));
+    }
+    let conflicts = Conflicts::AtApply(options.on_conflict);
+    let mut import = Import { work, table, location, options, notes: Vec::new(), piece: Vec::new() };
+    let source = Box::pin(async { work.asked.in_time(import.read_all(&pattern)).await? });
+    let answer = Load { work, table, conflicts, returning: &mut Returning::default() }.run(source).await?;
+    import.notes.into_iter().for_each(|note| work.asked.call.notices.add(note));
+    Ok(answer)
+}
+
+struct Import<'a> {
+    work: Execution<'a>,
+    table: &'a Arc<Table>,
+    location: Location,
+    options: Options,
+    notes: Vec<String>,
+    /// Rows that are not spooled yet. Small files share their log entries.
+    piece: Vec<RecordBatch>,
+}
+
+impl Import<'_> {
+    async fn read_all(&mut self, pattern: &str) -> Result<Source, StatementError> {
+        let mut source = Source::new(self.work);
+        for path in listing::matching(&self.location, pattern).await? {
+            self.read(&path, &mut source).await.map_err(|error| failed(within(&path, error.into())))?;
+        }
+        self.spool(&mut source).await?;
+        Ok(source)
+    }
+
+    async fn read(&mut self, path: &str, source: &mut Source) -> Result<(), StatementError> {
+        let Execution { control, statements, asked } = self.work;
+        let turn = statements.imports.clone().acquire_owned().await.map_err(internal)?;
+        let spill = control.spill.as_ref().ok_or_else(|| no_room("it has none on a disk; set --spill-folder"))?;
+        let folder = spill.for_process().map_err(no_room)?;
+        let copy = folder.path.join("file");
+        self.download(path, &copy, folder.bytes).await?;
+
+        let (rows, mut received) = mpsc::channel(1);
+        let extension =
+            || ResultFormat::of_extension(path.trim_end_matches(".gz").trim_end_matches(".zst").rsplit('.').next()?);
+        let reader = Reader {
+            path: path.to_owned(),
+            is_csv: self.options.format.or_else(extension) == Some(ResultFormat::Csv),
+            options: self.options.read.clone(),
+            table: statements.with_defaults(control, asked.deadline, self.table).await.map_err(failed)?,
+            room: asked.call.room.clone(),
+            deadline: asked.deadline,
+            rows,
+        };
+        let reading = spawn_blocking(move || {
+            let _held = (turn, folder);
+            reader.read(copy)
+        });
+        while let Some(rows) = received.recv().await {
+            self.piece.push(Evaluator::new(self.work, self.table).complete(rows).await?);
+            if self.piece.len() >= PIECE_BATCHES || self.piece.iter().map(held_bytes).sum::<usize>() >= PIECE_BYTES / 2
+            {
+                self.spool(source).await?;
+            }
+        }
+        for note in reading.await.map_err(internal)?.map_err(failed)? {
+            if self.notes.len() < MAX_NOTES && !self.notes.contains(&note) {
+                self.notes.push(note);
+            }
+        }
+        Ok(())
+    }
+
+    /// Detection reads a text twice, and Parquet is read out of order.
+    async fn download(&self, path: &str, copy: &Path, most_bytes: u64) -> Result<(), StatementError> {
+        let mut download = self.location.get(path).await?;
+        if download.size > most_bytes {
+            return Err(no_room(format!("the limit is {most_bytes} bytes")));
+        }
+        let mut file = tokio::fs::File::create_new(copy).await.map_err(no_room)?;
+        while let Some(bytes) = download.body.try_next().await? {
+            file.write_all(&bytes).await.map_err(no_room)?;
+        }
+        file.flush().await.map_err(no_room)
+    }
+
+    async fn spool(&mut self, source: &mut Source) -> Result<(), StatementError> {
+        let Some(schema) = self.piece.first().map(RecordBatch::schema) else { return Ok(()) };
+        let rows = concat_batches(&schema, &std::mem::take(&mut self.piece)).map_err(internal)?;
+        for piece in slices(&rows, PIECE_BYTES) {
+            source.spool(piece).await?;
+        }
+        Ok(())
+    }
+}
+
+fn no_room(reason: impl Display) -> StatementError {
+    StatementError::Resources(format!("this gateway cannot keep the file in its spill directory: {reason}"))
+}

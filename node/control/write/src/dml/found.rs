@@ -1,0 +1,74 @@
+//! Rows that a query has found in order to change them.
+
+use std::sync::Arc;
+
+use arrow::array::{Array, ArrayRef, AsArray, RecordBatch, StringArray};
+use arrow::compute::concat_batches;
+use arrow::datatypes::{UInt32Type, UInt64Type};
+use raftduck_model::table::HIDDEN_COLUMNS;
+use raftduck_model::{PartitionId, Table};
+use raftduck_query::StatementError;
+use raftduck_query::error::internal;
+use raftduck_rows::{arrow_schema, draft};
+use tokio::task::spawn_blocking;
+
+use super::columns::conform;
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct RowId {
+    pub partition: PartitionId,
+    /// The log entry that wrote the row.
+    pub entry: u64,
+    /// The row's position in that entry.
+    pub place: u32,
+}
+
+pub(super) struct FoundRows {
+    /// None for a row that a MERGE inserts.
+    pub ids: Vec<Option<RowId>>,
+    /// The rows with the table's columns. Empty if the query has only ids.
+    pub values: RecordBatch,
+    /// What a MERGE does with each row: INSERT, UPDATE or DELETE.
+    pub actions: Option<StringArray>,
+}
+
+impl FoundRows {
+    /// Reads a result that has the hidden columns, perhaps followed by rows or a [`draft`], and then by actions.
+    pub(super) async fn read(found: Vec<RecordBatch>, table: &Arc<Table>) -> Result<Self, StatementError> {
+        let table = table.clone();
+        let read = move || {
+            let mut values = RecordBatch::new_empty(arrow_schema::of_table(&table));
+            let Some(first) = found.first() else { return Ok(Self { ids: Vec::new(), values, actions: None }) };
+            let rows = concat_batches(first.schema_ref(), &found).map_err(internal)?;
+            drop(found);
+            let ids =
+                ids(&rows).ok_or_else(|| StatementError::Internal("the rows came without their ids".to_owned()))?;
+            let end =
+                rows.num_columns().min(HIDDEN_COLUMNS.len() + table.columns.len() + draft::positions(&table).count());
+            if rows.num_columns() > HIDDEN_COLUMNS.len() {
+                values = conform(&rows.project(&Vec::from_iter(HIDDEN_COLUMNS.len()..end)).map_err(internal)?, &table)?;
+            }
+            Ok(Self { ids, values, actions: rows.columns().get(end).and_then(|it| it.as_string_opt()).cloned() })
+        };
+        spawn_blocking(read).await.map_err(internal)?
+    }
+
+    /// The rows as RETURNING sees them.
+    pub(super) fn returned(&self) -> Result<RecordBatch, StatementError> {
+        let actions = self.actions.clone().map(|actions| Arc::new(actions) as ArrayRef);
+        let columns = self.values.columns().iter().cloned().chain(actions);
+        RecordBatch::try_from_iter(columns.map(|column| ("", column))).map_err(internal)
+    }
+}
+
+fn ids(rows: &RecordBatch) -> Option<Vec<Option<RowId>>> {
+    let [partitions, entries, places, ..] = rows.columns() else { return None };
+    let (partitions, places) = (partitions.as_primitive_opt::<UInt32Type>()?, places.as_primitive_opt::<UInt32Type>()?);
+    let entries = entries.as_primitive_opt::<UInt64Type>()?;
+    let id = |row| RowId {
+        partition: PartitionId(partitions.value(row)),
+        entry: entries.value(row),
+        place: places.value(row),
+    };
+    Some((0..rows.num_rows()).map(|row| entries.is_valid(row).then(|| id(row))).collect())
+}

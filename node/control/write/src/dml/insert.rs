@@ -1,0 +1,310 @@
+//! INSERT INTO … VALUES: the gateway evaluates the rows once, and then writes them like any others.
+//!
+//! If a client repeats a statement under its `Idempotency-Key`, the partitions that have the rows recognise the key.
+//! But if `now()` or `random()` is in the partition key, each attempt would send the rows to other partitions, and they
+//! would be written twice. So with a client's key, such rows are written like those of a query
+//! ([`super::insert_select`]). Without a key, only the gateway repeats the write, with the rows that it has evaluated.
+//! It then gives the client no key for repeating the statement.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use arrow::array::RecordBatch;
+use raftduck_cluster::route::Chunk;
+use raftduck_cluster::write_error::WriteError;
+use raftduck_engine::{Scratch, in_time_zone};
+use raftduck_model::catalog::SearchPath;
+use raftduck_model::hash::BodyHasher;
+use raftduck_model::meta::Meta;
+use raftduck_model::{BodyDigest, Table};
+use raftduck_query::error::internal;
+use raftduck_query::prepare::{flat_catalog, resolved};
+use raftduck_query::request::ColumnCast;
+use raftduck_query::{Execution, StatementError};
+use raftduck_sql::ast::{Expr, Visit};
+use raftduck_sql::expression::sequence_calls;
+use raftduck_sql::{Clock, Insert, Params, StatementInfo, Tree, bind, check};
+use raftduck_wire::http::RowsAnswer;
+use tokio::task::spawn_blocking;
+
+use super::columns::{casts_around, inserted, positions};
+use super::idempotency::IdempotencyRecord;
+use super::insert_select;
+use crate::computed::Evaluator;
+use crate::computed::next_values::with_next_values;
+use crate::rows::{self, Splitter, Target, Write};
+
+mod cells;
+mod plain;
+
+enum NotWritten {
+    /// The partition keys change with each attempt, so the client's key cannot identify the rows.
+    Volatile(Arc<Table>, RecordBatch),
+    Failed(StatementError),
+}
+
+impl From<StatementError> for NotWritten {
+    fn from(error: StatementError) -> Self {
+        Self::Failed(error)
+    }
+}
+
+impl From<WriteError> for NotWritten {
+    fn from(error: WriteError) -> Self {
+        Self::Failed(error.into())
+    }
+}
+
+pub(crate) async fn insert(work: Execution<'_>, head: Insert) -> Result<RowsAnswer, StatementError> {
+    let Execution { control, asked, .. } = work;
+    let meta = control.view().meta.clone();
+    let partitions = meta.partition_count().ok_or(StatementError::NotReady)?;
+    let table = work.target(&meta, &head.table)?.clone();
+    if asked.call.cut_short {
+        IdempotencyRecord::new(work, &table, partitions).check_not_forgotten().await?;
+    }
+    let write = Write {
+        target: Target::Table(Arc::new(table)),
+        key: asked.call.key.as_deref(),
+        digest: digest(&asked.sql, &asked.params_text),
+        meter: asked.call.meter.clone(),
+        deadline: asked.deadline,
+    };
+    let (head, has_volatile_key) = (&head, &Arc::new(AtomicBool::new(false)));
+    let read = |splitter: Splitter| {
+        let (table, keyed, is_volatile) = (splitter.table.clone(), asked.call.key.is_some(), has_volatile_key.clone());
+        let split = move |rows: RecordBatch| -> Result<Vec<Chunk>, NotWritten> {
+            if keyed && is_volatile.load(Ordering::Relaxed) {
+                return Err(NotWritten::Volatile(splitter.table, rows));
+            }
+            Ok(splitter.split(&rows).map_err(StatementError::from)?)
+        };
+        async move { with_rows(work, head, &table, has_volatile_key.clone(), split).await? }
+    };
+    let answer = match rows::write(control, write, read).await {
+        Ok(answer) => answer,
+        Err(NotWritten::Volatile(table, rows)) => {
+            let insert = insert_select::InsertSelect { work, query: &head.rows };
+            insert.check_key()?;
+            insert.write(table, &[], Some(rows)).await?
+        }
+        Err(NotWritten::Failed(error)) if has_volatile_key.load(Ordering::Relaxed) => return Err(error.without_key()),
+        Err(NotWritten::Failed(error)) => return Err(error),
+    };
+    asked.record_plan(control, "insert");
+    Ok(answer)
+}
+
+/// The table and the rows of a statement, for a transaction that writes them later.
+pub(crate) async fn evaluate(work: Execution<'_>, head: &Insert) -> Result<(Arc<Table>, RecordBatch), StatementError> {
+    let meta = work.control.view().meta.clone();
+    meta.partition_count().ok_or(StatementError::NotReady)?;
+    let table = Arc::new(work.target(&meta, &head.table)?.clone());
+    let rows = with_rows(work, head, &table, Arc::default(), |rows| rows).await?;
+    Ok((table, rows))
+}
+
+/// Evaluates the rows, and passes them to `then` on a thread that may block.
+async fn with_rows<T: Send + 'static>(
+    work: Execution<'_>,
+    head: &Insert,
+    table: &Arc<Table>,
+    has_volatile_key: Arc<AtomicBool>,
+    then: impl FnOnce(RecordBatch) -> T + Send + 'static,
+) -> Result<T, StatementError> {
+    let (meta, path, params) = (work.control.view().meta.clone(), work.search_path(), work.asked.params.clone());
+    let (mut sql, mut given) = (head.rows.clone(), positions(table, head.columns.as_deref())?);
+    if given.is_empty() {
+        // DEFAULT VALUES.
+        (sql, given) = ("VALUES (DEFAULT)".to_owned(), positions(table, None)?.into_iter().take(1).collect());
+    }
+    if let Some(rows) = plain::rows(&sql, &params, table, &given) {
+        return Ok(then(rows));
+    }
+    let repeatable = work.asked.call.key.as_deref().map(|key| (key, work.asked.digest()));
+    let evaluator = Evaluator { repeatable, ..Evaluator::new(work, table) };
+    let calls = sequence_calls(&sql);
+    if !calls.is_empty() {
+        has_volatile_key.store(repeatable.is_none(), Ordering::Relaxed);
+        sql = Box::pin(with_next_values(work, &sql, calls, evaluator)).await?;
+    }
+    let (target, zone) = (table.clone(), work.asked.call.settings.time_zone().to_owned());
+    let (clock, cast) = (work.asked.clock, work.asked.column_cast());
+    let draft = move |scratch: &Scratch| {
+        Values {
+            sql: &sql,
+            zone: &zone,
+            clock,
+            cast,
+            path: &path,
+            table: &target,
+            positions: &given,
+            has_volatile_key: &has_volatile_key,
+        }
+        .evaluate(scratch, &meta, &params)
+    };
+    if !table.has_expressions() {
+        return work.scratch(move |scratch| draft(scratch).map(then)).await?;
+    }
+    let rows = evaluator.complete(work.scratch(draft).await??).await?;
+    spawn_blocking(move || then(rows)).await.map_err(internal)
+}
+
+/// A digest that distinguishes the requests under one key. Partitions remember the digests of older gateways, which put
+/// no separator between a statement and its parameters. So there is still none, except after a statement without
+/// parameters that ends like one with parameters. No others can be confused, because no JSON text ends with another
+/// complete one.
+fn digest(sql: &str, params: &str) -> BodyDigest {
+    let mut digest = BodyHasher::new();
+    digest.update(sql.as_bytes());
+    digest.update(params.as_bytes());
+    if params.is_empty() && sql.ends_with([']', '}']) {
+        digest.update(&[0]);
+    }
+    digest.finish()
+}
+
+struct Values<'a> {
+    sql: &'a str,
+    zone: &'a str,
+    clock: Clock,
+    cast: ColumnCast,
+    path: &'a SearchPath,
+    table: &'a Table,
+    positions: &'a [usize],
+    /// Set if the partition key has another value at each attempt.
+    has_volatile_key: &'a AtomicBool,
+}
+
+impl Values<'_> {
+    fn evaluate(&self, scratch: &Scratch, meta: &Meta, params: &Params) -> Result<RecordBatch, StatementError> {
+        let mut omitted = BTreeSet::new();
+        let sql = self.bound(scratch, meta, params, &mut omitted)?;
+        let (before, after) = casts_around(self.table, self.positions, self.cast);
+        let rows = scratch.evaluate_values(&in_time_zone(&format!("{before}{sql}{after}"), self.zone))?;
+        inserted(&rows, self.table, |at, row| !self.positions.contains(&at) || omitted.contains(&(at, row)))
+    }
+
+    /// Replaces parameters and the current time by constants, and adds casts where a column's common type would change
+    /// values. The tree is freed before the rows are evaluated, because it takes many times the memory of its text.
+    fn bound(
+        &self,
+        scratch: &Scratch,
+        meta: &Meta,
+        params: &Params,
+        omitted: &mut BTreeSet<(usize, usize)>,
+    ) -> Result<String, StatementError> {
+        let json = scratch.parse(self.sql)?;
+        let defaults = cells::with_defaults(scratch, &json, self.table, self.positions, omitted)?;
+        let has_defaults = defaults.is_some();
+        let (mut tree, resolution) = resolved(scratch, &mut defaults.unwrap_or(json), meta, self.path)?;
+        let facts = check(&tree, flat_catalog(meta, &resolution).as_ref().unwrap_or(meta))?;
+        permitted(&facts)?;
+        self.check_rows(&tree)?;
+        // Compared as text, because a second tree would take as much memory again.
+        let written = (!has_defaults && resolution.tables.is_none()).then(|| tree.to_json());
+        bind(&mut tree, &facts, self.clock, params)?;
+        cells::cast_each(scratch, &mut tree, self.table, self.positions, self.cast)?;
+        let bound = tree.to_json();
+        let is_written = written.as_ref() == Some(&bound);
+        Ok(if is_written { self.sql.to_owned() } else { scratch.unparse(&bound)? })
+    }
+
+    /// Checks that each row has a value for each column, and notes whether the partition key changes with each attempt.
+    fn check_rows(&self, tree: &Tree) -> Result<(), StatementError> {
+        let key = self.positions.iter().position(|position| Some(*position) == self.table.key());
+        let is_key_generated = self.table.key_column().is_some_and(|key| key.generated.is_some());
+        for (cells, number) in tree.rows().iter().zip(1..) {
+            if cells.len() != self.positions.len() {
+                return Err(StatementError::Value {
+                    detail: format!("row {number} has {} values for {} columns", cells.len(), self.positions.len()),
+                    row: Some(number),
+                    rows: Vec::new(),
+                    column: None,
+                });
+            }
+            if key.and_then(|key| cells.get(key)).is_some_and(is_volatile)
+                || is_key_generated && cells.iter().any(is_volatile)
+            {
+                self.has_volatile_key.store(true, Ordering::Relaxed);
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Refuses VALUES that the gateway cannot evaluate itself: they may read no tables, and call no function of unbounded
+/// cost.
+fn permitted(facts: &StatementInfo) -> Result<(), StatementError> {
+    if !facts.tables.is_empty() {
+        let what = "a query over tables inside VALUES is not supported";
+        return Err(StatementError::refused(what, "read with SELECT and send the rows back"));
+    }
+    if let Some(reason) = &facts.process {
+        let what = format!("these VALUES are not supported, because {reason}");
+        return Err(StatementError::refused(what, "send the values themselves"));
+    }
+    Ok(())
+}
+
+fn is_volatile(value: &Expr) -> bool {
+    #[rustfmt::skip]
+    const VOLATILE: [&str; 20] = [
+        "now", "random", "uuid", "gen_random_uuid", "uuidv4", "uuidv7", "today", "current_date", "current_timestamp",
+        "current_time", "get_current_timestamp", "get_current_time", "transaction_timestamp", "localtimestamp",
+        "localtime", "current_localtimestamp", "current_localtime", "age", "ago", "nextval",
+    ];
+    let mut names = value.exprs().filter_map(|node| node.as_call().map(|call| &*call.name).or(node.unqualified_name()));
+    names.any(|name| VOLATILE.iter().any(|word| name.eq_ignore_ascii_case(word)))
+}
+
+#[cfg(test)]
+mod tests {
+    use raftduck_cluster::route::testkit::cluster;
+    use raftduck_cluster::testkit::{column, table};
+    use raftduck_model::ColumnType;
+    use raftduck_model::hash::body_digest;
+    use raftduck_model::meta::LEVEL;
+    use raftduck_query::testkit::{call, request};
+    use raftduck_query::{RequestContext, StatementOutcome, Statements};
+
+    use super::*;
+    use crate::dml;
+
+    /// Many clients put a key on every statement that writes.
+    #[tokio::test]
+    async fn rows_with_a_volatile_partition_key_are_written_once_under_a_clients_key() {
+        let cluster = cluster().await;
+        cluster.tell(&table(vec![column("k", ColumnType::Varchar), column("v", ColumnType::BigInt)]));
+        cluster.publish.send_modify(|view| Arc::make_mut(&mut Arc::make_mut(view).meta).level = LEVEL);
+        let (control, statements) = (cluster.control(), Statements::default());
+        for values in ["(uuid(), 1), (uuid(), 2)", "(now(), 1), (now(), 2)"] {
+            let sql = format!("INSERT INTO t (k, v) VALUES {values}");
+            let before = cluster.truth.lock().rows();
+            for repeated in [false, true] {
+                let call = RequestContext { key: Some(values.to_owned()), ..call() };
+                let asked = request(&sql, call);
+                let written =
+                    dml::run(Execution { statements: &statements, control: &control, asked: &asked }).await.unwrap();
+                assert!(
+                    matches!(written, StatementOutcome::Written(done) if done.rows == 2 && done.duplicate == repeated)
+                );
+            }
+            assert_eq!(cluster.truth.lock().rows(), before + 2);
+        }
+    }
+
+    #[test]
+    fn parameters_are_not_confused_with_the_end_of_a_statement() {
+        assert_ne!(digest("INSERT INTO t VALUES ($1) --", "[1]"), digest("INSERT INTO t VALUES ($1) --[1]", ""));
+    }
+
+    /// Partitions remember the digests, also across an upgrade.
+    #[test]
+    fn digests_are_the_same_as_in_older_releases() {
+        let one = body_digest(b"INSERT INTO t VALUES ($1)[1]");
+        assert_eq!(digest("INSERT INTO t VALUES ($1)", "[1]"), one);
+        assert_eq!(digest("INSERT INTO t VALUES (1)", ""), body_digest(b"INSERT INTO t VALUES (1)"));
+    }
+}

@@ -1,0 +1,236 @@
+//! ON CONFLICT DO UPDATE: reads the rows that have the new rows' keys, and computes what takes their place.
+//!
+//! One log entry replaces the stored rows and inserts the others. It changes nothing if a stored row has changed, or if
+//! a free key was taken meanwhile. Its rows are then read again, so the result is exact among concurrent writers.
+
+use std::collections::HashMap;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use arrow::array::{ArrayRef, AsArray, RecordBatch, StructArray, UInt32Array};
+use arrow::compute::concat_batches;
+use arrow::datatypes::UInt32Type;
+use futures::stream;
+use raftduck_cluster::route::split::{cut, partitions_of, row_sizes, slices};
+use raftduck_cluster::route::{Order, Part, Spread};
+use raftduck_cluster::table_locks::{Access, Lock};
+use raftduck_cluster::write_error::WriteError;
+use raftduck_model::hash::key_digest;
+use raftduck_model::ident::quote;
+use raftduck_model::{Column, ColumnType, KeyDigest, PartitionId, Table};
+use raftduck_query::error::internal;
+use raftduck_query::gather::next_rows;
+use raftduck_query::prepare::spliced::SplicedSql;
+use raftduck_query::ship::local::{LocalQuery, encode_local, stand_in};
+use raftduck_query::{Execution, StatementError, StatementRequest};
+use raftduck_rows::primary_key::PrimaryKeys;
+use raftduck_rows::{arrow_schema, draft};
+use tokio::time::timeout;
+
+use super::assignments::{Assignments, push_row};
+use super::columns::conform;
+use super::found::RowId;
+use super::replace::{replacement, take};
+use super::returning::Returning;
+use super::spool::PIECE_BYTES;
+use crate::computed::Evaluator;
+
+pub(super) mod lookup;
+
+/// The name of the new row in the clause.
+pub(super) const EXCLUDED: &str = "excluded";
+const POSITION: &str = "position of the new row";
+/// The size of the rows whose keys are looked up at once. The keys are sent to stores along with a query.
+pub(super) const LOOKUP_BYTES: usize = 4 << 20;
+/// After a conflict, statements of this gateway take turns. They go on without one after this time.
+const TURN_TIME: Duration = Duration::from_secs(2);
+
+pub(super) struct Resolver {
+    table: Arc<Table>,
+    /// Computes the updated rows. None for DO NOTHING.
+    update: Option<LocalQuery>,
+}
+
+/// The new rows for one log entry, which are the same at each attempt.
+struct Group {
+    partition: PartitionId,
+    key: KeyDigest,
+    rows: Vec<u32>,
+}
+
+/// What is written for new rows.
+struct Resolved {
+    /// The new rows, and then the updated ones.
+    values: RecordBatch,
+    /// For a new row, the row of `values` to write and the one that it replaces. Skipped rows are missing.
+    writes: HashMap<u32, (u32, Option<RowId>)>,
+}
+
+impl Resolver {
+    pub(super) fn ignoring(table: Arc<Table>) -> Self {
+        Self { table, update: None }
+    }
+
+    pub(super) async fn updating(
+        work: Execution<'_>,
+        table: Arc<Table>,
+        alias: &str,
+        set: &Assignments,
+        filter: Option<&Range<usize>>,
+    ) -> Result<Self, StatementError> {
+        // As fields of a struct, the new values do not make the names of the stored ones ambiguous.
+        let fields = table.columns.iter().map(|column| (column.name.clone(), column.kind.clone())).collect();
+        let more = [Column::new(EXCLUDED, ColumnType::Struct(fields)), Column::new(POSITION, ColumnType::UInteger)];
+        let (pairs, statement) = (stand_in(&table, &more), &work.asked.sql);
+        let mut sql = SplicedSql::numbering(statement);
+        sql.push("SELECT ").push(&quote(POSITION));
+        push_row(&mut sql, work.asked, &table, alias, set);
+        sql.push(&format!(" FROM {} AS {}", quote(&pairs.name), quote(alias)));
+        if let Some(filter) = filter {
+            sql.push(" WHERE ").push_user(statement, filter);
+        }
+        Ok(Self { table, update: Some(LocalQuery::prepare(work, &sql, pairs, "ON CONFLICT").await?) })
+    }
+
+    /// Writes rows with distinct keys, and adds the number of those that are inserted or updated to `written`.
+    pub(super) async fn write(
+        &self,
+        work: Execution<'_>,
+        rows: &RecordBatch,
+        name: &str,
+        returning: &mut Returning,
+        written: &mut u64,
+    ) -> Result<(), StatementError> {
+        let partitions = work.control.view().meta.partition_count().ok_or(StatementError::NotReady)?;
+        for (slice, rows) in slices(rows, LOOKUP_BYTES).into_iter().enumerate() {
+            let (sizes, mut groups) = (row_sizes(&rows), Vec::new());
+            for (partition, members) in partitions_of(&rows, &self.table, Spread::of(name, partitions))? {
+                for (ordinal, rows) in cut(&members, &sizes).into_iter().enumerate() {
+                    let key = key_digest(self.table.id, &format!("{name} {slice} {ordinal}"));
+                    groups.push(Group { partition, key, rows: rows.to_vec() });
+                }
+            }
+            self.write_groups(work, &rows, groups, returning, written).await?;
+        }
+        Ok(())
+    }
+
+    async fn write_groups(
+        &self,
+        work: Execution<'_>,
+        rows: &RecordBatch,
+        mut groups: Vec<Group>,
+        returning: &mut Returning,
+        written: &mut u64,
+    ) -> Result<(), StatementError> {
+        let Execution { control, asked, .. } = work;
+        let (digest, mut turn) = (asked.digest(), None);
+        while !groups.is_empty() {
+            let Resolved { values, writes } = asked.unless_cancelled(self.resolve(work, rows, &groups)).await??;
+            groups.retain(|group| group.rows.iter().any(|row| writes.contains_key(row)));
+            let part = |group: &Group| {
+                let writes = || group.rows.iter().filter_map(|row| writes.get(row));
+                let new = take(&values, writes().map(|(row, _)| *row))?;
+                Ok(Part {
+                    key: group.key,
+                    digest,
+                    ..replacement(group.partition, &new, writes().filter_map(|it| it.1))?
+                })
+            };
+            let parts = groups.iter().map(part).collect::<Result<_, StatementError>>()?;
+            let error = control.router.append_unprobed(&self.table, parts, Order::AtOnce, asked.deadline).await.err();
+            let is_written =
+                |group: &mut Group| error.as_ref().is_none_or(|it| it.parts.contains(&(group.partition, group.key)));
+            let mut done: Vec<u32> = groups.extract_if(.., is_written).flat_map(|group| group.rows).collect();
+            if let Some(error) = error.filter(|error| !error.has_only_conflicts() || !asked.may_go_on()) {
+                return Err(WriteError::Append { error, key: asked.call.key.clone(), created: false }.into());
+            }
+            done.sort_unstable();
+            let done: Vec<u32> = done.iter().filter_map(|row| Some(writes.get(row)?.0)).collect();
+            *written += done.len() as u64;
+            if returning.is_wanted() {
+                returning.add(&take(&values, done)?).await;
+            }
+            if !groups.is_empty() && turn.is_none() {
+                turn = take_turn(work, &self.table).await;
+            }
+        }
+        Ok(())
+    }
+
+    async fn resolve(
+        &self,
+        work: Execution<'_>,
+        rows: &RecordBatch,
+        groups: &[Group],
+    ) -> Result<Resolved, StatementError> {
+        let keys_of = |rows| PrimaryKeys::of(rows, &self.table).map_err(internal);
+        let wanted: Vec<u32> = groups.iter().flat_map(|group| &group.rows).copied().collect();
+        let partitions = groups.iter().map(|group| group.partition).collect();
+        let key = self.table.primary_key_positions();
+        let stored = lookup::stored_rows(work, &self.table, &key, &take(rows, wanted.clone())?, &partitions).await?;
+        let keys = keys_of(rows)?;
+        let by_key: HashMap<&[u8], u32> = keys.iter().zip(0..).collect();
+        let conflicting: Option<Vec<u32>> =
+            keys_of(&stored.values)?.iter().map(|key| by_key.get(key).copied()).collect();
+        let conflicting =
+            conflicting.ok_or_else(|| StatementError::Internal("a store sent a row of another key".to_owned()))?;
+        let ids: HashMap<u32, _> = conflicting.iter().copied().zip(stored.ids.iter().copied()).collect();
+        let mut writes: HashMap<_, _> =
+            wanted.into_iter().filter(|row| !ids.contains_key(row)).map(|row| (row, (row, None))).collect();
+
+        let (positions, updated) = self.updated(work, &stored.values, rows, conflicting).await?;
+        for ((position, key), row) in positions.into_iter().zip(keys_of(&updated)?.iter()).zip(rows.num_rows() as u32..)
+        {
+            if keys.get(position as usize) != Some(key) {
+                return Err(StatementError::refused(
+                    "ON CONFLICT cannot change a row's primary key",
+                    "DELETE the row and INSERT it again",
+                ));
+            }
+            if writes.insert(position, (row, ids.get(&position).copied().flatten())).is_some() {
+                return Err(not_one_value());
+            }
+        }
+        Ok(Resolved { values: concat_batches(updated.schema_ref(), [rows, &updated]).map_err(internal)?, writes })
+    }
+
+    /// Evaluates the clause for stored rows, which conflict with the new rows at these positions. Returns the rows that
+    /// meet its condition, with their positions.
+    async fn updated(
+        &self,
+        work: Execution<'_>,
+        stored: &RecordBatch,
+        new: &RecordBatch,
+        positions: Vec<u32>,
+    ) -> Result<(Vec<u32>, RecordBatch), StatementError> {
+        let none = (Vec::new(), RecordBatch::new_empty(arrow_schema::of_table(&self.table)));
+        let Some(query) = self.update.as_ref().filter(|_| !positions.is_empty()) else { return Ok(none) };
+        let excluded: ArrayRef = Arc::new(StructArray::from(take(new, positions.clone())?));
+        let columns = [stored.columns(), &[excluded, Arc::new(UInt32Array::from(positions))]].concat();
+        let pairs = RecordBatch::try_from_iter(columns.into_iter().map(|column| ("", column))).map_err(internal)?;
+        let pairs: Vec<_> =
+            slices(&pairs, PIECE_BYTES).iter().map(|it| encode_local(it.columns(), &query.table)).collect();
+        let asked = StatementRequest { max_rows: None, ..work.asked.clone() };
+        let mut answer = query.run(Execution { asked: &asked, ..work }, stream::iter(pairs)).await?;
+        let (found, _) = next_rows(&asked, &mut answer.pieces, usize::MAX).await?;
+        let mut found = concat_batches(&answer.schema, &found).map_err(internal)?;
+        if found.num_columns() != 1 + self.table.columns.len() + draft::positions(&self.table).count() {
+            return Err(not_one_value());
+        }
+        let positions =
+            found.remove_column(0).as_primitive_opt::<UInt32Type>().ok_or_else(not_one_value)?.values().to_vec();
+        Ok((positions, Evaluator::new(work, &self.table).complete(conform(&found, &self.table)?).await?))
+    }
+}
+
+/// Waits for this gateway's other writes that have met a conflict in the table.
+pub(super) async fn take_turn(work: Execution<'_>, table: &Table) -> Option<Lock> {
+    let taken = work.control.table_locks.take(table.id, Access::Exclusive);
+    timeout(TURN_TIME.min(work.asked.time_left() / 2), taken).await.ok()
+}
+
+fn not_one_value() -> StatementError {
+    StatementError::statement("ON CONFLICT needs one value for each column that it sets")
+}

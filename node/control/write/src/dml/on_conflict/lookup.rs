@@ -1,0 +1,102 @@
+//! Reads a table's rows by their keys, which the stores are given along with the query.
+
+use std::collections::BTreeSet;
+use std::slice;
+use std::sync::Arc;
+use std::time::Duration;
+
+use arrow::array::{Array, ArrayRef, RecordBatch};
+use bytes::Bytes;
+use raftduck_model::ident::quote;
+use raftduck_model::table::HIDDEN_COLUMNS;
+use raftduck_model::{Column, PartitionId, Table};
+use raftduck_query::error::internal;
+use raftduck_query::gather::{next_rows, reserve};
+use raftduck_query::names::with_named_tables;
+use raftduck_query::remote::{self, Holdings, QuarantineHandle, StoreQuery, StoreRefusal};
+use raftduck_query::ship::local::{encode_local, local_table};
+use raftduck_query::{Execution, StatementError, StatementRequest, hidden_columns};
+use raftduck_rows::batch::value_bytes;
+use raftduck_wire::http::Consistency;
+use raftduck_wire::proto::store::GivenTable;
+use tokio::time::sleep;
+
+use crate::dml::found::FoundRows;
+
+/// The pause before stores are asked again for partitions that none could answer for.
+const PAUSE: Duration = Duration::from_millis(50);
+
+/// The rows of these partitions that equal one of `rows` in the columns at the positions `key`. NULLs are equal.
+pub(in crate::dml) async fn stored_rows(
+    work: Execution<'_>,
+    table: &Arc<Table>,
+    key: &[usize],
+    rows: &RecordBatch,
+    partitions: &BTreeSet<PartitionId>,
+) -> Result<FoundRows, StatementError> {
+    let asked = StatementRequest { consistency: Consistency::Linearizable, ..work.asked.clone() };
+    let work = Execution { asked: &asked, ..work };
+    let (_, exposed) = hidden_columns::expose(&with_named_tables(&work.control.view(), ""), table);
+    let keys = local_table(key.iter().filter_map(|position| table.columns.get(*position)));
+    let rows = rows.project(key).map_err(internal)?;
+    let equal = |(column, values): (&Column, &ArrayRef)| {
+        // Only `=` lets DuckDB skip row groups by the range of the wanted values.
+        let operator = if values.null_count() == 0 { "=" } else { "IS NOT DISTINCT FROM" };
+        format!("(stored.{0} {operator} wanted.{0})", quote(&column.name))
+    };
+    let same_key = keys.columns.iter().zip(rows.columns()).map(equal).collect::<Vec<_>>().join(" AND ");
+    let names = table.columns.iter().map(|column| quote(&column.name)).collect::<Vec<_>>().join(", ");
+    let (ids, from, wanted) = (HIDDEN_COLUMNS.join(", "), quote(&exposed.name), quote(&keys.name));
+    let sql = format!("SELECT {ids}, {names} FROM {from} AS stored SEMI JOIN {wanted} AS wanted ON {same_key}");
+    let rows = vec![encode_local(rows.columns(), &keys)?];
+    let given = [GivenTable { table: serde_json::to_vec(&keys).map_err(internal)?.into(), rows, id: Bytes::new() }];
+    let quarantine = QuarantineHandle::new(work.statements.quarantine.clone(), asked.digest());
+
+    let (mut left, mut found) = (partitions.clone(), Vec::new());
+    loop {
+        for held in Holdings::of(&work.control.view(), table.id.0 as usize).list() {
+            let partitions: Vec<PartitionId> = held.partitions.intersection(&left).copied().collect();
+            if partitions.is_empty() {
+                continue;
+            }
+            let query = StoreQuery {
+                store: held.store,
+                name: "",
+                sql: &sql,
+                tables: slice::from_ref(&exposed),
+                partitions: &partitions,
+                read_bounds: None,
+                given: &given,
+                may_have_given: false,
+                in_any_order: true,
+                watched: &[],
+                accepts_cached: false,
+                cached: None,
+                max_rows: None,
+                delivery: None,
+                quarantine: &quarantine,
+            };
+            match read(work, query).await {
+                Ok(rows) => {
+                    found.extend(rows);
+                    reserve(&asked, found.iter().map(value_bytes).sum())?;
+                    left = &left - &held.partitions;
+                }
+                Err(StoreRefusal::Final(error)) if !matches!(error, StatementError::NoQuorum(_)) => return Err(error),
+                Err(_) => {}
+            }
+        }
+        match left.first() {
+            None => return FoundRows::read(found, table).await,
+            Some(_) if asked.time_left() > PAUSE => sleep(PAUSE).await,
+            Some(partition) => {
+                return Err(StatementError::NoQuorum(format!("no store can read partition {partition} now")));
+            }
+        }
+    }
+}
+
+async fn read(work: Execution<'_>, query: StoreQuery<'_>) -> Result<Vec<RecordBatch>, StoreRefusal> {
+    let (_, mut pieces) = remote::open(work, query).await?.pieces(work.asked.deadline)?;
+    Ok(next_rows(work.asked, &mut pieces, usize::MAX).await?.0)
+}

@@ -1,0 +1,107 @@
+//! INSERT with OR REPLACE, OR IGNORE, ON CONFLICT or RETURNING.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use raftduck_model::{OnConflict, Table};
+use raftduck_query::{Execution, StatementError, StatementOutcome, offset_of};
+use raftduck_sql::Insert;
+use raftduck_sql::head::{Conflict, ConflictAction};
+use raftduck_sql::token::{Kind, Token, tokens};
+
+use super::assignments::NewValue;
+use super::columns::positions;
+use super::insert::evaluate;
+use super::insert_select::InsertSelect;
+use super::load::{Conflicts, Load, Source};
+use super::on_conflict::{EXCLUDED, Resolver};
+use super::returning::Returning;
+
+pub(crate) async fn insert(
+    work: Execution<'_>,
+    head: &Insert,
+    has_values: bool,
+) -> Result<StatementOutcome, StatementError> {
+    let asked = work.asked.for_part(&head.rows);
+    let query = InsertSelect { work: Execution { asked: &asked, ..work }, query: &head.rows };
+    let (table, inserted, values) = if has_values {
+        let evaluated = evaluate(query.work, head).await;
+        let (table, rows) = evaluated.map_err(|error| error.shifted(offset_of(&asked.sql, &head.rows)))?;
+        let inserted = positions(&table, head.columns.as_deref())?;
+        (table, inserted, Some(rows))
+    } else {
+        let table = Arc::new(work.target(&work.control.view().meta, &head.table)?.clone());
+        let inserted = query.positions(&table, head).await?;
+        (table, inserted, None)
+    };
+    let conflicts = match &head.conflict {
+        Some(conflict) => conflicts(work, head, conflict, &table, &inserted).await?,
+        None => Conflicts::AtApply(OnConflict::Fail),
+    };
+    let mut returning = Returning::prepare(work, &table, &head.alias, &head.returning, false).await?;
+    let source = async {
+        match values {
+            Some(rows) => Source::of(work, rows, &table),
+            None => query.source(&table, &inserted).await,
+        }
+    };
+    let written = Load { work, table: &table, conflicts, returning: &mut returning }.run(Box::pin(source)).await?;
+    asked.record_plan(work.control, "insert");
+    returning.finish(work, written).await
+}
+
+/// Checks the conflict clause, and leaves it to the partitions if they can decide alone.
+async fn conflicts(
+    work: Execution<'_>,
+    head: &Insert,
+    conflict: &Conflict,
+    table: &Arc<Table>,
+    inserted: &[usize],
+) -> Result<Conflicts, StatementError> {
+    let key: BTreeSet<usize> = table.primary_key_positions().into_iter().collect();
+    if key.is_empty() {
+        return Err(StatementError::statement(format!(
+            "table {:?} has no PRIMARY KEY, so no row can conflict",
+            table.name
+        )));
+    }
+    if !conflict.key.is_empty() && BTreeSet::from_iter(positions(table, Some(&conflict.key))?) != key {
+        return Err(StatementError::statement(format!(
+            "the conflict target is not the PRIMARY KEY of {:?}",
+            table.name
+        )));
+    }
+    // The columns that take the new row's values.
+    let mut replaced = Vec::new();
+    let (set, filter) = match &conflict.action {
+        ConflictAction::Nothing if head.returning.is_empty() => return Ok(Conflicts::AtApply(OnConflict::Ignore)),
+        ConflictAction::Nothing => return Ok(Conflicts::Resolved(Box::new(Resolver::ignoring(table.clone())))),
+        ConflictAction::Replace => {
+            replaced.extend(inserted);
+            let value = |at: &usize| Some((*at, NewValue::column(EXCLUDED, &table.columns.get(*at)?.name)));
+            (inserted.iter().filter_map(value).collect(), None)
+        }
+        ConflictAction::Update { set, filter } => {
+            for (name, value) in set {
+                if is_excluded(work.asked.sql.get(value.clone()).unwrap_or_default(), name) {
+                    replaced.extend(table.column(name).map(|(position, _)| position));
+                }
+            }
+            (NewValue::assigned(table, set, &work.asked.sql)?, filter.as_ref())
+        }
+    };
+    let is_replaced = |at: usize| {
+        table.columns[at].generated.is_some() || replaced.contains(&at) || key.contains(&at) && !set.contains_key(&at)
+    };
+    if filter.is_none() && (0..table.columns.len()).all(is_replaced) {
+        return Ok(Conflicts::AtApply(OnConflict::Replace));
+    }
+    Ok(Conflicts::Resolved(Box::new(Resolver::updating(work, table.clone(), &head.alias, &set, filter).await?)))
+}
+
+/// Whether the value is `excluded.column`.
+fn is_excluded(value: &str, column: &str) -> bool {
+    let tokens: Vec<_> = tokens(value).into_iter().filter(|token| token.kind != Kind::Blank).collect();
+    let is = |token: &Token<'_>, name: &str| token.name().is_some_and(|it| it.eq_ignore_ascii_case(name));
+    matches!(tokens.as_slice(), [row, dot, name] if is(row, EXCLUDED) && dot.is_symbol('.') && is(name, column))
+}

@@ -1,0 +1,13 @@
+//! Changes tables and their rows.
+//!
+//! `dml` runs the statements that write rows, and `ddl` and `alter` those that change the catalog. New rows are completed
+//! by `computed`, and sent by `rows`.
+
+pub mod alter;
+pub mod computed;
+pub mod ddl;
+pub mod definition;
+pub mod dml;
+pub mod held;
+pub mod rows;
+pub mod truncation;
