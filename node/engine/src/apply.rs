@@ -30,6 +30,7 @@ pub(crate) mod schema_change;
 mod stored_keys;
 pub(crate) mod sweep;
 mod transaction;
+mod undo;
 pub(crate) mod waiters;
 pub(crate) mod write;
 
@@ -218,7 +219,7 @@ impl Applier {
         definition: Option<&Table>,
     ) -> Result<ApplyOutcome, Fault> {
         self.settle(Scope::Table(table))?;
-        let entries = [DecodedEntry { part, id, time, action: Action::ChangeTable(table) }];
+        let entries = [DecodedEntry { part, id, time, ledger: None, action: Action::ChangeTable(table) }];
         let plan = self.plan(&entries);
         let shared = Arc::clone(&self.shared);
         let result = self.write_entries(&entries, Some(&shared.schema_lock), |connection, catalog, journal| {
@@ -255,7 +256,7 @@ impl Applier {
             }
             Err(Fault::Statement(reason)) => {
                 tracing::error!(%part, entry = %id, %reason, "a committed schema change was refused");
-                self.commit_one(DecodedEntry { part, id, time, action: Action::Rejected(reason) })
+                self.commit_one(DecodedEntry { part, id, time, ledger: None, action: Action::Rejected(reason) })
             }
             Err(fault) => Err(fault),
         }

@@ -17,6 +17,7 @@ pub(crate) mod running;
 pub(crate) mod scanned;
 pub(crate) mod session;
 pub(crate) mod slots;
+pub(crate) mod snapshot;
 pub(crate) mod spec;
 pub(crate) mod unapplied;
 pub(crate) mod view;
@@ -68,6 +69,8 @@ pub struct ResultInfo {
     /// Whether one of the tables does not exist in this store, because it is new or was dropped. It then counts as
     /// empty.
     pub without_rows: bool,
+    /// Whether the snapshot may differ from the applied rows. `changed` then says nothing about the result.
+    pub is_filtered: bool,
 }
 
 enum Message {
@@ -177,7 +180,7 @@ pub(crate) async fn start(
     });
     let (started, admitted) = begin.await.map_err(|error| QueryError::Store(error.to_string()))?;
     begin::check_current(shared, &admitted.spec)?;
-    let StartedQuery { session, applied, changed, without_rows } = started.map_err(failed)?;
+    let StartedQuery { session, applied, changed, without_rows, is_filtered } = started.map_err(failed)?;
 
     // One more place than for rows, so that the reason for the end always fits.
     let (sender, mut messages) = mpsc::channel(MAX_WAITING_BATCHES + 1);
@@ -195,7 +198,7 @@ pub(crate) async fn start(
         Some(Message::Start(schema, thread)) => {
             // From here on, dropping the stream ends the query.
             std::mem::forget(end_on_drop);
-            let answered = ResultInfo { schema, applied, changed, without_rows };
+            let answered = ResultInfo { schema, applied, changed, without_rows, is_filtered };
             Ok(QueryStream { info: answered, queued, messages, thread, running, query, ended: None })
         }
         Some(Message::Failed(error)) => Err(error),

@@ -28,6 +28,7 @@ use std::{fs, io};
 
 use parking_lot::Mutex;
 use raftduck_model::{LogIndex, PartitionId, SchemaVersion, Table, TableId};
+use raftduck_txn::Visibility;
 use tokio::sync::{Semaphore, oneshot};
 
 use crate::apply::entry::ApplyBatch;
@@ -40,6 +41,7 @@ use crate::query::allocation_limit::AllocationLimit;
 use crate::query::pinned::{self, PinSpec, PinnedRead};
 use crate::query::running::RunningQueries;
 use crate::query::slots::Slots;
+use crate::query::snapshot::Filter;
 use crate::query::spec::QuerySpec;
 use crate::query::{self, QueryStream};
 use crate::snapshot::export::{self, ExportError, Exported, Exporter};
@@ -277,6 +279,13 @@ impl Store {
         let mut applied = partitions.indexes();
         applied.retain(|partition, _| since.contains_key(partition));
         (partitions.last_changes(tables, since.keys().copied()) == *since).then_some(applied)
+    }
+
+    /// Whether a snapshot has exactly the applied rows of these tables and partitions.
+    pub fn is_applied_state(&self, visibility: &Visibility, tables: &[Table], partitions: &[PartitionId]) -> bool {
+        tables
+            .iter()
+            .all(|table| Filter::new(self.shared(), visibility, table.id, partitions.iter().copied()).is_none())
     }
 
     /// The last entry of each of these partitions that may have changed the tables.

@@ -15,7 +15,8 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use arrow::array::RecordBatch;
+use arrow::array::{AsArray, RecordBatch};
+use arrow::datatypes::UInt64Type;
 use parking_lot::Mutex;
 use raftduck_model::{LogIndex, PartitionId, Table, TableId};
 
@@ -126,9 +127,10 @@ impl WriteBuffer {
         partitions.filter(|(part, _)| is_wanted(**part)).flat_map(|(_, buffer)| buffer.batches()).collect()
     }
 
-    /// The oldest entry that has rows of this table and partition here.
-    pub(crate) fn first_entry(&self, table: TableId, part: PartitionId) -> Option<LogIndex> {
-        Some(LogIndex(self.0.lock().tables.get(&table)?.partitions.get(&part)?.first_entry()?.index))
+    /// The lowest `_idx` of the rows of this table and partition here.
+    pub(crate) fn first_row_index(&self, table: TableId, part: PartitionId) -> Option<LogIndex> {
+        let first = self.0.lock().tables.get(&table)?.partitions.get(&part)?.batches().next()?;
+        Some(LogIndex(first.column(1).as_primitive::<UInt64Type>().value(0)))
     }
 
     pub(crate) fn row_count(&self) -> usize {

@@ -7,13 +7,16 @@ use bytes::{BufMut, Bytes, BytesMut};
 
 use crate::codec::{DecodeError, Reader, Write};
 use crate::feature::Feature;
-use crate::ids::{BodyDigest, KeyDigest, LogTime, SchemaVersion, TableId};
+use crate::ids::{BodyDigest, KeyDigest, LogIndex, LogTime, PartitionId, SchemaVersion, TableId};
 use crate::kv::{Transaction, lease_of};
+use crate::ledger::LedgerCommand;
 use crate::row_ids::RowIds;
 use crate::table::Table;
 
 /// The format's version, its first byte.
 const COMMAND_VERSION: u8 = 1;
+/// From [`Feature::Transactions`] on: a [`LedgerCommand`] follows the time.
+const COMMAND_VERSION_WITH_LEDGER: u8 = 2;
 
 const TAG_APPEND: u8 = 1;
 const TAG_SET_SCHEMA: u8 = 2;
@@ -29,6 +32,7 @@ const TAG_MAINTENANCE: u8 = 6;
 const TAG_TRANSACTION_WITH_LEASE: u8 = 7;
 /// From level 8 on.
 const TAG_UPSERT: u8 = 8;
+const TAG_EMPTY: u8 = 9;
 
 /// The payload of a log entry.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -46,6 +50,8 @@ pub enum Payload {
 pub struct Command {
     /// The state machine's clock.
     pub time: LogTime,
+    /// It is applied whatever becomes of the body.
+    pub ledger: Option<LedgerCommand>,
     pub body: CommandBody,
 }
 
@@ -65,6 +71,8 @@ pub enum CommandBody {
     Maintenance(Transaction),
     /// A rewrite of a table with a primary key, whose new rows may have the keys of others. It need not remove any.
     Upsert(Rewrite, OnConflict),
+    /// The command is only for the ledger.
+    Empty,
 }
 
 /// What happens if a new row has the primary key of a stored one. The numbers are in logs and on the wire.
@@ -108,6 +116,30 @@ pub struct Append {
     pub parts: Vec<Part>,
 }
 
+/// A committed entry that adds exactly these rows.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct CommittedAppend {
+    pub partition: PartitionId,
+    pub index: LogIndex,
+    pub table: TableId,
+    /// Each with the `_idx` and `_ord` of its first row.
+    pub parts: Vec<(Part, (u64, u32))>,
+}
+
+impl CommittedAppend {
+    /// `row_indexes` has the `_idx` of each part, unless the entry has no stamp.
+    pub fn new(partition: PartitionId, index: LogIndex, append: Append, row_indexes: &[u64]) -> Self {
+        let mut before = 0;
+        let place = |(number, part): (usize, Part)| {
+            let first = row_indexes.get(number).map_or((index.0, before), |row_index| (*row_index, 0));
+            before += part.rows;
+            (part, first)
+        };
+        let parts = append.parts.into_iter().enumerate().map(place).filter(|(part, _)| part.rows > 0).collect();
+        Self { partition, index, table: append.table, parts }
+    }
+}
+
 /// The effect of an UPDATE or a DELETE on one partition. If any of the rows to remove no longer exists, another
 /// statement has changed them first, and the entry changes nothing.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -135,6 +167,10 @@ pub struct Part {
 }
 
 impl Command {
+    pub fn new(time: LogTime, body: CommandBody) -> Self {
+        Self { time, ledger: None, body }
+    }
+
     pub fn encode(&self) -> Bytes {
         let mut out = BytesMut::new();
         self.encode_to(&mut out);
@@ -143,9 +179,14 @@ impl Command {
 
     /// Appends the bytes of [`Self::encode`].
     pub fn encode_to(&self, out: &mut BytesMut) {
-        out.put_u8(COMMAND_VERSION);
+        out.put_u8(if self.ledger.is_some() { COMMAND_VERSION_WITH_LEDGER } else { COMMAND_VERSION });
         out.put_u64_le(self.time.0);
+        if let Some(ledger) = &self.ledger {
+            // It has nothing that JSON cannot express.
+            out.put_bytes_with_length(&serde_json::to_vec(ledger).unwrap_or_default());
+        }
         match &self.body {
+            CommandBody::Empty => out.put_u8(TAG_EMPTY),
             CommandBody::Append(append) => {
                 out.reserve(32 + append.parts.iter().map(|part| 32 + part.data.len()).sum::<usize>());
                 out.put_u8(TAG_APPEND);
@@ -187,12 +228,17 @@ impl Command {
     /// Decodes a command. The data of its parts shares the memory of `bytes`.
     pub fn decode(bytes: Bytes) -> Result<Self, DecodeError> {
         let mut input = Reader::new(bytes);
-        match input.u8("command version")? {
-            COMMAND_VERSION => {}
+        let has_ledger = match input.u8("command version")? {
+            COMMAND_VERSION => false,
+            COMMAND_VERSION_WITH_LEDGER => true,
             other => return Err(DecodeError::Unknown { what: "command version", value: other.into() }),
-        }
+        };
         let time = LogTime(input.u64("log time")?);
+        let ledger = has_ledger.then(|| input.bytes("ledger command")).transpose()?;
+        let ledger = ledger.map(|json| serde_json::from_slice(&json)).transpose();
+        let ledger = ledger.map_err(|_| DecodeError::Invalid("the command for the ledger is unknown"))?;
         let body = match input.u8("command")? {
+            TAG_EMPTY => CommandBody::Empty,
             TAG_APPEND => {
                 let table = TableId(input.u32("table")?);
                 let version = SchemaVersion(input.u32("schema version")?);
@@ -211,7 +257,7 @@ impl Command {
             other => return Err(DecodeError::Unknown { what: "command", value: other.into() }),
         };
         input.finish()?;
-        Ok(Self { time, body })
+        Ok(Self { time, ledger, body })
     }
 }
 

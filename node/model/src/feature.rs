@@ -60,6 +60,8 @@ pub enum Feature {
     SpreadQueries,
     /// Views with a [`crate::catalog::Materialization`], and the keys under [`crate::kv::VIEWS`].
     MaterializedViews,
+    /// Stamps, the ledger of transactions, and past tables.
+    Transactions,
 }
 
 impl Feature {
@@ -85,6 +87,7 @@ impl Feature {
             | Self::Backups
             | Self::MaterializedViews
             | Self::QueryLog => 8,
+            Self::Transactions => 9,
         }
     }
 

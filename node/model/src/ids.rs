@@ -149,6 +149,8 @@ impl TableId {
     pub const OF_JOBS: Self = Self(u32::MAX - 3);
     /// The deletion of expired values.
     pub const OF_EXPIRY: Self = Self(u32::MAX - 4);
+    /// Transactions of several statements.
+    pub const OF_TRANSACTIONS: Self = Self(u32::MAX - 5);
     /// The first id that is reserved for the cluster itself, including the constants above.
     pub const FIRST_RESERVED: Self = Self(u32::MAX - 100);
 }

@@ -14,6 +14,7 @@ pub mod ident;
 pub mod ids;
 mod json;
 pub mod kv;
+pub mod ledger;
 pub mod limits;
 pub mod meta;
 mod name;
@@ -21,13 +22,14 @@ mod notice;
 pub mod placement;
 mod reply;
 mod row_ids;
+mod stamp;
 pub mod table;
 pub mod table_lock;
 pub mod table_options;
 mod units;
 
 pub use column::ColumnType;
-pub use command::{Append, Command, CommandBody, OnConflict, Part, Payload, Rewrite};
+pub use command::{Append, Command, CommandBody, CommittedAppend, OnConflict, Part, Payload, Rewrite};
 pub use error::error_chain;
 pub use feature::Feature;
 pub use ids::{
@@ -37,5 +39,6 @@ pub use ids::{
 pub use json::json_depth;
 pub use notice::LogThrottle;
 pub use row_ids::{EntrySpan, RowIds, RowRange};
+pub use stamp::{Slot, Stamp};
 pub use table::{Column, Distribution, Table};
 pub use units::{ByteSize, ParseByteSizeError};

@@ -14,7 +14,11 @@ const SORT_KEY: &str = "sort_key";
 const RETENTION: &str = "retention";
 const RETENTION_COLUMN: &str = "retention_column";
 pub const EVOLVE_OPTION: &str = "evolve";
-pub const OPTION_NAMES: [&str; 4] = [SORT_KEY, RETENTION, RETENTION_COLUMN, EVOLVE_OPTION];
+const HISTORY: &str = "history";
+pub const OPTION_NAMES: [&str; 5] = [SORT_KEY, RETENTION, RETENTION_COLUMN, EVOLVE_OPTION, HISTORY];
+
+/// It exceeds the time of the longest statement.
+const DEFAULT_HISTORY: Duration = Duration::from_secs(15 * 60);
 
 const DAY: u64 = 86_400;
 /// Months and years are as long as they can be, so that no row is deleted early.
@@ -52,6 +56,11 @@ impl Table {
         let age = parse_duration(self.options.get(RETENTION)?)?;
         let (_, column) = self.column(self.options.get(RETENTION_COLUMN)?)?;
         is_time(&column.kind).then_some(Retention { column, age })
+    }
+
+    /// For how long the table can be read as it was.
+    pub fn history_time(&self) -> Duration {
+        self.options.get(HISTORY).and_then(|text| parse_duration(text)).unwrap_or(DEFAULT_HISTORY)
     }
 
     /// Whether senders of telemetry may add columns.
@@ -101,8 +110,8 @@ impl Table {
                 }
                 Ok(columns.join(", "))
             }
-            RETENTION if parse_duration(value).is_some() => Ok(value.trim().to_owned()),
-            RETENTION => Err(invalid("a whole number and a unit, from '1 second' to '100 years'")),
+            RETENTION | HISTORY if parse_duration(value).is_some() => Ok(value.trim().to_owned()),
+            RETENTION | HISTORY => Err(invalid("a whole number and a unit, from '1 second' to '100 years'")),
             RETENTION_COLUMN => match self.require_column(value)?.1 {
                 column if is_time(&column.kind) => Ok(column.name.clone()),
                 _ => Err(invalid("a DATE or TIMESTAMP column")),

@@ -76,7 +76,7 @@ fn at(address: &str) -> StoreInfo {
 fn commands() -> Vec<(Command, &'static str)> {
     let part = Part { key: KeyDigest(1), body: BodyDigest(2), rows: 3, data: Bytes::from_static(b"arrow") };
     let append = Append { table: TableId(7), version: SchemaVersion(2), parts: vec![part.clone(), part] };
-    let command = |body| Command { time: LogTime(1_000_000), body };
+    let command = |body| Command::new(LogTime(1_000_000), body);
     vec![
         (command(CommandBody::Append(append)), include_str!("golden/append.hex")),
         (command(CommandBody::SetSchema(table())), include_str!("golden/set_schema.hex")),
@@ -287,7 +287,7 @@ fn a_catalog_and_its_operations_have_this_json() {
     read::<MetaError>(r#"{"error":"no_such_column","table":"t","column":"c"}"#);
     read::<MetaError>(r#"{"error":"level_too_low","needed":9,"cluster":8}"#);
     let meta: Meta = read(include_str!("golden/catalog.json"));
-    let command = Command { time: LogTime(1_000_000), body: CommandBody::SetSchema(meta.tables[&TableId(1)].clone()) };
+    let command = Command::new(LogTime(1_000_000), CommandBody::SetSchema(meta.tables[&TableId(1)].clone()));
     assert_eq!(hex(&command.encode()), include_str!("golden/set_schema_json.hex").trim_end());
     assert_eq!(Command::decode(command.encode()).unwrap(), command);
 }

@@ -8,6 +8,7 @@ mod append;
 mod applied;
 mod keys;
 mod leader;
+mod ledger;
 mod meta;
 mod multiplex;
 mod query;

@@ -140,7 +140,7 @@ pub(crate) async fn set_schema(
 ) -> Result<(), Refused> {
     let name = &table.name;
     // Catalogs of earlier levels may have definitions that are too long for a log entry.
-    let command = Command { time: LogTime::default(), body: CommandBody::SetSchema(Table::clone(table)) };
+    let command = Command::new(LogTime::default(), CommandBody::SetSchema(Table::clone(table)));
     let bytes = command.encode().len();
     if bytes > COMMAND_BYTES {
         let detail = format!("the definition of table {name:?} is too long: create another with shorter defaults");

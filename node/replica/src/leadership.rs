@@ -14,13 +14,17 @@ pub(crate) mod context;
 mod in_flight;
 mod proposer;
 pub(crate) mod stall;
+mod stamps;
 mod write;
 
 use std::sync::Arc;
 
 use raftduck_consensus::Proposal;
+use raftduck_model::ledger::LedgerOp;
 use raftduck_model::{CommandBody, KeyDigest, LogIndex};
+use raftduck_model::{LogTime, Stamp};
 use tokio::sync::{mpsc, oneshot};
+use tokio::time::Instant;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 pub(crate) use self::backlog::Backlog;
@@ -108,6 +112,24 @@ impl Leadership {
     /// previewed or applied.
     pub(crate) fn propose(&self, body: CommandBody) -> Proposal {
         self.0.context.propose(body)
+    }
+
+    /// Like [`Self::propose`], for a command that gets a stamp above `after`.
+    pub(crate) fn propose_to_ledger(&self, op: LedgerOp, after: Stamp) -> Proposal {
+        self.0.context.propose_stamped(op, after, CommandBody::Empty)
+    }
+
+    /// See [`LeaderContext::close`]. Waiting does not keep the leadership alive.
+    pub(crate) fn close(self, stamp: Stamp) -> impl Future<Output = Option<LogIndex>> + Send {
+        self.0.context.clone().close(stamp)
+    }
+
+    pub(crate) fn last_stamp(&self) -> Stamp {
+        self.0.context.stamper.lock().last()
+    }
+
+    pub(crate) fn log_time(&self) -> LogTime {
+        self.0.context.clock.at(Instant::now())
     }
 
     pub(crate) fn value_room(&self) -> usize {

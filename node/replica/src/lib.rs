@@ -43,6 +43,7 @@ mod speculation;
 mod tasks;
 #[cfg(test)]
 mod testing;
+mod transactions;
 mod watch;
 
 pub use directory::{Directory, MetaView, Network, Tcp};
@@ -53,6 +54,7 @@ pub use read_index::catch_up;
 pub use records::{Membership, Replicas, VolumeRecords};
 pub use replicas::ReplicaError;
 pub use rows::{AppliedKey, Decision, InvalidRows, PartitionRows, QueryAnswer, Range, RowStore, Statement, TableError};
+pub use transactions::snapshot::Reader;
 
 /// An index of each of some groups.
 type Indexes = std::collections::BTreeMap<raftduck_model::GroupId, raftduck_model::LogIndex>;

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use parking_lot::RwLock;
 use raftduck_consensus::{Group, Role, Stopped, TransferError};
+use raftduck_model::Stamp;
 use raftduck_model::meta::Replica;
 use raftduck_model::{GroupId, LogIndex, ReplicaId, StoreId};
 use tokio::time::timeout;
@@ -85,6 +86,11 @@ impl LocalReplica {
             Some(rows) => rows.reach(&self.group, index).await,
             None => self.group.wait_applied(index).await,
         }
+    }
+
+    /// An entry after which none has a stamp up to this one, if this replica knows of one.
+    pub(crate) fn closed_at(&self, stamp: Stamp) -> Option<LogIndex> {
+        self.rows.as_ref()?.closed_at(stamp)
     }
 
     /// Whether this replica leads, knows everything that was committed before its term, and has the newest catalog.

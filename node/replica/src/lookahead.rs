@@ -19,9 +19,12 @@ use raftduck_consensus::machine::{AppliedState, CommittedEntry, Snapshot};
 use raftduck_consensus::{Group, StateMachine, Stopped};
 use raftduck_model::kv::{KeyEvent, KeyRange, KeyView, StoredKeys, VersionedValue};
 use raftduck_model::{Command, KeyDigest, LogId, LogIndex, LogTime, Payload, SchemaVersion, TableId};
+use raftduck_model::{PartitionId, Stamp};
+use raftduck_txn::Ledger;
 use tokio::sync::watch;
 
 use self::pending::{Pending, Preview};
+use crate::rows::Decision;
 use crate::rows::{AppliedKey, PartitionRows, Range, value_of};
 
 pub(crate) use self::pending::TableChanges;
@@ -40,14 +43,28 @@ pub(crate) struct Lookahead {
     position: watch::Sender<Option<LogIndex>>,
     key_changes: watch::Sender<()>,
     growth: KeyGrowth,
+    /// The highest stamp at which a leader has closed the partition for this store, and after which entry.
+    closed: Mutex<(Stamp, LogIndex)>,
 }
 
 impl Lookahead {
     /// `last` is the last entry that is applied.
-    pub(crate) fn new(applied: Arc<dyn PartitionRows>, last: Option<LogId>, growth: KeyGrowth) -> Self {
+    pub(crate) fn new(
+        partition: PartitionId,
+        applied: Arc<dyn PartitionRows>,
+        last: Option<LogId>,
+        growth: KeyGrowth,
+    ) -> Self {
         let last = last.map(|id| LogIndex(id.index));
         let (position, key_changes) = (watch::Sender::new(last), watch::Sender::new(()));
-        Self { applied, pending: Mutex::new(Pending::after(last)), position, key_changes, growth }
+        Self {
+            applied,
+            pending: Mutex::new(Pending::after(partition, last)),
+            position,
+            key_changes,
+            growth,
+            closed: Mutex::default(),
+        }
     }
 
     /// The last entry that reads of keys see.
@@ -66,6 +83,40 @@ impl Lookahead {
             Ok(_) = position.wait_for(|position| *position >= Some(index)) => Ok(()),
             applied = group.observe_applied(index) => applied,
         }
+    }
+
+    /// Notifies of changes of [`Self::position`].
+    pub(crate) fn positions(&self) -> watch::Receiver<Option<LogIndex>> {
+        self.position.subscribe()
+    }
+
+    /// Reads the ledger as of [`Self::position`], or of a later entry that is applied.
+    pub(crate) fn with_ledger<T>(&self, read: impl FnOnce(Ledger<'_>) -> T) -> T {
+        read(self.pending.lock().ledger(&AppliedKeys(&*self.applied)))
+    }
+
+    /// The entry that has last changed the ledger, as [`Self::with_ledger`] sees it, or a later one.
+    pub(crate) fn position_of_ledger(&self) -> Option<LogIndex> {
+        self.with_ledger(|ledger| ledger.index()).max(self.position())
+    }
+
+    /// An entry after which none has a stamp up to this one, if one is known.
+    pub(crate) fn closed_at(&self, stamp: Stamp) -> Option<LogIndex> {
+        let (closed, index) = *self.closed.lock();
+        if stamp <= closed.max(Stamp::FIRST.previous()) {
+            return Some(index);
+        }
+        (stamp <= self.with_ledger(|ledger| ledger.stamp())).then(|| self.position_of_ledger()).flatten()
+    }
+
+    pub(crate) fn note_closed(&self, stamp: Stamp, index: LogIndex) {
+        let mut closed = self.closed.lock();
+        *closed = (stamp, index).max(*closed);
+    }
+
+    /// An entry with this idempotency key whose outcome is known only once it is applied.
+    pub(crate) fn unapplied_use(&self, key: KeyDigest) -> Option<LogIndex> {
+        self.pending.lock().undecided(key)
     }
 
     /// Notifies of entries that may have changed keys.
@@ -132,12 +183,17 @@ impl StateMachine for Lookahead {
         }
         self.position.send_replace(Some(index));
         drop(pending);
-        if let Preview::Decided { decision, growth } = preview {
-            self.growth.fetch_add(growth, Relaxed);
-            self.key_changes.send_replace(());
-            if let Some(done) = entry.done.take() {
-                done(decision.to_bytes());
+        let decision = match preview {
+            Preview::Decided { decision, growth } => {
+                self.growth.fetch_add(growth, Relaxed);
+                self.key_changes.send_replace(());
+                decision
             }
+            Preview::Verdict(verdict) => Decision::Verdict(verdict),
+            Preview::Noted | Preview::Unknown => return true,
+        };
+        if let Some(done) = entry.done.take() {
+            done(decision.to_bytes());
         }
         true
     }

@@ -10,8 +10,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 use raftduck_consensus::{Group, Host, HostConfig, Timing};
+use raftduck_model::Stamp;
 use raftduck_model::meta::Meta;
 use raftduck_model::{GroupId, StoreId};
+use raftduck_txn::Stamper;
 use raftduck_wal::{Room, Wal};
 use raftduck_wire::credential::Credential;
 use raftduck_wire::http::Space;
@@ -36,6 +38,7 @@ use crate::rows::RowStore;
 use crate::shared_run::SharedRun;
 use crate::space::{SpaceNow, accepts};
 use crate::speculation::Speculation;
+use crate::transactions::settle::Settler;
 
 #[derive(Clone)]
 pub struct Config {
@@ -120,6 +123,7 @@ pub struct Member {
     /// Enforces [`Config::max_unapplied_bytes`].
     pub(crate) budgets: Budgets,
     pub(crate) flow_control: FlowControl,
+    pub(crate) settler: Settler,
     pub(crate) key_growth: KeyGrowth,
     /// Free KiB of [`Config::max_request_bytes`].
     pub(crate) request_budget: Arc<Semaphore>,
@@ -186,6 +190,7 @@ impl Member {
             speculation: Speculation::default(),
             budgets: Budgets::of_store(config.max_unapplied_bytes),
             flow_control: FlowControl::default(),
+            settler: Settler::default(),
             key_growth: KeyGrowth::default(),
             request_budget: Arc::new(Semaphore::new(config.max_request_bytes / KIB)),
             check_threads: Arc::new(Semaphore::new(CHECK_THREADS)),
@@ -221,10 +226,12 @@ impl Member {
         term: u64,
         rows: Arc<Lookahead>,
         clock: LogClock,
+        last_stamp: Stamp,
     ) -> LeaderContext {
         let (wall_clock, meta, space) = (self.config.wall_clock, self.meta.clone(), self.space_now.clone());
         let (follower_memory, reply_budget) = (self.follower_memory.clone(), self.reply_budget.clone());
-        LeaderContext { group, term, rows, clock, wall_clock, meta, space, follower_memory, reply_budget }
+        let stamper = Arc::new(Mutex::new(Stamper::after(last_stamp)));
+        LeaderContext { group, term, rows, clock, stamper, wall_clock, meta, space, follower_memory, reply_budget }
     }
 
     /// The answer if another store leads.

@@ -106,7 +106,9 @@ async fn prepare(local: &LocalReplica, term: u64, member: &Member) -> Option<Rea
     });
     let backlog = backlog.ok()?;
     let clock = LogClock::start(rows.time().max(backlog.time), (member.config.wall_clock)());
-    let leadership = Leadership::start(member.leader_context(local.group.clone(), term, rows.clone(), clock), backlog);
+    let last_stamp = rows.with_ledger(|ledger| ledger.stamp()).max(backlog.stamp);
+    let context = member.leader_context(local.group.clone(), term, rows.clone(), clock, last_stamp);
+    let leadership = Leadership::start(context, backlog);
     let unapplied = upto.0.saturating_sub(local.group.applied().map_or(0, |applied| applied.0));
     let took = began.elapsed().as_millis() as u64;
     tracing::debug!(group = %local.id(), term, took, unapplied, "this replica leads, and takes rows");

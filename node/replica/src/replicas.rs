@@ -114,7 +114,7 @@ impl Member {
         let rows = match group.partition().map(|partition| self.rows.partition(partition)) {
             Some(rows) => {
                 let last = rows.applied().await?.last;
-                Some(Arc::new(Lookahead::new(rows, last, self.key_growth.clone())))
+                Some(Arc::new(Lookahead::new(partition, rows, last, self.key_growth.clone())))
             }
             None => None,
         };

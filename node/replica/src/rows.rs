@@ -11,9 +11,11 @@ use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use raftduck_consensus::{Proposal, ProposeError, StateMachine};
 use raftduck_model::kv::{KeyEvent, VersionedValue};
+use raftduck_model::ledger::TxnId;
 use raftduck_model::{
-    Append, BodyDigest, KeyDigest, LogId, LogIndex, LogTime, Part, PartitionId, SchemaVersion, Table, TableId,
+    BodyDigest, CommittedAppend, KeyDigest, LogId, LogIndex, LogTime, Part, PartitionId, SchemaVersion, Table, TableId,
 };
+use raftduck_txn::{Verdict, Visibility};
 use raftduck_wire::proto::store::{QueryError, QueryFrame, RowsPart};
 use serde::{Deserialize, Serialize};
 
@@ -145,6 +147,12 @@ pub enum Decision {
     Overtaken,
     /// Nothing was changed, since the primary key of the row at this position is taken.
     DuplicateKey { row: u32 },
+    /// Nothing was changed, since an unsettled transaction has written one of the rows or keys.
+    Blocked { holder: TxnId },
+    /// Nothing was changed, since the ledger takes no writes of the transaction.
+    TxnEnded,
+    /// The outcome of a command for the ledger.
+    Verdict(Verdict),
     /// The idempotency key was used for another command.
     KeyReused,
     /// The command is in no log and never will be: this replica does not lead, or has no quorum.
@@ -227,7 +235,10 @@ pub struct Statement {
     pub least: BTreeMap<PartitionId, LogIndex>,
     /// Later entries that it has to see. They add their rows to `tables`, in the same versions. Some may be applied by
     /// the time that the statement begins.
-    pub unapplied: Vec<(PartitionId, LogIndex, Append)>,
+    pub unapplied: Vec<CommittedAppend>,
+    pub visibility: Visibility,
+    /// Whether any later snapshot would do as well.
+    pub accepts_later: bool,
 }
 
 /// A running answer. Dropping it ends the statement.

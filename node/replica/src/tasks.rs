@@ -21,6 +21,7 @@ use raftduck_model::{Epoch, GroupId};
 use crate::hand_over;
 use crate::member::Member;
 use crate::replicas::ReplicaError;
+use crate::transactions::settle;
 
 impl Member {
     /// Opens this store's replica of the meta group, if it has one, and starts the background tasks.
@@ -52,6 +53,7 @@ impl Member {
             self.spawn("open and remove replicas", replica_lifecycle::run(self.clone()));
             self.spawn("change groups' members", reconfigure::run(self.clone()));
             self.spawn("control the flow of rows", poll_replicas::run(self.clone()));
+            self.spawn("settle transactions", settle::run(self.clone()));
             self.spawn("drop tables", drop_tables::run(self.clone()));
             self.spawn("purge catalog", purge_catalog::run(self.clone()));
             self.spawn("purge logs", purge_log::run(self.clone()));

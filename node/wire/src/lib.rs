@@ -7,6 +7,7 @@ pub mod codes;
 pub mod credential;
 pub mod follow;
 pub mod http;
+mod ledger;
 pub mod listen;
 pub mod metric;
 pub mod moment;

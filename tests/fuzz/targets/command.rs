@@ -70,5 +70,5 @@ fn seeds() -> Vec<Vec<u8>> {
         CommandBody::Transaction(transaction),
         CommandBody::Rewrite(rewrite),
     ];
-    bodies.map(|body| Command { time: LogTime(1_700_000_000_000_000), body }.encode().to_vec()).into()
+    bodies.map(|body| Command::new(LogTime(1_700_000_000_000_000), body).encode().to_vec()).into()
 }

@@ -44,7 +44,7 @@ pub(crate) fn entry(partition: u32, index: u64, count: i64) -> Bytes {
             CommandBody::Append(Append { table: TableId(1), version: SchemaVersion(1), parts: vec![part] })
         }
     };
-    Command { time: LogTime(index), body }.encode()
+    Command::new(LogTime(index), body).encode()
 }
 
 fn rows(from: i64, count: i64) -> RecordBatch {

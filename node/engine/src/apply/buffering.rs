@@ -80,7 +80,7 @@ impl Applier {
 
     /// None if the rows have to be converted or padded, or may have made an earlier process fail.
     fn chunk(&self, physical: &PhysicalTable, schema: &SchemaRef, placed: &PlacedRows) -> Result<Option<Chunk>, Fault> {
-        let PlacedRows { part, entry, first, ref rows } = *placed;
+        let PlacedRows { part, entry, index, first, ref rows } = *placed;
         if physical.definition.is_revised_since(rows.version)
             || self.shared.failed_entries.piece(part, entry.index).is_some()
         {
@@ -89,7 +89,7 @@ impl Applier {
         // Arrays that are not compressed would keep the whole message in which the entry came.
         let own = EncodedRows { data: Bytes::copy_from_slice(&rows.data), ..rows.clone() };
         let values = physical.widen(&own.read(physical).map_err(Fault::Statement)?)?;
-        let ids = HiddenValues::of(part, entry.index, first..first + rows.count).finish();
+        let ids = HiddenValues::of(part, index, first..first + rows.count).finish();
         let rows = RecordBatch::try_new(Arc::clone(schema), ids.into_iter().chain(values).collect())?;
         Ok((!padding::has_long_rows(&rows)).then(|| Chunk::new(entry, rows)))
     }

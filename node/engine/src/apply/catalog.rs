@@ -18,6 +18,7 @@ use raftduck_model::{Column, ColumnType, PartitionId, SchemaVersion, Table, Tabl
 use raftduck_rows::arrow_schema;
 
 use super::padding::PaddedTables;
+use crate::past;
 use crate::store::options::StoreOptions;
 
 /// The name of a physical table's column at this position. Users' column names exist only in the views over the table.
@@ -33,6 +34,40 @@ pub(crate) fn physical_columns(table: &Table) -> Table {
     let own = table.columns.iter().enumerate();
     let own = own.map(|(place, column)| Column::new(physical_column(table, place), column.kind.clone()));
     Table { id: table.id, columns: hidden.chain(own).collect(), ..Table::default() }
+}
+
+/// One of the two DuckDB tables with a table's rows.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Relation {
+    Live(TableId),
+    Past(TableId),
+}
+
+impl Relation {
+    pub(crate) fn table(self) -> TableId {
+        let (Self::Live(table) | Self::Past(table)) = self;
+        table
+    }
+
+    pub(crate) fn name(self) -> String {
+        match self {
+            Self::Live(table) => table.physical_name(),
+            Self::Past(table) => past::name(table),
+        }
+    }
+
+    /// The columns before the table's own.
+    pub(crate) fn hidden(self) -> &'static [&'static str] {
+        match self {
+            Self::Live(_) => &HIDDEN_COLUMNS,
+            Self::Past(_) => &past::HIDDEN_COLUMNS,
+        }
+    }
+
+    /// Those of a table. `pasts` are the tables that have a past table.
+    pub(crate) fn all_of(table: TableId, pasts: &BTreeSet<TableId>) -> impl Iterator<Item = Self> + use<> {
+        std::iter::once(Self::Live(table)).chain(pasts.contains(&table).then_some(Self::Past(table)))
+    }
 }
 
 /// A physical table, at the newest version that any partition here has learned. An older version follows
@@ -104,6 +139,8 @@ pub(crate) struct KnownSchemas {
     /// The width of each physical table, in units of [`column_weight`].
     weights: RwLock<HashMap<TableId, usize>>,
     pub pads: PaddedTables,
+    /// The tables that have a past table.
+    pub pasts: RwLock<BTreeSet<TableId>>,
     /// The number of values in large tables that were widened, as far as the attachment has not counted them yet.
     pub rewritten_values: AtomicU64,
     /// Whether the last attempt to add a column found no room to spill it. The next attempt then rewrites the table
@@ -114,6 +151,10 @@ pub(crate) struct KnownSchemas {
 impl KnownSchemas {
     pub(crate) fn knows(&self, part: PartitionId, table: TableId, version: SchemaVersion) -> bool {
         self.versions.read().get(&(part, table)).is_some_and(|versions| versions.contains(&version))
+    }
+
+    pub(crate) fn has_past(&self, table: TableId) -> bool {
+        self.pasts.read().contains(&table)
     }
 
     /// The newest version of the table that the partition has learned.
@@ -261,6 +302,7 @@ impl Catalog {
             self.physical.remove(&table);
             self.learned.definitions.write().remove(&table);
             self.learned.weights.write().remove(&table);
+            self.learned.pasts.write().remove(&table);
         }
     }
 

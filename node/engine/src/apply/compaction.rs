@@ -248,9 +248,9 @@ impl Applier {
             return Ok(None);
         };
         let table = &physical.definition;
-        let applied = |part| match shared.buffer.first_entry(id, part) {
+        let applied = |part| match shared.buffer.first_row_index(id, part) {
             Some(buffered) => LogIndex(buffered.0.saturating_sub(1)),
-            None => shared.partitions.get(part).applied().index(),
+            None => LogIndex(shared.partitions.get(part).last_row_index(part)),
         };
         match task {
             Task::CountTable => {

@@ -2,7 +2,7 @@
 //!
 //! A decision depends only on the partition's rows before the entry, and not on how entries share transactions.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 
 use raftduck_model::{OnConflict, RowIds};
 use raftduck_rows::primary_key::PrimaryKeys;
@@ -14,7 +14,10 @@ pub(crate) type RowId = (u64, u32);
 #[derive(Default)]
 pub(super) struct KeyHolders<'a> {
     rows: HashMap<&'a [u8], RowId>,
-    deleted: HashSet<RowId>,
+    /// With the `_idx` of the write that has deleted each.
+    deleted: HashMap<RowId, u64>,
+    /// The same for stored rows of the past table, by their keys.
+    past: HashMap<&'a [u8], Vec<u64>>,
 }
 
 #[derive(PartialEq, Eq, Debug)]
@@ -37,10 +40,23 @@ impl<'a> KeyHolders<'a> {
     }
 
     fn holder(&self, key: &[u8]) -> Option<RowId> {
-        self.rows.get(key).copied().filter(|row| !self.deleted.contains(row))
+        self.rows.get(key).copied().filter(|row| !self.deleted.contains_key(row))
     }
 
-    /// Decides the entry at `index`, which deletes the rows `gone` and then inserts rows with these keys.
+    /// Notes that the write with this `_idx` has deleted a row before the transaction.
+    pub(super) fn stored_past(&mut self, key: &'a [u8], deleted_by: u64) {
+        self.past.entry(key).or_default().push(deleted_by);
+    }
+
+    /// The `_idx` of the writes on which it depends whether these keys are taken, once the rows `gone` are deleted.
+    pub(super) fn writes(&self, keys: &PrimaryKeys, gone: &RowIds) -> BTreeSet<u64> {
+        let gone: HashSet<RowId> = gone.iter().collect();
+        let last = |key| self.rows.get(key).filter(|row| !gone.contains(row));
+        let last = keys.iter().filter_map(last).map(|row| self.deleted.get(row).copied().unwrap_or(row.0));
+        last.chain(keys.iter().filter_map(|key| self.past.get(key)).flatten().copied()).collect()
+    }
+
+    /// Decides the write with the `_idx` `index`, which deletes the rows `gone` and then inserts rows with these keys.
     pub(super) fn decide(&mut self, index: u64, keys: &'a PrimaryKeys, gone: &RowIds, action: OnConflict) -> Verdict {
         let gone: HashSet<RowId> = gone.iter().collect();
         let holder = |key| self.holder(key).filter(|row| !gone.contains(row));
@@ -56,7 +72,7 @@ impl<'a> KeyHolders<'a> {
             (OnConflict::Probe, None) => return Verdict::Free,
             _ => {}
         }
-        self.deleted.extend(gone);
+        self.deleted.extend(gone.into_iter().map(|row| (row, index)));
         let inserted = keys.iter().zip(&kept).filter(|(_, kept)| **kept);
         self.rows.extend(inserted.zip(0..).map(|((key, _), position)| (key, (index, position))));
         Verdict::Write { kept, replaced }

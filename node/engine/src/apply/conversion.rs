@@ -6,9 +6,10 @@
 
 use arrow::array::RecordBatch;
 use duckdb::Connection;
-use raftduck_model::table::{HIDDEN_COLUMNS, Projection};
+use raftduck_model::table::Projection;
 use raftduck_model::{ColumnType, SchemaVersion, Table};
 
+use crate::apply::catalog::Relation;
 use crate::apply::catalog::physical_column;
 use crate::apply::insert;
 use crate::apply::padding::PADDING;
@@ -28,24 +29,30 @@ fn batch_rows(table: &Table, hidden: &[&str]) -> Projection {
     Projection { values, from: format!("{}(){alias}", insert::FUNCTION) }
 }
 
-/// A SELECT of `rows` of `version`, with all columns of the physical table of `table`.
-pub(crate) fn select(table: &Table, version: SchemaVersion, rows: Projection) -> String {
-    let Projection { values, from } = table.convert(version, rows, &HIDDEN_COLUMNS);
+/// A SELECT of `rows` of `version`, with all columns of a relation of `table`.
+pub(crate) fn select(relation: Relation, table: &Table, version: SchemaVersion, rows: Projection) -> String {
+    let Projection { values, from } = table.convert(version, rows, relation.hidden());
     let values = values.iter().zip(&table.columns).map(|(value, column)| match column.kind {
         // Padding rows have to stay short.
         ColumnType::Varchar => format!(", CASE WHEN _part < {PADDING} THEN {value} END"),
         _ => format!(", {value}"),
     });
-    format!("SELECT {}{} FROM {from}", HIDDEN_COLUMNS.join(", "), values.collect::<String>())
+    format!("SELECT {}{} FROM {from}", relation.hidden().join(", "), values.collect::<String>())
 }
 
-/// Appends rows with the hidden columns and those of `layout` to the physical table, whose definition is `table`.
-pub(crate) fn append(connection: &Connection, table: &Table, layout: &Table, rows: &RecordBatch) -> Result<(), Fault> {
-    let name = table.id.physical_name();
+/// Appends rows with the hidden columns and those of `layout` to a relation whose definition is `table`.
+pub(crate) fn append(
+    connection: &Connection,
+    relation: Relation,
+    table: &Table,
+    layout: &Table,
+    rows: &RecordBatch,
+) -> Result<(), Fault> {
+    let name = relation.name();
     if layout.version == table.version {
         return insert::append(connection, &name, rows);
     }
-    let select = select(table, layout.version, batch_rows(layout, &HIDDEN_COLUMNS));
+    let select = select(relation, table, layout.version, batch_rows(layout, relation.hidden()));
     insert::append_selected(connection, &name, &select, std::slice::from_ref(rows))
 }
 

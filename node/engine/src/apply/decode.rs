@@ -7,6 +7,7 @@ use raftduck_model::table::HIDDEN_BYTES;
 use raftduck_model::{Append, BodyDigest, KeyDigest, Part, PartitionId, SchemaVersion, TableId};
 
 use crate::apply::catalog::{Catalog, PhysicalTable};
+use raftduck_model::ledger::TxnId;
 use raftduck_rows::batch;
 use raftduck_rows::values;
 
@@ -73,6 +74,8 @@ pub(crate) enum Action {
     Maintenance(Transaction),
     /// Changes nothing, for this reason. Every replica refuses the entry alike.
     Rejected(String),
+    /// Changes nothing: see [`crate::ApplyOutcome::Blocked`].
+    Blocked(TxnId),
     /// Changes nothing: see [`crate::ApplyOutcome::KeysChecked`].
     KeysChecked {
         duplicate: Option<u32>,

@@ -2,9 +2,10 @@
 //! If no caller waits for them, it stays open for a moment, so that entries that arrive soon can join.
 
 use std::collections::{BTreeSet, HashMap};
-use std::sync::mpsc;
+use std::sync::{Arc, mpsc};
 use std::time::Instant;
 
+use raftduck_model::ledger::LedgerOp;
 use raftduck_model::{
     Append, Command, CommandBody, LogId, LogTime, OnConflict, PartitionId, Payload, Rewrite, TableId, limits,
 };
@@ -55,6 +56,7 @@ impl NextRewrites {
     fn admits(&self, new: &RewriteEntry) -> bool {
         self.entries.iter().all(|entry| {
             (entry.table, entry.on_conflict.is_some()) == (new.table, new.on_conflict.is_some())
+                && entry.append.ledger.is_some() == new.append.ledger.is_some()
                 && (entry.append.part, entry.request) != (new.append.part, new.request)
         })
     }
@@ -166,8 +168,8 @@ impl Applier {
         entry: EngineEntry,
     ) -> Result<(), Fault> {
         let EngineEntry { id, payload, done } = entry;
-        let decoded = |time, action| DecodedEntry { part, id, time, action };
-        let Command { time, body } = match payload {
+        let decoded = |time, action| DecodedEntry { part, id, time, ledger: None, action };
+        let Command { time, ledger, body } = match payload {
             Payload::Blank => return self.add_decoded(next, decoded(LogTime::default(), Action::Nothing), done),
             Payload::Membership(bytes) => {
                 return self.add_decoded(next, decoded(LogTime::default(), Action::Membership(bytes)), done);
@@ -180,15 +182,27 @@ impl Applier {
                 }
             },
         };
+        let ledger = ledger.map(Arc::new);
+        let decoded = |action| DecodedEntry { ledger: ledger.clone(), ..decoded(time, action) };
         let action = match body {
+            CommandBody::Empty if ledger.as_ref().is_some_and(|ledger| changes_past(&ledger.op)) => {
+                self.commit(next)?;
+                answer(done, self.apply_to_past(decoded(Action::Nothing))?);
+                return Ok(());
+            }
+            CommandBody::Empty => Action::Nothing,
             CommandBody::Append(append) => decode::append(&self.catalog, part, append),
             CommandBody::Transaction(transaction) => Action::Transaction(transaction),
             CommandBody::Maintenance(transaction) => Action::Maintenance(transaction),
             CommandBody::Rewrite(rewrite) => {
-                return self.add_rewrite(next, self.decode_rewrite(part, id, time, rewrite, None), done);
+                return self.add_rewrite(next, self.decode_rewrite(decoded(Action::Nothing), rewrite, None), done);
             }
             CommandBody::Upsert(rewrite, action) => {
-                return self.add_rewrite(next, self.decode_rewrite(part, id, time, rewrite, Some(action)), done);
+                return self.add_rewrite(
+                    next,
+                    self.decode_rewrite(decoded(Action::Nothing), rewrite, Some(action)),
+                    done,
+                );
             }
             CommandBody::SetSchema(table) => {
                 self.commit(next)?;
@@ -201,21 +215,14 @@ impl Applier {
                 return Ok(());
             }
         };
-        self.add_decoded(next, decoded(time, action), done)
+        self.add_decoded(next, decoded(action), done)
     }
 
-    fn decode_rewrite(
-        &self,
-        part: PartitionId,
-        id: LogId,
-        time: LogTime,
-        rewrite: Rewrite,
-        on_conflict: Option<OnConflict>,
-    ) -> RewriteEntry {
+    fn decode_rewrite(&self, entry: DecodedEntry, rewrite: Rewrite, on_conflict: Option<OnConflict>) -> RewriteEntry {
         let Rewrite { table, version, part: sent, gone } = rewrite;
         let request = sent.key;
-        let action = decode::append(&self.catalog, part, Append { table, version, parts: vec![sent] });
-        RewriteEntry { append: DecodedEntry { part, id, time, action }, table, request, gone, on_conflict }
+        let action = decode::append(&self.catalog, entry.part, Append { table, version, parts: vec![sent] });
+        RewriteEntry { append: DecodedEntry { action, ..entry }, table, request, gone, on_conflict }
     }
 
     /// Adds an entry to the next transaction of rewrites, and commits that once it is large enough.
@@ -315,4 +322,8 @@ impl Applier {
             result => result,
         }
     }
+}
+
+fn changes_past(op: &LedgerOp) -> bool {
+    matches!(op, LedgerOp::Undo { .. } | LedgerOp::Expire { .. })
 }

@@ -42,7 +42,7 @@ impl Applier {
                 Err(Fault::Statement(reason)) => return Ok(Err(InstallError::Rows(reason))),
                 Err(fault) => return Err(fault),
             };
-            let Step { progress, physical, installed } = step;
+            let Step { progress, physical, pasts, installed } = step;
             if let Some(physical) = physical {
                 shared.force_memory_check();
                 self.catalog.forget_partition(part);
@@ -52,6 +52,7 @@ impl Applier {
                 let versions = &snapshot.manifest.versions;
                 versions.iter().for_each(|(table, version)| self.catalog.learn(part, *table, *version));
             }
+            *shared.schemas.pasts.write() = pasts;
             if let Some(installed) = installed {
                 break (installed, committed, no_checkpoint);
             }

@@ -22,6 +22,7 @@ use duckdb::Connection;
 use parking_lot::Mutex;
 use raftduck_model::{Feature, PartitionId, TableId};
 
+use crate::apply::catalog::Relation;
 use crate::fault::Fault;
 
 /// The most bytes that 2,048 rows take together, not counting the last one.
@@ -51,10 +52,10 @@ impl PaddedTables {
     }
 
     /// Checks whether the table has padding rows, and remembers it.
-    pub(crate) fn look(&self, connection: &Connection, table: TableId) -> Result<(), Fault> {
-        let sql = format!("SELECT EXISTS (FROM store.main.{} WHERE _part >= {PADDING})", table.physical_name());
+    pub(crate) fn look(&self, connection: &Connection, relation: Relation) -> Result<(), Fault> {
+        let sql = format!("SELECT EXISTS (FROM store.main.{} WHERE _part >= {PADDING})", relation.name());
         if connection.query_row(&sql, [], |row| row.get(0))? {
-            self.tables.lock().insert(table);
+            self.tables.lock().insert(relation.table());
         }
         Ok(())
     }
@@ -68,8 +69,8 @@ impl PaddedTables {
         self.tables.lock().contains(&table)
     }
 
-    /// Adds padding rows after each long row. The rows have the columns of a physical table.
-    pub(crate) fn pad(&self, table: TableId, rows: RecordBatch) -> Result<RecordBatch, ArrowError> {
+    /// Adds padding rows after each long row. The rows begin with so many `hidden` columns.
+    pub(crate) fn pad(&self, table: TableId, rows: RecordBatch, hidden: usize) -> Result<RecordBatch, ArrowError> {
         let is_allowed = Feature::Padding.is_at(self.level.load(Relaxed));
         let Some(shares) = is_allowed.then(|| shares(&rows)).flatten() else { return Ok(rows) };
         self.tables.lock().insert(table);
@@ -84,7 +85,7 @@ impl PaddedTables {
                 let part = |(part, row): (&u32, Option<u32>)| if row.is_some() { *part } else { part | PADDING };
                 Ok(Arc::new(UInt32Array::from_iter_values(parts.map(part))) as ArrayRef)
             }
-            1 | 2 => take(column, &each, None),
+            _ if place < hidden => take(column, &each, None),
             _ => take(column, &only_first, None),
         });
         let schema = rows.schema();
@@ -165,13 +166,13 @@ mod tests {
         let (long, longer) = ("x".repeat(SHARE + 1), "y".repeat(3 * SHARE));
         let all = rows(&["a", &long, "b", &longer]);
         let pads = PaddedTables::at(Feature::Padding.level());
-        let found = pads.pad(TABLE, all.clone()).unwrap();
+        let found = pads.pad(TABLE, all.clone(), 3).unwrap();
         let column = |place: usize| found.column(place).as_primitive::<UInt32Type>().values().to_vec();
         assert_eq!(column(0), [7, 7, 7 | PADDING, 7, 7, 7 | PADDING, 7 | PADDING]);
         assert_eq!(column(2), [0, 1, 1, 2, 3, 3, 3]);
         assert_eq!((found.column(3).null_count(), found.column(4).null_count()), (3, 3));
         assert!(pads.are_in(TABLE));
-        assert_eq!(PaddedTables::at(Feature::Padding.level() - 1).pad(TABLE, all.clone()).unwrap(), all);
+        assert_eq!(PaddedTables::at(Feature::Padding.level() - 1).pad(TABLE, all.clone(), 3).unwrap(), all);
     }
 
     #[test]
@@ -195,7 +196,7 @@ mod tests {
     fn short_rows_stay_as_they_are() {
         let texts = vec!["some text"; 5_000];
         let (all, pads) = (rows(&texts), PaddedTables::at(Feature::Padding.level()));
-        assert_eq!(pads.pad(TABLE, all.clone()).unwrap(), all);
+        assert_eq!(pads.pad(TABLE, all.clone(), 3).unwrap(), all);
         assert!(!pads.are_in(TABLE));
     }
 }

@@ -2,10 +2,13 @@
 //! idempotency key, and the outcome of each entry. Pure.
 
 use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use raftduck_model::kv::{Change, Changes, KeyEvent, KeyValues, KeyView, Transaction};
+use raftduck_model::ledger::{Commit, LedgerCommand, LedgerOp};
 use raftduck_model::{KeyDigest, LogId, LogIndex, LogTime, PartitionId, TableId};
+use raftduck_txn::{Effect, Ledger, Update, Verdict};
 
 use crate::apply::decode::{Action, AppendPart, AppendRows, EncodedRows};
 use crate::apply::keys::{KeyIndex, KeyRecord, RememberedKey};
@@ -17,6 +20,7 @@ pub(crate) struct DecodedEntry {
     pub id: LogId,
     /// The entry's log time, or zero if it has none.
     pub time: LogTime,
+    pub ledger: Option<Arc<LedgerCommand>>,
     pub action: Action,
 }
 
@@ -25,7 +29,8 @@ pub(crate) struct DecodedEntry {
 pub(crate) struct PlacedRows {
     pub part: PartitionId,
     pub entry: LogId,
-    /// The position of the first row within its entry.
+    /// The `_idx` of the rows, and the `_ord` of the first.
+    pub index: u64,
     pub first: u32,
     pub rows: EncodedRows,
 }
@@ -62,6 +67,8 @@ pub(crate) struct TransactionPlan {
     pub advances: BTreeMap<PartitionId, Advance>,
     /// The outcome of each entry, in order.
     pub outcomes: Vec<ApplyOutcome>,
+    /// What the ledger says of the rows of each entry.
+    pub effects: Vec<Effect>,
 }
 
 impl TransactionPlan {
@@ -96,11 +103,14 @@ pub(crate) fn plan<'a>(
         // A new leader's clock may be behind the previous leader's, but log time never goes back.
         let time = previous.max(entry.time);
         let keys = all_keys.entry(entry.part).or_insert_with(|| PendingKeys::new(known.keys));
+        let (effect, verdict) = apply_to_ledger(&mut plan, keys, known.values, entry, time);
         let outcome = match &entry.action {
+            Action::Nothing if entry.ledger.is_some() => ApplyOutcome::Verdict(verdict),
+            Action::Blocked(holder) => ApplyOutcome::Blocked { holder: *holder },
             Action::Nothing | Action::ChangeTable(_) | Action::Membership(_) => ApplyOutcome::Done,
             Action::Rejected(reason) => ApplyOutcome::Rejected { reason: reason.clone() },
             Action::KeysChecked { duplicate } => ApplyOutcome::KeysChecked { duplicate: *duplicate },
-            Action::Rows(rows) => append(&mut plan, keys, entry, rows, time),
+            Action::Rows(rows) => append(&mut plan, keys, entry, rows, &effect, time),
             Action::Transaction(transaction) => {
                 apply_transaction(&mut plan, keys, known.values, entry, transaction, time)
             }
@@ -110,6 +120,7 @@ pub(crate) fn plan<'a>(
             }
         };
         plan.outcomes.push(outcome);
+        plan.effects.push(effect);
         let advance = plan.advances.entry(entry.part).or_insert(Advance { last: entry.id, time, membership: None });
         advance.last = entry.id;
         advance.time = time;
@@ -151,30 +162,59 @@ fn append(
     keys: &mut PendingKeys<'_>,
     entry: &DecodedEntry,
     rows: &AppendRows,
+    effect: &Effect,
     time: LogTime,
 ) -> ApplyOutcome {
-    let mut first = 0;
+    let mut before = 0;
     let mut outcomes = Vec::with_capacity(rows.parts.len());
     for (ord, part) in rows.parts.iter().enumerate() {
         let AppendPart { key, body, rows: packed } = part;
         let count = packed.count;
-        outcomes.push(match keys.get(*key, time) {
-            Some(found) if found.body == *body => PartOutcome::Duplicate { index: found.index, rows: found.rows },
-            Some(found) => PartOutcome::KeyReused { index: found.index },
-            None => {
+        let first_id = match effect {
+            Effect::Write(indexes) => indexes.get(ord).copied().flatten().map(|index| (index, 0)),
+            _ => Some((entry.id.index, before)),
+        };
+        outcomes.push(match (keys.get(*key, time), first_id) {
+            (_, None) => PartOutcome::Refused,
+            (Some(found), _) if found.body == *body => PartOutcome::Duplicate { index: found.index, rows: found.rows },
+            (Some(found), _) => PartOutcome::KeyReused { index: found.index },
+            (None, Some((index, first))) => {
                 let record = KeyRecord { body: *body, rows: count, index: LogIndex(entry.id.index) };
                 keys.insert(*key, record, time);
                 plan.keys.push(NewKey { part: entry.part, key: *key, record, time, ord: ord as u32 });
                 if count > 0 {
-                    let placed = PlacedRows { part: entry.part, entry: entry.id, first, rows: packed.clone() };
+                    let placed = PlacedRows { part: entry.part, entry: entry.id, index, first, rows: packed.clone() };
                     plan.rows.entry(rows.table).or_default().push(placed);
                 }
                 PartOutcome::Written { rows: count }
             }
         });
-        first += count;
+        before += count;
     }
     ApplyOutcome::Parts(outcomes)
+}
+
+/// The ledger's keys have no watchers, so its changes are not among [`TransactionPlan::changed`].
+fn apply_to_ledger(
+    plan: &mut TransactionPlan,
+    keys: &mut PendingKeys<'_>,
+    known: &KeyValues,
+    entry: &DecodedEntry,
+    time: LogTime,
+) -> (Effect, Verdict) {
+    let Some(command) = entry.ledger.as_deref() else { return (Effect::None, Verdict::Done) };
+    let (index, changes) = (LogIndex(entry.id.index), plan.values.entry(entry.part).or_default());
+    let commit = if let LedgerOp::Commit(commit) = &command.op { Some(commit) } else { None };
+    let is_key_used = commit.is_some_and(|commit| keys.get(commit.key, time).is_some());
+    let ledger = Ledger { partition: entry.part, keys: KeyView { before: known, since: changes } };
+    let Update { changes: new, effect, verdict } = ledger.apply(command, index, entry.time, is_key_used);
+    changes.extend(new.into_iter().map(|change| (change.key, (index, change.value))));
+    if let Some(&Commit { key, body, rows, .. }) = commit.filter(|_| verdict == Verdict::Committed(command.stamp)) {
+        let record = KeyRecord { body, rows, index };
+        keys.insert(key, record, time);
+        plan.keys.push(NewKey { part: entry.part, key, record, time, ord: 0 });
+    }
+    (effect, verdict)
 }
 
 /// Applies a transaction on keys, or returns the outcome of the earlier one if this request is a retry.

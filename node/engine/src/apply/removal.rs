@@ -12,6 +12,7 @@ use tokio::sync::oneshot;
 use super::install::INCOMPLETE;
 use super::{Applier, CheckpointRequest, Job};
 use crate::apply::catalog::Catalog;
+use crate::apply::catalog::Relation;
 use crate::apply::schema_change;
 use crate::apply::sweep::Sweep;
 use crate::fault::Fault;
@@ -144,7 +145,10 @@ impl Applier {
     /// The rows that a removal still has to delete. Tables may have been dropped since it began.
     fn remaining(&self, at: usize) -> Option<Sweep> {
         let mut sweep = self.removals.all.get(at)?.0.sweep.clone();
-        sweep.retain(|table| self.catalog.physical(table).is_some());
+        sweep.retain(|relation| match relation {
+            Relation::Live(table) => self.catalog.physical(table).is_some(),
+            Relation::Past(table) => self.catalog.learned.has_past(table),
+        });
         Some(sweep)
     }
 
@@ -170,8 +174,9 @@ impl Applier {
 /// Returns its rows in the other tables, which are still to be deleted.
 fn delete(shared: &Shared, connection: &Connection, catalog: &Catalog, part: PartitionId) -> Result<Sweep, Fault> {
     // Tables that the partition itself has dropped may still contain its rows.
-    let (others, own) = catalog.tables().partition(|table| catalog.others_know(part, *table));
-    let mut sweep = Sweep::of(part, others);
+    let (others, own): (Vec<_>, Vec<_>) = catalog.tables().partition(|table| catalog.others_know(part, *table));
+    let pasts = catalog.learned.pasts.read().clone();
+    let mut sweep = Sweep::of(part, others.into_iter().flat_map(|table| Relation::all_of(table, &pasts)).collect());
     for table in own {
         schema_change::drop_physical(connection, table)?;
     }

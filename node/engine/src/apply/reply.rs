@@ -1,6 +1,8 @@
 //! The outcomes of applied entries, which are returned to their proposers.
 
 use raftduck_model::LogIndex;
+use raftduck_model::ledger::TxnId;
+use raftduck_txn::Verdict;
 
 /// The outcome of an entry. It is deterministic: all replicas get the same one.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -16,6 +18,10 @@ pub enum ApplyOutcome {
         /// The position of its first row whose key is taken.
         duplicate: Option<u32>,
     },
+    /// The entry changed nothing, because an unsettled transaction has written one of its rows or primary keys.
+    Blocked { holder: TxnId },
+    /// The outcome of a command that is only for the ledger.
+    Verdict(Verdict),
     /// The outcome of a transaction on keys.
     KeyTransaction {
         held: bool,
@@ -31,6 +37,8 @@ pub enum ApplyOutcome {
 pub enum PartOutcome {
     /// The rows were written by this entry.
     Written { rows: u32 },
+    /// The ledger has refused the part: its transaction has ended here, or has found no slot.
+    Refused,
     /// The idempotency key was used before with the same body. Nothing was written again.
     Duplicate {
         /// The entry that wrote the rows.

@@ -7,6 +7,7 @@
 
 mod deletion;
 mod sort_hint;
+mod unsettled;
 
 use std::collections::BTreeMap;
 use std::slice;
@@ -19,9 +20,11 @@ use duckdb::Connection;
 use raftduck_model::{KeyDigest, LogIndex, OnConflict, PartitionId, RowIds, TableId};
 use raftduck_rows::batch;
 use raftduck_rows::primary_key::PrimaryKeys;
+use raftduck_txn::Effect;
 
 use self::deletion::Deletion;
 use self::sort_hint::SortHint;
+use self::unsettled::Unsettled;
 use super::{Applier, no_outcome};
 use crate::apply::catalog::PhysicalTable;
 use crate::apply::conflicts::{KeyHolders, RowId, Verdict};
@@ -30,12 +33,13 @@ use crate::apply::plan::{DecodedEntry, TransactionPlan};
 use crate::apply::reply::{ApplyOutcome, PartOutcome};
 use crate::apply::{padding, stored_keys, write};
 use crate::fault::Fault;
+use crate::past;
 use crate::store::options::BLOCK_BYTES;
 use crate::write_buffer::Scope;
 
 const OVERTAKEN: &str = "rows that this entry deletes no longer exist, or have changed";
 /// So many rows of spans bring the next checkpoint as much closer as one other row. A restart deletes them that much faster.
-const SPAN_DISCOUNT: usize = 64;
+pub(super) const SPAN_DISCOUNT: usize = 64;
 
 pub(super) struct RewriteEntry {
     /// The entry as an append of its new rows.
@@ -53,8 +57,11 @@ struct Effects {
     /// The keys whose rows are deleted first, if there are such rows.
     replaced_keys: Option<RecordBatch>,
     appends: Vec<DecodedEntry>,
-    /// The rows that are deleted last. Some may be those of `appends`. All have to exist.
-    gone: BTreeMap<PartitionId, Vec<RowId>>,
+    /// The `_idx` of each.
+    indexes: Vec<u64>,
+    /// The rows that are deleted last, each with the `_idx` of its write. Some may be those of `appends`. All have to
+    /// exist.
+    gone: BTreeMap<PartitionId, Vec<(RowId, u64)>>,
 }
 
 impl Applier {
@@ -90,11 +97,12 @@ impl Applier {
         }
         match self.try_rewrite(entry.table, slice::from_ref(entry)) {
             Err(Fault::Statement(reason)) => {
-                let DecodedEntry { part, id, time, .. } = entry.append;
+                let DecodedEntry { part, id, .. } = entry.append;
                 if reason != OVERTAKEN {
                     tracing::error!(%part, entry = %id, %reason, "a committed entry cannot be applied");
                 }
-                self.commit_one(DecodedEntry { part, id, time, action: Action::Rejected(reason) })
+                let action = self.deleter_of_some(entry)?.map_or(Action::Rejected(reason), Action::Blocked);
+                self.commit_one(DecodedEntry { action, ..entry.append.clone() })
             }
             outcomes => outcomes?.pop().ok_or_else(no_outcome),
         }
@@ -102,16 +110,23 @@ impl Applier {
 
     /// Applies all entries in one transaction, or none of them.
     fn try_rewrite(&mut self, table: TableId, entries: &[RewriteEntry]) -> Result<Vec<ApplyOutcome>, Fault> {
-        let Effects { replaced_keys, appends, gone } = self.effects(table, entries)?;
+        let Effects { replaced_keys, appends, indexes, mut gone } = self.effects(table, entries)?;
+        gone.values_mut().for_each(|rows| rows.sort_unstable());
         // A row that two entries delete counts twice, so the transaction fails.
         let listed: usize = gone.values().map(Vec::len).sum();
-        let gone = gone.into_iter().filter(|(_, rows)| !rows.is_empty());
-        let mut gone: Vec<(PartitionId, RowIds)> = gone.map(|(part, rows)| (part, RowIds::new(rows))).collect();
+        let (mut deleted_by, mut gone): (Vec<Vec<u64>>, Vec<(PartitionId, RowIds)>) = (gone.into_iter())
+            .filter(|(_, rows)| !rows.is_empty())
+            .map(|(part, mut rows)| {
+                rows.dedup_by_key(|(row, _)| *row);
+                let (rows, deleted_by) = rows.into_iter().unzip();
+                (deleted_by, (part, RowIds::new(rows)))
+            })
+            .unzip();
         let by_key = replaced_keys.as_ref().map_or(0, |keys| 2 * keys.num_rows() as u64);
         let run_groups = self.shared.layout(&self.physical_table(table)?.definition).groups;
         let mut blocks = by_key + gone.iter().map(|(_, rows)| most_blocks(rows, run_groups)).sum::<u64>();
         let mut expected = listed;
-        for entry in entries {
+        for (entry, index) in entries.iter().zip(indexes) {
             let deletion = Deletion { part: entry.append.part, table, rows: &entry.gone };
             let Some(rows) = deletion.span_rows() else { continue };
             let mut estimate = most_blocks(&entry.gone, run_groups);
@@ -122,11 +137,16 @@ impl Applier {
             }
             blocks += estimate;
             expected += entry.gone.rows();
+            deleted_by.push(vec![index]);
             gone.push((entry.append.part, entry.gone.clone()));
         }
         let (held, is_large) = self.held_by_deleting(table, blocks)?;
         if is_large && entries.len() > 1 {
             return Err(Fault::Statement("they delete too many rows for one transaction".into()));
+        }
+        let keeps_past = !gone.is_empty() && entries.iter().all(|entry| entry.append.ledger.is_some());
+        if keeps_past {
+            self.create_past(table)?;
         }
         let (plan, shared, physical) = (self.plan(&appends), Arc::clone(&self.shared), self.physical_table(table)?);
         let hints: Vec<_> = gone.iter().map(|(part, _)| self.sort_hint(physical, *part, &appends)).collect();
@@ -137,8 +157,11 @@ impl Applier {
                 }
                 write::insert(connection, catalog, &plan)?;
                 let mut found = 0;
-                for ((part, rows), hint) in gone.iter().zip(&hints) {
+                for (((part, rows), hint), deleted_by) in gone.iter().zip(&hints).zip(&deleted_by) {
                     let deletion = Deletion { part: *part, table, rows };
+                    if keeps_past {
+                        deletion.copy_to_past(connection, deleted_by, catalog.learned.pads.are_in(table))?;
+                    }
                     if is_large {
                         found += deletion.write_tombstones(connection)?;
                         continue;
@@ -172,6 +195,17 @@ impl Applier {
         Ok(outcomes)
     }
 
+    fn create_past(&self, table: TableId) -> Result<(), Fault> {
+        let shared = &self.shared;
+        if !shared.schemas.has_past(table) {
+            let _locks = self.write_with_lock(Some(&shared.schema_lock), |connection, _, _| {
+                shared.commit(connection, || past::create(connection, table))
+            })?;
+            shared.schemas.pasts.write().insert(table);
+        }
+        Ok(())
+    }
+
     fn sort_hint(&self, physical: &PhysicalTable, part: PartitionId, appends: &[DecodedEntry]) -> Option<SortHint> {
         let column = *self.shared.sort_keys.lock().get(&physical.definition.id)?.first()?;
         let replacements = appends.iter().filter_map(|append| match &append.action {
@@ -187,14 +221,26 @@ impl Applier {
     }
 
     fn effects(&self, table: TableId, entries: &[RewriteEntry]) -> Result<Effects, Fault> {
-        let appends = entries.iter().map(|entry| entry.append.clone()).collect();
-        let mut effects = Effects { appends, ..Effects::default() };
+        let appends: Vec<_> = entries.iter().map(|entry| entry.append.clone()).collect();
+        let plan = self.plan(&appends);
+        let index = |(append, effect): (&DecodedEntry, &Effect)| match effect {
+            Effect::Write(indexes) => indexes.first().copied().flatten(),
+            _ => Some(append.id.index),
+        };
+        let indexes: Option<_> = appends.iter().zip(&plan.effects).map(index).collect();
+        let indexes = indexes.ok_or_else(|| Fault::Statement("the ledger refuses one of them".into()))?;
+        let mut effects = Effects { appends, indexes, ..Effects::default() };
         if entries.iter().any(|entry| entry.on_conflict.is_some()) {
-            self.resolve_conflicts(self.physical_table(table)?, entries, &mut effects)?;
+            self.resolve_conflicts(
+                self.physical_table(table)?,
+                entries,
+                &Unsettled::of(self, table, &plan),
+                &mut effects,
+            )?;
         }
-        for (entry, append) in entries.iter().zip(&effects.appends) {
+        for ((entry, append), index) in entries.iter().zip(&effects.appends).zip(&effects.indexes) {
             if matches!(append.action, Action::Rows(_)) {
-                effects.gone.entry(append.part).or_default().extend(entry.gone.iter());
+                effects.gone.entry(append.part).or_default().extend(entry.gone.iter().map(|row| (row, *index)));
             }
         }
         Ok(effects)
@@ -205,6 +251,7 @@ impl Applier {
         &self,
         physical: &PhysicalTable,
         entries: &[RewriteEntry],
+        unsettled: &Unsettled,
         effects: &mut Effects,
     ) -> Result<(), Fault> {
         let table = &physical.definition;
@@ -214,8 +261,10 @@ impl Applier {
         let all = concat_batches(first.schema_ref(), &columns)?;
         let keys = columns.iter().map(PrimaryKeys::new).collect::<Result<Vec<_>, _>>()?;
 
-        // Rows that are replaced in any case need not be found first. Only padding and tombstones need their ids.
-        let replaces = |entry: &RewriteEntry| entry.on_conflict == Some(OnConflict::Replace) && entry.gone.rows() == 0;
+        // Rows that are replaced in any case need not be found first. Only padding, tombstones and the past table need their ids.
+        let replaces = |entry: &RewriteEntry| {
+            entry.append.ledger.is_none() && entry.on_conflict == Some(OnConflict::Replace) && entry.gone.rows() == 0
+        };
         let mut holders: BTreeMap<PartitionId, KeyHolders<'_>> = BTreeMap::new();
         if entries.iter().all(replaces)
             && !self.catalog.learned.pads.are_in(table.id)
@@ -223,24 +272,35 @@ impl Applier {
         {
             effects.replaced_keys = Some(all);
         } else {
-            let (_, found) = self
-                .write_entries(&effects.appends, None, |connection, _, _| stored_keys::find(connection, table, &all))?;
+            let since = unsettled.since().filter(|_| self.catalog.learned.has_past(table.id));
+            let (_, (found, deleted)) = self.write_entries(&effects.appends, None, |connection, _, _| {
+                let deleted =
+                    since.map(|since| stored_keys::find_deleted(connection, table, &all, since)).transpose()?;
+                Ok((stored_keys::find(connection, table, &all)?, deleted.unwrap_or_default()))
+            })?;
             let keys =
                 entries.iter().zip(&keys).flat_map(|(entry, keys)| keys.iter().map(|key| (entry.append.part, key)));
-            for ((part, key), row) in keys.zip(found) {
-                if let Some(row) = row {
-                    holders.entry(part).or_default().stored(key, row);
-                }
+            let keys: Vec<_> = keys.collect();
+            for ((part, key), row) in keys.iter().zip(found).filter_map(|(key, row)| Some((*key, row?))) {
+                holders.entry(part).or_default().stored(key, row);
+            }
+            for ((part, key), deleted_by) in deleted.into_iter().map(|(position, write)| (keys[position], write)) {
+                holders.entry(part).or_default().stored_past(key, deleted_by);
             }
         }
-
-        for ((entry, keys), append) in entries.iter().zip(&keys).zip(&mut effects.appends) {
-            let action = entry.on_conflict.unwrap_or_default();
-            match holders.entry(append.part).or_default().decide(append.id.index, keys, &entry.gone, action) {
+        for (((entry, keys), append), index) in
+            entries.iter().zip(&keys).zip(&mut effects.appends).zip(&effects.indexes)
+        {
+            let (action, holders) = (entry.on_conflict.unwrap_or_default(), holders.entry(append.part).or_default());
+            if let Some(holder) = unsettled.other_writer(append, || holders.writes(keys, &entry.gone)) {
+                append.action = Action::Blocked(holder);
+                continue;
+            }
+            match holders.decide(*index, keys, &entry.gone, action) {
                 Verdict::Duplicate(row) => append.action = Action::KeysChecked { duplicate: Some(row) },
                 Verdict::Free => append.action = Action::KeysChecked { duplicate: None },
                 Verdict::Write { kept, replaced } => {
-                    effects.gone.entry(append.part).or_default().extend(replaced);
+                    effects.gone.entry(append.part).or_default().extend(replaced.into_iter().map(|row| (row, *index)));
                     retain(new_rows(append)?, kept, physical)?;
                 }
             }

@@ -7,6 +7,7 @@ use duckdb::Connection;
 use raftduck_model::table::HIDDEN_COLUMNS;
 use raftduck_model::{Column, PartitionId, SchemaVersion, Table, TableId};
 
+use crate::apply::catalog::Relation;
 use crate::apply::catalog::{Catalog, PhysicalTable, column_weight, physical_column};
 use crate::apply::conversion;
 use crate::fault::{Fault, is_volume_full};
@@ -123,7 +124,7 @@ pub(crate) fn migrate_physical(
     }
     let new = open_physical(connection, table)?;
     match old {
-        None => create(connection, &name, table)?,
+        None => create(connection, Relation::Live(table.id), &name, table)?,
         Some(old) => migrate(connection, catalog, old, &new, sizes.get(&name).copied().unwrap_or_default())?,
     }
     if table.is_revised_since(SchemaVersion(0)) {
@@ -150,9 +151,17 @@ fn migrate(
     // A row group of the new table may not fit the memory. Then a checkpoint comes first, which makes row groups
     // smaller.
     catalog.learned.set_weight(table);
+    if catalog.learned.has_past(old.id) {
+        rewrite(connection, Relation::Past(old.id), old, table)?;
+    }
     let first_added = kept.iter().filter(|is_kept| **is_kept).count();
     if table.converts_since(old.version) || !add_columns(connection, catalog, new, first_added, rows)? {
-        return rewrite(connection, catalog, old, table, rows);
+        if rows > 0 {
+            tracing::info!(table = name, rows, "the table is rewritten with its new columns");
+        }
+        rewrite(connection, Relation::Live(old.id), old, table)?;
+        count_rewritten(catalog, table, rows);
+        return Ok(());
     }
     for place in (0..kept.len()).filter(|place| !kept[*place]) {
         connection
@@ -163,13 +172,11 @@ fn migrate(
 
 /// Copies all rows into a table with the new definition. Unlike DuckDB's ALTER, this writes each row group to the file
 /// once it is full, so the memory does not limit the table's size. Nothing else is applied meanwhile.
-fn rewrite(connection: &Connection, catalog: &Catalog, old: &Table, table: &Table, rows: u64) -> Result<(), Fault> {
-    let name = table.id.physical_name();
-    if rows > 0 {
-        tracing::info!(table = name, rows, "the table is rewritten with its new columns");
-    }
-    create(connection, &format!("{name}_next"), table)?;
-    let select = conversion::select(table, old.version, conversion::stored_rows(old, format!("store.main.{name}")));
+fn rewrite(connection: &Connection, relation: Relation, old: &Table, table: &Table) -> Result<(), Fault> {
+    let name = relation.name();
+    create(connection, relation, &format!("{name}_next"), table)?;
+    let rows = conversion::stored_rows(old, format!("store.main.{name}"));
+    let select = conversion::select(relation, table, old.version, rows);
     let rewritten = connection.execute_batch(&format!(
         "INSERT INTO store.main.{name}_next {select};
          DROP TABLE store.main.{name};
@@ -179,9 +186,7 @@ fn rewrite(connection: &Connection, catalog: &Catalog, old: &Table, table: &Tabl
     rewritten.map_err(|error| match Fault::from(error) {
         Fault::Statement(text) => Fault::Storage(text),
         fault => fault,
-    })?;
-    count_rewritten(catalog, table, rows);
-    Ok(())
+    })
 }
 
 fn count_rewritten(catalog: &Catalog, table: &Table, rows: u64) {
@@ -189,12 +194,13 @@ fn count_rewritten(catalog: &Catalog, table: &Table, rows: u64) {
     catalog.learned.rewritten_values.fetch_add(values, Relaxed);
 }
 
-fn create(connection: &Connection, name: &str, table: &Table) -> Result<(), Fault> {
+fn create(connection: &Connection, relation: Relation, name: &str, table: &Table) -> Result<(), Fault> {
     let columns =
         table.columns.iter().enumerate().map(|(place, column)| format!(", {}", declare(table, place, column)));
     let columns: String = columns.collect();
+    let deleted_by = if let Relation::Past(_) = relation { ", _del UBIGINT" } else { "" };
     Ok(connection.execute_batch(&format!(
-        "CREATE TABLE store.main.{name} (_part UINTEGER, _idx UBIGINT, _ord UINTEGER{columns})"
+        "CREATE TABLE store.main.{name} (_part UINTEGER, _idx UBIGINT, _ord UINTEGER{deleted_by}{columns})"
     ))?)
 }
 
@@ -267,8 +273,13 @@ fn not_spilled(fault: Fault) -> Fault {
 /// Otherwise, new rows would not fit the table. Also, a partition that later learns of these columns could not add them
 /// with their defaults. This is only done when the store is opened, since the apply thread's catalog has the wide table
 /// until then.
-pub(crate) fn narrow_physical(connection: &Connection, table: &Table, present: usize) -> Result<(), Fault> {
-    let name = table.id.physical_name();
+pub(crate) fn narrow_physical(
+    connection: &Connection,
+    relation: Relation,
+    table: &Table,
+    present: usize,
+) -> Result<(), Fault> {
+    let name = relation.name();
     if table.columns.len() < present {
         begin_row_group(connection, &name)?;
     }
@@ -316,6 +327,7 @@ pub(crate) fn drop_table(
 pub(crate) fn drop_physical(connection: &Connection, table: TableId) -> Result<(), Fault> {
     system_tables::set_physical(connection, table, None)?;
     connection.execute("DELETE FROM store.main.compacted WHERE table_id = ?", [table.0])?;
+    connection.execute_batch(&format!("DROP TABLE IF EXISTS store.main.{}", Relation::Past(table).name()))?;
     Ok(connection.execute_batch(&format!("DROP TABLE IF EXISTS store.main.{}", table.physical_name()))?)
 }
 

@@ -9,32 +9,57 @@ use arrow::array::{RecordBatch, UInt32Array};
 use arrow::datatypes::{DataType, Field, Schema};
 use duckdb::Connection;
 use raftduck_model::Table;
+use raftduck_model::{Slot, Stamp};
 
 use crate::apply::catalog::physical_column;
 use crate::apply::conflicts::RowId;
 use crate::apply::insert::{FUNCTION, local_fault, with_rows};
 use crate::fault::Fault;
+use crate::past;
 
 /// For each of these keys, the row that has it.
 pub(super) fn find(connection: &Connection, table: &Table, keys: &RecordBatch) -> Result<Vec<Option<RowId>>, Fault> {
-    let (name, last, same_key) = (table.id.physical_name(), keys.num_columns(), same_key(table));
-    let sql = format!("SELECT n.c{last}, _idx, _ord FROM store.main.{name} AS t JOIN {FUNCTION}() AS n ON {same_key}");
+    let mut found = vec![None; keys.num_rows()];
+    for (position, row) in join(connection, table, keys, "_idx", &table.id.physical_name(), "true")? {
+        found[position] = Some(row);
+    }
+    Ok(found)
+}
+
+/// The positions of the keys whose rows were deleted from a stamp on, each with the `_idx` of that write.
+pub(super) fn find_deleted(
+    connection: &Connection,
+    table: &Table,
+    keys: &RecordBatch,
+    since: Stamp,
+) -> Result<Vec<(usize, u64)>, Fault> {
+    let condition = format!("_del >= {}", since.row_index(Slot::NONE));
+    let found = join(connection, table, keys, "_del", &past::name(table.id), &condition)?;
+    Ok(found.into_iter().map(|(position, (deleted_by, _))| (position, deleted_by)).collect())
+}
+
+/// The position of each key that a row has, with that row's `column` and `_ord`.
+fn join(
+    connection: &Connection,
+    table: &Table,
+    keys: &RecordBatch,
+    column: &str,
+    relation: &str,
+    condition: &str,
+) -> Result<Vec<(usize, RowId)>, Fault> {
+    let (last, same_key) = (keys.num_columns(), same_key(table));
+    let sql = format!(
+        "SELECT n.c{last}, {column}, _ord FROM store.main.{relation} AS t JOIN {FUNCTION}() AS n ON {same_key}
+         WHERE {condition}"
+    );
     let (mut fields, mut columns) = (keys.schema().fields().to_vec(), keys.columns().to_vec());
     fields.push(Arc::new(Field::new("position", DataType::UInt32, false)));
     columns.push(Arc::new(UInt32Array::from_iter_values(0..keys.num_rows() as u32)));
-    let mut found = vec![None; keys.num_rows()];
     with_rows(&RecordBatch::try_new(Arc::new(Schema::new(fields)), columns)?, || {
         let mut statement = connection.prepare(&sql)?;
-        let mut rows = statement.query([])?;
-        while let Some(row) = rows.next()? {
-            if let Some(holder) = found.get_mut(row.get::<_, u32>(0)? as usize) {
-                *holder = Some((row.get(1)?, row.get(2)?));
-            }
-        }
-        Ok(())
+        statement.query_map([], |row| Ok((row.get::<_, u32>(0)? as usize, (row.get(1)?, row.get(2)?))))?.collect()
     })?
-    .map_err(local_fault)?;
-    Ok(found)
+    .map_err(local_fault)
 }
 
 /// Deletes the rows that have these keys.

@@ -11,9 +11,11 @@ use std::ops::Range;
 use std::time::{Duration, Instant};
 
 use duckdb::Connection;
+use raftduck_model::Stamp;
 use raftduck_model::{PartitionId, TableId};
 
 use super::Applier;
+use crate::apply::catalog::Relation;
 use crate::apply::{padding, write};
 use crate::fault::Fault;
 use crate::store::options::BLOCK_BYTES;
@@ -41,7 +43,7 @@ pub(crate) struct Sweep {
     /// The SQL condition that selects them.
     rows: String,
     /// The tables that may still have some. The last one is next.
-    tables: Vec<TableId>,
+    tables: Vec<Relation>,
     /// The range of row ids of that table that is still to be searched. None if it is not known yet.
     left: Option<Range<i64>>,
     /// The number of row ids that the next DELETE covers.
@@ -52,9 +54,15 @@ pub(crate) struct Sweep {
 
 impl Sweep {
     /// All rows of the partition in these tables, including their padding rows.
-    pub(crate) fn of(part: PartitionId, tables: Vec<TableId>) -> Self {
+    pub(crate) fn of(part: PartitionId, tables: Vec<Relation>) -> Self {
         let rows = format!("_part IN ({}, {})", part.0, padding::partition_of(part).0);
         Self { rows, tables, left: None, span: MIN_SPAN, deleted: 0 }
+    }
+
+    /// Those of a past table that were deleted up to a stamp.
+    pub(crate) fn of_past(part: PartitionId, table: TableId, stamp: Stamp) -> Self {
+        let all = Self::of(part, vec![Relation::Past(table)]);
+        Self { rows: format!("{} AND _del <= {}", all.rows, stamp.last_row_index()), ..all }
     }
 
     pub(crate) fn is_done(&self) -> bool {
@@ -69,7 +77,7 @@ impl Sweep {
     }
 
     /// Skips tables that have been dropped.
-    pub(crate) fn retain(&mut self, exists: impl Fn(TableId) -> bool) {
+    pub(crate) fn retain(&mut self, exists: impl Fn(Relation) -> bool) {
         let last = self.tables.last().copied();
         self.tables.retain(|table| exists(*table));
         if self.tables.last().copied() != last {
@@ -85,7 +93,7 @@ impl Sweep {
         connection: &Connection,
         must_pause: impl Fn(u64) -> bool,
     ) -> Result<(), Fault> {
-        while let Some(table) = self.tables.last().map(|table| table.physical_name()) {
+        while let Some(table) = self.tables.last().map(|table| table.name()) {
             let left = match self.left.take() {
                 Some(left) => left,
                 None => {
@@ -163,7 +171,7 @@ impl Applier {
     pub(super) fn sweep_tombstones(&self) -> Result<(), Fault> {
         let tombstones = *self.shared.tombstones.lock();
         let Some((part, table)) = tombstones else { return Ok(()) };
-        let all = Sweep::of(part, vec![table]);
+        let all = Sweep::of(part, vec![Relation::Live(table)]);
         let swept = self.sweep(Sweep { rows: format!("{} AND {HAS_TOMBSTONE}", all.rows), ..all })?;
         self.write(|connection, _, _| Ok(connection.execute_batch("DELETE FROM store.main.gone")?))?;
         *self.shared.tombstones.lock() = None;

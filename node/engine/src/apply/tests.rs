@@ -30,7 +30,7 @@ fn fresh_gathering(gather_time: Duration, gather_bytes: usize) -> (TempDir, Stor
 
 async fn apply(store: &Store, index: u64, body: CommandBody) {
     let id = LogId { term: 1, leader: ReplicaId(1), index };
-    let payload = Payload::Command(Command { time: LogTime(1), body }.encode());
+    let payload = Payload::Command(Command::new(LogTime(1), body).encode());
     let entries = vec![EngineEntry { id, payload, done: None }];
     store.apply(ApplyBatch { partition: PART, entries }).await.unwrap();
 }

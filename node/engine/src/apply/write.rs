@@ -9,10 +9,11 @@ use arrow::compute::concat;
 use arrow::datatypes::SchemaRef;
 use arrow::error::ArrowError;
 use duckdb::Connection;
-use raftduck_model::table::HIDDEN_BYTES;
+use raftduck_model::table::{HIDDEN_BYTES, HIDDEN_COLUMNS};
 use raftduck_model::{PartitionId, Table};
 use raftduck_rows::arrow_schema;
 
+use crate::apply::catalog::Relation;
 use crate::apply::catalog::{Catalog, PhysicalTable, physical_columns};
 use crate::apply::conversion;
 use crate::apply::hidden::HiddenValues;
@@ -141,7 +142,7 @@ impl<'a> RowWriter<'a> {
         while from < rows.num_rows() {
             let count = run.min(rows.num_rows() - from);
             let first = placed.first + from as u32;
-            self.hidden.push(placed.part, placed.entry.index, first..first + count as u32);
+            self.hidden.push(placed.part, placed.index, first..first + count as u32);
             let slice = (count < rows.num_rows()).then(|| rows.slice(from, count));
             let arrays = self.physical.widen(slice.as_ref().unwrap_or(&rows))?;
             self.columns.iter_mut().zip(arrays).for_each(|(column, array)| column.push(array));
@@ -166,9 +167,10 @@ impl<'a> RowWriter<'a> {
         let (table, rows) = (self.physical.definition.id, RecordBatch::try_new(Arc::clone(&self.schema), arrays)?);
         conversion::append(
             self.connection,
+            Relation::Live(table),
             self.stored,
             &self.physical.definition,
-            &self.catalog.learned.pads.pad(table, rows)?,
+            &self.catalog.learned.pads.pad(table, rows, HIDDEN_COLUMNS.len())?,
         )
     }
 }
@@ -187,7 +189,13 @@ mod tests {
             (1..=count).map(move |index| {
                 let count = RUN_ROWS as u32 / 2;
                 let rows = EncodedRows { version: SchemaVersion(1), count, data: Bytes::new(), bytes: 0 };
-                PlacedRows { part: PartitionId(partition), entry: LogId { index, ..LogId::default() }, first: 0, rows }
+                PlacedRows {
+                    part: PartitionId(partition),
+                    entry: LogId { index, ..LogId::default() },
+                    index,
+                    first: 0,
+                    rows,
+                }
             })
         };
         let placed: Vec<_> = parts(1, 8).chain(parts(2, 4)).chain(parts(3, 1)).collect();

@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use duckdb::Connection;
+use raftduck_model::Table;
 use raftduck_model::{LogIndex, PartitionId};
 use tokio::sync::oneshot;
 
@@ -17,6 +18,7 @@ use crate::fault::Fault;
 use crate::query::running::{Query, RegisteredQuery};
 use crate::query::session::{IdleSessions, QuerySession, Views};
 use crate::query::slots::{Slot, Slots};
+use crate::query::snapshot::Filter;
 use crate::query::spec::QuerySpec;
 use crate::query::view::Shown;
 use crate::store::instance::Connector;
@@ -32,6 +34,8 @@ pub(crate) struct StartedQuery {
     pub changed: BTreeMap<PartitionId, LogIndex>,
     /// See [`crate::ResultInfo::without_rows`].
     pub without_rows: bool,
+    /// See [`crate::ResultInfo::is_filtered`].
+    pub is_filtered: bool,
 }
 
 /// Makes the connection's transaction read from the file, so that it sees no later commit.
@@ -130,7 +134,8 @@ pub(crate) fn begin(
             query.reads_on(&session.connection);
             session.unapplied.iter().try_for_each(|rows| rows.add(&spec.unapplied, &applied))?;
             let without_rows = views.stored.iter().any(Option::is_none);
-            return Ok(StartedQuery { session, applied, changed, without_rows });
+            let is_filtered = views.filters.iter().any(Option::is_some);
+            return Ok(StartedQuery { session, applied, changed, without_rows, is_filtered });
         }
         // A table changed, or a partition was added or removed, while the views were made.
         if query.ended().is_some() {
@@ -165,6 +170,8 @@ pub(super) fn current_views(shared: &Shared, spec: &QuerySpec) -> (Views, BTreeM
     let tombstones = *shared.tombstones.lock();
     let tombstones = tombstones.filter(|(_, deleted_from)| spec.tables.iter().any(|table| table.id == *deleted_from));
     let buffered = spec.tables.iter().filter_map(|table| shared.buffer.definition(table.id)).collect();
-    let unapplied = spec.unapplied.iter().map(|(_, _, append)| append.table).collect();
-    (Views { tables: spec.tables.clone(), stored, shown, long, tombstones, buffered, unapplied }, applied)
+    let unapplied = spec.unapplied.iter().map(|entry| entry.table).collect();
+    let filter = |table: &Table| Filter::new(shared, &spec.visibility, table.id, applied.keys().copied());
+    let filters = spec.tables.iter().map(filter).collect();
+    (Views { tables: spec.tables.clone(), stored, filters, shown, long, tombstones, buffered, unapplied }, applied)
 }

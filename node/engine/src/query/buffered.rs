@@ -11,7 +11,7 @@ use crate::fault::Fault;
 use crate::write_buffer::WriteBuffer;
 
 /// The `rowid` of all buffered rows: above those in the file, where they will be.
-const ROWID: i64 = 1 << 62;
+pub(super) const ROWID: i64 = 1 << 62;
 
 /// The buffered rows of one table.
 pub(crate) struct BufferedRows {

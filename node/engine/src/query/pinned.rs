@@ -15,7 +15,7 @@ use raftduck_model::{LogIndex, PartitionId, SchemaVersion, Table, TableId};
 use tokio::sync::{Semaphore, mpsc, oneshot};
 
 use super::arrow_result::prepare_stored;
-use super::buffered::{self, BufferedRows};
+use super::buffered::BufferedRows;
 use super::running::{Query, RunningQueries};
 use super::session::Views;
 use super::spec::QuerySpec;
@@ -164,13 +164,9 @@ impl PinnedRead {
 
     /// The version of the physical table, and the SQL after FROM for its visible rows. None if the store has none.
     fn stored(&self, table: &Table) -> Result<Option<(SchemaVersion, String)>, QueryError> {
-        let Views { tables, stored, shown, tombstones, .. } = &self.views;
-        let stored = tables.iter().position(|pinned| pinned.id == table.id).map(|place| stored[place]);
-        let stored = stored.filter(|stored| *stored <= Some(table.version));
-        let stored = stored.ok_or_else(|| QueryError::Altered(table.name.clone()))?;
-        let has_tombstones = tombstones.is_some_and(|(_, deleted_from)| deleted_from == table.id);
-        let from = buffered::relation(table.id, &self.buffered) + &view::visible_rows(shown, has_tombstones);
-        Ok(stored.map(|version| (version, from)))
+        let place = self.views.tables.iter().position(|pinned| pinned.id == table.id);
+        let place = place.filter(|place| self.views.stored[*place] <= Some(table.version));
+        Ok(self.views.rows(place.ok_or_else(|| QueryError::Altered(table.name.clone()))?, &self.buffered))
     }
 
     async fn run(&self, sql: String) -> Result<QueryStream, QueryError> {
@@ -179,8 +175,13 @@ impl PinnedRead {
         drop(self.statements.send((sql, sender)));
         match messages.recv().await {
             Some(Message::Start(schema, thread)) => {
-                let info =
-                    ResultInfo { schema, applied: BTreeMap::new(), changed: BTreeMap::new(), without_rows: false };
+                let info = ResultInfo {
+                    schema,
+                    applied: BTreeMap::new(),
+                    changed: BTreeMap::new(),
+                    without_rows: false,
+                    is_filtered: false,
+                };
                 let (running, query) = (Arc::clone(&self.running), Arc::clone(&self.query));
                 Ok(QueryStream { info, queued: Duration::ZERO, messages, thread, running, query, ended: None })
             }

@@ -14,9 +14,11 @@ use raftduck_model::{PartitionId, SchemaVersion, Table, TableId};
 
 use crate::arrow_scan::ArrowScan;
 use crate::fault::Fault;
+use crate::past;
 use crate::query::buffered::{self, BufferedRows};
 use crate::query::given::{self, QueryTable};
 use crate::query::running::Query;
+use crate::query::snapshot::Filter;
 use crate::query::spec::QuerySpec;
 use crate::query::unapplied::UnappliedRows;
 use crate::query::view::Shown;
@@ -28,12 +30,17 @@ use crate::transaction;
 /// Tables that were sent with earlier queries may take this fraction of one query's memory: a fourth.
 const GIVEN_FRACTION: u64 = 4;
 
+/// The columns of a physical table, which its past table has too.
+const STORED_COLUMNS: &str = "COLUMNS('^(_part|_idx|_ord|c[0-9]+)$')";
+
 /// The views that a session has under the tables' public names.
 #[derive(Clone, PartialEq, Debug)]
 pub(crate) struct Views {
     pub tables: Vec<Table>,
     /// The version of each physical table, or `None` if the store does not have it.
     pub stored: Vec<Option<SchemaVersion>>,
+    /// For each table that needs one.
+    pub filters: Vec<Option<Filter>>,
     pub shown: Shown,
     /// Whether some of the tables have long rows, and so padding rows.
     pub long: bool,
@@ -48,6 +55,26 @@ pub(crate) struct Views {
 impl Views {
     pub(super) fn buffered_rows(&self) -> Result<Vec<BufferedRows>, Fault> {
         self.buffered.iter().map(|definition| BufferedRows::new(definition)).collect()
+    }
+
+    /// The version of the physical table at this place, if there is one, and the SQL after FROM for the rows that queries
+    /// see. It ends in a condition.
+    pub(super) fn rows(&self, place: usize, buffered: &[BufferedRows]) -> Option<(SchemaVersion, String)> {
+        let (table, version) = (self.tables.get(place)?.id, (*self.stored.get(place)?)?);
+        let has_tombstones = self.tombstones.is_some_and(|(_, deleted_from)| deleted_from == table);
+        let stored = buffered::relation(table, buffered) + &view::visible_rows(&self.shown, has_tombstones);
+        let rows = match self.filters.get(place)? {
+            None => stored,
+            Some(Filter { live, past: None }) => format!("{stored} AND {live}"),
+            Some(Filter { live, past: Some(past) }) => format!(
+                "(SELECT {STORED_COLUMNS}, rowid FROM {stored} AND {live}
+                  UNION ALL SELECT {STORED_COLUMNS}, {} FROM store.main.{}{} AND {past}) WHERE true",
+                buffered::ROWID,
+                past::name(table),
+                view::visible_rows(&self.shown, false),
+            ),
+        };
+        Some((version, rows))
     }
 }
 
@@ -72,10 +99,8 @@ impl QuerySession {
     fn open(connector: &Connector, views: &Views) -> Result<Self, Fault> {
         let connection = connector.connect()?;
         let (buffered, mut unapplied) = (views.buffered_rows()?, Vec::new());
-        for (table, stored) in views.tables.iter().zip(&views.stored) {
-            let has_tombstones = views.tombstones.is_some_and(|(_, deleted_from)| deleted_from == table.id);
-            let stored = stored.map(|version| (version, buffered::relation(table.id, &buffered)));
-            let mut select = view::select(table, stored, &views.shown, has_tombstones);
+        for (place, table) in views.tables.iter().enumerate() {
+            let mut select = view::select(table, views.rows(place, &buffered));
             if views.unapplied.contains(&table.id) {
                 let rows = UnappliedRows::new(table)?;
                 select = format!("{select} UNION ALL {}", rows.scan.select(table));

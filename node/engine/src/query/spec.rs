@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
+use raftduck_model::CommittedAppend;
 use raftduck_model::{PartitionId, Table, TableId};
+use raftduck_txn::Visibility;
 
 use crate::query::given::QueryTable;
-use crate::query::unapplied::UnappliedEntry;
 
 /// A query to a store, with its limits.
 #[derive(Clone, Debug)]
@@ -23,7 +24,9 @@ pub struct QuerySpec {
     pub query_tables: Vec<QueryTable>,
     /// Entries whose rows the query sees even if they are not applied yet, oldest first. They have the versions of
     /// `tables`, and no other entry before them that changes these tables may be unapplied.
-    pub unapplied: Vec<UnappliedEntry>,
+    pub unapplied: Vec<CommittedAppend>,
+    /// The snapshot to read. The store must have applied its writes, except for those in `unapplied`.
+    pub visibility: Visibility,
     /// For these tables, the result also says which entries changed them last: see [`crate::ResultInfo::changed`].
     pub watched: Vec<TableId>,
     /// Whether rows may come in another order than they are stored in. An ORDER BY is kept anyway. To keep the order
@@ -50,6 +53,7 @@ impl QuerySpec {
             partitions: None,
             query_tables: Vec::new(),
             unapplied: Vec::new(),
+            visibility: Visibility::ALL,
             watched: Vec::new(),
             in_any_order: false,
             max_rows: None,

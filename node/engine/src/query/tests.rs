@@ -41,7 +41,7 @@ fn rows(index: u64, count: i64) -> CommandBody {
 
 async fn apply(store: &Store, partition: PartitionId, index: u64, body: CommandBody) {
     let id = LogId { term: 1, leader: ReplicaId(1), index };
-    let payload = Payload::Command(Command { time: LogTime(1), body }.encode());
+    let payload = Payload::Command(Command::new(LogTime(1), body).encode());
     store.apply(ApplyBatch { partition, entries: vec![EngineEntry { id, payload, done: None }] }).await.unwrap();
 }
 
@@ -341,7 +341,7 @@ async fn nothing_is_applied_or_answered_once_a_checkpoint_has_failed() {
     store.checkpoint().await.unwrap();
     fail_checkpoint(&store).await;
 
-    let payload = Payload::Command(Command { time: LogTime(1), body: CommandBody::SetSchema(table()) }.encode());
+    let payload = Payload::Command(Command::new(LogTime(1), CommandBody::SetSchema(table())).encode());
     let entries = vec![EngineEntry { id: LogId { term: 1, leader: ReplicaId(1), index: 1 }, payload, done: None }];
     let applied = store.apply(ApplyBatch { partition: TWO, entries }).await;
     assert!(matches!(applied, Err(ApplyError::Halted(_))), "{applied:?}");

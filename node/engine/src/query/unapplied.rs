@@ -8,16 +8,13 @@ use arrow::array::RecordBatch;
 use arrow::compute::concat_batches;
 use arrow::datatypes::SchemaRef;
 use raftduck_model::table::HIDDEN_COLUMNS;
-use raftduck_model::{Append, LogIndex, Part, PartitionId, Table};
+use raftduck_model::{CommittedAppend, LogIndex, Part, PartitionId, Table};
 use raftduck_rows::{arrow_schema, batch};
 
 use crate::apply::appendable::PIECE;
 use crate::apply::hidden::HiddenValues;
 use crate::arrow_scan::ArrowScan;
 use crate::fault::Fault;
-
-/// A committed entry that adds exactly these rows.
-pub type UnappliedEntry = (PartitionId, LogIndex, Append);
 
 /// Such rows of one table, with the hidden columns if its definition ends in them.
 pub(crate) struct UnappliedRows {
@@ -39,19 +36,18 @@ impl UnappliedRows {
     /// Adds the rows of the table's entries that follow those which the query's transaction sees.
     pub(crate) fn add(
         &self,
-        entries: &[UnappliedEntry],
+        entries: &[CommittedAppend],
         applied: &BTreeMap<PartitionId, LogIndex>,
     ) -> Result<(), Fault> {
-        let is_missing = |(part, index, append): &&UnappliedEntry| {
-            append.table == self.table.id && applied.get(part).is_some_and(|applied| applied < index)
+        let is_missing = |entry: &&CommittedAppend| {
+            entry.table == self.table.id && applied.get(&entry.partition).is_some_and(|applied| *applied < entry.index)
         };
         // Small parts are merged, since each batch costs a scan as much as a thousand rows.
         let (mut batches, mut rows) = (Vec::new(), 0);
-        for (part, index, append) in entries.iter().filter(is_missing) {
-            let mut first = 0;
-            for sent in append.parts.iter().filter(|sent| sent.rows > 0) {
-                batches.push(self.decode(sent, HiddenValues::of(*part, index.0, first..first + sent.rows))?);
-                (first, rows) = (first + sent.rows, rows + sent.rows as usize);
+        for entry in entries.iter().filter(is_missing) {
+            for (sent, (index, first)) in &entry.parts {
+                batches.push(self.decode(sent, HiddenValues::of(entry.partition, *index, *first..first + sent.rows))?);
+                rows += sent.rows as usize;
                 if rows >= PIECE {
                     self.scan.add(&Arc::new(concat_batches(&self.schema, &take(&mut batches))?));
                     rows = 0;

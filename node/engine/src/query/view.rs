@@ -80,20 +80,14 @@ pub(crate) fn create(connection: &Connection, table: &Table, select: &str) -> Re
 /// The SELECT of a table's view. `stored` is the version of the physical table and the SQL for its rows, if there is one.
 ///
 /// The physical table may be older than the definition, or not exist: no log of this store has named this version yet.
-/// The view then converts its rows. If the definition ends in hidden columns, the view has them too. With
-/// `has_tombstones`, the view excludes rows that have a tombstone.
-pub(crate) fn select(
-    table: &Table,
-    stored: Option<(SchemaVersion, String)>,
-    shown: &Shown,
-    has_tombstones: bool,
-) -> String {
+/// The view then converts its rows. If the definition ends in hidden columns, the view has them too.
+pub(crate) fn select(table: &Table, stored: Option<(SchemaVersion, String)>) -> String {
     let (values, from) = match stored {
         Some((stored, relation)) => {
             let mut visible = table.clone();
             let hidden = visible.columns.extract_if(.., |column| HIDDEN_COLUMNS.contains(&column.name.as_str()));
             let hidden: Vec<String> = hidden.map(|column| column.name).collect();
-            let rows = conversion::stored_rows(&visible.at(stored), relation + &visible_rows(shown, has_tombstones));
+            let rows = conversion::stored_rows(&visible.at(stored), relation);
             let Projection { values, from } = visible.convert(stored, rows, &HIDDEN_COLUMNS);
             ([values, hidden].concat(), format!("FROM {from}"))
         }

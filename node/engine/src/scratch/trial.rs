@@ -157,7 +157,7 @@ fn check_text(table: &Table) -> Result<BodyDigest, CreateError> {
             return Err(wrong(format!("it would be read back as {read}")));
         }
     }
-    let command = Command { time: LogTime(0), body: CommandBody::SetSchema(table.clone()) };
+    let command = Command::new(LogTime(0), CommandBody::SetSchema(table.clone()));
     let text = command.encode();
     let digest = body_digest(&text);
     match Command::decode(text) {
@@ -236,7 +236,7 @@ fn write_row(connection: &Connection, catalog: &Catalog, table: &Table) -> Resul
     let values = KeyValues::default();
     let before = StateBefore { keys: &keys, values: &values, time: LogTime(0) };
     let id = LogId { term: 1, leader: ReplicaId(1), index: 1 };
-    let entry = DecodedEntry { part: PART, id, time: LogTime(0), action };
+    let entry = DecodedEntry { part: PART, id, time: LogTime(0), ledger: None, action };
     let plan = plan::plan(&[entry], |_| Some(&before));
     write::atomically(connection, || write::insert(connection, catalog, &plan))
 }

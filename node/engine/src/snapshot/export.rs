@@ -16,6 +16,7 @@ use tokio::sync::{Semaphore, oneshot};
 
 use super::manifest::{self, Content, DataFile, Manifest};
 use super::parquet::{FILE_BYTES, FileColumn, Parquet};
+use crate::apply::catalog::Relation;
 use crate::apply::catalog::physical_column;
 use crate::apply::padding;
 use crate::error::StoreHalted;
@@ -162,7 +163,7 @@ fn export(
     tracing::debug!(%part, "a partition is being exported");
     fs::create_dir(path).map_err(io_at(path))?;
     let folder = TemporaryFolder(Some(path.to_owned()));
-    let (Applied { last, time, membership }, (tables, versions), values, tombstones) = {
+    let (Applied { last, time, membership }, (tables, versions), values, tombstones, pasts) = {
         // Hold the journal's lock, so that no transaction is written meanwhile, and flush the journal. So the position
         // and the keys match the rows.
         let mut journal = shared.checkpoints.journal();
@@ -176,7 +177,7 @@ fn export(
         query.reads_on(connection);
         let applied = system_tables::read_applied(connection)?.remove(&part).unwrap_or_default();
         let values = shared.partitions.get(part).all_values();
-        (applied, shared.schemas.known(part), values, *shared.tombstones.lock())
+        (applied, shared.schemas.known(part), values, *shared.tombstones.lock(), shared.schemas.pasts.read().clone())
     };
     let mut manifest = Manifest { partition: part, last, time, membership, tables, versions, files: Vec::new() };
     let mut writer = Writer { connection, query, reply, path, parquet: Parquet::open()?, files: Vec::new() };
@@ -185,7 +186,10 @@ fn export(
     drop(values);
     for table in &manifest.tables {
         let join = if tombstones == Some((part, table.id)) { view::WITHOUT_TOMBSTONE } else { "" };
-        writer.content(Content::Rows(table.id), &row_columns(table), &select_rows(table, part, join))?;
+        writer.rows(Content::Rows(table.id), table, part, join)?;
+        if pasts.contains(&table.id) {
+            writer.rows(Content::PastRows(table.id), table, part, "")?;
+        }
     }
     manifest.files = writer.files;
     write_manifest(&manifest, shared.schemas.level(), path)?;
@@ -222,9 +226,12 @@ fn value_columns() -> Vec<FileColumn> {
     columns.map(|(name, kind)| FileColumn { name: name.into(), kind }).into()
 }
 
-fn row_columns(table: &Table) -> Vec<FileColumn> {
-    let hidden = [("_idx", ColumnType::UBigInt), ("_ord", ColumnType::UInteger)];
-    let hidden = hidden.into_iter().map(|(name, kind)| FileColumn { name: name.into(), kind });
+fn row_columns(relation: Relation, table: &Table) -> Vec<FileColumn> {
+    let hidden = [("_idx", ColumnType::UBigInt), ("_ord", ColumnType::UInteger), ("_del", ColumnType::UBigInt)];
+    let hidden = hidden
+        .into_iter()
+        .filter(|(name, _)| relation.hidden().contains(name))
+        .map(|(name, kind)| FileColumn { name: name.into(), kind });
     let columns = table.columns.iter().enumerate();
     hidden
         .chain(
@@ -232,14 +239,6 @@ fn row_columns(table: &Table) -> Vec<FileColumn> {
                 .map(|(place, column)| FileColumn { name: physical_column(table, place), kind: column.kind.clone() }),
         )
         .collect()
-}
-
-/// The SQL query for the partition's rows, with the columns of its table in the manifest, all of which the physical
-/// table has. `join` is empty or
-/// [`view::WITHOUT_TOMBSTONE`].
-fn select_rows(table: &Table, part: PartitionId, join: &str) -> String {
-    let columns: Vec<_> = row_columns(table).into_iter().map(|column| column.name).collect();
-    format!("SELECT {} FROM store.main.{}{join} WHERE _part = {part}", columns.join(", "), table.id.physical_name())
 }
 
 /// Writes the files of one export.
@@ -253,6 +252,16 @@ struct Writer<'a> {
 }
 
 impl Writer<'_> {
+    /// Writes the partition's rows with the columns of their table in the manifest, all of which the file has. `join` is
+    /// empty or [`view::WITHOUT_TOMBSTONE`].
+    fn rows(&mut self, content: Content, table: &Table, part: PartitionId, join: &str) -> Result<(), ExportError> {
+        let Some(relation) = content.relation() else { return Ok(()) };
+        let columns = row_columns(relation, table);
+        let names = columns.iter().map(|column| column.name.as_str()).collect::<Vec<_>>().join(", ");
+        let select = format!("SELECT {names} FROM store.main.{}{join} WHERE _part = {part}", relation.name());
+        self.content(content, &columns, &select)
+    }
+
     /// Writes the statement's rows to as many files as necessary.
     fn content(&mut self, content: Content, columns: &[FileColumn], select: &str) -> Result<(), ExportError> {
         let mut statement = self.connection.prepare(select)?;

@@ -1,7 +1,7 @@
 //! Replaces a partition's state with a snapshot. The snapshot is verified first. The apply thread then writes it in one
 //! transaction, or in several if memory requires that. The next checkpoint makes it durable.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -19,6 +19,7 @@ use raftduck_model::{LogId, LogIndex, PartitionId, TableId};
 
 use super::manifest::{self, Content, DataFile, Manifest};
 use super::parquet::Parquet;
+use crate::apply::catalog::Relation;
 use crate::apply::catalog::{Catalog, PhysicalTable};
 use crate::apply::conversion;
 use crate::apply::insert::append;
@@ -27,6 +28,7 @@ use crate::apply::schema_change::{self, TableSizes};
 use crate::apply::sweep::Sweep;
 use crate::error::{CheckpointError, StoreHalted};
 use crate::fault::Fault;
+use crate::past;
 use crate::store::shared::Shared;
 use crate::store::state::Applied;
 use crate::system_tables;
@@ -87,7 +89,7 @@ pub(crate) fn verify(folder: &Path, part: PartitionId) -> Result<VerifiedSnapsho
         if found != (file.length, file.hash) {
             return Err(InstallError::Damaged(file.name()));
         }
-        if matches!(file.content, Content::Rows(table) if !known(table)) {
+        if file.content.relation().is_some_and(|relation| !known(relation.table())) {
             return Err(InstallError::Rows(format!("{} belongs to no table of the manifest", file.name())));
         }
     }
@@ -125,6 +127,8 @@ pub(crate) struct Step {
     pub progress: Progress,
     /// All physical tables, if this was the first transaction.
     pub physical: Option<BTreeMap<TableId, PhysicalTable>>,
+    /// Those that have a past table.
+    pub pasts: BTreeSet<TableId>,
     /// The new state, if this was the last transaction.
     pub installed: Option<Installed>,
 }
@@ -154,14 +158,16 @@ pub(crate) fn write<'a>(
                 // So change the tables first.
                 let physical = replace_tables(connection, catalog, part, manifest, &sizes)?;
                 system_tables::replace_partition(connection, part, manifest, shared.schemas.level())?;
-                (Progress { old: Sweep::of(part, physical.keys().copied().collect()), files: 0 }, Some(physical))
+                let pasts = past::existing(connection)?;
+                let old = physical.keys().flat_map(|table| Relation::all_of(*table, &pasts)).collect();
+                (Progress { old: Sweep::of(part, old), files: 0 }, Some(physical))
             }
         };
         let installed = progress.resume(shared, connection, snapshot, |table| match &physical {
             Some(physical) => physical.get(&table),
             None => catalog.physical(table),
         })?;
-        Ok(Step { progress, physical, installed })
+        Ok(Step { progress, physical, pasts: past::existing(connection)?, installed })
     })
 }
 
@@ -183,24 +189,25 @@ impl Progress {
         let (form, mut values) = (ValueLayout::at(learned.level()), KeyValues::default());
         let mut add = |file: &DataFile| -> Result<(), Fault> {
             let path = snapshot.folder.join(file.name());
-            let table = file_table(file, form);
             let rows = snapshot.parquet.read(&path, |batch| {
-                let batch = match file.content {
-                    Content::Keys => with_part(part, &batch)?,
+                if let Some(relation) = file.content.relation() {
+                    let table = relation.table();
+                    let (physical, sent) = known(table).zip(sent.get(&table)).ok_or_else(wrong_columns)?;
+                    let (layout, hidden) = (physical.layout(sent.version), relation.hidden().len());
+                    let rows = physical_rows(part, &layout, hidden - 1, sent.columns.len(), &batch)?;
+                    let rows = learned.pads.pad(table, rows, hidden)?;
+                    return conversion::append(connection, relation, &physical.definition, &layout.definition, &rows);
+                }
+                let (table, batch) = match file.content {
                     Content::Values => {
                         let changes = changes(&batch)?;
                         values.change(&changes);
-                        form.rows(changes.iter().map(|(key, (index, value))| (part, *index, &**key, value.as_deref())))?
+                        let rows = changes.iter().map(|(key, (index, value))| (part, *index, &**key, value.as_deref()));
+                        (form.table(), form.rows(rows)?)
                     }
-                    Content::Rows(table) => {
-                        let (physical, sent) = known(table).zip(sent.get(&table)).ok_or_else(wrong_columns)?;
-                        let layout = physical.layout(sent.version);
-                        let rows =
-                            learned.pads.pad(table, physical_rows(part, &layout, sent.columns.len(), &batch)?)?;
-                        return conversion::append(connection, &physical.definition, &layout.definition, &rows);
-                    }
+                    _ => ("keys", with_part(part, &batch)?),
                 };
-                append(connection, &table, &batch)
+                append(connection, table, &batch)
             })?;
             if rows != file.rows {
                 let text = format!("{} holds {rows} rows, and its manifest says {}", file.name(), file.rows);
@@ -208,7 +215,7 @@ impl Progress {
             }
             Ok(())
         };
-        let is_of_rows = |file: &&DataFile| matches!(file.content, Content::Rows(_));
+        let is_of_rows = |file: &&DataFile| file.content.relation().is_some();
         let (tables, others): (Vec<&DataFile>, Vec<&DataFile>) = manifest.files.iter().partition(is_of_rows);
         // Write the rows first, and the position last. If the process ends in between, the missing position shows that
         // the partition is incomplete.
@@ -257,15 +264,12 @@ fn replace_tables(
             left.insert(table.id, physical);
         }
     }
-    Ok(left)
-}
-
-fn file_table(file: &DataFile, form: ValueLayout) -> String {
-    match file.content {
-        Content::Keys => "keys".to_owned(),
-        Content::Values => form.table().to_owned(),
-        Content::Rows(table) => table.physical_name(),
+    for file in &manifest.files {
+        if let Content::PastRows(table) = file.content {
+            past::create(connection, table)?;
+        }
     }
+    Ok(left)
 }
 
 fn part_column(part: PartitionId, rows: usize) -> (Arc<Field>, ArrayRef) {
@@ -296,27 +300,27 @@ fn wrong_columns() -> Fault {
     Fault::Statement("a file does not have the columns of its table".into())
 }
 
-/// Converts a file's rows to the columns of the physical table. Columns that the snapshot's version of the table lacks
+/// Converts a file's rows, which begin with so many columns of `ids`, to those of the store. Columns that the snapshot's version of the table lacks
 /// get their defaults.
 fn physical_rows(
     part: PartitionId,
     physical: &PhysicalTable,
+    ids: usize,
     width: usize,
     batch: &RecordBatch,
 ) -> Result<RecordBatch, Fault> {
-    const HIDDEN: usize = 2;
-    if HIDDEN + width != batch.num_columns() {
+    if ids + width != batch.num_columns() {
         return Err(wrong_columns());
     }
     let schema = batch.schema();
-    let (hidden, users) = schema.fields().split_at_checked(HIDDEN).ok_or_else(wrong_columns)?;
-    let rest: Vec<usize> = (HIDDEN..batch.num_columns()).collect();
+    let (hidden, users) = schema.fields().split_at_checked(ids).ok_or_else(wrong_columns)?;
+    let rest: Vec<usize> = (ids..batch.num_columns()).collect();
     let wide = physical.widen(&batch.project(&rest)?)?;
     let missing = physical.schema.fields().get(width..).ok_or_else(wrong_columns)?;
 
     let (field, column) = part_column(part, batch.num_rows());
     let fields: Vec<_> = std::iter::once(&field).chain(hidden).chain(users).chain(missing).cloned().collect();
-    let own = batch.columns().iter().take(HIDDEN).cloned();
+    let own = batch.columns().iter().take(ids).cloned();
     let columns = std::iter::once(column).chain(own).chain(wide).collect();
     Ok(RecordBatch::try_new(Arc::new(Schema::new(fields)), columns)?)
 }

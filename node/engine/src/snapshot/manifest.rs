@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
+use crate::apply::catalog::Relation;
 use bytes::{BufMut, Bytes};
 use raftduck_model::codec::{DecodeError, Reader, Write};
 use raftduck_model::{Feature, LogId, LogTime, PartitionId, SchemaVersion, Table, TableId};
@@ -23,6 +24,8 @@ const KEYS: u8 = 1;
 const ROWS: u8 = 2;
 /// Used from level 3 on.
 const VALUES: u8 = 3;
+/// Used from level 9 on.
+const PAST_ROWS: u8 = 4;
 /// The size of the hash at the end.
 const HASH_BYTES: usize = 8;
 /// The smallest size of a file's entry.
@@ -62,8 +65,20 @@ pub(crate) enum Content {
     Keys,
     /// Rows of a table, with the columns of its definition in the manifest.
     Rows(TableId),
+    /// The same for its past table.
+    PastRows(TableId),
     /// Keys with their values.
     Values,
+}
+
+impl Content {
+    pub(crate) fn relation(self) -> Option<Relation> {
+        match self {
+            Self::Rows(table) => Some(Relation::Live(table)),
+            Self::PastRows(table) => Some(Relation::Past(table)),
+            Self::Keys | Self::Values => None,
+        }
+    }
 }
 
 impl DataFile {
@@ -78,6 +93,7 @@ impl fmt::Display for Content {
         match self {
             Self::Keys => f.write_str("keys"),
             Self::Rows(table) => f.write_str(&table.physical_name()),
+            Self::PastRows(table) => f.write_str(&Relation::Past(*table).name()),
             Self::Values => f.write_str("kv"),
         }
     }
@@ -120,6 +136,7 @@ impl Manifest {
             let (tag, table) = match file.content {
                 Content::Keys => (KEYS, 0),
                 Content::Rows(table) => (ROWS, table.0),
+                Content::PastRows(table) => (PAST_ROWS, table.0),
                 Content::Values => (VALUES, 0),
             };
             out.put_u8(tag);
@@ -190,6 +207,7 @@ fn decode_file(input: &mut Reader) -> Result<DataFile, DecodeError> {
     let content = match tag {
         KEYS => Content::Keys,
         ROWS => Content::Rows(table),
+        PAST_ROWS => Content::PastRows(table),
         VALUES => Content::Values,
         other => return Err(DecodeError::Unknown { what: "file's content", value: other.into() }),
     };

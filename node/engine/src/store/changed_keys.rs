@@ -59,7 +59,7 @@ impl ChangedKeys {
 }
 
 fn is_backed_up(key: &[u8]) -> bool {
-    !kv::is_gateway_state(key.strip_prefix(Expiry::PREFIX).unwrap_or(key))
+    !key.starts_with(&kv::LEDGER) && !kv::is_gateway_state(key.strip_prefix(Expiry::PREFIX).unwrap_or(key))
 }
 
 #[cfg(test)]

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 
+use raftduck_model::Stamp;
 use raftduck_model::{PartitionId, Table, TableId};
 
 use crate::fault::Fault;
@@ -53,6 +54,6 @@ fn read(file: &Path) -> Result<StoreContents, Fault> {
     }
     system_tables::check_format(&connection)?;
     let (applied, tables) = (system_tables::read_applied(&connection)?, system_tables::read_tables(&connection)?);
-    let unsound = opening::contradictions(&connection, tables.keys().copied(), &applied)?;
+    let unsound = opening::contradictions(&connection, tables.keys().copied(), &applied, |_| Stamp::MAX)?;
     Ok(StoreContents { applied, inconsistent: unsound, tables })
 }

@@ -7,13 +7,16 @@ use std::sync::Arc;
 use std::{fs, io, thread};
 
 use duckdb::Connection;
+use raftduck_model::Stamp;
 use raftduck_model::{PartitionId, TableId};
 
+use crate::apply::catalog::Relation;
 use crate::apply::catalog::{Catalog, KnownSchemas};
 use crate::apply::keys::KeyIndex;
 use crate::apply::schema_change;
 use crate::fault::Fault;
 use crate::nice::{self, Priority};
+use crate::past;
 use crate::query::view;
 use crate::resources;
 use crate::store::attachment::Attachment;
@@ -22,6 +25,7 @@ use crate::store::damage;
 use crate::store::doublewrite::{self, Doublewrite};
 use crate::store::instance::{self, InstanceLimits};
 use crate::store::options::StoreOptions;
+use crate::store::state::with_ledger;
 use crate::store::state::{Applied, Partition};
 use crate::system_tables;
 use crate::system_tables::values::StoredSize;
@@ -173,17 +177,23 @@ fn read_file(file: &Path, options: &StoreOptions) -> Result<OpenedFile, Fault> {
     let mut keys = system_tables::read_keys(&connection, None, &applied, options.keys_per_partition)?;
     let (mut values, stale_values) = system_tables::values::read(&connection)?;
     let mut catalog = Catalog::of(options);
+    let pasts = past::existing(&connection)?;
+    catalog.learned.pasts.write().clone_from(&pasts);
     let widths = view::physical_columns(&connection)?;
     for (id, table) in system_tables::read_tables(&connection)? {
         let present = widths.get(&id.physical_name()).copied().unwrap_or_default();
-        schema_change::narrow_physical(&connection, &table, present)?;
-        catalog.learned.pads.look(&connection, id)?;
+        for relation in Relation::all_of(id, &pasts) {
+            schema_change::narrow_physical(&connection, relation, &table, present)?;
+            catalog.learned.pads.look(&connection, relation)?;
+        }
         catalog.set_physical(schema_change::open_physical(&connection, &table)?);
     }
     for (part, table, version) in system_tables::read_versions(&connection)? {
         catalog.learn(part, table, version);
     }
-    let unsound = contradictions(&connection, catalog.tables(), &applied)?;
+    let unsound = contradictions(&connection, catalog.tables(), &applied, |part| {
+        values.get(&part).map(|values| with_ledger(part, values, |ledger| ledger.stamp())).unwrap_or_default()
+    })?;
     let partitions = applied.into_iter().map(|(part, applied)| {
         let keys = keys.remove(&part).unwrap_or_else(|| KeyIndex::new(options.keys_per_partition));
         (part, Partition::new(applied, keys, values.remove(&part).unwrap_or_default()))
@@ -199,12 +209,19 @@ pub(crate) fn contradictions(
     connection: &Connection,
     tables: impl Iterator<Item = TableId>,
     applied: &BTreeMap<PartitionId, Applied>,
+    stamp: impl Fn(PartitionId) -> Stamp,
 ) -> Result<BTreeMap<PartitionId, String>, Fault> {
     let mut found = BTreeMap::new();
     for table in tables {
         for (part, last) in system_tables::read_last_rows(connection, table)? {
             let index = applied.get(&part).map(Applied::index).unwrap_or_default();
-            if last > index {
+            let (written, _) = Stamp::of_row(last.0);
+            let is_applied = if written < Stamp::FIRST {
+                last <= index
+            } else {
+                applied.contains_key(&part) && written <= stamp(part)
+            };
+            if !is_applied {
                 found.entry(part).or_insert_with(|| {
                     format!("table {table} has rows of entry {last}, and the partition is applied up to {index}")
                 });

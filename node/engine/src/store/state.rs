@@ -7,8 +7,11 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
+use raftduck_model::Stamp;
+use raftduck_model::kv::KeyView;
 use raftduck_model::kv::{Changes, History, KeyEvent, KeyValues, VersionedValue};
 use raftduck_model::{KeyDigest, LogId, LogIndex, LogTime, PartitionId, TableId};
+use raftduck_txn::Ledger;
 use tokio::sync::watch;
 
 use crate::apply::keys::{KeyIndex, KeyRecord};
@@ -133,6 +136,18 @@ impl Partition {
         self.0.values.lock().get(key).cloned()
     }
 
+    /// Reads the applied ledger of this partition, which is `id`.
+    pub(crate) fn with_ledger<T>(&self, id: PartitionId, read: impl FnOnce(Ledger<'_>) -> T) -> T {
+        with_ledger(id, &self.0.values.lock(), read)
+    }
+
+    /// No applied row has a higher `_idx`, and every later one has.
+    pub(crate) fn last_row_index(&self, id: PartitionId) -> u64 {
+        let index = self.applied().index().0;
+        let stamp = self.with_ledger(id, |ledger| ledger.stamp());
+        if stamp < Stamp::FIRST { index } else { stamp.last_row_index() }
+    }
+
     /// The next keys with this prefix after `after`, with their values. Returns at most `limit` keys and `most` bytes,
     /// but always the first key.
     pub fn values(&self, prefix: &[u8], after: &[u8], limit: usize, most: usize) -> Vec<(Bytes, VersionedValue)> {
@@ -194,6 +209,10 @@ impl Partition {
     pub fn keys(&self) -> usize {
         self.0.keys.lock().len()
     }
+}
+
+pub(crate) fn with_ledger<T>(partition: PartitionId, values: &KeyValues, read: impl FnOnce(Ledger<'_>) -> T) -> T {
+    read(Ledger { partition, keys: KeyView { before: values, since: &Changes::new() } })
 }
 
 /// All partitions that this store has or had.

@@ -28,7 +28,9 @@ const MIN_SORTED_GROUPS: f64 = 2.0;
 struct Front {
     definition: Arc<Table>,
     part: PartitionId,
+    /// The entries with the first and the last row, or wider bounds.
     first: LogId,
+    last: LogId,
     batches: Vec<RecordBatch>,
     run: NextRun,
     follows_run: bool,
@@ -52,8 +54,8 @@ impl Shared {
     pub(crate) fn flush_run(&self, connection: &Connection, _: &Journal, scope: Scope) -> Result<bool, Fault> {
         let Some(front) = self.front(scope) else { return Ok(false) };
         self.check_halted()?;
-        let (table, last) = (front.definition.id, front.ids().1.0);
-        let entries = [front.first, LogId { index: last, ..front.first }];
+        let (table, last) = (front.definition.id, front.last);
+        let entries = [front.first, last];
         let attempt = Attempt::of(entries.map(|entry| (front.part, entry, Some(table))));
         self.failed_entries.begin(&attempt);
         let written = self.write_front(connection, &front);
@@ -78,6 +80,7 @@ impl Shared {
             definition,
             part,
             first: buffer.first_entry()?,
+            last: buffer.last_entry(run.rows)?,
             batches: buffer.front(run.rows),
             run,
             follows_run,

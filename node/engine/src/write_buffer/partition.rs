@@ -16,6 +16,7 @@ const SMALL_CHUNKS: usize = 8;
 pub(crate) struct Chunk {
     /// Its first entry, or an earlier one.
     first: LogId,
+    last: LogId,
     rows: Arc<RecordBatch>,
     /// The memory that it holds, including rows that were cut off.
     pub(super) bytes: usize,
@@ -25,7 +26,13 @@ pub(crate) struct Chunk {
 impl Chunk {
     pub(crate) fn new(first: LogId, rows: RecordBatch) -> Self {
         let bytes = held_bytes(&rows);
-        Self { first, bytes, row_bytes: bytes.div_ceil(rows.num_rows().max(1)).max(1), rows: Arc::new(rows) }
+        Self {
+            first,
+            last: first,
+            bytes,
+            row_bytes: bytes.div_ceil(rows.num_rows().max(1)).max(1),
+            rows: Arc::new(rows),
+        }
     }
 }
 
@@ -63,9 +70,10 @@ impl PartitionBuffer {
         }
         let Chunk { first, ref rows, .. } = self.chunks[start];
         if let Ok(merged) = concat_batches(rows.schema_ref(), self.chunks.range(start..).map(|chunk| &*chunk.rows)) {
+            let last = self.chunks[self.chunks.len() - 1].last;
             self.rows -= merged.num_rows();
             self.bytes -= self.chunks.drain(start..).map(|chunk| chunk.bytes).sum::<usize>();
-            self.append(Chunk::new(first, merged));
+            self.append(Chunk { last, ..Chunk::new(first, merged) });
         }
     }
 
@@ -77,6 +85,16 @@ impl PartitionBuffer {
 
     pub(super) fn first_entry(&self) -> Option<LogId> {
         self.chunks.front().map(|chunk| chunk.first)
+    }
+
+    /// The entry of the last of the oldest `rows`, or a later one.
+    pub(super) fn last_entry(&self, rows: usize) -> Option<LogId> {
+        let mut before = 0;
+        let reaches = |chunk: &&Chunk| {
+            before += chunk.rows.num_rows();
+            before >= rows
+        };
+        self.chunks.iter().find(reaches).map(|chunk| chunk.last)
     }
 
     pub(super) fn batches(&self) -> impl Iterator<Item = Arc<RecordBatch>> {

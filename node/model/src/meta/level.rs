@@ -10,7 +10,7 @@ use crate::meta::{Meta, MetaError, MetaReply, StoreInfo};
 
 /// This build's level: the newest formats that it can write on disk and on the wire. If you raise it, keep the previous
 /// level working.
-pub const LEVEL: u32 = 8;
+pub const LEVEL: u32 = 9;
 
 /// The default level of a store, if none is recorded.
 pub(super) fn first() -> u32 {

@@ -4,10 +4,12 @@ use std::sync::Arc;
 
 use futures::future::join_all;
 use raftduck_consensus::blocking;
+use raftduck_model::ledger::{PartWrite, Writer};
 use raftduck_model::meta::TableStatus;
 use raftduck_model::{
     BodyDigest, GroupId, KeyDigest, LogIndex, OnConflict, Part, RowIds, SchemaVersion, Table, TableId, limits,
 };
+use raftduck_model::{Feature, Stamp};
 use raftduck_wire::http::Space;
 use raftduck_wire::proto::store::part_outcome::Outcome;
 use raftduck_wire::proto::store::refused::Code;
@@ -15,7 +17,7 @@ use raftduck_wire::proto::store::{AppendRequest, AppendResponse, PartOutcome, Re
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
-use super::{Failure, alter, deadline_after, keys, not_leader, refuse, rows_caught_up};
+use super::{Failure, alter, deadline_after, keys, ledger, not_leader, refuse, rows_caught_up};
 use crate::admission::{Admission, permits};
 use crate::checks;
 use crate::flow_control::Permit;
@@ -28,6 +30,9 @@ use crate::space::{may_propose, space_for};
 /// Longer parts are checked on another thread, so that Raft's messages do not wait for them. One call may bring
 /// hundreds of parts, and all that are shorter are checked without a pause.
 const INLINE_CHECK_BYTES: usize = 64 << 10;
+
+/// To undo the deletion of a row is about as much work as to undo so many written bytes.
+const DELETED_ROW_BYTES: usize = 64;
 
 /// Appends every part. Each gets its own outcome, in order.
 pub(crate) async fn append(member: &Member, request: AppendRequest) -> AppendResponse {
@@ -74,18 +79,53 @@ async fn append_part(
     if part.transaction {
         return keys::transact(member, &local, part, deadline).await;
     }
+    if part.ledger {
+        return Box::pin(ledger::call(member, &local, part, deadline)).await;
+    }
     if is_only_looked_up(&part, space_for(&local.group, &member.space_now)) {
         // Another store may lead by now and have accepted a write under this key. A quorum confirms that none does.
         if part.ask && !matches!(timeout_at(deadline, local.read_index()).await, Ok(Some(_))) {
             return Err(not_leader(&local));
         }
         let leadership = local.leadership().ok_or_else(|| not_leader(&local))?;
-        return remembered(&leadership, &local, &part).await;
+        let written = remembered(&leadership, &local, &part).await?;
+        return stamped(member, &local, part.writer(), written, deadline).await;
     }
     if !local.is_ready() {
         return Err(not_leader(&local));
     }
-    write(member, &local, part, admit_by, deadline).await
+    let writer = part.writer();
+    if writer.is_some() {
+        checks::level(&member.meta.borrow(), Feature::Transactions.level())?;
+    }
+    let written = write(member, &local, part, admit_by, deadline).await?;
+    stamped(member, &local, writer, written, deadline).await
+}
+
+/// Adds the stamps to the answer, once the ledger is known to have taken the write.
+async fn stamped(
+    member: &Member,
+    local: &LocalReplica,
+    writer: Option<Writer>,
+    written: Written,
+    deadline: Instant,
+) -> Result<Written, Failure> {
+    let (Some(writer), Some(rows), index) = (writer, &local.rows, LogIndex(written.log_index)) else {
+        return Ok(Written { stamp: local.leadership().map_or(0, |leadership| leadership.last_stamp().0), ..written });
+    };
+    member.settler.written.notify_one();
+    let is_previewed = matches!(timeout_at(deadline, local.wait_previewed(index)).await, Ok(Ok(())));
+    let intent = rows.with_ledger(|ledger| ledger.intent(writer.txn));
+    if !is_previewed || !rows.has_keys_of(Some(index)).await {
+        return Err(refuse(Code::UnknownOutcome, "the rows are on their way: retry them with the same key"));
+    }
+    // An intent that began later has replaced one that was undone, or that had found no slot.
+    let intent = intent.filter(|intent| intent.index <= index && intent.epoch == writer.epoch && !intent.is_aborted);
+    intent.map(|intent| Written { stamp: intent.last.0, begun: intent.first.0, ..written }).ok_or_else(txn_ended)
+}
+
+fn txn_ended() -> Failure {
+    refuse(Code::TxnEnded, "the transaction was given up, or too many others write to the partition")
 }
 
 /// Whether to only look up the part's key, and not write the part now.
@@ -118,6 +158,12 @@ async fn write(
     }
     let (if_current, wants_own_entry) = (part.if_current, part.alone);
     let bytes = checks::stored_bytes(&*member.rows, &part)?.max(part.data.len()) + part.gone.len();
+    let ledger = PartWrite {
+        writer: part.writer(),
+        bytes: (bytes + gone.as_ref().map_or(0, |gone| gone.rows() * DELETED_ROW_BYTES)) as u64,
+        deletes: deletes || on_conflict == Some(OnConflict::Replace),
+    };
+    let after = Stamp(part.after).min(Stamp::MAX);
     let (permit, admission) = admit(member, local, table.id, bytes, gone.as_ref(), admit_by).await?;
     let (mut part, admission) = check(member, part, &table, bytes, admission).await?;
     // First the leadership, then the catalog: while this call waited, another store may have led and confirmed a DROP
@@ -146,7 +192,7 @@ async fn write(
     let applied = || local.rows.as_ref().and_then(|rows| rows.key(request));
     let (reply, outcome) = oneshot::channel();
     let is_alone = wants_own_entry || !may_propose(space_for(&local.group, &member.space_now), limits::ENTRY_BYTES);
-    let write = Write { table, part, gone, on_conflict, reply, is_alone, admission };
+    let write = Write { table, part, gone, on_conflict, reply, is_alone, ledger, after, admission };
     if !alter::submit(member, local, &leadership, write, if_current, request, deadline).await? {
         return if local.is_ready() {
             Err(refuse(Code::Busy, "more requests wait for this partition than it may hold"))
@@ -163,7 +209,7 @@ async fn write(
                 member.flow_control.hold(local.id(), LogIndex(index), permit);
             }
             let ignored = on_conflict.and_then(|_| applied()).map_or(0, |known| count.saturating_sub(known.rows));
-            Ok(Written { log_index: index, duplicate, held: false, ignored })
+            Ok(Written { log_index: index, duplicate, ignored, ..Written::default() })
         }
         // The probe has found the rows of an earlier attempt.
         WriteOutcome::DuplicateKey { .. } if is_probe && applied().is_some() => Ok(Written::default()),
@@ -172,6 +218,15 @@ async fn write(
         }
         WriteOutcome::KeyReused { remembered } => Err(key_reused(remembered)),
         WriteOutcome::Overtaken => Err(refuse(Code::Overtaken, "some of the rows were changed meanwhile, so none is")),
+        WriteOutcome::Blocked { holder } => {
+            drop(permit);
+            if let Some(rows) = &local.rows {
+                ledger::wait_for(member, rows, holder, deadline).await;
+            }
+            let refused = checks::refused(Code::Blocked, "another transaction has changed some of the rows");
+            Err(Refused { holder: Some(holder.into()), ..refused }.into())
+        }
+        WriteOutcome::TxnEnded => Err(txn_ended()),
         WriteOutcome::NotProposed => Err(not_leader(local)),
         WriteOutcome::Unknown => {
             Err(refuse(Code::UnknownOutcome, "no quorum responded in time: retry it with the same key"))

@@ -41,7 +41,7 @@ pub(super) async fn transact(
     match rows.key(transaction.request) {
         // Repeating the first answer needs no entry, for which there may be no room.
         Some(known) if known.body == transaction.body => {
-            return Ok(Written { log_index: known.index, duplicate: false, held: known.held, ignored: 0 });
+            return Ok(Written { log_index: known.index, held: known.held, ..Written::default() });
         }
         Some(_) => return Err(key_reused()),
         None => {
@@ -60,12 +60,10 @@ pub(super) async fn transact(
     });
     let decision = timeout_at(deadline, decided).await.ok().and_then(Result::ok);
     match decision.unwrap_or(Decision::Unknown) {
-        Decision::Done { held, index } => Ok(Written { log_index: index.0, duplicate: false, held, ignored: 0 }),
+        Decision::Done { held, index } => Ok(Written { log_index: index.0, held, ..Written::default() }),
         Decision::KeyReused => Err(key_reused()),
         Decision::NotProposed => Err(not_leader(local)),
-        Decision::Rewritten | Decision::Overtaken | Decision::DuplicateKey { .. } | Decision::Unknown => {
-            Err(refuse(Code::UnknownOutcome, "no quorum responded in time: retry it with the same key"))
-        }
+        _ => Err(refuse(Code::UnknownOutcome, "no quorum responded in time: retry it with the same key")),
     }
 }
 

@@ -7,8 +7,10 @@ use std::time::Duration;
 
 use futures::stream::BoxStream;
 use futures::{StreamExt, stream};
+use raftduck_model::Stamp;
 use raftduck_model::meta::TableStatus;
 use raftduck_model::{GroupId, LogIndex, PartitionId, Table, TableId, limits};
+use raftduck_txn::Visibility;
 use raftduck_wire::proto::store::query_error::Code;
 use raftduck_wire::proto::store::{Consistency, PartitionBound, QueryError, QueryFrame, QueryRequest, query_frame};
 use tokio::time::{Instant, timeout_at};
@@ -17,8 +19,9 @@ use self::visible::VisibleWrites;
 use crate::Indexes;
 use crate::local_replica::LocalReplica;
 use crate::member::Member;
-use crate::read_index::{self};
+use crate::read_index::{self, wait_for_each};
 use crate::rows::{QueryAnswer, Statement};
+use crate::transactions::snapshot::Reader;
 
 /// How long partitions may take to catch up before the caller has to ask another store.
 const CATCH_UP: Duration = Duration::from_secs(2);
@@ -58,15 +61,26 @@ async fn start(member: &Member, mut request: QueryRequest) -> Result<QueryAnswer
             .collect(),
         least: BTreeMap::new(),
         unapplied: Vec::new(),
+        visibility: Visibility::ALL,
+        accepts_later: request.snapshot.is_none(),
     };
+    let ids: Vec<TableId> = tables.iter().map(|table| table.id).collect();
+    let (stamp, own) =
+        (request.snapshot.map(|stamp| Stamp(stamp).min(Stamp::MAX.previous())), request.txn.map(Into::into));
+    let reader = Reader { member, groups: &groups, tables: &ids, stamp, own, deadline };
     let run = |writes: &VisibleWrites| {
         let timeout = deadline.saturating_duration_since(Instant::now());
         member.rows.query(writes.add_to(Statement { timeout, ..statement.clone() }))
     };
     let (mut bounds, mut early, mut wait_until) = (Indexes::new(), None, deadline.min(Instant::now() + CATCH_UP));
+    let mut known = None;
     if consistency == Consistency::Linearizable {
         let applied = applied_completely(member, &groups, &request.partitions);
-        let run_early = |applied: &Indexes| run(&VisibleWrites::applied(applied.clone()));
+        // It is taken after the positions, and counts only if no entry follows these.
+        known = applied.as_ref().and_then(|_| reader.known());
+        let applied = applied.filter(|_| known.is_some());
+        let visibility = known.clone().unwrap_or(Visibility::ALL);
+        let run_early = |applied: &Indexes| run(&VisibleWrites::applied(applied.clone(), visibility));
         (bounds, early) =
             member.speculation.run(applied, read_indexes(member, &groups, &tables, deadline), run_early).await?;
         wait_until = deadline;
@@ -77,10 +91,18 @@ async fn start(member: &Member, mut request: QueryRequest) -> Result<QueryAnswer
         let least = bounds.entry(GroupId(bound.partition)).or_default();
         *least = LogIndex(bound.least_index).max(*least);
     }
-    let (writes, answer) = match early {
-        Some(answer) => (VisibleWrites::applied(bounds), answer?),
+    let (writes, answer) = match early.zip(known) {
+        Some((answer, visibility)) => (VisibleWrites::applied(bounds, visibility), answer?),
         None => {
-            let writes = VisibleWrites::wait(member, &groups, &statement, bounds, wait_until).await;
+            let reader = Reader { deadline: wait_until, ..reader };
+            let (visibility, bounds) = if consistency == Consistency::Stale || request.speculative {
+                let reached = wait_for_each(member, &groups, &bounds, wait_until, LocalReplica::wait_previewed).await;
+                reached.map_err(|groups| not_ready(&groups))?;
+                (Visibility { is_speculative: request.speculative, ..reader.stale() }, bounds)
+            } else {
+                Box::pin(reader.snapshot(bounds)).await.map_err(|groups| not_ready(&groups))?
+            };
+            let writes = VisibleWrites::wait(member, &groups, &statement, bounds, visibility, wait_until).await;
             let writes = writes.map_err(|groups| not_ready(&groups))?;
             let answer = run(&writes).await?;
             (writes, answer)
@@ -94,6 +116,9 @@ async fn start(member: &Member, mut request: QueryRequest) -> Result<QueryAnswer
     let missing: Vec<u32> = missing.map(|partition| partition.0).collect();
     if !missing.is_empty() {
         return Err(not_here(missing));
+    }
+    if writes.stamp().is_some_and(|stamp| !reader.has_history(stamp)) {
+        return Err(failure(Code::SnapshotTooOld, "the history of a table does not reach back so far".to_owned()));
     }
     // A table without a row here is new, or it was dropped between the check of the catalog and the query.
     if consistency != Consistency::Stale && answer.without_rows {

@@ -7,6 +7,7 @@ use std::collections::{HashMap, VecDeque};
 use std::io;
 
 use raftduck_consensus::Group;
+use raftduck_model::Stamp;
 use raftduck_model::{Command, CommandBody, KeyDigest, LogIndex, LogTime, Part, limits};
 
 use super::write::KnownKey;
@@ -15,6 +16,8 @@ pub(crate) struct Backlog {
     keys: HashMap<KeyDigest, KnownKey>,
     /// The newest entry's time.
     pub time: LogTime,
+    /// The highest stamp.
+    pub stamp: Stamp,
     /// The last entry of earlier terms, or a later one.
     pub upto: LogIndex,
 }
@@ -26,16 +29,18 @@ impl Backlog {
     /// If the log cannot be read, or changes meanwhile. Another attempt may succeed.
     pub(crate) async fn read(group: &Group, upto: LogIndex) -> io::Result<Self> {
         // More keys than this would not be remembered after applying either.
-        let (mut newest, mut time) = (VecDeque::new(), LogTime(0));
+        let (mut newest, mut time, mut stamp) = (VecDeque::new(), LogTime(0), Stamp::default());
         let note = |index: LogIndex, bytes| {
             // A command that this release cannot read stops the replica when it is applied.
             let Ok(command) = Command::decode(bytes) else { return };
             time = time.max(command.time);
+            stamp = command.ledger.map_or(stamp, |ledger| ledger.last_stamp().max(stamp));
             let (parts, index) = match command.body {
                 CommandBody::Append(append) => (append.parts, Some(index.0)),
                 // Whether a rewrite changes anything is known once it is applied.
                 CommandBody::Rewrite(rewrite) | CommandBody::Upsert(rewrite, _) => (vec![rewrite.part], None),
-                CommandBody::SetSchema(_)
+                CommandBody::Empty
+                | CommandBody::SetSchema(_)
                 | CommandBody::DropTable(_)
                 | CommandBody::Transaction(_)
                 | CommandBody::Maintenance(_) => return,
@@ -44,7 +49,7 @@ impl Backlog {
             newest.drain(..newest.len().saturating_sub(limits::KEYS_PER_PARTITION));
         };
         group.read_unapplied(upto, note).await?;
-        Ok(Self { keys: newest.into_iter().collect(), time, upto })
+        Ok(Self { keys: newest.into_iter().collect(), time, stamp, upto })
     }
 
     /// What a key was used for, if it is in an entry of an earlier term.

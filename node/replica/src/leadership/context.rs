@@ -2,8 +2,10 @@
 
 use std::sync::Arc;
 
+use parking_lot::Mutex;
 use raftduck_consensus::{Group, Proposal};
 use raftduck_model::{Command, CommandBody};
+use raftduck_txn::Stamper;
 use raftduck_wire::http::Space;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
@@ -21,6 +23,7 @@ pub(crate) struct LeaderContext {
     pub term: u64,
     pub rows: Arc<Lookahead>,
     pub clock: LogClock,
+    pub stamper: Arc<Mutex<Stamper>>,
     pub wall_clock: fn() -> u64,
     pub meta: MetaView,
     pub space: SpaceNow,
@@ -32,7 +35,7 @@ pub(crate) struct LeaderContext {
 impl LeaderContext {
     /// Proposes a command, in this term only.
     pub(crate) fn propose(&self, body: CommandBody) -> Proposal {
-        let command = Command { time: self.clock.at(Instant::now()), body };
+        let command = Command::new(self.clock.at(Instant::now()), body);
         self.group.propose_in(self.term, |entry| command.encode_to(entry))
     }
 

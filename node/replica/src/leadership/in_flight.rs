@@ -133,11 +133,15 @@ impl InFlightEntries {
             let outcome = match decision {
                 Decision::Rewritten => WriteOutcome::Written { index: *index, duplicate },
                 Decision::Overtaken => WriteOutcome::Overtaken,
+                Decision::Blocked { holder } => WriteOutcome::Blocked { holder },
+                Decision::TxnEnded => WriteOutcome::TxnEnded,
                 Decision::DuplicateKey { row } => WriteOutcome::DuplicateKey { row },
                 // The leader has looked up every key, so these cannot happen.
-                Decision::Done { .. } | Decision::KeyReused | Decision::NotProposed | Decision::Unknown => {
-                    WriteOutcome::Unknown
-                }
+                Decision::Done { .. }
+                | Decision::Verdict(_)
+                | Decision::KeyReused
+                | Decision::NotProposed
+                | Decision::Unknown => WriteOutcome::Unknown,
             };
             answer(reply, outcome);
         }

@@ -9,6 +9,8 @@ use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use raftduck_consensus::machine::ApplyWaiter;
 use raftduck_consensus::{Proposal, ProposeError};
+use raftduck_model::Stamp;
+use raftduck_model::ledger::LedgerOp;
 use raftduck_model::{Append, CommandBody, KeyDigest, LogId, Rewrite, SchemaVersion, TableId, limits};
 use tokio::sync::mpsc;
 
@@ -156,7 +158,7 @@ impl Proposer {
     fn append(&mut self, first: Write, writes: &mut mpsc::Receiver<Box<Write>>) {
         let (table, entry_id) = (first.table.clone(), self.in_flight.begin());
         let (mut parts, mut bytes, mut is_alone) = (vec![], 0, false);
-        let mut next = Some(first);
+        let (mut next, mut writes_in_ledger, mut after) = (Some(first), Vec::new(), Stamp::default());
         self.is_unmergeable = false;
         while let Some(write) = next.take().or_else(|| writes.try_recv().ok().map(|write| *write)) {
             is_alone |= write.is_alone;
@@ -167,8 +169,10 @@ impl Proposer {
                 self.deferred = Some(write);
                 break;
             }
-            let known = self.remembered(write.part.key);
+            let (known, in_ledger) = (self.remembered(write.part.key), write.ledger);
+            after = after.max(write.after);
             if let Some(part) = self.in_flight.admit(entry_id, write, known) {
+                writes_in_ledger.push(in_ledger);
                 bytes += part.data.len();
                 parts.push(part);
             }
@@ -177,7 +181,12 @@ impl Proposer {
             return self.in_flight.remove(entry_id);
         }
         let append = Append { table: table.id, version: table.version, parts };
-        self.send(entry_id, CommandBody::Append(append));
+        self.send(
+            entry_id,
+            CommandBody::Append(append),
+            LedgerOp::Write { table: table.id, parts: writes_in_ledger },
+            after,
+        );
     }
 
     /// Proposes an entry with a write that deletes rows or checks keys. Such a write never shares its entry.
@@ -185,6 +194,7 @@ impl Proposer {
         self.is_unmergeable = true;
         let (table, entry_id) = (write.table.clone(), self.in_flight.begin());
         let (gone, on_conflict) = (write.gone.take().unwrap_or_default(), write.on_conflict);
+        let (op, after) = (LedgerOp::Write { table: table.id, parts: vec![write.ledger] }, write.after);
         let known = self.remembered(write.part.key);
         let Some(part) = self.in_flight.admit(entry_id, write, known) else { return self.in_flight.remove(entry_id) };
         let rewrite = Rewrite { table: table.id, version: table.version, part, gone };
@@ -192,13 +202,15 @@ impl Proposer {
             Some(action) => CommandBody::Upsert(rewrite, action),
             None => CommandBody::Rewrite(rewrite),
         };
-        self.send(entry_id, body);
+        self.send(entry_id, body, op, after);
     }
 
     /// Proposes the entry, and reports its commit as an event.
-    fn send(&self, entry_id: u64, body: CommandBody) {
+    fn send(&self, entry_id: u64, body: CommandBody, op: LedgerOp, after: Stamp) {
         let is_undecided = matches!(body, CommandBody::Rewrite(_) | CommandBody::Upsert(..));
-        let mut proposal = self.context.propose(body);
+        let context = &self.context;
+        let mut proposal =
+            if context.has_stamps() { context.propose_stamped(op, after, body) } else { context.propose(body) };
         self.events.push(Box::pin(async move {
             let outcome = proposal.committed().await;
             Event::Committed { entry_id, proposal, is_undecided, outcome }

@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use raftduck_model::Stamp;
+use raftduck_model::ledger::{PartWrite, TxnId};
 use raftduck_model::{BodyDigest, KeyDigest, OnConflict, Part, RowIds, Table};
 use tokio::sync::oneshot;
 
@@ -22,6 +24,9 @@ pub(crate) struct Write {
     /// Whether the write must not share its entry: its sender says so, or the volume is so full that only small entries
     /// are accepted.
     pub is_alone: bool,
+    /// What the ledger records of it. It gets a stamp above `after`.
+    pub ledger: PartWrite,
+    pub after: Stamp,
     pub admission: Admission,
 }
 
@@ -40,6 +45,10 @@ pub(crate) enum WriteOutcome {
     },
     /// Some of the rows to delete were changed or deleted meanwhile. Nothing was written.
     Overtaken,
+    /// An unsettled transaction has written one of its rows or keys. Nothing was written.
+    Blocked { holder: TxnId },
+    /// The ledger takes no writes of its transaction.
+    TxnEnded,
     /// The primary key of the row at this position is taken. Nothing was written.
     DuplicateKey { row: u32 },
     /// The write is in no log and never will be, because this replica does not lead, or has no quorum.

@@ -3,8 +3,13 @@
 use std::collections::{HashMap, VecDeque};
 
 use bytes::Bytes;
+use raftduck_model::kv::Change;
 use raftduck_model::kv::{Changes, KeyEvent, KeyView, StoredKeys, Transaction, memory_bytes};
-use raftduck_model::{Append, Command, CommandBody, KeyDigest, LogIndex, LogTime, SchemaVersion, TableId};
+use raftduck_model::ledger::{Commit, LedgerOp};
+use raftduck_model::{
+    Command, CommandBody, CommittedAppend, KeyDigest, LogIndex, LogTime, PartitionId, SchemaVersion, TableId,
+};
+use raftduck_txn::{Effect as LedgerEffect, Ledger, Update, Verdict};
 
 use crate::rows::{AppliedKey, Decision};
 
@@ -13,6 +18,7 @@ const IDLE_CAPACITY: usize = 256;
 
 #[derive(Default)]
 pub(super) struct Pending {
+    partition: PartitionId,
     applied: Option<LogIndex>,
     last: Option<LogIndex>,
     time: LogTime,
@@ -26,6 +32,8 @@ pub(super) struct Pending {
 struct Entry {
     index: LogIndex,
     requests: Vec<KeyDigest>,
+    /// Those of the ledger that it changes.
+    ledger_keys: Vec<Bytes>,
     effect: Effect,
 }
 
@@ -34,10 +42,10 @@ enum Effect {
         events: Vec<KeyEvent>,
         growth: isize,
     },
-    /// Adds exactly these rows.
-    Rows(Append),
-    /// How it changes the table's rows is known once it is applied.
-    Table(TableId),
+    /// Adds exactly these rows, which have this version of their table.
+    Rows(SchemaVersion, CommittedAppend),
+    /// How it changes these tables' rows is known once it is applied.
+    Tables(Vec<TableId>),
 }
 
 pub(super) enum Preview {
@@ -46,6 +54,8 @@ pub(super) enum Preview {
         decision: Decision,
         growth: isize,
     },
+    /// A command that is only for the ledger.
+    Verdict(Verdict),
     Noted,
     /// Nothing was noted. See [`raftduck_consensus::StateMachine::preview`].
     Unknown,
@@ -57,19 +67,19 @@ pub(crate) struct TableChanges {
     /// Up to here, they have to be applied.
     pub applied: LogIndex,
     /// The later ones, which only add rows.
-    pub appends: Vec<(LogIndex, Append)>,
+    pub appends: Vec<CommittedAppend>,
 }
 
 impl TableChanges {
     /// Once this entry is applied, all of them are.
     pub(crate) fn last(&self) -> LogIndex {
-        self.appends.last().map_or(self.applied, |(index, _)| *index)
+        self.appends.last().map_or(self.applied, |append| append.index)
     }
 }
 
 impl Pending {
-    pub(super) fn after(applied: Option<LogIndex>) -> Self {
-        Self { applied, last: applied, ..Self::default() }
+    pub(super) fn after(partition: PartitionId, applied: Option<LogIndex>) -> Self {
+        Self { partition, applied, last: applied, ..Self::default() }
     }
 
     /// The last entry that is known to be applied.
@@ -95,11 +105,20 @@ impl Pending {
         self.requests.get(&request)?.1
     }
 
+    /// The last entry with this idempotency key, unless its outcome is known.
+    pub(super) fn undecided(&self, request: KeyDigest) -> Option<LogIndex> {
+        self.requests.get(&request).filter(|(_, outcome)| outcome.is_none()).map(|(index, _)| *index)
+    }
+
+    pub(super) fn ledger<'a>(&'a self, stored: &'a dyn StoredKeys) -> Ledger<'a> {
+        Ledger { partition: self.partition, keys: KeyView { before: stored, since: &self.values } }
+    }
+
     pub(super) fn events_after(&self, after: LogIndex) -> impl Iterator<Item = &KeyEvent> {
         let later = self.entries.range(self.entries.partition_point(|entry| entry.index <= after)..);
         later.flat_map(|entry| match &entry.effect {
             Effect::Keys { events, .. } => events.as_slice(),
-            Effect::Rows(_) | Effect::Table(_) => &[],
+            Effect::Rows(..) | Effect::Tables(_) => &[],
         })
     }
 
@@ -115,23 +134,51 @@ impl Pending {
         // Whether a used key still counts depends on how many others are remembered by then, and so on the outcome of
         // every rewrite before. Leaders look keys up, so this is rare.
         let is_used = |key: KeyDigest| self.requests.contains_key(&key) || is_remembered(key);
-        let Some(Command { time, body }) = command else {
+        let Some(Command { time, ledger, body }) = command else {
             self.last = Some(index);
             return Preview::Noted;
         };
+        let commit =
+            ledger.as_ref().and_then(|it| if let LedgerOp::Commit(commit) = &it.op { Some(commit) } else { None });
+        if commit.is_some_and(|commit| is_used(commit.key)) {
+            return Preview::Unknown;
+        }
+        let Update { changes, effect, verdict } =
+            ledger.as_ref().map(|command| self.ledger(stored).apply(command, index, time, false)).unwrap_or_default();
         let preview = match body {
             CommandBody::Transaction(transaction) if is_used(transaction.request) => return Preview::Unknown,
             CommandBody::Transaction(transaction) => self.decide(index, &transaction, true, stored),
             CommandBody::Maintenance(transaction) => self.decide(index, &transaction, false, stored),
             CommandBody::Append(append) => {
                 let requests: Vec<KeyDigest> = append.parts.iter().map(|part| part.key).collect();
-                let is_new = !requests.iter().copied().any(is_used);
-                self.note(index, requests, if is_new { Effect::Rows(append) } else { Effect::Table(append.table) })
+                let row_indexes: Option<Vec<u64>> = if let LedgerEffect::Write(indexes) = effect {
+                    indexes.into_iter().collect()
+                } else {
+                    Some(Vec::new())
+                };
+                let effect = match row_indexes.filter(|_| !requests.iter().copied().any(is_used)) {
+                    Some(indexes) => {
+                        Effect::Rows(append.version, CommittedAppend::new(self.partition, index, append, &indexes))
+                    }
+                    None => Effect::Tables(vec![append.table]),
+                };
+                self.note(index, requests, changes, effect)
             }
             CommandBody::Rewrite(rewrite) | CommandBody::Upsert(rewrite, _) => {
-                self.note(index, vec![rewrite.part.key], Effect::Table(rewrite.table))
+                self.note(index, vec![rewrite.part.key], changes, Effect::Tables(vec![rewrite.table]))
             }
-            CommandBody::DropTable(table) => self.note(index, Vec::new(), Effect::Table(table)),
+            CommandBody::DropTable(table) => self.note(index, Vec::new(), changes, Effect::Tables(vec![table])),
+            CommandBody::Empty => {
+                let undone = if let LedgerEffect::Undo(spans) = effect { spans } else { Vec::new() };
+                let commit =
+                    commit.filter(|_| ledger.as_ref().is_some_and(|it| verdict == Verdict::Committed(it.stamp)));
+                let tables = undone.iter().map(|span| span.table).collect();
+                self.note(index, Vec::from_iter(commit.map(|commit| commit.key)), changes, Effect::Tables(tables));
+                if let Some(&Commit { key, body, rows, .. }) = commit {
+                    self.requests.insert(key, (index, Some(AppliedKey { body, index: index.0, held: rows > 0, rows })));
+                }
+                Preview::Verdict(verdict)
+            }
             // A query converts stored rows to the version that it names.
             CommandBody::SetSchema(_) => Preview::Noted,
         };
@@ -139,9 +186,11 @@ impl Pending {
         preview
     }
 
-    fn note(&mut self, index: LogIndex, requests: Vec<KeyDigest>, effect: Effect) -> Preview {
+    fn note(&mut self, index: LogIndex, requests: Vec<KeyDigest>, ledger: Vec<Change>, effect: Effect) -> Preview {
         self.requests.extend(requests.iter().map(|request| (*request, (index, None))));
-        self.entries.push_back(Entry { index, requests, effect });
+        let ledger_keys = ledger.iter().map(|change| change.key.clone()).collect();
+        self.values.extend(ledger.into_iter().map(|change| (change.key, (index, change.value))));
+        self.entries.push_back(Entry { index, requests, ledger_keys, effect });
         Preview::Noted
     }
 
@@ -166,7 +215,12 @@ impl Pending {
         let requests = Vec::from_iter(is_keyed.then_some(transaction.request));
         let outcome = AppliedKey { body: transaction.body, index: index.0, held, rows: held.into() };
         self.requests.extend(requests.iter().map(|request| (*request, (index, Some(outcome)))));
-        self.entries.push_back(Entry { index, requests, effect: Effect::Keys { events, growth } });
+        self.entries.push_back(Entry {
+            index,
+            requests,
+            ledger_keys: Vec::new(),
+            effect: Effect::Keys { events, growth },
+        });
         Preview::Decided { decision: Decision::Done { held, index }, growth }
     }
 
@@ -174,15 +228,19 @@ impl Pending {
     pub(super) fn forget(&mut self, applied: LogIndex) -> isize {
         (self.applied, self.last) = (Some(applied), self.last.max(Some(applied)));
         let mut sum = 0;
-        while let Some(Entry { index, requests, effect }) = self.entries.pop_front_if(|entry| entry.index <= applied) {
+        while let Some(Entry { index, requests, ledger_keys: mut keys, effect }) =
+            self.entries.pop_front_if(|entry| entry.index <= applied)
+        {
             for request in requests {
                 if self.requests.get(&request).is_some_and(|(last, _)| *last == index) {
                     self.requests.remove(&request);
                 }
             }
-            let Effect::Keys { events, growth } = effect else { continue };
-            sum += growth;
-            for KeyEvent { key, .. } in events {
+            if let Effect::Keys { events, growth } = effect {
+                sum += growth;
+                keys.extend(events.into_iter().map(|event| event.key));
+            }
+            for key in keys {
                 if self.values.get(&key).is_some_and(|(last, _)| *last == index) {
                     self.values.remove(&key);
                 }
@@ -204,16 +262,18 @@ impl Pending {
     ) -> TableChanges {
         let mut changes = TableChanges { applied: self.applied.unwrap_or_default().min(upto), appends: Vec::new() };
         for Entry { index, effect, .. } in self.entries.iter().take_while(|entry| entry.index <= upto) {
-            match effect {
-                // It only records idempotency keys.
-                Effect::Rows(append) if append.parts.iter().all(|part| part.rows == 0) => {}
-                Effect::Rows(append) if tables.contains(&append.table) && can_read(append.table, append.version) => {
-                    changes.appends.push((*index, append.clone()));
+            let is_needed = match effect {
+                Effect::Rows(_, append) if append.parts.is_empty() || !tables.contains(&append.table) => false,
+                Effect::Rows(version, append) if can_read(append.table, *version) => {
+                    changes.appends.push(append.clone());
+                    false
                 }
-                Effect::Rows(Append { table, .. }) | Effect::Table(table) if tables.contains(table) => {
-                    changes = TableChanges { applied: *index, appends: Vec::new() };
-                }
-                Effect::Rows(_) | Effect::Table(_) | Effect::Keys { .. } => {}
+                Effect::Rows(..) => true,
+                Effect::Tables(changed) => changed.iter().any(|table| tables.contains(table)),
+                Effect::Keys { .. } => false,
+            };
+            if is_needed {
+                changes = TableChanges { applied: *index, appends: Vec::new() };
             }
         }
         changes

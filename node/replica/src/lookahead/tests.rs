@@ -28,7 +28,7 @@ fn put(request: u128) -> CommandBody {
 
 /// The applied state remembers the idempotency key 99.
 fn preview(pending: &mut Pending, index: u64, body: CommandBody, stored: &KeyValues) -> Preview {
-    pending.preview(LogIndex(index), Some(Command { time: LogTime(index), body }), stored, |key| key.0 == 99)
+    pending.preview(LogIndex(index), Some(Command::new(LogTime(index), body)), stored, |key| key.0 == 99)
 }
 
 /// The entries from 11 on, after 10 that are applied.

@@ -37,7 +37,7 @@ pub(crate) async fn run(member: Arc<Member>) {
 
 async fn propose_drops(group: &Group, rows: &dyn PartitionRows, meta: &Meta) {
     let drops = checks::drop_table(rows.tables(), meta).map(|table| {
-        let command = Command { time: rows.time(), body: CommandBody::DropTable(table) };
+        let command = Command::new(rows.time(), CommandBody::DropTable(table));
         let mut proposal = group.propose(command.encode());
         async move {
             if let Err(error) = proposal.applied().await {

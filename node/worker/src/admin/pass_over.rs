@@ -187,7 +187,7 @@ mod tests {
         let table =
             Table { id: TableId(1), name: "t".into(), version: SchemaVersion(2), columns: vec![], ..Table::default() };
         let entry = |body| {
-            let payload = Payload::Command(Command { time: LogTime(1), body }.encode());
+            let payload = Payload::Command(Command::new(LogTime(1), body).encode());
             CommittedEntry { id: LogId::default(), payload, done: None }
         };
         let mut meta = Meta::default();

@@ -105,10 +105,13 @@ fn encode_decision(outcome: ApplyOutcome) -> Bytes {
         ApplyOutcome::KeyTransaction { held, index } => Decision::Done { held, index },
         ApplyOutcome::Parts(parts) => match parts.first() {
             Some(PartOutcome::Written { .. } | PartOutcome::Duplicate { .. }) => Decision::Rewritten,
+            Some(PartOutcome::Refused) => Decision::TxnEnded,
             Some(PartOutcome::KeyReused { .. }) | None => Decision::KeyReused,
         },
         ApplyOutcome::KeysChecked { duplicate: Some(row) } => Decision::DuplicateKey { row },
         ApplyOutcome::KeysChecked { duplicate: None } => Decision::Rewritten,
+        ApplyOutcome::Blocked { holder } => Decision::Blocked { holder },
+        ApplyOutcome::Verdict(verdict) => Decision::Verdict(verdict),
         ApplyOutcome::Rejected { .. } => Decision::Overtaken,
         ApplyOutcome::Done | ApplyOutcome::AppliedBefore => Decision::Unknown,
     };

@@ -21,9 +21,12 @@ pub(crate) async fn query(
     cache: &AnswerCache,
     mut statement: Statement,
 ) -> Result<QueryAnswer, store::QueryError> {
+    // Caches know only the applied rows. This is asked after they are found unchanged.
+    let is_applied = |it: &Statement| engine.is_applied_state(&it.visibility, &it.tables, &it.partitions);
     if !statement.unless_changed_since.is_empty()
         && statement.unapplied.is_empty()
         && let Some(applied) = engine.unchanged(&statement.watched, &statement.unless_changed_since)
+        && is_applied(&statement)
     {
         let changed = bounds(&statement.unless_changed_since);
         let start = QueryStart { answered: bounds(&applied), changed, unchanged: true, ..start() };
@@ -37,8 +40,10 @@ pub(crate) async fn query(
         statement.least = statement.partitions.iter().map(applied).collect();
     }
     let started = Instant::now();
-    let mut slot = cache.lock(&statement).await;
-    if let Some(answer) = slot.as_mut().and_then(|slot| slot.valid_answer(engine, &statement)) {
+    let mut slot = if is_applied(&statement) { cache.lock(&statement).await } else { None };
+    if let Some(answer) = slot.as_mut().and_then(|slot| slot.valid_answer(engine, &statement))
+        && (statement.accepts_later || is_applied(&statement))
+    {
         return Ok(answer);
     }
     let held = statement.partitions.len();
@@ -49,6 +54,7 @@ pub(crate) async fn query(
         partitions: Some(statement.partitions),
         query_tables: statement.temporary_tables.into_iter().map(|(table, rows)| QueryTable { table, rows }).collect(),
         unapplied: statement.unapplied,
+        visibility: statement.visibility,
         watched: statement.watched,
         in_any_order: statement.in_any_order,
         max_rows: statement.max_rows,
@@ -73,7 +79,7 @@ pub(crate) async fn query(
         applied.iter().all(|(partition, applied)| changed.get(partition).is_some_and(|changed| changed <= applied))
     });
     let frames = match slot {
-        Some(slot) if applied.len() == held && !without_rows && has_seen_changes => {
+        Some(slot) if applied.len() == held && !without_rows && !answer.info.is_filtered && has_seen_changes => {
             let changed = changed_before.unwrap_or_else(|| answer.info.changed.clone());
             slot.record(applied.clone(), changed, frames(answer, damage)).boxed()
         }
@@ -95,7 +101,7 @@ fn frames(answer: QueryStream, damage: Damage) -> impl Stream<Item = QueryFrame>
     let start = QueryStart {
         schema: batch::encode_schema(&answer.info.schema),
         answered: bounds(&answer.info.applied),
-        changed: bounds(&answer.info.changed),
+        changed: if answer.info.is_filtered { Vec::new() } else { bounds(&answer.info.changed) },
         queued_micros: u64::try_from(answer.queued.as_micros()).unwrap_or(u64::MAX),
         ..start()
     };

@@ -5,11 +5,14 @@ use std::sync::Arc;
 use arrow::array::{ArrayRef, RecordBatch, UInt32Array, UInt64Array};
 use duckdb::{Connection, params_from_iter};
 use raftduck_model::{PartitionId, RowIds, TableId};
+use raftduck_model::{Slot, Stamp};
 
 use super::sort_hint::SortHint;
 use crate::apply::insert::{FUNCTION, with_rows};
+use crate::apply::padding;
 use crate::apply::sweep::HAS_TOMBSTONE;
 use crate::fault::Fault;
+use crate::past;
 
 /// The most ranges of entries that a scan for listed rows is limited to.
 const MAX_RANGES: u64 = 4;
@@ -43,6 +46,45 @@ impl Deletion<'_> {
         Ok(found)
     }
 
+    /// Copies the rows to the past table, with their padding if `is_padded`. `deleted_by` has the `_idx` of the write that
+    /// deletes each listed row, in their order, or one for all spans.
+    pub(super) fn copy_to_past(
+        self,
+        connection: &Connection,
+        deleted_by: &[u64],
+        is_padded: bool,
+    ) -> Result<(), Fault> {
+        let (live, past, part) = (self.table.physical_name(), past::name(self.table), self.part);
+        let parts =
+            if is_padded { format!("IN ({part}, {})", padding::partition_of(part)) } else { format!("= {part}") };
+        let copy = |deleted_by: &str, rest: &str| {
+            format!(
+                "INSERT INTO store.main.{past} SELECT {} FROM store.main.{live} AS t {rest}",
+                past::columns(deleted_by)
+            )
+        };
+        if let Some((spans, all)) = self.rows.span_condition().zip(deleted_by.first()) {
+            connection.execute(&copy(&all.to_string(), &format!("WHERE _part {parts} AND {spans}")), [])?;
+        } else if let Some(entries) = entry_condition(self.rows) {
+            let join = format!("JOIN {FUNCTION}() AS gone ON _idx = gone.c0 AND _ord = gone.c1");
+            let sql = copy("gone.c2", &format!("{join} WHERE _part {parts} AND ({entries})"));
+            let writes: ArrayRef = Arc::new(UInt64Array::from(deleted_by.to_vec()));
+            let rows = RecordBatch::try_from_iter(self.ids().into_iter().chain([("del", writes)]))?;
+            with_rows(&rows, || connection.execute(&sql, []))??;
+        }
+        Ok(())
+    }
+
+    /// The `_idx` of the writes from a stamp on that have deleted some of the rows.
+    pub(super) fn earlier_deletions(self, connection: &Connection, since: Stamp) -> Result<Vec<u64>, Fault> {
+        let rows = self.rows.span_condition().unwrap_or_else(|| format!("(_idx, _ord) IN (FROM {FUNCTION}())"));
+        let (past, part, since) = (past::name(self.table), self.part, since.row_index(Slot::NONE));
+        let sql =
+            format!("SELECT DISTINCT _del FROM store.main.{past} WHERE _part = {part} AND _del >= {since} AND {rows}");
+        let find = || connection.prepare(&sql)?.query_map([], |row| row.get(0))?.collect();
+        Ok(with_rows(&RecordBatch::try_from_iter(self.ids())?, find)??)
+    }
+
     /// Writes a tombstone for each row, and returns how many of the rows exist. They are deleted later: see
     /// [`crate::apply::Applier::sweep_tombstones`].
     pub(super) fn write_tombstones(self, connection: &Connection) -> Result<usize, Fault> {
@@ -66,10 +108,13 @@ impl Deletion<'_> {
 
     /// Runs a statement for which [`FUNCTION`] returns the entry and the position of each listed row.
     fn execute(self, connection: &Connection, sql: &str, parameters: &[String]) -> Result<usize, Fault> {
+        let ids = RecordBatch::try_from_iter(self.ids())?;
+        Ok(with_rows(&ids, || connection.execute(sql, params_from_iter(parameters)))??)
+    }
+
+    fn ids(self) -> [(&'static str, ArrayRef); 2] {
         let (entries, places): (Vec<u64>, Vec<u32>) = self.rows.iter().unzip();
-        let ids: [ArrayRef; 2] = [Arc::new(UInt64Array::from(entries)), Arc::new(UInt32Array::from(places))];
-        let columns = ["idx", "ord"].into_iter().zip(ids);
-        Ok(with_rows(&RecordBatch::try_from_iter(columns)?, || connection.execute(sql, params_from_iter(parameters)))??)
+        [("idx", Arc::new(UInt64Array::from(entries))), ("ord", Arc::new(UInt32Array::from(places)))]
     }
 }
 

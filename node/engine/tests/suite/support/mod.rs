@@ -133,7 +133,7 @@ pub(crate) fn id(index: u64) -> LogId {
 }
 
 pub(crate) fn command(time: u64, body: CommandBody) -> Payload {
-    Payload::Command(Command { time: LogTime(time), body }.encode())
+    Payload::Command(Command::new(LogTime(time), body).encode())
 }
 
 pub(crate) fn set_schema(table: &Table) -> Payload {

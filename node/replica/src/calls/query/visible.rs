@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use raftduck_model::table::HIDDEN_BYTES;
-use raftduck_model::{Append, GroupId, LogIndex, Part, PartitionId, TableId};
+use raftduck_model::{CommittedAppend, GroupId, LogIndex, Part, PartitionId, Stamp, TableId};
+use raftduck_txn::Visibility;
 use raftduck_wire::proto::store::QueryStart;
 use raftduck_wire::proto::store::query_frame::Frame;
 use tokio::time::Instant;
@@ -30,13 +31,14 @@ pub(super) struct VisibleWrites {
     /// Up to here, entries are applied.
     applied: Indexes,
     /// All entries between the two that change the tables.
-    unapplied: Vec<(PartitionId, LogIndex, Append)>,
+    unapplied: Vec<CommittedAppend>,
+    visibility: Visibility,
 }
 
 impl VisibleWrites {
     /// For entries that are all applied.
-    pub(super) fn applied(bounds: Indexes) -> Self {
-        Self { applied: bounds.clone(), bounds, unapplied: Vec::new() }
+    pub(super) fn applied(bounds: Indexes, visibility: Visibility) -> Self {
+        Self { applied: bounds.clone(), bounds, unapplied: Vec::new(), visibility }
     }
 
     /// Waits until the statement can see all entries up to `bounds` that change its tables.
@@ -48,33 +50,43 @@ impl VisibleWrites {
         groups: &[LocalReplica],
         statement: &Statement,
         bounds: Indexes,
+        visibility: Visibility,
         deadline: Instant,
     ) -> Result<Self, Vec<GroupId>> {
         wait_for_each(member, groups, &bounds, deadline, LocalReplica::wait_previewed).await?;
-        let changes = table_changes(groups, statement, &bounds);
+        let mut changes = table_changes(groups, statement, &bounds);
+        for TableChanges { appends, .. } in changes.values_mut().filter(|_| !visibility.is_speculative) {
+            for CommittedAppend { table, partition, parts, .. } in appends.iter_mut() {
+                parts.retain(|(_, (row_index, _))| visibility.sees(*table, *partition, *row_index));
+            }
+            appends.retain(|append| !append.parts.is_empty());
+        }
         let wait_applied = async |indexes: &Indexes, deadline| {
             wait_for_each(member, groups, indexes, deadline, |local, index| local.group.wait_applied(index)).await
         };
         let last: Indexes = changes.iter().map(|(group, changes)| (*group, changes.last())).collect();
-        let appends = changes.values().flat_map(|changes| &changes.appends).map(|(_, append)| append);
+        let appends = changes.values().flat_map(|changes| &changes.appends);
         let wait = unpacked_bytes(member, appends)
             .map(|bytes| APPLY_WAIT + Duration::from_secs_f64(bytes as f64 / UNPACKED_BYTES_PER_SECOND));
         match wait_applied(&last, wait.map_or(deadline, |wait| deadline.min(Instant::now() + wait))).await {
-            Ok(()) => return Ok(Self { bounds, applied: last, unapplied: Vec::new() }),
+            Ok(()) => return Ok(Self { bounds, applied: last, unapplied: Vec::new(), visibility }),
             Err(behind) if wait.is_none() => return Err(behind),
             Err(_) => {}
         }
         let applied = changes.iter().map(|(group, changes)| (*group, changes.applied)).collect();
         wait_applied(&applied, deadline).await?;
-        let unapplied = changes.into_iter().flat_map(|(group, changes)| {
-            changes.appends.into_iter().map(move |(index, append)| (PartitionId(group.0), index, append))
-        });
-        Ok(Self { bounds, applied, unapplied: unapplied.collect() })
+        let unapplied = changes.into_values().flat_map(|changes| changes.appends).collect();
+        Ok(Self { bounds, applied, unapplied, visibility })
     }
 
     pub(super) fn add_to(&self, statement: Statement) -> Statement {
         let least = self.applied.iter().map(|(group, index)| (PartitionId(group.0), *index)).collect();
-        Statement { least, unapplied: self.unapplied.clone(), ..statement }
+        Statement { least, unapplied: self.unapplied.clone(), visibility: self.visibility.clone(), ..statement }
+    }
+
+    /// That of the snapshot. None for a stale read.
+    pub(super) fn stamp(&self) -> Option<Stamp> {
+        Some(self.visibility.stamp).filter(|stamp| *stamp != Stamp::MAX)
     }
 
     /// The entry that the partition must have applied when the statement begins.
@@ -85,11 +97,12 @@ impl VisibleWrites {
     /// Adds to the answer's start what the statement has seen beyond the applied entries. The gateway sends these
     /// positions with the statement's further queries, which read other tables.
     pub(super) fn describe(self, answer: QueryAnswer, watched: &[TableId]) -> QueryAnswer {
-        let changes = self.unapplied.iter().filter(|(_, _, append)| watched.contains(&append.table));
-        let changed: BTreeMap<u32, u64> = changes.map(|(partition, index, _)| (partition.0, index.0)).collect();
-        let bounds = self.bounds;
+        let changes = self.unapplied.iter().filter(|append| watched.contains(&append.table));
+        let changed: BTreeMap<u32, u64> = changes.map(|append| (append.partition.0, append.index.0)).collect();
+        let (stamp, bounds) = (self.stamp().unwrap_or_default(), self.bounds);
         let frames = answer.frames.map(move |mut frame| {
-            if let Some(Frame::Start(QueryStart { answered, changed: last_changes, .. })) = &mut frame.frame {
+            if let Some(Frame::Start(QueryStart { answered, changed: last_changes, snapshot, .. })) = &mut frame.frame {
+                *snapshot = stamp.0;
                 for seen in answered {
                     seen.least_index = seen.least_index.max(bounds.get(&GroupId(seen.partition)).map_or(0, |it| it.0));
                 }
@@ -116,9 +129,9 @@ fn table_changes(groups: &[LocalReplica], statement: &Statement, bounds: &Indexe
 }
 
 /// None if these are too many rows for a statement to read.
-fn unpacked_bytes<'a>(member: &Member, appends: impl Iterator<Item = &'a Append>) -> Option<usize> {
+fn unpacked_bytes<'a>(member: &Member, appends: impl Iterator<Item = &'a CommittedAppend>) -> Option<usize> {
     let limit = member.rows.unapplied_limit();
-    let add = |sum: usize, part: &Part| {
+    let add = |sum: usize, (part, _): &(Part, _)| {
         let bytes = member.rows.unpacked_bytes(&part.data).ok()? + HIDDEN_BYTES * part.rows as usize;
         sum.checked_add(bytes).filter(|sum| *sum <= limit)
     };

@@ -1,0 +1,117 @@
+//! The commands for a partition's ledger of transactions. `raftduck_txn` applies them.
+//!
+//! They are in logs as JSON, so no name may change.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use crate::ids::{BodyDigest, KeyDigest, PartitionId, TableId};
+use crate::stamp::Stamp;
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
+pub struct TxnId {
+    /// The partition whose log decides whether the transaction commits.
+    pub home: PartitionId,
+    pub number: u64,
+}
+
+impl fmt::Display for TxnId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}-{:016x}", self.home, self.number)
+    }
+}
+
+/// The transaction to which a write belongs.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Writer {
+    pub txn: TxnId,
+    /// Grows with each rollback to a savepoint, so that late writes from before it are refused.
+    pub epoch: u32,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct LedgerCommand {
+    /// Higher than the stamps of all earlier commands.
+    pub stamp: Stamp,
+    pub op: LedgerOp,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum LedgerOp {
+    /// The entry's parts, which get consecutive stamps.
+    Write {
+        table: TableId,
+        parts: Vec<PartWrite>,
+    },
+    /// Takes back the newest of a transaction's writes after a stamp. Without one, it will not commit.
+    Undo {
+        writer: Writer,
+        after: Option<Stamp>,
+    },
+    /// These transactions have committed, with these stamps.
+    Settle {
+        commits: Vec<(TxnId, Stamp)>,
+    },
+    /// Gives up the table's history before this stamp.
+    Expire {
+        table: TableId,
+        horizon: Stamp,
+    },
+    /// Only advances the partition's stamp.
+    Tick,
+
+    // The others go to a transaction's home. `begun` is the lowest stamp of its writes.
+    Commit(Commit),
+    /// The transaction's gateway is alive.
+    Renew {
+        txn: TxnId,
+        begun: Stamp,
+        waits_for: Option<TxnId>,
+    },
+    /// Makes sure that a transaction never commits, unless it has, or was renewed lately.
+    Abandon {
+        txn: TxnId,
+        begun: Stamp,
+    },
+    /// All partitions have settled these commits.
+    Forget {
+        txns: Vec<TxnId>,
+    },
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct PartWrite {
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub writer: Option<Writer>,
+    /// About how many bytes it writes and deletes.
+    pub bytes: u64,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub deletes: bool,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Commit {
+    pub txn: TxnId,
+    pub begun: Stamp,
+    /// All that may have writes of it.
+    pub partitions: Vec<PartitionId>,
+    /// Of all transactions with this idempotency key, one commits. The other two fields are remembered with the key.
+    pub key: KeyDigest,
+    pub body: BodyDigest,
+    pub rows: u32,
+}
+
+impl LedgerOp {
+    /// The number of stamps that it takes.
+    pub fn stamps(&self) -> u64 {
+        if let Self::Write { parts, .. } = self { parts.len().max(1) as u64 } else { 1 }
+    }
+}
+
+impl LedgerCommand {
+    pub fn last_stamp(&self) -> Stamp {
+        self.stamp.plus(self.op.stamps() - 1)
+    }
+}

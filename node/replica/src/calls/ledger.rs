@@ -1,0 +1,117 @@
+//! The calls about a partition's ledger, which its leader answers.
+
+use std::time::Duration;
+
+use raftduck_model::ledger::{LedgerOp, TxnId};
+use raftduck_model::{Feature, KeyDigest, LogIndex, Stamp};
+use raftduck_txn::{Call, Reply, Verdict};
+use raftduck_wire::proto::store::refused::Code;
+use raftduck_wire::proto::store::{RowsPart, Written};
+use tokio::time::{Instant, timeout, timeout_at};
+
+use super::{Failure, keys_caught_up, not_leader, refuse};
+use crate::local_replica::LocalReplica;
+use crate::lookahead::Lookahead;
+use crate::member::Member;
+use crate::rows::{Decision, PartitionRows, decided};
+use crate::{checks, read_index};
+
+/// How long a write waits here for a transaction that is in its way. Its gateway then looks for a deadlock.
+const BLOCKED_TIME: Duration = Duration::from_millis(500);
+const BLOCKED_POLL: Duration = Duration::from_millis(5);
+
+pub(super) async fn call(
+    member: &Member,
+    local: &LocalReplica,
+    part: RowsPart,
+    deadline: Instant,
+) -> Result<Written, Failure> {
+    let call = serde_json::from_slice(&part.data)
+        .map_err(|error| refuse(Code::Invalid, format!("no call that this release knows: {error}")))?;
+    let rows = local.rows.as_deref().ok_or_else(|| not_leader(local))?;
+    checks::level(&member.meta.borrow(), Feature::Transactions.level())?;
+    keys_caught_up(local, deadline).await?;
+    let reply = timeout_at(deadline, Leader { member, local, rows, deadline }.answer(call)).await;
+    let reply = reply.map_err(|_| unanswered())??;
+    Ok(Written { reply: serde_json::to_vec(&reply).unwrap_or_default().into(), ..Written::default() })
+}
+
+/// Waits a short time until a transaction has ended here, or has undone some of its writes.
+pub(super) async fn wait_for(member: &Member, rows: &Lookahead, holder: TxnId, deadline: Instant) {
+    let state = || rows.with_ledger(|ledger| ledger.intent(holder)).map(|intent| intent.epoch);
+    let Some(epoch) = state() else { return };
+    member.settler.awaited.notify_one();
+    let changed = async {
+        while state() == Some(epoch) {
+            tokio::time::sleep(BLOCKED_POLL).await;
+        }
+    };
+    let _ = timeout(BLOCKED_TIME.min(deadline.saturating_duration_since(Instant::now()) / 2), changed).await;
+}
+
+fn unanswered() -> Failure {
+    refuse(Code::UnknownOutcome, "no quorum responded in time")
+}
+
+struct Leader<'a> {
+    member: &'a Member,
+    local: &'a LocalReplica,
+    rows: &'a Lookahead,
+    deadline: Instant,
+}
+
+impl Leader<'_> {
+    async fn answer(&self, call: Call) -> Result<Reply, Failure> {
+        let rows = self.rows;
+        let (least, reply) = match call {
+            Call::Propose { op, after } => return self.propose(op, after).await.map(Reply::Verdict),
+            Call::Close(stamp) => return self.close(stamp).await.map(Reply::Closed),
+            Call::Newest => (self.catch_up().await?, Reply::Newest(rows.with_ledger(|ledger| ledger.newest_commit()))),
+            Call::Intents => {
+                let least = self.catch_up().await?;
+                (least, Reply::Intents(rows.with_ledger(|ledger| ledger.intents()).iter().map(|it| it.txn).collect()))
+            }
+            Call::Status { txns, closed } => {
+                let least = if let Some(stamp) = closed { self.close(stamp).await? } else { self.catch_up().await? };
+                let status = |(txn, written)| rows.with_ledger(|ledger| ledger.status(txn, written));
+                (least, Reply::Statuses(txns.into_iter().map(status).collect()))
+            }
+            Call::Key(key) => (self.catch_up().await?, self.key(key).await?),
+        };
+        if rows.has_keys_of(Some(least)).await { Ok(reply) } else { Err(not_leader(self.local)) }
+    }
+
+    async fn catch_up(&self) -> Result<LogIndex, Failure> {
+        read_index::catch_up_keys(self.member, self.local, self.deadline).await.ok_or_else(|| not_leader(self.local))
+    }
+
+    async fn close(&self, stamp: Stamp) -> Result<LogIndex, Failure> {
+        let closed = self.local.leadership().ok_or_else(|| not_leader(self.local))?.close(stamp);
+        closed.await.ok_or_else(|| not_leader(self.local))
+    }
+
+    async fn propose(&self, op: LedgerOp, after: Stamp) -> Result<Verdict, Failure> {
+        if matches!(op, LedgerOp::Write { .. }) || after > Stamp::MAX {
+            return Err(refuse(Code::Invalid, "the command cannot be proposed alone"));
+        }
+        let changes_rows = matches!(op, LedgerOp::Undo { .. });
+        let proposal = self.local.leadership().ok_or_else(|| not_leader(self.local))?.propose_to_ledger(op, after);
+        match decided(proposal).await {
+            // Further steps must not run ahead of apply.
+            Decision::Verdict(Verdict::Unfinished) if changes_rows => {
+                let applied = self.local.group.wait_applied(self.rows.position().unwrap_or_default()).await;
+                applied.map(|()| Verdict::Unfinished).map_err(|_| unanswered())
+            }
+            Decision::Verdict(verdict) => Ok(verdict),
+            Decision::NotProposed => Err(not_leader(self.local)),
+            _ => Err(unanswered()),
+        }
+    }
+
+    async fn key(&self, key: KeyDigest) -> Result<Reply, Failure> {
+        if let Some(index) = self.rows.unapplied_use(key) {
+            self.local.group.wait_applied(index).await.map_err(|_| not_leader(self.local))?;
+        }
+        Ok(Reply::Key(self.rows.key(key).map(|found| (found.body, found.rows))))
+    }
+}

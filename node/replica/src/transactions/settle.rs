@@ -1,0 +1,197 @@
+//! Keeps the ledgers of the partitions that this store leads short: settles or undoes their intents, and forgets what
+//! nobody needs any more. No gateway takes part, so one that dies leaves nothing behind.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+use raftduck_model::ledger::{LedgerOp, TxnId, Writer};
+use raftduck_model::{LogTime, PartitionId, Stamp};
+use raftduck_txn::{ABANDONED_AFTER, Call, HomeRecord, Intent, Reply, Status, Verdict};
+use tokio::sync::Notify;
+use tokio::time::{Instant, timeout};
+
+use super::leaders;
+use crate::lookahead::Lookahead;
+use crate::member::Member;
+use crate::rows::PartitionRows;
+
+/// How often intents are looked up. Until they are settled, each reader has to do that.
+const SETTLE_INTERVAL: Duration = Duration::from_millis(100);
+const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
+/// What is not answered in this time is left for the next round.
+const CALL_TIME: Duration = Duration::from_secs(1);
+/// The most transactions in one command.
+const BATCH: usize = 4_096;
+
+#[derive(Default)]
+pub(crate) struct Settler {
+    /// Notified of writes of transactions.
+    pub written: Notify,
+    /// Notified when a write waits for one.
+    pub awaited: Notify,
+}
+
+/// A partition that this store leads, and its log time.
+struct Led {
+    id: PartitionId,
+    rows: Arc<Lookahead>,
+    now: LogTime,
+}
+
+type Calls = Vec<(PartitionId, Call)>;
+
+pub(crate) async fn run(member: Arc<Member>) {
+    tokio::join!(settle_all(&member), sweep_all(&member));
+}
+
+fn led(member: &Member) -> Vec<Led> {
+    let led = member.replicas().into_iter().filter_map(|local| {
+        Some(Led { now: local.leadership()?.log_time(), id: local.id().partition()?, rows: local.rows? })
+    });
+    led.collect()
+}
+
+async fn ask(member: &Member, calls: Calls) -> Vec<Option<Reply>> {
+    if calls.is_empty() { Vec::new() } else { leaders::ask(member, calls, Instant::now() + CALL_TIME).await }
+}
+
+fn propose(partition: PartitionId, op: LedgerOp, after: Stamp) -> (PartitionId, Call) {
+    (partition, Call::Propose { op, after })
+}
+
+async fn settle_all(member: &Member) {
+    loop {
+        let intents = led(member).into_iter().map(|led| (led.rows.with_ledger(|ledger| ledger.intents()), led));
+        let intents: Vec<_> = intents.filter(|(intents, _)| !intents.is_empty()).collect();
+        if intents.is_empty() {
+            let _ = timeout(SWEEP_INTERVAL, member.settler.written.notified()).await;
+        }
+        let statuses = statuses(member, intents.iter().flat_map(|(intents, _)| intents)).await;
+        let settled = join_all(intents.iter().map(|(intents, led)| settle(member, led, intents, &statuses))).await;
+        if !settled.contains(&Verdict::Unfinished) {
+            let _ = timeout(SETTLE_INTERVAL, member.settler.awaited.notified()).await;
+        }
+    }
+}
+
+/// What the homes know, which may be out of date.
+async fn statuses(member: &Member, intents: impl Iterator<Item = &Intent>) -> BTreeMap<(TxnId, Stamp), Status> {
+    let (mut found, mut elsewhere) = (BTreeMap::new(), BTreeMap::<_, Vec<_>>::new());
+    for &Intent { txn, first, .. } in intents.filter(|intent| !intent.is_aborted) {
+        match member.group(txn.home.group()).filter(|local| local.is_current()).and_then(|local| local.rows) {
+            Some(rows) => _ = found.insert((txn, first), rows.with_ledger(|ledger| ledger.status(txn, first))),
+            None => elsewhere.entry(txn.home).or_default().push((txn, first)),
+        }
+    }
+    let call = |txns: &Vec<_>| Call::Status { txns: txns.clone(), closed: Some(Stamp::default()) };
+    let replies = ask(member, elsewhere.iter().map(|(home, txns)| (*home, call(txns))).collect()).await;
+    for (txns, reply) in elsewhere.into_values().zip(replies) {
+        if let Some(Reply::Statuses(statuses)) = reply {
+            found.extend(txns.into_iter().zip(statuses));
+        }
+    }
+    found
+}
+
+/// Returns [`Verdict::Unfinished`] if more is left to undo.
+async fn settle(
+    member: &Member,
+    led: &Led,
+    intents: &[Intent],
+    statuses: &BTreeMap<(TxnId, Stamp), Status>,
+) -> Verdict {
+    let (mut commits, mut doubtful, mut aborted) = (Vec::new(), Vec::new(), Vec::new());
+    for intent in intents {
+        let is_old = Duration::from_micros(led.now.0.saturating_sub(intent.since.0)) >= ABANDONED_AFTER;
+        match statuses.get(&(intent.txn, intent.first)) {
+            _ if intent.is_aborted => aborted.push(intent),
+            Some(Status::Committed(stamp)) => commits.push((intent.txn, *stamp)),
+            Some(Status::Gone) => doubtful.push(intent),
+            Some(Status::Unrecorded | Status::Open { .. }) | None if is_old && !is_renewed(statuses, intent) => {
+                doubtful.push(intent);
+            }
+            _ => {}
+        }
+    }
+    // Only the home's log can say that a transaction will never commit.
+    let abandon =
+        |&&Intent { txn, first, .. }: &&Intent| propose(txn.home, LedgerOp::Abandon { txn, begun: first }, first);
+    let verdicts = ask(member, doubtful.iter().map(abandon).collect()).await;
+    for (intent, verdict) in doubtful.into_iter().zip(verdicts) {
+        match verdict {
+            Some(Reply::Verdict(Verdict::Committed(stamp))) if intent.first < stamp => {
+                commits.push((intent.txn, stamp))
+            }
+            Some(Reply::Verdict(Verdict::Committed(_) | Verdict::Aborted)) => aborted.push(intent),
+            _ => {}
+        }
+    }
+    let newest = commits.iter().map(|(_, stamp)| *stamp).max();
+    let undo = |Intent { txn, epoch, .. }: &Intent| LedgerOp::Undo {
+        writer: Writer { txn: *txn, epoch: *epoch },
+        after: None,
+    };
+    let mut calls = Vec::from_iter(newest.map(|newest| propose(led.id, LedgerOp::Settle { commits }, newest)));
+    calls.extend(aborted.into_iter().map(|intent| propose(led.id, undo(intent), intent.last)));
+    let is_unfinished = ask(member, calls).await.contains(&Some(Reply::Verdict(Verdict::Unfinished)));
+    if is_unfinished { Verdict::Unfinished } else { Verdict::Done }
+}
+
+/// The home gives up such a transaction by itself, once its gateway is silent.
+fn is_renewed(statuses: &BTreeMap<(TxnId, Stamp), Status>, intent: &Intent) -> bool {
+    matches!(statuses.get(&(intent.txn, intent.first)), Some(Status::Open { .. }))
+}
+
+async fn sweep_all(member: &Member) {
+    loop {
+        tokio::time::sleep(SWEEP_INTERVAL).await;
+        let led = led(member);
+        let mut calls: Calls = led.iter().flat_map(|led| expiries(member, led)).collect();
+        let old = |led: &Led| {
+            let records = led.rows.with_ledger(|ledger| ledger.home_records());
+            Vec::from_iter(records.into_iter().filter(|record| record.is_old(led.now)).take(BATCH))
+        };
+        let mut commits = Vec::new();
+        for record in led.iter().flat_map(old) {
+            match record {
+                HomeRecord::Open { txn, begun, .. } => {
+                    calls.push(propose(txn.home, LedgerOp::Abandon { txn, begun }, begun))
+                }
+                HomeRecord::Committed { txn, partitions, .. } => commits.push((txn, partitions)),
+            }
+        }
+        calls.extend(forgettable(member, commits).await);
+        ask(member, calls).await;
+    }
+}
+
+fn expiries(member: &Member, led: &Led) -> Calls {
+    let meta = member.meta.borrow().clone();
+    let expire = led.rows.with_ledger(|ledger| ledger.histories()).into_iter().filter_map(|history| {
+        let table = history.table;
+        let horizon = match meta.tables.get(&table) {
+            Some(known) => history.due(led.now, known.history_time())?,
+            None if meta.is_purged(table) && !led.rows.tables().contains(&table) => Stamp::MAX,
+            None => return None,
+        };
+        Some(propose(led.id, LedgerOp::Expire { table, horizon }, Stamp::default()))
+    });
+    expire.collect()
+}
+
+/// The calls that forget those of the commits that all their partitions have settled.
+async fn forgettable(member: &Member, commits: Vec<(TxnId, Vec<PartitionId>)>) -> Calls {
+    let partitions = BTreeSet::from_iter(commits.iter().flat_map(|(_, partitions)| partitions).copied());
+    let replies = ask(member, partitions.iter().map(|partition| (*partition, Call::Intents)).collect()).await;
+    let intents: BTreeMap<_, _> = partitions.into_iter().zip(replies).collect();
+    let mut by_home: BTreeMap<PartitionId, Vec<TxnId>> = BTreeMap::new();
+    for (txn, partitions) in commits {
+        let has_settled = |id| matches!(intents.get(id), Some(Some(Reply::Intents(txns))) if !txns.contains(&txn));
+        if partitions.iter().all(has_settled) {
+            by_home.entry(txn.home).or_default().push(txn);
+        }
+    }
+    by_home.into_iter().map(|(home, txns)| propose(home, LedgerOp::Forget { txns }, Stamp::default())).collect()
+}

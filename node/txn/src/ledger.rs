@@ -1,0 +1,82 @@
+//! What a partition knows of transactions. It is stored as keys that no user can name, so checkpoints and copies of
+//! replicas have it, and it is known as soon as an entry is committed.
+
+mod history;
+mod home;
+mod intents;
+mod records;
+mod update;
+
+use raftduck_model::kv::KeyView;
+use raftduck_model::ledger::TxnId;
+use raftduck_model::{LogIndex, PartitionId, Stamp, TableId};
+
+use self::records::{Clock, Key};
+use crate::visibility::Span;
+
+pub use self::history::{MAX_COMMITS, TableHistory};
+pub use self::home::{ABANDONED_AFTER, HomeRecord, Status};
+pub use self::intents::Intent;
+pub use self::update::{Effect, Update, Verdict};
+
+#[derive(Clone, Copy)]
+pub struct Ledger<'a> {
+    pub partition: PartitionId,
+    pub keys: KeyView<'a>,
+}
+
+impl Ledger<'_> {
+    /// The last entry's stamp. The partition is closed at it.
+    pub fn stamp(self) -> Stamp {
+        self.clock().stamp
+    }
+
+    /// The last entry that has changed the ledger.
+    pub fn index(self) -> Option<LogIndex> {
+        Some(self.keys.get(&Key::Clock.bytes())?.revision)
+    }
+
+    /// The stamp of the newest commit that the partition has logged or settled.
+    pub fn newest_commit(self) -> Stamp {
+        self.clock().committed
+    }
+
+    pub fn intent(self, txn: TxnId) -> Option<Intent> {
+        self.get(Key::Intent(txn))
+    }
+
+    pub fn intents(self) -> Vec<Intent> {
+        self.scan(&Key::INTENTS, &[]).collect()
+    }
+
+    /// The unsettled transaction that has written rows with this `_idx`.
+    pub fn writer_of(self, row_index: u64) -> Option<TxnId> {
+        let (stamp, slot) = Stamp::of_row(row_index);
+        self.intent(self.get(Key::Slot(slot))?).filter(|intent| intent.first <= stamp).map(|intent| intent.txn)
+    }
+
+    pub fn history(self, table: TableId) -> TableHistory {
+        self.get(Key::Table(table)).unwrap_or_else(|| TableHistory::new(table))
+    }
+
+    pub fn histories(self) -> Vec<TableHistory> {
+        self.scan(&Key::TABLES, &[]).collect()
+    }
+
+    /// The settled writes to a table that began up to a stamp, and committed after it.
+    pub fn committed_later(self, table: TableId, stamp: Stamp) -> Vec<Span> {
+        let later = self.commits_after(table, stamp).into_iter().filter(|commit| commit.first <= stamp);
+        later
+            .map(|it| Span { table, partition: self.partition, slot: it.slot, first: it.first, last: it.last })
+            .collect()
+    }
+
+    /// The records of the transactions whose home this is.
+    pub fn home_records(self) -> Vec<HomeRecord> {
+        self.scan(&Key::HOME_RECORDS, &[]).collect()
+    }
+
+    fn clock(self) -> Clock {
+        self.get(Key::Clock).unwrap_or_default()
+    }
+}

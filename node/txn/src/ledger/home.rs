@@ -1,0 +1,124 @@
+//! A transaction's home, whose log decides whether it commits.
+//!
+//! A short transaction has no record before its commit, and one that is given up needs none: the home raises its
+//! *floor*, and refuses all that began up to there. A longer transaction gets a record before the floor can reach it.
+
+use std::time::Duration;
+
+use raftduck_model::ledger::{Commit, TxnId};
+use raftduck_model::{LogTime, PartitionId, Stamp};
+use serde::{Deserialize, Serialize};
+
+use super::Ledger;
+use super::records::Key;
+use super::update::{Draft, Verdict};
+
+/// A transaction whose gateway is silent for this long is given up. Commits are kept as long, since forgetting one
+/// raises the floor too.
+pub const ABANDONED_AFTER: Duration = Duration::from_secs(10);
+
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum HomeRecord {
+    Open {
+        txn: TxnId,
+        renewed: LogTime,
+        begun: Stamp,
+        /// The floor when the record was made.
+        floor: Stamp,
+        waits_for: Option<TxnId>,
+    },
+    Committed {
+        txn: TxnId,
+        at: LogTime,
+        stamp: Stamp,
+        partitions: Vec<PartitionId>,
+    },
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Status {
+    /// It may still commit, and has no record.
+    Unrecorded,
+    Open {
+        begun: Stamp,
+        waits_for: Option<TxnId>,
+    },
+    Committed(Stamp),
+    /// It will never commit, or all partitions have settled it.
+    Gone,
+}
+
+impl HomeRecord {
+    /// Whether it has not changed for [`ABANDONED_AFTER`].
+    pub fn is_old(&self, now: LogTime) -> bool {
+        let (Self::Open { renewed: since, .. } | Self::Committed { at: since, .. }) = self;
+        Duration::from_micros(now.0.saturating_sub(since.0)) >= ABANDONED_AFTER
+    }
+}
+
+impl Ledger<'_> {
+    /// The status of a transaction that has a write with the stamp `written`.
+    pub fn status(self, txn: TxnId, written: Stamp) -> Status {
+        // It is read first, since the keys may advance meanwhile.
+        let floor = self.clock().floor;
+        match self.get(Key::HomeRecord(txn)) {
+            Some(HomeRecord::Committed { stamp, .. }) if written < stamp => Status::Committed(stamp),
+            Some(HomeRecord::Open { begun, floor, waits_for, .. }) if written > floor => {
+                Status::Open { begun, waits_for }
+            }
+            None if written > floor => Status::Unrecorded,
+            _ => Status::Gone,
+        }
+    }
+}
+
+impl Draft<'_> {
+    pub(super) fn commit(&mut self, commit: &Commit, stamp: Stamp, is_key_used: bool) -> Verdict {
+        let Commit { txn, begun, ref partitions, .. } = *commit;
+        match self.now().status(txn, begun) {
+            Status::Committed(stamp) => return Verdict::Committed(stamp),
+            _ if is_key_used => return Verdict::Duplicate,
+            Status::Gone => return Verdict::Aborted,
+            Status::Unrecorded | Status::Open { .. } => {}
+        }
+        let record = HomeRecord::Committed { txn, at: self.time, stamp, partitions: partitions.clone() };
+        self.put(Key::HomeRecord(txn), &record);
+        self.clock.committed = stamp;
+        self.settle(txn, stamp);
+        Verdict::Committed(stamp)
+    }
+
+    pub(super) fn renew(&mut self, txn: TxnId, begun: Stamp, waits_for: Option<TxnId>) -> Verdict {
+        let floor = match self.now().get(Key::HomeRecord(txn)) {
+            Some(HomeRecord::Committed { stamp, .. }) => return Verdict::Committed(stamp),
+            Some(HomeRecord::Open { floor, .. }) => floor,
+            None => self.clock.floor,
+        };
+        if begun <= floor {
+            return Verdict::Aborted;
+        }
+        self.put(Key::HomeRecord(txn), &HomeRecord::Open { txn, renewed: self.time, begun, floor, waits_for });
+        Verdict::Done
+    }
+
+    pub(super) fn abandon(&mut self, txn: TxnId, begun: Stamp) -> Verdict {
+        match self.now().get(Key::HomeRecord(txn)) {
+            Some(HomeRecord::Committed { stamp, .. }) => Verdict::Committed(stamp),
+            Some(record) if !record.is_old(self.time) => Verdict::Done,
+            _ => {
+                self.delete(Key::HomeRecord(txn));
+                self.clock.floor = self.clock.floor.max(begun);
+                Verdict::Aborted
+            }
+        }
+    }
+
+    pub(super) fn forget(&mut self, txn: TxnId) {
+        if let Some(HomeRecord::Committed { stamp, .. }) = self.now().get(Key::HomeRecord(txn)) {
+            self.delete(Key::HomeRecord(txn));
+            self.clock.floor = self.clock.floor.max(stamp);
+        }
+    }
+}

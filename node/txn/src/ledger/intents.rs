@@ -1,0 +1,148 @@
+//! A partition's part in transactions: their writes, until these are settled or undone.
+
+use raftduck_model::ledger::{PartWrite, TxnId, Writer};
+use raftduck_model::{LogIndex, LogTime, PartitionId, Slot, Stamp, TableId};
+use serde::{Deserialize, Serialize};
+
+use super::history::TableHistory;
+use super::records::Key;
+use super::update::{Draft, Effect, Verdict};
+use crate::visibility::Span;
+
+/// One entry undoes writes of about this size.
+const UNDO_STEP_BYTES: u64 = 16 << 20;
+
+/// The writes of a transaction whose outcome the partition has not logged.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Intent {
+    pub txn: TxnId,
+    /// The entry that began it, and its time.
+    pub index: LogIndex,
+    pub since: LogTime,
+    pub epoch: u32,
+    pub slot: Slot,
+    pub first: Stamp,
+    pub last: Stamp,
+    pub tables: Vec<TableId>,
+    /// It only remains to be undone.
+    pub is_aborted: bool,
+    /// The stamps that divide the writes into steps, and the bytes after the last.
+    steps: Vec<Stamp>,
+    step_bytes: u64,
+}
+
+impl Intent {
+    pub fn spans(&self, partition: PartitionId) -> impl Iterator<Item = Span> {
+        let Self { slot, first, last, .. } = *self;
+        self.tables.iter().map(move |table| Span { table: *table, partition, slot, first, last })
+    }
+
+    fn add(&mut self, table: TableId, stamp: Stamp, bytes: u64) {
+        if self.step_bytes >= UNDO_STEP_BYTES {
+            self.steps.push(self.last);
+            self.step_bytes = 0;
+        }
+        (self.last, self.step_bytes) = (stamp, self.step_bytes.saturating_add(bytes));
+        if !self.tables.contains(&table) {
+            self.tables.push(table);
+        }
+    }
+}
+
+impl Draft<'_> {
+    pub(super) fn write(&mut self, table: TableId, first: Stamp, parts: &[PartWrite]) -> Vec<Option<u64>> {
+        let mut history = self.now().history(table);
+        let write = |(place, part): (u64, &PartWrite)| {
+            let stamp = first.plus(place);
+            let slot = match part.writer {
+                Some(writer) => self.add_write(writer, table, stamp, part.bytes)?,
+                None => {
+                    (history.committed, self.clock.committed) = (stamp, stamp);
+                    Slot::NONE
+                }
+            };
+            history.written = stamp;
+            if part.deletes {
+                history.deleted = stamp;
+                history.mark(self.time, stamp);
+            }
+            Some(stamp.row_index(slot))
+        };
+        let indexes = (0..).zip(parts).map(write).collect();
+        self.put(Key::Table(table), &history);
+        indexes
+    }
+
+    fn add_write(&mut self, writer: Writer, table: TableId, stamp: Stamp, bytes: u64) -> Option<Slot> {
+        let mut intent = self.intent_of(writer, stamp).filter(|it| !it.is_aborted && it.epoch == writer.epoch)?;
+        intent.add(table, stamp, bytes);
+        self.put(Key::Intent(writer.txn), &intent);
+        Some(intent.slot)
+    }
+
+    /// The writer's intent, or a new one, which the caller has to store. None if no slot is free.
+    fn intent_of(&mut self, Writer { txn, epoch }: Writer, stamp: Stamp) -> Option<Intent> {
+        if let Some(intent) = self.now().intent(txn) {
+            return Some(Intent { epoch: intent.epoch.max(epoch), ..intent });
+        }
+        let mut slots = (0..Slot::MAX.0).map(|step| Slot((self.clock.slot.0 + step) % Slot::MAX.0 + 1));
+        let slot = slots.find(|slot| self.now().get::<TxnId>(Key::Slot(*slot)).is_none())?;
+        self.clock.slot = slot;
+        self.put(Key::Slot(slot), &txn);
+        Some(Intent {
+            txn,
+            index: self.index,
+            since: self.time,
+            epoch,
+            slot,
+            first: stamp,
+            last: stamp,
+            tables: Vec::new(),
+            is_aborted: false,
+            steps: Vec::new(),
+            step_bytes: 0,
+        })
+    }
+
+    /// Undoes the newest step. A rollback to a savepoint leaves an intent in any case, which refuses late writes.
+    pub(super) fn undo(&mut self, writer: Writer, stamp: Stamp, after: Option<Stamp>) -> (Effect, Verdict) {
+        let found = if after.is_some() { self.intent_of(writer, stamp) } else { self.now().intent(writer.txn) };
+        let Some(mut intent) = found else {
+            return (Effect::None, if after.is_some() { Verdict::Aborted } else { Verdict::Done });
+        };
+        if after.is_some() && (intent.is_aborted || intent.epoch > writer.epoch) {
+            return (Effect::None, Verdict::Aborted);
+        }
+        let end = after.unwrap_or_default().max(intent.first.previous());
+        let kept = intent.steps.pop_if(|step| *step > end).unwrap_or(end);
+        let undone = intent.spans(self.now().partition).map(|span| Span { first: kept.plus(1), ..span });
+        let undone = undone.filter(|span| span.first <= span.last).collect();
+        if after.is_none() && kept == end {
+            self.remove(&intent);
+            // Readers then get a snapshot above the undone writes, which needs no filter.
+            for table in intent.tables {
+                self.put(Key::Table(table), &TableHistory { committed: stamp, ..self.now().history(table) });
+            }
+            self.clock.committed = stamp;
+        } else {
+            let (last, is_aborted) = (intent.last.min(kept), after.is_none());
+            // Later writes begin a step, since the size of this one is unknown.
+            let step_bytes = if kept == end { intent.step_bytes } else { UNDO_STEP_BYTES };
+            self.put(Key::Intent(writer.txn), &Intent { last, is_aborted, step_bytes, ..intent });
+        }
+        (Effect::Undo(undone), if kept == end { Verdict::Done } else { Verdict::Unfinished })
+    }
+
+    pub(super) fn settle(&mut self, txn: TxnId, stamp: Stamp) {
+        // An intent that began later comes from a write that arrived after the first one was settled.
+        let Some(intent) = self.now().intent(txn).filter(|it| !it.is_aborted && it.first < stamp) else { return };
+        self.remove(&intent);
+        self.clock.committed = self.clock.committed.max(stamp);
+        intent.tables.iter().for_each(|table| self.record_commit(*table, &intent, stamp));
+    }
+
+    fn remove(&mut self, intent: &Intent) {
+        self.delete(Key::Intent(intent.txn));
+        self.delete(Key::Slot(intent.slot));
+    }
+}

@@ -1,0 +1,105 @@
+//! Applies a command to a ledger. The result never depends on rows.
+
+use raftduck_model::kv::{Change, Changes, KeyRange, KeyView, StoredKeys, VersionedValue};
+use raftduck_model::ledger::{LedgerCommand, LedgerOp};
+use raftduck_model::{LogIndex, LogTime, Stamp, TableId};
+use serde::{Deserialize, Serialize};
+
+use super::Ledger;
+use super::records::{Clock, Key};
+use crate::visibility::Span;
+
+#[derive(Default)]
+pub struct Update {
+    pub changes: Vec<Change>,
+    pub effect: Effect,
+    pub verdict: Verdict,
+}
+
+/// What a command does to rows.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub enum Effect {
+    #[default]
+    None,
+    /// The `_idx` for each part. One without is refused.
+    Write(Vec<Option<u64>>),
+    /// The rows that these writes have inserted go, and those that they have deleted return.
+    Undo(Vec<Span>),
+    /// No snapshot has the rows that were deleted up to this stamp.
+    Purge(TableId, Stamp),
+}
+
+/// The answer to whoever has proposed a command.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Verdict {
+    #[default]
+    Done,
+    /// More writes are left to undo.
+    Unfinished,
+    Committed(Stamp),
+    /// The transaction will never commit.
+    Aborted,
+    /// The same, since another one has committed under its idempotency key.
+    Duplicate,
+}
+
+/// A ledger while a command changes it.
+pub(super) struct Draft<'a> {
+    before: Ledger<'a>,
+    changes: Changes,
+    pub clock: Clock,
+    pub index: LogIndex,
+    pub time: LogTime,
+}
+
+impl Ledger<'_> {
+    /// Applies the entry at `index`. `is_key_used` says whether the partition remembers a commit's idempotency key.
+    pub fn apply(self, command: &LedgerCommand, index: LogIndex, time: LogTime, is_key_used: bool) -> Update {
+        let mut draft = Draft { before: self, changes: Changes::new(), clock: self.clock(), index, time };
+        let done = |()| (Effect::None, Verdict::Done);
+        let (effect, verdict) = match &command.op {
+            LedgerOp::Write { table, parts } => {
+                (Effect::Write(draft.write(*table, command.stamp, parts)), Verdict::Done)
+            }
+            LedgerOp::Undo { writer, after } => draft.undo(*writer, command.stamp, *after),
+            LedgerOp::Settle { commits } => done(commits.iter().for_each(|(txn, stamp)| draft.settle(*txn, *stamp))),
+            LedgerOp::Expire { table, horizon } => {
+                (Effect::Purge(*table, draft.expire(*table, *horizon)), Verdict::Done)
+            }
+            LedgerOp::Tick => (Effect::None, Verdict::Done),
+            LedgerOp::Commit(commit) => (Effect::None, draft.commit(commit, command.stamp, is_key_used)),
+            LedgerOp::Renew { txn, begun, waits_for } => (Effect::None, draft.renew(*txn, *begun, *waits_for)),
+            LedgerOp::Abandon { txn, begun } => (Effect::None, draft.abandon(*txn, *begun)),
+            LedgerOp::Forget { txns } => done(txns.iter().for_each(|txn| draft.forget(*txn))),
+        };
+        draft.put(Key::Clock, &Clock { stamp: draft.clock.stamp.max(command.last_stamp()), ..draft.clock });
+        let changes = draft.changes.into_iter().map(|(key, (_, value))| Change { key, value }).collect();
+        Update { changes, effect, verdict }
+    }
+}
+
+impl Draft<'_> {
+    /// The ledger with the changes so far, except for those of the clock.
+    pub(super) fn now(&self) -> Ledger<'_> {
+        Ledger { keys: KeyView { before: &self.before, since: &self.changes }, ..self.before }
+    }
+
+    pub(super) fn put(&mut self, key: Key, value: &impl Serialize) {
+        self.changes.insert(key.bytes(), (self.index, serde_json::to_vec(value).ok().map(Into::into)));
+    }
+
+    pub(super) fn delete(&mut self, key: Key) {
+        self.changes.insert(key.bytes(), (self.index, None));
+    }
+}
+
+impl StoredKeys for Ledger<'_> {
+    fn value(&self, key: &[u8]) -> Option<VersionedValue> {
+        self.keys.get(key)
+    }
+
+    fn scan<'a>(&'a self, prefix: &'a [u8], after: &'a [u8]) -> KeyRange<'a> {
+        Box::new(self.keys.range(prefix, after))
+    }
+}

@@ -1,0 +1,22 @@
+//! The protocol of transactions and snapshots. Pure.
+//!
+//! Every write has a [`Stamp`](raftduck_model::Stamp) from its partition's leader ([`Stamper`]). A write that is one log
+//! entry commits by itself. All others belong to a transaction: their rows go straight into the table, and the
+//! partition's [`Ledger`] has an [`Intent`] for them. The transaction commits by one entry in its home partition, whose
+//! stamp is above those of its writes. The other partitions ask for that later, and *settle* their intents.
+//!
+//! A snapshot is a stamp. A reader has the partitions *closed* at it, so that no later entry gets a stamp as low. What
+//! has not committed by then will commit above the snapshot, so a reader never waits for a writer. [`Visibility`] says
+//! which rows it sees.
+
+mod call;
+mod ledger;
+mod stamper;
+mod visibility;
+
+pub use call::{Call, Reply};
+pub use ledger::{
+    ABANDONED_AFTER, Effect, HomeRecord, Intent, Ledger, MAX_COMMITS, Status, TableHistory, Update, Verdict,
+};
+pub use stamper::{Promise, Stamper};
+pub use visibility::{Span, Visibility};
