@@ -11,7 +11,7 @@ mod error;
 mod fault;
 mod nice;
 pub mod past;
-mod plain;
+pub mod plain;
 mod process;
 mod query;
 pub mod resources;

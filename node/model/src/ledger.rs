@@ -3,6 +3,8 @@
 //! They are in logs as JSON, so no name may change.
 
 use std::fmt;
+use std::num::ParseIntError;
+use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
@@ -13,12 +15,30 @@ use crate::stamp::Stamp;
 pub struct TxnId {
     /// The partition whose log decides whether the transaction commits.
     pub home: PartitionId,
+    /// An older transaction has a lower one, if the clocks of gateways are right.
     pub number: u64,
 }
 
 impl fmt::Display for TxnId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}-{:016x}", self.home, self.number)
+    }
+}
+
+/// Whose a transaction is, for listings.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct Owner {
+    pub gateway: String,
+    /// The number of the token, if there is one.
+    pub caller: Option<u64>,
+}
+
+impl FromStr for TxnId {
+    type Err = ParseIntError;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let (home, number) = text.split_once('-').unwrap_or((text, ""));
+        Ok(Self { home: PartitionId(home.parse()?), number: u64::from_str_radix(number, 16)? })
     }
 }
 
@@ -69,13 +89,15 @@ pub enum LedgerOp {
         txn: TxnId,
         begun: Stamp,
         waits_for: Option<TxnId>,
+        owner: Owner,
     },
-    /// Makes sure that a transaction never commits, unless it has, or was renewed lately.
+    /// Makes sure that a transaction never commits, unless it has, or was renewed lately and is not `forced`.
     Abandon {
         txn: TxnId,
         begun: Stamp,
+        forced: bool,
     },
-    /// All partitions have settled these commits.
+    /// All partitions have settled these commits, or their gateways have rolled them back.
     Forget {
         txns: Vec<TxnId>,
     },

@@ -111,8 +111,9 @@ impl Member {
             self.delete(group).await?;
         }
         self.registry.set(group, Some(replica.id), epoch).await?;
-        let rows = match group.partition().map(|partition| self.rows.partition(partition)) {
-            Some(rows) => {
+        let rows = match group.partition() {
+            Some(partition) => {
+                let rows = self.rows.partition(partition);
                 let last = rows.applied().await?.last;
                 Some(Arc::new(Lookahead::new(partition, rows, last, self.key_growth.clone())))
             }

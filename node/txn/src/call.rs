@@ -1,10 +1,10 @@
 //! What gateways and other stores ask of a partition's leader. It is sent as JSON.
 
 use raftduck_model::ledger::{LedgerOp, TxnId};
-use raftduck_model::{BodyDigest, KeyDigest, LogIndex, Stamp};
+use raftduck_model::{BodyDigest, KeyDigest, LogIndex, Stamp, TableId};
 use serde::{Deserialize, Serialize};
 
-use crate::ledger::{Status, Verdict};
+use crate::ledger::{HomeRecord, Intent, Status, Verdict};
 
 /// Each may be repeated.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -21,6 +21,10 @@ pub enum Call {
     Status { txns: Vec<(TxnId, Stamp)>, closed: Option<Stamp> },
     /// The transactions that the partition has not settled.
     Intents,
+    /// The open transactions whose home this is, and that have been renewed.
+    Open,
+    /// Waits a short time for a transaction to end in the partition, or to undo some of its writes.
+    Await(TxnId),
     /// What was committed under an idempotency key.
     Key(KeyDigest),
 }
@@ -34,7 +38,32 @@ pub enum Reply {
     Closed(LogIndex),
     Newest(Stamp),
     Statuses(Vec<Status>),
-    Intents(Vec<TxnId>),
-    /// The request's digest, and its number of rows.
-    Key(Option<(BodyDigest, u32)>),
+    Intents(Unsettled),
+    Open(Vec<HomeRecord>),
+    /// Whether it has.
+    Awaited(bool),
+    Key(Option<Committed>),
+}
+
+/// A request that has taken effect under an idempotency key.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Committed {
+    pub body: BodyDigest,
+    pub rows: u32,
+    pub index: LogIndex,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Unsettled {
+    /// Further intents begin above it.
+    pub stamp: Stamp,
+    pub intents: Vec<Intent>,
+}
+
+impl Unsettled {
+    /// The `_idx` up to which all of a table's rows in the partition are committed. No later snapshot gains such a row.
+    pub fn settled(&self, table: TableId) -> u64 {
+        let intents = self.intents.iter().filter(|intent| intent.tables.contains(&table));
+        intents.map(|intent| intent.first.previous()).fold(self.stamp, Stamp::min).last_row_index()
+    }
 }

@@ -10,11 +10,13 @@
 //! which rows it sees.
 
 mod call;
+mod coordinator;
 mod ledger;
 mod stamper;
 mod visibility;
 
-pub use call::{Call, Reply};
+pub use call::{Call, Committed, Reply, Unsettled};
+pub use coordinator::{Coordinator, Savepoint};
 pub use ledger::{
     ABANDONED_AFTER, Effect, HomeRecord, Intent, Ledger, MAX_COMMITS, Status, TableHistory, Update, Verdict,
 };

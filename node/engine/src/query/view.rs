@@ -102,7 +102,7 @@ pub(crate) fn select(table: &Table, stored: Option<(SchemaVersion, String)>) -> 
 }
 
 /// The clauses after a physical table's name that select the rows that queries see. They end in a condition.
-pub(super) fn visible_rows(shown: &Shown, has_tombstones: bool) -> String {
+pub(crate) fn visible_rows(shown: &Shown, has_tombstones: bool) -> String {
     let join = if has_tombstones { WITHOUT_TOMBSTONE } else { "" };
     format!("{join} WHERE {} AND {PLAN_ONCE}", shown.condition())
 }

@@ -191,8 +191,9 @@ fn apply(connection: &Connection, table: &Table) -> Result<(), Fault> {
     for known in system_tables::read_tables(connection)?.values() {
         schema_change::open_physical(connection, known)?;
     }
-    let stored = (table.version, format!("store.main.{}", table.id.physical_name()));
-    view::create(connection, table, &view::select(table, Some(stored), &Shown::Only(vec![PART]), false))?;
+    let rows = view::visible_rows(&Shown::Only(vec![PART]), false);
+    let stored = (table.version, format!("store.main.{}{rows}", table.id.physical_name()));
+    view::create(connection, table, &view::select(table, Some(stored)))?;
     let count = format!("SELECT count(*) FROM (SELECT * FROM {})", view::quoted(&table.name));
     let rows: u64 = connection.query_row(&count, [], |row| row.get(0))?;
     if rows != 1 {

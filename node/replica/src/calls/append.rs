@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use futures::future::join_all;
 use raftduck_consensus::blocking;
+use raftduck_model::ledger::TxnId;
 use raftduck_model::ledger::{PartWrite, Writer};
 use raftduck_model::meta::TableStatus;
 use raftduck_model::{
@@ -121,7 +122,22 @@ async fn stamped(
     }
     // An intent that began later has replaced one that was undone, or that had found no slot.
     let intent = intent.filter(|intent| intent.index <= index && intent.epoch == writer.epoch && !intent.is_aborted);
-    intent.map(|intent| Written { stamp: intent.last.0, begun: intent.first.0, ..written }).ok_or_else(txn_ended)
+    intent
+        .map(|intent| Written { stamp: intent.last.0, begun: intent.first.0, slot: intent.slot.0.into(), ..written })
+        .ok_or_else(txn_ended)
+}
+
+/// The refusal names the holder if it is still in the way after a short wait.
+async fn blocked(member: &Member, local: &LocalReplica, writer: Option<Writer>, holder: TxnId) -> Failure {
+    let Some(rows) = &local.rows else { return not_leader(local) };
+    let has_left = ledger::wait_for(member, rows, holder, ledger::SETTLE_TIME).await;
+    let own = writer.and_then(|writer| rows.with_ledger(|ledger| ledger.intent(writer.txn)));
+    let refused = checks::refused(Code::Blocked, "another transaction has changed some of the rows");
+    Failure::Refused(Refused {
+        holder: (!has_left).then(|| holder.into()),
+        begun: own.map_or(0, |own| own.first.0),
+        ..refused
+    })
 }
 
 fn txn_ended() -> Failure {
@@ -220,11 +236,7 @@ async fn write(
         WriteOutcome::Overtaken => Err(refuse(Code::Overtaken, "some of the rows were changed meanwhile, so none is")),
         WriteOutcome::Blocked { holder } => {
             drop(permit);
-            if let Some(rows) = &local.rows {
-                ledger::wait_for(member, rows, holder, deadline).await;
-            }
-            let refused = checks::refused(Code::Blocked, "another transaction has changed some of the rows");
-            Err(Refused { holder: Some(holder.into()), ..refused }.into())
+            Err(blocked(member, local, ledger.writer, holder).await)
         }
         WriteOutcome::TxnEnded => Err(txn_ended()),
         WriteOutcome::NotProposed => Err(not_leader(local)),

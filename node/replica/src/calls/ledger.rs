@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use raftduck_model::ledger::{LedgerOp, TxnId};
 use raftduck_model::{Feature, KeyDigest, LogIndex, Stamp};
-use raftduck_txn::{Call, Reply, Verdict};
+use raftduck_txn::{Call, Committed, HomeRecord, Ledger, Reply, Unsettled, Verdict};
 use raftduck_wire::proto::store::refused::Code;
 use raftduck_wire::proto::store::{RowsPart, Written};
 use tokio::time::{Instant, timeout, timeout_at};
@@ -13,12 +13,13 @@ use super::{Failure, keys_caught_up, not_leader, refuse};
 use crate::local_replica::LocalReplica;
 use crate::lookahead::Lookahead;
 use crate::member::Member;
-use crate::rows::{Decision, PartitionRows, decided};
+use crate::rows::{AppliedKey, Decision, PartitionRows, decided};
 use crate::{checks, read_index};
 
-/// How long a write waits here for a transaction that is in its way. Its gateway then looks for a deadlock.
-const BLOCKED_TIME: Duration = Duration::from_millis(500);
-const BLOCKED_POLL: Duration = Duration::from_millis(5);
+/// How long a write waits for a transaction in its way. That is enough to settle one that has committed.
+pub(super) const SETTLE_TIME: Duration = Duration::from_millis(30);
+/// How long [`Call::Await`] waits. The gateway then looks for a deadlock.
+const AWAIT_TIME: Duration = Duration::from_millis(500);
 
 pub(super) async fn call(
     member: &Member,
@@ -33,20 +34,18 @@ pub(super) async fn call(
     keys_caught_up(local, deadline).await?;
     let reply = timeout_at(deadline, Leader { member, local, rows, deadline }.answer(call)).await;
     let reply = reply.map_err(|_| unanswered())??;
-    Ok(Written { reply: serde_json::to_vec(&reply).unwrap_or_default().into(), ..Written::default() })
+    let stamp = rows.with_ledger(|ledger| ledger.stamp()).0;
+    Ok(Written { reply: serde_json::to_vec(&reply).unwrap_or_default().into(), stamp, ..Written::default() })
 }
 
-/// Waits a short time until a transaction has ended here, or has undone some of its writes.
-pub(super) async fn wait_for(member: &Member, rows: &Lookahead, holder: TxnId, deadline: Instant) {
+/// Waits until a transaction has ended here, or has undone some of its writes. Returns whether it has.
+pub(super) async fn wait_for(member: &Member, rows: &Lookahead, holder: TxnId, most: Duration) -> bool {
     let state = || rows.with_ledger(|ledger| ledger.intent(holder)).map(|intent| intent.epoch);
-    let Some(epoch) = state() else { return };
+    let Some(epoch) = state() else { return true };
     member.settler.awaited.notify_one();
-    let changed = async {
-        while state() == Some(epoch) {
-            tokio::time::sleep(BLOCKED_POLL).await;
-        }
-    };
-    let _ = timeout(BLOCKED_TIME.min(deadline.saturating_duration_since(Instant::now()) / 2), changed).await;
+    let mut positions = rows.positions();
+    let changed = async { while state() == Some(epoch) && positions.changed().await.is_ok() {} };
+    timeout(most, changed).await.is_ok()
 }
 
 fn unanswered() -> Failure {
@@ -69,7 +68,17 @@ impl Leader<'_> {
             Call::Newest => (self.catch_up().await?, Reply::Newest(rows.with_ledger(|ledger| ledger.newest_commit()))),
             Call::Intents => {
                 let least = self.catch_up().await?;
-                (least, Reply::Intents(rows.with_ledger(|ledger| ledger.intents()).iter().map(|it| it.txn).collect()))
+                let unsettled = |ledger: Ledger<'_>| Unsettled { stamp: ledger.stamp(), intents: ledger.intents() };
+                (least, Reply::Intents(rows.with_ledger(unsettled)))
+            }
+            Call::Open => {
+                let (least, mut records) = (self.catch_up().await?, rows.with_ledger(|ledger| ledger.home_records()));
+                records.retain(|record| matches!(record, HomeRecord::Open { .. }));
+                (least, Reply::Open(records))
+            }
+            Call::Await(holder) => {
+                let most = AWAIT_TIME.min(self.deadline.saturating_duration_since(Instant::now()) / 2);
+                return Ok(Reply::Awaited(wait_for(self.member, rows, holder, most).await));
             }
             Call::Status { txns, closed } => {
                 let least = if let Some(stamp) = closed { self.close(stamp).await? } else { self.catch_up().await? };
@@ -112,6 +121,7 @@ impl Leader<'_> {
         if let Some(index) = self.rows.unapplied_use(key) {
             self.local.group.wait_applied(index).await.map_err(|_| not_leader(self.local))?;
         }
-        Ok(Reply::Key(self.rows.key(key).map(|found| (found.body, found.rows))))
+        let committed = |AppliedKey { body, rows, index, .. }| Committed { body, rows, index: LogIndex(index) };
+        Ok(Reply::Key(self.rows.key(key).map(committed)))
     }
 }

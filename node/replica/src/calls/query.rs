@@ -12,7 +12,9 @@ use raftduck_model::meta::TableStatus;
 use raftduck_model::{GroupId, LogIndex, PartitionId, Table, TableId, limits};
 use raftduck_txn::Visibility;
 use raftduck_wire::proto::store::query_error::Code;
-use raftduck_wire::proto::store::{Consistency, PartitionBound, QueryError, QueryFrame, QueryRequest, query_frame};
+use raftduck_wire::proto::store::{
+    Consistency, PartitionBound, QueryError, QueryFrame, QueryRequest, QueryStart, query_frame,
+};
 use tokio::time::{Instant, timeout_at};
 
 use self::visible::VisibleWrites;
@@ -68,6 +70,13 @@ async fn start(member: &Member, mut request: QueryRequest) -> Result<QueryAnswer
     let (stamp, own) =
         (request.snapshot.map(|stamp| Stamp(stamp).min(Stamp::MAX.previous())), request.txn.map(Into::into));
     let reader = Reader { member, groups: &groups, tables: &ids, stamp, own, deadline };
+    if request.snapshot_only {
+        let bounds = read_indexes(member, &groups, &tables, deadline).await?;
+        let stamp = Box::pin(reader.newest_commit(bounds)).await.map_err(|groups| not_ready(&groups))?;
+        let start = query_frame::Frame::Start(QueryStart { snapshot: stamp.0, ..QueryStart::default() });
+        let frames = stream::iter([QueryFrame { frame: Some(start) }]).boxed();
+        return Ok(QueryAnswer { applied: BTreeMap::new(), without_rows: false, frames });
+    }
     let run = |writes: &VisibleWrites| {
         let timeout = deadline.saturating_duration_since(Instant::now());
         member.rows.query(writes.add_to(Statement { timeout, ..statement.clone() }))

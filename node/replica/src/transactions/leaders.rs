@@ -9,6 +9,7 @@ use raftduck_txn::{Call, Reply};
 use raftduck_wire::multiplex;
 use raftduck_wire::proto::store::part_outcome::Outcome;
 use raftduck_wire::proto::store::{AppendRequest, AppendResponse, RowsPart};
+use raftduck_wire::rope::grpc::append_request;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::calls;
@@ -76,9 +77,7 @@ fn send(
         let connection = member.directory.connection(store).ok()?;
         match connection.call(multiplex::Call::Append(request.clone())).await.ok()? {
             Some(multiplex::Answer::Append(response)) => Some(response),
-            _ => {
-                Some(connection.client().append(raftduck_wire::rope::append_request(request)).await.ok()?.into_inner())
-            }
+            _ => Some(connection.client().append(append_request(request)).await.ok()?.into_inner()),
         }
     })
 }

@@ -116,8 +116,9 @@ async fn settle(
         }
     }
     // Only the home's log can say that a transaction will never commit.
-    let abandon =
-        |&&Intent { txn, first, .. }: &&Intent| propose(txn.home, LedgerOp::Abandon { txn, begun: first }, first);
+    let abandon = |&&Intent { txn, first, .. }: &&Intent| {
+        propose(txn.home, LedgerOp::Abandon { txn, begun: first, forced: false }, first)
+    };
     let verdicts = ask(member, doubtful.iter().map(abandon).collect()).await;
     for (intent, verdict) in doubtful.into_iter().zip(verdicts) {
         match verdict {
@@ -157,7 +158,7 @@ async fn sweep_all(member: &Member) {
         for record in led.iter().flat_map(old) {
             match record {
                 HomeRecord::Open { txn, begun, .. } => {
-                    calls.push(propose(txn.home, LedgerOp::Abandon { txn, begun }, begun))
+                    calls.push(propose(txn.home, LedgerOp::Abandon { txn, begun, forced: false }, begun))
                 }
                 HomeRecord::Committed { txn, partitions, .. } => commits.push((txn, partitions)),
             }
@@ -188,7 +189,7 @@ async fn forgettable(member: &Member, commits: Vec<(TxnId, Vec<PartitionId>)>) -
     let intents: BTreeMap<_, _> = partitions.into_iter().zip(replies).collect();
     let mut by_home: BTreeMap<PartitionId, Vec<TxnId>> = BTreeMap::new();
     for (txn, partitions) in commits {
-        let has_settled = |id| matches!(intents.get(id), Some(Some(Reply::Intents(txns))) if !txns.contains(&txn));
+        let has_settled = |id| matches!(intents.get(id), Some(Some(Reply::Intents(left))) if left.intents.iter().all(|it| it.txn != txn));
         if partitions.iter().all(has_settled) {
             by_home.entry(txn.home).or_default().push(txn);
         }

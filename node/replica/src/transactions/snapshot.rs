@@ -59,6 +59,21 @@ impl Reader<'_> {
         }
     }
 
+    /// A stamp at which the tables have all commits from before the read, for a snapshot that several stores share.
+    pub(crate) async fn newest_commit(self, mut fresh: Indexes) -> Result<Stamp, Unavailable> {
+        let mut aborted = BTreeSet::new();
+        loop {
+            self.reach(&fresh).await?;
+            let mut unknown = BTreeSet::new();
+            let stamp = self.newest(&aborted, &mut unknown).await?;
+            if unknown.is_empty() {
+                return Ok(stamp);
+            }
+            aborted.append(&mut unknown);
+            fresh = read_indexes(self.member, self.groups, self.deadline).await?;
+        }
+    }
+
     /// The newest snapshot of what this store knows, if that takes no call.
     pub(crate) fn known(self) -> Option<Visibility> {
         let stamp = self.newest_settled();

@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use raftduck_model::ledger::Owner;
 use raftduck_model::ledger::{Commit, TxnId};
 use raftduck_model::{LogTime, PartitionId, Stamp};
 use serde::{Deserialize, Serialize};
@@ -27,6 +28,7 @@ pub enum HomeRecord {
         /// The floor when the record was made.
         floor: Stamp,
         waits_for: Option<TxnId>,
+        owner: Owner,
     },
     Committed {
         txn: TxnId,
@@ -77,11 +79,14 @@ impl Ledger<'_> {
 impl Draft<'_> {
     pub(super) fn commit(&mut self, commit: &Commit, stamp: Stamp, is_key_used: bool) -> Verdict {
         let Commit { txn, begun, ref partitions, .. } = *commit;
-        match self.now().status(txn, begun) {
-            Status::Committed(stamp) => return Verdict::Committed(stamp),
-            _ if is_key_used => return Verdict::Duplicate,
-            Status::Gone => return Verdict::Aborted,
-            Status::Unrecorded | Status::Open { .. } => {}
+        if let Some(HomeRecord::Committed { stamp, .. }) = self.now().get(Key::HomeRecord(txn)) {
+            return Verdict::Committed(stamp);
+        }
+        if is_key_used {
+            return Verdict::Duplicate;
+        }
+        if self.now().status(txn, begun) == Status::Gone {
+            return Verdict::Aborted;
         }
         let record = HomeRecord::Committed { txn, at: self.time, stamp, partitions: partitions.clone() };
         self.put(Key::HomeRecord(txn), &record);
@@ -90,7 +95,7 @@ impl Draft<'_> {
         Verdict::Committed(stamp)
     }
 
-    pub(super) fn renew(&mut self, txn: TxnId, begun: Stamp, waits_for: Option<TxnId>) -> Verdict {
+    pub(super) fn renew(&mut self, txn: TxnId, begun: Stamp, waits_for: Option<TxnId>, owner: Owner) -> Verdict {
         let floor = match self.now().get(Key::HomeRecord(txn)) {
             Some(HomeRecord::Committed { stamp, .. }) => return Verdict::Committed(stamp),
             Some(HomeRecord::Open { floor, .. }) => floor,
@@ -99,14 +104,14 @@ impl Draft<'_> {
         if begun <= floor {
             return Verdict::Aborted;
         }
-        self.put(Key::HomeRecord(txn), &HomeRecord::Open { txn, renewed: self.time, begun, floor, waits_for });
+        self.put(Key::HomeRecord(txn), &HomeRecord::Open { txn, renewed: self.time, begun, floor, waits_for, owner });
         Verdict::Done
     }
 
-    pub(super) fn abandon(&mut self, txn: TxnId, begun: Stamp) -> Verdict {
+    pub(super) fn abandon(&mut self, txn: TxnId, begun: Stamp, is_forced: bool) -> Verdict {
         match self.now().get(Key::HomeRecord(txn)) {
             Some(HomeRecord::Committed { stamp, .. }) => Verdict::Committed(stamp),
-            Some(record) if !record.is_old(self.time) => Verdict::Done,
+            Some(record) if !is_forced && !record.is_old(self.time) => Verdict::Done,
             _ => {
                 self.delete(Key::HomeRecord(txn));
                 self.clock.floor = self.clock.floor.max(begun);
@@ -117,8 +122,8 @@ impl Draft<'_> {
 
     pub(super) fn forget(&mut self, txn: TxnId) {
         if let Some(HomeRecord::Committed { stamp, .. }) = self.now().get(Key::HomeRecord(txn)) {
-            self.delete(Key::HomeRecord(txn));
             self.clock.floor = self.clock.floor.max(stamp);
         }
+        self.delete(Key::HomeRecord(txn));
     }
 }

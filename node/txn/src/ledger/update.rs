@@ -40,7 +40,7 @@ pub enum Verdict {
     Committed(Stamp),
     /// The transaction will never commit.
     Aborted,
-    /// The same, since another one has committed under its idempotency key.
+    /// Its idempotency key is used: by another transaction, or by this one if the home has forgotten its commit.
     Duplicate,
 }
 
@@ -57,21 +57,28 @@ impl Ledger<'_> {
     /// Applies the entry at `index`. `is_key_used` says whether the partition remembers a commit's idempotency key.
     pub fn apply(self, command: &LedgerCommand, index: LogIndex, time: LogTime, is_key_used: bool) -> Update {
         let mut draft = Draft { before: self, changes: Changes::new(), clock: self.clock(), index, time };
-        let done = |()| (Effect::None, Verdict::Done);
         let (effect, verdict) = match &command.op {
             LedgerOp::Write { table, parts } => {
                 (Effect::Write(draft.write(*table, command.stamp, parts)), Verdict::Done)
             }
             LedgerOp::Undo { writer, after } => draft.undo(*writer, command.stamp, *after),
-            LedgerOp::Settle { commits } => done(commits.iter().for_each(|(txn, stamp)| draft.settle(*txn, *stamp))),
+            LedgerOp::Settle { commits } => {
+                commits.iter().for_each(|(txn, stamp)| draft.settle(*txn, *stamp));
+                (Effect::None, Verdict::Done)
+            }
             LedgerOp::Expire { table, horizon } => {
                 (Effect::Purge(*table, draft.expire(*table, *horizon)), Verdict::Done)
             }
             LedgerOp::Tick => (Effect::None, Verdict::Done),
             LedgerOp::Commit(commit) => (Effect::None, draft.commit(commit, command.stamp, is_key_used)),
-            LedgerOp::Renew { txn, begun, waits_for } => (Effect::None, draft.renew(*txn, *begun, *waits_for)),
-            LedgerOp::Abandon { txn, begun } => (Effect::None, draft.abandon(*txn, *begun)),
-            LedgerOp::Forget { txns } => done(txns.iter().for_each(|txn| draft.forget(*txn))),
+            LedgerOp::Renew { txn, begun, waits_for, owner } => {
+                (Effect::None, draft.renew(*txn, *begun, *waits_for, owner.clone()))
+            }
+            LedgerOp::Abandon { txn, begun, forced } => (Effect::None, draft.abandon(*txn, *begun, *forced)),
+            LedgerOp::Forget { txns } => {
+                txns.iter().for_each(|txn| draft.forget(*txn));
+                (Effect::None, Verdict::Done)
+            }
         };
         draft.put(Key::Clock, &Clock { stamp: draft.clock.stamp.max(command.last_stamp()), ..draft.clock });
         let changes = draft.changes.into_iter().map(|(key, (_, value))| Change { key, value }).collect();

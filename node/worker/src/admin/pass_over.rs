@@ -163,6 +163,7 @@ fn describe(entry: &CommittedEntry, meta: &Meta) -> String {
             let (gone, come) = (rewrite.gone.rows(), rewrite.part.rows);
             format!("{gone} rows of {} go, and {come} come", table(rewrite.table))
         }
+        Ok(CommandBody::Empty) => "a step of a transaction".to_owned(),
         Ok(CommandBody::SetSchema(named)) => format!("version {} of {}", named.version, table(named.id)),
         Ok(CommandBody::Transaction(transaction) | CommandBody::Maintenance(transaction)) => {
             let changes = transaction.then.iter().chain(&transaction.otherwise);

@@ -135,7 +135,8 @@ impl KnownTables {
             CommandBody::DropTable(table) => {
                 self.dropped.insert(table);
             }
-            CommandBody::Append(_)
+            CommandBody::Empty
+            | CommandBody::Append(_)
             | CommandBody::Rewrite(_)
             | CommandBody::Upsert(..)
             | CommandBody::Transaction(_)

@@ -87,7 +87,7 @@ pub(super) enum NextStep {
 pub(super) fn interpret(outcome: Option<Outcome>) -> NextStep {
     let again = |why, uncertain| NextStep::Again { why, hint: None, uncertain };
     match outcome {
-        Some(Outcome::Written(Written { log_index, duplicate, held, ignored })) => {
+        Some(Outcome::Written(Written { log_index, duplicate, held, ignored, .. })) => {
             NextStep::Written(WrittenPart { duplicate, held, index: LogIndex(log_index), ignored })
         }
         Some(Outcome::NotLeader(other)) => {
@@ -116,7 +116,7 @@ pub(super) fn interpret(outcome: Option<Outcome>) -> NextStep {
             Code::Invalid => NextStep::Failed(PermanentFailure::Invalid(refused.detail)),
             // Also a code that only newer stores know: it is unknown whether the part was written, so it is sent again
             // under its key.
-            Code::UnknownOutcome | Code::Unspecified => again(NotWrittenReason::Unanswered, true),
+            Code::UnknownOutcome | Code::Unspecified | Code::Blocked | Code::TxnEnded => again(NotWrittenReason::Unanswered, true),
         },
         None => again(NotWrittenReason::Unanswered, true),
     }

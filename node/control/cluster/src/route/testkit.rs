@@ -84,7 +84,7 @@ impl SharedState {
             _ => {
                 self.written.insert((part.partition, part.key.to_vec()), (part.body_digest, part.rows));
                 let held = part.transaction && (known.is_some() || self.transact(part));
-                Outcome::Written(Written { log_index: 1, duplicate: known.is_some(), held, ignored: 0 })
+                Outcome::Written(Written { log_index: 1, duplicate: known.is_some(), held, ..Written::default() })
             }
         }
     }

@@ -1,0 +1,89 @@
+//! What a gateway knows of one of its transactions, and the calls that follow from it.
+
+use std::collections::BTreeMap;
+
+use raftduck_model::ledger::{Commit, LedgerOp, Owner, TxnId, Writer};
+use raftduck_model::{BodyDigest, KeyDigest, PartitionId, Stamp};
+
+use crate::call::Call;
+
+#[derive(Clone, Debug)]
+pub struct Coordinator {
+    writer: Writer,
+    /// The lowest stamp of its intents, once a partition has named one.
+    begun: Option<Stamp>,
+    /// Later writes and the commit get higher stamps.
+    last: Stamp,
+    /// The partitions that may have writes of it, each with the number of the last that was sent there.
+    partitions: BTreeMap<PartitionId, u64>,
+    sent: u64,
+}
+
+/// A point to which a transaction can roll back. The default is its beginning.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Savepoint {
+    /// Writes before it have stamps up to this one, and later writes have higher ones.
+    pub stamp: Stamp,
+    sent: u64,
+}
+
+impl Coordinator {
+    pub fn new(txn: TxnId) -> Self {
+        let writer = Writer { txn, epoch: 0 };
+        Self { writer, begun: None, last: Stamp::default(), partitions: BTreeMap::new(), sent: 0 }
+    }
+
+    pub fn id(&self) -> TxnId {
+        self.writer.txn
+    }
+
+    /// Call it before a write is sent. Returns its writer, and the stamp above which it has to be.
+    pub fn send_to(&mut self, partition: PartitionId) -> (Writer, Stamp) {
+        self.sent += 1;
+        self.partitions.insert(partition, self.sent);
+        (self.writer, self.last)
+    }
+
+    /// Takes the first and last stamp of the transaction's intent from a partition's answer to a write.
+    pub fn observe(&mut self, first: Stamp, last: Stamp) {
+        self.begun = Some(self.begun.map_or(first, |begun| begun.min(first)));
+        self.last = self.last.max(last);
+    }
+
+    /// Only valid while each write has been answered or undone.
+    pub fn savepoint(&self) -> Savepoint {
+        Savepoint { stamp: self.last, sent: self.sent }
+    }
+
+    /// Each call has to be repeated until it is [`crate::Verdict::Done`], before the transaction goes on.
+    pub fn roll_back_to(&mut self, savepoint: Savepoint) -> Vec<(PartitionId, Call)> {
+        self.writer.epoch += 1;
+        self.undo(savepoint.sent, Some(savepoint.stamp))
+    }
+
+    /// These calls only save time: partitions also undo a transaction that is no longer renewed. They must not be made
+    /// while a commit may be on its way.
+    pub fn roll_back(&self) -> Vec<(PartitionId, Call)> {
+        self.undo(0, None)
+    }
+
+    fn undo(&self, sent: u64, after: Option<Stamp>) -> Vec<(PartitionId, Call)> {
+        let call = Call::Propose { op: LedgerOp::Undo { writer: self.writer, after }, after: self.last };
+        let written = self.partitions.iter().filter(|(_, last)| **last > sent);
+        written.map(|(partition, _)| (*partition, call.clone())).collect()
+    }
+
+    /// The call to its home that keeps it alive. None while it has no intent.
+    pub fn renewal(&self, waits_for: Option<TxnId>, owner: Owner) -> Option<Call> {
+        let op = LedgerOp::Renew { txn: self.id(), begun: self.begun?, waits_for, owner };
+        Some(Call::Propose { op, after: self.last })
+    }
+
+    /// The call to its home that commits it, with a stamp above `after`. Each write must be answered or undone.
+    pub fn commit(&self, key: KeyDigest, body: BodyDigest, rows: u32, after: Stamp) -> Call {
+        // A transaction without an intent has nothing that a partition could have undone.
+        let (begun, partitions) = (self.begun.unwrap_or(Stamp::MAX), self.partitions.keys().copied().collect());
+        let op = LedgerOp::Commit(Commit { txn: self.id(), begun, partitions, key, body, rows });
+        Call::Propose { op, after: after.max(self.last) }
+    }
+}
