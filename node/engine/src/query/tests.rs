@@ -16,8 +16,8 @@ use raftduck_rows::{arrow_schema, batch};
 const ONE: PartitionId = PartitionId(1);
 const TWO: PartitionId = PartitionId(2);
 
-fn stored() -> (SchemaVersion, String) {
-    (table().version, "store.main.t1".to_owned())
+fn stored(shown: &Shown) -> (SchemaVersion, String) {
+    (table().version, format!("store.main.t1{}", view::visible_rows(shown, false)))
 }
 
 fn table() -> Table {
@@ -73,12 +73,8 @@ impl StartedQuery {
             let connection = &self.session.connection;
             connection.execute_batch("DROP VIEW temp.events").unwrap();
             let widths = view::physical_columns(connection).unwrap();
-            view::create(
-                connection,
-                &table(),
-                &view::select(&table(), widths.get("t1").map(|_| stored()), &shown, false),
-            )
-            .unwrap();
+            view::create(connection, &table(), &view::select(&table(), widths.get("t1").map(|_| stored(&shown))))
+                .unwrap();
             connection.query_row("SELECT count(*) FROM events", [], |row| row.get(0)).unwrap()
         };
         let counts = [Shown::Except(Vec::new()), Shown::Only(vec![ONE]), Shown::Except(vec![ONE])].map(count);
@@ -227,7 +223,7 @@ fn rows_of_other_partitions_are_left_out_within_the_scan() {
         let (wanted, others) = (0..=600).map(PartitionId).partition(|partition| numbers.contains(&partition.0));
         let shown = Shown::cheapest(wanted, others);
         assert_eq!(matches!(shown, Shown::Except(_)), numbers.len() > 590, "{shown:?}");
-        view::create(&connection, &table(), &view::select(&table(), Some(stored()), &shown, false)).unwrap();
+        view::create(&connection, &table(), &view::select(&table(), Some(stored(&shown)))).unwrap();
         let found = "SELECT list(DISTINCT k % 601 ORDER BY k % 601)::VARCHAR, count(*) FROM events";
         let found = connection.query_row(found, [], |row| Ok((row.get::<_, String>(0)?, row.get::<_, usize>(1)?)));
         assert_eq!(found.unwrap(), (format!("{numbers:?}"), 100 * numbers.len()));
@@ -280,7 +276,13 @@ async fn a_reader_that_took_rows_does_not_count_as_stopped() {
     let (sender, messages) = mpsc::channel(1);
     assert!(sender.try_send(Message::Batch(RecordBatch::new_empty(Arc::clone(&schema)), None)).is_ok());
     let mut stream = QueryStream {
-        info: ResultInfo { schema, applied: BTreeMap::new(), changed: BTreeMap::new(), without_rows: false },
+        info: ResultInfo {
+            schema,
+            applied: BTreeMap::new(),
+            changed: BTreeMap::new(),
+            without_rows: false,
+            is_filtered: false,
+        },
         queued: Duration::ZERO,
         messages,
         thread: std::thread::current(),

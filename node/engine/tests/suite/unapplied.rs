@@ -1,15 +1,19 @@
 //! Queries that read rows from log entries, which may or may not be applied.
 
 use arrow::array::RecordBatch;
-use raftduck_engine::{QuerySpec, UnappliedEntry};
-use raftduck_model::{Append, ColumnType, CommandBody, LogIndex, PartitionId, Payload, Table};
+use raftduck_engine::QuerySpec;
+use raftduck_model::{Append, ColumnType, CommandBody, CommittedAppend, LogIndex, PartitionId, Payload, Table};
 
 use crate::support::types::all_types;
 use crate::support::*;
 
-fn entry(table: &Table, partition: u32, index: u64, parts: &[RecordBatch]) -> UnappliedEntry {
+fn entry(table: &Table, partition: u32, index: u64, parts: &[RecordBatch]) -> (PartitionId, LogIndex, Append) {
     let parts = (0..).zip(parts).map(|(place, rows)| part(u128::from(index) * 100 + place, rows)).collect();
     (PartitionId(partition), LogIndex(index), Append { table: table.id, version: table.version, parts })
+}
+
+fn committed((partition, index, append): &(PartitionId, LogIndex, Append)) -> CommittedAppend {
+    CommittedAppend::new(*partition, *index, append.clone(), &[])
 }
 
 #[tokio::test]
@@ -18,13 +22,18 @@ async fn rows_are_read_once_and_have_the_ids_that_they_will_get() {
     let mut with_ids = table.clone();
     let ids = [("_part", ColumnType::UInteger), ("_idx", ColumnType::UBigInt), ("_ord", ColumnType::UInteger)];
     with_ids.columns.extend(ids.map(|(name, kind)| column(name, kind)));
-    let unapplied = vec![
+    let unapplied = [
         entry(&table, 1, 3, &[rows(0, 3), rows(3, 0), rows(3, 2_500)]),
         entry(&table, 2, 3, &[rows(3_000, 2)]),
         entry(&table, 1, 4, &[rows(4_000, 1)]),
     ];
     let sql = "SELECT * FROM events ORDER BY k";
-    let read = || text_of(&store, QuerySpec { unapplied: unapplied.clone(), ..spec(sql, &[with_ids.clone()]) });
+    let read = || {
+        text_of(
+            &store,
+            QuerySpec { unapplied: unapplied.iter().map(committed).collect(), ..spec(sql, &[with_ids.clone()]) },
+        )
+    };
     for partition in [1, 2] {
         apply(&store, partition, 1, Payload::Blank).await;
     }
@@ -49,7 +58,7 @@ async fn values_and_types_are_those_of_applied_rows() {
     let unapplied = entry(&table, 1, 2, std::slice::from_ref(&values));
     apply(&store, 1, 1, set_schema(&table)).await;
     let query = spec("SELECT *, typeof(COLUMNS(*)) FROM events", std::slice::from_ref(&table));
-    let before = text_of(&store, QuerySpec { unapplied: vec![unapplied.clone()], ..query.clone() }).await;
+    let before = text_of(&store, QuerySpec { unapplied: vec![committed(&unapplied)], ..query.clone() }).await;
     apply(&store, 1, 2, command(0, CommandBody::Append(unapplied.2))).await;
     assert_eq!((before.len(), before), (values.num_rows(), text_of(&store, query).await));
 }

@@ -284,6 +284,7 @@ mod tests {
     use std::sync::Arc;
 
     use bytes::Bytes;
+    use raftduck_model::ledger::PartWrite;
     use raftduck_model::{BodyDigest, LogIndex, Part, ReplicaId, Table};
     use tokio::sync::oneshot;
 
@@ -303,7 +304,9 @@ mod tests {
         let table = Arc::new(Table { id, name: "t".to_owned(), version, columns: Vec::new(), ..Table::default() });
         let part = Part { key: KeyDigest(key), body: BodyDigest(0), rows: 0, data: Bytes::from_static(b"no rows") };
         let admission = crate::admission::Admission::free();
-        Write { table, part, reply: oneshot::channel().0, gone: None, on_conflict: None, is_alone: false, admission }
+        let (reply, ledger) = (oneshot::channel().0, PartWrite { writer: None, bytes: 0, deletes: false });
+        let after = Stamp::default();
+        Write { table, part, reply, gone: None, on_conflict: None, is_alone: false, ledger, after, admission }
     }
 
     /// Queues ten writes, and returns how many entries are proposed before one is committed.

@@ -33,7 +33,7 @@ fn preview(pending: &mut Pending, index: u64, body: CommandBody, stored: &KeyVal
 
 /// The entries from 11 on, after 10 that are applied.
 fn pending(bodies: impl IntoIterator<Item = CommandBody>) -> Pending {
-    let mut pending = Pending::after(Some(LogIndex(10)));
+    let mut pending = Pending::after(PartitionId(1), Some(LogIndex(10)));
     for (index, body) in (11..).zip(bodies) {
         assert!(!matches!(preview(&mut pending, index, body, &KeyValues::default()), Preview::Unknown));
     }
@@ -43,7 +43,7 @@ fn pending(bodies: impl IntoIterator<Item = CommandBody>) -> Pending {
 /// What has to be applied for a query of the table, and which entries it reads from the log.
 fn needs(pending: &Pending, table: u32, upto: u64, can_read: bool) -> (u64, Vec<u64>) {
     let changes = pending.table_changes(&[TableId(table)], LogIndex(upto), |_, _| can_read);
-    (changes.applied.0, changes.appends.iter().map(|(index, _)| index.0).collect())
+    (changes.applied.0, changes.appends.iter().map(|append| append.index.0).collect())
 }
 
 #[test]
@@ -98,7 +98,7 @@ proptest! {
     /// The applied state lags by any number of entries, and the preview learns of its progress later still.
     #[test]
     fn previewed_transactions_have_the_results_of_applied_ones(steps in vec((transaction(), 0..3_usize, 0..3_usize), 1..40)) {
-        let (mut states, mut pending) = (vec![KeyValues::default()], Pending::after(Some(LogIndex(0))));
+        let (mut states, mut pending) = (vec![KeyValues::default()], Pending::after(PartitionId(1), Some(LogIndex(0))));
         let (mut applied, mut forgotten, mut growth) = (0, 0, 0);
         for (index, (transaction, applies, forgets)) in (1..).zip(steps) {
             let mut now = states.last().unwrap().clone();

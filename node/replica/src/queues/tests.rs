@@ -3,7 +3,7 @@ use std::sync::Arc;
 
 use futures::FutureExt;
 use raftduck_jobs::JobId;
-use raftduck_model::{GroupId, LogTime, ReplicaId};
+use raftduck_model::{GroupId, LogTime, PartitionId, ReplicaId, Stamp};
 use raftduck_wire::http::{JobFailure, JobState, LeaseRequest, NewJob};
 
 use super::*;
@@ -23,8 +23,9 @@ async fn manager(member: &Member, jobs: usize) -> QueueManager {
     let context = member.leader_context(
         group,
         1,
-        Arc::new(Lookahead::new(Arc::new(NoRows), None, Arc::default())),
+        Arc::new(Lookahead::new(PartitionId(2), Arc::new(NoRows), None, Arc::default())),
         LogClock::start(LogTime(0), 0),
+        Stamp::default(),
     );
     let mut manager = QueueManager::new(LeaderContext { wall_clock: || 0, ..context });
     let call = Call::Add { request: FIRST, body: None, jobs: vec![NewJob::default(); jobs] };

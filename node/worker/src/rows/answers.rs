@@ -249,6 +249,8 @@ mod tests {
             unless_changed_since: BTreeMap::new(),
             least: BTreeMap::new(),
             unapplied: Vec::new(),
+            visibility: raftduck_txn::Visibility::ALL,
+            accepts_later: true,
         }
     }
 

@@ -23,7 +23,7 @@ fn a_column_that_is_too_much_for_the_memory_is_spilled_and_the_rows_stay() {
     let (id, version) = (TableId(1), SchemaVersion(1));
     let mut table = Table { id, name: "a".into(), version, columns: vec![column(None)], ..Table::default() };
     let name = id.physical_name();
-    create(&connection, &name, &table).unwrap();
+    create(&connection, Relation::Live(id), &name, &table).unwrap();
     let (rows, left) = (6_000_000, 1_000_000);
     let fill = format!("INSERT INTO store.main.{name} SELECT 1, range, 0, 0 FROM range({rows})");
     connection.execute_batch(&format!("{fill}; CHECKPOINT store")).unwrap();
@@ -51,7 +51,7 @@ fn only_a_table_with_more_rows_than_a_row_group_gets_a_new_one() {
     let (id, version) = (TableId(1), SchemaVersion(1));
     let mut table = Table { id, name: "a".into(), version, columns: Vec::new(), ..Table::default() };
     let (name, mut catalog) = (id.physical_name(), Catalog::default());
-    create(&connection, &name, &table).unwrap();
+    create(&connection, Relation::Live(id), &name, &table).unwrap();
     connection.execute_batch(&format!("INSERT INTO store.main.{name} SELECT 1, range, 0 FROM range(3)")).unwrap();
     catalog.set_physical(open_physical(&connection, &table).unwrap());
     table.version.0 += 1;
@@ -67,10 +67,10 @@ fn that_a_table_has_long_rows_is_known_until_the_last_partition_drops_it() {
     let (id, version) = (TableId(1), SchemaVersion(1));
     let table = Table { id, name: "a".into(), version, columns: Vec::new(), ..Table::default() };
     let (name, mut catalog) = (id.physical_name(), Catalog::default());
-    create(&connection, &name, &table).unwrap();
+    create(&connection, Relation::Live(id), &name, &table).unwrap();
     connection.execute_batch(&format!("INSERT INTO store.main.{name} VALUES ({PADDING}, 1, 0)")).unwrap();
     catalog.set_physical(open_physical(&connection, &table).unwrap());
-    catalog.learned.pads.look(&connection, id).unwrap();
+    catalog.learned.pads.look(&connection, Relation::Live(id)).unwrap();
     let parts = [1, 2].map(PartitionId);
     parts.iter().for_each(|part| catalog.learn(*part, id, version));
     let is_known = parts.map(|part| {
@@ -113,12 +113,12 @@ fn a_table_takes_rows_after_it_lost_a_column_and_row_groups_became_smaller() {
     let name = id.physical_name();
 
     attach(4_096);
-    create(&connection, &name, &table).unwrap();
+    create(&connection, Relation::Live(id), &name, &table).unwrap();
     let fill = format!("INSERT INTO store.main.{name} SELECT 1, range, 0, 0, 0 FROM range(4000)");
     connection.execute_batch(&format!("{fill}; CHECKPOINT store; DETACH store")).unwrap();
     attach(2_048);
     table.columns.truncate(1);
-    narrow_physical(&connection, &table, 2).unwrap();
+    narrow_physical(&connection, Relation::Live(id), &table, 2).unwrap();
     connection.execute_batch(&format!("INSERT INTO store.main.{name} VALUES (1, 4000, 0, 0)")).unwrap();
     let count = format!("SELECT count(*) FROM store.main.{name}");
     assert_eq!(connection.query_row(&count, [], |row| row.get::<_, u64>(0)).unwrap(), 4_001);
