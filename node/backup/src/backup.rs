@@ -106,8 +106,9 @@ impl Backup {
         };
         let tables = stored.segments(&index);
         let tables = tables.ok_or_else(|| self.damaged(&point_path(number), "it does not fit its index"))?;
-        let StoredManifest { point, timeline, positions, catalog: catalog_file, keys, next_values, .. } = stored;
-        let contents = Contents { timeline, positions, tables, keys, next_values };
+        let StoredManifest { point, timeline, positions, catalog: catalog_file, keys, next_values, pending, .. } =
+            stored;
+        let contents = Contents { timeline, positions, tables, pending, keys, next_values };
         Ok(Manifest { point, catalog, catalog_file, contents, index })
     }
 

@@ -20,7 +20,7 @@ mod writer;
 pub use backup::{Backup, new_id};
 pub use error::Error;
 pub use listing::{Listing, Summary, Target, find, list};
-pub use manifest::{File, Manifest, Point, Positions, Segment};
+pub use manifest::{File, Manifest, PendingWrites, Point, Positions, Segment};
 pub use parquet_file::{ParquetFile, to_parquet};
 pub use read::LiveRows;
 pub use retention::{Expiry, expire};

@@ -47,6 +47,8 @@ pub(crate) struct Contents {
     pub positions: Positions,
     /// Each table's segments, in the order of the logs. No list is empty.
     pub tables: BTreeMap<TableId, Vec<Segment>>,
+    /// See [`crate::Snapshot::pending`], as of the snapshot from which each table was copied last.
+    pub pending: BTreeMap<TableId, Vec<PendingWrites>>,
     /// Each partition's layers, the oldest first. No list is empty.
     pub keys: BTreeMap<PartitionId, Vec<KeyLayer>>,
     /// They are not in the catalog's file, which would otherwise be written again for most points.
@@ -60,11 +62,20 @@ pub(crate) struct Index {
     pub tables: BTreeMap<TableId, Vec<Segment>>,
 }
 
-/// A log index for each partition.
+/// A log index or an `_idx` for each partition.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Positions(Vec<u64>);
 
-/// A table's rows from a range of each partition's log. The range begins after that of the previous segment.
+/// A transaction's writes to a table in one partition, which a snapshot does not have since they were not committed.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct PendingWrites {
+    pub partition: PartitionId,
+    /// The `_idx` of the first and of the last. The others lie between them, and have the same slot.
+    pub first: u64,
+    pub last: u64,
+}
+
+/// A table's rows from a range of `_idx` in each partition. The range begins after that of the previous segment.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Segment {
     /// The version of the table whose columns the files have.
@@ -124,6 +135,17 @@ impl Contents {
 
     pub(crate) fn key_files(&self) -> impl Iterator<Item = &File> {
         self.keys.values().flatten().flat_map(|layer| &layer.files)
+    }
+}
+
+impl Segment {
+    /// Stands for a range whose rows are still to be copied. No point has one.
+    pub(crate) fn gap(version: SchemaVersion, upto: Positions) -> Self {
+        Self { version, upto, rows: 0, files: Vec::new(), live: Vec::new() }
+    }
+
+    pub(crate) fn is_gap(&self) -> bool {
+        self.files.is_empty()
     }
 }
 

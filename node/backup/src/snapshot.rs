@@ -11,7 +11,7 @@ use raftduck_model::meta::Meta;
 use raftduck_model::{PartitionId, Table, TableId};
 
 use crate::error::Error;
-use crate::manifest::Positions;
+use crate::manifest::{PendingWrites, Positions};
 use crate::parquet_file::ParquetFile;
 
 pub type Batches<'a> = BoxStream<'a, Result<RecordBatch, Error>>;
@@ -24,7 +24,8 @@ pub struct Since {
     pub keys: Positions,
 }
 
-/// A cluster with each partition at one position of its log. Stores hold read transactions until it is dropped.
+/// A cluster's rows at one stamp, and each partition's keys at one position of its log. Stores hold read transactions
+/// until it is dropped.
 pub struct Snapshot {
     /// See [`crate::Point`].
     pub began: Timestamp,
@@ -32,8 +33,13 @@ pub struct Snapshot {
     pub meta: Arc<Meta>,
     /// Past all values in the rows.
     pub next_values: NextValues,
+    /// The log indexes of the keys. No later entry has a write of the snapshot.
     pub positions: Positions,
-    /// The tables whose rows may have changed.
+    /// No row has a higher `_idx`. A later snapshot gains rows up to these only by `pending` writes.
+    pub row_bounds: Positions,
+    /// The tables with writes up to `positions` that the snapshot does not have, and those among them up to `row_bounds`.
+    pub pending: BTreeMap<TableId, Vec<PendingWrites>>,
+    /// The tables that entries after [`Since::rows`] may have changed.
     pub changed_tables: BTreeSet<TableId>,
     /// The partitions whose keys may have changed.
     pub changed_keys: BTreeMap<PartitionId, KeyExport>,

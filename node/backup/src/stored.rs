@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 use crate::error::Error;
-use crate::manifest::{File, Index, KeyLayer, Manifest, Point, Positions, Segment, checksum};
+use crate::manifest::{File, Index, KeyLayer, Manifest, PendingWrites, Point, Positions, Segment, checksum};
 
 /// Raised when an older release would misread a backup.
 const FORMAT: u32 = 1;
@@ -43,6 +43,8 @@ pub(crate) struct StoredManifest {
     pub keys: BTreeMap<PartitionId, Vec<KeyLayer>>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub next_values: NextValues,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub pending: BTreeMap<TableId, Vec<PendingWrites>>,
 }
 
 /// Consecutive segments of a table.
@@ -72,6 +74,7 @@ impl StoredManifest {
             tables,
             keys: contents.keys.clone(),
             next_values: contents.next_values.clone(),
+            pending: contents.pending.clone(),
         }
     }
 

@@ -18,6 +18,7 @@ use crate::retention;
 use crate::snapshot::{KeyExport, Since, Snapshot};
 use crate::stored::{self, StoredCatalog, StoredManifest};
 
+mod gaps;
 mod merge;
 mod queries;
 mod script_file;
@@ -242,16 +243,19 @@ impl Draft {
         let catalog: Catalog = StoredCatalog::from(&snapshot.meta.catalog).into();
         self.current.retain(|id| {
             let version = |catalog: &Catalog| catalog.tables.get(id).map(|table| table.version);
-            version(&catalog) == version(&self.catalog) && !snapshot.changed_tables.contains(id)
+            let may_differ = snapshot.changed_tables.contains(id) || self.contents.pending.contains_key(id);
+            version(&catalog) == version(&self.catalog) && !may_differ
         });
         self.contents.tables.retain(|id, _| catalog.tables.contains_key(id));
+        self.contents.pending.retain(|id, _| catalog.tables.contains_key(id));
         (self.catalog, self.contents.positions) = (catalog, snapshot.positions.clone());
         let mut copier = TableCopier::new(snapshot, uploads);
         for (id, table) in &self.catalog.tables {
             if self.current.contains(id) {
                 continue;
             }
-            let copied = copier.copy(table, self.contents.tables.entry(*id).or_default()).await;
+            let Contents { tables, pending, .. } = &mut self.contents;
+            let copied = copier.copy(table, tables.entry(*id).or_default(), pending).await;
             let name_table = |error| match error {
                 Error::Cluster(why) => Error::Cluster(format!("table {:?} cannot be copied: {why}", table.name)),
                 error => error,

@@ -3,10 +3,10 @@
 use arrow::array::{Int64Array, RecordBatch};
 use arrow::error::ArrowError;
 use futures::TryStreamExt;
-use raftduck_model::PartitionId;
+use raftduck_model::{PartitionId, Slot};
 
 use crate::error::Error;
-use crate::manifest::{Positions, Segment};
+use crate::manifest::{PendingWrites, Positions, Segment};
 use crate::parquet_file::column;
 use crate::snapshot::Batches;
 
@@ -38,28 +38,27 @@ pub(super) struct Queries(pub Vec<PartitionId>);
 impl Queries {
     pub(super) const COUNT: &str = "SELECT count(*) AS n FROM ids";
 
-    /// The `part`, last entry (`upto`) and extent of each chunk of the rows after these positions.
-    pub(super) fn chunks(&self, after: &Positions) -> String {
+    /// The `part`, last `_idx` (`upto`) and extent of each chunk of the rows in a range.
+    pub(super) fn chunks(&self, after: &Positions, upto: &Positions) -> String {
         format!(
             "SELECT _part::BIGINT AS part, max(_idx)::BIGINT AS upto, {EXTENT} FROM (
                  SELECT *, sum(n) OVER (PARTITION BY _part ORDER BY _idx) // {CHUNK_ROWS} AS chunk
                  FROM ({ENTRIES} WHERE {} GROUP BY ALL)
              ) GROUP BY _part, chunk",
-            self.is_after(after)
+            self.is_in(after, upto)
         )
     }
 
-    /// The `place` and extent of each segment that still has rows. The first one begins `after` these positions.
-    pub(super) fn census(&self, after: &Positions, segments: &[Segment]) -> String {
+    /// The `place` and extent of each segment that has rows which meet a condition. It must exclude earlier segments.
+    pub(super) fn census(&self, condition: &str, segments: &[Segment]) -> String {
         let bounds = self.0.iter().map(|id| format!("({id}, {})", list(segments.iter().map(|it| it.upto.get(*id)))));
         format!(
-            "SELECT place, {EXTENT} FROM ({ENTRIES} WHERE {} GROUP BY ALL) ASOF JOIN (
+            "SELECT place, {EXTENT} FROM ({ENTRIES} WHERE {condition} GROUP BY ALL) ASOF JOIN (
                  SELECT part, upto, min(place) AS place FROM (
                      SELECT part, unnest(bounds) AS upto, unnest(range(len(bounds))) AS place
                      FROM (VALUES {}) AS partitions(part, bounds)
                  ) GROUP BY ALL
              ) ON _part = part AND _idx <= upto GROUP BY place",
-            self.is_after(after),
             bounds.collect::<Vec<_>>().join(", ")
         )
     }
@@ -74,10 +73,24 @@ impl Queries {
 
     /// The condition for the rows of a segment.
     pub(super) fn is_between(&self, after: &Positions, upto: &Positions, Extent { low, high, .. }: Extent) -> String {
-        format!("rowid BETWEEN {low} AND {high} AND {} AND _idx <= {}", self.is_after(after), position(&self.0, upto))
+        format!("rowid BETWEEN {low} AND {high} AND {}", self.is_in(after, upto))
     }
 
-    fn is_after(&self, positions: &Positions) -> String {
+    /// The condition for the rows of these writes.
+    pub(super) fn is_written_by(writes: &[PendingWrites]) -> String {
+        let (least, slots) = (writes.iter().map(|it| it.first).min().unwrap_or_default(), u64::from(Slot::MAX.0));
+        let one = |PendingWrites { partition, first, last }: &PendingWrites| {
+            format!("_part = {partition} AND _idx BETWEEN {first} AND {last} AND (_idx & {slots}) = {}", first & slots)
+        };
+        format!("_idx >= {least} AND ({})", writes.iter().map(one).collect::<Vec<_>>().join(" OR "))
+    }
+
+    fn is_in(&self, after: &Positions, upto: &Positions) -> String {
+        let most = self.0.iter().map(|id| upto.get(*id)).max().unwrap_or_default();
+        format!("{} AND _idx <= {most} AND _idx <= {}", self.is_after(after), position(&self.0, upto))
+    }
+
+    pub(super) fn is_after(&self, positions: &Positions) -> String {
         // DuckDB compares only the constant with the statistics of row groups.
         let least = self.0.iter().map(|id| positions.get(*id)).min().unwrap_or_default();
         format!("_idx > {least} AND _idx > {}", position(&self.0, positions))

@@ -1,20 +1,22 @@
 //! Brings the segments of tables up to date with one snapshot.
 //!
-//! A row never changes, and a new one has a higher log index than all before it. So a segment can only lose rows, and
-//! is still right if its range has as many rows as it says.
+//! A row never changes, and a segment's range gains rows only when writes commit that were pending when it was copied.
+//! It is then copied again. Any other segment can only lose rows, and is right if its range has as many as it says.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use arrow::array::UInt64Array;
 use futures::TryStreamExt;
-use raftduck_model::{PartitionId, SchemaVersion, Table};
+use raftduck_model::{PartitionId, SchemaVersion, Table, TableId};
 
+use super::gaps::{self, end};
 use super::merge;
 use super::queries::{CHUNK_ROWS, Extent, Queries, numbers};
 use super::uploads::Uploads;
 use crate::error::Error;
-use crate::manifest::{File, Positions, Segment, row_count};
+use crate::manifest::{File, PendingWrites, Positions, Segment, row_count};
 use crate::parquet_file::{column, to_parquet};
 use crate::snapshot::Snapshot;
 
@@ -32,7 +34,7 @@ pub(super) struct TableCopier<'a> {
     spare_rows: u64,
 }
 
-/// New rows of one partition, up to a log entry.
+/// New rows of one partition, up to an `_idx`.
 struct Chunk {
     partition: PartitionId,
     upto: u64,
@@ -45,18 +47,36 @@ impl<'a> TableCopier<'a> {
     }
 
     /// Returns whether the segments are current. If not, and after an error, another snapshot can go on from them.
-    pub(super) async fn copy(&mut self, table: &Table, segments: &mut Vec<Segment>) -> Result<bool, Error> {
+    /// `pending` has the writes that each table's segments may still gain.
+    pub(super) async fn copy(
+        &mut self,
+        table: &Table,
+        segments: &mut Vec<Segment>,
+        pending: &mut BTreeMap<TableId, Vec<PendingWrites>>,
+    ) -> Result<bool, Error> {
         if segments.iter().any(|segment| has_new_values(table, segment.version)) {
             segments.clear();
         }
+        let now = self.snapshot.pending.get(&table.id).cloned();
+        let open = now.clone().unwrap_or_default();
+        let ended = gaps::ended(pending.get(&table.id).map_or(&[], Vec::as_slice), &open);
+        self.note_commits(table, segments, &ended).await?;
+        match now {
+            Some(now) => pending.insert(table.id, now),
+            None => pending.remove(&table.id),
+        };
         let sizes: Vec<u64> = segments.iter().map(|segment| segment.rows).collect();
         if let Some(start) = merge::start(&sizes, segment_rows(segments).min(self.spare_rows)) {
             self.spare_rows -= segments.drain(start..).map(|segment| segment.rows).sum::<u64>();
         }
-        let chunks = self.chunks(table, &end(segments)).await?;
+        gaps::extend(segments, table.version, &self.snapshot.row_bounds, &open);
+        let mut gaps = Vec::new();
+        for (place, gap) in segments.iter().enumerate().filter(|(_, segment)| segment.is_gap()) {
+            gaps.push(self.chunks(table, &end(&segments[..place]), &gap.upto).await?);
+        }
         let counts = numbers(self.snapshot.source.query_ids(table, Queries::COUNT.to_owned()), ["n"]).await?;
         let stored: u64 = counts.as_flattened().iter().sum();
-        let new: u64 = chunks.iter().map(|chunk| chunk.extent.rows).sum();
+        let new: u64 = gaps.iter().flatten().map(|chunk| chunk.extent.rows).sum();
         // Most deletions are of recent rows, and then the others need not be counted.
         for first in [first_recent(segments), 0] {
             if stored < live_rows(segments) + new && first < segments.len() {
@@ -65,7 +85,12 @@ impl<'a> TableCopier<'a> {
         }
         // If the segments cannot explain the table, the next attempt copies all of it.
         expect_rows(live_rows(segments) + new, stored).inspect_err(|_| segments.clear())?;
-        self.append(table, segments, chunks).await
+        for chunks in gaps {
+            if !self.fill(table, segments, chunks).await? {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 
     fn queries(&self, table: &Table) -> Queries {
@@ -74,9 +99,9 @@ impl<'a> TableCopier<'a> {
         Queries(partitions.iter().map(|partition| partition.id).collect())
     }
 
-    /// The rows after these positions: each partition's in the order of its log, and otherwise as they are stored.
-    async fn chunks(&mut self, table: &Table, after: &Positions) -> Result<Vec<Chunk>, Error> {
-        let sql = self.queries(table).chunks(after);
+    /// The rows in a range: each partition's in the order of its log, and otherwise as they are stored.
+    async fn chunks(&mut self, table: &Table, after: &Positions, upto: &Positions) -> Result<Vec<Chunk>, Error> {
+        let sql = self.queries(table).chunks(after, upto);
         let result = self.snapshot.source.query_ids(table, sql);
         let mut found = numbers(result, ["part", "upto", "n", "low", "high"]).await?;
         found.sort_unstable();
@@ -90,10 +115,29 @@ impl<'a> TableCopier<'a> {
         Ok(chunks.into_iter().map(|(_, chunk)| chunk).collect())
     }
 
+    /// Turns the segments into gaps whose ranges have rows of these writes.
+    async fn note_commits(
+        &mut self,
+        table: &Table,
+        segments: &mut [Segment],
+        writes: &[PendingWrites],
+    ) -> Result<(), Error> {
+        if writes.is_empty() || segments.is_empty() {
+            return Ok(());
+        }
+        let sql = self.queries(table).census(&Queries::is_written_by(writes), segments);
+        for [place] in numbers(self.snapshot.source.query_ids(table, sql), ["place"]).await? {
+            if let Some(segment) = segments.get_mut(place as usize) {
+                *segment = Segment::gap(table.version, segment.upto.clone());
+            }
+        }
+        Ok(())
+    }
+
     /// Finds the deleted rows of the segments from `first` on.
     async fn note_deletions(&mut self, table: &Table, segments: &mut Vec<Segment>, first: usize) -> Result<(), Error> {
         let (queries, mut extents) = (self.queries(table), vec![Extent::EMPTY; segments.len()]);
-        let sql = queries.census(&end(&segments[..first]), &segments[first..]);
+        let sql = queries.census(&queries.is_after(&end(&segments[..first])), &segments[first..]);
         let census = self.snapshot.source.query_ids(table, sql);
         for [place, rows, low, high] in numbers(census, ["place", "n", "low", "high"]).await? {
             if let Some(extent) = extents.get_mut(first + place as usize) {
@@ -129,11 +173,12 @@ impl<'a> TableCopier<'a> {
         expect_rows(bits, rows).map(|()| files)
     }
 
-    /// Adds segments for the chunks. Returns whether there was time for all.
-    async fn append(&mut self, table: &Table, segments: &mut Vec<Segment>, chunks: Vec<Chunk>) -> Result<bool, Error> {
+    /// Replaces the first gap by segments for its chunks. Returns whether there was time for all.
+    async fn fill(&mut self, table: &Table, segments: &mut Vec<Segment>, chunks: Vec<Chunk>) -> Result<bool, Error> {
+        let Some(mut gap) = segments.iter().position(Segment::is_gap) else { return Ok(true) };
         let mut chunks = chunks.into_iter();
         while !chunks.as_slice().is_empty() {
-            let (after, limit) = (end(segments), segment_rows(segments));
+            let (after, limit) = (end(&segments[..gap]), segment_rows(segments));
             let (mut upto, mut extent) = (after.clone(), Extent::EMPTY);
             while extent.rows < limit
                 && let Some(chunk) = chunks.next()
@@ -142,17 +187,19 @@ impl<'a> TableCopier<'a> {
                 extent.add(chunk.extent);
             }
             if chunks.as_slice().is_empty() {
-                upto = self.snapshot.positions.clone();
+                upto = segments[gap].upto.clone();
             }
             let (began, is_large) = (Instant::now(), extent.rows >= CHUNK_ROWS.min(limit));
             if is_large && self.copy_time >= COPY_TIME {
                 return Ok(false);
             }
-            segments.push(self.segment(table, &after, upto, extent).await?);
+            segments.insert(gap, self.segment(table, &after, upto, extent).await?);
+            gap += 1;
             if is_large {
                 self.copy_time += began.elapsed();
             }
         }
+        segments.remove(gap);
         Ok(true)
     }
 
@@ -197,10 +244,6 @@ fn first_recent(segments: &[Segment]) -> usize {
         rows > tenth
     });
     first.unwrap_or_default()
-}
-
-fn end(segments: &[Segment]) -> Positions {
-    segments.last().map(|last| last.upto.clone()).unwrap_or_default()
 }
 
 fn live_rows(segments: &[Segment]) -> u64 {

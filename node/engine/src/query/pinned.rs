@@ -1,4 +1,4 @@
-//! A read transaction that stays open for several queries, so that a backup sees each partition at one position.
+//! A read transaction that stays open for several queries, so that a backup reads all of them from one snapshot.
 //!
 //! It takes no slot, but counts as a running query: it has the same time limit, and a store that needs memory ends it.
 //! It keeps the normal priority: an archive that gets less CPU time than its rows need falls behind without end.
@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 use duckdb::Connection;
 use raftduck_model::table::{HIDDEN_COLUMNS, Projection};
 use raftduck_model::{LogIndex, PartitionId, SchemaVersion, Table, TableId};
+use raftduck_txn::Visibility;
 use tokio::sync::{Semaphore, mpsc, oneshot};
 
 use super::arrow_result::prepare_stored;
@@ -38,6 +39,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 pub struct PinSpec {
     pub tables: Vec<TableId>,
     pub partitions: BTreeMap<PartitionId, Copied>,
+    /// The snapshot of the rows, whose writes the store must have applied. Keys are read as they are applied.
+    pub visibility: Visibility,
 }
 
 /// Up to which entries the caller has a partition already.
@@ -53,6 +56,8 @@ pub struct PinnedRead {
     pub applied: BTreeMap<PartitionId, LogIndex>,
     /// The tables whose rows may differ from those that the caller has.
     pub changed_tables: Vec<TableId>,
+    /// Those with applied writes that the snapshot does not have. A later one may differ without a further entry.
+    pub pending_tables: Vec<TableId>,
     pub keys: BTreeMap<PartitionId, KeyCopy>,
     views: Views,
     buffered: Arc<[BufferedRows]>,
@@ -86,13 +91,14 @@ pub(crate) async fn start(shared: Arc<Shared>, connector: Connector, spec: PinSp
 fn pin(
     shared: &Shared,
     connector: &Connector,
-    PinSpec { tables, partitions }: &PinSpec,
+    PinSpec { tables, partitions, visibility }: &PinSpec,
     query: &Arc<Query>,
     statements: Sender<Statement>,
 ) -> Result<(Connection, PinnedRead), Fault> {
     let unnamed = tables.iter().map(|id| Table { id: *id, ..Table::default() }).collect();
     let mut spec = QuerySpec::new("", unnamed, Duration::ZERO);
     spec.partitions = Some(partitions.keys().copied().collect());
+    spec.visibility = visibility.clone();
     let _attached = shared.attachment.keep_attached();
     shared.check_halted()?;
     let connection = connector.connect()?;
@@ -118,8 +124,11 @@ fn pin(
         partitions.iter().any(|(id, copied)| changes.get(id).is_none_or(|last| *last > copied.rows))
     };
     let changed_tables = tables.iter().copied().filter(is_changed).collect();
+    let pending_tables = tables.iter().zip(&views.filters).filter_map(|(id, it)| it.as_ref().map(|_| *id)).collect();
     let (running, query) = (Arc::clone(&shared.running), Arc::clone(query));
-    Ok((connection, PinnedRead { applied, changed_tables, keys, views, buffered, statements, running, query }))
+    let pinned =
+        PinnedRead { applied, changed_tables, pending_tables, keys, views, buffered, statements, running, query };
+    Ok((connection, pinned))
 }
 
 fn serve(connection: &Connection, query: &Arc<Query>, statements: &Receiver<Statement>) -> Result<(), QueryError> {

@@ -14,6 +14,7 @@ use raftduck_model::ident::quote;
 use raftduck_model::table::{ColumnChange, Conversion};
 use raftduck_model::{ColumnId, ColumnType, CommandBody, LogIndex, PartitionId, Payload, Rewrite, Table, TableId};
 use raftduck_rows::arrow_schema;
+use raftduck_txn::Visibility;
 use tempfile::TempDir;
 
 use crate::support::types::all_types;
@@ -207,7 +208,7 @@ async fn content(store: &Store, table: &Table, partition: u32) -> (Vec<String>, 
     let found = text_of(store, QuerySpec { partitions: Some(vec![PartitionId(partition)]), ..sum }).await;
     let nothing = Copied { rows: LogIndex(0), keys: LogIndex(0) };
     let partitions = [1, 2].map(|id| (PartitionId(id), nothing)).into();
-    let pinned = store.pin(PinSpec { tables: vec![table.id], partitions }).await.unwrap();
+    let pinned = store.pin(PinSpec { tables: vec![table.id], partitions, visibility: Visibility::ALL }).await.unwrap();
     (found, read_on(pinned.rows(table, "rowid >= 0 AND _ord % 2 = 0").await.unwrap()).await.0)
 }
 

@@ -1,5 +1,6 @@
 //! The call Backup: answers a gateway's requests from one read transaction.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,11 +11,15 @@ use futures::stream::{self, BoxStream};
 use futures::{FutureExt, StreamExt, TryStreamExt};
 use raftduck_backup::{ParquetFile, to_parquet};
 use raftduck_engine::{Copied, KeyCopy, PinSpec, PinnedRead, QueryError, QueryStream};
-use raftduck_model::{LogIndex, PartitionId, TableId, limits};
+use raftduck_model::{LogIndex, PartitionId, Stamp, TableId, limits};
+use raftduck_replica::{Reader, catch_up};
 use raftduck_rows::batch::{self, Pieces};
+use raftduck_txn::Span;
 use raftduck_wire::proto::store::backup_request::Request;
 use raftduck_wire::proto::store::backup_response::Response;
-use raftduck_wire::proto::store::{BackupBegin, BackupBegun, BackupRequest, BackupResponse, PinnedPartition};
+use raftduck_wire::proto::store::{
+    BackupBegin, BackupBegun, BackupRequest, BackupResponse, PendingTable, PendingWrites, PinnedPartition,
+};
 use tokio::sync::{Semaphore, mpsc};
 use tokio::time::{Instant, sleep};
 use tokio_stream::wrappers::ReceiverStream;
@@ -24,6 +29,7 @@ use crate::store::Store;
 
 /// A healthy store is about a second behind. After this time, the gateway asks another one.
 const CATCH_UP: Duration = Duration::from_secs(10);
+const NOT_READY: &str = "partitions have no leader, or are too far behind";
 const KEY_BATCH_BYTES: usize = 1 << 20;
 const FILE_PIECE_BYTES: usize = 1 << 20;
 /// Each call has a thread, and may have a list of all keys.
@@ -62,8 +68,8 @@ impl Call {
         let Some(Request::Begin(begin)) = requests.message().await?.and_then(|first| first.request) else {
             bail!("the first request must begin the transaction");
         };
-        let mut pinned = self.pin(begin).await?;
-        self.send(Response::Begun(begun(&pinned))).await?;
+        let (mut pinned, begun) = self.pin(begin).boxed().await?;
+        self.send(Response::Begun(begun)).await?;
         while let Some(BackupRequest { request, table }) = requests.message().await? {
             let table = || serde_json::from_slice(&table);
             match request {
@@ -80,20 +86,33 @@ impl Call {
     }
 
     /// Begins a transaction that sees all that was acknowledged before.
-    async fn pin(&self, BackupBegin { tables, partitions }: BackupBegin) -> anyhow::Result<PinnedRead> {
+    async fn pin(
+        &self,
+        BackupBegin { tables, partitions, stamp }: BackupBegin,
+    ) -> anyhow::Result<(PinnedRead, BackupBegun)> {
+        let (member, deadline) = (&self.store.member, Instant::now() + CATCH_UP);
+        let tables: Vec<_> = tables.into_iter().map(TableId).collect();
+        let groups: Option<Vec<_>> =
+            partitions.iter().map(|it| member.group(PartitionId(it.partition).group())).collect();
+        let groups = groups.context("a partition is not here")?;
+        // The lowest stamp has all rows that were written without one.
+        let at = Stamp(stamp.unwrap_or_default()).min(Stamp::MAX.previous());
+        let reader = Reader { member, groups: &groups, tables: &tables, stamp: Some(at), own: None, deadline };
+        let (visibility, _) = reader.snapshot(BTreeMap::new()).await.ok().context(NOT_READY)?;
+        // The read indexes come afterwards, so they cover the entries of the snapshot.
+        let least = catch_up(member, &groups, deadline).await.ok().context(NOT_READY)?;
+
         let partitions = partitions.iter().map(|copied| {
             (PartitionId(copied.partition), Copied { rows: LogIndex(copied.rows), keys: LogIndex(copied.keys) })
         });
-        let spec = PinSpec { tables: tables.into_iter().map(TableId).collect(), partitions: partitions.collect() };
-        let member = &self.store.member;
-        let groups: Option<Vec<_>> = spec.partitions.keys().map(|id| member.group(id.group())).collect();
-        let groups = groups.context("a partition is not here")?;
-        let least = raftduck_replica::catch_up(member, &groups, Instant::now() + CATCH_UP).await;
-        let least = least.ok().context("partitions have no leader, or are too far behind")?;
+        let spec = PinSpec { tables: tables.clone(), partitions: partitions.collect(), visibility: visibility.clone() };
         let pinned = self.store.engine.pin(spec).await?;
         let is_here = pinned.applied.iter().all(|(id, applied)| Some(applied) >= least.get(&id.group()));
         ensure!(is_here && pinned.applied.len() == groups.len(), "a partition has just moved");
-        Ok(pinned)
+        ensure!(reader.has_history(at), "the history of a table has expired meanwhile");
+        ensure!(stamp.is_some() || pinned.pending_tables.is_empty(), "the cluster's level has just been raised");
+        let begun = begun(&pinned, &visibility.hidden);
+        Ok((pinned, begun))
     }
 
     async fn send_result(&self, mut result: QueryStream) -> anyhow::Result<()> {
@@ -143,7 +162,7 @@ impl Call {
     }
 }
 
-fn begun(pinned: &PinnedRead) -> BackupBegun {
+fn begun(pinned: &PinnedRead, hidden: &[Span]) -> BackupBegun {
     let partitions = pinned.applied.iter().zip(pinned.keys.values()).map(|((id, applied), copy)| PinnedPartition {
         partition: id.0,
         applied: applied.0,
@@ -151,7 +170,16 @@ fn begun(pinned: &PinnedRead) -> BackupBegun {
         all_keys: copy.is_complete,
     });
     let changed_tables = pinned.changed_tables.iter().map(|table| table.0).collect();
-    BackupBegun { partitions: partitions.collect(), changed_tables }
+    let writes = |&Span { partition, slot, first, last, .. }: &Span| PendingWrites {
+        partition: partition.0,
+        first: first.row_index(slot),
+        last: last.row_index(slot),
+    };
+    let pending_tables = pinned.pending_tables.iter().map(|table| PendingTable {
+        table: table.0,
+        writes: hidden.iter().filter(|span| span.table == *table).map(writes).collect(),
+    });
+    BackupBegun { partitions: partitions.collect(), changed_tables, pending_tables: pending_tables.collect() }
 }
 
 fn key_rows(keys: &[(Bytes, LogIndex, Option<Bytes>)]) -> anyhow::Result<RecordBatch> {

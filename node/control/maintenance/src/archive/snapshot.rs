@@ -8,13 +8,15 @@ use bytes::Bytes;
 use futures::future::try_join_all;
 use futures::{StreamExt, stream};
 use jiff::Timestamp;
-use raftduck_backup::{Batches, Error, Files, KeyExport, Positions, Since, Snapshot, Source, is_backed_up};
+use raftduck_backup::{
+    Batches, Error, Files, KeyExport, PendingWrites, Positions, Since, Snapshot, Source, is_backed_up,
+};
 use raftduck_cluster::catalog;
 use raftduck_cluster::control::Control;
 use raftduck_cluster::view::ClusterView;
 use raftduck_model::catalog::{History, MaterializedView, NextValues};
 use raftduck_model::meta::Meta;
-use raftduck_model::{PartitionId, SchemaVersion, StoreId, Table, TableId};
+use raftduck_model::{Feature, PartitionId, SchemaVersion, Stamp, StoreId, Table, TableId};
 use raftduck_wire::proto::store::backup_request::Request;
 use raftduck_wire::proto::store::{BackupBegin, BackupRequest, CopiedPartition};
 
@@ -28,9 +30,10 @@ pub(super) async fn open(control: &Control, since: &Since, failures: &Failures) 
         let began = Timestamp::now();
         let before = newest_view(control).await?;
         shared_state::check_not_restoring(control).await?;
+        let stamp = newest_commit(control, &before.meta).await?;
         let mut opening = Vec::new();
         for (store, partitions) in assign(&before, failures)? {
-            opening.push(Connection::open(control, store, begin(&before.meta, partitions, since), failures));
+            opening.push(Connection::open(control, store, begin(&before.meta, partitions, since, stamp), failures));
         }
         let connections = try_join_all(opening).await?;
         // The tables must be those of the rows, and sequences must be read after the rows.
@@ -41,7 +44,7 @@ pub(super) async fn open(control: &Control, since: &Since, failures: &Failures) 
         let is_same = tables(&meta) == tables(&before.meta) && histories(&meta).eq(histories(&before.meta));
         if is_same && meta.everywhere.is_some() == before.meta.everywhere.is_some() {
             shared_state::check_not_restoring(control).await?;
-            return Ok(snapshot(connections, meta, next_values, began, ended));
+            return Ok(snapshot(connections, stamp, meta, next_values, began, ended));
         }
     }
     Err(Error::Cluster("tables were created, altered or dropped during each attempt to read them".to_owned()))
@@ -50,6 +53,15 @@ pub(super) async fn open(control: &Control, since: &Since, failures: &Failures) 
 async fn newest_view(control: &Control) -> Result<Arc<ClusterView>, Error> {
     let view = catalog::newest_view(control, control.deadline()).await;
     view.map_err(|_| Error::Cluster("the catalog cannot be read: no partition has a leader".to_owned()))
+}
+
+/// None below level 9, where each partition is read as it is applied.
+async fn newest_commit(control: &Control, meta: &Meta) -> Result<Option<Stamp>, Error> {
+    if !meta.has(Feature::Transactions) {
+        return Ok(None);
+    }
+    let newest = control.router.newest_commit(control.deadline()).await;
+    newest.map(Some).map_err(|_| Error::Cluster("no snapshot can be taken: a partition has no leader".to_owned()))
 }
 
 fn tables(meta: &Meta) -> Vec<(TableId, SchemaVersion, u64)> {
@@ -78,14 +90,15 @@ fn assign(view: &ClusterView, failures: &Failures) -> Result<BTreeMap<StoreId, V
     Ok(assigned)
 }
 
-fn begin(meta: &Meta, partitions: Vec<PartitionId>, Since { rows, keys }: &Since) -> BackupBegin {
+fn begin(meta: &Meta, partitions: Vec<PartitionId>, Since { rows, keys }: &Since, stamp: Option<Stamp>) -> BackupBegin {
     let copied = |id: PartitionId| CopiedPartition { partition: id.0, rows: rows.get(id), keys: keys.get(id) };
     let tables = tables(meta).into_iter().map(|(id, ..)| id.0).collect();
-    BackupBegin { tables, partitions: partitions.into_iter().map(copied).collect() }
+    BackupBegin { tables, partitions: partitions.into_iter().map(copied).collect(), stamp: stamp.map(|stamp| stamp.0) }
 }
 
 fn snapshot(
     connections: Vec<Connection>,
+    stamp: Option<Stamp>,
     meta: Arc<Meta>,
     next_values: NextValues,
     began: Timestamp,
@@ -93,18 +106,28 @@ fn snapshot(
 ) -> Snapshot {
     let (mut positions, mut changed_tables, mut changed_keys) =
         (Positions::default(), BTreeSet::new(), BTreeMap::new());
+    let (mut row_bounds, mut pending) = (Positions::default(), BTreeMap::<_, Vec<_>>::new());
+    // Before the first commit with a stamp, a row's `_idx` is its log index.
+    let stamp = stamp.filter(|stamp| *stamp >= Stamp::FIRST);
     for Connection { begun, .. } in &connections {
+        for table in &begun.pending_tables {
+            let writes = table.writes.iter();
+            let writes =
+                writes.map(|it| PendingWrites { partition: PartitionId(it.partition), first: it.first, last: it.last });
+            pending.entry(TableId(table.table)).or_default().extend(writes);
+        }
         changed_tables.extend(begun.changed_tables.iter().copied().map(TableId));
         for pinned in &begun.partitions {
             let partition = PartitionId(pinned.partition);
             positions.set(partition, pinned.applied);
+            row_bounds.set(partition, stamp.map_or(pinned.applied, Stamp::last_row_index));
             if pinned.all_keys || pinned.keys > 0 {
                 changed_keys.insert(partition, if pinned.all_keys { KeyExport::All } else { KeyExport::Changes });
             }
         }
     }
     let source = Box::new(Stores(connections));
-    Snapshot { began, ended, meta, next_values, positions, changed_tables, changed_keys, source }
+    Snapshot { began, ended, meta, next_values, positions, row_bounds, pending, changed_tables, changed_keys, source }
 }
 
 struct Stores(Vec<Connection>);
