@@ -58,8 +58,12 @@ pub(crate) fn prepare(connection: &Connection) -> Result<(), Fault> {
 
 /// Whether the file has the tables, which the first checkpoint writes.
 pub(crate) fn is_prepared(connection: &Connection) -> Result<bool, Fault> {
-    let sql = "SELECT count(*) FROM duckdb_tables() WHERE database_name = 'store' AND table_name = 'format'";
-    Ok(connection.query_row(sql, [], |row| row.get::<_, i64>(0))? > 0)
+    has_table(connection, "format")
+}
+
+pub(crate) fn has_table(connection: &Connection, name: &str) -> Result<bool, Fault> {
+    let sql = "SELECT count(*) FROM duckdb_tables() WHERE database_name = 'store' AND table_name = ?";
+    Ok(connection.query_row(sql, [name], |row| row.get::<_, i64>(0))? > 0)
 }
 
 fn read_format(connection: &Connection) -> Result<Option<u32>, Fault> {

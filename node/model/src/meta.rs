@@ -11,6 +11,7 @@ use uuid::Uuid;
 
 use crate::catalog::{Catalog, CatalogOp};
 use crate::ids::{ClusterId, Epoch, GroupId, ObjectId, PartitionId, ReplicaId, StoreId};
+use crate::stamp::Stamp;
 use crate::table::{Column, Table};
 
 mod apply;
@@ -70,6 +71,8 @@ pub struct Meta {
     /// The latest requests that changed `catalog`.
     pub requests: Requests,
     pub next_replica: ReplicaId,
+    /// See [`Recovery::stamp`].
+    pub recovered_stamp: Stamp,
 }
 
 /// A store, as it registered itself.

@@ -210,6 +210,7 @@ fn a_recovery_has_this_json() {
         catalog_version: 31,
         next_replica: ReplicaId(40),
         next_table: TableId(41),
+        stamp: Default::default(),
     });
     assert_eq!(json(&command), include_str!("golden/recover.json").trim_end());
 }

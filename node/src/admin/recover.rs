@@ -3,11 +3,12 @@
 use std::path::Path;
 
 use anyhow::{Context, bail};
+use jiff::Timestamp;
 use raftduck_model::meta::LEVEL;
 use raftduck_model::{GroupId, LogId};
 use raftduck_terminal::{TextTable, print};
 use raftduck_worker::recover::{
-    GroupPlan, OfflineVolume, RecoveryPlan, Report, StoreProbe, VolumeError, plan, probe_stores,
+    GroupPlan, Incomplete, OfflineVolume, RecoveryPlan, Report, StoreProbe, VolumeError, plan, probe_stores,
 };
 
 use crate::cli::admin::RecoverOptions;
@@ -191,6 +192,7 @@ fn consequences(plan: &RecoveryPlan) -> Vec<String> {
          may be lost, should send them again with their Idempotency-Key: nothing is written twice."
             .to_owned(),
     );
+    lines.extend(plan.incomplete.as_ref().map(incomplete));
     for table in &plan.recovery.tables {
         lines.push(format!("Table {:?} is taken from the partitions: the catalog that is left is older.", table.name));
     }
@@ -202,6 +204,17 @@ fn consequences(plan: &RecoveryPlan) -> Vec<String> {
         );
     }
     lines
+}
+
+fn incomplete(Incomplete { after, tables }: &Incomplete) -> String {
+    let tables = tables.join(", ");
+    match after.and_then(|stamp| Timestamp::from_microsecond(stamp.unix_micros().try_into().ok()?).ok()) {
+        Some(time) => format!(
+            "Transactions that committed after {time} MAY BE INCOMPLETE. Check these tables:\n  {tables}.\n  \
+             While their history lasts, AT (TIMESTAMP => '{time}') shows whole transactions only."
+        ),
+        None => format!("Any transaction MAY BE INCOMPLETE. Check these tables:\n  {tables}."),
+    }
 }
 
 fn next_steps(plan: &RecoveryPlan) -> String {

@@ -13,6 +13,7 @@ mod plan;
 mod probe;
 mod report;
 mod survey;
+mod transactions;
 
 use std::path::Path;
 
@@ -22,6 +23,7 @@ pub use plan::{GroupPlan, PlanError, RecoveryPlan, plan};
 pub use probe::{StoreProbe, probe_stores};
 pub use report::Report;
 use survey::SurveyError;
+pub use transactions::Incomplete;
 
 use crate::volume::Volume;
 pub use crate::volume::VolumeError;

@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 
-use raftduck_model::Stamp;
-use raftduck_model::{PartitionId, Table, TableId};
+use duckdb::Connection;
+use raftduck_model::kv::{self, Changes, KeyValues};
+use raftduck_model::{PartitionId, Stamp, Table, TableId};
 
 use crate::fault::Fault;
 use crate::nice;
@@ -25,6 +26,8 @@ pub struct StoreContents {
     pub inconsistent: BTreeMap<PartitionId, String>,
     /// Each table at the newest version that any partition knows.
     pub tables: BTreeMap<TableId, Table>,
+    /// The keys of each partition's ledger.
+    pub ledgers: BTreeMap<PartitionId, Changes>,
 }
 
 /// Reads the file of the store in `folder`. The result is empty if there is none yet. The store must not be open. What
@@ -55,5 +58,17 @@ fn read(file: &Path) -> Result<StoreContents, Fault> {
     system_tables::check_format(&connection)?;
     let (applied, tables) = (system_tables::read_applied(&connection)?, system_tables::read_tables(&connection)?);
     let unsound = opening::contradictions(&connection, tables.keys().copied(), &applied, |_| Stamp::MAX)?;
-    Ok(StoreContents { applied, inconsistent: unsound, tables })
+    Ok(StoreContents { applied, inconsistent: unsound, tables, ledgers: read_ledgers(&connection)? })
+}
+
+fn read_ledgers(connection: &Connection) -> Result<BTreeMap<PartitionId, Changes>, Fault> {
+    // A file of an early release gets the tables of keys only when a store opens it.
+    if !system_tables::has_table(connection, "kv_pieces")? {
+        return Ok(BTreeMap::new());
+    }
+    let ledger = |values: &KeyValues| {
+        let keys = values.range(&kv::LEDGER, &[]);
+        keys.map(|(key, stored)| (key.clone(), (stored.revision, Some(stored.value.clone())))).collect()
+    };
+    Ok(system_tables::values::read(connection)?.0.iter().map(|(id, values)| (*id, ledger(values))).collect())
 }

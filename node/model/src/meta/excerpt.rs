@@ -40,6 +40,7 @@ impl Meta {
             },
             requests: self.requests.clone(),
             next_replica: self.next_replica,
+            recovered_stamp: self.recovered_stamp,
         }
     }
 }

@@ -6,7 +6,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::ids::{Epoch, ReplicaId, StoreId, TableId};
 use crate::meta::{Meta, MetaError, MetaReply, PartitionState, Replica};
-use crate::table::Table;
+use crate::stamp::Stamp;
+use crate::table::{Table, is_default};
 
 /// The new state after [`super::MetaCommand::Recover`]. All ids and versions are higher than any that were ever
 /// assigned, including those in the lost majority's last entries, which no remaining store has.
@@ -29,6 +30,10 @@ pub struct Recovery {
     /// The next replica id. It is higher than all ids above.
     pub next_replica: ReplicaId,
     pub next_table: TableId,
+    /// The highest stamp on the remaining stores. Later entries get higher ones. A transaction that began up to here may
+    /// have lost writes, and cannot commit any more.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub stamp: Stamp,
 }
 
 impl Recovery {
@@ -88,6 +93,7 @@ impl Meta {
         self.catalog_version = to.catalog_version;
         self.next_replica = to.next_replica;
         self.next_table = to.next_table;
+        self.recovered_stamp = self.recovered_stamp.max(to.stamp);
         Ok(MetaReply::Done)
     }
 

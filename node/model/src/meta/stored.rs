@@ -10,6 +10,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use super::{Change, Location, Meta, Partition, Replica, Requests, RestartPermit, StoreInfo};
 use crate::catalog::{Catalog, DroppedTable, Object, Schema};
 use crate::ids::{ClusterId, Epoch, ObjectId, ReplicaId, StoreId, TableId};
+use crate::stamp::Stamp;
 use crate::table::{Table, is_default};
 
 #[derive(Serialize, Deserialize)]
@@ -48,6 +49,8 @@ struct Stored<'a> {
     last_object: ObjectId,
     #[serde(default, skip_serializing_if = "is_default")]
     dropped: Cow<'a, [DroppedTable]>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    recovered_stamp: Stamp,
 }
 
 impl Serialize for Meta {
@@ -75,6 +78,7 @@ impl Serialize for Meta {
             objects: self.catalog.objects.iter().map(|object| Cow::Borrowed(&**object)).collect(),
             last_object: self.catalog.last_object,
             dropped: Cow::Borrowed(&self.catalog.dropped),
+            recovered_stamp: self.recovered_stamp,
         };
         stored.serialize(serializer)
     }
@@ -100,6 +104,7 @@ impl<'de> Deserialize<'de> for Meta {
             everywhere: stored.everywhere.into_owned(),
             requests: stored.requests.into_owned(),
             next_replica: stored.next_replica,
+            recovered_stamp: stored.recovered_stamp,
             catalog: Catalog {
                 tables: stored.tables.into_owned(),
                 next_table: stored.next_table,

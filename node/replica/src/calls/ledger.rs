@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use raftduck_model::ledger::{LedgerOp, TxnId};
+use raftduck_model::ledger::{Commit, LedgerOp, TxnId};
 use raftduck_model::{Feature, KeyDigest, LogIndex, Stamp};
 use raftduck_txn::{Call, Committed, HomeRecord, Ledger, Reply, Unsettled, Verdict};
 use raftduck_wire::proto::store::refused::Code;
@@ -102,6 +102,13 @@ impl Leader<'_> {
     async fn propose(&self, op: LedgerOp, after: Stamp) -> Result<Verdict, Failure> {
         if matches!(op, LedgerOp::Write { .. }) || after > Stamp::MAX {
             return Err(refuse(Code::Invalid, "the command cannot be proposed alone"));
+        }
+        let recovered = self.member.meta.borrow().recovered_stamp;
+        if let LedgerOp::Commit(Commit { txn, begun, .. }) | LedgerOp::Renew { txn, begun, .. } = op
+            && begun <= recovered
+        {
+            // A recovery may have lost some of its writes.
+            Box::pin(self.propose(LedgerOp::Abandon { txn, begun, forced: true }, begun)).await?;
         }
         let changes_rows = matches!(op, LedgerOp::Undo { .. });
         let proposal = self.local.leadership().ok_or_else(|| not_leader(self.local))?.propose_to_ledger(op, after);

@@ -20,6 +20,7 @@ impl LeaderContext {
 
     /// Proposes a command with stamps above `after`.
     pub(super) fn propose_stamped(&self, op: LedgerOp, after: Stamp, body: CommandBody) -> Proposal {
+        let after = after.max(self.meta.borrow().recovered_stamp);
         // The lock keeps the entries in the order of their stamps.
         let mut stamper = self.stamper.lock();
         let stamp = stamper.take(Stamp::at((self.wall_clock)()), after, op.stamps());

@@ -46,7 +46,7 @@ fn error_response(error: &PassOverError) -> Response {
         PassOverError::NoReplica(_) => Code::NoReplica,
         PassOverError::Membership(_) => Code::Membership,
         PassOverError::Applied(_) => Code::Applied,
-        PassOverError::NeededSchema(..) => Code::Refused,
+        PassOverError::NeededSchema(..) | PassOverError::Outcome(_) => Code::Refused,
         PassOverError::OtherEntry { .. } => Code::OtherEntry,
         PassOverError::Log(_) | PassOverError::Volume(_) | PassOverError::Unknown(_) => Code::Volume,
     };

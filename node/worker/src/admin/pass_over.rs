@@ -5,11 +5,13 @@
 //! the entry were empty, also for replicas that copy it from this store. A replica that has the entry and was not told
 //! to skip it stays blocked, so replicas never end up with different rows.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use raftduck_consensus::machine::CommittedEntry;
 use raftduck_consensus::recover;
 use raftduck_model::hash::body_digest;
+use raftduck_model::ledger::{LedgerOp, TxnId};
 use raftduck_model::meta::Meta;
 use raftduck_model::{Command, CommandBody, GroupId, LogId, PartitionId, Payload, ReplicaId, TableId};
 use raftduck_wire::http::EntryReport;
@@ -40,6 +42,11 @@ pub(crate) enum PassOverError {
          the stores more memory, or drop the table first"
     )]
     NeededSchema(u64, String),
+    #[error(
+        "entry {0} has the outcome of a transaction, on which other partitions rely. It changes no rows, so it is not \
+         the entry that blocks this one"
+    )]
+    Outcome(u64),
     #[error("the log cannot be read")]
     Log(#[from] std::io::Error),
     #[error(transparent)]
@@ -95,6 +102,9 @@ impl Store {
         if let Some(table) = entry.as_ref().and_then(|entry| announced_table(entry, &self.member.meta.borrow())) {
             return Err(PassOverError::NeededSchema(index, table));
         }
+        if entry.as_ref().is_some_and(has_outcome) {
+            return Err(PassOverError::Outcome(index));
+        }
         if entry.is_some_and(|entry| matches!(entry.payload, Payload::Membership(_))) {
             return Err(PassOverError::Membership(index));
         }
@@ -144,6 +154,35 @@ fn announced_table(entry: &CommittedEntry, meta: &Meta) -> Option<String> {
     }
 }
 
+/// Whether the entry says if transactions commit. Without it, one could commit in some partitions only.
+fn has_outcome(entry: &CommittedEntry) -> bool {
+    let Payload::Command(bytes) = &entry.payload else { return false };
+    Command::decode(bytes.clone()).ok().and_then(|command| command.ledger).is_some_and(|ledger| match ledger.op {
+        LedgerOp::Commit(_)
+        | LedgerOp::Settle { .. }
+        | LedgerOp::Renew { .. }
+        | LedgerOp::Abandon { .. }
+        | LedgerOp::Forget { .. } => true,
+        // The partition's leader proposes a rollback or an expiry again.
+        LedgerOp::Write { .. } | LedgerOp::Undo { .. } | LedgerOp::Expire { .. } | LedgerOp::Tick => false,
+    })
+}
+
+/// What becomes of transactions without an entry that has this command.
+fn consequence(op: &LedgerOp) -> Option<String> {
+    match op {
+        LedgerOp::Write { parts, .. } => {
+            let txns = BTreeSet::from_iter(parts.iter().filter_map(|part| Some(part.writer?.txn)));
+            let txns: Vec<String> = txns.iter().map(TxnId::to_string).collect();
+            (!txns.is_empty()).then(|| format!("these transactions may commit without them: {}", txns.join(", ")))
+        }
+        LedgerOp::Undo { writer, after: Some(_) } => {
+            Some(format!("transaction {} may commit with the writes that it rolls back", writer.txn))
+        }
+        _ => None,
+    }
+}
+
 fn describe(entry: &CommittedEntry, meta: &Meta) -> String {
     let command = match &entry.payload {
         Payload::Blank => return "nothing".to_owned(),
@@ -154,7 +193,8 @@ fn describe(entry: &CommittedEntry, meta: &Meta) -> String {
         Some(table) => format!("table {:?}", table.name),
         None => format!("table {id}, which was dropped"),
     };
-    match command.map(|command| command.body) {
+    let consequence = command.as_ref().ok().and_then(|command| consequence(&command.ledger.as_ref()?.op));
+    let content = match command.map(|command| command.body) {
         Ok(CommandBody::Append(append)) => {
             let rows: u64 = append.parts.iter().map(|part| u64::from(part.rows)).sum();
             format!("{rows} rows of {} from {} requests", table(append.table), append.parts.len())
@@ -172,14 +212,29 @@ fn describe(entry: &CommittedEntry, meta: &Meta) -> String {
         }
         Ok(CommandBody::DropTable(id)) => format!("{} is dropped", table(id)),
         Err(error) => format!("what this release cannot read ({error}): run the newer one that wrote it"),
-    }
+    };
+    [content].into_iter().chain(consequence).collect::<Vec<_>>().join("; ")
 }
 
 #[cfg(test)]
 mod tests {
-    use raftduck_model::{LogTime, SchemaVersion, Table};
+    use raftduck_model::ledger::{LedgerCommand, Writer};
+    use raftduck_model::{LogTime, SchemaVersion, Stamp, Table};
 
     use super::*;
+
+    #[test]
+    fn an_outcome_is_needed_and_a_rollback_to_a_savepoint_names_its_transaction() {
+        let entry = |op| {
+            let ledger = Some(LedgerCommand { stamp: Stamp::FIRST, op });
+            let command = Command { ledger, ..Command::new(LogTime(1), CommandBody::Empty) };
+            CommittedEntry { id: LogId::default(), payload: Payload::Command(command.encode()), done: None }
+        };
+        let txn = TxnId { home: PartitionId(2), number: 7 };
+        assert!(has_outcome(&entry(LedgerOp::Settle { commits: vec![(txn, Stamp::FIRST)] })));
+        let undo = entry(LedgerOp::Undo { writer: Writer { txn, epoch: 1 }, after: Some(Stamp::FIRST) });
+        assert!(!has_outcome(&undo) && describe(&undo, &Meta::default()).contains(&txn.to_string()));
+    }
 
     /// Regression: after such an entry was passed over, all replicas refused later rows of that version, although
     /// clients had been told that the rows were stored.

@@ -10,6 +10,7 @@ use raftduck_model::{ClusterId, Epoch, GroupId, LogId, ReplicaId, StoreId, Table
 use serde::{Deserialize, Serialize};
 
 use crate::recover::report::{ReplicaReport, Report};
+use crate::recover::transactions::{self, Incomplete};
 
 /// The plan for all remaining stores. The same reports make the same plan.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -26,6 +27,8 @@ pub struct RecoveryPlan {
     pub given_up: Vec<(StoreId, String)>,
     /// The remaining stores, with their last known addresses.
     pub seeds: Vec<(StoreId, String)>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub incomplete: Option<Incomplete>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -133,12 +136,23 @@ pub fn plan(reports: &[Report]) -> Result<RecoveryPlan, PlanError> {
             .map(store_address)
             .collect(),
         seeds: recovered.stores.iter().map(store_address).collect(),
+        incomplete: incomplete(&recovered, &reports, &groups),
         recovery,
         groups,
     };
     // A plan can always be encoded as JSON.
     plan.id = format!("{:016x}", body_digest(&serde_json::to_vec(&plan).unwrap_or_default()).0);
     Ok(plan)
+}
+
+fn incomplete(recovered: &Meta, reports: &[&Report], groups: &[GroupPlan]) -> Option<Incomplete> {
+    // Volumes that contradict each other are of different times, and so may be those of any two partitions.
+    let has_diverged = groups.iter().any(|group| has_diverged(reports, group.group));
+    let ledgers = groups.iter().filter(|group| group.group != GroupId::META).map(|group| {
+        let ledger = newest_logs(reports, group.group).first().and_then(|(_, replica)| replica.ledger.as_ref());
+        (ledger, group.lost_quorum || has_diverged)
+    });
+    transactions::incomplete(recovered, &ledgers.collect::<Vec<_>>())
 }
 
 /// The group's remaining logs, the newest first. They are compared as in Raft, so the first one has everything that a
@@ -269,6 +283,7 @@ fn recovery(
     let known = reports.iter().flat_map(|report| &report.tables).map(|table| table.id.0.saturating_add(1)).max();
     let next_table = state.next_table.0.max(known.unwrap_or_default());
     let skipped = skip_distance(state, reports);
+    let ledgers = reports.iter().flat_map(|report| &report.replicas).filter_map(|replica| replica.ledger.as_ref());
     Recovery {
         stores,
         meta: groups
@@ -280,6 +295,7 @@ fn recovery(
         catalog_version: state.catalog_version.saturating_add(skipped),
         next_replica,
         next_table: TableId(next_table.saturating_add(u32::try_from(skipped).unwrap_or(Recovery::ID_GAP))),
+        stamp: ledgers.map(|ledger| ledger.stamp).max().unwrap_or_default(),
     }
 }
 

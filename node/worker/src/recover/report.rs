@@ -4,6 +4,8 @@ use raftduck_model::meta::{Meta, Replica};
 use raftduck_model::{ClusterId, Epoch, GroupId, LogId, ReplicaId, StoreId, Table};
 use serde::{Deserialize, Serialize};
 
+use crate::recover::transactions::LedgerReport;
+
 const FORMAT: u32 = 1;
 
 /// What one store has left.
@@ -44,6 +46,8 @@ pub struct ReplicaReport {
     /// Why this replica cannot be used, if so. No worker would open it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unusable: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ledger: Option<LedgerReport>,
 }
 
 /// Why a report cannot be read.
@@ -104,6 +108,7 @@ mod tests {
             voters: vec![vec![voter]],
             learners: vec![],
             unusable: None,
+            ledger: None,
         };
         let report = Report { replicas: vec![replica], ..Report::new(ClusterId(Uuid::from_u128(7)), 1, store) };
         let text = report.encode().unwrap();

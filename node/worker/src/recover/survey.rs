@@ -4,16 +4,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
 
-use raftduck_consensus::machine::{AppliedState, CommittedEntry};
+use raftduck_consensus::machine::AppliedState;
 use raftduck_consensus::recover::{self, ReplicaLogState};
 use raftduck_engine::inspect;
-use raftduck_model::{Command, CommandBody, GroupId, Payload, ReplicaId, StoreId, Table, TableId, error_chain};
+use raftduck_model::{
+    Command, CommandBody, GroupId, LogIndex, Payload, ReplicaId, StoreId, Table, TableId, error_chain,
+};
 use raftduck_replica::meta::MetaMachine;
 use raftduck_wal::{GroupLog, Options, RealDisk, Wal, abort_process};
 use tokio::sync::watch;
 
 use crate::recover::plan::RecoveryPlan;
 use crate::recover::report::{ReplicaReport, Report};
+use crate::recover::transactions::Replay;
 use crate::volume::{LOG_FOLDER, ROWS_FOLDER, Volume, VolumeError};
 
 /// Errors about damaged files say how to start with an empty volume. That would be wrong if this volume is the last
@@ -56,7 +59,7 @@ pub(crate) fn survey(volume: &Volume) -> Result<Report, SurveyError> {
         return Err(SurveyError::Begun(begun.id));
     }
     let wal = open_log(volume)?;
-    let rows = inspect(&volume.subfolder(ROWS_FOLDER)?)?;
+    let mut rows = inspect(&volume.subfolder(ROWS_FOLDER)?)?;
     let mut report = Report::new(membership.cluster, membership.level, volume.store());
     let mut tables = KnownTables { newest: rows.tables, dropped: BTreeSet::new() };
     let recorded = volume.records().replicas()?;
@@ -71,7 +74,7 @@ pub(crate) fn survey(volume: &Volume) -> Result<Report, SurveyError> {
             // This replica is being deleted.
             continue;
         }
-        let log = wal.group(group);
+        let (log, mut ledger) = (wal.group(group), None);
         let read = match group.partition() {
             None => replay(volume, &log).map(|(machine, standing)| {
                 report.meta = Some(machine.state());
@@ -83,7 +86,17 @@ pub(crate) fn survey(volume: &Volume) -> Result<Report, SurveyError> {
                 None => {
                     let applied = rows.applied.get(&partition).cloned().unwrap_or_default();
                     let applied = AppliedState { last: applied.last, membership: applied.membership };
-                    let standing = recover::read(&log, &applied, |entry| tables.learn(entry));
+                    let mut replay = Replay { partition, keys: rows.ledgers.remove(&partition).unwrap_or_default() };
+                    let standing = recover::read(&log, &applied, |entry| {
+                        if let Payload::Command(bytes) = entry.payload {
+                            let command = Command::decode(bytes);
+                            let command = command.map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
+                            replay.apply(&command, LogIndex(entry.id.index));
+                            tables.learn(command.body);
+                        }
+                        Ok(())
+                    });
+                    ledger = replay.report();
                     standing.map(|standing| (standing, applied.last))
                 }
             },
@@ -99,7 +112,8 @@ pub(crate) fn survey(volume: &Volume) -> Result<Report, SurveyError> {
             voters.clear();
             learners.clear();
         }
-        let replica = ReplicaReport { group, replica, term, last, committed, applied, voters, learners, unusable };
+        let replica =
+            ReplicaReport { group, replica, term, last, committed, applied, voters, learners, unusable, ledger };
         report.replicas.push(replica);
     }
     wal.close();
@@ -128,9 +142,8 @@ struct KnownTables {
 }
 
 impl KnownTables {
-    fn learn(&mut self, entry: CommittedEntry) -> io::Result<()> {
-        let Payload::Command(bytes) = entry.payload else { return Ok(()) };
-        match Command::decode(bytes).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?.body {
+    fn learn(&mut self, command: CommandBody) {
+        match command {
             CommandBody::SetSchema(table) => table.join(&mut self.newest),
             CommandBody::DropTable(table) => {
                 self.dropped.insert(table);
@@ -142,7 +155,6 @@ impl KnownTables {
             | CommandBody::Transaction(_)
             | CommandBody::Maintenance(_) => {}
         }
-        Ok(())
     }
 
     /// The tables that no partition has dropped.

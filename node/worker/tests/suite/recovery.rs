@@ -7,10 +7,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::support::{TOKEN, Workers, eventually, key};
+use raftduck_model::ledger::TxnId;
 use raftduck_model::meta::{LEVEL, Meta};
-use raftduck_model::{GroupId, LogId, PartitionId, StoreId, Table};
+use raftduck_model::{BodyDigest, GroupId, LogId, PartitionId, Stamp, StoreId, Table};
+use raftduck_txn::{Coordinator, Reply, Verdict};
 use raftduck_wal::{Entry, Options, RealDisk, Wal, abort_process};
 use raftduck_wire::credential::Credential;
+use raftduck_wire::proto::store::RowsPart;
 use raftduck_wire::proto::store::part_outcome::Outcome;
 use raftduck_worker::recover::{OfflineVolume, PlanError, RecoveryPlan, Report, StoreProbe, plan, probe_stores};
 
@@ -47,6 +50,50 @@ async fn open_volume(cluster: &Workers, store: usize) -> OfflineVolume {
 fn has_three_replicas(meta: &Meta) -> bool {
     let settled = meta.change.is_none() && meta.partitions.iter().all(|partition| partition.change.is_none());
     settled && meta.replicas.len() == 3 && meta.partitions.iter().all(|partition| partition.replicas.len() == 3)
+}
+
+/// Writes a row of the transaction, and returns its stamp.
+async fn write_in(cluster: &Workers, txn: &mut Coordinator, table: &Table, partition: u32, number: u32) -> Stamp {
+    let (writer, after) = txn.send_to(PartitionId(partition));
+    let part = cluster.part(table, PartitionId(partition), key(partition, number), &[1]);
+    let part = RowsPart { txn: Some(writer.txn.into()), after: after.0, ..part };
+    let Outcome::Written(written) = cluster.send(part).await else { panic!("the row is refused") };
+    txn.observe(Stamp(written.begun), Stamp(written.stamp));
+    Stamp(written.stamp)
+}
+
+async fn commit(cluster: &Workers, txn: &Coordinator, number: u32) -> Reply {
+    let call = txn.commit(key(0, number), BodyDigest(1), 1, Stamp::default());
+    let outcome = cluster.send(RowsPart::of_ledger(txn.id().home, &call)).await;
+    let Outcome::Written(written) = outcome else { panic!("{outcome:?}") };
+    serde_json::from_slice(&written.reply).unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_transaction_that_has_lost_a_write_is_reported_and_cannot_commit() {
+    let mut cluster = Workers::start(3, 2).await;
+    let (table, begin) =
+        (cluster.create_table("t").await, |number| Coordinator::new(TxnId { home: PartitionId(1), number }));
+    let (mut whole, mut torn, mut later) = (begin(1), begin(2), begin(3));
+    // As from a leader whose clock is wrong.
+    let ahead = write_in(&cluster, &mut whole, &table, 1, 1).await.later_by(Duration::from_secs(3_600));
+    assert!(matches!(commit(&cluster, &whole, 1).await, Reply::Verdict(Verdict::Committed(_))));
+    torn.observe(Stamp::MAX, ahead);
+    let kept = write_in(&cluster, &mut torn, &table, 1, 2).await;
+    cluster.wait_rows(2, &table, 1).await;
+    cluster.stop(2).await;
+    write_in(&cluster, &mut torn, &table, 2, 2).await;
+    cluster.lose(0).await;
+    cluster.lose(1).await;
+
+    let plan = make_plan(&cluster, &[2]).await;
+    assert_eq!(plan.incomplete.as_ref().map(|incomplete| incomplete.tables.join(",")), Some("t".to_owned()));
+    open_volume(&cluster, 2).await.apply(&plan).unwrap();
+    cluster.restart(2).await;
+    assert_eq!(commit(&cluster, &torn, 2).await, Reply::Verdict(Verdict::Aborted));
+    assert!(write_in(&cluster, &mut later, &table, 2, 3).await > kept);
+    assert!(matches!(commit(&cluster, &later, 3).await, Reply::Verdict(Verdict::Committed(_))));
+    assert_eq!(cluster.count_and_sum(2, &table).await.0, 2);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -17,6 +17,7 @@ fn recovery(meta: &Meta) -> Recovery {
         catalog_version: 1_000,
         next_replica: ReplicaId(meta.next_replica.0 + 200),
         next_table: TableId(300),
+        stamp: Stamp::FIRST,
     }
 }
 

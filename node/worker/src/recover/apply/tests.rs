@@ -75,10 +75,12 @@ fn planned(volume: &Volume) -> RecoveryPlan {
             catalog_version: 1_000,
             next_replica: ReplicaId(200),
             next_table: TableId(200),
+            stamp: Default::default(),
         },
         groups: vec![group(0, 100, 2), group(1, 101, 0)],
         given_up: vec![(other(2), "b:1".to_owned()), (other(3), "c:1".to_owned())],
         seeds: vec![(volume.store(), "a:1".to_owned())],
+        incomplete: None,
     }
 }
 

@@ -1,8 +1,9 @@
 use raftduck_model::meta::StoreInfo;
-use raftduck_model::{Column, Distribution, PartitionId, SchemaVersion};
+use raftduck_model::{Column, Distribution, PartitionId, SchemaVersion, Stamp};
 use uuid::Uuid;
 
 use super::*;
+use crate::recover::transactions::LedgerReport;
 
 fn store(number: u128) -> StoreId {
     StoreId(Uuid::from_u128(number))
@@ -47,6 +48,7 @@ fn report(state: &Meta, number: u128, last: Option<LogId>) -> Report {
             voters: vec![voters.to_vec()],
             learners: vec![],
             unusable: None,
+            ledger: None,
         });
         if group == GroupId::META {
             report.meta = Some(state.clone());
@@ -101,6 +103,25 @@ fn the_only_store_that_is_left_holds_everything_alone_and_the_others_are_given_u
     for group in recovered.groups() {
         assert_eq!(recovered.group(group).unwrap().0, [plan.groups[group.0 as usize].replica]);
     }
+}
+
+#[test]
+fn tables_with_writes_after_the_shortest_log_are_reported_and_stamps_go_on_after_the_longest() {
+    let (mut state, stamp) = (state(), |ticks| Stamp::FIRST.plus(ticks));
+    state.tables.extend([(1, "early"), (2, "late")].map(|(id, name)| (TableId(id), table(id, name, 1))));
+    let ledger = |last, settled, tables: [u64; 2]| {
+        let tables = (1..).map(TableId).zip(tables.map(stamp)).collect();
+        Some(LedgerReport { stamp: stamp(last), settled: stamp(settled), tables })
+    };
+    let mut left = report(&state, 3, at(7, 40));
+    (left.replicas[1].ledger, left.replicas[2].ledger) = (ledger(50, 20, [10, 21]), ledger(90, 90, [20, 90]));
+    let made = plan(&[left.clone()]).unwrap();
+    assert_eq!(made.incomplete, Some(Incomplete { after: Some(stamp(20)), tables: vec!["late".into()] }));
+    assert_eq!(made.recovery.stamp, stamp(90));
+
+    left.replicas.remove(1);
+    let all = Incomplete { after: None, tables: vec!["early".into(), "late".into()] };
+    assert_eq!(plan(&[left]).unwrap().incomplete, Some(all));
 }
 
 #[test]
