@@ -22,5 +22,6 @@ mod rewrite;
 mod size;
 mod snapshots;
 mod support;
+mod transactions;
 mod unapplied;
 mod write_buffer;

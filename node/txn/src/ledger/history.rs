@@ -111,6 +111,9 @@ impl Draft<'_> {
         if horizon == Stamp::MAX {
             self.delete(Key::Table(table));
         } else {
+            // The horizon may follow a deletion that is not committed, and the newest snapshot must not be below it.
+            history.committed = history.committed.max(history.horizon);
+            self.clock.committed = self.clock.committed.max(history.horizon);
             if purged < history.horizon {
                 history.mark(self.time, history.horizon);
             }

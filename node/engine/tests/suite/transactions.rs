@@ -1,0 +1,449 @@
+//! Transactions and old snapshots: a store has the rows of a model, whatever happens to it between their entries.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use arrow::array::{ArrayRef, Int64Array, RecordBatch, StringArray};
+use proptest::prelude::*;
+use proptest::test_runner::RngSeed;
+use raftduck_engine::{ApplyOutcome, Compaction, Copied, PartOutcome, PinSpec, QuerySpec, Store, StoreOptions};
+use raftduck_model::catalog::TableChange;
+use raftduck_model::kv::{Changes, KeyValues, KeyView};
+use raftduck_model::ledger::{LedgerCommand, LedgerOp, PartWrite, TxnId, Writer};
+use raftduck_model::table::{ColumnChange, Conversion};
+use raftduck_model::{
+    ColumnId, ColumnType, Command, CommandBody, EntrySpan, LogIndex, LogTime, OnConflict, PartitionId, Payload,
+    Rewrite, RowIds, Stamp, Table,
+};
+use raftduck_rows::arrow_schema;
+use raftduck_txn::{Ledger, Verdict, Visibility};
+use tempfile::TempDir;
+
+use crate::support::snapshot::ONE;
+use crate::support::*;
+
+/// Each key's value, which is the number of the write.
+type Rows = BTreeMap<i64, u64>;
+
+/// A store, with the log of its partition 1.
+struct Replica {
+    store: Store,
+    folder: TempDir,
+    table: Table,
+    log: Vec<Payload>,
+    /// The keys of the ledger after `log`.
+    ledger: Changes,
+}
+
+fn open_eager(folder: &Path) -> Store {
+    let options =
+        StoreOptions { compaction: Compaction::Eager, checkpoint_age: Duration::from_secs(3_600), ..options(folder) };
+    let store = Store::open(&folder.join("rows"), options).unwrap();
+    store.set_sort_keys([(events().id, vec![ColumnId(1)])].into());
+    store
+}
+
+fn writer(number: u64) -> Writer {
+    Writer { txn: TxnId { home: PartitionId(2), number }, epoch: 0 }
+}
+
+fn rewrite_of(key: u64, rows: &RecordBatch, gone: RowIds) -> Rewrite {
+    Rewrite { table: events().id, version: events().version, part: part(key.into(), rows), gone }
+}
+
+impl Replica {
+    async fn new() -> Self {
+        let (folder, table) = (tempfile::tempdir().unwrap(), Table { primary_key: vec![ColumnId(0)], ..events() });
+        let mut replica = Self { store: open_eager(folder.path()), folder, table, log: vec![], ledger: Changes::new() };
+        replica.add(set_schema(&replica.table)).await;
+        replica
+    }
+
+    fn ledger<T>(&self, read: impl FnOnce(Ledger<'_>) -> T) -> T {
+        read(Ledger { partition: ONE, keys: KeyView { before: &KeyValues::default(), since: &self.ledger } })
+    }
+
+    fn stamp(&self) -> Stamp {
+        self.ledger(|ledger| ledger.stamp())
+    }
+
+    fn next_index(&self) -> u64 {
+        self.log.len() as u64 + 1
+    }
+
+    async fn add(&mut self, payload: Payload) -> ApplyOutcome {
+        self.log.push(payload.clone());
+        apply(&self.store, 1, self.log.len() as u64, payload).await
+    }
+
+    async fn add_stamped(&mut self, op: LedgerOp, body: CommandBody) -> ApplyOutcome {
+        let (index, time) = (LogIndex(self.next_index()), LogTime(1));
+        let stamped = LedgerCommand { stamp: self.stamp().max(Stamp::FIRST).plus(1), op };
+        let changes = self.ledger(|ledger| ledger.apply(&stamped, index, time, false).changes);
+        self.ledger.extend(changes.into_iter().map(|change| (change.key, (index, change.value))));
+        self.add(Payload::Command(Command { time, ledger: Some(stamped), body }.encode())).await
+    }
+
+    /// Two such writes are a step of a rollback.
+    async fn write(&mut self, writer: Option<Writer>, body: CommandBody) -> ApplyOutcome {
+        let part = PartWrite { writer, bytes: 8 << 20, deletes: !matches!(body, CommandBody::Append(_)) };
+        self.add_stamped(LedgerOp::Write { table: self.table.id, parts: vec![part] }, body).await
+    }
+
+    async fn insert(&mut self, writer: Option<Writer>, rows: &RecordBatch) -> ApplyOutcome {
+        self.write(writer, append(&events(), vec![part(self.next_index().into(), rows)])).await
+    }
+
+    async fn delete(&mut self, writer: Option<Writer>, gone: RowIds) -> ApplyOutcome {
+        self.write(writer, CommandBody::Rewrite(rewrite_of(self.next_index(), &rows(0, 0), gone))).await
+    }
+
+    async fn upsert(&mut self, writer: Option<Writer>, rows: &RecordBatch, action: OnConflict) -> ApplyOutcome {
+        self.write(writer, CommandBody::Upsert(rewrite_of(self.next_index(), rows, RowIds::default()), action)).await
+    }
+
+    async fn commit(&mut self, writer: Writer) {
+        let commits = vec![(writer.txn, self.stamp().plus(1))];
+        self.add_stamped(LedgerOp::Settle { commits }, CommandBody::Empty).await;
+    }
+
+    async fn undo(&mut self, writer: Writer, after: Option<Stamp>) {
+        loop {
+            match self.add_stamped(LedgerOp::Undo { writer, after }, CommandBody::Empty).await {
+                ApplyOutcome::Verdict(Verdict::Unfinished) => {}
+                outcome => return assert_eq!(outcome, ApplyOutcome::Verdict(Verdict::Done)),
+            }
+        }
+    }
+
+    async fn expire(&mut self, horizon: Stamp) {
+        self.add_stamped(LedgerOp::Expire { table: self.table.id, horizon }, CommandBody::Empty).await;
+    }
+
+    fn visibility(&self, stamp: Stamp, own: Option<Writer>) -> Visibility {
+        let mut visibility = Visibility::at(stamp);
+        visibility.hidden = self.ledger(|ledger| ledger.committed_later(self.table.id, stamp));
+        for intent in self.ledger(|ledger| ledger.intents()) {
+            let is_own = own.is_some_and(|own| own.txn == intent.txn);
+            let spans = if is_own { &mut visibility.own } else { &mut visibility.hidden };
+            spans.extend(intent.spans(ONE).filter(|it| it.first <= it.last && (is_own || it.first <= stamp)));
+        }
+        visibility
+    }
+
+    async fn select(&self, sql: &str, stamp: Stamp, own: Option<Writer>) -> Vec<String> {
+        let mut table = self.table.clone();
+        table.columns.extend([column("_idx", ColumnType::UBigInt), column("_ord", ColumnType::UInteger)]);
+        text_of(&self.store, QuerySpec { visibility: self.visibility(stamp, own), ..spec(sql, &[table]) }).await
+    }
+
+    async fn count(&self, relation: &str) -> i64 {
+        number(&self.store, &format!("SELECT count(*) FROM store.main.{relation}"), &[]).await
+    }
+
+    /// Goes on from the last checkpoint.
+    async fn crash(&mut self) {
+        let folder = tempfile::tempdir().unwrap();
+        std::fs::create_dir(folder.path().join("rows")).unwrap();
+        let [from, to] = [&self.folder, &folder].map(|folder| folder.path().join("rows/store.duckdb"));
+        std::fs::copy(from, to).unwrap();
+        (self.store, self.folder) = (open_eager(folder.path()), folder);
+        apply_all(&self.store, 1, 1, self.log.clone()).await;
+    }
+
+    async fn copy(&mut self, to_new_store: bool) {
+        let exported = self.store.export(ONE).await.unwrap();
+        if to_new_store {
+            let folder = tempfile::tempdir().unwrap();
+            let store = open_eager(folder.path());
+            store.install(ONE, &exported.folder).await.unwrap();
+            drop(exported);
+            (self.store, self.folder) = (store, folder);
+        } else {
+            self.store.install(ONE, &exported.folder).await.unwrap();
+        }
+    }
+
+    async fn alter(&mut self) {
+        let (table, kind) = (self.table.clone(), ColumnType::Varchar);
+        let added = raftduck_model::Column { default: Some("7".into()), ..column("n", ColumnType::Integer) };
+        let altered = match table.version.0 % 3 {
+            1 => table.altered(TableChange::AddColumn { column: added, if_not_exists: false }),
+            2 => table.with_change("n", ColumnChange::SetType { kind, conversion: Conversion::Cast }),
+            _ => table.with_change("n", ColumnChange::Drop),
+        };
+        self.table = altered.unwrap();
+        assert_eq!(self.add(set_schema(&self.table)).await, ApplyOutcome::Done);
+        // This may have requested a checkpoint, which must not run while a crash copies the file.
+        self.store.checkpoint().await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn a_write_is_blocked_by_the_rows_and_keys_of_an_open_transaction() {
+    let (mut replica, (one, other)) = (Replica::new().await, (writer(1), Some(writer(2))));
+    replica.add(insert(&events(), 0, &rows(0, 3))).await;
+    assert_eq!(replica.delete(Some(one), RowIds::new(vec![(2, 0)])).await, written(0));
+    assert_eq!(replica.upsert(Some(one), &rows(5, 1), OnConflict::Fail).await, written(1));
+    let (blocked, span) = (ApplyOutcome::Blocked { holder: one.txn }, EntrySpan { first: 2, last: 2, rows: 3 });
+    for writer in [other, None] {
+        assert_eq!(replica.delete(writer, RowIds::new(vec![(2, 0), (2, 1)])).await, blocked);
+        assert_eq!(replica.delete(writer, RowIds::of_spans(vec![span])).await, blocked);
+        for key in [0, 5] {
+            assert_eq!(replica.upsert(writer, &rows(key, 1), OnConflict::Ignore).await, blocked);
+        }
+    }
+    assert_eq!(replica.upsert(Some(one), &rows(0, 1), OnConflict::Fail).await, written(1));
+
+    replica.undo(one, None).await;
+    let taken = ApplyOutcome::KeysChecked { duplicate: Some(0) };
+    assert_eq!(replica.upsert(other, &rows(0, 1), OnConflict::Fail).await, taken);
+    assert_eq!(replica.delete(other, RowIds::of_spans(vec![span])).await, written(0));
+    replica.commit(writer(2)).await;
+    assert!(matches!(replica.delete(None, RowIds::new(vec![(2, 0)])).await, ApplyOutcome::Rejected { .. }));
+    assert_eq!((replica.count("t1").await, replica.count("p1").await), (0, 3));
+}
+
+#[tokio::test]
+async fn a_load_is_undone_in_steps_and_its_late_writes_are_refused() {
+    let (mut replica, load) = (Replica::new().await, writer(1));
+    for entry in 0..6 {
+        replica.insert(Some(load), &rows(entry * 40_000, 40_000)).await;
+        replica.insert(None, &rows(-entry - 1, 1)).await;
+    }
+    let count = "SELECT count(*) FROM events";
+    assert_eq!(replica.select(count, replica.stamp(), Some(load)).await, ["240006"]);
+    let step = replica.add_stamped(LedgerOp::Undo { writer: load, after: None }, CommandBody::Empty).await;
+    assert_eq!(step, ApplyOutcome::Verdict(Verdict::Unfinished));
+    assert_eq!(replica.select(count, replica.stamp(), None).await, ["6"]);
+    assert_eq!(replica.insert(Some(load), &rows(0, 1)).await, ApplyOutcome::Parts(vec![PartOutcome::Refused]));
+    replica.undo(load, None).await;
+    assert_eq!(number(&replica.store, count, &[events()]).await, 6);
+}
+
+#[tokio::test]
+async fn expiry_keeps_what_an_open_transaction_has_deleted() {
+    let mut replica = Replica::new().await;
+    replica.add(insert(&events(), 0, &rows(0, 3))).await;
+    replica.delete(None, RowIds::new(vec![(2, 0)])).await;
+    replica.delete(Some(writer(1)), RowIds::new(vec![(2, 1)])).await;
+    let horizon = replica.stamp();
+    replica.expire(horizon).await;
+    assert_eq!(replica.count("p1").await, 1);
+    let newest = replica.ledger(|ledger| ledger.newest_commit().min(ledger.history(events().id).committed));
+    assert!(newest >= horizon, "the newest snapshot has expired");
+    assert_eq!(replica.select("SELECT k FROM events ORDER BY k", newest, None).await, ["1", "2"]);
+    replica.commit(writer(1)).await;
+    replica.expire(replica.stamp()).await;
+    assert_eq!((replica.count("t1").await, replica.count("p1").await), (1, 0));
+}
+
+#[derive(Clone, Debug)]
+enum Step {
+    /// Adds rows whose keys are new.
+    Insert(i64),
+    Upsert {
+        first: i64,
+        count: i64,
+        is_long: bool,
+    },
+    Delete {
+        first: i64,
+        count: i64,
+    },
+    Savepoint,
+    RollBackToSavepoint,
+    Commit,
+    RollBack,
+    Expire,
+    Alter,
+    Copy {
+        to_new_store: bool,
+    },
+    Checkpoint,
+    Crash,
+}
+
+fn step() -> impl Strategy<Value = Step> {
+    prop_oneof![
+        3 => (1..50_i64).prop_map(Step::Insert),
+        6 => (0..60_i64, 1..9_i64, prop::bool::weighted(0.15))
+            .prop_map(|(first, count, is_long)| Step::Upsert { first, count, is_long }),
+        4 => (0..60_i64, 1..9_i64).prop_map(|(first, count)| Step::Delete { first, count }),
+        2 => Just(Step::Savepoint),
+        2 => Just(Step::RollBackToSavepoint),
+        2 => Just(Step::Commit),
+        2 => Just(Step::RollBack),
+        1 => Just(Step::Expire),
+        2 => Just(Step::Alter),
+        1 => any::<bool>().prop_map(|to_new_store| Step::Copy { to_new_store }),
+        1 => Just(Step::Checkpoint),
+        1 => Just(Step::Crash),
+    ]
+}
+
+/// A deleted key has no value.
+type Writes = BTreeMap<i64, Option<u64>>;
+
+struct Open {
+    writer: Writer,
+    writes: Writes,
+    savepoint: (Stamp, Writes),
+}
+
+struct Model {
+    replica: Replica,
+    committed: Rows,
+    /// Client 0 has no transactions.
+    open: BTreeMap<u8, Open>,
+    /// Those that have not expired, oldest first.
+    snapshots: Vec<(Stamp, Rows)>,
+}
+
+fn with(mut rows: Rows, writes: &Writes) -> Rows {
+    for (key, value) in writes {
+        match value {
+            Some(value) => rows.insert(*key, *value),
+            None => rows.remove(key),
+        };
+    }
+    rows
+}
+
+/// The first row has the value so many times.
+fn batch(keys: std::ops::Range<i64>, value: u64, repeats: usize) -> RecordBatch {
+    let texts = keys.clone().map(|key| format!("{value:04}").repeat(if key == keys.start { repeats } else { 1 }));
+    let values: ArrayRef = Arc::new(StringArray::from_iter_values(texts));
+    let columns = vec![Arc::new(Int64Array::from_iter_values(keys)), values];
+    RecordBatch::try_new(arrow_schema::of_table(&events()), columns).unwrap()
+}
+
+impl Model {
+    async fn take(&mut self, client: u8, step: Step) {
+        let (number, replica) = (self.replica.next_index(), &mut self.replica);
+        let begin = || Open { writer: writer(number), writes: Writes::new(), savepoint: Default::default() };
+        let open = (client > 0).then(|| self.open.entry(client).or_insert_with(begin));
+        let own = open.as_ref().map(|open| open.writer);
+        match (step, open) {
+            (Step::Insert(count), _) => {
+                let keys = number as i64 * 100..number as i64 * 100 + count;
+                let outcome = replica.insert(own, &batch(keys.clone(), number, 1)).await;
+                self.note(client, keys.map(|key| (key, Some(number))).collect(), outcome);
+            }
+            (Step::Upsert { first, count, is_long }, _) => {
+                let rows = batch(first..first + count, number, if is_long { 10_000 } else { 1 });
+                let outcome = replica.upsert(own, &rows, OnConflict::Replace).await;
+                self.note(client, (first..first + count).map(|key| (key, Some(number))).collect(), outcome);
+            }
+            (Step::Delete { first, count }, _) => {
+                let sql = format!("SELECT k, _idx, _ord FROM events WHERE k >= {first} AND k < {first} + {count}");
+                let found = replica.select(&sql, replica.stamp(), own).await;
+                let found = found.iter().map(|row| Vec::from_iter(row.split('|').map(|it| it.parse::<u64>().unwrap())));
+                let (writes, gone) = found.map(|row| ((row[0] as i64, None), (row[1], row[2] as u32))).unzip();
+                let outcome = replica.delete(own, RowIds::new(gone)).await;
+                self.note(client, writes, outcome);
+            }
+            (Step::Savepoint, Some(open)) => open.savepoint = (replica.stamp(), open.writes.clone()),
+            (Step::RollBackToSavepoint, Some(open)) => {
+                (open.writer.epoch, open.writes) = (open.writer.epoch + 1, open.savepoint.1.clone());
+                replica.undo(open.writer, Some(open.savepoint.0)).await;
+            }
+            (Step::Commit, Some(open)) => {
+                replica.commit(open.writer).await;
+                self.committed = with(self.committed.clone(), &open.writes);
+                self.open.remove(&client);
+            }
+            (Step::RollBack, Some(open)) => {
+                replica.undo(open.writer, None).await;
+                self.open.remove(&client);
+            }
+            (Step::Savepoint | Step::RollBackToSavepoint | Step::Commit | Step::RollBack, None) => {}
+            (Step::Expire, _) => {
+                self.snapshots.drain(..self.snapshots.len() / 2);
+                replica.expire(self.snapshots[0].0).await;
+            }
+            (Step::Alter, _) => replica.alter().await,
+            (Step::Copy { to_new_store }, _) => replica.copy(to_new_store).await,
+            (Step::Checkpoint, _) => replica.store.checkpoint().await.unwrap(),
+            (Step::Crash, _) => replica.crash().await,
+        }
+        self.snapshots.push((self.replica.stamp(), self.committed.clone()));
+    }
+
+    fn note(&mut self, client: u8, writes: Writes, outcome: ApplyOutcome) {
+        let others = self.open.iter().filter(|(id, _)| **id != client).map(|(_, open)| open);
+        let holders: Vec<_> = others.filter(|open| writes.keys().any(|key| open.writes.contains_key(key))).collect();
+        if !holders.is_empty() {
+            let is_named = |open: &&Open| outcome == ApplyOutcome::Blocked { holder: open.writer.txn };
+            return assert!(holders.iter().any(is_named), "{outcome:?}");
+        }
+        assert_eq!(outcome, written(writes.values().flatten().count() as u32));
+        match self.open.get_mut(&client) {
+            Some(open) => open.writes.extend(writes),
+            None => self.committed = with(self.committed.clone(), &writes),
+        }
+    }
+
+    async fn expect(&self, stamp: Stamp, own: Option<Writer>, rows: &Rows) {
+        let added = if self.replica.table.columns.len() > 2 { "n" } else { "7" };
+        let sql = format!("SELECT k, v[:4], {added} FROM events ORDER BY k");
+        let expected: Vec<_> = rows.iter().map(|(key, value)| format!("{key}|{value:04}|7")).collect();
+        assert_eq!(self.replica.select(&sql, stamp, own).await, expected, "at {stamp} for {own:?}");
+    }
+
+    async fn check(&self) {
+        let Replica { store, table, .. } = &self.replica;
+        let (oldest, rows) = &self.snapshots[0];
+        let nothing = Copied { rows: LogIndex(0), keys: LogIndex(0) };
+        let visibility = self.replica.visibility(*oldest, None);
+        let pinned = store.pin(PinSpec { tables: vec![table.id], partitions: [(ONE, nothing)].into(), visibility });
+        let pinned = pinned.await.unwrap();
+        assert_eq!(read_on(pinned.rows(table, "rowid >= 0").await.unwrap()).await.0, rows.len());
+        assert!(pinned.keys[&ONE].keys.is_empty(), "a backup has keys of the ledger");
+        drop(pinned);
+        for place in [0, self.snapshots.len() / 2, self.snapshots.len() - 1] {
+            self.expect(self.snapshots[place].0, None, &self.snapshots[place].1).await;
+        }
+        for open in self.open.values() {
+            self.expect(self.replica.stamp(), Some(open.writer), &with(self.committed.clone(), &open.writes)).await;
+        }
+        let strays = "SELECT _part FROM store.main.t1 WINDOW w AS (ORDER BY rowid)
+                      QUALIFY _part > 1 AND lag((_idx, _ord)) OVER w IS DISTINCT FROM (_idx, _ord)";
+        assert_eq!(text(store, strays, &[]).await, [""; 0], "padding follows its row");
+    }
+}
+
+async fn check_steps(steps: Vec<(u8, Step)>) {
+    let (mut replica, committed) = (Replica::new().await, Rows::from_iter((0..40).map(|key| (key, 0))));
+    // These rows are from before stamps.
+    replica.add(insert(&events(), 0, &batch(0..40, 0, 1))).await;
+    let snapshots = vec![(Stamp::default(), committed.clone())];
+    let mut model = Model { replica, committed, open: BTreeMap::new(), snapshots };
+    for (client, step) in steps.into_iter().chain([(1, Step::Commit), (2, Step::RollBack)]) {
+        model.take(client, step).await;
+        model.check().await;
+    }
+    let Model { mut replica, committed, .. } = model;
+    replica.expire(replica.stamp()).await;
+    assert_eq!(
+        number(&replica.store, "SELECT count(*) FROM events", &[replica.table.clone()]).await,
+        committed.len() as i64
+    );
+    assert_eq!(replica.count("p1").await, 0);
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig {
+        cases: 4,
+        max_shrink_iters: 16,
+        rng_seed: RngSeed::Fixed(9),
+        ..ProptestConfig::default()
+    })]
+
+    #[test]
+    fn snapshots_and_outcomes_are_those_of_a_model(steps in prop::collection::vec((0..3_u8, step()), 50..60)) {
+        tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(check_steps(steps));
+    }
+}
