@@ -13,11 +13,13 @@ use std::time::{Duration, Instant};
 use duckdb::Connection;
 use raftduck_model::Stamp;
 use raftduck_model::{PartitionId, TableId};
+use raftduck_txn::Span;
 
 use super::Applier;
 use crate::apply::catalog::Relation;
 use crate::apply::{padding, write};
 use crate::fault::Fault;
+use crate::query::snapshot::is_in;
 use crate::store::options::BLOCK_BYTES;
 use crate::store::shared::Shared;
 
@@ -63,6 +65,12 @@ impl Sweep {
     pub(crate) fn of_past(part: PartitionId, table: TableId, stamp: Stamp) -> Self {
         let all = Self::of(part, vec![Relation::Past(table)]);
         Self { rows: format!("{} AND _del <= {}", all.rows, stamp.last_row_index()), ..all }
+    }
+
+    /// Those that these writes have inserted.
+    pub(crate) fn of_writes(span: &Span) -> Self {
+        let all = Self::of(span.partition, vec![Relation::Live(span.table)]);
+        Self { rows: format!("{} AND {}", all.rows, is_in("_idx", span)), ..all }
     }
 
     pub(crate) fn is_done(&self) -> bool {

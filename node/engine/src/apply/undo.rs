@@ -33,11 +33,18 @@ impl Applier {
     fn undo(&mut self, entry: DecodedEntry, mut spans: Vec<Span>) -> Result<ApplyOutcome, Fault> {
         spans.retain(|span| self.catalog.physical(span.table).is_some());
         spans.iter().try_for_each(|span| self.settle(Scope::Rows(span.table, span.partition)))?;
+        // They may lie in more row groups than one transaction can delete from. No reader sees them any more, and after a
+        // crash the entry is applied again.
+        for span in &spans {
+            let swept = self.sweep(Sweep::of_writes(span))?;
+            self.note_deleted(swept.deleted);
+        }
         let (entries, shared) = ([entry], Arc::clone(&self.shared));
         let plan = self.plan(&entries);
         let (_, (rows, committed)) = self.write_entries(&entries, None, |connection, catalog, journal| {
-            let undo = |span: &Span| undo(connection, span, catalog.learned.has_past(span.table));
-            let done = shared.commit(connection, || spans.iter().map(undo).sum::<Result<u64, Fault>>())?;
+            let with_past = spans.iter().filter(|span| catalog.learned.has_past(span.table));
+            let restored = with_past.map(|span| restore(connection, span));
+            let done = shared.commit(connection, || restored.sum::<Result<u64, Fault>>())?;
             journal.note(&plan);
             Ok(done)
         })?;
@@ -66,17 +73,13 @@ impl Applier {
     }
 }
 
-/// Returns the number of rows that it has deleted or moved.
-fn undo(connection: &Connection, span: &Span, has_past: bool) -> Result<u64, Fault> {
+/// Puts back the rows that the writes have deleted, unless they have inserted them too. Returns the number of both.
+fn restore(connection: &Connection, span: &Span) -> Result<u64, Fault> {
     let (live, past) = (span.table.physical_name(), past::name(span.table));
     let parts = format!("_part IN ({}, {})", span.partition, padding::partition_of(span.partition));
     let (inserted, deleted) = (is_in("_idx", span), is_in("_del", span));
-    let mut rows = connection.execute(&format!("DELETE FROM store.main.{live} WHERE {parts} AND {inserted}"), [])?;
-    if has_past {
-        let from = format!("FROM store.main.{past} WHERE {parts} AND {deleted}");
-        let restore = format!("INSERT INTO store.main.{live} SELECT * EXCLUDE (_del) {from} AND NOT ({inserted})");
-        connection.execute(&restore, [])?;
-        rows += connection.execute(&format!("DELETE {from}"), [])?;
-    }
-    Ok(rows as u64)
+    let from = format!("FROM store.main.{past} WHERE {parts} AND {deleted}");
+    let insert = format!("INSERT INTO store.main.{live} SELECT * EXCLUDE (_del) {from} AND NOT ({inserted})");
+    connection.execute(&insert, [])?;
+    Ok(connection.execute(&format!("DELETE {from}"), [])? as u64)
 }

@@ -12,7 +12,7 @@ use crate::support::*;
 
 const COUNT: &str = "SELECT count(*) FROM events";
 
-fn widest(id: u32) -> Table {
+pub(crate) fn widest(id: u32) -> Table {
     let columns = (0..limits::COLUMNS).map(|place| column(&format!("c{place}"), ColumnType::BigInt)).collect();
     Table { id: TableId(id), name: format!("wide{id}"), columns, ..events() }
 }

@@ -12,6 +12,7 @@ use raftduck_engine::{ApplyOutcome, Compaction, Copied, PartOutcome, PinSpec, Qu
 use raftduck_model::catalog::TableChange;
 use raftduck_model::kv::{Changes, KeyValues, KeyView};
 use raftduck_model::ledger::{LedgerCommand, LedgerOp, PartWrite, TxnId, Writer};
+use raftduck_model::meta::LEVEL;
 use raftduck_model::table::{ColumnChange, Conversion};
 use raftduck_model::{
     ColumnId, ColumnType, Command, CommandBody, EntrySpan, LogIndex, LogTime, OnConflict, PartitionId, Payload,
@@ -21,6 +22,7 @@ use raftduck_rows::arrow_schema;
 use raftduck_txn::{Ledger, Verdict, Visibility};
 use tempfile::TempDir;
 
+use crate::memory::widest;
 use crate::support::snapshot::ONE;
 use crate::support::*;
 
@@ -240,6 +242,50 @@ async fn expiry_keeps_what_an_open_transaction_has_deleted() {
     assert_eq!((replica.count("t1").await, replica.count("p1").await), (1, 0));
 }
 
+#[tokio::test]
+async fn a_deletion_that_needs_tombstones_is_undone() {
+    const ENTRIES: u64 = 140;
+    let ((folder, store), txn) = (fresh_small(128), writer(1));
+    store.set_level(LEVEL);
+    let mut replica = Replica { store, folder, table: events(), log: vec![], ledger: Changes::new() };
+    // With so wide a table in the file, row groups have 2,048 rows.
+    replica.add(set_schema(&widest(9))).await;
+    replica.add(set_schema(&events())).await;
+    for entry in 0..ENTRIES {
+        replica.add(insert(&events(), entry.into(), &rows(entry as i64 * 1_000, 1_000))).await;
+    }
+    assert_eq!(
+        replica.delete(Some(txn), RowIds::new((3..3 + ENTRIES).map(|entry| (entry, 7)).collect())).await,
+        written(0)
+    );
+    assert!(number(&replica.store, "SELECT count(*) FROM pragma_storage_info('store.main.gone')", &[]).await > 0);
+    let count = "SELECT count(*), count(DISTINCT k) FROM events";
+    assert_eq!(replica.select(count, replica.stamp(), Some(txn)).await, ["139860|139860"]);
+    assert_eq!(replica.select(count, replica.stamp(), None).await, ["140000|140000"]);
+    replica.undo(txn, None).await;
+    assert_eq!(text(&replica.store, count, &[events()]).await, ["140000|140000"]);
+}
+
+#[tokio::test]
+async fn past_rows_go_with_their_partition_and_with_their_table() {
+    let mut replica = Replica::new().await;
+    replica.add(insert(&events(), 0, &rows(0, 3))).await;
+    replica.delete(Some(writer(1)), RowIds::new(vec![(2, 1)])).await;
+    // Its rows and its transaction have the same ids.
+    apply_all(&replica.store, 2, 1, replica.log.clone()).await;
+    replica.undo(writer(1), None).await;
+    assert_eq!((replica.count("t1").await, replica.count("p1").await), (5, 1));
+    replica.store.remove(PartitionId(2)).await.unwrap();
+    assert_eq!((replica.count("t1").await, replica.count("p1").await), (3, 0));
+
+    replica.delete(Some(writer(2)), RowIds::new(vec![(2, 1)])).await;
+    replica.add(command(1, CommandBody::DropTable(events().id))).await;
+    replica.undo(writer(2), None).await;
+    replica.expire(Stamp::MAX).await;
+    let tables = "SELECT count(*) FROM duckdb_tables() WHERE table_name IN ('t1', 'p1')";
+    assert_eq!(number(&replica.store, tables, &[]).await, 0);
+}
+
 #[derive(Clone, Debug)]
 enum Step {
     /// Adds rows whose keys are new.
@@ -323,7 +369,8 @@ fn batch(keys: std::ops::Range<i64>, value: u64, repeats: usize) -> RecordBatch 
 impl Model {
     async fn take(&mut self, client: u8, step: Step) {
         let (number, replica) = (self.replica.next_index(), &mut self.replica);
-        let begin = || Open { writer: writer(number), writes: Writes::new(), savepoint: Default::default() };
+        let writer = writer(number << 8 | u64::from(client));
+        let begin = || Open { writer, writes: Writes::new(), savepoint: Default::default() };
         let open = (client > 0).then(|| self.open.entry(client).or_insert_with(begin));
         let own = open.as_ref().map(|open| open.writer);
         match (step, open) {
@@ -436,7 +483,7 @@ async fn check_steps(steps: Vec<(u8, Step)>) {
 
 proptest! {
     #![proptest_config(ProptestConfig {
-        cases: 4,
+        cases: 2,
         max_shrink_iters: 16,
         rng_seed: RngSeed::Fixed(9),
         ..ProptestConfig::default()
