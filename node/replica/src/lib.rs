@@ -18,6 +18,7 @@
 mod admission;
 pub mod calls;
 mod checks;
+mod cluster_clock;
 mod directory;
 mod expiry;
 mod flow_control;

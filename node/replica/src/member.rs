@@ -22,6 +22,7 @@ use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 
 use crate::admission::{Budgets, KIB};
+use crate::cluster_clock::ClusterClock;
 use crate::directory::{Directory, MetaView, Network};
 use crate::flow_control::FlowControl;
 use crate::follower_memory::FollowerMemory;
@@ -124,6 +125,7 @@ pub struct Member {
     pub(crate) budgets: Budgets,
     pub(crate) flow_control: FlowControl,
     pub(crate) settler: Settler,
+    pub(crate) cluster_clock: ClusterClock,
     pub(crate) key_growth: KeyGrowth,
     /// Free KiB of [`Config::max_request_bytes`].
     pub(crate) request_budget: Arc<Semaphore>,
@@ -191,6 +193,7 @@ impl Member {
             budgets: Budgets::of_store(config.max_unapplied_bytes),
             flow_control: FlowControl::default(),
             settler: Settler::default(),
+            cluster_clock: ClusterClock::default(),
             key_growth: KeyGrowth::default(),
             request_budget: Arc::new(Semaphore::new(config.max_request_bytes / KIB)),
             check_threads: Arc::new(Semaphore::new(CHECK_THREADS)),
@@ -231,7 +234,19 @@ impl Member {
         let (wall_clock, meta, space) = (self.config.wall_clock, self.meta.clone(), self.space_now.clone());
         let (follower_memory, reply_budget) = (self.follower_memory.clone(), self.reply_budget.clone());
         let stamper = Arc::new(Mutex::new(Stamper::after(last_stamp)));
-        LeaderContext { group, term, rows, clock, stamper, wall_clock, meta, space, follower_memory, reply_budget }
+        LeaderContext {
+            group,
+            term,
+            rows,
+            clock,
+            stamper,
+            wall_clock,
+            cluster_clock: self.cluster_clock.clone(),
+            meta,
+            space,
+            follower_memory,
+            reply_budget,
+        }
     }
 
     /// The answer if another store leads.

@@ -4,6 +4,7 @@
 mod drop_tables;
 mod locate;
 mod meta_sync;
+mod poll_clocks;
 mod poll_replicas;
 mod purge_catalog;
 mod purge_log;
@@ -53,6 +54,7 @@ impl Member {
             self.spawn("open and remove replicas", replica_lifecycle::run(self.clone()));
             self.spawn("change groups' members", reconfigure::run(self.clone()));
             self.spawn("control the flow of rows", poll_replicas::run(self.clone()));
+            self.spawn("read clocks", poll_clocks::run(self.clone()));
             self.spawn("settle transactions", settle::run(self.clone()));
             self.spawn("drop tables", drop_tables::run(self.clone()));
             self.spawn("purge catalog", purge_catalog::run(self.clone()));

@@ -20,7 +20,7 @@ pub struct Coordinator {
 }
 
 /// A point to which a transaction can roll back. The default is its beginning.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
 pub struct Savepoint {
     /// Writes before it have stamps up to this one, and later writes have higher ones.
     pub stamp: Stamp,
@@ -55,10 +55,14 @@ impl Coordinator {
         Savepoint { stamp: self.last, sent: self.sent }
     }
 
-    /// Each call has to be repeated until it is [`crate::Verdict::Done`], before the transaction goes on.
+    /// Each call has to be repeated until it is [`crate::Verdict::Done`], before the transaction goes on. Its answer
+    /// has to be [observed](Self::observe) like that of a write.
     pub fn roll_back_to(&mut self, savepoint: Savepoint) -> Vec<(PartitionId, Call)> {
+        // The calls get an epoch of their own, so that a late one does not undo the writes that follow.
         self.writer.epoch += 1;
-        self.undo(savepoint.sent, Some(savepoint.stamp))
+        let calls = self.undo(savepoint.sent, Some(savepoint.stamp));
+        self.writer.epoch += 1;
+        calls
     }
 
     /// These calls only save time: partitions also undo a transaction that is no longer renewed. They must not be made

@@ -64,3 +64,30 @@ impl Promise {
         committed >= self.last.min(self.closed) && committed.later_by(RESERVATION) >= self.closed
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const NO_TIME: Stamp = Stamp(0);
+
+    #[test]
+    fn no_leader_stamps_below_a_promise_that_is_kept() {
+        let mut leader = Stamper::after(Stamp::default());
+        let committed = leader.take(NO_TIME, Stamp::default(), 1);
+        let reserved = committed.later_by(RESERVATION);
+        assert!(leader.promise(reserved).is_kept(committed));
+        assert!(Stamper::after(committed).take(NO_TIME, Stamp::default(), 1) > reserved);
+        let beyond = leader.promise(reserved.plus(1));
+        assert!(beyond.needs_entry() && !beyond.is_kept(committed));
+        assert!(beyond.is_kept(leader.take(NO_TIME, Stamp::default(), 1)) && leader.last() > reserved.plus(1));
+    }
+
+    #[test]
+    fn a_promise_waits_for_earlier_entries() {
+        let mut leader = Stamper::after(Stamp::default());
+        let [committed, proposed] = [1, 3].map(|count| leader.take(NO_TIME, Stamp::default(), count));
+        let promise = leader.promise(proposed.plus(9));
+        assert_eq!([committed, proposed.plus(2)].map(|stamp| promise.is_kept(stamp)), [false, true]);
+    }
+}

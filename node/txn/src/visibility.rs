@@ -2,6 +2,8 @@
 
 use raftduck_model::{PartitionId, Slot, Stamp, TableId};
 
+use crate::ledger::Intent;
+
 /// A transaction's writes to one table of one partition.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Span {
@@ -13,7 +15,8 @@ pub struct Span {
 }
 
 impl Span {
-    fn has(&self, table: TableId, partition: PartitionId, row_index: u64) -> bool {
+    /// Whether the write with this `_idx` is one of them.
+    pub fn has(&self, table: TableId, partition: PartitionId, row_index: u64) -> bool {
         let (stamp, slot) = Stamp::of_row(row_index);
         (self.table, self.partition, self.slot) == (table, partition, slot) && (self.first..=self.last).contains(&stamp)
     }
@@ -29,6 +32,8 @@ pub struct Visibility {
     pub own: Vec<Span>,
     /// Whether it has all rows that may exist once the hidden writes are committed or undone.
     pub is_speculative: bool,
+    /// Whether it is no snapshot, but has what is settled when the rows are read: see [`Self::as_applied`].
+    pub is_stale: bool,
 }
 
 impl Visibility {
@@ -36,12 +41,27 @@ impl Visibility {
     pub const ALL: Self = Self::at(Stamp::MAX);
 
     pub const fn at(stamp: Stamp) -> Self {
-        Self { stamp, hidden: Vec::new(), own: Vec::new(), is_speculative: false }
+        Self { stamp, hidden: Vec::new(), own: Vec::new(), is_speculative: false, is_stale: false }
+    }
+
+    /// What it sees of a table's applied rows. `intents` are those of the same entries.
+    pub fn as_applied(&self, table: TableId, intents: impl IntoIterator<Item = (PartitionId, Intent)>) -> Self {
+        let mut applied = Self { is_stale: false, ..self.clone() };
+        if self.is_stale {
+            for (partition, intent) in intents {
+                // Without an end, the result is the same after the transaction's next write.
+                let spans = intent.spans(partition).map(|span| Span { last: Stamp::MAX, ..span });
+                applied.hidden.extend(spans.filter(|span| span.table == table));
+            }
+        }
+        applied
     }
 
     pub fn sees(&self, table: TableId, partition: PartitionId, row_index: u64) -> bool {
         let is_in = |spans: &[Span]| spans.iter().any(|span| span.has(table, partition, row_index));
-        row_index <= self.stamp.last_row_index() && !is_in(&self.hidden) || is_in(&self.own)
+        let (stamp, slot) = Stamp::of_row(row_index);
+        let may_be_unsettled = self.is_stale && stamp >= Stamp::FIRST && slot != Slot::NONE;
+        row_index <= self.stamp.last_row_index() && !is_in(&self.hidden) && !may_be_unsettled || is_in(&self.own)
     }
 
     /// Whether it sees all writes to a table up to this stamp.

@@ -22,11 +22,15 @@ impl Filter {
         table: TableId,
         partitions: impl Iterator<Item = PartitionId>,
     ) -> Option<Self> {
-        let (mut written, mut deleted) = (Stamp::default(), Stamp::default());
+        let (mut written, mut deleted, mut intents) = (Stamp::default(), Stamp::default(), Vec::new());
         for partition in partitions.filter(|_| *visibility != Visibility::ALL) {
-            let history = shared.partitions.get(partition).with_ledger(partition, |ledger| ledger.history(table));
+            let (history, unsettled) = shared.partitions.get(partition).with_ledger(partition, |ledger| {
+                (ledger.history(table), if visibility.is_stale { ledger.intents() } else { Vec::new() })
+            });
+            intents.extend(unsettled.into_iter().map(|intent| (partition, intent)));
             (written, deleted) = (written.max(history.written), deleted.max(history.deleted));
         }
+        let visibility = &visibility.as_applied(table, intents);
         if visibility.sees_all(table, written) {
             return None;
         }

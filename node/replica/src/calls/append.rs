@@ -116,12 +116,12 @@ async fn stamped(
     };
     member.settler.written.notify_one();
     let is_previewed = matches!(timeout_at(deadline, local.wait_previewed(index)).await, Ok(Ok(())));
-    let intent = rows.with_ledger(|ledger| ledger.intent(writer.txn));
+    let intent = rows.with_ledger(|ledger| ledger.intent_of(writer));
     if !is_previewed || !rows.has_keys_of(Some(index)).await {
         return Err(refuse(Code::UnknownOutcome, "the rows are on their way: retry them with the same key"));
     }
     // An intent that began later has replaced one that was undone, or that had found no slot.
-    let intent = intent.filter(|intent| intent.index <= index && intent.epoch == writer.epoch && !intent.is_aborted);
+    let intent = intent.filter(|intent| intent.index <= index);
     intent
         .map(|intent| Written { stamp: intent.last.0, begun: intent.first.0, slot: intent.slot.0.into(), ..written })
         .ok_or_else(txn_ended)

@@ -1,4 +1,4 @@
-//! The call Applied: tells a leader how far its partitions are applied here.
+//! The call Applied: tells a leader how far its partitions are applied here, and what time it is.
 
 use std::time::Duration;
 
@@ -22,5 +22,6 @@ pub(crate) async fn applied(member: &Member, AppliedRequest { partitions, hurry 
     }
     let bound =
         |local: &LocalReplica| Some(PartitionBound { partition: local.id().0, least_index: local.group.applied()?.0 });
-    AppliedResponse { applied: held.iter().filter_map(bound).collect() }
+    let wall_clock = Some((member.config.wall_clock)());
+    AppliedResponse { applied: held.iter().filter_map(bound).collect(), wall_clock }
 }

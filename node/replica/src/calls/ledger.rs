@@ -14,6 +14,7 @@ use crate::local_replica::LocalReplica;
 use crate::lookahead::Lookahead;
 use crate::member::Member;
 use crate::rows::{AppliedKey, Decision, PartitionRows, decided};
+use crate::space::{may_propose, space_for};
 use crate::{checks, read_index};
 
 /// How long a write waits for a transaction in its way. That is enough to settle one that has committed.
@@ -31,11 +32,25 @@ pub(super) async fn call(
         .map_err(|error| refuse(Code::Invalid, format!("no call that this release knows: {error}")))?;
     let rows = local.rows.as_deref().ok_or_else(|| not_leader(local))?;
     checks::level(&member.meta.borrow(), Feature::Transactions.level())?;
+    if matches!(call, Call::Propose { .. }) && !may_propose(space_for(&local.group, &member.space_now), part.data.len())
+    {
+        local.leadership().ok_or_else(|| not_leader(local))?;
+        return Err(refuse(Code::DiskFull, "the volume of its leader's store is full: add space"));
+    }
     keys_caught_up(local, deadline).await?;
+    let fenced = match call {
+        Call::Propose { op: LedgerOp::Undo { writer, after: Some(_) }, .. } => Some(writer),
+        _ => None,
+    };
     let reply = timeout_at(deadline, Leader { member, local, rows, deadline }.answer(call)).await;
-    let reply = reply.map_err(|_| unanswered())??;
-    let stamp = rows.with_ledger(|ledger| ledger.stamp()).0;
-    Ok(Written { reply: serde_json::to_vec(&reply).unwrap_or_default().into(), stamp, ..Written::default() })
+    let mut reply = reply.map_err(|_| unanswered())??;
+    // The coordinator has to learn of the intent that refuses late writes, since the partition may give that up too.
+    let fence = fenced.map(|writer| rows.with_ledger(|ledger| ledger.intent_of(writer)));
+    if fence == Some(None) {
+        reply = Reply::Verdict(Verdict::Aborted);
+    }
+    let (stamp, begun) = (rows.with_ledger(|ledger| ledger.stamp()).0, fence.flatten().map_or(0, |it| it.first.0));
+    Ok(Written { reply: serde_json::to_vec(&reply).unwrap_or_default().into(), stamp, begun, ..Written::default() })
 }
 
 /// Waits until a transaction has ended here, or has undone some of its writes. Returns whether it has.
@@ -65,7 +80,11 @@ impl Leader<'_> {
         let (least, reply) = match call {
             Call::Propose { op, after } => return self.propose(op, after).await.map(Reply::Verdict),
             Call::Close(stamp) => return self.close(stamp).await.map(Reply::Closed),
-            Call::Newest => (self.catch_up().await?, Reply::Newest(rows.with_ledger(|ledger| ledger.newest_commit()))),
+            Call::Newest => {
+                let (least, newest) = (self.catch_up().await?, rows.with_ledger(|ledger| ledger.newest_commit()));
+                // A lower snapshot closes no partition, so it could gain writes that have no stamp yet.
+                (least, Reply::Newest(newest.max(Stamp::FIRST)))
+            }
             Call::Intents => {
                 let least = self.catch_up().await?;
                 let unsettled = |ledger: Ledger<'_>| Unsettled { stamp: ledger.stamp(), intents: ledger.intents() };

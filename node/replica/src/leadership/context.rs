@@ -11,6 +11,7 @@ use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
 use super::clock::LogClock;
+use crate::cluster_clock::ClusterClock;
 use crate::directory::MetaView;
 use crate::follower_memory::FollowerMemory;
 use crate::lookahead::Lookahead;
@@ -25,6 +26,7 @@ pub(crate) struct LeaderContext {
     pub clock: LogClock,
     pub stamper: Arc<Mutex<Stamper>>,
     pub wall_clock: fn() -> u64,
+    pub cluster_clock: ClusterClock,
     pub meta: MetaView,
     pub space: SpaceNow,
     pub follower_memory: FollowerMemory,

@@ -5,9 +5,10 @@ use std::time::Duration;
 use raftduck_consensus::Proposal;
 use raftduck_model::ledger::{LedgerCommand, LedgerOp};
 use raftduck_model::{Command, CommandBody, Feature, LogIndex, Stamp};
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, timeout_at};
 
 use super::context::LeaderContext;
+use crate::space::may_propose;
 
 /// An entry that is not committed in this time may never have been proposed.
 const COMMIT_TIME: Duration = Duration::from_millis(200);
@@ -20,10 +21,11 @@ impl LeaderContext {
 
     /// Proposes a command with stamps above `after`.
     pub(super) fn propose_stamped(&self, op: LedgerOp, after: Stamp, body: CommandBody) -> Proposal {
+        let now = Stamp::at(self.cluster_clock.now((self.wall_clock)()));
         let after = after.max(self.meta.borrow().recovered_stamp);
         // The lock keeps the entries in the order of their stamps.
         let mut stamper = self.stamper.lock();
-        let stamp = stamper.take(Stamp::at((self.wall_clock)()), after, op.stamps());
+        let stamp = stamper.take(now, after, op.stamps());
         let command = Command { time: self.clock.at(Instant::now()), ledger: Some(LedgerCommand { stamp, op }), body };
         self.group.propose_in(self.term, |entry| command.encode_to(entry))
     }
@@ -35,11 +37,8 @@ impl LeaderContext {
             return self.rows.position();
         }
         let (promise, mut positions) = (self.stamper.lock().promise(stamp), self.rows.positions());
-        let mut needs_entry = promise.needs_entry();
+        let mut tick_at = Instant::now() + if promise.needs_entry() { Duration::ZERO } else { COMMIT_TIME };
         loop {
-            if needs_entry {
-                drop(self.propose_stamped(LedgerOp::Tick, stamp, CommandBody::Empty));
-            }
             positions.mark_unchanged();
             let committed = self.rows.with_ledger(|ledger| ledger.stamp());
             // What a later leader has written reserves stamps for that one.
@@ -47,7 +46,13 @@ impl LeaderContext {
             if promise.is_kept(committed) {
                 return self.rows.position_of_ledger();
             }
-            needs_entry = timeout(COMMIT_TIME, positions.changed()).await.is_err();
+            if Instant::now() >= tick_at {
+                if may_propose(self.space(), 0) {
+                    drop(self.propose_stamped(LedgerOp::Tick, stamp, CommandBody::Empty));
+                }
+                tick_at = Instant::now() + COMMIT_TIME;
+            }
+            let _ = timeout_at(tick_at, positions.changed()).await;
         }
     }
 }

@@ -140,11 +140,14 @@ impl Pending {
         };
         let commit =
             ledger.as_ref().and_then(|it| if let LedgerOp::Commit(commit) = &it.op { Some(commit) } else { None });
-        if commit.is_some_and(|commit| is_used(commit.key)) {
+        let is_key_used = commit.is_some_and(|commit| is_used(commit.key));
+        let Update { changes, effect, verdict } = ledger
+            .as_ref()
+            .map(|command| self.ledger(stored).apply(command, index, time, is_key_used))
+            .unwrap_or_default();
+        if verdict == Verdict::Duplicate {
             return Preview::Unknown;
         }
-        let Update { changes, effect, verdict } =
-            ledger.as_ref().map(|command| self.ledger(stored).apply(command, index, time, false)).unwrap_or_default();
         let preview = match body {
             CommandBody::Transaction(transaction) if is_used(transaction.request) => return Preview::Unknown,
             CommandBody::Transaction(transaction) => self.decide(index, &transaction, true, stored),

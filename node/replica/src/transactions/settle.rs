@@ -22,8 +22,14 @@ const SETTLE_INTERVAL: Duration = Duration::from_millis(100);
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 /// What is not answered in this time is left for the next round.
 const CALL_TIME: Duration = Duration::from_secs(1);
-/// The most transactions in one command.
-const BATCH: usize = 4_096;
+/// The most records of a home that one sweep ends.
+const SWEPT_RECORDS: usize = 4_096;
+/// The most transactions in one command, which a full volume has to accept.
+const BATCH: usize = 512;
+/// A replica here may be far behind, so the home's leader is asked about an intent that is older.
+const LOCAL_LOOKUP_TIME: Duration = Duration::from_secs(1);
+/// A new leader's log time continues from the last entry. So while something has to grow old, entries are this frequent.
+const TICK_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
 pub(crate) struct Settler {
@@ -38,6 +44,18 @@ struct Led {
     id: PartitionId,
     rows: Arc<Lookahead>,
     now: LogTime,
+}
+
+impl Led {
+    fn age(&self, of: LogTime) -> Duration {
+        Duration::from_micros(self.now.0.saturating_sub(of.0))
+    }
+
+    fn needs_tick(&self) -> bool {
+        let is_open = |record: &HomeRecord| matches!(record, HomeRecord::Open { .. });
+        self.age(self.rows.time()) >= TICK_INTERVAL
+            && self.rows.with_ledger(|it| !it.intents().is_empty() || it.home_records().iter().any(is_open))
+    }
 }
 
 type Calls = Vec<(PartitionId, Call)>;
@@ -68,7 +86,7 @@ async fn settle_all(member: &Member) {
         if intents.is_empty() {
             let _ = timeout(SWEEP_INTERVAL, member.settler.written.notified()).await;
         }
-        let statuses = statuses(member, intents.iter().flat_map(|(intents, _)| intents)).await;
+        let statuses = statuses(member, &intents).await;
         let settled = join_all(intents.iter().map(|(intents, led)| settle(member, led, intents, &statuses))).await;
         if !settled.contains(&Verdict::Unfinished) {
             let _ = timeout(SETTLE_INTERVAL, member.settler.awaited.notified()).await;
@@ -77,12 +95,14 @@ async fn settle_all(member: &Member) {
 }
 
 /// What the homes know, which may be out of date.
-async fn statuses(member: &Member, intents: impl Iterator<Item = &Intent>) -> BTreeMap<(TxnId, Stamp), Status> {
+async fn statuses(member: &Member, intents: &[(Vec<Intent>, Led)]) -> BTreeMap<(TxnId, Stamp), Status> {
     let (mut found, mut elsewhere) = (BTreeMap::new(), BTreeMap::<_, Vec<_>>::new());
-    for &Intent { txn, first, .. } in intents.filter(|intent| !intent.is_aborted) {
-        match member.group(txn.home.group()).filter(|local| local.is_current()).and_then(|local| local.rows) {
-            Some(rows) => _ = found.insert((txn, first), rows.with_ledger(|ledger| ledger.status(txn, first))),
-            None => elsewhere.entry(txn.home).or_default().push((txn, first)),
+    for (intents, led) in intents {
+        for &Intent { txn, first, since, .. } in intents.iter().filter(|intent| !intent.is_aborted) {
+            match member.group(txn.home.group()).filter(|_| led.age(since) < LOCAL_LOOKUP_TIME).and_then(|it| it.rows) {
+                Some(rows) => _ = found.insert((txn, first), rows.with_ledger(|ledger| ledger.status(txn, first))),
+                None => elsewhere.entry(txn.home).or_default().push((txn, first)),
+            }
         }
     }
     let call = |txns: &Vec<_>| Call::Status { txns: txns.clone(), closed: Some(Stamp::default()) };
@@ -104,14 +124,13 @@ async fn settle(
 ) -> Verdict {
     let (mut commits, mut doubtful, mut aborted) = (Vec::new(), Vec::new(), Vec::new());
     for intent in intents {
-        let is_old = Duration::from_micros(led.now.0.saturating_sub(intent.since.0)) >= ABANDONED_AFTER;
+        let is_old = led.age(intent.since) >= ABANDONED_AFTER;
         match statuses.get(&(intent.txn, intent.first)) {
             _ if intent.is_aborted => aborted.push(intent),
             Some(Status::Committed(stamp)) => commits.push((intent.txn, *stamp)),
             Some(Status::Gone) => doubtful.push(intent),
-            Some(Status::Unrecorded | Status::Open { .. }) | None if is_old && !is_renewed(statuses, intent) => {
-                doubtful.push(intent);
-            }
+            // One that has a record is given up by its home, once its gateway is silent.
+            Some(Status::Unrecorded) if is_old => doubtful.push(intent),
             _ => {}
         }
     }
@@ -129,20 +148,16 @@ async fn settle(
             _ => {}
         }
     }
-    let newest = commits.iter().map(|(_, stamp)| *stamp).max();
+    let newest = commits.iter().map(|(_, stamp)| *stamp).max().unwrap_or_default();
+    let settle = |commits: &[_]| propose(led.id, LedgerOp::Settle { commits: commits.to_vec() }, newest);
     let undo = |Intent { txn, epoch, .. }: &Intent| LedgerOp::Undo {
         writer: Writer { txn: *txn, epoch: *epoch },
         after: None,
     };
-    let mut calls = Vec::from_iter(newest.map(|newest| propose(led.id, LedgerOp::Settle { commits }, newest)));
+    let mut calls = Vec::from_iter(commits.chunks(BATCH).map(settle));
     calls.extend(aborted.into_iter().map(|intent| propose(led.id, undo(intent), intent.last)));
     let is_unfinished = ask(member, calls).await.contains(&Some(Reply::Verdict(Verdict::Unfinished)));
     if is_unfinished { Verdict::Unfinished } else { Verdict::Done }
-}
-
-/// The home gives up such a transaction by itself, once its gateway is silent.
-fn is_renewed(statuses: &BTreeMap<(TxnId, Stamp), Status>, intent: &Intent) -> bool {
-    matches!(statuses.get(&(intent.txn, intent.first)), Some(Status::Open { .. }))
 }
 
 async fn sweep_all(member: &Member) {
@@ -150,9 +165,12 @@ async fn sweep_all(member: &Member) {
         tokio::time::sleep(SWEEP_INTERVAL).await;
         let led = led(member);
         let mut calls: Calls = led.iter().flat_map(|led| expiries(member, led)).collect();
+        calls.extend(
+            led.iter().filter(|led| led.needs_tick()).map(|led| propose(led.id, LedgerOp::Tick, Stamp::default())),
+        );
         let old = |led: &Led| {
             let records = led.rows.with_ledger(|ledger| ledger.home_records());
-            Vec::from_iter(records.into_iter().filter(|record| record.is_old(led.now)).take(BATCH))
+            Vec::from_iter(records.into_iter().filter(|record| record.is_old(led.now)).take(SWEPT_RECORDS))
         };
         let mut commits = Vec::new();
         for record in led.iter().flat_map(old) {
@@ -194,5 +212,6 @@ async fn forgettable(member: &Member, commits: Vec<(TxnId, Vec<PartitionId>)>) -
             by_home.entry(txn.home).or_default().push(txn);
         }
     }
-    by_home.into_iter().map(|(home, txns)| propose(home, LedgerOp::Forget { txns }, Stamp::default())).collect()
+    let forget = |home, txns: &[TxnId]| propose(home, LedgerOp::Forget { txns: txns.to_vec() }, Stamp::default());
+    by_home.iter().flat_map(|(home, txns)| txns.chunks(BATCH).map(move |txns| forget(*home, txns))).collect()
 }

@@ -63,14 +63,13 @@ impl HomeRecord {
 impl Ledger<'_> {
     /// The status of a transaction that has a write with the stamp `written`.
     pub fn status(self, txn: TxnId, written: Stamp) -> Status {
-        // It is read first, since the keys may advance meanwhile.
-        let floor = self.clock().floor;
         match self.get(Key::HomeRecord(txn)) {
             Some(HomeRecord::Committed { stamp, .. }) if written < stamp => Status::Committed(stamp),
             Some(HomeRecord::Open { begun, floor, waits_for, .. }) if written > floor => {
                 Status::Open { begun, waits_for }
             }
-            None if written > floor => Status::Unrecorded,
+            // The floor is read last, since the record may be forgotten meanwhile.
+            None if written > self.clock().floor => Status::Unrecorded,
             _ => Status::Gone,
         }
     }

@@ -4,6 +4,7 @@ use raftduck_model::ledger::{PartWrite, TxnId, Writer};
 use raftduck_model::{LogIndex, LogTime, PartitionId, Slot, Stamp, TableId};
 use serde::{Deserialize, Serialize};
 
+use super::Ledger;
 use super::history::TableHistory;
 use super::records::Key;
 use super::update::{Draft, Effect, Verdict};
@@ -49,6 +50,13 @@ impl Intent {
     }
 }
 
+impl Ledger<'_> {
+    /// The intent that takes this writer's writes.
+    pub fn intent_of(self, writer: Writer) -> Option<Intent> {
+        self.intent(writer.txn).filter(|intent| intent.epoch == writer.epoch && !intent.is_aborted)
+    }
+}
+
 impl Draft<'_> {
     pub(super) fn write(&mut self, table: TableId, first: Stamp, parts: &[PartWrite]) -> Vec<Option<u64>> {
         let mut history = self.now().history(table);
@@ -74,14 +82,14 @@ impl Draft<'_> {
     }
 
     fn add_write(&mut self, writer: Writer, table: TableId, stamp: Stamp, bytes: u64) -> Option<Slot> {
-        let mut intent = self.intent_of(writer, stamp).filter(|it| !it.is_aborted && it.epoch == writer.epoch)?;
+        let mut intent = self.intent_or_new(writer, stamp).filter(|it| !it.is_aborted && it.epoch == writer.epoch)?;
         intent.add(table, stamp, bytes);
         self.put(Key::Intent(writer.txn), &intent);
         Some(intent.slot)
     }
 
     /// The writer's intent, or a new one, which the caller has to store. None if no slot is free.
-    fn intent_of(&mut self, Writer { txn, epoch }: Writer, stamp: Stamp) -> Option<Intent> {
+    fn intent_or_new(&mut self, Writer { txn, epoch }: Writer, stamp: Stamp) -> Option<Intent> {
         if let Some(intent) = self.now().intent(txn) {
             return Some(Intent { epoch: intent.epoch.max(epoch), ..intent });
         }
@@ -106,7 +114,7 @@ impl Draft<'_> {
 
     /// Undoes the newest step. A rollback to a savepoint leaves an intent in any case, which refuses late writes.
     pub(super) fn undo(&mut self, writer: Writer, stamp: Stamp, after: Option<Stamp>) -> (Effect, Verdict) {
-        let found = if after.is_some() { self.intent_of(writer, stamp) } else { self.now().intent(writer.txn) };
+        let found = if after.is_some() { self.intent_or_new(writer, stamp) } else { self.now().intent(writer.txn) };
         let Some(mut intent) = found else {
             return (Effect::None, if after.is_some() { Verdict::Aborted } else { Verdict::Done });
         };

@@ -110,3 +110,6 @@ impl StoredKeys for Ledger<'_> {
         Box::new(self.keys.range(prefix, after))
     }
 }
+
+#[cfg(test)]
+mod tests;
