@@ -4,14 +4,19 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::time::Duration;
 
-use parking_lot::Mutex;
+use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 use raftduck_model::meta::Meta;
-use raftduck_model::{GroupId, LogId, LogIndex, PartitionId, ReplicaId, StoreId, TableId};
+use raftduck_model::{GroupId, LogId, LogIndex, PartitionId, ReplicaId, Stamp, StoreId, TableId};
 use raftduck_replica::LocalReplica;
 use xxhash_rust::xxh3::{Xxh3, xxh3_64};
 
 use crate::clock;
+use crate::history::History;
+
+/// How far new leaders, suspensions and readers may move stamps ahead of the time. A wrong clock is off by hours.
+const MAX_STAMP_LEAD: Duration = Duration::from_secs(30 * 60);
 
 /// How often things happened in a simulation.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
@@ -32,13 +37,30 @@ pub struct EventCounts {
     pub removed: u64,
     /// Tables that were dropped.
     pub drops: u64,
+    /// Transactions that committed, those whose homes refused that, and reads of their tables.
+    pub commits: u64,
+    pub aborts: u64,
+    pub snapshots: u64,
 }
 
 impl fmt::Display for EventCounts {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { acknowledged, repeated, reads, applied, crashes, faults, removed, drops } = self;
+        let Self {
+            acknowledged,
+            repeated,
+            reads,
+            applied,
+            crashes,
+            faults,
+            removed,
+            drops,
+            commits,
+            aborts,
+            snapshots,
+        } = self;
         write!(f, "acknowledged {acknowledged} repeated {repeated} reads {reads} applied {applied} ")?;
-        write!(f, "crashes {crashes} faults {faults} removed {removed} drops {drops}")
+        write!(f, "crashes {crashes} faults {faults} removed {removed} drops {drops} ")?;
+        write!(f, "commits {commits} aborts {aborts} snapshots {snapshots}")
     }
 }
 
@@ -65,6 +87,9 @@ struct State {
     newest: BTreeMap<PartitionId, u64>,
     /// Tables whose DROP was sent. Their rows may disappear at any moment.
     dropped: BTreeSet<TableId>,
+    history: History,
+    /// The stores whose clocks were ever hours ahead.
+    fast_clocks: BTreeSet<StoreId>,
 }
 
 /// The rows of one table in one partition that clients know of.
@@ -120,7 +145,30 @@ impl Checker {
     }
 
     pub fn counts(&self) -> EventCounts {
-        self.0.lock().counts
+        let state = self.0.lock();
+        let (commits, aborts, snapshots) = state.history.counts();
+        EventCounts { commits, aborts, snapshots, ..state.counts }
+    }
+
+    /// Drop it before the next call.
+    pub fn history(&self) -> MappedMutexGuard<'_, History> {
+        MutexGuard::map(self.0.lock(), |state| &mut state.history)
+    }
+
+    pub fn clock_is_fast(&self, store: StoreId) {
+        self.0.lock().fast_clocks.insert(store);
+    }
+
+    /// A partition's stamps grow, and one wrong clock does not move them.
+    pub fn stamped(&self, partition: PartitionId, index: u64, before: Stamp, stamp: Stamp) {
+        let mut state = self.0.lock();
+        state.history.stamped(partition, index, stamp);
+        if stamp <= before {
+            state.fail(format!("4: partition {partition} has the stamp {stamp} after {before}"));
+        }
+        if state.fast_clocks.len() < 2 && stamp > Stamp::at(clock::true_time()).later_by(MAX_STAMP_LEAD) {
+            state.fail(format!("4: one clock has moved the stamps of partition {partition} to {stamp}"));
+        }
     }
 
     /// Records that a fault starts or ends.

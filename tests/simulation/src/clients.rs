@@ -1,5 +1,5 @@
 //! The cluster's clients: writers that retry until they are answered, readers, one that alters and drops the table, and
-//! an operator. `jobs`, `counters` and `bystander` have more of their methods.
+//! an operator. The modules below have more of their methods.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,8 +8,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::join_all;
+use raftduck_model::catalog::{CatalogOp, TableChange};
 use raftduck_model::meta::{LEVEL, MetaCommand, MetaReply, StoreInfo};
-use raftduck_model::{Column, PartitionId, StoreId, Table};
+use raftduck_model::{Column, PartitionId, Stamp, StoreId, Table};
 use raftduck_replica::Membership;
 use raftduck_wire::proto::store::query_error::Code;
 use raftduck_wire::proto::store::query_frame::Frame;
@@ -19,15 +20,20 @@ use tokio::time::{sleep, timeout};
 use uuid::Uuid;
 
 use crate::check::Checker;
-use crate::gateway::{Gateway, QUIET_TABLE, TABLE, leader};
+use crate::gateway::{COIN_TABLES, Gateway, QUIET_TABLE, TABLE, leader};
 use crate::machine::{InjectedBug, cluster};
 use crate::random::Random;
+use crate::rows::{FoundRow, encode};
 
 mod bystander;
+mod calls;
 mod counters;
 mod jobs;
+mod snapshots;
+mod transactions;
 
 use bystander::Bystander;
+use calls::LateCopies;
 use counters::Counters;
 use jobs::Jobs;
 
@@ -42,11 +48,15 @@ const WRITERS: u64 = 5;
 const READERS: u64 = 3;
 const COUNTERS: u64 = 2;
 const WORKERS: u64 = 3;
+const TRANSACTIONS: u64 = 7;
+const SNAPSHOT_READERS: u64 = 4;
 const GATEWAYS: u64 = 3;
 /// How many stores a read asks before it gives up.
 const MAX_READ_ATTEMPTS: usize = 5;
 /// The number of parts of a large request, all for one partition.
 const PARTS_PER_LARGE_REQUEST: usize = 4;
+/// A cluster that begins at the previous level is raised within this time, unless the faults end first.
+const MAX_UPGRADE_TIME: Duration = Duration::from_secs(10);
 
 /// All clients. They run on one host.
 pub struct Clients {
@@ -62,6 +72,9 @@ pub struct Clients {
     pub finishing: AtomicBool,
     /// The number of writes that wait for an answer.
     pub pending: AtomicUsize,
+    /// The number of transactions whose gateways may still send something.
+    pub transactions: AtomicUsize,
+    late_copies: LateCopies,
     next: AtomicU64,
 }
 
@@ -76,7 +89,7 @@ struct Write {
 
 impl Write {
     fn part(&self, table: &Table) -> RowsPart {
-        let data: Vec<u8> = self.rows.iter().flat_map(|row| row.to_le_bytes()).collect();
+        let data = encode(self.rows.iter().copied());
         RowsPart {
             partition: self.partition,
             table: table.id.0,
@@ -84,7 +97,7 @@ impl Write {
             key: Bytes::copy_from_slice(&u128::from(self.key).to_le_bytes()),
             body_digest: xxhash_rust::xxh3::xxh3_64(&data),
             rows: self.rows.len() as u32,
-            data: data.into(),
+            data,
             ..RowsPart::default()
         }
     }
@@ -101,10 +114,17 @@ enum WriteResult {
 
 /// A store's answer to a query.
 enum QueryResult {
-    /// The rows of each partition, and the entry as of which they are right.
-    Rows(Vec<(PartitionBound, Vec<u64>)>),
+    Rows(Answer),
     /// The store does not have these partitions.
     NotHere(Vec<u32>),
+}
+
+#[derive(Default)]
+struct Answer {
+    /// The entry of each partition as of which the rows are right.
+    bounds: Vec<PartitionBound>,
+    stamp: Stamp,
+    rows: Vec<FoundRow>,
 }
 
 impl Clients {
@@ -127,6 +147,8 @@ impl Clients {
             partitions,
             finishing: AtomicBool::new(false),
             pending: AtomicUsize::new(0),
+            transactions: AtomicUsize::new(0),
+            late_copies: LateCopies::default(),
             next: AtomicU64::new(1),
         }
     }
@@ -136,7 +158,7 @@ impl Clients {
         let first = membership.meta.iter().map(|replica| replica.store);
         let address =
             |store: StoreId| membership.seeds.iter().find(|(seed, _)| *seed == store).map(|(_, at)| at.clone());
-        let info = |store| (store, StoreInfo { address: address(store).unwrap_or_default(), level: LEVEL });
+        let info = |store| (store, StoreInfo { address: address(store).unwrap_or_default(), level: membership.level });
         let bootstrap = MetaCommand::Bootstrap {
             cluster: cluster(),
             stores: first.map(info).collect(),
@@ -146,7 +168,8 @@ impl Clients {
         };
         self.gateway().command(&bootstrap).await?;
         let (table, quiet) = (self.create(TABLE).await?, self.create(QUIET_TABLE).await?);
-        tokio::spawn(self.clone().run_bystander(quiet));
+        let coins = self.create_coin_tables().await?;
+        tokio::spawn(self.clone().run_bystander(quiet, coins.clone()));
         self.gateways.iter().for_each(|gateway| _ = tokio::spawn(gateway.clone().follow_catalog()));
         for _ in 0..WRITERS {
             tokio::spawn(self.clone().run_writer());
@@ -160,6 +183,14 @@ impl Clients {
         for _ in 0..WORKERS {
             tokio::spawn(self.clone().run_jobs());
         }
+        for _ in 0..TRANSACTIONS {
+            tokio::spawn(self.clone().run_transactions(coins.clone()));
+        }
+        for _ in 0..SNAPSHOT_READERS {
+            tokio::spawn(self.clone().run_snapshot_reader(coins.clone()));
+        }
+        tokio::spawn(self.clone().send_late_copies());
+        tokio::spawn(self.clone().raise_level());
         tokio::spawn(self.clone().drain_stores());
         self.change_schema(table).await?;
         std::future::pending().await
@@ -172,6 +203,20 @@ impl Clients {
 
     pub fn is_finishing(&self) -> bool {
         self.finishing.load(Ordering::Relaxed)
+    }
+
+    async fn wait_for_finish(&self) {
+        while !self.is_finishing() {
+            sleep(PAUSE).await;
+        }
+    }
+
+    fn partition_ids(&self) -> impl Iterator<Item = PartitionId> + use<> {
+        (1..=self.partitions).map(PartitionId)
+    }
+
+    fn random_partition(&self) -> PartitionId {
+        PartitionId(1 + self.random.below(self.partitions as usize) as u32)
     }
 
     pub fn number(&self) -> u64 {
@@ -260,7 +305,7 @@ impl Clients {
     /// reads the other table at the same store, which does not ask the leaders again.
     async fn run_reader(self: Arc<Self>) {
         loop {
-            sleep(self.random.up_to(PAUSE)).await;
+            sleep(self.random.up_to(if self.is_finishing() { 20 * PAUSE } else { PAUSE })).await;
             let gateway = self.gateway();
             let Some((mut first, mut second)) = gateway.table(TABLE).zip(gateway.table(QUIET_TABLE)) else { continue };
             if self.random.percent(50) {
@@ -273,7 +318,7 @@ impl Clients {
                 if !bounds.is_empty()
                     && self.random.percent(CONTINUED_PERCENT)
                     && let Some(QueryResult::Rows(found)) =
-                        self.query(gateway, store, &second, bounds, Consistency::Continued).await
+                        self.query(gateway, store, request([&second], bounds, Consistency::Continued)).await
                 {
                     self.end_read(store, &second, &mut of_second.clone(), found);
                 }
@@ -292,14 +337,10 @@ impl Clients {
     }
 
     /// Checks the rows of some partitions, and removes these from `left`.
-    fn end_read(
-        &self,
-        store: StoreId,
-        table: &Table,
-        left: &mut BTreeMap<u32, usize>,
-        found: Vec<(PartitionBound, Vec<u64>)>,
-    ) {
-        for (PartitionBound { partition, .. }, rows) in found {
+    fn end_read(&self, store: StoreId, table: &Table, left: &mut BTreeMap<u32, usize>, found: Answer) {
+        for PartitionBound { partition, .. } in found.bounds {
+            let rows =
+                Vec::from_iter(found.rows.iter().filter(|row| row.partition.0 == partition).map(|row| row.value));
             match left.remove(&partition) {
                 Some(begun) => self.check.end_read(store, table.id, PartitionId(partition), begun, &rows),
                 None => self.check.fail(format!("4: {store} answers for partition {partition} unasked")),
@@ -317,9 +358,9 @@ impl Clients {
     ) -> Vec<PartitionBound> {
         let mut asked: Vec<_> = left.keys().map(|id| PartitionBound { partition: *id, least_index: 0 }).collect();
         while !asked.is_empty() {
-            match self.query(gateway, store, table, asked.clone(), self.consistency()).await {
+            match self.query(gateway, store, request([table], asked.clone(), self.consistency())).await {
                 Some(QueryResult::Rows(found)) => {
-                    let bounds = found.iter().map(|(bound, _)| *bound).collect();
+                    let bounds = found.bounds.clone();
                     self.end_read(store, table, left, found);
                     return bounds;
                 }
@@ -339,45 +380,46 @@ impl Clients {
         }
     }
 
-    async fn query(
-        &self,
-        gateway: &Gateway,
-        store: StoreId,
-        table: &Table,
-        partitions: Vec<PartitionBound>,
-        consistency: Consistency,
-    ) -> Option<QueryResult> {
-        let request = QueryRequest {
-            tables: vec![serde_json::to_vec(table).ok()?.into()],
-            partitions,
-            consistency: consistency.into(),
-            timeout_ms: READ_TIMEOUT.as_millis() as u32,
-            ..QueryRequest::default()
-        };
+    async fn query(&self, gateway: &Gateway, store: StoreId, request: QueryRequest) -> Option<QueryResult> {
         timeout(2 * READ_TIMEOUT, Self::result_of(gateway.directory.client(store).ok()?, request)).await.ok()?
     }
 
     async fn result_of(mut store: rpc::Store, request: QueryRequest) -> Option<QueryResult> {
+        let (has_rows, mut answer) = (!request.snapshot_only, Answer::default());
         let mut frames = store.query(request).await.ok()?.into_inner();
-        let (mut answered, mut batches) = (Vec::new(), Vec::new());
         while let Some(frame) = frames.message().await.ok()? {
             match frame.frame? {
-                Frame::Start(start) => answered = start.answered,
-                Frame::Batch(batch) => batches.push(batch),
+                Frame::Start(start) => {
+                    (answer.bounds, answer.stamp) = (start.answered, Stamp(start.snapshot));
+                    if !has_rows {
+                        return Some(QueryResult::Rows(answer));
+                    }
+                }
+                Frame::Batch(batch) => answer.rows.extend(FoundRow::of_batch(&batch)),
                 Frame::Error(error) if error.code() == Code::NotHere => {
                     return Some(QueryResult::NotHere(error.partitions));
                 }
                 Frame::Error(_) => return None,
-                Frame::End(_) => {
-                    let rows = |batch: Bytes| {
-                        let row = |bytes: &[u8]| u64::from_le_bytes(bytes.try_into().unwrap_or_default());
-                        batch.chunks_exact(8).map(row).collect()
-                    };
-                    return Some(QueryResult::Rows(answered.into_iter().zip(batches.into_iter().map(rows)).collect()));
-                }
+                Frame::End(_) => return Some(QueryResult::Rows(answer)),
             }
         }
         None
+    }
+
+    async fn create_coin_tables(&self) -> anyhow::Result<Vec<Table>> {
+        let tables = vec![self.create(COIN_TABLES[0]).await?, self.create(COIN_TABLES[1]).await?];
+        let change = TableChange::SetOptions([("history".to_owned(), Some("2 seconds".to_owned()))].into());
+        let ops = vec![CatalogOp::AlterTable { table: tables[1].qualified_name(), change }];
+        self.change_catalog(MetaCommand::ChangeCatalog { ops }).await?;
+        Ok(tables)
+    }
+
+    /// Ends an upgrade, under load and faults.
+    async fn raise_level(self: Arc<Self>) {
+        sleep(self.random.up_to(MAX_UPGRADE_TIME)).await;
+        while !self.is_finishing() && self.gateway().command(&MetaCommand::RaiseLevel { to: LEVEL }).await.is_err() {
+            sleep(PAUSE).await;
+        }
     }
 
     /// Creates the table if it does not exist.
@@ -431,6 +473,20 @@ impl Clients {
         if let Some(store) = draining.filter(|_| self.random.percent(50)) {
             let _ = self.gateway().command(&MetaCommand::DrainStore { store, draining: false }).await;
         }
+    }
+}
+
+fn request<'a>(
+    tables: impl IntoIterator<Item = &'a Table>,
+    partitions: Vec<PartitionBound>,
+    consistency: Consistency,
+) -> QueryRequest {
+    QueryRequest {
+        tables: tables.into_iter().map(|table| serde_json::to_vec(table).unwrap_or_default().into()).collect(),
+        partitions,
+        consistency: consistency.into(),
+        timeout_ms: READ_TIMEOUT.as_millis() as u32,
+        ..QueryRequest::default()
     }
 }
 

@@ -29,7 +29,12 @@ pub fn set_offset(by: Arc<AtomicI64>) {
 pub fn now() -> u64 {
     let off =
         OFFSETS.with_borrow(|offsets| offsets.get(&Handle::current().id()).map(|off| off.load(Ordering::Relaxed)));
-    (EPOCH + elapsed().as_micros() as u64).saturating_add_signed(off.unwrap_or_default())
+    true_time().saturating_add_signed(off.unwrap_or_default())
+}
+
+/// What a clock without an offset shows.
+pub fn true_time() -> u64 {
+    EPOCH + elapsed().as_micros() as u64
 }
 
 /// How long the simulation has run, in simulated time.

@@ -19,6 +19,8 @@ const SHORT_OUTAGE: Duration = Duration::from_millis(350);
 /// The maximum offset of a wall clock, in hours: within a day, a few days, or eleven years. Keys are remembered for a
 /// day.
 const MAX_OFFSET_HOURS: [usize; 3] = [10, 100, 100_000];
+/// How far clocks differ without a fault.
+const MAX_SKEW: Duration = Duration::from_millis(1500);
 
 /// The maximum latency of messages without a fault.
 pub const MAX_LATENCY: Duration = Duration::from_millis(8);
@@ -41,6 +43,8 @@ pub struct Faults {
     undo: Vec<(Duration, Undo)>,
     /// Whether a process should run on each machine. After a crash, this is false until the restart.
     up: Vec<bool>,
+    /// Whether every fault also sets a clock, so that most of them are wrong.
+    has_wild_clocks: bool,
 }
 
 impl Faults {
@@ -48,7 +52,11 @@ impl Faults {
     pub fn new(seed: u64, machines: &[Arc<Machine>], check: Arc<Checker>) -> Self {
         let up = vec![false; machines.len()];
         let (machines, random) = (machines.to_vec(), Random::new(seed, 2));
-        Self { machines, check, random, next: Duration::ZERO, undo: Vec::new(), up }
+        for machine in &machines {
+            machine.clock.store(random.up_to(MAX_SKEW).as_micros() as i64, Ordering::Relaxed);
+        }
+        let has_wild_clocks = random.percent(30);
+        Self { machines, check, random, next: Duration::ZERO, undo: Vec::new(), up, has_wild_clocks }
     }
 
     pub fn all_running(&self) -> bool {
@@ -108,6 +116,9 @@ impl Faults {
         let others = (0..machines.len()).filter(|other| *other != a);
         let kind = self.random.below(100);
         self.check.fault("fault", &[kind as u64, a as u64, b as u64, end.as_millis() as u64]);
+        if self.has_wild_clocks {
+            self.set_clock(b);
+        }
         match kind {
             0..15 => self.crash(sim, a, end),
             // The process is back before the others notice.
@@ -152,11 +163,7 @@ impl Faults {
                 );
                 self.undo.push((end, Undo::Latency(a, b)));
             }
-            81..87 => {
-                let most = MAX_OFFSET_HOURS[self.random.below(MAX_OFFSET_HOURS.len())];
-                let hours = self.random.below(2 * most + 1) as i64 - most as i64;
-                machines[a].clock.store(hours * 3_600_000_000, Ordering::Relaxed);
-            }
+            81..87 => self.set_clock(a),
             87..93 => *machines[a].suspension.lock() = self.random.between(FAULT_DURATION.0, FAULT_DURATION.1),
             93..97 => *machines[a].stalled_until.lock() = end,
             _ => {
@@ -164,6 +171,15 @@ impl Faults {
                 self.undo.push((end, Undo::FreeSpace(a)));
             }
         }
+    }
+
+    fn set_clock(&self, number: usize) {
+        let most = MAX_OFFSET_HOURS[self.random.below(MAX_OFFSET_HOURS.len())];
+        let (machine, hours) = (&self.machines[number], self.random.below(2 * most + 1) as i64 - most as i64);
+        if hours > 0 {
+            self.check.clock_is_fast(machine.store);
+        }
+        machine.clock.store(hours * 3_600_000_000, Ordering::Relaxed);
     }
 
     fn pair(&self) -> (usize, usize) {

@@ -1,10 +1,12 @@
 //! A simulated gateway. There are several, and each knows the catalog that some store told it last.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use raftduck_model::meta::{Meta, MetaCommand};
-use raftduck_model::{StoreId, Table};
+use raftduck_model::{Feature, PartitionId, Stamp, StoreId, Table};
 use raftduck_replica::meta::{MetaOutcome, publish, send};
 use raftduck_replica::{Directory, Membership, MetaView};
 use raftduck_wire::proto::store::{AppendRequest, NotLeader, RowsPart, WatchRequest, part_outcome};
@@ -30,6 +32,8 @@ const COMMAND_TIMEOUT: Duration = Duration::from_millis(1000);
 pub const TABLE: &str = "rows";
 /// A second one, which gets few rows and is never changed.
 pub const QUIET_TABLE: &str = "quiet";
+/// The tables of transactions. The history of the second is short.
+pub const COIN_TABLES: [&str; 2] = ["checking", "savings"];
 
 pub struct Gateway {
     pub directory: Directory,
@@ -37,6 +41,8 @@ pub struct Gateway {
     publish: watch::Sender<Arc<Meta>>,
     stores: Vec<StoreId>,
     random: Random,
+    leaders: Mutex<BTreeMap<PartitionId, StoreId>>,
+    stamp: Mutex<Stamp>,
 }
 
 impl Gateway {
@@ -46,11 +52,39 @@ impl Gateway {
         let seeds = membership.seeds.iter().cloned();
         let directory = Directory::new(meta.clone(), seeds, credential(), Arc::new(Connector));
         let stores = membership.seeds.iter().map(|(store, _)| *store).collect();
-        Self { directory, meta, publish, stores, random }
+        Self { directory, meta, publish, stores, random, leaders: Mutex::default(), stamp: Mutex::default() }
     }
 
     pub fn random_store(&self) -> StoreId {
         self.stores[self.random.below(self.stores.len())]
+    }
+
+    /// The store that probably leads the partition.
+    pub fn leader_of(&self, partition: PartitionId) -> StoreId {
+        *self.leaders.lock().entry(partition).or_insert_with(|| self.random_store())
+    }
+
+    pub fn set_leader(&self, partition: PartitionId, leader: Option<StoreId>) {
+        self.leaders.lock().insert(partition, leader.unwrap_or_else(|| self.random_store()));
+    }
+
+    pub fn replicas(&self, partition: PartitionId) -> Vec<StoreId> {
+        let meta = self.meta.borrow();
+        meta.group(partition.group()).into_iter().flat_map(|(replicas, _)| replicas).map(|it| it.store).collect()
+    }
+
+    /// The highest stamp that this gateway has heard of.
+    pub fn stamp(&self) -> Stamp {
+        *self.stamp.lock()
+    }
+
+    pub fn observe(&self, stamp: Stamp) {
+        let mut highest = self.stamp.lock();
+        *highest = stamp.max(*highest);
+    }
+
+    pub fn has(&self, feature: Feature) -> bool {
+        self.meta.borrow().has(feature)
     }
 
     pub fn catalog_version(&self) -> u64 {

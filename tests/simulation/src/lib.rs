@@ -1,5 +1,5 @@
-//! A whole cluster in one thread: consensus, log, placement and idempotency keys on a simulated network, simulated
-//! disks and simulated clocks. Everything follows from a seed, so every failure can be repeated.
+//! A whole cluster in one thread: consensus, log, placement, idempotency keys and transactions on a simulated network,
+//! simulated disks and simulated clocks. Everything follows from a seed, so every failure can be repeated.
 //!
 //! The stores run the product's own code: `raftduck-replica` and all crates below it. Only [`rows`] and [`records`] are
 //! in memory, where a worker has DuckDB and files, and [`network`] replaces TCP.
@@ -9,6 +9,7 @@ mod clients;
 mod clock;
 mod faults;
 mod gateway;
+mod history;
 mod machine;
 mod network;
 mod process;

@@ -170,11 +170,11 @@ async fn serve(member: Arc<Member>, machine: Arc<Machine>) -> anyhow::Result<()>
 }
 
 /// The initial membership, which is on every volume. The first stores have the meta group.
-pub fn membership(stores: &[(StoreId, String)], replicas: usize) -> Membership {
+pub fn membership(stores: &[(StoreId, String)], replicas: usize, level: u32) -> Membership {
     let meta = stores
         .iter()
         .take(replicas)
         .zip(1..)
         .map(|((store, _), id)| raftduck_model::meta::Replica { id: raftduck_model::ReplicaId(id), store: *store });
-    Membership { cluster: cluster(), level: LEVEL, meta: meta.collect(), seeds: stores.to_vec() }
+    Membership { cluster: cluster(), level, meta: meta.collect(), seeds: stores.to_vec() }
 }

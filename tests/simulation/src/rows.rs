@@ -2,8 +2,9 @@
 
 mod partition;
 mod query;
+mod state;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -12,18 +13,17 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use raftduck_model::kv::{Changes, KeyValues, KeyView, Transaction, VersionedValue};
-use raftduck_model::{
-    Command, CommandBody, GroupId, KeyDigest, LogId, LogIndex, LogTime, Part, PartitionId, Payload, SchemaVersion,
-    StoreId, Table, TableId, limits,
-};
-use raftduck_replica::{Decision, InvalidRows, PartitionRows, QueryAnswer, Range, Statement, TableError};
+use raftduck_model::{Command, GroupId, LogId, PartitionId, Payload, StoreId, Table};
+use raftduck_replica::{Decision, InvalidRows, PartitionRows, QueryAnswer, Statement, TableError};
 use raftduck_wire::proto::store::{QueryError, RowsPart};
-use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
+pub use self::query::FoundRow;
+pub use self::state::Partition;
+
 use self::partition::MemoryPartition;
+use self::state::Entry;
 use crate::check::Checker;
 use crate::random::Random;
 
@@ -57,140 +57,13 @@ struct PartitionStates {
     skips_unapplied: bool,
 }
 
-#[derive(Clone, Default, Serialize, Deserialize)]
-pub struct Partition {
-    pub last: Option<LogId>,
-    pub membership: Vec<u8>,
-    pub time: LogTime,
-    /// Every row of every table, and the index of the entry that wrote it.
-    pub rows: BTreeMap<TableId, BTreeMap<u64, u64>>,
-    keys: BTreeMap<u64, IdempotencyKey>,
-    /// The values of keys, and the index of the entry that wrote each. The keys are in hexadecimal, because JSON has no
-    /// binary keys, and their order stays the same.
-    values: BTreeMap<String, (Vec<u8>, u64)>,
-    named: BTreeSet<(TableId, SchemaVersion)>,
-    dropped: BTreeSet<TableId>,
+/// A row is one number.
+pub fn encode(numbers: impl IntoIterator<Item = u64>) -> Bytes {
+    numbers.into_iter().flat_map(u64::to_le_bytes).collect()
 }
 
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-}
-
-fn bytes(hex: &str) -> Bytes {
-    let pairs = hex.as_bytes().chunks(2).filter_map(|pair| std::str::from_utf8(pair).ok());
-    pairs.filter_map(|pair| u8::from_str_radix(pair, 16).ok()).collect::<Vec<u8>>().into()
-}
-
-fn transaction_reply(held: bool, index: u64) -> Bytes {
-    Decision::Done { held, index: LogIndex(index) }.to_bytes()
-}
-
-#[derive(Clone, Copy, Serialize, Deserialize)]
-pub struct IdempotencyKey {
-    /// As [`raftduck_model::BodyDigest`].
-    pub body: u64,
-    pub index: u64,
-    time: LogTime,
-    /// For a transaction: whether its conditions held.
-    pub held: bool,
-}
-
-impl IdempotencyKey {
-    fn is_remembered(&self, now: LogTime) -> bool {
-        self.time.0.saturating_add(limits::KEY_AGE.as_micros() as u64) >= now.0
-    }
-}
-
-impl Partition {
-    /// The idempotency key, if it is still remembered.
-    pub fn key(&self, key: KeyDigest) -> Option<IdempotencyKey> {
-        self.keys.get(&(key.0 as u64)).copied().filter(|found| found.is_remembered(self.time))
-    }
-
-    pub fn knows(&self, table: TableId, version: SchemaVersion) -> bool {
-        self.named.contains(&(table, version))
-    }
-
-    /// The tables that the log has defined and not dropped.
-    pub fn tables(&self) -> BTreeSet<TableId> {
-        self.named.iter().map(|(table, _)| *table).collect()
-    }
-
-    /// A hash of all rows and values, and of the idempotency keys if `with_keys`.
-    fn digest(&self, with_keys: bool) -> u64 {
-        let mut hash = xxhash_rust::xxh3::Xxh3::new();
-        let mut add = |number: u64| hash.update(&number.to_le_bytes());
-        for (table, rows) in &self.rows {
-            add(table.0.into());
-            for (row, index) in rows {
-                add(*row);
-                add(*index);
-            }
-        }
-        for (key, (value, index)) in &self.values {
-            add(xxhash_rust::xxh3::xxh3_64(key.as_bytes()));
-            add(xxhash_rust::xxh3::xxh3_64(value));
-            add(*index);
-        }
-        for (key, IdempotencyKey { index, .. }) in self.keys.iter().filter(|_| with_keys) {
-            add(*key);
-            add(*index);
-        }
-        hash.digest()
-    }
-
-    /// The keys in a range, with their values.
-    pub fn values(&self, range: Range<'_>) -> Vec<(Bytes, VersionedValue)> {
-        let (prefix, after) = (hex(range.prefix), hex(range.after));
-        let from = self.values.range(prefix.clone().max(after.clone())..);
-        let found = from.take_while(|(key, _)| key.starts_with(&prefix)).filter(|(key, _)| **key > after);
-        let found = found.take(range.limit);
-        let stored =
-            |value: &[u8], index| VersionedValue { value: Bytes::copy_from_slice(value), revision: LogIndex(index) };
-        found.map(|(key, (value, index))| (bytes(key), stored(value, *index))).collect()
-    }
-
-    /// Runs a transaction, once for each request.
-    fn transact(&mut self, transaction: &Transaction, index: u64) -> Bytes {
-        if let Some(found) = self.key(transaction.request) {
-            return transaction_reply(found.held, found.index);
-        }
-        let held = self.decide(transaction, index);
-        let key = IdempotencyKey { body: transaction.body.0, index, time: self.time, held };
-        self.keys.insert(transaction.request.0 as u64, key);
-        transaction_reply(held, index)
-    }
-
-    /// Makes a transaction's changes. Returns whether its conditions held.
-    fn decide(&mut self, transaction: &Transaction, index: u64) -> bool {
-        let all = self.values(Range { prefix: &[], after: &[], limit: usize::MAX, bytes: usize::MAX }).into_iter();
-        let all: Changes = all.map(|(key, stored)| (key, (stored.revision, Some(stored.value)))).collect();
-        let (held, changes) = transaction.decide(KeyView { before: &KeyValues::default(), since: &all });
-        for change in changes.iter() {
-            let key = hex(&change.key);
-            match &change.value {
-                Some(value) => _ = self.values.insert(key, (value.to_vec(), index)),
-                None => _ = self.values.remove(&key),
-            }
-        }
-        held
-    }
-
-    fn append(&mut self, table: TableId, part: &Part, index: u64, store: StoreId, check: &Checker) {
-        if self.key(part.key).is_some() {
-            // The leader looks up every key, so no entry should contain one that was already written.
-            check.fail(format!("2: {store}: entry {index} carries a key that was written before"));
-            return;
-        }
-        self.keys.insert(part.key.0 as u64, IdempotencyKey { body: part.body.0, index, time: self.time, held: false });
-        let rows = self.rows.entry(table).or_default();
-        for row in part.data.chunks_exact(8) {
-            let row = u64::from_le_bytes(row.try_into().unwrap_or_default());
-            if let Some(before) = rows.insert(row, index) {
-                check.fail(format!("2: {store}: row {row} is written by entry {before} and again by entry {index}"));
-            }
-        }
-    }
+fn decode(data: &[u8]) -> impl Iterator<Item = u64> {
+    data.as_chunks().0.iter().copied().map(u64::from_le_bytes)
 }
 
 impl MemoryRows {
@@ -226,41 +99,16 @@ impl MemoryRows {
     }
 
     /// Applies a command from the log, and returns the reply.
-    pub fn command(&self, state: &mut Partition, index: u64, bytes: Bytes) -> io::Result<Bytes> {
+    pub fn command(
+        &self,
+        partition: PartitionId,
+        state: &mut Partition,
+        index: u64,
+        bytes: Bytes,
+    ) -> io::Result<Bytes> {
         let command = Command::decode(bytes).map_err(io::Error::other)?;
-        state.time = command.time;
-        // The engine does this too. Otherwise, the keys of a year would be kept.
-        let now = state.time;
-        state.keys.retain(|_, key| key.is_remembered(now));
-        match command.body {
-            CommandBody::Transaction(transaction) => return Ok(state.transact(&transaction, index)),
-            CommandBody::Maintenance(transaction) => {
-                return Ok(transaction_reply(state.decide(&transaction, index), index));
-            }
-            // The rows were already on their way when the table was dropped.
-            CommandBody::Append(append) if state.dropped.contains(&append.table) => {}
-            CommandBody::Append(append) => {
-                if !state.knows(append.table, append.version) {
-                    let store = self.store;
-                    self.check.fail(format!(
-                        "{store}: entry {index} has rows of a table version that the log has not defined"
-                    ));
-                }
-                append.parts.iter().for_each(|part| state.append(append.table, part, index, self.store, &self.check));
-            }
-            CommandBody::Rewrite(_) | CommandBody::Upsert(..) => {
-                self.check.fail(format!("entry {index} removes rows, which no client requested"))
-            }
-            CommandBody::SetSchema(table) => {
-                state.named.insert((table.id, table.version));
-            }
-            CommandBody::DropTable(table) => {
-                state.rows.remove(&table);
-                state.named.retain(|(named, _)| *named != table);
-                state.dropped.insert(table);
-            }
-        }
-        Ok(Bytes::new())
+        let decision = state.apply(command, Entry { store: self.store, partition, index, check: &self.check });
+        Ok(decision.map(Decision::to_bytes).unwrap_or_default())
     }
 
     /// Changes a partition, and checks that its new state is equal to that of other replicas.
@@ -366,6 +214,6 @@ impl raftduck_replica::RowStore for MemoryRows {
         if self.partitions.lock().skips_unapplied {
             statement.unapplied.clear();
         }
-        Box::pin(async move { query::query(self, &statement) })
+        Box::pin(async move { Ok(query::query(self, &statement)) })
     }
 }

@@ -7,10 +7,11 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, SystemTime};
 
 use anyhow::{Context, anyhow};
-use raftduck_model::meta::{Meta, PartitionState, Replica};
+use raftduck_model::meta::{LEVEL, Meta, PartitionState, Replica};
 use raftduck_model::placement::{StoreObservations, plan};
 use raftduck_model::{GroupId, LogIndex, ReplicaId, StoreId};
 use raftduck_replica::Member;
+use raftduck_txn::HomeRecord;
 use tempfile::TempDir;
 use turmoil::Sim;
 
@@ -18,8 +19,11 @@ use crate::check::{Checker, EventCounts};
 use crate::clients::Clients;
 use crate::clock;
 use crate::faults::{Faults, MAX_LATENCY};
+use crate::gateway::COIN_TABLES;
 use crate::machine::{InjectedBug, Machine};
 use crate::process;
+use crate::random::Random;
+use crate::rows::Partition;
 
 /// The number of partitions, each of which is a Raft group.
 const PARTITIONS: u32 = 3;
@@ -29,6 +33,15 @@ const INITIAL_STORES: usize = 3;
 const CREATION_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long faults happen.
 const FAULT_PERIOD: Duration = Duration::from_secs(8);
+/// In some runs they last until transactions have been given up, and commits forgotten.
+const LONG_FAULT_PERIOD: Duration = Duration::from_secs(20);
+const LONG_PERCENT: u32 = 20;
+/// The share of the runs that begin at the previous level.
+const UPGRADE_PERCENT: u32 = 20;
+/// The time limit for ending all transactions, once their gateways are silent.
+const ABANDON_TIMEOUT: Duration = Duration::from_secs(15);
+/// The further time limit for forgetting their commits, and purging deleted rows.
+const FORGET_TIMEOUT: Duration = Duration::from_secs(30);
 /// The time limit for recovering after the last fault.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
 /// The time limit for the calls of [`Clients::bystander`].
@@ -72,7 +85,10 @@ fn simulate(Settings { seed, bug }: Settings, folder: &TempDir) -> anyhow::Resul
         (1..=count).map(|number| Machine::new(number, seed, folder.path(), check.clone(), bug).map(Arc::new));
     let machines: Vec<Arc<Machine>> = machines.collect::<Result<_, _>>()?;
     let stores: Vec<(StoreId, String)> = machines.iter().map(|machine| (machine.store, machine.address())).collect();
-    let membership = process::membership(&stores, INITIAL_STORES);
+    let random = Random::new(seed, 3);
+    let level = LEVEL - u32::from(random.percent(UPGRADE_PERCENT));
+    let fault_period = if random.percent(LONG_PERCENT) { LONG_FAULT_PERIOD } else { FAULT_PERIOD };
+    let membership = process::membership(&stores, INITIAL_STORES, level);
     let mut sim = turmoil::Builder::new()
         .simulation_duration(Duration::from_secs(3600))
         .tick_duration(TICK)
@@ -98,7 +114,7 @@ fn simulate(Settings { seed, bug }: Settings, folder: &TempDir) -> anyhow::Resul
         async move { clients.run(membership).await.map_err(Into::into) }
     });
     let mut simulation = Simulation { sim, machines, check, known: BTreeMap::new() };
-    if let Err(error) = simulation.run_phases(&mut faults, &clients) {
+    if let Err(error) = simulation.run_phases(&mut faults, fault_period, &clients) {
         simulation.check.fail(format!("{error:#}"));
     }
     let Simulation { sim, check, machines, .. } = simulation;
@@ -118,20 +134,23 @@ struct Simulation<'a> {
 }
 
 impl Simulation<'_> {
-    fn run_phases(&mut self, faults: &mut Faults, clients: &Clients) -> anyhow::Result<()> {
+    fn run_phases(&mut self, faults: &mut Faults, fault_period: Duration, clients: &Clients) -> anyhow::Result<()> {
         (0..INITIAL_STORES).for_each(|number| faults.start(&mut self.sim, number));
         self.step_until(CREATION_TIMEOUT, "creating the cluster", |simulation| simulation.is_created())?;
         let begun = clock::elapsed();
         // The other stores join while faults happen.
         (INITIAL_STORES..self.machines.len())
             .for_each(|number| faults.start_at(begun + Duration::from_millis(700 * number as u64), number));
-        while clock::elapsed() < begun + FAULT_PERIOD && self.check.has_passed() {
+        while clock::elapsed() < begun + fault_period && self.check.has_passed() {
             faults.step(&mut self.sim);
             self.step()?;
         }
         faults.heal(&mut self.sim);
         clients.finishing.store(true, Ordering::Relaxed);
         self.check.fault("healed", &[]);
+        let are_silent = |_: &Self| clients.transactions.load(Ordering::Relaxed) == 0;
+        self.step_until(RECOVERY_TIMEOUT, "finishing the clients' transactions", are_silent)?;
+        self.step_until(ABANDON_TIMEOUT, "ending all transactions", |simulation| !simulation.has_transactions())?;
         let is_settled = |simulation: &Self| {
             clients.pending.load(Ordering::Relaxed) == 0
                 && faults.all_running()
@@ -146,9 +165,11 @@ impl Simulation<'_> {
         })?;
         self.machines.iter().for_each(|machine| machine.rows.set_stuck(false));
         self.step_until(RECOVERY_TIMEOUT, "applying these rows", is_settled)?;
+        self.step_until(FORGET_TIMEOUT, "forgetting transactions", |it| !it.has_traces() && is_settled(it))?;
         // After a violation, differences between replicas would only be its consequences.
         if self.check.has_passed() {
             self.compare_replicas();
+            self.check.history().verify().map_err(|violation| anyhow!(violation))?;
         }
         Ok(())
     }
@@ -220,11 +241,40 @@ impl Simulation<'_> {
     fn is_created(&self) -> bool {
         let meta = self.meta();
         let created = meta.partitions.iter().all(|partition| partition.state == PartitionState::Created);
-        meta.partitions.len() == PARTITIONS as usize && created && !meta.tables.is_empty()
+        meta.partitions.len() == PARTITIONS as usize && created && meta.table(COIN_TABLES[1]).is_some()
     }
 
     fn running(&self) -> impl Iterator<Item = &Arc<Machine>> {
         self.machines.iter().filter(|machine| machine.member().is_some())
+    }
+
+    /// Whether a partition's most advanced replica has an intent, or the record of an open transaction.
+    fn has_transactions(&self) -> bool {
+        self.meta().partitions.iter().any(|partition| {
+            let of = |state: &Partition| {
+                let ledger = state.ledger(partition.id);
+                let is_open = |record: &HomeRecord| matches!(record, HomeRecord::Open { .. });
+                (
+                    state.last.map(|last| last.index),
+                    !ledger.intents().is_empty() || ledger.home_records().iter().any(is_open),
+                )
+            };
+            self.running().map(|machine| machine.rows.read_partition(partition.id, of)).max().is_some_and(|it| it.1)
+        })
+    }
+
+    /// Whether a replica has an intent or a home's record, or a deleted row of the table with the short history.
+    fn has_traces(&self) -> bool {
+        let meta = self.meta();
+        meta.partitions.iter().any(|partition| {
+            let has = |state: &Partition| {
+                let (ledger, rows) =
+                    (state.ledger(partition.id), meta.table(COIN_TABLES[1]).and_then(|it| state.rows.get(&it.id)));
+                ledger.intents().len() + ledger.home_records().len() > 0
+                    || rows.is_some_and(|rows| rows.values().any(|row| row.deleted_by.is_some()))
+            };
+            self.running().any(|machine| machine.rows.read_partition(partition.id, has))
+        })
     }
 
     /// What the cluster still has to do before it is at rest, as text: planned moves, and replicas that differ in what

@@ -64,6 +64,7 @@ impl Store for StoreService {
         };
         for PartOutcome { partition, outcome } in &response.outcomes {
             if let Some(Outcome::Written(written)) = outcome
+                && written.reply.is_empty()
                 && let Some(local) = self.member.group(GroupId(*partition))
             {
                 self.machine.check.acknowledged(self.member.store, &local, LogIndex(written.log_index));

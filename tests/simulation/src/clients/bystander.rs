@@ -7,6 +7,7 @@ use raftduck_model::{PartitionId, Table};
 use tokio::sync::Notify;
 use tokio::time::sleep;
 
+use super::snapshots::Snapshot;
 use super::{Clients, PAUSE, Write, WriteResult};
 use crate::gateway::TABLE;
 
@@ -18,7 +19,7 @@ pub struct Bystander {
 }
 
 impl Clients {
-    pub(super) async fn run_bystander(self: Arc<Self>, quiet: Table) {
+    pub(super) async fn run_bystander(self: Arc<Self>, quiet: Table, coins: Vec<Table>) {
         self.bystander.begin.notified().await;
         for partition in 1..=self.partitions {
             if let Some(loaded) = self.gateway().table(TABLE) {
@@ -33,6 +34,9 @@ impl Clients {
         let mut left = self.begin_read(&quiet);
         while !left.is_empty() {
             self.read(self.gateway(), self.gateway().random_store(), &quiet, &mut left).await;
+            sleep(PAUSE).await;
+        }
+        while self.read_coins(self.gateway(), &coins, Snapshot::Shared, None).await.is_none() {
             sleep(PAUSE).await;
         }
         self.bystander.is_done.store(true, Ordering::Relaxed);

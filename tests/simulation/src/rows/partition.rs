@@ -8,8 +8,8 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use raftduck_consensus::StateMachine;
 use raftduck_consensus::machine::{AppliedState, CommittedEntry, Snapshot};
-use raftduck_model::kv::{KeyEvent, VersionedValue};
-use raftduck_model::{BodyDigest, KeyDigest, LogId, LogIndex, LogTime, PartitionId, Payload, SchemaVersion, TableId};
+use raftduck_model::kv::{KeyEvent, StoredKeys, VersionedValue};
+use raftduck_model::{KeyDigest, LogId, LogIndex, LogTime, PartitionId, Payload, SchemaVersion, TableId};
 use raftduck_replica::{AppliedKey, PartitionRows, Range};
 
 use super::{MemoryRows, Partition};
@@ -46,7 +46,7 @@ impl MemoryPartition {
                         state.membership = membership.to_vec();
                         Bytes::new()
                     }
-                    Payload::Command(bytes) => self.rows.command(state, id.index, bytes)?,
+                    Payload::Command(bytes) => self.rows.command(self.partition, state, id.index, bytes)?,
                 };
                 if let Some(done) = done {
                     done(answer);
@@ -107,7 +107,7 @@ impl StateMachine for MemoryPartition {
 impl PartitionRows for MemoryPartition {
     fn key(&self, key: KeyDigest) -> Option<AppliedKey> {
         let found = self.rows.read_partition(self.partition, |state| state.key(key))?;
-        Some(AppliedKey { body: BodyDigest(found.body), index: found.index, held: found.held, rows: 0 })
+        Some(AppliedKey { body: found.body, index: found.index, held: found.held, rows: 0 })
     }
 
     fn has_schema(&self, table: TableId, version: SchemaVersion) -> bool {
@@ -123,7 +123,8 @@ impl PartitionRows for MemoryPartition {
     }
 
     fn values(&self, range: Range<'_>) -> Vec<(Bytes, VersionedValue)> {
-        self.rows.read_partition(self.partition, |state| state.values(range))
+        self.rows
+            .read_partition(self.partition, |state| state.scan(range.prefix, range.after).take(range.limit).collect())
     }
 
     /// Nobody watches keys here.

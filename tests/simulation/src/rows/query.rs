@@ -1,47 +1,73 @@
-//! Queries over the rows in memory. Whatever the statement's text, the result is the rows of its first table.
+//! Queries over the rows in memory. Whatever the statement's text, the result is the rows of its tables.
 
 use std::collections::BTreeMap;
 
-use bytes::{BufMut, BytesMut};
+use bytes::Bytes;
 use futures::StreamExt;
-use raftduck_model::LogIndex;
+use raftduck_model::{LogIndex, PartitionId, TableId};
 use raftduck_replica::{QueryAnswer, Statement};
-use raftduck_wire::proto::store::query_error::Code;
 use raftduck_wire::proto::store::query_frame::Frame;
-use raftduck_wire::proto::store::{PartitionBound, QueryEnd, QueryError, QueryFrame, QueryStart};
+use raftduck_wire::proto::store::{PartitionBound, QueryEnd, QueryFrame, QueryStart};
 
-use super::MemoryRows;
+use super::{MemoryRows, Partition, decode, encode};
 
-/// Returns the partitions that were read, then the rows of each in the same order.
-pub fn query(rows: &MemoryRows, statement: &Statement) -> Result<QueryAnswer, QueryError> {
-    let Some(table) = statement.tables.first().map(|table| table.id) else {
-        return Err(QueryError { code: Code::Statement.into(), ..QueryError::default() });
-    };
-    let (mut applied, mut batches, mut count) = (BTreeMap::new(), Vec::new(), 0);
-    for partition in &statement.partitions {
-        let (last, batch) = rows.read_partition(*partition, |state| {
-            let mut batch = BytesMut::new();
-            state.rows.get(&table).into_iter().flatten().for_each(|(row, _)| batch.put_u64_le(*row));
-            for (_, index, append) in statement.unapplied.iter().filter(|(of, ..)| of == partition) {
-                if state.last.is_some_and(|last| last.index < index.0) {
-                    append.parts.iter().for_each(|part| batch.put_slice(&part.data));
+/// A row of a result.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct FoundRow {
+    pub value: u64,
+    pub table: TableId,
+    pub partition: PartitionId,
+    /// Its `_idx` and `_ord`.
+    pub id: (u64, u32),
+}
+
+impl FoundRow {
+    fn to_numbers(self) -> [u64; 5] {
+        [self.value, self.table.0.into(), self.partition.0.into(), self.id.0, self.id.1.into()]
+    }
+
+    pub fn of_batch(batch: &Bytes) -> Vec<Self> {
+        let row = |&[value, table, partition, index, place]: &[u64; 5]| {
+            let (table, partition) = (TableId(table as u32), PartitionId(partition as u32));
+            Self { value, table, partition, id: (index, place as u32) }
+        };
+        Vec::from_iter(decode(batch)).as_chunks().0.iter().map(row).collect()
+    }
+}
+
+pub fn query(rows: &MemoryRows, statement: &Statement) -> QueryAnswer {
+    let (mut applied, mut found) = (BTreeMap::new(), Vec::new());
+    for &partition in &statement.partitions {
+        rows.read_partition(partition, |state| {
+            let Some(last) = state.last else { return };
+            applied.insert(partition, LogIndex(last.index));
+            for table in &statement.tables {
+                found.extend(applied_rows(state, partition, table.id, statement));
+            }
+            for append in statement.unapplied.iter().filter(|it| it.partition == partition && last.index < it.index.0) {
+                for (part, (index, first)) in &append.parts {
+                    let row = |(value, place)| FoundRow { value, table: append.table, partition, id: (*index, place) };
+                    found.extend(decode(&part.data).zip(*first..).map(row));
                 }
             }
-            (state.last, batch.freeze())
         });
-        if let Some(last) = last {
-            applied.insert(*partition, LogIndex(last.index));
-            count += batch.len() as u64 / 8;
-            batches.push(Frame::Batch(batch));
-        }
     }
-    let bound = |(partition, index): (&raftduck_model::PartitionId, &LogIndex)| PartitionBound {
-        partition: partition.0,
-        least_index: index.0,
-    };
-    let start = Frame::Start(QueryStart { answered: applied.iter().map(bound).collect(), ..QueryStart::default() });
-    let end = Frame::End(QueryEnd { rows: count, ..QueryEnd::default() });
-    let frames = std::iter::once(start).chain(batches).chain([end]).map(|frame| QueryFrame { frame: Some(frame) });
-    let frames = futures::stream::iter(frames.collect::<Vec<_>>()).boxed();
-    Ok(QueryAnswer { applied, without_rows: count == 0, frames })
+    let bound =
+        |(partition, index): (&PartitionId, &LogIndex)| PartitionBound { partition: partition.0, least_index: index.0 };
+    let frames = [
+        Frame::Start(QueryStart { answered: applied.iter().map(bound).collect(), ..QueryStart::default() }),
+        Frame::Batch(encode(found.iter().flat_map(|row| row.to_numbers()))),
+        Frame::End(QueryEnd { rows: found.len() as u64, ..QueryEnd::default() }),
+    ];
+    let frames = futures::stream::iter(frames.map(|frame| QueryFrame { frame: Some(frame) })).boxed();
+    QueryAnswer { applied, without_rows: found.is_empty(), frames }
+}
+
+fn applied_rows(state: &Partition, partition: PartitionId, table: TableId, statement: &Statement) -> Vec<FoundRow> {
+    let intents = std::iter::once(state.ledger(partition)).flat_map(|ledger| ledger.intents());
+    let visibility = statement.visibility.as_applied(table, intents.map(|intent| (partition, intent)));
+    let sees = |row_index| visibility.sees(table, partition, row_index);
+    let rows = state.rows.get(&table).into_iter().flatten();
+    let rows = rows.filter(|(_, row)| sees(row.id.0) && !row.deleted_by.is_some_and(sees));
+    rows.map(|(value, row)| FoundRow { value: *value, table, partition, id: row.id }).collect()
 }
