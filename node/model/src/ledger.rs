@@ -69,6 +69,8 @@ pub enum LedgerOp {
     Undo {
         writer: Writer,
         after: Option<Stamp>,
+        /// An intent that began later is left alone, since the command may be late.
+        begun: Stamp,
     },
     /// These transactions have committed, with these stamps.
     Settle {

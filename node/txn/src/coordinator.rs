@@ -72,7 +72,8 @@ impl Coordinator {
     }
 
     fn undo(&self, sent: u64, after: Option<Stamp>) -> Vec<(PartitionId, Call)> {
-        let call = Call::Propose { op: LedgerOp::Undo { writer: self.writer, after }, after: self.last };
+        let call =
+            Call::Propose { op: LedgerOp::Undo { writer: self.writer, after, begun: Stamp::MAX }, after: self.last };
         let written = self.partitions.iter().filter(|(_, last)| **last > sent);
         written.map(|(partition, _)| (*partition, call.clone())).collect()
     }

@@ -113,7 +113,7 @@ impl Replica {
 
     async fn undo(&mut self, writer: Writer, after: Option<Stamp>) {
         loop {
-            match self.add_stamped(LedgerOp::Undo { writer, after }, CommandBody::Empty).await {
+            match self.add_stamped(LedgerOp::Undo { writer, after, begun: Stamp::MAX }, CommandBody::Empty).await {
                 ApplyOutcome::Verdict(Verdict::Unfinished) => {}
                 outcome => return assert_eq!(outcome, ApplyOutcome::Verdict(Verdict::Done)),
             }
@@ -217,7 +217,8 @@ async fn a_load_is_undone_in_steps_and_its_late_writes_are_refused() {
     }
     let count = "SELECT count(*) FROM events";
     assert_eq!(replica.select(count, replica.stamp(), Some(load)).await, ["240006"]);
-    let step = replica.add_stamped(LedgerOp::Undo { writer: load, after: None }, CommandBody::Empty).await;
+    let step =
+        replica.add_stamped(LedgerOp::Undo { writer: load, after: None, begun: Stamp::MAX }, CommandBody::Empty).await;
     assert_eq!(step, ApplyOutcome::Verdict(Verdict::Unfinished));
     assert_eq!(replica.select(count, replica.stamp(), None).await, ["6"]);
     assert_eq!(replica.insert(Some(load), &rows(0, 1)).await, ApplyOutcome::Parts(vec![PartOutcome::Refused]));

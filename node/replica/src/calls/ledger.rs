@@ -39,7 +39,7 @@ pub(super) async fn call(
     }
     keys_caught_up(local, deadline).await?;
     let fenced = match call {
-        Call::Propose { op: LedgerOp::Undo { writer, after: Some(_) }, .. } => Some(writer),
+        Call::Propose { op: LedgerOp::Undo { writer, after: Some(_), .. }, .. } => Some(writer),
         _ => None,
     };
     let reply = timeout_at(deadline, Leader { member, local, rows, deadline }.answer(call)).await;

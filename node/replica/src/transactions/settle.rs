@@ -150,9 +150,10 @@ async fn settle(
     }
     let newest = commits.iter().map(|(_, stamp)| *stamp).max().unwrap_or_default();
     let settle = |commits: &[_]| propose(led.id, LedgerOp::Settle { commits: commits.to_vec() }, newest);
-    let undo = |Intent { txn, epoch, .. }: &Intent| LedgerOp::Undo {
+    let undo = |Intent { txn, epoch, first, .. }: &Intent| LedgerOp::Undo {
         writer: Writer { txn: *txn, epoch: *epoch },
         after: None,
+        begun: *first,
     };
     let mut calls = Vec::from_iter(commits.chunks(BATCH).map(settle));
     calls.extend(aborted.into_iter().map(|intent| propose(led.id, undo(intent), intent.last)));

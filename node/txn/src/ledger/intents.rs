@@ -113,9 +113,15 @@ impl Draft<'_> {
     }
 
     /// Undoes the newest step. A rollback to a savepoint leaves an intent in any case, which refuses late writes.
-    pub(super) fn undo(&mut self, writer: Writer, stamp: Stamp, after: Option<Stamp>) -> (Effect, Verdict) {
+    pub(super) fn undo(
+        &mut self,
+        writer: Writer,
+        stamp: Stamp,
+        after: Option<Stamp>,
+        begun: Stamp,
+    ) -> (Effect, Verdict) {
         let found = if after.is_some() { self.intent_or_new(writer, stamp) } else { self.now().intent(writer.txn) };
-        let Some(mut intent) = found else {
+        let Some(mut intent) = found.filter(|intent| intent.first <= begun) else {
             return (Effect::None, if after.is_some() { Verdict::Aborted } else { Verdict::Done });
         };
         if after.is_some() && (intent.is_aborted || intent.epoch > writer.epoch) {

@@ -61,7 +61,7 @@ impl Ledger<'_> {
             LedgerOp::Write { table, parts } => {
                 (Effect::Write(draft.write(*table, command.stamp, parts)), Verdict::Done)
             }
-            LedgerOp::Undo { writer, after } => draft.undo(*writer, command.stamp, *after),
+            LedgerOp::Undo { writer, after, begun } => draft.undo(*writer, command.stamp, *after, *begun),
             LedgerOp::Settle { commits } => {
                 commits.iter().for_each(|(txn, stamp)| draft.settle(*txn, *stamp));
                 (Effect::None, Verdict::Done)

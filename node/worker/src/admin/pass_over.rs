@@ -176,7 +176,7 @@ fn consequence(op: &LedgerOp) -> Option<String> {
             let txns: Vec<String> = txns.iter().map(TxnId::to_string).collect();
             (!txns.is_empty()).then(|| format!("these transactions may commit without them: {}", txns.join(", ")))
         }
-        LedgerOp::Undo { writer, after: Some(_) } => {
+        LedgerOp::Undo { writer, after: Some(_), .. } => {
             Some(format!("transaction {} may commit with the writes that it rolls back", writer.txn))
         }
         _ => None,
@@ -232,7 +232,8 @@ mod tests {
         };
         let txn = TxnId { home: PartitionId(2), number: 7 };
         assert!(has_outcome(&entry(LedgerOp::Settle { commits: vec![(txn, Stamp::FIRST)] })));
-        let undo = entry(LedgerOp::Undo { writer: Writer { txn, epoch: 1 }, after: Some(Stamp::FIRST) });
+        let undo =
+            entry(LedgerOp::Undo { writer: Writer { txn, epoch: 1 }, after: Some(Stamp::FIRST), begun: Stamp::MAX });
         assert!(!has_outcome(&undo) && describe(&undo, &Meta::default()).contains(&txn.to_string()));
     }
 

@@ -140,6 +140,17 @@ fn late_calls_from_before_a_rollback_to_a_savepoint_change_nothing() {
 }
 
 #[test]
+fn a_late_abort_leaves_a_later_intent_alone() {
+    let (mut partition, mut txn) = (Partition::default(), begin(1));
+    let (writer, _) = txn.send_to(HOME);
+    partition.write_as(writer, 1);
+    let abort = LedgerOp::Undo { writer, after: None, begun: at(1) };
+    assert_eq!(undone(&partition.apply(abort.clone())), [1]);
+    partition.write(&mut txn, 1);
+    assert_eq!(partition.apply(abort).0, Effect::None);
+}
+
+#[test]
 fn large_writes_are_undone_in_steps_and_take_no_further_ones() {
     let (mut partition, mut txn) = (Partition::default(), begin(1));
     (0..5).for_each(|_| _ = partition.write(&mut txn, 8 << 20));
