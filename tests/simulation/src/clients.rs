@@ -417,7 +417,8 @@ impl Clients {
     /// Ends an upgrade, under load and faults.
     async fn raise_level(self: Arc<Self>) {
         sleep(self.random.up_to(MAX_UPGRADE_TIME)).await;
-        while !self.is_finishing() && self.gateway().command(&MetaCommand::RaiseLevel { to: LEVEL }).await.is_err() {
+        let raise = MetaCommand::RaiseLevel { to: LEVEL, at: None };
+        while !self.is_finishing() && self.gateway().command(&raise).await.is_err() {
             sleep(PAUSE).await;
         }
     }
