@@ -30,7 +30,7 @@ mod tls;
 use admin::{AdminOptions, PassOverOptions, RecoverOptions, StoreCommand};
 use backup::{BackupCommand, RestoreOptions};
 use bench::BenchCommand;
-use data::{DumpOptions, ExportOptions, IngestOptions, SqlOptions};
+use data::{ChangesOptions, DumpOptions, ExportOptions, IngestOptions, SqlOptions};
 use given::Given;
 use jobs::{QueueCommand, StatementOptions, WorkOptions};
 use keys::KeyCommand;
@@ -68,6 +68,8 @@ pub(crate) enum Command {
     Ingest(IngestOptions),
     /// Writes a table or a query's result to a file.
     Export(ExportOptions),
+    /// Prints a table's changes in commit order, as NDJSON with checkpoints from which to go on.
+    Changes(ChangesOptions),
     /// Writes all tables to a directory, with a script that restores them.
     Dump(DumpOptions),
     /// Creates, lists, verifies and deletes backups in a bucket or a directory.

@@ -1,6 +1,7 @@
 //! The commands that call a gateway, and the HTTP clients that they use.
 
 pub(crate) mod backup;
+pub(crate) mod changes;
 pub(crate) mod dump;
 pub(crate) mod export;
 pub(crate) mod health;

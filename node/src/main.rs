@@ -82,6 +82,7 @@ async fn run(cli: Cli) -> anyhow::Result<()> {
             let client = client::for_statements(&options.server, options.timeout)?;
             export::run(options, client).await
         }
+        Command::Changes(options) => client::changes::run(options).await,
         Command::Dump(options) => {
             let client = client::for_statements(&options.server, options.timeout)?;
             dump::run(options, client).await

@@ -7,6 +7,7 @@ pub(crate) mod allocation_limit;
 pub(crate) mod arrow_result;
 pub(crate) mod begin;
 mod buffered;
+mod changes;
 pub(crate) mod coalesce;
 pub(crate) mod crowd;
 pub(crate) mod fair_queue;

@@ -26,6 +26,7 @@ mod stamp;
 pub mod table;
 pub mod table_lock;
 pub mod table_options;
+pub mod time_travel;
 mod units;
 
 pub use column::ColumnType;

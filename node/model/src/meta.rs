@@ -40,6 +40,9 @@ pub struct Meta {
     /// The cluster's level. It decides the formats on disk and on the wire. Releases of this level and of the next one
     /// can work on the cluster.
     pub level: u32,
+    /// When the level was raised to that of [`crate::Feature::Transactions`], if the cluster began with a lower one.
+    /// Nothing is known of its tables before.
+    pub history_since: Stamp,
     /// Increased by every change of stores, replicas or partitions.
     pub epoch: Epoch,
     /// Increased by every change of `catalog`.
@@ -223,6 +226,9 @@ pub enum MetaCommand {
     /// Raises the cluster's level. It is never lowered.
     RaiseLevel {
         to: u32,
+        /// The time of day, from level 9 on.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        at: Option<Stamp>,
     },
     /// A partition's group has elected its first leader.
     PartitionCreated {

@@ -8,6 +8,8 @@ use crate::column::ColumnType;
 use crate::feature::Feature;
 use crate::ids::{ColumnId, SchemaVersion, TableId};
 use crate::name::{QualifiedName, SchemaName};
+use crate::table_options::HISTORY_OPTION;
+use crate::time_travel::TimeTravel;
 
 mod codec;
 mod conversion;
@@ -48,6 +50,8 @@ pub struct Table {
     /// How often it was renamed. It tells a store that a query found the table under a name that it no longer has.
     #[serde(default, skip_serializing_if = "is_default")]
     pub renames: u64,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub time_travel: Option<TimeTravel>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -178,6 +182,9 @@ impl Table {
 
     /// What a cluster needs to hold this definition, apart from its distribution.
     pub fn feature(&self) -> Option<Feature> {
+        if self.options.contains_key(HISTORY_OPTION) {
+            return Some(Feature::Transactions);
+        }
         if self.columns.iter().any(|column| column.kind.is_extended()) {
             return Some(Feature::ExtendedTypes);
         }

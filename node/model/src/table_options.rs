@@ -14,8 +14,8 @@ const SORT_KEY: &str = "sort_key";
 const RETENTION: &str = "retention";
 const RETENTION_COLUMN: &str = "retention_column";
 pub const EVOLVE_OPTION: &str = "evolve";
-const HISTORY: &str = "history";
-pub const OPTION_NAMES: [&str; 5] = [SORT_KEY, RETENTION, RETENTION_COLUMN, EVOLVE_OPTION, HISTORY];
+pub(crate) const HISTORY_OPTION: &str = "history";
+pub const OPTION_NAMES: [&str; 5] = [SORT_KEY, RETENTION, RETENTION_COLUMN, EVOLVE_OPTION, HISTORY_OPTION];
 
 /// It exceeds the time of the longest statement.
 const DEFAULT_HISTORY: Duration = Duration::from_secs(15 * 60);
@@ -60,7 +60,7 @@ impl Table {
 
     /// For how long the table can be read as it was.
     pub fn history_time(&self) -> Duration {
-        self.options.get(HISTORY).and_then(|text| parse_duration(text)).unwrap_or(DEFAULT_HISTORY)
+        self.options.get(HISTORY_OPTION).and_then(|text| parse_duration(text)).unwrap_or(DEFAULT_HISTORY)
     }
 
     /// Whether senders of telemetry may add columns.
@@ -110,8 +110,8 @@ impl Table {
                 }
                 Ok(columns.join(", "))
             }
-            RETENTION | HISTORY if parse_duration(value).is_some() => Ok(value.trim().to_owned()),
-            RETENTION | HISTORY => Err(invalid("a whole number and a unit, from '1 second' to '100 years'")),
+            RETENTION | HISTORY_OPTION if parse_duration(value).is_some() => Ok(value.trim().to_owned()),
+            RETENTION | HISTORY_OPTION => Err(invalid("a whole number and a unit, from '1 second' to '100 years'")),
             RETENTION_COLUMN => match self.require_column(value)?.1 {
                 column if is_time(&column.kind) => Ok(column.name.clone()),
                 _ => Err(invalid("a DATE or TIMESTAMP column")),

@@ -229,7 +229,7 @@ fn levels_have_this_json() {
             MetaCommand::RegisterStore { store, info: at(2) },
             format!(r#"{{"do":"register_store","store":"{id}","info":{{"address":"a:1","level":2}}}}"#),
         ),
-        (MetaCommand::RaiseLevel { to: 2 }, r#"{"do":"raise_level","to":2}"#.to_owned()),
+        (MetaCommand::RaiseLevel { to: 2, at: None }, r#"{"do":"raise_level","to":2}"#.to_owned()),
     ] {
         assert_eq!(json(&command), text);
     }

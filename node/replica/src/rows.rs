@@ -15,7 +15,7 @@ use raftduck_model::ledger::TxnId;
 use raftduck_model::{
     BodyDigest, CommittedAppend, KeyDigest, LogId, LogIndex, LogTime, Part, PartitionId, SchemaVersion, Table, TableId,
 };
-use raftduck_txn::{Verdict, Visibility};
+use raftduck_txn::{TableSnapshot, Verdict, Visibility};
 use raftduck_wire::proto::store::{QueryError, QueryFrame, RowsPart};
 use serde::{Deserialize, Serialize};
 
@@ -237,6 +237,8 @@ pub struct Statement {
     /// the time that the statement begins.
     pub unapplied: Vec<CommittedAppend>,
     pub visibility: Visibility,
+    /// The snapshots of the tables with a [`Table::time_travel`], by their names.
+    pub table_snapshots: BTreeMap<String, TableSnapshot>,
     /// Whether any later snapshot would do as well.
     pub accepts_later: bool,
 }

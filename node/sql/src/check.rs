@@ -50,6 +50,8 @@ pub struct StatementInfo {
     pub keys: Option<BTreeSet<u64>>,
     /// Whether the statement has subqueries that may run before it, once [`crate::has_early_subqueries`] has searched.
     pub has_early_subqueries: bool,
+    /// Whether a table has an AT, which [`crate::time_travel`] has to replace before the statement can run.
+    pub has_time_travel: bool,
     /// Why no store may run the statement, whatever its parameters are. None if a store may. See
     /// [`StatementInfo::needs_process`].
     pub process: Option<String>,

@@ -31,6 +31,7 @@ mod resolve;
 pub mod session;
 #[cfg(test)]
 mod testkit;
+pub mod time_travel;
 pub mod token;
 mod tree;
 pub mod user_types;

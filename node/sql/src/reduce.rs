@@ -42,6 +42,7 @@ pub use cut::{Cut, Division, SplitContext, cut};
 pub use early::{EarlySubqueries, EarlySubquery, MAX_EARLY_ROWS, early_subqueries, has_early_subqueries};
 pub use incremental::{IncrementalQuery, split_incremental};
 pub use keys::keys;
+pub(crate) use local::groups;
 pub use merge::AGGREGATES;
 pub use names::Describe;
 pub(crate) use states::has_states;

@@ -16,6 +16,7 @@ use crate::node::{select, statement};
 use crate::reduce::has_states;
 use crate::tree::{Tree, TreeError};
 
+mod changes;
 mod columns;
 mod expression;
 mod lookup;
@@ -223,6 +224,9 @@ impl<'a, E: Environment> Resolver<'a, E> {
         items.iter_mut().try_for_each(|item| self.item(item))?;
         self.part(node)?;
         (node.from, node.items) = (from, items);
+        if self.tables.values().any(|table| table.time_travel.is_some() && node.from.is_table(&table.name)) {
+            changes::in_commit_order(node);
+        }
         Ok(())
     }
 
@@ -243,6 +247,9 @@ impl<'a, E: Environment> Resolver<'a, E> {
     fn relation(&mut self, node: &mut TableRef) -> Result<(), E::Error> {
         match &mut node.kind {
             TableKind::Base(_) => return self.base_table(node),
+            TableKind::Function(table) if table.function.as_call().is_some_and(|call| self.is_changes(call)) => {
+                return self.changes_of_table(node);
+            }
             TableKind::Function(_) => self.table_function(node),
             TableKind::Join(join) => {
                 // The condition names the columns of both sides.

@@ -143,6 +143,20 @@ pub(crate) struct ExportOptions {
 }
 
 #[derive(Args, Debug)]
+pub(crate) struct ChangesOptions {
+    /// The table, as `name` or `schema.name`.
+    pub table: String,
+    /// Begins after this position, or with `now` after the newest commit. Without it, all rows come first, as inserts.
+    #[arg(long, value_name = "POSITION")]
+    pub after: Option<String>,
+    /// Waits for further changes, also through restarts of the cluster.
+    #[arg(long)]
+    pub follow: bool,
+    #[command(flatten)]
+    pub server: ServerOptions,
+}
+
+#[derive(Args, Debug)]
 pub(crate) struct DumpOptions {
     /// A new or empty directory. It gets a Parquet file for each table, schema.sql and restore.sh.
     #[arg(value_name = "DIR")]

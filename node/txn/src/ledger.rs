@@ -12,7 +12,6 @@ use raftduck_model::ledger::TxnId;
 use raftduck_model::{LogIndex, PartitionId, Stamp, TableId};
 
 use self::records::{Clock, Key};
-use crate::visibility::Span;
 
 pub use self::history::{MAX_COMMITS, TableHistory};
 pub use self::home::{ABANDONED_AFTER, HomeRecord, Status};
@@ -61,14 +60,6 @@ impl Ledger<'_> {
 
     pub fn histories(self) -> Vec<TableHistory> {
         self.scan(&Key::TABLES, &[]).collect()
-    }
-
-    /// The settled writes to a table that began up to a stamp, and committed after it.
-    pub fn committed_later(self, table: TableId, stamp: Stamp) -> Vec<Span> {
-        let later = self.commits_after(table, stamp).into_iter().filter(|commit| commit.first <= stamp);
-        later
-            .map(|it| Span { table, partition: self.partition, slot: it.slot, first: it.first, last: it.last })
-            .collect()
     }
 
     /// The records of the transactions whose home this is.

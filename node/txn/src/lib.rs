@@ -13,6 +13,7 @@ mod call;
 mod coordinator;
 mod ledger;
 mod stamper;
+mod time_travel;
 mod visibility;
 
 pub use call::{Call, Committed, Reply, Unsettled};
@@ -21,4 +22,5 @@ pub use ledger::{
     ABANDONED_AFTER, Effect, HomeRecord, Intent, Ledger, MAX_COMMITS, Status, TableHistory, Update, Verdict,
 };
 pub use stamper::{Promise, Stamper};
+pub use time_travel::{CommittedSpan, TableSnapshot};
 pub use visibility::{Span, Visibility};

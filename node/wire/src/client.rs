@@ -23,6 +23,7 @@ use crate::http::{
 use crate::moment::moment;
 
 mod backups;
+mod changes;
 mod events;
 mod jobs;
 mod keys;
@@ -30,6 +31,7 @@ mod outcome;
 mod reply;
 mod statements;
 
+pub use changes::{Changes, ChangesItem};
 pub use events::Events;
 pub use jobs::JobAction;
 pub use keys::KeyIs;

@@ -13,6 +13,7 @@ use serde_json::Value;
 mod admin;
 mod backups;
 mod bulk_jobs;
+mod changes;
 mod cluster;
 mod jobs;
 mod keys;
@@ -30,6 +31,7 @@ pub use backups::{
 pub use bulk_jobs::{
     CancelJobsAnswer, CancelJobsRequest, CompletedJob, CompletedJobs, JobToComplete, RequeueAnswer, RequeueRequest,
 };
+pub use changes::{ChangesRequest, FeedMessage};
 pub use cluster::{
     ArchiveStatus, ChangeStatus, ClusterAnswer, HealthAnswer, PartitionStatus, ReplicaStatus, StoreFigures,
     StoreStatus, StoresAnswer,
@@ -65,6 +67,8 @@ pub mod path {
     pub const TABLE: &str = "/v1/tables/{table}";
     /// Rows for one table.
     pub const ROWS: &str = "/v1/tables/{table}/rows";
+    /// The changes of one table.
+    pub const CHANGES: &str = "/v1/tables/{table}/changes";
     /// The columns that would be inferred from a body's rows.
     pub const INFER: &str = "/v1/infer";
     /// Stores, the partition map and leaders.

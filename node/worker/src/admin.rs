@@ -17,8 +17,8 @@ use axum::http::{HeaderMap, StatusCode, header};
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
-use raftduck_model::GroupId;
 use raftduck_model::meta::{Meta, MetaCommand, MetaError};
+use raftduck_model::{Feature, GroupId, Stamp};
 use raftduck_replica::{LocalReplica, Member, calls, catch_up, stopped_groups};
 use raftduck_wire::admin::{Code, path};
 use raftduck_wire::credential::Credential;
@@ -29,6 +29,7 @@ use self::extract::JsonBody;
 use crate::join::Worker;
 use crate::join::bootstrap::{BootstrapError, bootstrap};
 use crate::metrics;
+use crate::store::wall_clock;
 
 /// How long a command to the meta group may take.
 const META_TIMEOUT: Duration = Duration::from_secs(10);
@@ -161,7 +162,8 @@ fn state(meta: &Meta, query: Option<&str>) -> Response {
 }
 
 async fn finalise(State(admin): State<AdminState>, JsonBody(request): JsonBody<FinaliseRequest>) -> Response {
-    propose(&admin, MetaCommand::RaiseLevel { to: request.level }).await
+    let at = Feature::Transactions.is_at(request.level).then(|| Stamp::at(wall_clock()));
+    propose(&admin, MetaCommand::RaiseLevel { to: request.level, at }).await
 }
 
 /// Sends a command to the meta group's leader, on whichever store it is.

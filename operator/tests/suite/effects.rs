@@ -245,7 +245,7 @@ impl SimulatedEffects<'_> {
                 world.end_pod(*ordinal);
             }
             Step::EndRestart(store) => self.tell(MetaCommand::EndRestart { store: *store })?,
-            Step::Finalise(level) => self.tell(MetaCommand::RaiseLevel { to: *level })?,
+            Step::Finalise(level) => self.tell(MetaCommand::RaiseLevel { to: *level, at: None })?,
             Step::Grow(claim) => {
                 if !world.grows {
                     return Err(refusal(403, "the storageclass that provisions the pvc must support resize").into());

@@ -36,6 +36,7 @@ mod scripts;
 mod slow_readers;
 mod snapshots;
 mod telemetry;
+mod time_travel;
 mod tokens;
 mod types;
 mod volumes;

@@ -61,6 +61,8 @@ async fn a_limited_token_sees_and_changes_only_its_own() -> Result<()> {
         for sql in [
             "FROM secret",
             "FROM other.secret",
+            "FROM secret AT (TIMESTAMP => now())",
+            "FROM changes('secret')",
             "SELECT nothing FROM secret",
             "DESCRIBE secret",
             "SHOW TABLES",
@@ -100,6 +102,12 @@ async fn a_limited_token_sees_and_changes_only_its_own() -> Result<()> {
         "CREATE TABLE mine.t AS SELECT 1 AS a; INSERT INTO orders FROM mine.t; UPDATE orders SET a = 2; FROM orders";
     assert_eq!(run(&shop, script).await, Ok(json!([[2]])));
     assert_eq!(run(&shop, "DELETE FROM orders RETURNING a").await, Ok(json!([[2]])));
+    let changes = "SELECT count(*) FROM changes('orders', since => now() - INTERVAL 10 MINUTE)";
+    assert_eq!(run(&shop, changes).await, Ok(json!([[4]])));
+    for (table, code) in [("orders", None), ("secret", Some("no_such_table"))] {
+        let first = shop.changes(table, Default::default())?.next().await;
+        assert_eq!(first.as_ref().err().and_then(|error| error.code()), code);
+    }
     assert!(run(&shop, "SELECT stats(v) FROM eu").await.is_err());
     assert!(run(&shop, "FROM raftduck.kv").await.is_err());
     for sql in [

@@ -50,6 +50,9 @@ fn with_hidden_columns(table: &Table, id: TableId, QualifiedName { schema, name 
 
 /// The id that stores use for such a table, or for any other.
 pub(crate) fn stored_id(table: &Table) -> TableId {
+    if let Some(travel) = table.time_travel {
+        return travel.source;
+    }
     // System tables have higher ids, and no store is asked for them.
     if table.id < TableId::FIRST_RESERVED { TableId(table.id.0 & !(EXPOSED | VIEW_SOURCE)) } else { table.id }
 }

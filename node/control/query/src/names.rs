@@ -6,11 +6,11 @@ use std::sync::atomic::Ordering;
 
 use raftduck_cluster::catalog::{self, temporary};
 use raftduck_cluster::view::ClusterView;
-use raftduck_model::Table;
 use raftduck_model::catalog::{
     Catalog, CatalogOp, Definition, ObjectKind, ObjectName, QualifiedName, SchemaName, SearchPath,
 };
 use raftduck_model::meta::{Meta, MetaError};
+use raftduck_model::{Table, limits};
 use raftduck_request::caller::Role;
 use raftduck_sql::head::Existing;
 use raftduck_sql::token::scan;
@@ -19,6 +19,8 @@ use crate::{Execution, RequestContext, StatementError};
 
 /// The most temporary objects of a cluster, so that tokens which only write cannot use up the catalog.
 const TEMPORARY_OBJECTS: usize = 1_024;
+/// Two names, even if they consist of quotes.
+const QUALIFIED_NAME_BYTES: usize = 5 * limits::NAME_BYTES;
 
 impl RequestContext {
     pub fn search_path(&self) -> SearchPath {
@@ -184,5 +186,12 @@ fn reachable_names(catalog: &Catalog, sql: &str) -> HashSet<String> {
 
 /// Everything in a text that may be a name, in lower case.
 fn names_in(sql: &str) -> impl Iterator<Item = String> {
-    scan(sql).filter_map(|token| token.name_or_text()).map(|name| name.to_ascii_lowercase())
+    let names = scan(sql).filter_map(|token| token.name_or_text());
+    // A text may have a name with its schema, as in `changes('s.t')`.
+    let with_parts = |name: String| {
+        let has_parts = name.len() <= QUALIFIED_NAME_BYTES && name.contains(['.', '"']);
+        let last = has_parts.then(|| scan(&name).filter_map(|token| token.name()).last()).flatten();
+        last.into_iter().chain([name])
+    };
+    names.flat_map(with_parts).map(|name| name.to_ascii_lowercase())
 }

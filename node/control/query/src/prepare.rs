@@ -27,6 +27,7 @@ use crate::{Execution, StatementError, system_tables};
 mod pivot;
 pub mod spliced;
 mod stored;
+pub mod time_travel;
 
 /// The size limit of a statement's tree as JSON. Working on the tree takes about ten times as much memory.
 pub(crate) const TREE_BYTES: usize = 8 << 20;
@@ -91,12 +92,18 @@ pub struct Query {
     pub early: Vec<EarlyStep>,
     /// The cluster's state, with the tables under the names that the text has for them.
     pub catalog: Arc<Meta>,
+    /// Why it cannot run with its times or positions. It can be described with any, as with NULL for its parameters.
+    pub unreadable: Option<StatementError>,
 }
 
 impl Query {
     /// Whether it reads this table of the catalog, by its name or as the source of a view.
     pub fn reads(&self, table: TableId) -> bool {
         [table, hidden_columns::view_source_id(table)].iter().any(|id| self.facts.tables.contains_key(id))
+    }
+
+    pub(crate) fn has_time_travel(&self) -> bool {
+        self.facts.tables.keys().filter_map(|id| self.catalog.tables.get(id)).any(|table| table.time_travel.is_some())
     }
 
     pub fn tables(&self) -> Vec<Table> {
@@ -220,6 +227,7 @@ impl Execution<'_> {
                 bind(&mut Tree::default(), &facts, asked.clock, &asked.params)?;
                 parsed.text.clone().unwrap_or_else(|| text.to_owned())
             }
+            Some(json) if facts.has_time_travel => return self.prepare_time_travel(json, facts, catalog.clone()).await,
             Some(json) => {
                 let (bound_facts, params, clock) = (facts.clone(), asked.params.clone(), asked.clock);
                 let catalog = catalog.clone();
@@ -246,7 +254,7 @@ impl Execution<'_> {
             // With other parameters, the query may have another shape.
             parsed.planned.store(parsed.facts.parameters.is_empty(), Ordering::Relaxed);
         }
-        Ok(Query { facts, sql, early: Vec::new(), catalog: catalog.clone() })
+        Ok(Query { facts, sql, early: Vec::new(), catalog: catalog.clone(), unreadable: None })
     }
 
     /// The names and types of the query's columns; none if DuckDB refuses the query.
@@ -313,7 +321,7 @@ fn parse(scratch: &Scratch, sql: &str, catalog: &Meta, names: &Names) -> Result<
     }
     let is_rewritten = keep_limits(&mut tree) || flat.is_some();
     let mut bound = tree.clone();
-    let needs_tree = if facts.parameters.is_empty() {
+    let needs_tree = if facts.parameters.is_empty() && !facts.has_time_travel {
         bind(&mut bound, &facts, clock(), &raftduck_sql::Params::default())?;
         bound != tree
     } else {

@@ -1,6 +1,9 @@
 //! Lists and cancels queries: those that a token may see, or that of the session with a cancel key.
 
+use raftduck_query::{Options, Params, Statement, StatementOutcome, StatementRequest};
+use raftduck_request::answer::Answer;
 use std::time::Duration;
+use uuid::Uuid;
 
 use futures::future::join_all;
 use raftduck_cluster::control::Control;
@@ -18,6 +21,29 @@ use crate::gateway::Gateway;
 const PATIENCE: Duration = Duration::from_secs(1);
 
 impl Session {
+    /// The request for a query that the gateway runs for the session.
+    pub(crate) fn read_request(
+        &self,
+        statement: &Statement,
+        params: Params,
+        timeout: Duration,
+    ) -> Result<StatementRequest, Problem> {
+        self.request(statement, params, &Options { timeout: Some(timeout), ..Options::default() })
+    }
+
+    /// Runs such a query. It is listed and can be cancelled like any.
+    pub(crate) async fn query_unlogged(&self, asked: &StatementRequest) -> Result<Answer, Problem> {
+        let (id, call) = (Uuid::now_v7().to_string().into(), asked.call());
+        let running = &self.gateway().control.running;
+        match self
+            .query(asked, running.begin(id, call.caller, &asked.sql, call.meter.clone(), call.cancelled.clone()))
+            .await?
+        {
+            StatementOutcome::Answer(answer) => Ok(answer),
+            _ => Err(Problem::new(Code::Internal, "a query has no result")),
+        }
+    }
+
     /// The queries that run on this gateway.
     pub fn queries(&self) -> Vec<QueryInfo> {
         self.gateway().control.running.list(self.bearer().sees_only())

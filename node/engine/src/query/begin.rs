@@ -9,12 +9,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use duckdb::Connection;
-use raftduck_model::Table;
 use raftduck_model::{LogIndex, PartitionId};
 use tokio::sync::oneshot;
 
 use crate::error::QueryError;
 use crate::fault::Fault;
+use crate::query::changes::Changes;
 use crate::query::running::{Query, RegisteredQuery};
 use crate::query::session::{IdleSessions, QuerySession, Views};
 use crate::query::slots::{Slot, Slots};
@@ -134,7 +134,7 @@ pub(crate) fn begin(
             query.reads_on(&session.connection);
             session.unapplied.iter().try_for_each(|rows| rows.add(&spec.unapplied, &applied))?;
             let without_rows = views.stored.iter().any(Option::is_none);
-            let is_filtered = views.filters.iter().any(Option::is_some);
+            let is_filtered = views.filters.iter().any(Option::is_some) || !spec.table_snapshots.is_empty();
             return Ok(StartedQuery { session, applied, changed, without_rows, is_filtered });
         }
         // A table changed, or a partition was added or removed, while the views were made.
@@ -171,7 +171,13 @@ pub(super) fn current_views(shared: &Shared, spec: &QuerySpec) -> (Views, BTreeM
     let tombstones = tombstones.filter(|(_, deleted_from)| spec.tables.iter().any(|table| table.id == *deleted_from));
     let buffered = spec.tables.iter().filter_map(|table| shared.buffer.definition(table.id)).collect();
     let unapplied = spec.unapplied.iter().map(|entry| entry.table).collect();
-    let filter = |table: &Table| Filter::new(shared, &spec.visibility, table.id, applied.keys().copied());
-    let filters = spec.tables.iter().map(filter).collect();
-    (Views { tables: spec.tables.clone(), stored, filters, shown, long, tombstones, buffered, unapplied }, applied)
+    let (mut filters, mut changes) = (Vec::new(), Vec::new());
+    for table in &spec.tables {
+        let own = spec.table_snapshots.get(&table.name);
+        let visibility = own.map_or(&spec.visibility, |own| &own.visibility);
+        filters.push(Filter::new(shared, visibility, table.id, applied.keys().copied()));
+        changes.push(own.and_then(|own| Changes::new(table, own, shared.schemas.has_past(table.id))));
+    }
+    let tables = spec.tables.clone();
+    (Views { tables, stored, filters, changes, shown, long, tombstones, buffered, unapplied }, applied)
 }

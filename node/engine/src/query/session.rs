@@ -16,12 +16,13 @@ use crate::arrow_scan::ArrowScan;
 use crate::fault::Fault;
 use crate::past;
 use crate::query::buffered::{self, BufferedRows};
+use crate::query::changes::Changes;
 use crate::query::given::{self, QueryTable};
 use crate::query::running::Query;
 use crate::query::snapshot::Filter;
 use crate::query::spec::QuerySpec;
 use crate::query::unapplied::UnappliedRows;
-use crate::query::view::Shown;
+use crate::query::view::{STORED_COLUMNS, Shown};
 use crate::query::{scanned, view};
 use crate::store::instance::Connector;
 use crate::time_zone::ConnectionZone;
@@ -29,9 +30,6 @@ use crate::transaction;
 
 /// Tables that were sent with earlier queries may take this fraction of one query's memory: a fourth.
 const GIVEN_FRACTION: u64 = 4;
-
-/// The columns of a physical table, which its past table has too.
-const STORED_COLUMNS: &str = "COLUMNS('^(_part|_idx|_ord|c[0-9]+)$')";
 
 /// The views that a session has under the tables' public names.
 #[derive(Clone, PartialEq, Debug)]
@@ -41,6 +39,8 @@ pub(crate) struct Views {
     pub stored: Vec<Option<SchemaVersion>>,
     /// For each table that needs one.
     pub filters: Vec<Option<Filter>>,
+    /// For each table of changes.
+    pub changes: Vec<Option<Changes>>,
     pub shown: Shown,
     /// Whether some of the tables have long rows, and so padding rows.
     pub long: bool,
@@ -63,17 +63,22 @@ impl Views {
         let (table, version) = (self.tables.get(place)?.id, (*self.stored.get(place)?)?);
         let has_tombstones = self.tombstones.is_some_and(|(_, deleted_from)| deleted_from == table);
         let stored = buffered::relation(table, buffered) + &view::visible_rows(&self.shown, has_tombstones);
+        let deleted = || format!("store.main.{}{}", past::name(table), view::visible_rows(&self.shown, false));
+        let changes = self.changes.get(place)?.as_ref();
+        if let Some(changes @ Changes { after: Some(after), .. }) = changes {
+            return Some((version, changes.since(*after, &stored, changes.has_past.then(deleted).as_deref())));
+        }
         let rows = match self.filters.get(place)? {
             None => stored,
             Some(Filter { live, past: None }) => format!("{stored} AND {live}"),
             Some(Filter { live, past: Some(past) }) => format!(
                 "(SELECT {STORED_COLUMNS}, rowid FROM {stored} AND {live}
-                  UNION ALL SELECT {STORED_COLUMNS}, {} FROM store.main.{}{} AND {past}) WHERE true",
+                  UNION ALL SELECT {STORED_COLUMNS}, {} FROM {} AND {past}) WHERE true",
                 buffered::ROWID,
-                past::name(table),
-                view::visible_rows(&self.shown, false),
+                deleted(),
             ),
         };
+        let rows = changes.map(|changes| changes.of_snapshot(&rows)).unwrap_or(rows);
         Some((version, rows))
     }
 }

@@ -1,10 +1,11 @@
 //! The description of a query.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use raftduck_model::CommittedAppend;
 use raftduck_model::{PartitionId, Table, TableId};
-use raftduck_txn::Visibility;
+use raftduck_txn::{TableSnapshot, Visibility};
 
 use crate::query::given::QueryTable;
 
@@ -27,6 +28,8 @@ pub struct QuerySpec {
     pub unapplied: Vec<CommittedAppend>,
     /// The snapshot to read. The store must have applied its writes, except for those in `unapplied`.
     pub visibility: Visibility,
+    /// The snapshots of the tables with a [`Table::time_travel`], by their names. `unapplied` has no rows of their sources.
+    pub table_snapshots: BTreeMap<String, TableSnapshot>,
     /// For these tables, the result also says which entries changed them last: see [`crate::ResultInfo::changed`].
     pub watched: Vec<TableId>,
     /// Whether rows may come in another order than they are stored in. An ORDER BY is kept anyway. To keep the order
@@ -54,6 +57,7 @@ impl QuerySpec {
             query_tables: Vec::new(),
             unapplied: Vec::new(),
             visibility: Visibility::ALL,
+            table_snapshots: BTreeMap::new(),
             watched: Vec::new(),
             in_any_order: false,
             max_rows: None,

@@ -4,6 +4,7 @@ use std::collections::{BTreeSet, HashMap};
 
 use duckdb::Connection;
 use raftduck_model::table::{HIDDEN_COLUMNS, Projection};
+use raftduck_model::time_travel::CHANGE_COLUMNS;
 use raftduck_model::{Column, PartitionId, SchemaVersion, Table};
 use serde_json::Value;
 
@@ -20,6 +21,9 @@ pub(crate) const WITHOUT_TOMBSTONE: &str =
 /// DuckDB plans a statement that reads tables again whenever it runs. When it prepares one, it notices that only after
 /// it has optimized it, unless a function's value may change between runs (`LogicalPrepare::RequireOptimizer`).
 pub(crate) const PLAN_ONCE: &str = "getvariable('') IS NULL";
+
+/// The columns of a physical table, which its past table has too.
+pub(crate) const STORED_COLUMNS: &str = "COLUMNS('^(_part|_idx|_ord|c[0-9]+)$')";
 
 /// With more ranges of partitions, the condition is a bit mask. Up to 8 ranges were measured, and were faster.
 const MAX_RANGES: usize = 16;
@@ -80,15 +84,16 @@ pub(crate) fn create(connection: &Connection, table: &Table, select: &str) -> Re
 /// The SELECT of a table's view. `stored` is the version of the physical table and the SQL for its rows, if there is one.
 ///
 /// The physical table may be older than the definition, or not exist: no log of this store has named this version yet.
-/// The view then converts its rows. If the definition ends in hidden columns, the view has them too.
+/// The view then converts its rows. If the definition ends in hidden columns or those of changes, the view has them too.
 pub(crate) fn select(table: &Table, stored: Option<(SchemaVersion, String)>) -> String {
     let (values, from) = match stored {
         Some((stored, relation)) => {
-            let mut visible = table.clone();
-            let hidden = visible.columns.extract_if(.., |column| HIDDEN_COLUMNS.contains(&column.name.as_str()));
+            let (mut visible, mut carried) = (table.clone(), HIDDEN_COLUMNS.to_vec());
+            carried.extend(CHANGE_COLUMNS.map(|(name, _)| name).into_iter().filter(|_| table.is_of_changes()));
+            let hidden = visible.columns.extract_if(.., |column| carried.contains(&column.name.as_str()));
             let hidden: Vec<String> = hidden.map(|column| column.name).collect();
             let rows = conversion::stored_rows(&visible.at(stored), relation);
-            let Projection { values, from } = visible.convert(stored, rows, &HIDDEN_COLUMNS);
+            let Projection { values, from } = visible.convert(stored, rows, &carried);
             ([values, hidden].concat(), format!("FROM {from}"))
         }
         None => {

@@ -25,7 +25,7 @@ impl Meta {
             MetaCommand::BeginChange { group, add, remove } => self.begin_change(group, add, remove),
             MetaCommand::CancelChange { group } => self.cancel_change(group),
             MetaCommand::EndChange { group, change, voters } => self.end_change(group, change, &voters),
-            MetaCommand::RaiseLevel { to } => self.raise_level(to),
+            MetaCommand::RaiseLevel { to, at } => self.raise_level(to, at),
             MetaCommand::Recover(to) => self.recover(to),
             MetaCommand::PartitionCreated { partition } => {
                 let Some(entry) = self.partition_mut(partition) else {

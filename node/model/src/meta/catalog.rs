@@ -5,6 +5,7 @@ use crate::feature::Feature;
 use crate::ids::TableId;
 use crate::meta::{Meta, MetaCommand, MetaError, MetaReply};
 use crate::table::Table;
+use crate::table_options::HISTORY_OPTION;
 
 impl MetaCommand {
     /// Its operations. None if it is no change of the catalog.
@@ -30,12 +31,24 @@ impl MetaCommand {
     }
 }
 
+fn names_history(op: &CatalogOp) -> bool {
+    match op {
+        CatalogOp::CreateTable { table, .. } => table.options.contains_key(HISTORY_OPTION),
+        CatalogOp::AlterTable { change: TableChange::SetOptions(changes), .. } => changes.contains_key(HISTORY_OPTION),
+        _ => false,
+    }
+}
+
 impl Meta {
     /// The command for a batch, in a form that all of the cluster's stores know.
     ///
     /// # Errors
     /// If the cluster's level has none.
     pub fn command(&self, ops: Vec<CatalogOp>) -> Result<MetaCommand, MetaError> {
+        // Replicas of the meta group that run an older release would not apply it as the others do.
+        if ops.iter().any(names_history) {
+            self.require(Feature::Transactions)?;
+        }
         match self.require(Feature::Catalog) {
             Ok(()) => Ok(MetaCommand::ChangeCatalog { ops }),
             Err(error) => <[CatalogOp; 1]>::try_from(ops).ok().and_then(|[op]| self.legacy_command(op)).ok_or(error),

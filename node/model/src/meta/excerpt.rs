@@ -21,6 +21,7 @@ impl Meta {
         Self {
             cluster: self.cluster,
             level: self.level,
+            history_since: self.history_since,
             epoch: self.epoch,
             catalog_version: self.catalog_version,
             stores: self.stores.clone(),

@@ -7,6 +7,7 @@
 use crate::feature::Feature;
 use crate::ids::StoreId;
 use crate::meta::{Meta, MetaError, MetaReply, StoreInfo};
+use crate::stamp::Stamp;
 
 /// This build's level: the newest formats that it can write on disk and on the wire. If you raise it, keep the previous
 /// level working.
@@ -57,7 +58,7 @@ impl Meta {
         (!self.has(Feature::RandomDistribution)).then_some(0)
     }
 
-    pub(super) fn raise_level(&mut self, to: u32) -> Result<MetaReply, MetaError> {
+    pub(super) fn raise_level(&mut self, to: u32, at: Option<Stamp>) -> Result<MetaReply, MetaError> {
         self.cluster.ok_or(MetaError::NotBootstrapped)?;
         if to <= self.level {
             return Ok(MetaReply::Done);
@@ -73,6 +74,9 @@ impl Meta {
             return Err(MetaError::StoresBehind { level: to, stores });
         }
         self.level = to;
+        if to == Feature::Transactions.level() {
+            self.history_since = at.unwrap_or_default();
+        }
         self.epoch.0 += 1;
         Ok(MetaReply::Done)
     }

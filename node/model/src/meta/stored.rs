@@ -17,6 +17,8 @@ use crate::table::{Table, is_default};
 struct Stored<'a> {
     cluster: Option<ClusterId>,
     level: u32,
+    #[serde(default, skip_serializing_if = "is_default")]
+    history_since: Stamp,
     epoch: Epoch,
     catalog_version: u64,
     stores: Cow<'a, BTreeMap<StoreId, StoreInfo>>,
@@ -58,6 +60,7 @@ impl Serialize for Meta {
         let stored = Stored {
             cluster: self.cluster,
             level: self.level,
+            history_since: self.history_since,
             epoch: self.epoch,
             catalog_version: self.catalog_version,
             stores: Cow::Borrowed(&self.stores),
@@ -90,6 +93,7 @@ impl<'de> Deserialize<'de> for Meta {
         Ok(Self {
             cluster: stored.cluster,
             level: stored.level,
+            history_since: stored.history_since,
             epoch: stored.epoch,
             catalog_version: stored.catalog_version,
             stores: stored.stores.into_owned(),

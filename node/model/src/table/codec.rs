@@ -69,6 +69,7 @@ impl Table {
             options,
             history,
             renames,
+            time_travel,
         } = self;
         id.0 != JSON_FORM
             && schema.is_main()
@@ -78,6 +79,7 @@ impl Table {
             && options.is_empty()
             && is_default(history)
             && *renames == 0
+            && time_travel.is_none()
             && columns.iter().all(Column::is_compact)
     }
 

@@ -1,5 +1,6 @@
 //! The call Query: waits for the writes to the statement's tables, runs it and streams its rows.
 
+mod time_travel;
 mod visible;
 
 use std::collections::BTreeMap;
@@ -43,6 +44,7 @@ async fn start(member: &Member, mut request: QueryRequest) -> Result<QueryAnswer
     let given = given.collect::<Result<_, QueryError>>()?;
     let groups = held(member, &request.partitions)?;
     let consistency = request.consistency();
+    let has_time_travel = tables.iter().any(|table| table.time_travel.is_some());
     let statement = Statement {
         sql: request.sql,
         checked_by: request.checked_by,
@@ -64,6 +66,7 @@ async fn start(member: &Member, mut request: QueryRequest) -> Result<QueryAnswer
         least: BTreeMap::new(),
         unapplied: Vec::new(),
         visibility: Visibility::ALL,
+        table_snapshots: BTreeMap::new(),
         accepts_later: request.snapshot.is_none(),
     };
     let ids: Vec<TableId> = tables.iter().map(|table| table.id).collect();
@@ -77,19 +80,19 @@ async fn start(member: &Member, mut request: QueryRequest) -> Result<QueryAnswer
         let frames = stream::iter([QueryFrame { frame: Some(start) }]).boxed();
         return Ok(QueryAnswer { applied: BTreeMap::new(), without_rows: false, frames });
     }
-    let run = |writes: &VisibleWrites| {
+    let run = |writes: &VisibleWrites, table_snapshots| {
         let timeout = deadline.saturating_duration_since(Instant::now());
-        member.rows.query(writes.add_to(Statement { timeout, ..statement.clone() }))
+        member.rows.query(writes.add_to(Statement { timeout, table_snapshots, ..statement.clone() }))
     };
     let (mut bounds, mut early, mut wait_until) = (Indexes::new(), None, deadline.min(Instant::now() + CATCH_UP));
     let mut known = None;
     if consistency == Consistency::Linearizable {
-        let applied = applied_completely(member, &groups, &request.partitions);
+        let applied = applied_completely(member, &groups, &request.partitions).filter(|_| !has_time_travel);
         // It is taken after the positions, and counts only if no entry follows these.
         known = applied.as_ref().and_then(|_| reader.known());
         let applied = applied.filter(|_| known.is_some());
         let visibility = known.clone().unwrap_or(Visibility::ALL);
-        let run_early = |applied: &Indexes| run(&VisibleWrites::applied(applied.clone(), visibility));
+        let run_early = |applied: &Indexes| run(&VisibleWrites::applied(applied.clone(), visibility), BTreeMap::new());
         (bounds, early) =
             member.speculation.run(applied, read_indexes(member, &groups, &tables, deadline), run_early).await?;
         wait_until = deadline;
@@ -104,16 +107,21 @@ async fn start(member: &Member, mut request: QueryRequest) -> Result<QueryAnswer
         Some((answer, visibility)) => (VisibleWrites::applied(bounds, visibility), answer?),
         None => {
             let reader = Reader { deadline: wait_until, ..reader };
-            let (visibility, bounds) = if consistency == Consistency::Stale || request.speculative {
+            let is_stale = (consistency == Consistency::Stale || request.speculative) && !has_time_travel;
+            let (visibility, mut bounds) = if is_stale {
                 let reached = wait_for_each(member, &groups, &bounds, wait_until, LocalReplica::wait_previewed).await;
                 reached.map_err(|groups| not_ready(&groups))?;
                 (Visibility { is_speculative: request.speculative, ..reader.stale() }, bounds)
             } else {
                 Box::pin(reader.snapshot(bounds)).await.map_err(|groups| not_ready(&groups))?
             };
+            let mut table_snapshots = BTreeMap::new();
+            if has_time_travel {
+                table_snapshots = Box::pin(time_travel::snapshots(reader, &tables, &visibility, &mut bounds)).await?;
+            }
             let writes = VisibleWrites::wait(member, &groups, &statement, bounds, visibility, wait_until).await;
             let writes = writes.map_err(|groups| not_ready(&groups))?;
-            let answer = run(&writes).await?;
+            let answer = run(&writes, table_snapshots).await?;
             (writes, answer)
         }
     };
@@ -129,6 +137,7 @@ async fn start(member: &Member, mut request: QueryRequest) -> Result<QueryAnswer
     if writes.stamp().is_some_and(|stamp| !reader.has_history(stamp)) {
         return Err(failure(Code::SnapshotTooOld, "the history of a table does not reach back so far".to_owned()));
     }
+    time_travel::check_histories(reader, &tables)?;
     // A table without a row here is new, or it was dropped between the check of the catalog and the query.
     if consistency != Consistency::Stale && answer.without_rows {
         read_indexes(member, &groups, &tables, deadline).await?;

@@ -210,7 +210,7 @@ mod tests {
                 replication: 1,
             },
             MetaCommand::RegisterStore { store, info: StoreInfo { level: LEVEL + 1, ..info } },
-            MetaCommand::RaiseLevel { to: LEVEL + 1 },
+            MetaCommand::RaiseLevel { to: LEVEL + 1, at: None },
             MetaCommand::DrainStore { store, draining: true },
         ];
         let committed = |(index, command): (u64, &MetaCommand)| CommittedEntry {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use raftduck_model::ledger::TxnId;
 use raftduck_model::{GroupId, PartitionId, Stamp, TableId};
-use raftduck_txn::{Call, Intent, Ledger, Reply, Status, Visibility};
+use raftduck_txn::{Call, CommittedSpan, Intent, Ledger, Reply, Status, Visibility};
 use tokio::time::Instant;
 
 use super::leaders;
@@ -71,6 +71,34 @@ impl Reader<'_> {
             }
             aborted.append(&mut unknown);
             fresh = read_indexes(self.member, self.groups, self.deadline).await?;
+        }
+    }
+
+    /// The transactions that have committed writes to the tables after a stamp, and up to that of a snapshot which the
+    /// caller has taken.
+    pub(crate) async fn commits_between(self, after: Stamp, closed: Stamp) -> Result<Vec<CommittedSpan>, Unavailable> {
+        let mut aborted = BTreeSet::new();
+        loop {
+            // The intents come first, since one may be settled meanwhile.
+            let (mut intents, mut unknown) = (self.intents(), BTreeSet::new());
+            intents.retain(|(_, intent)| intent.first <= closed);
+            let stamps = self.commits(&intents, Some(closed), &aborted, &mut unknown).await?;
+            if unknown.is_empty() {
+                let committed = intents.iter().zip(stamps).filter_map(|(intent, stamp)| Some((intent, stamp?)));
+                let unsettled = committed.flat_map(|((partition, intent), stamp)| {
+                    intent.spans(*partition).map(move |span| CommittedSpan { span, stamp })
+                });
+                let settled = |ledger: Ledger<'_>| {
+                    Vec::from_iter(self.tables.iter().flat_map(|table| ledger.committed_after(*table, after)))
+                };
+                let mut all: Vec<_> = self.each(settled).flatten().chain(unsettled).collect();
+                all.retain(|it| self.tables.contains(&it.span.table) && after < it.stamp && it.stamp <= closed);
+                all.sort_unstable();
+                all.dedup_by_key(|CommittedSpan { span, .. }| (span.table, span.partition, span.slot, span.first));
+                return Ok(all);
+            }
+            aborted.append(&mut unknown);
+            self.reach(&read_indexes(self.member, self.groups, self.deadline).await?).await?;
         }
     }
 

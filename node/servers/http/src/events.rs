@@ -63,7 +63,7 @@ fn last_event(headers: &HeaderMap) -> Result<Option<u64>, Problem> {
 }
 
 /// A permit for one of the caller's event streams, until it is dropped.
-fn turn(app: &App, caller: Caller) -> Result<OwnedSemaphorePermit, Problem> {
+pub(super) fn turn(app: &App, caller: Caller) -> Result<OwnedSemaphorePermit, Problem> {
     let most = app.control.limits.connections;
     let turn = app.streams.try_take(caller, most - most / RESERVED_SHARE, 1);
     turn.ok_or_else(|| {

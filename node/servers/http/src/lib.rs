@@ -17,6 +17,7 @@ use serde::Serialize;
 
 mod backups;
 pub mod body;
+mod changes;
 mod cluster;
 mod compression;
 mod console;
@@ -155,6 +156,7 @@ fn routes_without_bodies() -> Routes {
         .get(path::SCHEMA, tables::schema, tables::about_schema())
         .get(path::TABLES, tables::all, tables::about_all())
         .get(path::TABLE, tables::one, tables::about_one())
+        .get(path::CHANGES, changes::get, changes::about())
         .get(path::CLUSTER, cluster::cluster, cluster::about())
         .get(path::STORES, stores::stores, stores::about())
         .get(path::QUERIES, queries::all, queries::about_all())

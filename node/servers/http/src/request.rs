@@ -124,7 +124,7 @@ fn known_method(method: &Method) -> &'static str {
 
 /// Whether such requests are expected to take long, because they wait for jobs or stream events.
 fn is_expected_to_wait(method: &str, route: &str) -> bool {
-    matches!((method, route), ("POST", path::LEASE | path::KEY) | ("GET", path::JOB_EVENTS))
+    matches!((method, route), ("POST", path::LEASE | path::KEY) | ("GET", path::JOB_EVENTS | path::CHANGES))
 }
 
 struct LogEntry {

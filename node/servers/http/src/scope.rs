@@ -22,9 +22,18 @@ pub(super) async fn check(bearer: &Bearer, request: &mut Request) -> Result<(), 
         | ("POST", path::KEY, Some("watch"))
         | ("POST", plain::path::COMMAND, _) => return Ok(()),
         // The session checks the names.
-        (_, path::SQL | path::ROWS | path::INFER | path::TABLES | path::TABLE | path::QUERIES | path::QUERY, _)
-            if bearer.has_tables() =>
-        {
+        (
+            _,
+            path::SQL
+            | path::ROWS
+            | path::CHANGES
+            | path::INFER
+            | path::TABLES
+            | path::TABLE
+            | path::QUERIES
+            | path::QUERY,
+            _,
+        ) if bearer.has_tables() => {
             return Ok(());
         }
         (_, path::KEY, Some(key)) => Target::Key(key),

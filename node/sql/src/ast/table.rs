@@ -32,12 +32,18 @@ objects! {
 
     /// A table or a WITH clause, by its name.
     struct BaseTable {
-        at: Option<Raw> = "at_clause",
+        at: Option<At> = "at_clause",
         catalog: String = "catalog_name",
         column_aliases: Vec<String> = "column_name_alias",
         qualified_name: QualifiedName = "qualified_name",
         schema: String = "schema_name",
         name: String = "table_name",
+    }
+
+    /// `AT (unit => value)`.
+    struct At {
+        value: Expr = "expr",
+        unit: AtUnit = "unit",
     }
 
     /// Repeats the catalog, schema and name of a node. DuckDB reads this one.
@@ -114,6 +120,11 @@ keywords! {
         AsOf = "ASOF",
     }
 
+    enum AtUnit {
+        Timestamp = "TIMESTAMP",
+        Version = "VERSION",
+    }
+
     enum ShowKind {
         Describe = "DESCRIBE",
         Summarize = "SUMMARY",
@@ -135,6 +146,10 @@ impl TableRef {
 
     pub(crate) fn subquery(&self) -> Option<&Query> {
         if let TableKind::Subquery(derived) = &self.kind { Some(&derived.statement.query) } else { None }
+    }
+
+    pub(crate) fn at(&self) -> Option<&At> {
+        self.as_base()?.at.as_ref()
     }
 
     /// The name of the table or WITH clause that it reads.

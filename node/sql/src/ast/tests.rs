@@ -60,6 +60,7 @@ fn duckdb_writes_each_declared_kind_and_keyword() {
         ("limit_type", LimitUnit::WORDS),
         ("join_type", JoinKind::WORDS),
         ("ref_type", Matching::WORDS),
+        ("unit", AtUnit::WORDS),
         ("show_type", ShowKind::WORDS),
     ] {
         for field in words.iter().map(|word| format!("{key:?}:{word:?}")) {

@@ -160,7 +160,7 @@ impl SizeEstimator<'_> {
 
     fn relation(&mut self, node: &TableRef) -> SizeEstimate {
         match &node.kind {
-            TableKind::Base(table) => self.table(table),
+            TableKind::Base(table) => self.table(table).and(self.estimate(&table.at)),
             TableKind::Join(_) => self.estimate(&node.kind).deeper(),
             TableKind::Values(values) => {
                 SizeEstimate { columns: values.rows.first().map_or(1, Vec::len) as u64, ..self.estimate(&node.kind) }

@@ -172,9 +172,10 @@ impl<'a> Walk<'a> {
 
     fn table(&mut self, node: &TableRef, base: &BaseTable) -> Result<(), CheckError> {
         let (catalog, schema, name) = (base.catalog.as_str(), base.schema.as_str(), base.name.as_str());
-        if base.at.is_some() {
-            return Err(unsupported("AT (…) of a table", ": tables have one version", node.location));
+        if base.at.has(|part| part.is_subquery()) {
+            return Err(unsupported("a subquery as a time or position", ": use a parameter", node.location));
         }
+        self.facts.has_time_travel |= base.at.is_some();
         if self.is_clause(base) {
             return Ok(());
         }

@@ -31,7 +31,7 @@ impl Parser<'_> {
     pub(super) fn table_option(&mut self, has_value: bool, changes: &mut OptionChanges) -> Result<(), HeadError> {
         let Some(name) = OPTION_NAMES.into_iter().find(|name| self.is(name)) else {
             const ADVICE: &str =
-                "there are sort_key, retention, retention_column and evolve, and replicated for a new table";
+                "there are sort_key, retention, retention_column, evolve and history, and replicated for a new table";
             return Err(self.refuse("this option of a table", ADVICE));
         };
         if changes.contains_key(name) {

@@ -28,7 +28,8 @@ use super::states::has_large_state;
 use super::table_refs::{TableRefs, table_names_in};
 use crate::ast::{Expr, ExprKind, GroupMode, Modifier, Query, Select, Visit, WithClause};
 use crate::tree::index_of_alias;
-pub(super) use aggregation::{groups, is_order_independent};
+pub(crate) use aggregation::groups;
+pub(super) use aggregation::is_order_independent;
 use aggregation::{has_renamed_duplicate, may_unnest_struct};
 
 /// A query that stores can run on their own partitions, completely or in part.

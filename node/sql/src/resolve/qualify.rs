@@ -11,9 +11,10 @@ use raftduck_model::catalog::{
 use raftduck_model::ident::quote;
 
 use super::lookup::{Lookup, view_path};
-use super::{Dialect, column_name, is_named};
-use crate::ast::{BaseTable, Call, ColumnRef, Expr, ExprKind, Location, NodeMut, Query, TableKind, Visit};
+use super::{Dialect, changes, column_name, is_named};
+use crate::ast::{BaseTable, Call, ColumnRef, Expr, ExprKind, LiteralKind, Location, NodeMut, Query, TableKind, Visit};
 use crate::expression::replace;
+use crate::node::constant;
 use crate::tree::Tree;
 
 /// A definition whose names have their schemas.
@@ -157,6 +158,7 @@ impl<'a, D: Dialect> Qualifier<'a, D> {
                         self.part(&mut function.unknown)?;
                         if let Some(call) = function.function.as_call_mut() {
                             self.call(ObjectKind::TableMacro, call, table.location);
+                            self.table_of_changes(call);
                         }
                     }
                     kind => self.part(kind)?,
@@ -249,6 +251,25 @@ impl<'a, D: Dialect> Qualifier<'a, D> {
         self.uses.extend(catalog.object(ObjectKind::View, name).map(|view| view.id));
         if let Some(schema) = self.schema_to_write(ObjectKind::Table, &written, &name.schema) {
             (table.catalog, table.schema) = self.set_prefix(&mut table.qualified_name.path, vec![schema], place);
+        }
+    }
+
+    fn table_of_changes(&mut self, call: &mut Call) {
+        let is_it =
+            changes::is_call(call) && self.lookup.object(ObjectKind::TableMacro, &call.qualified_name.path).is_none();
+        let Some(mut table) = changes::table_of(call, None).ok().filter(|_| is_it) else { return };
+        let Some(argument) = call.arguments.first_mut() else { return };
+        if argument.expr.unqualified_name().is_some_and(|name| self.is_variable(name)) {
+            return;
+        }
+        let (written, clauses) = (table.qualified_name.clone(), std::mem::take(&mut self.clauses));
+        // Without a place, DuckDB prints the text.
+        self.base_table(&mut table, Location::default());
+        self.clauses = clauses;
+        if let Some(name) =
+            ObjectName::from_parts(&table.qualified_name.path).filter(|_| table.qualified_name != written)
+        {
+            argument.expr = constant(LiteralKind::String, &name.sql());
         }
     }
 

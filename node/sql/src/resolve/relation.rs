@@ -5,21 +5,47 @@ use raftduck_model::catalog::{
     Definition, MaterializedView, Object, ObjectKind, ObjectName, QualifiedName, SchemaName, SearchPath, View,
 };
 
-use super::{Environment, Resolver, Scope, storage_path, view_path};
-use crate::ast::{self, BaseTable, Expr, Query, Select, Star, TableKind, TableRef};
+use super::{Environment, Resolver, Scope, changes, storage_path, view_path};
+use crate::ast::{self, BaseTable, Call, Expr, Query, Select, Star, TableKind, TableRef};
 use crate::check::CheckError;
 use crate::materialized;
 use crate::node::{limit, select, statement, subquery};
 
 impl<'a, E: Environment> Resolver<'a, E> {
     pub(super) fn base_table(&mut self, node: &mut TableRef) -> Result<(), E::Error> {
-        // The check refuses AT.
-        let Some(base) = node.as_base().filter(|base| base.at.is_none()) else { return Ok(()) };
+        let Some(base) = node.as_base() else { return Ok(()) };
         let visible = self.clauses.get(self.scope.hidden_clauses..).unwrap_or_default();
         if base.bare_name().is_some_and(|name| visible.iter().any(|clause| clause.eq_ignore_ascii_case(name))) {
+            check_is_current(node, "a WITH clause")?;
             self.bind_alias(node);
             return Ok(());
         }
+        self.named_relation(node, false)
+    }
+
+    pub(super) fn is_changes(&self, call: &Call) -> bool {
+        changes::is_call(call) && self.find_macro(ObjectKind::TableMacro, &call.qualified_name.path).is_none()
+    }
+
+    pub(super) fn changes_of_table(&mut self, node: &mut TableRef) -> Result<(), E::Error> {
+        let TableKind::Function(function) = &mut node.kind else { return Ok(()) };
+        // The table's name may be an argument of a macro.
+        self.part(&mut function.function.kind)?;
+        let Some(call) = function.function.as_call() else { return Ok(()) };
+        let table = changes::table_of(call, node.location.offset())?;
+        node.kind = BaseTable { column_aliases: function.column_aliases.clone(), ..table }.into();
+        if node.alias.is_empty() {
+            node.alias = changes::FUNCTION.to_owned();
+        }
+        self.named_relation(node, true)
+    }
+
+    /// Resolves a base table that is no WITH clause. With `as_changes`, its AT is resolved already.
+    fn named_relation(&mut self, node: &mut TableRef, as_changes: bool) -> Result<(), E::Error> {
+        if !as_changes && node.at().is_some() {
+            self.part(&mut node.kind)?;
+        }
+        let Some(base) = node.as_base() else { return Ok(()) };
         let (catalog, parts, offset) = (self.catalog, &base.qualified_name.path, node.location.offset());
         let elsewhere = || {
             let why = format!("{:?} is not here: information_schema.tables lists all tables", parts.join("."));
@@ -34,12 +60,16 @@ impl<'a, E: Environment> Resolver<'a, E> {
             && let Some(table) = self.environment.system_table(&QualifiedName::new(schema.clone(), &name.name))
             && self.scope.path.shows_name(&table.qualified_name())
         {
+            check_is_current(node, "a system table")?;
             self.table(node, &table);
         } else if let Some(table) = catalog.table_named(&name) {
-            self.table(node, table);
+            let changes = as_changes.then(|| changes::definition(table, offset)).transpose()?;
+            self.table(node, changes.as_ref().unwrap_or(table));
         } else if let Some(object @ Object { definition: Definition::View(view), .. }) =
             catalog.object(ObjectKind::View, &name)
         {
+            // A view decides which rows its readers may see now, perhaps by other tables.
+            check_is_current(node, "a view")?;
             self.view(node, object, view)?;
         } else if self.scope.path.visible.is_none() && !catalog.has_schema(&name.schema) {
             return Err(elsewhere().into());
@@ -59,7 +89,8 @@ impl<'a, E: Environment> Resolver<'a, E> {
             base.catalog.is_empty()
                 && (base.schema.eq_ignore_ascii_case("main") || base.schema.is_empty() && !is_hidden)
         };
-        let is_changed = !(is_flat && node.as_base().is_some_and(is_right));
+        // A table with an AT gets another name later.
+        let is_changed = !(is_flat && node.as_base().is_some_and(is_right)) || node.at().is_some();
         match self.environment.target_of(table).filter(|target| target.name.eq_ignore_ascii_case(&node.alias)) {
             Some(target) => self.bind_in_schema(node, &target.schema, true),
             None => self.bind(node, &table.qualified_name(), is_changed),
@@ -118,6 +149,15 @@ impl<'a, E: Environment> Resolver<'a, E> {
         *path = storage_path(path.database);
         Ok(self.parse(&sql)?.0.query)
     }
+}
+
+/// Refuses AT and `changes` for a relation that has no history.
+fn check_is_current(node: &TableRef, kind: &str) -> Result<(), CheckError> {
+    if node.at().is_none() {
+        return Ok(());
+    }
+    let (what, advice) = (format!("reading the history of {kind}"), ": use AT and changes() on tables");
+    Err(CheckError::Unsupported { what, advice, offset: node.location.offset() })
 }
 
 fn keeps_all_rows(query: &Query) -> bool {

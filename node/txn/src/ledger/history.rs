@@ -2,16 +2,20 @@
 
 use std::time::Duration;
 
-use raftduck_model::{LogTime, Slot, Stamp, TableId};
+use raftduck_model::{LogTime, PartitionId, Slot, Stamp, TableId};
 use serde::{Deserialize, Serialize};
 
 use super::Ledger;
 use super::intents::Intent;
 use super::records::Key;
 use super::update::Draft;
+use crate::time_travel::CommittedSpan;
+use crate::visibility::Span;
 
 /// The most commits that a partition keeps for a table. Beyond that, its history gets shorter.
-pub const MAX_COMMITS: u32 = 10_000;
+/// Each takes about 20 bytes of memory.
+pub const MAX_COMMITS: u32 = 250_000;
+const BLOCK_COMMITS: u32 = 64;
 /// History expires in steps of this time, or of this share of its length.
 const MIN_STEP: Duration = Duration::from_secs(10);
 const STEPS: u64 = 8;
@@ -27,6 +31,8 @@ pub struct TableHistory {
     /// The oldest stamp at which the table can be read.
     pub horizon: Stamp,
     pub(super) commits: u32,
+    /// The key of the block that is being filled.
+    pub(super) block: (Stamp, Slot),
     /// The steps in which something has to expire, oldest first.
     pub(super) marks: Vec<Mark>,
 }
@@ -39,19 +45,47 @@ pub(super) struct Mark {
     stamp: Stamp,
 }
 
-/// The writes of a settled transaction.
-#[derive(Clone, Copy, Serialize, Deserialize)]
-pub(super) struct SettledCommit {
-    pub stamp: Stamp,
-    pub slot: Slot,
-    pub first: Stamp,
-    pub last: Stamp,
+/// The writes of some settled transactions. A key for each would take ten times as much memory.
+#[derive(Serialize, Deserialize)]
+struct Block {
+    /// Its key: the newest commit, and a number that tells it from other blocks with the same.
+    key: (Stamp, Slot),
+    /// The oldest write.
+    first: Stamp,
+    base: Stamp,
+    count: u32,
+    /// Four numbers for each transaction: its commit from `base`, its slot, and how long before the commit it has begun
+    /// and ended. As a text, they are only parsed if they are needed.
+    commits: String,
+}
+
+impl Block {
+    fn add(&mut self, intent: &Intent, stamp: Stamp) {
+        let since = |earlier: Stamp| stamp.0.wrapping_sub(earlier.0).cast_signed();
+        self.commits +=
+            &format!("{} {} {} {} ", since(self.base), intent.slot.0, since(intent.first), since(intent.last));
+        (self.key.0, self.first, self.count) = (self.key.0.max(stamp), self.first.min(intent.first), self.count + 1);
+    }
+
+    fn commits(self, table: TableId, partition: PartitionId) -> Vec<CommittedSpan> {
+        let numbers: Vec<i64> = self.commits.split(' ').filter_map(|number| number.parse().ok()).collect();
+        let commit = |&[commit, slot, first, last]: &[i64; 4]| {
+            let stamp = Stamp(self.base.0.wrapping_add_signed(commit));
+            let [first, last] = [first, last].map(|before| Stamp(stamp.0.wrapping_add_signed(-before)));
+            CommittedSpan { span: Span { table, partition, slot: Slot(slot as u16), first, last }, stamp }
+        };
+        numbers.as_chunks().0.iter().map(commit).collect()
+    }
+
+    fn key(&self, table: TableId) -> Key {
+        Key::Commit(table, self.key.0, self.key.1)
+    }
 }
 
 impl TableHistory {
     pub(super) fn new(table: TableId) -> Self {
         let [committed, written, deleted, horizon] = [Stamp::default(); 4];
-        Self { table, committed, written, deleted, horizon, commits: 0, marks: Vec::new() }
+        Self { table, committed, written, deleted, horizon, commits: 0, block: Default::default(), marks: Vec::new() }
     }
 
     /// The horizon for a history of this length, if anything would expire.
@@ -71,39 +105,66 @@ impl TableHistory {
 }
 
 impl Ledger<'_> {
-    pub(super) fn commits_after(self, table: TableId, stamp: Stamp) -> Vec<SettledCommit> {
-        self.scan(&Key::commits(table), &Key::Commit(table, stamp, Slot::MAX).bytes()).collect()
+    /// The settled writes to a table that committed after a stamp.
+    pub fn committed_after(self, table: TableId, stamp: Stamp) -> Vec<CommittedSpan> {
+        self.commits(table, stamp, Stamp::MAX)
     }
 
-    fn oldest_commit(self, table: TableId) -> Option<SettledCommit> {
-        self.scan(&Key::commits(table), &[]).next()
+    /// Those of them that began up to the stamp.
+    pub fn committed_later(self, table: TableId, stamp: Stamp) -> Vec<Span> {
+        self.commits(table, stamp, stamp).into_iter().map(|commit| commit.span).collect()
+    }
+
+    fn commits(self, table: TableId, after: Stamp, begun: Stamp) -> Vec<CommittedSpan> {
+        let (prefix, earlier) = (Key::commits(table), Key::Commit(table, after, Slot::MAX).bytes());
+        let blocks = self.scan::<Block>(&prefix, &earlier).filter(|block| block.first <= begun);
+        let commits = blocks.flat_map(|block| block.commits(table, self.partition));
+        commits.filter(|commit| commit.stamp > after && commit.span.first <= begun).collect()
     }
 }
 
 impl Draft<'_> {
     pub(super) fn record_commit(&mut self, table: TableId, intent: &Intent, stamp: Stamp) {
-        let Intent { slot, first, last, .. } = *intent;
         let mut history = self.now().history(table);
-        self.put(Key::Commit(table, stamp, slot), &SettledCommit { stamp, slot, first, last });
-        (history.committed, history.commits) = (history.committed.max(stamp), history.commits + 1);
+        let (newest, number) = history.block;
+        let mut block = match self.now().get::<Block>(Key::Commit(table, newest, number)) {
+            Some(block) if block.count < BLOCK_COMMITS => {
+                self.delete(block.key(table));
+                block
+            }
+            _ => {
+                let key = (stamp, Slot((number.0 + 1) % Slot::MAX.0));
+                Block { key, first: intent.first, base: stamp, count: 0, commits: String::new() }
+            }
+        };
+        block.add(intent, stamp);
+        self.put(block.key(table), &block);
+        (history.committed, history.commits, history.block) =
+            (history.committed.max(stamp), history.commits + 1, block.key);
         history.mark(self.time, stamp);
-        if history.commits > MAX_COMMITS
-            && let Some(oldest) = self.now().oldest_commit(table)
-        {
-            self.delete(Key::Commit(table, oldest.stamp, oldest.slot));
-            (history.horizon, history.commits) = (history.horizon.max(oldest.stamp), MAX_COMMITS);
+        if history.commits > MAX_COMMITS {
+            let oldest = self.now().scan::<Block>(&Key::commits(table), &[]).next();
+            self.forget_blocks(&mut history, oldest);
         }
         self.put(Key::Table(table), &history);
+    }
+
+    fn forget_blocks(&mut self, history: &mut TableHistory, blocks: impl IntoIterator<Item = Block>) {
+        for block in blocks {
+            self.delete(block.key(history.table));
+            (history.horizon, history.commits) =
+                (history.horizon.max(block.key.0), history.commits.saturating_sub(block.count));
+        }
     }
 
     /// Returns the stamp up to which deleted rows can go. A horizon of [`Stamp::MAX`] is for a dropped table.
     pub(super) fn expire(&mut self, table: TableId, horizon: Stamp) -> Stamp {
         let mut history = self.now().history(table);
         history.horizon = history.horizon.max(horizon);
-        let commits = self.now().commits_after(table, Stamp::default());
-        let (expired, kept) = commits.split_at(commits.partition_point(|commit| commit.stamp <= history.horizon));
-        expired.iter().for_each(|commit| self.delete(Key::Commit(table, commit.stamp, commit.slot)));
-        history.commits = kept.len() as u32;
+        let is_expired = |block: &Block| block.key.0 <= history.horizon;
+        let expired: Vec<_> = self.now().scan(&Key::commits(table), &[]).take_while(is_expired).collect();
+        self.forget_blocks(&mut history, expired);
+        let kept = self.now().committed_later(table, history.horizon);
         history.marks.retain(|mark| mark.stamp > history.horizon);
         let intents = self.now().intents().into_iter().filter(|intent| intent.tables.contains(&table));
         let firsts = intents.map(|intent| intent.first).chain(kept.iter().map(|commit| commit.first));
@@ -120,5 +181,60 @@ impl Draft<'_> {
             self.put(Key::Table(table), &history);
         }
         purged
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use raftduck_model::LogIndex;
+    use raftduck_model::kv::{Changes, KeyValues, KeyView};
+    use raftduck_model::ledger::{LedgerCommand, LedgerOp, PartWrite, TxnId, Writer};
+
+    use super::*;
+    use crate::Effect;
+
+    const TABLE: TableId = TableId(1);
+    const PARTITION: PartitionId = PartitionId(1);
+
+    fn read<T>(keys: &KeyValues, read: impl FnOnce(Ledger<'_>) -> T) -> T {
+        read(Ledger { partition: PARTITION, keys: KeyView { before: keys, since: &Changes::new() } })
+    }
+
+    fn apply(keys: &mut KeyValues, stamp: Stamp, op: LedgerOp) -> Effect {
+        let update = read(keys, |ledger| ledger.apply(&LedgerCommand { stamp, op }, LogIndex(1), LogTime(0), false));
+        keys.change(&update.changes.into_iter().map(|change| (change.key, (LogIndex(1), change.value))).collect());
+        update.effect
+    }
+
+    #[test]
+    fn commits_are_found_and_expire_in_whichever_order_they_were_settled() {
+        const COUNT: u64 = 300;
+        let (mut keys, mut all) = (KeyValues::default(), Vec::new());
+        let txn = |number| TxnId { home: PartitionId(2), number };
+        for number in 0..COUNT {
+            let (first, writer) = (Stamp::FIRST.plus(10 * number), Some(Writer { txn: txn(number), epoch: 0 }));
+            let parts = vec![PartWrite { writer, deletes: true, bytes: 1 }];
+            apply(&mut keys, first, LedgerOp::Write { table: TABLE, parts });
+            let span = Span { table: TABLE, partition: PARTITION, slot: Slot(number as u16 + 1), first, last: first };
+            all.push(CommittedSpan { span, stamp: first.plus(1 + number * 37 % 100) });
+        }
+        let end = Stamp::FIRST.plus(20 * COUNT);
+        for number in (0..COUNT).map(|number| number ^ 3) {
+            apply(&mut keys, end, LedgerOp::Settle { commits: vec![(txn(number), all[number as usize].stamp)] });
+        }
+        assert!(keys.bytes() < 30 * COUNT as usize, "{}", keys.bytes());
+        for horizon in (0..12 * COUNT).step_by(171).map(|ticks| Stamp::FIRST.plus(ticks)) {
+            let effect = apply(&mut keys, end, LedgerOp::Expire { table: TABLE, horizon });
+            all.retain(|commit| commit.stamp > horizon);
+            let mut found = read(&keys, |ledger| ledger.committed_after(TABLE, horizon));
+            found.sort();
+            assert_eq!(found, all);
+            let purged = all.iter().map(|commit| commit.span.first.previous()).fold(horizon, Stamp::min);
+            assert_eq!(effect, Effect::Purge(TABLE, purged));
+        }
+        assert_eq!(
+            read(&keys, |ledger| (ledger.history(TABLE).commits, ledger.commits(TABLE, Stamp(0), end))),
+            (0, vec![])
+        );
     }
 }

@@ -26,9 +26,9 @@ pub struct Events<T> {
 }
 
 /// How long a server may send nothing before the client reconnects. Servers send something every few seconds.
-const SILENCE_TIMEOUT: Duration = Duration::from_secs(30);
+pub(super) const SILENCE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The maximum duration of one connection.
-const CONNECTION_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 60 * 60);
+pub(super) const CONNECTION_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 
 impl<T: DeserializeOwned> Events<T> {
     pub(super) fn new(client: Client, url: Url, wanted: Option<KeyWatchRequest>) -> Self {

@@ -250,6 +250,7 @@ mod tests {
             least: BTreeMap::new(),
             unapplied: Vec::new(),
             visibility: raftduck_txn::Visibility::ALL,
+            table_snapshots: BTreeMap::new(),
             accepts_later: true,
         }
     }

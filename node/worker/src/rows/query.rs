@@ -22,7 +22,9 @@ pub(crate) async fn query(
     mut statement: Statement,
 ) -> Result<QueryAnswer, store::QueryError> {
     // Caches know only the applied rows. This is asked after they are found unchanged.
-    let is_applied = |it: &Statement| engine.is_applied_state(&it.visibility, &it.tables, &it.partitions);
+    let is_applied = |it: &Statement| {
+        it.table_snapshots.is_empty() && engine.is_applied_state(&it.visibility, &it.tables, &it.partitions)
+    };
     if !statement.unless_changed_since.is_empty()
         && statement.unapplied.is_empty()
         && let Some(applied) = engine.unchanged(&statement.watched, &statement.unless_changed_since)
@@ -55,6 +57,7 @@ pub(crate) async fn query(
         query_tables: statement.temporary_tables.into_iter().map(|(table, rows)| QueryTable { table, rows }).collect(),
         unapplied: statement.unapplied,
         visibility: statement.visibility,
+        table_snapshots: statement.table_snapshots,
         watched: statement.watched,
         in_any_order: statement.in_any_order,
         max_rows: statement.max_rows,

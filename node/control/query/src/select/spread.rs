@@ -19,6 +19,7 @@ use tokio::time::Instant;
 use super::attempts::Means;
 use super::history::Strategy;
 use super::is_for_all;
+use crate::hidden_columns::stored_id;
 use crate::prepare::Query;
 use crate::remote::{StoreRefusal, size};
 use crate::ship::{Effort, Reduction, Spread};
@@ -129,7 +130,7 @@ impl<'a> Spreading<'a> {
         let mut bytes = None;
         for (id, columns) in &query.facts.tables {
             if let Some(table) = view.meta.tables.get(id).filter(|table| !table.is_replicated())
-                && let Some(size) = self.work.statements.sizes.of(self.work.control, *id, patience).await
+                && let Some(size) = self.work.statements.sizes.of(self.work.control, stored_id(table), patience).await
             {
                 *bytes.get_or_insert(0) += columns.bytes_of(table, size.bytes);
             }

@@ -14,12 +14,12 @@ fn a_level_is_raised_once_every_store_knows_it() {
     let first = meta.level;
     for number in 1..=3 {
         let left = (number..=3).map(store).collect();
-        let raised = meta.apply(MetaCommand::RaiseLevel { to: first + 1 });
+        let raised = meta.apply(MetaCommand::RaiseLevel { to: first + 1, at: None });
         assert_eq!(raised, Err(MetaError::StoresBehind { level: first + 1, stores: left }));
         register(&mut meta, number, first + 1).unwrap();
     }
     // The other stores learn of the change only from a new epoch.
-    raises_the_epoch_once(&mut meta, MetaCommand::RaiseLevel { to: first + 1 });
+    raises_the_epoch_once(&mut meta, MetaCommand::RaiseLevel { to: first + 1, at: None });
     assert_eq!(meta.level, first + 1);
 }
 
@@ -32,7 +32,7 @@ fn until_then_a_release_can_be_taken_back_and_afterwards_not() {
             register(&mut meta, number, level).unwrap();
         }
     }
-    meta.apply(MetaCommand::RaiseLevel { to: first + 1 }).unwrap();
+    meta.apply(MetaCommand::RaiseLevel { to: first + 1, at: None }).unwrap();
     let refused = Err(MetaError::WrongLevel { level: first, cluster: first + 1 });
     assert_eq!(register(&mut meta, 1, first), refused);
     assert_eq!(register(&mut meta, 4, first), refused, "nor does an old release join");
@@ -44,7 +44,7 @@ fn no_level_is_left_out() {
     let mut meta = cluster();
     let first = meta.level;
     assert!(matches!(register(&mut meta, 1, first + 2), Err(MetaError::WrongLevel { .. })));
-    assert!(matches!(meta.apply(MetaCommand::RaiseLevel { to: first + 2 }), Err(MetaError::Invalid { .. })));
+    assert!(matches!(meta.apply(MetaCommand::RaiseLevel { to: first + 2, at: None }), Err(MetaError::Invalid { .. })));
 }
 
 /// A replay by a later release gives the same level as the first execution.
@@ -82,4 +82,20 @@ fn a_table_has_a_partition_key_until_every_release_knows_of_tables_without() {
     meta.level = 2;
     meta.apply(create()).unwrap();
     assert_eq!((meta.default_key(), meta.tables[&TableId(1)].key()), (None, None));
+}
+
+#[test]
+fn history_begins_with_its_level() {
+    let (level, at) = (crate::Feature::Transactions.level(), Some(crate::Stamp::FIRST));
+    let mut meta = Meta { level: level - 1, ..cluster() };
+    meta.apply(create_t()).unwrap();
+    let change = crate::catalog::TableChange::SetOptions([("history".to_owned(), Some("1 day".to_owned()))].into());
+    let ops = vec![CatalogOp::AlterTable { table: crate::catalog::QualifiedName::main("t"), change }];
+    assert!(meta.command(ops.clone()).is_err());
+    refused(&mut meta, MetaCommand::ChangeCatalog { ops: ops.clone() });
+    (1..=3).for_each(|number| drop(register(&mut meta, number, level).unwrap()));
+    meta.apply(MetaCommand::RaiseLevel { to: level, at }).unwrap();
+    assert_eq!(Some(meta.history_since), at);
+    meta.apply(meta.command(ops).unwrap()).unwrap();
+    assert_eq!(meta.table("t").unwrap().history_time().as_secs(), 86_400);
 }

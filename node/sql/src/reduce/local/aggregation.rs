@@ -7,7 +7,7 @@ use crate::reduce::merge::is_aggregate;
 use crate::reduce::scope::{Column, Scope};
 
 /// Whether a query groups its rows.
-pub(in crate::reduce) fn groups(query: &Select) -> bool {
+pub(crate) fn groups(query: &Select) -> bool {
     // `GROUP BY ()` has a set without expressions.
     !query.group_sets.is_empty()
         || !query.group_by.is_empty()
