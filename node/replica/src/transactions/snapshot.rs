@@ -19,6 +19,8 @@ const LEADERLESS_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The groups that have no leader, or are too far behind here.
 type Unavailable = Vec<GroupId>;
+/// An intent's transaction and first stamp. A late write can begin another intent, which has another status.
+type IntentId = (TxnId, Stamp);
 
 /// A read of some tables in some of this store's partitions.
 #[derive(Clone, Copy)]
@@ -67,6 +69,7 @@ impl Reader<'_> {
             let mut unknown = BTreeSet::new();
             let stamp = self.newest(&aborted, &mut unknown).await?;
             if unknown.is_empty() {
+                self.reach(&fresh).await?;
                 return Ok(stamp);
             }
             aborted.append(&mut unknown);
@@ -111,12 +114,10 @@ impl Reader<'_> {
 
     /// All that this store has, without the writes that are not settled here. It is no snapshot.
     pub(crate) fn stale(self) -> Visibility {
-        let mut visibility = Visibility::ALL;
-        for (partition, intent) in self.intents() {
-            let spans = if Some(intent.txn) == self.own { &mut visibility.own } else { &mut visibility.hidden };
-            spans.extend(intent.spans(partition).filter(|span| self.tables.contains(&span.table)));
-        }
-        visibility
+        let own = self.intents().into_iter().filter(|(_, intent)| Some(intent.txn) == self.own);
+        let mut own: Vec<_> = own.flat_map(|(partition, intent)| Vec::from_iter(intent.spans(partition))).collect();
+        own.retain(|span| self.tables.contains(&span.table));
+        Visibility { own, is_stale: true, ..Visibility::ALL }
     }
 
     /// Whether the tables still have their history from this stamp on. Ask after the read has begun.
@@ -157,7 +158,11 @@ impl Reader<'_> {
     }
 
     /// The stamp of the newest commit to the tables.
-    async fn newest(self, aborted: &BTreeSet<TxnId>, unknown: &mut BTreeSet<TxnId>) -> Result<Stamp, Unavailable> {
+    async fn newest(
+        self,
+        aborted: &BTreeSet<IntentId>,
+        unknown: &mut BTreeSet<IntentId>,
+    ) -> Result<Stamp, Unavailable> {
         // The intents come first, since one may be settled meanwhile.
         let commits = self.commits(&self.intents(), None, aborted, unknown).await?;
         Ok(commits.into_iter().flatten().fold(self.newest_settled(), Stamp::max))
@@ -181,8 +186,8 @@ impl Reader<'_> {
     async fn visibility(
         self,
         stamp: Stamp,
-        aborted: &BTreeSet<TxnId>,
-        unknown: &mut BTreeSet<TxnId>,
+        aborted: &BTreeSet<IntentId>,
+        unknown: &mut BTreeSet<IntentId>,
     ) -> Result<Visibility, Unavailable> {
         let (own, mut others): (Vec<_>, Vec<_>) = self.intents().into_iter().partition(|it| Some(it.1.txn) == self.own);
         others.retain(|(_, intent)| intent.first <= stamp);
@@ -205,10 +210,10 @@ impl Reader<'_> {
         self,
         intents: &[(PartitionId, Intent)],
         closed: Option<Stamp>,
-        aborted: &BTreeSet<TxnId>,
-        unknown: &mut BTreeSet<TxnId>,
+        aborted: &BTreeSet<IntentId>,
+        unknown: &mut BTreeSet<IntentId>,
     ) -> Result<Vec<Option<Stamp>>, Unavailable> {
-        let mut by_home: BTreeMap<PartitionId, Vec<(TxnId, Stamp)>> = BTreeMap::new();
+        let mut by_home: BTreeMap<PartitionId, Vec<IntentId>> = BTreeMap::new();
         for (_, Intent { txn, first, is_aborted, .. }) in intents {
             if !is_aborted && Some(*txn) != self.own {
                 by_home.entry(txn.home).or_default().push((*txn, *first));
@@ -232,8 +237,8 @@ impl Reader<'_> {
         }
         let commit = |(_, Intent { txn, first, .. }): &(PartitionId, Intent)| match statuses.get(&(*txn, *first))? {
             Status::Committed(stamp) => Some(*stamp),
-            Status::Gone if !aborted.contains(txn) => {
-                unknown.insert(*txn);
+            Status::Gone if !aborted.contains(&(*txn, *first)) => {
+                unknown.insert((*txn, *first));
                 None
             }
             Status::Gone | Status::Open { .. } | Status::Unrecorded => None,
