@@ -168,7 +168,7 @@ impl Clients {
         };
         self.gateway().command(&bootstrap).await?;
         let (table, quiet) = (self.create(TABLE).await?, self.create(QUIET_TABLE).await?);
-        let coins = self.create_coin_tables().await?;
+        let coins = vec![self.create(COIN_TABLES[0]).await?, self.create(COIN_TABLES[1]).await?];
         tokio::spawn(self.clone().run_bystander(quiet, coins.clone()));
         self.gateways.iter().for_each(|gateway| _ = tokio::spawn(gateway.clone().follow_catalog()));
         for _ in 0..WRITERS {
@@ -190,7 +190,7 @@ impl Clients {
             tokio::spawn(self.clone().run_snapshot_reader(coins.clone()));
         }
         tokio::spawn(self.clone().send_late_copies());
-        tokio::spawn(self.clone().raise_level());
+        tokio::spawn(self.clone().raise_level(membership.level, coins[1].clone()));
         tokio::spawn(self.clone().drain_stores());
         self.change_schema(table).await?;
         std::future::pending().await
@@ -406,20 +406,21 @@ impl Clients {
         None
     }
 
-    async fn create_coin_tables(&self) -> anyhow::Result<Vec<Table>> {
-        let tables = vec![self.create(COIN_TABLES[0]).await?, self.create(COIN_TABLES[1]).await?];
-        let change = TableChange::SetOptions([("history".to_owned(), Some("2 seconds".to_owned()))].into());
-        let ops = vec![CatalogOp::AlterTable { table: tables[1].qualified_name(), change }];
-        self.change_catalog(MetaCommand::ChangeCatalog { ops }).await?;
-        Ok(tables)
-    }
-
-    /// Ends an upgrade, under load and faults.
-    async fn raise_level(self: Arc<Self>) {
-        sleep(self.random.up_to(MAX_UPGRADE_TIME)).await;
+    /// Ends an upgrade, if there is one, under load and faults. Then the table can get a short history.
+    async fn raise_level(self: Arc<Self>, from: u32, table: Table) {
+        if from < LEVEL {
+            sleep(self.random.up_to(MAX_UPGRADE_TIME)).await;
+        }
         let raise = MetaCommand::RaiseLevel { to: LEVEL, at: None };
         while !self.is_finishing() && self.gateway().command(&raise).await.is_err() {
             sleep(PAUSE).await;
+        }
+        let change = TableChange::SetOptions([("history".to_owned(), Some("2 seconds".to_owned()))].into());
+        let ops = vec![CatalogOp::AlterTable { table: table.qualified_name(), change }];
+        if !self.is_finishing()
+            && let Err(error) = self.change_catalog(MetaCommand::ChangeCatalog { ops }).await
+        {
+            self.check.fail(format!("the history cannot be set: {error}"));
         }
     }
 

@@ -266,10 +266,10 @@ impl Simulation<'_> {
     /// Whether a replica has an intent or a home's record, or a deleted row of the table with the short history.
     fn has_traces(&self) -> bool {
         let meta = self.meta();
+        let short = meta.table(COIN_TABLES[1]).filter(|table| table.history_time() < FORGET_TIMEOUT);
         meta.partitions.iter().any(|partition| {
             let has = |state: &Partition| {
-                let (ledger, rows) =
-                    (state.ledger(partition.id), meta.table(COIN_TABLES[1]).and_then(|it| state.rows.get(&it.id)));
+                let (ledger, rows) = (state.ledger(partition.id), short.and_then(|it| state.rows.get(&it.id)));
                 ledger.intents().len() + ledger.home_records().len() > 0
                     || rows.is_some_and(|rows| rows.values().any(|row| row.deleted_by.is_some()))
             };
