@@ -86,7 +86,10 @@ impl Cluster {
     /// Starts a worker on the existing volume of a cluster with one store, at a new address. `partitions` is the number
     /// of partitions that the volume has.
     pub async fn reopen(volume: &Path, partitions: u32) -> Result<Self> {
-        let config = ClusterConfig { workers: 1, partitions, ..ClusterConfig::default() };
+        Self::reopen_with(volume, ClusterConfig { workers: 1, partitions, ..ClusterConfig::default() }).await
+    }
+
+    pub async fn reopen_with(volume: &Path, config: ClusterConfig) -> Result<Self> {
         let mut cluster = Self::launch(launch::binary()?, config, |_| Some(volume.to_owned()))?;
         cluster.wait_ready().await?;
         Ok(cluster)

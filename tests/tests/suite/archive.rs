@@ -11,6 +11,9 @@ use raftduck_backup::{Backup, Error, Manifest, Target, expire, find, list};
 use raftduck_engine::plain::PlainDuckDb;
 use raftduck_objects::Location;
 use raftduck_tests::cluster::{Cluster, ClusterConfig, Role, TIMEOUT};
+use raftduck_tests::content::rows;
+use raftduck_tests::launch::TOKEN;
+use raftduck_tests::volume;
 use raftduck_tests::wait::until;
 use raftduck_wire::client::{Client, KeyIs};
 use raftduck_wire::http::{ArchiveStatus, OperationKind, OperationRequest, OperationState, SqlRequest};
@@ -131,6 +134,97 @@ async fn the_archive_follows_every_kind_of_change_and_copies_only_that() -> Resu
     Ok(())
 }
 
+async fn session(cluster: &Cluster) -> Result<tokio_postgres::Client> {
+    let url = format!("postgres://anyone:{TOKEN}@{}/raftduck", cluster.postgres_address(0));
+    let (client, connection) = tokio_postgres::connect(&url, tokio_postgres::NoTls).await?;
+    tokio::spawn(connection);
+    Ok(client)
+}
+
+async fn restore(client: &Client, id: &str, request: OperationRequest) -> Result<()> {
+    client.start_operation(id, &request).await?;
+    let ended = async || client.operation(id).await.ok().filter(|it| it.state != OperationState::Running);
+    let restore = until("the restore", TIMEOUT, ended).await?;
+    assert_eq!(restore.state, OperationState::Done, "{restore:?}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn points_that_are_taken_during_transfers_have_whole_transactions() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let (cluster, client) = start_archiving(4, folder.path(), &[OFTEN]).await?;
+    let accounts = "CREATE TABLE accounts (id INTEGER PRIMARY KEY, balance INTEGER);
+        INSERT INTO accounts SELECT i, 100 FROM range(20) AS r(i)";
+    execute(&client, accounts).await?;
+    let (backup, first) = archived(&client, folder.path()).await?;
+    let (open, transfers) = (session(&cluster).await?, session(&cluster).await?);
+    open.batch_execute("BEGIN; DELETE FROM accounts WHERE id = 19; INSERT INTO accounts VALUES (20, 1), (21, 2)")
+        .await?;
+    let (mut last, mut round) = (first.point.number, 0);
+    while last < first.point.number + 12 {
+        let (from, to) = (round % 19, round * 7 % 19);
+        let transfer = format!(
+            "BEGIN; UPDATE accounts SET balance = balance - {round} WHERE id = {from};
+             UPDATE accounts SET balance = balance + {round} WHERE id = {to}; COMMIT"
+        );
+        transfers.batch_execute(&transfer).await?;
+        (last, round) = (backup.latest().await?.context("no point")?.point.number, round + 1);
+        assert!(round < 10_000, "the archive gets no points");
+    }
+    for number in first.point.number..=last {
+        let (at, name) = (backup.manifest(number).await?.point.ended.to_string(), format!("at_{number}"));
+        let mut request = OperationRequest::new(OperationKind::Restore, "b".to_owned());
+        (request.at, request.table, request.new_name) = (Some(at), Some("accounts".to_owned()), Some(name.clone()));
+        restore(&client, &name, request).await?;
+        let sums = format!("SELECT count(*), max(id), sum(balance)::INTEGER FROM {name}");
+        assert_eq!(rows(&client, &sums).await?, json!([[20, 19, 2_000]]), "{name}");
+    }
+    open.batch_execute("COMMIT").await?;
+    check(&client, folder.path()).await.map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_late_commit_is_found_although_counts_stay_the_same_and_only_its_segments_are_copied() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let (folder, (cluster, client)) = (folder.path(), start_archiving(1, folder.path(), &[OFTEN]).await?);
+    let load = |from| format!("INSERT INTO t SELECT 1, i FROM range({from}, {from} + 1000) AS r(i)");
+    execute(&client, &format!("CREATE TABLE t (k INTEGER, v INTEGER) PARTITIONED BY (k); {}", load(0))).await?;
+    let (_, before) = check(&client, folder).await?;
+    let (late, undone) = (session(&cluster).await?, session(&cluster).await?);
+    late.batch_execute("BEGIN; INSERT INTO t VALUES (1, -1); SELECT count(*) FROM t").await?;
+    execute(&client, "INSERT INTO t VALUES (1, -2), (1, -3)").await?;
+    let (_, around) = check(&client, folder).await?;
+    undone.batch_execute("BEGIN; DELETE FROM t WHERE v = 5; UPDATE t SET v = -4 WHERE v = 6").await?;
+    execute(&client, &load(1_000)).await?;
+    let (_, after) = check(&client, folder).await?;
+
+    undone.batch_execute("ROLLBACK").await?;
+    late.batch_execute("DELETE FROM t WHERE v = -2; COMMIT").await?;
+    let (_, last) = check(&client, folder).await?;
+    let loaded = &names(&before) | &(&names(&after) - &names(&around));
+    assert_eq!((&loaded - &names(&last), last.point.rows), (BTreeSet::new(), 2_002));
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_archive_goes_on_when_the_level_is_raised_to_that_of_transactions() -> Result<()> {
+    let (folder, data) = (tempfile::tempdir()?, tempfile::tempdir()?);
+    let (folder, data) = (folder.path(), data.path().join("volume"));
+    volume::unpack(&Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures/volume-level-8/volume"), &data)?;
+    let control_flags = vec![&*format!("--location=b={}", folder.display()).leak(), "--archive=b", OFTEN].leak();
+    let config = ClusterConfig { workers: 1, partitions: 2, control_flags, ..ClusterConfig::default() };
+    let (cluster, client) = Cluster::reopen_with(&data, config).await?.with_client()?;
+    let (backup, before) = archived(&client, folder).await?;
+    cluster.finalise().await?;
+    execute(&client, "UPDATE many SET word = 'new' WHERE n % 100 = 1; INSERT INTO many (n) FROM range(9)").await?;
+    let (_, after) = archived(&client, folder).await?;
+    compare(&client, &open_script(&folder.join(backup.id()))?, "many").await?;
+    assert_eq!(after.point.rows, before.point.rows + 9);
+    let rows_of = |table| before.segments(table).iter().flat_map(|segment| &segment.files);
+    assert!(before.catalog.tables.keys().copied().flat_map(rows_of).all(|file| names(&after).contains(&file.name)));
+    Ok(())
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn an_archive_that_cannot_be_written_says_so_and_one_that_is_gone_begins_anew() -> Result<()> {
     let parent = tempfile::tempdir()?;
@@ -191,10 +285,7 @@ async fn a_gateway_that_is_stopped_adds_a_last_point() -> Result<()> {
 async fn a_backup_of_the_first_format_is_restored_and_read_by_plain_duckdb() -> Result<()> {
     let fixture = Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures/backup-format-1");
     let (_cluster, client) = start(1, &[format!("--location=b={}", fixture.display())]).await?;
-    client.start_operation("r", &OperationRequest::new(OperationKind::Restore, "b".to_owned())).await?;
-    let ended = async || client.operation("r").await.ok().filter(|it| it.state != OperationState::Running);
-    let restore = until("the restore", TIMEOUT, ended).await?;
-    assert_eq!(restore.state, OperationState::Done, "{restore:?}");
+    restore(&client, "r", OperationRequest::new(OperationKind::Restore, "b".to_owned())).await?;
 
     let (expected, script) = (PlainDuckDb::open_in_memory(256 << 20, 1)?, open_script(&fixture.join("archive"))?);
     expected.execute(&fs::read_to_string(fixture.join("statements.sql"))?.replace(" WITH (replicated)", ""))?;

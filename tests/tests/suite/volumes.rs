@@ -10,6 +10,7 @@ use raftduck_model::Feature;
 use raftduck_model::meta::LEVEL;
 use raftduck_tests::cluster::{Cluster, ClusterConfig, Role, TIMEOUT};
 use raftduck_tests::content::rows;
+use raftduck_tests::launch::TOKEN;
 use raftduck_tests::{volume, wait};
 use raftduck_wire::client::{Client, KeyIs, Rows, RowsOptions};
 use raftduck_wire::http::{NewJob, RowsAnswer, SqlRequest, media};
@@ -85,6 +86,26 @@ const MAINTAINED: &str = "
     CREATE MATERIALIZED VIEW app.earlier WITH (refresh = 'manual') AS SELECT count(*) AS m FROM app.visits";
 const LATE_VISIT: &str = "INSERT INTO app.visits VALUES ('2024-01-03', 'a')";
 
+/// From [`Feature::Transactions`] on. The transactions before the last checkpoint, each in a session of its own. The last
+/// two stay open.
+const TRANSACTIONS: [&str; 5] = [
+    "CREATE TABLE app.accounts (id INTEGER PRIMARY KEY, balance INTEGER) WITH (history = '1 day');
+     INSERT INTO app.accounts SELECT i, 100 FROM range(10) AS r(i)",
+    "BEGIN; UPDATE app.accounts SET balance = 90 WHERE id < 2; UPDATE app.accounts SET balance = 110 WHERE id IN (2, 3); COMMIT",
+    "BEGIN; DELETE FROM app.accounts WHERE id < 5; UPDATE app.accounts SET balance = 0; ROLLBACK",
+    "BEGIN; DELETE FROM app.accounts WHERE id = 4; UPDATE app.accounts SET balance = 200 WHERE id = 5",
+    "BEGIN; DELETE FROM app.accounts WHERE id = 6; UPDATE app.accounts SET balance = 0 WHERE id = 7",
+];
+/// How they go on after it. The last one never ends.
+const LATE_STEPS: [&str; 5] = [
+    "SELECT 1",
+    "BEGIN; UPDATE app.accounts SET balance = 50 WHERE id = 8; SAVEPOINT s; DELETE FROM app.accounts WHERE id < 4;
+     ROLLBACK TO s; UPDATE app.accounts SET balance = 150 WHERE id = 9; COMMIT",
+    "BEGIN; DELETE FROM app.accounts WHERE id < 4; ROLLBACK",
+    "COMMIT",
+    "INSERT INTO app.accounts VALUES (10, 1), (11, 1); DELETE FROM app.accounts WHERE id = 0",
+];
+
 /// Queries whose results must equal those of the build that wrote the volume.
 const QUERIES: [&str; 4] = [
     "SELECT * FROM every ORDER BY k",
@@ -126,6 +147,37 @@ async fn check_objects(client: &Client) {
     }
     let counts = "SELECT count(DISTINCT id), (SELECT count(*) FROM app.users) FROM app.typed";
     assert_eq!(rows(client, counts).await.unwrap(), json!([[2, 3]]));
+}
+
+async fn check_transactions(client: &Client) {
+    let balances = "SELECT list(balance ORDER BY id) FROM app.accounts";
+    let committed = json!([[[90, 90, 110, 110, 200, 100, 100, 50, 150]]]);
+    assert_eq!(rows(client, balances).await.unwrap(), committed);
+    let opened = client.value("accounts/opened").await.unwrap().unwrap().0;
+    let earlier = format!("{balances} AT (TIMESTAMP => '{}')", str::from_utf8(&opened).unwrap());
+    assert_eq!(rows(client, &earlier).await.unwrap(), json!([[vec![100; 10]]]));
+    // This waits until the open transaction is given up and undone.
+    let update = SqlRequest::new("UPDATE app.accounts SET balance = balance");
+    assert_eq!(client.insert_sql(&update, None).await.unwrap().rows, 9);
+    assert_eq!(rows(client, balances).await.unwrap(), committed);
+}
+
+/// Returns the session of each of [`TRANSACTIONS`].
+async fn begin_transactions(cluster: &Cluster, client: &Client) -> Vec<tokio_postgres::Client> {
+    let (url, mut sessions) =
+        (format!("postgres://anyone:{TOKEN}@{}/raftduck", cluster.postgres_address(0)), Vec::new());
+    for sql in TRANSACTIONS {
+        let (session, connection) = tokio_postgres::connect(&url, tokio_postgres::NoTls).await.unwrap();
+        tokio::spawn(connection);
+        session.batch_execute(sql).await.unwrap();
+        if sessions.is_empty() {
+            // A new leader's stamps are up to a second ahead of the clock.
+            tokio::time::sleep(Duration::from_secs(2)).await;
+            client.put("accounts/opened", jiff::Timestamp::now().to_string(), KeyIs::Absent).await.unwrap();
+        }
+        sessions.push(session);
+    }
+    sessions
 }
 
 #[test]
@@ -179,6 +231,9 @@ async fn check_volume(name: &str, level: u32) {
             "SELECT jobs.queue, state, schedule FROM raftduck.jobs, raftduck.schedules WHERE jobs.queue = 'mail'";
         assert_eq!(rows(&client, jobs).await.unwrap(), json!([["mail", "ready", "digest"]]));
     }
+    if Feature::Transactions.is_at(level) {
+        check_transactions(&client).await;
+    }
     assert_eq!(answers(&client).await, expected);
     // Idempotency keys from before and after the last checkpoint are known.
     for (key, from) in [("first", 0), ("second", ROWS)] {
@@ -228,9 +283,13 @@ async fn a_volume_of_this_level_is_written() {
         .schedule("yearly", "digest", &from_str(r#"{"cron": "0 0 1 1 *", "job": {"payload": 2}}"#).unwrap())
         .await
         .unwrap();
+    let sessions = begin_transactions(&cluster, &client).await;
     // What was written so far goes into DuckDB's file. What follows is only in the log.
     cluster.process(Role::Worker(0)).unwrap().terminate().unwrap();
     cluster.restart().await.unwrap();
+    for (session, sql) in sessions.iter().zip(LATE_STEPS) {
+        session.batch_execute(sql).await.unwrap();
+    }
     insert(&client, "second", ROWS).await;
     for change in CHANGES.into_iter().chain(OBJECT_CHANGES).chain([LATE_VISIT]) {
         let _: Value = client.statement(&SqlRequest::new(change), None).await.unwrap();
