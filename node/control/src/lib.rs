@@ -6,13 +6,18 @@
 //! The crates in this one's folder do the work. Each uses only those after it: `maintenance`, `write`, `query`,
 //! `cluster`, `request`.
 
+// Statements nest so many futures that the compiler needs more steps to prove them `Send`.
+#![recursion_limit = "256"]
+
 mod backup;
+mod changes;
 mod gateway;
 mod jobs;
 mod session;
 mod statement;
 pub mod upload;
 
+pub use changes::{ChangeFeed, FeedItem, FeedStart};
 pub use gateway::Gateway;
 pub use raftduck_cluster::control::Control;
 pub use raftduck_cluster::metrics::DEFINITIONS as METRICS;

@@ -27,8 +27,10 @@ use crate::gateway::Gateway;
 use crate::statement::{self, Description};
 
 mod commands;
+mod commit;
 mod held;
 mod keys;
+mod legacy;
 mod logging;
 mod portable;
 mod queries;
@@ -102,7 +104,7 @@ impl Session {
             if let StatementKind::Session(command) = &statement.kind {
                 return Ok(Description {
                     parameters: declared.to_vec(),
-                    schema: self.show(command)?.map(|rows| rows.schema()),
+                    schema: self.result_of(command)?.map(|rows| rows.schema()),
                 });
             }
             let (gateway, asked) = (self.gateway(), self.request(statement, Params::default(), &Options::default())?);
@@ -130,7 +132,7 @@ impl Session {
         if let StatementKind::Session(command) = &statement.kind {
             return results::logged(self.run_command(command, &options).await, logged);
         }
-        let asked = match self.request(statement, params, &options) {
+        let asked = match async { self.join(self.request(statement, params, &options)?).await }.await {
             Ok(asked) => asked,
             Err(problem) => return results::logged(Err(problem), logged),
         };
@@ -152,7 +154,7 @@ impl Session {
 
     async fn query(&self, asked: &StatementRequest, listed: RunningQuery) -> Result<StatementOutcome, Problem> {
         self.store_if_read(asked).await?;
-        let work = Box::pin(statement::run(&self.gateway().control, &self.gateway().statements, asked));
+        let work = statement::run(&self.gateway().control, &self.gateway().statements, asked);
         let mut outcome = listed.run(work).await.unwrap_or(Err(StatementError::Cancelled))?;
         if let StatementOutcome::Answer(mut answer) = outcome {
             answer.pieces = listed.answer(results::with_timeout(answer.pieces, asked));

@@ -16,6 +16,7 @@ use raftduck_wire::http::Consistency;
 use raftduck_write::computed::next_values::select_next_values;
 use raftduck_write::{alter, ddl, definition, dml};
 use tokio::time::timeout_at;
+use futures::future::BoxFuture;
 
 mod describe;
 
@@ -29,12 +30,17 @@ pub(crate) use describe::describe;
 /// See [`StatementError`]. After [`StatementError::Write`], some rows may have been written. After
 /// [`StatementError::Change`] with an unknown outcome, the catalog may have been changed. After any other error,
 /// nothing has been changed.
-pub(crate) async fn run(
-    control: &Control,
-    statements: &Statements,
-    asked: &StatementRequest,
-) -> Result<StatementOutcome, StatementError> {
-    let work = Execution { statements, control, asked };
+pub(crate) fn run<'a>(
+    control: &'a Control,
+    statements: &'a Statements,
+    asked: &'a StatementRequest,
+) -> BoxFuture<'a, Result<StatementOutcome, StatementError>> {
+    // The future's own type nests too deeply for its callers to compile.
+    Box::pin(run_in_turn(Execution { statements, control, asked }))
+}
+
+async fn run_in_turn(work: Execution<'_>) -> Result<StatementOutcome, StatementError> {
+    let Execution { statements, control, asked } = work;
     let reply = async {
         let before = (required_role(&asked.head) == Role::Admin).then(|| control.view().meta.clone());
         let outcome = run_with_current_catalog(work).await.map_err(|error| error.with_offset_in(&asked.sql));

@@ -110,7 +110,8 @@ impl Upload<'_> {
         let gateway = session.gateway();
         let notes = Mutex::default();
         let write = || async {
-            let write = Write { target: target().await?, key, digest, meter: self.meter.clone(), deadline };
+            let write =
+                Write { target: target().await?, key, within: None, digest, meter: self.meter.clone(), deadline };
             if on_conflict != OnConflict::Fail
                 && !matches!(&write.target, Target::Table(table) if !table.primary_key.is_empty())
             {
@@ -182,7 +183,7 @@ impl Upload<'_> {
             let read = move || Ok((body.read(&table, MESSAGE_BYTES, &room)?, room));
             let ((rows, noted), room) = gateway.run_blocking(caller, deadline, read).await?;
             let (control, statements, repeatable) =
-                (&gateway.control, &gateway.statements, self.key.zip(Some(self.digest)));
+                (&gateway.control, &gateway.statements, self.key.zip(splitter.is_repeatable.then_some(self.digest)));
             let evaluator =
                 Evaluator { control, statements, table: &splitter.table, caller, room: &room, deadline, repeatable };
             let rows = evaluator.complete(rows).await?;

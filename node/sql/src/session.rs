@@ -27,14 +27,17 @@ pub enum SessionStatement {
     Savepoint(String),
     Release(String),
     RollbackTo(String),
+    /// Shows the status of the transaction with this id, or of the session's own.
+    ShowTransaction(Option<String>),
+    KillTransaction(String),
 }
 
 /// What a client asks of a transaction.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Modes {
     pub is_read_only: Option<bool>,
-    /// REPEATABLE READ or SERIALIZABLE.
-    pub wants_snapshot: bool,
+    /// As the setting `transaction_isolation` spells it.
+    pub isolation: Option<&'static str>,
 }
 
 /// The statements of a script with their offsets, without semicolons and without empty ones.
@@ -64,6 +67,7 @@ impl SessionStatement {
                 Ok(Self::Commit)
             },
             "ROLLBACK" | "ABORT" => |parser| parser.rollback(),
+            "KILL" => |parser| parser.expect("TRANSACTION").and_then(|()| parser.id()).map(Self::KillTransaction),
             "SAVEPOINT" => |parser| parser.name().map(Self::Savepoint),
             "RELEASE" => |parser| parser.savepoint().map(Self::Release),
             _ => return Ok(None),
@@ -85,7 +89,8 @@ impl SessionStatement {
             Self::Set { value: None, .. } | Self::ResetAll => "RESET",
             Self::Set { .. } | Self::SetTransaction(_) | Self::SetDefaultModes(_) => "SET",
             Self::DiscardAll => "DISCARD ALL",
-            Self::Show(_) => "SHOW",
+            Self::Show(_) | Self::ShowTransaction(_) => "SHOW",
+            Self::KillTransaction(_) => "KILL",
             Self::Begin(_) => "BEGIN",
             Self::Commit => "COMMIT",
             Self::Rollback | Self::RollbackTo(_) => "ROLLBACK",
@@ -160,10 +165,9 @@ impl Parser<'_> {
             } else if self.take("READ WRITE") {
                 modes.is_read_only = Some(false);
             } else if self.take("ISOLATION LEVEL") {
-                modes.wants_snapshot = self.take_any(&["SERIALIZABLE", "REPEATABLE READ"]);
-                if !modes.wants_snapshot && !self.take_any(&["READ COMMITTED", "READ UNCOMMITTED"]) {
-                    return Err(self.expected("an isolation level"));
-                }
+                const LEVELS: [&str; 4] = ["read uncommitted", "read committed", "repeatable read", "serializable"];
+                let level = LEVELS.into_iter().find(|level| self.take(level));
+                modes.isolation = Some(level.ok_or_else(|| self.expected("an isolation level"))?);
             } else if !self.take_any(&[",", "DEFERRABLE", "NOT DEFERRABLE"]) {
                 return Ok(modes);
             }
@@ -183,7 +187,15 @@ impl Parser<'_> {
         if self.take(".") { Ok(format!("{name}.{}", self.name()?)) } else { Ok(name) }
     }
 
+    fn id(&mut self) -> Result<String, HeadError> {
+        self.next("an id in quotes", |token| Some(token.text.strip_prefix('\'')?.strip_suffix('\'')?.to_owned()))
+    }
+
     fn show(&mut self) -> Result<SessionStatement, HeadError> {
+        let is_level = self.rest.get(1).is_some_and(|word| word.is_word("ISOLATION"));
+        if !is_level && self.take("TRANSACTION") {
+            return Ok(SessionStatement::ShowTransaction(self.id().ok()));
+        }
         Ok(SessionStatement::Show(if self.take("ALL") { None } else { Some(self.setting()?) }))
     }
 
@@ -251,7 +263,7 @@ mod tests {
     #[test]
     fn the_spellings_of_both_dialects_are_read() {
         let set = |name: &str, value: &str| Set { name: name.into(), value: Some(value.into()), is_local: false };
-        let strict = Modes { is_read_only: Some(true), wants_snapshot: true };
+        let strict = Modes { is_read_only: Some(true), isolation: Some("repeatable read") };
         for (sql, expected) in [
             ("SET SESSION TIME ZONE 'Asia/Tokyo';", Some(set("timezone", "Asia/Tokyo"))),
             ("set search_path to \"a,b\", main", Some(set("search_path", "\"a,b\", main"))),

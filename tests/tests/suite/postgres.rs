@@ -2,7 +2,9 @@
 
 mod cancel;
 mod idle;
+mod isolation;
 mod messages;
+mod transactions;
 
 use std::pin::pin;
 use std::time::{Duration, SystemTime};

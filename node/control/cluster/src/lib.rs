@@ -1,7 +1,7 @@
 //! A gateway's view of the cluster, and its calls to the stores that are no queries.
 //!
-//! `view` follows the stores and the meta group. `route` sends rows to the leaders of their partitions, and `catalog`,
-//! `keys` and `lease` read and change what their names say.
+//! `view` follows the stores and the meta group. `route` sends rows to the leaders of their partitions, alone or in
+//! a `transaction`. `catalog`, `keys` and `lease` read and change what their names say.
 
 pub mod archive_status;
 pub mod catalog;
@@ -17,5 +17,6 @@ pub mod startup;
 pub mod table_locks;
 #[cfg(any(test, feature = "testkit"))]
 pub mod testkit;
+pub mod transaction;
 pub mod view;
 pub mod write_error;

@@ -2,6 +2,7 @@
 //! of each part is known or the time is up.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use tokio::sync::watch;
@@ -9,6 +10,7 @@ use tokio::sync::watch;
 pub(crate) mod append;
 mod call;
 mod crowded;
+mod ledger;
 mod mode;
 mod outcome;
 mod result;
@@ -19,14 +21,15 @@ pub mod testkit;
 pub use append::Order;
 pub use call::store_time;
 pub use mode::WriteMode;
-pub(crate) use outcome::WrittenPart;
-pub use outcome::{NotWrittenReason, PermanentFailure};
+pub use outcome::{NotWrittenReason, PermanentFailure, WrittenPart};
 pub use result::{AppendError, Appended, DuplicatePart, Failure};
 pub use split::{Chunk, Part, SplitError, Spread, split};
 
 use crate::metrics::Metrics;
 use crate::view::{ClusterView, Stores};
 use crowded::CrowdedPartitions;
+use parking_lot::Mutex;
+use raftduck_txn::Coordinator;
 
 #[derive(Clone)]
 pub struct Router {
@@ -37,6 +40,12 @@ pub struct Router {
     busy_wait: Duration,
     crowded: Arc<CrowdedPartitions>,
     mode: WriteMode,
+    /// See [`Self::stamp`].
+    stamp: Arc<AtomicU64>,
+    /// That of the transaction to which the parts belong.
+    coordinator: Option<Arc<Mutex<Coordinator>>>,
+    /// Whether parts without a table are calls to a ledger, and not transactions on keys.
+    is_for_ledger: bool,
 }
 
 impl Router {
@@ -46,11 +55,16 @@ impl Router {
         metrics: Arc<Metrics>,
         busy_wait: Duration,
     ) -> Self {
-        Self { view, stores, metrics, busy_wait, crowded: Arc::default(), mode: WriteMode::default() }
+        let (crowded, mode, stamp) = Default::default();
+        Self { view, stores, metrics, busy_wait, crowded, mode, stamp, coordinator: None, is_for_ledger: false }
     }
 
     /// A router that sends all parts in this mode.
     pub fn with(&self, mode: WriteMode) -> Self {
         Self { mode, ..self.clone() }
+    }
+
+    pub(crate) fn within(self, coordinator: Arc<Mutex<Coordinator>>) -> Self {
+        Self { coordinator: Some(coordinator), ..self }
     }
 }

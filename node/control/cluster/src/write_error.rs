@@ -2,6 +2,7 @@
 
 use crate::catalog::{CatalogUnavailable, ChangeError};
 use crate::route::{AppendError, SplitError};
+use raftduck_model::ledger::TxnId;
 
 mod problem;
 
@@ -27,9 +28,26 @@ pub enum WriteError {
     /// other rows now.
     #[error("an earlier attempt under the Idempotency-Key has not ended, or was cut short: a part of it may be done")]
     Unfinished,
-    /// The partition that the key chooses did not accept the request; nothing was written.
+    /// Partitions did not accept the request; nothing was written.
     #[error("{0}")]
-    KeyNotRegistered(AppendError),
+    Unwritten(AppendError),
+    /// The key was used below level 9, where requests are recorded in other ways.
+    #[error("the Idempotency-Key was used for another request")]
+    KeyOfEarlierLevel,
+    #[error("could not serialize access: another transaction has changed some of the rows")]
+    Conflict,
+    #[error("deadlock detected: the transaction waits for transaction {holder}, which waits for it")]
+    Deadlock { holder: TxnId },
+    #[error("the time was up while the statement waited for transaction {holder}, which has changed the same rows")]
+    Blocked { holder: TxnId },
+    #[error("the transaction was rolled back: it was ended, or its gateway lost touch with the workers")]
+    Aborted,
+    /// All rows of a request are written, or none.
+    #[error("no quorum confirmed the commit in time: all rows are written, or none")]
+    CommitUnknown {
+        /// The key under which the request can be repeated.
+        key: String,
+    },
     /// This gateway did not learn in time which columns the table had when the request was first sent.
     #[error(transparent)]
     Catalog(#[from] CatalogUnavailable),

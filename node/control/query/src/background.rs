@@ -12,7 +12,7 @@ use raftduck_wire::http::{Consistency, Partial};
 use uuid::Uuid;
 
 use crate::prepare::clock;
-use crate::{Options, Params, RequestContext, Statement, StatementError, StatementRequest};
+use crate::{Options, Params, RequestContext, Snapshot, Statement, StatementError, StatementRequest};
 
 impl StatementRequest {
     /// The request for work that nobody waits for. It may take as long as any statement.
@@ -33,6 +33,7 @@ impl StatementRequest {
             params: Default::default(),
             clock: clock(),
             consistency: Consistency::Linearizable,
+            snapshot: Snapshot::Newest,
             partial: Partial::Deny,
             max_rows: None,
             led_by: None,

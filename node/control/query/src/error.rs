@@ -69,6 +69,8 @@ pub enum StatementError {
     /// Not all rows of an INSERT are known to be written.
     #[error(transparent)]
     Write(#[from] WriteError),
+    #[error("{0}")]
+    SnapshotTooOld(String),
     /// No store can answer for some partition at the moment.
     #[error("{0}")]
     NoQuorum(String),
@@ -113,7 +115,7 @@ impl StatementError {
     pub fn staleness(&self) -> CatalogStaleness {
         match self {
             Self::CatalogChanged(_) => CatalogStaleness::Certain,
-            Self::Write(WriteError::KeyNotRegistered(error) | WriteError::Append { error, .. })
+            Self::Write(WriteError::Unwritten(error) | WriteError::Append { error, .. })
                 if error.is_of_a_dropped_table() || error.is_outdated() && !error.may_have_rows() =>
             {
                 CatalogStaleness::Certain
@@ -174,12 +176,10 @@ impl StatementError {
     /// The error of a statement that this one has ended after some of its writes. A retry under `key` completes it.
     pub fn interrupting(self, key: Option<String>) -> Self {
         let (cause, key) = match self {
-            Self::Write(WriteError::Append { error, .. } | WriteError::KeyNotRegistered(error)) => {
-                match error.refusal() {
-                    Some(reason) => (reason.to_string(), key.filter(|_| error.duplicate_key().is_none())),
-                    None => ("its time was up".to_owned(), key),
-                }
-            }
+            Self::Write(WriteError::Append { error, .. } | WriteError::Unwritten(error)) => match error.refusal() {
+                Some(reason) => (reason.to_string(), key.filter(|_| error.duplicate_key().is_none())),
+                None => ("its time was up".to_owned(), key),
+            },
             Self::Cancelled => ("it was cancelled".to_owned(), None),
             Self::Write(_)
             | Self::Split(_)

@@ -29,6 +29,7 @@ pub mod gather;
 pub mod hidden_columns;
 pub mod materialized;
 pub mod names;
+mod newest_commit;
 mod params;
 pub mod parsed;
 pub mod prepare;
@@ -47,8 +48,8 @@ pub use error::StatementError;
 pub use params::Params;
 pub use parsed::{Statement, StatementKind};
 pub use remote::size::table_bytes;
-pub use request::{Options, RequestContext, StatementRequest};
-pub use stored_rows::{RowsByEntry, StoredRows};
+pub use request::{Options, RequestContext, Snapshot, StatementRequest};
+pub use stored_rows::{StoredRows, WrittenRows};
 
 use remote::{Quarantine, size};
 use select::early;

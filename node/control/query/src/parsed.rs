@@ -76,7 +76,9 @@ impl Statement {
 
     pub fn returns_rows(&self) -> bool {
         match &self.kind {
-            StatementKind::Session(statement) => matches!(statement, SessionStatement::Show(_)),
+            StatementKind::Session(statement) => {
+                matches!(statement, SessionStatement::Show(_) | SessionStatement::ShowTransaction(_))
+            }
             StatementKind::Database(head) => match &**head {
                 ParsedStatement::InsertValues(insert) | ParsedStatement::InsertSelect(insert) => {
                     !insert.returning.is_empty()

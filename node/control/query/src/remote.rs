@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::StreamExt;
 use futures::stream::{self, BoxStream};
-use raftduck_model::{PartitionId, StoreId, Table, TableId};
+use raftduck_model::{PartitionId, Stamp, StoreId, Table, TableId};
 use raftduck_request::answer::{ResultError, ResultItem, ResultStream};
 use raftduck_request::meter::{Meter, StoreAnswer};
 use raftduck_rows::batch;
@@ -18,11 +18,12 @@ use tokio::time::{Instant, timeout_at};
 use tonic::Streaming;
 use uuid::Uuid;
 
-use crate::{Execution, StatementError, StatementRequest, hidden_columns};
+use crate::{Execution, Snapshot, StatementError, StatementRequest, hidden_columns};
 
 mod holdings;
 mod quarantine;
 pub(crate) mod size;
+mod snapshot;
 
 pub use holdings::Holdings;
 pub use quarantine::QuarantineHandle;
@@ -177,13 +178,9 @@ async fn call(work: Execution<'_>, query: StoreQuery<'_>, began: Instant) -> Res
     } else {
         query.watched.iter().map(|table| table.0).collect()
     };
-    let tables =
-        query.tables.iter().map(|table| serde_json::to_vec(&*hidden_columns::as_stored(table)).map(Bytes::from));
     let request = QueryRequest {
         sql: asked.zoned(query.sql),
-        tables: tables
-            .collect::<Result<_, _>>()
-            .map_err(|error| StatementError::Internal(format!("a table cannot be written as JSON: {error}")))?,
+        tables: encode_tables(query.tables)?,
         partitions: match query.read_bounds {
             Some(read_bounds) => read_bounds.to_vec(),
             None => query.partitions.iter().map(|p| PartitionBound { partition: p.0, least_index: 0 }).collect(),
@@ -206,6 +203,10 @@ async fn call(work: Execution<'_>, query: StoreQuery<'_>, began: Instant) -> Res
         checked_by: raftduck_engine::build().into(),
         caller: asked.call.caller.number().unwrap_or_default(),
         deliver: query.delivery.cloned(),
+        snapshot: if let Snapshot::At(stamp) = asked.snapshot { Some(stamp.0) } else { None },
+        txn: asked.call.transaction.as_ref().and_then(|transaction| transaction.id()).map(Into::into),
+        speculative: asked.snapshot == Snapshot::Speculative,
+        ..QueryRequest::default()
     };
     let response = if query.may_have_given
         && let Some(short) = without_kept_rows(&request)
@@ -217,7 +218,16 @@ async fn call(work: Execution<'_>, query: StoreQuery<'_>, began: Instant) -> Res
         client.query(request).await
     };
     let frames = response.map_err(|status| lost(&query, &status))?.into_inner();
-    first_rows(asked, &query, frames, cached, began).await
+    let answer = first_rows(asked, &query, frames, cached, began).await?;
+    // What the statement writes then commits after what it has read.
+    control.router.observe(Stamp(answer.start.snapshot));
+    Ok(answer)
+}
+
+fn encode_tables(tables: &[Table]) -> Result<Vec<Bytes>, StatementError> {
+    let tables = tables.iter().map(|table| serde_json::to_vec(&*hidden_columns::as_stored(table)).map(Bytes::from));
+    let failed = |error| StatementError::Internal(format!("a table cannot be written as JSON: {error}"));
+    tables.collect::<Result<_, _>>().map_err(failed)
 }
 
 /// The request without the rows of given tables that the store may have kept. None if it has no such tables.
@@ -286,6 +296,7 @@ pub(crate) async fn first_rows(
 /// Interprets an error that a store sent before any rows.
 fn refusal(asked: &StatementRequest, error: QueryError, query: &StoreQuery<'_>) -> StoreRefusal {
     match error.code() {
+        query_error::Code::SnapshotTooOld => StoreRefusal::Final(StatementError::SnapshotTooOld(error.detail)),
         query_error::Code::Statement => StoreRefusal::Final(StatementError::statement(error.detail)),
         query_error::Code::CatalogChanged => StoreRefusal::Final(StatementError::CatalogChanged(error.detail)),
         query_error::Code::Resources => StoreRefusal::Final(match error.lacking() {

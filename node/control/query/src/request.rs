@@ -5,11 +5,12 @@ use std::time::Duration;
 
 use raftduck_cluster::catalog::temporary::TemporarySchema;
 use raftduck_cluster::control::Control;
+use raftduck_cluster::transaction::Transaction;
 use raftduck_engine::{ProcessError, cast_sql, in_time_zone};
 use raftduck_formats::{MemoryReserver, ReserveError};
 use raftduck_model::catalog::DatabaseName;
 use raftduck_model::hash::BodyHasher;
-use raftduck_model::{BodyDigest, ColumnType, StoreId, Table, limits};
+use raftduck_model::{BodyDigest, ColumnType, Stamp, StoreId, Table, limits};
 use raftduck_request::answer::ResultError;
 use raftduck_request::caller::{Bearer, Caller, Reservation, TokenLimits};
 use raftduck_request::meter::Meter;
@@ -33,6 +34,8 @@ pub type ColumnCast = fn(&str, &ColumnType) -> String;
 pub struct Options {
     /// The client's idempotency key.
     pub key: Option<String>,
+    /// With a key, that of the script which has the statement.
+    pub script_digest: BodyDigest,
     pub max_rows: Option<u64>,
     /// Without one, the session's `statement_timeout` applies.
     pub timeout: Option<Duration>,
@@ -68,6 +71,8 @@ pub struct RequestContext {
     pub database: DatabaseName,
     pub temporary: Arc<TemporarySchema>,
     pub settings: Arc<Settings>,
+    /// The transaction whose writes the statement sees, and adds to.
+    pub transaction: Option<Arc<Transaction>>,
     pub notices: Notices,
     /// Measures the request from its arrival on.
     pub meter: Meter,
@@ -91,10 +96,21 @@ impl RequestContext {
             database: DatabaseName::default(),
             temporary: Arc::default(),
             settings: Arc::default(),
+            transaction: None,
             notices: Notices::default(),
             room: Arc::new(|_| Err(ReserveError::TooLarge)),
         }
     }
+}
+
+/// Which writes of other transactions a statement's queries see.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Snapshot {
+    /// Each takes its own, with all that was committed before.
+    Newest,
+    At(Stamp),
+    /// Every row that may exist once the open transactions have ended.
+    Speculative,
 }
 
 /// A statement to run: its options and its [`RequestContext`], checked and with defaults filled in.
@@ -110,6 +126,7 @@ pub struct StatementRequest {
     /// The value of `now()`. An UPDATE or DELETE may search for its rows several times, and needs the same time then.
     pub clock: Clock,
     pub consistency: Consistency,
+    pub snapshot: Snapshot,
     /// Whether the answer may leave out partitions that are unavailable.
     pub partial: Partial,
     pub max_rows: Option<u64>,
@@ -151,6 +168,7 @@ impl StatementRequest {
             params_text: params.text,
             clock: Clock { offset: call.settings.utc_offset(), ..clock() },
             consistency: options.consistency,
+            snapshot: Snapshot::Newest,
             partial: if options.allows_partial { Partial::Allow } else { Partial::Deny },
             max_rows: options.max_rows,
             timeout,

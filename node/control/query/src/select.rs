@@ -15,7 +15,7 @@ use raftduck_request::answer::{Answer, Coverage};
 use raftduck_request::meter::Stage;
 use raftduck_sql::token::without_comments;
 use raftduck_sql::{Division, Explain, Plan, Shipment, SplitContext, all_read_replicated};
-use raftduck_wire::http::Partial;
+use raftduck_wire::http::{Consistency, Partial};
 use tokio::time::Instant;
 
 use crate::names::with_named_tables;
@@ -69,6 +69,14 @@ impl Execution<'_> {
             return Err(StatementError::StoreEnded { why: "a query process that ran it ended too".to_owned(), again });
         }
         let mut query = self.prepare_as(text, &view.meta, names).await?;
+        if let Some(error) = query.unreadable.take() {
+            return Err(error);
+        }
+        // Changes from stores without a common snapshot would have gaps.
+        let linearizable = (query.has_time_travel() && asked.consistency == Consistency::Stale)
+            .then(|| Box::new(StatementRequest { consistency: Consistency::Linearizable, ..asked.clone() }));
+        let asked = linearizable.as_deref().unwrap_or(asked);
+        let work = Execution { asked, ..self };
         let view = if Arc::ptr_eq(&view.meta, &query.catalog) {
             view
         } else {
@@ -79,14 +87,16 @@ impl Execution<'_> {
         }
         let meter = &asked.call.meter;
         meter.enter(Stage::Plan);
-        let holdings = Holdings::of(&view, self.first_store(&query));
+        let holdings = Holdings::of(&view, work.first_store(&query));
+        // The request with a snapshot for all of the plan's queries, once it needs one.
+        let mut shared = None;
         // The query with the results of some subqueries, which it needs no more.
         let mut known = match quarantine.permission(Instant::now()) {
-            Permission::Anywhere => self.with_early_results(&view, &query, holdings.list(), explain).await,
+            Permission::Anywhere => work.with_early_results(&view, &query, holdings.list(), explain, &mut shared).await,
             _ => None,
         };
-        let mut spreading = Spreading::new(self, &view.meta, &query, may_spread, explain.is_some());
-        let mut attempts = Attempts::new(self, holdings);
+        let mut spreading = Spreading::new(work, &view.meta, &query, may_spread, explain.is_some());
+        let mut attempts = Attempts::new(work, holdings);
         loop {
             let is_quarantined =
                 explain != Some(Explain::Plan) && quarantine.permission(Instant::now()) != Permission::Anywhere;
@@ -109,7 +119,14 @@ impl Execution<'_> {
             if explain.is_some() {
                 meter.trace();
             }
-            match self.run_plan(&view, query, &plan, spread.as_ref(), &quarantine).await {
+            let run = async {
+                if shared.is_none() {
+                    shared = Box::pin(work.with_shared_snapshot(query, &plan)).await?;
+                }
+                let work = Execution { asked: shared.as_ref().unwrap_or(asked), ..work };
+                work.run_plan(&view, query, &plan, spread.as_ref(), &quarantine).await
+            };
+            match run.await {
                 Ok(answer) => {
                     if spread.is_none() {
                         attempts.remember_reduction_error(&view, query, &plan);

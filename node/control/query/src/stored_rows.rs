@@ -1,21 +1,30 @@
 //! Counts a table's rows by the log entries that wrote them. An UPDATE moves a row to a new entry, so only unchanged
 //! rows count for the entry that inserted them.
 
-use std::collections::BTreeMap;
-
 use raftduck_cluster::catalog;
 use raftduck_cluster::control::Control;
-use raftduck_model::{LogIndex, PartitionId, Table};
+use raftduck_cluster::write_error::WriteError;
+use raftduck_model::{Feature, PartitionId, Slot, Table};
 use raftduck_request::caller::Caller;
-use raftduck_sql::materialized::with_row_ids;
+use raftduck_sql::materialized::{Span, in_spans, with_row_ids};
+use serde::{Deserialize, Serialize};
 use tokio::time::timeout_at;
 
 use crate::gather::{for_each_batch, numbers};
 use crate::prepare::Names;
 use crate::{Execution, StatementError, StatementRequest, Statements};
 
-/// A number of rows for each of some log entries.
-pub type RowsByEntry = BTreeMap<(PartitionId, LogIndex), u64>;
+/// The rows that one request has written to a partition.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct WrittenRows {
+    pub partition: PartitionId,
+    /// The range of their `_idx`. Other transactions in it have other slots.
+    pub first: u64,
+    pub last: u64,
+    pub rows: u64,
+    /// Those that were left out because their primary keys were taken.
+    pub ignored: u64,
+}
 
 /// The rows of one table.
 #[derive(Clone, Copy)]
@@ -33,23 +42,18 @@ impl StoredRows<'_> {
         Ok(counts.iter().all(|[rows]| *rows == 0))
     }
 
-    /// How many of the `expected` rows the table lacks.
-    pub async fn missing(self, mut expected: RowsByEntry) -> Result<u64, StatementError> {
-        let indexes = expected.keys().map(|(_, index)| index.0);
-        let Some((first, last)) = indexes.clone().min().zip(indexes.clone().max()) else { return Ok(0) };
-        let listed = indexes.map(|index| index.to_string()).collect::<Vec<_>>().join(", ");
+    /// How many of these rows the table has.
+    pub async fn count(self, written: &[WrittenRows]) -> Result<u64, StatementError> {
+        let (first, last) = (written.iter().map(|it| it.first).min(), written.iter().map(|it| it.last).max());
+        let Some((first, last)) = first.zip(last) else { return Ok(0) };
+        let mask = u64::from(Slot::MAX.0);
+        let term = |WrittenRows { partition, first, last, .. }: &WrittenRows| {
+            format!("_part = {partition} AND _idx BETWEEN {first} AND {last} AND (_idx & {mask}) = {}", first & mask)
+        };
+        let (rows, terms) = (with_row_ids(self.table), written.iter().map(term).collect::<Vec<_>>().join(" OR "));
         // The range lets stores skip row groups.
-        let sql = format!(
-            "SELECT _part, _idx, count(*) FROM {} WHERE _idx BETWEEN {first} AND {last} AND _idx IN ({listed}) \
-             GROUP BY _part, _idx",
-            with_row_ids(self.table)
-        );
-        for [partition, index, found] in self.query(&sql).await? {
-            if let Some(rows) = expected.get_mut(&(PartitionId(partition as u32), LogIndex(index))) {
-                *rows = rows.saturating_sub(found);
-            }
-        }
-        Ok(expected.values().sum())
+        let sql = format!("SELECT count(*) FROM {rows} WHERE _idx BETWEEN {first} AND {last} AND ({terms})");
+        Ok(self.query(&sql).await?.into_iter().map(|[rows]| rows).sum())
     }
 
     pub async fn query<const N: usize>(self, sql: &str) -> Result<Vec<[u64; N]>, StatementError> {
@@ -78,4 +82,15 @@ pub(crate) async fn numbers_per_store<const N: usize>(
     })
     .await?;
     Ok(rows)
+}
+
+/// The condition for the rows between which no transaction can add any more. It names hidden columns.
+pub async fn settled_rows(work: Execution<'_>, table: &Table) -> Result<String, StatementError> {
+    let Execution { control, asked, .. } = work;
+    if !control.view().meta.has(Feature::Transactions) {
+        return Ok("true".to_owned());
+    }
+    let settled = control.router.settled(table.id, asked.deadline).await;
+    let until = Vec::from_iter(settled.map_err(|error| WriteError::Unwritten(error.nothing_written()))?.into_values());
+    Ok(in_spans(&[Span { after: vec![0; until.len()], until: Some(until) }]))
 }

@@ -29,6 +29,8 @@ mod listing;
 pub(crate) use definitions::find;
 use definitions::{INFORMATION_SCHEMA, Source};
 use listing::Lister;
+use raftduck_cluster::transaction::{self, OpenTransaction};
+use raftduck_model::meta::Meta;
 
 /// Rows are sent in pieces, since a catalog may have a million columns.
 const PIECE_BYTES: usize = 1 << 20;
@@ -94,6 +96,13 @@ pub(crate) async fn send_rows(
                 rows.send(entries.into_iter().map(of)).await?;
             }
         }
+        Source::Transactions => {
+            control.view().meta.require(Feature::Transactions)?;
+            let (catalog, only) = (asked.call.visible_catalog(&control.view().meta), asked.call.bearer.sees_only());
+            let mut open = transaction::list(control, asked.deadline).await?;
+            open.retain(|open| only.is_none_or(|caller| caller.number() == open.owner.caller));
+            rows.send(open.into_iter().map(|open| open_transaction(open, &catalog))).await?;
+        }
         Source::Catalog(listing) => {
             let catalog = asked.call.visible_catalog(&control.view().meta);
             let lister = Lister::new(&catalog, asked.call.database, known.schema == INFORMATION_SCHEMA);
@@ -111,6 +120,15 @@ pub(crate) async fn send_rows(
 fn job((queue, job): (String, JobInfo)) -> Map<String, Value> {
     let failure = job.failures.last().map(|failure| failure.error.clone());
     with(of(job), [("queue", json!(queue)), ("last_failure", json!(failure))])
+}
+
+fn open_transaction(open: OpenTransaction, catalog: &Meta) -> Map<String, Value> {
+    let tables = open.tables.iter().filter_map(|id| Some(catalog.tables.get(id)?.qualified_name().to_string()));
+    let began = jiff::Timestamp::from_microsecond(open.begun.unix_micros() as i64).ok();
+    of(json!({
+        "id": open.id.to_string(), "gateway": open.owner.gateway, "began": began.map(|began| began.to_string()),
+        "waits_for": open.waits_for.map(|holder| holder.to_string()), "tables": Vec::from_iter(tables),
+    }))
 }
 
 fn schedule((queue, name, schedule): (String, String, Schedule)) -> Map<String, Value> {

@@ -63,6 +63,10 @@ raftduck_wire::codes! {
     Cancelled = 409 "cancelled",
     /// A row has the primary key of another: nothing was written.
     DuplicateKey = 409 "duplicate_key",
+    /// Another transaction has changed the same rows, or this one was ended: run it again.
+    Conflict = 409 "conflict",
+    /// Transactions wait for each other, and this one gives way: run it again.
+    Deadlock = 409 "deadlock",
     /// The statement has written all of its rows, but its RETURNING clause has no result.
     NotReturned = 409 "not_returned",
     /// The lease no longer holds the job.
@@ -73,6 +77,8 @@ raftduck_wire::codes! {
     BackupConflict = 409 "backup_conflict",
     /// The history no longer has the changes right after the revision.
     RevisionGone = 410 "revision_gone",
+    /// A table's history does not reach back to the snapshot, time or position.
+    SnapshotTooOld = 410 "snapshot_too_old",
     /// A key does not meet the request's conditions.
     ConditionFailed = 412 "condition_failed",
     /// The body, or what it holds, is beyond a limit.

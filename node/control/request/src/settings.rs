@@ -23,7 +23,7 @@ enum Values {
 const FIXED: Values = Values::Only(&[]);
 const SWITCH: Values = Values::Parsed("on or off", switch);
 const MILLIS: Values = Values::Parsed("a time such as 30s", millis);
-const ISOLATION: Values = Values::Only(&["read uncommitted"]);
+const ISOLATION: Values = Values::Parsed("an isolation level, such as repeatable read", isolation);
 
 /// Names, defaults and possible values. Most exist because PostgreSQL's clients send or read them.
 const DEFINITIONS: &[(&str, &str, Values)] = &[
@@ -87,6 +87,7 @@ pub fn unknown(name: &str) -> Problem {
 impl Settings {
     pub fn get(&self, name: &str) -> Option<&str> {
         match definition(name) {
+            Some(("transaction_isolation", ..)) => Some(self.isolation()),
             Some((name, default, _)) => Some(self.changed.get(*name).map_or(*default, String::as_str)),
             None => self.changed.get(&name.to_ascii_lowercase()).map(String::as_str),
         }
@@ -153,10 +154,25 @@ impl Settings {
         timeout(self.changed.get("statement_timeout")?)
     }
 
+    pub fn isolation(&self) -> &str {
+        let set = self.changed.get("transaction_isolation").or(self.changed.get("default_transaction_isolation"));
+        set.map_or("read committed", String::as_str)
+    }
+
+    /// Whether all statements of a transaction read one snapshot.
+    pub fn is_repeatable(&self) -> bool {
+        matches!(self.isolation(), "repeatable read" | "serializable")
+    }
+
     pub fn is_read_only(&self) -> bool {
         let set = self.changed.get("transaction_read_only").or(self.changed.get("default_transaction_read_only"));
         set.is_some_and(|value| value == "on")
     }
+}
+
+fn isolation(text: &str) -> Option<String> {
+    const LEVELS: [&str; 4] = ["read uncommitted", "read committed", "repeatable read", "serializable"];
+    LEVELS.into_iter().find(|level| level.eq_ignore_ascii_case(text)).map(str::to_owned)
 }
 
 fn switch(text: &str) -> Option<String> {

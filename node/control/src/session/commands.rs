@@ -1,13 +1,16 @@
 //! Runs the statements for settings and transactions.
 
 use arrow::array::RecordBatch;
+use raftduck_model::limits;
 use raftduck_query::{Options, StatementOutcome};
 use raftduck_request::answer::{Answer, Coverage, record_batch, string_array};
 use raftduck_request::problem::{Code, Problem};
 use raftduck_request::settings;
 use raftduck_sql::session::{Modes, SessionStatement};
 use raftduck_wire::http::DdlAnswer;
+use tokio::time::Instant;
 
+use super::commit::transaction_row;
 use super::{Session, TransactionStatus};
 
 impl Session {
@@ -28,19 +31,12 @@ impl Session {
         self.0.state.lock().status()
     }
 
-    /// Fails the open transaction. Servers call it for errors of their own.
-    pub fn fail(&self) {
-        if let Some(transaction) = &mut self.0.state.lock().transaction {
-            transaction.has_failed = true;
-        }
-    }
-
-    /// Holds inserted rows until [`Self::end_implicit`], unless a transaction is open already.
+    /// Begins a transaction that [`Self::end_implicit`] ends, unless one is open already.
     pub fn begin_implicit(&self) {
         self.0.state.lock().begin();
     }
 
-    /// Commits an implicit transaction. After an error, drops its rows and warns of what stays.
+    /// Commits an implicit transaction. After an error, rolls it back and warns of what stays.
     pub async fn end_implicit(&self) -> Result<(), Problem> {
         if self.transaction_status() != TransactionStatus::Idle {
             return Ok(());
@@ -55,20 +51,9 @@ impl Session {
         Ok(())
     }
 
-    /// Ends the transaction without its held rows, and names what stays.
+    /// Rolls the transaction back, and names what stays.
     pub(super) fn abandon(&self) -> Option<String> {
         self.0.state.lock().end(false).effects_after(0)
-    }
-
-    async fn commit(&self, key: Option<&str>) -> Result<(), Problem> {
-        let Err(problem) = self.store_held(key).await else {
-            self.0.state.lock().end(true);
-            return Ok(());
-        };
-        let Some(effects) = self.abandon() else { return Err(problem) };
-        // Clients repeat a transaction after some errors, and would write this twice.
-        let detail = format!("{problem}. This stays of the transaction: {effects}");
-        Err(Problem::new(Code::PartlyWritten, detail))
     }
 
     pub(super) async fn run_command(
@@ -79,11 +64,25 @@ impl Session {
         let has_failed = self.0.state.lock().has_failed();
         let command =
             if has_failed && *command == SessionStatement::Commit { &SessionStatement::Rollback } else { command };
-        self.change_state(command)?;
-        if *command == SessionStatement::Commit {
-            self.commit(options.key.as_deref()).await?;
+        if matches!(command, SessionStatement::Savepoint(_)) && !has_failed && self.has_transactions() {
+            self.store_held(None, false).await?;
         }
-        Ok(match self.show(command)? {
+        self.change_state(command)?;
+        let mut rows = self.result_of(command)?;
+        match command {
+            SessionStatement::Begin(_) => self.take_key(options).await?,
+            SessionStatement::Commit => self.commit(options.key.as_deref()).await?,
+            SessionStatement::RollbackTo(_) => {
+                if let Some(started) = self.in_transaction(|open| open.started.clone()).flatten() {
+                    started.check_alive()?;
+                    started.undo_failed(Instant::now() + limits::STATEMENT_TIME).await?;
+                }
+            }
+            SessionStatement::ShowTransaction(id) => rows = Some(self.show_transaction(id.as_deref()).await?),
+            SessionStatement::KillTransaction(id) => self.kill_transaction(id).await?,
+            _ => {}
+        }
+        Ok(match rows {
             Some(rows) => StatementOutcome::Answer(Answer::of(rows, Coverage::default(), options.max_rows)),
             None => StatementOutcome::Done(DdlAnswer {
                 notes: Vec::new(),
@@ -100,20 +99,26 @@ impl Session {
         if !matches!(command, Rollback | RollbackTo(_)) {
             state.check_not_failed()?;
         }
-        if let Some(warning) = warning(command, state.status()) {
+        if let Some(warning) = warning(command, state.status(), self.has_transactions()) {
             self.0.notices.warn(warning);
         }
         if let Begin(_) = command {
             state.begin().is_explicit = true;
         }
-        let mut set_modes = |modes: &Modes, name, is_local| {
-            modes.is_read_only.map_or(Ok(()), |is_on| state.set(name, Some(&is_on.to_string()), is_local))
+        let mut set_modes = |modes: &Modes, prefix, is_local| {
+            let values = [
+                ("read_only", modes.is_read_only.map(|is_on| is_on.to_string())),
+                ("isolation", modes.isolation.map(str::to_owned)),
+            ];
+            let mut given =
+                values.into_iter().filter_map(|(name, value)| Some((format!("{prefix}transaction_{name}"), value?)));
+            given.try_for_each(|(name, value)| state.set(&name, Some(&value), is_local))
         };
         match command {
-            Begin(modes) | SetTransaction(modes) => set_modes(modes, "transaction_read_only", true)?,
-            SetDefaultModes(modes) => set_modes(modes, "default_transaction_read_only", false)?,
+            Begin(modes) | SetTransaction(modes) => set_modes(modes, "", true)?,
+            SetDefaultModes(modes) => set_modes(modes, "default_", false)?,
             Set { name, value, is_local } => {
-                state.set(name, value.as_deref(), *is_local || name == "transaction_read_only")?
+                state.set(name, value.as_deref(), *is_local || name.starts_with("transaction_"))?
             }
             DiscardAll if state.status() != TransactionStatus::Idle => {
                 return Err(
@@ -129,13 +134,13 @@ impl Session {
             Savepoint(name) => state.savepoint(name)?,
             Release(name) => state.release(name)?,
             RollbackTo(name) => state.roll_back_to(name)?,
-            Commit | Show(_) => {}
+            Commit | Show(_) | ShowTransaction(_) | KillTransaction(_) => {}
         }
         Ok(())
     }
 
-    /// The rows of SHOW. `None` for other statements.
-    pub(super) fn show(&self, command: &SessionStatement) -> Result<Option<RecordBatch>, Problem> {
+    /// The rows of SHOW, as far as the session knows them. `None` for other statements.
+    pub(super) fn result_of(&self, command: &SessionStatement) -> Result<Option<RecordBatch>, Problem> {
         let rows = match command {
             SessionStatement::Show(Some(name)) => {
                 let found = settings::canonical_name(name).zip(self.setting(name));
@@ -146,18 +151,26 @@ impl Session {
                 let (names, values): (Vec<_>, Vec<_>) = self.settings().into_iter().unzip();
                 record_batch(vec![("name", string_array(names)), ("setting", string_array(values))])
             }
+            SessionStatement::ShowTransaction(_) => return transaction_row(None, None).map(Some),
             _ => return Ok(None),
         };
         rows.map(Some).map_err(|error| Problem::internal(&error))
     }
 }
 
-fn warning(command: &SessionStatement, status: TransactionStatus) -> Option<&'static str> {
+fn warning(command: &SessionStatement, status: TransactionStatus, has_snapshots: bool) -> Option<&'static str> {
     use SessionStatement::*;
+    let isolation = match command {
+        Begin(modes) | SetTransaction(modes) | SetDefaultModes(modes) => modes.isolation,
+        Set { name, value, .. } if name.ends_with("transaction_isolation") => value.as_deref(),
+        _ => None,
+    };
+    let is = |level: &str| isolation.is_some_and(|wanted| wanted.eq_ignore_ascii_case(level));
     match (command, status) {
-        (Begin(modes) | SetTransaction(modes) | SetDefaultModes(modes), _) if modes.wants_snapshot => {
-            Some("the isolation level stays READ COMMITTED: the statements of a transaction share no snapshot")
+        _ if !has_snapshots && (is("repeatable read") || is("serializable")) => {
+            Some("the isolation level stays READ COMMITTED until the upgrade is finalised")
         }
+        _ if is("serializable") => Some("SERIALIZABLE is treated as REPEATABLE READ: write skew is possible"),
         (Begin(_), TransactionStatus::Open) => Some("there is already a transaction in progress"),
         (Commit | Rollback | SetTransaction(_) | Set { is_local: true, .. }, TransactionStatus::Idle) => {
             Some("there is no transaction in progress")

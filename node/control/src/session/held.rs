@@ -1,12 +1,11 @@
-//! The writes of a session. In a transaction, inserted rows are held until it commits, something reads them, something
-//! else is written, or memory runs short.
+//! The writes of a session. In a transaction, the gateway holds inserted rows, so that many statements share their log
+//! entries. It writes them when something reads them, something else is written, memory runs short, or at the commit.
 
 use std::sync::Arc;
 
 use arrow::array::RecordBatch;
-use arrow::compute::concat_batches;
 use futures::future::BoxFuture;
-use raftduck_cluster::route::SplitError;
+use raftduck_cluster::transaction;
 use raftduck_formats::{Body, MESSAGE_BYTES};
 use raftduck_model::catalog::ObjectName;
 use raftduck_model::hash::body_digest;
@@ -16,13 +15,15 @@ use raftduck_request::caller::{Caller, Role};
 use raftduck_request::meter::Meter;
 use raftduck_request::problem::{Code, Problem};
 use raftduck_rows::batch;
-use raftduck_rows::primary_key::{PrimaryKeys, describe};
+use raftduck_sql::ParsedStatement;
+use raftduck_sql::head::CopyStatement;
+use raftduck_wire::http::DdlAnswer;
 use raftduck_write::computed::Evaluator;
 use raftduck_write::held;
 use raftduck_write::rows::{self, Splitter, Target, Write};
 
 use super::state::Transaction;
-use super::transaction::{HeldRows, Position, size_of_rows};
+use super::transaction::{Position, size_of_rows};
 use super::{Session, TransactionStatus};
 use crate::statement;
 
@@ -72,16 +73,20 @@ impl Session {
         self.insert(table, rows, None).await.map(|()| count)
     }
 
-    fn in_transaction<T>(&self, work: impl FnOnce(&mut Transaction) -> T) -> Option<T> {
+    pub(super) fn in_transaction<T>(&self, work: impl FnOnce(&mut Transaction) -> T) -> Option<T> {
         self.0.state.lock().transaction.as_mut().map(work)
     }
 
     async fn insert(&self, table: Arc<Table>, rows: RecordBatch, key: Option<&str>) -> Result<(), Problem> {
         let room = self.reserve()?;
+        // Clients expect a duplicate key to be reported at its statement.
+        let is_checked = !table.primary_key.is_empty()
+            && self.transaction_status() != TransactionStatus::Idle
+            && self.started().is_some();
         match self.in_transaction(|open| open.writes.hold(table.clone(), rows.clone(), room)) {
-            Some(true) => Ok(()),
-            Some(false) => self.store_early(key).await,
-            None => self.store(table, rows, key).await,
+            Some(true) if !is_checked => Ok(()),
+            Some(_) => self.store_early(key).await,
+            None => self.store(table, rows, key, None).await,
         }
     }
 
@@ -92,14 +97,18 @@ impl Session {
         asked: &StatementRequest,
     ) -> Result<StatementOutcome, Problem> {
         let (control, statements) = (&self.gateway().control, &self.gateway().statements);
-        let run = || async { Ok(Box::pin(statement::run(control, statements, asked)).await?) };
-        if self.0.state.lock().transaction.is_none() {
-            return run().await;
+        let run = || async { Ok(statement::run(control, statements, asked).await?) };
+        let Some(is_replay) = self.in_transaction(|open| open.is_replay) else { return run().await };
+        if is_replay {
+            let (done, elapsed_ms) = (statement.tag().to_owned(), asked.call.meter.elapsed_ms());
+            return Ok(StatementOutcome::Done(DdlAnswer { notes: Vec::new(), done, table: None, elapsed_ms }));
         }
-        let key = asked.call().key.as_deref();
+        let (key, is_atomic) = (asked.call().key.as_deref(), asked.call.transaction.is_some());
         if statement.is_plain_insert() {
             let (table, rows) = Box::pin(held::rows_of(control, statements, asked)).await?;
-            Box::pin(self.check_keys(&table, &rows, key.is_some())).await?;
+            if !is_atomic {
+                Box::pin(self.check_keys(&table, &rows, key.is_some())).await?;
+            }
             let returned = Box::pin(held::returned(control, statements, asked, &table, &rows)).await?;
             let answer = asked.rows_answer(&table, rows.num_rows() as u64, false);
             return self
@@ -108,26 +117,16 @@ impl Session {
                 .map(|()| returned.map_or(StatementOutcome::Written(answer), StatementOutcome::Answer));
         }
         self.store_early(key).await?;
+        if is_atomic && statement.head().is_some_and(|head| changes_only_rows(head)) {
+            return run().await;
+        }
+        self.warn_of_effects();
         let outcome = run().await;
         if !matches!(&outcome, Ok(StatementOutcome::Written(written)) if written.rows == 0 && !written.created) {
             let words: Vec<_> = statement.sql().split_whitespace().take(20).collect();
             self.record(None, format!("{:.80}", words.join(" ")), outcome.as_ref().err());
         }
         outcome
-    }
-
-    /// Reports a duplicate primary key at its INSERT, where clients expect it. Storing the rows checks them again.
-    async fn check_keys(&self, table: &Table, rows: &RecordBatch, may_be_retry: bool) -> Result<(), Problem> {
-        // An implicit transaction commits right away, and a retry would find its own rows.
-        if table.primary_key.is_empty() || may_be_retry || self.transaction_status() == TransactionStatus::Idle {
-            return Ok(());
-        }
-        let keys = PrimaryKeys::of(rows, table).map_err(|error| Problem::internal(&error))?;
-        rows::probe(&self.gateway().control, table, rows).await?;
-        match self.in_transaction(|open| open.writes.take_keys(table.id, &keys)).flatten() {
-            Some(row) => Err(SplitError::DuplicateKey { row: row as u64 + 1, key: describe(rows, table, row) }.into()),
-            None => Ok(()),
-        }
     }
 
     /// Stores the held rows if a query has to see some of them.
@@ -142,14 +141,25 @@ impl Session {
     }
 
     async fn store_early(&self, key: Option<&str>) -> Result<(), Problem> {
-        if self.in_transaction(|open| open.is_explicit && !open.writes.has_effects()) == Some(true) {
-            self.0.notices.warn("the writes of this transaction so far take effect now: ROLLBACK cannot undo them");
+        if self.started().is_none() {
+            self.warn_of_effects();
         }
-        self.store_held(key).await
+        self.store_held(key, false).await
     }
 
-    /// Writes the held rows, table by table. `key` is that of the statement that causes it.
-    pub(super) fn store_held(&self, key: Option<&str>) -> BoxFuture<'_, Result<(), Problem>> {
+    fn warn_of_effects(&self) {
+        if self.in_transaction(|open| open.is_explicit && !std::mem::replace(&mut open.is_warned, true)) == Some(true) {
+            self.0.notices.warn(if self.has_transactions() {
+                "this statement takes effect now: ROLLBACK cannot undo it"
+            } else {
+                "the writes of this transaction so far take effect now: ROLLBACK cannot undo them"
+            });
+        }
+    }
+
+    /// Writes the held rows, table by table. `key` is that of the statement that causes it. If it `is_commit`, no other
+    /// write follows.
+    pub(super) fn store_held(&self, key: Option<&str>, is_commit: bool) -> BoxFuture<'_, Result<(), Problem>> {
         let (held, room) = self.in_transaction(|open| open.writes.take()).unwrap_or_default();
         if held.is_empty() {
             return Box::pin(async { Ok(()) });
@@ -157,46 +167,30 @@ impl Session {
         let (session, key) = (self.clone(), key.map(str::to_owned));
         Box::pin(self.to_end(async move {
             let _room = room;
-            session.store_all(held, key).await.inspect_err(|_| _ = session.in_transaction(Transaction::fail_for_good))
+            session.require(Role::Read)?;
+            let Some(started) = session.started() else {
+                let stored = session.store_separately(held, key).await;
+                return stored.inspect_err(|_| _ = session.in_transaction(Transaction::fail_for_good));
+            };
+            // If these rows are all that it writes, they may need only one log entry.
+            let is_all = is_commit && held.len() == 1 && started.id().is_none();
+            let has_key = session.in_transaction(|open| open.key.is_some()) == Some(true);
+            let within = (!is_all || has_key).then_some(started);
+            for held in held {
+                let (table, rows) = held.concat()?;
+                session.store(table, rows, None, within.clone()).await?;
+            }
+            Ok(())
         }))
     }
 
-    async fn store_all(&self, held: Vec<HeldRows>, key: Option<String>) -> Result<(), Problem> {
-        self.require(Role::Read)?;
-        // The rows were converted and checked by these definitions. An implicit transaction is as short as a single
-        // write, and like one it leaves a concurrent change to the partitions' leaders.
-        let catalog = match self.transaction_status() {
-            TransactionStatus::Idle => self.gateway().control.view().meta.clone(),
-            _ => self.gateway().catalog().await?,
-        };
-        let has_changed = |table: &&Table| catalog.tables.get(&table.id).is_none_or(|now| now.version != table.version);
-        if let Some(table) = held.iter().map(|held| &*held.table).find(has_changed) {
-            let detail =
-                format!("table {:?} was altered or dropped while the transaction held rows for it", table.name);
-            return Err(
-                Problem::new(Code::TableDropped, detail).hint("the held rows were not written: send them again")
-            );
-        }
-        for (number, HeldRows { table, batches }) in held.into_iter().enumerate() {
-            let Some((position, schema)) = batches.last().map(|(position, rows)| (*position, rows.schema())) else {
-                continue;
-            };
-            let rows = concat_batches(&schema, batches.iter().map(|(_, rows)| rows))
-                .map_err(|error| Problem::internal(&error))?;
-            drop(batches);
-            let what = format!(
-                "{} inserted into {:?}",
-                if rows.num_rows() == 1 { "1 row".to_owned() } else { format!("{} rows", rows.num_rows()) },
-                table.name
-            );
-            let stored = self.store(table, rows, key.as_ref().map(|key| format!("{key}.{number}")).as_deref()).await;
-            self.record(Some(position), what, stored.as_ref().err());
-            stored?;
-        }
-        Ok(())
-    }
-
-    async fn store(&self, table: Arc<Table>, rows: RecordBatch, key: Option<&str>) -> Result<(), Problem> {
+    pub(super) async fn store(
+        &self,
+        table: Arc<Table>,
+        rows: RecordBatch,
+        key: Option<&str>,
+        within: Option<Arc<transaction::Transaction>>,
+    ) -> Result<(), Problem> {
         let (gateway, deadline, version) = (self.gateway(), self.gateway().control.deadline(), table.version);
         // A retry whose rows have other values, as by `now()`, is refused and not written twice.
         let digest = match key {
@@ -218,12 +212,12 @@ impl Session {
                 gateway.run_blocking(self.bearer().caller, deadline, move || Ok(splitter.split(&rows)?)).await
             }
         };
-        let request = Write { target: Target::Table(table), key, digest, meter: Meter::default(), deadline };
+        let request = Write { target: Target::Table(table), key, within, digest, meter: Meter::default(), deadline };
         Box::pin(rows::write(&gateway.control, request, split)).await.map(drop)
     }
 
     /// Notes a write for a later ROLLBACK, unless it is known to have done nothing.
-    fn record(&self, position: Option<Position>, what: String, error: Option<&Problem>) {
+    pub(super) fn record(&self, position: Option<Position>, what: String, error: Option<&Problem>) {
         let what = match error.map(Problem::code) {
             None | Some(Code::NotReturned) => what,
             Some(Code::PartlyWritten | Code::OutcomeUnknown | Code::Internal) => {
@@ -233,4 +227,9 @@ impl Session {
         };
         self.in_transaction(|open| open.writes.add_effect(position, what));
     }
+}
+
+fn changes_only_rows(statement: &ParsedStatement) -> bool {
+    use ParsedStatement::*;
+    matches!(statement, InsertValues(_) | InsertSelect(_) | Change(_) | Copy(CopyStatement::From { .. }))
 }

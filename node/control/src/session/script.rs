@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use futures::TryStreamExt;
 use futures::future::BoxFuture;
+use raftduck_model::hash::body_digest;
 use raftduck_model::limits::STATEMENT_BYTES;
 use raftduck_query::{Options, Params, Statement, StatementError, StatementKind, StatementOutcome};
 use raftduck_request::problem::{Code, Problem};
@@ -64,9 +65,12 @@ impl Session {
         check_parameters(sql, &script, &params)?;
         // Hashed, so that the keys of the statements have room for their numbers.
         let key = options.key.as_ref().map(|key| format!("script-{:x}", Sha256::digest(key)));
+        let script_digest =
+            key.as_ref().map(|_| body_digest(format!("{}\0{sql}", params.text).as_bytes())).unwrap_or_default();
         for (number, (statement, (offset, _))) in (1..).zip(script.iter().zip(&texts)) {
             let params = Params { values: params.values.only(&statement.parameters()), text: params.text.clone() };
-            let options = Options { key: key.as_ref().map(|key| format!("{key}-{number}")), ..options.clone() };
+            let options =
+                Options { key: key.as_ref().map(|key| format!("{key}-{number}")), script_digest, ..options.clone() };
             let done = match self.execute(statement, params, options).await {
                 Ok(outcome) if number == script.len() => return Ok(outcome),
                 // Any of its rows may fail.

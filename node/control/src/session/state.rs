@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use raftduck_cluster::transaction::{self, CommitKey};
 use raftduck_request::problem::{Code, Problem};
 use raftduck_request::settings::Settings;
 
@@ -37,7 +38,15 @@ pub(super) struct Transaction {
     /// Whether it began with BEGIN, and not by the rules of a protocol.
     pub is_explicit: bool,
     pub has_failed: bool,
+    /// Whether the client knows that some of its statements cannot be undone.
+    pub is_warned: bool,
     pub writes: Writes,
+    /// Its part in the cluster, from its first statement on. None below level 9.
+    pub started: Option<Arc<transaction::Transaction>>,
+    /// That of the script which has begun it.
+    pub key: Option<CommitKey>,
+    /// Whether it has committed under its key before, so that its writes are skipped.
+    pub is_replay: bool,
     settings_before: Scoped,
     savepoints: Vec<Savepoint>,
 }
@@ -45,6 +54,7 @@ pub(super) struct Transaction {
 struct Savepoint {
     name: String,
     position: Position,
+    stored: transaction::Savepoint,
     settings: Scoped,
 }
 
@@ -59,6 +69,10 @@ impl State {
     }
 
     pub(super) fn set(&mut self, name: &str, value: Option<&str>, is_local: bool) -> Result<(), Problem> {
+        let has_started = self.transaction.as_ref().is_some_and(|open| open.started.is_some());
+        if name == "transaction_isolation" && has_started && value != Some(self.settings().isolation()) {
+            return Err(refusal("25001", "the isolation level has to be set before the transaction's first statement"));
+        }
         let value = value.or(self.initial.get(name)).unwrap_or_default();
         let Scoped { session, local } = &mut self.settings;
         if !is_local {
@@ -103,6 +117,8 @@ impl State {
     /// Ends the transaction. Unless it is committed, the settings are as before it.
     pub(super) fn end(&mut self, is_committed: bool) -> Writes {
         let Some(transaction) = self.transaction.take() else { return Writes::default() };
+        // An open result may still refer to it.
+        transaction.started.inspect(|started| started.roll_back());
         if !is_committed {
             self.settings = transaction.settings_before;
         }
@@ -117,12 +133,13 @@ impl State {
 
     pub(super) fn savepoint(&mut self, name: &str) -> Result<(), Problem> {
         let settings = self.settings.clone();
-        let Transaction { writes, savepoints, .. } = self.explicit()?;
+        let Transaction { writes, savepoints, started, .. } = self.explicit()?;
         if savepoints.len() == MAX_SAVEPOINTS {
             let detail = format!("a transaction has at most {MAX_SAVEPOINTS} savepoints");
             return Err(Problem::new(Code::TooLarge, detail).hint("RELEASE those that are no longer needed"));
         }
-        savepoints.push(Savepoint { name: name.to_owned(), position: writes.position(), settings });
+        let stored = started.as_ref().map(|started| started.savepoint()).unwrap_or_default();
+        savepoints.push(Savepoint { name: name.to_owned(), position: writes.position(), stored, settings });
         Ok(())
     }
 
@@ -130,17 +147,32 @@ impl State {
         self.explicit()?.pop_savepoint(name).map(drop)
     }
 
+    /// The caller has to undo the failed writes of [`Transaction::started`].
     pub(super) fn roll_back_to(&mut self, name: &str) -> Result<(), Problem> {
         let transaction = self.explicit()?;
-        let Savepoint { position, settings, .. } = transaction.pop_savepoint(name)?;
-        transaction.writes.roll_back(position)?;
+        let savepoint = transaction.pop_savepoint(name)?;
+        transaction.writes.roll_back(savepoint.position)?;
+        transaction.started.as_ref().inspect(|started| started.fail_since(savepoint.stored));
+        let settings = savepoint.settings.clone();
         transaction.has_failed = false;
+        transaction.savepoints.push(savepoint);
         self.settings = settings;
-        self.savepoint(name)
+        Ok(())
     }
 }
 
 impl Transaction {
+    /// Fails it, and gives up the writes that no savepoint can keep, since others may wait for them. Returns what is left
+    /// to undo them in.
+    pub(super) fn fail(&mut self) -> Option<Arc<transaction::Transaction>> {
+        let started = self.started.clone().filter(|_| !self.has_failed);
+        self.has_failed = true;
+        match self.savepoints.last() {
+            Some(savepoint) => started.inspect(|started| started.fail_since(savepoint.stored)),
+            None => started.inspect(|started| started.roll_back()).and(None),
+        }
+    }
+
     /// After held rows were lost, no savepoint may lead back to a state that had them.
     pub(super) fn fail_for_good(&mut self) {
         self.has_failed = true;

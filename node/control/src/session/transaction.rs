@@ -1,12 +1,14 @@
-//! The writes of a transaction: rows that are held until it commits, and changes that have taken effect.
+//! The writes of a transaction: rows that the gateway holds, and changes that have taken effect outside of it.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 
 use arrow::array::RecordBatch;
+use arrow::compute::concat_batches;
 use raftduck_formats::MemoryReserver;
 use raftduck_model::{Table, TableId};
 use raftduck_request::problem::{Code, Problem};
+use raftduck_rows::arrow_schema;
 use raftduck_rows::batch::held_bytes;
 use raftduck_rows::primary_key::PrimaryKeys;
 
@@ -38,6 +40,15 @@ pub(super) struct Writes {
 pub(super) struct HeldRows {
     pub table: Arc<Table>,
     pub batches: Vec<(Position, RecordBatch)>,
+}
+
+impl HeldRows {
+    pub(super) fn concat(self) -> Result<(Arc<Table>, RecordBatch), Problem> {
+        let schema =
+            self.batches.first().map_or_else(|| arrow_schema::of_table(&self.table), |(_, rows)| rows.schema());
+        let rows = concat_batches(&schema, self.batches.iter().map(|(_, rows)| rows));
+        Ok((self.table, rows.map_err(|error| Problem::internal(&error))?))
+    }
 }
 
 pub(super) fn size_of_rows(rows: &RecordBatch) -> usize {
@@ -114,7 +125,10 @@ impl Writes {
             !held.batches.is_empty()
         });
         let Some(effects) = self.effects_after(position) else { return Ok(()) };
-        Err(Problem::new(Code::NotSupported, format!("ROLLBACK cannot undo what has taken effect. This stays: {effects}"))
-            .hint("only rows of INSERT … VALUES and COPY are held until COMMIT, while nothing reads them and nothing else is written"))
+        Err(Problem::new(
+            Code::NotSupported,
+            format!("ROLLBACK cannot undo what has taken effect. This stays: {effects}"),
+        )
+        .hint("changes of the catalog take effect at once; before an upgrade to level 9 is finalised, most writes do"))
     }
 }

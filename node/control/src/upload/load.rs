@@ -8,12 +8,12 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use raftduck_cluster::control::Control;
-use raftduck_cluster::route::{DuplicatePart, WriteMode};
+use raftduck_cluster::route::WriteMode;
 use raftduck_model::{BodyDigest, OnConflict, Table};
-use raftduck_query::{RowsByEntry, StatementRequest, StoredRows};
+use raftduck_query::{StatementRequest, StoredRows, WrittenRows};
 use raftduck_request::problem::{Code, Problem};
 use raftduck_wire::http::{EarlierRows, RowsAnswer};
-use raftduck_write::rows::{Target, Write, is_registered, registering_entry, remember, write_in_mode};
+use raftduck_write::rows::{Target, Write, registering_entry, remember, write_in_mode};
 use raftduck_write::truncation::Truncation;
 
 use super::Upload;
@@ -71,21 +71,17 @@ impl Load<'_> {
             }
             written => written?,
         };
-        if is_first_run || duplicates.is_empty() {
+        if is_first_run || !answer.duplicate {
             return Ok(as_new(answer));
         }
         let is_idempotent = self.is_idempotent();
-        let mut expected = RowsByEntry::new();
-        for DuplicatePart { partition, index, rows, ignored } in &duplicates {
-            // The rows that were in the way may be gone.
-            let wanted = u64::from(*rows) + if is_idempotent { u64::from(*ignored) } else { 0 };
-            *expected.entry((*partition, *index)).or_default() += wanted;
-        }
-        let missing = stored.missing(expected).await?;
+        // The rows that were in the way may be gone.
+        let wanted = duplicates.iter().map(|part| part.rows + if is_idempotent { part.ignored } else { 0 });
+        let missing = wanted.sum::<u64>().saturating_sub(stored.count(&duplicates).await?);
         if missing > 0 && is_idempotent {
             return Ok(as_new(self.send(None).await?.0));
         }
-        let rows = duplicates.iter().map(|part| u64::from(part.rows)).sum();
+        let rows = if duplicates.is_empty() { answer.rows } else { duplicates.iter().map(|part| part.rows).sum() };
         Ok(RowsAnswer { earlier: Some(EarlierRows { rows, missing }), ..answer })
     }
 
@@ -94,11 +90,11 @@ impl Load<'_> {
     async fn current_key(&self, key: &str, truncation: Option<&Truncation>) -> Result<(String, bool), Problem> {
         let (control, deadline) = (self.control(), self.upload.deadline);
         let Some(truncation) = truncation else {
-            return Ok((key.to_owned(), is_registered(control, self.table, key, deadline).await?));
+            return Ok((key.to_owned(), registering_entry(control, self.table, key, deadline).await?.is_some()));
         };
         let successor = format!("{key}-after-{}", truncation.revision);
         // It outlasts the key that it has replaced.
-        if is_registered(control, self.table, &successor, deadline).await? {
+        if registering_entry(control, self.table, &successor, deadline).await?.is_some() {
             return Ok((successor, true));
         }
         Ok(match registering_entry(control, self.table, key, deadline).await? {
@@ -122,12 +118,12 @@ impl Load<'_> {
         self.on_conflict != OnConflict::Fail && !self.table.primary_key_positions().iter().any(is_computed)
     }
 
-    async fn send(&self, key: Option<&str>) -> Result<(RowsAnswer, Vec<DuplicatePart>), Problem> {
+    async fn send(&self, key: Option<&str>) -> Result<(RowsAnswer, Vec<WrittenRows>), Problem> {
         let Upload { digest, deadline, .. } = *self.upload;
         let (target, meter) = (Target::Table(self.table.clone()), self.upload.meter.clone());
         let mode = WriteMode { alone: true, ..self.on_conflict.into() };
         let read = |splitter| self.upload.parse_and_split(splitter, self.notes);
-        write_in_mode(self.control(), Write { target, key, digest, meter, deadline }, mode, read).await
+        write_in_mode(self.control(), Write { target, key, within: None, digest, meter, deadline }, mode, read).await
     }
 
     fn control(&self) -> &Control {

@@ -1,43 +1,90 @@
 //! Statements that write rows: INSERT, UPDATE, DELETE, MERGE, COPY and CREATE TABLE … AS.
 
-use raftduck_query::{Execution, StatementError, StatementOutcome, offset_of};
-use raftduck_sql::ParsedStatement;
-
-mod assignments;
+pub(crate) mod assignments;
 pub mod change;
-mod columns;
-mod copy;
-mod found;
-mod idempotency;
+pub(crate) mod columns;
+pub(crate) mod copy;
+pub(crate) mod found;
 pub(crate) mod insert;
 pub mod insert_select;
-mod load;
-mod on_conflict;
+pub(crate) mod load;
+pub(crate) mod on_conflict;
 pub mod points;
-mod replace;
+pub(crate) mod replace;
 pub mod returning;
-mod spool;
-mod upsert;
+pub(crate) mod spool;
+mod statement;
+pub(crate) mod upsert;
+
+use std::sync::Arc;
+
+use futures::future::BoxFuture;
+use raftduck_cluster::write_error::WriteError;
+use raftduck_query::names::with_named_tables;
+use raftduck_query::{Execution, StatementError, StatementOutcome};
+use raftduck_sql::head::CopyStatement;
+use raftduck_sql::{Change, ParsedStatement};
+use raftduck_wire::http::RowsAnswer;
+
+use self::statement::{Source, WriteStatement};
+use crate::{legacy, truncation};
 
 /// Runs the statement with the catalog that this gateway has.
-pub async fn run(work: Execution<'_>) -> Result<StatementOutcome, StatementError> {
+pub fn run(work: Execution<'_>) -> BoxFuture<'_, Result<StatementOutcome, StatementError>> {
+    // With the future's own type, every caller would compile all of this crate again.
+    Box::pin(dispatch(work))
+}
+
+async fn dispatch(work: Execution<'_>) -> Result<StatementOutcome, StatementError> {
+    let Execution { control, asked, .. } = work;
+    if let ParsedStatement::Copy(_) = &*asked.head {
+        copy::authorize(work)?;
+    }
     // Large futures are boxed, since each small INSERT would copy their bytes.
-    let written = match &*work.asked.head {
-        ParsedStatement::Change(head) => return Box::pin(change::change(work, head.clone())).await,
-        ParsedStatement::InsertValues(head) if !head.is_plain() => {
-            return Box::pin(upsert::insert(work, head, true)).await;
+    match &*asked.head {
+        ParsedStatement::CreateTableAs(head) => {
+            Box::pin(insert_select::create(work, head)).await.map(StatementOutcome::Written)
         }
-        ParsedStatement::InsertSelect(head) if !head.is_plain() => {
-            return Box::pin(upsert::insert(work, head, false)).await;
+        ParsedStatement::Copy(CopyStatement::To { query, files }) => {
+            copy::export(work, query, files).await.map(StatementOutcome::Written)
         }
-        ParsedStatement::InsertValues(head) => {
-            let offset = offset_of(&work.asked.sql, &head.rows);
-            insert::insert(work, head.clone()).await.map_err(|error| error.shifted(offset))
+        _ if legacy::is_needed(control, asked.call.key.as_deref()) && asked.call.transaction.is_none() => {
+            Box::pin(legacy::run(work)).await
         }
-        ParsedStatement::InsertSelect(head) => Box::pin(insert_select::insert(work, head)).await,
-        ParsedStatement::CreateTableAs(head) => Box::pin(insert_select::create(work, head)).await,
-        ParsedStatement::Copy(head) => Box::pin(copy::run(work, head)).await,
-        _ => Err(StatementError::Internal("the statement writes no rows".to_owned())),
+        _ => match write(work).await {
+            Err(StatementError::Write(WriteError::KeyOfEarlierLevel)) => Box::pin(legacy::run(work)).await,
+            outcome => outcome,
+        },
+    }
+}
+
+async fn write(work: Execution<'_>) -> Result<StatementOutcome, StatementError> {
+    let (name, source) = match &*work.asked.head {
+        ParsedStatement::Change(head) => return Box::pin(change(work, head)).await,
+        ParsedStatement::InsertValues(head) => (&head.table, Source::Values(head)),
+        ParsedStatement::InsertSelect(head) => (&head.table, Source::Select(head)),
+        ParsedStatement::Copy(CopyStatement::From { table, files }) => (table, Source::Files(files)),
+        _ => return Err(StatementError::Internal("the statement writes no rows".to_owned())),
     };
-    written.map(StatementOutcome::Written)
+    let table = Arc::new(work.target(&work.control.view().meta, name)?.clone());
+    let (done, returning) = WriteStatement::new(work, &table).run(source).await?;
+    work.asked.record_plan(work.control, "insert");
+    returning.finish(work, work.asked.rows_answer(&table, done.rows, done.is_duplicate)).await
+}
+
+async fn change(work: Execution<'_>, head: &Change) -> Result<StatementOutcome, StatementError> {
+    let Execution { control, asked, .. } = work;
+    let view = with_named_tables(&work.view_for(&asked.sql), &asked.sql);
+    let table = Arc::new(work.target(&view.meta, &head.table)?.clone());
+    let set: Vec<_> = head.set.iter().flatten().map(|(column, _)| column.clone()).collect();
+    columns::positions(&table, Some(&set))?;
+    change::search::check_names(&asked.sql)?;
+    let (done, returning) = WriteStatement::new(work, &table).run(Source::Change(head, &view)).await?;
+    let deletes = head.set.is_none() && head.merge.is_none();
+    if deletes && head.filter.is_none() && done.rows > 0 && asked.call.transaction.is_none() {
+        truncation::record(work, &table).await;
+    }
+    asked.record_plan(control, if deletes { "delete" } else { "update" });
+    let written = asked.rows_answer(&table, done.rows, done.is_duplicate);
+    returning.finish(work, RowsAnswer { change: Some(head.tag().to_owned()), ..written }).await
 }

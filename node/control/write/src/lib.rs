@@ -1,13 +1,16 @@
 //! Changes tables and their rows.
 //!
 //! `dml` runs the statements that write rows, and `ddl` and `alter` those that change the catalog. New rows are completed
-//! by `computed`, and sent by `rows`.
+//! by `computed`, and sent by `rows`. `atomic` makes the writes of a request one transaction.
 
 pub mod alter;
+mod atomic;
 pub mod computed;
 pub mod ddl;
 pub mod definition;
 pub mod dml;
 pub mod held;
+pub mod key;
+pub mod legacy;
 pub mod rows;
 pub mod truncation;

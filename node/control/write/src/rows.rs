@@ -1,6 +1,5 @@
-//! Writes rows to a table, whatever their format. All rows that clients send take this path: they are parsed by the
-//! table's columns, split into parts, sent to their partitions' leaders and counted. Statements whose retry would find
-//! other rows make their own parts, and join the path at `Router::append`.
+//! Writes rows to a table, whatever their format: they are parsed by the table's columns, split into parts, sent to
+//! their partitions' leaders and counted.
 
 use std::sync::Arc;
 
@@ -8,40 +7,44 @@ use arrow::array::RecordBatch;
 use raftduck_cluster::catalog::{self, ChangeError};
 use raftduck_cluster::control::Control;
 use raftduck_cluster::route::split::{one_row_per_key, split};
-use raftduck_cluster::route::{Chunk, DuplicatePart, SplitError, Spread, WriteMode};
+use raftduck_cluster::route::{Chunk, Part, SplitError, Spread, WriteMode, WrittenPart};
+use raftduck_cluster::transaction::Transaction;
 use raftduck_cluster::write_error::WriteError;
 use raftduck_model::catalog::{CatalogOp, QualifiedName};
 use raftduck_model::meta::MetaReply;
-use raftduck_model::{BodyDigest, Column, OnConflict, SchemaVersion, Table, TableId};
+use raftduck_model::{BodyDigest, Column, LogIndex, OnConflict, PartitionId, SchemaVersion, Table, TableId};
+use raftduck_query::WrittenRows;
 use raftduck_request::meter::{Meter, Stage};
-use raftduck_rows::draft;
 use raftduck_rows::primary_key::PrimaryKeys;
 use raftduck_wire::http::RowsAnswer;
 use tokio::time::Instant;
 
-mod fingerprint;
-mod key;
-mod name;
+mod receipt;
 pub mod remember;
-mod send;
 
-use key::KeyedRequest;
-pub use key::{is_registered, registering_entry};
-pub(crate) use key::{nothing_written, partition_of_key};
-pub(crate) use remember::affects_split;
-pub use remember::remember;
-use send::{Sender, Sent};
+use self::receipt::Receipt;
+pub(crate) use self::remember::affects_split;
+pub use self::remember::remember;
+use crate::atomic::{Atomic, Done, Extent, Request, is_transient};
+use crate::{key, legacy};
 
+/// Before more bytes than these are sent under a key, it is looked up.
+const LOOKUP_BYTES: usize = 64 << 10;
+
+#[derive(Clone)]
 pub struct Write<'a> {
     pub target: Target,
     /// The client's `Idempotency-Key`.
     pub key: Option<&'a str>,
+    /// The session's transaction.
+    pub within: Option<Arc<Transaction>>,
     /// The digest of everything that distinguishes this request from others.
     pub digest: BodyDigest,
     pub meter: Meter,
     pub deadline: Instant,
 }
 
+#[derive(Clone)]
 pub enum Target {
     Table(Arc<Table>),
     /// A table that is created once all rows could be parsed by its definition.
@@ -54,15 +57,17 @@ pub enum Target {
 }
 
 /// The result of parsing and splitting a request's rows.
-type SplitResult<E> = Result<Vec<Chunk>, E>;
+pub(crate) type SplitResult<E> = Result<Vec<Chunk>, E>;
 
 /// Splits rows that were parsed by a table's columns.
 #[derive(Clone)]
 pub struct Splitter {
     /// The table, at the version by which the rows are to be parsed.
     pub table: Arc<Table>,
-    spread: Spread,
-    on_conflict: OnConflict,
+    pub(crate) spread: Spread,
+    pub(crate) on_conflict: OnConflict,
+    /// Whether a retry has to be split in the same way, even if defaults are volatile.
+    pub is_repeatable: bool,
 }
 
 impl Splitter {
@@ -82,21 +87,13 @@ impl Splitter {
 /// table than at first.
 ///
 /// # Errors
-/// Those of `read` and of [`WriteError`]. Only after [`WriteError::Append`], some rows may be written.
+/// Those of `read` and of [`WriteError`]. No row is written then, unless the error says otherwise.
 pub async fn write<E, F>(control: &Control, request: Write<'_>, read: impl Fn(Splitter) -> F) -> Result<RowsAnswer, E>
 where
     E: From<WriteError>,
     F: Future<Output = SplitResult<E>>,
 {
     upsert(control, request, OnConflict::Fail, read).await
-}
-
-/// Checks that the rows' primary keys are free. Writes nothing.
-pub async fn probe(control: &Control, table: &Table, rows: &RecordBatch) -> Result<(), WriteError> {
-    let (name, partitions) = (name::name(None), control.view().meta.partition_count().ok_or(WriteError::NotReady)?);
-    let chunks = split(rows, table, Spread::of(&name, partitions))?.into_iter();
-    let parts: Vec<_> = chunks.map(|chunk| chunk.part_of(&name, BodyDigest(0), table.id)).collect();
-    control.router.probe(table, &parts, control.deadline()).await.map_err(WriteError::KeyNotRegistered)
 }
 
 /// Like [`write()`], with an action for rows whose primary keys are taken.
@@ -113,94 +110,166 @@ where
     write_in_mode(control, request, on_conflict.into(), read).await.map(|(answer, _)| answer)
 }
 
-/// Like [`upsert`]. Also returns the parts that were written before.
+/// Like [`upsert`]. With [`WriteMode::alone`], also returns where an earlier request has written the rows.
 pub async fn write_in_mode<E, F>(
     control: &Control,
     request: Write<'_>,
     mode: WriteMode,
     read: impl Fn(Splitter) -> F,
-) -> Result<(RowsAnswer, Vec<DuplicatePart>), E>
+) -> Result<(RowsAnswer, Vec<WrittenRows>), E>
 where
     E: From<WriteError>,
     F: Future<Output = SplitResult<E>>,
 {
-    let (Write { target, key, digest, meter, deadline }, on_conflict) = (request, mode.on_conflict);
     // The same body with another action is another request.
-    let digest = BodyDigest(digest.0.rotate_left(on_conflict as u32));
-    let partitions = control.view().meta.partition_count().ok_or(WriteError::NotReady)?;
-    let name = name::name(key);
-    let spread = Spread::of(name::home(&name), partitions);
-    let read = |table: &Arc<Table>| read(Splitter { table: table.clone(), spread, on_conflict });
+    let request = Write { digest: BodyDigest(request.digest.0.rotate_left(mode.on_conflict as u32)), ..request };
+    if request.within.is_some() || !legacy::is_needed(control, request.key) {
+        match write_atomically(control, &request, mode, &read).await {
+            Err(Refusal::Write(WriteError::KeyOfEarlierLevel)) => {}
+            Err(Refusal::Write(error)) => return Err(error.into()),
+            Err(Refusal::Rows(error)) => return Err(error),
+            Ok(written) => return Ok(written),
+        }
+    }
+    Box::pin(legacy::rows::write(control, request, mode, read)).await
+}
 
-    let created = matches!(target, Target::New { .. });
-    let (table, chunks) = match target {
-        Target::Table(table) => {
-            let chunks = read(&table).await;
-            (table, chunks)
-        }
-        Target::New { name, columns, key } => {
-            let QualifiedName { schema, name } = control.view().meta.name_of_path(&name);
-            let planned = Table {
-                schema,
-                id: TableId(0),
-                name,
-                version: SchemaVersion(1),
-                columns,
-                distribution: key.into(),
-                ..Table::default()
-            };
-            create_for_rows(control, planned, &meter, deadline, &read).await?
-        }
-    };
+enum Refusal<E> {
+    Rows(E),
+    Write(WriteError),
+}
+
+impl<E> From<WriteError> for Refusal<E> {
+    fn from(error: WriteError) -> Self {
+        Self::Write(error)
+    }
+}
+
+async fn write_atomically<E: From<WriteError>, F: Future<Output = SplitResult<E>>>(
+    control: &Control,
+    Write { target, key, within, digest, meter, deadline }: &Write<'_>,
+    mode: WriteMode,
+    read: &impl Fn(Splitter) -> F,
+) -> Result<(RowsAnswer, Vec<WrittenRows>), Refusal<E>> {
+    let (key, digest, deadline, spread) = (*key, *digest, *deadline, key::spread(control, *key)?);
+    let (on_conflict, created) = (mode.on_conflict, matches!(target, Target::New { .. }));
+    let read = |table: &Arc<Table>| read(Splitter { table: table.clone(), spread, on_conflict, is_repeatable: false });
+    let (table, chunks) = target.clone().read(control, meter, deadline, &read).await.map_err(Refusal::Rows)?;
     meter.enter(Stage::Run);
-    let keyed = key.map(|key| KeyedRequest { control, home: spread.home, key, body: digest, deadline });
-    let (table, chunks) = match &keyed {
-        Some(keyed) => keyed.original_split(table, chunks, &read).await?,
-        None => (table, chunks?),
+    let begin = || {
+        Atomic::begin(
+            control,
+            Request { table: &table, within: within.clone(), key, digest, spread, caller: None, deadline },
+        )
     };
-
-    let sender = Sender {
-        router: &control.router.with(mode),
-        keyed: keyed.as_ref(),
-        name: &name,
-        digest,
-        meter: &meter,
-        deadline,
+    let receipt = key.filter(|_| mode.alone).map(|key| Receipt { control, table: &table, key, deadline });
+    let done = match chunks {
+        Err(error) => begin().await?.end(Err(Refusal::Rows(error))).await?,
+        Ok(chunks) => {
+            let parts: Vec<Part> = chunks.into_iter().map(Chunk::into).collect();
+            meter.partitions(parts.chunk_by(|one, next| one.partition == next.partition).count());
+            loop {
+                match send(&begin().await?, mode, &parts, receipt.as_ref()).await {
+                    Err(error) if is_transient(&error) && within.is_none() && Instant::now() < deadline => {}
+                    done => break done?,
+                }
+            }
+        }
     };
-    let mut sent = sender.send(&table, chunks).await.map_err(WriteError::from)?;
-    let registered = match (&keyed, &sent.outcome) {
-        (Some(keyed), Err(refused)) => keyed.registered_before(&table, refused),
-        _ => None,
+    control.metrics.rows(done.rows, done.is_duplicate);
+    let earlier = match receipt.filter(|_| done.is_duplicate) {
+        Some(receipt) => Box::pin(receipt.load()).await.unwrap_or_default(),
+        None => Vec::new(),
     };
-    if let (Some(keyed), Some(registered)) = (&keyed, registered) {
-        // The first rows were refused, and no others were sent. A repetition has to split its rows as at first.
-        let (then, chunks) = keyed.split_as_registered(&table, registered, &read).await?;
-        sent = sender.send(&then, chunks).await.map_err(WriteError::from)?;
-    }
-
-    let Sent { key: sent_as, outcome } = sent;
-    let is_outdated = outcome.as_ref().is_err_and(|error| error.is_outdated() && !error.may_have_rows());
-    if is_outdated && key.and_then(fingerprint::Fingerprint::of_key).is_some() {
-        return Err(WriteError::Altered.into());
-    }
-    // What volatile defaults have drawn is recorded only under a client's key.
-    let is_repeatable = || key.is_some() || !draft::positions(&table).any(|position| affects_split(&table, position));
-    let appended =
-        outcome.map_err(|error| WriteError::Append { error, key: is_repeatable().then_some(sent_as), created })?;
-    // A key that was generated here is new, so only an earlier attempt of this very request can have used it.
-    let duplicate = appended.duplicate && key.is_some();
-    control.metrics.rows(appended.rows, duplicate);
     let answer = RowsAnswer {
         table: table.qualified_name().to_string(),
-        rows: appended.rows,
+        rows: done.rows,
         change: None,
-        duplicate,
+        duplicate: done.is_duplicate,
         earlier: None,
         created,
         notes: Vec::new(),
         elapsed_ms: meter.elapsed_ms(),
     };
-    Ok((answer, appended.duplicates))
+    Ok((answer, earlier))
+}
+
+async fn send(
+    atomic: &Atomic<'_>,
+    mode: WriteMode,
+    parts: &[Part],
+    receipt: Option<&Receipt<'_>>,
+) -> Result<Done, WriteError> {
+    if parts.iter().map(|part| part.data.len()).sum::<usize>() > LOOKUP_BYTES
+        && let Some(done) = atomic.earlier().await?
+    {
+        return Ok(done);
+    }
+    // A receipt names the rows by their transaction.
+    let extent = if receipt.is_some() { Extent::Piece } else { Extent::Whole };
+    let outcomes = atomic.append(WriteMode { if_current: true, alone: false, ..mode }, parts.to_vec(), extent).await;
+    let (written, rows) = match outcomes.and_then(|all| Ok(all.into_iter().collect::<Result<Vec<WrittenPart>, _>>()?)) {
+        Ok(written) => {
+            let rows =
+                parts.iter().zip(&written).map(|(part, it)| u64::from(part.rows.saturating_sub(it.ignored))).sum();
+            (written, Ok(rows))
+        }
+        Err(error) => (Vec::new(), Err(error)),
+    };
+    let done = atomic.end(rows).await?;
+    if let Some(receipt) = receipt.filter(|_| !done.is_duplicate) {
+        let parts = parts.iter().map(|part| (part.partition, part.rows)).zip(written).collect();
+        if let Err(error) = Box::pin(receipt.store(parts)).await {
+            tracing::debug!(%error, "a request's receipt was not stored");
+        }
+    }
+    Ok(done)
+}
+
+/// The log entry that has registered a client's key, if there is one.
+pub async fn registering_entry(
+    control: &Control,
+    table: &Table,
+    key: &str,
+    deadline: Instant,
+) -> Result<Option<(PartitionId, LogIndex)>, WriteError> {
+    if legacy::is_needed(control, Some(key)) {
+        return legacy::rows::registering_entry(control, table, key, deadline).await;
+    }
+    let home = key::spread(control, Some(key))?.home;
+    let found = control.router.committed(home, key::registered_as(key, table), deadline).await;
+    Ok(found.map_err(WriteError::Unwritten)?.map(|found| (home, found.index)))
+}
+
+impl Target {
+    /// The table, and the result of parsing the rows by it.
+    pub(crate) async fn read<E: From<WriteError>, F: Future<Output = SplitResult<E>>>(
+        self,
+        control: &Control,
+        meter: &Meter,
+        deadline: Instant,
+        read: &impl Fn(&Arc<Table>) -> F,
+    ) -> Result<(Arc<Table>, SplitResult<E>), E> {
+        match self {
+            Self::Table(table) => {
+                let chunks = read(&table).await;
+                Ok((table, chunks))
+            }
+            Self::New { name, columns, key } => {
+                let QualifiedName { schema, name } = control.view().meta.name_of_path(&name);
+                let planned = Table {
+                    schema,
+                    id: TableId(0),
+                    name,
+                    version: SchemaVersion(1),
+                    columns,
+                    distribution: key.into(),
+                    ..Table::default()
+                };
+                create_for_rows(control, planned, meter, deadline, read).await
+            }
+        }
+    }
 }
 
 /// Creates a table after its rows were parsed, so that an invalid body leaves no table behind. Returns the table, and
@@ -231,6 +300,3 @@ async fn create(control: &Control, planned: &Table, deadline: Instant) -> Result
         _ => Err(WriteError::Create(ChangeError::Unknown)),
     }
 }
-
-#[cfg(test)]
-mod tests;

@@ -18,8 +18,6 @@ use raftduck_wire::http::Consistency;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout};
 
-use crate::rows::nothing_written;
-
 /// A record outlasts the idempotency keys from before it, and then the keys that have replaced these.
 const LIFETIME: Duration = limits::KEY_AGE.saturating_mul(2);
 /// How long a DELETE that has emptied a table may take to record that.
@@ -86,7 +84,7 @@ impl Truncation {
         };
         let partition = kv::partition_of(&table.id.to_string(), partitions);
         let written = control.router.transact(partition, &transaction, asked.deadline).await;
-        written.map(drop).map_err(|error| Problem::from(&nothing_written(error)))
+        written.map(drop).map_err(|error| Problem::from(&error.nothing_written()))
     }
 }
 

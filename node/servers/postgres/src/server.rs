@@ -19,8 +19,10 @@ use crate::socket::STARTUP_BYTES;
 use crate::startup::{Request, negotiate};
 use crate::verifiers::Verifiers;
 
-/// Probes find clients that have vanished, and keep load balancers from dropping a connection during a long statement.
-const KEEPALIVE_TIME: Duration = Duration::from_secs(60);
+/// Probes keep load balancers from dropping a connection during a long statement. They also find a client that has
+/// vanished, soon enough for those who wait for its transaction.
+const KEEPALIVE: TcpKeepalive =
+    TcpKeepalive::new().with_time(Duration::from_secs(4)).with_interval(Duration::from_secs(2)).with_retries(5);
 
 /// Serves until `stop`, then lets open statements and transactions end. With a certificate, clients have to use TLS.
 pub fn serve(
@@ -63,7 +65,7 @@ impl Server {
     /// Returns `None` if the client was refused, or only came to cancel a statement.
     async fn open(&self, stream: TcpStream) -> Result<Option<Connection>> {
         stream.set_nodelay(true)?;
-        SockRef::from(&stream).set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEPALIVE_TIME))?;
+        SockRef::from(&stream).set_tcp_keepalive(&KEEPALIVE)?;
         let (mut socket, request) = negotiate(stream, self.certificate.as_ref()).await?;
         let refusal = match request {
             Request::Cancel { pid, secret } => {

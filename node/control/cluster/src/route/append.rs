@@ -163,22 +163,55 @@ impl Router {
     pub async fn append_unprobed(
         &self,
         table: &Table,
-        mut parts: Vec<Part>,
-        mut order: Order,
+        parts: Vec<Part>,
+        order: Order,
         deadline: Instant,
     ) -> Result<Appended, AppendError> {
+        summarise(self.send_in_order(Some(table), parts, order, true, deadline).await)
+    }
+
+    /// The result of each part, in their order. They are not given up early unless they `begin` a request.
+    pub(crate) async fn send_each(
+        &self,
+        table: Option<&Table>,
+        parts: Vec<Part>,
+        begin: bool,
+        deadline: Instant,
+    ) -> Vec<PartResult> {
+        let tracks = self.send_in_order(table, parts, Order::AtOnce, begin, deadline).await;
+        // A transaction sends a blocked part again, or undoes it.
+        let is_certain = |track: &PendingPart| {
+            self.coordinator.is_some() && matches!(track.state, State::Failed(PermanentFailure::Blocked(_)))
+        };
+        let result = |track| part_result(PendingPart { uncertain: !is_certain(&track) && track.uncertain, ..track });
+        tracks.into_iter().map(result).collect()
+    }
+
+    async fn send_in_order(
+        &self,
+        table: Option<&Table>,
+        mut parts: Vec<Part>,
+        mut order: Order,
+        begin: bool,
+        deadline: Instant,
+    ) -> Vec<PendingPart> {
         let is_new = |part: &Part| part.rows > 0 && part.gone.is_empty();
         let (now, are_new_rows) =
-            (Instant::now(), self.mode.on_conflict != OnConflict::Replace && parts.iter().all(is_new));
+            (Instant::now(), begin && self.mode.on_conflict != OnConflict::Replace && parts.iter().all(is_new));
         let busy_until = are_new_rows.then(|| now + self.busy_wait);
         let has_choice = are_new_rows && order == Order::AtOnce && parts.len() > 1;
-        if has_choice && let Some(crowded) = self.crowded.most_crowded(&parts, now) {
+        let crowded = has_choice.then(|| self.crowded.most_crowded(&parts, now)).flatten();
+        if let Some(crowded) = crowded {
             parts.swap(0, crowded);
             order = Order::FirstAlone;
         }
         let state = |place| if order == Order::FirstAlone && place > 0 { State::HeldBack } else { State::Due(now) };
         let tracks = (0..).zip(parts).map(|(place, part)| PendingPart::new(part, state(place))).collect();
-        summarise(self.drive(Some(table), tracks, busy_until, deadline).await)
+        let mut tracks = self.drive(table, tracks, busy_until, deadline).await;
+        if let Some(crowded) = crowded {
+            tracks.swap(0, crowded);
+        }
+        tracks
     }
 
     /// Writes the part without rows that precedes a request's new rows. It is given up as early as these.
@@ -191,6 +224,12 @@ impl Router {
     /// Writes one part, and returns the entry that has it.
     pub async fn append_one(&self, table: &Table, part: Part, deadline: Instant) -> Result<WrittenPart, AppendError> {
         self.drive_one(Some(table), part, deadline).await
+    }
+
+    /// Writes a part that is a whole request.
+    pub async fn append_alone(&self, table: &Table, part: Part, deadline: Instant) -> Result<WrittenPart, Failure> {
+        let mut results = self.send_each(Some(table), vec![part], true, deadline).await;
+        results.pop().map_or(Err(Failure::Unknown), |result| result.written)
     }
 
     /// Sends a transaction on keys to its partition, where it is decided exactly once.
@@ -213,7 +252,7 @@ impl Router {
         let track = PendingPart::new(part, State::Due(Instant::now()));
         let tracks = self.drive(table, vec![track], None, deadline).await;
         match tracks.first().map(|track| &track.state) {
-            Some(State::Written(taken)) => Ok(*taken),
+            Some(State::Written(taken)) => Ok(taken.clone()),
             _ => Err(summarise(tracks).err().unwrap_or_default()),
         }
     }
@@ -284,10 +323,11 @@ impl Router {
         let times = CallTimes { deadline: times.deadline.min(Instant::now() + attempt_time(attempts, bytes)), ..times };
         // A part that is sent again may have broken the stream that it was in.
         let may_share = attempts == 1;
-        let parts = sent.iter().map(|track| self.mode.apply_to(track.part.on_wire(table))).collect();
+        let parts = sent.iter().map(|track| self.on_wire(&track.part, table)).collect();
         let router = self.clone();
         async move {
             let outcomes = router.send(known, store, parts, times, may_share).await;
+            outcomes.iter().flatten().flatten().for_each(|outcome| router.learn(outcome));
             CallOutcomes { store, members, outcomes }
         }
     }
@@ -441,6 +481,7 @@ fn part_result(track: PendingPart) -> PartResult {
         State::Failed(PermanentFailure::DuplicateKey { .. }) if track.uncertain && track.part.gone.is_empty() => {
             Err(Failure::Unknown)
         }
+        State::Failed(PermanentFailure::Blocked(_)) if track.uncertain => Err(Failure::Unknown),
         State::Failed(reason) => Err(Failure::Final(reason)),
         State::InFlight => Err(Failure::Unknown),
         State::Due(_) if track.uncertain => Err(Failure::Unknown),

@@ -4,7 +4,8 @@ use std::error::Error;
 use std::sync::Arc;
 use std::time::Duration;
 
-use raftduck_model::{GroupId, StoreId};
+use raftduck_model::ledger::Writer;
+use raftduck_model::{GroupId, Stamp, StoreId, Table};
 use raftduck_wire::multiplex::{Answer, Call};
 use raftduck_wire::proto::store::part_outcome::Outcome;
 use raftduck_wire::proto::store::{AppendRequest, RowsPart};
@@ -14,6 +15,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tonic::Response;
 
 use super::Router;
+use super::split::Part;
 use crate::view::{ClusterView, never_connected};
 
 /// How long a deposed leader may still take to answer. A frozen one never resets its connection.
@@ -46,10 +48,33 @@ pub(super) enum NoAnswer {
 pub(super) type Outcomes = Result<Vec<Option<Outcome>>, NoAnswer>;
 
 impl Router {
+    pub(super) fn on_wire(&self, part: &Part, table: Option<&Table>) -> RowsPart {
+        let sent = RowsPart { after: self.stamp().0, ..self.mode.apply_to(part.on_wire(table)) };
+        if self.is_for_ledger {
+            return RowsPart { ledger: true, transaction: false, ..sent };
+        }
+        let Some(coordinator) = &self.coordinator else { return sent };
+        let (Writer { txn, epoch }, after) = coordinator.lock().send_to(part.partition);
+        RowsPart { txn: Some(txn.into()), epoch, after: sent.after.max(after.0), ..sent }
+    }
+
+    /// Takes the stamps from an answer at once, since a transaction is renewed while its other parts are on their way.
+    pub(super) fn learn(&self, outcome: &Outcome) {
+        let (begun, stamp) = match outcome {
+            Outcome::Written(written) => (written.begun, written.stamp),
+            Outcome::Refused(refused) => (refused.begun, refused.begun),
+            Outcome::NotLeader(_) => return,
+        };
+        self.observe(Stamp(stamp));
+        if let Some(coordinator) = self.coordinator.as_ref().filter(|_| begun > 0) {
+            coordinator.lock().observe(Stamp(begun), Stamp(stamp));
+        }
+    }
+
     /// Sends parts in one call. The store was chosen by the view `known`. Small parts that `may_share` use the
     /// stream that they share with those of other requests.
     pub(super) async fn send(
-        self,
+        &self,
         known: Arc<ClusterView>,
         store: StoreId,
         parts: Vec<RowsPart>,
@@ -59,7 +84,7 @@ impl Router {
         let began = Instant::now();
         let sent = parts.len();
         let groups = parts.iter().map(|part| GroupId(part.partition)).collect();
-        let deposed = deposed(self.view, known, store, groups);
+        let deposed = deposed(self.view.clone(), known, store, groups);
         let allowed = times.deadline.saturating_duration_since(began);
         let admit_time = times.admit_by.map(|by| by.saturating_duration_since(began).max(MIN_ADMIT_TIME));
         let [timeout_ms, admit_ms] =

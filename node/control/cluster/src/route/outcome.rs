@@ -1,6 +1,8 @@
 //! Interprets a store's answer for one part: it is written, it has to be sent again, or it has failed.
 
-use raftduck_model::{BodyDigest, LogIndex, StoreId};
+use bytes::Bytes;
+use raftduck_model::ledger::TxnId;
+use raftduck_model::{BodyDigest, LogIndex, Slot, Stamp, StoreId};
 use raftduck_wire::proto::store::Written;
 use raftduck_wire::proto::store::part_outcome::Outcome;
 use raftduck_wire::proto::store::refused::Code;
@@ -24,6 +26,10 @@ pub enum PermanentFailure {
     Incompatible(String),
     #[error("another statement changed some of the rows meanwhile")]
     Overtaken,
+    #[error("the open transaction {0} has changed some of the rows")]
+    Blocked(TxnId),
+    #[error("the transaction has ended")]
+    TxnEnded,
     #[error("Duplicate key \"{key}\" violates primary key constraint")]
     DuplicateKey {
         /// The row's position in its part.
@@ -59,7 +65,7 @@ pub enum NotWrittenReason {
     Unanswered,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct WrittenPart {
     /// An earlier attempt or request has written it.
     pub duplicate: bool,
@@ -69,6 +75,11 @@ pub struct WrittenPart {
     pub index: LogIndex,
     /// The number of rows that were left out, since their primary keys were taken.
     pub ignored: u32,
+    /// In a transaction: the stamps of its first and last write to the partition, and its slot there.
+    pub stamps: (Stamp, Stamp),
+    pub slot: Slot,
+    /// For a call to the ledger.
+    pub(super) reply: Bytes,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -87,8 +98,9 @@ pub(super) enum NextStep {
 pub(super) fn interpret(outcome: Option<Outcome>) -> NextStep {
     let again = |why, uncertain| NextStep::Again { why, hint: None, uncertain };
     match outcome {
-        Some(Outcome::Written(Written { log_index, duplicate, held, ignored, .. })) => {
-            NextStep::Written(WrittenPart { duplicate, held, index: LogIndex(log_index), ignored })
+        Some(Outcome::Written(Written { log_index, duplicate, held, ignored, stamp, begun, reply, slot })) => {
+            let (index, stamps, slot) = (LogIndex(log_index), (Stamp(begun), Stamp(stamp)), Slot(slot as u16));
+            NextStep::Written(WrittenPart { duplicate, held, index, ignored, stamps, slot, reply })
         }
         Some(Outcome::NotLeader(other)) => {
             NextStep::Again { why: NotWrittenReason::NoLeader, hint: other.leader_store.parse().ok(), uncertain: false }
@@ -111,12 +123,17 @@ pub(super) fn interpret(outcome: Option<Outcome>) -> NextStep {
             Code::DuplicateKey => {
                 NextStep::Failed(PermanentFailure::DuplicateKey { row: refused.row, key: String::new() })
             }
+            Code::Blocked => match refused.holder {
+                Some(holder) => NextStep::Failed(PermanentFailure::Blocked(holder.into())),
+                None => again(NotWrittenReason::Unsent, false),
+            },
+            Code::TxnEnded => NextStep::Failed(PermanentFailure::TxnEnded),
             Code::DiskFull => NextStep::Failed(PermanentFailure::DiskFull(refused.detail)),
             Code::MemoryFull => NextStep::Failed(PermanentFailure::MemoryFull(refused.detail)),
             Code::Invalid => NextStep::Failed(PermanentFailure::Invalid(refused.detail)),
             // Also a code that only newer stores know: it is unknown whether the part was written, so it is sent again
             // under its key.
-            Code::UnknownOutcome | Code::Unspecified | Code::Blocked | Code::TxnEnded => again(NotWrittenReason::Unanswered, true),
+            Code::UnknownOutcome | Code::Unspecified => again(NotWrittenReason::Unanswered, true),
         },
         None => again(NotWrittenReason::Unanswered, true),
     }

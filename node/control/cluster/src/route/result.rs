@@ -41,6 +41,30 @@ pub struct AppendError {
 }
 
 impl AppendError {
+    pub fn of(partition: PartitionId, failure: Failure) -> Self {
+        Self { failed: BTreeMap::from([(partition, failure)]), ..Self::default() }
+    }
+
+    /// A partition's failure is that of its worst part, and an unknown outcome is worse than a part that is not written.
+    pub(crate) fn add(&mut self, partition: PartitionId, failure: Failure) {
+        let worst = self.failed.entry(partition).or_insert_with(|| failure.clone());
+        if failure.rank() > worst.rank() {
+            *worst = failure;
+        }
+    }
+
+    /// The error of parts that nobody will see, even if they have arrived.
+    pub fn nothing_written(self) -> Self {
+        let unanswered = Failure::NotWritten(NotWrittenReason::Unanswered);
+        let known = |failure| if failure == Failure::Unknown { unanswered.clone() } else { failure };
+        Self { failed: self.failed.into_iter().map(|(id, failure)| (id, known(failure))).collect(), ..Self::default() }
+    }
+
+    /// Whether waiting could get the rows written.
+    pub fn lacks_room(&self) -> bool {
+        self.failed.values().all(|failure| matches!(failure, Failure::NotWritten(_)))
+    }
+
     /// Whether any row is written, or perhaps written.
     pub fn may_have_rows(&self) -> bool {
         let unknown = self.failed.values().any(|failure| *failure == Failure::Unknown);
@@ -50,7 +74,8 @@ impl AppendError {
     /// Whether parts were refused for rows that others have changed or inserted, and no other outcome is open or final.
     pub fn has_only_conflicts(&self) -> bool {
         let conflicts = |failure: &Failure| {
-            matches!(failure, Failure::Final(PermanentFailure::Overtaken | PermanentFailure::DuplicateKey { .. }))
+            use PermanentFailure::{Blocked, DuplicateKey, Overtaken};
+            matches!(failure, Failure::Final(Overtaken | Blocked(_) | DuplicateKey { .. }))
         };
         let untouched = |failure: &Failure| conflicts(failure) || matches!(failure, Failure::NotWritten(_));
         self.failed.values().any(conflicts) && self.failed.values().all(untouched)
@@ -112,17 +137,16 @@ pub enum Failure {
     Unknown,
 }
 
-pub(super) struct PartResult {
+pub(crate) struct PartResult {
     pub partition: PartitionId,
     pub key: KeyDigest,
     pub rows: u32,
     pub written: Result<WrittenPart, Failure>,
 }
 
-/// A partition's failure is that of its worst part, and an unknown outcome is worse than a part that is not written.
 pub(super) fn summary(parts: impl Iterator<Item = PartResult>) -> Result<Appended, AppendError> {
     let mut appended = Appended::default();
-    let (mut touched, mut keys, mut failed) = (BTreeSet::new(), Vec::new(), BTreeMap::new());
+    let (mut touched, mut keys, mut error) = (BTreeSet::new(), Vec::new(), AppendError::default());
     for PartResult { partition, key, rows, written } in parts {
         match written {
             Ok(WrittenPart { duplicate, index, ignored, .. }) => {
@@ -133,14 +157,10 @@ pub(super) fn summary(parts: impl Iterator<Item = PartResult>) -> Result<Appende
                 appended.duplicate |= duplicate;
                 appended.duplicates.extend(duplicate.then_some(DuplicatePart { partition, index, rows, ignored }));
             }
-            Err(failure) => {
-                let worst = failed.entry(partition).or_insert_with(|| failure.clone());
-                if failure.rank() > worst.rank() {
-                    *worst = failure;
-                }
-            }
+            Err(failure) => error.add(partition, failure),
         }
     }
+    let failed = error.failed;
     if failed.is_empty() {
         return Ok(appended);
     }

@@ -110,6 +110,13 @@ impl Chunk {
     }
 }
 
+/// For a transaction, which gives its parts their keys.
+impl From<Chunk> for Part {
+    fn from(Chunk { partition, rows, data, .. }: Chunk) -> Self {
+        Self { partition, key: KeyDigest(0), digest: BodyDigest(0), rows, data, gone: Bytes::new() }
+    }
+}
+
 /// The partitions to which a request may write.
 #[derive(Clone, Copy, Debug)]
 pub struct Spread {

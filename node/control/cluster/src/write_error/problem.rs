@@ -21,9 +21,20 @@ impl From<WriteError> for Problem {
             }
             WriteError::Create(error) => error.into(),
             WriteError::Catalog(error) => error.into(),
-            WriteError::KeyNotRegistered(error) => Self::from(&error),
+            WriteError::Unwritten(error) => Self::from(&error),
             WriteError::Split(error) => error.into(),
-            WriteError::KeyReused => key_reused(&error.to_string()),
+            WriteError::KeyReused | WriteError::KeyOfEarlierLevel => key_reused(&error.to_string()),
+            WriteError::Conflict | WriteError::Aborted => {
+                Self::new(Code::Conflict, error.to_string()).hint("run the transaction again")
+            }
+            WriteError::Deadlock { .. } => {
+                Self::new(Code::Deadlock, error.to_string()).hint("run the transaction again")
+            }
+            WriteError::Blocked { .. } => Self::new(Code::StatementTimeout, error.to_string())
+                .hint("nothing was written; the table raftduck.transactions lists the open ones"),
+            WriteError::CommitUnknown { ref key } => {
+                Self::new(Code::OutcomeUnknown, error.to_string()).repeat_under(Some(key.clone()))
+            }
             WriteError::SplitDifferently | WriteError::Altered => Self::new(Code::KeyReused, error.to_string())
                 .hint("nothing more was written: check which of its rows exist before you send them under a new key"),
             WriteError::Unfinished => Self::new(Code::OutcomeUnknown, error.to_string()).cut_short().hint(
@@ -95,12 +106,14 @@ fn refused(error: &AppendError, partition: PartitionId, reason: &PermanentFailur
         PermanentFailure::Incompatible(_) => {
             Problem::new(Code::BadValue, detail).hint("correct the rows, and send them under a new key")
         }
-        PermanentFailure::Overtaken if error.may_have_rows() => Problem::new(Code::PartlyWritten, detail),
-        PermanentFailure::Overtaken => Problem::busy(detail),
+        PermanentFailure::Overtaken | PermanentFailure::Blocked(_) if error.may_have_rows() => {
+            Problem::new(Code::PartlyWritten, detail)
+        }
+        PermanentFailure::Overtaken | PermanentFailure::Blocked(_) => Problem::busy(detail),
         PermanentFailure::DiskFull(_) => Problem::new(Code::DiskFull, detail)
             .hint("wait a few seconds for a store with more space to take over, or give the workers larger volumes"),
         PermanentFailure::MemoryFull(_) => Problem::new(Code::MemoryFull, detail),
-        PermanentFailure::KeyUnknown | PermanentFailure::Invalid(_) => {
+        PermanentFailure::KeyUnknown | PermanentFailure::TxnEnded | PermanentFailure::Invalid(_) => {
             Problem::internal(anyhow::Error::msg(detail).as_ref())
         }
     }

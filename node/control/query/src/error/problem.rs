@@ -42,6 +42,8 @@ impl From<StatementError> for Problem {
             StatementError::Change(error) => error.into(),
             StatementError::Split(error) => error.into(),
             StatementError::Write(error) => error.into(),
+            StatementError::SnapshotTooOld(_) => Self::new(Code::SnapshotTooOld, detail)
+                .hint("the option `history` of a table says how long its old rows are kept"),
             StatementError::NotReady => Self::not_ready(),
             StatementError::NoQuorum(_) => Self::no_leader(detail),
             StatementError::Partial { missing, .. } => Self::new(Code::PartitionsMissing, detail)

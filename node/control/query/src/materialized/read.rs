@@ -16,7 +16,7 @@ use super::record::Record;
 use super::segments::Segments;
 use super::source::Source;
 use crate::prepare::Names;
-use crate::{Execution, StatementError, StatementRequest};
+use crate::{Execution, Snapshot, StatementError, StatementRequest};
 
 /// After this many attempts with stored segments, a query reads the sources alone.
 const ATTEMPTS: usize = 2;
@@ -85,7 +85,10 @@ impl<'a> ViewQuery<'a> {
             return Err(StatementError::refused(what, &format!("SET TimeZone = '{zone}'")));
         }
         let is_expiring = view.history().is_some_and(|history| history.deleting.is_some());
-        if is_expiring || work.asked.led_by.is_some() || !self.cluster.reaches_all_leaders() {
+        // Segments have the newest commits, and none of a transaction's own writes.
+        let has_written = work.asked.call.transaction.as_ref().is_some_and(|open| open.id().is_some());
+        let is_other_state = has_written || work.asked.snapshot != Snapshot::Newest;
+        if is_expiring || is_other_state || work.asked.led_by.is_some() || !self.cluster.reaches_all_leaders() {
             return Ok(None);
         }
         let record = Record::load(work, view.key()).await.ok();

@@ -90,7 +90,9 @@ impl Segments {
         let rows: u64 = tail.iter().flatten().map(|extent| extent.rows).sum();
         let (start, count) = (self.start_of(self.list.len()), rows.div_ceil(self.full_size(rows)));
         self.list.extend((1..=count).map(|number| {
-            let end = |Extent { first, last, .. }| first - 1 + (last - first + 1) * number / count;
+            let end = |Extent { first, last, .. }| {
+                first - 1 + (u128::from(last - first + 1) * u128::from(number) / u128::from(count)) as u64
+            };
             let end = start.iter().zip(tail).map(|(start, extent)| extent.map_or(*start, end)).collect();
             Segment { batch: None, end, rows: rows / count }
         }));

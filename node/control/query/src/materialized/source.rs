@@ -6,7 +6,7 @@ use raftduck_model::meta::Meta;
 use raftduck_sql::materialized::{Span, in_spans, with_row_ids};
 
 use super::segments::{Extent, Segments};
-use crate::stored_rows::numbers_per_store;
+use crate::stored_rows::{numbers_per_store, settled_rows};
 use crate::{Execution, StatementError};
 
 #[derive(Clone, Copy)]
@@ -50,10 +50,13 @@ impl<'a> Source<'a> {
         Ok(self.numbers(&sql).await?.into_iter().map(|[rows]| rows).sum())
     }
 
-    /// Where the rows that meet a condition lie in each partition.
+    /// Where the rows that meet a condition lie in each partition. Leaves out those behind an open transaction's
+    /// first write, since it may still add rows there.
     pub async fn extents(self, condition: &str) -> Result<Vec<Option<Extent>>, StatementError> {
-        let rows = with_row_ids(self.table);
-        let sql = format!("SELECT _part, min(_idx), max(_idx), count(*) FROM {rows} WHERE {condition} GROUP BY _part");
+        let (rows, settled) = (with_row_ids(self.table), settled_rows(self.work, self.table).await?);
+        let sql = format!(
+            "SELECT _part, min(_idx), max(_idx), count(*) FROM {rows} WHERE {condition} AND {settled} GROUP BY _part"
+        );
         let found = self.numbers(&sql).await?;
         let mut extents = vec![None; self.partitions];
         for [partition, first, last, rows] in found {

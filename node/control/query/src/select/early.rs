@@ -130,17 +130,17 @@ impl<'a> Execution<'a> {
         query: &Query,
         holdings: &[StorePartitions],
         explain: Option<Explain>,
+        shared: &mut Option<StatementRequest>,
     ) -> Option<Query> {
         // The rest of a stale read could be older than the results.
         let may_be_later = self.asked.consistency == Consistency::Linearizable && self.asked.led_by.is_none();
-        if !query.facts.has_early_subqueries
-            || !may_be_later
-            || system_tables::are_read(&query.facts)
-            || !matches!(plan(&query.facts, &view.meta, holdings), Ok(Plan::Ship { .. }))
-        {
+        if !query.facts.has_early_subqueries || !may_be_later || system_tables::are_read(&query.facts) {
             return None;
         }
-        let known = self.run_early(view, query, explain == Some(Explain::Analyze)).await;
+        let Ok(plan @ Plan::Ship { .. }) = plan(&query.facts, &view.meta, holdings) else { return None };
+        *shared = Box::pin(self.with_shared_snapshot(query, &plan)).await.ok()?;
+        let work = Execution { asked: shared.as_ref().unwrap_or(self.asked), ..self };
+        let known = work.run_early(view, query, explain == Some(Explain::Analyze)).await;
         self.asked.call.meter.enter(Stage::Plan);
         known.unwrap_or_else(|error| {
             tracing::debug!(error = error.to_string(), "a statement runs without running its subqueries first");

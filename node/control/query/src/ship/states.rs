@@ -1,6 +1,6 @@
 //! Checks that all stores' answers for a statement are based on the same state of rows that several of them read.
 //!
-//! DuckDB can only read its newest state, so no state can be requested. But each answer has the last log entry that
+//! Stale reads share no snapshot, and neither do any below level 9. But each answer has the last log entry that
 //! changed the table, and the last one that was applied. The answer is valid for the table's state at any entry between
 //! these two. If all answers have such an entry in common, they are based on the same state.
 

@@ -20,7 +20,7 @@ use super::ShippedStatement;
 use super::states::States;
 use crate::error::internal;
 use crate::remote::{CachedAnswer, Frame, OpenAnswer, StoreRefusal};
-use crate::{Execution, StatementError, hidden_columns, system_tables};
+use crate::{Execution, Snapshot, StatementError, hidden_columns, system_tables};
 
 /// The most bytes of tables that stores are given with one query, so that they fit into one message.
 const GIVEN_BYTES: usize = 12 << 20;
@@ -136,7 +136,8 @@ impl<'a> Transfer<'a> {
 
     /// Makes sure that all answers are based on the same state of the rows that several of them read.
     pub(crate) fn check_same_state(&self) -> Result<(), StoreRefusal> {
-        let Some((store, partition)) = self.states.lock().behind() else { return Ok(()) };
+        let has_snapshot = matches!(self.work.asked.snapshot, Snapshot::At(_));
+        let Some((store, partition)) = self.states.lock().behind().filter(|_| !has_snapshot) else { return Ok(()) };
         let why = "a table that every store has was changed between their results".to_owned();
         let stores = self.shipped.from.iter().filter(|one| self.has_replicated(one)).count();
         Err(match (stores > 1 || self.shipped.spread.is_some()).then_some(partition) {

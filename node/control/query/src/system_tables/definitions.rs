@@ -17,6 +17,7 @@ pub(crate) enum Source {
     Partitions,
     Queries,
     QueryLog,
+    Transactions,
     MaterializedViews,
     Catalog(Listing),
 }
@@ -178,6 +179,7 @@ const TABLES: &[SystemTable] = &[
         "database_name, database_oid BIGINT, schema_name, schema_oid BIGINT, index_name, index_oid BIGINT, table_name, \
          table_oid BIGINT, comment, is_unique BOOLEAN, is_primary BOOLEAN, expressions, sql",
     ),
+    own("transactions", Source::Transactions, "id, gateway, began TIMESTAMP, waits_for, tables VARCHAR[]"),
 ];
 
 pub(super) fn by_id(id: TableId) -> Option<&'static SystemTable> {

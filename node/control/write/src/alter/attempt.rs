@@ -20,9 +20,9 @@ use raftduck_model::hash::key_digest;
 use raftduck_model::ident::quote;
 use raftduck_model::meta::MetaCommand;
 use raftduck_model::table::{ColumnChange, PendingChange, Projection};
-use raftduck_model::{BodyDigest, Table};
+use raftduck_model::{BodyDigest, Feature, Table};
 use raftduck_query::error::internal;
-use raftduck_query::{Execution, RequestContext, StatementError, StatementRequest, prepare};
+use raftduck_query::{Execution, RequestContext, Snapshot, StatementError, StatementRequest, prepare};
 use raftduck_rows::{arrow_schema, batch};
 use raftduck_sql::Params;
 use raftduck_wire::http::{Consistency, DdlAnswer, Partial};
@@ -32,7 +32,6 @@ use uuid::Uuid;
 
 use super::{DONE, refused};
 use crate::ddl;
-use crate::rows::nothing_written;
 
 /// How long a change stays pending after its statement's deadline, since leaders' clocks may be ahead.
 const CLOCK_SLACK: Duration = Duration::from_secs(60);
@@ -121,6 +120,8 @@ impl Attempt<'_> {
         let Some(sql) = next.validation(self.table.version, rows) else { return Ok(()) };
         let asked = StatementRequest {
             consistency: Consistency::Linearizable,
+            // An open transaction may add rows, or bring deleted ones back.
+            snapshot: if self.view.meta.has(Feature::Transactions) { Snapshot::Speculative } else { Snapshot::Newest },
             partial: Partial::Deny,
             params: Params::default(),
             // Stores convert without the session's settings.
@@ -150,7 +151,7 @@ impl Attempt<'_> {
             gone: Default::default(),
         });
         let written = self.work.control.router.append(table, parts.collect(), Order::AtOnce, deadline).await;
-        written.map(drop).map_err(|error| WriteError::KeyNotRegistered(nothing_written(error)).into())
+        written.map(drop).map_err(|error| WriteError::Unwritten(error.nothing_written()).into())
     }
 
     /// Replaces a refusal by None if the table has changed, or if the change `own` is no longer pending.

@@ -13,9 +13,9 @@ use raftduck_sql::head::Assignment;
 use super::columns::{check_settable, positions};
 
 /// The new values by the positions of their columns.
-pub(super) type Assignments = BTreeMap<usize, NewValue>;
+pub(crate) type Assignments = BTreeMap<usize, NewValue>;
 
-pub(super) enum NewValue {
+pub(crate) enum NewValue {
     /// An expression in the user's statement.
     Written(Range<usize>),
     Generated(String),
@@ -23,35 +23,35 @@ pub(super) enum NewValue {
 }
 
 impl NewValue {
-    pub(super) fn of(statement: &str, value: &Range<usize>) -> Self {
+    pub(crate) fn of(statement: &str, value: &Range<usize>) -> Self {
         let is_default = statement.get(value.clone()).is_some_and(|text| text.eq_ignore_ascii_case("DEFAULT"));
         if is_default { Self::Default } else { Self::Written(value.clone()) }
     }
 
     /// `table` is SQL.
-    pub(super) fn column(table: &str, column: &str) -> Self {
+    pub(crate) fn column(table: &str, column: &str) -> Self {
         Self::Generated(format!("{table}.{}", quote(column)))
     }
 
-    pub(super) fn assigned(table: &Table, set: &[Assignment], statement: &str) -> Result<Assignments, StatementError> {
+    pub(crate) fn assigned(table: &Table, set: &[Assignment], statement: &str) -> Result<Assignments, StatementError> {
         let names: Vec<String> = set.iter().map(|(name, _)| name.clone()).collect();
         let values = set.iter().map(|(_, value)| Self::of(statement, value));
         Self::checked(table, positions(table, Some(&names))?.into_iter().zip(values).collect())
     }
 
-    pub(super) fn checked(table: &Table, set: Assignments) -> Result<Assignments, StatementError> {
+    pub(crate) fn checked(table: &Table, set: Assignments) -> Result<Assignments, StatementError> {
         set.iter()
             .filter(|(_, value)| !value.is_default())
             .try_for_each(|(at, _)| check_settable(&table.columns[*at]))?;
         Ok(set)
     }
 
-    pub(super) fn is_default(&self) -> bool {
+    pub(crate) fn is_default(&self) -> bool {
         matches!(self, Self::Default)
     }
 
     /// Appends the value, cast to the column's type.
-    pub(super) fn push_to(&self, sql: &mut SplicedSql, asked: &StatementRequest, column: &Column) {
+    pub(crate) fn push_to(&self, sql: &mut SplicedSql, asked: &StatementRequest, column: &Column) {
         let cast = asked.column_cast()("\0", &column.kind);
         let (before, after) = cast.split_once('\0').unwrap_or_default();
         sql.push(before).push("(");
@@ -65,7 +65,7 @@ impl NewValue {
 }
 
 /// Appends all columns of a changed row's [`draft`], each after a comma. The stored row is named `alias`.
-pub(super) fn push_row(sql: &mut SplicedSql, asked: &StatementRequest, table: &Table, alias: &str, set: &Assignments) {
+pub(crate) fn push_row(sql: &mut SplicedSql, asked: &StatementRequest, table: &Table, alias: &str, set: &Assignments) {
     for (position, column) in table.columns.iter().enumerate() {
         sql.push(", ");
         match set.get(&position) {

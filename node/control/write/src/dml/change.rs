@@ -2,400 +2,234 @@
 //! write in their place.
 //!
 //! The query runs like any other, and may join other tables. It reads the table with the hidden columns that identify
-//! its rows ([`hidden_columns`]). A partition changes all of its rows at once, or none if one of them was
-//! changed or deleted since the query. What follows depends on the statement. If it decides about each row
-//! independently, it searches this partition again and uses the rows as they are now. Any other statement is correct
-//! only for the rows that it found. If it has changed nothing yet, it begins again. Otherwise it fails, and the error
-//! says what was changed. Statements with more rows take several [`steps`].
-
-use std::collections::BTreeSet;
-use std::num::NonZeroU32;
-use std::sync::Arc;
-use std::time::Duration;
-
-use arrow::array::RecordBatch;
-use raftduck_cluster::catalog::{self, CatalogStaleness};
-use raftduck_cluster::route::{AppendError, Failure, NotWrittenReason, Order, Spread, WriteMode};
-use raftduck_cluster::table_locks::{Access, Lock};
-use raftduck_cluster::view::ClusterView;
-use raftduck_cluster::write_error::WriteError;
-use raftduck_model::ident::quote;
-use raftduck_model::limits::REWRITTEN_ROWS;
-use raftduck_model::table::HIDDEN_COLUMNS;
-use raftduck_model::{Feature, PartitionId, Table};
-use raftduck_query::error::internal;
-use raftduck_query::gather::gather;
-use raftduck_query::names::with_named_tables;
-use raftduck_query::{Execution, StatementError, StatementOutcome, StatementRequest, hidden_columns};
-use raftduck_sql::Change;
-use raftduck_sql::token::{Token, tokens};
-use raftduck_wire::http::{Consistency, Partial, RowsAnswer};
-use tokio::task::spawn_blocking;
-use tokio::time::{Instant, timeout_at};
-use uuid::Uuid;
-
-use super::columns::positions;
-use super::found::FoundRows;
-use super::idempotency::{IdempotencyRecord, PriorAttempt};
-use super::replace::{PlannedPart, RowRewrite, moves_rows};
-use super::returning::Returning;
-use crate::computed::Evaluator;
-use crate::truncation;
+//! its rows ([`raftduck_query::hidden_columns`]). A partition refuses a part if another transaction has changed one of
+//! its rows since the query. At REPEATABLE READ that is an error. Otherwise the statement searches again: for the rows
+//! that are left if it decides about each row independently, or else for all, after it has undone its writes.
 
 mod condition;
-mod lease;
-mod merge;
-mod query;
-mod queue;
-mod spans;
-mod steps;
+pub(crate) mod merge;
+pub(crate) mod plan;
+pub(crate) mod search;
+pub(crate) mod spans;
 
-pub use condition::delete_where;
+use std::collections::{BTreeMap, HashSet};
 
-/// The most rows that a DELETE searches for at once if it decides about each row independently. It repeats this until
-/// no rows are left.
-const DELETE_BATCH_ROWS: u64 = 1 << 20;
+use arrow::array::{AsArray, BooleanArray, RecordBatch};
+use arrow::compute::filter_record_batch;
+use arrow::datatypes::UInt64Type;
+use raftduck_cluster::route::WriteMode;
+use raftduck_cluster::transaction::Conflict;
+use raftduck_cluster::write_error::WriteError;
+use raftduck_model::ident::quote;
+use raftduck_model::{PartitionId, Slot};
+use raftduck_query::error::internal;
+use raftduck_query::gather::{gather, next_rows, open};
+use raftduck_query::{Execution, Snapshot, StatementError};
 
-/// After this many conflicts with other changes, a statement locks the table for itself on this gateway.
-const MAX_CONFLICTS: u32 = 2;
+pub use self::condition::delete_where;
+use self::plan::{Plan, Planner, SpooledPlan};
+use self::search::Search;
+use super::load::compute;
+use super::on_conflict::take_turn;
+use super::returning::Returning;
+use super::spool::PIECE_BYTES;
+use crate::atomic::{Atomic, Extent};
 
-/// How long a statement that decides about each row independently waits for an exclusive lock of another. It can do
-/// without a lock, because it searches again after a conflict. Any other statement could end with only some of its rows
-/// changed.
-const LOCK_TIMEOUT: Duration = Duration::from_secs(2);
+/// A statement that finds more rows runs its query again, and spools its changes.
+const SMALL_ROWS: u64 = 1 << 15;
+/// So many rows are planned on the statement's thread.
+const INLINE_ROWS: usize = 16;
 
-pub async fn change(work: Execution<'_>, head: Change) -> Result<StatementOutcome, StatementError> {
-    let Execution { control, asked, .. } = work;
-    let view = with_named_tables(&work.view_for(&asked.sql), &asked.sql);
-    let partitions = view.meta.partition_count().ok_or(StatementError::NotReady)?;
-    let name = head.tag();
-    if !view.meta.has(Feature::Rewrite) {
-        let what = format!("{name} begins with the release that this cluster is being moved to");
-        return Err(StatementError::refused(what, "when every store runs it, `raftduck finalise` ends the upgrade"));
-    }
-    let table = work.target(&view.meta, &head.table)?.clone();
-    let columns = head.set.iter().flatten().map(|(column, _)| column.clone()).collect::<Vec<_>>();
-    let positions = positions(&table, Some(&columns))?;
-    if let Some(key) = table.key_column().filter(|_| table.key().is_some_and(|key| positions.contains(&key))) {
-        return Err(moves_rows(&key.name));
-    }
-    let is_hidden = |name: &String| HIDDEN_COLUMNS.iter().any(|hidden| hidden.eq_ignore_ascii_case(name));
-    if let Some(name) = tokens(&asked.sql).iter().filter_map(Token::name).find(is_hidden) {
-        return Err(StatementError::statement(format!("there is no column {name}")));
-    }
-    let mut row_change = RowChange::new(work, &head, &view, &table, partitions);
-    row_change.returning = Returning::prepare(work, &table, &head.alias, &head.returning, head.merge.is_some()).await?;
-    let (rows, duplicate) = row_change.run_once().await?;
-    row_change.lock = None;
-    if row_change.deletes() && head.filter.is_none() && rows > 0 {
-        Box::pin(truncation::record(work, &table)).await;
-    }
-    asked.record_plan(control, if row_change.deletes() { "delete" } else { "update" });
-    let written = RowsAnswer { change: Some(name.to_owned()), ..asked.rows_answer(&table, rows, duplicate) };
-    row_change.returning.finish(work, written).await
+/// Returns the number of changed rows.
+pub(super) async fn change(search: Search<'_>, atomic: &Atomic<'_>) -> Result<(u64, Returning), StatementError> {
+    let (returning, by_row) = (search.returning().await?, search.analyse().await?.is_by_row);
+    let keeps_progress = by_row && !returning.is_wanted() && !search.may_move_rows();
+    let mut change = Change {
+        search,
+        atomic,
+        by_row,
+        keeps_progress,
+        returning,
+        rows: 0,
+        own_rows: BTreeMap::new(),
+        first_keys: None,
+    };
+    change.run().await?;
+    Ok((change.rows, change.returning))
 }
 
-/// A statement that is being run.
-struct RowChange<'a> {
-    work: Execution<'a>,
-    head: &'a Change,
-    table: Arc<Table>,
-    /// The table with its hidden columns.
-    exposed: Table,
-    partitions: NonZeroU32,
-    /// The cluster with the tables that the statement names, as they were at the last search, and with `exposed`.
-    view: Arc<ClusterView>,
-    record: IdempotencyRecord<'a>,
+struct Change<'a> {
+    search: Search<'a>,
+    atomic: &'a Atomic<'a>,
     /// Whether the statement decides about each row independently.
     by_row: bool,
-    /// Whether it may search some partitions again after it has changed others.
-    by_partition: bool,
-    /// Whether its own changes do not affect what it does with the other rows.
-    is_resumable: bool,
+    /// Whether its writes stay after a conflict. Others cannot change those rows, so even a large change gets done.
+    keeps_progress: bool,
     returning: Returning,
-    /// Whether another attempt under the same key has begun before. It may still run.
-    is_repeated: bool,
-    lock: Option<Lock>,
-    /// None until a DELETE has looked for [`spans`].
-    rounds: Option<spans::Rounds>,
+    rows: u64,
+    /// The `_idx` from which on the statement's own rows are in its transaction's slot.
+    own_rows: BTreeMap<PartitionId, u64>,
+    /// The hashes of the primary keys that the first search has found. As in PostgreSQL, later searches only check
+    /// these rows again.
+    first_keys: Option<HashSet<u64>>,
 }
 
-impl<'a> RowChange<'a> {
-    fn new(
-        work: Execution<'a>,
-        head: &'a Change,
-        view: &ClusterView,
-        table: &'a Table,
-        partitions: NonZeroU32,
-    ) -> Self {
-        let (view, exposed) = hidden_columns::expose(view, table);
-        Self {
-            work,
-            head,
-            table: Arc::new(table.clone()),
-            exposed,
-            partitions,
-            view: Arc::new(view),
-            record: IdempotencyRecord::new(work, table, partitions),
-            by_row: false,
-            by_partition: false,
-            is_resumable: false,
-            returning: Returning::default(),
-            is_repeated: false,
-            lock: None,
-            rounds: None,
+impl Change<'_> {
+    async fn run(&mut self) -> Result<(), StatementError> {
+        let Execution { asked, .. } = self.search.work;
+        let (mut turn, mut duplicate) = (None, None);
+        while let Some(conflict) = self.attempt().await? {
+            // A MERGE finds the row that another transaction has inserted meanwhile.
+            let may_retry = match &conflict {
+                Conflict::Overtaken => true,
+                Conflict::DuplicateKey { key, .. } => {
+                    self.search.head.merge.is_some() && duplicate.replace(key.clone()).as_ref() != Some(key)
+                }
+            };
+            if !may_retry || asked.snapshot != Snapshot::Newest {
+                return Err(WriteError::from(conflict).into());
+            }
+            if !self.keeps_progress {
+                self.atomic.transaction.roll_back_to(self.atomic.start, asked.deadline).await?;
+                self.returning.clear();
+                self.rows = 0;
+            }
+            // A statement that holds rows must not wait for one that may need them.
+            if turn.is_none() && self.atomic.is_alone() && self.rows == 0 {
+                turn = take_turn(self.search.work, &self.search.table).await;
+            }
+        }
+        Ok(())
+    }
+
+    /// Searches once, and writes what it finds.
+    async fn attempt(&mut self) -> Result<Option<Conflict>, StatementError> {
+        let Some(found) = self.find_few().await? else { return Box::pin(self.attempt_large()).await };
+        let Plan { parts, moved } = self.plan(found, false).await?;
+        let extent = if moved.is_empty() { Extent::Whole } else { Extent::Piece };
+        match self.write(parts, extent).await? {
+            None => self.write(moved, Extent::Piece).await,
+            conflict => Ok(conflict),
         }
     }
 
-    /// Changes the rows, unless an earlier attempt under the statement's key has done so. Returns the number of rows,
-    /// and whether that attempt changed them.
-    async fn run_once(&mut self) -> Result<(u64, bool), StatementError> {
-        if let Err(error) = self.analyse().await {
-            return Ok((self.record.rows_if_done(error).await?, true));
-        }
-        self.lock(if self.by_row { Access::Shared } else { Access::Exclusive }).await?;
-        match self.record.prior_attempt().await? {
-            PriorAttempt::Done(rows) => return Ok((rows, true)),
-            PriorAttempt::Begun if self.is_resumable && self.record.noted(steps::PLAN).await?.is_some() => {
-                let rows = self.run_in_steps().await?;
-                self.record.mark_done(rows, true).await?;
-                return Ok((rows, true));
-            }
-            PriorAttempt::Begun if !self.by_row => return Err(WriteError::Unfinished.into()),
-            // An UPDATE would change rows a second time. A DELETE finds only the rows that are left.
-            PriorAttempt::Forgotten if !self.by_row || self.head.set.is_some() => {
-                return Err(WriteError::Unfinished.into());
-            }
-            PriorAttempt::Begun | PriorAttempt::Forgotten | PriorAttempt::None => {}
-        }
-        let rows = match self.run().await {
-            Ok(rows) => rows,
-            Err(error) => {
-                self.record.mark_failed(&error).await;
-                return Err(error);
-            }
+    /// None if there are more than [`SMALL_ROWS`], or if they take too much memory.
+    async fn find_few(&mut self) -> Result<Option<Vec<RecordBatch>>, StatementError> {
+        let search = &self.search;
+        let has_keys = self.by_row && search.head.filter.is_some() && !search.table.primary_key.is_empty();
+        let sql = search.query(self.not_own(), has_keys).await?;
+        let asked = search.request_for(&sql, Some(SMALL_ROWS));
+        let mut found = match gather(Execution { asked: &asked, ..search.work }, || search.view_now(), &sql.text).await
+        {
+            Ok((found, false)) => found,
+            Ok((_, true)) | Err(StatementError::TooLarge { offset: None, .. }) => return Ok(None),
+            Err(error) => return Err(error.map_offset(|offset| sql.user_offset(offset))),
         };
-        let mut others = None;
-        if self.is_repeated {
-            // The other attempt may be waiting for the table.
-            self.lock = None;
-            others = self.record.wait_for_other_attempt().await;
+        if !has_keys {
+            return Ok(Some(found));
         }
-        if others.is_none() {
-            others = self.record.mark_done(rows, self.by_row).await?;
+        let mut keys = HashSet::new();
+        for rows in &mut found {
+            let hashes = rows.remove_column(rows.num_columns().saturating_sub(1));
+            let hashes = hashes.as_primitive_opt::<UInt64Type>().map_or(&[][..], |hashes| hashes.values());
+            if let Some(first) = &self.first_keys {
+                let is_first = BooleanArray::from(Vec::from_iter(hashes.iter().map(|hash| first.contains(hash))));
+                *rows = filter_record_batch(rows, &is_first).map_err(internal)?;
+            }
+            keys.extend(hashes);
         }
-        let all = match others {
-            // Partitions recognise an UPDATE by its key, so both attempts count the rows that both found. The first
-            // attempt found all rows.
-            Some(others) if self.head.set.is_some() => rows.max(others),
-            // Only one attempt deletes a row, and counts it.
-            others => rows + others.unwrap_or_default(),
-        };
-        Ok((all, self.is_repeated || others.is_some()))
+        if !self.atomic.has_sent() {
+            self.first_keys = Some(keys);
+        }
+        Ok(Some(found))
     }
 
-    async fn lock(&mut self, access: Access) -> Result<(), StatementError> {
-        // The statement would wait for its own lock.
-        self.lock = None;
-        let Execution { control, asked, .. } = self.work;
-        // Half of the time is left for the change itself.
-        let until = if self.by_row { Instant::now() + LOCK_TIMEOUT.min(asked.time_left() / 2) } else { asked.deadline };
-        let taken = timeout_at(until, control.table_locks.take(self.table.id, access));
-        self.lock = asked.unless_cancelled(taken).await?.ok();
-        if self.lock.is_some() || self.by_row { Ok(()) } else { Err(asked.timeout_error()) }
-    }
-
-    /// Changes all matching rows, and returns their number.
-    async fn run(&mut self) -> Result<u64, StatementError> {
-        let Execution { control, asked, .. } = self.work;
-        // The partitions that an UPDATE still has to search. A DELETE searches all of them again.
-        let mut left: Option<BTreeSet<PartitionId>> = None;
-        let (mut rows, mut done, mut begun, mut conflicts) = (0, BTreeSet::new(), false, 0);
-        let mut duplicate: Option<String> = None;
-        let takes_spans =
-            self.deletes() && self.by_row && !self.returning.is_wanted() && self.view.meta.has(Feature::EntrySpans);
+    /// The query ends before the first write, since an open one keeps stores from freeing the memory of deleted rows.
+    async fn attempt_large(&mut self) -> Result<Option<Conflict>, StatementError> {
+        let work = self.search.work;
+        if self.keeps_progress && self.search.deletes() && work.asked.snapshot == Snapshot::Newest {
+            // The search below finds what a conflict leaves, and reports an error of the condition.
+            for round in self.search.plan_rounds().await {
+                self.write(round?, Extent::Piece).await?;
+            }
+        }
+        let mut sql = self.search.query(self.not_own(), false).await?;
+        if self.search.head.merge.is_some() {
+            sql.push(merge::FIRST_MATCHES);
+        }
+        let asked = self.search.request_for(&sql, None);
+        let mut answer = open(Execution { asked: &asked, ..work }, self.search.view_now(), &sql.text).await?;
+        let mut spooled = SpooledPlan::new(work);
         loop {
-            let found = if takes_spans {
-                Box::pin(self.find_with_spans()).await
-            } else {
-                self.find(left.as_ref(), DELETE_BATCH_ROWS).await
-            };
-            let found = match found {
-                Err(error) if !done.is_empty() => {
-                    // If the whole statement began again, it would not count the rows that are already changed.
-                    if error.staleness() == CatalogStaleness::Certain && self.refresh_columns().await {
-                        continue;
-                    }
-                    return Err(self.partly(done, left));
-                }
-                Err(StatementError::TooLarge { .. }) if self.view.meta.has(Feature::LargeChanges) => None,
-                found => Some(found?),
-            };
-            // The statement takes its key after the first successful search, even without a match. A refused statement
-            // takes none.
-            if !std::mem::replace(&mut begun, true) {
-                if self.by_row {
-                    self.is_repeated = self.record.begin_or_resume().await?;
-                } else {
-                    self.record.begin().await?;
-                }
-            }
-            let Some((planned, more)) = found else { return self.run_in_steps().await };
-            if planned.is_empty() {
-                return Ok(rows);
-            }
-            let parts: Vec<_> = planned.iter().map(|planned| planned.part.clone()).collect();
-            let partitions: BTreeSet<PartitionId> = parts.iter().map(|part| part.partition).collect();
-            asked.call.meter.partitions(partitions.len());
-            let outcome =
-                control.router.with(self.mode()).append(&self.table, parts, Order::AtOnce, asked.deadline).await;
-            // A partition may have several parts. Some may be written while others have conflicts.
-            for PlannedPart { part, rows: count, returned } in planned {
-                if outcome.as_ref().err().is_none_or(|error| error.parts.contains(&(part.partition, part.key))) {
-                    rows += count;
-                    if let Some(returned) = returned {
-                        self.returning.add(&returned).await;
-                    }
-                }
-            }
-            match outcome {
-                Ok(_) if !more => return Ok(rows),
-                Ok(_) => done.extend(partitions),
-                Err(error) if self.may_retry(&error, duplicate.as_deref()) && !asked.time_left().is_zero() => {
-                    duplicate = error.duplicate_key().map(str::to_owned);
-                    done.extend(error.written.into_iter().chain(error.partly));
-                    left = (self.by_partition && !self.deletes()).then(|| error.failed.into_keys().collect());
-                    conflicts += 1;
-                    // Planning again takes long, so later conflicts leave their rows to the last search.
-                    self.rounds.take_if(|_| conflicts <= MAX_CONFLICTS);
-                    self.refresh_columns().await;
-                    // If many statements change the same rows, one of them might always be too slow. If this runs into
-                    // the timeout, the next search reports it.
-                    if conflicts >= MAX_CONFLICTS && !matches!(self.lock, Some(Lock::Exclusive { .. })) {
-                        let _ = self.lock(Access::Exclusive).await;
-                    }
-                }
-                Err(error) => {
-                    done.extend(error.written.into_iter().chain(error.partly));
-                    let (partly, written) = done.into_iter().partition(|id| error.failed.contains_key(id));
-                    return Err(self.unfinished(AppendError { partly, written, ..error }));
-                }
+            let (found, end) = next_rows(&asked, &mut answer, PIECE_BYTES).await?;
+            spooled.add(self.plan(found, true).await?).await?;
+            if end.is_some() {
+                break;
             }
         }
-    }
-
-    /// Updates the table's columns, because the partitions would refuse rows that lack some of them. Returns false if
-    /// the table was dropped, or if no leader answers.
-    async fn refresh_columns(&mut self) -> bool {
-        let Execution { control, asked, .. } = self.work;
-        // Without an answer, the next search is refused, or the time runs out.
-        if catalog::newest_view(control, asked.deadline).await.is_err() {
-            return false;
+        let mut conflict = None;
+        while let Some(parts) = spooled.next().await? {
+            match self.write(parts, Extent::Piece).await? {
+                None => {}
+                Some(Conflict::Overtaken) if self.keeps_progress => conflict = Some(Conflict::Overtaken),
+                other => return Ok(other),
+            }
         }
-        let view = with_named_tables(&self.work.view_for(&asked.sql), &asked.sql);
-        let Some(table) = view.meta.tables.get(&self.table.id) else { return false };
-        // RETURNING has rows with the old columns.
-        if self.returning.is_wanted() && table.version != self.table.version {
-            return false;
-        }
-        let (view, exposed) = hidden_columns::expose(&view, table);
-        self.table = Arc::new(table.clone());
-        (self.view, self.exposed) = (Arc::new(view), exposed);
-        true
+        Ok(conflict)
     }
 
-    /// The cluster's current state, but with the table definitions and the catalog version that the statement knows.
-    /// Facts about a query are cached by its text and this version. With an older definition under a newer version,
-    /// later statements with the same text would be planned for the old table, and stores would refuse them.
-    fn view_now(&self) -> Arc<ClusterView> {
-        let (now, known) = (self.work.control.view(), &self.view.meta);
-        let mut meta = now.meta.with_tables(|_| false);
-        meta.catalog.clone_from(&known.catalog);
-        meta.catalog_version = known.catalog_version;
-        Arc::new(ClusterView { meta: Arc::new(meta), ..ClusterView::clone(&now) })
-    }
-
-    /// Whether the only failures are conflicts with other changes, and the statement may search again.
-    /// `duplicate` is the primary key that was taken before the last search, so no other change is to blame for it.
-    fn may_retry(&self, error: &AppendError, duplicate: Option<&str>) -> bool {
-        error.has_only_conflicts()
-            && error.duplicate_key().is_none_or(|key| self.head.merge.is_some() && duplicate != Some(key))
-            && (self.by_partition || !error.may_have_rows())
-    }
-
-    fn deletes(&self) -> bool {
-        self.head.set.is_none() && self.head.merge.is_none()
-    }
-
-    fn mode(&self) -> WriteMode {
-        let key = self.table.primary_key_positions();
-        let mut set = self.head.set.iter().flatten().filter_map(|(name, _)| self.table.column(name));
-        WriteMode {
-            keeps_keys: self.head.merge.is_none() && !set.any(|(position, _)| key.contains(&position)),
-            ..WriteMode::default()
-        }
-    }
-
-    /// Finds the rows, in all partitions or only in the given ones. Returns the changes, and whether there may be more
-    /// rows. A DELETE that decides about each row independently finds at most `batch_rows`.
-    async fn find(
-        &self,
-        only: Option<&BTreeSet<PartitionId>>,
-        batch_rows: u64,
-    ) -> Result<(Vec<PlannedPart>, bool), StatementError> {
-        let listed = only.map(|only| only.iter().map(PartitionId::to_string).collect::<Vec<_>>().join(", "));
-        let sql = self.query(listed.map(|listed| format!("{}._part IN ({listed})", quote(&self.head.alias)))).await?;
-        let asked = StatementRequest {
-            consistency: Consistency::Linearizable,
-            partial: Partial::Deny,
-            max_rows: match &self.head.set {
-                Some(_) => Some(REWRITTEN_ROWS as u64 * u64::from(self.partitions.get())),
-                None => self.by_row.then_some(batch_rows),
-            },
-            ..self.request_for(&sql)
-        };
-        let found = gather(Execution { asked: &asked, ..self.work }, || self.view_now(), &sql.text).await;
-        let (rows, more) = found.map_err(|error| error.map_offset(|offset| sql.user_offset(offset)))?;
-        if more && !self.deletes() {
-            let detail = format!("more than {REWRITTEN_ROWS} rows of a partition would change at once");
-            return Err(StatementError::TooLarge { detail, offset: None });
-        }
-        let mut parts = self.parts(rows, false).await?;
-        parts.retain(|planned| only.is_none_or(|only| only.contains(&planned.part.partition)));
-        Ok((parts, more))
-    }
-
-    async fn parts(&self, found: Vec<RecordBatch>, in_steps: bool) -> Result<Vec<PlannedPart>, StatementError> {
-        let (asked, mut found) = (self.work.asked, FoundRows::read(found, &self.table).await?);
-        found.values = Evaluator::new(self.work, &self.table).complete(found.values).await?;
-        let rewrite = RowRewrite {
-            table: self.table.clone(),
-            deletes: self.deletes(),
-            in_steps,
+    async fn plan(&mut self, found: Vec<RecordBatch>, is_large: bool) -> Result<Plan, StatementError> {
+        let (search, found) = (&self.search, self.search.complete(found).await?);
+        let planner = Planner {
+            table: search.table.clone(),
+            deletes: search.deletes(),
+            // A row may take the key of another that a later entry deletes.
+            moves_all: search.head.merge.is_none() && !search.keeps_keys() && (is_large || found.ids.len() > 1),
             returns: self.returning.is_wanted(),
-            name: asked.name.clone(),
-            digest: asked.digest(),
-            spread: Spread::of(&Uuid::new_v4().to_string(), self.partitions),
+            spread: self.atomic.spread(),
         };
-        spawn_blocking(move || rewrite.parts(&found)).await.map_err(internal)?
+        let (plan, returned) = compute(found.ids.len() <= INLINE_ROWS, move || planner.plan(&found)).await??;
+        if let Some(returned) = returned {
+            self.returning.add(&returned).await;
+        }
+        Ok(plan)
     }
 
-    /// The error of a statement that has changed rows, but could not search all partitions.
-    fn partly(&self, done: BTreeSet<PartitionId>, left: Option<BTreeSet<PartitionId>>) -> StatementError {
-        // A DELETE may have more to do in every partition that it has changed.
-        let left = left.unwrap_or_else(|| done.clone());
-        let (partly, written) = done.into_iter().partition(|partition| left.contains(partition));
-        let failed =
-            left.into_iter().map(|partition| (partition, Failure::NotWritten(NotWrittenReason::Unsent))).collect();
-        self.unfinished(AppendError { written, failed, partly, ..AppendError::default() })
+    /// Returns the worst conflict.
+    async fn write(
+        &mut self,
+        parts: Vec<plan::PlannedPart>,
+        extent: Extent,
+    ) -> Result<Option<Conflict>, StatementError> {
+        let (planned, parts): (Vec<_>, Vec<_>) =
+            parts.into_iter().map(|it| ((it.part.partition, it.rows), it.part)).unzip();
+        if !parts.is_empty() {
+            self.search.work.asked.call.meter.partitions(planned.chunk_by(|one, next| one.0 == next.0).count());
+        }
+        let mode = WriteMode { keeps_keys: self.search.keeps_keys(), ..WriteMode::default() };
+        let mut conflict = None;
+        for ((partition, rows), outcome) in planned.into_iter().zip(self.atomic.append(mode, parts, extent).await?) {
+            match outcome {
+                Ok(written) => {
+                    self.rows += rows;
+                    let first = written.stamps.0.max(self.atomic.start.stamp.plus(1));
+                    self.own_rows.insert(partition, first.row_index(written.slot));
+                }
+                Err(Conflict::Overtaken) => conflict = Some(Conflict::Overtaken),
+                Err(duplicate) => conflict = conflict.or(Some(duplicate)),
+            }
+        }
+        Ok(conflict)
     }
 
-    /// The error of a statement that may have changed only some of its rows. It has a key for repeating the statement
-    /// only if the statement decides about each row independently, because only then a repetition can complete it.
-    fn unfinished(&self, error: AppendError) -> StatementError {
-        WriteError::Append { error, key: self.by_row.then(|| self.work.asked.name.clone()), created: false }.into()
+    /// The condition for the rows that the statement has not written itself.
+    fn not_own(&self) -> Option<String> {
+        let (alias, mask) = (quote(&self.search.head.alias), u64::from(Slot::MAX.0));
+        let case = |(partition, first): (&PartitionId, &u64)| {
+            format!("WHEN {partition} THEN {alias}._idx < {first} OR ({alias}._idx & {mask}) <> {}", first & mask)
+        };
+        let cases: Vec<_> = self.own_rows.iter().map(case).collect();
+        let has_rows = self.keeps_progress && !self.search.deletes() && !cases.is_empty();
+        has_rows.then(|| format!("CASE {alias}._part {} ELSE true END", cases.join(" ")))
     }
 }
-
-#[cfg(test)]
-mod tests;

@@ -9,7 +9,7 @@ use raftduck_query::request::ColumnCast;
 use raftduck_rows::{arrow_schema, draft};
 
 /// The position of the table column for each value of a row.
-pub(super) fn positions(table: &Table, named: Option<&[String]>) -> Result<Vec<usize>, StatementError> {
+pub(crate) fn positions(table: &Table, named: Option<&[String]>) -> Result<Vec<usize>, StatementError> {
     let Some(named) = named else {
         return Ok((0..table.columns.len()).filter(|at| table.columns[*at].generated.is_none()).collect());
     };
@@ -30,7 +30,7 @@ pub(super) fn positions(table: &Table, named: Option<&[String]>) -> Result<Vec<u
 
 /// The SQL before and after the rows that makes them the table's columns, in its order. DuckDB casts the values, and
 /// columns that are not named get their literal defaults.
-pub(super) fn casts_around(table: &Table, positions: &[usize], cast: ColumnCast) -> (String, String) {
+pub(crate) fn casts_around(table: &Table, positions: &[usize], cast: ColumnCast) -> (String, String) {
     let given = |position: usize| positions.iter().position(|named| *named == position);
     let column = |(position, column): (usize, &Column)| {
         let value = match (given(position), &column.default) {
@@ -46,7 +46,7 @@ pub(super) fn casts_around(table: &Table, positions: &[usize], cast: ColumnCast)
 }
 
 /// Refuses a statement's own value for a column that accepts none.
-pub(super) fn check_settable(column: &Column) -> Result<(), StatementError> {
+pub(crate) fn check_settable(column: &Column) -> Result<(), StatementError> {
     if column.is_always_default && column.is_computed() {
         return Err(StatementError::statement(format!(
             "column {:?} is GENERATED ALWAYS: leave it out, or write DEFAULT",
@@ -57,7 +57,7 @@ pub(super) fn check_settable(column: &Column) -> Result<(), StatementError> {
 }
 
 /// The [`draft`] of inserted rows. `is_omitted` gets the position of a column, and a row.
-pub(super) fn inserted(
+pub(crate) fn inserted(
     rows: &RecordBatch,
     table: &Table,
     is_omitted: impl Fn(usize, usize) -> bool,
@@ -68,7 +68,7 @@ pub(super) fn inserted(
 }
 
 /// Converts the rows to the format in which the table's rows are written. The marks of a [`draft`] may follow them.
-pub(super) fn conform(rows: &RecordBatch, table: &Table) -> Result<RecordBatch, StatementError> {
+pub(crate) fn conform(rows: &RecordBatch, table: &Table) -> Result<RecordBatch, StatementError> {
     let mut arrays = Vec::with_capacity(table.columns.len());
     for (column, array) in table.columns.iter().zip(rows.columns()) {
         let wrong = |detail: String| StatementError::Value {

@@ -4,26 +4,26 @@ use raftduck_formats::render::ResultFormat;
 use raftduck_objects::{Error, Location, Purpose};
 use raftduck_query::{Execution, StatementError};
 use raftduck_request::problem::Problem;
-use raftduck_sql::head::CopyStatement;
+use raftduck_sql::head::Files;
 use raftduck_wire::http::RowsAnswer;
 
 mod export;
-mod import;
+pub(crate) mod import;
 mod listing;
 mod reader;
 
 /// The most files that one statement reads or writes.
 const MAX_FILES: usize = 100_000;
 
-pub(crate) async fn run(work: Execution<'_>, head: &CopyStatement) -> Result<RowsAnswer, StatementError> {
-    // Files belong to no table: a location may have the exports and backups of any.
-    work.asked.call.bearer.check_unlimited("use COPY with files").map_err(StatementError::Forbidden)?;
-    let answer = match head {
-        CopyStatement::From { table, files } => Box::pin(import::run(work, table, files)).await?,
-        CopyStatement::To { query, files } => Box::pin(export::run(work, query, files)).await?,
-    };
+pub(crate) async fn export(work: Execution<'_>, query: &str, files: &Files) -> Result<RowsAnswer, StatementError> {
+    let answer = Box::pin(export::run(work, query, files)).await?;
     work.asked.record_plan(work.control, "insert");
     Ok(answer)
+}
+
+/// Files belong to no table: a location may have the exports and backups of any.
+pub(crate) fn authorize(work: Execution<'_>) -> Result<(), StatementError> {
+    work.asked.call.bearer.check_unlimited("use COPY with files").map_err(StatementError::Forbidden)
 }
 
 /// The named location, and the path within it.

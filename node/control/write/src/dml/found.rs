@@ -5,17 +5,18 @@ use std::sync::Arc;
 use arrow::array::{Array, ArrayRef, AsArray, RecordBatch, StringArray};
 use arrow::compute::concat_batches;
 use arrow::datatypes::{UInt32Type, UInt64Type};
+use raftduck_cluster::route::split::{MOST_ROW_BYTES, row_sizes};
 use raftduck_model::table::HIDDEN_COLUMNS;
 use raftduck_model::{PartitionId, Table};
 use raftduck_query::StatementError;
 use raftduck_query::error::internal;
 use raftduck_rows::{arrow_schema, draft};
-use tokio::task::spawn_blocking;
 
 use super::columns::conform;
+use super::load::compute;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct RowId {
+pub(crate) struct RowId {
     pub partition: PartitionId,
     /// The log entry that wrote the row.
     pub entry: u64,
@@ -23,7 +24,7 @@ pub(super) struct RowId {
     pub place: u32,
 }
 
-pub(super) struct FoundRows {
+pub(crate) struct FoundRows {
     /// None for a row that a MERGE inserts.
     pub ids: Vec<Option<RowId>>,
     /// The rows with the table's columns. Empty if the query has only ids.
@@ -34,8 +35,8 @@ pub(super) struct FoundRows {
 
 impl FoundRows {
     /// Reads a result that has the hidden columns, perhaps followed by rows or a [`draft`], and then by actions.
-    pub(super) async fn read(found: Vec<RecordBatch>, table: &Arc<Table>) -> Result<Self, StatementError> {
-        let table = table.clone();
+    pub(crate) async fn read(found: Vec<RecordBatch>, table: &Arc<Table>) -> Result<Self, StatementError> {
+        let (table, is_small) = (table.clone(), found.iter().map(RecordBatch::num_rows).sum::<usize>() <= 1);
         let read = move || {
             let mut values = RecordBatch::new_empty(arrow_schema::of_table(&table));
             let Some(first) = found.first() else { return Ok(Self { ids: Vec::new(), values, actions: None }) };
@@ -50,11 +51,30 @@ impl FoundRows {
             }
             Ok(Self { ids, values, actions: rows.columns().get(end).and_then(|it| it.as_string_opt()).cloned() })
         };
-        spawn_blocking(read).await.map_err(internal)?
+        compute(is_small, read).await?
+    }
+
+    pub(crate) fn id(&self, row: u32) -> Option<RowId> {
+        self.ids.get(row as usize).copied().flatten()
+    }
+
+    /// Whether a MERGE deletes the row.
+    pub(crate) fn is_deleted(&self, row: u32) -> bool {
+        self.actions.as_ref().is_some_and(|all| all.value(row as usize) == "DELETE")
+    }
+
+    /// The sizes of the new rows. Fails if one is too large.
+    pub(crate) fn sizes(&self) -> Result<Vec<u64>, StatementError> {
+        let sizes = row_sizes(&self.values);
+        if sizes.iter().any(|size| *size > MOST_ROW_BYTES) {
+            let detail = format!("a row would take more than {} MiB: split its long values", MOST_ROW_BYTES >> 20);
+            return Err(StatementError::TooLarge { detail, offset: None });
+        }
+        Ok(sizes)
     }
 
     /// The rows as RETURNING sees them.
-    pub(super) fn returned(&self) -> Result<RecordBatch, StatementError> {
+    pub(crate) fn returned(&self) -> Result<RecordBatch, StatementError> {
         let actions = self.actions.clone().map(|actions| Arc::new(actions) as ArrayRef);
         let columns = self.values.columns().iter().cloned().chain(actions);
         RecordBatch::try_from_iter(columns.map(|column| ("", column))).map_err(internal)

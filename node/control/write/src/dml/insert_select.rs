@@ -1,9 +1,4 @@
 //! INSERT INTO … SELECT and CREATE TABLE … AS: writes a query's rows as if a client had sent them.
-//!
-//! The query ends before the first row is written. Rows that exceed the memory for all requests together are spooled
-//! ([`large_result`]); those of a new table are written as they come ([`stream`]). Under a client's key, rows are
-//! written only once ([`super::idempotency`]). A failure may leave some of them in the table. A repetition completes
-//! small results ([`small_result`]), and spooled ones if its query finds the same rows.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -32,39 +27,19 @@ use tokio::time::Instant;
 use uuid::Uuid;
 
 use super::columns::{casts_around, inserted, positions};
-use super::idempotency::{IdempotencyRecord, PriorAttempt};
+use super::load::Load;
+use super::statement::{Source, WriteStatement};
+use crate::atomic::Extent;
 use crate::computed::Evaluator;
-use crate::ddl;
-use crate::rows::{self, Splitter, Target, Write};
+use crate::{ddl, legacy};
 
 mod large_result;
-mod small_result;
-mod stream;
 
 /// The least time for renaming or dropping a new table once its rows were written, or could not be.
 const CLEANUP_TIME: Duration = Duration::from_secs(10);
-/// The note in a statement's record that an attempt has spooled its rows.
-const SPOOLED: &str = "spooled";
 const NOT_MADE: &str = "the query's rows could not all be written, so there is no table: it may need more time";
 const NOT_FILLED: &str =
     "may have been made and has not all of the query's rows: drop it if it is there, and send the statement again";
-
-pub(crate) async fn insert(work: Execution<'_>, head: &Insert) -> Result<RowsAnswer, StatementError> {
-    let insert = InsertSelect { work, query: &head.rows };
-    insert.check_key()?;
-    let meta = work.control.view().meta.clone();
-    let partitions = meta.partition_count().ok_or(StatementError::NotReady)?;
-    let table = work.target(&meta, &head.table)?.clone();
-    let answer = match insert.positions(&table, head).await {
-        Ok(positions) => insert.write(Arc::new(table), &positions, None).await?,
-        Err(error) => {
-            let rows = IdempotencyRecord::new(work, &table, partitions).rows_if_done(error).await?;
-            work.asked.rows_answer(&table, rows, true)
-        }
-    };
-    work.asked.record_plan(work.control, "insert");
-    Ok(answer)
-}
 
 /// CREATE TABLE … AS. If it fails, the table does not exist.
 pub(crate) async fn create(work: Execution<'_>, head: &CreateTable) -> Result<RowsAnswer, StatementError> {
@@ -88,19 +63,8 @@ pub struct InsertSelect<'a> {
 }
 
 impl InsertSelect<'_> {
-    /// Refuses a client's key if some store may be unable to say which request it belongs to. Then nothing could ensure
-    /// that the rows are written only once.
-    pub(crate) fn check_key(&self) -> Result<(), StatementError> {
-        let Execution { control, asked, .. } = self.work;
-        if asked.call.key.is_none() || control.view().meta.has(Feature::KeyLookup) {
-            return Ok(());
-        }
-        let what = "an Idempotency-Key for computed rows is not supported during this upgrade";
-        Err(StatementError::refused(what, "leave the key out, or wait until `raftduck finalise` has ended the upgrade"))
-    }
-
     /// The table columns that the query's columns are written to.
-    pub(super) async fn positions(&self, table: &Table, head: &Insert) -> Result<Vec<usize>, StatementError> {
+    pub(crate) async fn positions(&self, table: &Table, head: &Insert) -> Result<Vec<usize>, StatementError> {
         if head.by_name {
             let names: Vec<String> = self.known_columns().await?.into_iter().map(|(name, _)| name).collect();
             return positions(table, Some(&names));
@@ -118,24 +82,16 @@ impl InsertSelect<'_> {
     /// The answer if a table of this name exists already; none if there is no such table.
     async fn existing(&self, head: &CreateTable, name: &QualifiedName) -> Result<Option<RowsAnswer>, StatementError> {
         let meta = self.work.control.view().meta.clone();
-        let partitions = meta.partition_count().ok_or(StatementError::NotReady)?;
+        meta.partition_count().ok_or(StatementError::NotReady)?;
         let Some(there) = meta.table_named(name) else {
             meta.check_vacant(ObjectKind::Table, name)?;
             return Ok(None);
         };
-        match IdempotencyRecord::new(self.work, there, partitions).prior_attempt().await? {
-            PriorAttempt::Done(rows) => {
-                Ok(Some(RowsAnswer { created: true, ..self.work.asked.rows_answer(there, rows, true) }))
-            }
-            // Another attempt has created the table, and may still be filling it.
-            PriorAttempt::Begun | PriorAttempt::Forgotten => Err(WriteError::Unfinished.into()),
-            PriorAttempt::None if head.existing == Existing::Keep => {
-                Ok(Some(self.work.asked.rows_answer(there, 0, false)))
-            }
-            PriorAttempt::None if head.existing == Existing::Replace => {
-                Ok(meta.require(Feature::Catalog).map(|()| None)?)
-            }
-            PriorAttempt::None => Err(ChangeError::Refused(MetaError::TableExists { name: there.name.clone() }).into()),
+        match self.created(there).await? {
+            Some(rows) => Ok(Some(RowsAnswer { created: true, ..self.work.asked.rows_answer(there, rows, true) })),
+            None if head.existing == Existing::Keep => Ok(Some(self.work.asked.rows_answer(there, 0, false))),
+            None if head.existing == Existing::Replace => Ok(meta.require(Feature::Catalog).map(|()| None)?),
+            None => Err(ChangeError::Refused(MetaError::TableExists { name: there.name.clone() }).into()),
         }
     }
 
@@ -170,9 +126,11 @@ impl InsertSelect<'_> {
             Ok(MetaReply::Table { table }) => {
                 let table = Arc::new(Table { name: name.clone(), ..table });
                 match rows {
-                    Some(rows) => self.write(table, &positions, Some(rows)).await,
                     // The table is dropped if this is cancelled.
-                    None => asked.unless_cancelled(self.stream(table, &positions)).await.unwrap_or_else(Err),
+                    None if legacy::is_needed(control, None) => {
+                        asked.unless_cancelled(self.stream(table, &positions)).await.unwrap_or_else(Err)
+                    }
+                    rows => self.write(table, &positions, rows).await,
                 }
             }
             Ok(_) => return Err(StatementError::Internal("the catalog did not return the new table".to_owned())),
@@ -222,93 +180,39 @@ impl InsertSelect<'_> {
         }
     }
 
-    /// Writes the query's rows, and only once if the client sent a key. `rows` are those rows, if it has already run.
+    /// Writes the query's rows in a transaction of their own. `rows` are those rows, if it has already run.
     pub async fn write(
         &self,
         table: Arc<Table>,
         positions: &[usize],
         rows: Option<RecordBatch>,
     ) -> Result<RowsAnswer, StatementError> {
-        let Execution { control, asked, .. } = self.work;
-        let partitions = control.view().meta.partition_count().ok_or(StatementError::NotReady)?;
-        let mut record = IdempotencyRecord::new(self.work, &table, partitions);
-        let stored = self.stored_rows(&table).await?;
-        let before = record.prior_attempt().await?;
-        match (before, stored) {
-            (PriorAttempt::Done(rows), _) => return Ok(asked.rows_answer(&table, rows, true)),
-            (PriorAttempt::Begun | PriorAttempt::None, Some(stored)) => {
-                return self.write_stored(&table, &record, stored).await;
-            }
-            (PriorAttempt::Begun, None) if rows.is_none() && record.noted(SPOOLED).await?.is_some() => {
-                return self.write_large(&table, positions).await;
-            }
-            (PriorAttempt::Begun | PriorAttempt::Forgotten, _) => return Err(WriteError::Unfinished.into()),
-            (PriorAttempt::None, None) => {}
+        if legacy::is_needed(self.work.control, None) {
+            return Box::pin(self.write_in_parts(table, positions, rows)).await;
         }
-        let rows = match rows {
-            Some(rows) => rows,
-            None => match self.typed_rows(&table, positions).await {
-                Err(StatementError::TooLarge { .. }) => {
-                    record.note(SPOOLED, 0).await?;
-                    return self.write_large(&table, positions).await;
-                }
-                rows => rows?,
-            },
-        };
-        if let Some(written) = self.write_small(&table, &record, &rows).await? {
-            return Ok(written);
-        }
-        record.begin().await?;
-        let written = match self.send(&table, &rows).await {
-            Ok(written) => written,
-            Err(error) => {
-                record.mark_failed(&error).await;
-                // At the next attempt, the query might find other rows.
-                return Err(error.without_key());
-            }
-        };
-        record.mark_done(written.rows, false).await?;
-        Ok(written)
+        let statement = WriteStatement { work: self.work, table: &table, within: None };
+        let (done, _) = statement.run(Source::Query(self.query, positions, rows.as_ref())).await?;
+        Ok(self.work.asked.rows_answer(&table, done.rows, done.is_duplicate))
     }
 
-    /// Writes rows that have the table's columns. If this fails, some of them may be written.
-    async fn send(&self, table: &Arc<Table>, rows: &RecordBatch) -> Result<RowsAnswer, StatementError> {
-        let Execution { control, asked, .. } = self.work;
-        let read = |splitter: Splitter| {
-            let (rows, same) = (rows.clone(), splitter.table.columns == table.columns);
-            async move {
-                if !same {
-                    return Err(StatementError::CatalogChanged("the table was altered meanwhile".to_owned()));
-                }
-                spawn_blocking(move || Ok(splitter.split(&rows)?)).await.map_err(internal)?
-            }
-        };
-        loop {
-            let write = Write {
-                target: Target::Table(table.clone()),
-                key: None,
-                digest: asked.digest(),
-                meter: asked.call.meter.clone(),
-                deadline: asked.deadline,
-            };
-            match rows::write(control, write, read).await {
-                Err(error) => self.check_retry(error)?,
-                written => return written,
-            }
+    /// Runs the query, whose columns are those at `positions`, and writes its rows.
+    pub(super) async fn load(&self, load: &mut Load<'_>, positions: &[usize]) -> Result<(), StatementError> {
+        match self.typed_rows(load.table, positions).await {
+            Err(StatementError::TooLarge { .. }) => self.load_large(load, positions).await,
+            rows => load.write(rows?, Extent::Whole).await,
         }
     }
 
-    /// Checks whether to send rows again after this error: there is time, and certainly none are written, as when no
-    /// store has room for them. A client would have to run the whole query again.
-    fn check_retry(&self, error: StatementError) -> Result<(), StatementError> {
-        let asked = self.work.asked;
-        let is_unwritten = |failure: &Failure| matches!(failure, Failure::NotWritten(_));
-        let none_written = matches!(&error, StatementError::Write(WriteError::Append { error, .. })
-            if !error.may_have_rows() && error.failed.values().all(is_unwritten));
-        if !none_written || asked.time_left().is_zero() {
-            return Err(error);
+    /// The number of rows, if an earlier attempt under the statement's key has created this table.
+    async fn created(&self, table: &Table) -> Result<Option<u64>, StatementError> {
+        if !legacy::is_needed(self.work.control, None) {
+            let table = Arc::new(table.clone());
+            match (WriteStatement { work: self.work, table: &table, within: None }).begin().await?.earlier().await {
+                Err(WriteError::KeyOfEarlierLevel) => {}
+                earlier => return Ok(earlier?.map(|done| done.rows)),
+            }
         }
-        if asked.call.cancelled.is_cancelled() { Err(StatementError::Cancelled) } else { Ok(()) }
+        self.created_in_parts(table).await
     }
 
     /// The names and types of the query's columns. Fails with DuckDB's error if DuckDB refuses the query.
@@ -331,7 +235,11 @@ impl InsertSelect<'_> {
 
     /// Runs the query and converts its rows to the table's columns. `positions` has the table column of each query
     /// column.
-    async fn typed_rows(&self, table: &Arc<Table>, positions: &[usize]) -> Result<RecordBatch, StatementError> {
+    pub(crate) async fn typed_rows(
+        &self,
+        table: &Arc<Table>,
+        positions: &[usize],
+    ) -> Result<RecordBatch, StatementError> {
         let (before, after) = casts_around(table, positions, self.work.asked.column_cast());
         conformed(self.work, self.rows(&before, &after).await?, table, positions).await
     }
@@ -360,7 +268,7 @@ impl InsertSelect<'_> {
 }
 
 /// Converts a query's rows to the table's columns.
-async fn conformed(
+pub(crate) async fn conformed(
     work: Execution<'_>,
     rows: Vec<RecordBatch>,
     table: &Arc<Table>,
@@ -387,7 +295,7 @@ fn temporary_name(name: &str) -> String {
 /// their reason. The rows that were written are gone with the table.
 fn creation_error(error: StatementError) -> StatementError {
     let failed = match error {
-        StatementError::Write(WriteError::KeyNotRegistered(error) | WriteError::Append { error, .. }) => error.failed,
+        StatementError::Write(WriteError::Unwritten(error) | WriteError::Append { error, .. }) => error.failed,
         StatementError::Write(_) | StatementError::Change(_) => BTreeMap::new(),
         error => return error,
     };
@@ -398,7 +306,7 @@ fn creation_error(error: StatementError) -> StatementError {
     if lasting.is_empty() {
         return StatementError::NoQuorum(NOT_MADE.to_owned());
     }
-    WriteError::KeyNotRegistered(AppendError { failed: lasting, ..AppendError::default() }).into()
+    WriteError::Unwritten(AppendError { failed: lasting, ..AppendError::default() }).into()
 }
 
 /// Table columns for the query's names and types. The names are made distinct, as a join may have equal ones.

@@ -1,162 +1,98 @@
-//! Writes the rows of an INSERT that has a conflict clause or RETURNING, or more rows than fit into memory.
-//!
-//! The rows are written piece by piece, under keys that derive from the statement's. So a retry completes the statement
-//! if it has the same rows in the same order, which their digest shows.
+//! Writes the new rows of a statement, piece by piece.
 
-use std::num::NonZeroU32;
 use std::sync::Arc;
 
 use arrow::array::RecordBatch;
-use raftduck_cluster::route::split::{one_row_per_key, row_sizes, split};
-use raftduck_cluster::route::{Failure, Order, Spread};
+use raftduck_cluster::route::split::{one_row_per_key, split};
+use raftduck_cluster::route::{Chunk, Part, WriteMode};
 use raftduck_cluster::write_error::WriteError;
-use raftduck_model::hash::BodyHasher;
 use raftduck_model::{OnConflict, Table};
 use raftduck_query::error::internal;
 use raftduck_query::{Execution, StatementError};
+use raftduck_rows::batch::value_bytes;
 use raftduck_rows::primary_key::PrimaryKeys;
-use raftduck_rows::{arrow_schema, batch};
-use raftduck_wire::http::RowsAnswer;
 use tokio::task::spawn_blocking;
 
-use super::idempotency::{IdempotencyRecord, PriorAttempt};
 use super::on_conflict::Resolver;
 use super::returning::Returning;
-use super::spool::{Spool, Spooled};
+use crate::atomic::{Atomic, Extent};
 
-/// All rows of a statement, with the table's columns.
-pub(super) struct Source {
-    pieces: Vec<Piece>,
-    spool: Spool,
-    digest: BodyHasher,
-}
-
-enum Piece {
-    Rows(RecordBatch),
-    Encoded(Spooled),
-}
-
-impl Source {
-    pub(super) fn new(work: Execution<'_>) -> Self {
-        Self { pieces: Vec::new(), spool: Spool::new(work), digest: BodyHasher::new() }
-    }
-
-    /// Rows that are in memory, as one piece.
-    pub(super) fn of(work: Execution<'_>, rows: RecordBatch, table: &Table) -> Result<Self, StatementError> {
-        let mut source = Self::new(work);
-        match &work.asked.call.key {
-            None => {}
-            Some(_) if table.primary_key.is_empty() => source.digest.update(&batch::encode(&rows).map_err(internal)?),
-            // These decide which part has a row. Its other values may differ at each attempt, like `now()`.
-            Some(_) => {
-                for (key, size) in PrimaryKeys::of(&rows, table).map_err(internal)?.iter().zip(row_sizes(&rows)) {
-                    source.digest.update(key);
-                    source.digest.update(&size.to_le_bytes());
-                }
-            }
-        }
-        source.pieces.push(Piece::Rows(rows));
-        Ok(source)
-    }
-
-    pub(super) async fn spool(&mut self, rows: RecordBatch) -> Result<(), StatementError> {
-        let data = spawn_blocking(move || batch::encode(&rows)).await.map_err(internal)?.map_err(internal)?;
-        self.digest.update(&data);
-        self.pieces.push(Piece::Encoded(self.spool.push(data).await?));
-        Ok(())
-    }
-}
+/// Rows up to this size are split on the statement's thread. Passing them to another would take longer.
+const INLINE_BYTES: usize = 64 << 10;
 
 /// Who decides about rows whose primary keys are taken.
-pub(super) enum Conflicts {
+pub(crate) enum Conflicts {
     AtApply(OnConflict),
     /// The gateway, since the outcome depends on the stored rows, or has to be returned.
     Resolved(Box<Resolver>),
 }
 
-pub(super) struct Load<'a> {
-    pub work: Execution<'a>,
-    pub table: &'a Arc<Table>,
-    pub conflicts: Conflicts,
-    pub returning: &'a mut Returning,
+/// Takes rows that have a table's columns.
+pub(crate) trait Sink: Send {
+    fn push(&mut self, rows: RecordBatch) -> impl Future<Output = Result<(), StatementError>> + Send;
 }
 
-impl Load<'_> {
-    /// Writes the rows. `source` is not awaited if an earlier attempt has written them all.
-    pub(super) async fn run(
-        mut self,
-        source: impl Future<Output = Result<Source, StatementError>>,
-    ) -> Result<RowsAnswer, StatementError> {
-        let Execution { control, asked, .. } = self.work;
-        let partitions = control.view().meta.partition_count().ok_or(StatementError::NotReady)?;
-        // Leaders convert these rows if the table is altered, which is only right for a statement that began before.
-        let newest = raftduck_cluster::catalog::newest_view(control, asked.deadline).await?;
-        if newest.meta.tables.get(&self.table.id).is_some_and(|now| now.is_revised_since(self.table.version)) {
-            return Err(StatementError::CatalogChanged("the table was altered meanwhile".to_owned()));
-        }
-        let mut record = IdempotencyRecord::new(self.work, self.table, partitions);
-        match record.prior_attempt().await? {
-            PriorAttempt::Done(rows) => return Ok(asked.rows_answer(self.table, rows, true)),
-            PriorAttempt::Forgotten => return Err(WriteError::Unfinished.into()),
-            PriorAttempt::Begun | PriorAttempt::None => {}
-        }
-        let Source { pieces, digest, spool: _spool } = source.await?;
-        let is_repeated = record.begin_stored(digest.finish()).await?;
-        let mut written = 0;
-        for (number, piece) in pieces.into_iter().enumerate() {
-            let name = format!("{}\0piece {number}", asked.name);
-            if let Err(error) = self.write(piece, name, partitions, &mut written).await {
-                return Err(error.after_writing(written, asked.call.key.clone()));
-            }
-        }
-        let written = record.mark_done(written, true).await?.unwrap_or(written);
-        control.metrics.rows(written, is_repeated);
-        Ok(asked.rows_answer(self.table, written, is_repeated))
+pub(crate) struct Load<'a> {
+    pub work: Execution<'a>,
+    pub atomic: &'a Atomic<'a>,
+    pub table: &'a Arc<Table>,
+    pub conflicts: Conflicts,
+    pub returning: Returning,
+    /// Those that are inserted or updated so far.
+    pub rows: u64,
+}
+
+impl<'a> Load<'a> {
+    pub(super) fn new(work: Execution<'a>, atomic: &'a Atomic<'a>, table: &'a Arc<Table>) -> Self {
+        let (conflicts, returning) = (Conflicts::AtApply(OnConflict::Fail), Returning::default());
+        Self { work, atomic, table, conflicts, returning, rows: 0 }
     }
 
-    async fn write(
-        &mut self,
-        piece: Piece,
-        name: String,
-        partitions: NonZeroU32,
-        written: &mut u64,
-    ) -> Result<(), StatementError> {
-        let Execution { control, asked, .. } = self.work;
-        let mut rows = match piece {
-            Piece::Rows(rows) => rows,
-            Piece::Encoded(data) => {
-                let (data, schema) = (asked.unless_cancelled(data.read()).await??, arrow_schema::of_table(self.table));
-                spawn_blocking(move || batch::decode(data, &schema)).await.map_err(internal)?.map_err(internal)?
-            }
-        };
+    pub(super) async fn write(&mut self, mut rows: RecordBatch, extent: Extent) -> Result<(), StatementError> {
+        let (is_small, spread) = (value_bytes(&rows) <= INLINE_BYTES, self.atomic.spread());
         if !matches!(self.conflicts, Conflicts::AtApply(OnConflict::Fail)) {
             // As in DuckDB, the first of a statement's rows with the same key counts.
             let table = self.table.clone();
-            rows = spawn_blocking(move || one_row_per_key(&rows, &table, PrimaryKeys::firsts))
-                .await
-                .map_err(internal)??;
+            rows = compute(is_small, move || one_row_per_key(&rows, &table, PrimaryKeys::firsts)).await??;
         }
-        let router = match &self.conflicts {
+        let on_conflict = match &self.conflicts {
+            Conflicts::AtApply(action) => *action,
             Conflicts::Resolved(resolver) => {
-                return resolver.write(self.work, &rows, &name, self.returning, written).await;
+                self.rows +=
+                    Box::pin(resolver.write(self.work, self.atomic, &rows, extent, &mut self.returning)).await?;
+                return Ok(());
             }
-            Conflicts::AtApply(action) => control.router.with((*action).into()),
         };
-        let (all, table, spread) = (rows.clone(), self.table.clone(), Spread::of(&name, partitions));
-        let chunks = spawn_blocking(move || split(&all, &table, spread)).await.map_err(internal)??;
-        let digest = asked.digest();
-        let parts: Vec<_> = chunks.into_iter().map(|chunk| chunk.part_of(&name, digest, self.table.id)).collect();
-        let lacks_room = |failure: &Failure| matches!(failure, Failure::NotWritten(_));
-        *written += loop {
-            match router.append(self.table, parts.clone(), Order::AtOnce, asked.deadline).await {
-                Ok(appended) => break appended.rows,
-                Err(error) if error.failed.values().all(lacks_room) && !error.may_have_rows() && asked.may_go_on() => {}
-                Err(error) => {
-                    return Err(WriteError::Append { error, key: asked.call.key.clone(), created: false }.into());
+        let (all, table) = (rows.clone(), self.table.clone());
+        let chunks = compute(is_small, move || split(&all, &table, spread)).await??;
+        let parts: Vec<Part> = chunks.into_iter().map(Chunk::into).collect();
+        self.work.asked.call.meter.partitions(parts.chunk_by(|one, next| one.partition == next.partition).count());
+        // Leaders convert later pieces if the table is altered, which is right once the statement has begun.
+        let mode = WriteMode { if_current: !self.atomic.has_sent(), ..on_conflict.into() };
+        self.rows += loop {
+            let before = self.atomic.transaction.savepoint();
+            match self.atomic.insert(mode, parts.clone(), extent).await {
+                // A client would have to run the whole query again.
+                Err(WriteError::Unwritten(error)) if !is_small && error.lacks_room() && self.work.asked.may_go_on() => {
+                    self.atomic.transaction.roll_back_to(before, self.work.asked.deadline).await?;
                 }
+                written => break written?,
             }
         };
         self.returning.add(&rows).await;
         Ok(())
     }
+}
+
+impl Sink for Load<'_> {
+    async fn push(&mut self, rows: RecordBatch) -> Result<(), StatementError> {
+        self.write(rows, Extent::Piece).await
+    }
+}
+
+pub(super) async fn compute<T: Send + 'static>(
+    is_quick: bool,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, StatementError> {
+    if is_quick { Ok(work()) } else { spawn_blocking(work).await.map_err(internal) }
 }

@@ -3,7 +3,7 @@
 //! One log entry replaces the stored rows and inserts the others. It changes nothing if a stored row has changed, or if
 //! a free key was taken meanwhile. Its rows are then read again, so the result is exact among concurrent writers.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,18 +12,17 @@ use arrow::array::{ArrayRef, AsArray, RecordBatch, StructArray, UInt32Array};
 use arrow::compute::concat_batches;
 use arrow::datatypes::UInt32Type;
 use futures::stream;
+use raftduck_cluster::route::WriteMode;
 use raftduck_cluster::route::split::{cut, partitions_of, row_sizes, slices};
-use raftduck_cluster::route::{Order, Part, Spread};
 use raftduck_cluster::table_locks::{Access, Lock};
 use raftduck_cluster::write_error::WriteError;
-use raftduck_model::hash::key_digest;
 use raftduck_model::ident::quote;
-use raftduck_model::{Column, ColumnType, KeyDigest, PartitionId, Table};
+use raftduck_model::{Column, ColumnType, PartitionId, Table};
 use raftduck_query::error::internal;
 use raftduck_query::gather::next_rows;
 use raftduck_query::prepare::spliced::SplicedSql;
 use raftduck_query::ship::local::{LocalQuery, encode_local, stand_in};
-use raftduck_query::{Execution, StatementError, StatementRequest};
+use raftduck_query::{Execution, Snapshot, StatementError, StatementRequest};
 use raftduck_rows::primary_key::PrimaryKeys;
 use raftduck_rows::{arrow_schema, draft};
 use tokio::time::timeout;
@@ -34,45 +33,39 @@ use super::found::RowId;
 use super::replace::{replacement, take};
 use super::returning::Returning;
 use super::spool::PIECE_BYTES;
+use crate::atomic::{Atomic, Extent};
 use crate::computed::Evaluator;
 
-pub(super) mod lookup;
+pub(crate) mod lookup;
 
 /// The name of the new row in the clause.
-pub(super) const EXCLUDED: &str = "excluded";
+pub(crate) const EXCLUDED: &str = "excluded";
 const POSITION: &str = "position of the new row";
 /// The size of the rows whose keys are looked up at once. The keys are sent to stores along with a query.
-pub(super) const LOOKUP_BYTES: usize = 4 << 20;
+pub(crate) const LOOKUP_BYTES: usize = 4 << 20;
 /// After a conflict, statements of this gateway take turns. They go on without one after this time.
 const TURN_TIME: Duration = Duration::from_secs(2);
 
-pub(super) struct Resolver {
-    table: Arc<Table>,
+pub(crate) struct Resolver {
+    pub table: Arc<Table>,
     /// Computes the updated rows. None for DO NOTHING.
     update: Option<LocalQuery>,
 }
 
-/// The new rows for one log entry, which are the same at each attempt.
-struct Group {
-    partition: PartitionId,
-    key: KeyDigest,
-    rows: Vec<u32>,
-}
-
 /// What is written for new rows.
-struct Resolved {
+pub(crate) struct Resolved {
     /// The new rows, and then the updated ones.
-    values: RecordBatch,
+    pub values: RecordBatch,
     /// For a new row, the row of `values` to write and the one that it replaces. Skipped rows are missing.
-    writes: HashMap<u32, (u32, Option<RowId>)>,
+    pub writes: HashMap<u32, (u32, Option<RowId>)>,
 }
 
 impl Resolver {
-    pub(super) fn ignoring(table: Arc<Table>) -> Self {
+    pub(crate) fn ignoring(table: Arc<Table>) -> Self {
         Self { table, update: None }
     }
 
-    pub(super) async fn updating(
+    pub(crate) async fn updating(
         work: Execution<'_>,
         table: Arc<Table>,
         alias: &str,
@@ -93,81 +86,74 @@ impl Resolver {
         Ok(Self { table, update: Some(LocalQuery::prepare(work, &sql, pairs, "ON CONFLICT").await?) })
     }
 
-    /// Writes rows with distinct keys, and adds the number of those that are inserted or updated to `written`.
-    pub(super) async fn write(
+    /// Writes rows with distinct keys. Returns the number of those that are inserted or updated.
+    pub(crate) async fn write(
         &self,
         work: Execution<'_>,
+        atomic: &Atomic<'_>,
         rows: &RecordBatch,
-        name: &str,
+        extent: Extent,
         returning: &mut Returning,
-        written: &mut u64,
-    ) -> Result<(), StatementError> {
-        let partitions = work.control.view().meta.partition_count().ok_or(StatementError::NotReady)?;
-        for (slice, rows) in slices(rows, LOOKUP_BYTES).into_iter().enumerate() {
-            let (sizes, mut groups) = (row_sizes(&rows), Vec::new());
-            for (partition, members) in partitions_of(&rows, &self.table, Spread::of(name, partitions))? {
-                for (ordinal, rows) in cut(&members, &sizes).into_iter().enumerate() {
-                    let key = key_digest(self.table.id, &format!("{name} {slice} {ordinal}"));
-                    groups.push(Group { partition, key, rows: rows.to_vec() });
+    ) -> Result<u64, StatementError> {
+        let (slices, mut written) = (slices(rows, LOOKUP_BYTES), 0);
+        let extent = if slices.len() > 1 { Extent::Piece } else { extent };
+        for rows in slices {
+            let (sizes, mut groups, mut turn) = (row_sizes(&rows), Vec::new(), None);
+            for (partition, members) in partitions_of(&rows, &self.table, atomic.spread())? {
+                groups.extend(cut(&members, &sizes).into_iter().map(|rows| (partition, rows.to_vec())));
+            }
+            loop {
+                let done = self.attempt(work, atomic, &rows, &mut groups, extent).await?;
+                written += done.num_rows() as u64;
+                returning.add(&done).await;
+                if groups.is_empty() {
+                    break;
+                }
+                if work.asked.snapshot != Snapshot::Newest {
+                    return Err(WriteError::Conflict.into());
+                }
+                if turn.is_none() && atomic.is_alone() && written == 0 {
+                    turn = take_turn(work, &self.table).await;
                 }
             }
-            self.write_groups(work, &rows, groups, returning, written).await?;
         }
-        Ok(())
+        Ok(written)
     }
 
-    async fn write_groups(
+    /// Writes an entry for each group of new rows, and leaves the groups that have met a conflict. Returns what is written.
+    async fn attempt(
+        &self,
+        work: Execution<'_>,
+        atomic: &Atomic<'_>,
+        rows: &RecordBatch,
+        groups: &mut Vec<(PartitionId, Vec<u32>)>,
+        extent: Extent,
+    ) -> Result<RecordBatch, StatementError> {
+        let wanted = groups.iter().flat_map(|(_, rows)| rows).copied().collect();
+        let partitions = groups.iter().map(|(partition, _)| *partition).collect();
+        let Resolved { values, writes } = self.resolve(work, rows, wanted, partitions).await?;
+        groups.retain(|(_, rows)| rows.iter().any(|row| writes.contains_key(row)));
+        let part = |(partition, rows): &(PartitionId, Vec<u32>)| {
+            let writes = || rows.iter().filter_map(|row| writes.get(row));
+            replacement(*partition, &take(&values, writes().map(|(row, _)| *row))?, writes().filter_map(|it| it.1))
+        };
+        let parts = groups.iter().map(part).collect::<Result<_, _>>()?;
+        let mut outcomes = atomic.append(WriteMode::default(), parts, extent).await?.into_iter();
+        let written = groups.extract_if(.., |_| outcomes.next().is_some_and(|outcome| outcome.is_ok()));
+        let mut done: Vec<u32> = written.flat_map(|(_, rows)| rows).collect();
+        done.sort_unstable();
+        take(&values, done.iter().filter_map(|row| Some(writes.get(row)?.0)))
+    }
+
+    /// Finds out what to write for the `wanted` rows, which belong to these partitions.
+    pub(crate) async fn resolve(
         &self,
         work: Execution<'_>,
         rows: &RecordBatch,
-        mut groups: Vec<Group>,
-        returning: &mut Returning,
-        written: &mut u64,
-    ) -> Result<(), StatementError> {
-        let Execution { control, asked, .. } = work;
-        let (digest, mut turn) = (asked.digest(), None);
-        while !groups.is_empty() {
-            let Resolved { values, writes } = asked.unless_cancelled(self.resolve(work, rows, &groups)).await??;
-            groups.retain(|group| group.rows.iter().any(|row| writes.contains_key(row)));
-            let part = |group: &Group| {
-                let writes = || group.rows.iter().filter_map(|row| writes.get(row));
-                let new = take(&values, writes().map(|(row, _)| *row))?;
-                Ok(Part {
-                    key: group.key,
-                    digest,
-                    ..replacement(group.partition, &new, writes().filter_map(|it| it.1))?
-                })
-            };
-            let parts = groups.iter().map(part).collect::<Result<_, StatementError>>()?;
-            let error = control.router.append_unprobed(&self.table, parts, Order::AtOnce, asked.deadline).await.err();
-            let is_written =
-                |group: &mut Group| error.as_ref().is_none_or(|it| it.parts.contains(&(group.partition, group.key)));
-            let mut done: Vec<u32> = groups.extract_if(.., is_written).flat_map(|group| group.rows).collect();
-            if let Some(error) = error.filter(|error| !error.has_only_conflicts() || !asked.may_go_on()) {
-                return Err(WriteError::Append { error, key: asked.call.key.clone(), created: false }.into());
-            }
-            done.sort_unstable();
-            let done: Vec<u32> = done.iter().filter_map(|row| Some(writes.get(row)?.0)).collect();
-            *written += done.len() as u64;
-            if returning.is_wanted() {
-                returning.add(&take(&values, done)?).await;
-            }
-            if !groups.is_empty() && turn.is_none() {
-                turn = take_turn(work, &self.table).await;
-            }
-        }
-        Ok(())
-    }
-
-    async fn resolve(
-        &self,
-        work: Execution<'_>,
-        rows: &RecordBatch,
-        groups: &[Group],
+        wanted: Vec<u32>,
+        partitions: BTreeSet<PartitionId>,
     ) -> Result<Resolved, StatementError> {
         let keys_of = |rows| PrimaryKeys::of(rows, &self.table).map_err(internal);
-        let wanted: Vec<u32> = groups.iter().flat_map(|group| &group.rows).copied().collect();
-        let partitions = groups.iter().map(|group| group.partition).collect();
         let key = self.table.primary_key_positions();
         let stored = lookup::stored_rows(work, &self.table, &key, &take(rows, wanted.clone())?, &partitions).await?;
         let keys = keys_of(rows)?;
@@ -226,7 +212,7 @@ impl Resolver {
 }
 
 /// Waits for this gateway's other writes that have met a conflict in the table.
-pub(super) async fn take_turn(work: Execution<'_>, table: &Table) -> Option<Lock> {
+pub(crate) async fn take_turn(work: Execution<'_>, table: &Table) -> Option<Lock> {
     let taken = work.control.table_locks.take(table.id, Access::Exclusive);
     timeout(TURN_TIME.min(work.asked.time_left() / 2), taken).await.ok()
 }

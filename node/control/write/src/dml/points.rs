@@ -14,7 +14,7 @@ use arrow::compute::{SortOptions, interleave};
 use raftduck_cluster::catalog::newest_view;
 use raftduck_cluster::control::Control;
 use raftduck_cluster::route::split::{cut, partitions_of, row_sizes, slices, split};
-use raftduck_cluster::route::{Order, Part, Spread};
+use raftduck_cluster::route::{Order, Part, Spread, WriteMode};
 use raftduck_cluster::write_error::WriteError;
 use raftduck_model::{Distribution, KeyDigest, PartitionId, Table};
 use raftduck_query::error::internal;
@@ -28,7 +28,10 @@ use raftduck_rows::primary_key::PrimaryKeys;
 use super::found::RowId;
 use super::on_conflict::{LOOKUP_BYTES, lookup, take_turn};
 use super::replace::{DELETIONS_PER_ENTRY, replacement, take};
+use super::statement::WriteStatement;
+use crate::atomic::Extent;
 use crate::computed::Evaluator;
+use crate::legacy;
 
 /// The two sources of a merged value, as indices for [`interleave`].
 const NEW: usize = 0;
@@ -271,6 +274,16 @@ impl Merge<'_> {
         let Execution { control, asked, .. } = self.work;
         if parts.is_empty() {
             return Ok(BTreeSet::new());
+        }
+        if !legacy::is_needed(control, None) {
+            let (sent, points): (Vec<_>, Vec<_>) = parts.into_iter().unzip();
+            let atomic = WriteStatement::new(self.work, self.table).begin().await?;
+            return match atomic.end(atomic.insert(WriteMode::default(), sent, Extent::Whole).await).await {
+                Ok(_) => Ok(points.into_iter().flatten().collect()),
+                Err(WriteError::Unwritten(error)) if error.has_only_conflicts() => Ok(BTreeSet::new()),
+                Err(WriteError::Conflict | WriteError::Deadlock { .. } | WriteError::Aborted) => Ok(BTreeSet::new()),
+                Err(error) => Err(error.into()),
+            };
         }
         for (part, _) in &mut parts {
             part.key = KeyDigest(rand::random());

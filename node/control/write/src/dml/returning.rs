@@ -23,7 +23,7 @@ const MERGE_ACTION: &str = "merge_action";
 
 /// Does nothing for a statement without the clause.
 #[derive(Default)]
-pub(super) struct Returning(Option<Clause>);
+pub(crate) struct Returning(Option<Clause>);
 
 struct Clause {
     query: LocalQuery,
@@ -33,7 +33,7 @@ struct Clause {
 }
 
 impl Returning {
-    pub(super) async fn prepare(
+    pub(crate) async fn prepare(
         work: Execution<'_>,
         table: &Table,
         alias: &str,
@@ -63,12 +63,12 @@ impl Returning {
         Ok(Self(Some(Clause { query, spool: Spool::new(work), rows: Ok(Vec::new()) })))
     }
 
-    pub(super) fn is_wanted(&self) -> bool {
+    pub(crate) fn is_wanted(&self) -> bool {
         self.0.is_some()
     }
 
     /// Adds rows with the table's columns. Those of a MERGE have their action as a further column.
-    pub(super) async fn add(&mut self, rows: &RecordBatch) {
+    pub(crate) async fn add(&mut self, rows: &RecordBatch) {
         if let Some(clause) = &mut self.0
             && let Err(error) = clause.add(rows).await
         {
@@ -76,24 +76,38 @@ impl Returning {
         }
     }
 
+    pub(crate) fn clear(&mut self) {
+        if let Some(clause) = &mut self.0 {
+            clause.rows = Ok(Vec::new());
+        }
+    }
+
     /// The rows of the clause; none without it.
-    pub(super) async fn answer(self, work: Execution<'_>) -> Result<Option<Answer>, StatementError> {
+    pub(crate) async fn answer(self, work: Execution<'_>) -> Result<Option<Answer>, StatementError> {
         let Some(Clause { query, rows, spool: _spool }) = self.0 else { return Ok(None) };
         query.run(work, stream::iter(rows?).then(Spooled::read).boxed()).await.map(Some)
     }
 
     /// The outcome of a statement that has written all of its rows.
-    pub(super) async fn finish(
+    pub(crate) async fn finish(
         self,
         work: Execution<'_>,
         written: RowsAnswer,
     ) -> Result<StatementOutcome, StatementError> {
         let not_returned = |cause| WriteError::NotReturned { rows: written.rows, cause };
-        if written.duplicate && self.is_wanted() {
+        if written.duplicate && is_wanted(&work.asked.head) {
             return Err(not_returned("an earlier attempt under the Idempotency-Key had the rows".to_owned()).into());
         }
         let answer = self.answer(work).await.map_err(|error| not_returned(error.to_string()))?;
         Ok(answer.map_or(StatementOutcome::Written(written), StatementOutcome::Answer))
+    }
+}
+
+fn is_wanted(statement: &ParsedStatement) -> bool {
+    match statement {
+        ParsedStatement::InsertValues(head) | ParsedStatement::InsertSelect(head) => !head.returning.is_empty(),
+        ParsedStatement::Change(head) => !head.returning.is_empty(),
+        _ => false,
     }
 }
 

@@ -1,53 +1,55 @@
-//! INSERT with OR REPLACE, OR IGNORE, ON CONFLICT or RETURNING.
+//! Checks an INSERT, with its clauses OR REPLACE, OR IGNORE, ON CONFLICT and RETURNING.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use arrow::array::RecordBatch;
 use raftduck_model::{OnConflict, Table};
-use raftduck_query::{Execution, StatementError, StatementOutcome, offset_of};
+use raftduck_query::{Execution, Snapshot, StatementError, offset_of};
 use raftduck_sql::Insert;
 use raftduck_sql::head::{Conflict, ConflictAction};
 use raftduck_sql::token::{Kind, Token, tokens};
 
 use super::assignments::NewValue;
 use super::columns::positions;
-use super::insert::evaluate;
+use super::insert::with_rows;
 use super::insert_select::InsertSelect;
-use super::load::{Conflicts, Load, Source};
+use super::load::Conflicts;
 use super::on_conflict::{EXCLUDED, Resolver};
 use super::returning::Returning;
 
-pub(crate) async fn insert(
-    work: Execution<'_>,
-    head: &Insert,
-    has_values: bool,
-) -> Result<StatementOutcome, StatementError> {
-    let asked = work.asked.for_part(&head.rows);
-    let query = InsertSelect { work: Execution { asked: &asked, ..work }, query: &head.rows };
-    let (table, inserted, values) = if has_values {
-        let evaluated = evaluate(query.work, head).await;
-        let (table, rows) = evaluated.map_err(|error| error.shifted(offset_of(&asked.sql, &head.rows)))?;
-        let inserted = positions(&table, head.columns.as_deref())?;
-        (table, inserted, Some(rows))
-    } else {
-        let table = Arc::new(work.target(&work.control.view().meta, &head.table)?.clone());
-        let inserted = query.positions(&table, head).await?;
-        (table, inserted, None)
-    };
-    let conflicts = match &head.conflict {
-        Some(conflict) => conflicts(work, head, conflict, &table, &inserted).await?,
-        None => Conflicts::AtApply(OnConflict::Fail),
-    };
-    let mut returning = Returning::prepare(work, &table, &head.alias, &head.returning, false).await?;
-    let source = async {
-        match values {
-            Some(rows) => Source::of(work, rows, &table),
-            None => query.source(&table, &inserted).await,
-        }
-    };
-    let written = Load { work, table: &table, conflicts, returning: &mut returning }.run(Box::pin(source)).await?;
-    asked.record_plan(work.control, "insert");
-    returning.finish(work, written).await
+pub(crate) struct Insertion {
+    /// The columns that get values.
+    pub positions: Vec<usize>,
+    /// The rows of VALUES. None for a query.
+    pub values: Option<RecordBatch>,
+    pub conflicts: Conflicts,
+    pub returning: Returning,
+}
+
+impl Insertion {
+    pub(crate) async fn prepare(
+        work: Execution<'_>,
+        head: &Insert,
+        table: &Arc<Table>,
+        has_values: bool,
+    ) -> Result<Self, StatementError> {
+        let asked = if head.is_plain() { work.asked } else { &work.asked.for_part(&head.rows) };
+        let query = InsertSelect { work: Execution { asked, ..work }, query: &head.rows };
+        let (positions, values) = if has_values {
+            let rows = with_rows(query.work, head, table, Arc::default(), |rows| rows).await;
+            let rows = rows.map_err(|error| error.shifted(offset_of(&asked.sql, &head.rows)))?;
+            (positions(table, head.columns.as_deref())?, Some(rows))
+        } else {
+            (Box::pin(query.positions(table, head)).await?, None)
+        };
+        let conflicts = match &head.conflict {
+            Some(conflict) => Box::pin(conflicts(work, head, conflict, table, &positions)).await?,
+            None => Conflicts::AtApply(OnConflict::Fail),
+        };
+        let returning = Returning::prepare(work, table, &head.alias, &head.returning, false).await?;
+        Ok(Self { positions, values, conflicts, returning })
+    }
 }
 
 /// Checks the conflict clause, and leaves it to the partitions if they can decide alone.
@@ -71,10 +73,14 @@ async fn conflicts(
             table.name
         )));
     }
+    // Partitions decide by their newest rows, which an older snapshot may lack.
+    let is_newest = work.asked.snapshot == Snapshot::Newest;
     // The columns that take the new row's values.
     let mut replaced = Vec::new();
     let (set, filter) = match &conflict.action {
-        ConflictAction::Nothing if head.returning.is_empty() => return Ok(Conflicts::AtApply(OnConflict::Ignore)),
+        ConflictAction::Nothing if is_newest && head.returning.is_empty() => {
+            return Ok(Conflicts::AtApply(OnConflict::Ignore));
+        }
         ConflictAction::Nothing => return Ok(Conflicts::Resolved(Box::new(Resolver::ignoring(table.clone())))),
         ConflictAction::Replace => {
             replaced.extend(inserted);
@@ -93,7 +99,7 @@ async fn conflicts(
     let is_replaced = |at: usize| {
         table.columns[at].generated.is_some() || replaced.contains(&at) || key.contains(&at) && !set.contains_key(&at)
     };
-    if filter.is_none() && (0..table.columns.len()).all(is_replaced) {
+    if is_newest && filter.is_none() && (0..table.columns.len()).all(is_replaced) {
         return Ok(Conflicts::AtApply(OnConflict::Replace));
     }
     Ok(Conflicts::Resolved(Box::new(Resolver::updating(work, table.clone(), &head.alias, &set, filter).await?)))

@@ -11,7 +11,7 @@ use raftduck_rows::{arrow_schema, batch};
 use raftduck_sql::expression::columns_read;
 use tokio::time::Instant;
 
-use super::key::{nothing_written, partition_of_key};
+use crate::key::spread;
 
 /// Whether a column's values may decide about the partition of a row, or about its size.
 pub(crate) fn affects_split(table: &Table, position: usize) -> bool {
@@ -35,9 +35,8 @@ pub async fn remember(
     number: u64,
     deadline: Instant,
 ) -> Result<u64, WriteError> {
-    let partitions = control.view().meta.partition_count().ok_or(WriteError::NotReady)?;
     let mut part = Part {
-        partition: partition_of_key(key, table, partitions).0,
+        partition: spread(control, Some(key))?.home,
         key: key_digest(table.id, &format!("{key}\0drawn {name}")),
         digest: BodyDigest(number),
         rows: 0,
@@ -50,6 +49,6 @@ pub async fn remember(
         part.digest = error
             .remembered()
             .filter(|other| *other != part.digest)
-            .ok_or_else(|| WriteError::KeyNotRegistered(nothing_written(error)))?;
+            .ok_or_else(|| WriteError::Unwritten(error.nothing_written()))?;
     }
 }

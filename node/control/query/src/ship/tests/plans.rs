@@ -95,7 +95,7 @@ fn plans_of_the_tpch_queries_are_as_recorded() {
         let lines: Vec<String> = early.chain(lines.map(|line| line.text)).collect();
         plans += &format!("{title}\n{}\n", lines.join("\n"));
     }
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/statement/ship/tests/plans.txt");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/ship/tests/plans.txt");
     if std::env::var_os("WRITE_PLANS").is_some() {
         std::fs::write(&path, &plans).unwrap();
     }

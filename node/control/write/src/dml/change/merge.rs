@@ -12,15 +12,19 @@ use raftduck_rows::draft;
 use raftduck_sql::head::{Match, Merge, MergeAction, MergeClause, MergeValues};
 use raftduck_sql::token::{Kind, Token, tokens};
 
-use super::RowChange;
+use super::search::Search;
 use crate::dml::assignments::{Assignments, NewValue};
 use crate::dml::columns::positions;
 use crate::dml::insert_select::InsertSelect;
 
+/// Ends a query whose result is read in pieces, since the matches of one row may be in several.
+pub(crate) const FIRST_MATCHES: &str =
+    " QUALIFY _idx IS NULL OR row_number() OVER (PARTITION BY _part, _idx, _ord) = 1";
+
 type Clause<'a> = (&'a MergeClause, Assignments);
 
-impl RowChange<'_> {
-    pub(super) async fn merge_query(&self, merge: &Merge) -> Result<SplicedSql, StatementError> {
+impl Search<'_> {
+    pub(crate) async fn merge_query(&self, merge: &Merge) -> Result<SplicedSql, StatementError> {
         let (mut joined, mut unmatched) = (Vec::new(), Vec::new());
         for clause in &merge.clauses {
             // The query evaluates a condition once for each column.
@@ -122,7 +126,11 @@ impl RowChange<'_> {
     }
 
     /// INSERT sees only the source, but the query has the table's columns too. So their bare names are qualified.
-    async fn inserted_values(&self, merge: &Merge, values: &MergeValues) -> Result<Assignments, StatementError> {
+    pub(crate) async fn inserted_values(
+        &self,
+        merge: &Merge,
+        values: &MergeValues,
+    ) -> Result<Assignments, StatementError> {
         let mut set = self.merged_values(merge, values).await?;
         for value in set.values_mut() {
             if let NewValue::Written(text) = value
@@ -167,44 +175,13 @@ impl RowChange<'_> {
         Ok(columns.into_iter().map(|(name, _)| name).collect())
     }
 
-    /// Whether a source row can only match, and be inserted, in one partition. Then a partition can be merged again
-    /// without the others.
-    pub(super) async fn merges_by_partition(&self, merge: &Merge) -> Result<bool, StatementError> {
-        let (Some(position), Some(key)) = (self.table.key(), self.table.key_column()) else { return Ok(false) };
-        let column = |table: &str| words(&format!("{}.{}", quote(table), quote(&key.name)));
-        let (target, join) = (column(&self.head.alias), self.words_of(&merge.join));
-        let equal_to_key = |term: &[String]| match term.split(|word| word == "=").collect::<Vec<_>>().as_slice() {
-            [one, other] | [other, one] if *one == target && other.len() == target.len() => Some(other.to_vec()),
-            _ => None,
-        };
-        let source = match join.split_first() {
-            Some((first, names)) if first == "using" => {
-                names.contains(&key.name.to_ascii_lowercase()).then(|| column(&merge.source_alias))
-            }
-            Some((_, terms)) if !terms.iter().any(|word| word == "or" || word == "not") => {
-                terms.split(|word| word == "and").find_map(equal_to_key)
-            }
-            _ => None,
-        };
-        let Some(source) = source else { return Ok(false) };
-        for clause in &merge.clauses {
-            let MergeAction::Insert(values) = &clause.action else { continue };
-            match self.inserted_values(merge, values).await?.get(&position) {
-                Some(NewValue::Written(value)) if self.words_of(value) == source => {}
-                Some(NewValue::Generated(value)) if words(value) == source => {}
-                _ => return Ok(false),
-            }
-        }
-        Ok(true)
-    }
-
-    fn words_of(&self, part: &Range<usize>) -> Vec<String> {
+    pub(crate) fn words_of(&self, part: &Range<usize>) -> Vec<String> {
         words(self.work.asked.sql.get(part.clone()).unwrap_or_default())
     }
 }
 
 /// The tokens in lower case, without the quotes of names, and without blanks and brackets.
-fn words(sql: &str) -> Vec<String> {
+pub(crate) fn words(sql: &str) -> Vec<String> {
     let counts = |token: &Token<'_>| token.kind != Kind::Blank && !token.is_symbol('(') && !token.is_symbol(')');
     tokens(sql)
         .into_iter()

@@ -13,43 +13,32 @@ use raftduck_model::ident::quote;
 use raftduck_model::limits::REWRITTEN_ROWS;
 use raftduck_model::{EntrySpan, KeyDigest, PartitionId, RowIds};
 use raftduck_query::gather::{gather, numbers};
-use raftduck_query::{Execution, StatementError, StatementRequest};
+use raftduck_query::stored_rows::settled_rows;
+use raftduck_query::{Execution, StatementError};
 use raftduck_rows::arrow_schema;
-use raftduck_wire::http::{Consistency, Partial};
 
-use super::{DELETE_BATCH_ROWS, RowChange};
-use crate::dml::replace::{DELETIONS_PER_ENTRY, PlannedPart, replacement};
+use super::plan::PlannedPart;
+use super::search::Search;
+use crate::dml::replace::replacement;
 
-/// A DELETE that finds no more rows than this needs no other query.
-const PROBED_ROWS: u64 = 1 << 14;
-/// The number of blocks into which the entries of all partitions are divided.
+/// Fewer rows are listed.
+const MIN_ROWS: u64 = 1 << 18;
+/// About the number of blocks into which the entries of all partitions are divided.
 const BLOCKS: u64 = 1 << 15;
 /// The rows of a smaller span are listed, which is faster than a condition of its own.
 const MIN_SPAN_ROWS: u32 = 1_024;
 
 /// The entries that are still to be written. Each round has at most one for each partition, so that row groups which
 /// partitions share become empty together.
-pub(super) type Rounds = VecDeque<Vec<(PartitionId, RowIds)>>;
+type Rounds = VecDeque<Vec<(PartitionId, RowIds)>>;
 
-impl RowChange<'_> {
-    /// Like [`Self::find`], for a DELETE that needs no values of its rows.
-    pub(super) async fn find_with_spans(&mut self) -> Result<(Vec<PlannedPart>, bool), StatementError> {
-        if self.rounds.is_none() {
-            if let (parts, false) = self.find(None, PROBED_ROWS).await? {
-                return Ok((parts, false));
-            }
-            // The search for the remaining rows finds them all, or reports the error.
-            let rounds = self.plan_rounds().await.inspect_err(|error| tracing::debug!(%error, "no spans were found"));
-            self.rounds = Some(rounds.unwrap_or_default());
-        }
-        let Some(round) = self.rounds.as_mut().and_then(Rounds::pop_front) else {
-            return self.find(None, DELETE_BATCH_ROWS).await;
-        };
-        if self.work.asked.call.cancelled.is_cancelled() {
-            return Err(StatementError::Cancelled);
-        }
-        let parts = round.iter().map(|(partition, spans)| self.deletion(*partition, spans));
-        Ok((parts.collect::<Result<_, _>>()?, true))
+impl Search<'_> {
+    /// The parts of each round. After an error there are none: the search for the remaining rows then finds them all,
+    /// or reports it.
+    pub(crate) async fn plan_rounds(&self) -> VecDeque<Result<Vec<PlannedPart>, StatementError>> {
+        let rounds = self.find_rounds().await.inspect_err(|error| tracing::debug!(%error, "no spans were found"));
+        let parts = |round: Vec<_>| round.iter().map(|(partition, spans)| self.deletion(*partition, spans)).collect();
+        rounds.unwrap_or_default().into_iter().map(parts).collect()
     }
 
     fn deletion(&self, partition: PartitionId, spans: &RowIds) -> Result<PlannedPart, StatementError> {
@@ -57,26 +46,30 @@ impl RowChange<'_> {
         spans.encode(&mut gone);
         let (key, digest) = (KeyDigest(rand::random()), self.work.asked.digest());
         let part = Part { key, digest, gone: gone.freeze(), ..replacement(partition, &no_rows, [].into_iter())? };
-        Ok(PlannedPart { part, rows: spans.rows() as u64, returned: None })
+        Ok(PlannedPart { part, rows: spans.rows() as u64 })
     }
 
-    async fn plan_rounds(&self) -> Result<Rounds, StatementError> {
-        const SELECT: &str = "SELECT _part, min(_idx), max(_idx), count(*)";
-        let from = format!("FROM {} AS {}", quote(&self.exposed.name), quote(&self.head.alias));
-        let matches = self.blocks(&format!("{SELECT}, count(*) {from} WHERE"), "GROUP BY _part").await?;
-        // Partitions delete so few rows all at once.
-        if matches.iter().map(|block| block.rows).sum::<u64>() <= DELETE_BATCH_ROWS
-            && matches.iter().all(|block| block.rows <= DELETIONS_PER_ENTRY as u64)
-        {
+    async fn find_rounds(&self) -> Result<Rounds, StatementError> {
+        // The same number of rows means the same rows only where no open transaction has added any.
+        let settled = settled_rows(self.work, &self.table).await?;
+        let from = format!("FROM {} AS {} WHERE {settled}", quote(&self.exposed.name), quote(&self.head.alias));
+        let select = format!("SELECT _part, min(_idx), max(_idx), count(*), count(*) {from} AND");
+        let matches = self.blocks(&select, "GROUP BY _part").await?;
+        let rows: u64 = matches.iter().map(|block| block.rows).sum();
+        if rows < MIN_ROWS {
             return Ok(Rounds::new());
         }
         let first = matches.iter().map(|block| block.first).min().unwrap_or_default();
         let last = matches.iter().map(|block| block.last).max().unwrap_or_default();
-        let entries: u64 = matches.iter().map(|block| block.last - block.first + 1).sum();
-        let shift = entries.div_ceil(BLOCKS).next_power_of_two().ilog2();
-        let rest =
-            format!("THEN true END) {from} WHERE _idx BETWEEN {first} AND {last} GROUP BY _part, _idx >> {shift}");
-        Ok(rounds(&self.blocks(&format!("{SELECT}, count(CASE WHEN"), &rest).await?))
+        let select = format!(
+            "SELECT _part, min(_idx), max(_idx), sum(n)::BIGINT, sum(matching)::BIGINT FROM (
+            SELECT *, sum(n) OVER (PARTITION BY _part ORDER BY _idx) // greatest(sum(n) OVER () // {BLOCKS}, 1) AS block
+            FROM (SELECT _part, _idx, count(*) AS n, count(CASE WHEN"
+        );
+        let rest = format!(
+            "THEN true END) AS matching {from} AND _idx BETWEEN {first} AND {last} GROUP BY _part, _idx)) GROUP BY _part, block"
+        );
+        Ok(rounds(&self.blocks(&select, &rest).await?))
     }
 
     /// Runs the query that has the statement's condition between these texts. Returns its blocks in order.
@@ -88,12 +81,7 @@ impl RowChange<'_> {
             None => sql.push("true"),
         };
         sql.push("\n) ").push(after);
-        let asked = StatementRequest {
-            consistency: Consistency::Linearizable,
-            partial: Partial::Deny,
-            max_rows: Some(DELETE_BATCH_ROWS),
-            ..self.request_for(&sql)
-        };
+        let asked = self.request_for(&sql, Some(4 * BLOCKS));
         let (batches, more) = gather(Execution { asked: &asked, ..self.work }, || self.view_now(), &sql.text).await?;
         let mut blocks = Vec::new();
         // If a block is missing, no two are known to be neighbours.

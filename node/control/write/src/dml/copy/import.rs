@@ -1,5 +1,4 @@
-//! COPY FROM. One file after the other is downloaded and parsed, and the rows are spooled. They are written only when
-//! all are valid, as those of a large INSERT … SELECT are.
+//! COPY FROM. One file after the other is downloaded and parsed.
 
 use std::fmt::Display;
 use std::path::Path;
@@ -11,14 +10,12 @@ use futures::TryStreamExt;
 use raftduck_cluster::route::split::slices;
 use raftduck_formats::ReadOptions;
 use raftduck_formats::render::ResultFormat;
-use raftduck_model::catalog::ObjectName;
 use raftduck_model::{OnConflict, Table};
 use raftduck_objects::{Location, Purpose};
 use raftduck_query::error::internal;
 use raftduck_query::{Execution, StatementError};
 use raftduck_rows::batch::held_bytes;
 use raftduck_sql::head::Files;
-use raftduck_wire::http::RowsAnswer;
 use tokio::io::AsyncWriteExt;
 use tokio::sync::mpsc;
 use tokio::task::spawn_blocking;
@@ -26,8 +23,7 @@ use tokio::task::spawn_blocking;
 use super::reader::{Reader, within};
 use super::{failed, format_named, listing, locate};
 use crate::computed::Evaluator;
-use crate::dml::load::{Conflicts, Load, Source};
-use crate::dml::returning::Returning;
+use crate::dml::load::Sink;
 use crate::dml::spool::PIECE_BYTES;
 
 const MAX_NOTES: usize = 100;
@@ -69,42 +65,48 @@ impl Options {
     }
 }
 
-pub(super) async fn run(work: Execution<'_>, name: &ObjectName, files: &Files) -> Result<RowsAnswer, StatementError> {
-    let (location, pattern) = locate(work, &files.path, Purpose::Import)?;
-    let table = &Arc::new(work.target(&work.control.view().meta, name)?.clone());
-    let options = Options::of(files)?;
-    if options.on_conflict != OnConflict::Fail && table.primary_key.is_empty() {
-        return Err(StatementError::Request("ON_CONFLICT needs a table with a PRIMARY KEY".to_owned()));
-    }
-    let conflicts = Conflicts::AtApply(options.on_conflict);
-    let mut import = Import { work, table, location, options, notes: Vec::new(), piece: Vec::new() };
-    let source = Box::pin(async { work.asked.in_time(import.read_all(&pattern)).await? });
-    let answer = Load { work, table, conflicts, returning: &mut Returning::default() }.run(source).await?;
-    import.notes.into_iter().for_each(|note| work.asked.call.notices.add(note));
-    Ok(answer)
-}
-
-struct Import<'a> {
+pub(crate) struct Import<'a> {
     work: Execution<'a>,
     table: &'a Arc<Table>,
     location: Location,
+    pattern: String,
     options: Options,
     notes: Vec<String>,
-    /// Rows that are not spooled yet. Small files share their log entries.
+    /// Rows that are not passed on yet. Small files share their log entries.
     piece: Vec<RecordBatch>,
 }
 
-impl Import<'_> {
-    async fn read_all(&mut self, pattern: &str) -> Result<Source, StatementError> {
-        let mut source = Source::new(self.work);
-        for path in listing::matching(&self.location, pattern).await? {
-            self.read(&path, &mut source).await.map_err(|error| failed(within(&path, error.into())))?;
+impl<'a> Import<'a> {
+    pub(crate) fn prepare(work: Execution<'a>, table: &'a Arc<Table>, files: &Files) -> Result<Self, StatementError> {
+        let ((location, pattern), options) = (locate(work, &files.path, Purpose::Import)?, Options::of(files)?);
+        if options.on_conflict != OnConflict::Fail && table.primary_key.is_empty() {
+            return Err(StatementError::Request("ON_CONFLICT needs a table with a PRIMARY KEY".to_owned()));
         }
-        self.spool(&mut source).await?;
-        Ok(source)
+        Ok(Self { work, table, location, pattern, options, notes: Vec::new(), piece: Vec::new() })
     }
 
-    async fn read(&mut self, path: &str, source: &mut Source) -> Result<(), StatementError> {
+    pub(crate) fn on_conflict(&self) -> OnConflict {
+        self.options.on_conflict
+    }
+
+    pub(crate) async fn read_into(mut self, sink: &mut impl Sink) -> Result<(), StatementError> {
+        let asked = self.work.asked;
+        asked.in_time(self.read_all(sink)).await??;
+        self.notes.into_iter().for_each(|note| asked.call.notices.add(note));
+        Ok(())
+    }
+
+    async fn read_all(&mut self, sink: &mut impl Sink) -> Result<(), StatementError> {
+        for path in listing::matching(&self.location, &self.pattern).await? {
+            self.read(&path, sink).await.map_err(|error| match error {
+                StatementError::Write(_) => error,
+                error => failed(within(&path, error.into())),
+            })?;
+        }
+        self.flush(sink).await
+    }
+
+    async fn read(&mut self, path: &str, sink: &mut impl Sink) -> Result<(), StatementError> {
         let Execution { control, statements, asked } = self.work;
         let turn = statements.imports.clone().acquire_owned().await.map_err(internal)?;
         let spill = control.spill.as_ref().ok_or_else(|| no_room("it has none on a disk; set --spill-folder"))?;
@@ -132,7 +134,7 @@ impl Import<'_> {
             self.piece.push(Evaluator::new(self.work, self.table).complete(rows).await?);
             if self.piece.len() >= PIECE_BATCHES || self.piece.iter().map(held_bytes).sum::<usize>() >= PIECE_BYTES / 2
             {
-                self.spool(source).await?;
+                self.flush(sink).await?;
             }
         }
         for note in reading.await.map_err(internal)?.map_err(failed)? {
@@ -156,11 +158,11 @@ impl Import<'_> {
         file.flush().await.map_err(no_room)
     }
 
-    async fn spool(&mut self, source: &mut Source) -> Result<(), StatementError> {
+    async fn flush(&mut self, sink: &mut impl Sink) -> Result<(), StatementError> {
         let Some(schema) = self.piece.first().map(RecordBatch::schema) else { return Ok(()) };
         let rows = concat_batches(&schema, &std::mem::take(&mut self.piece)).map_err(internal)?;
         for piece in slices(&rows, PIECE_BYTES) {
-            source.spool(piece).await?;
+            sink.push(piece).await?;
         }
         Ok(())
     }

@@ -1,85 +1,105 @@
-//! Spools the rows of a query that do not fit into memory.
+//! Writes the rows of a query that do not fit into memory.
 
 use std::sync::Arc;
 
 use arrow::array::RecordBatch;
-use arrow::compute::concat_batches;
-use raftduck_cluster::route::split::slices;
+use bytes::Bytes;
+use futures::future::try_join;
+use raftduck_cluster::route::{Order, Part};
+use raftduck_cluster::write_error::WriteError;
+use raftduck_model::hash::key_digest;
+use raftduck_model::meta::Partition;
 use raftduck_model::{OnConflict, Table};
-use raftduck_query::StatementError;
 use raftduck_query::error::internal;
 use raftduck_query::gather::{next_rows, open};
-use raftduck_sql::token::tokens;
-use raftduck_wire::http::RowsAnswer;
+use raftduck_query::{Execution, StatementError};
+use raftduck_rows::{arrow_schema, batch};
+use tokio::task::spawn_blocking;
 
 use super::{InsertSelect, conformed};
 use crate::dml::columns::casts_around;
-use crate::dml::load::{Conflicts, Load, Source};
-use crate::dml::returning::Returning;
-use crate::dml::spool::PIECE_BYTES;
+use crate::dml::load::{Conflicts, Load, Sink};
+use crate::dml::spool::{PIECE_BYTES, Spool, Spooled};
 
-impl InsertSelect<'_> {
-    /// The query's rows, in memory if they fit.
-    pub(in crate::dml) async fn source(
-        &self,
-        table: &Arc<Table>,
-        positions: &[usize],
-    ) -> Result<Source, StatementError> {
-        match self.typed_rows(table, positions).await {
-            Err(StatementError::TooLarge { .. }) => self.spooled(table, positions).await,
-            rows => Source::of(self.work, rows?, table),
-        }
-    }
+/// Rows that wait for the end of their query.
+struct SpooledRows {
+    spool: Spool,
+    pieces: Vec<Spooled>,
+}
 
-    pub(super) async fn write_large(
-        &self,
-        table: &Arc<Table>,
-        positions: &[usize],
-    ) -> Result<RowsAnswer, StatementError> {
-        let (conflicts, returning) = (Conflicts::AtApply(OnConflict::Fail), &mut Returning::default());
-        Box::pin(Load { work: self.work, table, conflicts, returning }.run(self.spooled(table, positions))).await
-    }
-
-    async fn spooled(&self, table: &Arc<Table>, positions: &[usize]) -> Result<Source, StatementError> {
-        // A retry needs the same order, and replicas store their rows in different ones.
-        if self.work.asked.call.key.is_some() && !is_ordered(self.query) {
-            match Box::pin(self.spooled_in(table, positions, " ORDER BY ALL")).await {
-                // Wide rows may be too much to sort. A retry that finds them in another order is refused.
-                Err(StatementError::Killed(_) | StatementError::Resources(_)) => {}
-                source => return source,
-            }
-        }
-        Box::pin(self.spooled_in(table, positions, "")).await
-    }
-
-    async fn spooled_in(&self, table: &Arc<Table>, positions: &[usize], order: &str) -> Result<Source, StatementError> {
-        let (work, asked) = (self.work, self.work.asked);
-        let (before, after) = casts_around(table, positions, self.work.asked.column_cast());
-        let sql = format!("{before}{}{after}{order}", self.query);
-        let mut answer = open(work, work.view_for(&sql), &sql).await?;
-        let (mut source, mut rest) = (Source::new(work), None::<RecordBatch>);
-        loop {
-            let (found, end) = asked.unless_cancelled(next_rows(asked, &mut answer, PIECE_BYTES / 2)).await??;
-            let new = conformed(work, found, table, positions).await?;
-            let rows = concat_batches(new.schema_ref(), rest.iter().chain([&new])).map_err(internal)?;
-            // Where a piece ends must not depend on how the rows arrive.
-            let mut pieces = slices(&rows, PIECE_BYTES / 2);
-            rest = pieces.pop_if(|_| end.is_none());
-            for piece in pieces {
-                source.spool(piece).await?;
-            }
-            if end.is_some() {
-                return Ok(source);
-            }
-        }
+impl Sink for SpooledRows {
+    async fn push(&mut self, rows: RecordBatch) -> Result<(), StatementError> {
+        let data = spawn_blocking(move || batch::encode(&rows)).await.map_err(internal)?.map_err(internal)?;
+        self.pieces.push(self.spool.push(data).await?);
+        Ok(())
     }
 }
 
-/// Whether the query has an ORDER BY outside of brackets.
-fn is_ordered(query: &str) -> bool {
-    let mut depth = 0;
-    tokens(query).iter().any(|token| {
-        depth += i32::from(token.is_symbol('(')) - i32::from(token.is_symbol(')'));
-        depth == 0 && token.is_word("ORDER")
-    })
+impl InsertSelect<'_> {
+    /// Rows are written as they come, unless they replace others, or the query could find them.
+    pub(super) async fn load_large(&self, load: &mut Load<'_>, positions: &[usize]) -> Result<(), StatementError> {
+        let (work, table) = (self.work, load.table);
+        let reads_table = work.prepare(self.query, &work.view_for(self.query).meta).await?.reads(table.id);
+        if !reads_table && matches!(load.conflicts, Conflicts::AtApply(OnConflict::Fail | OnConflict::Ignore)) {
+            self.announce(table, &work.asked.name).await?;
+            return self.read_into(load, table, positions).await;
+        }
+        let mut spooled = SpooledRows { spool: Spool::new(work), pieces: Vec::new() };
+        self.read_into(&mut spooled, table, positions).await?;
+        for piece in spooled.pieces {
+            let (data, schema) = (piece.read().await?, arrow_schema::of_table(table));
+            load.push(spawn_blocking(move || batch::decode(data, &schema)).await.map_err(internal)?.map_err(internal)?)
+                .await?;
+        }
+        Ok(())
+    }
+
+    async fn read_into(
+        &self,
+        sink: &mut impl Sink,
+        table: &Arc<Table>,
+        positions: &[usize],
+    ) -> Result<(), StatementError> {
+        let work = self.work;
+        let (before, after) = casts_around(table, positions, work.asked.column_cast());
+        let sql = format!("{before}{}{after}", self.query);
+        let mut answer = open(work, work.view_for(&sql), &sql).await?;
+        let (mut found, mut end) = next_rows(work.asked, &mut answer, PIECE_BYTES).await?;
+        loop {
+            let write = async { sink.push(conformed(work, found, table, positions).await?).await };
+            if end.is_some() {
+                return write.await;
+            }
+            ((), (found, end)) = try_join(write, next_rows(work.asked, &mut answer, PIECE_BYTES)).await?;
+        }
+    }
+
+    /// Has each partition record a write of this name. This also has the stores create the table before the query
+    /// begins. If they created it later, they could write no checkpoint until the query has ended, and would soon have
+    /// no memory for more rows.
+    pub(crate) async fn announce(&self, table: &Table, name: &str) -> Result<(), StatementError> {
+        let Execution { control, asked, .. } = self.work;
+        let data = batch::encode(&RecordBatch::new_empty(arrow_schema::of_table(table))).map_err(internal)?;
+        let parts = self.announcement(table, name, &data);
+        let told = control.router.if_current(true).append(table, parts, Order::AtOnce, asked.deadline).await;
+        told.map_err(|error| WriteError::Unwritten(error.nothing_written()))?;
+        Ok(())
+    }
+
+    /// The parts that announce a write to the partitions. Without data, they ask whether the partitions remember it.
+    pub(crate) fn announcement(&self, table: &Table, name: &str, data: &Bytes) -> Vec<Part> {
+        let Execution { control, asked, .. } = self.work;
+        let key = key_digest(table.id, &format!("{name}\0table"));
+        let meta = control.view().meta.clone();
+        let holds = |held: &&Partition| meta.is_everywhere(held.id.group()) == table.is_replicated();
+        let part = |held: &Partition| Part {
+            partition: held.id,
+            key,
+            digest: asked.digest(),
+            rows: 0,
+            data: data.clone(),
+            gone: Bytes::new(),
+        };
+        meta.all_partitions().filter(holds).map(part).collect()
+    }
 }

@@ -27,7 +27,7 @@ use crate::dml::found::FoundRows;
 const PAUSE: Duration = Duration::from_millis(50);
 
 /// The rows of these partitions that equal one of `rows` in the columns at the positions `key`. NULLs are equal.
-pub(in crate::dml) async fn stored_rows(
+pub(crate) async fn stored_rows(
     work: Execution<'_>,
     table: &Arc<Table>,
     key: &[usize],

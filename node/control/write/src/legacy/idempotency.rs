@@ -21,7 +21,7 @@ use raftduck_query::{Execution, StatementError};
 use raftduck_rows::{arrow_schema, batch};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::rows::{nothing_written, partition_of_key};
+use super::rows::partition_of_key;
 
 /// A partition remembers a mark of 64 bits under each key. The lowest 32 bits are the number of rows, the next bit says
 /// whether the statement is done, and the others identify the statement. Until it is done, a random number takes the
@@ -73,7 +73,7 @@ impl<'a> IdempotencyRecord<'a> {
         let Some(key) = self.work.asked.call.key.as_deref() else { return Ok(number) };
         let sent = self.send(self.derived_key(key, name), number.min(u32::MAX.into()), 0, self.no_rows()?).await;
         let Err(error) = sent else { return Ok(number) };
-        let known = error.remembered().ok_or_else(|| WriteError::KeyNotRegistered(nothing_written(error)))?;
+        let known = error.remembered().ok_or_else(|| WriteError::Unwritten(error.nothing_written()))?;
         Ok(rows_of(known.0))
     }
 
@@ -153,7 +153,7 @@ impl<'a> IdempotencyRecord<'a> {
             }
             Ok(None) => Err(WriteError::Unfinished.into()),
             Err(error) => {
-                if matches!(error, StatementError::Write(WriteError::KeyNotRegistered(_))) {
+                if matches!(error, StatementError::Write(WriteError::Unwritten(_))) {
                     // The partition may have the mark although it has not confirmed it. This attempt writes nothing, so
                     // it takes the mark back.
                     self.own_mark = Some(own);
@@ -195,7 +195,7 @@ impl<'a> IdempotencyRecord<'a> {
         match error.remembered() {
             Some(known) if self.is_this_statement(known) => Ok(None),
             Some(_) => Err(WriteError::KeyReused.into()),
-            None => Err(WriteError::KeyNotRegistered(nothing_written(error)).into()),
+            None => Err(WriteError::Unwritten(error.nothing_written()).into()),
         }
     }
 
@@ -273,7 +273,7 @@ impl<'a> IdempotencyRecord<'a> {
             Some(known) if self.is_this_statement(known) => Ok(Some(known.0)),
             Some(_) => Err(WriteError::KeyReused.into()),
             None if error.failed.values().all(|why| *why == Failure::Final(PermanentFailure::KeyUnknown)) => Ok(None),
-            None => Err(WriteError::KeyNotRegistered(nothing_written(error)).into()),
+            None => Err(WriteError::Unwritten(error.nothing_written()).into()),
         }
     }
 

@@ -6,13 +6,14 @@ use raftduck_request::meter::Meter;
 use tokio::time::Instant;
 
 use super::fingerprint::Fingerprint;
-use super::key::{KeyedRequest, first_rows_register};
+use super::key::KeyedRequest;
+use crate::key::first_rows_register;
 
 pub(super) struct Sender<'a> {
     pub router: &'a Router,
     /// `None` if the client sent no key.
     pub keyed: Option<&'a KeyedRequest<'a>>,
-    /// The request's name, from [`name`](super::name::name).
+    /// The request's name, from [`name`](crate::key::name).
     pub name: &'a str,
     pub digest: BodyDigest,
     pub meter: &'a Meter,

@@ -10,8 +10,6 @@ use raftduck_model::{KeyDigest, PartitionId, TableId, table_lock};
 use raftduck_query::{Execution, StatementError};
 use tokio::time::{Instant, sleep};
 
-use crate::rows::nothing_written;
-
 /// How long the lock outlasts a statement that was interrupted. A retry within this time finds all rows as they were.
 const LEASE_TIME: Duration = Duration::from_secs(30);
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(5);
@@ -33,7 +31,7 @@ impl Lease<'_> {
         for partition in &self.partitions {
             let lock = |expected| async {
                 let held = self.change(*partition, expected, self.locking(), asked.deadline).await;
-                held.map_err(|error| WriteError::KeyNotRegistered(nothing_written(error)))
+                held.map_err(|error| WriteError::Unwritten(error.nothing_written()))
             };
             while !lock(Expected::Absent).await? && !lock(self.owned()).await? {
                 asked.unless_cancelled(sleep(POLL_INTERVAL)).await?;

@@ -118,7 +118,7 @@ async fn a_request_whose_key_could_not_be_registered_has_written_nothing() {
     let cluster = cluster().await;
     (0..3).for_each(|store| cluster.always(store, Fault::Refuse(Code::DiskFull)));
     let error = comes(&cluster, "k", 1, 1).await.unwrap_err();
-    let WriteError::KeyNotRegistered(error) = error else { panic!("{error:?}") };
+    let WriteError::Unwritten(error) = error else { panic!("{error:?}") };
     let full = |failure: &Failure| matches!(failure, Failure::Final(PermanentFailure::DiskFull(_)));
     assert!(error.written.is_empty() && error.failed.values().all(full), "{error:?}");
 }

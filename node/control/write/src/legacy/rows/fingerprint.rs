@@ -9,6 +9,8 @@ use raftduck_model::hash::BodyHasher;
 use raftduck_model::{BodyDigest, SchemaVersion, limits};
 use uuid::Uuid;
 
+use crate::key::GENERATED_PREFIX;
+
 /// The bits, from the highest: the rule for splitting, the table's version, the body's digest, the layout's digest.
 const VERSION_BITS: u32 = 12;
 const BODY_BITS: u32 = 32;
@@ -18,12 +20,9 @@ const LAYOUT_BITS: u32 = 16;
 /// differently uses the next number, and keeps this rule for a day's repetitions.
 const SPLIT_RULE: u64 = 1;
 
-/// The prefix of keys that a gateway generated. A UUID follows, and then the request's fingerprint.
-pub(super) const GENERATED_PREFIX: &str = "raftduck-";
-
 /// 64 bits that partitions remember, so their meaning must not change.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct Fingerprint(pub u64);
+pub(crate) struct Fingerprint(pub u64);
 
 impl Fingerprint {
     /// The fingerprint of a body that was parsed by the table at `version`, and split into `chunks`.
@@ -54,7 +53,7 @@ impl Fingerprint {
     }
 
     /// The key of a request without a client's key. It contains the fingerprint, so no partition has to remember that.
-    /// `name` is from [`name`](super::name::name).
+    /// `name` is from [`name`](crate::key::name).
     pub(crate) fn generate_key(self, name: &str) -> String {
         format!("{name}-{:016x}", self.0)
     }

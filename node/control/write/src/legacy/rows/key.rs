@@ -16,16 +16,15 @@ use arrow::array::RecordBatch;
 use bytes::Bytes;
 use raftduck_cluster::catalog::CatalogUnavailable;
 use raftduck_cluster::control::Control;
-use raftduck_cluster::route::{AppendError, Chunk, Failure, NotWrittenReason, Order, Part, SplitError, Spread};
+use raftduck_cluster::route::{AppendError, Chunk, Failure, Order, Part, SplitError, Spread};
 use raftduck_cluster::write_error::WriteError;
-use raftduck_model::hash::key_digest;
-use raftduck_model::{BodyDigest, Distribution, KeyDigest, LogIndex, PartitionId, SchemaVersion, Table};
+use raftduck_model::{BodyDigest, KeyDigest, LogIndex, PartitionId, SchemaVersion, Table};
 use raftduck_rows::{arrow_schema, batch};
 use tokio::time::{Instant, timeout_at};
 
-use super::SplitResult;
 use super::fingerprint::Fingerprint;
-use super::name::{home, name};
+use crate::key::{first_rows_register, home, name, registered_as};
+use crate::rows::SplitResult;
 
 /// A request with an `Idempotency-Key`, which may be a repetition.
 pub(super) struct KeyedRequest<'a> {
@@ -108,7 +107,7 @@ impl<'a> KeyedRequest<'a> {
         let router = self.control.router.if_current(true);
         match router.register(table, self.marker(table, fingerprint)?, self.deadline).await {
             Ok(_) => Ok(fingerprint),
-            Err(error) => registered_in(&error).ok_or_else(|| WriteError::KeyNotRegistered(nothing_written(error))),
+            Err(error) => registered_in(&error).ok_or_else(|| WriteError::Unwritten(error.nothing_written())),
         }
     }
 
@@ -129,14 +128,14 @@ impl<'a> KeyedRequest<'a> {
         if error.failed.values().all(|failure| matches!(failure, Failure::Final(_))) {
             return Ok(registered_in(&error));
         }
-        Err(WriteError::KeyNotRegistered(nothing_written(error)))
+        Err(WriteError::Unwritten(error.nothing_written()))
     }
 
     /// A part without data. It writes nothing, and the refusal contains the registered fingerprint.
     fn lookup_part(&self, table: &Table) -> Part {
         Part {
             partition: self.home,
-            key: marker_key(self.key, table),
+            key: registered_as(self.key, table),
             digest: BodyDigest(0),
             rows: 0,
             data: Bytes::new(),
@@ -153,11 +152,6 @@ impl<'a> KeyedRequest<'a> {
     }
 }
 
-/// Whether a request has used a client's key. Writes nothing.
-pub async fn is_registered(control: &Control, table: &Table, key: &str, deadline: Instant) -> Result<bool, WriteError> {
-    Ok(KeyedRequest::without_body(control, key, deadline)?.look_up(table).await?.is_some())
-}
-
 /// The log entry that has registered a client's key, if there is one.
 pub async fn registering_entry(
     control: &Control,
@@ -169,42 +163,19 @@ pub async fn registering_entry(
     let Some(fingerprint) = request.look_up(table).await? else { return Ok(None) };
     // Only the response to a repeated marker names the entry.
     let written = control.router.append_one(table, request.marker(table, fingerprint)?, deadline).await;
-    let written = written.map_err(|error| WriteError::KeyNotRegistered(nothing_written(error)))?;
+    let written = written.map_err(|error| WriteError::Unwritten(error.nothing_written()))?;
     // If the key has expired between the two calls, the entry is older than any that is remembered.
     Ok(Some((request.home, if written.duplicate { written.index } else { LogIndex(0) })))
 }
 
 /// Where a client's key is registered: the partition, and the key of the part that registers it.
 pub(crate) fn partition_of_key(key: &str, table: &Table, partitions: NonZeroU32) -> (PartitionId, KeyDigest) {
-    (Spread::of(home(&name(Some(key))), partitions).home, marker_key(key, table))
-}
-
-/// Whether a request's first rows go to the key's home partition, and so register a client's key. No marker is needed
-/// then.
-pub(super) fn first_rows_register(key: &str, table: &Table) -> bool {
-    table.distribution == Distribution::Random && Fingerprint::of_key(key).is_none()
-}
-
-/// The key of the part that registers the request: the first rows' own, or one that belongs to no rows.
-fn marker_key(key: &str, table: &Table) -> KeyDigest {
-    if first_rows_register(key, table) {
-        return key_digest(table.id, key);
-    }
-    // No header contains a NUL, so neither a request's rows nor another request can have this key.
-    key_digest(table.id, &format!("{key}\0request"))
+    (Spread::of(home(&name(Some(key))), partitions).home, registered_as(key, table))
 }
 
 /// The registered fingerprint, if a store refused a part because of it.
 fn registered_in(error: &AppendError) -> Option<Fingerprint> {
     error.remembered().map(|digest| Fingerprint(digest.0))
-}
-
-/// The error of a marker. Even if the marker's outcome is unknown, none of the request's rows are written.
-pub(crate) fn nothing_written(mut error: AppendError) -> AppendError {
-    for failure in error.failed.values_mut().filter(|failure| **failure == Failure::Unknown) {
-        *failure = Failure::NotWritten(NotWrittenReason::Unanswered);
-    }
-    error
 }
 
 #[cfg(test)]

@@ -30,7 +30,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 
 use super::InsertSelect;
-use crate::dml::idempotency::IdempotencyRecord;
+use crate::legacy::idempotency::IdempotencyRecord;
 
 /// How long a job tries to delete its stored rows once they are written. If it cannot, they expire.
 const DELETE_TIME: Duration = Duration::from_secs(2);

@@ -1,0 +1,93 @@
+//! Calls to the partitions' ledgers of transactions.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
+
+use bytes::Bytes;
+use raftduck_model::{BodyDigest, KeyDigest, PartitionId, Stamp, TableId};
+use raftduck_txn::{Call, Committed, Reply};
+use tokio::time::Instant;
+
+use super::result::{AppendError, Failure};
+use super::{Part, PermanentFailure, Router};
+
+impl Router {
+    /// The highest stamp that this gateway has heard of. Its writes get higher ones.
+    pub fn stamp(&self) -> Stamp {
+        Stamp(self.stamp.load(Ordering::Relaxed))
+    }
+
+    pub fn observe(&self, stamp: Stamp) {
+        self.stamp.fetch_max(stamp.0, Ordering::Relaxed);
+    }
+
+    /// Makes the calls, and picks what is wanted from each reply.
+    pub async fn call_ledgers<T>(
+        &self,
+        calls: Vec<(PartitionId, Call)>,
+        pick: impl Fn(Reply) -> Option<T>,
+        deadline: Instant,
+    ) -> Vec<Result<T, AppendError>> {
+        let part = |(partition, call)| {
+            let data = serde_json::to_vec(&call).unwrap_or_default().into();
+            Part { partition, key: KeyDigest(0), digest: BodyDigest(0), rows: 0, data, gone: Bytes::new() }
+        };
+        let router = Self { is_for_ledger: true, coordinator: None, ..self.clone() };
+        let results = router.send_each(None, calls.into_iter().map(part).collect(), false, deadline).await;
+        let unexpected = || Failure::Final(PermanentFailure::Invalid("its reply does not fit the call".to_owned()));
+        (results.into_iter())
+            .map(|result| {
+                let reply = |bytes: &[u8]| serde_json::from_slice(bytes).ok().and_then(&pick).ok_or_else(unexpected);
+                let picked = result.written.and_then(|written| reply(&written.reply));
+                picked.map_err(|failure| AppendError::of(result.partition, failure))
+            })
+            .collect()
+    }
+
+    pub async fn call_ledger<T>(
+        &self,
+        partition: PartitionId,
+        call: Call,
+        pick: impl Fn(Reply) -> Option<T>,
+        deadline: Instant,
+    ) -> Result<T, AppendError> {
+        let mut replies = self.call_ledgers(vec![(partition, call)], pick, deadline).await;
+        replies.pop().unwrap_or_else(|| Err(AppendError::of(partition, Failure::Unknown)))
+    }
+
+    /// Asks every partition.
+    pub async fn call_all_ledgers<T>(
+        &self,
+        call: Call,
+        pick: impl Fn(Reply) -> Option<T>,
+        deadline: Instant,
+    ) -> Result<BTreeMap<PartitionId, T>, AppendError> {
+        let partitions: Vec<_> = self.view.borrow().meta.all_partitions().map(|partition| partition.id).collect();
+        let calls = partitions.iter().map(|partition| (*partition, call.clone())).collect();
+        let replies = self.call_ledgers(calls, pick, deadline).await;
+        partitions.into_iter().zip(replies).map(|(partition, reply)| Ok((partition, reply?))).collect()
+    }
+
+    /// A snapshot with every commit that was acknowledged before the call.
+    pub async fn newest_commit(&self, deadline: Instant) -> Result<Stamp, AppendError> {
+        let pick = |reply| if let Reply::Newest(stamp) = reply { Some(stamp) } else { None };
+        Ok(self.call_all_ledgers(Call::Newest, pick, deadline).await?.into_values().max().unwrap_or_default())
+    }
+
+    /// For each partition, the `_idx` up to which the table has only committed rows, and gains none.
+    pub async fn settled(&self, table: TableId, deadline: Instant) -> Result<BTreeMap<PartitionId, u64>, AppendError> {
+        let pick = |reply| if let Reply::Intents(unsettled) = reply { Some(unsettled.settled(table)) } else { None };
+        self.call_all_ledgers(Call::Intents, pick, deadline).await
+    }
+
+    /// What has taken effect under an idempotency key.
+    pub async fn committed(
+        &self,
+        home: PartitionId,
+        key: KeyDigest,
+        deadline: Instant,
+    ) -> Result<Option<Committed>, AppendError> {
+        let pick = |reply| if let Reply::Key(committed) = reply { Some(committed) } else { None };
+        self.call_ledger(home, Call::Key(key), pick, deadline).await.map_err(AppendError::nothing_written)
+    }
+}

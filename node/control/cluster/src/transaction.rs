@@ -1,0 +1,217 @@
+//! A transaction as its gateway drives it. `raftduck_txn` has the protocol.
+
+mod keeper;
+mod outcome;
+mod write;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use raftduck_model::ledger::{Owner, TxnId};
+use raftduck_model::{BodyDigest, KeyDigest, PartitionId, Stamp};
+pub use raftduck_txn::Savepoint;
+use raftduck_txn::{Coordinator, Reply, Verdict};
+use tokio::sync::{OnceCell, watch};
+use tokio::time::Instant;
+
+use self::keeper::State;
+pub use self::outcome::{OpenTransaction, Outcome, end, list, outcome};
+pub use self::write::{Conflict, PartOutcome};
+use crate::control::Control;
+use crate::route::{Failure, Router};
+use crate::write_error::WriteError;
+
+/// The least time for a commit. Without an answer, its outcome would be unknown.
+const COMMIT_TIME: Duration = Duration::from_secs(2);
+
+/// Dropping it rolls it back.
+pub struct Transaction {
+    router: Router,
+    owner: Owner,
+    /// Without one, the first partition that it writes to becomes its home.
+    home: Option<PartitionId>,
+    /// Whether it commits under [`CommitKey::of_transaction`].
+    is_named: bool,
+    /// Set by its first write.
+    coordinator: std::sync::OnceLock<Arc<Mutex<Coordinator>>>,
+    state: watch::Sender<State>,
+    /// The writes after this point have to be undone before it goes on.
+    failed_since: Mutex<Option<Savepoint>>,
+    undoing: tokio::sync::Mutex<()>,
+    snapshot: OnceCell<Stamp>,
+}
+
+/// What a commit is remembered by. Of all transactions with the same `key`, at most one commits.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct CommitKey {
+    pub home: PartitionId,
+    pub key: KeyDigest,
+    pub body: BodyDigest,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Commit {
+    Done,
+    /// Its idempotency key has been used, so it is rolled back.
+    Duplicate,
+    /// No answer came in time.
+    Unknown,
+}
+
+impl Transaction {
+    /// Nothing is sent before its first write. `home` has to be that of its commit's key.
+    pub fn new(control: &Control, caller: Option<u64>, home: Option<PartitionId>) -> Self {
+        Self {
+            router: control.router.clone(),
+            owner: Owner { gateway: control.name.clone(), caller },
+            home,
+            is_named: false,
+            coordinator: Default::default(),
+            state: watch::Sender::default(),
+            failed_since: Mutex::default(),
+            undoing: Default::default(),
+            snapshot: OnceCell::new(),
+        }
+    }
+
+    /// One that has no key, and whose [`outcome`] can be asked for by its id.
+    pub fn named(control: &Control, caller: Option<u64>) -> Self {
+        let mut transaction = Self::new(control, caller, None);
+        transaction.is_named = true;
+        transaction
+    }
+
+    /// None while it has not written.
+    pub fn id(&self) -> Option<TxnId> {
+        Some(self.coordinator.get()?.lock().id())
+    }
+
+    fn coordinator(&self, first: PartitionId) -> &Arc<Mutex<Coordinator>> {
+        self.coordinator.get_or_init(|| {
+            let coordinator = Arc::new(Mutex::new(Coordinator::new(new_id(self.home.unwrap_or(first), self.is_named))));
+            keeper::spawn(self.router.clone(), coordinator.clone(), self.owner.clone(), self.state.clone());
+            coordinator
+        })
+    }
+
+    /// The snapshot that all of its statements read at REPEATABLE READ. The first call takes it.
+    pub async fn snapshot(&self, deadline: Instant) -> Result<Stamp, WriteError> {
+        let newest = self.snapshot.get_or_try_init(|| self.router.newest_commit(deadline)).await;
+        newest.copied().map_err(|error| WriteError::Unwritten(error.nothing_written()))
+    }
+
+    /// Fails if it was ended from outside. Its own writes may be gone then.
+    pub fn check_alive(&self) -> Result<(), WriteError> {
+        if self.state.borrow().has_ended() { Err(WriteError::Aborted) } else { Ok(()) }
+    }
+
+    pub fn savepoint(&self) -> Savepoint {
+        self.coordinator.get().map(|coordinator| coordinator.lock().savepoint()).unwrap_or_default()
+    }
+
+    /// Notes that the writes after a savepoint are void. [`Self::undo_failed`] removes them.
+    pub fn fail_since(&self, savepoint: Savepoint) {
+        let mut since = self.failed_since.lock();
+        *since = Some(since.map_or(savepoint, |other| other.min(savepoint)));
+    }
+
+    /// If this fails, it can be called again.
+    pub async fn undo_failed(&self, deadline: Instant) -> Result<(), WriteError> {
+        let _turn = self.undoing.lock().await;
+        let since = *self.failed_since.lock();
+        let Some((savepoint, coordinator)) = since.zip(self.coordinator.get()) else {
+            *self.failed_since.lock() = None;
+            return Ok(());
+        };
+        let mut calls = coordinator.lock().roll_back_to(savepoint);
+        while !calls.is_empty() {
+            let verdicts = self.router.call_ledgers(calls.clone(), verdict, deadline).await;
+            let mut left = Vec::new();
+            for (call, verdict) in calls.into_iter().zip(verdicts) {
+                match verdict.map_err(|error| WriteError::Unwritten(error.nothing_written()))? {
+                    Verdict::Done => {}
+                    Verdict::Unfinished => left.push(call),
+                    _ => return Err(self.abort()),
+                }
+            }
+            calls = left;
+        }
+        self.failed_since.lock().take_if(|since| *since == savepoint);
+        Ok(())
+    }
+
+    pub async fn roll_back_to(&self, savepoint: Savepoint, deadline: Instant) -> Result<(), WriteError> {
+        self.fail_since(savepoint);
+        self.undo_failed(deadline).await
+    }
+
+    /// Ends it unless it has committed, or may have. Its writes are undone in the background.
+    pub fn roll_back(&self) {
+        State::end(&self.state, State::RolledBack);
+    }
+
+    fn abort(&self) -> WriteError {
+        self.roll_back();
+        WriteError::Aborted
+    }
+
+    /// Commits one that is [`Self::named`]. Returns whether its home has confirmed that.
+    pub async fn commit_named(&self, deadline: Instant) -> Result<bool, WriteError> {
+        let Some(key) = self.id().map(CommitKey::of_transaction) else { return self.check_alive().map(|()| true) };
+        match self.commit(key, 0, deadline).await? {
+            Commit::Done => Ok(true),
+            Commit::Unknown => Ok(false),
+            Commit::Duplicate => match self.router.committed(key.home, key.key, deadline).await {
+                Ok(Some(found)) if found.body != key.body => Err(WriteError::Aborted),
+                found => Ok(matches!(found, Ok(Some(_)))),
+            },
+        }
+    }
+
+    /// Commits under a key, with the number of rows that a retry reports. After an error, it is rolled back.
+    pub async fn commit(&self, key: CommitKey, rows: u64, deadline: Instant) -> Result<Commit, WriteError> {
+        let deadline = deadline.max(Instant::now() + COMMIT_TIME);
+        self.undo_failed(deadline).await.inspect_err(|_| self.roll_back())?;
+        let rows = u32::try_from(rows).unwrap_or(u32::MAX);
+        let call = self.coordinator(key.home).lock().commit(key.key, key.body, rows, self.router.stamp());
+        if !State::end(&self.state, State::Committing) {
+            return Err(WriteError::Aborted);
+        }
+        let outcome = match self.router.call_ledger(key.home, call, verdict, deadline).await {
+            Ok(Verdict::Committed(_)) => Ok(Commit::Done),
+            Ok(Verdict::Duplicate) => Ok(Commit::Duplicate),
+            Ok(_) => Err(WriteError::Aborted),
+            Err(error) if error.failed.values().any(|failure| *failure == Failure::Unknown) => Ok(Commit::Unknown),
+            Err(error) => Err(WriteError::Unwritten(error)),
+        };
+        let may_have_committed = matches!(outcome, Ok(Commit::Done | Commit::Unknown));
+        self.state.send_replace(if may_have_committed { State::Left } else { State::RolledBack });
+        outcome
+    }
+}
+
+impl Drop for Transaction {
+    fn drop(&mut self) {
+        if !State::end(&self.state, State::RolledBack) {
+            // A commit that was cut short may still arrive.
+            self.state.send_if_modified(|state| {
+                *state == State::Committing && {
+                    *state = State::Left;
+                    true
+                }
+            });
+        }
+    }
+}
+
+fn verdict(reply: Reply) -> Option<Verdict> {
+    if let Reply::Verdict(verdict) = reply { Some(verdict) } else { None }
+}
+
+/// The number begins with the time in milliseconds, which wraps after 50 days. It only decides who gives way.
+/// Its lowest bit is `is_named`.
+fn new_id(home: PartitionId, is_named: bool) -> TxnId {
+    let millis = std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64;
+    TxnId { home, number: millis << u32::BITS | u64::from(rand::random::<u32>() << 1) | u64::from(is_named) }
+}

@@ -1,0 +1,98 @@
+//! Finds out about any gateway's transaction by its id, or ends it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use futures::future::try_join;
+use raftduck_model::hash::key_digest;
+use raftduck_model::ledger::{LedgerOp, Owner, TxnId};
+use raftduck_model::{BodyDigest, Stamp, TableId};
+use raftduck_txn::{Call, HomeRecord, Reply, Status, Verdict};
+use tokio::time::Instant;
+
+use super::{CommitKey, Transaction, verdict};
+use crate::control::Control;
+use crate::write_error::WriteError;
+
+const COMMITTED: BodyDigest = BodyDigest(1);
+/// Taking a transaction's key with this digest keeps it from ever committing.
+const ABORTED: BodyDigest = BodyDigest(2);
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Outcome {
+    InProgress,
+    Committed,
+    Aborted,
+    /// It has ended, and its commit would be under the key of its request.
+    Ended,
+}
+
+/// A transaction that has been writing for a second or longer.
+pub struct OpenTransaction {
+    pub id: TxnId,
+    pub owner: Owner,
+    /// The stamp of its first write.
+    pub begun: Stamp,
+    pub waits_for: Option<TxnId>,
+    pub tables: BTreeSet<TableId>,
+}
+
+impl CommitKey {
+    /// For a transaction without a client's key, so that [`outcome`] finds its commit.
+    pub(super) fn of_transaction(txn: TxnId) -> Self {
+        Self { home: txn.home, key: key_digest(TableId::OF_TRANSACTIONS, &format!("\0{txn}")), body: COMMITTED }
+    }
+}
+
+/// The answer is final unless the transaction is in progress. It is right as long as idempotency keys are kept.
+pub async fn outcome(control: &Control, txn: TxnId, deadline: Instant) -> Result<Outcome, WriteError> {
+    let key = CommitKey::of_transaction(txn);
+    if let Status::Open { .. } = status(control, txn, deadline).await? {
+        return Ok(Outcome::InProgress);
+    }
+    if txn.number & 1 == 0 {
+        return Ok(Outcome::Ended);
+    }
+    // Its commit may still be on its way.
+    Transaction::new(control, None, Some(txn.home)).commit(CommitKey { body: ABORTED, ..key }, 0, deadline).await?;
+    Ok(match control.router.committed(key.home, key.key, deadline).await.map_err(WriteError::Unwritten)? {
+        Some(found) if found.body == COMMITTED => Outcome::Committed,
+        Some(_) => Outcome::Aborted,
+        None => Outcome::InProgress,
+    })
+}
+
+/// The open transactions of all gateways.
+pub async fn list(control: &Control, deadline: Instant) -> Result<Vec<OpenTransaction>, WriteError> {
+    let open = |reply| if let Reply::Open(records) = reply { Some(records) } else { None };
+    let intents = |reply| if let Reply::Intents(unsettled) = reply { Some(unsettled.intents) } else { None };
+    let router = &control.router;
+    let both = try_join(
+        router.call_all_ledgers(Call::Open, open, deadline),
+        router.call_all_ledgers(Call::Intents, intents, deadline),
+    );
+    let (records, intents) = both.await.map_err(|error| WriteError::Unwritten(error.nothing_written()))?;
+    let mut tables = BTreeMap::<TxnId, BTreeSet<TableId>>::new();
+    for intent in intents.into_values().flatten() {
+        tables.entry(intent.txn).or_default().extend(intent.tables);
+    }
+    let listed = records.into_values().flatten().filter_map(|record| {
+        let HomeRecord::Open { txn: id, begun, waits_for, owner, .. } = record else { return None };
+        Some(OpenTransaction { id, owner, begun, waits_for, tables: tables.remove(&id).unwrap_or_default() })
+    });
+    Ok(listed.collect())
+}
+
+/// Rolls back a transaction that is listed as open. Returns whether it was.
+pub async fn end(control: &Control, txn: TxnId, deadline: Instant) -> Result<bool, WriteError> {
+    let Status::Open { begun, .. } = status(control, txn, deadline).await? else { return Ok(false) };
+    let call = Call::Propose { op: LedgerOp::Abandon { txn, begun, forced: true }, after: begun };
+    let answer = control.router.call_ledger(txn.home, call, verdict, deadline).await;
+    Ok(answer.map_err(|error| WriteError::Unwritten(error.nothing_written()))? == Verdict::Aborted)
+}
+
+async fn status(control: &Control, txn: TxnId, deadline: Instant) -> Result<Status, WriteError> {
+    let call = Call::Status { txns: vec![(txn, Stamp::MAX)], closed: None };
+    let first = |reply| if let Reply::Statuses(statuses) = reply { statuses.first().copied() } else { None };
+    let status = control.router.call_ledger(txn.home, call, first, deadline).await;
+    status.map_err(|error| WriteError::Unwritten(error.nothing_written()))
+}

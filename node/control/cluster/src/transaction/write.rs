@@ -1,0 +1,167 @@
+//! Writes the parts of a transaction, and waits for other transactions that are in their way.
+
+use std::time::Duration;
+
+use raftduck_model::ledger::TxnId;
+use raftduck_model::{KeyDigest, PartitionId, Stamp, Table};
+use raftduck_txn::{Call, Reply, Status};
+use tokio::time::Instant;
+
+use super::Transaction;
+use super::keeper::State;
+use crate::route::{AppendError, Failure, NotWrittenReason, Part, PermanentFailure, WriteMode, WrittenPart};
+use crate::write_error::WriteError;
+
+/// The most transactions in a deadlock that is found. The others end by their statements' timeouts.
+const MAX_CYCLE: usize = 64;
+/// A wait is not recorded at the home before it has lasted this long.
+const SHORT_WAIT: Duration = Duration::from_millis(400);
+
+/// Why a part was not written. A committed transaction is the cause, or the writer's own.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Conflict {
+    /// Some of the rows to delete are gone.
+    Overtaken,
+    DuplicateKey {
+        partition: PartitionId,
+        row: u32,
+        key: String,
+    },
+}
+
+pub type PartOutcome = Result<WrittenPart, Conflict>;
+
+impl Conflict {
+    /// Gives back a failure that is no conflict.
+    pub fn of(partition: PartitionId, failure: Failure) -> Result<Self, Failure> {
+        match failure {
+            Failure::Final(PermanentFailure::Overtaken) => Ok(Self::Overtaken),
+            Failure::Final(PermanentFailure::DuplicateKey { row, key }) => {
+                Ok(Self::DuplicateKey { partition, row, key })
+            }
+            failure => Err(failure),
+        }
+    }
+}
+
+impl From<Conflict> for WriteError {
+    fn from(conflict: Conflict) -> Self {
+        match conflict {
+            Conflict::Overtaken => Self::Conflict,
+            Conflict::DuplicateKey { partition, row, key } => {
+                Self::Unwritten(AppendError::of(partition, Failure::Final(PermanentFailure::DuplicateKey { row, key })))
+            }
+        }
+    }
+}
+
+impl Transaction {
+    /// Returns the outcome of each part. After an error, some may be written: the caller has to roll back.
+    pub async fn append(
+        &self,
+        table: &Table,
+        mode: WriteMode,
+        mut parts: Vec<Part>,
+        deadline: Instant,
+    ) -> Result<Vec<PartOutcome>, WriteError> {
+        let Some(first) = parts.first() else { return Ok(Vec::new()) };
+        let (is_first_write, before) = (self.id().is_none(), self.savepoint());
+        let coordinator = self.coordinator(first.partition);
+        let (own, router) = (coordinator.lock().id(), self.router.with(mode).within(coordinator.clone()));
+        'anew: loop {
+            // A partition would take a part that was undone for a duplicate.
+            parts.iter_mut().for_each(|part| part.key = KeyDigest(rand::random()));
+            let mut outcomes: Vec<Option<PartOutcome>> = vec![None; parts.len()];
+            loop {
+                self.check_alive()?;
+                let is_new = is_first_write && outcomes.iter().all(Option::is_none);
+                let left: Vec<_> = outcomes.iter_mut().zip(&parts).filter(|(outcome, _)| outcome.is_none()).collect();
+                if left.is_empty() {
+                    return Ok(outcomes.into_iter().flatten().collect());
+                }
+                let sent = left.iter().map(|(_, part)| (*part).clone()).collect();
+                let results = router.send_each(Some(table), sent, is_new, deadline).await;
+                let (mut failed, mut holders, mut has_conflict) = (AppendError::default(), Vec::new(), false);
+                for ((outcome, part), result) in left.into_iter().zip(results) {
+                    let partition = part.partition;
+                    match result.written {
+                        Ok(written) => *outcome = Some(Ok(written)),
+                        Err(Failure::Final(PermanentFailure::Blocked(holder))) => holders.push((holder, partition)),
+                        Err(Failure::Final(PermanentFailure::TxnEnded)) => return Err(self.abort()),
+                        Err(failure) => match Conflict::of(partition, failure) {
+                            Ok(conflict) => *outcome = Some(Err(conflict)),
+                            Err(failure) => failed.add(partition, failure),
+                        },
+                    }
+                    has_conflict |= matches!(outcome, Some(Err(_)));
+                }
+                // The router gives up the other parts as soon as one is refused.
+                let may_go_on = (has_conflict || !holders.is_empty()) && failed.lacks_room();
+                if !failed.failed.is_empty() && !may_go_on {
+                    return Err(WriteError::Unwritten(failed.nothing_written()));
+                }
+                let Some((holder, partition)) = holders.into_iter().min_by_key(|(holder, _)| holder.number) else {
+                    continue;
+                };
+                // Two writes to the same keys often meet in opposite orders. The younger one makes room.
+                let gives_way = holder.number < own.number && outcomes.iter().flatten().any(Result::is_ok);
+                if gives_way {
+                    self.roll_back_to(before, deadline).await?;
+                }
+                let waited = self.wait_for(own, holder, partition, deadline).await;
+                State::end(&self.state, State::Open);
+                waited?;
+                if gives_way {
+                    continue 'anew;
+                }
+            }
+        }
+    }
+
+    async fn wait_for(
+        &self,
+        own: TxnId,
+        holder: TxnId,
+        partition: PartitionId,
+        deadline: Instant,
+    ) -> Result<(), WriteError> {
+        let (began, has_left) = (Instant::now(), |reply| if let Reply::Awaited(it) = reply { Some(it) } else { None });
+        loop {
+            match self.router.call_ledger(partition, Call::Await(holder), has_left, deadline).await {
+                Ok(true) => return Ok(()),
+                Ok(false) => self.check_alive()?,
+                Err(_) if Instant::now() >= deadline => return Err(WriteError::Blocked { holder }),
+                Err(_) => {
+                    let failure = Failure::NotWritten(NotWrittenReason::Unanswered);
+                    return Err(WriteError::Unwritten(AppendError::of(partition, failure)));
+                }
+            }
+            if began.elapsed() >= SHORT_WAIT {
+                State::end(&self.state, State::Waiting(holder));
+                if self.is_deadlock_victim(own, holder, deadline).await {
+                    return Err(WriteError::Deadlock { holder });
+                }
+            }
+        }
+    }
+
+    /// Whether the chain of waits leads back to this transaction, and it is the youngest in it.
+    async fn is_deadlock_victim(&self, own: TxnId, mut holder: TxnId, deadline: Instant) -> bool {
+        let waits_for = |reply| match reply {
+            Reply::Statuses(statuses) => match statuses.first()? {
+                Status::Open { waits_for, .. } => *waits_for,
+                _ => None,
+            },
+            _ => None,
+        };
+        for _ in 0..MAX_CYCLE {
+            if holder.number >= own.number {
+                return holder == own;
+            }
+            let call = Call::Status { txns: vec![(holder, Stamp::MAX)], closed: None };
+            let Ok(next) = self.router.call_ledger(holder.home, call, waits_for, deadline).await else { break };
+            holder = next;
+        }
+        false
+    }
+}

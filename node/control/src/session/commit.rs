@@ -1,0 +1,173 @@
+//! A session's transaction in the cluster: how statements join it, and how it ends.
+
+use std::sync::Arc;
+
+use arrow::array::{ArrayRef, RecordBatch, StringArray};
+use raftduck_cluster::transaction::{self, Commit, CommitKey, Outcome, Transaction};
+use raftduck_cluster::write_error::WriteError;
+use raftduck_model::Feature;
+use raftduck_model::ledger::TxnId;
+use raftduck_query::{Options, Snapshot, StatementRequest};
+use raftduck_request::answer::record_batch;
+use raftduck_request::caller::Role;
+use raftduck_request::problem::{Code, Problem};
+use raftduck_wire::http::Consistency;
+use raftduck_write::key;
+
+use super::{Session, TransactionStatus};
+
+impl Session {
+    pub(super) fn has_transactions(&self) -> bool {
+        self.gateway().control.view().meta.has(Feature::Transactions)
+    }
+
+    /// None outside of a transaction, and below level 9.
+    pub(super) fn started(&self) -> Option<Arc<Transaction>> {
+        let (control, caller) = (&self.gateway().control, self.bearer().caller.number());
+        self.in_transaction(|open| {
+            if open.started.is_none() && self.has_transactions() {
+                open.started = Some(Arc::new(match open.key {
+                    Some(key) => Transaction::new(control, caller, Some(key.home)),
+                    None => Transaction::named(control, caller),
+                }));
+            }
+            open.started.clone()
+        })?
+    }
+
+    /// Makes the statement a part of the open transaction, if there is one.
+    pub(super) async fn join(&self, mut asked: StatementRequest) -> Result<StatementRequest, Problem> {
+        let Some(started) = self.started() else { return Ok(asked) };
+        started.check_alive()?;
+        if asked.call.settings.is_repeatable() {
+            asked.snapshot = Snapshot::At(Box::pin(started.snapshot(asked.deadline)).await?);
+        }
+        // A replica that is behind lacks the snapshot, or the transaction's own writes.
+        if asked.snapshot != Snapshot::Newest || started.id().is_some() {
+            asked.consistency = Consistency::Linearizable;
+        }
+        asked.call.transaction = Some(started);
+        Ok(asked)
+    }
+
+    /// Makes a transaction that has just begun take effect once under its script's key.
+    pub(super) async fn take_key(&self, options: &Options) -> Result<(), Problem> {
+        let is_new = self.in_transaction(|open| open.started.is_none() && open.key.is_none()) == Some(true);
+        let Some(key) = options.key.as_deref().filter(|_| is_new && self.has_transactions()) else { return Ok(()) };
+        let key = key::of_script(&self.gateway().control, key, options.script_digest)?;
+        let is_replay = self.has_committed(key).await?;
+        self.in_transaction(|open| (open.key, open.is_replay) = (Some(key), is_replay));
+        Ok(())
+    }
+
+    async fn has_committed(&self, CommitKey { home, key, body }: CommitKey) -> Result<bool, WriteError> {
+        let control = &self.gateway().control;
+        match control.router.committed(home, key, control.deadline()).await.map_err(WriteError::Unwritten)? {
+            Some(found) if found.body != body => Err(WriteError::KeyReused),
+            found => Ok(found.is_some()),
+        }
+    }
+
+    /// Fails the open transaction. Servers call it for errors of their own.
+    pub fn fail(&self) {
+        if let Some(started) = self.in_transaction(|open| open.fail()).flatten() {
+            let deadline = self.gateway().control.deadline();
+            // If this fails, ROLLBACK TO tries again.
+            tokio::spawn(async move { started.undo_failed(deadline).await });
+        }
+    }
+
+    /// Writes the held rows, and commits. `key` is that of the statement.
+    pub(super) async fn commit(&self, key: Option<&str>) -> Result<(), Problem> {
+        let committed = async {
+            self.store_held(key, true).await?;
+            let open = self.in_transaction(|open| (open.started.clone(), open.key.filter(|_| !open.is_replay)));
+            let Some((Some(started), key)) =
+                open.filter(|(started, _)| started.as_ref().is_some_and(|it| it.id().is_some()))
+            else {
+                return Ok(());
+            };
+            let session = self.clone();
+            self.to_end(async move { session.commit_started(&started, key).await }).await
+        };
+        let Err(problem) = committed.await else {
+            self.0.state.lock().end(true);
+            return Ok(());
+        };
+        let Some(effects) = self.abandon() else { return Err(problem) };
+        // Clients repeat a transaction after some errors, and would write this twice.
+        let detail = format!("{problem}. This stays of the transaction: {effects}");
+        Err(Problem::new(Code::PartlyWritten, detail))
+    }
+
+    async fn commit_started(&self, started: &Transaction, key: Option<CommitKey>) -> Result<(), Problem> {
+        let deadline = self.gateway().control.deadline();
+        let (is_confirmed, hint) = match key {
+            None => {
+                let id = started.id().map(|id| id.to_string()).unwrap_or_default();
+                (
+                    started.commit_named(deadline).await?,
+                    format!("SHOW TRANSACTION '{id}' tells whether it has committed"),
+                )
+            }
+            Some(key) => {
+                let is_confirmed = match started.commit(key, 0, deadline).await? {
+                    Commit::Duplicate => self.has_committed(key).await?,
+                    commit => commit == Commit::Done,
+                };
+                (is_confirmed, "send the script again under its key".to_owned())
+            }
+        };
+        let unknown = || Problem::new(Code::OutcomeUnknown, "no quorum confirmed the commit in time").hint(hint);
+        if is_confirmed { Ok(()) } else { Err(unknown()) }
+    }
+
+    /// The id and the status of a transaction. Without an id, it is the session's own, which has none before it writes.
+    pub(super) async fn show_transaction(&self, id: Option<&str>) -> Result<RecordBatch, Problem> {
+        let control = &self.gateway().control;
+        let Some(id) = id else {
+            self.store_held(None, false).await?;
+            let own = self.in_transaction(|open| open.started.as_ref()?.id()).flatten();
+            let is_open = self.transaction_status() != TransactionStatus::Idle;
+            return transaction_row(own, is_open.then_some("in progress"));
+        };
+        let id = self.transaction_id(id)?;
+        let is_own = self.in_transaction(|open| open.started.as_ref()?.id()).flatten() == Some(id);
+        let outcome =
+            if is_own { Outcome::InProgress } else { transaction::outcome(control, id, control.deadline()).await? };
+        let status = match outcome {
+            Outcome::InProgress => "in progress",
+            Outcome::Committed => "committed",
+            Outcome::Aborted => "aborted",
+            Outcome::Ended => "ended",
+        };
+        transaction_row(Some(id), Some(status))
+    }
+
+    pub(super) async fn kill_transaction(&self, id: &str) -> Result<(), Problem> {
+        let (control, id) = (&self.gateway().control, self.transaction_id(id)?);
+        let (open, only) = (transaction::list(control, control.deadline()).await?, self.bearer().sees_only());
+        let is_visible =
+            open.iter().any(|open| open.id == id && only.is_none_or(|it| it.number() == open.owner.caller));
+        if is_visible && transaction::end(control, id, control.deadline()).await? {
+            return Ok(());
+        }
+        Err(Problem::new(Code::NotFound, format!("there is no open transaction '{id}'"))
+            .hint("raftduck.transactions lists those that this token may end"))
+    }
+
+    fn transaction_id(&self, text: &str) -> Result<TxnId, Problem> {
+        let meta = self.gateway().control.view().meta.clone();
+        self.require(Role::Read)?;
+        self.bearer().role.require(Role::Write)?;
+        meta.require(Feature::Transactions)?;
+        let id = text.parse().ok().filter(|id: &TxnId| meta.partition(id.home).is_some());
+        id.ok_or_else(|| Problem::new(Code::BadRequest, format!("{text:?} is not the id of a transaction")))
+    }
+}
+
+pub(super) fn transaction_row(id: Option<TxnId>, status: Option<&str>) -> Result<RecordBatch, Problem> {
+    let column = |text: Option<String>| Arc::new(StringArray::from(vec![text])) as ArrayRef;
+    let (id, status) = (column(id.map(|id| id.to_string())), column(status.map(str::to_owned)));
+    record_batch(vec![("id", id), ("status", status)]).map_err(|error| Problem::internal(&error))
+}

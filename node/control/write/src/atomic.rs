@@ -1,0 +1,224 @@
+//! Makes the writes of a statement or request take effect all at once or not at all, and once under its key.
+//!
+//! They join the session's transaction, or get one of their own. A write that fits into one log entry needs none.
+
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use raftduck_cluster::control::Control;
+use raftduck_cluster::route::{AppendError, Failure, Part, PermanentFailure, Spread, WriteMode};
+use raftduck_cluster::transaction::{Commit, CommitKey, Conflict, PartOutcome, Savepoint, Transaction};
+use raftduck_cluster::write_error::WriteError;
+use raftduck_model::{BodyDigest, PartitionId, Table};
+use tokio::time::Instant;
+
+use crate::key;
+
+pub(crate) struct Request<'a> {
+    pub table: &'a Table,
+    /// The session's transaction. The key is not used then: the transaction has its own.
+    pub within: Option<Arc<Transaction>>,
+    /// The client's `Idempotency-Key`.
+    pub key: Option<&'a str>,
+    pub digest: BodyDigest,
+    /// Where rows without a partition key go.
+    pub spread: Spread,
+    pub caller: Option<u64>,
+    pub deadline: Instant,
+}
+
+pub(crate) struct Atomic<'a> {
+    control: &'a Control,
+    request: Request<'a>,
+    pub transaction: Arc<Transaction>,
+    /// Where the request's writes begin in the transaction.
+    pub start: Savepoint,
+    progress: Mutex<Progress>,
+}
+
+/// How much of a request's writes some parts are.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Extent {
+    Whole,
+    Piece,
+}
+
+#[derive(Clone, PartialEq, Eq)]
+enum Progress {
+    Unsent,
+    Uncommitted,
+    /// An entry that commits by itself is on its way, under this key.
+    InFlight(String),
+    Committed(String),
+    /// The partition knows the client's key.
+    Duplicate,
+}
+
+/// A request that has taken effect.
+#[derive(Clone, Copy)]
+pub(crate) struct Done {
+    pub rows: u64,
+    /// Whether an earlier request under its key did.
+    pub is_duplicate: bool,
+}
+
+impl<'a> Atomic<'a> {
+    pub(crate) async fn begin(control: &'a Control, mut request: Request<'a>) -> Result<Self, WriteError> {
+        request.key = request.key.filter(|_| request.within.is_none());
+        let own = || Arc::new(Transaction::new(control, request.caller, request.key.map(|_| request.spread.home)));
+        let transaction = request.within.clone().unwrap_or_else(own);
+        transaction.undo_failed(request.deadline).await?;
+        let (start, progress) = (transaction.savepoint(), Mutex::new(Progress::Unsent));
+        Ok(Self { control, request, transaction, start, progress })
+    }
+
+    pub(crate) fn spread(&self) -> Spread {
+        self.request.spread
+    }
+
+    /// Whether the request is a transaction of its own.
+    pub(crate) fn is_alone(&self) -> bool {
+        self.request.within.is_none()
+    }
+
+    pub(crate) fn has_sent(&self) -> bool {
+        *self.progress.lock() != Progress::Unsent
+    }
+
+    /// The key to commit under. Without a client's, it is a new one that leads to `home`.
+    fn commit_key(&self, home: PartitionId) -> (String, CommitKey) {
+        let Request { table, key, digest, .. } = self.request;
+        let name = key.map_or_else(|| key::generate(home), str::to_owned);
+        let key = CommitKey { home, key: key::registered_as(&name, table), body: key::committed_body(digest) };
+        (name, key)
+    }
+
+    /// What an earlier request under the client's key has done.
+    pub(crate) async fn earlier(&self) -> Result<Option<Done>, WriteError> {
+        if self.request.key.is_none() {
+            return Ok(None);
+        }
+        let (_, CommitKey { home, key, body }) = self.commit_key(self.request.spread.home);
+        match self.control.router.committed(home, key, self.request.deadline).await.map_err(WriteError::Unwritten)? {
+            None => Ok(None),
+            Some(found) if found.body == body => Ok(Some(Done { rows: found.rows.into(), is_duplicate: true })),
+            Some(found) if key::is_committed_body(found.body) => Err(WriteError::KeyReused),
+            Some(_) => Err(WriteError::KeyOfEarlierLevel),
+        }
+    }
+
+    /// Returns the outcome of each part. Their keys and digests do not matter.
+    pub(crate) async fn append(
+        &self,
+        mode: WriteMode,
+        parts: Vec<Part>,
+        extent: Extent,
+    ) -> Result<Vec<PartOutcome>, WriteError> {
+        let Request { table, key, spread, deadline, .. } = self.request;
+        // The key's home has to remember the entry, and counts only its new rows.
+        let suits_key = |part: &Part| key.is_none() || part.partition == spread.home && part.gone.is_empty();
+        if let [part] = parts.as_slice()
+            && extent == Extent::Whole
+            && self.is_alone()
+            && self.transaction.id().is_none()
+            && suits_key(part)
+            && let Some(outcome) = self.append_committing(mode, part.clone()).await?
+        {
+            return Ok(vec![outcome]);
+        }
+        if !parts.is_empty() {
+            *self.progress.lock() = Progress::Uncommitted;
+        }
+        self.transaction.append(table, mode, parts, deadline).await
+    }
+
+    /// Like [`Self::append`], but a conflict is an error. Returns the number of new rows.
+    pub(crate) async fn insert(&self, mode: WriteMode, parts: Vec<Part>, extent: Extent) -> Result<u64, WriteError> {
+        let counts: Vec<u32> = parts.iter().map(|part| part.rows).collect();
+        let outcomes = self.append(mode, parts, extent).await?.into_iter().zip(counts);
+        outcomes.map(|(outcome, rows)| Ok(u64::from(rows.saturating_sub(outcome?.ignored)))).sum()
+    }
+
+    /// Writes an entry that commits by itself. None if an open transaction is in its way.
+    async fn append_committing(&self, mode: WriteMode, part: Part) -> Result<Option<PartOutcome>, WriteError> {
+        let (partition, Request { table, deadline, .. }) = (part.partition, &self.request);
+        let (name, CommitKey { key, body, .. }) = self.commit_key(partition);
+        *self.progress.lock() = Progress::InFlight(name.clone());
+        let part = Part { key, digest: body, ..part };
+        let outcome = self.control.router.with(mode).append_alone(table, part, *deadline).await;
+        let (progress, outcome) = match outcome {
+            Ok(written) if written.duplicate && self.request.key.is_some() => {
+                (Progress::Duplicate, Ok(Some(Ok(written))))
+            }
+            Ok(written) => (Progress::Committed(name), Ok(Some(Ok(written)))),
+            Err(Failure::Unknown) => return Err(WriteError::CommitUnknown { key: name }),
+            Err(Failure::Final(PermanentFailure::Blocked(_))) => (Progress::Uncommitted, Ok(None)),
+            Err(failure) => match Conflict::of(partition, failure) {
+                Ok(conflict) => (Progress::Uncommitted, Ok(Some(Err(conflict)))),
+                Err(failure) => {
+                    (Progress::Uncommitted, Err(WriteError::Unwritten(AppendError::of(partition, failure))))
+                }
+            },
+        };
+        *self.progress.lock() = progress;
+        outcome
+    }
+
+    /// Commits a request that has written this number of rows. After an error, nothing of it stays, unless the error is
+    /// [`WriteError::CommitUnknown`].
+    pub(crate) async fn end<E: From<WriteError>>(&self, written: Result<u64, E>) -> Result<Done, E> {
+        let progress = self.progress.lock().clone();
+        let (has_sent, done) = (progress != Progress::Unsent, |rows| Done { rows, is_duplicate: false });
+        match (progress, written) {
+            (Progress::InFlight(key), _) | (Progress::Committed(key), Err(_)) => {
+                Err(WriteError::CommitUnknown { key }.into())
+            }
+            (Progress::Duplicate, _) => Ok(self.duplicate().await?),
+            (Progress::Committed(_), Ok(rows)) => Ok(done(rows)),
+            (_, Ok(rows)) if self.is_alone() => Ok(self.commit(rows).await?),
+            (_, Ok(rows)) => Ok(done(rows)),
+            (_, Err(error)) if self.is_alone() => {
+                self.transaction.roll_back();
+                // A retry may fail because of what its first attempt has done, or of what has happened since.
+                match self.earlier().await {
+                    Ok(Some(done)) => Ok(done),
+                    Err(WriteError::KeyReused) if has_sent => Err(WriteError::KeyReused.into()),
+                    Err(WriteError::KeyOfEarlierLevel) => Err(WriteError::KeyOfEarlierLevel.into()),
+                    _ => Err(error),
+                }
+            }
+            (_, Err(error)) => {
+                self.transaction.fail_since(self.start);
+                Err(error)
+            }
+        }
+    }
+
+    async fn commit(&self, rows: u64) -> Result<Done, WriteError> {
+        let keyed = self.request.key.map(|_| self.request.spread.home);
+        let Some(home) = keyed.or(self.transaction.id().map(|txn| txn.home)) else {
+            return Ok(Done { rows, is_duplicate: false });
+        };
+        let (name, key) = self.commit_key(home);
+        match self.transaction.commit(key, rows, self.request.deadline).await? {
+            Commit::Duplicate if keyed.is_some() => self.duplicate().await,
+            // Only this request can have used a key that was generated for it.
+            Commit::Done | Commit::Duplicate => Ok(Done { rows, is_duplicate: false }),
+            Commit::Unknown => Err(WriteError::CommitUnknown { key: name }),
+        }
+    }
+
+    /// The outcome of a request whose key is known to be used.
+    async fn duplicate(&self) -> Result<Done, WriteError> {
+        match self.earlier().await {
+            Ok(Some(done)) => Ok(done),
+            Err(error @ (WriteError::KeyReused | WriteError::KeyOfEarlierLevel)) => Err(error),
+            _ => Err(WriteError::CommitUnknown { key: self.request.key.unwrap_or_default().to_owned() }),
+        }
+    }
+}
+
+/// Whether a request that is a transaction of its own should simply run again.
+pub(crate) fn is_transient(error: &WriteError) -> bool {
+    matches!(error, WriteError::Deadlock { .. } | WriteError::Aborted)
+}

@@ -1,0 +1,180 @@
+//! The query that finds the rows of an UPDATE, a DELETE or a MERGE.
+
+use std::sync::Arc;
+
+use arrow::array::RecordBatch;
+use raftduck_cluster::view::ClusterView;
+use raftduck_engine::Scratch;
+use raftduck_model::Table;
+use raftduck_model::ident::quote;
+use raftduck_model::table::HIDDEN_COLUMNS;
+use raftduck_query::prepare::spliced::SplicedSql;
+use raftduck_query::{Execution, StatementError, StatementRequest, hidden_columns};
+use raftduck_sql::token::{Token, tokens};
+use raftduck_sql::{Change, Columns, Tree, is_by_row, not_a_row_value};
+use raftduck_wire::http::{Consistency, Partial};
+
+use crate::computed::Evaluator;
+use crate::dml::assignments::{NewValue, push_row};
+use crate::dml::found::FoundRows;
+use crate::dml::returning::Returning;
+
+pub(crate) struct Search<'a> {
+    pub work: Execution<'a>,
+    pub head: &'a Change,
+    pub table: Arc<Table>,
+    /// The table with its hidden columns.
+    pub exposed: Table,
+    /// The cluster with the tables that the statement names, and with `exposed`.
+    pub view: Arc<ClusterView>,
+}
+
+pub(crate) struct Analysis {
+    /// Whether the statement decides about each row independently.
+    pub is_by_row: bool,
+    /// Whether it names its table in another place too.
+    pub reads_itself: bool,
+}
+
+/// Refuses a client's statement that names a hidden column.
+pub(crate) fn check_names(sql: &str) -> Result<(), StatementError> {
+    let is_hidden = |name: &String| HIDDEN_COLUMNS.iter().any(|hidden| hidden.eq_ignore_ascii_case(name));
+    match tokens(sql).iter().filter_map(Token::name).find(is_hidden) {
+        Some(name) => Err(StatementError::statement(format!("there is no column {name}"))),
+        None => Ok(()),
+    }
+}
+
+impl<'a> Search<'a> {
+    pub(crate) fn new(work: Execution<'a>, head: &'a Change, view: &ClusterView, table: &Arc<Table>) -> Self {
+        let (view, exposed) = hidden_columns::expose(view, table);
+        Self { work, head, table: table.clone(), exposed, view: Arc::new(view) }
+    }
+
+    pub(crate) fn deletes(&self) -> bool {
+        self.head.set.is_none() && self.head.merge.is_none()
+    }
+
+    /// Whether the statement may give other values to one of these columns.
+    fn may_set(&self, positions: &[usize]) -> bool {
+        let mut set = self.head.set.iter().flatten().filter_map(|(name, _)| self.table.column(name));
+        let is_generated = |at: &usize| self.table.columns.get(*at).is_some_and(|column| column.generated.is_some());
+        self.head.merge.is_some()
+            || set.any(|(position, _)| positions.contains(&position))
+            || self.head.set.is_some() && positions.iter().any(is_generated)
+    }
+
+    /// Whether the new rows have the primary keys of those that they replace.
+    pub(crate) fn keeps_keys(&self) -> bool {
+        !self.may_set(&self.table.primary_key_positions())
+    }
+
+    pub(super) fn may_move_rows(&self) -> bool {
+        !self.keeps_keys() || self.may_set(self.table.key().as_slice())
+    }
+
+    pub(crate) async fn returning(&self) -> Result<Returning, StatementError> {
+        let Change { alias, returning, merge, .. } = self.head;
+        Returning::prepare(self.work, &self.table, alias, returning, merge.is_some()).await
+    }
+
+    /// Reads the query's result, and computes the defaults and generated values of the new rows.
+    pub(crate) async fn complete(&self, found: Vec<RecordBatch>) -> Result<FoundRows, StatementError> {
+        let mut found = FoundRows::read(found, &self.table).await?;
+        found.values = Evaluator::new(self.work, &self.table).complete(found.values).await?;
+        Ok(found)
+    }
+
+    /// The cluster's current state, but with the table definitions and the catalog version that the statement knows.
+    /// Facts about a query are cached by its text and this version. With an older definition under a newer version,
+    /// later statements with the same text would be planned for the old table, and stores would refuse them.
+    pub(crate) fn view_now(&self) -> Arc<ClusterView> {
+        let (now, known) = (self.work.control.view(), &self.view.meta);
+        let mut meta = now.meta.with_tables(|_| false);
+        meta.catalog.clone_from(&known.catalog);
+        meta.catalog_version = known.catalog_version;
+        Arc::new(ClusterView { meta: Arc::new(meta), ..ClusterView::clone(&now) })
+    }
+
+    /// Checks the statement.
+    pub(crate) async fn analyse(&self) -> Result<Analysis, StatementError> {
+        let sql = self.query(None, false).await?;
+        let asked = self.request_for(&sql, None);
+        let query = Execution { asked: &asked, ..self.work }.prepare(&sql.text, &self.view.meta).await;
+        let query = query.map_err(|error| error.map_offset(|offset| sql.user_offset(offset)))?;
+        let reads_itself = query.reads(self.table.id);
+        if self.head.merge.is_some() {
+            return Ok(Analysis { is_by_row: false, reads_itself });
+        }
+        if query.facts.tables.get(&self.exposed.id) == Some(&Columns::All) {
+            let what = format!("the whole row {:?} as one value in UPDATE and DELETE", self.head.alias);
+            return Err(StatementError::refused(format!("{what} is not supported"), "name its columns"));
+        }
+        let exposed = self.exposed.clone();
+        let judge = move |scratch: &Scratch| -> Result<bool, StatementError> {
+            let tree = Tree::parse(&scratch.parse(&query.sql)?)?;
+            match not_a_row_value(&tree) {
+                Some(what) => Err(StatementError::statement(what)),
+                None => Ok(is_by_row(&tree, &exposed)),
+            }
+        };
+        Ok(Analysis { is_by_row: self.work.scratch(judge).await??, reads_itself })
+    }
+
+    /// The query for the rows' ids, and for their values unless they are only deleted. `only` is a further condition
+    /// for an UPDATE or a DELETE. With `has_keys`, its last column is a hash of the stored primary key.
+    pub(crate) async fn query(&self, only: Option<String>, has_keys: bool) -> Result<SplicedSql, StatementError> {
+        let (head, statement, alias) = (self.head, &self.work.asked.sql, quote(&self.head.alias));
+        if let Some(merge) = &head.merge {
+            return Box::pin(self.merge_query(merge)).await;
+        }
+        let names = HIDDEN_COLUMNS.map(|column| format!("{alias}.{column}")).join(", ");
+        let mut sql = self.with_clause();
+        sql.push("SELECT ");
+        if head.others.is_some() {
+            // A row that matches several rows of another table is changed once.
+            sql.push(&format!("DISTINCT ON ({names}) "));
+        }
+        sql.push(&names);
+        if head.set.is_some() || !head.returning.is_empty() {
+            let set = NewValue::assigned(&self.table, head.set.as_deref().unwrap_or_default(), statement)?;
+            push_row(&mut sql, self.work.asked, &self.table, &head.alias, &set);
+        }
+        if has_keys {
+            let key = self.table.primary_key_positions().into_iter().filter_map(|at| self.table.columns.get(at));
+            let key: Vec<_> = key.map(|column| format!("{alias}.{}", quote(&column.name))).collect();
+            sql.push(&format!(", hash({}) AS \"key hash\"", key.join(", ")));
+        }
+        sql.push(" FROM ");
+        if let Some(others) = &head.others {
+            // These come before the table itself. After it, they could refer to its columns, which DuckDB does not
+            // allow in these statements.
+            sql.push_user(statement, others).push("\n, ");
+        }
+        sql.push(&format!("{} AS {alias}", quote(&self.exposed.name)));
+        match (&head.filter, only) {
+            (None, None) => {}
+            (None, Some(only)) => _ = sql.push(&format!("\nWHERE {only}")),
+            (Some(filter), None) => _ = sql.push("\nWHERE ").push_user(statement, filter),
+            (Some(filter), Some(only)) => {
+                _ = sql.push(&format!("\nWHERE {only} AND (")).push_user(statement, filter).push("\n)")
+            }
+        }
+        Ok(sql)
+    }
+
+    pub(crate) fn with_clause(&self) -> SplicedSql {
+        let mut sql = SplicedSql::numbering(&self.work.asked.sql);
+        if let Some(with) = &self.head.with {
+            sql.push_user(&self.work.asked.sql, with).push("\n");
+        }
+        sql
+    }
+
+    /// The request for a query, without the parameters that only RETURNING uses.
+    pub(crate) fn request_for(&self, sql: &SplicedSql, max_rows: Option<u64>) -> StatementRequest {
+        let asked =
+            if self.head.returning.is_empty() { self.work.asked.clone() } else { self.work.asked.for_part(&sql.text) };
+        StatementRequest { consistency: Consistency::Linearizable, partial: Partial::Deny, max_rows, ..asked }
+    }
+}

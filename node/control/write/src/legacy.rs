@@ -1,0 +1,44 @@
+//! How rows are written below level 9, where partitions know no transactions. Each decides alone, so a request may be
+//! cut short, and a retry under its key has to complete it. A retry of such a request also comes here after the upgrade.
+
+pub(crate) mod change;
+mod idempotency;
+mod insert;
+mod insert_select;
+mod load;
+mod on_conflict;
+mod replace;
+pub mod rows;
+
+use raftduck_cluster::control::Control;
+use raftduck_model::Feature;
+use raftduck_query::{Execution, StatementError, StatementOutcome, offset_of};
+use raftduck_sql::ParsedStatement;
+use raftduck_sql::head::CopyStatement;
+
+/// Whether a request with this key is known to be written in the ways of this module.
+pub fn is_needed(control: &Control, key: Option<&str>) -> bool {
+    !control.view().meta.has(Feature::Transactions) || key.and_then(rows::Fingerprint::of_key).is_some()
+}
+
+/// Runs an INSERT, UPDATE, DELETE, MERGE or COPY FROM.
+pub(crate) async fn run(work: Execution<'_>) -> Result<StatementOutcome, StatementError> {
+    // Large futures are boxed, since each small INSERT would copy their bytes.
+    let written = match &*work.asked.head {
+        ParsedStatement::Change(head) => return Box::pin(change::change(work, head.clone())).await,
+        ParsedStatement::InsertValues(head) if !head.is_plain() => {
+            return Box::pin(load::upsert(work, head, true)).await;
+        }
+        ParsedStatement::InsertSelect(head) if !head.is_plain() => {
+            return Box::pin(load::upsert(work, head, false)).await;
+        }
+        ParsedStatement::InsertValues(head) => {
+            let offset = offset_of(&work.asked.sql, &head.rows);
+            insert::insert(work, head.clone()).await.map_err(|error| error.shifted(offset))
+        }
+        ParsedStatement::InsertSelect(head) => Box::pin(insert_select::insert(work, head)).await,
+        ParsedStatement::Copy(CopyStatement::From { table, files }) => Box::pin(load::import(work, table, files)).await,
+        _ => Err(StatementError::Internal("the statement writes no rows".to_owned())),
+    };
+    written.map(StatementOutcome::Written)
+}
