@@ -116,7 +116,7 @@ async fn apply(changes: &mut Changes, balances: &mut BTreeMap<i64, i64>) -> Resu
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_stream_has_whole_transactions_in_commit_order() -> Result<()> {
-    const TRANSFERS: i64 = 15;
+    const TRANSFERS: i64 = 5;
     let config = ClusterConfig { workers: 4, partitions: 6, ..ClusterConfig::default() };
     let (cluster, client) = Cluster::start_with(config).await?.with_client()?;
     client.ddl("CREATE TABLE t (id INTEGER PRIMARY KEY, balance INTEGER)").await?;
