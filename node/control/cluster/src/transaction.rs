@@ -29,6 +29,8 @@ const COMMIT_TIME: Duration = Duration::from_secs(2);
 pub struct Transaction {
     router: Router,
     owner: Owner,
+    /// A recovery may lose its writes: see [`raftduck_model::meta::Meta::timeline`].
+    timeline: u64,
     /// Without one, the first partition that it writes to becomes its home.
     home: Option<PartitionId>,
     /// Whether it commits under [`CommitKey::of_transaction`].
@@ -65,6 +67,7 @@ impl Transaction {
         Self {
             router: control.router.clone(),
             owner: Owner { gateway: control.name.clone(), caller },
+            timeline: control.router.timeline(),
             home,
             is_named: false,
             coordinator: Default::default(),
@@ -103,6 +106,9 @@ impl Transaction {
 
     /// Fails if it was ended from outside. Its own writes may be gone then.
     pub fn check_alive(&self) -> Result<(), WriteError> {
+        if self.router.timeline() != self.timeline {
+            self.roll_back();
+        }
         if self.state.borrow().has_ended() { Err(WriteError::Aborted) } else { Ok(()) }
     }
 
@@ -126,7 +132,9 @@ impl Transaction {
         };
         let mut calls = coordinator.lock().roll_back_to(savepoint);
         while !calls.is_empty() {
-            let verdicts = self.router.call_ledgers(calls.clone(), verdict, deadline).await;
+            // An undo may begin an intent, whose stamp the coordinator has to learn.
+            let router = self.router.clone().within(coordinator.clone());
+            let verdicts = router.call_ledgers(calls.clone(), verdict, deadline).await;
             let mut left = Vec::new();
             for (call, verdict) in calls.into_iter().zip(verdicts) {
                 match verdict.map_err(|error| WriteError::Unwritten(error.nothing_written()))? {
@@ -172,6 +180,7 @@ impl Transaction {
     /// Commits under a key, with the number of rows that a retry reports. After an error, it is rolled back.
     pub async fn commit(&self, key: CommitKey, rows: u64, deadline: Instant) -> Result<Commit, WriteError> {
         let deadline = deadline.max(Instant::now() + COMMIT_TIME);
+        self.check_alive()?;
         self.undo_failed(deadline).await.inspect_err(|_| self.roll_back())?;
         let rows = u32::try_from(rows).unwrap_or(u32::MAX);
         let call = self.coordinator(key.home).lock().commit(key.key, key.body, rows, self.router.stamp());

@@ -11,10 +11,13 @@ use raftduck_query::{Options, Snapshot, StatementRequest};
 use raftduck_request::answer::record_batch;
 use raftduck_request::caller::Role;
 use raftduck_request::problem::{Code, Problem};
+use raftduck_sql::ParsedStatement;
 use raftduck_wire::http::Consistency;
 use raftduck_write::key;
+use tokio::time::Instant;
 
 use super::{Session, TransactionStatus};
+use crate::statement;
 
 impl Session {
     pub(super) fn has_transactions(&self) -> bool {
@@ -91,13 +94,38 @@ impl Session {
             self.to_end(async move { session.commit_started(&started, key).await }).await
         };
         let Err(problem) = committed.await else {
+            let refreshes = self.in_transaction(|open| std::mem::take(&mut open.refreshes)).unwrap_or_default();
             self.0.state.lock().end(true);
+            for asked in refreshes {
+                let (gateway, asked) =
+                    (self.gateway(), StatementRequest { deadline: Instant::now() + asked.timeout, ..asked });
+                if let Err(error) = statement::run(&gateway.control, &gateway.statements, &asked).await {
+                    self.0.notices.warn(format!("a materialized view was not refreshed after the commit: {error}"));
+                }
+            }
             return Ok(());
         };
         let Some(effects) = self.abandon() else { return Err(problem) };
         // Clients repeat a transaction after some errors, and would write this twice.
         let detail = format!("{problem}. This stays of the transaction: {effects}");
         Err(Problem::new(Code::PartlyWritten, detail))
+    }
+
+    /// A materialized view has only committed rows. So a statement that fills one is repeated after the commit.
+    pub(super) fn refresh_after_commit(&self, asked: &StatementRequest) {
+        let name = match &*asked.head {
+            ParsedStatement::Refresh { name } => name,
+            ParsedStatement::CreateMaterializedView(head) if head.with_data => &head.name,
+            _ => return,
+        };
+        let head = Arc::new(ParsedStatement::Refresh { name: name.clone() });
+        let mut refresh = StatementRequest { head, snapshot: Snapshot::Newest, ..asked.clone() };
+        if refresh.call.transaction.take().is_some_and(|started| started.id().is_some()) {
+            self.in_transaction(|open| {
+                open.refreshes.retain(|earlier| earlier.head != refresh.head);
+                open.refreshes.push(refresh);
+            });
+        }
     }
 
     async fn commit_started(&self, started: &Transaction, key: Option<CommitKey>) -> Result<(), Problem> {

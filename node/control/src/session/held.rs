@@ -121,7 +121,7 @@ impl Session {
             return run().await;
         }
         self.warn_of_effects();
-        let outcome = run().await;
+        let outcome = run().await.inspect(|_| self.refresh_after_commit(asked));
         if !matches!(&outcome, Ok(StatementOutcome::Written(written)) if written.rows == 0 && !written.created) {
             let words: Vec<_> = statement.sql().split_whitespace().take(20).collect();
             self.record(None, format!("{:.80}", words.join(" ")), outcome.as_ref().err());

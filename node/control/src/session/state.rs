@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use raftduck_cluster::transaction::{self, CommitKey};
+use raftduck_query::StatementRequest;
 use raftduck_request::problem::{Code, Problem};
 use raftduck_request::settings::Settings;
 
@@ -45,6 +46,8 @@ pub(super) struct Transaction {
     pub started: Option<Arc<transaction::Transaction>>,
     /// That of the script which has begun it.
     pub key: Option<CommitKey>,
+    /// Refreshes of materialized views, which have to run again once its writes are visible.
+    pub refreshes: Vec<StatementRequest>,
     /// Whether it has committed under its key before, so that its writes are skipped.
     pub is_replay: bool,
     settings_before: Scoped,

@@ -93,10 +93,6 @@ impl Writes {
         (std::mem::take(&mut self.held), self.room.take())
     }
 
-    pub(super) fn has_effects(&self) -> bool {
-        !self.effects.is_empty()
-    }
-
     /// Records that held rows up to a position, or else a new write, cannot be undone any more.
     pub(super) fn add_effect(&mut self, position: Option<Position>, what: String) {
         self.position += Position::from(position.is_none());

@@ -47,8 +47,12 @@ async fn the_sum_holds_during_transfers_on_five_workers() -> Result<()> {
                  UPDATE accounts SET balance = balance + 1 WHERE id = {target};
                  COMMIT"
             );
-            while let error @ ("40001" | "40P01") = outcome(&client, &script).await.as_str() {
-                ensure!(error == "40P01" || writer % 2 == 1, "READ COMMITTED has failed with {error}");
+            loop {
+                let error = outcome(&client, &script).await;
+                if error.is_empty() {
+                    break;
+                }
+                ensure!(error == "40P01" || error == "40001" && writer % 2 == 1, "{level} has failed with {error}");
                 client.batch_execute("ROLLBACK").await?;
             }
         }
@@ -60,7 +64,8 @@ async fn the_sum_holds_during_transfers_on_five_workers() -> Result<()> {
         is_done.store(true, Ordering::Relaxed);
         anyhow::Ok(())
     };
-    let wrong = "SELECT sum(balance), count(*) FILTER (balance <> 100 + (SELECT count(*) FROM transfers WHERE target = id)
+    let wrong =
+        "SELECT sum(balance), count(*) FILTER (balance <> 100 + (SELECT count(*) FROM transfers WHERE target = id)
                      - (SELECT count(*) FROM transfers WHERE source = id)) FROM accounts";
     let read = async {
         while !is_done.load(Ordering::Relaxed) {
@@ -76,9 +81,14 @@ async fn the_sum_holds_during_transfers_on_five_workers() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_transaction_ends_with_its_client_its_gateway_or_on_request() -> Result<()> {
-    let mut cluster = Cluster::start_with(ClusterConfig { workers: 1, controls: 2, ..ClusterConfig::default() }).await?;
+    let mut cluster =
+        Cluster::start_with(ClusterConfig { workers: 1, controls: 2, ..ClusterConfig::default() }).await?;
     let other = connect(&cluster).await?;
-    other.batch_execute("CREATE TABLE t (id INTEGER PRIMARY KEY, v INTEGER); INSERT INTO t SELECT range, 0 FROM range(50)").await?;
+    other
+        .batch_execute(
+            "CREATE TABLE t (id INTEGER PRIMARY KEY, v INTEGER); INSERT INTO t SELECT range, 0 FROM range(50)",
+        )
+        .await?;
     let address = cluster.postgres_address(1);
     let begin = async || {
         let client = log_in(&address, TOKEN).await?;
@@ -118,7 +128,8 @@ async fn a_large_write_that_fails_at_its_end_leaves_nothing() -> Result<()> {
     let text = "x".repeat(1_000);
     let rows: String = (0..100_000).map(|id| format!("{id},{text}\n")).collect();
     assert_eq!(sqlstate(copy_in(&client, "COPY t FROM STDIN CSV", rows + "last,line\n").await)?, "22P02");
-    let query = "SELECT range, CASE WHEN range < 299_999 THEN repeat('x', 1000) ELSE error('late') END FROM range(300_000)";
+    let query =
+        "SELECT range, CASE WHEN range < 299_999 THEN repeat('x', 1000) ELSE error('late') END FROM range(300_000)";
     assert!(client.batch_execute(&format!("INSERT INTO t {query}")).await.is_err());
     assert_eq!(lines(&client, "SELECT count(*) FROM t").await?, ["0"]);
     Ok(())

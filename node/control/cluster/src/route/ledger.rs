@@ -17,6 +17,10 @@ impl Router {
         Stamp(self.stamp.load(Ordering::Relaxed))
     }
 
+    pub(crate) fn timeline(&self) -> u64 {
+        self.view.borrow().meta.timeline()
+    }
+
     pub fn observe(&self, stamp: Stamp) {
         self.stamp.fetch_max(stamp.0, Ordering::Relaxed);
     }
@@ -32,7 +36,7 @@ impl Router {
             let data = serde_json::to_vec(&call).unwrap_or_default().into();
             Part { partition, key: KeyDigest(0), digest: BodyDigest(0), rows: 0, data, gone: Bytes::new() }
         };
-        let router = Self { is_for_ledger: true, coordinator: None, ..self.clone() };
+        let router = Self { is_for_ledger: true, ..self.clone() };
         let results = router.send_each(None, calls.into_iter().map(part).collect(), false, deadline).await;
         let unexpected = || Failure::Final(PermanentFailure::Invalid("its reply does not fit the call".to_owned()));
         (results.into_iter())

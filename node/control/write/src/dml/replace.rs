@@ -57,31 +57,3 @@ pub(crate) fn replacement(
     Ok(Part { partition, key: KeyDigest(0), digest: BodyDigest(0), rows: rows as u32, data, gone: gone.freeze() })
 }
 
-#[cfg(test)]
-mod tests {
-    use std::num::NonZeroU32;
-
-    use arrow::array::{ArrayRef, StringArray};
-    use raftduck_cluster::testkit;
-    use raftduck_model::ColumnType;
-
-    use super::*;
-
-    #[test]
-    fn an_updated_row_may_be_as_large_as_an_inserted_one_and_all_rows_as_large_as_a_part() {
-        const MIB: usize = 1 << 20;
-        let table = Arc::new(testkit::table(vec![testkit::column("v", ColumnType::Varchar)]));
-        let (name, digest, spread) = ("k".to_owned(), BodyDigest(1), Spread::of("k", NonZeroU32::MIN));
-        let rewrite = RowRewrite { table, deletes: false, in_steps: false, returns: false, name, digest, spread };
-        for (rows, bytes, said) in [(3, 20 * MIB, None), (1, 22 * MIB, Some("a row")), (4, 20 * MIB, Some("4 rows"))] {
-            let ids =
-                (0..rows as u32).map(|place| Some(RowId { partition: PartitionId(1), entry: 9, place })).collect();
-            let values: ArrayRef = Arc::new(StringArray::from(vec!["x".repeat(bytes); rows]));
-            let values = RecordBatch::try_from_iter([("v", values)]).unwrap();
-            let refused = rewrite.parts(&FoundRows { ids, values, actions: None }).err();
-            let detail = refused.as_ref().map(ToString::to_string);
-            assert_eq!(matches!(refused, Some(StatementError::TooLarge { .. })), said.is_some(), "{detail:?}");
-            assert!(detail.as_deref().unwrap_or_default().starts_with(said.unwrap_or_default()), "{detail:?}");
-        }
-    }
-}

@@ -144,7 +144,7 @@ impl InsertSelect<'_> {
 
     /// Checks whether to send rows again after this error: there is time, and certainly none are written, as when no
     /// store has room for them. A client would have to run the whole query again.
-    fn check_retry(&self, error: StatementError) -> Result<(), StatementError> {
+    pub(crate) fn check_retry(&self, error: StatementError) -> Result<(), StatementError> {
         let asked = self.work.asked;
         let is_unwritten = |failure: &Failure| matches!(failure, Failure::NotWritten(_));
         let none_written = matches!(&error, StatementError::Write(WriteError::Append { error, .. })

@@ -41,7 +41,8 @@ impl Cluster {
     fn share(&self, known: &Arc<ClusterView>, key: u128) -> impl Future<Output = Outcomes> + use<> {
         let part = part(1, key, 1).on_wire(Some(&table(vec![column("k", ColumnType::BigInt)])));
         let times = CallTimes { admit_by: None, deadline: Instant::now() + Duration::from_secs(3_600) };
-        self.router.clone().send(known.clone(), self.stores[0], vec![part], times, true)
+        let (router, known, store) = (self.router.clone(), known.clone(), self.stores[0]);
+        async move { router.send(known, store, vec![part], times, true).await }
     }
 }
 

@@ -1,6 +1,7 @@
 use raftduck_cluster::route::testkit::{Cluster, cluster};
 use raftduck_cluster::testkit::{column, table};
 use raftduck_model::{ColumnType, Feature, TableId};
+use raftduck_query::StatementRequest;
 use raftduck_query::Statements;
 use raftduck_query::testkit::{call, request};
 use raftduck_sql::{ParsedStatement, classify};
@@ -24,9 +25,9 @@ fn asked(sql: &str) -> (StatementRequest, Change) {
 }
 
 /// The change that the statement makes to this table, before it begins.
-fn row_change<'a>(work: Execution<'a>, head: &'a Change, table: &'a Table) -> RowChange<'a> {
+fn row_change<'a>(work: Execution<'a>, head: &'a Change, table: &'a Arc<Table>) -> RowChange<'a> {
     let known = work.control.view();
-    RowChange::new(work, head, &known, table, known.meta.partition_count().unwrap())
+    RowChange::new(work, head, &known, table).unwrap()
 }
 
 #[tokio::test]
@@ -69,11 +70,11 @@ async fn an_old_table_definition_keeps_its_catalog_version() {
     let (control, statements) = (cluster.control(), Statements::default());
     let (asked, head) = asked("DELETE FROM t WHERE k > 5");
     let work = Execution { statements: &statements, control: &control, asked: &asked };
-    let before = table(columns.clone());
+    let before = Arc::new(table(columns.clone()));
     let row_change = row_change(work, &head, &before);
     publish(&cluster, 2, table([columns, vec![column("new", ColumnType::BigInt)]].concat()));
-    let now = row_change.view_now();
-    assert_eq!((now.meta.catalog_version, &now.meta.tables), (1, &row_change.view.meta.tables));
+    let now = row_change.search.view_now();
+    assert_eq!((now.meta.catalog_version, &now.meta.tables), (1, &row_change.search.view.meta.tables));
     assert_eq!(now.meta.epoch, control.view().meta.epoch, "the partition map is the newest");
 }
 
@@ -83,6 +84,7 @@ async fn only_statements_that_depend_on_several_rows_need_the_lock() {
     let cluster = cluster().await;
     let table = table(vec![column("k", ColumnType::BigInt)]);
     publish(&cluster, 1, table.clone());
+    let table = Arc::new(table);
     let (control, statements) = (cluster.control(), Statements::default());
     let (asked, head) = asked("DELETE FROM t WHERE k > 5");
     let asked = StatementRequest { deadline: Instant::now(), ..asked };
@@ -99,6 +101,7 @@ async fn duckdb_accepts_the_query_of_a_statement_with_a_with_clause() {
     let cluster = cluster().await;
     let table = table(vec![column("k", ColumnType::BigInt), column("v", ColumnType::BigInt)]);
     publish(&cluster, 1, table.clone());
+    let table = Arc::new(table);
     let (control, statements) = (cluster.control(), Statements::default());
     for sql in [
         "WITH z AS (SELECT 7 AS k) DELETE FROM t WHERE k IN (SELECT k FROM z)",

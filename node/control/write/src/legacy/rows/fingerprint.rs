@@ -76,7 +76,7 @@ mod tests {
     use raftduck_model::PartitionId;
 
     use super::*;
-    use crate::rows::name::name;
+    use crate::key::name;
 
     fn chunks(rows: &[(u32, u32)]) -> Vec<Chunk> {
         let chunk = |&(partition, rows): &(u32, u32)| Chunk {

@@ -8,11 +8,15 @@ use std::time::Duration;
 use bytes::Bytes;
 use raftduck_cluster::route::Failure;
 use raftduck_cluster::route::testkit::{Cluster, Fault, cluster};
+use raftduck_cluster::route::{Chunk, SplitError};
 use raftduck_cluster::testkit;
+use raftduck_model::SchemaVersion;
 use raftduck_model::hash::{KeyValue, partition_of};
 use raftduck_model::{ColumnType, Distribution, PartitionId};
+use raftduck_request::meter::Meter;
 
 use super::*;
+use crate::rows::write;
 
 /// A table with as many columns as its version number.
 pub(crate) fn table(version: u32) -> Arc<Table> {
@@ -48,7 +52,8 @@ async fn send(
     let meter = Meter::default();
     // Less than an attempt's timeout, but enough for every answer on a busy machine.
     let deadline = meter.arrived() + Duration::from_millis(1_900);
-    let request = Write { target: Target::Table(table), key, digest: BodyDigest(body << 32), meter, deadline };
+    let request =
+        Write { target: Target::Table(table), key, within: None, digest: BodyDigest(body << 32), meter, deadline };
     let read = |splitter: Splitter| async move { Ok(cut_for(partitions, splitter.table.version.0)) };
     write(&cluster.control(), request, read).await
 }
@@ -91,7 +96,7 @@ async fn a_load_that_cannot_be_read_makes_no_table() {
     let target = Target::New { name: "new".to_owned(), columns: table(1).columns.clone(), key: Some(0) };
     let meter = Meter::default();
     let deadline = meter.arrived() + Duration::from_secs(10);
-    let request = Write { target, key: Some("k"), digest: BodyDigest(1), meter, deadline };
+    let request = Write { target, key: Some("k"), within: None, digest: BodyDigest(1), meter, deadline };
     let read = |_: Splitter| async { Err(WriteError::Split(SplitError::RowTooLarge { row: 1, most: 1 })) };
     let error = write(&cluster.control(), request, read).await.unwrap_err();
     assert!(matches!(error, WriteError::Split(SplitError::RowTooLarge { .. })), "{error:?}");

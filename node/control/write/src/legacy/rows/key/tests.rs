@@ -8,7 +8,7 @@ use raftduck_model::TableId;
 use raftduck_wire::proto::store::refused::Code;
 
 use super::*;
-use crate::rows::tests::{cut, table};
+use crate::legacy::rows::tests::{cut, table};
 
 async fn read(table: Arc<Table>) -> Result<Vec<Chunk>, WriteError> {
     Ok(cut(table.version.0))
