@@ -184,7 +184,7 @@ pub async fn run(config: ChaosConfig) -> Result<()> {
     if let Some(JobsDone { jobs, leases }) = jobs {
         println!("{jobs} jobs done, each once, under {leases} leases");
     }
-    println!("{} large updates were interrupted, and completed by a retry", large_updates.resumed);
+    println!("{} large updates were interrupted, and done by a retry", large_updates.resumed);
     println!("{conversions} renames and changes of type");
     println!("{updated} rows updated, {steps} steps of counters watched");
     println!(

@@ -11,11 +11,9 @@ use raftduck_wire::http::ClusterAnswer;
 use tempfile::TempDir;
 
 use crate::clock::Clocks;
-use crate::launch;
 use crate::network::{Network, loopback};
-use crate::port;
 use crate::process::{self, CommandLine, Process};
-use crate::wait;
+use crate::{launch, port, wait};
 
 mod config;
 

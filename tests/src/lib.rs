@@ -34,6 +34,7 @@ mod rollups;
 pub mod rowfuzz;
 pub mod scale;
 pub mod statements;
+pub mod transactions;
 pub mod types;
 pub mod upgrade;
 pub mod volume;

@@ -9,7 +9,7 @@ use futures::stream::BoxStream;
 use futures::{FutureExt, TryStreamExt};
 use raftduck_cluster::catalog::with_current_catalog;
 use raftduck_model::catalog::QualifiedName;
-use raftduck_model::time_travel::{Origin, POSITION, Position};
+use raftduck_model::time_travel::{POSITION, Position};
 use raftduck_model::{Feature, limits};
 use raftduck_query::prepare::time_travel::stamp_of_position;
 use raftduck_query::{Execution, Params, Snapshot, Statement, StatementError};
@@ -142,7 +142,7 @@ impl ChangeFeed {
             let table = view.meta.table_named(&self.table).ok_or_else(missing)?;
             Ok(Position {
                 stamp: work.newest_commit_to(&view, table).boxed().await?,
-                origin: Origin::of(&view.meta, table.id),
+                origin: view.meta.origin(table.id),
             })
         };
         let newest = with_current_catalog(work.control, asked.deadline, false, StatementError::staleness, look).await;

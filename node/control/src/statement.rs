@@ -1,5 +1,6 @@
 //! Passes a statement to the crate that runs its kind, with a catalog that is new enough for it.
 
+use futures::future::BoxFuture;
 use raftduck_cluster::catalog;
 use raftduck_cluster::control::Control;
 use raftduck_maintenance::views;
@@ -16,7 +17,6 @@ use raftduck_wire::http::Consistency;
 use raftduck_write::computed::next_values::select_next_values;
 use raftduck_write::{alter, ddl, definition, dml};
 use tokio::time::timeout_at;
-use futures::future::BoxFuture;
 
 mod describe;
 

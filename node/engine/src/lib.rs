@@ -14,6 +14,7 @@ pub mod past;
 pub mod plain;
 mod process;
 mod query;
+mod relation;
 pub mod resources;
 mod scratch;
 mod snapshot;

@@ -8,8 +8,7 @@ use crate::column::ColumnType;
 use crate::feature::Feature;
 use crate::ids::{ColumnId, SchemaVersion, TableId};
 use crate::name::{QualifiedName, SchemaName};
-use crate::table_options::HISTORY_OPTION;
-use crate::time_travel::TimeTravel;
+use crate::time_travel::{PastRows, TimeTravel};
 
 mod codec;
 mod conversion;
@@ -95,6 +94,7 @@ pub enum Distribution {
     Replicated,
 }
 
+pub(crate) const HISTORY_OPTION: &str = "history";
 /// The columns that every physical table has before the user's columns: the row's partition, the index of its log
 /// entry, and its position in that entry.
 pub const HIDDEN_COLUMNS: [&str; 3] = ["_part", "_idx", "_ord"];
@@ -134,6 +134,10 @@ impl Column {
 }
 
 impl Table {
+    pub fn is_of_changes(&self) -> bool {
+        self.time_travel.is_some_and(|travel| matches!(travel.rows, PastRows::Changes { .. }))
+    }
+
     pub fn qualified_name(&self) -> QualifiedName {
         QualifiedName::new(self.schema.clone(), &self.name)
     }

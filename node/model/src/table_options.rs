@@ -8,13 +8,12 @@ use crate::column::ColumnType;
 use crate::ident::quote;
 use crate::ids::ColumnId;
 use crate::reply::MetaError;
-use crate::table::{Column, Table};
+use crate::table::{Column, HISTORY_OPTION, Table};
 
 const SORT_KEY: &str = "sort_key";
 const RETENTION: &str = "retention";
 const RETENTION_COLUMN: &str = "retention_column";
 pub const EVOLVE_OPTION: &str = "evolve";
-pub(crate) const HISTORY_OPTION: &str = "history";
 pub const OPTION_NAMES: [&str; 5] = [SORT_KEY, RETENTION, RETENTION_COLUMN, EVOLVE_OPTION, HISTORY_OPTION];
 
 /// It exceeds the time of the longest statement.

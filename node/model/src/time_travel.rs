@@ -7,10 +7,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::column::ColumnType;
 use crate::hash::body_digest;
-use crate::ids::TableId;
-use crate::meta::Meta;
+use crate::ids::{ClusterId, TableId};
 use crate::stamp::Stamp;
-use crate::table::Table;
 
 pub const CHANGE_TYPE: &str = "_change_type";
 pub const COMMIT_TIMESTAMP: &str = "_commit_timestamp";
@@ -47,21 +45,15 @@ impl PastRows {
     }
 }
 
-impl Table {
-    pub fn is_of_changes(&self) -> bool {
-        self.time_travel.is_some_and(|travel| matches!(travel.rows, PastRows::Changes { .. }))
-    }
-}
-
 /// A digest of the cluster, the timeline and the table in which a position has a meaning.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Origin(u32);
 
 impl Origin {
-    pub fn of(meta: &Meta, table: TableId) -> Self {
-        let cluster = meta.cluster.map(|cluster| cluster.0).unwrap_or_default();
-        Self(body_digest(format!("{cluster} {} {}", meta.timeline(), table.0).as_bytes()).0 as u32)
+    pub(crate) fn of(cluster: Option<ClusterId>, timeline: u64, table: TableId) -> Self {
+        let cluster = cluster.map(|cluster| cluster.0).unwrap_or_default();
+        Self(body_digest(format!("{cluster} {timeline} {}", table.0).as_bytes()).0 as u32)
     }
 
     /// The SQL for the text of a position, given that for its stamp.
@@ -107,12 +99,12 @@ impl FromStr for Position {
 mod tests {
     use super::*;
     use crate::ids::ReplicaId;
-    use crate::meta::Recovery;
+    use crate::meta::{Meta, Recovery};
 
     /// Clients store positions.
     #[test]
     fn a_position_has_this_text() {
-        let position = Position { stamp: Stamp(0x6638_0000_00ab), origin: Origin::of(&Meta::default(), TableId(7)) };
+        let position = Position { stamp: Stamp(0x6638_0000_00ab), origin: Meta::default().origin(TableId(7)) };
         assert_eq!(position.to_string(), "06638000000ab-9709dd42");
         assert_eq!(position.to_string().parse(), Ok(position));
         for text in ["", "7", "6638000000ab-00000001", "+6638000000ab-00000001", "fffffffffffff-00000001"] {
@@ -124,7 +116,7 @@ mod tests {
     fn each_table_and_timeline_has_its_own_origin() {
         let meta = Meta::default();
         let recovered = Meta { next_replica: ReplicaId(Recovery::ID_GAP.into()), ..Meta::default() };
-        assert_ne!(Origin::of(&meta, TableId(1)), Origin::of(&meta, TableId(2)));
-        assert_ne!(Origin::of(&meta, TableId(1)), Origin::of(&recovered, TableId(1)));
+        assert_ne!(meta.origin(TableId(1)), meta.origin(TableId(2)));
+        assert_ne!(meta.origin(TableId(1)), recovered.origin(TableId(1)));
     }
 }

@@ -21,8 +21,7 @@ use std::sync::Arc;
 
 use raftduck_consensus::Proposal;
 use raftduck_model::ledger::LedgerOp;
-use raftduck_model::{CommandBody, KeyDigest, LogIndex};
-use raftduck_model::{LogTime, Stamp};
+use raftduck_model::{CommandBody, KeyDigest, LogIndex, LogTime, Stamp};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 use tokio_util::sync::{CancellationToken, DropGuard};

@@ -5,9 +5,8 @@ use std::time::Duration;
 
 use parking_lot::RwLock;
 use raftduck_consensus::{Group, Role, Stopped, TransferError};
-use raftduck_model::Stamp;
 use raftduck_model::meta::Replica;
-use raftduck_model::{GroupId, LogIndex, ReplicaId, StoreId};
+use raftduck_model::{GroupId, LogIndex, ReplicaId, Stamp, StoreId};
 use tokio::time::timeout;
 
 use crate::admission::Budgets;

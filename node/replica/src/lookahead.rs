@@ -18,14 +18,14 @@ use parking_lot::Mutex;
 use raftduck_consensus::machine::{AppliedState, CommittedEntry, Snapshot};
 use raftduck_consensus::{Group, StateMachine, Stopped};
 use raftduck_model::kv::{KeyEvent, KeyRange, KeyView, StoredKeys, VersionedValue};
-use raftduck_model::{Command, KeyDigest, LogId, LogIndex, LogTime, Payload, SchemaVersion, TableId};
-use raftduck_model::{PartitionId, Stamp};
+use raftduck_model::{
+    Command, KeyDigest, LogId, LogIndex, LogTime, PartitionId, Payload, SchemaVersion, Stamp, TableId,
+};
 use raftduck_txn::Ledger;
 use tokio::sync::watch;
 
 use self::pending::{Pending, Preview};
-use crate::rows::Decision;
-use crate::rows::{AppliedKey, PartitionRows, Range, value_of};
+use crate::rows::{AppliedKey, Decision, PartitionRows, Range, value_of};
 
 pub(crate) use self::pending::TableChanges;
 

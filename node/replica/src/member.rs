@@ -10,9 +10,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 use raftduck_consensus::{Group, Host, HostConfig, Timing};
-use raftduck_model::Stamp;
 use raftduck_model::meta::Meta;
-use raftduck_model::{GroupId, StoreId};
+use raftduck_model::{GroupId, Stamp, StoreId};
 use raftduck_txn::Stamper;
 use raftduck_wal::{Room, Wal};
 use raftduck_wire::credential::Credential;
@@ -39,7 +38,7 @@ use crate::rows::RowStore;
 use crate::shared_run::SharedRun;
 use crate::space::{SpaceNow, accepts};
 use crate::speculation::Speculation;
-use crate::transactions::settle::Settler;
+use crate::transactions::signals::Settler;
 
 #[derive(Clone)]
 pub struct Config {

@@ -3,4 +3,5 @@
 
 mod leaders;
 pub(crate) mod settle;
+pub(crate) mod signals;
 pub(crate) mod snapshot;

@@ -4,8 +4,7 @@ use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
 use raftduck_formats::ReadOptions;
-use raftduck_model::ByteSize;
-use raftduck_model::limits;
+use raftduck_model::{ByteSize, limits};
 
 use super::ServerOptions;
 

@@ -2,8 +2,6 @@
 
 use raftduck_model::{PartitionId, Slot, Stamp, TableId};
 
-use crate::ledger::Intent;
-
 /// A transaction's writes to one table of one partition.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Span {
@@ -42,19 +40,6 @@ impl Visibility {
 
     pub const fn at(stamp: Stamp) -> Self {
         Self { stamp, hidden: Vec::new(), own: Vec::new(), is_speculative: false, is_stale: false }
-    }
-
-    /// What it sees of a table's applied rows. `intents` are those of the same entries.
-    pub fn as_applied(&self, table: TableId, intents: impl IntoIterator<Item = (PartitionId, Intent)>) -> Self {
-        let mut applied = Self { is_stale: false, ..self.clone() };
-        if self.is_stale {
-            for (partition, intent) in intents {
-                // Without an end, the result is the same after the transaction's next write.
-                let spans = intent.spans(partition).map(|span| Span { last: Stamp::MAX, ..span });
-                applied.hidden.extend(spans.filter(|span| span.table == table));
-            }
-        }
-        applied
     }
 
     pub fn sees(&self, table: TableId, partition: PartitionId, row_index: u64) -> bool {

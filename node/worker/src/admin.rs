@@ -10,13 +10,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use axum::Json;
-use axum::Router;
 use axum::extract::{RawQuery, Request, State};
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
+use axum::{Json, Router};
 use raftduck_model::meta::{Meta, MetaCommand, MetaError};
 use raftduck_model::{Feature, GroupId, Stamp};
 use raftduck_replica::{LocalReplica, Member, calls, catch_up, stopped_groups};

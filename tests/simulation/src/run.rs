@@ -17,11 +17,10 @@ use turmoil::Sim;
 
 use crate::check::{Checker, EventCounts};
 use crate::clients::Clients;
-use crate::clock;
+use crate::{clock, process};
 use crate::faults::{Faults, MAX_LATENCY};
 use crate::gateway::COIN_TABLES;
 use crate::machine::{InjectedBug, Machine};
-use crate::process;
 use crate::random::Random;
 use crate::rows::Partition;
 

@@ -16,6 +16,7 @@ use crate::wait;
 const FILL: &str =
     "INSERT INTO large SELECT 0, i, 0, array_to_string([md5(i || '-' || j) FOR j IN range(32)], '') FROM";
 const UPDATE: &str = "UPDATE large SET n = n + 1";
+const OPEN: &str = "SELECT count(*)::INTEGER FROM raftduck.transactions WHERE list_contains(tables, 'large')";
 const SUMMARY: &str = "SELECT count(*)::INTEGER, min(n), max(n) FROM large";
 /// Long queries yield to writes, which leave them little CPU time in a chaos run.
 const UPDATE_TIME: Duration = Duration::from_secs(300);
@@ -30,7 +31,7 @@ pub struct LargeUpdates {
     rows: u64,
     completed: u64,
     attempt: Option<JoinHandle<()>>,
-    /// How many updates a retry has completed after some of their steps.
+    /// How many updates a retry has done, because their first attempts were rolled back.
     pub resumed: u64,
 }
 
@@ -47,12 +48,12 @@ impl LargeUpdates {
         format!("large-{}", self.completed)
     }
 
-    /// Sends the next update once, and returns when some of its rows have changed, or when it has failed.
+    /// Sends the next update once, and returns when it has been writing for a while, or has ended.
     pub async fn begin(&mut self) -> Result<()> {
         let (once, key) = (self.client.with_retries(0), self.key());
         let attempt = tokio::spawn(async move { _ = once.insert_sql(&update(), Some(&key)).await });
-        while !attempt.is_finished() && rows(&self.client, SUMMARY).await?[0][2] == self.completed {
-            tokio::time::sleep(Duration::from_millis(5)).await;
+        while !attempt.is_finished() && rows(&self.client, OPEN).await? == json!([[0]]) {
+            tokio::time::sleep(Duration::from_millis(50)).await;
         }
         self.attempt = Some(attempt);
         Ok(())
@@ -65,7 +66,8 @@ impl LargeUpdates {
         }
         let before =
             wait::until("the table can be read", TIMEOUT, async || rows(&self.client, SUMMARY).await.ok()).await?;
-        self.resumed += u64::from(before[0][1] != before[0][2]);
+        ensure!(before[0][1] == before[0][2], "only some rows are updated: {before}");
+        self.resumed += u64::from(before[0][2] == self.completed);
         let answer = self.client.insert_sql(&update(), Some(&self.key())).await?;
         self.completed += 1;
         let (found, expected) =

@@ -4,10 +4,9 @@ mod query_log;
 
 use anyhow::{Context, Result};
 use raftduck_tests::cluster::{Cluster, ClusterConfig, Role, TIMEOUT};
-use raftduck_tests::launch;
 use raftduck_tests::network::loopback;
 use raftduck_tests::process::Process;
-use raftduck_tests::{port, wait};
+use raftduck_tests::{launch, port, wait};
 use raftduck_wire::client::{Client, ClientConfig, Rows, RowsOptions};
 use raftduck_wire::http::{SqlRequest, media};
 use serde_json::{Value, json};

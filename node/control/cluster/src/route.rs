@@ -25,11 +25,12 @@ pub use outcome::{NotWrittenReason, PermanentFailure, WrittenPart};
 pub use result::{AppendError, Appended, DuplicatePart, Failure};
 pub use split::{Chunk, Part, SplitError, Spread, split};
 
-use crate::metrics::Metrics;
-use crate::view::{ClusterView, Stores};
 use crowded::CrowdedPartitions;
 use parking_lot::Mutex;
 use raftduck_txn::Coordinator;
+
+use crate::metrics::Metrics;
+use crate::view::{ClusterView, Stores};
 
 #[derive(Clone)]
 pub struct Router {

@@ -1,8 +1,9 @@
 //! Why a request's rows are not all known to be written.
 
+use raftduck_model::ledger::TxnId;
+
 use crate::catalog::{CatalogUnavailable, ChangeError};
 use crate::route::{AppendError, SplitError};
-use raftduck_model::ledger::TxnId;
 
 mod problem;
 

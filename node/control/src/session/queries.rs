@@ -1,8 +1,9 @@
 //! Lists and cancels queries: those that a token may see, or that of the session with a cancel key.
 
+use std::time::Duration;
+
 use raftduck_query::{Options, Params, Statement, StatementOutcome, StatementRequest};
 use raftduck_request::answer::Answer;
-use std::time::Duration;
 use uuid::Uuid;
 
 use futures::future::join_all;

@@ -1,9 +1,11 @@
 //! Statements that write rows: INSERT, UPDATE, DELETE, MERGE, COPY and CREATE TABLE … AS.
 
 pub(crate) mod assignments;
+mod blocking;
 pub mod change;
 pub(crate) mod columns;
 pub(crate) mod copy;
+mod create_table_as;
 pub(crate) mod found;
 pub(crate) mod insert;
 pub mod insert_select;
@@ -43,7 +45,7 @@ async fn dispatch(work: Execution<'_>) -> Result<StatementOutcome, StatementErro
     // Large futures are boxed, since each small INSERT would copy their bytes.
     match &*asked.head {
         ParsedStatement::CreateTableAs(head) => {
-            Box::pin(insert_select::create(work, head)).await.map(StatementOutcome::Written)
+            Box::pin(create_table_as::create(work, head)).await.map(StatementOutcome::Written)
         }
         ParsedStatement::Copy(CopyStatement::To { query, files }) => {
             copy::export(work, query, files).await.map(StatementOutcome::Written)

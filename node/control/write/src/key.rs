@@ -11,8 +11,6 @@ use raftduck_model::{BodyDigest, Distribution, KeyDigest, PartitionId, Table, Ta
 use raftduck_wire::moment::moment;
 use uuid::Uuid;
 
-use crate::legacy::rows::Fingerprint;
-
 /// The prefix of keys that a gateway generated.
 pub(crate) const GENERATED_PREFIX: &str = "raftduck-";
 /// The digest of a committed body has [`COMMITTED_BITS`] at these places, and none from below level 9 has.
@@ -31,7 +29,7 @@ pub(crate) fn name(key: Option<&str>) -> Cow<'_, str> {
         return format!("{GENERATED_PREFIX}{}", Uuid::from_fields(moment(), b, c, rest).simple()).into();
     };
     match key.rsplit_once('-') {
-        Some((name, _)) if Fingerprint::of_key(key).is_some() => name.into(),
+        Some((name, _)) if fingerprint_in(key).is_some() => name.into(),
         _ => key.into(),
     }
 }
@@ -43,6 +41,13 @@ pub(crate) fn home(name: &str) -> &str {
     let moment = made.and_then(|id| id.get(..MOMENT_DIGITS));
     let braces = || name.split_once('{')?.1.split_once('}').map(|(tag, _)| tag).filter(|tag| !tag.is_empty());
     moment.or_else(braces).unwrap_or(name)
+}
+
+/// The number at the end of a key that a gateway has generated below level 9. None for any other key.
+pub(crate) fn fingerprint_in(key: &str) -> Option<u64> {
+    let (id, fingerprint) = key.strip_prefix(GENERATED_PREFIX)?.split_once('-')?;
+    let made = Uuid::try_parse(id).is_ok() && fingerprint.len() == 16;
+    made.then(|| u64::from_str_radix(fingerprint, 16).ok()).flatten()
 }
 
 /// The key for a retry of a request that had none, and whose commit is in this partition.
@@ -71,7 +76,7 @@ pub(crate) fn spread(control: &Control, key: Option<&str>) -> Result<Spread, Wri
 
 /// Whether a request's first rows go to the key's home partition, and so register a client's key.
 pub(crate) fn first_rows_register(key: &str, table: &Table) -> bool {
-    table.distribution == Distribution::Random && Fingerprint::of_key(key).is_none()
+    table.distribution == Distribution::Random && fingerprint_in(key).is_none()
 }
 
 /// What the key's home remembers it as.
@@ -93,10 +98,10 @@ pub(crate) fn is_committed_body(digest: BodyDigest) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use raftduck_model::BodyDigest;
     use raftduck_model::SchemaVersion;
 
     use super::*;
+    use crate::legacy::rows::Fingerprint;
 
     #[test]
     fn a_key_that_was_made_has_the_home_that_its_request_had() {

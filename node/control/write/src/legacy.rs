@@ -16,9 +16,11 @@ use raftduck_query::{Execution, StatementError, StatementOutcome, offset_of};
 use raftduck_sql::ParsedStatement;
 use raftduck_sql::head::CopyStatement;
 
+use crate::key::fingerprint_in;
+
 /// Whether a request with this key is known to be written in the ways of this module.
 pub fn is_needed(control: &Control, key: Option<&str>) -> bool {
-    !control.view().meta.has(Feature::Transactions) || key.and_then(rows::Fingerprint::of_key).is_some()
+    !control.view().meta.has(Feature::Transactions) || key.and_then(fingerprint_in).is_some()
 }
 
 /// Runs an INSERT, UPDATE, DELETE, MERGE or COPY FROM.

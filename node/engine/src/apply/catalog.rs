@@ -18,7 +18,6 @@ use raftduck_model::{Column, ColumnType, PartitionId, SchemaVersion, Table, Tabl
 use raftduck_rows::arrow_schema;
 
 use super::padding::PaddedTables;
-use crate::past;
 use crate::store::options::StoreOptions;
 
 /// The name of a physical table's column at this position. Users' column names exist only in the views over the table.
@@ -34,40 +33,6 @@ pub(crate) fn physical_columns(table: &Table) -> Table {
     let own = table.columns.iter().enumerate();
     let own = own.map(|(place, column)| Column::new(physical_column(table, place), column.kind.clone()));
     Table { id: table.id, columns: hidden.chain(own).collect(), ..Table::default() }
-}
-
-/// One of the two DuckDB tables with a table's rows.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Relation {
-    Live(TableId),
-    Past(TableId),
-}
-
-impl Relation {
-    pub(crate) fn table(self) -> TableId {
-        let (Self::Live(table) | Self::Past(table)) = self;
-        table
-    }
-
-    pub(crate) fn name(self) -> String {
-        match self {
-            Self::Live(table) => table.physical_name(),
-            Self::Past(table) => past::name(table),
-        }
-    }
-
-    /// The columns before the table's own.
-    pub(crate) fn hidden(self) -> &'static [&'static str] {
-        match self {
-            Self::Live(_) => &HIDDEN_COLUMNS,
-            Self::Past(_) => &past::HIDDEN_COLUMNS,
-        }
-    }
-
-    /// Those of a table. `pasts` are the tables that have a past table.
-    pub(crate) fn all_of(table: TableId, pasts: &BTreeSet<TableId>) -> impl Iterator<Item = Self> + use<> {
-        std::iter::once(Self::Live(table)).chain(pasts.contains(&table).then_some(Self::Past(table)))
-    }
 }
 
 /// A physical table, at the newest version that any partition here has learned. An older version follows

@@ -9,11 +9,11 @@ use duckdb::Connection;
 use raftduck_model::table::Projection;
 use raftduck_model::{ColumnType, SchemaVersion, Table};
 
-use crate::apply::catalog::Relation;
 use crate::apply::catalog::physical_column;
 use crate::apply::insert;
 use crate::apply::padding::PADDING;
 use crate::fault::Fault;
+use crate::relation::Relation;
 
 /// The rows of a physical table with this definition. `from` is its name or what stands for it, and further clauses.
 pub(crate) fn stored_rows(table: &Table, from: String) -> Projection {

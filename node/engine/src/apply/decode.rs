@@ -6,10 +6,10 @@ use raftduck_model::kv::Transaction;
 use raftduck_model::table::HIDDEN_BYTES;
 use raftduck_model::{Append, BodyDigest, KeyDigest, Part, PartitionId, SchemaVersion, TableId};
 
-use crate::apply::catalog::{Catalog, PhysicalTable};
 use raftduck_model::ledger::TxnId;
-use raftduck_rows::batch;
-use raftduck_rows::values;
+use raftduck_rows::{batch, values};
+
+use crate::apply::catalog::{Catalog, PhysicalTable};
 
 /// An append to a table version that the partition knows. Its rows are not decoded yet.
 #[derive(Debug, Clone)]

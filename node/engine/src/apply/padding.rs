@@ -22,8 +22,8 @@ use duckdb::Connection;
 use parking_lot::Mutex;
 use raftduck_model::{Feature, PartitionId, TableId};
 
-use crate::apply::catalog::Relation;
 use crate::fault::Fault;
+use crate::relation::Relation;
 
 /// The most bytes that 2,048 rows take together, not counting the last one.
 const VECTOR_BYTES: usize = 32 << 20;

@@ -12,10 +12,10 @@ use tokio::sync::oneshot;
 use super::install::INCOMPLETE;
 use super::{Applier, CheckpointRequest, Job};
 use crate::apply::catalog::Catalog;
-use crate::apply::catalog::Relation;
 use crate::apply::schema_change;
 use crate::apply::sweep::Sweep;
 use crate::fault::Fault;
+use crate::relation::Relation;
 use crate::store::shared::Shared;
 use crate::system_tables;
 

@@ -7,10 +7,10 @@ use duckdb::Connection;
 use raftduck_model::table::HIDDEN_COLUMNS;
 use raftduck_model::{Column, PartitionId, SchemaVersion, Table, TableId};
 
-use crate::apply::catalog::Relation;
 use crate::apply::catalog::{Catalog, PhysicalTable, column_weight, physical_column};
 use crate::apply::conversion;
 use crate::fault::{Fault, is_volume_full};
+use crate::relation::Relation;
 use crate::scratch::literal;
 use crate::store::instance::WholeBlocks;
 use crate::store::options::{BLOCK_BYTES, row_group_rows};

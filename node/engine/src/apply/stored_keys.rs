@@ -8,8 +8,7 @@ use std::sync::Arc;
 use arrow::array::{RecordBatch, UInt32Array};
 use arrow::datatypes::{DataType, Field, Schema};
 use duckdb::Connection;
-use raftduck_model::Table;
-use raftduck_model::{Slot, Stamp};
+use raftduck_model::{Slot, Stamp, Table};
 
 use crate::apply::catalog::physical_column;
 use crate::apply::conflicts::RowId;

@@ -11,15 +11,14 @@ use std::ops::Range;
 use std::time::{Duration, Instant};
 
 use duckdb::Connection;
-use raftduck_model::Stamp;
-use raftduck_model::{PartitionId, TableId};
+use raftduck_model::{PartitionId, Stamp, TableId};
 use raftduck_txn::Span;
 
 use super::Applier;
-use crate::apply::catalog::Relation;
 use crate::apply::{padding, write};
 use crate::fault::Fault;
 use crate::query::snapshot::is_in;
+use crate::relation::Relation;
 use crate::store::options::BLOCK_BYTES;
 use crate::store::shared::Shared;
 

@@ -13,12 +13,12 @@ use raftduck_model::table::{HIDDEN_BYTES, HIDDEN_COLUMNS};
 use raftduck_model::{PartitionId, Table};
 use raftduck_rows::arrow_schema;
 
-use crate::apply::catalog::Relation;
 use crate::apply::catalog::{Catalog, PhysicalTable, physical_columns};
 use crate::apply::conversion;
 use crate::apply::hidden::HiddenValues;
 use crate::apply::plan::{PlacedRows, TransactionPlan};
 use crate::fault::{Fault, catch_panic};
+use crate::relation::Relation;
 use crate::transaction;
 
 /// How many bytes of rows are unpacked at once. A larger part is unpacked alone.

@@ -26,11 +26,10 @@ use super::{
 use crate::apply::conversion;
 use crate::error::QueryError;
 use crate::fault::Fault;
-use crate::nice;
 use crate::store::changed_keys::KeyCopy;
 use crate::store::instance::Connector;
 use crate::store::shared::Shared;
-use crate::transaction;
+use crate::{nice, transaction};
 
 /// How often an idle transaction checks whether it has to end.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);

@@ -14,7 +14,6 @@ use raftduck_model::{PartitionId, SchemaVersion, Table, TableId};
 
 use crate::arrow_scan::ArrowScan;
 use crate::fault::Fault;
-use crate::past;
 use crate::query::buffered::{self, BufferedRows};
 use crate::query::changes::Changes;
 use crate::query::given::{self, QueryTable};
@@ -26,7 +25,7 @@ use crate::query::view::{STORED_COLUMNS, Shown};
 use crate::query::{scanned, view};
 use crate::store::instance::Connector;
 use crate::time_zone::ConnectionZone;
-use crate::transaction;
+use crate::{past, transaction};
 
 /// Tables that were sent with earlier queries may take this fraction of one query's memory: a fourth.
 const GIVEN_FRACTION: u64 = 4;

@@ -3,8 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use raftduck_model::CommittedAppend;
-use raftduck_model::{PartitionId, Table, TableId};
+use raftduck_model::{CommittedAppend, PartitionId, Table, TableId};
 use raftduck_txn::{TableSnapshot, Visibility};
 
 use crate::query::given::QueryTable;

@@ -5,13 +5,14 @@ use raftduck_model::{
 };
 use tempfile::TempDir;
 
+use raftduck_rows::{arrow_schema, batch};
+
 use super::*;
 use crate::apply::entry::{ApplyBatch, EngineEntry};
 use crate::query::session::IdleSessions;
 use crate::query::view::Shown;
 use crate::store::options::StoreOptions;
 use crate::store::{ApplyError, Store};
-use raftduck_rows::{arrow_schema, batch};
 
 const ONE: PartitionId = PartitionId(1);
 const TWO: PartitionId = PartitionId(2);

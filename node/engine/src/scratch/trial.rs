@@ -17,6 +17,8 @@ use raftduck_model::{
     SchemaVersion, Table, TableId, error_chain,
 };
 
+use raftduck_rows::{arrow_schema, batch};
+
 use crate::apply::catalog::Catalog;
 use crate::apply::decode::{self, Action};
 use crate::apply::keys::KeyIndex;
@@ -29,7 +31,6 @@ use crate::query::view::{self, Shown};
 use crate::scratch::local::LocalScratch;
 use crate::scratch::spare::SpareInstance;
 use crate::system_tables;
-use raftduck_rows::{arrow_schema, batch};
 
 const PART: PartitionId = PartitionId(1);
 /// DuckDB's text if the system gives it no memory.

@@ -1,11 +1,10 @@
 //! Writes a partition's state to files, from one read transaction, while entries are still applied.
 
-use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
+use std::{fs, io};
 
 use arrow::array::{ArrayRef, BinaryArray, RecordBatch, UInt64Array};
 use bytes::Bytes;
@@ -16,7 +15,6 @@ use tokio::sync::{Semaphore, oneshot};
 
 use super::manifest::{self, Content, DataFile, Manifest};
 use super::parquet::{FILE_BYTES, FileColumn, Parquet};
-use crate::apply::catalog::Relation;
 use crate::apply::catalog::physical_column;
 use crate::apply::padding;
 use crate::error::StoreHalted;
@@ -25,6 +23,7 @@ use crate::nice::Priority;
 use crate::query::pool::ThreadPool;
 use crate::query::running::{EndReason, Query};
 use crate::query::view;
+use crate::relation::Relation;
 use crate::store::instance::Connector;
 use crate::store::opening::recreate_folder;
 use crate::store::shared::Shared;

@@ -2,10 +2,9 @@
 //! transaction, or in several if memory requires that. The next checkpoint makes it durable.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::{fs, io};
 
 use arrow::array::{ArrayRef, AsArray, RecordBatch, UInt32Array};
 use arrow::datatypes::{DataType, Field, Schema, UInt64Type};
@@ -19,7 +18,6 @@ use raftduck_model::{LogId, LogIndex, PartitionId, TableId};
 
 use super::manifest::{self, Content, DataFile, Manifest};
 use super::parquet::Parquet;
-use crate::apply::catalog::Relation;
 use crate::apply::catalog::{Catalog, PhysicalTable};
 use crate::apply::conversion;
 use crate::apply::insert::append;
@@ -28,11 +26,11 @@ use crate::apply::schema_change::{self, TableSizes};
 use crate::apply::sweep::Sweep;
 use crate::error::{CheckpointError, StoreHalted};
 use crate::fault::Fault;
-use crate::past;
+use crate::relation::Relation;
 use crate::store::shared::Shared;
 use crate::store::state::Applied;
-use crate::system_tables;
 use crate::system_tables::values::ValueLayout;
+use crate::{past, system_tables};
 
 /// Why a snapshot was not installed. Unless the store has halted, nothing has changed.
 #[derive(Debug, thiserror::Error)]

@@ -6,11 +6,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use crate::apply::catalog::Relation;
 use bytes::{BufMut, Bytes};
 use raftduck_model::codec::{DecodeError, Reader, Write};
 use raftduck_model::{Feature, LogId, LogTime, PartitionId, SchemaVersion, Table, TableId};
 use xxhash_rust::xxh3::xxh3_64;
+
+use crate::relation::Relation;
 
 pub(crate) const FILE: &str = "manifest";
 /// The size limit of a manifest. Thousands of versions of the widest table fit.

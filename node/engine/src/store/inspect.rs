@@ -9,11 +9,10 @@ use raftduck_model::kv::{self, Changes, KeyValues};
 use raftduck_model::{PartitionId, Stamp, Table, TableId};
 
 use crate::fault::Fault;
-use crate::nice;
 use crate::store::instance::{self, InstanceLimits};
 use crate::store::opening::{self, FILE, OpenError};
 use crate::store::state::Applied;
-use crate::system_tables;
+use crate::{nice, system_tables};
 
 /// The most memory that this takes, in bytes.
 const MEMORY_BYTES: u64 = 512 << 20;

@@ -7,28 +7,23 @@ use std::sync::Arc;
 use std::{fs, io, thread};
 
 use duckdb::Connection;
-use raftduck_model::Stamp;
-use raftduck_model::{PartitionId, TableId};
+use raftduck_model::{PartitionId, Stamp, TableId};
 
-use crate::apply::catalog::Relation;
 use crate::apply::catalog::{Catalog, KnownSchemas};
 use crate::apply::keys::KeyIndex;
 use crate::apply::schema_change;
 use crate::fault::Fault;
 use crate::nice::{self, Priority};
-use crate::past;
 use crate::query::view;
-use crate::resources;
+use crate::relation::Relation;
 use crate::store::attachment::Attachment;
-use crate::store::checkpoint_marker;
-use crate::store::damage;
 use crate::store::doublewrite::{self, Doublewrite};
 use crate::store::instance::{self, InstanceLimits};
 use crate::store::options::StoreOptions;
-use crate::store::state::with_ledger;
-use crate::store::state::{Applied, Partition};
-use crate::system_tables;
+use crate::store::state::{Applied, Partition, with_ledger};
+use crate::store::{checkpoint_marker, damage};
 use crate::system_tables::values::StoredSize;
+use crate::{past, resources, system_tables};
 
 pub(crate) const FILE: &str = "store.duckdb";
 

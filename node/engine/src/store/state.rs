@@ -7,10 +7,8 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
-use raftduck_model::Stamp;
-use raftduck_model::kv::KeyView;
-use raftduck_model::kv::{Changes, History, KeyEvent, KeyValues, VersionedValue};
-use raftduck_model::{KeyDigest, LogId, LogIndex, LogTime, PartitionId, TableId};
+use raftduck_model::kv::{Changes, History, KeyEvent, KeyValues, KeyView, VersionedValue};
+use raftduck_model::{KeyDigest, LogId, LogIndex, LogTime, PartitionId, Stamp, TableId};
 use raftduck_txn::Ledger;
 use tokio::sync::watch;
 

@@ -4,8 +4,7 @@ use crate::catalog::{CatalogOp, ObjectKind, QualifiedName, TableChange};
 use crate::feature::Feature;
 use crate::ids::TableId;
 use crate::meta::{Meta, MetaCommand, MetaError, MetaReply};
-use crate::table::Table;
-use crate::table_options::HISTORY_OPTION;
+use crate::table::{HISTORY_OPTION, Table};
 
 impl MetaCommand {
     /// Its operations. None if it is no change of the catalog.

@@ -8,6 +8,7 @@ use crate::ids::{Epoch, ReplicaId, StoreId, TableId};
 use crate::meta::{Meta, MetaError, MetaReply, PartitionState, Replica};
 use crate::stamp::Stamp;
 use crate::table::{Table, is_default};
+use crate::time_travel::Origin;
 
 /// The new state after [`super::MetaCommand::Recover`]. All ids and versions are higher than any that were ever
 /// assigned, including those in the lost majority's last entries, which no remaining store has.
@@ -44,6 +45,10 @@ impl Recovery {
 }
 
 impl Meta {
+    pub fn origin(&self, table: TableId) -> Origin {
+        Origin::of(self.cluster, self.timeline(), table)
+    }
+
     /// A number that changes with each recovery, after which log indexes may be used again.
     pub fn timeline(&self) -> u64 {
         self.next_replica.0 / u64::from(Recovery::ID_GAP)

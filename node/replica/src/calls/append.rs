@@ -4,13 +4,12 @@ use std::sync::Arc;
 
 use futures::future::join_all;
 use raftduck_consensus::blocking;
-use raftduck_model::ledger::TxnId;
-use raftduck_model::ledger::{PartWrite, Writer};
+use raftduck_model::ledger::{PartWrite, TxnId, Writer};
 use raftduck_model::meta::TableStatus;
 use raftduck_model::{
-    BodyDigest, GroupId, KeyDigest, LogIndex, OnConflict, Part, RowIds, SchemaVersion, Table, TableId, limits,
+    BodyDigest, Feature, GroupId, KeyDigest, LogIndex, OnConflict, Part, RowIds, SchemaVersion, Stamp, Table, TableId,
+    limits,
 };
-use raftduck_model::{Feature, Stamp};
 use raftduck_wire::http::Space;
 use raftduck_wire::proto::store::part_outcome::Outcome;
 use raftduck_wire::proto::store::refused::Code;

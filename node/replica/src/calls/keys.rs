@@ -11,12 +11,11 @@ use tokio::time::{Instant, timeout_at};
 use tonic::Status;
 
 use super::{Failure, admit_keys, deadline_after, keys_caught_up, not_leader, refuse};
-use crate::checks;
 use crate::local_replica::LocalReplica;
 use crate::member::Member;
-use crate::read_index;
 use crate::rows::{Decision, PartitionRows, Range, decided, value_of};
 use crate::space::{SMALL_BYTES, may_propose, space_for};
+use crate::{checks, read_index};
 
 /// The most bytes of keys and values in one answer, unless the first value is larger.
 const ANSWER_BYTES: usize = 4 << 20;

@@ -8,9 +8,8 @@ use std::time::Duration;
 
 use futures::stream::BoxStream;
 use futures::{StreamExt, stream};
-use raftduck_model::Stamp;
 use raftduck_model::meta::TableStatus;
-use raftduck_model::{GroupId, LogIndex, PartitionId, Table, TableId, limits};
+use raftduck_model::{GroupId, LogIndex, PartitionId, Stamp, Table, TableId, limits};
 use raftduck_txn::Visibility;
 use raftduck_wire::proto::store::query_error::Code;
 use raftduck_wire::proto::store::{

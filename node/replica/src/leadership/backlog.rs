@@ -7,8 +7,7 @@ use std::collections::{HashMap, VecDeque};
 use std::io;
 
 use raftduck_consensus::Group;
-use raftduck_model::Stamp;
-use raftduck_model::{Command, CommandBody, KeyDigest, LogIndex, LogTime, Part, limits};
+use raftduck_model::{Command, CommandBody, KeyDigest, LogIndex, LogTime, Part, Stamp, limits};
 
 use super::write::KnownKey;
 

@@ -9,9 +9,8 @@ use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use raftduck_consensus::machine::ApplyWaiter;
 use raftduck_consensus::{Proposal, ProposeError};
-use raftduck_model::Stamp;
 use raftduck_model::ledger::LedgerOp;
-use raftduck_model::{Append, CommandBody, KeyDigest, LogId, Rewrite, SchemaVersion, TableId, limits};
+use raftduck_model::{Append, CommandBody, KeyDigest, LogId, Rewrite, SchemaVersion, Stamp, TableId, limits};
 use tokio::sync::mpsc;
 
 use super::backlog::Backlog;

@@ -2,9 +2,8 @@
 
 use std::sync::Arc;
 
-use raftduck_model::Stamp;
 use raftduck_model::ledger::{PartWrite, TxnId};
-use raftduck_model::{BodyDigest, KeyDigest, OnConflict, Part, RowIds, Table};
+use raftduck_model::{BodyDigest, KeyDigest, OnConflict, Part, RowIds, Stamp, Table};
 use tokio::sync::oneshot;
 
 use crate::admission::Admission;

@@ -3,8 +3,7 @@
 use std::collections::{HashMap, VecDeque};
 
 use bytes::Bytes;
-use raftduck_model::kv::Change;
-use raftduck_model::kv::{Changes, KeyEvent, KeyView, StoredKeys, Transaction, memory_bytes};
+use raftduck_model::kv::{Change, Changes, KeyEvent, KeyView, StoredKeys, Transaction, memory_bytes};
 use raftduck_model::ledger::{Commit, LedgerOp};
 use raftduck_model::{
     Command, CommandBody, CommittedAppend, KeyDigest, LogIndex, LogTime, PartitionId, SchemaVersion, TableId,

@@ -3,9 +3,8 @@
 //! The group's log is purged only up to a state that was saved here, so nothing has to be written for each command.
 
 use std::error::Error;
-use std::fs;
-use std::io;
 use std::sync::Arc;
+use std::{fs, io};
 
 use bytes::Bytes;
 use futures::future::BoxFuture;

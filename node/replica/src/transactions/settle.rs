@@ -9,7 +9,6 @@ use futures::future::join_all;
 use raftduck_model::ledger::{LedgerOp, TxnId, Writer};
 use raftduck_model::{LogTime, PartitionId, Stamp};
 use raftduck_txn::{ABANDONED_AFTER, Call, HomeRecord, Intent, Reply, Status, Verdict};
-use tokio::sync::Notify;
 use tokio::time::{Instant, timeout};
 
 use super::leaders;
@@ -30,14 +29,6 @@ const BATCH: usize = 512;
 const LOCAL_LOOKUP_TIME: Duration = Duration::from_secs(1);
 /// A new leader's log time continues from the last entry. So while something has to grow old, entries are this frequent.
 const TICK_INTERVAL: Duration = Duration::from_secs(1);
-
-#[derive(Default)]
-pub(crate) struct Settler {
-    /// Notified of writes of transactions.
-    pub written: Notify,
-    /// Notified when a write waits for one.
-    pub awaited: Notify,
-}
 
 /// A partition that this store leads, and its log time.
 struct Led {

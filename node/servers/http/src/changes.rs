@@ -85,6 +85,6 @@ pub(super) fn about() -> Operation {
         .query("after", "string", "A position, or `now`. Without one, all rows come first, as inserts")
         .query("follow", "boolean", "Waits for further changes, and repeats the last checkpoint every few seconds")
         .reads()
-        .fails(&[Code::SnapshotTooOld, Code::Cancelled])
+        .fails(&[Code::Cancelled])
         .answers_as(media::NDJSON, "Rows with `_change_type`, `_commit_timestamp` and `_position`, and checkpoints")
 }

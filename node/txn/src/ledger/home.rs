@@ -5,8 +5,7 @@
 
 use std::time::Duration;
 
-use raftduck_model::ledger::Owner;
-use raftduck_model::ledger::{Commit, TxnId};
+use raftduck_model::ledger::{Commit, Owner, TxnId};
 use raftduck_model::{LogTime, PartitionId, Stamp};
 use serde::{Deserialize, Serialize};
 

@@ -5,10 +5,9 @@ use raftduck_model::{LogIndex, LogTime, PartitionId, Slot, Stamp, TableId};
 use serde::{Deserialize, Serialize};
 
 use super::Ledger;
-use super::history::TableHistory;
 use super::records::Key;
 use super::update::{Draft, Effect, Verdict};
-use crate::visibility::Span;
+use crate::visibility::{Span, Visibility};
 
 /// One entry undoes writes of about this size.
 const UNDO_STEP_BYTES: u64 = 16 << 20;
@@ -54,6 +53,21 @@ impl Ledger<'_> {
     /// The intent that takes this writer's writes.
     pub fn intent_of(self, writer: Writer) -> Option<Intent> {
         self.intent(writer.txn).filter(|intent| intent.epoch == writer.epoch && !intent.is_aborted)
+    }
+}
+
+impl Visibility {
+    /// What it sees of a table's applied rows. `intents` are those of the same entries.
+    pub fn as_applied(&self, table: TableId, intents: impl IntoIterator<Item = (PartitionId, Intent)>) -> Self {
+        let mut applied = Self { is_stale: false, ..self.clone() };
+        if self.is_stale {
+            for (partition, intent) in intents {
+                // Without an end, the result is the same after the transaction's next write.
+                let spans = intent.spans(partition).map(|span| Span { last: Stamp::MAX, ..span });
+                applied.hidden.extend(spans.filter(|span| span.table == table));
+            }
+        }
+        applied
     }
 }
 
@@ -135,7 +149,9 @@ impl Draft<'_> {
             self.remove(&intent);
             // Readers then get a snapshot above the undone writes, which needs no filter.
             for table in intent.tables {
-                self.put(Key::Table(table), &TableHistory { committed: stamp, ..self.now().history(table) });
+                let mut history = self.now().history(table);
+                history.committed = stamp;
+                self.put(Key::Table(table), &history);
             }
             self.clock.committed = stamp;
         } else {

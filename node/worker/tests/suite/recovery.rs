@@ -6,7 +6,6 @@ use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::support::{TOKEN, Workers, eventually, key};
 use raftduck_model::ledger::TxnId;
 use raftduck_model::meta::{LEVEL, Meta};
 use raftduck_model::{BodyDigest, GroupId, LogId, PartitionId, Stamp, StoreId, Table};
@@ -16,6 +15,8 @@ use raftduck_wire::credential::Credential;
 use raftduck_wire::proto::store::RowsPart;
 use raftduck_wire::proto::store::part_outcome::Outcome;
 use raftduck_worker::recover::{OfflineVolume, PlanError, RecoveryPlan, Report, StoreProbe, plan, probe_stores};
+
+use crate::support::{TOKEN, Workers, eventually, key};
 
 const PARTITIONS: u32 = 4;
 

@@ -1,7 +1,6 @@
 //! The state machine of one partition, over rows in memory.
 
-use std::fs;
-use std::io;
+use std::{fs, io};
 use std::time::Duration;
 
 use bytes::Bytes;

@@ -200,7 +200,9 @@ async fn both_levels_have_the_outcomes_of_postgresql() -> Result<()> {
     }
     for (name, case) in CASES {
         for level in 0..2 {
-            run(&admin, &sessions, case, level).await.map_err(|error| error.context(format!("{name}, level {level}")))?;
+            run(&admin, &sessions, case, level)
+                .await
+                .map_err(|error| error.context(format!("{name}, level {level}")))?;
         }
     }
     Ok(())

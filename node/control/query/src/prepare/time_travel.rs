@@ -57,7 +57,7 @@ impl<'a> Execution<'a> {
 fn definition(table: &Table, stamp: Option<Stamp>, catalog: &Meta) -> Table {
     let source = hidden_columns::stored_id(table);
     let rows = if table.is_of_changes() {
-        PastRows::Changes { after: stamp, origin: Origin::of(catalog, source) }
+        PastRows::Changes { after: stamp, origin: catalog.origin(source) }
     } else {
         PastRows::At(stamp.unwrap_or_default())
     };
@@ -78,7 +78,7 @@ fn stamp_of(
         return if is_position && table.is_of_changes() { Ok(None) } else { Err(error()) };
     };
     if is_position {
-        let origin = Origin::of(catalog, hidden_columns::stored_id(table));
+        let origin = catalog.origin(hidden_columns::stored_id(table));
         return stamp_of_position(value, origin).map(Some);
     }
     let micros: i64 = value.parse().map_err(crate::error::internal)?;

@@ -1,5 +1,6 @@
 //! Takes one snapshot for a statement that several stores answer, or one store in several queries.
 
+use futures::FutureExt;
 use futures::future::try_join_all;
 use raftduck_model::{Feature, PartitionId, Stamp, StoreId, Table};
 use raftduck_sql::Plan;
@@ -7,7 +8,6 @@ use raftduck_wire::http::Consistency;
 use raftduck_wire::proto::store::query_frame::Frame;
 use raftduck_wire::proto::store::{self, PartitionBound, QueryRequest, query_error};
 use tokio::time::timeout_at;
-use futures::FutureExt;
 
 use super::{StoreRefusal, encode_tables};
 use crate::prepare::Query;

@@ -29,7 +29,7 @@ use raftduck_query::{Execution, Snapshot, StatementError};
 pub use self::condition::delete_where;
 use self::plan::{Plan, Planner, SpooledPlan};
 use self::search::Search;
-use super::load::compute;
+use super::blocking::compute;
 use super::on_conflict::take_turn;
 use super::returning::Returning;
 use super::spool::PIECE_BYTES;

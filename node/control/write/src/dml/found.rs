@@ -12,8 +12,8 @@ use raftduck_query::StatementError;
 use raftduck_query::error::internal;
 use raftduck_rows::{arrow_schema, draft};
 
+use super::blocking::compute;
 use super::columns::conform;
-use super::load::compute;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct RowId {

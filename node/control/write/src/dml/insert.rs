@@ -173,4 +173,3 @@ fn is_volatile(value: &Expr) -> bool {
     let mut names = value.exprs().filter_map(|node| node.as_call().map(|call| &*call.name).or(node.unqualified_name()));
     names.any(|name| VOLATILE.iter().any(|word| name.eq_ignore_ascii_case(word)))
 }
-

@@ -7,17 +7,16 @@ use raftduck_cluster::route::split::{one_row_per_key, split};
 use raftduck_cluster::route::{Chunk, Part, WriteMode};
 use raftduck_cluster::write_error::WriteError;
 use raftduck_model::{OnConflict, Table};
-use raftduck_query::error::internal;
 use raftduck_query::{Execution, StatementError};
 use raftduck_rows::batch::value_bytes;
 use raftduck_rows::primary_key::PrimaryKeys;
-use tokio::task::spawn_blocking;
 
+use super::blocking::compute;
 use super::on_conflict::Resolver;
 use super::returning::Returning;
 use crate::atomic::{Atomic, Extent};
 
-/// Rows up to this size are split on the statement's thread. Passing them to another would take longer.
+/// Rows up to this size are split on the statement's thread.
 const INLINE_BYTES: usize = 64 << 10;
 
 /// Who decides about rows whose primary keys are taken.
@@ -88,11 +87,4 @@ impl Sink for Load<'_> {
     async fn push(&mut self, rows: RecordBatch) -> Result<(), StatementError> {
         self.write(rows, Extent::Piece).await
     }
-}
-
-pub(super) async fn compute<T: Send + 'static>(
-    is_quick: bool,
-    work: impl FnOnce() -> T + Send + 'static,
-) -> Result<T, StatementError> {
-    if is_quick { Ok(work()) } else { spawn_blocking(work).await.map_err(internal) }
 }

@@ -56,4 +56,3 @@ pub(crate) fn replacement(
     }
     Ok(Part { partition, key: KeyDigest(0), digest: BodyDigest(0), rows: rows as u32, data, gone: gone.freeze() })
 }
-

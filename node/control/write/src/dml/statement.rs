@@ -11,6 +11,7 @@ use raftduck_query::{Execution, StatementError, StatementRequest};
 use raftduck_request::meter::Stage;
 use raftduck_sql::head::Files;
 use raftduck_sql::{Change, Insert};
+use raftduck_wire::http::RowsAnswer;
 
 use super::change::search::Search;
 use super::copy::import::Import;
@@ -19,7 +20,7 @@ use super::load::{Conflicts, Load};
 use super::returning::Returning;
 use super::upsert::Insertion;
 use crate::atomic::{Atomic, Done, Extent, Request, is_transient};
-use crate::key;
+use crate::{key, legacy};
 
 /// Where the rows come from.
 #[derive(Clone, Copy)]
@@ -132,5 +133,22 @@ impl<'a> WriteStatement<'a> {
             }
         }
         Ok((load.rows, load.returning))
+    }
+}
+
+impl InsertSelect<'_> {
+    /// Writes the query's rows in a transaction of their own. `rows` are those rows, if it has already run.
+    pub async fn write(
+        &self,
+        table: Arc<Table>,
+        positions: &[usize],
+        rows: Option<RecordBatch>,
+    ) -> Result<RowsAnswer, StatementError> {
+        if legacy::is_needed(self.work.control, None) {
+            return Box::pin(self.write_in_parts(table, positions, rows)).await;
+        }
+        let statement = WriteStatement { work: self.work, table: &table, within: None };
+        let (done, _) = statement.run(Source::Query(self.query, positions, rows.as_ref())).await?;
+        Ok(self.work.asked.rows_answer(&table, done.rows, done.is_duplicate))
     }
 }

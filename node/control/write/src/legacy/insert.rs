@@ -6,6 +6,9 @@
 //! ([`super::insert_select`]). Without a key, only the gateway repeats the write, with the rows that it has evaluated.
 //! It then gives the client no key for repeating the statement.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use arrow::array::RecordBatch;
 use raftduck_cluster::route::{Chunk, WriteMode};
 use raftduck_cluster::write_error::WriteError;
@@ -14,8 +17,6 @@ use raftduck_model::{BodyDigest, Table};
 use raftduck_query::{Execution, StatementError};
 use raftduck_sql::Insert;
 use raftduck_wire::http::RowsAnswer;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::idempotency::IdempotencyRecord;
 use crate::dml::insert::with_rows;

@@ -7,6 +7,8 @@ mod large_result;
 mod small_result;
 mod stream;
 
+use std::sync::Arc;
+
 use arrow::array::RecordBatch;
 use raftduck_cluster::route::{Failure, WriteMode};
 use raftduck_cluster::write_error::WriteError;
@@ -15,7 +17,6 @@ use raftduck_query::error::internal;
 use raftduck_query::{Execution, StatementError};
 use raftduck_sql::Insert;
 use raftduck_wire::http::RowsAnswer;
-use std::sync::Arc;
 use tokio::task::spawn_blocking;
 
 use super::idempotency::{IdempotencyRecord, PriorAttempt};

@@ -1,13 +1,14 @@
 //! The changes that partitions have to make for the rows that a statement found.
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
 use arrow::array::RecordBatch;
 use raftduck_cluster::route::split::{cut, partitions_of};
 use raftduck_cluster::route::{Part, Spread};
 use raftduck_model::hash::key_digest;
 use raftduck_model::{BodyDigest, KeyDigest, PartitionId, Table};
 use raftduck_query::StatementError;
-use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use crate::dml::found::FoundRows;
 use crate::dml::replace::{DELETIONS_PER_ENTRY, replacement, take};

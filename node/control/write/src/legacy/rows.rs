@@ -4,6 +4,8 @@ mod fingerprint;
 mod key;
 mod send;
 
+use std::sync::Arc;
+
 use arrow::array::RecordBatch;
 use raftduck_cluster::control::Control;
 use raftduck_cluster::route::split::split;
@@ -14,7 +16,6 @@ use raftduck_query::WrittenRows;
 use raftduck_request::meter::Stage;
 use raftduck_rows::draft;
 use raftduck_wire::http::RowsAnswer;
-use std::sync::Arc;
 
 pub(crate) use self::fingerprint::Fingerprint;
 use self::key::KeyedRequest;

@@ -4,8 +4,7 @@ use std::sync::Arc;
 
 use arrow::array::{ArrayRef, RecordBatch, UInt32Array, UInt64Array};
 use duckdb::{Connection, params_from_iter};
-use raftduck_model::{PartitionId, RowIds, TableId};
-use raftduck_model::{Slot, Stamp};
+use raftduck_model::{PartitionId, RowIds, Slot, Stamp, TableId};
 
 use super::sort_hint::SortHint;
 use crate::apply::insert::{FUNCTION, with_rows};

@@ -28,6 +28,8 @@ const OF_WRITES: &[Code] = &[
     Code::Busy,
     Code::NotReady,
     Code::NoLeader,
+    Code::Conflict,
+    Code::Deadlock,
     Code::PartlyWritten,
     Code::OutcomeUnknown,
     Code::DiskFull,
@@ -48,6 +50,7 @@ const OF_QUERIES: &[Code] = &[
     Code::PartitionsMissing,
     Code::StatementTimeout,
     Code::OutOfMemory,
+    Code::SnapshotTooOld,
 ];
 
 /// Generates the schema of a body, and those that it refers to.

@@ -22,7 +22,7 @@ use super::search::Search;
 use crate::dml::replace::replacement;
 
 /// Fewer rows are listed.
-const MIN_ROWS: u64 = 1 << 18;
+const MIN_ROWS: u64 = 1 << 17;
 /// About the number of blocks into which the entries of all partitions are divided.
 const BLOCKS: u64 = 1 << 15;
 /// The rows of a smaller span are listed, which is faster than a condition of its own.

@@ -1,9 +1,8 @@
 use raftduck_cluster::route::testkit::{Cluster, cluster};
 use raftduck_cluster::testkit::{column, table};
 use raftduck_model::{ColumnType, Feature, TableId};
-use raftduck_query::StatementRequest;
-use raftduck_query::Statements;
 use raftduck_query::testkit::{call, request};
+use raftduck_query::{StatementRequest, Statements};
 use raftduck_sql::{ParsedStatement, classify};
 
 use super::*;

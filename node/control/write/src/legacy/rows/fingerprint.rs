@@ -7,9 +7,8 @@
 use raftduck_cluster::route::Chunk;
 use raftduck_model::hash::BodyHasher;
 use raftduck_model::{BodyDigest, SchemaVersion, limits};
-use uuid::Uuid;
 
-use crate::key::GENERATED_PREFIX;
+use crate::key::{GENERATED_PREFIX, fingerprint_in};
 
 /// The bits, from the highest: the rule for splitting, the table's version, the body's digest, the layout's digest.
 const VERSION_BITS: u32 = 12;
@@ -60,9 +59,7 @@ impl Fingerprint {
 
     /// The fingerprint in a key that [`Self::generate_key`] made; `None` for a client's own key.
     pub(crate) fn of_key(key: &str) -> Option<Self> {
-        let (id, fingerprint) = key.strip_prefix(GENERATED_PREFIX)?.split_once('-')?;
-        let made = Uuid::try_parse(id).is_ok() && fingerprint.len() == 16;
-        made.then(|| u64::from_str_radix(fingerprint, 16).ok().map(Self)).flatten()
+        fingerprint_in(key).map(Self)
     }
 }
 
@@ -72,6 +69,8 @@ const _: () = assert!(GENERATED_PREFIX.len() + 32 + 1 + 16 <= limits::KEY_BYTES)
 
 #[cfg(test)]
 mod tests {
+    use uuid::Uuid;
+
     use bytes::Bytes;
     use raftduck_model::PartitionId;
 

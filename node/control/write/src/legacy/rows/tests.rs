@@ -6,13 +6,11 @@ use std::num::NonZeroU32;
 use std::time::Duration;
 
 use bytes::Bytes;
-use raftduck_cluster::route::Failure;
 use raftduck_cluster::route::testkit::{Cluster, Fault, cluster};
-use raftduck_cluster::route::{Chunk, SplitError};
+use raftduck_cluster::route::{Chunk, Failure, SplitError};
 use raftduck_cluster::testkit;
-use raftduck_model::SchemaVersion;
 use raftduck_model::hash::{KeyValue, partition_of};
-use raftduck_model::{ColumnType, Distribution, PartitionId};
+use raftduck_model::{ColumnType, Distribution, PartitionId, SchemaVersion};
 use raftduck_request::meter::Meter;
 
 use super::*;

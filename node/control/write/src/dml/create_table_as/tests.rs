@@ -9,7 +9,7 @@ use raftduck_cluster::view::{ClusterView, Leader};
 use raftduck_model::meta::{Meta, MetaCommand};
 use raftduck_model::{ColumnType, Feature, GroupId, PartitionId};
 use raftduck_query::testkit::{call, request};
-use raftduck_query::{Options, RequestContext, Statements};
+use raftduck_query::{Options, RequestContext, StatementRequest, Statements};
 use raftduck_request::problem::{Code, Problem};
 use raftduck_sql::{ParsedStatement, classify};
 use raftduck_wire::proto::store::store_server::Store;
