@@ -6,8 +6,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use raftduck_model::{KeyDigest, PartitionId, Stamp, TableId};
 
-use crate::rows::FoundRow;
-
 /// A row's value, and where it is.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Coin {
@@ -19,10 +17,6 @@ pub struct Coin {
 impl Coin {
     pub fn new(number: u64, amount: i32, table: TableId, partition: PartitionId) -> Self {
         Self { value: number << 32 | u64::from(amount.cast_unsigned()), table, partition }
-    }
-
-    pub fn of(FoundRow { value, table, partition, .. }: &FoundRow) -> Self {
-        Self { value: *value, table: *table, partition: *partition }
     }
 
     pub fn amount(self) -> i32 {

@@ -13,7 +13,7 @@ use tokio::time::{sleep, timeout};
 
 use super::{Clients, PAUSE, QueryResult, request};
 use crate::gateway::Gateway;
-use crate::history::{Coin, Read, Writes, sum};
+use crate::history::{Read, Writes, sum};
 use crate::rows::FoundRow;
 
 /// How many reads back a reader finds an old snapshot.
@@ -115,7 +115,7 @@ impl Clients {
             partitions: bounds.map(|bound| (PartitionId(bound.partition), bound.least_index)).collect(),
             acknowledged,
             own: own.map(|(txn, writes)| (txn.number, writes.clone())),
-            coins: rows.iter().map(Coin::of).collect(),
+            coins: rows.iter().map(FoundRow::coin).collect(),
         };
         let is_whole = tables.len() > 1 && read.partitions.len() == self.partitions as usize && own.is_none();
         if let Some(stamp) = stamp.filter(|_| is_whole && sum(read.coins.iter().copied()) != 0) {

@@ -60,7 +60,7 @@ impl Change {
 
     fn add_to(&self, writes: &mut Writes) {
         writes.inserted.extend(&self.inserted);
-        writes.deleted.extend(self.deleted.iter().map(Coin::of));
+        writes.deleted.extend(self.deleted.iter().map(FoundRow::coin));
     }
 }
 
@@ -143,7 +143,7 @@ impl Clients {
         let table = tables[self.random.below(tables.len())].clone();
         let mut deleted = self.read_coins(gateway, std::slice::from_ref(&table), Snapshot::Shared, None).await?;
         deleted.retain(|row| row.partition == partition && self.random.percent(30));
-        let inserted = vec![Coin::new(self.number(), sum(deleted.iter().map(Coin::of)), table.id, partition)];
+        let inserted = vec![Coin::new(self.number(), sum(deleted.iter().map(FoundRow::coin)), table.id, partition)];
         let (change, mut writes) = (Change { table, partition, inserted, deleted }, Writes::default());
         change.add_to(&mut writes);
         self.check.history().committing(key, writes);
@@ -162,11 +162,11 @@ impl Clients {
         let coin = |amount| {
             Coin::new(self.number(), amount, tables[self.random.below(tables.len())].id, self.random_partition())
         };
-        let inserted = [share, sum(deleted.iter().map(Coin::of)).wrapping_sub(share)].map(coin);
+        let inserted = [share, sum(deleted.iter().map(FoundRow::coin)).wrapping_sub(share)].map(coin);
         let places = tables.iter().flat_map(|table| self.partition_ids().map(move |partition| (table, partition)));
         let change = |(table, partition): (&Table, PartitionId)| {
             let is_here = |coin: &Coin| (coin.table, coin.partition) == (table.id, partition);
-            let deleted = deleted.iter().filter(|row| is_here(&Coin::of(row))).copied().collect();
+            let deleted = deleted.iter().filter(|row| is_here(&row.coin())).copied().collect();
             Change {
                 table: table.clone(),
                 partition,

@@ -10,6 +10,7 @@ use raftduck_wire::proto::store::query_frame::Frame;
 use raftduck_wire::proto::store::{PartitionBound, QueryEnd, QueryFrame, QueryStart};
 
 use super::{MemoryRows, Partition, decode, encode};
+use crate::history::Coin;
 
 /// A row of a result.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -22,6 +23,10 @@ pub struct FoundRow {
 }
 
 impl FoundRow {
+    pub fn coin(&self) -> Coin {
+        Coin { value: self.value, table: self.table, partition: self.partition }
+    }
+
     fn to_numbers(self) -> [u64; 5] {
         [self.value, self.table.0.into(), self.partition.0.into(), self.id.0, self.id.1.into()]
     }
