@@ -118,8 +118,7 @@ impl Gateway {
 
     /// The whole catalog, with every change that was acknowledged before the call.
     pub async fn catalog(&self) -> Result<Arc<Meta>, Problem> {
-        self.control.view().meta.partition_count().ok_or_else(Problem::not_ready)?;
-        Ok(catalog::newest_view(&self.control, Instant::now() + catalog::FRESH_TIMEOUT).await?.meta.clone())
+        current_catalog(&self.control).await
     }
 
     /// Waits until a body of this caller may be parsed.
@@ -166,4 +165,9 @@ impl Gateway {
         let _ = timeout(self.limits().drain_time, self.writes.wait()).await;
         query_log::flush(&self.control).await;
     }
+}
+
+pub(crate) async fn current_catalog(control: &Control) -> Result<Arc<Meta>, Problem> {
+    control.view().meta.partition_count().ok_or_else(Problem::not_ready)?;
+    Ok(catalog::newest_view(control, Instant::now() + catalog::FRESH_TIMEOUT).await?.meta.clone())
 }

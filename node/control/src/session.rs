@@ -23,11 +23,12 @@ use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
 use uuid::Uuid;
 
-use crate::gateway::Gateway;
+use crate::gateway::{Gateway, current_catalog};
 use crate::statement::{self, Description};
 
 mod commands;
 mod commit;
+mod detached;
 mod held;
 mod keys;
 mod legacy;
@@ -108,7 +109,8 @@ impl Session {
                 });
             }
             let (gateway, asked) = (self.gateway(), self.request(statement, Params::default(), &Options::default())?);
-            let work = statement::describe(&gateway.control, &gateway.statements, &asked, statement, declared);
+            let control = self.control();
+            let work = statement::describe(&control, &gateway.statements, &asked, statement, declared);
             Ok(asked.call().cancelled.run_until_cancelled(work).await.unwrap_or(Err(StatementError::Cancelled))?)
         });
         // A client does not run a statement that fails here, so nothing else would log it.
@@ -154,7 +156,8 @@ impl Session {
 
     async fn query(&self, asked: &StatementRequest, listed: RunningQuery) -> Result<StatementOutcome, Problem> {
         self.store_if_read(asked).await?;
-        let work = statement::run(&self.gateway().control, &self.gateway().statements, asked);
+        let control = self.control();
+        let work = statement::run(&control, &self.gateway().statements, asked);
         let mut outcome = listed.run(work).await.unwrap_or(Err(StatementError::Cancelled))?;
         if let StatementOutcome::Answer(mut answer) = outcome {
             answer.pieces = listed.answer(results::with_timeout(answer.pieces, asked));
@@ -237,7 +240,8 @@ impl Session {
     /// The catalog as the token may see it, with every change that was acknowledged before the call.
     pub async fn catalog(&self) -> Result<Arc<Meta>, Problem> {
         self.require(Role::Read)?;
-        let meta = self.gateway().catalog().await?;
+        self.finish_rollback().await;
+        let meta = current_catalog(&self.control()).await?;
         Ok(self.context(Meter::default()).visible_catalog(&meta))
     }
 

@@ -26,7 +26,9 @@ mod load;
 mod sender;
 
 use load::Load;
+use raftduck_cluster::control::Control;
 pub use sender::SENDER_TABLES;
+use uuid::Uuid;
 
 /// Bodies up to this size are parsed on the thread that received them. Passing them to another thread would take
 /// longer.
@@ -46,6 +48,8 @@ pub struct Options {
     pub on_conflict: OnConflict,
     /// The digest of the request's [`LOAD_ID`](raftduck_wire::http::header::LOAD_ID).
     pub load_id: Option<BodyDigest>,
+    /// The id of a [detached](Session::begin_detached) transaction.
+    pub transaction: Option<String>,
 }
 
 /// Rows that a client sent for a table.
@@ -65,8 +69,22 @@ pub struct Upload<'a> {
 impl Upload<'_> {
     /// Writes the rows to the table of this name.
     pub async fn to_table(&self, name: &str, options: &Options) -> Result<RowsAnswer, Problem> {
-        let write = || self.write_with(options, || self.target(name, options, self.session.bearer().role));
-        self.logged(name, self.evolving(name, options, write)).await
+        let written = async {
+            let control = &self.control(options).await?;
+            let write = || self.write_with(control, options, || self.target(control, name, options));
+            self.evolving(control, name, options, write).await
+        };
+        self.logged(name, written).await
+    }
+
+    async fn control(&self, options: &Options) -> Result<Control, Problem> {
+        let mut transaction = None;
+        if let Some(id) = &options.transaction {
+            let key = self.key.map_or_else(|| Uuid::new_v4().to_string(), str::to_owned);
+            let resumed = Box::pin(self.session.resume(id, format!("{key}\0{:x}", self.digest.0))).await?;
+            transaction = Some(Arc::new(resumed));
+        }
+        Ok(self.session.gateway().control.within(transaction))
     }
 
     /// Writes the rows to a table that a server defines, partitioned by its first column. Any writer may create it.
@@ -96,22 +114,32 @@ impl Upload<'_> {
     where
         F: Future<Output = Result<Target, Problem>>,
     {
-        self.write_with(&Options { on_conflict, ..Options::default() }, target).await
+        self.write_with(&self.session.gateway().control, &Options { on_conflict, ..Options::default() }, target).await
     }
 
     /// Writes the rows to `target`, which is asked again if this gateway's catalog turns out to be outdated.
-    async fn write_with<F>(&self, options: &Options, target: impl Fn() -> F) -> Result<RowsAnswer, Problem>
+    async fn write_with<F>(
+        &self,
+        control: &Control,
+        options: &Options,
+        target: impl Fn() -> F,
+    ) -> Result<RowsAnswer, Problem>
     where
         F: Future<Output = Result<Target, Problem>>,
     {
         let Self { session, digest, key, deadline, .. } = *self;
         let Options { on_conflict, load_id, .. } = *options;
         session.require(Role::Write)?;
-        let gateway = session.gateway();
-        let notes = Mutex::default();
+        let (notes, within) = (Mutex::default(), control.transaction());
         let write = || async {
-            let write =
-                Write { target: target().await?, key, within: None, digest, meter: self.meter.clone(), deadline };
+            let write = Write {
+                target: target().await?,
+                key,
+                within: within.cloned(),
+                digest,
+                meter: self.meter.clone(),
+                deadline,
+            };
             if on_conflict != OnConflict::Fail
                 && !matches!(&write.target, Target::Table(table) if !table.primary_key.is_empty())
             {
@@ -119,24 +147,30 @@ impl Upload<'_> {
                     .hint("make it with CREATE TABLE"));
             }
             if let (Target::Table(table), Some(key), Some(id)) = (&write.target, key, load_id)
-                && Truncation::is_supported(&gateway.control)
+                && within.is_none()
+                && Truncation::is_supported(control)
             {
                 return Box::pin(Load { upload: self, table, on_conflict, id, notes: &notes }.write(key)).await;
             }
-            rows::upsert(&gateway.control, write, on_conflict, |splitter| self.parse_and_split(splitter, &notes)).await
+            let read = |mut splitter: Splitter| {
+                // A retry completes the request.
+                splitter.is_repeatable |= within.is_some();
+                self.parse_and_split(control, splitter, &notes)
+            };
+            rows::upsert(control, write, on_conflict, read).await
         };
-        let answer = catalog::with_current_catalog(&gateway.control, deadline, false, staleness, write).await?;
+        let answer = catalog::with_current_catalog(control, deadline, false, staleness, write).await?;
         Ok(RowsAnswer { notes: notes.into_inner(), ..answer })
     }
 
     /// The table to write to. If it does not exist and the request asks for it, it will be created with columns
     /// inferred from the rows.
-    async fn target(&self, name: &str, options: &Options, role: Role) -> Result<Target, Problem> {
-        let mut meta = self.session.gateway().control.view().meta.clone();
+    async fn target(&self, control: &Control, name: &str, options: &Options) -> Result<Target, Problem> {
+        let mut meta = control.view().meta.clone();
         meta.partition_count().ok_or_else(Problem::not_ready)?;
         if options.create && meta.table_by_path(name).is_none() {
             // If another gateway has just created the table, neither the role nor the partition key matters.
-            meta = catalog::newest_view(&self.session.gateway().control, self.deadline).await?.meta.clone();
+            meta = catalog::newest_view(control, self.deadline).await?.meta.clone();
         }
         let full_name =
             meta.table_by_path(name).map_or_else(|| meta.name_of_path(name), |table| table.qualified_name());
@@ -151,7 +185,7 @@ impl Upload<'_> {
         if !options.create {
             return Err(Problem::no_such_table(name));
         }
-        role.require(Role::Admin)?;
+        self.session.bearer().role.require(Role::Admin)?;
         let (body, caller) = (self.body.clone(), self.reservation.caller());
         let columns =
             self.session.gateway().run_blocking(caller, self.deadline, move || Ok(body.new_table()?.columns)).await?;
@@ -168,7 +202,12 @@ impl Upload<'_> {
     }
 
     /// Parses the body by a table's columns, and splits its rows.
-    async fn parse_and_split(&self, splitter: Splitter, notes: &Mutex<Vec<String>>) -> Result<Vec<Chunk>, Problem> {
+    async fn parse_and_split(
+        &self,
+        control: &Control,
+        splitter: Splitter,
+        notes: &Mutex<Vec<String>>,
+    ) -> Result<Vec<Chunk>, Problem> {
         let (gateway, reservation, deadline) = (self.session.gateway(), self.reservation, self.deadline);
         let body = self.body.clone();
         let table = gateway.statements.with_defaults(&gateway.control, deadline, &splitter.table).await?;
@@ -182,8 +221,8 @@ impl Upload<'_> {
                 (reservation.caller(), gateway.bodies.growing(Caller::Anonymous, reservation.bytes())?);
             let read = move || Ok((body.read(&table, MESSAGE_BYTES, &room)?, room));
             let ((rows, noted), room) = gateway.run_blocking(caller, deadline, read).await?;
-            let (control, statements, repeatable) =
-                (&gateway.control, &gateway.statements, self.key.zip(splitter.is_repeatable.then_some(self.digest)));
+            let (statements, repeatable) =
+                (&gateway.statements, self.key.zip(splitter.is_repeatable.then_some(self.digest)));
             let evaluator =
                 Evaluator { control, statements, table: &splitter.table, caller, room: &room, deadline, repeatable };
             let rows = evaluator.complete(rows).await?;
@@ -268,7 +307,7 @@ mod tests {
     #[tokio::test]
     async fn encoded_rows_are_counted_until_they_are_sent() {
         let mut control = catalog::testkit::behind(testkit::table(Vec::new())).await;
-        control.limits.bodies_bytes = 1 << 20;
+        control.shared_mut().limits.bodies_bytes = 1 << 20;
         let gateway = Gateway::without_tokens(Arc::new(control));
         let (body, reservation) = ("{}", gateway.bodies.reserve_none(Caller::Anonymous).unwrap());
         let encode = || {

@@ -143,7 +143,7 @@ mod tests {
     #[tokio::test]
     async fn a_request_counts_until_its_answer_was_read() {
         let mut control = catalog::testkit::behind(testkit::table(Vec::new())).await;
-        control.limits.connections = 1;
+        control.shared_mut().limits.connections = 1;
         let view = control.watch();
         let router = for_worker(
             App::new(Gateway::without_tokens(Arc::new(control)), raftduck_compat::endpoints),

@@ -15,16 +15,19 @@ mod materialization;
 mod materialized;
 mod object;
 mod op;
+mod patch;
 mod retention;
 mod sequence;
 mod sequence_users;
 mod validate;
 
 pub use alter::TableChange;
+pub(crate) use apply::{Applied, Mode};
 pub use materialization::{Expired, History, Incremental, Materialization, Positions, Refresh, Storage};
 pub use materialized::MaterializedView;
 pub use object::{Definition, Macro, MacroOverload, MacroParameter, Object, ObjectKind, View, ViewColumn};
 pub use op::{CatalogOp, CommentTarget};
+pub(crate) use patch::{Lock, Patch};
 pub use sequence::{NextValues, Sequence};
 
 pub use crate::name::{DATABASE, DatabaseName, NamePattern, ObjectName, QualifiedName, SchemaName, SearchPath};

@@ -31,6 +31,9 @@ pub struct Owner {
     pub gateway: String,
     /// The number of the token, if there is one.
     pub caller: Option<u64>,
+    /// Whether its client renews it, and any gateway may go on with it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_detached: bool,
 }
 
 impl FromStr for TxnId {

@@ -55,5 +55,7 @@ pub const DROPPED_TABLES: usize = 256;
 pub(crate) const DEFINITION_BYTES: usize = ENTRY_BYTES;
 /// The definitions of all tables.
 pub const CATALOG_BYTES: usize = 16 << 20;
+/// The changes of the catalog in all open transactions, as JSON.
+pub const DRAFT_BYTES: usize = 8 << 20;
 /// The name of a table or column.
 pub const NAME_BYTES: usize = 255;

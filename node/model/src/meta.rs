@@ -11,12 +11,14 @@ use uuid::Uuid;
 
 use crate::catalog::{Catalog, CatalogOp};
 use crate::ids::{ClusterId, Epoch, GroupId, ObjectId, PartitionId, ReplicaId, StoreId};
+use crate::ledger::TxnId;
 use crate::stamp::Stamp;
 use crate::table::{Column, Table};
 
 mod apply;
 mod catalog;
 mod change;
+mod drafts;
 mod excerpt;
 mod level;
 mod recovery;
@@ -25,6 +27,7 @@ mod standing;
 mod stored;
 mod stores;
 
+pub use drafts::{Draft, DraftAction};
 pub use level::LEVEL;
 pub use recovery::{RecoveredPartition, Recovery};
 pub use requests::Requests;
@@ -45,7 +48,7 @@ pub struct Meta {
     pub history_since: Stamp,
     /// Increased by every change of stores, replicas or partitions.
     pub epoch: Epoch,
-    /// Increased by every change of `catalog`.
+    /// Increased by every change of `catalog` or `drafts`.
     pub catalog_version: u64,
     /// All stores that have registered and were not retired.
     pub stores: BTreeMap<StoreId, StoreInfo>,
@@ -71,6 +74,7 @@ pub struct Meta {
     /// of `partitions`.
     pub everywhere: Option<Partition>,
     pub catalog: Catalog,
+    pub drafts: Vec<Draft>,
     /// The latest requests that changed `catalog`.
     pub requests: Requests,
     pub next_replica: ReplicaId,
@@ -237,6 +241,12 @@ pub enum MetaCommand {
     /// Applies all operations or none. From level 8 on: see [`Meta::command`].
     ChangeCatalog {
         ops: Vec<CatalogOp>,
+    },
+    /// Changes or ends the draft of a transaction. From level 9 on.
+    ChangeDraft {
+        txn: TxnId,
+        begun: Stamp,
+        action: DraftAction,
     },
     /// Reserves up to `count` values of a sequence. The catalog keeps its version, and a repetition leaves a gap.
     ReserveValues {

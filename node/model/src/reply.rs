@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::feature::Feature;
 use crate::ids::{ClusterId, ObjectId, StoreId};
+use crate::ledger::TxnId;
 use crate::table::Table;
 
 /// The result of a successful command.
@@ -102,6 +103,8 @@ pub enum MetaError {
         /// The current version of the catalog. A request that was never sent before may be sent with this version.
         catalog_version: u64,
     },
+    #[error("transaction {holder} has changed the same part of the catalog, and has not ended")]
+    Locked { holder: TxnId },
     /// The command is not valid.
     #[error("{reason}")]
     Invalid { reason: String },

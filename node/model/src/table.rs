@@ -14,6 +14,7 @@ mod codec;
 mod conversion;
 mod history;
 pub mod point;
+mod retained;
 mod widening;
 
 pub use conversion::Projection;

@@ -8,6 +8,7 @@
 use std::io::Write;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
@@ -28,6 +29,7 @@ use crate::cli::data::IngestOptions;
 use crate::client::shell::rows;
 use crate::exit;
 
+mod atomic;
 mod bad_rows;
 mod chunk;
 mod file_pattern;
@@ -39,6 +41,7 @@ mod source;
 mod table;
 mod tally;
 
+use atomic::{Start, Transaction};
 use bad_rows::BadRows;
 use file_pattern::expand;
 use plan::Planner;
@@ -52,6 +55,7 @@ use tally::Tally;
 const BAD_REQUEST: &str = "bad_request";
 const BAD_VALUE: &str = "bad_value";
 const KEY_REUSED: &str = "idempotency_key_reused";
+const DUPLICATE_KEY: &str = "duplicate_key";
 /// Its error code for a request body that did not arrive in time.
 const REQUEST_TIMEOUT: &str = "request_timeout";
 /// With more bytes, a partition may forget a load's first keys before its last rows arrive.
@@ -69,7 +73,8 @@ pub(crate) async fn run(options: IngestOptions, client: Client) -> anyhow::Resul
 async fn load(options: IngestOptions, client: Client) -> anyhow::Result<()> {
     let files = expand(&options.files)?;
     let bar = progress(&files);
-    if bar.length().is_some_and(|bytes| bytes > REPEATABLE_BYTES) {
+    let is_atomic = options.atomic || options.replace;
+    if !is_atomic && bar.length().is_some_and(|bytes| bytes > REPEATABLE_BYTES) {
         eprint_line!(
             "these are more than 50 GB: if the load is interrupted after the first 50, do not retry it, since rows could \
              be written twice. Better load less with each command"
@@ -119,6 +124,7 @@ async fn load(options: IngestOptions, client: Client) -> anyhow::Result<()> {
         notes,
         id: Uuid::new_v4(),
         tally: Mutex::default(),
+        transaction: OnceLock::new(),
         created: AtomicBool::new(false),
         is_slow: AtomicBool::new(false),
         repetition,
@@ -131,22 +137,34 @@ async fn load(options: IngestOptions, client: Client) -> anyhow::Result<()> {
     let mut new_table = is_new.then_some(new_table);
     let clients = if loader.on_conflict.is_some() { 1 } else { usize::from(options.clients) };
     let sent = async {
+        if is_atomic && !is_new {
+            loader.begin(if options.replace { Start::Replace } else { Start::Append }).await?;
+        }
         while loader.has_nothing_new()
             && let Some(chunk) = chunks.next().await
         {
             let upload = chunk?;
             if let Some(planned) = new_table.take_if(|_| !upload.chunk.is_empty()) {
-                table::create(&loader.client, &planned.await?, options.partition_key.as_deref()).await?;
+                let sql = table::creation(&loader.client, &planned.await?, options.partition_key.as_deref()).await?;
+                if is_atomic {
+                    loader.begin(Start::Create(sql)).await?;
+                } else {
+                    loader.client.ddl(&sql).await?;
+                }
                 loader.created.store(true, Ordering::Relaxed);
             }
             loader.send(upload).await?;
         }
         let send = |upload: anyhow::Result<Upload>| async { loader.send(upload?).await };
-        chunks.map(send).buffer_unordered(clients).try_for_each(|()| async { Ok(()) }).await
+        chunks.map(send).buffer_unordered(clients).try_for_each(|()| async { Ok(()) }).await?;
+        // The thread has closed the channel, so it has ended.
+        ensure!(reader.join().is_ok(), "the thread that reads files ended");
+        Ok(())
     };
-    sent.await.map_err(|error| loader.interrupted(error))?;
-    // The thread has closed the channel, so it has ended.
-    ensure!(reader.join().is_ok(), "the thread that reads files ended");
+    match (sent.await, loader.transaction.get()) {
+        (sent, None) => sent.map_err(|error| loader.interrupted(error))?,
+        (sent, Some(transaction)) => loader.end(transaction, sent).await?,
+    }
     loader.report(began);
     if loader.created.load(Ordering::Relaxed) {
         loader.tell_columns().await?;
@@ -180,6 +198,8 @@ struct Loader {
     /// Lets the gateway tell this run's retries from an earlier load.
     id: Uuid,
     tally: Mutex<Tally>,
+    /// That of an atomic load.
+    transaction: OnceLock<Transaction>,
     /// Whether this load has created the table.
     created: AtomicBool,
     /// Whether a request body did not arrive in time. Bodies are compressed from then on, which would only take time on
@@ -190,11 +210,34 @@ struct Loader {
 }
 
 impl Loader {
+    async fn begin(&self, start: Start) -> anyhow::Result<()> {
+        let begun = Transaction::begin(&self.client, &table::sql_name(&self.client, &self.table).await?, start).await?;
+        self.transaction.get_or_init(|| begun);
+        Ok(())
+    }
+
+    async fn end(&self, transaction: &Transaction, sent: anyhow::Result<()>) -> anyhow::Result<()> {
+        if let Err(error) = sent {
+            transaction.roll_back().await;
+            return Err(exit::advise(error, "Nothing was changed.", true));
+        }
+        match transaction.commit().await {
+            Ok(true) => {}
+            Ok(false) => self.tally.lock().discard(),
+            Err(error) => {
+                let advice = format!("All rows are written, or none. Once this is solved, {}.", self.repetition.advice);
+                return Err(exit::advise(error.into(), &advice, self.repetition.is_safe));
+            }
+        }
+        Ok(())
+    }
+
     /// Sends a chunk. If the server refuses rows and `--skip-bad` is set, all others are sent.
     async fn send(&self, upload: Upload) -> anyhow::Result<()> {
         let Upload { file, key, mut chunk } = upload;
         let mut options = RowsOptions {
-            key: Some(key),
+            key: Some(key.clone()),
+            transaction: self.transaction.get().map(|transaction| transaction.id.clone()),
             load_id: Some(self.id.to_string()),
             on_conflict: self.on_conflict.clone(),
             dialect: file.dialect.clone(),
@@ -209,6 +252,7 @@ impl Loader {
         }
         while !chunk.is_empty() {
             let mut rows = chunk.body()?;
+            let plain = rows.body.clone();
             if self.is_slow.load(Ordering::Relaxed) {
                 rows.body = compressed(&rows.body)?;
                 options.encoding = Some("gzip");
@@ -217,13 +261,16 @@ impl Loader {
                 Ok(answer) => {
                     self.bar.suspend(|| self.notes.tell(&file.name, &answer.notes));
                     self.count(&answer);
+                    self.transaction.get().inspect(|transaction| transaction.add(&key, &plain));
                     return Ok(());
                 }
                 Err(ClientError::Problem(problem)) if problem.row.is_some() => {
                     let Some((bad, others)) = chunk.without(&problem) else {
                         return Err(anyhow!("{}: {problem}", file.name));
                     };
-                    let Some(aside) = &self.bad else {
+                    // A key that is taken has ended the transaction.
+                    let may_skip = options.transaction.is_none() || problem.code != DUPLICATE_KEY;
+                    let Some(aside) = self.bad.as_ref().filter(|_| may_skip) else {
                         bail!("{}, {}: {}{}", file.name, bad.place(), problem_text(&problem), self.advice(&problem));
                     };
                     aside.add(&bad).with_context(|| file.name.clone())?;
@@ -280,6 +327,11 @@ impl Loader {
     fn advice(&self, refused: &Problem) -> String {
         let is_guessed = refused.code == BAD_VALUE && self.created.load(Ordering::Relaxed);
         let Some(column) = refused.column.as_deref().filter(|_| is_guessed) else { return String::new() };
+        if self.transaction.get().is_some() {
+            return format!(
+                ". If the row is right, load again with a type that holds it, such as `types={column}=VARCHAR`"
+            );
+        }
         format!(
             ". This load has made the table. If the row is right, drop the table, and load again with a type that holds \
              it, such as `types={column}=VARCHAR`"

@@ -33,8 +33,18 @@ impl Coordinator {
         Self { writer, begun: None, last: Stamp::default(), partitions: BTreeMap::new(), sent: 0 }
     }
 
+    /// Goes on with a transaction beside other coordinators. None of them may roll back to a savepoint.
+    pub fn resume(txn: TxnId, begun: Stamp) -> Self {
+        // The first coordinator has not come so far.
+        Self { writer: Writer { txn, epoch: u32::MAX / 2 }, begun: Some(begun), last: begun, ..Self::new(txn) }
+    }
+
     pub fn id(&self) -> TxnId {
         self.writer.txn
+    }
+
+    pub fn begun(&self) -> Option<Stamp> {
+        self.begun
     }
 
     /// Call it before a write is sent. Returns its writer, and the stamp above which it has to be.

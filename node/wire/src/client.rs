@@ -30,6 +30,7 @@ mod keys;
 mod outcome;
 mod reply;
 mod statements;
+mod transactions;
 
 pub use changes::{Changes, ChangesItem};
 pub use events::Events;
@@ -118,6 +119,8 @@ pub struct RowsOptions {
     pub key: Option<String>,
     /// See [`header::LOAD_ID`].
     pub load_id: Option<String>,
+    /// The id of the transaction to write in.
+    pub transaction: Option<String>,
     /// Whether to create the table if it does not exist, with columns inferred from the rows.
     pub create: bool,
     /// The partition key of the created table. If absent, it has none.
@@ -177,6 +180,9 @@ impl Client {
             }
             if let Some(id) = &options.load_id {
                 call = call.header(header::LOAD_ID, id);
+            }
+            if let Some(id) = &options.transaction {
+                call = call.query(&[("transaction", id)]);
             }
             if options.create {
                 call = call.query(&[("create", "true")]);

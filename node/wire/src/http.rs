@@ -22,6 +22,7 @@ mod problem;
 mod queries;
 mod queues;
 mod schedules;
+mod transactions;
 
 pub use admin::{BootstrapRequest, EntryReport, FinaliseRequest, Identity, PassOverRequest, Safety, Space};
 pub use backups::{
@@ -48,6 +49,7 @@ pub use problem::{Problem, WriteOutcome, WriteState};
 pub use queries::{CancelAnswer, QueriesAnswer, QueryInfo, Statistics};
 pub use queues::{JobTotals, QueueInfo, QueueSettings, QueuesAnswer, Rate};
 pub use schedules::{STATEMENTS, Schedule, ScheduleInfo, StatementJob};
+pub use transactions::{BeginRequest, OpenedTransaction};
 
 /// The default token of `raftduck dev` and `raftduck demo`. It is public.
 pub const LOCAL_TOKEN: &str = "local-dev-token-123";
@@ -75,6 +77,10 @@ pub mod path {
     pub const CLUSTER: &str = "/v1/cluster";
     /// Disk usage and load of the stores.
     pub const STORES: &str = "/v1/stores";
+    /// Transactions that last for several requests.
+    pub const TRANSACTIONS: &str = "/v1/transactions";
+    pub const TRANSACTION: &str = "/v1/transactions/{id}";
+    pub const COMMIT: &str = "/v1/transactions/{id}/commit";
     /// Running queries.
     pub const QUERIES: &str = "/v1/queries";
     /// One running query.

@@ -150,7 +150,7 @@ pub(crate) async fn follow_sort_keys(member: Arc<Member>, engine: Engine) {
     loop {
         let now = meta.borrow_and_update().clone();
         // A replicated table has only one partition.
-        let tables = now.tables.values().filter(|table| !table.is_replicated() || !table.sort_key().is_empty());
+        let tables = now.stored_tables().filter(|table| !table.is_replicated() || !table.sort_key().is_empty());
         engine.set_sort_keys(tables.map(|table| (table.id, table.sort_key())).collect());
         if meta.changed().await.is_err() {
             return;

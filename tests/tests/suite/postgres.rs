@@ -1,6 +1,7 @@
 //! PostgreSQL's protocol, through a driver and message by message.
 
 mod cancel;
+mod ddl;
 mod idle;
 mod isolation;
 mod messages;

@@ -31,6 +31,7 @@ mod sequences;
 pub mod temporary;
 
 pub use change::ChangeError;
+pub(crate) use change::submit;
 pub use change::{change, change_verbatim};
 pub use sequences::next_values;
 
@@ -83,7 +84,7 @@ pub async fn with_current_catalog<T, E: From<CatalogUnavailable>, F: Future<Outp
     work: impl Fn() -> F,
 ) -> Result<T, E> {
     loop {
-        let known = control.view().meta.catalog_version;
+        let known = control.catalog_version();
         let done = work().await;
         let staleness = done.as_ref().err().map_or(CatalogStaleness::None, &judge);
         let until = match staleness {
@@ -96,7 +97,7 @@ pub async fn with_current_catalog<T, E: From<CatalogUnavailable>, F: Future<Outp
             }
         };
         let newest = match newest_view(control, until).await {
-            Ok(view) => view.meta.catalog_version,
+            Ok(_) => control.catalog_version(),
             Err(_) if staleness == CatalogStaleness::Possible => return done,
             Err(error) => return Err(error.into()),
         };
@@ -143,7 +144,7 @@ pub async fn newest_view(control: &Control, deadline: Instant) -> Result<Arc<Clu
         _ => return Err(CatalogUnavailable::Late),
     };
     until_settled(control).await;
-    Ok(view)
+    Ok(control.transaction().map_or(view.clone(), |transaction| transaction.view_of(view)))
 }
 
 /// Makes sure that the leader of every partition knows each catalog that this gateway receives, and maintains its
@@ -176,7 +177,7 @@ pub async fn settle_updates(control: Arc<Control>, stop: CancellationToken) {
 /// Waits until all leaders know the catalog that this gateway has. Otherwise, one answer could be based on a change,
 /// and a later answer of another gateway on the table before it.
 async fn until_settled(control: &Control) {
-    let version = control.view().meta.catalog_version;
+    let version = control.catalog_version();
     let mut settled = control.usable_catalog_version.subscribe();
     let _ = timeout(2 * SETTLE_TIMEOUT, settled.wait_for(|settled| *settled >= version)).await;
 }

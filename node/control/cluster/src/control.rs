@@ -1,6 +1,7 @@
 //! The gateway's shared state, which every request handler uses.
 
 use std::net::SocketAddr;
+use std::ops::Deref;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -24,10 +25,32 @@ use crate::route::Router;
 use crate::running::RunningQueries;
 use crate::scratch::ScratchPool;
 use crate::table_locks::TableLocks;
+use crate::transaction::Transaction;
 use crate::view::{self, ClusterView, Stores, ViewTask};
 
-/// One gateway. All of its parts are safe for concurrent use.
+/// A handle of one gateway, which may belong to a transaction. It then sees and changes the catalog within that.
+#[derive(Clone)]
 pub struct Control {
+    shared: Arc<Shared>,
+    transaction: Option<Arc<Transaction>>,
+}
+
+impl Deref for Control {
+    type Target = Shared;
+
+    fn deref(&self) -> &Shared {
+        &self.shared
+    }
+}
+
+impl From<Shared> for Control {
+    fn from(shared: Shared) -> Self {
+        Self { shared: Arc::new(shared), transaction: None }
+    }
+}
+
+/// All of its parts are safe for concurrent use.
+pub struct Shared {
     view: watch::Receiver<Arc<ClusterView>>,
     /// The newest catalog version that answers may use, see [`crate::catalog::settle_updates`].
     pub(crate) usable_catalog_version: watch::Sender<u64>,
@@ -64,7 +87,7 @@ impl Control {
         let metrics = Arc::new(Metrics::new().context("the metrics cannot be set up")?);
         let running = Arc::new(RunningQueries::default());
         let (view, following) = view::watch(config.stores.clone(), stores.clone(), running.clone(), stop);
-        let control = Arc::new(Self {
+        let shared = Shared {
             router: Router::new(view.clone(), stores.clone(), metrics.clone(), config.limits.busy_wait),
             view,
             usable_catalog_version: watch::Sender::new(0),
@@ -84,16 +107,33 @@ impl Control {
             spill: config.spill.as_ref().and_then(|spill| spill_folder(spill, config)),
             locations: config.locations.clone(),
             archive: ArchiveView::new(config.archive.clone()),
-        });
-        Ok((control, following))
+        };
+        Ok((Arc::new(shared.into()), following))
+    }
+
+    pub fn within(&self, transaction: Option<Arc<Transaction>>) -> Self {
+        Self { shared: self.shared.clone(), transaction }
+    }
+
+    pub fn transaction(&self) -> Option<&Arc<Transaction>> {
+        self.transaction.as_ref()
     }
 
     /// The newest known state of the cluster.
     pub fn view(&self) -> Arc<ClusterView> {
-        self.view.borrow().clone()
+        let committed = self.view.borrow().clone();
+        match &self.transaction {
+            Some(transaction) => transaction.view_of(committed),
+            None => committed,
+        }
     }
 
-    /// A receiver of the cluster's state, which is notified of changes.
+    /// The version of the cluster's catalog. That in a transaction's view cannot be compared with it.
+    pub(crate) fn catalog_version(&self) -> u64 {
+        self.view.borrow().meta.catalog_version
+    }
+
+    /// A receiver of the cluster's state outside of any transaction, which is notified of changes.
     pub fn watch(&self) -> watch::Receiver<Arc<ClusterView>> {
         self.view.clone()
     }
@@ -108,7 +148,7 @@ impl Control {
     #[allow(clippy::unwrap_used)]
     pub fn scripted(view: watch::Receiver<Arc<ClusterView>>, stores: Arc<Stores>) -> Self {
         let metrics = Arc::new(Metrics::new().unwrap());
-        Self {
+        Self::from(Shared {
             router: Router::new(view.clone(), stores.clone(), metrics.clone(), Limits::default().busy_wait),
             view,
             usable_catalog_version: watch::Sender::new(u64::MAX),
@@ -128,7 +168,14 @@ impl Control {
             spill: None,
             locations: Locations::default(),
             archive: ArchiveView::new(None),
-        }
+        })
+    }
+
+    /// For tests, before there is a second handle.
+    #[cfg(any(test, feature = "testkit"))]
+    #[allow(clippy::unwrap_used)]
+    pub fn shared_mut(&mut self) -> &mut Shared {
+        Arc::get_mut(&mut self.shared).unwrap()
     }
 }
 

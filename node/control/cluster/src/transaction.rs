@@ -1,33 +1,37 @@
 //! A transaction as its gateway drives it. `raftduck_txn` has the protocol.
 
+mod detached;
+mod draft;
 mod keeper;
 mod outcome;
 mod write;
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use raftduck_model::ledger::{Owner, TxnId};
 use raftduck_model::{BodyDigest, KeyDigest, PartitionId, Stamp};
-pub use raftduck_txn::Savepoint;
 use raftduck_txn::{Coordinator, Reply, Verdict};
 use tokio::sync::{OnceCell, watch};
 use tokio::time::Instant;
 
-use self::keeper::State;
+use self::draft::Draft;
+use self::keeper::{Keeper, State};
 pub use self::outcome::{OpenTransaction, Outcome, end, list, outcome};
 pub use self::write::{Conflict, PartOutcome};
 use crate::control::Control;
-use crate::route::{Failure, Router};
+use crate::route::Failure;
 use crate::write_error::WriteError;
 
 /// The least time for a commit. Without an answer, its outcome would be unknown.
 const COMMIT_TIME: Duration = Duration::from_secs(2);
 
-/// Dropping it rolls it back.
+/// Dropping it rolls it back, unless it was [resumed](Self::resume).
 pub struct Transaction {
-    router: Router,
+    /// Outside of any transaction.
+    control: Control,
     owner: Owner,
     /// A recovery may lose its writes: see [`raftduck_model::meta::Meta::timeline`].
     timeline: u64,
@@ -42,6 +46,19 @@ pub struct Transaction {
     failed_since: Mutex<Option<Savepoint>>,
     undoing: tokio::sync::Mutex<()>,
     snapshot: OnceCell<Stamp>,
+    /// Whether its home may have a record of it.
+    has_record: Arc<AtomicBool>,
+    draft: Mutex<Draft>,
+    /// The request for which it was resumed.
+    request: Option<String>,
+}
+
+/// A point to which a transaction can roll back. The default is its beginning.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
+pub struct Savepoint {
+    pub rows: raftduck_txn::Savepoint,
+    /// The first step of its draft after this point.
+    step: u32,
 }
 
 /// What a commit is remembered by. Of all transactions with the same `key`, at most one commits.
@@ -65,8 +82,8 @@ impl Transaction {
     /// Nothing is sent before its first write. `home` has to be that of its commit's key.
     pub fn new(control: &Control, caller: Option<u64>, home: Option<PartitionId>) -> Self {
         Self {
-            router: control.router.clone(),
-            owner: Owner { gateway: control.name.clone(), caller },
+            control: control.within(None),
+            owner: Owner { gateway: control.name.clone(), caller, is_detached: false },
             timeline: control.router.timeline(),
             home,
             is_named: false,
@@ -75,6 +92,9 @@ impl Transaction {
             failed_since: Mutex::default(),
             undoing: Default::default(),
             snapshot: OnceCell::new(),
+            has_record: Arc::default(),
+            draft: Mutex::default(),
+            request: None,
         }
     }
 
@@ -91,33 +111,59 @@ impl Transaction {
     }
 
     fn coordinator(&self, first: PartitionId) -> &Arc<Mutex<Coordinator>> {
-        self.coordinator.get_or_init(|| {
-            let coordinator = Arc::new(Mutex::new(Coordinator::new(new_id(self.home.unwrap_or(first), self.is_named))));
-            keeper::spawn(self.router.clone(), coordinator.clone(), self.owner.clone(), self.state.clone());
-            coordinator
-        })
+        self.coordinator.get_or_init(|| self.keep(Coordinator::new(new_id(self.home.unwrap_or(first), self.is_named))))
+    }
+
+    fn keep(&self, coordinator: Coordinator) -> Arc<Mutex<Coordinator>> {
+        let keeper = Keeper {
+            router: self.control.router.clone(),
+            coordinator: Arc::new(Mutex::new(coordinator)),
+            owner: self.owner.clone(),
+            state: self.state.clone(),
+            has_record: self.has_record.clone(),
+            cleans_up: self.request.is_none(),
+        };
+        let coordinator = keeper.coordinator.clone();
+        tokio::spawn(keeper.run());
+        coordinator
+    }
+
+    /// Tells its home that it is alive.
+    pub async fn renew(&self, deadline: Instant) -> Result<(), WriteError> {
+        let renewal = self.coordinator.get().and_then(|it| it.lock().renewal(None, self.owner.clone()));
+        let (txn, call) = self.id().zip(renewal).ok_or_else(|| self.abort())?;
+        self.has_record.store(true, Ordering::Relaxed);
+        match self.control.router.call_ledger(txn.home, call, verdict, deadline).await {
+            Ok(Verdict::Done) => Ok(()),
+            Ok(_) => Err(self.abort()),
+            Err(error) => Err(WriteError::Unwritten(error.nothing_written())),
+        }
     }
 
     /// The snapshot that all of its statements read at REPEATABLE READ. The first call takes it.
     pub async fn snapshot(&self, deadline: Instant) -> Result<Stamp, WriteError> {
-        let newest = self.snapshot.get_or_try_init(|| self.router.newest_commit(deadline)).await;
+        let newest = self.snapshot.get_or_try_init(|| self.control.router.newest_commit(deadline)).await;
         newest.copied().map_err(|error| WriteError::Unwritten(error.nothing_written()))
     }
 
     /// Fails if it was ended from outside. Its own writes may be gone then.
     pub fn check_alive(&self) -> Result<(), WriteError> {
-        if self.router.timeline() != self.timeline {
+        if self.control.router.timeline() != self.timeline {
             self.roll_back();
         }
         if self.state.borrow().has_ended() { Err(WriteError::Aborted) } else { Ok(()) }
     }
 
     pub fn savepoint(&self) -> Savepoint {
-        self.coordinator.get().map(|coordinator| coordinator.lock().savepoint()).unwrap_or_default()
+        let rows = self.coordinator.get().map(|coordinator| coordinator.lock().savepoint()).unwrap_or_default();
+        Savepoint { rows, step: self.draft.lock().savepoint() }
     }
 
     /// Notes that the writes after a savepoint are void. [`Self::undo_failed`] removes them.
     pub fn fail_since(&self, savepoint: Savepoint) {
+        if self.request.is_some() {
+            return;
+        }
         let mut since = self.failed_since.lock();
         *since = Some(since.map_or(savepoint, |other| other.min(savepoint)));
     }
@@ -130,10 +176,10 @@ impl Transaction {
             *self.failed_since.lock() = None;
             return Ok(());
         };
-        let mut calls = coordinator.lock().roll_back_to(savepoint);
+        let mut calls = coordinator.lock().roll_back_to(savepoint.rows);
         while !calls.is_empty() {
             // An undo may begin an intent, whose stamp the coordinator has to learn.
-            let router = self.router.clone().within(coordinator.clone());
+            let router = self.control.router.clone().within(coordinator.clone());
             let verdicts = router.call_ledgers(calls.clone(), verdict, deadline).await;
             let mut left = Vec::new();
             for (call, verdict) in calls.into_iter().zip(verdicts) {
@@ -145,6 +191,7 @@ impl Transaction {
             }
             calls = left;
         }
+        Box::pin(self.roll_back_draft(savepoint.step, deadline)).await?;
         self.failed_since.lock().take_if(|since| *since == savepoint);
         Ok(())
     }
@@ -170,7 +217,7 @@ impl Transaction {
         match self.commit(key, 0, deadline).await? {
             Commit::Done => Ok(true),
             Commit::Unknown => Ok(false),
-            Commit::Duplicate => match self.router.committed(key.home, key.key, deadline).await {
+            Commit::Duplicate => match self.control.router.committed(key.home, key.key, deadline).await {
                 Ok(Some(found)) if found.body != key.body => Err(WriteError::Aborted),
                 found => Ok(matches!(found, Ok(Some(_)))),
             },
@@ -182,12 +229,14 @@ impl Transaction {
         let deadline = deadline.max(Instant::now() + COMMIT_TIME);
         self.check_alive()?;
         self.undo_failed(deadline).await.inspect_err(|_| self.roll_back())?;
+        Box::pin(self.prepare(deadline)).await.inspect_err(|_| self.roll_back())?;
+        let deadline = deadline.max(Instant::now() + COMMIT_TIME);
         let rows = u32::try_from(rows).unwrap_or(u32::MAX);
-        let call = self.coordinator(key.home).lock().commit(key.key, key.body, rows, self.router.stamp());
+        let call = self.coordinator(key.home).lock().commit(key.key, key.body, rows, self.control.router.stamp());
         if !State::end(&self.state, State::Committing) {
             return Err(WriteError::Aborted);
         }
-        let outcome = match self.router.call_ledger(key.home, call, verdict, deadline).await {
+        let outcome = match self.control.router.call_ledger(key.home, call, verdict, deadline).await {
             Ok(Verdict::Committed(_)) => Ok(Commit::Done),
             Ok(Verdict::Duplicate) => Ok(Commit::Duplicate),
             Ok(_) => Err(WriteError::Aborted),
@@ -196,7 +245,12 @@ impl Transaction {
         };
         let may_have_committed = matches!(outcome, Ok(Commit::Done | Commit::Unknown));
         self.state.send_replace(if may_have_committed { State::Left } else { State::RolledBack });
-        outcome
+        match outcome {
+            Ok(Commit::Done) if !Box::pin(self.publish(deadline.max(Instant::now() + COMMIT_TIME))).await => {
+                Ok(Commit::Unknown)
+            }
+            outcome => outcome,
+        }
     }
 }
 

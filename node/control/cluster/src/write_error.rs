@@ -39,7 +39,9 @@ pub enum WriteError {
     Conflict,
     #[error("deadlock detected: the transaction waits for transaction {holder}, which waits for it")]
     Deadlock { holder: TxnId },
-    #[error("the time was up while the statement waited for transaction {holder}, which has changed the same rows")]
+    #[error(
+        "the time was up while the statement waited for transaction {holder}, which has changed the same rows or tables"
+    )]
     Blocked { holder: TxnId },
     #[error("the transaction was rolled back: it was ended, or its gateway lost touch with the workers")]
     Aborted,

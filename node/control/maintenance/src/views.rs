@@ -1,5 +1,6 @@
 //! Creates, refreshes and expires [materialized views](raftduck_query::materialized).
 
+use futures::future::BoxFuture;
 use raftduck_model::catalog::{Incremental, ObjectKind, ObjectName};
 use raftduck_model::meta::Meta;
 use raftduck_query::{Execution, StatementError};
@@ -48,6 +49,15 @@ pub async fn refresh(work: Execution<'_>, name: &ObjectName) -> Result<DdlAnswer
             None => StatementError::statement(format!("there is no materialized view {:?}", name.to_string())),
         });
     };
-    refresh::now(work, view.key()).await?;
+    // It stores only what is committed, so a transaction that has changed anything refreshes it at its end.
+    if work.control.transaction().is_none_or(|transaction| transaction.id().is_none()) {
+        refresh::now(Execution { control: &work.control.within(None), ..work }, view.key()).await?;
+    }
     ddl::apply(work, Vec::new(), "REFRESH MATERIALIZED VIEW").await
+}
+
+/// Refreshes the view with this key, unless it was dropped.
+pub fn refresh_by_key<'a>(work: Execution<'a>, key: &'a str) -> BoxFuture<'a, Result<(), StatementError>> {
+    let exists = work.control.view().meta.materialized_view(key).is_some();
+    Box::pin(async move { if exists { refresh::now(work, key).await } else { Ok(()) } })
 }

@@ -118,6 +118,6 @@ async fn live_catalog(control: &Control) -> Result<Catalog, Problem> {
 
 async fn change(control: &Control, ops: Vec<CatalogOp>) -> Result<(), Problem> {
     let command = control.view().meta.command(ops)?;
-    Box::pin(catalog::change(control, None, command, control.deadline())).await?;
+    catalog::change(control, None, command, control.deadline()).await?;
     Ok(())
 }

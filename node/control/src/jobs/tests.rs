@@ -98,7 +98,7 @@ async fn a_long_list_of_queues_waits_until_there_is_memory_for_it() {
 async fn a_list_of_queues_that_never_fits_into_memory_is_refused() {
     let answer = |_| says(&long_list_of_queues());
     let mut control = control(Fake { calls: watch::Sender::new(0), answer }).await;
-    control.answers = AnswerMemory::new(8 * COPIES * listing::LISTED_BYTES);
+    control.shared_mut().answers = AnswerMemory::new(8 * COPIES * listing::LISTED_BYTES);
     let problem = queues(&control, control.deadline()).await.err().unwrap();
     assert_eq!(problem.code(), Code::TooLarge);
     assert!(problem.body().hint.as_ref().unwrap().contains("GET /v1/queues/"), "{problem:?}");
@@ -119,7 +119,7 @@ impl Store for Scheduled {
 #[tokio::test]
 async fn one_partition_may_have_most_of_a_list_of_queues() {
     let mut control = control_of((1..=64).map(partition).collect(), Scheduled).await;
-    control.answers = AnswerMemory::new(8 * COPIES * listing::LISTED_BYTES);
+    control.shared_mut().answers = AnswerMemory::new(8 * COPIES * listing::LISTED_BYTES);
     assert_eq!(queues(&control, control.deadline()).await.unwrap().len(), 64);
 }
 

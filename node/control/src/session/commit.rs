@@ -1,13 +1,17 @@
 //! A session's transaction in the cluster: how statements join it, and how it ends.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use arrow::array::{ArrayRef, RecordBatch, StringArray};
+use raftduck_cluster::control::Control;
 use raftduck_cluster::transaction::{self, Commit, CommitKey, Outcome, Transaction};
 use raftduck_cluster::write_error::WriteError;
+use raftduck_maintenance::views;
 use raftduck_model::Feature;
+use raftduck_model::catalog::ObjectKind;
 use raftduck_model::ledger::TxnId;
-use raftduck_query::{Options, Snapshot, StatementRequest};
+use raftduck_query::{Execution, Options, Snapshot, StatementRequest};
 use raftduck_request::answer::record_batch;
 use raftduck_request::caller::Role;
 use raftduck_request::problem::{Code, Problem};
@@ -17,11 +21,26 @@ use raftduck_write::key;
 use tokio::time::Instant;
 
 use super::{Session, TransactionStatus};
-use crate::statement;
+
+const ROLLBACK_WAIT: Duration = Duration::from_secs(2);
 
 impl Session {
     pub(super) fn has_transactions(&self) -> bool {
         self.gateway().control.view().meta.has(Feature::Transactions)
+    }
+
+    /// The gateway as the open transaction sees it.
+    pub(super) fn control(&self) -> Control {
+        self.gateway().control.within(self.in_transaction(|open| open.started.clone()).flatten())
+    }
+
+    /// Waits until the last transaction's changes of the catalog are undone, so that no row is made for a table that is
+    /// about to get another version.
+    pub(super) async fn finish_rollback(&self) {
+        let ended = self.0.state.lock().rolled_back.take();
+        if let Some(ended) = ended {
+            ended.draft_ended(Instant::now() + ROLLBACK_WAIT).await;
+        }
     }
 
     /// None outside of a transaction, and below level 9.
@@ -40,6 +59,7 @@ impl Session {
 
     /// Makes the statement a part of the open transaction, if there is one.
     pub(super) async fn join(&self, mut asked: StatementRequest) -> Result<StatementRequest, Problem> {
+        self.finish_rollback().await;
         let Some(started) = self.started() else { return Ok(asked) };
         started.check_alive()?;
         if asked.call.settings.is_repeatable() {
@@ -96,10 +116,11 @@ impl Session {
         let Err(problem) = committed.await else {
             let refreshes = self.in_transaction(|open| std::mem::take(&mut open.refreshes)).unwrap_or_default();
             self.0.state.lock().end(true);
-            for asked in refreshes {
-                let (gateway, asked) =
-                    (self.gateway(), StatementRequest { deadline: Instant::now() + asked.timeout, ..asked });
-                if let Err(error) = statement::run(&gateway.control, &gateway.statements, &asked).await {
+            for (key, asked) in refreshes {
+                let asked = &StatementRequest { deadline: Instant::now() + asked.timeout, ..asked };
+                let work =
+                    Execution { control: &self.gateway().control, statements: &self.gateway().statements, asked };
+                if let Err(error) = views::refresh_by_key(work, &key).await {
                     self.0.notices.warn(format!("a materialized view was not refreshed after the commit: {error}"));
                 }
             }
@@ -111,19 +132,22 @@ impl Session {
         Err(Problem::new(Code::PartlyWritten, detail))
     }
 
-    /// A materialized view has only committed rows. So a statement that fills one is repeated after the commit.
+    /// A materialized view stores only what is committed. So a statement that fills one does so after the commit.
     pub(super) fn refresh_after_commit(&self, asked: &StatementRequest) {
         let name = match &*asked.head {
             ParsedStatement::Refresh { name } => name,
             ParsedStatement::CreateMaterializedView(head) if head.with_data => &head.name,
             _ => return,
         };
-        let head = Arc::new(ParsedStatement::Refresh { name: name.clone() });
-        let mut refresh = StatementRequest { head, snapshot: Snapshot::Newest, ..asked.clone() };
-        if refresh.call.transaction.take().is_some_and(|started| started.id().is_some()) {
+        let (meta, mut refresh) = (self.control().view().meta.clone(), asked.clone());
+        let name = meta.resolve(ObjectKind::View, name, &asked.call.search_path());
+        if let Some(view) = meta.materialized_views().find(|view| view.object.name == name)
+            && refresh.call.transaction.take().is_some_and(|started| started.id().is_some())
+        {
             self.in_transaction(|open| {
-                open.refreshes.retain(|earlier| earlier.head != refresh.head);
-                open.refreshes.push(refresh);
+                open.refreshes.retain(|(earlier, _)| earlier != view.key());
+                open.refreshes
+                    .push((view.key().to_owned(), StatementRequest { snapshot: Snapshot::Newest, ..refresh }));
             });
         }
     }
@@ -184,7 +208,7 @@ impl Session {
             .hint("raftduck.transactions lists those that this token may end"))
     }
 
-    fn transaction_id(&self, text: &str) -> Result<TxnId, Problem> {
+    pub(super) fn transaction_id(&self, text: &str) -> Result<TxnId, Problem> {
         let meta = self.gateway().control.view().meta.clone();
         self.require(Role::Read)?;
         self.bearer().role.require(Role::Write)?;

@@ -15,8 +15,6 @@ use raftduck_request::caller::{Caller, Role};
 use raftduck_request::meter::Meter;
 use raftduck_request::problem::{Code, Problem};
 use raftduck_rows::batch;
-use raftduck_sql::ParsedStatement;
-use raftduck_sql::head::CopyStatement;
 use raftduck_wire::http::DdlAnswer;
 use raftduck_write::computed::Evaluator;
 use raftduck_write::held;
@@ -65,7 +63,7 @@ impl Session {
         let read = move || Ok((body.read(&with_defaults, MESSAGE_BYTES, &room)?, room));
         let ((rows, notes), room) = gateway.run_blocking(self.bearer().caller, deadline, read).await?;
         notes.into_iter().for_each(|note| self.0.notices.add(note));
-        let (control, statements, caller) = (&gateway.control, &gateway.statements, self.bearer().caller);
+        let (control, statements, caller) = (&self.control(), &gateway.statements, self.bearer().caller);
         let evaluator =
             Evaluator { control, statements, table: &table, caller, room: &room, deadline, repeatable: None };
         let rows = evaluator.complete(rows).await?;
@@ -96,7 +94,7 @@ impl Session {
         statement: &Statement,
         asked: &StatementRequest,
     ) -> Result<StatementOutcome, Problem> {
-        let (control, statements) = (&self.gateway().control, &self.gateway().statements);
+        let (control, statements) = (&self.control(), &self.gateway().statements);
         let run = || async { Ok(statement::run(control, statements, asked).await?) };
         let Some(is_replay) = self.in_transaction(|open| open.is_replay) else { return run().await };
         if is_replay {
@@ -117,11 +115,10 @@ impl Session {
                 .map(|()| returned.map_or(StatementOutcome::Written(answer), StatementOutcome::Answer));
         }
         self.store_early(key).await?;
-        if is_atomic && statement.head().is_some_and(|head| changes_only_rows(head)) {
-            return run().await;
+        if is_atomic {
+            return run().await.inspect(|_| self.refresh_after_commit(asked));
         }
-        self.warn_of_effects();
-        let outcome = run().await.inspect(|_| self.refresh_after_commit(asked));
+        let outcome = run().await;
         if !matches!(&outcome, Ok(StatementOutcome::Written(written)) if written.rows == 0 && !written.created) {
             let words: Vec<_> = statement.sql().split_whitespace().take(20).collect();
             self.record(None, format!("{:.80}", words.join(" ")), outcome.as_ref().err());
@@ -133,8 +130,7 @@ impl Session {
     pub(super) async fn store_if_read(&self, asked: &StatementRequest) -> Result<(), Problem> {
         let (gateway, tables) =
             (self.gateway(), self.in_transaction(|open| open.writes.held_tables()).unwrap_or_default());
-        if !tables.is_empty() && Box::pin(held::may_read(&gateway.control, &gateway.statements, asked, &tables)).await?
-        {
+        if !tables.is_empty() && Box::pin(held::may_read(&self.control(), &gateway.statements, asked, &tables)).await? {
             self.store_early(asked.call().key.as_deref()).await?;
         }
         Ok(())
@@ -149,11 +145,7 @@ impl Session {
 
     fn warn_of_effects(&self) {
         if self.in_transaction(|open| open.is_explicit && !std::mem::replace(&mut open.is_warned, true)) == Some(true) {
-            self.0.notices.warn(if self.has_transactions() {
-                "this statement takes effect now: ROLLBACK cannot undo it"
-            } else {
-                "the writes of this transaction so far take effect now: ROLLBACK cannot undo them"
-            });
+            self.0.notices.warn("the writes of this transaction so far take effect now: ROLLBACK cannot undo them");
         }
     }
 
@@ -213,7 +205,7 @@ impl Session {
             }
         };
         let request = Write { target: Target::Table(table), key, within, digest, meter: Meter::default(), deadline };
-        Box::pin(rows::write(&gateway.control, request, split)).await.map(drop)
+        Box::pin(rows::write(&self.control(), request, split)).await.map(drop)
     }
 
     /// Notes a write for a later ROLLBACK, unless it is known to have done nothing.
@@ -227,9 +219,4 @@ impl Session {
         };
         self.in_transaction(|open| open.writes.add_effect(position, what));
     }
-}
-
-fn changes_only_rows(statement: &ParsedStatement) -> bool {
-    use ParsedStatement::*;
-    matches!(statement, InsertValues(_) | InsertSelect(_) | Change(_) | Copy(CopyStatement::From { .. }))
 }

@@ -25,6 +25,8 @@ pub(super) struct State {
     initial: Arc<Settings>,
     settings: Scoped,
     pub transaction: Option<Transaction>,
+    /// The last transaction, while its rollback may go on.
+    pub rolled_back: Option<Arc<transaction::Transaction>>,
 }
 
 #[derive(Clone, Default)]
@@ -46,8 +48,8 @@ pub(super) struct Transaction {
     pub started: Option<Arc<transaction::Transaction>>,
     /// That of the script which has begun it.
     pub key: Option<CommitKey>,
-    /// Refreshes of materialized views, which have to run again once its writes are visible.
-    pub refreshes: Vec<StatementRequest>,
+    /// The keys of the materialized views to refresh after its commit, each with the statement that asked for it.
+    pub refreshes: Vec<(String, StatementRequest)>,
     /// Whether it has committed under its key before, so that its writes are skipped.
     pub is_replay: bool,
     settings_before: Scoped,
@@ -121,8 +123,9 @@ impl State {
     pub(super) fn end(&mut self, is_committed: bool) -> Writes {
         let Some(transaction) = self.transaction.take() else { return Writes::default() };
         // An open result may still refer to it.
-        transaction.started.inspect(|started| started.roll_back());
+        transaction.started.as_ref().inspect(|started| started.roll_back());
         if !is_committed {
+            self.rolled_back = transaction.started.or(self.rolled_back.take());
             self.settings = transaction.settings_before;
         }
         self.settings.local = None;

@@ -1,4 +1,4 @@
-//! The writes of a transaction: rows that the gateway holds, and changes that have taken effect outside of it.
+//! The writes of a transaction: rows that the gateway holds, and, below level 9, changes that have taken effect.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -125,6 +125,6 @@ impl Writes {
             Code::NotSupported,
             format!("ROLLBACK cannot undo what has taken effect. This stays: {effects}"),
         )
-        .hint("changes of the catalog take effect at once; before an upgrade to level 9 is finalised, most writes do"))
+        .hint("most writes take effect at once until the upgrade is finalised"))
     }
 }

@@ -1,5 +1,6 @@
 //! Writes rows whose fields may have changed. Rows that fit take the usual path, at no further cost.
 
+use raftduck_cluster::control::Control;
 use raftduck_formats::{Body, MemoryReserver};
 use raftduck_model::Table;
 use raftduck_request::caller::{Caller, Role};
@@ -15,6 +16,7 @@ impl Upload<'_> {
     /// Calls `write`, and alters the table for as long as that helps it to accept the rows.
     pub(super) async fn evolving<F>(
         &self,
+        control: &Control,
         name: &str,
         options: &Options,
         write: impl Fn() -> F,
@@ -35,7 +37,7 @@ impl Upload<'_> {
             if Instant::now() >= self.deadline {
                 return Err(Problem::busy("the table was not altered for these rows in time"));
             }
-            let Target::Table(table) = self.target(name, options, bearer.role).await? else { return Err(refusal) };
+            let Target::Table(table) = self.target(control, name, options).await? else { return Err(refusal) };
             let parsed_by = gateway.statements.with_defaults(&gateway.control, self.deadline, &table).await?;
             let (body, room) =
                 (self.body.clone(), gateway.bodies.growing(Caller::Anonymous, self.reservation.bytes())?);
@@ -43,15 +45,8 @@ impl Upload<'_> {
             match gateway.run_blocking(self.reservation.caller(), self.deadline, evolve).await? {
                 Some(wanted) => {
                     self.session.require(Role::Admin)?;
-                    Box::pin(alter::evolve(
-                        &gateway.control,
-                        &gateway.statements,
-                        bearer,
-                        &table,
-                        &wanted,
-                        self.deadline,
-                    ))
-                    .await?;
+                    Box::pin(alter::evolve(control, &gateway.statements, bearer, &table, &wanted, self.deadline))
+                        .await?;
                 }
                 // Another request may have altered the table.
                 None if catalog_version() > known => {}

@@ -122,7 +122,7 @@ impl Load<'_> {
         let Upload { digest, deadline, .. } = *self.upload;
         let (target, meter) = (Target::Table(self.table.clone()), self.upload.meter.clone());
         let mode = WriteMode { alone: true, ..self.on_conflict.into() };
-        let read = |splitter| self.upload.parse_and_split(splitter, self.notes);
+        let read = |splitter| self.upload.parse_and_split(self.control(), splitter, self.notes);
         write_in_mode(self.control(), Write { target, key, within: None, digest, meter, deadline }, mode, read).await
     }
 

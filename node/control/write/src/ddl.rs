@@ -96,7 +96,8 @@ pub async fn change(work: Execution<'_>, command: MetaCommand, done: &str) -> Re
 
 /// The same statement under the same key counts as the same change, whichever gateway receives it.
 pub(crate) fn request_id(asked: &StatementRequest) -> Option<Uuid> {
-    let key = asked.call.key.as_ref()?;
+    // A transaction has a key of its own.
+    let key = asked.call.key.as_ref().filter(|_| asked.call.transaction.is_none())?;
     Some(Uuid::from_u64_pair(body_digest(key.as_bytes()).0, body_digest(asked.sql.as_bytes()).0))
 }
 

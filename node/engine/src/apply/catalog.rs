@@ -171,9 +171,11 @@ impl KnownSchemas {
         self.definitions.read().get(&table).map(|definition| definition.version)
     }
 
-    /// Whether the physical table no longer has the columns of this version.
-    pub(crate) fn is_outdated(&self, table: TableId, version: SchemaVersion) -> bool {
-        self.definitions.read().get(&table).is_some_and(|definition| definition.is_revised_since(version))
+    /// Whether this version of the table can no longer be made of the physical one.
+    pub(crate) fn is_outdated(&self, table: &Table) -> bool {
+        self.definitions.read().get(&table.id).is_some_and(|stored| {
+            stored.is_revised_since(table.version) || table.is_provisional() && stored.version > table.stored_version()
+        })
     }
 
     /// The number of columns of the physical table, without the hidden ones. None if there is no physical table.

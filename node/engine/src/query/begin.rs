@@ -146,7 +146,7 @@ pub(crate) fn begin(
 
 /// Refuses a query for columns that were changed or dropped here. Its views are wrong then, if they could be made.
 pub(super) fn check_current(shared: &Shared, spec: &QuerySpec) -> Result<(), QueryError> {
-    let outdated = spec.tables.iter().find(|table| shared.schemas.is_outdated(table.id, table.version));
+    let outdated = spec.tables.iter().find(|table| shared.schemas.is_outdated(table));
     outdated.map_or(Ok(()), |table| Err(QueryError::Altered(table.name.clone())))
 }
 

@@ -157,6 +157,15 @@ impl Table {
         }
     }
 
+    /// Checks the number of versions, and the size with their history.
+    pub(crate) fn check_limits(&self) -> Result<(), MetaError> {
+        self.check_versions()?;
+        if self.definition_bytes() <= limits::DEFINITION_BYTES {
+            return Ok(());
+        }
+        Err(MetaError::invalid(format!("table {:?} has too many changes: copy it into a new table", self.name)))
+    }
+
     fn check_versions(&self) -> Result<(), MetaError> {
         if self.version.0 < limits::TABLE_VERSIONS {
             return Ok(());

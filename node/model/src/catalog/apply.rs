@@ -22,38 +22,42 @@ pub(crate) struct Applied {
     pub table: Option<TableId>,
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Mode {
+    Final,
+    /// For a transaction that may roll back.
+    Reversible,
+}
+
 struct Batch<'a> {
     catalog: &'a mut Catalog,
     level: u32,
+    mode: Mode,
     applied: Applied,
 }
 
 impl Catalog {
     /// Applies all operations or none, by the rules of a cluster at `level`.
-    pub(crate) fn apply_batch(&mut self, ops: Vec<CatalogOp>, level: u32) -> Result<Applied, MetaError> {
+    pub(crate) fn apply_batch(&mut self, ops: Vec<CatalogOp>, level: u32, mode: Mode) -> Result<Applied, MetaError> {
         let before = (ops.len() > 1).then(|| self.clone());
-        let mut batch = Batch { catalog: self, level, applied: Applied::default() };
+        let mut batch = Batch { catalog: self, level, mode, applied: Applied::default() };
         let outcome = ops.into_iter().try_for_each(|op| batch.apply(op)).map(|()| batch.applied);
         match (&outcome, before) {
-            (Ok(applied), _) if applied.is_changed => {
-                self.trim_dropped();
-                self.drop_orphaned_sequences();
-                self.drop_orphaned_storage();
-            }
+            (Ok(applied), _) if applied.is_changed => self.clean_up(mode),
             (Err(_), Some(before)) => *self = before,
             _ => {}
         }
         outcome
     }
 
-    pub(crate) fn reserve_values(&mut self, id: ObjectId, count: u64) -> Result<MetaReply, MetaError> {
-        let object = self.objects.iter_mut().find(|object| object.id == id).map(Arc::make_mut);
-        let Some(Object { name, definition: Definition::Sequence(sequence), .. }) = object else {
-            return Err(MetaError::invalid("the sequence was dropped"));
-        };
-        let exhausted = || MetaError::invalid(format!("sequence {:?} has reached its last value", name.to_string()));
-        let (first, count) = sequence.reserve(count).ok_or_else(exhausted)?;
-        Ok(MetaReply::Values { first, increment: sequence.increment, count })
+    /// Removes what a change has left without use.
+    pub(crate) fn clean_up(&mut self, mode: Mode) {
+        // Transactions would wait for each other, since each gives up the same dropped table.
+        if mode == Mode::Final {
+            self.trim_dropped();
+        }
+        self.drop_orphaned_sequences();
+        self.drop_orphaned_storage();
     }
 
     /// Adds a table that a recovery found in the partitions, and its schema if that was lost too.
@@ -70,13 +74,27 @@ impl Catalog {
     }
 }
 
+impl Object {
+    pub(crate) fn reserve_values(&mut self, count: u64) -> Result<MetaReply, MetaError> {
+        let Self { name, definition: Definition::Sequence(sequence), .. } = self else {
+            return Err(MetaError::invalid("the sequence was dropped"));
+        };
+        let exhausted = || MetaError::invalid(format!("sequence {:?} has reached its last value", name.to_string()));
+        let (first, count) = sequence.reserve(count).ok_or_else(exhausted)?;
+        Ok(MetaReply::Values { first, increment: sequence.increment, count })
+    }
+}
+
 impl Batch<'_> {
     fn apply(&mut self, op: CatalogOp) -> Result<(), MetaError> {
         match op {
             CatalogOp::CreateTable { table, if_not_exists } => self.create_table(*table, if_not_exists)?,
+            CatalogOp::AlterTable { table, change } if self.mode == Mode::Reversible => {
+                self.put_table(self.table(&table)?.altered_reversibly(change)?)?;
+            }
             CatalogOp::AlterTable { table, change } => self.put_table(self.table(&table)?.altered(change)?)?,
             CatalogOp::Expect { table, version } => {
-                if self.catalog.tables.get(&table).is_none_or(|table| table.version != version) {
+                if self.catalog.tables.get(&table).is_none_or(|table| table.without_retained().version != version) {
                     return Err(MetaError::invalid("the table was altered or dropped meanwhile: try again"));
                 }
             }

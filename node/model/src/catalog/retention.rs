@@ -4,13 +4,12 @@ use super::{Catalog, DroppedTable};
 use crate::ids::TableId;
 use crate::limits;
 use crate::name::SchemaName;
+use crate::table::Table;
 
 impl Catalog {
-    /// Whether the table's rows are to be deleted. That is final.
-    pub fn is_purged(&self, table: TableId) -> bool {
-        table < self.next_table
-            && !self.tables.contains_key(&table)
-            && self.dropped.iter().all(|dropped| dropped.table.id != table)
+    /// A table that exists, or that can be brought back.
+    pub(crate) fn kept_table(&self, id: TableId) -> Option<&Table> {
+        self.tables.get(&id).or_else(|| self.dropped.iter().map(|dropped| &dropped.table).find(|table| table.id == id))
     }
 
     /// When the first dropped table or temporary schema expires.

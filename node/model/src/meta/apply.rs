@@ -38,6 +38,7 @@ impl Meta {
                 Ok(MetaReply::Done)
             }
             MetaCommand::ChangeCatalog { .. }
+            | MetaCommand::ChangeDraft { .. }
             | MetaCommand::CreateTable { .. }
             | MetaCommand::DropTable { .. }
             | MetaCommand::AddColumn { .. }
@@ -46,7 +47,7 @@ impl Meta {
                 let next_values = self.sequences().map(|(object, sequence)| (object.id, sequence.next)).collect();
                 Ok(MetaReply::Sequences { next_values })
             }
-            MetaCommand::ReserveValues { sequence, count } => self.catalog.reserve_values(sequence, count),
+            MetaCommand::ReserveValues { sequence, count } => self.reserve_values(sequence, count),
             MetaCommand::ChangeOnce { request, since, change } => self.change_once(request, since, *change),
         }
     }
@@ -54,7 +55,7 @@ impl Meta {
     /// The new definition of the table that the command would create or change, or none if it would change nothing.
     /// Used to check a command before it is proposed.
     pub fn table_after(&self, command: &MetaCommand) -> Option<Table> {
-        match self.clone().apply(command.clone()) {
+        match (Self { drafts: Vec::new(), ..self.clone() }).apply(command.clone()) {
             Ok(MetaReply::Table { table }) if self.tables.get(&table.id) != Some(&table) => Some(table),
             _ => None,
         }

@@ -84,14 +84,22 @@ impl Meta {
         if matches!(command, MetaCommand::ChangeCatalog { .. }) {
             self.require(Feature::Catalog)?;
         }
-        let ops = command.into_ops().ok_or_else(|| MetaError::invalid("only changes of the catalog have a number"))?;
         let first_new = self.catalog.next_table;
-        let applied = self.catalog.apply_batch(ops, self.level)?;
+        let applied = match command {
+            MetaCommand::ChangeDraft { txn, begun, action } => self.change_draft(txn, begun, action)?,
+            command => {
+                let ops = command.into_ops();
+                self.change_committed(
+                    ops.ok_or_else(|| MetaError::invalid("only changes of the catalog have a number"))?,
+                )?
+            }
+        };
         self.catalog_version += u64::from(applied.is_changed);
-        if self.everywhere.is_none() && self.catalog.tables.range(first_new..).any(|(_, table)| table.is_replicated()) {
+        let is_new_and_replicated = |table: &Table| table.id >= first_new && table.is_replicated();
+        if self.everywhere.is_none() && self.stored_tables().any(is_new_and_replicated) {
             self.create_replicated_partition();
         }
-        let table = applied.table.and_then(|id| self.catalog.tables.get(&id)).cloned();
+        let table = applied.table.and_then(|id| self.stored_table(id)).map(Table::without_retained);
         Ok((table.map_or(MetaReply::Done, |table| MetaReply::Table { table }), applied.table))
     }
 }

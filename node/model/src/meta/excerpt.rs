@@ -39,6 +39,7 @@ impl Meta {
                 next_table: self.catalog.next_table,
                 ..Catalog::default()
             },
+            drafts: Vec::new(),
             requests: self.requests.clone(),
             next_replica: self.next_replica,
             recovered_stamp: self.recovered_stamp,

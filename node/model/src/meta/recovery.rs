@@ -93,6 +93,9 @@ impl Meta {
                 partition.state = PartitionState::Creating;
             }
         }
+        // These have lost some of their changes.
+        let outdated: Vec<_> = to.tables.iter().filter_map(|table| self.holder(table.id)).collect();
+        self.drafts.retain(|draft| !outdated.contains(&draft.txn));
         to.tables.into_iter().for_each(|table| self.catalog.restore(table));
         self.epoch = to.epoch;
         self.catalog_version = to.catalog_version;

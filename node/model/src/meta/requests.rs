@@ -70,14 +70,14 @@ impl Meta {
         let (reply, table) = self.change_catalog(change)?;
         // Requests that changed nothing are not remembered, since they may be repeated.
         if self.catalog_version > before {
-            let version = table.and_then(|id| self.tables.get(&id)).map(|table| table.version);
+            let version = table.and_then(|id| self.stored_table(id)).map(|table| table.version);
             self.requests.remember(CompletedRequest { request, catalog_version: self.catalog_version, table, version });
         }
         Ok(reply)
     }
 
     fn reply_again(&self, done: CompletedRequest) -> MetaReply {
-        match (done.table.and_then(|id| self.tables.get(&id)), done.version) {
+        match (done.table.and_then(|id| self.stored_table(id)), done.version) {
             (Some(table), Some(version)) => MetaReply::Table { table: table.at(version) },
             // The table was dropped, by this request or by a later one.
             _ => MetaReply::Done,

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use super::{Change, Location, Meta, Partition, Replica, Requests, RestartPermit, StoreInfo};
+use super::{Change, Draft, Location, Meta, Partition, Replica, Requests, RestartPermit, StoreInfo};
 use crate::catalog::{Catalog, DroppedTable, Object, Schema};
 use crate::ids::{ClusterId, Epoch, ObjectId, ReplicaId, StoreId, TableId};
 use crate::stamp::Stamp;
@@ -53,6 +53,8 @@ struct Stored<'a> {
     dropped: Cow<'a, [DroppedTable]>,
     #[serde(default, skip_serializing_if = "is_default")]
     recovered_stamp: Stamp,
+    #[serde(default, skip_serializing_if = "is_default")]
+    drafts: Cow<'a, [Draft]>,
 }
 
 impl Serialize for Meta {
@@ -82,6 +84,7 @@ impl Serialize for Meta {
             last_object: self.catalog.last_object,
             dropped: Cow::Borrowed(&self.catalog.dropped),
             recovered_stamp: self.recovered_stamp,
+            drafts: Cow::Borrowed(&self.drafts),
         };
         stored.serialize(serializer)
     }
@@ -109,6 +112,7 @@ impl<'de> Deserialize<'de> for Meta {
             requests: stored.requests.into_owned(),
             next_replica: stored.next_replica,
             recovered_stamp: stored.recovered_stamp,
+            drafts: stored.drafts.into_owned(),
             catalog: Catalog {
                 tables: stored.tables.into_owned(),
                 next_table: stored.next_table,

@@ -8,6 +8,7 @@ use crate::limits;
 
 mod catalog;
 mod changes;
+mod drafts;
 mod everywhere;
 mod excerpt;
 mod levels;

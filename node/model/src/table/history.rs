@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+use super::retained::Retained;
 use super::{Column, Distribution, Table, is_default};
 use crate::column::ColumnType;
 use crate::ids::{ColumnId, SchemaVersion};
@@ -15,6 +16,12 @@ pub struct History {
     pub(crate) revisions: Vec<Revision>,
     #[serde(default, skip_serializing_if = "is_default")]
     pub pending: Option<Box<PendingChange>>,
+    /// The columns that are only there for a rollback.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(crate) retained: Vec<Retained>,
+    /// See [`Table::stored_version`].
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(crate) provisional_after: Option<SchemaVersion>,
 }
 
 /// A version that changed or dropped a column.
@@ -88,7 +95,7 @@ pub(super) enum Step<'a> {
 }
 
 impl Table {
-    /// The table as it was at `version`, or as it is if `version` is newer. It has no pending change.
+    /// The table as it was at `version`, or as it is if `version` is newer. It has only the history of its columns.
     pub fn at(&self, version: SchemaVersion) -> Table {
         self.rewind(version).0
     }
@@ -122,7 +129,7 @@ impl Table {
     /// The table at `version`, and the steps that lead from there to this one.
     pub(super) fn rewind(&self, version: SchemaVersion) -> (Table, Vec<Step<'_>>) {
         let (mut table, mut steps) = (self.clone(), Vec::new());
-        table.history.pending = None;
+        table.history = History { revisions: table.history.revisions, ..History::default() };
         if version >= self.version {
             return (table, steps);
         }

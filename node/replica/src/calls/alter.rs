@@ -3,17 +3,24 @@
 use std::sync::Arc;
 
 use raftduck_model::catalog::{CatalogOp, TableChange};
+use raftduck_model::ledger::TxnId;
 use raftduck_model::meta::{Meta, MetaCommand};
 use raftduck_model::table::PendingChange;
 use raftduck_model::{KeyDigest, Part, Table};
 use raftduck_wire::proto::store::refused::Code;
 use tokio::time::{Instant, timeout_at};
 
+use super::append::blocked;
 use super::{Failure, not_leader, refuse};
 use crate::leadership::{Leadership, LeadershipEnded, Write};
 use crate::local_replica::LocalReplica;
 use crate::member::Member;
 use crate::rows::TableError;
+
+enum Obstacle {
+    Draft(TxnId),
+    Definition(Box<Table>),
+}
 
 /// [`Leadership::submit`], once the rows are checked against the table's newest definition. `request` is their
 /// idempotency key. With `if_current`, rows that would need a conversion are refused.
@@ -28,13 +35,15 @@ pub(super) async fn submit(
 ) -> Result<bool, Failure> {
     let mut checked = None;
     loop {
-        let newest = {
+        let obstacle = {
             // While it is borrowed, the catalog cannot change. So rows that were not checked for a pending change are
             // ahead of the empty write with which its validation begins.
             let meta = member.meta.borrow();
-            match stricter(&meta, &write.table).filter(|newest| checked.as_ref() != Some(*newest)) {
-                Some(newest) => newest.clone(),
-                None => return Ok(leadership.submit(write)),
+            let newest = stricter(&meta, &write.table).filter(|newest| checked.as_ref() != Some(*newest));
+            match (holder(&meta, &write), newest) {
+                (Some(holder), _) => Obstacle::Draft(holder),
+                (None, Some(newest)) => Obstacle::Definition(Box::new(newest.clone())),
+                (None, None) => return Ok(leadership.submit(write)),
             }
         };
         match leadership.look_up(request).await.map_err(|LeadershipEnded| not_leader(local))? {
@@ -43,18 +52,35 @@ pub(super) async fn submit(
             Some(_) => {
                 return Err(refuse(Code::UnknownOutcome, "the rows are on their way: retry them with the same key"));
             }
-            None if if_current && newest.is_revised_since(write.table.version) => {
-                return Err(refuse(Code::Outdated, "the table was altered"));
-            }
-            None => admit(member, &write.part, &write.table, &newest, deadline).await?,
+            None => {}
         }
+        let newest = match obstacle {
+            Obstacle::Draft(holder) => {
+                let writer = write.ledger.writer;
+                drop(write);
+                return Err(blocked(member, local, writer, holder).await);
+            }
+            Obstacle::Definition(newest) => *newest,
+        };
+        if if_current && newest.is_revised_since(write.table.version) {
+            return Err(refuse(Code::Outdated, "the table was altered"));
+        }
+        admit(member, &write.part, &write.table, &newest, deadline).await?;
         checked = Some(newest);
     }
 }
 
+/// Another transaction that has changed or dropped the table, and for whose end the write has to wait.
+fn holder(meta: &Meta, write: &Write) -> Option<TxnId> {
+    let (own, changes_rows) =
+        (write.ledger.writer.map(|writer| writer.txn), write.part.rows > 0 || write.ledger.deletes);
+    meta.holder(write.table.id).filter(|holder| changes_rows && Some(*holder) != own)
+}
+
 /// The newest definition of a table, if rows of the version `sent` have to be checked against it.
 fn stricter<'a>(meta: &'a Meta, sent: &Table) -> Option<&'a Table> {
-    meta.tables.get(&sent.id).filter(|newest| newest.is_revised_since(sent.version) || newest.history.pending.is_some())
+    meta.stored_table(sent.id)
+        .filter(|newest| newest.is_revised_since(sent.version) || newest.history.pending.is_some())
 }
 
 /// Checks that rows of the version `sent` are valid in the `newest` one. If they violate its pending change, aborts
@@ -79,7 +105,9 @@ async fn admit(member: &Member, part: &Part, sent: &Table, newest: &Table, deadl
     {
         return Err(refuse(Code::Incompatible, format!("the table was altered, and the rows no longer fit: {why}")));
     }
-    let Some(pending) = &newest.history.pending else { return Ok(()) };
+    // A draft's transaction does not write while it checks a change.
+    let is_committed = member.meta.borrow().holder(newest.id).is_none();
+    let Some(pending) = newest.history.pending.as_ref().filter(|_| is_committed) else { return Ok(()) };
     if (member.config.wall_clock)() <= pending.expires
         && let Ok(next) = newest.clone().with_change(&pending.column, pending.change.clone())
         && violation(next).await?.is_none()

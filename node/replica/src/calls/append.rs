@@ -127,7 +127,7 @@ async fn stamped(
 }
 
 /// The refusal names the holder if it is still in the way after a short wait.
-async fn blocked(member: &Member, local: &LocalReplica, writer: Option<Writer>, holder: TxnId) -> Failure {
+pub(super) async fn blocked(member: &Member, local: &LocalReplica, writer: Option<Writer>, holder: TxnId) -> Failure {
     let Some(rows) = &local.rows else { return not_leader(local) };
     let has_left = ledger::wait_for(member, rows, holder, ledger::SETTLE_TIME).await;
     let own = writer.and_then(|writer| rows.with_ledger(|ledger| ledger.intent(writer.txn)));
@@ -320,7 +320,7 @@ async fn table_at(
     let Ok(Ok(meta)) = told.await else {
         return Err(refuse(Code::SchemaBehind, format!("this store does not know table {id} yet")));
     };
-    match meta.tables.get(&id) {
+    match meta.stored_table(id) {
         Some(table) => Ok(Arc::new(table.at(version))),
         None => Err(dropped()),
     }

@@ -53,13 +53,24 @@ pub(super) async fn call(
     Ok(Written { reply: serde_json::to_vec(&reply).unwrap_or_default().into(), stamp, begun, ..Written::default() })
 }
 
-/// Waits until a transaction has ended here, or has undone some of its writes. Returns whether it has.
+/// Waits until a transaction has ended here, has undone some of its writes, or has changed its draft of the catalog.
+/// Returns whether it has.
 pub(super) async fn wait_for(member: &Member, rows: &Lookahead, holder: TxnId, most: Duration) -> bool {
-    let state = || rows.with_ledger(|ledger| ledger.intent(holder)).map(|intent| intent.epoch);
-    let Some(epoch) = state() else { return true };
+    let (mut positions, mut meta) = (rows.positions(), member.meta.clone());
+    let state = || {
+        let epoch = rows.with_ledger(|ledger| ledger.intent(holder)).map(|intent| intent.epoch);
+        (epoch, member.meta.borrow().draft(holder).map(|draft| draft.version))
+    };
+    let before = state();
+    if before == (None, None) {
+        return true;
+    }
     member.settler.awaited.notify_one();
-    let mut positions = rows.positions();
-    let changed = async { while state() == Some(epoch) && positions.changed().await.is_ok() {} };
+    let changed = async {
+        while state() == before
+            && tokio::select! { it = positions.changed() => it.is_ok(), it = meta.changed() => it.is_ok() }
+        {}
+    };
     timeout(most, changed).await.is_ok()
 }
 

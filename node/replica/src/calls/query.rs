@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use futures::stream::BoxStream;
 use futures::{StreamExt, stream};
-use raftduck_model::meta::TableStatus;
+use raftduck_model::meta::{Meta, TableStatus};
 use raftduck_model::{GroupId, LogIndex, PartitionId, Stamp, Table, TableId, limits};
 use raftduck_txn::Visibility;
 use raftduck_wire::proto::store::query_error::Code;
@@ -44,10 +44,12 @@ async fn start(member: &Member, mut request: QueryRequest) -> Result<QueryAnswer
     let groups = held(member, &request.partitions)?;
     let consistency = request.consistency();
     let has_time_travel = tables.iter().any(|table| table.time_travel.is_some());
+    let mut readable = tables.clone();
+    readable.iter_mut().for_each(|table| member.meta.borrow().adapt_to_drafts(table));
     let statement = Statement {
         sql: request.sql,
         checked_by: request.checked_by,
-        tables: tables.clone(),
+        tables: readable,
         partitions: request.partitions.iter().map(|bound| PartitionId(bound.partition)).collect(),
         temporary_tables: given,
         in_any_order: request.in_any_order,
@@ -166,12 +168,13 @@ async fn read_indexes(
     let mut meta = member.meta.clone();
     for table in tables {
         // The gateway may know a newer catalog than this store.
-        let heard = meta.wait_for(|meta| meta.table_status(table.id, table.version) != TableStatus::Unknown);
-        let standing = match timeout_at(deadline, heard).await {
+        let status = |meta: &Meta| meta.table_status(table.id, table.stored_version());
+        let standing = match timeout_at(deadline, meta.wait_for(|meta| status(meta) != TableStatus::Unknown)).await {
+            Ok(Ok(meta)) if meta.committer(table.id).is_some() => TableStatus::Altered,
             Ok(Ok(meta)) if meta.tables.get(&table.id).is_some_and(|now| now.renames > table.renames) => {
                 TableStatus::Altered
             }
-            Ok(Ok(meta)) => meta.table_status(table.id, table.version),
+            Ok(Ok(meta)) => status(&meta),
             _ => return Err(not_ready(&[GroupId::META])),
         };
         if standing != TableStatus::Current {

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use raftduck_model::ledger::{LedgerOp, TxnId, Writer};
+use raftduck_model::meta::{DraftAction, MetaCommand};
 use raftduck_model::{LogTime, PartitionId, Stamp};
 use raftduck_txn::{ABANDONED_AFTER, Call, HomeRecord, Intent, Reply, Status, Verdict};
 use tokio::time::{Instant, timeout};
@@ -52,7 +53,7 @@ impl Led {
 type Calls = Vec<(PartitionId, Call)>;
 
 pub(crate) async fn run(member: Arc<Member>) {
-    tokio::join!(settle_all(&member), sweep_all(&member));
+    tokio::join!(settle_all(&member), sweep_all(&member), end_drafts(&member));
 }
 
 fn led(member: &Member) -> Vec<Led> {
@@ -152,6 +153,35 @@ async fn settle(
     if is_unfinished { Verdict::Unfinished } else { Verdict::Done }
 }
 
+/// Ends the drafts of the catalog whose homes have decided.
+async fn end_drafts(member: &Member) {
+    let mut meta = member.meta.clone();
+    while meta.wait_for(|meta| !meta.drafts.is_empty()).await.is_ok() {
+        tokio::time::sleep(SETTLE_INTERVAL).await;
+        let drafts: Vec<_> = meta.borrow().drafts.iter().map(|draft| (draft.txn, draft.begun)).collect();
+        let led = led(member);
+        let homes =
+            drafts.into_iter().filter_map(|draft| Some((led.iter().find(|led| led.id == draft.0.home)?, draft)));
+        join_all(homes.map(|(home, (txn, begun))| end_draft(member, home, txn, begun))).await;
+    }
+}
+
+async fn end_draft(member: &Member, home: &Led, txn: TxnId, begun: Stamp) {
+    // A transaction has a record before it has a draft.
+    if let Status::Open { .. } = home.rows.with_ledger(|ledger| ledger.status(txn, begun)) {
+        return;
+    }
+    let abandon = propose(txn.home, LedgerOp::Abandon { txn, begun, forced: false }, begun);
+    let is_committed = match ask(member, vec![abandon]).await.pop().flatten() {
+        Some(Reply::Verdict(Verdict::Committed(_))) => true,
+        Some(Reply::Verdict(Verdict::Aborted)) => false,
+        _ => return,
+    };
+    let end = MetaCommand::ChangeDraft { txn, begun, action: DraftAction::End { is_committed } };
+    // If this fails, the next round finds the draft again.
+    let _ = member.propose_meta(&end, Instant::now() + CALL_TIME).await;
+}
+
 async fn sweep_all(member: &Member) {
     loop {
         tokio::time::sleep(SWEEP_INTERVAL).await;
@@ -170,6 +200,7 @@ async fn sweep_all(member: &Member) {
                 HomeRecord::Open { txn, begun, .. } => {
                     calls.push(propose(txn.home, LedgerOp::Abandon { txn, begun, forced: false }, begun))
                 }
+                HomeRecord::Committed { txn, .. } if member.meta.borrow().draft(txn).is_some() => {}
                 HomeRecord::Committed { txn, partitions, .. } => commits.push((txn, partitions)),
             }
         }
@@ -182,7 +213,7 @@ fn expiries(member: &Member, led: &Led) -> Calls {
     let meta = member.meta.borrow().clone();
     let expire = led.rows.with_ledger(|ledger| ledger.histories()).into_iter().filter_map(|history| {
         let table = history.table;
-        let horizon = match meta.tables.get(&table) {
+        let horizon = match meta.stored_table(table) {
             Some(known) => history.due(led.now, known.history_time())?,
             None if meta.is_purged(table) && !led.rows.tables().contains(&table) => Stamp::MAX,
             None => return None,

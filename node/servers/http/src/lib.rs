@@ -45,6 +45,7 @@ pub mod service;
 mod sql;
 mod stores;
 mod tables;
+mod transactions;
 mod unsent;
 pub mod uri;
 mod workbook;
@@ -135,6 +136,7 @@ fn routes_with_bodies() -> Routes {
         .post(path::INFER, infer::infer, infer::about())
         .post(path::SQL, sql::run, sql::about())
         .post(path::STATEMENTS, sql::prepare, sql::about_prepare())
+        .post(path::TRANSACTIONS, transactions::begin, transactions::about_begin())
         .put(path::KEY, keys::put, keys::about_put())
         .post(path::KEYS, keys::transact, keys::about_transact())
         .post(path::KEY, events::watch_keys, events::about_keys())
@@ -161,6 +163,9 @@ fn routes_without_bodies() -> Routes {
         .get(path::STORES, stores::stores, stores::about())
         .get(path::QUERIES, queries::all, queries::about_all())
         .delete(path::QUERY, queries::cancel, queries::about_cancel())
+        .put(path::TRANSACTION, transactions::renew, transactions::about_renew())
+        .delete(path::TRANSACTION, transactions::roll_back, transactions::about_roll_back())
+        .post(path::COMMIT, transactions::commit, transactions::about_commit())
         .get(path::KEYS, keys::list, keys::about_list())
         .get(path::KEY, keys::get, keys::about_get())
         .delete(path::KEY, keys::delete, keys::about_delete())

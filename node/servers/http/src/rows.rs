@@ -19,8 +19,8 @@ pub(super) async fn insert(State(app): State<App>, Names(table): Names<String>, 
     let (session, meter) = (session(&request)?, meter(&request));
     // The core checks this too, but only after the body was read.
     session.bearer().role.require(Role::Write)?;
-    let (described, [create, evolve, partition_key, on_conflict]) =
-        Described::of(&request, ["create", "evolve", "partition_key", "on_conflict"])?;
+    let (described, [create, evolve, partition_key, on_conflict, transaction]) =
+        Described::of(&request, ["create", "evolve", "partition_key", "on_conflict", "transaction"])?;
     let on_conflict = match on_conflict.as_deref() {
         None | Some("error") => OnConflict::Fail,
         Some("replace") => OnConflict::Replace,
@@ -32,6 +32,7 @@ pub(super) async fn insert(State(app): State<App>, Names(table): Names<String>, 
         evolve: files::switch("evolve", evolve)?,
         partition_key,
         on_conflict,
+        transaction,
         load_id: request.headers().get(LOAD_ID).map(|id| body_digest(id.as_bytes())),
     };
     let key = body::idempotency_key(request.headers())?;
@@ -52,6 +53,7 @@ pub(super) fn about() -> Operation {
     let operation = Operation::of(Role::Write, "Stores rows")
         .name("table", "readings", "The table's name")
         .query("on_conflict", "string", "For rows whose primary key is taken: `error`, `replace` or `ignore`")
+        .query("transaction", "string", "The id of the transaction to write in, from `POST /v1/transactions`")
         .query("create", "boolean", "Creates the table if it does not exist, which requires the role `admin`")
         .query("evolve", "boolean", "Adds and widens columns if the rows need that, which requires the role `admin`")
         .query(

@@ -26,6 +26,9 @@ pub(super) async fn check(bearer: &Bearer, request: &mut Request) -> Result<(), 
             _,
             path::SQL
             | path::ROWS
+            | path::TRANSACTIONS
+            | path::TRANSACTION
+            | path::COMMIT
             | path::CHANGES
             | path::INFER
             | path::TABLES

@@ -265,7 +265,7 @@ mod tests {
     #[tokio::test]
     async fn a_write_without_a_client_counts_as_a_request_until_it_ends() {
         let mut control = catalog::testkit::behind(testkit::table(Vec::new())).await;
-        control.limits.connections = 1;
+        control.shared_mut().limits.connections = 1;
         let app = App::without_tokens(Arc::new(control));
         let (router, control) = (router(app.clone(), &[]), app.control.clone());
         let create = || {

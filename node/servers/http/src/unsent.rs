@@ -138,7 +138,7 @@ mod tests {
     async fn the_memory_of_unread_listings_is_limited() {
         let mut control = testkit::control(Long::default()).await;
         // Enough for two answers.
-        control.answers = AnswerMemory::new(8 * 5 * SHORT_BYTES);
+        control.shared_mut().answers = AnswerMemory::new(8 * 5 * SHORT_BYTES);
         let router = router(App::without_tokens(Arc::new(control)), &[]);
         let list = async || {
             let request = Request::get(path::KEYS).body(Body::empty()).unwrap();

@@ -21,8 +21,8 @@ pub(super) async fn find(client: &Client, name: &str) -> anyhow::Result<Option<T
     }))
 }
 
-/// Creates the table, unless another load has just done that.
-pub(super) async fn create(client: &Client, table: &Table, key: Option<&str>) -> anyhow::Result<()> {
+/// The statement that creates the table, unless another load has just done that.
+pub(super) async fn creation(client: &Client, table: &Table, key: Option<&str>) -> anyhow::Result<String> {
     ensure!(!table.columns.is_empty(), "no table was made: no row has a column");
     if let Some(key) = key {
         ensure!(table.column(key).is_some(), "--partition-key names {key:?}, which no row has");
@@ -30,14 +30,19 @@ pub(super) async fn create(client: &Client, table: &Table, key: Option<&str>) ->
     let columns: Vec<_> =
         table.columns.iter().map(|column| format!("{} {}", ident::quote(&column.name), column.kind)).collect();
     let by = key.map(|key| format!(" PARTITIONED BY ({})", ident::quote(key))).unwrap_or_default();
-    let name = match table.name.split_once('.') {
+    Ok(format!("CREATE TABLE IF NOT EXISTS {} ({}){by}", sql_name(client, &table.name).await?, columns.join(", ")))
+}
+
+pub(super) async fn sql_name(client: &Client, name: &str) -> anyhow::Result<String> {
+    if let Some(table) = client.definition(name).await? {
+        return Ok(table.sql_name.unwrap_or_else(|| ident::quote(name).into_owned()));
+    }
+    Ok(match name.split_once('.') {
         Some((schema, name))
             if client.tables().await?.schemas.iter().any(|known| known.eq_ignore_ascii_case(schema)) =>
         {
             format!("{}.{}", ident::quote(schema), ident::quote(name))
         }
-        _ => ident::quote(&table.name).into_owned(),
-    };
-    client.ddl(&format!("CREATE TABLE IF NOT EXISTS {name} ({}){by}", columns.join(", "))).await?;
-    Ok(())
+        _ => ident::quote(name).into_owned(),
+    })
 }

@@ -92,6 +92,8 @@ fn what_failed_is_said_while_more_input_may_come() {
     let (input, mut output) = pipe().unwrap();
     let options = IngestOptions {
         evolve: false,
+        atomic: false,
+        replace: false,
         on_conflict: Default::default(),
         files: vec![format!("/proc/self/fd/{}", input.as_raw_fd()).into()],
         table: Some("t".to_owned()),

@@ -306,7 +306,7 @@ fn tables(state: &Meta, reports: &[&Report]) -> Vec<Table> {
     for table in reports.iter().flat_map(|report| &report.tables) {
         table.clone().join(&mut newest);
     }
-    newest.retain(|id, table| match state.tables.get(id) {
+    newest.retain(|id, table| match state.stored_table(*id) {
         Some(known) => known.version < table.version,
         None => *id >= state.next_table,
     });

@@ -19,7 +19,7 @@ pub(super) async fn outcome(client: &Client, sql: &str) -> String {
     })
 }
 
-async fn wait_for(client: &Client, sql: &str, expected: &str) -> Result<()> {
+pub(super) async fn wait_for(client: &Client, sql: &str, expected: &str) -> Result<()> {
     wait::until(sql, TIMEOUT, async || (outcome(client, sql).await == expected).then_some(())).await
 }
 

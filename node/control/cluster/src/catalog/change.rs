@@ -5,6 +5,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::error::Error;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use raftduck_engine::{CreateError, Fault, ScratchError};
 use raftduck_model::catalog::CatalogOp;
 use raftduck_model::meta::{MetaCommand, MetaError, MetaReply};
@@ -12,12 +13,14 @@ use raftduck_model::{Feature, GroupId, PartitionId, StoreId};
 use raftduck_request::caller::Caller;
 use raftduck_wire::proto::store::MetaRequest;
 use raftduck_wire::rpc::MetaAnswer;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 use uuid::Uuid;
 
 use super::{SETTLE_TIMEOUT, newest_view, settle};
 use crate::control::Control;
+use crate::transaction::Transaction;
 use crate::view::never_connected;
+use crate::write_error::WriteError;
 
 mod pin;
 
@@ -47,6 +50,9 @@ pub enum ChangeError {
         list(.0)
     )]
     Unsettled(BTreeSet<PartitionId>),
+    /// The statement's transaction has ended, or waited in vain for another. Nothing was changed.
+    #[error(transparent)]
+    Transaction(Box<WriteError>),
     #[error("the command cannot be encoded")]
     Encode(#[source] serde_json::Error),
 }
@@ -55,19 +61,22 @@ fn list(partitions: &BTreeSet<PartitionId>) -> String {
     partitions.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
 }
 
-/// Changes the catalog. After this returns, no gateway and no store uses the old catalog. `request` identifies the
-/// client's request, which may have been sent before.
+/// Changes the catalog, or the draft of `control`'s transaction. After this returns, no gateway and no store uses the old
+/// catalog. `request` identifies the client's request, which may have been sent before.
 ///
 /// # Errors
 /// See [`ChangeError`]. If an answer is lost, the change is sent again under the same number, and made only once.
-pub async fn change(
+pub fn change(
     control: &Control,
     request: Option<Uuid>,
     change: MetaCommand,
     deadline: Instant,
-) -> Result<MetaReply, ChangeError> {
-    Box::pin(pin::pin_names(control, &change, deadline)).await?;
-    change_verbatim(control, request, change, deadline).await
+) -> BoxFuture<'_, Result<MetaReply, ChangeError>> {
+    // The future's own type nests too deeply for its callers to compile.
+    Box::pin(async move {
+        pin::pin_names(&control.within(None), &change, deadline).await?;
+        change_verbatim(control, request, change, deadline).await
+    })
 }
 
 /// Like [`change`], but leaves all views and macros as they are. While a catalog is copied in several steps, their names
@@ -82,9 +91,28 @@ pub async fn change_verbatim(
         // No definition changes, so nobody has to learn of it.
         return send(control, None, &change, deadline).await?.0.map_err(ChangeError::Refused);
     }
-    try_table(control, &change, deadline).await?;
-    let known = control.view().meta.catalog_version;
-    let (outcome, catalog_version) = send(control, request, &change, deadline).await?;
+    loop {
+        try_table(control, &change, deadline).await?;
+        let outcome = match control.transaction().zip(change.clone().into_ops()) {
+            Some((transaction, ops)) => Box::pin(transaction.change_catalog(ops, deadline)).await,
+            None => submit(control, request, &change, deadline).await,
+        };
+        let Err(ChangeError::Refused(MetaError::Locked { holder })) = outcome else { return outcome };
+        let waiter = control.transaction().cloned().unwrap_or_else(|| Transaction::new(control, None, None).into());
+        let waited = Box::pin(waiter.wait_for_draft(holder, deadline)).await;
+        waited.map_err(|error| ChangeError::Transaction(Box::new(error)))?;
+    }
+}
+
+/// Has the meta group apply a command, and waits until the partitions' leaders and this gateway know its effect.
+pub(crate) async fn submit(
+    control: &Control,
+    request: Option<Uuid>,
+    change: &MetaCommand,
+    deadline: Instant,
+) -> Result<MetaReply, ChangeError> {
+    let known = control.catalog_version();
+    let (outcome, catalog_version) = send(control, request, change, deadline).await?;
     // IF NOT EXISTS changes nothing if the table exists. A repeated request may have made its change before.
     let was_made = || request.is_some_and(|request| control.view().meta.requests.contains(request));
     let is_changed = outcome.is_ok() && (catalog_version != known || was_made());
@@ -95,6 +123,12 @@ pub async fn change_verbatim(
     let reply = outcome.map_err(ChangeError::Refused)?;
     if is_changed {
         settled.map_err(ChangeError::Unsettled)?;
+    }
+    if let MetaCommand::ChangeDraft { .. } = change {
+        // No store would notice that a transaction's next statement lacks its own change.
+        let mut view = control.watch();
+        let is_known = timeout_at(deadline, view.wait_for(|view| view.meta.catalog_version >= catalog_version));
+        is_known.await.map(drop).map_err(|_| ChangeError::Unknown)?;
     }
     Ok(reply)
 }
@@ -137,7 +171,7 @@ async fn send(
     change: &MetaCommand,
     deadline: Instant,
 ) -> Result<(Result<MetaReply, MetaError>, u64), ChangeError> {
-    let (is_repeatable, before) = (control.view().meta.has(Feature::ChangeOnce), control.view().meta.catalog_version);
+    let (is_repeatable, before) = (control.view().meta.has(Feature::ChangeOnce), control.catalog_version());
     // It is unknown when a client first sent the request. If the request is already forgotten, it is treated as a new
     // one.
     let mut since = if request.is_some() { u64::MAX } else { before };

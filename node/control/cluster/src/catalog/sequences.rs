@@ -33,7 +33,7 @@ pub async fn next_values(control: &Control, catalog: &Catalog) -> Result<NextVal
 
 /// None if the command is refused.
 async fn read(control: &Control, command: MetaCommand) -> Result<Option<MetaReply>, ChangeError> {
-    match Box::pin(change(control, None, command, control.deadline())).await {
+    match change(control, None, command, control.deadline()).await {
         Err(ChangeError::Refused(_)) => Ok(None),
         reply => reply.map(Some),
     }

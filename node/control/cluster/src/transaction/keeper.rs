@@ -1,6 +1,7 @@
 //! The task that keeps a transaction alive, and cleans up after a rollback.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -17,7 +18,7 @@ use crate::route::Router;
 const FIRST_RENEWAL: Duration = Duration::from_secs(1);
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(2);
 /// A transaction is rolled back this long after its first write.
-const MAX_AGE: Duration = Duration::from_secs(12 * 60 * 60);
+pub(super) const MAX_AGE: Duration = Duration::from_secs(12 * 60 * 60);
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(super) enum State {
@@ -47,47 +48,52 @@ impl State {
     }
 }
 
-pub(super) fn spawn(router: Router, coordinator: Arc<Mutex<Coordinator>>, owner: Owner, state: watch::Sender<State>) {
-    tokio::spawn(async move {
-        let (mut ended, mut has_record) = (state.subscribe(), false);
+pub(super) struct Keeper {
+    pub router: Router,
+    pub coordinator: Arc<Mutex<Coordinator>>,
+    pub owner: Owner,
+    pub state: watch::Sender<State>,
+    pub has_record: Arc<AtomicBool>,
+    /// False if other gateways may go on with the transaction.
+    pub cleans_up: bool,
+}
+
+impl Keeper {
+    pub(super) async fn run(self) {
+        let mut ended = self.state.subscribe();
         let is_over = |state: &State| matches!(state, State::Left | State::RolledBack);
         tokio::select! {
-            () = renew(&router, &coordinator, owner, &state, &mut has_record) => {}
+            () = self.renew() => {}
             _ = ended.wait_for(is_over) => {}
-            () = sleep(MAX_AGE) => { State::end(&state, State::RolledBack); }
+            () = sleep(MAX_AGE) => { State::end(&self.state, State::RolledBack); }
         }
-        if *state.borrow() != State::RolledBack {
+        if *self.state.borrow() != State::RolledBack || !self.cleans_up {
             return;
         }
         let (txn, mut calls) = {
-            let coordinator = coordinator.lock();
+            let coordinator = self.coordinator.lock();
             (coordinator.id(), coordinator.roll_back())
         };
         let forget = Call::Propose { op: LedgerOp::Forget { txns: vec![txn] }, after: Stamp::default() };
-        calls.extend(has_record.then_some((txn.home, forget)));
-        router.call_ledgers(calls, verdict, Instant::now() + ABANDONED_AFTER).await;
-    });
-}
+        calls.extend(self.has_record.load(Ordering::Relaxed).then_some((txn.home, forget)));
+        self.router.call_ledgers(calls, verdict, Instant::now() + ABANDONED_AFTER).await;
+    }
 
-/// Returns once the home has given the transaction up.
-async fn renew(
-    router: &Router,
-    coordinator: &Mutex<Coordinator>,
-    owner: Owner,
-    state: &watch::Sender<State>,
-    has_record: &mut bool,
-) {
-    let (home, mut changes) = (coordinator.lock().id().home, state.subscribe());
-    let (mut due, mut recorded) = (Instant::now() + FIRST_RENEWAL, None);
-    loop {
-        let holder = |state: &State| if let State::Waiting(holder) = state { Some(*holder) } else { None };
-        drop(timeout_at(due, changes.wait_for(|state| holder(state) != recorded)).await);
-        (due, recorded) = (Instant::now() + RENEWAL_INTERVAL, holder(&state.borrow()));
-        let Some(call) = coordinator.lock().renewal(recorded, owner.clone()) else { continue };
-        *has_record = true;
-        let answer = router.call_ledger(home, call, verdict, Instant::now() + ABANDONED_AFTER).await;
-        if answer == Ok(Verdict::Aborted) && State::end(state, State::RolledBack) {
-            return;
+    /// Returns once the home has given the transaction up.
+    async fn renew(&self) {
+        let Self { router, coordinator, owner, state, has_record, .. } = self;
+        let (home, mut changes) = (coordinator.lock().id().home, state.subscribe());
+        let (mut due, mut recorded) = (Instant::now() + FIRST_RENEWAL, None);
+        loop {
+            let holder = |state: &State| if let State::Waiting(holder) = state { Some(*holder) } else { None };
+            drop(timeout_at(due, changes.wait_for(|state| holder(state) != recorded)).await);
+            (due, recorded) = (Instant::now() + RENEWAL_INTERVAL, holder(&state.borrow()));
+            let Some(call) = coordinator.lock().renewal(recorded, owner.clone()) else { continue };
+            has_record.store(true, Ordering::Relaxed);
+            let answer = router.call_ledger(home, call, verdict, Instant::now() + ABANDONED_AFTER).await;
+            if answer == Ok(Verdict::Aborted) && State::end(state, State::RolledBack) {
+                return;
+            }
         }
     }
 }

@@ -38,7 +38,7 @@ pub struct OpenTransaction {
 
 impl CommitKey {
     /// For a transaction without a client's key, so that [`outcome`] finds its commit.
-    pub(super) fn of_transaction(txn: TxnId) -> Self {
+    pub fn of_transaction(txn: TxnId) -> Self {
         Self { home: txn.home, key: key_digest(TableId::OF_TRANSACTIONS, &format!("\0{txn}")), body: COMMITTED }
     }
 }

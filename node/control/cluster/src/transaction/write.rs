@@ -2,20 +2,26 @@
 
 use std::time::Duration;
 
+use arrow::array::{RecordBatch, new_null_array};
+use arrow::error::ArrowError;
 use raftduck_model::ledger::TxnId;
 use raftduck_model::{KeyDigest, PartitionId, Stamp, Table};
+use raftduck_rows::{arrow_schema, batch};
 use raftduck_txn::{Call, Reply, Status};
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep, timeout_at};
 
 use super::Transaction;
 use super::keeper::State;
-use crate::route::{AppendError, Failure, NotWrittenReason, Part, PermanentFailure, WriteMode, WrittenPart};
+use crate::route::{
+    AppendError, Failure, NotWrittenReason, Part, PermanentFailure, SplitError, WriteMode, WrittenPart,
+};
 use crate::write_error::WriteError;
 
 /// The most transactions in a deadlock that is found. The others end by their statements' timeouts.
 const MAX_CYCLE: usize = 64;
 /// A wait is not recorded at the home before it has lasted this long.
 const SHORT_WAIT: Duration = Duration::from_millis(400);
+const DRAFT_PAUSE: Duration = Duration::from_millis(5);
 
 /// Why a part was not written. A committed transaction is the cause, or the writer's own.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -67,10 +73,16 @@ impl Transaction {
         let Some(first) = parts.first() else { return Ok(Vec::new()) };
         let (is_first_write, before) = (self.id().is_none(), self.savepoint());
         let coordinator = self.coordinator(first.partition);
-        let (own, router) = (coordinator.lock().id(), self.router.with(mode).within(coordinator.clone()));
+        self.note_write(table.id);
+        let stored = table.is_provisional().then(|| to_stored_version(table, &mut parts)).transpose()?;
+        let table = stored.as_ref().unwrap_or(table);
+        let (own, router) = (coordinator.lock().id(), self.control.router.with(mode).within(coordinator.clone()));
         'anew: loop {
-            // A partition would take a part that was undone for a duplicate.
-            parts.iter_mut().for_each(|part| part.key = KeyDigest(rand::random()));
+            match &self.request {
+                Some(request) => Self::name_parts(request, own, &mut parts),
+                // A partition would take a part that was undone for a duplicate.
+                None => parts.iter_mut().for_each(|part| part.key = KeyDigest(rand::random())),
+            }
             let mut outcomes: Vec<Option<PartOutcome>> = vec![None; parts.len()];
             loop {
                 self.check_alive()?;
@@ -95,6 +107,11 @@ impl Transaction {
                     }
                     has_conflict |= matches!(outcome, Some(Err(_)));
                 }
+                if has_conflict && self.request.is_some() {
+                    // No retry completes the request, and its other parts cannot be undone.
+                    Box::pin(self.abandon(deadline)).await?;
+                    return Ok(outcomes.into_iter().flatten().filter(Result::is_err).collect());
+                }
                 // The router gives up the other parts as soon as one is refused.
                 let may_go_on = (has_conflict || !holders.is_empty()) && failed.lacks_room();
                 if !failed.failed.is_empty() && !may_go_on {
@@ -104,13 +121,13 @@ impl Transaction {
                     continue;
                 };
                 // Two writes to the same keys often meet in opposite orders. The younger one makes room.
-                let gives_way = holder.number < own.number && outcomes.iter().flatten().any(Result::is_ok);
+                let gives_way = holder.number < own.number
+                    && self.request.is_none()
+                    && outcomes.iter().flatten().any(Result::is_ok);
                 if gives_way {
                     self.roll_back_to(before, deadline).await?;
                 }
-                let waited = self.wait_for(own, holder, partition, deadline).await;
-                State::end(&self.state, State::Open);
-                waited?;
+                self.wait_for(holder, partition, deadline).await?;
                 if gives_way {
                     continue 'anew;
                 }
@@ -118,16 +135,23 @@ impl Transaction {
         }
     }
 
-    async fn wait_for(
-        &self,
-        own: TxnId,
-        holder: TxnId,
-        partition: PartitionId,
-        deadline: Instant,
-    ) -> Result<(), WriteError> {
+    /// Waits until another transaction has changed or ended its draft of the catalog.
+    pub(crate) async fn wait_for_draft(&self, holder: TxnId, deadline: Instant) -> Result<(), WriteError> {
+        self.wait_for(holder, holder.home, deadline).await?;
+        // Its home may know more or less of the draft than this gateway and the meta group.
+        timeout_at(deadline, sleep(DRAFT_PAUSE)).await.map_err(|_| WriteError::Blocked { holder })
+    }
+
+    async fn wait_for(&self, holder: TxnId, partition: PartitionId, deadline: Instant) -> Result<(), WriteError> {
+        let waited = self.poll(holder, partition, deadline).await;
+        State::end(&self.state, State::Open);
+        waited
+    }
+
+    async fn poll(&self, holder: TxnId, partition: PartitionId, deadline: Instant) -> Result<(), WriteError> {
         let (began, has_left) = (Instant::now(), |reply| if let Reply::Awaited(it) = reply { Some(it) } else { None });
         loop {
-            match self.router.call_ledger(partition, Call::Await(holder), has_left, deadline).await {
+            match self.control.router.call_ledger(partition, Call::Await(holder), has_left, deadline).await {
                 Ok(true) => return Ok(()),
                 Ok(false) => self.check_alive()?,
                 Err(_) if Instant::now() >= deadline => return Err(WriteError::Blocked { holder }),
@@ -136,7 +160,7 @@ impl Transaction {
                     return Err(WriteError::Unwritten(AppendError::of(partition, failure)));
                 }
             }
-            if began.elapsed() >= SHORT_WAIT {
+            if let Some(own) = self.id().filter(|_| began.elapsed() >= SHORT_WAIT) {
                 State::end(&self.state, State::Waiting(holder));
                 if self.is_deadlock_victim(own, holder, deadline).await {
                     return Err(WriteError::Deadlock { holder });
@@ -159,9 +183,24 @@ impl Transaction {
                 return holder == own;
             }
             let call = Call::Status { txns: vec![(holder, Stamp::MAX)], closed: None };
-            let Ok(next) = self.router.call_ledger(holder.home, call, waits_for, deadline).await else { break };
+            let Ok(next) = self.control.router.call_ledger(holder.home, call, waits_for, deadline).await else { break };
             holder = next;
         }
         false
     }
+}
+
+/// Gives the rows the columns that the table retains for a rollback. Returns the version that has these.
+fn to_stored_version(table: &Table, parts: &mut [Part]) -> Result<Table, SplitError> {
+    let stored = table.at(table.stored_version());
+    let (from, to) = (arrow_schema::of_table(table), arrow_schema::of_table(&stored));
+    for part in parts {
+        let rows = batch::decode(part.data.clone(), &from).map_err(|error| ArrowError::ExternalError(error.into()))?;
+        let columns = to.fields().iter().enumerate().map(|(position, field)| {
+            let own = table.position_of(stored.column_id(position));
+            own.map_or_else(|| new_null_array(field.data_type(), rows.num_rows()), |own| rows.column(own).clone())
+        });
+        part.data = batch::encode(&RecordBatch::try_new(to.clone(), columns.collect())?)?;
+    }
+    Ok(stored)
 }

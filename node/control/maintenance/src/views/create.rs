@@ -44,11 +44,13 @@ pub async fn create(work: Execution<'_>, head: CreateMaterializedView) -> Result
     let view = View { materialization: Some(Box::new(materialization)), ..view };
     let mut ops = ddl::objects::creation(work, &meta, name.clone(), Definition::View(view.clone()), head.existing)?;
     ops.extend(history);
-    if head.with_data && replaces {
+    // A transaction's view runs its query until it is filled, after the commit.
+    let is_filled = head.with_data && work.control.transaction().is_none();
+    if is_filled && replaces {
         ops.push(drop_view(stage(work, &key, &name, view).await?, false));
     }
     let done = DdlAnswer { table: None, ..ddl::apply(work, ops, "CREATE MATERIALIZED VIEW").await? };
-    if head.with_data && !replaces && work.control.view().meta.materialized_view(&key).is_some() {
+    if is_filled && !replaces && work.control.view().meta.materialized_view(&key).is_some() {
         fill(work, &key, name).await?;
     }
     Ok(DdlAnswer { elapsed_ms: work.asked.call.meter.elapsed_ms(), ..done })

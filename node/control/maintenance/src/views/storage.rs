@@ -87,7 +87,7 @@ pub(super) fn drop_table(materialization: &Materialization, storage: Storage) ->
 
 pub(super) async fn change(work: Execution<'_>, ops: Vec<CatalogOp>) -> Result<MetaReply, StatementError> {
     let command = work.control.view().meta.command(ops)?;
-    Ok(Box::pin(catalog::change(work.control, None, command, work.asked.deadline)).await?)
+    Ok(catalog::change(work.control, None, command, work.asked.deadline).await?)
 }
 
 pub(super) fn dropped() -> StatementError {

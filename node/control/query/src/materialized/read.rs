@@ -86,7 +86,7 @@ impl<'a> ViewQuery<'a> {
         }
         let is_expiring = view.history().is_some_and(|history| history.deleting.is_some());
         // Segments have the newest commits, and none of a transaction's own writes.
-        let has_written = work.asked.call.transaction.as_ref().is_some_and(|open| open.id().is_some());
+        let has_written = work.asked.call.transaction.as_ref().is_some_and(|open| open.has_written());
         let is_other_state = has_written || work.asked.snapshot != Snapshot::Newest;
         if is_expiring || is_other_state || work.asked.led_by.is_some() || !self.cluster.reaches_all_leaders() {
             return Ok(None);

@@ -54,6 +54,7 @@ impl From<MetaError> for Problem {
             // Releases without schemas gave this code for a name in another one.
             MetaError::NoSuchSchema { .. } | MetaError::LevelTooLow { .. } => Code::NotSupported,
             MetaError::ColumnExists { .. } => Code::ColumnExists,
+            MetaError::Locked { .. } => return Self::busy(error.to_string()),
             // The gateway sends such requests again with a new number.
             MetaError::RequestTooOld { .. } => Code::OutcomeUnknown,
             MetaError::TooManyColumns { .. } | MetaError::TooManyTables { .. } | MetaError::Invalid { .. } => {

@@ -29,7 +29,10 @@ pub async fn evolve(
     let Some(table) = view.meta.tables.get(&table.id).filter(|now| now.version == table.version) else { return Ok(()) };
     // Only the validation is run as a statement.
     let scan = Statement::parse(&format!("FROM {}", table.qualified_name().sql()))?;
-    let call = RequestContext::of(bearer.clone(), Meter::default());
+    let call = RequestContext {
+        transaction: control.transaction().cloned(),
+        ..RequestContext::of(bearer.clone(), Meter::default())
+    };
     let asked =
         &StatementRequest { deadline, ..StatementRequest::new(&scan, Default::default(), &Default::default(), call)? };
     let attempt = Attempt { work: Execution { statements, control, asked }, view: &view, table };

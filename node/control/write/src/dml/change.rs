@@ -212,7 +212,7 @@ impl Change<'_> {
             match outcome {
                 Ok(written) => {
                     self.rows += rows;
-                    let first = written.stamps.0.max(self.atomic.start.stamp.plus(1));
+                    let first = written.stamps.0.max(self.atomic.start.rows.stamp.plus(1));
                     self.own_rows.insert(partition, first.row_index(written.slot));
                 }
                 Err(Conflict::Overtaken) => conflict = Some(Conflict::Overtaken),

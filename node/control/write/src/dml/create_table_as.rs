@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use raftduck_cluster::catalog::{self, ChangeError};
 use raftduck_cluster::route::{AppendError, Failure, PermanentFailure};
+use raftduck_cluster::transaction::{Commit, CommitKey, Transaction};
 use raftduck_cluster::write_error::WriteError;
 use raftduck_model::catalog::{CatalogOp, ObjectKind, QualifiedName};
 use raftduck_model::meta::{MetaError, MetaReply};
@@ -19,7 +20,7 @@ use uuid::Uuid;
 
 use super::insert_select::{InsertSelect, table_columns};
 use super::statement::WriteStatement;
-use crate::{ddl, legacy};
+use crate::{ddl, key, legacy};
 
 /// The least time for renaming or dropping a new table once its rows were written, or could not be.
 const CLEANUP_TIME: Duration = Duration::from_secs(10);
@@ -35,7 +36,10 @@ pub(crate) async fn create(work: Execution<'_>, head: &CreateTable) -> Result<Ro
     if let Some(answer) = insert.existing(head, &name).await? {
         return Ok(answer);
     }
-    let made = insert.make(head, &name).await;
+    let made = match work.asked.call.transaction {
+        None if !legacy::is_needed(work.control, None) => Box::pin(insert.make_atomically(head, &name)).await,
+        _ => insert.make(head, &name).await,
+    };
     // Another request has taken the name, perhaps an attempt under the same key.
     let is_taken = matches!(&made, Err(StatementError::Change(ChangeError::Refused(MetaError::TableExists { .. }))));
     let found = if is_taken { insert.existing(head, &name).await? } else { None };
@@ -56,6 +60,24 @@ impl InsertSelect<'_> {
             None if head.existing == Existing::Keep => Ok(Some(self.work.asked.rows_answer(there, 0, false))),
             None if head.existing == Existing::Replace => Ok(meta.require(Feature::Catalog).map(|()| None)?),
             None => Err(ChangeError::Refused(MetaError::TableExists { name: there.name.clone() }).into()),
+        }
+    }
+
+    /// In a transaction of its own, nobody sees the table before it is complete, and a dead gateway leaves none.
+    async fn make_atomically(&self, head: &CreateTable, full: &QualifiedName) -> Result<RowsAnswer, StatementError> {
+        let Execution { control, asked, .. } = self.work;
+        let (key, mut asked) = (asked.call.key.as_deref(), asked.clone());
+        let home = key::spread(control, key)?.home;
+        let transaction = Arc::new(Transaction::new(control, asked.call.caller.number(), Some(home)));
+        asked.call.transaction = Some(transaction.clone());
+        let work = Execution { control: &control.within(Some(transaction.clone())), asked: &asked, ..self.work };
+        let made = InsertSelect { work, query: self.query }.make(head, full).await?;
+        let table = work.control.view().meta.table_named(full).cloned().ok_or(WriteError::Aborted)?;
+        let name = key.map_or_else(|| key::generate(home), str::to_owned);
+        let key = CommitKey { home, key: key::registered_as(&name, &table), body: key::committed_body(asked.digest()) };
+        match transaction.commit(key, made.rows, asked.deadline).await? {
+            Commit::Done | Commit::Duplicate => Ok(made),
+            Commit::Unknown => Err(WriteError::CommitUnknown { key: name }.into()),
         }
     }
 
@@ -137,6 +159,9 @@ impl InsertSelect<'_> {
             },
             Err(error) => creation_error(error),
         };
+        if control.transaction().is_some() {
+            return Err(failed);
+        }
         // If the table was renamed after all, this drops nothing.
         match change(vec![CatalogOp::Drop { kind, name, if_exists: true, keep_until: None }]).await {
             Ok(_) | Err(ChangeError::Unsettled(_)) => Err(failed),
@@ -146,9 +171,12 @@ impl InsertSelect<'_> {
 
     /// The number of rows, if an earlier attempt under the statement's key has created this table.
     async fn created(&self, table: &Table) -> Result<Option<u64>, StatementError> {
+        if self.work.asked.call.transaction.is_some() {
+            return Ok(None);
+        }
         if !legacy::is_needed(self.work.control, None) {
             let table = Arc::new(table.clone());
-            match (WriteStatement { work: self.work, table: &table, within: None }).begin().await?.earlier().await {
+            match WriteStatement::new(self.work, &table).begin().await?.earlier().await {
                 Err(WriteError::KeyOfEarlierLevel) => {}
                 earlier => return Ok(earlier?.map(|done| done.rows)),
             }
@@ -175,6 +203,7 @@ fn temporary_name(name: &str) -> String {
 /// their reason. The rows that were written are gone with the table.
 fn creation_error(error: StatementError) -> StatementError {
     let failed = match error {
+        error @ StatementError::Write(WriteError::Aborted | WriteError::Deadlock { .. }) => return error,
         StatementError::Write(WriteError::Unwritten(error) | WriteError::Append { error, .. }) => error.failed,
         StatementError::Write(_) | StatementError::Change(_) => BTreeMap::new(),
         error => return error,

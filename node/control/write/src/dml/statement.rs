@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use arrow::array::RecordBatch;
 use futures::future::BoxFuture;
-use raftduck_cluster::transaction::Transaction;
 use raftduck_cluster::view::ClusterView;
 use raftduck_model::Table;
 use raftduck_query::{Execution, StatementError, StatementRequest};
@@ -37,13 +36,11 @@ pub(crate) enum Source<'a> {
 pub(crate) struct WriteStatement<'a> {
     pub work: Execution<'a>,
     pub table: &'a Arc<Table>,
-    /// The transaction to write in. The statement's queries see the session's in any case.
-    pub within: Option<Arc<Transaction>>,
 }
 
 impl<'a> WriteStatement<'a> {
     pub(crate) fn new(work: Execution<'a>, table: &'a Arc<Table>) -> Self {
-        Self { work, table, within: work.asked.call.transaction.clone() }
+        Self { work, table }
     }
 
     pub(crate) fn run<'b>(&'b self, source: Source<'b>) -> BoxFuture<'b, Result<(Done, Returning), StatementError>> {
@@ -54,7 +51,9 @@ impl<'a> WriteStatement<'a> {
         loop {
             match self.attempt(source).await {
                 Err(StatementError::Write(error))
-                    if is_transient(&error) && self.within.is_none() && self.work.asked.may_go_on() => {}
+                    if is_transient(&error)
+                        && self.work.asked.call.transaction.is_none()
+                        && self.work.asked.may_go_on() => {}
                 outcome => return outcome,
             }
         }
@@ -65,7 +64,7 @@ impl<'a> WriteStatement<'a> {
         let (table, key) = (&**self.table, asked.call.key.as_deref());
         let request = Request {
             table,
-            within: self.within.clone(),
+            within: asked.call.transaction.clone(),
             key,
             digest: asked.digest(),
             spread: key::spread(control, key)?,
@@ -137,7 +136,7 @@ impl<'a> WriteStatement<'a> {
 }
 
 impl InsertSelect<'_> {
-    /// Writes the query's rows in a transaction of their own. `rows` are those rows, if it has already run.
+    /// Writes the query's rows. `rows` are those rows, if it has already run.
     pub async fn write(
         &self,
         table: Arc<Table>,
@@ -147,7 +146,7 @@ impl InsertSelect<'_> {
         if legacy::is_needed(self.work.control, None) {
             return Box::pin(self.write_in_parts(table, positions, rows)).await;
         }
-        let statement = WriteStatement { work: self.work, table: &table, within: None };
+        let statement = WriteStatement::new(self.work, &table);
         let (done, _) = statement.run(Source::Query(self.query, positions, rows.as_ref())).await?;
         Ok(self.work.asked.rows_answer(&table, done.rows, done.is_duplicate))
     }

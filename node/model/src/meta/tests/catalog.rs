@@ -1,21 +1,21 @@
 use super::*;
 use crate::catalog::{ObjectKind, QualifiedName, SchemaName, SearchPath};
 
-fn batch(meta: &mut Meta, ops: Vec<CatalogOp>) -> Result<MetaReply, MetaError> {
+pub(super) fn batch(meta: &mut Meta, ops: Vec<CatalogOp>) -> Result<MetaReply, MetaError> {
     meta.apply(meta.command(ops)?)
 }
 
-fn schema(name: &str, expires: Option<u64>) -> CatalogOp {
+pub(super) fn schema(name: &str, expires: Option<u64>) -> CatalogOp {
     CatalogOp::CreateSchema { name: name.into(), if_not_exists: false, expires }
 }
 
-fn table(schema: &str, name: &str) -> CatalogOp {
+pub(super) fn table(schema: &str, name: &str) -> CatalogOp {
     let table =
         Table { schema: schema.into(), name: name.into(), columns: vec![column("a", "BIGINT")], ..Table::default() };
     CatalogOp::CreateTable { table: Box::new(table), if_not_exists: false }
 }
 
-fn drop_until(name: &str, until: u64) -> CatalogOp {
+pub(super) fn drop_until(name: &str, until: u64) -> CatalogOp {
     CatalogOp::Drop {
         kind: ObjectKind::Table,
         name: QualifiedName::main(name),

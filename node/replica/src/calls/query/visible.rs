@@ -120,7 +120,8 @@ fn table_changes(groups: &[LocalReplica], statement: &Statement, bounds: &Indexe
     let tables: Vec<TableId> = statement.tables.iter().map(|table| table.id).chain(statement.watched.clone()).collect();
     let can_read = |id, version| {
         let mut named = statement.tables.iter().filter(|table| table.id == id).peekable();
-        named.peek().is_some() && named.all(|table| table.version == version && table.time_travel.is_none())
+        named.peek().is_some()
+            && named.all(|table| table.version == version && table.time_travel.is_none() && !table.is_provisional())
     };
     let of = |local: &LocalReplica| {
         Some((local.id(), local.rows.as_ref()?.table_changes(&tables, *bounds.get(&local.id())?, can_read)))

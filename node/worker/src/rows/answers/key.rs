@@ -32,8 +32,8 @@ pub(super) struct CacheKey {
 impl CacheKey {
     /// The statement's key. None if its answer cannot be cached.
     pub(crate) fn of(statement: &Statement) -> Option<Self> {
-        // The cache knows only of applied changes.
-        if !statement.unapplied.is_empty() {
+        // The cache knows only of applied changes, and tells definitions apart by their versions.
+        if !statement.unapplied.is_empty() || statement.tables.iter().any(Table::is_provisional) {
             return None;
         }
         let given_bytes = statement.temporary_tables.iter().flat_map(|(_, rows)| rows).map(Bytes::len).sum::<usize>();

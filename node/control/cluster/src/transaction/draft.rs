@@ -1,0 +1,162 @@
+//! A transaction's changes of the catalog, which the meta group keeps as a [`raftduck_model::meta::Draft`].
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use futures::future::BoxFuture;
+use raftduck_model::catalog::CatalogOp;
+use raftduck_model::ledger::{LedgerOp, TxnId};
+use raftduck_model::meta::{DraftAction, MetaCommand, MetaReply};
+use raftduck_model::{PartitionId, Stamp, TableId};
+use raftduck_txn::Call;
+use tokio::time::{Instant, timeout_at};
+
+use super::{Transaction, verdict};
+use crate::catalog::{self, ChangeError};
+use crate::route::{AppendError, Failure, PermanentFailure};
+use crate::view::ClusterView;
+use crate::write_error::WriteError;
+
+#[derive(Default)]
+pub(super) struct Draft {
+    /// The transaction's id and first stamp, once its home has a record of it.
+    pub recorded: Option<(TxnId, Stamp)>,
+    /// The step to which further changes belong.
+    step: u32,
+    /// The last step that may have changes.
+    changed: Option<u32>,
+    /// The newest view of the cluster that was asked for, and what the transaction sees of it.
+    view: Option<(Arc<ClusterView>, Arc<ClusterView>)>,
+    /// The tables to which it has written, and which others can read.
+    written: BTreeSet<TableId>,
+}
+
+impl Draft {
+    /// Returns the first step of all later changes.
+    pub(super) fn savepoint(&mut self) -> u32 {
+        self.step += u32::from(self.changed == Some(self.step));
+        self.step
+    }
+}
+
+impl Transaction {
+    /// Whether it has written to a table that it has not created.
+    pub fn has_written(&self) -> bool {
+        !self.draft.lock().written.is_empty()
+    }
+
+    pub(super) fn note_write(&self, table: TableId) {
+        if self.control.view().meta.tables.contains_key(&table) {
+            self.draft.lock().written.insert(table);
+        }
+    }
+
+    /// The view with the transaction's own changes of the catalog.
+    pub(crate) fn view_of(&self, committed: Arc<ClusterView>) -> Arc<ClusterView> {
+        let mut draft = self.draft.lock();
+        let Some((txn, _)) = draft.recorded else { return committed };
+        let meta = match &draft.view {
+            Some((base, own)) if Arc::ptr_eq(base, &committed) => return own.clone(),
+            Some((base, own)) if Arc::ptr_eq(&base.meta, &committed.meta) => own.meta.clone(),
+            _ => committed.meta.seen_in(txn).map_or_else(|| committed.meta.clone(), Arc::new),
+        };
+        let own = Arc::new(ClusterView { meta, ..ClusterView::clone(&committed) });
+        draft.view = Some((committed, own.clone()));
+        own
+    }
+
+    /// Applies all operations or none, for this transaction alone.
+    pub(crate) async fn change_catalog(
+        &self,
+        ops: Vec<CatalogOp>,
+        deadline: Instant,
+    ) -> Result<MetaReply, ChangeError> {
+        let prepared = async {
+            self.undo_failed(deadline).await?;
+            self.record(deadline).await
+        };
+        prepared.await.map_err(|error| ChangeError::Transaction(Box::new(error)))?;
+        let step = {
+            let mut draft = self.draft.lock();
+            draft.changed = Some(draft.step);
+            draft.step
+        };
+        self.send(DraftAction::Change { step, ops }, deadline).await
+    }
+
+    /// Makes sure that the home has a record of the transaction. Without one, it would give the draft up.
+    pub(super) async fn record(&self, deadline: Instant) -> Result<(), WriteError> {
+        if self.draft.lock().recorded.is_some() {
+            return self.check_alive();
+        }
+        let partitions = self.control.view().meta.partition_count().ok_or(WriteError::NotReady)?;
+        let coordinator = self.coordinator(PartitionId(rand::random_range(1..=partitions.get())));
+        let (router, txn) = (&self.control.router, coordinator.lock().id());
+        if coordinator.lock().begun().is_none() {
+            let tick = Call::Propose { op: LedgerOp::Tick, after: router.stamp() };
+            let ticked = router.call_ledger(txn.home, tick, verdict, deadline).await;
+            ticked.map_err(|error| WriteError::Unwritten(error.nothing_written()))?;
+            coordinator.lock().observe(router.stamp(), router.stamp());
+        }
+        self.renew(deadline).await?;
+        let begun = coordinator.lock().begun().unwrap_or_default();
+        self.draft.lock().recorded = Some((txn, begun));
+        Ok(())
+    }
+
+    /// Does nothing if there can be no draft.
+    async fn send(&self, action: DraftAction, deadline: Instant) -> Result<MetaReply, ChangeError> {
+        let Some((txn, begun)) = self.draft.lock().recorded else { return Ok(MetaReply::Done) };
+        let command = MetaCommand::ChangeDraft { txn, begun, action };
+        // Each write would otherwise carry this future's type and size.
+        let sent: BoxFuture<'_, _> = Box::pin(catalog::submit(&self.control, None, &command, deadline));
+        let sent = sent.await;
+        if let Err(ChangeError::Unknown | ChangeError::Unsettled(_)) = sent {
+            // The command may still arrive, after those that follow it.
+            return Err(ChangeError::Transaction(Box::new(self.abort())));
+        }
+        sent
+    }
+
+    /// Takes back the changes from this step on.
+    pub(super) async fn roll_back_draft(&self, step: u32, deadline: Instant) -> Result<(), WriteError> {
+        if self.draft.lock().changed >= Some(step) {
+            self.send(DraftAction::RollBack { step }, deadline).await.map_err(|_| self.abort())?;
+            self.draft.lock().changed = step.checked_sub(1);
+        }
+        Ok(())
+    }
+
+    /// Call it right before the commit. Fails if rows would go to a table that is dropped.
+    pub(super) async fn prepare(&self, deadline: Instant) -> Result<(), WriteError> {
+        let (Some(own), tables) = (self.id(), self.draft.lock().written.clone()) else { return Ok(()) };
+        loop {
+            let meta = self.control.view().meta.clone();
+            if tables.iter().any(|table| meta.stored_table(*table).is_none()) {
+                let dropped = Failure::Final(PermanentFailure::TableDropped);
+                return Err(WriteError::Unwritten(AppendError::of(own.home, dropped)));
+            }
+            // It may have copied the table without these rows.
+            match tables.iter().filter_map(|table| meta.remover(*table)).find(|holder| *holder != own) {
+                Some(holder) => self.wait_for_draft(holder, deadline).await?,
+                None => break,
+            }
+        }
+        if !tables.is_empty() {
+            self.send(DraftAction::Prepare { tables }, deadline).await.map_err(|_| self.abort())?;
+        }
+        Ok(())
+    }
+
+    /// Shows the draft to all, once the transaction has committed. Returns whether that is done. If not, its home does it.
+    pub(super) async fn publish(&self, deadline: Instant) -> bool {
+        self.send(DraftAction::End { is_committed: true }, deadline).await.is_ok()
+    }
+
+    /// Waits until the draft of a transaction that was rolled back is gone. That gives its tables new versions.
+    pub async fn draft_ended(&self, deadline: Instant) {
+        let Some((txn, _)) = self.draft.lock().recorded else { return };
+        let mut view = self.control.watch();
+        let _ = timeout_at(deadline, view.wait_for(|view| view.meta.draft(txn).is_none())).await;
+    }
+}

@@ -1,0 +1,106 @@
+//! Changes of a table that can be taken back.
+//!
+//! Stores migrate a table for good, also for a transaction that is open. So its changes destroy nothing: a dropped column
+//! only gets another name, and one that gets another type is copied first. The commit drops these *retained* columns. A
+//! rollback makes further versions, which lead back to the earlier columns.
+
+use serde::{Deserialize, Serialize};
+
+use super::{Column, ColumnChange, Conversion, History, Table};
+use crate::catalog::TableChange;
+use crate::ident::quote;
+use crate::ids::{ColumnId, SchemaVersion};
+use crate::reply::MetaError;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(crate) struct Retained {
+    column: ColumnId,
+    /// The column whose values it has. That is itself if it was dropped.
+    original: ColumnId,
+}
+
+impl Table {
+    /// Like [`Self::altered`], for a table that may have retained columns.
+    pub(crate) fn altered_reversibly(mut self, change: TableChange) -> Result<Self, MetaError> {
+        let before = self.without_retained();
+        let after = before.clone().altered(change.clone())?;
+        let pending = before.history.pending.map(|pending| (pending.column, pending.change));
+        let column_change = match change {
+            TableChange::AddColumn { .. } | TableChange::SetOptions(_) => return self.altered(change),
+            TableChange::AlterColumn { column, change } => Some((column, change)),
+            TableChange::Commit { .. } => pending,
+            TableChange::Expect { .. } | TableChange::Prepare(_) | TableChange::Abort { .. } => None,
+        };
+        self.history.pending = after.history.pending;
+        let Some((name, change)) = column_change.filter(|_| after.version > before.version) else { return Ok(self) };
+        let (position, column) = self.require_column(&name)?;
+        let (original, id) = (self.column_id(position), column.id);
+        let retained = Column::new(format!("{name:.40} (retained in version {})", self.version.0), column.kind.clone());
+        match change {
+            ColumnChange::Drop => {
+                self.follow_column(position, None)?;
+                self.revise(position, Some(Column { id, ..retained }), Conversion::Cast);
+                self.history.retained.push(Retained { column: original, original });
+                return Ok(self);
+            }
+            ColumnChange::SetType { .. } => {
+                self.push_column(retained);
+                let last = self.columns.len() - 1;
+                self.revise(last, self.columns.last().cloned(), Conversion::Using(quote(&name).into_owned()));
+                self.history.retained.push(Retained { column: self.column_id(last), original });
+            }
+            ColumnChange::Rename { .. } | ColumnChange::SetDefault { .. } | ColumnChange::SetNullable { .. } => {}
+        }
+        self.with_change(&name, change)
+    }
+
+    /// The version that a commit makes.
+    pub(crate) fn without_retained(&self) -> Self {
+        let mut table = self.clone();
+        for retained in std::mem::take(&mut table.history.retained) {
+            if let Some(position) = table.position_of(retained.column) {
+                table.revise(position, None, Conversion::Cast);
+            }
+        }
+        table.history.pending.clone_from(&self.history.pending);
+        table
+    }
+
+    /// The version that a rollback makes. It is like `earlier`, from which only reversible changes have led here.
+    pub(crate) fn restored_to(&self, earlier: &Self) -> Self {
+        let (mut table, width) = (self.clone(), earlier.columns.len());
+        for (position, column) in earlier.columns.iter().enumerate() {
+            let copies = self.history.retained.iter().filter(|retained| retained.original == self.column_id(position));
+            if let Some(copy) = copies.filter_map(|retained| self.position_of(retained.column)).find(|at| *at >= width)
+            {
+                let restored = Column { kind: column.kind.clone(), ..self.columns[position].clone() };
+                table.revise(position, Some(restored), Conversion::Using(quote(&self.columns[copy].name).into_owned()));
+            }
+        }
+        for position in (width..self.columns.len()).rev() {
+            table.revise(position, None, Conversion::Cast);
+        }
+        for (position, column) in earlier.columns.iter().enumerate() {
+            if (Column { comment: column.comment.clone(), ..table.columns[position].clone() }) != *column {
+                table.revise(position, Some(column.clone()), Conversion::Cast);
+            }
+        }
+        let history = History { revisions: table.history.revisions, pending: None, ..earlier.history.clone() };
+        Self { version: table.version, history, ..earlier.clone() }
+    }
+
+    /// Marks a version that would follow `stored`, if a transaction ended in a certain way.
+    pub(crate) fn provisional(mut self, stored: SchemaVersion) -> Self {
+        self.history.provisional_after = (self.version > stored).then_some(stored);
+        self
+    }
+
+    pub fn is_provisional(&self) -> bool {
+        self.history.provisional_after.is_some()
+    }
+
+    /// The version in which rows are written. A provisional one is only read, since its number may come to mean another.
+    pub fn stored_version(&self) -> SchemaVersion {
+        self.history.provisional_after.unwrap_or(self.version)
+    }
+}

@@ -1,0 +1,130 @@
+//! Changes of the catalog in transactions.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use anyhow::Result;
+use raftduck_tests::cluster::{Cluster, ClusterConfig, Role};
+use raftduck_tests::launch::TOKEN;
+use tokio_postgres::Client;
+
+use super::transactions::{outcome, wait_for, wait_for_waiter};
+use super::{connect, log_in};
+
+const ROWS: &str = "SELECT * FROM t ORDER BY 1";
+
+/// Two clients of different gateways.
+async fn start(workers: u16) -> Result<(Cluster, Client, Client)> {
+    let cluster = Cluster::start_with(ClusterConfig { workers, controls: 2, ..ClusterConfig::default() }).await?;
+    let (other, own) = (connect(&cluster).await?, log_in(&cluster.postgres_address(1), TOKEN).await?);
+    own.batch_execute("CREATE TABLE t (id INTEGER PRIMARY KEY, a VARCHAR NOT NULL, b DOUBLE)").await?;
+    own.batch_execute("INSERT INTO t VALUES (1, 'one', 1.25), (2, 'two', 2.75)").await?;
+    Ok((cluster, own, other))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_change_is_hidden_from_others_and_can_be_rolled_back() -> Result<()> {
+    let (_cluster, own, other) = start(5).await?;
+    let before = "1|one|1.25 2|two|2.75";
+    for (changes, query, expected) in [
+        ("DROP TABLE t", ROWS, "42P01"),
+        ("DROP TABLE t; CREATE TABLE t (n SERIAL, s TEXT); INSERT INTO t (s) VALUES ('x')", ROWS, "1|x"),
+        ("CREATE OR REPLACE TABLE t AS SELECT id + 10 AS id FROM t", ROWS, "11 12"),
+        ("ALTER TABLE t RENAME TO u; DELETE FROM u WHERE id = 1; CREATE VIEW t AS SELECT a FROM u", ROWS, "two"),
+        ("CREATE SCHEMA s; ALTER TABLE t SET SCHEMA s", "SELECT count(*) FROM s.t", "2"),
+        ("CREATE TABLE r WITH (replicated) AS FROM t", "SELECT count(*) FROM t JOIN r USING (id)", "2"),
+        ("CREATE MATERIALIZED VIEW m AS SELECT count(*) AS n FROM t; DELETE FROM t WHERE id = 1", "FROM m", "1"),
+        (
+            "ALTER TABLE t ADD c INTEGER; UPDATE t SET c = id * 2; ALTER TABLE t ALTER c SET NOT NULL",
+            ROWS,
+            "1|one|1.25|2 2|two|2.75|4",
+        ),
+        ("ALTER TABLE t DROP a; INSERT INTO t VALUES (3, 3); UPDATE t SET b = 0 WHERE id = 1", ROWS, "1|0 2|2.75 3|3"),
+        (
+            "ALTER TABLE t ALTER b TYPE INTEGER; ALTER TABLE t ALTER a TYPE INTEGER USING length(a);
+             INSERT INTO t VALUES (3, 30, 300)",
+            ROWS,
+            "1|3|1 2|3|3 3|30|300",
+        ),
+        (
+            "ALTER TABLE t RENAME a TO c; ALTER TABLE t RENAME b TO a; SAVEPOINT s; ALTER TABLE t DROP c;
+             INSERT INTO t VALUES (3, 3); ROLLBACK TO s; INSERT INTO t (id, c, a) VALUES (4, 'four', 4)",
+            "SELECT c, a FROM t ORDER BY id",
+            "one|1.25 two|2.75 four|4",
+        ),
+    ] {
+        own.batch_execute(&format!("BEGIN; {changes}")).await?;
+        assert_eq!(outcome(&other, "SELECT id, a, b FROM t ORDER BY id").await, before, "{changes}");
+        assert_eq!(outcome(&other, "SELECT string_agg(table_name) FROM information_schema.tables").await, "t");
+        assert_eq!(outcome(&own, query).await, expected, "{changes}");
+        own.batch_execute("ROLLBACK").await?;
+        for client in [&own, &other] {
+            assert_eq!(outcome(client, ROWS).await, before, "{changes}");
+        }
+    }
+    own.batch_execute(
+        "BEGIN; ALTER TABLE t DROP a; ALTER TABLE t ALTER b TYPE INTEGER; INSERT INTO t VALUES (3, 4);
+         CREATE MATERIALIZED VIEW m AS SELECT sum(b) AS n FROM t; ALTER VIEW m RENAME TO total; COMMIT",
+    )
+    .await?;
+    other.batch_execute("INSERT INTO t VALUES (4, 5)").await?;
+    assert_eq!(outcome(&other, ROWS).await, "1|1 2|3 3|4 4|5");
+    assert_eq!(outcome(&other, "FROM total").await, "13");
+    // A script without BEGIN is one transaction too.
+    assert_eq!(outcome(&own, "DROP VIEW total; DROP TABLE t; SELECT error('late')").await, "22000");
+    assert_eq!(outcome(&other, "FROM total").await, "13");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn writers_and_changes_wait_for_a_draft_until_it_or_its_gateway_ends() -> Result<()> {
+    let (mut cluster, own, other) = start(1).await?;
+    let watcher = connect(&cluster).await?;
+
+    own.batch_execute("BEGIN; CREATE TABLE x (a INTEGER)").await?;
+    other.batch_execute("BEGIN; CREATE TABLE y (a INTEGER)").await?;
+    let second = async {
+        wait_for_waiter(&watcher).await?;
+        let outcome = outcome(&other, "CREATE TABLE x (a INTEGER)").await;
+        other.batch_execute("ROLLBACK").await?;
+        anyhow::Ok(outcome)
+    };
+    let (first, second) = tokio::join!(outcome(&own, "CREATE TABLE y (a INTEGER); COMMIT"), second);
+    assert_eq!((first.as_str(), second?.as_str()), ("", "40P01"));
+
+    // The copy lacks this row, so it must not be acknowledged.
+    other.batch_execute("BEGIN; INSERT INTO t VALUES (3, 'three', 3)").await?;
+    own.batch_execute("ALTER TABLE t RENAME TO old; CREATE TABLE t AS FROM old; DROP TABLE old").await?;
+    assert_eq!(outcome(&other, "COMMIT").await, "40001");
+
+    own.batch_execute("BEGIN; ALTER TABLE t DROP a; INSERT INTO t VALUES (5, 5); CREATE TABLE z AS FROM t").await?;
+    wait_for(&watcher, "SELECT count(*) FROM raftduck.transactions", "1").await?;
+    assert_eq!(outcome(&other, "SET statement_timeout = 300; DELETE FROM t").await, "57014");
+    cluster.process(Role::Control(1))?.kill()?;
+    watcher.batch_execute("INSERT INTO t VALUES (6, 'six', 6)").await?;
+    assert_eq!(outcome(&watcher, ROWS).await, "1|one|1.25 2|two|2.75 6|six|6");
+    assert_eq!(outcome(&watcher, "FROM z").await, "42P01");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_reader_sees_a_swapped_table_together_with_the_rows_of_its_transaction() -> Result<()> {
+    let (_cluster, own, other) = start(3).await?;
+    own.batch_execute("CREATE TABLE version AS SELECT 0 AS n; CREATE TABLE data AS SELECT 0 AS n").await?;
+    let is_done = AtomicBool::new(false);
+    let write = async {
+        for n in 1..=20 {
+            let swap = "DROP TABLE data; ALTER TABLE next RENAME TO data; UPDATE version SET n = n + 1";
+            own.batch_execute(&format!("BEGIN; CREATE TABLE next AS SELECT {n} AS n; {swap}; COMMIT")).await?;
+        }
+        is_done.store(true, Ordering::Relaxed);
+        anyhow::Ok(())
+    };
+    let read = async {
+        while !is_done.load(Ordering::Relaxed) {
+            assert_eq!(outcome(&other, "SELECT version.n - data.n FROM version, data").await, "0");
+        }
+        anyhow::Ok(())
+    };
+    tokio::try_join!(write, read)?;
+    Ok(())
+}
