@@ -333,7 +333,7 @@ mod tests {
             meter: Meter::default(),
             deadline: Instant::now() + Duration::from_secs(60),
         };
-        let target = upload.target("t", &Options { create: true, ..Options::default() }, Role::Write).await;
+        let target = upload.target(&gateway.control, "t", &Options { create: true, ..Options::default() }).await;
         assert!(matches!(target.unwrap(), Target::Table(table) if table.name == "t"));
     }
 }

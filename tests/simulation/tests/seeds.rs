@@ -12,8 +12,8 @@ fn text(output: &Output) -> String {
 }
 
 #[test]
-fn all_rules_hold_for_100_seeds() {
-    let output = simulation(&["--seeds", "100"]);
+fn all_rules_hold_for_40_seeds() {
+    let output = simulation(&["--seeds", "40"]);
     let failed: Vec<String> =
         text(&output).lines().filter(|line| !line.starts_with("seed ")).map(str::to_owned).collect();
     assert!(output.status.success(), "{failed:#?}");

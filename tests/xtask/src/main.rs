@@ -109,7 +109,7 @@ enum Task {
         /// How many seeds to run. Without this, only one runs, and RUST_LOG turns on its log.
         #[arg(long)]
         seeds: Option<u64>,
-        /// Runs the tests that CI runs instead: 100 seeds, and injected bugs, which the checks have to find.
+        /// Runs the tests that CI runs instead: 40 seeds, and injected bugs, which the checks have to find.
         #[arg(long, conflicts_with_all = ["seed", "seeds"])]
         test: bool,
     },

@@ -130,6 +130,7 @@ fn loader(server: &str, loaded: u64, created: bool) -> Loader {
     let mut tally = Tally::default();
     tally.written = loaded;
     Loader {
+        transaction: OnceLock::new(),
         evolves: false,
         on_conflict: Default::default(),
         client: Client::new(server, ClientConfig::default()).unwrap(),
