@@ -27,6 +27,7 @@ mod sender;
 
 use load::Load;
 use raftduck_cluster::control::Control;
+use raftduck_cluster::transaction::Transaction;
 pub use sender::SENDER_TABLES;
 use uuid::Uuid;
 
@@ -70,21 +71,18 @@ impl Upload<'_> {
     /// Writes the rows to the table of this name.
     pub async fn to_table(&self, name: &str, options: &Options) -> Result<RowsAnswer, Problem> {
         let written = async {
-            let control = &self.control(options).await?;
-            let write = || self.write_with(control, options, || self.target(control, name, options));
-            self.evolving(control, name, options, write).await
+            let within = self.transaction(options).await?;
+            let control = &self.session.gateway().control.within(within.clone());
+            let write = || self.write_with(within.as_ref(), options, || self.target(control, name, options));
+            self.evolving(within.as_ref(), name, options, write).await
         };
         self.logged(name, written).await
     }
 
-    async fn control(&self, options: &Options) -> Result<Control, Problem> {
-        let mut transaction = None;
-        if let Some(id) = &options.transaction {
-            let key = self.key.map_or_else(|| Uuid::new_v4().to_string(), str::to_owned);
-            let resumed = Box::pin(self.session.resume(id, format!("{key}\0{:x}", self.digest.0))).await?;
-            transaction = Some(Arc::new(resumed));
-        }
-        Ok(self.session.gateway().control.within(transaction))
+    async fn transaction(&self, options: &Options) -> Result<Option<Arc<Transaction>>, Problem> {
+        let Some(id) = &options.transaction else { return Ok(None) };
+        let key = self.key.map_or_else(|| Uuid::new_v4().to_string(), str::to_owned);
+        Ok(Some(Box::pin(self.session.resume(id, format!("{key}\0{:x}", self.digest.0))).await?.into()))
     }
 
     /// Writes the rows to a table that a server defines, partitioned by its first column. Any writer may create it.
@@ -114,13 +112,13 @@ impl Upload<'_> {
     where
         F: Future<Output = Result<Target, Problem>>,
     {
-        self.write_with(&self.session.gateway().control, &Options { on_conflict, ..Options::default() }, target).await
+        self.write_with(None, &Options { on_conflict, ..Options::default() }, target).await
     }
 
     /// Writes the rows to `target`, which is asked again if this gateway's catalog turns out to be outdated.
     async fn write_with<F>(
         &self,
-        control: &Control,
+        within: Option<&Arc<Transaction>>,
         options: &Options,
         target: impl Fn() -> F,
     ) -> Result<RowsAnswer, Problem>
@@ -130,7 +128,7 @@ impl Upload<'_> {
         let Self { session, digest, key, deadline, .. } = *self;
         let Options { on_conflict, load_id, .. } = *options;
         session.require(Role::Write)?;
-        let (notes, within) = (Mutex::default(), control.transaction());
+        let (notes, control) = (Mutex::default(), &session.gateway().control.within(within.cloned()));
         let write = || async {
             let write = Write {
                 target: target().await?,

@@ -17,6 +17,7 @@ mod object;
 mod op;
 mod patch;
 mod retention;
+mod reversible;
 mod sequence;
 mod sequence_users;
 mod validate;

@@ -14,10 +14,10 @@ mod codec;
 mod conversion;
 mod history;
 pub mod point;
-mod retained;
 mod widening;
 
 pub use conversion::Projection;
+pub(crate) use history::Retained;
 pub use history::{ColumnChange, Conversion, History, PendingChange};
 
 /// One version of a table's definition. Its name, options and comments change without a new version.

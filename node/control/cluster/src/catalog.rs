@@ -24,15 +24,17 @@ use crate::view::ClusterView;
 
 mod change;
 pub mod definitions;
+pub(crate) mod error;
 mod problem;
 mod renewal;
 pub(crate) mod rounds;
+pub(crate) mod scope;
 mod sequences;
 pub mod temporary;
 
-pub use change::ChangeError;
 pub(crate) use change::submit;
 pub use change::{change, change_verbatim};
+pub use error::ChangeError;
 pub use sequences::next_values;
 
 /// The timeout of a call to a store. The store may need a quarter of a second to learn the catalog, and as long to ask
@@ -144,7 +146,7 @@ pub async fn newest_view(control: &Control, deadline: Instant) -> Result<Arc<Clu
         _ => return Err(CatalogUnavailable::Late),
     };
     until_settled(control).await;
-    Ok(control.transaction().map_or(view.clone(), |transaction| transaction.view_of(view)))
+    Ok(control.scope().map_or(view.clone(), |transaction| transaction.view_of(view)))
 }
 
 /// Makes sure that the leader of every partition knows each catalog that this gateway receives, and maintains its

@@ -18,6 +18,7 @@ use tracing::{info, warn};
 
 use crate::archive_status::ArchiveView;
 use crate::catalog::rounds::VersionRounds;
+use crate::catalog::scope::Scope;
 use crate::catalog::temporary::TemporarySchemas;
 use crate::metrics::Metrics;
 use crate::query_log::entries::QueryLog;
@@ -25,14 +26,13 @@ use crate::route::Router;
 use crate::running::RunningQueries;
 use crate::scratch::ScratchPool;
 use crate::table_locks::TableLocks;
-use crate::transaction::Transaction;
 use crate::view::{self, ClusterView, Stores, ViewTask};
 
 /// A handle of one gateway, which may belong to a transaction. It then sees and changes the catalog within that.
 #[derive(Clone)]
 pub struct Control {
     shared: Arc<Shared>,
-    transaction: Option<Arc<Transaction>>,
+    transaction: Option<Arc<dyn Scope>>,
 }
 
 impl Deref for Control {
@@ -111,12 +111,17 @@ impl Control {
         Ok((Arc::new(shared.into()), following))
     }
 
-    pub fn within(&self, transaction: Option<Arc<Transaction>>) -> Self {
-        Self { shared: self.shared.clone(), transaction }
+    pub fn within(&self, transaction: Option<Arc<impl Scope + 'static>>) -> Self {
+        Self { shared: self.shared.clone(), transaction: transaction.map(|transaction| transaction as _) }
     }
 
-    pub fn transaction(&self) -> Option<&Arc<Transaction>> {
-        self.transaction.as_ref()
+    /// A handle that belongs to no transaction.
+    pub fn outside(&self) -> Self {
+        Self { shared: self.shared.clone(), transaction: None }
+    }
+
+    pub(crate) fn scope(&self) -> Option<&dyn Scope> {
+        self.transaction.as_deref()
     }
 
     /// The newest known state of the cluster.

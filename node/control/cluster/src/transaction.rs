@@ -82,7 +82,7 @@ impl Transaction {
     /// Nothing is sent before its first write. `home` has to be that of its commit's key.
     pub fn new(control: &Control, caller: Option<u64>, home: Option<PartitionId>) -> Self {
         Self {
-            control: control.within(None),
+            control: control.outside(),
             owner: Owner { gateway: control.name.clone(), caller, is_detached: false },
             timeline: control.router.timeline(),
             home,

@@ -50,8 +50,8 @@ pub async fn refresh(work: Execution<'_>, name: &ObjectName) -> Result<DdlAnswer
         });
     };
     // It stores only what is committed, so a transaction that has changed anything refreshes it at its end.
-    if work.control.transaction().is_none_or(|transaction| transaction.id().is_none()) {
-        refresh::now(Execution { control: &work.control.within(None), ..work }, view.key()).await?;
+    if work.asked.call.transaction.as_ref().is_none_or(|transaction| transaction.id().is_none()) {
+        refresh::now(Execution { control: &work.control.outside(), ..work }, view.key()).await?;
     }
     ddl::apply(work, Vec::new(), "REFRESH MATERIALIZED VIEW").await
 }

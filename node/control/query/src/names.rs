@@ -103,7 +103,7 @@ impl Execution<'_> {
         if !meta.has_schema(&own.name) {
             // It outlasts a transaction.
             let command = meta.command(vec![self.control.temporary_schemas.register(own)])?;
-            catalog::change(&self.control.within(None), None, command, self.asked.deadline).await?;
+            catalog::change(&self.control.outside(), None, command, self.asked.deadline).await?;
         }
         own.is_created.store(true, Ordering::Relaxed);
         Ok(name)

@@ -1,9 +1,13 @@
 //! Writes rows whose fields may have changed. Rows that fit take the usual path, at no further cost.
 
-use raftduck_cluster::control::Control;
+use std::sync::Arc;
+
+use raftduck_cluster::transaction::Transaction;
 use raftduck_formats::{Body, MemoryReserver};
 use raftduck_model::Table;
+use raftduck_query::RequestContext;
 use raftduck_request::caller::{Caller, Role};
+use raftduck_request::meter::Meter;
 use raftduck_request::problem::{Code, Problem};
 use raftduck_wire::http::RowsAnswer;
 use raftduck_write::alter;
@@ -16,7 +20,7 @@ impl Upload<'_> {
     /// Calls `write`, and alters the table for as long as that helps it to accept the rows.
     pub(super) async fn evolving<F>(
         &self,
-        control: &Control,
+        within: Option<&Arc<Transaction>>,
         name: &str,
         options: &Options,
         write: impl Fn() -> F,
@@ -25,6 +29,7 @@ impl Upload<'_> {
         F: Future<Output = Result<RowsAnswer, Problem>>,
     {
         let (gateway, bearer) = (self.session.gateway(), self.session.bearer());
+        let control = &gateway.control.within(within.cloned());
         let catalog_version = || gateway.control.view().meta.catalog_version;
         loop {
             let known = catalog_version();
@@ -45,8 +50,9 @@ impl Upload<'_> {
             match gateway.run_blocking(self.reservation.caller(), self.deadline, evolve).await? {
                 Some(wanted) => {
                     self.session.require(Role::Admin)?;
-                    Box::pin(alter::evolve(control, &gateway.statements, bearer, &table, &wanted, self.deadline))
-                        .await?;
+                    let call = RequestContext::of(bearer.clone(), Meter::default());
+                    let call = RequestContext { transaction: within.cloned(), ..call };
+                    Box::pin(alter::evolve(control, &gateway.statements, call, &table, &wanted, self.deadline)).await?;
                 }
                 // Another request may have altered the table.
                 None if catalog_version() > known => {}

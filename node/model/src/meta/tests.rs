@@ -2,9 +2,8 @@ use proptest::prelude::*;
 use uuid::Uuid;
 
 use super::*;
-use crate::Distribution;
 use crate::ids::TableId;
-use crate::limits;
+use crate::{Distribution, limits};
 
 mod catalog;
 mod changes;

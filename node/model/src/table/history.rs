@@ -3,7 +3,6 @@
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use super::retained::Retained;
 use super::{Column, Distribution, Table, is_default};
 use crate::column::ColumnType;
 use crate::ids::{ColumnId, SchemaVersion};
@@ -22,6 +21,13 @@ pub struct History {
     /// See [`Table::stored_version`].
     #[serde(default, skip_serializing_if = "is_default")]
     pub(crate) provisional_after: Option<SchemaVersion>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(crate) struct Retained {
+    pub column: ColumnId,
+    /// The column whose values it has. That is itself if it was dropped.
+    pub original: ColumnId,
 }
 
 /// A version that changed or dropped a column.
@@ -98,6 +104,21 @@ impl Table {
     /// The table as it was at `version`, or as it is if `version` is newer. It has only the history of its columns.
     pub fn at(&self, version: SchemaVersion) -> Table {
         self.rewind(version).0
+    }
+
+    /// Marks a version that would follow `stored`, if a transaction ended in a certain way.
+    pub(crate) fn provisional(mut self, stored: SchemaVersion) -> Self {
+        self.history.provisional_after = (self.version > stored).then_some(stored);
+        self
+    }
+
+    pub fn is_provisional(&self) -> bool {
+        self.history.provisional_after.is_some()
+    }
+
+    /// The version in which rows are written. A provisional one is only read, since its number may come to mean another.
+    pub fn stored_version(&self) -> SchemaVersion {
+        self.history.provisional_after.unwrap_or(self.version)
     }
 
     pub fn width_at(&self, version: SchemaVersion) -> usize {

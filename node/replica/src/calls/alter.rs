@@ -10,7 +10,7 @@ use raftduck_model::{KeyDigest, Part, Table};
 use raftduck_wire::proto::store::refused::Code;
 use tokio::time::{Instant, timeout_at};
 
-use super::append::blocked;
+use super::ledger::blocked;
 use super::{Failure, not_leader, refuse};
 use crate::leadership::{Leadership, LeadershipEnded, Write};
 use crate::local_replica::LocalReplica;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use futures::future::join_all;
 use raftduck_consensus::blocking;
-use raftduck_model::ledger::{PartWrite, TxnId, Writer};
+use raftduck_model::ledger::{PartWrite, Writer};
 use raftduck_model::meta::TableStatus;
 use raftduck_model::{
     BodyDigest, Feature, GroupId, KeyDigest, LogIndex, OnConflict, Part, RowIds, SchemaVersion, Stamp, Table, TableId,
@@ -126,19 +126,6 @@ async fn stamped(
         .ok_or_else(txn_ended)
 }
 
-/// The refusal names the holder if it is still in the way after a short wait.
-pub(super) async fn blocked(member: &Member, local: &LocalReplica, writer: Option<Writer>, holder: TxnId) -> Failure {
-    let Some(rows) = &local.rows else { return not_leader(local) };
-    let has_left = ledger::wait_for(member, rows, holder, ledger::SETTLE_TIME).await;
-    let own = writer.and_then(|writer| rows.with_ledger(|ledger| ledger.intent(writer.txn)));
-    let refused = checks::refused(Code::Blocked, "another transaction has changed some of the rows");
-    Failure::Refused(Refused {
-        holder: (!has_left).then(|| holder.into()),
-        begun: own.map_or(0, |own| own.first.0),
-        ..refused
-    })
-}
-
 fn txn_ended() -> Failure {
     refuse(Code::TxnEnded, "the transaction was given up, or too many others write to the partition")
 }
@@ -235,7 +222,7 @@ async fn write(
         WriteOutcome::Overtaken => Err(refuse(Code::Overtaken, "some of the rows were changed meanwhile, so none is")),
         WriteOutcome::Blocked { holder } => {
             drop(permit);
-            Err(blocked(member, local, ledger.writer, holder).await)
+            Err(ledger::blocked(member, local, ledger.writer, holder).await)
         }
         WriteOutcome::TxnEnded => Err(txn_ended()),
         WriteOutcome::NotProposed => Err(not_leader(local)),

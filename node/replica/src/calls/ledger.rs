@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use raftduck_model::ledger::{Commit, LedgerOp, TxnId};
+use raftduck_model::ledger::{Commit, LedgerOp, TxnId, Writer};
 use raftduck_model::{Feature, KeyDigest, LogIndex, Stamp};
 use raftduck_txn::{Call, Committed, HomeRecord, Ledger, Reply, Unsettled, Verdict};
 use raftduck_wire::proto::store::refused::Code;
-use raftduck_wire::proto::store::{RowsPart, Written};
+use raftduck_wire::proto::store::{Refused, RowsPart, Written};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::{Failure, keys_caught_up, not_leader, refuse};
@@ -18,7 +18,7 @@ use crate::space::{may_propose, space_for};
 use crate::{checks, read_index};
 
 /// How long a write waits for a transaction in its way. That is enough to settle one that has committed.
-pub(super) const SETTLE_TIME: Duration = Duration::from_millis(30);
+const SETTLE_TIME: Duration = Duration::from_millis(30);
 /// How long [`Call::Await`] waits. The gateway then looks for a deadlock.
 const AWAIT_TIME: Duration = Duration::from_millis(500);
 
@@ -53,9 +53,22 @@ pub(super) async fn call(
     Ok(Written { reply: serde_json::to_vec(&reply).unwrap_or_default().into(), stamp, begun, ..Written::default() })
 }
 
+/// The refusal names the holder if it is still in the way after a short wait.
+pub(super) async fn blocked(member: &Member, local: &LocalReplica, writer: Option<Writer>, holder: TxnId) -> Failure {
+    let Some(rows) = &local.rows else { return not_leader(local) };
+    let has_left = wait_for(member, rows, holder, SETTLE_TIME).await;
+    let own = writer.and_then(|writer| rows.with_ledger(|ledger| ledger.intent(writer.txn)));
+    let refused = checks::refused(Code::Blocked, "another transaction has changed some of the rows");
+    Failure::Refused(Refused {
+        holder: (!has_left).then(|| holder.into()),
+        begun: own.map_or(0, |own| own.first.0),
+        ..refused
+    })
+}
+
 /// Waits until a transaction has ended here, has undone some of its writes, or has changed its draft of the catalog.
 /// Returns whether it has.
-pub(super) async fn wait_for(member: &Member, rows: &Lookahead, holder: TxnId, most: Duration) -> bool {
+async fn wait_for(member: &Member, rows: &Lookahead, holder: TxnId, most: Duration) -> bool {
     let (mut positions, mut meta) = (rows.positions(), member.meta.clone());
     let state = || {
         let epoch = rows.with_ledger(|ledger| ledger.intent(holder)).map(|intent| intent.epoch);

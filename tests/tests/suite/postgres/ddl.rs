@@ -10,6 +10,7 @@ use tokio_postgres::Client;
 use super::transactions::{outcome, wait_for, wait_for_waiter};
 use super::{connect, log_in};
 
+const TABLES: &str = "SELECT table_name FROM information_schema.tables WHERE table_schema IN ('main', 's')";
 const ROWS: &str = "SELECT * FROM t ORDER BY 1";
 
 /// Two clients of different gateways.
@@ -54,7 +55,7 @@ async fn each_change_is_hidden_from_others_and_can_be_rolled_back() -> Result<()
     ] {
         own.batch_execute(&format!("BEGIN; {changes}")).await?;
         assert_eq!(outcome(&other, "SELECT id, a, b FROM t ORDER BY id").await, before, "{changes}");
-        assert_eq!(outcome(&other, "SELECT string_agg(table_name) FROM information_schema.tables").await, "t");
+        assert_eq!(outcome(&other, TABLES).await, "t");
         assert_eq!(outcome(&own, query).await, expected, "{changes}");
         own.batch_execute("ROLLBACK").await?;
         for client in [&own, &other] {
@@ -70,7 +71,7 @@ async fn each_change_is_hidden_from_others_and_can_be_rolled_back() -> Result<()
     assert_eq!(outcome(&other, ROWS).await, "1|1 2|3 3|4 4|5");
     assert_eq!(outcome(&other, "FROM total").await, "13");
     // A script without BEGIN is one transaction too.
-    assert_eq!(outcome(&own, "DROP VIEW total; DROP TABLE t; SELECT error('late')").await, "22000");
+    assert_eq!(outcome(&own, "DROP VIEW total; DROP TABLE t; SELECT error('late')").await, "22023");
     assert_eq!(outcome(&other, "FROM total").await, "13");
     Ok(())
 }

@@ -1,26 +1,26 @@
 //! Changes the catalog: sends a command to the meta group's leader, and then waits until every partition's leader knows
 //! the change.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::HashMap;
 use std::error::Error;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
 use raftduck_engine::{CreateError, Fault, ScratchError};
 use raftduck_model::catalog::CatalogOp;
+use raftduck_model::ledger::TxnId;
 use raftduck_model::meta::{MetaCommand, MetaError, MetaReply};
-use raftduck_model::{Feature, GroupId, PartitionId, StoreId};
+use raftduck_model::{Feature, GroupId, StoreId};
 use raftduck_request::caller::Caller;
 use raftduck_wire::proto::store::MetaRequest;
 use raftduck_wire::rpc::MetaAnswer;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use uuid::Uuid;
 
+use super::error::ChangeError;
 use super::{SETTLE_TIMEOUT, newest_view, settle};
 use crate::control::Control;
-use crate::transaction::Transaction;
-use crate::view::never_connected;
-use crate::write_error::WriteError;
+use crate::view::{ClusterView, never_connected};
 
 mod pin;
 
@@ -28,38 +28,6 @@ mod pin;
 const ATTEMPT: Duration = Duration::from_secs(1);
 /// The pause before the stores are asked again.
 const PAUSE: Duration = Duration::from_millis(50);
-
-/// Why the catalog was not changed, or may not have been.
-#[derive(Debug, thiserror::Error)]
-pub enum ChangeError {
-    #[error(transparent)]
-    Refused(MetaError),
-    /// No leader accepted the command before the deadline. Nothing was changed.
-    #[error("the catalog's group has no leader that responds: a majority of its stores must be up")]
-    NoLeader,
-    /// The deadline passed before the outcome was known.
-    #[error("the catalog's group did not say in time whether the change was made")]
-    Unknown,
-    /// The new table, or the effect on views and macros, could not be tested in time. Nothing was changed.
-    #[error("the change could not be tested: {0}")]
-    Untried(String),
-    /// The change was made, but some partitions' leaders may not know it.
-    #[error(
-        "the change was made, and these partitions have no leader yet that knows it: {}. Until they have, other gateways \
-         may go by the table as it was",
-        list(.0)
-    )]
-    Unsettled(BTreeSet<PartitionId>),
-    /// The statement's transaction has ended, or waited in vain for another. Nothing was changed.
-    #[error(transparent)]
-    Transaction(Box<WriteError>),
-    #[error("the command cannot be encoded")]
-    Encode(#[source] serde_json::Error),
-}
-
-fn list(partitions: &BTreeSet<PartitionId>) -> String {
-    partitions.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
-}
 
 /// Changes the catalog, or the draft of `control`'s transaction. After this returns, no gateway and no store uses the old
 /// catalog. `request` identifies the client's request, which may have been sent before.
@@ -74,7 +42,7 @@ pub fn change(
 ) -> BoxFuture<'_, Result<MetaReply, ChangeError>> {
     // The future's own type nests too deeply for its callers to compile.
     Box::pin(async move {
-        pin::pin_names(&control.within(None), &change, deadline).await?;
+        pin::pin_names(&control.outside(), &change, deadline).await?;
         change_verbatim(control, request, change, deadline).await
     })
 }
@@ -93,15 +61,27 @@ pub async fn change_verbatim(
     }
     loop {
         try_table(control, &change, deadline).await?;
-        let outcome = match control.transaction().zip(change.clone().into_ops()) {
-            Some((transaction, ops)) => Box::pin(transaction.change_catalog(ops, deadline)).await,
+        let outcome = match control.scope().zip(change.clone().into_ops()) {
+            Some((transaction, ops)) => transaction.change(ops, deadline).await,
             None => submit(control, request, &change, deadline).await,
         };
         let Err(ChangeError::Refused(MetaError::Locked { holder })) = outcome else { return outcome };
-        let waiter = control.transaction().cloned().unwrap_or_else(|| Transaction::new(control, None, None).into());
-        let waited = Box::pin(waiter.wait_for_draft(holder, deadline)).await;
-        waited.map_err(|error| ChangeError::Transaction(Box::new(error)))?;
+        match control.scope() {
+            Some(transaction) => transaction.wait_for(holder, deadline).await?,
+            None => wait_for_draft(control, holder, deadline).await?,
+        }
     }
+}
+
+/// Waits until a transaction has changed or ended its draft.
+async fn wait_for_draft(control: &Control, holder: TxnId, deadline: Instant) -> Result<(), ChangeError> {
+    let (mut view, version) = (control.watch(), |view: &ClusterView| Some(view.meta.draft(holder)?.version));
+    let seen = version(&view.borrow());
+    let changed = async {
+        // This gateway may be behind the meta group, or ahead.
+        if seen.is_none() { sleep(PAUSE).await } else { drop(view.wait_for(|view| version(view) != seen).await) }
+    };
+    timeout_at(deadline, changed).await.map_err(|_| ChangeError::Refused(MetaError::Locked { holder }))
 }
 
 /// Has the meta group apply a command, and waits until the partitions' leaders and this gateway know its effect.

@@ -15,7 +15,7 @@ impl From<ChangeError> for Problem {
             ChangeError::Unsettled(partitions) => Self::new(Code::OutcomeUnknown, detail)
                 .partitions(&[], partitions)
                 .hint("do not retry it: it applies everywhere as soon as they have leaders"),
-            ChangeError::Transaction(error) => (*error).into(),
+            ChangeError::Transaction(problem) => problem,
             ChangeError::Encode(error) => Self::internal(&error),
         }
     }

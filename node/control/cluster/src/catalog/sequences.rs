@@ -5,7 +5,8 @@ use raftduck_model::catalog::{Catalog, NextValues};
 use raftduck_model::meta::{MetaCommand, MetaReply};
 use raftduck_request::problem::Problem;
 
-use super::change::{ChangeError, change};
+use super::change::change;
+use super::error::ChangeError;
 use crate::control::Control;
 
 /// The next values of the catalog's permanent sequences, beyond all that were handed out before this call. Those that

@@ -12,6 +12,7 @@ use raftduck_txn::Call;
 use tokio::time::{Instant, timeout_at};
 
 use super::{Transaction, verdict};
+use crate::catalog::scope::Scope;
 use crate::catalog::{self, ChangeError};
 use crate::route::{AppendError, Failure, PermanentFailure};
 use crate::view::ClusterView;
@@ -39,20 +40,8 @@ impl Draft {
     }
 }
 
-impl Transaction {
-    /// Whether it has written to a table that it has not created.
-    pub fn has_written(&self) -> bool {
-        !self.draft.lock().written.is_empty()
-    }
-
-    pub(super) fn note_write(&self, table: TableId) {
-        if self.control.view().meta.tables.contains_key(&table) {
-            self.draft.lock().written.insert(table);
-        }
-    }
-
-    /// The view with the transaction's own changes of the catalog.
-    pub(crate) fn view_of(&self, committed: Arc<ClusterView>) -> Arc<ClusterView> {
+impl Scope for Transaction {
+    fn view_of(&self, committed: Arc<ClusterView>) -> Arc<ClusterView> {
         let mut draft = self.draft.lock();
         let Some((txn, _)) = draft.recorded else { return committed };
         let meta = match &draft.view {
@@ -65,23 +54,38 @@ impl Transaction {
         own
     }
 
-    /// Applies all operations or none, for this transaction alone.
-    pub(crate) async fn change_catalog(
-        &self,
-        ops: Vec<CatalogOp>,
-        deadline: Instant,
-    ) -> Result<MetaReply, ChangeError> {
-        let prepared = async {
-            self.undo_failed(deadline).await?;
-            self.record(deadline).await
-        };
-        prepared.await.map_err(|error| ChangeError::Transaction(Box::new(error)))?;
-        let step = {
-            let mut draft = self.draft.lock();
-            draft.changed = Some(draft.step);
-            draft.step
-        };
-        self.send(DraftAction::Change { step, ops }, deadline).await
+    fn change(&self, ops: Vec<CatalogOp>, deadline: Instant) -> BoxFuture<'_, Result<MetaReply, ChangeError>> {
+        Box::pin(async move {
+            self.undo_failed(deadline).await.map_err(unchanged)?;
+            self.record(deadline).await.map_err(unchanged)?;
+            let step = {
+                let mut draft = self.draft.lock();
+                draft.changed = Some(draft.step);
+                draft.step
+            };
+            self.send(DraftAction::Change { step, ops }, deadline).await
+        })
+    }
+
+    fn wait_for(&self, holder: TxnId, deadline: Instant) -> BoxFuture<'_, Result<(), ChangeError>> {
+        Box::pin(async move { self.wait_for_draft(holder, deadline).await.map_err(unchanged) })
+    }
+}
+
+fn unchanged(error: WriteError) -> ChangeError {
+    ChangeError::Transaction(error.into())
+}
+
+impl Transaction {
+    /// Whether it has written to a table that it has not created.
+    pub fn has_written(&self) -> bool {
+        !self.draft.lock().written.is_empty()
+    }
+
+    pub(super) fn note_write(&self, table: TableId) {
+        if self.control.view().meta.tables.contains_key(&table) {
+            self.draft.lock().written.insert(table);
+        }
     }
 
     /// Makes sure that the home has a record of the transaction. Without one, it would give the draft up.
@@ -113,7 +117,7 @@ impl Transaction {
         let sent = sent.await;
         if let Err(ChangeError::Unknown | ChangeError::Unsettled(_)) = sent {
             // The command may still arrive, after those that follow it.
-            return Err(ChangeError::Transaction(Box::new(self.abort())));
+            return Err(unchanged(self.abort()));
         }
         sent
     }

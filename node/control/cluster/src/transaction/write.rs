@@ -127,7 +127,7 @@ impl Transaction {
                 if gives_way {
                     self.roll_back_to(before, deadline).await?;
                 }
-                self.wait_for(holder, partition, deadline).await?;
+                self.wait_in(holder, partition, deadline).await?;
                 if gives_way {
                     continue 'anew;
                 }
@@ -136,13 +136,13 @@ impl Transaction {
     }
 
     /// Waits until another transaction has changed or ended its draft of the catalog.
-    pub(crate) async fn wait_for_draft(&self, holder: TxnId, deadline: Instant) -> Result<(), WriteError> {
-        self.wait_for(holder, holder.home, deadline).await?;
+    pub(super) async fn wait_for_draft(&self, holder: TxnId, deadline: Instant) -> Result<(), WriteError> {
+        self.wait_in(holder, holder.home, deadline).await?;
         // Its home may know more or less of the draft than this gateway and the meta group.
         timeout_at(deadline, sleep(DRAFT_PAUSE)).await.map_err(|_| WriteError::Blocked { holder })
     }
 
-    async fn wait_for(&self, holder: TxnId, partition: PartitionId, deadline: Instant) -> Result<(), WriteError> {
+    async fn wait_in(&self, holder: TxnId, partition: PartitionId, deadline: Instant) -> Result<(), WriteError> {
         let waited = self.poll(holder, partition, deadline).await;
         State::end(&self.state, State::Open);
         waited

@@ -45,7 +45,7 @@ pub async fn create(work: Execution<'_>, head: CreateMaterializedView) -> Result
     let mut ops = ddl::objects::creation(work, &meta, name.clone(), Definition::View(view.clone()), head.existing)?;
     ops.extend(history);
     // A transaction's view runs its query until it is filled, after the commit.
-    let is_filled = head.with_data && work.control.transaction().is_none();
+    let is_filled = head.with_data && work.asked.call.transaction.is_none();
     if is_filled && replaces {
         ops.push(drop_view(stage(work, &key, &name, view).await?, false));
     }

@@ -59,7 +59,7 @@ impl Attempt<'_> {
             self.apply(vec![TableChange::AlterColumn { column: column.to_owned(), change }]).await?
         };
         let view = self.work.control.view();
-        let is_final = answer.is_some() && self.work.control.transaction().is_none();
+        let is_final = answer.is_some() && self.work.asked.call.transaction.is_none();
         if let Some(table) = view.meta.tables.get(&self.table.id).filter(|_| is_final && changes_storage) {
             // Stores migrate the table when a log names the new version. Until then, each query converts what it reads.
             let _ = self.write_nothing(table, Instant::now() + CLEANUP_TIME).await;
@@ -87,7 +87,7 @@ impl Attempt<'_> {
             ddl::apply(self.work, vec![self.op(TableChange::Commit { id })], DONE).await
         };
         let outcome = self.unless_overtaken(committed.await, Some(id)).await;
-        if outcome.is_err() && control.transaction().is_none() {
+        if outcome.is_err() && asked.call.transaction.is_none() {
             let abort = MetaCommand::ChangeCatalog { ops: vec![self.op(TableChange::Abort { id })] };
             let _ = catalog::change(control, None, abort, Instant::now() + CLEANUP_TIME).await;
         }
@@ -97,7 +97,7 @@ impl Attempt<'_> {
     /// Returns the id of the pending change, once all leaders know it. Statements with the same change share it.
     async fn prepare(self, column: &str, change: ColumnChange) -> Result<Uuid, StatementError> {
         let Execution { control, asked, .. } = self.work;
-        let pending = self.table.history.pending.as_ref().filter(|_| control.transaction().is_none());
+        let pending = self.table.history.pending.as_ref().filter(|_| asked.call.transaction.is_none());
         if let Some(same) = pending.filter(|pending| pending.column == column && pending.change == change) {
             let settled = catalog::settle(control, self.view.meta.catalog_version, asked.deadline).await;
             return settled.map(|()| same.id).map_err(|_| asked.timeout_error());

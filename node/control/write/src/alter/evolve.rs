@@ -6,8 +6,6 @@ use raftduck_model::table::{ColumnChange, Conversion};
 use raftduck_model::{Feature, Table};
 use raftduck_query::parsed::Statement;
 use raftduck_query::{Execution, RequestContext, StatementRequest, Statements};
-use raftduck_request::caller::Bearer;
-use raftduck_request::meter::Meter;
 use raftduck_request::problem::Problem;
 use tokio::time::Instant;
 
@@ -19,7 +17,7 @@ use super::refused;
 pub async fn evolve(
     control: &Control,
     statements: &Statements,
-    bearer: &Bearer,
+    call: RequestContext,
     table: &Table,
     wanted: &Table,
     deadline: Instant,
@@ -29,10 +27,6 @@ pub async fn evolve(
     let Some(table) = view.meta.tables.get(&table.id).filter(|now| now.version == table.version) else { return Ok(()) };
     // Only the validation is run as a statement.
     let scan = Statement::parse(&format!("FROM {}", table.qualified_name().sql()))?;
-    let call = RequestContext {
-        transaction: control.transaction().cloned(),
-        ..RequestContext::of(bearer.clone(), Meter::default())
-    };
     let asked =
         &StatementRequest { deadline, ..StatementRequest::new(&scan, Default::default(), &Default::default(), call)? };
     let attempt = Attempt { work: Execution { statements, control, asked }, view: &view, table };

@@ -159,7 +159,7 @@ impl InsertSelect<'_> {
             },
             Err(error) => creation_error(error),
         };
-        if control.transaction().is_some() {
+        if asked.call.transaction.is_some() {
             return Err(failed);
         }
         // If the table was renamed after all, this drops nothing.

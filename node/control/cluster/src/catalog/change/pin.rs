@@ -13,8 +13,9 @@ use raftduck_sql::token::{Kind, scan};
 use tokio::time::Instant;
 use uuid::Uuid;
 
-use super::{ChangeError, send};
+use super::send;
 use crate::catalog::definitions::{has_text, qualified};
+use crate::catalog::error::ChangeError;
 use crate::catalog::newest_view;
 use crate::control::Control;
 

@@ -4,20 +4,10 @@
 //! only gets another name, and one that gets another type is copied first. The commit drops these *retained* columns. A
 //! rollback makes further versions, which lead back to the earlier columns.
 
-use serde::{Deserialize, Serialize};
-
-use super::{Column, ColumnChange, Conversion, History, Table};
-use crate::catalog::TableChange;
+use super::alter::TableChange;
 use crate::ident::quote;
-use crate::ids::{ColumnId, SchemaVersion};
 use crate::reply::MetaError;
-
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(crate) struct Retained {
-    column: ColumnId,
-    /// The column whose values it has. That is itself if it was dropped.
-    original: ColumnId,
-}
+use crate::table::{Column, ColumnChange, Conversion, History, Retained, Table};
 
 impl Table {
     /// Like [`Self::altered`], for a table that may have retained columns.
@@ -87,20 +77,5 @@ impl Table {
         }
         let history = History { revisions: table.history.revisions, pending: None, ..earlier.history.clone() };
         Self { version: table.version, history, ..earlier.clone() }
-    }
-
-    /// Marks a version that would follow `stored`, if a transaction ended in a certain way.
-    pub(crate) fn provisional(mut self, stored: SchemaVersion) -> Self {
-        self.history.provisional_after = (self.version > stored).then_some(stored);
-        self
-    }
-
-    pub fn is_provisional(&self) -> bool {
-        self.history.provisional_after.is_some()
-    }
-
-    /// The version in which rows are written. A provisional one is only read, since its number may come to mean another.
-    pub fn stored_version(&self) -> SchemaVersion {
-        self.history.provisional_after.unwrap_or(self.version)
     }
 }
