@@ -11,7 +11,7 @@ use raftduck_tests::wait;
 use raftduck_wire::client::{Client, ClientError};
 use raftduck_wire::http::{RowsAnswer, SqlRequest};
 use serde_json::{Value, json};
-use tokio::task::JoinSet;
+use tokio::task::{JoinHandle, JoinSet};
 
 async fn change(client: &Client, sql: &str, key: Option<&str>) -> Result<RowsAnswer, ClientError> {
     client.statement(&SqlRequest::new(sql), key).await
@@ -156,6 +156,15 @@ async fn a_statement_under_a_key_is_done_once_though_it_would_find_other_rows() 
     Ok(())
 }
 
+/// Waits until a statement's transaction is listed, or has ended.
+async fn wait_for_transaction<T>(client: &Client, statement: &JoinHandle<T>) -> Result<()> {
+    wait::until("the statement writes", TIMEOUT, async || {
+        let open = rows(client, "SELECT count(*) FROM raftduck.transactions").await.ok()?;
+        (open != json!([[0]]) || statement.is_finished()).then_some(())
+    })
+    .await
+}
+
 /// More rows than a DELETE searches for at once.
 const MANY: u64 = 2_500_000;
 /// More rows of one partition than one log entry deletes.
@@ -169,11 +178,7 @@ async fn a_delete_counts_the_rows_of_its_earlier_steps() -> Result<()> {
     change(&client, &format!("CREATE TABLE many AS SELECT range AS v FROM range({MANY})"), None).await?;
     let other = client.clone();
     let deleting = tokio::spawn(async move { change(&other, "DELETE FROM many", None).await });
-    wait::until("some rows are gone", TIMEOUT, async || {
-        let left = rows(&client, "SELECT count(*) FROM many").await.ok()?;
-        (left != json!([[MANY]])).then_some(())
-    })
-    .await?;
+    wait_for_transaction(&client, &deleting).await?;
     client.ddl("ALTER TABLE many ADD COLUMN w INTEGER").await?;
     let deleted = deleting.await??;
     ensure!(deleted.rows == MANY, "{deleted:?}");
@@ -193,7 +198,7 @@ async fn a_delete_counts_the_rows_of_its_earlier_steps() -> Result<()> {
     changing.abort();
     let is_right = match &deleted {
         Ok(answer) => answer.rows == FEW,
-        Err(error) if matches!(error.code(), Some("partly_written" | "outcome_unknown")) => true,
+        Err(error) if error.code() == Some("outcome_unknown") => true,
         Err(_) => rows(&client, "SELECT count(*) FROM few").await? == json!([[FEW]]),
     };
     ensure!(is_right, "{deleted:?}");
@@ -362,10 +367,9 @@ async fn create_table_as_takes_its_name_last_and_drops_only_its_own_table() -> R
         let maker = client.clone();
         let copy = "CREATE TABLE t PARTITIONED BY (i) AS SELECT i, md5(i::VARCHAR) AS s FROM range(500000) r(i)";
         let making = tokio::spawn(async move { change(&maker, copy, None).await });
-        wait::until("the rows are on their way", TIMEOUT, async || {
-            rows(&client, "SHOW TABLES").await.ok().filter(|tables| tables.to_string().contains("t being filled"))
-        })
-        .await?;
+        wait_for_transaction(&client, &making).await?;
+        let tables = rows(&client, "SHOW TABLES").await?;
+        ensure!(!tables.to_string().contains("being filled"), "round {round}: {tables}");
         // Another client creates a table of the same name, and succeeds unless the copy was faster.
         if client.ddl("CREATE TABLE t (mark BIGINT)").await.is_ok() {
             change(&client, "INSERT INTO t VALUES (7)", None).await?;
