@@ -54,13 +54,13 @@ async fn ingest(mut turn: Turn, command: CommandStatementIngest, mut upload: Upl
         TableExistsOption::Replace => Some(format!("CREATE OR REPLACE {kind}")),
         TableExistsOption::Fail | TableExistsOption::Unspecified => Some(format!("CREATE {kind}")),
     };
+    turn.hold_rows();
     if let Some(create) = create {
         let name = name.iter().map(|part| quote(part)).collect::<Vec<_>>().join(".");
         let script = turn.parse(&format!("{create} {name} ({})", columns(&upload.schema)?))?;
         turn.run(&script, Params::default()).await?;
     }
     let (table, mut rows) = (turn.session.table(&name).await.map_err(status::of)?, 0);
-    turn.hold_rows();
     while let Some(batch) = upload.next().await? {
         rows += turn.session.write(&table, batch).await.map_err(status::of)?;
     }

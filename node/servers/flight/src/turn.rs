@@ -88,7 +88,7 @@ impl Turn {
         }
     }
 
-    /// Gathers the inserts that follow into few writes.
+    /// Makes what follows one transaction, whose inserts are gathered into few writes.
     pub(crate) fn hold_rows(&mut self) {
         self.session.begin_implicit();
         self.slot.is_holding = true;
