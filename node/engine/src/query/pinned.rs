@@ -173,7 +173,7 @@ impl PinnedRead {
     /// The version of the physical table, and the SQL after FROM for its visible rows. None if the store has none.
     fn stored(&self, table: &Table) -> Result<Option<(SchemaVersion, String)>, QueryError> {
         let place = self.views.tables.iter().position(|pinned| pinned.id == table.id);
-        let place = place.filter(|place| self.views.stored[*place] <= Some(table.version));
+        let place = place.filter(|place| self.views.stored[*place] <= Some(table.stored_version()));
         Ok(self.views.rows(place.ok_or_else(|| QueryError::Altered(table.name.clone()))?, &self.buffered))
     }
 

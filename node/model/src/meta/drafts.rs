@@ -121,11 +121,11 @@ impl Meta {
         self.drafts.iter().find(|draft| draft.prepared.contains(&table)).map(|draft| draft.txn)
     }
 
-    /// Makes the committed version of a table readable, although a draft has changed its columns.
+    /// Makes the committed version of a table readable, although a draft has altered it.
     pub fn adapt_to_drafts(&self, table: &mut Table) {
         if let Some((committed, stored)) = self.tables.get(&table.id).zip(self.stored_table(table.id))
             && committed.version == table.stored_version()
-            && stored.is_revised_since(committed.version)
+            && stored.version > committed.version
         {
             let restored = stored.restored_to(committed).provisional(stored.version);
             (table.version, table.history) = (restored.version, restored.history);

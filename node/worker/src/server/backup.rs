@@ -71,7 +71,11 @@ impl Call {
         let (mut pinned, begun) = self.pin(begin).boxed().await?;
         self.send(Response::Begun(begun)).await?;
         while let Some(BackupRequest { request, table }) = requests.message().await? {
-            let table = || serde_json::from_slice(&table);
+            let table = || {
+                let mut table = serde_json::from_slice(&table)?;
+                self.store.member.meta.borrow().adapt_to_drafts(&mut table);
+                serde_json::Result::Ok(table)
+            };
             match request {
                 Some(Request::Ids(sql)) => self.send_result(pinned.query_ids(&table()?, &sql).await?).await?,
                 Some(Request::Rows(condition)) => self.send_files(pinned.rows(&table()?, &condition).await?).await?,

@@ -16,7 +16,7 @@ use raftduck_cluster::control::Control;
 use raftduck_cluster::view::ClusterView;
 use raftduck_model::catalog::{History, MaterializedView, NextValues};
 use raftduck_model::meta::Meta;
-use raftduck_model::{Feature, PartitionId, SchemaVersion, Stamp, StoreId, Table, TableId};
+use raftduck_model::{Feature, ObjectId, PartitionId, SchemaVersion, Stamp, StoreId, Table, TableId};
 use raftduck_wire::proto::store::backup_request::Request;
 use raftduck_wire::proto::store::{BackupBegin, BackupRequest, CopiedPartition};
 
@@ -42,6 +42,9 @@ pub(super) async fn open(control: &Control, since: &Since, failures: &Failures) 
         let next_values = next_values.map_err(|error| Error::Cluster(format!("sequences cannot be read: {error}")))?;
         let ended = Timestamp::now();
         let is_same = tables(&meta) == tables(&before.meta) && histories(&meta).eq(histories(&before.meta));
+        // A transaction's rows may be committed, and its changes of the catalog not yet.
+        let is_committing = meta.tables.keys().any(|table| meta.committer(*table).is_some());
+        let is_same = is_same && !is_committing && objects(&meta).eq(objects(&before.meta));
         if is_same && meta.everywhere.is_some() == before.meta.everywhere.is_some() {
             shared_state::check_not_restoring(control).await?;
             return Ok(snapshot(connections, stamp, meta, next_values, began, ended));
@@ -67,6 +70,10 @@ async fn newest_commit(control: &Control, meta: &Meta) -> Result<Option<Stamp>, 
 fn tables(meta: &Meta) -> Vec<(TableId, SchemaVersion, u64)> {
     let tables = meta.tables.values().filter(|table| is_backed_up(&table.schema));
     tables.map(|table| (table.id, table.version, table.renames)).collect()
+}
+
+fn objects(meta: &Meta) -> impl Iterator<Item = ObjectId> {
+    meta.objects.iter().filter(|object| is_backed_up(&object.name.schema)).map(|object| object.id)
 }
 
 /// A batch of a view's history must not count unless the snapshot has its rows, and the source's that are left.
