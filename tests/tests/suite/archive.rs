@@ -203,6 +203,14 @@ async fn a_late_commit_is_found_although_counts_stay_the_same_and_only_its_segme
     let (_, last) = check(&client, folder).await?;
     let loaded = &names(&before) | &(&names(&after) - &names(&around));
     assert_eq!((&loaded - &names(&last), last.point.rows), (BTreeSet::new(), 2_002));
+
+    // The store's table has other columns than the committed one.
+    execute(&client, &load(2_000)).await?;
+    late.batch_execute("BEGIN; ALTER TABLE t ADD w INTEGER; ALTER TABLE t DROP v; INSERT INTO t VALUES (1, 1)").await?;
+    late.batch_execute("CREATE TABLE u AS FROM t").await?;
+    assert_eq!(check(&client, folder).await?.1.point.rows, 3_002);
+    late.batch_execute("COMMIT").await?;
+    assert_eq!(check(&client, folder).await?.1.point.rows, 2 * 3_003);
     Ok(())
 }
 
