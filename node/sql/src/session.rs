@@ -1,5 +1,7 @@
 //! Scripts, and the statements that change a session and not the database: settings and transactions.
 
+use raftduck_model::catalog::ObjectName;
+
 use crate::head::HeadError;
 use crate::token::{Kind, Token, scan};
 
@@ -30,6 +32,8 @@ pub enum SessionStatement {
     /// Shows the status of the transaction with this id, or of the session's own.
     ShowTransaction(Option<String>),
     KillTransaction(String),
+    /// LOCK TABLE, with the tables whose writers it excludes.
+    Lock(Vec<ObjectName>),
 }
 
 /// What a client asks of a transaction.
@@ -68,6 +72,7 @@ impl SessionStatement {
             },
             "ROLLBACK" | "ABORT" => |parser| parser.rollback(),
             "KILL" => |parser| parser.expect("TRANSACTION").and_then(|()| parser.id()).map(Self::KillTransaction),
+            "LOCK" => |parser| parser.lock(),
             "SAVEPOINT" => |parser| parser.name().map(Self::Savepoint),
             "RELEASE" => |parser| parser.savepoint().map(Self::Release),
             _ => return Ok(None),
@@ -91,6 +96,7 @@ impl SessionStatement {
             Self::DiscardAll => "DISCARD ALL",
             Self::Show(_) | Self::ShowTransaction(_) => "SHOW",
             Self::KillTransaction(_) => "KILL",
+            Self::Lock(_) => "LOCK TABLE",
             Self::Begin(_) => "BEGIN",
             Self::Commit => "COMMIT",
             Self::Rollback | Self::RollbackTo(_) => "ROLLBACK",
@@ -155,6 +161,35 @@ impl Parser<'_> {
         }
         self.take("AND NO CHAIN");
         Ok(SessionStatement::Rollback)
+    }
+
+    fn lock(&mut self) -> Result<SessionStatement, HeadError> {
+        const MODES: [&str; 7] = [
+            "ROW SHARE",
+            "ROW EXCLUSIVE",
+            "SHARE UPDATE EXCLUSIVE",
+            "SHARE ROW EXCLUSIVE",
+            "SHARE",
+            "EXCLUSIVE",
+            "ACCESS EXCLUSIVE",
+        ];
+        self.take("TABLE");
+        let mut tables = Vec::new();
+        while tables.is_empty() || self.take(",") {
+            self.take("ONLY");
+            let mut parts = vec![self.name()?];
+            while self.take(".") {
+                parts.push(self.name()?);
+            }
+            tables.push(ObjectName::from_parts(&parts).ok_or_else(|| self.expected("a table of this database"))?);
+        }
+        if self.take("IN ACCESS SHARE MODE") {
+            // It is the mode of queries, which need no lock.
+            tables.clear();
+        } else if self.take("IN") && !(self.take_any(&MODES) && self.take("MODE")) {
+            return Err(self.expected("a lock mode"));
+        }
+        Ok(SessionStatement::Lock(tables))
     }
 
     fn modes(&mut self) -> Result<Modes, HeadError> {

@@ -90,10 +90,11 @@ pub(crate) struct IngestOptions {
     /// Creates the table if it does not exist, with columns that hold all rows.
     #[arg(long)]
     pub create: bool,
-    /// Shows the rows of all files at once, or none of them.
+    /// Shows the rows of all files at once, or none of them. Such a load counts as repeated only if all files are the same.
     #[arg(long)]
     pub atomic: bool,
-    /// Replaces the table's rows. Like `--atomic`: queries see the old rows until the new ones are complete.
+    /// Replaces the table's rows. Like `--atomic`: queries see the old rows until the new ones are complete. Other
+    /// writers wait.
     #[arg(long)]
     pub replace: bool,
     /// Adds a column for each new field, and widens columns for larger numbers.

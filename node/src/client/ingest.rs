@@ -98,6 +98,7 @@ async fn load(options: IngestOptions, client: Client) -> anyhow::Result<()> {
     ensure!(options.create || !is_new, "there is no table {name:?}: --create makes it with columns that fit the rows");
     let bad = options.skip_bad.as_deref().map(|path| BadRows::create(path, &files)).transpose()?;
     let (load, repetition) = Repetition::of(&files, options.load);
+    let key = is_atomic.then(|| atomic::key(&name, load.as_deref(), &files)).transpose()?;
     let ((sender, chunks), (planned, new_table)) = (mpsc::channel(1), oneshot::channel());
     let notes = Arc::new(Notes::default());
     let (reading, telling) = (bar.clone(), notes.clone());
@@ -135,18 +136,21 @@ async fn load(options: IngestOptions, client: Client) -> anyhow::Result<()> {
     // grown since it was loaded, its last known chunk is refused before anything behind it is written.
     let mut new_table = is_new.then_some(new_table);
     let clients = if loader.on_conflict.is_some() { 1 } else { usize::from(options.clients) };
+    if let Some(key) = key.as_deref().filter(|_| !is_new)
+        && !loader.begin(key, if options.replace { Start::Replace } else { Start::Append }).await?
+    {
+        loader.tell_repeated();
+        return Ok(());
+    }
     let sent = async {
-        if is_atomic && !is_new {
-            loader.begin(if options.replace { Start::Replace } else { Start::Append }).await?;
-        }
         while loader.has_nothing_new()
             && let Some(chunk) = chunks.next().await
         {
             let upload = chunk?;
             if let Some(planned) = new_table.take_if(|_| !upload.chunk.is_empty()) {
                 let sql = table::creation(&loader.client, &planned.await?, options.partition_key.as_deref()).await?;
-                if is_atomic {
-                    loader.begin(Start::Create(sql)).await?;
+                if let Some(key) = &key {
+                    loader.begin(key, Start::Create(sql)).await?;
                 } else {
                     loader.client.ddl(&sql).await?;
                 }
@@ -158,11 +162,18 @@ async fn load(options: IngestOptions, client: Client) -> anyhow::Result<()> {
         chunks.map(send).buffer_unordered(clients).try_for_each(|()| async { Ok(()) }).await?;
         // The thread has closed the channel, so it has ended.
         ensure!(reader.join().is_ok(), "the thread that reads files ended");
+        let is_emptied = options.replace && !is_new && loader.has_nothing_new();
+        ensure!(!is_emptied, "there is no row to replace the table's with: to empty it, use TRUNCATE");
         Ok(())
     };
     match (sent.await, loader.transaction.get()) {
         (sent, None) => sent.map_err(|error| loader.interrupted(error))?,
-        (sent, Some(transaction)) => loader.end(transaction, sent).await?,
+        (sent, Some(transaction)) => {
+            if !loader.end(transaction, sent).await? {
+                loader.tell_repeated();
+                return Ok(());
+            }
+        }
     }
     loader.report(began);
     if loader.created.load(Ordering::Relaxed) {
@@ -209,33 +220,37 @@ struct Loader {
 }
 
 impl Loader {
-    async fn begin(&self, start: Start) -> anyhow::Result<()> {
-        let begun = Transaction::begin(&self.client, &table::sql_name(&self.client, &self.table).await?, start).await?;
-        self.transaction.get_or_init(|| begun);
-        Ok(())
+    /// Returns false if the load repeats an earlier one.
+    async fn begin(&self, key: &str, start: Start) -> anyhow::Result<bool> {
+        let table = table::sql_name(&self.client, &self.table).await?;
+        let begun = Transaction::begin(&self.client, &table, key, start).await?;
+        Ok(begun.map(|begun| self.transaction.get_or_init(|| begun)).is_some())
     }
 
-    async fn end(&self, transaction: &Transaction, sent: anyhow::Result<()>) -> anyhow::Result<()> {
+    /// Returns false if the load has repeated another one.
+    async fn end(&self, transaction: &Transaction, sent: anyhow::Result<()>) -> anyhow::Result<bool> {
         if let Err(error) = sent {
             transaction.roll_back().await;
             return Err(exit::advise(error, "Nothing was changed.", true));
         }
-        match transaction.commit().await {
-            Ok(true) => {}
-            Ok(false) => self.tally.lock().discard(),
-            Err(error) => {
-                let advice = format!("All rows are written, or none. Once this is solved, {}.", self.repetition.advice);
-                return Err(exit::advise(error.into(), &advice, self.repetition.is_safe));
-            }
-        }
-        Ok(())
+        transaction.commit().await.map_err(|error| {
+            let advice = format!("All rows are written, or none. Once this is solved, {}.", self.repetition.advice);
+            exit::advise(error.into(), &advice, self.repetition.is_safe)
+        })
+    }
+
+    fn tell_repeated(&self) {
+        self.bar.finish_and_clear();
+        eprint_line!(
+            "nothing is written: an earlier load has written these files. To load them again, set another --load"
+        );
     }
 
     /// Sends a chunk. If the server refuses rows and `--skip-bad` is set, all others are sent.
     async fn send(&self, upload: Upload) -> anyhow::Result<()> {
         let Upload { file, key, mut chunk } = upload;
         let mut options = RowsOptions {
-            key: Some(key.clone()),
+            key: Some(key),
             transaction: self.transaction.get().map(|transaction| transaction.id.clone()),
             load_id: Some(self.id.to_string()),
             on_conflict: self.on_conflict.clone(),
@@ -251,7 +266,6 @@ impl Loader {
         }
         while !chunk.is_empty() {
             let mut rows = chunk.body()?;
-            let plain = rows.body.clone();
             if self.is_slow.load(Ordering::Relaxed) {
                 rows.body = compressed(&rows.body)?;
                 options.encoding = Some("gzip");
@@ -260,7 +274,6 @@ impl Loader {
                 Ok(answer) => {
                     self.bar.suspend(|| self.notes.tell(&file.name, &answer.notes));
                     self.count(&answer);
-                    self.transaction.get().inspect(|transaction| transaction.add(&key, &plain));
                     return Ok(());
                 }
                 Err(ClientError::Problem(problem)) if problem.row.is_some() => {

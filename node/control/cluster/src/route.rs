@@ -8,6 +8,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 pub(crate) mod append;
+mod barrier;
 mod call;
 mod crowded;
 mod ledger;

@@ -148,7 +148,7 @@ impl Transaction {
 
     /// Fails if it was ended from outside. Its own writes may be gone then.
     pub fn check_alive(&self) -> Result<(), WriteError> {
-        if self.control.router.timeline() != self.timeline {
+        if self.control.router.timeline() != self.timeline || self.has_lost_draft() {
             self.roll_back();
         }
         if self.state.borrow().has_ended() { Err(WriteError::Aborted) } else { Ok(()) }

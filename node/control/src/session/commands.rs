@@ -79,6 +79,7 @@ impl Session {
                 }
             }
             SessionStatement::ShowTransaction(id) => rows = Some(self.show_transaction(id.as_deref()).await?),
+            SessionStatement::Lock(tables) => Box::pin(self.lock_tables(tables, options)).await?,
             SessionStatement::KillTransaction(id) => self.kill_transaction(id).await?,
             _ => {}
         }
@@ -134,7 +135,7 @@ impl Session {
             Savepoint(name) => state.savepoint(name)?,
             Release(name) => state.release(name)?,
             RollbackTo(name) => state.roll_back_to(name)?,
-            Commit | Show(_) | ShowTransaction(_) | KillTransaction(_) => {}
+            Commit | Show(_) | ShowTransaction(_) | KillTransaction(_) | Lock(_) => {}
         }
         Ok(())
     }

@@ -9,15 +9,15 @@ use raftduck_cluster::transaction::{self, Commit, CommitKey, Outcome, Transactio
 use raftduck_cluster::write_error::WriteError;
 use raftduck_maintenance::views;
 use raftduck_model::Feature;
-use raftduck_model::catalog::ObjectKind;
+use raftduck_model::catalog::{CatalogOp, ObjectKind, ObjectName};
 use raftduck_model::ledger::TxnId;
-use raftduck_query::{Execution, Options, Snapshot, StatementRequest};
+use raftduck_query::{Execution, Options, Params, Snapshot, Statement, StatementRequest};
 use raftduck_request::answer::record_batch;
 use raftduck_request::caller::Role;
 use raftduck_request::problem::{Code, Problem};
 use raftduck_sql::ParsedStatement;
 use raftduck_wire::http::Consistency;
-use raftduck_write::key;
+use raftduck_write::{ddl, key};
 use tokio::time::Instant;
 
 use super::{Session, TransactionStatus};
@@ -172,6 +172,25 @@ impl Session {
         };
         let unknown = || Problem::new(Code::OutcomeUnknown, "no quorum confirmed the commit in time").hint(hint);
         if is_confirmed { Ok(()) } else { Err(unknown()) }
+    }
+
+    /// Keeps other writers out of the tables until the transaction ends.
+    pub(super) async fn lock_tables(&self, tables: &[ObjectName], options: &Options) -> Result<(), Problem> {
+        if tables.is_empty() {
+            return Ok(());
+        }
+        self.require(Role::Write)?;
+        self.gateway().control.view().meta.require(Feature::Transactions)?;
+        let outside = || Problem::new(Code::BadStatement, "LOCK TABLE needs a transaction").with_sqlstate("25P01");
+        let started = self.started().ok_or_else(outside)?;
+        // Only its rights and its timeout are used.
+        let mut asked = self.request(&Statement::parse("SELECT 1")?, Params::default(), options)?;
+        asked.call.transaction = Some(started);
+        let (control, meta) = (&self.control(), self.catalog().await?);
+        let work = Execution { control, statements: &self.gateway().statements, asked: &asked };
+        let lock = |name| work.target(&meta, name).map(|table| CatalogOp::Lock { table: table.qualified_name() });
+        let ops = tables.iter().map(lock).collect::<Result<_, _>>()?;
+        Ok(ddl::apply(work, ops, "LOCK TABLE").await.map(drop)?)
     }
 
     /// The id and the status of a transaction. Without an id, it is the session's own, which has none before it writes.

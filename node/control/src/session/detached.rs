@@ -14,13 +14,23 @@ use raftduck_write::key;
 use super::Session;
 
 impl Session {
-    /// Begins a transaction that outlasts this session, and runs the request's statements in it.
-    pub async fn begin_detached(&self, request: &BeginRequest) -> Result<OpenedTransaction, Problem> {
+    /// Begins a transaction that outlasts this session, and runs the request's statements in it. `key` is that of
+    /// its commit.
+    pub async fn begin_detached(
+        &self,
+        request: &BeginRequest,
+        key: Option<&str>,
+    ) -> Result<OpenedTransaction, Problem> {
         self.require(Role::Write)?;
         let (control, caller) = (&self.gateway().control, self.bearer().caller.number());
         control.view().meta.require(Feature::Transactions)?;
-        let key = request.key_tag.as_ref().map(|tag| key::of_script(control, &format!("{{{tag}}}"), BodyDigest(0)));
-        let started = Arc::new(Transaction::detachable(control, caller, key.transpose()?.map(|key| key.home)));
+        let key = key.map(|key| key::of_script(control, key, BodyDigest(0))).transpose()?;
+        let mut duplicate = false;
+        if let Some(CommitKey { home, key, .. }) = key {
+            let earlier = control.router.committed(home, key, control.deadline()).await;
+            duplicate = earlier.map_err(WriteError::Unwritten)?.is_some();
+        }
+        let started = Arc::new(Transaction::detachable(control, caller, key.map(|key| key.home)));
         {
             let mut state = self.0.state.lock();
             let open = state.begin();
@@ -31,7 +41,7 @@ impl Session {
             Box::pin(self.run_script(sql, Params::default(), options)).await?;
             self.store_held(None, false).await?;
         }
-        Ok(OpenedTransaction { id: started.detach(control.deadline()).await?.to_string(), duplicate: false })
+        Ok(OpenedTransaction { id: started.detach(control.deadline()).await?.to_string(), duplicate })
     }
 
     /// The transaction for one of its requests, which `request` tells from the others.
@@ -56,7 +66,7 @@ impl Session {
             None => CommitKey::of_transaction(txn),
         };
         if key.home != txn.home {
-            let detail = "the Idempotency-Key of a commit has to have the transaction's key_tag in braces";
+            let detail = "a commit can only have the Idempotency-Key with which its transaction began";
             return Err(Problem::new(Code::BadRequest, detail));
         }
         let (session, id) = (self.clone(), id.to_owned());

@@ -85,7 +85,12 @@ pub async fn change(work: Execution<'_>, command: MetaCommand, done: &str) -> Re
     asked.call.meter.enter(Stage::Run);
     // A retry of a script is another session, which needs temporary objects of its own.
     let is_temporary = serde_json::to_string(&command).is_ok_and(|json| json.contains(&*asked.call.temporary.name));
-    let reply = catalog::change(control, request_id(asked).filter(|_| !is_temporary), command, asked.deadline).await?;
+    let changed = catalog::change(control, request_id(asked).filter(|_| !is_temporary), command, asked.deadline);
+    let reply = match &asked.call.transaction {
+        // It may wait for long. If it is cancelled, the change may still arrive.
+        Some(transaction) => asked.unless_cancelled(changed).await.inspect_err(|_| transaction.roll_back())??,
+        None => changed.await?,
+    };
     let table = match reply {
         MetaReply::Done | MetaReply::Groups { .. } | MetaReply::Values { .. } | MetaReply::Sequences { .. } => None,
         MetaReply::Table { table } => Some(table_info(&table, &control.view().meta)),

@@ -98,6 +98,7 @@ impl Batch<'_> {
                     return Err(MetaError::invalid("the table was altered or dropped meanwhile: try again"));
                 }
             }
+            CatalogOp::Lock { table } => self.applied.is_changed |= self.table(&table).map(|_| true)?,
             CatalogOp::Create { name, definition, if_not_exists } => self.create(name, definition, if_not_exists)?,
             CatalogOp::Drop { kind, name, if_exists: true, .. } if self.catalog.occupant(kind, &name).is_none() => {}
             CatalogOp::Drop { kind, name, keep_until, .. } => self.drop(kind, &name, keep_until)?,

@@ -27,6 +27,10 @@ pub enum CatalogOp {
         table: TableId,
         version: SchemaVersion,
     },
+    /// Changes nothing, but a draft then holds the table. From level 9 on.
+    Lock {
+        table: QualifiedName,
+    },
     Create {
         name: QualifiedName,
         definition: Definition,

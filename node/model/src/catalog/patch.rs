@@ -77,8 +77,9 @@ impl Patch {
         self.tables.iter().map(|(id, _)| *id)
     }
 
-    pub(crate) fn drops(&self, table: TableId) -> bool {
-        self.tables.iter().any(|(id, new)| *id == table && new.is_none())
+    /// Makes it hold a table that it does not change.
+    pub(crate) fn touch(&mut self, table: &Table) {
+        merge(&mut self.tables, vec![(table.id, Some(table.clone()))]);
     }
 
     pub(crate) fn objects_mut(&mut self) -> impl Iterator<Item = &mut Object> {

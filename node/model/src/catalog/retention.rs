@@ -12,6 +12,10 @@ impl Catalog {
         self.tables.get(&id).or_else(|| self.dropped.iter().map(|dropped| &dropped.table).find(|table| table.id == id))
     }
 
+    pub(crate) fn kept_tables_mut(&mut self) -> impl Iterator<Item = &mut Table> {
+        self.tables.values_mut().chain(self.dropped.iter_mut().map(|dropped| &mut dropped.table))
+    }
+
     /// When the first dropped table or temporary schema expires.
     pub fn next_expiry(&self) -> Option<u64> {
         let schemas = self.schemas.iter().filter_map(|schema| schema.expires);

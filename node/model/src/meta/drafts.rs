@@ -56,7 +56,7 @@ impl Draft {
     /// The catalog in which each of its tables is `shown` in its newest version.
     fn over(&self, committed: &Catalog, shown: impl Fn(&Table) -> Table) -> Catalog {
         let mut catalog = self.steps_over(committed);
-        for table in catalog.tables.values_mut().chain(catalog.dropped.iter_mut().map(|dropped| &mut dropped.table)) {
+        for table in catalog.kept_tables_mut() {
             if let Some(newest) = self.tables.get(&table.id) {
                 *table = shown(newest);
             }
@@ -64,15 +64,20 @@ impl Draft {
         catalog
     }
 
-    fn roll_back(&mut self, committed: &Catalog, step: u32) {
+    /// A table that no earlier step has touched is released, in a version like its committed one.
+    fn roll_back(&mut self, committed: &mut Catalog, step: u32) {
         self.steps.retain(|earlier, _| *earlier < step);
         let earlier = self.steps_over(committed);
         let touched: BTreeSet<TableId> = self.steps.values().flat_map(Patch::tables).collect();
-        self.tables.retain(|id, table| {
-            let Some(earlier) = earlier.kept_table(*id) else { return touched.contains(id) };
-            *table = table.restored_to(earlier);
-            touched.contains(id) || table.version > earlier.version
-        });
+        for table in self.tables.values_mut() {
+            *table = earlier.kept_table(table.id).map_or_else(|| table.clone(), |earlier| table.restored_to(earlier));
+        }
+        for table in committed.kept_tables_mut().filter(|table| !touched.contains(&table.id)) {
+            if let Some(restored) = self.tables.get(&table.id) {
+                table.clone_from(restored);
+            }
+        }
+        self.tables.retain(|id, _| touched.contains(id));
     }
 
     fn locks(&self, committed: &Catalog) -> impl Iterator<Item = Lock> {
@@ -104,16 +109,9 @@ impl Meta {
         committed.chain(self.drafts.iter().flat_map(|draft| draft.tables.values()))
     }
 
-    /// The open transaction that has created, changed or dropped the table.
+    /// The open transaction that has created, changed, dropped or locked the table.
     pub fn holder(&self, table: TableId) -> Option<TxnId> {
         self.drafts.iter().find(|draft| draft.tables.contains_key(&table)).map(|draft| draft.txn)
-    }
-
-    /// The open transaction that has renamed or dropped the table.
-    pub fn remover(&self, table: TableId) -> Option<TxnId> {
-        let (draft, committed) = (self.draft(self.holder(table)?)?, self.tables.get(&table)?);
-        let is_renamed = draft.tables.get(&table)?.renames > committed.renames;
-        (is_renamed || draft.steps.values().any(|patch| patch.drops(table))).then_some(draft.txn)
     }
 
     /// A transaction that may have committed rows of the table, and whose draft has not ended.
@@ -159,11 +157,11 @@ impl Meta {
                 applied = self.add_step(draft, step, ops)?;
             }
             (_, None) => applied.is_changed = false,
-            (DraftAction::RollBack { step }, Some(draft)) => draft.roll_back(&self.catalog, step),
+            (DraftAction::RollBack { step }, Some(draft)) => draft.roll_back(&mut self.catalog, step),
             (DraftAction::Prepare { tables }, Some(draft)) => draft.prepared = tables,
             (DraftAction::End { is_committed }, Some(ended)) => {
                 if !is_committed {
-                    ended.roll_back(&self.catalog, 0);
+                    ended.roll_back(&mut self.catalog, 0);
                 }
                 // The transaction's rows were not checked for another statement's change.
                 ended.tables.values_mut().for_each(|table| table.history.pending = None);
@@ -182,8 +180,10 @@ impl Meta {
     fn add_step(&mut self, draft: &mut Draft, step: u32, ops: Vec<CatalogOp>) -> Result<Applied, MetaError> {
         let before = draft.over(&self.catalog, Table::clone);
         let mut after = before.clone();
-        let applied = after.apply_batch(ops, self.level, Mode::Reversible)?;
-        let patch = Patch::between(&before, &after);
+        let applied = after.apply_batch(ops.clone(), self.level, Mode::Reversible)?;
+        let mut patch = Patch::between(&before, &after);
+        let locked = ops.iter().filter_map(|op| if let CatalogOp::Lock { table } = op { Some(table) } else { None });
+        locked.filter_map(|name| after.table_named(name)).for_each(|table| patch.touch(table));
         self.check_unlocked(&patch, Some(draft.txn))?;
         for table in patch.tables().filter_map(|id| after.kept_table(id).or(before.kept_table(id))) {
             // Neither end of the transaction can be refused.

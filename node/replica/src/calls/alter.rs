@@ -22,15 +22,23 @@ enum Obstacle {
     Definition(Box<Table>),
 }
 
-/// [`Leadership::submit`], once the rows are checked against the table's newest definition. `request` is their
-/// idempotency key. With `if_current`, rows that would need a conversion are refused.
+/// What the sender has said about the rows.
+pub(super) struct Terms {
+    /// Their idempotency key.
+    pub request: KeyDigest,
+    /// Rows that would need a conversion are refused.
+    pub if_current: bool,
+    /// They do not wait for a draft.
+    pub precedes_lock: bool,
+}
+
+/// [`Leadership::submit`], once the rows are checked against the table's newest definition.
 pub(super) async fn submit(
     member: &Member,
     local: &LocalReplica,
     leadership: &Leadership,
     write: Write,
-    if_current: bool,
-    request: KeyDigest,
+    Terms { request, if_current, precedes_lock }: Terms,
     deadline: Instant,
 ) -> Result<bool, Failure> {
     let mut checked = None;
@@ -40,7 +48,7 @@ pub(super) async fn submit(
             // ahead of the empty write with which its validation begins.
             let meta = member.meta.borrow();
             let newest = stricter(&meta, &write.table).filter(|newest| checked.as_ref() != Some(*newest));
-            match (holder(&meta, &write), newest) {
+            match (holder(&meta, &write).filter(|_| !precedes_lock), newest) {
                 (Some(holder), _) => Obstacle::Draft(holder),
                 (None, Some(newest)) => Obstacle::Definition(Box::new(newest.clone())),
                 (None, None) => return Ok(leadership.submit(write)),
@@ -70,7 +78,7 @@ pub(super) async fn submit(
     }
 }
 
-/// Another transaction that has changed or dropped the table, and for whose end the write has to wait.
+/// Another transaction that holds the table, and for whose end the write has to wait.
 fn holder(meta: &Meta, write: &Write) -> Option<TxnId> {
     let (own, changes_rows) =
         (write.ledger.writer.map(|writer| writer.txn), write.part.rows > 0 || write.ledger.deletes);
@@ -105,7 +113,7 @@ async fn admit(member: &Member, part: &Part, sent: &Table, newest: &Table, deadl
     {
         return Err(refuse(Code::Incompatible, format!("the table was altered, and the rows no longer fit: {why}")));
     }
-    // A draft's transaction does not write while it checks a change.
+    // A draft's transaction checks a change when all other writers have ended.
     let is_committed = member.meta.borrow().holder(newest.id).is_none();
     let Some(pending) = newest.history.pending.as_ref().filter(|_| is_committed) else { return Ok(()) };
     if (member.config.wall_clock)() <= pending.expires

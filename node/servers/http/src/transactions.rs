@@ -11,11 +11,11 @@ use super::uri::Names;
 use super::{Answered, App, body, json, session};
 
 pub(super) async fn begin(State(app): State<App>, mut request: Request) -> Answered {
-    let session = session(&request)?;
+    let (session, key) = (session(&request)?, body::idempotency_key(request.headers())?);
     let (body, _reservation) = body::read(&app, &mut request, limits::STATEMENT_BYTES).await?;
     let begin =
         if body.is_empty() { BeginRequest::default() } else { body::parsed(&body, r#"{"sql": "DELETE FROM t"}"#)? };
-    Ok(json(&session.begin_detached(&begin).await?))
+    Ok(json(&session.begin_detached(&begin, key.as_deref()).await?))
 }
 
 pub(super) async fn renew(Names(id): Names<String>, request: Request) -> Answered {
@@ -40,6 +40,7 @@ pub(super) fn about_begin() -> Operation {
     Operation::of(Role::Write, "Begins a transaction, to which uploads can be added through any gateway")
         .takes::<BeginRequest>()
         .or_nothing()
+        .repeatable()
         .answers::<OpenedTransaction>("It is open, until it has not been renewed for 10 s")
 }
 

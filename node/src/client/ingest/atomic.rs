@@ -1,25 +1,24 @@
 //! The transaction of a load whose rows appear all at once.
 
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::Context;
-use parking_lot::Mutex;
 use raftduck_wire::client::{Client, ClientError};
 use raftduck_wire::http::{BeginRequest, SqlRequest};
 use tokio_util::task::AbortOnDropHandle;
-use xxhash_rust::xxh3::{Xxh3Default, xxh3_64};
+use xxhash_rust::xxh3::Xxh3Default;
 
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(2);
 
 pub(super) struct Transaction {
     client: Client,
     pub id: String,
-    /// Stands for the table in the key of the commit.
-    tag: String,
-    /// Whether an earlier load of the same rows cannot have left any in the table.
+    key: String,
+    /// Whether an earlier load of the same files cannot have left any rows in the table.
     is_first: bool,
-    /// The sum of the digests of all requests, whose order does not matter.
-    digest: Mutex<u128>,
     _renewal: AbortOnDropHandle<()>,
 }
 
@@ -30,44 +29,61 @@ pub(super) enum Start {
     Append,
 }
 
+/// The idempotency key of a whole load. A pipe counts only by the load's name.
+pub(super) fn key(table: &str, load: Option<&str>, files: &[PathBuf]) -> anyhow::Result<String> {
+    let mut hash = Xxh3Default::new();
+    hash.update(format!("{:?}", (table.to_ascii_lowercase(), load)).as_bytes());
+    for path in files {
+        if path.is_file() {
+            hash.update(&digest(path).with_context(|| path.display().to_string())?.to_le_bytes());
+        } else if load.is_none() {
+            hash.update(uuid::Uuid::new_v4().as_bytes());
+        }
+    }
+    Ok(format!("load-{:032x}", hash.digest128()))
+}
+
+fn digest(path: &Path) -> io::Result<u128> {
+    let (mut file, mut hash, mut buffer) = (File::open(path)?, Xxh3Default::new(), vec![0; 1 << 20]);
+    loop {
+        match file.read(&mut buffer)? {
+            0 => return Ok(hash.digest128()),
+            length => hash.update(&buffer[..length]),
+        }
+    }
+}
+
 impl Transaction {
-    /// `table` is the table's name in SQL.
-    pub(super) async fn begin(client: &Client, table: &str, start: Start) -> anyhow::Result<Self> {
+    /// `table` is the table's name in SQL. None if an earlier load under the key has written the rows.
+    pub(super) async fn begin(client: &Client, table: &str, key: &str, start: Start) -> anyhow::Result<Option<Self>> {
         let (sql, is_first) = match start {
             Start::Create(sql) => (Some(sql), true),
-            Start::Replace => (Some(format!("DELETE FROM {table}")), true),
+            Start::Replace => (Some(format!("LOCK TABLE {table}; DELETE FROM {table}")), true),
             Start::Append => {
                 (None, client.query(&SqlRequest::new(format!("SELECT 1 FROM {table} LIMIT 1"))).await?.rows.is_empty())
             }
         };
-        let tag = format!("{:016x}", xxh3_64(table.to_ascii_lowercase().as_bytes()));
-        let begun = client.begin(&BeginRequest { sql, key_tag: Some(tag.clone()) }).await;
-        let id = begun.context("cannot begin a transaction")?.id;
-        let (renewer, renewed) = (client.with_retries(0), id.clone());
+        let begun = client.begin(&BeginRequest { sql }, key).await.context("cannot begin a transaction")?;
+        let (renewer, id) = (client.with_retries(0), begun.id.clone());
         let renewal = tokio::spawn(async move {
             loop {
                 tokio::time::sleep(RENEWAL_INTERVAL).await;
                 // The next may reach another gateway. If the transaction has ended, the load's own requests say so.
-                let _ = tokio::time::timeout(RENEWAL_INTERVAL, renewer.renew(&renewed)).await;
+                let _ = tokio::time::timeout(RENEWAL_INTERVAL, renewer.renew(&id)).await;
             }
         });
-        let (client, _renewal) = (client.clone(), AbortOnDropHandle::new(renewal));
-        Ok(Self { client, id, tag, is_first, digest: Mutex::default(), _renewal })
+        let (client, key, _renewal) = (client.clone(), key.to_owned(), AbortOnDropHandle::new(renewal));
+        let transaction = Self { client, id: begun.id, key, is_first, _renewal };
+        if begun.duplicate && !is_first {
+            transaction.roll_back().await;
+            return Ok(None);
+        }
+        Ok(Some(transaction))
     }
 
-    /// Notes a request that has succeeded.
-    pub(super) fn add(&self, key: &str, body: &[u8]) {
-        let mut hash = Xxh3Default::new();
-        hash.update(key.as_bytes());
-        hash.update(body);
-        let mut digest = self.digest.lock();
-        *digest = digest.wrapping_add(hash.digest128());
-    }
-
-    /// Returns false, and changes nothing, if an earlier load has written the same rows.
+    /// Returns false, and changes nothing, if another load has written the same rows meanwhile.
     pub(super) async fn commit(&self) -> Result<bool, ClientError> {
-        let key = format!("load-{{{}}}{:032x}", self.tag, *self.digest.lock());
-        if !self.client.commit(&self.id, Some(&key)).await?.duplicate {
+        if !self.client.commit(&self.id, Some(&self.key)).await?.duplicate {
             return Ok(true);
         }
         if self.is_first {

@@ -31,11 +31,6 @@ impl Tally {
         self
     }
 
-    /// For an atomic load that turns out to repeat an earlier one.
-    pub(super) fn discard(&mut self) {
-        self.unverified += std::mem::take(&mut self.written);
-    }
-
     pub(super) fn accepted(&self) -> u64 {
         self.written + self.present + self.missing + self.unverified
     }

@@ -7,8 +7,11 @@ use crate::http::{BeginRequest, OpenedTransaction, header, path};
 
 impl Client {
     /// The transaction is rolled back unless it is renewed every few seconds.
-    pub async fn begin(&self, request: &BeginRequest) -> Result<OpenedTransaction, ClientError> {
-        self.request(Method::POST, self.url(path::TRANSACTIONS), |call| call.json(request)).await
+    pub async fn begin(&self, request: &BeginRequest, key: &str) -> Result<OpenedTransaction, ClientError> {
+        self.request(Method::POST, self.url(path::TRANSACTIONS), |call| {
+            call.header(header::IDEMPOTENCY_KEY, key).json(request)
+        })
+        .await
     }
 
     pub async fn renew(&self, transaction: &str) -> Result<OpenedTransaction, ClientError> {

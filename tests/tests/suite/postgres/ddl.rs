@@ -92,17 +92,29 @@ async fn writers_and_changes_wait_for_a_draft_until_it_or_its_gateway_ends() -> 
     let (first, second) = tokio::join!(outcome(&own, "CREATE TABLE y (a INTEGER); COMMIT"), second);
     assert_eq!((first.as_str(), second?.as_str()), ("", "40P01"));
 
-    // The copy lacks this row, so it must not be acknowledged.
+    // An earlier writer goes on, also in other partitions, and the copy has its rows.
     other.batch_execute("BEGIN; INSERT INTO t VALUES (3, 'three', 3)").await?;
-    own.batch_execute("ALTER TABLE t RENAME TO old; CREATE TABLE t AS FROM old; DROP TABLE old").await?;
-    assert_eq!(outcome(&other, "COMMIT").await, "40001");
+    let earlier = async {
+        wait_for_waiter(&watcher).await?;
+        anyhow::Ok(other.batch_execute("UPDATE t SET b = 0; COMMIT").await?)
+    };
+    let copy = outcome(&own, "ALTER TABLE t RENAME TO old; CREATE TABLE t AS FROM old; DROP TABLE old");
+    let (copied, earlier) = tokio::join!(copy, earlier);
+    assert_eq!((copied.as_str(), earlier?), ("", ()));
+
+    other.batch_execute("SET statement_timeout = 300").await?;
+    own.batch_execute("BEGIN; SAVEPOINT s; LOCK TABLE t IN EXCLUSIVE MODE; ALTER TABLE t ADD c INTEGER").await?;
+    assert_eq!(outcome(&other, "INSERT INTO t VALUES (4, 'four', 4)").await, "57014");
+    own.batch_execute("ROLLBACK TO s").await?;
+    watcher.batch_execute("DELETE FROM t WHERE id = 2").await?;
+    own.batch_execute("COMMIT").await?;
 
     own.batch_execute("BEGIN; ALTER TABLE t DROP a; INSERT INTO t VALUES (5, 5); CREATE TABLE z AS FROM t").await?;
     wait_for(&watcher, "SELECT count(*) FROM raftduck.transactions", "1").await?;
-    assert_eq!(outcome(&other, "SET statement_timeout = 300; DELETE FROM t").await, "57014");
+    assert_eq!(outcome(&other, "DELETE FROM t").await, "57014");
     cluster.process(Role::Control(1))?.kill()?;
     watcher.batch_execute("INSERT INTO t VALUES (6, 'six', 6)").await?;
-    assert_eq!(outcome(&watcher, ROWS).await, "1|one|1.25 2|two|2.75 6|six|6");
+    assert_eq!(outcome(&watcher, ROWS).await, "1|one|0 3|three|0 6|six|6");
     assert_eq!(outcome(&watcher, "FROM z").await, "42P01");
     Ok(())
 }

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use raftduck_model::{BodyDigest, KeyDigest, PartitionId, Stamp, TableId};
-use raftduck_txn::{Call, Committed, Reply};
+use raftduck_txn::{Call, Committed, Intent, Reply};
 use tokio::time::Instant;
 
 use super::result::{AppendError, Failure};
@@ -82,6 +82,14 @@ impl Router {
     pub async fn settled(&self, table: TableId, deadline: Instant) -> Result<BTreeMap<PartitionId, u64>, AppendError> {
         let pick = |reply| if let Reply::Intents(unsettled) = reply { Some(unsettled.settled(table)) } else { None };
         self.call_all_ledgers(Call::Intents, pick, deadline).await
+    }
+
+    /// The transactions that each partition has not settled, and that may still commit.
+    pub(crate) async fn intents(&self, deadline: Instant) -> Result<Vec<(PartitionId, Intent)>, AppendError> {
+        let pick = |reply| if let Reply::Intents(unsettled) = reply { Some(unsettled.intents) } else { None };
+        let all = self.call_all_ledgers(Call::Intents, pick, deadline).await.map_err(AppendError::nothing_written)?;
+        let all = all.into_iter().flat_map(|(partition, intents)| intents.into_iter().map(move |it| (partition, it)));
+        Ok(all.filter(|(_, intent)| !intent.is_aborted).collect())
     }
 
     /// What has taken effect under an idempotency key.

@@ -14,6 +14,8 @@ pub struct WriteMode {
     pub if_current: bool,
     /// Each part gets a log entry of its own, by which its rows can be counted later.
     pub alone: bool,
+    /// The transaction has written to the table before another locked it.
+    pub precedes_lock: bool,
 }
 
 impl WriteMode {
@@ -22,8 +24,8 @@ impl WriteMode {
     }
 
     pub(super) fn apply_to(self, part: RowsPart) -> RowsPart {
-        let Self { on_conflict, keeps_keys, lock_owner, if_current, alone } = self;
-        RowsPart { on_conflict: on_conflict as u32, keeps_keys, lock_owner, if_current, alone, ..part }
+        let Self { on_conflict, keeps_keys, lock_owner, if_current, alone, precedes_lock } = self;
+        RowsPart { on_conflict: on_conflict as u32, keeps_keys, lock_owner, if_current, alone, precedes_lock, ..part }
     }
 }
 

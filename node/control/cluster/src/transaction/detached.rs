@@ -69,16 +69,12 @@ impl Transaction {
     /// Commits a resumed transaction. After [`Commit::Duplicate`], it is still open.
     pub async fn commit_resumed(&self, key: CommitKey, deadline: Instant) -> Result<Commit, WriteError> {
         let (txn, router) = (self.id().ok_or(WriteError::Aborted)?, &self.control.router);
-        let intents = |reply| if let Reply::Intents(unsettled) = reply { Some(unsettled.intents) } else { None };
-        for (partition, intents) in
-            router.call_all_ledgers(Call::Intents, intents, deadline).await.map_err(unwritten)?
-        {
-            for intent in intents.into_iter().filter(|intent| intent.txn == txn) {
-                intent.tables.iter().for_each(|table| self.note_write(*table));
-                let mut coordinator = self.coordinator(txn.home).lock();
-                coordinator.send_to(partition);
-                coordinator.observe(intent.first, intent.last);
-            }
+        let intents = router.intents(deadline).await.map_err(unwritten)?;
+        for (partition, intent) in intents.into_iter().filter(|(_, intent)| intent.txn == txn) {
+            intent.tables.iter().for_each(|table| self.note_write(*table));
+            let mut coordinator = self.coordinator(txn.home).lock();
+            coordinator.send_to(partition);
+            coordinator.observe(intent.first, intent.last);
         }
         self.commit(key, 0, deadline).await
     }

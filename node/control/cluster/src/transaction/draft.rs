@@ -2,14 +2,15 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::future::BoxFuture;
 use raftduck_model::catalog::CatalogOp;
 use raftduck_model::ledger::{LedgerOp, TxnId};
 use raftduck_model::meta::{DraftAction, MetaCommand, MetaReply};
-use raftduck_model::{PartitionId, Stamp, TableId};
+use raftduck_model::{PartitionId, Stamp, Table, TableId};
 use raftduck_txn::Call;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, sleep, timeout_at};
 
 use super::{Transaction, verdict};
 use crate::catalog::scope::Scope;
@@ -18,10 +19,14 @@ use crate::route::{AppendError, Failure, PermanentFailure};
 use crate::view::ClusterView;
 use crate::write_error::WriteError;
 
+const PAUSE: Duration = Duration::from_millis(5);
+
 #[derive(Default)]
 pub(super) struct Draft {
     /// The transaction's id and first stamp, once its home has a record of it.
     pub recorded: Option<(TxnId, Stamp)>,
+    /// Whether this gateway has seen it in the catalog.
+    exists: bool,
     /// The step to which further changes belong.
     step: u32,
     /// The last step that may have changes.
@@ -63,12 +68,21 @@ impl Scope for Transaction {
                 draft.changed = Some(draft.step);
                 draft.step
             };
-            self.send(DraftAction::Change { step, ops }, deadline).await
+            let held = self.held_tables();
+            let reply = self.send(DraftAction::Change { step, ops }, deadline).await?;
+            for table in self.held_tables().into_iter().filter(|table| held.iter().all(|it| it.id != table.id)) {
+                self.wait_for_writers(&table, deadline).await.map_err(unchanged)?;
+            }
+            Ok(reply)
         })
     }
 
     fn wait_for(&self, holder: TxnId, deadline: Instant) -> BoxFuture<'_, Result<(), ChangeError>> {
-        Box::pin(async move { self.wait_for_draft(holder, deadline).await.map_err(unchanged) })
+        Box::pin(async move {
+            self.wait_in(holder, holder.home, deadline).await.map_err(unchanged)?;
+            // Its home may know more or less of the draft than the meta group.
+            timeout_at(deadline, sleep(PAUSE)).await.map_err(|_| unchanged(WriteError::Blocked { holder }))
+        })
     }
 }
 
@@ -86,6 +100,46 @@ impl Transaction {
         if self.control.view().meta.tables.contains_key(&table) {
             self.draft.lock().written.insert(table);
         }
+    }
+
+    /// The committed tables that its draft holds.
+    fn held_tables(&self) -> Vec<Table> {
+        let (meta, own) = (self.control.view().meta.clone(), self.id());
+        self.draft.lock().exists |= own.is_some_and(|own| meta.draft(own).is_some());
+        meta.tables.values().filter(|table| own.is_some() && meta.holder(table.id) == own).cloned().collect()
+    }
+
+    /// Waits for the transactions that have written to a table before it was locked. Its next statements may move all
+    /// values to another column or table.
+    async fn wait_for_writers(&self, table: &Table, deadline: Instant) -> Result<(), WriteError> {
+        let router = &self.control.router;
+        router.write_nothing(table, deadline).await.map_err(WriteError::Unwritten)?;
+        loop {
+            let mut intents = router.intents(deadline).await.map_err(WriteError::Unwritten)?.into_iter();
+            match intents.find(|(_, intent)| intent.tables.contains(&table.id) && Some(intent.txn) != self.id()) {
+                Some((partition, intent)) => self.wait_in(intent.txn, partition, deadline).await?,
+                None => return Ok(()),
+            }
+        }
+    }
+
+    /// Whether another transaction has locked a table to which this one has written, and so waits for it.
+    pub(super) async fn precedes_lock(
+        &self,
+        table: TableId,
+        holder: TxnId,
+        deadline: Instant,
+    ) -> Result<bool, WriteError> {
+        if self.control.view().meta.holder(table) != Some(holder) {
+            return Ok(false);
+        }
+        let intents = self.control.router.intents(deadline).await.map_err(WriteError::Unwritten)?;
+        Ok(intents.iter().any(|(_, intent)| Some(intent.txn) == self.id() && intent.tables.contains(&table)))
+    }
+
+    /// Whether its home has given its draft up.
+    pub(super) fn has_lost_draft(&self) -> bool {
+        self.draft.lock().exists && self.id().is_some_and(|own| self.control.view().meta.draft(own).is_none())
     }
 
     /// Makes sure that the home has a record of the transaction. Without one, it would give the draft up.
@@ -134,17 +188,10 @@ impl Transaction {
     /// Call it right before the commit. Fails if rows would go to a table that is dropped.
     pub(super) async fn prepare(&self, deadline: Instant) -> Result<(), WriteError> {
         let (Some(own), tables) = (self.id(), self.draft.lock().written.clone()) else { return Ok(()) };
-        loop {
-            let meta = self.control.view().meta.clone();
-            if tables.iter().any(|table| meta.stored_table(*table).is_none()) {
-                let dropped = Failure::Final(PermanentFailure::TableDropped);
-                return Err(WriteError::Unwritten(AppendError::of(own.home, dropped)));
-            }
-            // It may have copied the table without these rows.
-            match tables.iter().filter_map(|table| meta.remover(*table)).find(|holder| *holder != own) {
-                Some(holder) => self.wait_for_draft(holder, deadline).await?,
-                None => break,
-            }
+        let meta = self.control.view().meta.clone();
+        if tables.iter().any(|table| meta.stored_table(*table).is_none()) {
+            let dropped = Failure::Final(PermanentFailure::TableDropped);
+            return Err(WriteError::Unwritten(AppendError::of(own.home, dropped)));
         }
         if !tables.is_empty() {
             self.send(DraftAction::Prepare { tables }, deadline).await.map_err(|_| self.abort())?;

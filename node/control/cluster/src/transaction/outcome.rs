@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures::future::try_join;
 use raftduck_model::hash::key_digest;
-use raftduck_model::ledger::{LedgerOp, Owner, TxnId};
+use raftduck_model::ledger::{LedgerOp, Owner, TxnId, Writer};
 use raftduck_model::{BodyDigest, Stamp, TableId};
-use raftduck_txn::{Call, HomeRecord, Reply, Status, Verdict};
+use raftduck_txn::{Call, HomeRecord, Intent, Reply, Status, Verdict};
 use tokio::time::Instant;
 
 use super::{CommitKey, Transaction, verdict};
@@ -64,16 +64,15 @@ pub async fn outcome(control: &Control, txn: TxnId, deadline: Instant) -> Result
 /// The open transactions of all gateways.
 pub async fn list(control: &Control, deadline: Instant) -> Result<Vec<OpenTransaction>, WriteError> {
     let open = |reply| if let Reply::Open(records) = reply { Some(records) } else { None };
-    let intents = |reply| if let Reply::Intents(unsettled) = reply { Some(unsettled.intents) } else { None };
     let router = &control.router;
-    let both = try_join(
-        router.call_all_ledgers(Call::Open, open, deadline),
-        router.call_all_ledgers(Call::Intents, intents, deadline),
-    );
+    let both = try_join(router.call_all_ledgers(Call::Open, open, deadline), router.intents(deadline));
     let (records, intents) = both.await.map_err(|error| WriteError::Unwritten(error.nothing_written()))?;
-    let mut tables = BTreeMap::<TxnId, BTreeSet<TableId>>::new();
-    for intent in intents.into_values().flatten() {
+    let (mut tables, meta) = (BTreeMap::<TxnId, BTreeSet<TableId>>::new(), control.outside().view().meta.clone());
+    for (_, intent) in intents {
         tables.entry(intent.txn).or_default().extend(intent.tables);
+    }
+    for (holder, table) in meta.tables.keys().filter_map(|table| Some((meta.holder(*table)?, *table))) {
+        tables.entry(holder).or_default().insert(table);
     }
     let listed = records.into_values().flatten().filter_map(|record| {
         let HomeRecord::Open { txn: id, begun, waits_for, owner, .. } = record else { return None };
@@ -87,7 +86,18 @@ pub async fn end(control: &Control, txn: TxnId, deadline: Instant) -> Result<boo
     let Status::Open { begun, .. } = status(control, txn, deadline).await? else { return Ok(false) };
     let call = Call::Propose { op: LedgerOp::Abandon { txn, begun, forced: true }, after: begun };
     let answer = control.router.call_ledger(txn.home, call, verdict, deadline).await;
-    Ok(answer.map_err(|error| WriteError::Unwritten(error.nothing_written()))? == Verdict::Aborted)
+    let is_aborted = answer.map_err(|error| WriteError::Unwritten(error.nothing_written()))? == Verdict::Aborted;
+    if is_aborted {
+        // Partitions would only ask its home once its writes are old.
+        let intents = control.router.intents(deadline).await.unwrap_or_default();
+        let undo = |(partition, Intent { txn, epoch, first, last, .. })| {
+            let op = LedgerOp::Undo { writer: Writer { txn, epoch }, after: None, begun: first };
+            (partition, Call::Propose { op, after: last })
+        };
+        let calls = intents.into_iter().filter(|(_, intent)| intent.txn == txn).map(undo).collect();
+        control.router.call_ledgers(calls, verdict, deadline).await;
+    }
+    Ok(is_aborted)
 }
 
 async fn status(control: &Control, txn: TxnId, deadline: Instant) -> Result<Status, WriteError> {

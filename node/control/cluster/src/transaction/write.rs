@@ -8,7 +8,7 @@ use raftduck_model::ledger::TxnId;
 use raftduck_model::{KeyDigest, PartitionId, Stamp, Table};
 use raftduck_rows::{arrow_schema, batch};
 use raftduck_txn::{Call, Reply, Status};
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::Instant;
 
 use super::Transaction;
 use super::keeper::State;
@@ -21,7 +21,6 @@ use crate::write_error::WriteError;
 const MAX_CYCLE: usize = 64;
 /// A wait is not recorded at the home before it has lasted this long.
 const SHORT_WAIT: Duration = Duration::from_millis(400);
-const DRAFT_PAUSE: Duration = Duration::from_millis(5);
 
 /// Why a part was not written. A committed transaction is the cause, or the writer's own.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -76,8 +75,9 @@ impl Transaction {
         self.note_write(table.id);
         let stored = table.is_provisional().then(|| to_stored_version(table, &mut parts)).transpose()?;
         let table = stored.as_ref().unwrap_or(table);
-        let (own, router) = (coordinator.lock().id(), self.control.router.with(mode).within(coordinator.clone()));
+        let own = coordinator.lock().id();
         'anew: loop {
+            let mut mode = mode;
             match &self.request {
                 Some(request) => Self::name_parts(request, own, &mut parts),
                 // A partition would take a part that was undone for a duplicate.
@@ -92,6 +92,7 @@ impl Transaction {
                     return Ok(outcomes.into_iter().flatten().collect());
                 }
                 let sent = left.iter().map(|(_, part)| (*part).clone()).collect();
+                let router = self.control.router.with(mode).within(coordinator.clone());
                 let results = router.send_each(Some(table), sent, is_new, deadline).await;
                 let (mut failed, mut holders, mut has_conflict) = (AppendError::default(), Vec::new(), false);
                 for ((outcome, part), result) in left.into_iter().zip(results) {
@@ -120,6 +121,10 @@ impl Transaction {
                 let Some((holder, partition)) = holders.into_iter().min_by_key(|(holder, _)| holder.number) else {
                     continue;
                 };
+                if !mode.precedes_lock && Box::pin(self.precedes_lock(table.id, holder, deadline)).await? {
+                    mode.precedes_lock = true;
+                    continue;
+                }
                 // Two writes to the same keys often meet in opposite orders. The younger one makes room.
                 let gives_way = holder.number < own.number
                     && self.request.is_none()
@@ -135,14 +140,12 @@ impl Transaction {
         }
     }
 
-    /// Waits until another transaction has changed or ended its draft of the catalog.
-    pub(super) async fn wait_for_draft(&self, holder: TxnId, deadline: Instant) -> Result<(), WriteError> {
-        self.wait_in(holder, holder.home, deadline).await?;
-        // Its home may know more or less of the draft than this gateway and the meta group.
-        timeout_at(deadline, sleep(DRAFT_PAUSE)).await.map_err(|_| WriteError::Blocked { holder })
-    }
-
-    async fn wait_in(&self, holder: TxnId, partition: PartitionId, deadline: Instant) -> Result<(), WriteError> {
+    pub(super) async fn wait_in(
+        &self,
+        holder: TxnId,
+        partition: PartitionId,
+        deadline: Instant,
+    ) -> Result<(), WriteError> {
         let waited = self.poll(holder, partition, deadline).await;
         State::end(&self.state, State::Open);
         waited

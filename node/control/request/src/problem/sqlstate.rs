@@ -40,6 +40,9 @@ impl Problem {
             Code::BadValue => by_text("22P02"),
             Code::BadRequest | Code::KeyReused => "22023",
             Code::BadBody | Code::AmbiguousFile => "22P04",
+            // Releases without schemas gave this code for a name in another one.
+            Code::NotSupported if detail.contains(" is not here: ") => "42P01",
+            Code::NotSupported if detail.contains("there is no schema") => "3F000",
             Code::NotSupported | Code::MethodNotAllowed | Code::NotAcceptable | Code::UnsupportedMediaType => "0A000",
             Code::Unauthorized => "28P01",
             Code::Forbidden => "42501",

@@ -9,21 +9,16 @@
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
-use arrow::array::RecordBatch;
 use futures::TryStreamExt;
 use raftduck_cluster::catalog::{self, ChangeError};
-use raftduck_cluster::route::{Order, Part};
 use raftduck_cluster::view::ClusterView;
 use raftduck_cluster::write_error::WriteError;
 use raftduck_model::catalog::{CatalogOp, TableChange};
-use raftduck_model::hash::key_digest;
 use raftduck_model::ident::quote;
 use raftduck_model::meta::MetaCommand;
 use raftduck_model::table::{ColumnChange, PendingChange, Projection};
-use raftduck_model::{BodyDigest, Feature, Table};
-use raftduck_query::error::internal;
+use raftduck_model::{Feature, Table};
 use raftduck_query::{Execution, RequestContext, Snapshot, StatementError, StatementRequest, prepare};
-use raftduck_rows::{arrow_schema, batch};
 use raftduck_sql::Params;
 use raftduck_wire::http::{Consistency, DdlAnswer, Partial};
 use rand::RngExt;
@@ -62,7 +57,7 @@ impl Attempt<'_> {
         let is_final = answer.is_some() && self.work.asked.call.transaction.is_none();
         if let Some(table) = view.meta.tables.get(&self.table.id).filter(|_| is_final && changes_storage) {
             // Stores migrate the table when a log names the new version. Until then, each query converts what it reads.
-            let _ = self.write_nothing(table, Instant::now() + CLEANUP_TIME).await;
+            let _ = self.work.control.router.write_nothing(table, Instant::now() + CLEANUP_TIME).await;
         }
         Ok(answer)
     }
@@ -130,30 +125,12 @@ impl Attempt<'_> {
             call: RequestContext { settings: Arc::default(), ..self.work.asked.call.clone() },
             ..self.work.asked.clone()
         };
-        self.write_nothing(self.table, asked.deadline).await?;
+        let written = self.work.control.router.write_nothing(self.table, asked.deadline).await;
+        written.map_err(WriteError::Unwritten)?;
         let answer = Execution { asked: &asked, ..self.work }.select(self.view.clone(), &sql, None).await;
         let mut pieces = answer.map_err(|error| error.map_offset(|_| None))?.pieces;
         while pieces.try_next().await.map_err(|error| asked.answer_error(error))?.is_some() {}
         Ok(())
-    }
-
-    /// Commits an entry without rows in each of the table's partitions.
-    async fn write_nothing(self, table: &Table, deadline: Instant) -> Result<(), StatementError> {
-        let table = &table.at(table.stored_version());
-        let data = batch::encode(&RecordBatch::new_empty(arrow_schema::of_table(table))).map_err(internal)?;
-        let (meta, key) = (&self.view.meta, key_digest(table.id, &Uuid::new_v4().to_string()));
-        let partitions =
-            meta.all_partitions().filter(|held| meta.is_everywhere(held.id.group()) == table.is_replicated());
-        let parts = partitions.map(|held| Part {
-            partition: held.id,
-            key,
-            digest: BodyDigest(0),
-            rows: 0,
-            data: data.clone(),
-            gone: Default::default(),
-        });
-        let written = self.work.control.router.append(table, parts.collect(), Order::AtOnce, deadline).await;
-        written.map(drop).map_err(|error| WriteError::Unwritten(error.nothing_written()).into())
     }
 
     /// Replaces a refusal by None if the table has changed, or if the change `own` is no longer pending.

@@ -98,6 +98,7 @@ fn names_of(catalog: &Catalog, op: &CatalogOp) -> Vec<QualifiedName> {
         CatalogOp::Comment { on: CommentTarget::Schema(_), .. }
         | CatalogOp::AlterTable { .. }
         | CatalogOp::Expect { .. }
+        | CatalogOp::Lock { .. }
         | CatalogOp::Renew { .. }
         | CatalogOp::Purge { .. }
         | CatalogOp::SetHistory { .. } => Vec::new(),
