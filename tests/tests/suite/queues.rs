@@ -167,7 +167,11 @@ async fn without_memory_new_jobs_are_refused_but_leased_ones_can_end() -> Result
     ensure!(refused.code() == Some("memory_full"), "{refused}");
     // Existing values can still be overwritten, or every lock would expire.
     client.put("mail/lock", value.clone(), KeyIs::Anything).await?;
-    let refused = client.put("mail/other", value, KeyIs::Anything).await.err();
+    // The leader of another partition may not have counted the last jobs yet.
+    let mut refused = None;
+    for number in 0..4 {
+        refused = refused.or(client.put(&format!("mail/{number}"), value.clone(), KeyIs::Anything).await.err());
+    }
     ensure!(refused.as_ref().and_then(ClientError::code) == Some("memory_full"), "{refused:?}");
     let (lease, error) = (held.lease.unwrap_or_default(), "x".repeat(1_200_000));
     let fail = JobAction::Fail(FailRequest { lease, error, dead: true, delay_ms: None });
