@@ -7,7 +7,7 @@ use futures::StreamExt;
 use parking_lot::Mutex;
 use raftduck_model::catalog::Catalog;
 use raftduck_model::meta::{LEVEL, Meta, Partition, Replica, StoreInfo};
-use raftduck_model::{ClusterId, Column, ColumnType, Distribution, Epoch, ReplicaId, Table, TableId};
+use raftduck_model::{ClusterId, Column, ColumnType, Distribution, Epoch, PartitionId, ReplicaId, Table, TableId};
 use raftduck_wire::proto::store::store_server::Store as Service;
 use raftduck_wire::proto::store::*;
 use tokio::sync::watch;
