@@ -100,14 +100,15 @@ impl Fault {
             "Could not import DuckDB Arrow",
         ];
         let is = |class: &str| text.starts_with(class);
-        // An appender reports a lack of memory without the error's type, but only such messages have these parts. The
-        // first means DuckDB's own limit, and the others the system's. A commit that ran out of memory is different: it
-        // leaves a table's columns with different lengths, and the next checkpoint fails.
+        // An appender or a result reports a lack of memory without the error's type, but only such messages have these
+        // parts. The first means DuckDB's own limit, and the others the system's. A commit that ran out of memory is
+        // different: it leaves a table's columns with different lengths, and the next checkpoint fails.
         let lacks = [" used)", " (bad allocation)", ": Allocation failure"];
-        let append = is("Failed to append") && lacks.into_iter().any(|lack| text.contains(lack));
+        let untyped =
+            (is("Failed to append") || is("Failed to allocate")) && lacks.into_iter().any(|lack| text.contains(lack));
         if is("INTERRUPT Error") {
             Self::Interrupted
-        } else if is("Out of Memory Error") || append || is(r#"{"exception_type":"Out of Memory""#) {
+        } else if is("Out of Memory Error") || untyped || is(r#"{"exception_type":"Out of Memory""#) {
             Self::Memory(text)
         } else if is("Invalid Input Error") && text.contains("Attempting to execute an unsuccessful") {
             Self::Storage(text)
@@ -162,6 +163,7 @@ mod tests {
         assert_eq!(Fault::from_text("INTERRUPT Error: Interrupted!".into()), Fault::Interrupted);
         let of = |text: &str| Fault::from_text(text.into());
         assert!(matches!(of("Out of Memory Error: failed to pin block"), Fault::Memory(_)));
+        assert!(matches!(of("Failed to allocate block of 16777216 bytes (bad allocation)"), Fault::Memory(_)));
         for lack in ["could not allocate block", "failed to pin block"] {
             let lack = format!("{lack} of size 256.0 KiB (255.9 MiB/256.0 MiB used)");
             assert!(matches!(of(&format!("Failed to append: {lack}")), Fault::Memory(_)), "{lack}");
