@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicI64, Ordering::SeqCst};
 
 use bytes::BytesMut;
 use futures::future::{join, join_all};
-use raftduck_model::{Distribution, PartitionId, RowIds};
+use raftduck_model::{Distribution, PartitionId, RowIds, Slot, Stamp};
 use raftduck_rows::batch;
 use raftduck_wire::proto::store::query_frame::Frame;
 use raftduck_wire::proto::store::{Consistency, PartitionBound, QueryRequest, RowsPart};
@@ -41,7 +41,7 @@ async fn rows_are_read_again_once_they_have_changed() {
 
     // The same request as for an UPDATE.
     let mut gone = BytesMut::new();
-    RowIds::new(vec![(first.log_index, 0)]).encode(&mut gone);
+    RowIds::new(vec![(Stamp(first.stamp).row_index(Slot::NONE), 0)]).encode(&mut gone);
     let part = cluster.part(&table, PartitionId(1), key(1, 3), &[10]);
     cluster.send(RowsPart { gone: gone.freeze(), ..part }).await;
     assert!(reads_rows(&cluster, &linearizable, (3, 16)).await, "a row was changed");
