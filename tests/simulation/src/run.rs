@@ -17,12 +17,12 @@ use turmoil::Sim;
 
 use crate::check::{Checker, EventCounts};
 use crate::clients::Clients;
-use crate::{clock, process};
 use crate::faults::{Faults, MAX_LATENCY};
 use crate::gateway::COIN_TABLES;
 use crate::machine::{InjectedBug, Machine};
 use crate::random::Random;
 use crate::rows::Partition;
+use crate::{clock, process};
 
 /// The number of partitions, each of which is a Raft group.
 const PARTITIONS: u32 = 3;

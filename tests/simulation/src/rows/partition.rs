@@ -1,7 +1,7 @@
 //! The state machine of one partition, over rows in memory.
 
-use std::{fs, io};
 use std::time::Duration;
+use std::{fs, io};
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
