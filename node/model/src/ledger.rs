@@ -124,13 +124,24 @@ pub struct Commit {
     pub begun: Stamp,
     /// All that may have writes of it.
     pub partitions: Vec<PartitionId>,
-    /// Of all transactions with this idempotency key, one commits. The other two fields are remembered with the key.
+    /// The requests that take effect with it. It does not commit if the key of any of them is used.
+    pub requests: Vec<KeyedRequest>,
+}
+
+/// An idempotency key, and what is remembered with it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct KeyedRequest {
     pub key: KeyDigest,
     pub body: BodyDigest,
     pub rows: u32,
 }
 
 impl LedgerOp {
+    /// Those that a commit is for.
+    pub fn requests(&self) -> &[KeyedRequest] {
+        if let Self::Commit(commit) = self { &commit.requests } else { &[] }
+    }
+
     /// The number of stamps that it takes.
     pub fn stamps(&self) -> u64 {
         if let Self::Write { parts, .. } = self { parts.len().max(1) as u64 } else { 1 }

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use raftduck_model::ledger::{Commit, LedgerOp, Owner, TxnId, Writer};
-use raftduck_model::{BodyDigest, KeyDigest, PartitionId, Stamp};
+use raftduck_model::ledger::{Commit, KeyedRequest, LedgerOp, Owner, TxnId, Writer};
+use raftduck_model::{PartitionId, Stamp};
 
 use crate::call::Call;
 
@@ -88,17 +88,25 @@ impl Coordinator {
         written.map(|(partition, _)| (*partition, call.clone())).collect()
     }
 
-    /// The call to its home that keeps it alive. None while it has no intent.
+    /// The call to its home that keeps it alive. None while it has not begun. A write may take longer to be answered
+    /// than the home waits, so a transaction can also begin with any stamp of its home: [observe](Self::observe) that.
     pub fn renewal(&self, waits_for: Option<TxnId>, owner: Owner) -> Option<Call> {
         let op = LedgerOp::Renew { txn: self.id(), begun: self.begun?, waits_for, owner };
         Some(Call::Propose { op, after: self.last })
     }
 
     /// The call to its home that commits it, with a stamp above `after`. Each write must be answered or undone.
-    pub fn commit(&self, key: KeyDigest, body: BodyDigest, rows: u32, after: Stamp) -> Call {
+    pub fn commit(&self, requests: Vec<KeyedRequest>, after: Stamp) -> Call {
         // A transaction without an intent has nothing that a partition could have undone.
         let (begun, partitions) = (self.begun.unwrap_or(Stamp::MAX), self.partitions.keys().copied().collect());
-        let op = LedgerOp::Commit(Commit { txn: self.id(), begun, partitions, key, body, rows });
+        let op = LedgerOp::Commit(Commit { txn: self.id(), begun, partitions, requests });
         Call::Propose { op, after: after.max(self.last) }
+    }
+
+    /// The calls that tell the other partitions of its commit. They only save time: the partitions also ask the home.
+    pub fn settle(&self, commit: Stamp) -> Vec<(PartitionId, Call)> {
+        let call = Call::Propose { op: LedgerOp::Settle { commits: vec![(self.id(), commit)] }, after: commit };
+        let others = self.partitions.keys().filter(|partition| **partition != self.id().home);
+        others.map(|partition| (*partition, call.clone())).collect()
     }
 }

@@ -15,6 +15,7 @@ mod demo;
 mod durability;
 mod encryption;
 mod flight;
+mod group_commit;
 mod history;
 mod http;
 mod key_values;

@@ -20,6 +20,7 @@ use crate::archive_status::ArchiveView;
 use crate::catalog::rounds::VersionRounds;
 use crate::catalog::scope::Scope;
 use crate::catalog::temporary::TemporarySchemas;
+use crate::insert_queue::InsertQueues;
 use crate::metrics::Metrics;
 use crate::query_log::entries::QueryLog;
 use crate::route::Router;
@@ -58,6 +59,7 @@ pub struct Shared {
     pub temporary_schemas: TemporarySchemas,
     pub stores: Arc<Stores>,
     pub table_locks: TableLocks,
+    pub(crate) insert_queues: InsertQueues,
     pub router: Router,
     /// DuckDB processes without data, which parse statements and read types.
     pub scratch: ScratchPool,
@@ -94,6 +96,7 @@ impl Control {
             version_rounds: VersionRounds::default(),
             temporary_schemas: TemporarySchemas::default(),
             table_locks: TableLocks::default(),
+            insert_queues: InsertQueues::default(),
             stores,
             scratch,
             name: config.name.clone(),
@@ -160,6 +163,7 @@ impl Control {
             version_rounds: VersionRounds::default(),
             temporary_schemas: TemporarySchemas::default(),
             table_locks: TableLocks::default(),
+            insert_queues: InsertQueues::default(),
             stores,
             scratch: ScratchPool::in_this_process().unwrap(),
             name: "control".to_owned(),

@@ -2,31 +2,37 @@
 
 mod detached;
 mod draft;
+mod group;
 mod keeper;
 mod outcome;
 mod write;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use raftduck_model::ledger::{Owner, TxnId};
+use raftduck_model::ledger::{KeyedRequest, Owner, TxnId};
 use raftduck_model::{BodyDigest, KeyDigest, PartitionId, Stamp};
 use raftduck_txn::{Coordinator, Reply, Verdict};
 use tokio::sync::{OnceCell, watch};
 use tokio::time::Instant;
 
 use self::draft::Draft;
+pub use self::group::Insert;
 use self::keeper::{Keeper, State};
 pub use self::outcome::{OpenTransaction, Outcome, end, list, outcome};
 pub use self::write::{Conflict, PartOutcome};
 use crate::control::Control;
+pub use crate::insert_queue::{GroupOutcome, Turn};
 use crate::route::Failure;
 use crate::write_error::WriteError;
 
 /// The least time for a commit. Without an answer, its outcome would be unknown.
 const COMMIT_TIME: Duration = Duration::from_secs(2);
+/// A client's next batch would probably meet so many changed rows before the partitions have asked for the commit, and
+/// each replica would search for its rows twice.
+const SETTLE_EARLY_BYTES: usize = 32 << 10;
 
 /// Dropping it rolls it back, unless it was [resumed](Self::resume).
 pub struct Transaction {
@@ -48,6 +54,8 @@ pub struct Transaction {
     snapshot: OnceCell<Stamp>,
     /// Whether its home may have a record of it.
     has_record: Arc<AtomicBool>,
+    /// The size of its parts that can block others: those that delete rows or have primary keys.
+    contended_bytes: AtomicUsize,
     draft: Mutex<Draft>,
     /// The request for which it was resumed.
     request: Option<String>,
@@ -67,6 +75,12 @@ pub struct CommitKey {
     pub home: PartitionId,
     pub key: KeyDigest,
     pub body: BodyDigest,
+}
+
+impl CommitKey {
+    fn for_rows(self, rows: u64) -> KeyedRequest {
+        KeyedRequest { key: self.key, body: self.body, rows: u32::try_from(rows).unwrap_or(u32::MAX) }
+    }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -93,6 +107,7 @@ impl Transaction {
             undoing: Default::default(),
             snapshot: OnceCell::new(),
             has_record: Arc::default(),
+            contended_bytes: AtomicUsize::new(0),
             draft: Mutex::default(),
             request: None,
         }
@@ -115,25 +130,26 @@ impl Transaction {
     }
 
     fn keep(&self, coordinator: Coordinator) -> Arc<Mutex<Coordinator>> {
-        let keeper = Keeper {
+        let coordinator = Arc::new(Mutex::new(coordinator));
+        tokio::spawn(self.keeper(coordinator.clone()).run());
+        coordinator
+    }
+
+    fn keeper(&self, coordinator: Arc<Mutex<Coordinator>>) -> Keeper {
+        Keeper {
             router: self.control.router.clone(),
-            coordinator: Arc::new(Mutex::new(coordinator)),
+            coordinator,
             owner: self.owner.clone(),
             state: self.state.clone(),
             has_record: self.has_record.clone(),
             cleans_up: self.request.is_none(),
-        };
-        let coordinator = keeper.coordinator.clone();
-        tokio::spawn(keeper.run());
-        coordinator
+        }
     }
 
     /// Tells its home that it is alive.
     pub async fn renew(&self, deadline: Instant) -> Result<(), WriteError> {
-        let renewal = self.coordinator.get().and_then(|it| it.lock().renewal(None, self.owner.clone()));
-        let (txn, call) = self.id().zip(renewal).ok_or_else(|| self.abort())?;
-        self.has_record.store(true, Ordering::Relaxed);
-        match self.control.router.call_ledger(txn.home, call, verdict, deadline).await {
+        let coordinator = self.coordinator.get().ok_or_else(|| self.abort())?;
+        match self.keeper(coordinator.clone()).renew(None, deadline).await {
             Ok(Verdict::Done) => Ok(()),
             Ok(_) => Err(self.abort()),
             Err(error) => Err(WriteError::Unwritten(error.nothing_written())),
@@ -226,18 +242,29 @@ impl Transaction {
 
     /// Commits under a key, with the number of rows that a retry reports. After an error, it is rolled back.
     pub async fn commit(&self, key: CommitKey, rows: u64, deadline: Instant) -> Result<Commit, WriteError> {
+        self.commit_requests(key.home, vec![key.for_rows(rows)], deadline).await
+    }
+
+    async fn commit_requests(
+        &self,
+        home: PartitionId,
+        requests: Vec<KeyedRequest>,
+        deadline: Instant,
+    ) -> Result<Commit, WriteError> {
         let deadline = deadline.max(Instant::now() + COMMIT_TIME);
         self.check_alive()?;
         self.undo_failed(deadline).await.inspect_err(|_| self.roll_back())?;
         Box::pin(self.prepare(deadline)).await.inspect_err(|_| self.roll_back())?;
         let deadline = deadline.max(Instant::now() + COMMIT_TIME);
-        let rows = u32::try_from(rows).unwrap_or(u32::MAX);
-        let call = self.coordinator(key.home).lock().commit(key.key, key.body, rows, self.control.router.stamp());
+        let call = self.coordinator(home).lock().commit(requests, self.control.router.stamp());
         if !State::end(&self.state, State::Committing) {
             return Err(WriteError::Aborted);
         }
-        let outcome = match self.control.router.call_ledger(key.home, call, verdict, deadline).await {
-            Ok(Verdict::Committed(_)) => Ok(Commit::Done),
+        let outcome = match self.control.router.call_ledger(home, call, verdict, deadline).await {
+            Ok(Verdict::Committed(stamp)) => {
+                self.settle_early(home, stamp);
+                Ok(Commit::Done)
+            }
             Ok(Verdict::Duplicate) => Ok(Commit::Duplicate),
             Ok(_) => Err(WriteError::Aborted),
             Err(error) if error.failed.values().any(|failure| *failure == Failure::Unknown) => Ok(Commit::Unknown),
@@ -250,6 +277,13 @@ impl Transaction {
                 Ok(Commit::Unknown)
             }
             outcome => outcome,
+        }
+    }
+
+    fn settle_early(&self, home: PartitionId, commit: Stamp) {
+        if self.contended_bytes.load(Ordering::Relaxed) >= SETTLE_EARLY_BYTES {
+            let (router, calls) = (self.control.router.clone(), self.coordinator(home).lock().settle(commit));
+            tokio::spawn(async move { drop(router.call_ledgers(calls, verdict, Instant::now() + COMMIT_TIME).await) });
         }
     }
 }

@@ -1,18 +1,24 @@
 //! Makes the writes of a statement or request take effect all at once or not at all, and once under its key.
 //!
-//! They join the session's transaction, or get one of their own. A write that fits into one log entry needs none.
+//! They join the session's transaction, or get one of their own. A write that fits into one log entry needs none,
+//! and small inserts share one.
 
 use std::sync::Arc;
 
 use parking_lot::Mutex;
 use raftduck_cluster::control::Control;
-use raftduck_cluster::route::{AppendError, Failure, Part, PermanentFailure, Spread, WriteMode};
-use raftduck_cluster::transaction::{Commit, CommitKey, Conflict, PartOutcome, Savepoint, Transaction};
+use raftduck_cluster::route::{AppendError, Failure, Part, PermanentFailure, Spread, WriteMode, WrittenPart};
+use raftduck_cluster::transaction::{
+    Commit, CommitKey, Conflict, GroupOutcome, Insert, PartOutcome, Savepoint, Transaction, Turn,
+};
 use raftduck_cluster::write_error::WriteError;
 use raftduck_model::{BodyDigest, PartitionId, Table};
 use tokio::time::Instant;
 
 use crate::key;
+
+/// Before so many parts are sent under a key, it is looked up. Each replica would have to undo those of a retry.
+const LOOKUP_PARTS: usize = 4;
 
 pub(crate) struct Request<'a> {
     pub table: &'a Table,
@@ -34,6 +40,7 @@ pub(crate) struct Atomic<'a> {
     /// Where the request's writes begin in the transaction.
     pub start: Savepoint,
     progress: Mutex<Progress>,
+    turn: Mutex<Turn>,
 }
 
 /// How much of a request's writes some parts are.
@@ -47,7 +54,7 @@ pub(crate) enum Extent {
 enum Progress {
     Unsent,
     Uncommitted,
-    /// An entry that commits by itself is on its way, under this key.
+    /// Its commit is on its way under this key: an entry that commits by itself, or a group's.
     InFlight(String),
     Committed(String),
     /// The partition knows the client's key.
@@ -69,7 +76,7 @@ impl<'a> Atomic<'a> {
         let transaction = request.within.clone().unwrap_or_else(own);
         transaction.undo_failed(request.deadline).await?;
         let (start, progress) = (transaction.savepoint(), Mutex::new(Progress::Unsent));
-        Ok(Self { control, request, transaction, start, progress })
+        Ok(Self { control, request, transaction, start, progress, turn: Mutex::default() })
     }
 
     pub(crate) fn spread(&self) -> Spread {
@@ -117,14 +124,18 @@ impl<'a> Atomic<'a> {
         let Request { table, key, spread, deadline, .. } = self.request;
         // The key's home has to remember the entry, and counts only its new rows.
         let suits_key = |part: &Part| key.is_none() || part.partition == spread.home && part.gone.is_empty();
-        if let [part] = parts.as_slice()
-            && extent == Extent::Whole
-            && self.is_alone()
-            && self.transaction.id().is_none()
-            && suits_key(part)
-            && let Some(outcome) = self.append_committing(mode, part.clone()).await?
-        {
-            return Ok(vec![outcome]);
+        if extent == Extent::Whole && self.is_alone() && self.transaction.id().is_none() {
+            let outcomes = match parts.as_slice() {
+                [part] if suits_key(part) => self.append_committing(mode, part.clone()).await?.map(|it| vec![it]),
+                parts => self.append_in_group(mode, parts).await?,
+            };
+            if let Some(outcomes) = outcomes {
+                return Ok(outcomes);
+            }
+            if parts.len() >= LOOKUP_PARTS && self.earlier().await?.is_some() {
+                *self.progress.lock() = Progress::Duplicate;
+                return Ok(vec![Ok(WrittenPart::default()); parts.len()]);
+            }
         }
         if !parts.is_empty() {
             *self.progress.lock() = Progress::Uncommitted;
@@ -162,6 +173,26 @@ impl<'a> Atomic<'a> {
         };
         *self.progress.lock() = progress;
         outcome
+    }
+
+    /// Commits the parts together with those of other requests. None if they need a transaction of their own.
+    async fn append_in_group(&self, mode: WriteMode, parts: &[Part]) -> Result<Option<Vec<PartOutcome>>, WriteError> {
+        let Request { table, spread, deadline, .. } = self.request;
+        let (name, key) = self.commit_key(spread.home);
+        let before = std::mem::replace(&mut *self.progress.lock(), Progress::InFlight(name.clone()));
+        let (progress, outcomes) = match (Insert { table, mode, parts, key, deadline })
+            .commit_in_group(self.control)
+            .await
+        {
+            GroupOutcome::Committed => (Progress::Committed(name), Some(vec![Ok(WrittenPart::default()); parts.len()])),
+            GroupOutcome::Unknown => return Err(WriteError::CommitUnknown { key: name }),
+            GroupOutcome::Alone(turn) => {
+                *self.turn.lock() = turn;
+                (before, None)
+            }
+        };
+        *self.progress.lock() = progress;
+        Ok(outcomes)
     }
 
     /// Commits a request that has written this number of rows. After an error, nothing of it stays, unless the error is

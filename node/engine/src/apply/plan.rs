@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use raftduck_model::kv::{Change, Changes, KeyEvent, KeyValues, KeyView, Transaction};
-use raftduck_model::ledger::{Commit, LedgerCommand, LedgerOp};
+use raftduck_model::ledger::{KeyedRequest, LedgerCommand};
 use raftduck_model::{KeyDigest, LogId, LogIndex, LogTime, PartitionId, TableId};
 use raftduck_txn::{Effect, Ledger, Update, Verdict};
 
@@ -204,15 +204,15 @@ fn apply_to_ledger(
 ) -> (Effect, Verdict) {
     let Some(command) = entry.ledger.as_deref() else { return (Effect::None, Verdict::Done) };
     let (index, changes) = (LogIndex(entry.id.index), plan.values.entry(entry.part).or_default());
-    let commit = if let LedgerOp::Commit(commit) = &command.op { Some(commit) } else { None };
-    let is_key_used = commit.is_some_and(|commit| keys.get(commit.key, time).is_some());
+    let is_key_used = command.op.requests().iter().any(|request| keys.get(request.key, time).is_some());
     let ledger = Ledger { partition: entry.part, keys: KeyView { before: known, since: changes } };
     let Update { changes: new, effect, verdict } = ledger.apply(command, index, entry.time, is_key_used);
     changes.extend(new.into_iter().map(|change| (change.key, (index, change.value))));
-    if let Some(&Commit { key, body, rows, .. }) = commit.filter(|_| verdict == Verdict::Committed(command.stamp)) {
+    let committed = if verdict == Verdict::Committed(command.stamp) { command.op.requests() } else { &[] };
+    for (ord, &KeyedRequest { key, body, rows }) in (0..).zip(committed) {
         let record = KeyRecord { body, rows, index };
         keys.insert(key, record, time);
-        plan.keys.push(NewKey { part: entry.part, key, record, time, ord: 0 });
+        plan.keys.push(NewKey { part: entry.part, key, record, time, ord });
     }
     (effect, verdict)
 }

@@ -4,7 +4,7 @@ use std::collections::{HashMap, VecDeque};
 
 use bytes::Bytes;
 use raftduck_model::kv::{Change, Changes, KeyEvent, KeyView, StoredKeys, Transaction, memory_bytes};
-use raftduck_model::ledger::{Commit, LedgerOp};
+use raftduck_model::ledger::KeyedRequest;
 use raftduck_model::{
     Command, CommandBody, CommittedAppend, KeyDigest, LogIndex, LogTime, PartitionId, SchemaVersion, TableId,
 };
@@ -137,9 +137,8 @@ impl Pending {
             self.last = Some(index);
             return Preview::Noted;
         };
-        let commit =
-            ledger.as_ref().and_then(|it| if let LedgerOp::Commit(commit) = &it.op { Some(commit) } else { None });
-        let is_key_used = commit.is_some_and(|commit| is_used(commit.key));
+        let requests = ledger.as_ref().map_or(&[][..], |command| command.op.requests());
+        let is_key_used = requests.iter().any(|request| is_used(request.key));
         let Update { changes, effect, verdict } = ledger
             .as_ref()
             .map(|command| self.ledger(stored).apply(command, index, time, is_key_used))
@@ -172,11 +171,11 @@ impl Pending {
             CommandBody::DropTable(table) => self.note(index, Vec::new(), changes, Effect::Tables(vec![table])),
             CommandBody::Empty => {
                 let undone = if let LedgerEffect::Undo(spans) = effect { spans } else { Vec::new() };
-                let commit =
-                    commit.filter(|_| ledger.as_ref().is_some_and(|it| verdict == Verdict::Committed(it.stamp)));
+                let is_committed = ledger.as_ref().is_some_and(|command| verdict == Verdict::Committed(command.stamp));
+                let committed = if is_committed { requests } else { &[] };
                 let tables = undone.iter().map(|span| span.table).collect();
-                self.note(index, Vec::from_iter(commit.map(|commit| commit.key)), changes, Effect::Tables(tables));
-                if let Some(&Commit { key, body, rows, .. }) = commit {
+                self.note(index, committed.iter().map(|it| it.key).collect(), changes, Effect::Tables(tables));
+                for &KeyedRequest { key, body, rows } in committed {
                     self.requests.insert(key, (index, Some(AppliedKey { body, index: index.0, held: rows > 0, rows })));
                 }
                 Preview::Verdict(verdict)

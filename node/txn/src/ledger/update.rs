@@ -40,7 +40,7 @@ pub enum Verdict {
     Committed(Stamp),
     /// The transaction will never commit.
     Aborted,
-    /// Its idempotency key is used: by another transaction, or by this one if the home has forgotten its commit.
+    /// One of its idempotency keys is used: by another transaction, or by this one if the home has forgotten its commit.
     Duplicate,
 }
 
@@ -54,7 +54,7 @@ pub(super) struct Draft<'a> {
 }
 
 impl Ledger<'_> {
-    /// Applies the entry at `index`. `is_key_used` says whether the partition remembers a commit's idempotency key.
+    /// Applies the entry at `index`. `is_key_used` says whether the partition remembers one of a commit's idempotency keys.
     pub fn apply(self, command: &LedgerCommand, index: LogIndex, time: LogTime, is_key_used: bool) -> Update {
         let mut draft = Draft { before: self, changes: Changes::new(), clock: self.clock(), index, time };
         let (effect, verdict) = match &command.op {

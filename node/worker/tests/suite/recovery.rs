@@ -6,7 +6,7 @@ use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
 
-use raftduck_model::ledger::TxnId;
+use raftduck_model::ledger::{KeyedRequest, TxnId};
 use raftduck_model::meta::{LEVEL, Meta};
 use raftduck_model::{BodyDigest, GroupId, LogId, PartitionId, Stamp, StoreId, Table};
 use raftduck_txn::{Coordinator, Reply, Verdict};
@@ -64,7 +64,7 @@ async fn write_in(cluster: &Workers, txn: &mut Coordinator, table: &Table, parti
 }
 
 async fn commit(cluster: &Workers, txn: &Coordinator, number: u32) -> Reply {
-    let call = txn.commit(key(0, number), BodyDigest(1), 1, Stamp::default());
+    let call = txn.commit(vec![KeyedRequest { key: key(0, number), body: BodyDigest(1), rows: 1 }], Stamp::default());
     let outcome = cluster.send(RowsPart::of_ledger(txn.id().home, &call)).await;
     let Outcome::Written(written) = outcome else { panic!("{outcome:?}") };
     serde_json::from_slice(&written.reply).unwrap()

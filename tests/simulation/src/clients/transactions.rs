@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::BytesMut;
 use futures::future::join_all;
 use parking_lot::Mutex;
-use raftduck_model::ledger::{LedgerOp, Owner, TxnId};
+use raftduck_model::ledger::{KeyedRequest, LedgerOp, Owner, TxnId};
 use raftduck_model::{BodyDigest, Feature, KeyDigest, PartitionId, RowIds, Stamp, Table};
 use raftduck_txn::{ABANDONED_AFTER, Call, Coordinator, Reply, Savepoint, Verdict};
 use raftduck_wire::proto::store::RowsPart;
@@ -186,15 +186,23 @@ impl Transaction<'_> {
             return None;
         };
         clients.check.history().committing(id.number, writes);
-        let call = self.coordinator.lock().commit(key, BodyDigest(0), 1, self.known_stamp());
+        // As in a group commit, other requests may come first.
+        let keys = (0..clients.random.below(3)).map(|_| KeyDigest(clients.number().into())).chain([key]);
+        let requests = keys.map(|key| KeyedRequest { key, body: BodyDigest(0), rows: 1 }).collect();
+        let call = self.coordinator.lock().commit(requests, self.known_stamp());
         let verdict = self.propose(id.home, &call).await?;
         match verdict {
             Verdict::Committed(_) => clients.check.history().answered(id.number, true),
             Verdict::Aborted => clients.check.history().answered(id.number, false),
             _ => {}
         }
-        if !matches!(verdict, Verdict::Committed(_)) {
-            self.roll_back().await;
+        match verdict {
+            Verdict::Committed(stamp) if clients.random.percent(30) => {
+                let calls = self.coordinator.lock().settle(stamp);
+                join_all(calls.iter().map(|(partition, call)| self.propose(*partition, call))).await;
+            }
+            Verdict::Committed(_) => {}
+            _ => self.roll_back().await,
         }
         (verdict != Verdict::Aborted).then_some(())
     }
@@ -294,6 +302,12 @@ impl Transaction<'_> {
     async fn renew(&self) {
         loop {
             sleep(self.clients.random.up_to(RENEWAL_INTERVAL)).await;
+            let tick = Call::Propose { op: LedgerOp::Tick, after: self.known_stamp() };
+            if self.coordinator.lock().begun().is_none()
+                && let Some((_, written)) = self.clients.call(self.gateway, self.id.home, &tick).await
+            {
+                self.observe(written.stamp, written.stamp);
+            }
             let Some(call) = self.coordinator.lock().renewal(None, Owner::default()) else { continue };
             self.propose(self.id.home, &call).await;
         }

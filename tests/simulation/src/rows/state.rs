@@ -152,14 +152,16 @@ impl Partition {
 
     fn apply_to_ledger(&mut self, command: &LedgerCommand, time: LogTime, entry: Entry<'_>) -> Update {
         let commit = if let LedgerOp::Commit(commit) = &command.op { Some(commit) } else { None };
-        let is_key_used = commit.is_some_and(|commit| self.key(commit.key).is_some());
+        let is_key_used = command.op.requests().iter().any(|request| self.key(request.key).is_some());
         let ledger = self.ledger(entry.partition);
         entry.check.stamped(entry.partition, entry.index, ledger.stamp(), command.stamp);
         let update = ledger.apply(command, LogIndex(entry.index), time, is_key_used);
         self.change(&update.changes, entry.index);
         if let Some(commit) = commit.filter(|_| update.verdict == Verdict::Committed(command.stamp)) {
-            self.remember(commit.key, commit.body, entry.index, commit.rows > 0);
-            entry.check.history().committed(commit.txn.number, commit.key, command.stamp);
+            for request in &commit.requests {
+                self.remember(request.key, request.body, entry.index, request.rows > 0);
+                entry.check.history().committed(commit.txn.number, request.key, command.stamp);
+            }
         }
         update
     }

@@ -3,7 +3,7 @@
 use raftduck_model::OnConflict;
 use raftduck_wire::proto::store::RowsPart;
 
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct WriteMode {
     pub on_conflict: OnConflict,
     /// The new rows have the primary keys of those that they replace.

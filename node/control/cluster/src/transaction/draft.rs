@@ -6,13 +6,12 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use raftduck_model::catalog::CatalogOp;
-use raftduck_model::ledger::{LedgerOp, TxnId};
+use raftduck_model::ledger::TxnId;
 use raftduck_model::meta::{DraftAction, MetaCommand, MetaReply};
 use raftduck_model::{PartitionId, Stamp, Table, TableId};
-use raftduck_txn::Call;
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::{Transaction, verdict};
+use super::Transaction;
 use crate::catalog::scope::Scope;
 use crate::catalog::{self, ChangeError};
 use crate::route::{AppendError, Failure, PermanentFailure};
@@ -149,13 +148,7 @@ impl Transaction {
         }
         let partitions = self.control.view().meta.partition_count().ok_or(WriteError::NotReady)?;
         let coordinator = self.coordinator(PartitionId(rand::random_range(1..=partitions.get())));
-        let (router, txn) = (&self.control.router, coordinator.lock().id());
-        if coordinator.lock().begun().is_none() {
-            let tick = Call::Propose { op: LedgerOp::Tick, after: router.stamp() };
-            let ticked = router.call_ledger(txn.home, tick, verdict, deadline).await;
-            ticked.map_err(|error| WriteError::Unwritten(error.nothing_written()))?;
-            coordinator.lock().observe(router.stamp(), router.stamp());
-        }
+        let txn = coordinator.lock().id();
         self.renew(deadline).await?;
         let begun = coordinator.lock().begun().unwrap_or_default();
         self.draft.lock().recorded = Some((txn, begun));

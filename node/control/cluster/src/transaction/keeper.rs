@@ -12,7 +12,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::verdict;
-use crate::route::Router;
+use crate::route::{AppendError, Router};
 
 /// A shorter transaction costs its home one entry. From its first renewal on, it is listed and can be ended.
 const FIRST_RENEWAL: Duration = Duration::from_secs(1);
@@ -63,7 +63,7 @@ impl Keeper {
         let mut ended = self.state.subscribe();
         let is_over = |state: &State| matches!(state, State::Left | State::RolledBack);
         tokio::select! {
-            () = self.renew() => {}
+            () = self.keep_alive() => {}
             _ = ended.wait_for(is_over) => {}
             () = sleep(MAX_AGE) => { State::end(&self.state, State::RolledBack); }
         }
@@ -80,20 +80,35 @@ impl Keeper {
     }
 
     /// Returns once the home has given the transaction up.
-    async fn renew(&self) {
-        let Self { router, coordinator, owner, state, has_record, .. } = self;
-        let (home, mut changes) = (coordinator.lock().id().home, state.subscribe());
+    async fn keep_alive(&self) {
+        let mut changes = self.state.subscribe();
         let (mut due, mut recorded) = (Instant::now() + FIRST_RENEWAL, None);
         loop {
             let holder = |state: &State| if let State::Waiting(holder) = state { Some(*holder) } else { None };
             drop(timeout_at(due, changes.wait_for(|state| holder(state) != recorded)).await);
-            (due, recorded) = (Instant::now() + RENEWAL_INTERVAL, holder(&state.borrow()));
-            let Some(call) = coordinator.lock().renewal(recorded, owner.clone()) else { continue };
-            has_record.store(true, Ordering::Relaxed);
-            let answer = router.call_ledger(home, call, verdict, Instant::now() + ABANDONED_AFTER).await;
-            if answer == Ok(Verdict::Aborted) && State::end(state, State::RolledBack) {
+            (due, recorded) = (Instant::now() + RENEWAL_INTERVAL, holder(&self.state.borrow()));
+            let answer = Box::pin(self.renew(recorded, Instant::now() + ABANDONED_AFTER)).await;
+            if answer == Ok(Verdict::Aborted) && State::end(&self.state, State::RolledBack) {
                 return;
             }
+        }
+    }
+
+    /// Tells the home that the transaction is alive.
+    pub(super) async fn renew(&self, waits_for: Option<TxnId>, deadline: Instant) -> Result<Verdict, AppendError> {
+        let Self { router, coordinator, owner, has_record, .. } = self;
+        let home = coordinator.lock().id().home;
+        loop {
+            let renewal = coordinator.lock().renewal(waits_for, owner.clone());
+            if let Some(call) = renewal {
+                has_record.store(true, Ordering::Relaxed);
+                return router.call_ledger(home, call, verdict, deadline).await;
+            }
+            // It has not written yet, or its first write is not answered.
+            let tick = Call::Propose { op: LedgerOp::Tick, after: router.stamp() };
+            router.call_ledger(home, tick, verdict, deadline).await?;
+            let stamp = router.stamp();
+            coordinator.lock().observe(stamp, stamp);
         }
     }
 }

@@ -1,5 +1,6 @@
 //! Writes the parts of a transaction, and waits for other transactions that are in their way.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use arrow::array::{RecordBatch, new_null_array};
@@ -73,6 +74,8 @@ impl Transaction {
         let (is_first_write, before) = (self.id().is_none(), self.savepoint());
         let coordinator = self.coordinator(first.partition);
         self.note_write(table.id);
+        let contended = parts.iter().filter(|part| !table.primary_key.is_empty() || !part.gone.is_empty());
+        self.contended_bytes.fetch_add(contended.map(Part::bytes).sum(), Ordering::Relaxed);
         let stored = table.is_provisional().then(|| to_stored_version(table, &mut parts)).transpose()?;
         let table = stored.as_ref().unwrap_or(table);
         let own = coordinator.lock().id();

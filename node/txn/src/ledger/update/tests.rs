@@ -1,7 +1,7 @@
 use std::time::Duration;
 
 use raftduck_model::kv::KeyValues;
-use raftduck_model::ledger::{Owner, PartWrite, TxnId, Writer};
+use raftduck_model::ledger::{KeyedRequest, Owner, PartWrite, TxnId, Writer};
 use raftduck_model::{BodyDigest, KeyDigest, PartitionId, Slot};
 
 use super::*;
@@ -29,7 +29,7 @@ fn begin(number: u64) -> Coordinator {
 }
 
 fn commit(txn: &Coordinator) -> Call {
-    txn.commit(KeyDigest(1), BodyDigest(1), 1, Stamp::default())
+    txn.commit(vec![KeyedRequest { key: KeyDigest(1), body: BodyDigest(1), rows: 1 }], Stamp::default())
 }
 
 fn renewal(txn: &Coordinator) -> Call {
@@ -122,6 +122,24 @@ fn a_renewed_transaction_is_given_up_only_after_a_silence_or_by_force() {
         home.wait(silence);
         assert_eq!(home.abandon(&txn, at(1), forced), expected);
         assert_eq!(home.call(&commit(&txn)).1 == Verdict::Aborted, expected == Verdict::Aborted);
+    }
+}
+
+#[test]
+fn a_transaction_whose_first_write_is_not_answered_yet_can_be_kept_alive_and_ended() {
+    for is_ended in [false, true] {
+        let (mut home, mut txn) = (Partition::default(), begin(1));
+        let written = Stamp::of_row(home.write_as(txn.send_to(HOME).0, 1).unwrap()).0;
+        home.apply(LedgerOp::Tick);
+        txn.observe(at(2), at(2));
+        home.wait(ABANDONED_AFTER);
+        home.call(&renewal(&txn));
+        assert_eq!(home.abandon(&txn, written, false), Verdict::Done);
+        if is_ended {
+            home.abandon(&txn, at(2), true);
+        }
+        txn.observe(written, written);
+        assert_eq!(home.call(&commit(&txn)).1 == Verdict::Aborted, is_ended);
     }
 }
 
