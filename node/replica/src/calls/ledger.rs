@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use raftduck_model::ledger::{Commit, LedgerOp, TxnId, Writer};
 use raftduck_model::{Feature, KeyDigest, LogIndex, Stamp};
-use raftduck_txn::{Call, Committed, HomeRecord, Ledger, Reply, Unsettled, Verdict};
+use raftduck_txn::{Call, Committed, HomeRecord, Ledger, Reply, Status, Unsettled, Verdict};
 use raftduck_wire::proto::store::refused::Code;
 use raftduck_wire::proto::store::{Refused, RowsPart, Written};
 use tokio::time::{Instant, timeout, timeout_at};
@@ -146,6 +146,9 @@ impl Leader<'_> {
         if matches!(op, LedgerOp::Write { .. }) || after > Stamp::MAX {
             return Err(refuse(Code::Invalid, "the command cannot be proposed alone"));
         }
+        if self.is_duplicate(&op) {
+            return Ok(Verdict::Duplicate);
+        }
         let recovered = self.member.meta.borrow().recovered_stamp;
         if let LedgerOp::Commit(Commit { txn, begun, .. }) | LedgerOp::Renew { txn, begun, .. } = op
             && begun <= recovered
@@ -165,6 +168,15 @@ impl Leader<'_> {
             Decision::NotProposed => Err(not_leader(self.local)),
             _ => Err(unanswered()),
         }
+    }
+
+    /// Whether it is a commit under a key that another has used. In the log, it would hold up the preview of all later
+    /// entries until it is applied.
+    fn is_duplicate(&self, op: &LedgerOp) -> bool {
+        let LedgerOp::Commit(Commit { txn, requests, .. }) = op else { return false };
+        // The keys come first, since the transaction may commit meanwhile.
+        requests.iter().any(|request| self.rows.key(request.key).is_some())
+            && !matches!(self.rows.with_ledger(|ledger| ledger.status(*txn, Stamp::default())), Status::Committed(_))
     }
 
     async fn key(&self, key: KeyDigest) -> Result<Reply, Failure> {
