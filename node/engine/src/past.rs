@@ -20,6 +20,20 @@ pub(crate) fn columns(deleted_by: &str) -> String {
     format!("t._part, t._idx, t._ord, {deleted_by}::UBIGINT AS _del, t.* EXCLUDE (_part, _idx, _ord)")
 }
 
+/// Whether so many rows can be [moved](moving), which holds them in memory once more than a copy does.
+pub(crate) fn can_move(rows: usize, columns: usize) -> bool {
+    rows * columns <= 2 << 20
+}
+
+/// A statement that moves the rows of a DELETE to the past table with one scan. It has to go on with `FROM deleted AS t`.
+pub(crate) fn moving(table: TableId, delete: &str, deleted_by: &str) -> String {
+    format!(
+        "WITH deleted AS ({delete} RETURNING *) INSERT INTO store.main.{} SELECT {}",
+        name(table),
+        columns(deleted_by)
+    )
+}
+
 pub(crate) fn create(connection: &Connection, table: TableId) -> Result<(), Fault> {
     let (past, columns, live) = (name(table), columns("0"), table.physical_name());
     let sql =

@@ -10,6 +10,7 @@ mod sort_hint;
 mod unsettled;
 
 use std::collections::BTreeMap;
+use std::iter::repeat_n;
 use std::slice;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -17,21 +18,22 @@ use std::sync::atomic::Ordering::Relaxed;
 use arrow::array::{BooleanArray, RecordBatch};
 use arrow::compute::{concat_batches, filter_record_batch};
 use duckdb::Connection;
+use raftduck_model::table::HIDDEN_COLUMNS;
 use raftduck_model::{KeyDigest, LogIndex, OnConflict, PartitionId, RowIds, TableId};
 use raftduck_rows::batch;
 use raftduck_rows::primary_key::PrimaryKeys;
 use raftduck_txn::Effect;
 
-use self::deletion::Deletion;
+use self::deletion::{Deletion, ListedRow, TableShape};
 use self::sort_hint::SortHint;
 use self::unsettled::Unsettled;
 use super::{Applier, no_outcome};
 use crate::apply::catalog::PhysicalTable;
-use crate::apply::conflicts::{KeyHolders, RowId, Verdict};
+use crate::apply::conflicts::{KeyHolders, Verdict};
 use crate::apply::decode::{Action, EncodedRows};
 use crate::apply::plan::{DecodedEntry, TransactionPlan};
 use crate::apply::reply::{ApplyOutcome, PartOutcome};
-use crate::apply::{padding, stored_keys, write};
+use crate::apply::{stored_keys, write};
 use crate::fault::Fault;
 use crate::past;
 use crate::store::options::BLOCK_BYTES;
@@ -54,14 +56,13 @@ pub(super) struct RewriteEntry {
 /// What a transaction does to its table.
 #[derive(Default)]
 struct Effects {
-    /// The keys whose rows are deleted first, if there are such rows.
-    replaced_keys: Option<RecordBatch>,
+    /// The keys whose rows are deleted first, if there are such rows, and the `_idx` of each key's write.
+    replaced_keys: Option<(RecordBatch, Vec<u64>)>,
     appends: Vec<DecodedEntry>,
     /// The `_idx` of each.
     indexes: Vec<u64>,
-    /// The rows that are deleted last, each with the `_idx` of its write. Some may be those of `appends`. All have to
-    /// exist.
-    gone: BTreeMap<PartitionId, Vec<(RowId, u64)>>,
+    /// The rows that are deleted last. Some may be those of `appends`. All have to exist.
+    gone: Vec<ListedRow>,
 }
 
 impl Applier {
@@ -111,65 +112,52 @@ impl Applier {
     /// Applies all entries in one transaction, or none of them.
     fn try_rewrite(&mut self, table: TableId, entries: &[RewriteEntry]) -> Result<Vec<ApplyOutcome>, Fault> {
         let Effects { replaced_keys, appends, indexes, mut gone } = self.effects(table, entries)?;
-        gone.values_mut().for_each(|rows| rows.sort_unstable());
         // A row that two entries delete counts twice, so the transaction fails.
-        let listed: usize = gone.values().map(Vec::len).sum();
-        let (mut deleted_by, mut gone): (Vec<Vec<u64>>, Vec<(PartitionId, RowIds)>) = (gone.into_iter())
-            .filter(|(_, rows)| !rows.is_empty())
-            .map(|(part, mut rows)| {
-                rows.dedup_by_key(|(row, _)| *row);
-                let (rows, deleted_by) = rows.into_iter().unzip();
-                (deleted_by, (part, RowIds::new(rows)))
-            })
-            .unzip();
-        let by_key = replaced_keys.as_ref().map_or(0, |keys| 2 * keys.num_rows() as u64);
+        let listed = gone.len();
+        gone.sort_unstable();
+        gone.dedup_by_key(|(part, row, _)| (*part, *row));
+        let by_key = replaced_keys.as_ref().map_or(0, |(keys, _)| 2 * keys.num_rows() as u64);
         let run_groups = self.shared.layout(&self.physical_table(table)?.definition).groups;
-        let mut blocks = by_key + gone.iter().map(|(_, rows)| most_blocks(rows, run_groups)).sum::<u64>();
-        let mut expected = listed;
+        let (mut blocks, mut expected) = (by_key + most_listed_blocks(&gone, run_groups), listed);
+        let mut deletions = self.listed_deletions(table, &gone, &appends)?;
         for (entry, index) in entries.iter().zip(indexes) {
-            let deletion = Deletion { part: entry.append.part, table, rows: &entry.gone };
-            let Some(rows) = deletion.span_rows() else { continue };
-            let mut estimate = most_blocks(&entry.gone, run_groups);
+            let Some(deletion) = Deletion::of_spans(table, entry.append.part, &entry.gone, index) else { continue };
+            let mut estimate = most_span_blocks(&entry.gone, run_groups);
             // Counting takes as long as deleting, but less than tombstones.
             if self.held_by_deleting(table, estimate)?.1 {
-                let groups = format!("SELECT 2 * count(DISTINCT rowid // {}) {rows}", self.shared.row_group_rows());
-                estimate = self.write(|connection, _, _| Ok(connection.query_row(&groups, [], |row| row.get(0))?))?;
+                estimate =
+                    2 * self.write(|connection, _, _| deletion.row_groups(connection, self.shared.row_group_rows()))?;
             }
             blocks += estimate;
             expected += entry.gone.rows();
-            deleted_by.push(vec![index]);
-            gone.push((entry.append.part, entry.gone.clone()));
+            deletions.push((deletion, None));
         }
         let (held, is_large) = self.held_by_deleting(table, blocks)?;
         if is_large && entries.len() > 1 {
             return Err(Fault::Statement("they delete too many rows for one transaction".into()));
         }
-        let keeps_past = !gone.is_empty() && entries.iter().all(|entry| entry.append.ledger.is_some());
-        if keeps_past {
+        let deletes = !deletions.is_empty() || replaced_keys.is_some();
+        let has_past = deletes && entries.iter().all(|entry| entry.append.ledger.is_some());
+        if has_past {
             self.create_past(table)?;
         }
         let (plan, shared, physical) = (self.plan(&appends), Arc::clone(&self.shared), self.physical_table(table)?);
-        let hints: Vec<_> = gone.iter().map(|(part, _)| self.sort_hint(physical, *part, &appends)).collect();
+        let (has_padding, mut replaced) = (self.catalog.learned.pads.are_in(table), 0);
+        let shape =
+            TableShape { has_past, has_padding, columns: physical.definition.columns.len() + HIDDEN_COLUMNS.len() };
         let (_, committed) = self.write_entries(&appends, None, |connection, catalog, journal| {
             let ((), committed) = shared.commit(connection, || {
-                if let Some(keys) = &replaced_keys {
-                    stored_keys::delete(connection, &physical.definition, keys)?;
+                if let Some((keys, writes)) = &replaced_keys {
+                    replaced = stored_keys::delete(connection, &physical.definition, keys, has_past.then_some(writes))?;
                 }
                 write::insert(connection, catalog, &plan)?;
                 let mut found = 0;
-                for (((part, rows), hint), deleted_by) in gone.iter().zip(&hints).zip(&deleted_by) {
-                    let deletion = Deletion { part: *part, table, rows };
-                    if keeps_past {
-                        deletion.copy_to_past(connection, deleted_by, catalog.learned.pads.are_in(table))?;
-                    }
-                    if is_large {
-                        found += deletion.write_tombstones(connection)?;
-                        continue;
-                    }
-                    found += deletion.delete(connection, hint.as_ref())?;
-                    if catalog.learned.pads.are_in(table) {
-                        Deletion { part: padding::partition_of(*part), ..deletion }.delete(connection, None)?;
-                    }
+                for (deletion, hint) in &deletions {
+                    found += if is_large {
+                        deletion.write_tombstones(connection, shape)?
+                    } else {
+                        deletion.delete(connection, shape, hint.as_ref())?
+                    };
                 }
                 if found != expected {
                     return Err(Fault::Statement(OVERTAKEN.into()));
@@ -179,8 +167,10 @@ impl Applier {
             journal.note(&plan);
             Ok(committed)
         })?;
-        match gone.first() {
-            Some((part, _)) if is_large => *shared.tombstones.lock() = Some((*part, table)),
+        match entries {
+            [entry] if is_large && !deletions.is_empty() => {
+                *shared.tombstones.lock() = Some((entry.append.part, table))
+            }
             _ => _ = shared.uncheckpointed.fetch_add(held, Relaxed),
         }
         // The plan does not include the deleted rows.
@@ -190,9 +180,27 @@ impl Applier {
         let outcomes = self.publish(plan);
         drop(committed);
         shared.checkpoints.note(&shared.options, 0, (listed + (expected - listed) / SPAN_DISCOUNT) as u64);
-        shared.vacuum.add(listed as u64);
+        shared.vacuum.add((listed + replaced) as u64);
         self.sweep_tombstones()?;
         Ok(outcomes)
+    }
+
+    /// One for each partition that has a hint, and one for all others.
+    fn listed_deletions(
+        &self,
+        table: TableId,
+        gone: &[ListedRow],
+        appends: &[DecodedEntry],
+    ) -> Result<Vec<(Deletion, Option<SortHint>)>, Fault> {
+        let (physical, mut deletions, mut others) = (self.physical_table(table)?, Vec::new(), Vec::new());
+        for rows in gone.chunk_by(|one, next| one.0 == next.0) {
+            match self.sort_hint(physical, rows[0].0, appends) {
+                Some(hint) => deletions.extend(Deletion::of_listed(table, rows)?.map(|it| (it, Some(hint)))),
+                None => others.extend_from_slice(rows),
+            }
+        }
+        deletions.extend(Deletion::of_listed(table, &others)?.map(|it| (it, None)));
+        Ok(deletions)
     }
 
     fn create_past(&self, table: TableId) -> Result<(), Fault> {
@@ -240,7 +248,7 @@ impl Applier {
         }
         for ((entry, append), index) in entries.iter().zip(&effects.appends).zip(&effects.indexes) {
             if matches!(append.action, Action::Rows(_)) {
-                effects.gone.entry(append.part).or_default().extend(entry.gone.iter().map(|row| (row, *index)));
+                effects.gone.extend(entry.gone.iter().map(|row| (append.part, row, *index)));
             }
         }
         Ok(effects)
@@ -261,16 +269,21 @@ impl Applier {
         let all = concat_batches(first.schema_ref(), &columns)?;
         let keys = columns.iter().map(PrimaryKeys::new).collect::<Result<Vec<_>, _>>()?;
 
-        // Rows that are replaced in any case need not be found first. Only padding, tombstones and the past table need their ids.
+        // Rows that are replaced in any case need not be found first. Only conflicts, padding and tombstones need their ids.
         let replaces = |entry: &RewriteEntry| {
-            entry.append.ledger.is_none() && entry.on_conflict == Some(OnConflict::Replace) && entry.gone.rows() == 0
+            entry.on_conflict == Some(OnConflict::Replace)
+                && entry.gone.rows() == 0
+                && !unsettled.has_others(&entry.append)
         };
         let mut holders: BTreeMap<PartitionId, KeyHolders<'_>> = BTreeMap::new();
         if entries.iter().all(replaces)
+            && past::can_move(all.num_rows(), table.columns.len() + HIDDEN_COLUMNS.len())
             && !self.catalog.learned.pads.are_in(table.id)
             && !self.held_by_deleting(table.id, 2 * all.num_rows() as u64)?.1
         {
-            effects.replaced_keys = Some(all);
+            let writes =
+                columns.iter().zip(&effects.indexes).flat_map(|(keys, index)| repeat_n(*index, keys.num_rows()));
+            effects.replaced_keys = Some((all, writes.collect()));
         } else {
             let since = unsettled.since().filter(|_| self.catalog.learned.has_past(table.id));
             let (_, (found, deleted)) = self.write_entries(&effects.appends, None, |connection, _, _| {
@@ -300,7 +313,7 @@ impl Applier {
                 Verdict::Duplicate(row) => append.action = Action::KeysChecked { duplicate: Some(row) },
                 Verdict::Free => append.action = Action::KeysChecked { duplicate: None },
                 Verdict::Write { kept, replaced } => {
-                    effects.gone.entry(append.part).or_default().extend(replaced.into_iter().map(|row| (row, *index)));
+                    effects.gone.extend(replaced.into_iter().map(|row| (append.part, row, *index)));
                     retain(new_rows(append)?, kept, physical)?;
                 }
             }
@@ -357,15 +370,17 @@ fn is_accepted(plan: &TransactionPlan) -> bool {
 
 /// The most blocks that DuckDB holds for these deleted rows. Rows of the same entry are stored together, or
 /// sorted within the runs of compaction.
-fn most_blocks(gone: &RowIds, run_groups: u64) -> u64 {
-    let entries = gone.runs().chunk_by(|one, next| one.index == next.index);
-    let rows = entries.map(|runs| runs.iter().map(|run| u64::from(run.last - run.first) + 1).sum::<u64>());
-    let listed = rows.map(|rows| rows.clamp(2, 2 * run_groups) + rows / 2_048);
+fn most_listed_blocks(gone: &[ListedRow], run_groups: u64) -> u64 {
+    let entries = gone.chunk_by(|(part, (entry, _), _), next| (*part, *entry) == (next.0, next.1.0));
+    entries.map(|rows| rows.len() as u64).map(|rows| rows.clamp(2, 2 * run_groups) + rows / 2_048).sum()
+}
+
+fn most_span_blocks(gone: &RowIds, run_groups: u64) -> u64 {
     let spans = gone.spans().iter().map(|span| {
         let rows = u64::from(span.rows);
         ((span.last - span.first).min(rows) + 1) * 2 * run_groups + rows / 2_048
     });
-    listed.chain(spans).sum()
+    spans.sum()
 }
 
 /// The number of rows in the table. None while a checkpoint re-attaches the file, since there are no tables then.

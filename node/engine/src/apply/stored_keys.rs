@@ -5,8 +5,8 @@
 
 use std::sync::Arc;
 
-use arrow::array::{RecordBatch, UInt32Array};
-use arrow::datatypes::{DataType, Field, Schema};
+use arrow::array::{ArrayRef, RecordBatch, UInt32Array, UInt64Array};
+use arrow::datatypes::{Field, Schema};
 use duckdb::Connection;
 use raftduck_model::{Slot, Stamp, Table};
 
@@ -51,21 +51,39 @@ fn join(
         "SELECT n.c{last}, {column}, _ord FROM store.main.{relation} AS t JOIN {FUNCTION}() AS n ON {same_key}
          WHERE {condition}"
     );
-    let (mut fields, mut columns) = (keys.schema().fields().to_vec(), keys.columns().to_vec());
-    fields.push(Arc::new(Field::new("position", DataType::UInt32, false)));
-    columns.push(Arc::new(UInt32Array::from_iter_values(0..keys.num_rows() as u32)));
-    with_rows(&RecordBatch::try_new(Arc::new(Schema::new(fields)), columns)?, || {
+    let positions = Arc::new(UInt32Array::from_iter_values(0..keys.num_rows() as u32));
+    with_rows(&with_column(keys, positions)?, || {
         let mut statement = connection.prepare(&sql)?;
         statement.query_map([], |row| Ok((row.get::<_, u32>(0)? as usize, (row.get(1)?, row.get(2)?))))?.collect()
     })?
     .map_err(local_fault)
 }
 
-/// Deletes the rows that have these keys.
-pub(super) fn delete(connection: &Connection, table: &Table, keys: &RecordBatch) -> Result<(), Fault> {
+/// Deletes the rows that have these keys, and returns their number. With the `_idx` of each key's write, they move to the
+/// past table.
+pub(super) fn delete(
+    connection: &Connection,
+    table: &Table,
+    keys: &RecordBatch,
+    writes: Option<&[u64]>,
+) -> Result<usize, Fault> {
     let (name, same_key) = (table.id.physical_name(), same_key(table));
-    let sql = format!("DELETE FROM store.main.{name} AS t USING {FUNCTION}() AS n WHERE {same_key}");
-    with_rows(keys, || connection.execute(&sql, []).map(drop))?.map_err(local_fault)
+    let delete = format!("DELETE FROM store.main.{name} AS t USING {FUNCTION}() AS n WHERE {same_key}");
+    let Some(writes) = writes else { return with_rows(keys, || connection.execute(&delete, []))?.map_err(local_fault) };
+    // Of several writes of a key, the first deletes the stored row.
+    let write = format!("c{}", keys.num_columns());
+    let firsts = format!("SELECT * EXCLUDE ({write}), min({write}) AS write FROM {FUNCTION}() GROUP BY ALL");
+    let sql =
+        format!("{} FROM deleted AS t JOIN ({firsts}) AS n ON {same_key}", past::moving(table.id, &delete, "n.write"));
+    let keys = with_column(keys, Arc::new(UInt64Array::from(writes.to_vec())))?;
+    with_rows(&keys, || connection.execute(&sql, []))?.map_err(local_fault)
+}
+
+fn with_column(keys: &RecordBatch, column: ArrayRef) -> Result<RecordBatch, Fault> {
+    let (mut fields, mut columns) = (keys.schema().fields().to_vec(), keys.columns().to_vec());
+    fields.push(Arc::new(Field::new("", column.data_type().clone(), false)));
+    columns.push(column);
+    Ok(RecordBatch::try_new(Arc::new(Schema::new(fields)), columns)?)
 }
 
 fn same_key(table: &Table) -> String {

@@ -1,4 +1,4 @@
-//! Deletes a partition's rows by their ids, or gives them tombstones.
+//! Deletes rows by their ids, copies them to the past table, or gives them tombstones.
 
 use std::sync::Arc;
 
@@ -7,124 +7,194 @@ use duckdb::{Connection, params_from_iter};
 use raftduck_model::{PartitionId, RowIds, Slot, Stamp, TableId};
 
 use super::sort_hint::SortHint;
+use crate::apply::conflicts::RowId;
 use crate::apply::insert::{FUNCTION, with_rows};
-use crate::apply::padding;
-use crate::apply::sweep::HAS_TOMBSTONE;
+use crate::apply::padding::{self, PADDING};
 use crate::fault::Fault;
 use crate::past;
 
-/// The most ranges of entries that a scan for listed rows is limited to.
-const MAX_RANGES: u64 = 4;
+/// The most ranges of entries that a scan for listed rows is limited to: for each partition, and in all.
+const PARTITION_RANGES: usize = 4;
+const MAX_RANGES: usize = 16;
 
-#[derive(Clone, Copy)]
-pub(super) struct Deletion<'a> {
-    pub part: PartitionId,
-    pub table: TableId,
-    pub rows: &'a RowIds,
+/// A row to delete, and the `_idx` of the write that deletes it.
+pub(super) type ListedRow = (PartitionId, RowId, u64);
+
+/// Rows of one table. Each statement scans it, so those of all partitions are best deleted together.
+pub(super) struct Deletion {
+    table: TableId,
+    parts: Vec<PartitionId>,
+    /// Selects the rows within these partitions.
+    condition: String,
+    /// The SQL for the `_idx` of the write that deletes a row.
+    deleted_by: String,
+    /// What the SQL reads as `gone`.
+    listed: Option<RecordBatch>,
+    rows: usize,
 }
 
-impl Deletion<'_> {
+/// Which rows of a deletion a statement is about.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Kind {
+    Rows,
+    Padding,
+    Both,
+}
+
+#[derive(Clone, Copy)]
+pub(super) struct TableShape {
+    pub has_past: bool,
+    pub has_padding: bool,
+    pub columns: usize,
+}
+
+impl Deletion {
+    /// None if the ids are no spans.
+    pub(super) fn of_spans(table: TableId, part: PartitionId, ids: &RowIds, deleted_by: u64) -> Option<Self> {
+        let (condition, deleted_by) = (ids.span_condition()?, deleted_by.to_string());
+        Some(Self { table, parts: vec![part], condition, deleted_by, listed: None, rows: ids.rows() })
+    }
+
+    /// The rows are sorted, and each is there once. None without rows.
+    pub(super) fn of_listed(table: TableId, rows: &[ListedRow]) -> Result<Option<Self>, Fault> {
+        let mut parts: Vec<_> = rows.iter().map(|(part, ..)| *part).collect();
+        parts.dedup();
+        let (condition, deleted_by, listed) = match rows {
+            [] => return Ok(None),
+            // To plan the join would take longer than all the rest.
+            [(_, (index, place), by)] => (format!("_idx = {index} AND _ord = {place}"), by.to_string(), None),
+            _ => {
+                let ranges = (PARTITION_RANGES * parts.len()).min(MAX_RANGES);
+                let entries = entry_condition(rows.iter().map(|(_, (index, _), _)| *index).collect(), ranges);
+                let mut condition = format!("({entries}) AND _idx = gone.c1 AND _ord = gone.c2");
+                if parts.len() > 1 {
+                    condition += &format!(" AND (_part & {}::UINTEGER) = gone.c0", !PADDING);
+                }
+                (condition, "gone.c3".to_owned(), Some(columns(rows)?))
+            }
+        };
+        Ok(Some(Self { table, parts, condition, deleted_by, listed, rows: rows.len() }))
+    }
+
     /// Deletes the rows, and returns how many existed. A wrong hint only costs time.
-    pub(super) fn delete(self, connection: &Connection, hint: Option<&SortHint>) -> Result<usize, Fault> {
-        if let Some(rows) = self.span_rows() {
-            return Ok(connection.execute(&format!("DELETE {rows}"), [])?);
-        }
-        let Some(entries) = entry_condition(self.rows) else { return Ok(0) };
-        let (name, part) = (self.table.physical_name(), self.part);
-        let delete = format!(
-            "DELETE FROM store.main.{name} AS t USING {FUNCTION}() AS gone
-             WHERE _part = {part} AND ({entries}) AND _idx = gone.c0 AND _ord = gone.c1"
-        );
+    pub(super) fn delete(
+        &self,
+        connection: &Connection,
+        shape: TableShape,
+        hint: Option<&SortHint>,
+    ) -> Result<usize, Fault> {
         let mut found = 0;
-        if let Some(SortHint { condition, values }) = hint {
-            found += self.execute(connection, &format!("{delete} AND {condition}"), values)?;
+        // Padding has no values, and has to be copied together with its row.
+        if hint.is_some() && !(shape.has_past && shape.has_padding) {
+            found += self.delete_rows(connection, shape, hint)?;
         }
-        if found < self.rows.rows() {
-            found += self.execute(connection, &delete, &[])?;
+        if found < self.rows {
+            found += self.delete_rows(connection, shape, None)?;
+        }
+        if shape.has_padding {
+            self.execute(connection, &self.delete_sql(Kind::Padding, None), None)?;
         }
         Ok(found)
     }
 
-    /// Copies the rows to the past table, with their padding if `is_padded`. `deleted_by` has the `_idx` of the write that
-    /// deletes each listed row, in their order, or one for all spans.
-    pub(super) fn copy_to_past(
-        self,
-        connection: &Connection,
-        deleted_by: &[u64],
-        is_padded: bool,
-    ) -> Result<(), Fault> {
-        let (live, past, part) = (self.table.physical_name(), past::name(self.table), self.part);
-        let parts =
-            if is_padded { format!("IN ({part}, {})", padding::partition_of(part)) } else { format!("= {part}") };
-        let copy = |deleted_by: &str, rest: &str| {
-            format!(
-                "INSERT INTO store.main.{past} SELECT {} FROM store.main.{live} AS t {rest}",
-                past::columns(deleted_by)
-            )
-        };
-        if let Some((spans, all)) = self.rows.span_condition().zip(deleted_by.first()) {
-            connection.execute(&copy(&all.to_string(), &format!("WHERE _part {parts} AND {spans}")), [])?;
-        } else if let Some(entries) = entry_condition(self.rows) {
-            let join = format!("JOIN {FUNCTION}() AS gone ON _idx = gone.c0 AND _ord = gone.c1");
-            let sql = copy("gone.c2", &format!("{join} WHERE _part {parts} AND ({entries})"));
-            let writes: ArrayRef = Arc::new(UInt64Array::from(deleted_by.to_vec()));
-            let rows = RecordBatch::try_from_iter(self.ids().into_iter().chain([("del", writes)]))?;
-            with_rows(&rows, || connection.execute(&sql, []))??;
+    fn delete_rows(&self, connection: &Connection, shape: TableShape, hint: Option<&SortHint>) -> Result<usize, Fault> {
+        let delete = self.delete_sql(Kind::Rows, hint);
+        if shape.has_past && !shape.has_padding && past::can_move(self.rows, shape.columns) {
+            let moved = past::moving(self.table, &delete, &self.deleted_by);
+            return self.execute(connection, &format!("{moved} {}", self.source("deleted", Kind::Rows, None)), hint);
+        }
+        self.copy_to_past(connection, shape, hint)?;
+        self.execute(connection, &delete, hint)
+    }
+
+    fn delete_sql(&self, kind: Kind, hint: Option<&SortHint>) -> String {
+        let using = if self.listed.is_some() { format!("USING {FUNCTION}() AS gone") } else { String::new() };
+        format!("DELETE FROM {} AS t {using} WHERE {}", self.live(), self.filter(kind, hint))
+    }
+
+    /// Writes a tombstone for each row, and returns how many existed. They are deleted later: see
+    /// [`crate::apply::Applier::sweep_tombstones`].
+    pub(super) fn write_tombstones(&self, connection: &Connection, shape: TableShape) -> Result<usize, Fault> {
+        self.copy_to_past(connection, shape, None)?;
+        let (table, rows) = (self.table.0, self.source(&self.live(), Kind::Rows, None));
+        self.execute(connection, &format!("INSERT INTO store.main.gone SELECT _part, {table}, _idx, _ord {rows}"), None)
+    }
+
+    fn copy_to_past(&self, connection: &Connection, shape: TableShape, hint: Option<&SortHint>) -> Result<(), Fault> {
+        if shape.has_past {
+            let (past, columns) = (past::name(self.table), past::columns(&self.deleted_by));
+            let rows = self.source(&self.live(), if shape.has_padding { Kind::Both } else { Kind::Rows }, hint);
+            self.execute(connection, &format!("INSERT INTO store.main.{past} SELECT {columns} {rows}"), hint)?;
         }
         Ok(())
     }
 
     /// The `_idx` of the writes from a stamp on that have deleted some of the rows.
-    pub(super) fn earlier_deletions(self, connection: &Connection, since: Stamp) -> Result<Vec<u64>, Fault> {
-        let rows = self.rows.span_condition().unwrap_or_else(|| format!("(_idx, _ord) IN (FROM {FUNCTION}())"));
-        let (past, part, since) = (past::name(self.table), self.part, since.row_index(Slot::NONE));
-        let sql =
-            format!("SELECT DISTINCT _del FROM store.main.{past} WHERE _part = {part} AND _del >= {since} AND {rows}");
-        let find = || connection.prepare(&sql)?.query_map([], |row| row.get(0))?.collect();
-        Ok(with_rows(&RecordBatch::try_from_iter(self.ids())?, find)??)
+    pub(super) fn earlier_deletions(&self, connection: &Connection, since: Stamp) -> Result<Vec<u64>, Fault> {
+        let rows = self.source(&format!("store.main.{}", past::name(self.table)), Kind::Rows, None);
+        let since = since.row_index(Slot::NONE);
+        let sql = format!("SELECT DISTINCT _del {rows} AND _del >= {since}");
+        self.with_listed(|| connection.prepare(&sql)?.query_map([], |row| row.get(0))?.collect())
     }
 
-    /// Writes a tombstone for each row, and returns how many of the rows exist. They are deleted later: see
-    /// [`crate::apply::Applier::sweep_tombstones`].
-    pub(super) fn write_tombstones(self, connection: &Connection) -> Result<usize, Fault> {
-        let Self { part, table, .. } = self;
-        if let Some(rows) = self.span_rows() {
-            let insert = format!("INSERT INTO store.main.gone SELECT _part, {}, _idx, _ord {rows}", table.0);
-            return Ok(connection.execute(&insert, [])?);
-        }
-        let insert = format!("INSERT INTO store.main.gone SELECT {}, {}, * FROM {FUNCTION}()", part.0, table.0);
-        self.execute(connection, &insert, &[])?;
-        let (table, part) = (table.physical_name(), part.0);
-        let count = format!("SELECT count(*) FROM store.main.{table} WHERE _part = {part} AND {HAS_TOMBSTONE}");
-        Ok(connection.query_row(&count, [], |row| row.get::<_, u64>(0))? as usize)
+    /// The number of row groups that have some of the rows, if all groups are full.
+    pub(super) fn row_groups(&self, connection: &Connection, group_rows: u64) -> Result<u64, Fault> {
+        let rows = self.source(&self.live(), Kind::Rows, None);
+        let sql = format!("SELECT count(DISTINCT t.rowid // {group_rows}) {rows}");
+        self.with_listed(|| connection.query_row(&sql, [], |row| row.get(0)))
     }
 
-    /// The clauses FROM and WHERE for the rows of spans. None if the rows are listed.
-    pub(super) fn span_rows(self) -> Option<String> {
-        let (name, spans) = (self.table.physical_name(), self.rows.span_condition()?);
-        Some(format!("FROM store.main.{name} WHERE _part = {} AND {spans}", self.part))
+    fn live(&self) -> String {
+        format!("store.main.{}", self.table.physical_name())
     }
 
-    /// Runs a statement for which [`FUNCTION`] returns the entry and the position of each listed row.
-    fn execute(self, connection: &Connection, sql: &str, parameters: &[String]) -> Result<usize, Fault> {
-        let ids = RecordBatch::try_from_iter(self.ids())?;
-        Ok(with_rows(&ids, || connection.execute(sql, params_from_iter(parameters)))??)
+    /// The clauses FROM and WHERE.
+    fn source(&self, relation: &str, kind: Kind, hint: Option<&SortHint>) -> String {
+        let gone = if self.listed.is_some() { format!(", {FUNCTION}() AS gone") } else { String::new() };
+        format!("FROM {relation} AS t{gone} WHERE {}", self.filter(kind, hint))
     }
 
-    fn ids(self) -> [(&'static str, ArrayRef); 2] {
-        let (entries, places): (Vec<u64>, Vec<u32>) = self.rows.iter().unzip();
-        [("idx", Arc::new(UInt64Array::from(entries))), ("ord", Arc::new(UInt32Array::from(places)))]
+    fn filter(&self, kind: Kind, hint: Option<&SortHint>) -> String {
+        let rows = self.parts.iter().copied().filter(|_| kind != Kind::Padding);
+        let padding = self.parts.iter().copied().filter(|_| kind != Kind::Rows).map(padding::partition_of);
+        let parts: Vec<_> = rows.chain(padding).map(|part| part.to_string()).collect();
+        let hint = hint.map_or(String::new(), |hint| format!(" AND {}", hint.condition));
+        format!("_part IN ({}) AND {}{hint}", parts.join(", "), self.condition)
+    }
+
+    /// The statement has the hint's condition once.
+    fn execute(&self, connection: &Connection, sql: &str, hint: Option<&SortHint>) -> Result<usize, Fault> {
+        self.with_listed(|| connection.execute(sql, params_from_iter(hint.iter().flat_map(|hint| &hint.values))))
+    }
+
+    fn with_listed<T>(&self, run: impl FnOnce() -> duckdb::Result<T>) -> Result<T, Fault> {
+        Ok(match &self.listed {
+            Some(listed) => with_rows(listed, run)??,
+            None => run()?,
+        })
     }
 }
 
-/// A condition that covers the entries of the listed rows. It leaves out wide gaps, such as the one before a few rows
-/// that arrived late. None if there are no rows.
-fn entry_condition(rows: &RowIds) -> Option<String> {
-    let runs = rows.runs();
-    let max_gap = (runs.last()?.index - runs.first()?.index).div_ceil(MAX_RANGES);
-    let ranges = runs.chunk_by(|one, next| next.index - one.index <= max_gap);
-    let ranges = ranges.map(|runs| format!("_idx BETWEEN {} AND {}", runs[0].index, runs[runs.len() - 1].index));
-    Some(ranges.collect::<Vec<_>>().join(" OR "))
+fn columns(rows: &[ListedRow]) -> Result<RecordBatch, Fault> {
+    let narrow =
+        |of: fn(&ListedRow) -> u32| -> ArrayRef { Arc::new(UInt32Array::from_iter_values(rows.iter().map(of))) };
+    let wide = |of: fn(&ListedRow) -> u64| -> ArrayRef { Arc::new(UInt64Array::from_iter_values(rows.iter().map(of))) };
+    Ok(RecordBatch::try_from_iter([
+        ("part", narrow(|(part, ..)| part.0)),
+        ("idx", wide(|(_, (index, _), _)| *index)),
+        ("ord", narrow(|(_, (_, place), _)| *place)),
+        ("del", wide(|(.., deleted_by)| *deleted_by)),
+    ])?)
+}
+
+/// A condition that covers these entries. It leaves out wide gaps, such as the one before a few rows that arrived late.
+fn entry_condition(mut entries: Vec<u64>, most_ranges: usize) -> String {
+    entries.dedup();
+    entries.sort_unstable();
+    let width = entries.last().zip(entries.first()).map_or(0, |(last, first)| last - first);
+    let ranges = entries.chunk_by(|one, next| next - one <= width.div_ceil(most_ranges as u64));
+    let ranges = ranges.map(|range| format!("_idx BETWEEN {} AND {}", range[0], range[range.len() - 1]));
+    ranges.collect::<Vec<_>>().join(" OR ")
 }
 
 #[cfg(test)]
@@ -133,10 +203,9 @@ mod tests {
 
     #[test]
     fn only_wide_gaps_between_entries_are_left_out() {
-        let of = |entries: &[u64]| entry_condition(&RowIds::new(entries.iter().map(|index| (*index, 0)).collect()));
-        assert_eq!(of(&[]), None);
-        assert_eq!(of(&[7]).unwrap(), "_idx BETWEEN 7 AND 7");
-        assert_eq!(of(&[10, 20, 30, 40, 50]).unwrap(), "_idx BETWEEN 10 AND 50");
-        assert_eq!(of(&[10, 20, 900]).unwrap(), "_idx BETWEEN 10 AND 20 OR _idx BETWEEN 900 AND 900");
+        let of = |entries: &[u64]| entry_condition(entries.to_vec(), 4);
+        assert_eq!(of(&[7]), "_idx BETWEEN 7 AND 7");
+        assert_eq!(of(&[10, 30, 50, 20, 40]), "_idx BETWEEN 10 AND 50");
+        assert_eq!(of(&[10, 20, 900]), "_idx BETWEEN 10 AND 20 OR _idx BETWEEN 900 AND 900");
     }
 }

@@ -35,21 +35,32 @@ impl Unsettled {
         self.0.values().map(|(_, first)| *first).min()
     }
 
+    /// Whether one that is not the entry's own has written to its partition.
+    pub(super) fn has_others(&self, entry: &DecodedEntry) -> bool {
+        let mut here = self.0.range((entry.part, Slot::NONE)..=(entry.part, Slot::MAX));
+        here.any(|(_, (txn, _))| Some(*txn) != writer(entry))
+    }
+
     /// One of them that is not the entry's own, and has made one of the writes with these `_idx`.
     pub(super) fn other_writer<I: IntoIterator<Item = u64>>(
         &self,
         entry: &DecodedEntry,
         writes: impl FnOnce() -> I,
     ) -> Option<TxnId> {
-        let LedgerOp::Write { parts, .. } = &entry.ledger.as_ref().filter(|_| !self.0.is_empty())?.op else {
+        let own = writer(entry);
+        if self.0.is_empty() || entry.ledger.is_none() {
             return None;
-        };
-        let own = parts.first()?.writer.map(|writer| writer.txn);
+        }
         writes().into_iter().map(Stamp::of_row).find_map(|(stamp, slot)| {
             let (txn, first) = *self.0.get(&(entry.part, slot))?;
             (first <= stamp && Some(txn) != own).then_some(txn)
         })
     }
+}
+
+fn writer(entry: &DecodedEntry) -> Option<TxnId> {
+    let LedgerOp::Write { parts, .. } = &entry.ledger.as_ref()?.op else { return None };
+    Some(parts.first()?.writer?.txn)
 }
 
 impl Applier {
@@ -59,7 +70,11 @@ impl Applier {
         let Some(since) = unsettled.since().filter(|_| self.catalog.learned.has_past(entry.table)) else {
             return Ok(None);
         };
-        let deletion = Deletion { part: entry.append.part, table: entry.table, rows: &entry.gone };
+        let (table, part) = (entry.table, entry.append.part);
+        let listed = Deletion::of_listed(table, &Vec::from_iter(entry.gone.iter().map(|row| (part, row, 0))))?;
+        let Some(deletion) = listed.or_else(|| Deletion::of_spans(table, part, &entry.gone, 0)) else {
+            return Ok(None);
+        };
         let writes = self.write(|connection, _, _| deletion.earlier_deletions(connection, since))?;
         Ok(unsettled.other_writer(&entry.append, || writes))
     }
