@@ -179,10 +179,13 @@ impl Applier {
     /// Plans and writes one transaction, and then updates the state in memory.
     fn try_commit(&mut self, entries: &[DecodedEntry]) -> Result<Vec<ApplyOutcome>, Fault> {
         let mut plan = self.plan(entries);
+        self.sweep_writes(plan.skip_undone())?;
         let mut chunks = self.divert_to_buffer(&mut plan)?;
         let shared = Arc::clone(&self.shared);
+        let mut flushed = BTreeMap::new();
         let mut note = |journal: &mut Journal| {
             journal.note(&plan);
+            flushed = journal.take_flushed();
             self.buffer(take(&mut chunks));
         };
         let committed = if plan.rows.is_empty() {
@@ -205,6 +208,7 @@ impl Applier {
         };
         let outcomes = self.publish(plan);
         drop(committed);
+        flushed.into_iter().for_each(|(part, size)| self.replaced.note(part, size));
         Ok(outcomes)
     }
 
@@ -292,7 +296,6 @@ impl Applier {
         }
         self.stale_rows += 1;
         for (part, changes) in &plan.values {
-            self.replaced.note(*part, changes);
             self.shared.partitions.change_values(*part, changes);
         }
         for (table, placed) in &plan.rows {
@@ -302,6 +305,9 @@ impl Applier {
             for PlacedRows { part, entry, .. } in placed {
                 self.shared.partitions.get(*part).0.changes.lock().note(*table, LogIndex(entry.index));
             }
+        }
+        for (span, index) in plan.undone.iter().filter(|(span, _)| self.catalog.physical(span.table).is_some()) {
+            self.shared.partitions.get(span.partition).0.changes.lock().note(span.table, *index);
         }
         let share = self.shared.options.history_bytes / self.shared.partitions.count().max(1);
         for (part, changed) in plan.changed {

@@ -53,6 +53,10 @@ struct NextRewrites {
 }
 
 impl NextRewrites {
+    fn has(&self, part: PartitionId) -> bool {
+        self.entries.iter().any(|entry| entry.append.part == part)
+    }
+
     fn admits(&self, new: &RewriteEntry) -> bool {
         self.entries.iter().all(|entry| {
             (entry.table, entry.on_conflict.is_some()) == (new.table, new.on_conflict.is_some())
@@ -185,7 +189,9 @@ impl Applier {
         let ledger = ledger.map(Arc::new);
         let decoded = |action| DecodedEntry { ledger: ledger.clone(), ..decoded(time, action) };
         let action = match body {
-            CommandBody::Empty if ledger.as_ref().is_some_and(|ledger| changes_past(&ledger.op)) => {
+            CommandBody::Empty
+                if ledger.as_ref().is_some_and(|ledger| self.may_change_past(next, part, &ledger.op)) =>
+            {
                 self.commit(next)?;
                 answer(done, self.apply_to_past(decoded(Action::Nothing))?);
                 return Ok(());
@@ -216,6 +222,14 @@ impl Applier {
             }
         };
         self.add_decoded(next, decoded(action), done)
+    }
+
+    /// Such a command needs a transaction of its own. Inserts are undone together, since each statement takes a while.
+    fn may_change_past(&self, next: &NextTransaction, part: PartitionId, op: &LedgerOp) -> bool {
+        match op {
+            LedgerOp::Undo { writer, .. } => next.rewrites.has(part) || self.may_restore(part, writer.txn),
+            op => matches!(op, LedgerOp::Expire { .. }),
+        }
     }
 
     fn decode_rewrite(&self, entry: DecodedEntry, rewrite: Rewrite, on_conflict: Option<OnConflict>) -> RewriteEntry {
@@ -256,7 +270,7 @@ impl Applier {
         done: Option<OnApplied>,
     ) -> Result<(), Fault> {
         let piece = self.shared.failed_entries.piece(entry.part, entry.id.index).map(|piece| (entry.part, piece));
-        if piece != next.piece || next.rewrites.entries.iter().any(|earlier| earlier.append.part == entry.part) {
+        if piece != next.piece || next.rewrites.has(entry.part) {
             self.commit(next)?;
             next.piece = piece;
         }
@@ -322,8 +336,4 @@ impl Applier {
             result => result,
         }
     }
-}
-
-fn changes_past(op: &LedgerOp) -> bool {
-    matches!(op, LedgerOp::Undo { .. } | LedgerOp::Expire { .. })
 }

@@ -19,7 +19,7 @@ use crate::apply::insert::append;
 use crate::apply::plan::{Advance, NewKey, TransactionPlan};
 use crate::apply::write::atomically;
 use crate::fault::Fault;
-use crate::system_tables::values::{self, ValueLayout};
+use crate::system_tables::values::{self, StoredSize, ValueLayout};
 
 /// Applied changes that are not in the file's system tables yet.
 #[derive(Debug, Default)]
@@ -27,6 +27,8 @@ pub(crate) struct Journal {
     keys: Vec<NewKey>,
     values: BTreeMap<PartitionId, Changes>,
     advances: BTreeMap<PartitionId, Advance>,
+    /// The values that were written to the file since [`Self::take_flushed`].
+    flushed: BTreeMap<PartitionId, StoredSize>,
 }
 
 impl Journal {
@@ -69,8 +71,15 @@ impl Journal {
                 None => Ok(()),
             }
         })?;
-        *self = Self::default();
+        for (part, changes) in &self.values {
+            *self.flushed.entry(*part).or_default() += values::changed(changes);
+        }
+        *self = Self { flushed: self.take_flushed(), ..Self::default() };
         Ok(())
+    }
+
+    pub(crate) fn take_flushed(&mut self) -> BTreeMap<PartitionId, StoredSize> {
+        std::mem::take(&mut self.flushed)
     }
 
     fn key_rows(&self) -> Result<RecordBatch, ArrowError> {

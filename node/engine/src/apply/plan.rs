@@ -8,7 +8,7 @@ use bytes::Bytes;
 use raftduck_model::kv::{Change, Changes, KeyEvent, KeyValues, KeyView, Transaction};
 use raftduck_model::ledger::{KeyedRequest, LedgerCommand};
 use raftduck_model::{KeyDigest, LogId, LogIndex, LogTime, PartitionId, TableId};
-use raftduck_txn::{Effect, Ledger, Update, Verdict};
+use raftduck_txn::{Effect, Ledger, Span, Update, Verdict};
 
 use crate::apply::decode::{Action, AppendPart, AppendRows, EncodedRows};
 use crate::apply::keys::{KeyIndex, KeyRecord, RememberedKey};
@@ -69,9 +69,25 @@ pub(crate) struct TransactionPlan {
     pub outcomes: Vec<ApplyOutcome>,
     /// What the ledger says of the rows of each entry.
     pub effects: Vec<Effect>,
+    /// The writes that are undone, each with the entry that does so.
+    pub undone: Vec<(Span, LogIndex)>,
 }
 
 impl TransactionPlan {
+    /// Leaves out the rows that its own entries undo. Returns the undone writes that began before it.
+    pub(crate) fn skip_undone(&mut self) -> Vec<Span> {
+        let spans = || self.undone.iter().map(|(span, _)| *span);
+        let begins = |rows: &PlacedRows, span: &Span| {
+            (rows.part, rows.index) == (span.partition, span.first.row_index(span.slot))
+        };
+        let earlier = spans().filter(|span| !self.rows.values().flatten().any(|rows| begins(rows, span))).collect();
+        self.rows.retain(|table, placed| {
+            placed.retain(|rows| !spans().any(|span| span.has(*table, rows.part, rows.index)));
+            !placed.is_empty()
+        });
+        earlier
+    }
+
     /// The size of the unpacked rows for the file, and of the changed keys and values, in bytes.
     pub(crate) fn bytes(&self) -> u64 {
         let changed = |(key, (_, value)): (&Bytes, &(LogIndex, Option<Bytes>))| {
@@ -120,6 +136,9 @@ pub(crate) fn plan<'a>(
             }
         };
         plan.outcomes.push(outcome);
+        if let Effect::Undo(spans) = &effect {
+            plan.undone.extend(spans.iter().map(|span| (*span, LogIndex(entry.id.index))));
+        }
         plan.effects.push(effect);
         let advance = plan.advances.entry(entry.part).or_insert(Advance { last: entry.id, time, membership: None });
         advance.last = entry.id;

@@ -3,7 +3,6 @@
 
 use std::collections::BTreeSet;
 
-use raftduck_model::kv::Changes;
 use raftduck_model::{LogIndex, PartitionId};
 
 use crate::apply::{Applier, write};
@@ -34,8 +33,9 @@ impl ReplacedValues {
         Self { extent, partitions, unpruned: BTreeSet::new() }
     }
 
-    pub(crate) fn note(&mut self, part: PartitionId, changes: &Changes) {
-        self.extent += values::changed(changes);
+    /// Counts values that were written to the file. Those that were replaced in the journal never got there.
+    pub(crate) fn note(&mut self, part: PartitionId, written: StoredSize) {
+        self.extent += written;
         self.partitions.insert(part);
     }
 
@@ -96,17 +96,13 @@ fn should_prune(replaced: StoredSize, live: impl FnOnce() -> StoredSize) -> bool
 
 #[cfg(test)]
 mod tests {
-    use bytes::Bytes;
-
     use super::*;
 
     #[test]
     fn after_the_first_time_values_are_deleted_only_where_keys_were_changed() {
         let mut replaced = ReplacedValues::new(StoredSize::default(), (1..=3).map(PartitionId).collect());
-        let key = |number: usize| (Bytes::from(number.to_string()), (LogIndex(1), None));
-        let changes: Changes = (0..PRUNE_ROWS).map(key).collect();
         let mut pruned = |part| {
-            replaced.note(PartitionId(part), &changes);
+            replaced.note(PartitionId(part), StoredSize { rows: PRUNE_ROWS, bytes: 0 });
             std::iter::from_fn(|| replaced.due(StoredSize::default)).map(|part| part.0).collect::<Vec<_>>()
         };
         assert_eq!(pruned(2), [1, 2, 3]);

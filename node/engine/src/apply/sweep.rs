@@ -25,11 +25,11 @@ use crate::store::shared::Shared;
 /// The number of row ids that the first DELETE covers, and the least that any covers. If queries run all the time,
 /// DuckDB does not merge small row groups, so a few rows can already take many blocks.
 const MIN_SPAN: i64 = 2_048;
-/// If a DELETE takes longer than this, the next ones cover fewer rows, since other work has to wait for it.
+/// If a DELETE between other work takes longer than this, the next ones cover fewer rows.
 const LONG_DELETE: Duration = Duration::from_millis(10);
 
 /// The condition that a row has a tombstone. All tombstones belong to one partition and one table.
-pub(super) const HAS_TOMBSTONE: &str = "EXISTS (FROM store.main.gone AS g WHERE g.idx = _idx AND g.ord = _ord)";
+const HAS_TOMBSTONE: &str = "EXISTS (FROM store.main.gone AS g WHERE g.idx = _idx AND g.ord = _ord)";
 
 /// The partition and table whose rows have tombstones, if there are any.
 pub(crate) fn read_tombstones(connection: &Connection) -> Result<Option<(PartitionId, TableId)>, Fault> {
@@ -49,15 +49,22 @@ pub(crate) struct Sweep {
     left: Option<Range<i64>>,
     /// The number of row ids that the next DELETE covers.
     span: i64,
+    /// Whether other work runs between its transactions. Otherwise short DELETEs would only add up to a longer wait.
+    is_interleaved: bool,
     /// The number of rows deleted so far.
     pub deleted: u64,
+    /// What that will be once the rows of the last search are deleted.
+    found: u64,
 }
 
 impl Sweep {
     /// All rows of the partition in these tables, including their padding rows.
     pub(crate) fn of(part: PartitionId, tables: Vec<Relation>) -> Self {
-        let rows = format!("_part IN ({}, {})", part.0, padding::partition_of(part).0);
-        Self { rows, tables, left: None, span: MIN_SPAN, deleted: 0 }
+        Self::new(rows_of(part), tables)
+    }
+
+    fn new(rows: String, tables: Vec<Relation>) -> Self {
+        Self { rows, tables, left: None, span: MIN_SPAN, is_interleaved: true, deleted: 0, found: 0 }
     }
 
     /// Those of a past table that were deleted up to a stamp.
@@ -66,10 +73,14 @@ impl Sweep {
         Self { rows: format!("{} AND _del <= {}", all.rows, stamp.last_row_index()), ..all }
     }
 
-    /// Those that these writes have inserted.
-    pub(crate) fn of_writes(span: &Span) -> Self {
-        let all = Self::of(span.partition, vec![Relation::Live(span.table)]);
-        Self { rows: format!("{} AND {}", all.rows, is_in("_idx", span)), ..all }
+    /// Those that these writes to a table have inserted. There is at least one.
+    pub(crate) fn of_writes(table: TableId, spans: &[Span]) -> Self {
+        let each = spans.iter().map(|span| format!("{} AND {}", rows_of(span.partition), is_in("_idx", span)));
+        // DuckDB skips row groups only by this range.
+        let first = spans.iter().map(|span| span.first.row_index(span.slot)).min().unwrap_or_default();
+        let last = spans.iter().map(|span| span.last.row_index(span.slot)).max().unwrap_or_default();
+        let rows = format!("_idx BETWEEN {first} AND {last} AND ({})", each.collect::<Vec<_>>().join(" OR "));
+        Self::new(rows, vec![Relation::Live(table)])
     }
 
     pub(crate) fn is_done(&self) -> bool {
@@ -103,19 +114,16 @@ impl Sweep {
         while let Some(table) = self.tables.last().map(|table| table.name()) {
             let left = match self.left.take() {
                 Some(left) => left,
-                None => {
-                    // A range that had few rows in the last table may have too many in this one.
-                    self.span = MIN_SPAN;
-                    self.find(connection, &table)?
-                }
+                None => self.find(shared, connection, &table)?,
             };
-            if left.is_empty() {
-                // Only now are all rows deleted. A checkpoint that ran in the meantime may have renumbered rows, so
-                // that some were missed.
-                self.tables.pop();
-            } else {
+            if !left.is_empty() {
                 let start = self.delete(shared, connection, &table, &left)?;
                 self.left = (left.start < start).then_some(left.start..start);
+            }
+            // The end of the range proves nothing: a checkpoint may have renumbered rows, so that some were missed.
+            if left.is_empty() || !self.is_interleaved && self.deleted == self.found {
+                self.tables.pop();
+                self.left = None;
             }
             if must_pause(shared.add_uncheckpointed(connection, 0)?) {
                 break;
@@ -124,12 +132,15 @@ impl Sweep {
         Ok(())
     }
 
-    /// The range of row ids in which the table has such rows.
-    fn find(&self, connection: &Connection, table: &str) -> Result<Range<i64>, Fault> {
-        let rows = &self.rows;
-        let numbers =
-            format!("SELECT coalesce(min(rowid), 0), coalesce(max(rowid) + 1, 0) FROM store.main.{table} WHERE {rows}");
-        Ok(connection.query_row(&numbers, [], |row| Ok(row.get(0)?..row.get(1)?))?)
+    /// The range of row ids in which the table has such rows. Sets the span of the first DELETE.
+    fn find(&mut self, shared: &Shared, connection: &Connection, table: &str) -> Result<Range<i64>, Fault> {
+        let numbers = "coalesce(min(rowid), 0), coalesce(max(rowid) + 1, 0), count(*)";
+        let sql = format!("SELECT {numbers} FROM store.main.{table} WHERE {}", self.rows);
+        let (start, end, rows) = connection.query_row(&sql, [], |row| <(i64, i64, u64)>::try_from(row))?;
+        self.found = self.deleted + rows;
+        let are_few = !self.is_interleaved && rows.min(((end - start) / MIN_SPAN) as u64) <= most_groups(shared);
+        self.span = if are_few { MIN_SPAN.max(end - start) } else { MIN_SPAN };
+        Ok(start..end)
     }
 
     /// Deletes the rows at the end of this range. Returns the first row id that was covered.
@@ -147,18 +158,29 @@ impl Sweep {
         let delete = format!("DELETE FROM store.main.{table} WHERE rowid >= {start} AND rowid < {end} AND {rows}");
         let deleted = connection.execute(&delete, [])? as u64;
         let held = shared.add_uncheckpointed(connection, deleted.saturating_mul(BLOCK_BYTES))?;
-        let takes_much = held.saturating_sub(before) > memory / 16 || begun.elapsed() > LONG_DELETE;
-        // The number of rows that takes a sixteenth of the memory if all row groups are full and each needs two blocks.
-        let most = shared.row_group_rows() * (memory / (32 * BLOCK_BYTES)).max(1);
+        let takes_much =
+            held.saturating_sub(before) > memory / 16 || self.is_interleaved && begun.elapsed() > LONG_DELETE;
+        let most = shared.row_group_rows() * most_groups(shared);
         self.span = if takes_much { (self.span / 2).max(MIN_SPAN) } else { (self.span * 2).min(most as i64) };
         self.deleted += deleted;
         Ok(start)
     }
 }
 
+/// The condition for a partition's rows and their padding.
+pub(super) fn rows_of(part: PartitionId) -> String {
+    format!("_part IN ({part}, {})", padding::partition_of(part))
+}
+
+/// The number of row groups that take a sixteenth of the memory if each needs two blocks.
+fn most_groups(shared: &Shared) -> u64 {
+    (shared.options.memory_bytes / (32 * BLOCK_BYTES)).max(1)
+}
+
 impl Applier {
     /// Deletes the remaining rows, in as many transactions as necessary. Queries must not see these rows any more.
     pub(super) fn sweep(&self, mut sweep: Sweep) -> Result<Sweep, Fault> {
+        sweep.is_interleaved = false;
         while !sweep.is_done() {
             sweep = self.sweep_step(sweep, |held| self.shared.must_split(held))?;
         }

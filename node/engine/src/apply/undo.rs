@@ -1,20 +1,24 @@
-//! Applies the entries that take rows out of past tables: back into their tables, or for good.
+//! Removes undone writes, and takes rows out of past tables: back into their tables, or for good.
 
 use std::slice;
 use std::sync::Arc;
 
 use duckdb::Connection;
-use raftduck_model::{LogIndex, PartitionId, Stamp, TableId};
+use raftduck_model::ledger::TxnId;
+use raftduck_model::{PartitionId, Stamp, TableId};
 use raftduck_txn::{Effect, Span};
 
-use super::sweep::Sweep;
-use super::{Applier, no_outcome, padding};
+use super::sweep::{Sweep, rows_of};
+use super::{Applier, no_outcome};
 use crate::apply::plan::DecodedEntry;
 use crate::apply::reply::ApplyOutcome;
 use crate::fault::Fault;
 use crate::past;
 use crate::query::snapshot::is_in;
 use crate::write_buffer::Scope;
+
+/// The most spans in the condition of one sweep.
+const SWEPT_SPANS: usize = 64;
 
 impl Applier {
     /// Applies an entry whose effect may be [`Effect::Undo`] or [`Effect::Purge`].
@@ -30,30 +34,43 @@ impl Applier {
         }
     }
 
-    fn undo(&mut self, entry: DecodedEntry, mut spans: Vec<Span>) -> Result<ApplyOutcome, Fault> {
-        spans.retain(|span| self.catalog.physical(span.table).is_some());
-        spans.iter().try_for_each(|span| self.settle(Scope::Rows(span.table, span.partition)))?;
-        // They may lie in more row groups than one transaction can delete from. No reader sees them any more, and after a
-        // crash the entry is applied again.
-        for span in &spans {
-            let swept = self.sweep(Sweep::of_writes(span))?;
-            self.note_deleted(swept.deleted);
-        }
+    fn undo(&mut self, entry: DecodedEntry, spans: Vec<Span>) -> Result<ApplyOutcome, Fault> {
+        self.sweep_writes(spans.clone())?;
         let (entries, shared) = ([entry], Arc::clone(&self.shared));
         let plan = self.plan(&entries);
         let (_, (rows, committed)) = self.write_entries(&entries, None, |connection, catalog, journal| {
-            let with_past = spans.iter().filter(|span| catalog.learned.has_past(span.table));
+            let with_past = spans
+                .iter()
+                .filter(|span| catalog.physical(span.table).is_some() && catalog.learned.has_past(span.table));
             let restored = with_past.map(|span| restore(connection, span));
             let done = shared.commit(connection, || restored.sum::<Result<u64, Fault>>())?;
             journal.note(&plan);
             Ok(done)
         })?;
-        let [DecodedEntry { part, id, .. }] = entries;
-        spans.iter().for_each(|span| shared.partitions.get(part).0.changes.lock().note(span.table, LogIndex(id.index)));
         let outcome = self.publish(plan).pop();
         drop(committed);
         self.note_deleted(rows);
         outcome.ok_or_else(no_outcome)
+    }
+
+    /// Whether undoing a transaction's applied writes may bring rows back.
+    pub(super) fn may_restore(&self, part: PartitionId, txn: TxnId) -> bool {
+        let intent = self.shared.partitions.get(part).with_ledger(part, |ledger| ledger.intent(txn));
+        intent.is_some_and(|intent| intent.tables.iter().any(|table| self.catalog.learned.has_past(*table)))
+    }
+
+    /// Deletes the rows that these writes have inserted, before the entries that undo them are applied. They may lie in more
+    /// row groups than one transaction can delete from. No reader sees them any more, and after a crash the entries are
+    /// applied again.
+    pub(super) fn sweep_writes(&mut self, mut spans: Vec<Span>) -> Result<(), Fault> {
+        spans.retain(|span| self.catalog.physical(span.table).is_some());
+        spans.sort_unstable_by_key(|span| (span.table, span.first));
+        spans.iter().try_for_each(|span| self.settle(Scope::Rows(span.table, span.partition)))?;
+        for spans in spans.chunk_by(|one, next| one.table == next.table).flat_map(|spans| spans.chunks(SWEPT_SPANS)) {
+            let swept = self.sweep(Sweep::of_writes(spans[0].table, spans))?;
+            self.note_deleted(swept.deleted);
+        }
+        Ok(())
     }
 
     /// If the process ends before all rows are gone, the next purge finds them.
@@ -76,7 +93,7 @@ impl Applier {
 /// Puts back the rows that the writes have deleted, unless they have inserted them too. Returns the number of both.
 fn restore(connection: &Connection, span: &Span) -> Result<u64, Fault> {
     let (live, past) = (span.table.physical_name(), past::name(span.table));
-    let parts = format!("_part IN ({}, {})", span.partition, padding::partition_of(span.partition));
+    let parts = rows_of(span.partition);
     let (inserted, deleted) = (is_in("_idx", span), is_in("_del", span));
     let from = format!("FROM store.main.{past} WHERE {parts} AND {deleted}");
     let insert = format!("INSERT INTO store.main.{live} SELECT * EXCLUDE (_del) {from} AND NOT ({inserted})");

@@ -227,6 +227,28 @@ async fn a_load_is_undone_in_steps_and_its_late_writes_are_refused() {
 }
 
 #[tokio::test]
+async fn inserts_are_undone_alike_in_the_transaction_that_writes_them_and_in_a_later_one() {
+    let mut replica = Replica::new().await;
+    replica.insert(Some(writer(1)), &batch(0..10, 1, 1)).await;
+    replica.store.checkpoint().await.unwrap();
+    replica.insert(Some(writer(2)), &batch(10..20, 2, 1)).await;
+    let savepoint = replica.stamp();
+    for (first, writer) in [(20, Some(writer(1))), (30, Some(writer(2))), (40, Some(writer(3))), (50, None)] {
+        replica.insert(writer, &batch(first..first + 10, 3, 1)).await;
+    }
+    replica.undo(writer(1), None).await;
+    replica.undo(writer(2), Some(savepoint)).await;
+    replica.undo(writer(3), None).await;
+    replica.commit(writer(2)).await;
+    // After the crash, all entries since the checkpoint are applied together.
+    for _ in 0..2 {
+        let tens = "SELECT k // 10, count(*) FROM events GROUP BY 1 ORDER BY 1";
+        assert_eq!(replica.select(tens, replica.stamp(), None).await, ["1|10", "5|10"]);
+        replica.crash().await;
+    }
+}
+
+#[tokio::test]
 async fn expiry_keeps_what_an_open_transaction_has_deleted() {
     let mut replica = Replica::new().await;
     replica.add(insert(&events(), 0, &rows(0, 3))).await;
