@@ -1,9 +1,11 @@
 //! Transactions under faults. Clients append to lists at REPEATABLE READ, and transfer money at READ COMMITTED. The
-//! lists' history must have no anomaly, and the accounts must keep their sum in every query, at every earlier time, and
-//! in their changes.
+//! lists' history must have no anomaly, and the accounts must keep their sum in every query, at every earlier time, in
+//! their changes, and in a backup.
 
 mod anomalies;
 
+use std::path::Path;
+use std::process::Command;
 use std::sync::atomic::{AtomicBool, AtomicI32, AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
@@ -17,7 +19,7 @@ use tokio_postgres::{Client, NoTls, SimpleQueryMessage};
 use self::anomalies::{Outcome, Step, Transaction};
 use crate::cluster::{Cluster, ClusterConfig, Role, TIMEOUT};
 use crate::fault::Fault;
-use crate::launch::TOKEN;
+use crate::launch::{self, TOKEN};
 use crate::wait;
 
 const LISTS: u32 = 12;
@@ -45,7 +47,8 @@ struct Shared {
 
 pub async fn run(seed: u64) -> Result<()> {
     // With four workers, several answer each query.
-    let config = ClusterConfig { workers: 4, partitions: 6, controls: 2, fault_injection: true, ..Default::default() };
+    let config = ClusterConfig { workers: 4, partitions: 6, controls: 2, fault_injection: true, ..with_backups() };
+    let backups = tempfile::tempdir()?;
     let mut cluster = Cluster::start_with(config).await?;
     let shared =
         Shared { addresses: (0..2).map(|gateway| cluster.postgres_address(gateway)).collect(), ..Shared::default() };
@@ -58,17 +61,42 @@ pub async fn run(seed: u64) -> Result<()> {
     let start = values(&admin, "SELECT max(_position) FROM changes('accounts')").await?.concat();
     let clients = join_all((0..CLIENTS).map(|number| client(&shared, number, seed)));
     let faults = async {
-        let injected = inject(&mut cluster, &shared).await;
+        let injected = inject(&mut cluster, &shared, backups.path()).await;
         shared.is_over.store(true, Relaxed);
         injected
     };
     let (histories, injected) = tokio::join!(clients, faults);
     injected.with_context(|| cluster.logs())?;
     let history = histories.into_iter().collect::<Result<Vec<_>>>()?.concat();
-    check(&connect(&shared.addresses[0]).await?, &history, &start).await
+    check(&connect(&shared.addresses[0]).await?, &history, &start).await?;
+    drop(cluster);
+    check_backup(backups.path()).await
 }
 
-async fn inject(cluster: &mut Cluster, shared: &Shared) -> Result<()> {
+fn with_backups() -> ClusterConfig {
+    ClusterConfig { control_flags: &["--backup-anywhere"], ..ClusterConfig::default() }
+}
+
+/// Runs a command that ends with the folder of the backups.
+async fn run_command(cluster: &Cluster, line: &str, backups: &Path) -> Result<()> {
+    let mut command = Command::new(launch::binary()?);
+    command.args(line.split(' ')).arg(backups).envs([("RAFTDUCK_URL", cluster.url()), ("RAFTDUCK_TOKEN", TOKEN)]);
+    let output = timeout(2 * TIMEOUT, tokio::task::spawn_blocking(move || command.output())).await???;
+    ensure!(output.status.success(), "{line}: {}", String::from_utf8_lossy(&output.stderr));
+    Ok(())
+}
+
+async fn check_backup(backups: &Path) -> Result<()> {
+    let cluster = Cluster::start_with(ClusterConfig { workers: 1, partitions: 2, ..with_backups() }).await?;
+    run_command(&cluster, "restore --from", backups).await?;
+    let client = connect(&cluster.postgres_address(0)).await?;
+    let found = values(&client, &format!("SELECT {SUM} || ' ' || bool_or(balance <> 0) FROM accounts")).await?;
+    ensure!(found == [format!("0 {ACCOUNTS} true")], "after the restore, the accounts have {found:?}");
+    println!("accounts: the sum holds after a restore");
+    Ok(())
+}
+
+async fn inject(cluster: &mut Cluster, shared: &Shared, backups: &Path) -> Result<()> {
     let progress = async |what: String| {
         let enough = shared.commits.load(Relaxed) + PROGRESS;
         wait::until(&what, 2 * TIMEOUT, async || (shared.commits.load(Relaxed) >= enough).then_some(())).await
@@ -80,7 +108,7 @@ async fn inject(cluster: &mut Cluster, shared: &Shared) -> Result<()> {
         fault.revert(cluster)?;
         cluster.wait_ready().await?;
     }
-    Ok(())
+    run_command(cluster, "backup create --to", backups).await
 }
 
 async fn connect(address: &str) -> Result<Client> {
