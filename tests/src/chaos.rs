@@ -24,6 +24,8 @@ use crate::{check, content, wait};
 
 /// The delay between the second gateway and the workers, in each direction.
 const LATENCY: Duration = Duration::from_millis(40);
+/// How long a worker gets to catch up beside the load.
+const CATCH_UP_TIME: Duration = Duration::from_secs(10);
 /// The most columns that are added to the table while it is written.
 const COLUMNS: usize = 20;
 /// By how much a clock is wrong: three times as long as idempotency keys are remembered.
@@ -132,7 +134,7 @@ pub async fn run(config: ChaosConfig) -> Result<()> {
     // If all stores are killed, they may forget changes that a watcher has yet to see.
     let counted = run.counters.stop().await;
     run.fault(Fault::KillAll).await.with_context(|| run.cluster.logs())?;
-    run.cluster.wait_for_balanced_leaders().await?;
+    run.balance_leaders().await?;
 
     let Run {
         cluster,
@@ -298,7 +300,7 @@ impl Run {
         self.load.wait_for_rows(enough, "enough rows are acknowledged between two faults", 2 * TIMEOUT).await?;
         self.cluster.wait_ready().await?;
         // Killing a worker that leads nothing would test nothing.
-        self.cluster.wait_for_balanced_leaders().await?;
+        self.balance_leaders().await?;
         self.add_column().await?;
         let before = self.cluster.status().await?;
         let partitions = affected_partitions(&self.cluster, fault, &before);
@@ -335,6 +337,15 @@ impl Run {
             self.large_updates.complete().await?;
         }
         Ok(())
+    }
+
+    /// A worker that is behind gets no leaders, and the load does not wait for it. So it may need a pause to catch up.
+    async fn balance_leaders(&self) -> Result<()> {
+        let balanced = || self.cluster.wait_for_balanced_leaders();
+        match tokio::time::timeout(CATCH_UP_TIME, balanced()).await {
+            Ok(result) => result,
+            Err(_) => self.load.paused(balanced()).await,
+        }
     }
 
     /// Keeps the fault until it has had an effect, reverts it, and waits until every partition accepts writes.

@@ -12,6 +12,7 @@ use raftduck_wire::client::{Client, ClientError, RowsOptions};
 use raftduck_wire::http::RowsAnswer;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
+use tokio::sync::RwLock;
 use tokio::task::JoinHandle;
 
 use crate::cluster::{Cluster, TIMEOUT};
@@ -110,6 +111,8 @@ pub struct Progress {
     controls: Vec<Client>,
     config: LoadConfig,
     stopped: AtomicBool,
+    /// Held exclusively during a pause.
+    running: RwLock<()>,
     acknowledged: Mutex<Totals>,
     sent: Mutex<Totals>,
     repeated: AtomicU64,
@@ -158,6 +161,12 @@ impl Load {
         wait::until("a write is in flight", TIMEOUT, in_flight).await
     }
 
+    /// No client begins a batch during `work`.
+    pub async fn paused<T>(&self, work: impl Future<Output = T>) -> T {
+        let _pause = self.progress.running.write().await;
+        work.await
+    }
+
     /// Stops the load after each client has completed its current batch.
     pub async fn stop(self) -> Result<LoadResult> {
         self.progress.stopped.store(true, Ordering::Relaxed);
@@ -176,6 +185,7 @@ async fn writer(shared: Arc<Progress>, client: u32) -> Vec<(Batch, Outcome)> {
     let mut written = Vec::new();
     let mut later: VecDeque<(u64, Batch)> = VecDeque::new();
     for number in 0.. {
+        drop(shared.running.read().await);
         if shared.stopped.load(Ordering::Relaxed) {
             break;
         }
