@@ -159,19 +159,21 @@ async fn without_memory_new_jobs_are_refused_but_leased_ones_can_end() -> Result
     let value = "x".repeat(1_040_000);
     client.put("mail/lock", value.clone(), KeyIs::Anything).await?;
     let large = [NewJob::new(to_raw_value(&"x".repeat(1_000_000))?)];
-    let refused = loop {
-        if let Err(error) = client.add_jobs("mail", &large, None).await {
-            break error;
-        }
-    };
-    ensure!(refused.code() == Some("memory_full"), "{refused}");
+    // A job counts twice for a moment while it is applied, and followers' reports are a second old. So after the first
+    // refusals, there may be room again.
+    let mut refusals = 0;
+    while refusals < 6 {
+        let Err(refused) = client.add_jobs("mail", &large, None).await else {
+            refusals = 0;
+            continue;
+        };
+        ensure!(refused.code() == Some("memory_full"), "{refused}");
+        refusals += 1;
+        tokio::time::sleep(Duration::from_millis(600)).await;
+    }
     // Existing values can still be overwritten, or every lock would expire.
     client.put("mail/lock", value.clone(), KeyIs::Anything).await?;
-    // The leader of another partition may not have counted the last jobs yet.
-    let mut refused = None;
-    for number in 0..4 {
-        refused = refused.or(client.put(&format!("mail/{number}"), value.clone(), KeyIs::Anything).await.err());
-    }
+    let refused = client.put("mail/other", value, KeyIs::Anything).await.err();
     ensure!(refused.as_ref().and_then(ClientError::code) == Some("memory_full"), "{refused:?}");
     let (lease, error) = (held.lease.unwrap_or_default(), "x".repeat(1_200_000));
     let fail = JobAction::Fail(FailRequest { lease, error, dead: true, delay_ms: None });

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Result, ensure};
 use raftduck_tests::cluster::{Cluster, ClusterConfig};
 use sqllogictest::Runner;
+use tokio::sync::Semaphore;
 
 mod connection;
 
@@ -37,6 +38,9 @@ fn as_postgres(line: &String) -> String {
 }
 
 async fn run(protocol: Protocol, workers: u16) -> Result<()> {
+    // If all of these clusters shared two cores, the largest statements would come close to their timeout.
+    static TURNS: Semaphore = Semaphore::const_new(2);
+    let _turn = TURNS.acquire().await?;
     let cluster = Cluster::start_with(ClusterConfig { workers, ..ClusterConfig::default() }).await?;
     let mut failures = Vec::new();
     for script in scripts()? {

@@ -188,7 +188,13 @@ async fn prepare_for_dump(all: &[&Client], script: &mut Vec<String>) -> Result<(
 }
 
 fn load_dump(source: &Cluster, target: &Cluster, folder: &Path) -> Result<()> {
-    Shell(source, folder).succeeds("dump dump", "restore.sh")?;
+    let dump = || Shell(source, folder).succeeds("dump dump", "restore.sh");
+    // Right after a very wide table is created, its store ends slow queries to get smaller row groups.
+    if let Err(error) = dump() {
+        ensure!(error.to_string().contains("the store ran short of it"), error);
+        fs::remove_dir_all(folder.join("dump"))?;
+        dump()?;
+    }
     let programs = launch::binary()?.parent().context("the program has no folder")?.to_owned();
     let path = env::join_paths([programs].into_iter().chain(env::split_paths(&env::var("PATH")?)))?;
     let environment = [("RAFTDUCK_URL", target.url()), ("RAFTDUCK_TOKEN", launch::TOKEN)];
