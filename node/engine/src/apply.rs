@@ -1,6 +1,6 @@
 //! The thread that applies every partition's committed log entries.
 //!
-//! Waiting entries of all partitions share a DuckDB transaction (`gather`), since a transaction takes a millisecond
+//! Waiting entries of all partitions share a DuckDB transaction (`schedule`), since a transaction takes a millisecond
 //! even for a few rows. `plan` decides what the transaction changes, `write` writes the rows to DuckDB, and `journal`
 //! keeps the rest until the next checkpoint. Then [`Applier::publish`] updates the state in memory. The rows of a bulk
 //! load go to the write buffer first (`buffering`).
@@ -8,6 +8,7 @@
 pub(crate) mod appendable;
 mod buffering;
 pub(crate) mod catalog;
+mod commit;
 mod compaction;
 pub(crate) mod conflicts;
 pub(crate) mod conversion;
@@ -26,6 +27,7 @@ mod prune;
 mod removal;
 pub(crate) mod reply;
 mod rewrite;
+mod schedule;
 pub(crate) mod schema_change;
 mod stored_keys;
 pub(crate) mod sweep;
@@ -34,21 +36,19 @@ mod undo;
 pub(crate) mod waiters;
 pub(crate) mod write;
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::mem::take;
+use std::collections::BTreeSet;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, mpsc};
 
 use duckdb::Connection;
-use raftduck_model::{LogId, LogIndex, LogTime, PartitionId, Table, TableId};
+use raftduck_model::{LogId, LogTime, PartitionId, Table, TableId};
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
 use crate::apply::catalog::Catalog;
 use crate::apply::compaction::Compactor;
 use crate::apply::decode::Action;
 use crate::apply::entry::ApplyBatch;
-use crate::apply::journal::Journal;
-use crate::apply::plan::{DecodedEntry, PlacedRows, StateBefore, TransactionPlan};
+use crate::apply::plan::DecodedEntry;
 use crate::apply::prune::ReplacedValues;
 use crate::apply::removal::Removals;
 use crate::apply::reply::ApplyOutcome;
@@ -57,7 +57,6 @@ use crate::snapshot::InstallError;
 use crate::snapshot::install::VerifiedSnapshot;
 use crate::store::block_cache::BlockCache;
 use crate::store::shared::Shared;
-use crate::store::state::Partition;
 use crate::system_tables::values::StoredSize;
 use crate::write_buffer::Scope;
 
@@ -172,46 +171,6 @@ impl Applier {
         self.shared.failed_entries.blocked(part).is_some_and(|blocked| blocked.entry.index <= index)
     }
 
-    fn commit_one(&mut self, entry: DecodedEntry) -> Result<ApplyOutcome, Fault> {
-        self.try_commit(&[entry])?.pop().ok_or_else(no_outcome)
-    }
-
-    /// Plans and writes one transaction, and then updates the state in memory.
-    fn try_commit(&mut self, entries: &[DecodedEntry]) -> Result<Vec<ApplyOutcome>, Fault> {
-        let mut plan = self.plan(entries);
-        self.sweep_writes(plan.skip_undone())?;
-        let mut chunks = self.divert_to_buffer(&mut plan)?;
-        let shared = Arc::clone(&self.shared);
-        let mut flushed = BTreeMap::new();
-        let mut note = |journal: &mut Journal| {
-            journal.note(&plan);
-            flushed = journal.take_flushed();
-            self.buffer(take(&mut chunks));
-        };
-        let committed = if plan.rows.is_empty() {
-            // DuckDB does nothing for these entries, so it cannot fail on them, and there is no need to record them.
-            self.write(|_, _, journal| {
-                let committed = shared.commits.write();
-                note(journal);
-                Ok(committed)
-            })?
-        } else {
-            let written = self.write_entries(entries, None, |connection, catalog, journal| {
-                let ((), committed) = shared.commit(connection, || {
-                    write::insert(connection, catalog, &plan)?;
-                    shared.check_memory(connection, plan.bytes())
-                })?;
-                note(journal);
-                Ok(committed)
-            });
-            written?.1
-        };
-        let outcomes = self.publish(plan);
-        drop(committed);
-        flushed.into_iter().for_each(|(part, size)| self.replaced.note(part, size));
-        Ok(outcomes)
-    }
-
     /// Applies an entry that creates or migrates a table, or that drops it if `definition` is None. No checkpoint begins
     /// during the transaction, since DuckDB would refuse it.
     fn change_table(
@@ -223,7 +182,7 @@ impl Applier {
         definition: Option<&Table>,
     ) -> Result<ApplyOutcome, Fault> {
         self.settle(Scope::Table(table))?;
-        let entries = [DecodedEntry { part, id, time, ledger: None, action: Action::ChangeTable(table) }];
+        let entries = [DecodedEntry::new(part, id, time, Action::ChangeTable(table))];
         let plan = self.plan(&entries);
         let shared = Arc::clone(&self.shared);
         let result = self.write_entries(&entries, Some(&shared.schema_lock), |connection, catalog, journal| {
@@ -260,78 +219,10 @@ impl Applier {
             }
             Err(Fault::Statement(reason)) => {
                 tracing::error!(%part, entry = %id, %reason, "a committed schema change was refused");
-                self.commit_one(DecodedEntry { part, id, time, ledger: None, action: Action::Rejected(reason) })
+                self.commit_one(DecodedEntry::new(part, id, time, Action::Rejected(reason)))
             }
             Err(fault) => Err(fault),
         }
-    }
-
-    fn plan(&self, entries: &[DecodedEntry]) -> TransactionPlan {
-        let parts: BTreeMap<PartitionId, Partition> =
-            entries.iter().map(|entry| (entry.part, self.shared.partitions.get(entry.part))).collect();
-        let held = parts.iter().map(|(id, part)| (*id, part.0.keys.lock(), part.0.values.lock(), part.applied().time));
-        let held: Vec<_> = held.collect();
-        let before = held.iter().map(|(id, keys, values, time)| (*id, StateBefore { keys, values, time: *time }));
-        let before: BTreeMap<_, _> = before.collect();
-        plan::plan(entries, |part| before.get(&part))
-    }
-
-    /// Updates the state in memory after a commit: keys first, then the applied positions. Then it notifies the
-    /// checkpoint thread.
-    fn publish(&mut self, plan: TransactionPlan) -> Vec<ApplyOutcome> {
-        let rows_of = |placed: &[PlacedRows]| placed.iter().map(|placed| u64::from(placed.rows.count)).sum::<u64>();
-        let all = || plan.rows.iter().chain(&plan.buffered);
-        let rows: u64 = all().map(|(_, placed)| rows_of(placed)).sum();
-        let width = |table| self.shared.schemas.width(table).unwrap_or_default() as u64;
-        self.shared.attachment.count_written(all().map(|(table, placed)| rows_of(placed) * width(*table)).sum());
-        let bytes = plan.bytes();
-        let held = 2 * bytes + plan.rows.keys().map(|table| self.shared.table_bytes(*table)).sum::<u64>();
-        self.shared.uncheckpointed.fetch_add(held, Relaxed);
-        // Keys and their values wait in memory for the next checkpoint, even if the transaction has no rows. So they
-        // count too.
-        let written: u64 = plan.rows.values().map(|placed| rows_of(placed)).sum();
-        let noted = written.max(plan.keys.len().max(plan.outcomes.len()) as u64);
-        for key in &plan.keys {
-            self.shared.partitions.get(key.part).0.keys.lock().insert(key.key, key.record, key.time);
-        }
-        self.stale_rows += 1;
-        for (part, changes) in &plan.values {
-            self.shared.partitions.change_values(*part, changes);
-        }
-        for (table, placed) in &plan.rows {
-            placed.iter().for_each(|placed| self.compactor.note(*table, placed.part, placed.rows.count.into()));
-        }
-        for (table, placed) in all() {
-            for PlacedRows { part, entry, .. } in placed {
-                self.shared.partitions.get(*part).0.changes.lock().note(*table, LogIndex(entry.index));
-            }
-        }
-        for (span, index) in plan.undone.iter().filter(|(span, _)| self.catalog.physical(span.table).is_some()) {
-            self.shared.partitions.get(span.partition).0.changes.lock().note(span.table, *index);
-        }
-        let share = self.shared.options.history_bytes / self.shared.partitions.count().max(1);
-        for (part, changed) in plan.changed {
-            let time = plan.advances.get(&part).map(|advance| advance.time).unwrap_or_default();
-            let part = self.shared.partitions.get(part);
-            let mut history = part.0.history.lock();
-            history.tick(time, self.shared.options.history_age);
-            history.extend(changed, share);
-        }
-        for (part, advance) in plan.advances {
-            self.shared.failed_entries.applied(part, advance.last.index);
-            let part = self.shared.partitions.get(part);
-            self.stale_rows += part.0.keys.lock().trim(advance.time);
-            part.0.applied.send_modify(|applied| {
-                applied.last = Some(advance.last);
-                applied.time = advance.time;
-                if let Some(membership) = advance.membership {
-                    applied.membership = membership;
-                }
-            });
-        }
-        self.shared.stats.lock().applied_transaction(rows);
-        self.shared.checkpoints.note(&self.shared.options, bytes, noted);
-        plan.outcomes
     }
 }
 

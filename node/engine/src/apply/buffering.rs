@@ -38,11 +38,20 @@ pub(super) struct NewChunks {
 }
 
 impl Applier {
-    /// Moves rows from [`TransactionPlan::rows`] to [`TransactionPlan::buffered`], and decodes them.
-    pub(super) fn divert_to_buffer(&self, plan: &mut TransactionPlan) -> Result<NewChunks, Fault> {
+    /// Moves rows from [`TransactionPlan::rows`] to [`TransactionPlan::buffered`], and decodes them. Rows that
+    /// the transaction may delete have to be in the file.
+    pub(super) fn divert_to_buffer(
+        &self,
+        plan: &mut TransactionPlan,
+        is_rewritten: impl Fn(TableId, PartitionId) -> bool,
+    ) -> Result<NewChunks, Fault> {
         let (shared, mut new) = (&self.shared, NewChunks::default());
         for (table, placed) in &mut plan.rows {
-            let rows = placed.iter().map(|placed| u64::from(placed.rows.count)).sum();
+            let appended = placed.iter().filter(|placed| !is_rewritten(*table, placed.part));
+            let rows = appended.map(|placed| u64::from(placed.rows.count)).sum();
+            if rows == 0 {
+                continue;
+            }
             let is_load = shared.options.compaction == Compaction::Eager
                 || shared.buffer.is_loaded(*table, rows, shared.attachment.max_group_rows());
             let is_wanted = (is_load || shared.buffer.definition(*table).is_some()) && self.may_buffer(*table);
@@ -50,7 +59,8 @@ impl Applier {
             let schema = arrow_schema::of_table(&physical_columns(&physical.definition));
             let run_groups = shared.layout(&physical.definition).groups;
             for one in take(placed) {
-                let Some(chunk) = self.chunk(physical, &schema, &one)? else {
+                let chunk = if is_rewritten(*table, one.part) { None } else { self.chunk(physical, &schema, &one)? };
+                let Some(chunk) = chunk else {
                     placed.push(one);
                     continue;
                 };

@@ -14,9 +14,8 @@ pub(crate) type RowId = (u64, u32);
 #[derive(Default)]
 pub(super) struct KeyHolders<'a> {
     rows: HashMap<&'a [u8], RowId>,
-    /// With the `_idx` of the write that has deleted each.
-    deleted: HashMap<RowId, u64>,
-    /// The same for stored rows of the past table, by their keys.
+    keys: HashMap<RowId, &'a [u8]>,
+    /// The `_idx` of the writes that have deleted rows with each key.
     past: HashMap<&'a [u8], Vec<u64>>,
 }
 
@@ -34,16 +33,12 @@ pub(super) enum Verdict {
 }
 
 impl<'a> KeyHolders<'a> {
-    /// Notes a row that was stored before the transaction.
     pub(super) fn stored(&mut self, key: &'a [u8], row: RowId) {
         self.rows.insert(key, row);
+        self.keys.insert(row, key);
     }
 
-    fn holder(&self, key: &[u8]) -> Option<RowId> {
-        self.rows.get(key).copied().filter(|row| !self.deleted.contains_key(row))
-    }
-
-    /// Notes that the write with this `_idx` has deleted a row before the transaction.
+    /// Notes that the write with this `_idx` has deleted a row.
     pub(super) fn stored_past(&mut self, key: &'a [u8], deleted_by: u64) {
         self.past.entry(key).or_default().push(deleted_by);
     }
@@ -51,16 +46,18 @@ impl<'a> KeyHolders<'a> {
     /// The `_idx` of the writes on which it depends whether these keys are taken, once the rows `gone` are deleted.
     pub(super) fn writes(&self, keys: &PrimaryKeys, gone: &RowIds) -> BTreeSet<u64> {
         let gone: HashSet<RowId> = gone.iter().collect();
-        let last = |key| self.rows.get(key).filter(|row| !gone.contains(row));
-        let last = keys.iter().filter_map(last).map(|row| self.deleted.get(row).copied().unwrap_or(row.0));
-        last.chain(keys.iter().filter_map(|key| self.past.get(key)).flatten().copied()).collect()
+        let holders = keys.iter().filter_map(|key| self.rows.get(key)).filter(|row| !gone.contains(row));
+        holders
+            .map(|(index, _)| *index)
+            .chain(keys.iter().filter_map(|key| self.past.get(key)).flatten().copied())
+            .collect()
     }
 
     /// Decides the write with the `_idx` `index`, which deletes the rows `gone` and then inserts rows with these keys.
     pub(super) fn decide(&mut self, index: u64, keys: &'a PrimaryKeys, gone: &RowIds, action: OnConflict) -> Verdict {
         let gone: HashSet<RowId> = gone.iter().collect();
-        let holder = |key| self.holder(key).filter(|row| !gone.contains(row));
-        let (kept, replaced): (Vec<bool>, _) = if action == OnConflict::Replace {
+        let holder = |key| self.rows.get(key).copied().filter(|row| !gone.contains(row));
+        let (kept, replaced): (Vec<bool>, Vec<RowId>) = if action == OnConflict::Replace {
             let kept = keys.lasts();
             let replaced = keys.iter().zip(&kept).filter_map(|(key, kept)| holder(key).filter(|_| *kept)).collect();
             (kept, replaced)
@@ -72,9 +69,14 @@ impl<'a> KeyHolders<'a> {
             (OnConflict::Probe, None) => return Verdict::Free,
             _ => {}
         }
-        self.deleted.extend(gone.into_iter().map(|row| (row, index)));
+        for row in gone.iter().chain(&replaced) {
+            if let Some(key) = self.keys.remove(row) {
+                self.rows.remove(key);
+                self.stored_past(key, index);
+            }
+        }
         let inserted = keys.iter().zip(&kept).filter(|(_, kept)| **kept);
-        self.rows.extend(inserted.zip(0..).map(|((key, _), position)| (key, (index, position))));
+        inserted.zip(0..).for_each(|((key, _), position)| self.stored(key, (index, position)));
         Verdict::Write { kept, replaced }
     }
 }

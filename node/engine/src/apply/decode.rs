@@ -4,7 +4,7 @@ use arrow::array::{Array, RecordBatch};
 use bytes::Bytes;
 use raftduck_model::kv::Transaction;
 use raftduck_model::table::HIDDEN_BYTES;
-use raftduck_model::{Append, BodyDigest, KeyDigest, Part, PartitionId, SchemaVersion, TableId};
+use raftduck_model::{Append, BodyDigest, KeyDigest, OnConflict, Part, PartitionId, RowIds, SchemaVersion, TableId};
 
 use raftduck_model::ledger::TxnId;
 use raftduck_rows::{batch, values};
@@ -24,6 +24,15 @@ pub(crate) struct AppendPart {
     pub key: KeyDigest,
     pub body: BodyDigest,
     pub rows: EncodedRows,
+}
+
+/// The rows that a rewrite deletes, and how it checks the keys of its new ones.
+#[derive(Debug)]
+pub(crate) struct RowChange {
+    pub request: KeyDigest,
+    pub gone: RowIds,
+    /// None if no keys have to be checked.
+    pub on_conflict: Option<OnConflict>,
 }
 
 /// Rows as they are encoded in the log. They are decoded a few at a time while they are written, since decoded rows can

@@ -8,9 +8,9 @@ use bytes::Bytes;
 use raftduck_model::kv::{Change, Changes, KeyEvent, KeyValues, KeyView, Transaction};
 use raftduck_model::ledger::{KeyedRequest, LedgerCommand};
 use raftduck_model::{KeyDigest, LogId, LogIndex, LogTime, PartitionId, TableId};
-use raftduck_txn::{Effect, Ledger, Span, Update, Verdict};
+use raftduck_txn::{Effect, Intent, Ledger, Span, Update, Verdict};
 
-use crate::apply::decode::{Action, AppendPart, AppendRows, EncodedRows};
+use crate::apply::decode::{Action, AppendPart, AppendRows, EncodedRows, RowChange};
 use crate::apply::keys::{KeyIndex, KeyRecord, RememberedKey};
 use crate::apply::reply::{ApplyOutcome, PartOutcome};
 
@@ -22,6 +22,14 @@ pub(crate) struct DecodedEntry {
     pub time: LogTime,
     pub ledger: Option<Arc<LedgerCommand>>,
     pub action: Action,
+    /// What a rewrite does besides appending its rows.
+    pub change: Option<Arc<RowChange>>,
+}
+
+impl DecodedEntry {
+    pub(crate) fn new(part: PartitionId, id: LogId, time: LogTime, action: Action) -> Self {
+        Self { part, id, time, ledger: None, action, change: None }
+    }
 }
 
 /// The rows of one part, with their position in the partition's log.
@@ -71,6 +79,8 @@ pub(crate) struct TransactionPlan {
     pub effects: Vec<Effect>,
     /// The writes that are undone, each with the entry that does so.
     pub undone: Vec<(Span, LogIndex)>,
+    /// The intents that each rewrite meets in its partition, by the position of its entry.
+    pub intents: BTreeMap<usize, Vec<Intent>>,
 }
 
 impl TransactionPlan {
@@ -227,6 +237,10 @@ fn apply_to_ledger(
     let ledger = Ledger { partition: entry.part, keys: KeyView { before: known, since: changes } };
     let Update { changes: new, effect, verdict } = ledger.apply(command, index, entry.time, is_key_used);
     changes.extend(new.into_iter().map(|change| (change.key, (index, change.value))));
+    if entry.change.is_some() {
+        let ledger = Ledger { partition: entry.part, keys: KeyView { before: known, since: changes } };
+        plan.intents.insert(plan.outcomes.len(), ledger.intents());
+    }
     let committed = if verdict == Verdict::Committed(command.stamp) { command.op.requests() } else { &[] };
     for (ord, &KeyedRequest { key, body, rows }) in (0..).zip(committed) {
         let record = KeyRecord { body, rows, index };

@@ -1,200 +1,154 @@
-//! Applies entries whose outcome depends on a table's rows: those that delete rows and may insert others in their place,
-//! and all that write to a table with a primary key. Such entries of one table share a transaction, and one scan for
-//! their keys.
+//! Plans the entries whose outcome depends on a table's rows: those that delete rows and may insert others in their place,
+//! and all that write to a table with a primary key. Such entries of one table share their statements.
 //!
 //! The gateway read the rows to delete before it proposed the entry. If one of them no longer exists, another statement
 //! has changed it, and the entry changes nothing. So no update is lost.
 
 mod deletion;
+mod key_check;
 mod sort_hint;
+mod table_rewrite;
 mod unsettled;
 
 use std::collections::BTreeMap;
-use std::iter::repeat_n;
-use std::slice;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
 
-use arrow::array::{BooleanArray, RecordBatch};
-use arrow::compute::{concat_batches, filter_record_batch};
 use duckdb::Connection;
 use raftduck_model::table::HIDDEN_COLUMNS;
-use raftduck_model::{KeyDigest, LogIndex, OnConflict, PartitionId, RowIds, TableId};
-use raftduck_rows::batch;
-use raftduck_rows::primary_key::PrimaryKeys;
+use raftduck_model::{LogIndex, PartitionId, RowIds, TableId};
 use raftduck_txn::Effect;
 
 use self::deletion::{Deletion, ListedRow, TableShape};
+use self::key_check::Replaced;
 use self::sort_hint::SortHint;
+use self::table_rewrite::TableRewrite;
 use self::unsettled::Unsettled;
-use super::{Applier, no_outcome};
+use super::Applier;
 use crate::apply::catalog::PhysicalTable;
-use crate::apply::conflicts::{KeyHolders, Verdict};
-use crate::apply::decode::{Action, EncodedRows};
+use crate::apply::decode::{Action, RowChange};
 use crate::apply::plan::{DecodedEntry, TransactionPlan};
 use crate::apply::reply::{ApplyOutcome, PartOutcome};
-use crate::apply::{stored_keys, write};
 use crate::fault::Fault;
 use crate::past;
 use crate::store::options::BLOCK_BYTES;
 use crate::write_buffer::Scope;
 
-const OVERTAKEN: &str = "rows that this entry deletes no longer exist, or have changed";
+pub(super) const OVERTAKEN: &str = "rows that this entry deletes no longer exist, or have changed";
 /// So many rows of spans bring the next checkpoint as much closer as one other row. A restart deletes them that much faster.
 pub(super) const SPAN_DISCOUNT: usize = 64;
 
-pub(super) struct RewriteEntry {
-    /// The entry as an append of its new rows.
-    pub append: DecodedEntry,
-    pub table: TableId,
-    pub request: KeyDigest,
-    pub gone: RowIds,
-    /// None if no keys have to be checked.
-    pub on_conflict: Option<OnConflict>,
+/// A rewrite that is to be applied: its idempotency key is new, its table exists, and the ledger takes it.
+struct Write {
+    /// Its place among the transaction's entries.
+    position: usize,
+    /// The check of its keys may change the action.
+    entry: DecodedEntry,
+    change: Arc<RowChange>,
+    /// Its `_idx`.
+    index: u64,
+    unsettled: Unsettled,
 }
 
-/// What a transaction does to its table.
-#[derive(Default)]
-struct Effects {
-    /// The keys whose rows are deleted first, if there are such rows, and the `_idx` of each key's write.
-    replaced_keys: Option<(RecordBatch, Vec<u64>)>,
-    appends: Vec<DecodedEntry>,
-    /// The `_idx` of each.
-    indexes: Vec<u64>,
-    /// The rows that are deleted last. Some may be those of `appends`. All have to exist.
-    gone: Vec<ListedRow>,
+impl Write {
+    fn takes_effect(&self) -> bool {
+        matches!(self.entry.action, Action::Rows(_))
+    }
 }
 
 impl Applier {
-    /// Whether the entry needs a transaction of its own. In a shared one, all entries count as new requests.
-    fn is_rewritten_alone(&self, entry: &RewriteEntry) -> bool {
-        let DecodedEntry { part, id, action, .. } = &entry.append;
-        !matches!(action, Action::Rows(_))
-            || !entry.gone.spans().is_empty()
-            || self.shared.failed_entries.piece(*part, id.index).is_some()
-            || self.shared.partitions.get(*part).0.keys.lock().find(entry.request).is_some()
-    }
-
-    /// Applies entries of one table, of which all or none check keys.
-    pub(super) fn rewrite(&mut self, entries: &[RewriteEntry]) -> Result<Vec<ApplyOutcome>, Fault> {
-        if entries.iter().any(|entry| self.compactor.is_moving(entry.table)) {
-            self.finish_relocation()?;
+    /// The plan of a transaction once the keys of its rewrites are checked, and what these delete from each table.
+    pub(super) fn plan_rewrites(
+        &mut self,
+        entries: &[DecodedEntry],
+    ) -> Result<(TransactionPlan, Vec<TableRewrite>), Fault> {
+        let mut assumed = self.plan(entries);
+        let tables = accepted_writes(entries, &assumed);
+        if tables.is_empty() {
+            return Ok((assumed, Vec::new()));
         }
-        entries.iter().try_for_each(|entry| self.flush(Scope::Rows(entry.table, entry.append.part)))?;
-        if let [first, _, ..] = entries
-            && !entries.iter().any(|entry| self.is_rewritten_alone(entry))
-        {
-            match self.try_rewrite(first.table, entries) {
-                Err(Fault::Statement(reason)) => tracing::debug!(%reason, "applying changes of rows one by one"),
-                outcomes => return outcomes,
+        let (mut decided, mut rewrites, mut positions) = (entries.to_vec(), Vec::new(), Vec::new());
+        for (table, mut writes) in tables {
+            if self.compactor.is_moving(table) {
+                self.finish_relocation()?;
+            }
+            writes.iter().try_for_each(|write| self.flush(Scope::Rows(table, write.entry.part)))?;
+            let replaced = self.check_keys(self.physical_table(table)?, entries, &mut writes)?;
+            rewrites.push(self.table_rewrite(table, &writes, replaced)?);
+            for Write { position, entry, .. } in writes {
+                decided[position] = entry;
+                positions.push(position);
             }
         }
-        entries.iter().map(|entry| self.rewrite_alone(entry)).collect()
+        let is_large = rewrites.iter().any(|it| it.is_large) || self.is_large(rewrites.iter().map(|it| it.held).sum());
+        if is_large && entries.len() > 1 {
+            return Err(Fault::Statement("they delete too many rows for one transaction".into()));
+        }
+        let plan = self.plan(&decided);
+        // A write that takes no effect leaves its idempotency key to later entries.
+        positions.into_iter().for_each(|position| assumed.outcomes[position] = plan.outcomes[position].clone());
+        if assumed.outcomes != plan.outcomes {
+            return Err(Fault::Statement("they depend on each other's outcomes".into()));
+        }
+        Ok((plan, rewrites))
     }
 
-    fn rewrite_alone(&mut self, entry: &RewriteEntry) -> Result<ApplyOutcome, Fault> {
-        if !is_accepted(&self.plan(slice::from_ref(&entry.append))) {
-            return self.commit_one(entry.append.clone());
+    fn table_rewrite(&self, table: TableId, writes: &[Write], replaced: Replaced) -> Result<TableRewrite, Fault> {
+        let (physical, Replaced { keys, rows: mut gone }) = (self.physical_table(table)?, replaced);
+        let writes: Vec<&Write> = writes.iter().filter(|write| write.takes_effect()).collect();
+        for Write { entry, change, index, .. } in &writes {
+            gone.extend(change.gone.iter().map(|row| (entry.part, row, *index)));
         }
-        match self.try_rewrite(entry.table, slice::from_ref(entry)) {
-            Err(Fault::Statement(reason)) => {
-                let DecodedEntry { part, id, .. } = entry.append;
-                if reason != OVERTAKEN {
-                    tracing::error!(%part, entry = %id, %reason, "a committed entry cannot be applied");
-                }
-                let action = self.deleter_of_some(entry)?.map_or(Action::Rejected(reason), Action::Blocked);
-                self.commit_one(DecodedEntry { action, ..entry.append.clone() })
-            }
-            outcomes => outcomes?.pop().ok_or_else(no_outcome),
-        }
-    }
-
-    /// Applies all entries in one transaction, or none of them.
-    fn try_rewrite(&mut self, table: TableId, entries: &[RewriteEntry]) -> Result<Vec<ApplyOutcome>, Fault> {
-        let Effects { replaced_keys, appends, indexes, mut gone } = self.effects(table, entries)?;
         // A row that two entries delete counts twice, so the transaction fails.
         let listed = gone.len();
         gone.sort_unstable();
         gone.dedup_by_key(|(part, row, _)| (*part, *row));
-        let by_key = replaced_keys.as_ref().map_or(0, |(keys, _)| 2 * keys.num_rows() as u64);
-        let run_groups = self.shared.layout(&self.physical_table(table)?.definition).groups;
-        let (mut blocks, mut expected) = (by_key + most_listed_blocks(&gone, run_groups), listed);
-        let mut deletions = self.listed_deletions(table, &gone, &appends)?;
-        for (entry, index) in entries.iter().zip(indexes) {
-            let Some(deletion) = Deletion::of_spans(table, entry.append.part, &entry.gone, index) else { continue };
-            let mut estimate = most_span_blocks(&entry.gone, run_groups);
+        let by_key = keys.as_ref().map_or(0, |(keys, _)| 2 * keys.num_rows() as u64);
+        let run_groups = self.shared.layout(&physical.definition).groups;
+        let (mut blocks, mut spanned) = (by_key + most_listed_blocks(&gone, run_groups), 0);
+        let mut deletions = self.listed_deletions(physical, &gone, &writes)?;
+        for Write { entry, change, index, .. } in &writes {
+            let Some(deletion) = Deletion::of_spans(table, entry.part, &change.gone, *index) else { continue };
+            let mut estimate = most_span_blocks(&change.gone, run_groups);
             // Counting takes as long as deleting, but less than tombstones.
             if self.held_by_deleting(table, estimate)?.1 {
                 estimate =
                     2 * self.write(|connection, _, _| deletion.row_groups(connection, self.shared.row_group_rows()))?;
             }
             blocks += estimate;
-            expected += entry.gone.rows();
+            spanned += change.gone.rows();
             deletions.push((deletion, None));
         }
         let (held, is_large) = self.held_by_deleting(table, blocks)?;
-        if is_large && entries.len() > 1 {
-            return Err(Fault::Statement("they delete too many rows for one transaction".into()));
-        }
-        let deletes = !deletions.is_empty() || replaced_keys.is_some();
-        let has_past = deletes && entries.iter().all(|entry| entry.append.ledger.is_some());
+        let deletes = !deletions.is_empty() || keys.is_some();
+        let has_past = deletes && writes.iter().all(|write| write.entry.ledger.is_some());
         if has_past {
             self.create_past(table)?;
         }
-        let (plan, shared, physical) = (self.plan(&appends), Arc::clone(&self.shared), self.physical_table(table)?);
-        let (has_padding, mut replaced) = (self.catalog.learned.pads.are_in(table), 0);
-        let shape =
-            TableShape { has_past, has_padding, columns: physical.definition.columns.len() + HIDDEN_COLUMNS.len() };
-        let (_, committed) = self.write_entries(&appends, None, |connection, catalog, journal| {
-            let ((), committed) = shared.commit(connection, || {
-                if let Some((keys, writes)) = &replaced_keys {
-                    replaced = stored_keys::delete(connection, &physical.definition, keys, has_past.then_some(writes))?;
-                }
-                write::insert(connection, catalog, &plan)?;
-                let mut found = 0;
-                for (deletion, hint) in &deletions {
-                    found += if is_large {
-                        deletion.write_tombstones(connection, shape)?
-                    } else {
-                        deletion.delete(connection, shape, hint.as_ref())?
-                    };
-                }
-                if found != expected {
-                    return Err(Fault::Statement(OVERTAKEN.into()));
-                }
-                shared.check_memory(connection, plan.bytes())
-            })?;
-            journal.note(&plan);
-            Ok(committed)
-        })?;
-        match entries {
-            [entry] if is_large && !deletions.is_empty() => {
-                *shared.tombstones.lock() = Some((entry.append.part, table))
-            }
-            _ => _ = shared.uncheckpointed.fetch_add(held, Relaxed),
-        }
-        // The plan does not include the deleted rows.
-        for entry in appends.iter().filter(|entry| matches!(entry.action, Action::Rows(_))) {
-            shared.partitions.get(entry.part).0.changes.lock().note(table, LogIndex(entry.id.index));
-        }
-        let outcomes = self.publish(plan);
-        drop(committed);
-        shared.checkpoints.note(&shared.options, 0, (listed + (expected - listed) / SPAN_DISCOUNT) as u64);
-        shared.vacuum.add((listed + replaced) as u64);
-        self.sweep_tombstones()?;
-        Ok(outcomes)
+        let (has_padding, definition) = (self.catalog.learned.pads.are_in(table), Arc::clone(&physical.definition));
+        Ok(TableRewrite {
+            shape: TableShape { has_past, has_padding, columns: stored_columns(physical) },
+            definition,
+            entries: writes.iter().map(|write| (write.entry.part, LogIndex(write.entry.id.index))).collect(),
+            keys,
+            deletions,
+            listed,
+            spanned,
+            replaced: 0,
+            held,
+            is_large,
+        })
     }
 
     /// One for each partition that has a hint, and one for all others.
     fn listed_deletions(
         &self,
-        table: TableId,
+        physical: &PhysicalTable,
         gone: &[ListedRow],
-        appends: &[DecodedEntry],
+        writes: &[&Write],
     ) -> Result<Vec<(Deletion, Option<SortHint>)>, Fault> {
-        let (physical, mut deletions, mut others) = (self.physical_table(table)?, Vec::new(), Vec::new());
+        let (table, mut deletions, mut others) = (physical.definition.id, Vec::new(), Vec::new());
         for rows in gone.chunk_by(|one, next| one.0 == next.0) {
-            match self.sort_hint(physical, rows[0].0, appends) {
+            match self.sort_hint(physical, rows[0].0, writes) {
                 Some(hint) => deletions.extend(Deletion::of_listed(table, rows)?.map(|it| (it, Some(hint)))),
                 None => others.extend_from_slice(rows),
             }
@@ -214,10 +168,10 @@ impl Applier {
         Ok(())
     }
 
-    fn sort_hint(&self, physical: &PhysicalTable, part: PartitionId, appends: &[DecodedEntry]) -> Option<SortHint> {
+    fn sort_hint(&self, physical: &PhysicalTable, part: PartitionId, writes: &[&Write]) -> Option<SortHint> {
         let column = *self.shared.sort_keys.lock().get(&physical.definition.id)?.first()?;
-        let replacements = appends.iter().filter_map(|append| match &append.action {
-            Action::Rows(rows) if append.part == part => Some(&rows.parts.first()?.rows),
+        let replacements = writes.iter().filter_map(|write| match &write.entry.action {
+            Action::Rows(rows) if write.entry.part == part => Some(&rows.parts.first()?.rows),
             _ => None,
         });
         SortHint::of(replacements, physical, column)
@@ -228,144 +182,45 @@ impl Applier {
         self.catalog.physical(table).ok_or_else(damaged)
     }
 
-    fn effects(&self, table: TableId, entries: &[RewriteEntry]) -> Result<Effects, Fault> {
-        let appends: Vec<_> = entries.iter().map(|entry| entry.append.clone()).collect();
-        let plan = self.plan(&appends);
-        let index = |(append, effect): (&DecodedEntry, &Effect)| match effect {
-            Effect::Write(indexes) => indexes.first().copied().flatten(),
-            _ => Some(append.id.index),
-        };
-        let indexes: Option<_> = appends.iter().zip(&plan.effects).map(index).collect();
-        let indexes = indexes.ok_or_else(|| Fault::Statement("the ledger refuses one of them".into()))?;
-        let mut effects = Effects { appends, indexes, ..Effects::default() };
-        if entries.iter().any(|entry| entry.on_conflict.is_some()) {
-            self.resolve_conflicts(
-                self.physical_table(table)?,
-                entries,
-                &Unsettled::of(self, table, &plan),
-                &mut effects,
-            )?;
-        }
-        for ((entry, append), index) in entries.iter().zip(&effects.appends).zip(&effects.indexes) {
-            if matches!(append.action, Action::Rows(_)) {
-                effects.gone.extend(entry.gone.iter().map(|row| (append.part, row, *index)));
-            }
-        }
-        Ok(effects)
-    }
-
-    /// Leaves only those rows in the appends that are inserted, and adds the rows that they replace.
-    fn resolve_conflicts(
-        &self,
-        physical: &PhysicalTable,
-        entries: &[RewriteEntry],
-        unsettled: &Unsettled,
-        effects: &mut Effects,
-    ) -> Result<(), Fault> {
-        let table = &physical.definition;
-        let columns = effects.appends.iter_mut().map(|append| key_columns(new_rows(append)?, physical));
-        let columns = columns.collect::<Result<Vec<_>, Fault>>()?;
-        let Some(first) = columns.first() else { return Ok(()) };
-        let all = concat_batches(first.schema_ref(), &columns)?;
-        let keys = columns.iter().map(PrimaryKeys::new).collect::<Result<Vec<_>, _>>()?;
-
-        // Rows that are replaced in any case need not be found first. Only conflicts, padding and tombstones need their ids.
-        let replaces = |entry: &RewriteEntry| {
-            entry.on_conflict == Some(OnConflict::Replace)
-                && entry.gone.rows() == 0
-                && !unsettled.has_others(&entry.append)
-        };
-        let mut holders: BTreeMap<PartitionId, KeyHolders<'_>> = BTreeMap::new();
-        if entries.iter().all(replaces)
-            && past::can_move(all.num_rows(), table.columns.len() + HIDDEN_COLUMNS.len())
-            && !self.catalog.learned.pads.are_in(table.id)
-            && !self.held_by_deleting(table.id, 2 * all.num_rows() as u64)?.1
-        {
-            let writes =
-                columns.iter().zip(&effects.indexes).flat_map(|(keys, index)| repeat_n(*index, keys.num_rows()));
-            effects.replaced_keys = Some((all, writes.collect()));
-        } else {
-            let since = unsettled.since().filter(|_| self.catalog.learned.has_past(table.id));
-            let (_, (found, deleted)) = self.write_entries(&effects.appends, None, |connection, _, _| {
-                let deleted =
-                    since.map(|since| stored_keys::find_deleted(connection, table, &all, since)).transpose()?;
-                Ok((stored_keys::find(connection, table, &all)?, deleted.unwrap_or_default()))
-            })?;
-            let keys =
-                entries.iter().zip(&keys).flat_map(|(entry, keys)| keys.iter().map(|key| (entry.append.part, key)));
-            let keys: Vec<_> = keys.collect();
-            for ((part, key), row) in keys.iter().zip(found).filter_map(|(key, row)| Some((*key, row?))) {
-                holders.entry(part).or_default().stored(key, row);
-            }
-            for ((part, key), deleted_by) in deleted.into_iter().map(|(position, write)| (keys[position], write)) {
-                holders.entry(part).or_default().stored_past(key, deleted_by);
-            }
-        }
-        for (((entry, keys), append), index) in
-            entries.iter().zip(&keys).zip(&mut effects.appends).zip(&effects.indexes)
-        {
-            let (action, holders) = (entry.on_conflict.unwrap_or_default(), holders.entry(append.part).or_default());
-            if let Some(holder) = unsettled.other_writer(append, || holders.writes(keys, &entry.gone)) {
-                append.action = Action::Blocked(holder);
-                continue;
-            }
-            match holders.decide(*index, keys, &entry.gone, action) {
-                Verdict::Duplicate(row) => append.action = Action::KeysChecked { duplicate: Some(row) },
-                Verdict::Free => append.action = Action::KeysChecked { duplicate: None },
-                Verdict::Write { kept, replaced } => {
-                    effects.gone.extend(replaced.into_iter().map(|row| (append.part, row, *index)));
-                    retain(new_rows(append)?, kept, physical)?;
-                }
-            }
-        }
-        Ok(())
-    }
-
     /// The bytes that DuckDB holds until the next checkpoint if rows in at most so many blocks are deleted, and whether
     /// they are too many for one transaction. In that case, the rows get tombstones, and are deleted in several.
     fn held_by_deleting(&self, table: TableId, blocks: u64) -> Result<(u64, bool), Fault> {
         let shared = &self.shared;
-        let is_large = |held: u64| shared.may_split() && held > shared.options.memory_bytes / 4;
         let held = blocks * BLOCK_BYTES;
-        if !is_large(held) {
+        if !self.is_large(held) {
             return Ok((held, false));
         }
         let Some(rows) = shared.with_retries(|| rows_of(&self.connection, table))? else { return Ok((held, true)) };
         // Some row groups are not full, so a change may take four times as much.
         let whole_table = 2 * (rows / shared.row_group_rows() + 2) * BLOCK_BYTES;
         let held = held.min(whole_table);
-        Ok((held, is_large(held)))
+        Ok((held, self.is_large(held)))
+    }
+
+    fn is_large(&self, held: u64) -> bool {
+        self.shared.may_split() && held > self.shared.options.memory_bytes / 4
     }
 }
 
-fn new_rows(append: &mut DecodedEntry) -> Result<&mut EncodedRows, Fault> {
-    let Action::Rows(rows) = &mut append.action else { return Err(no_outcome()) };
-    rows.parts.first_mut().map(|part| &mut part.rows).ok_or_else(no_outcome)
+fn accepted_writes(entries: &[DecodedEntry], plan: &TransactionPlan) -> BTreeMap<TableId, Vec<Write>> {
+    let mut tables = BTreeMap::<TableId, Vec<Write>>::new();
+    for (position, entry) in entries.iter().enumerate() {
+        let (Some(change), Some(table)) = (&entry.change, entry.action.table()) else { continue };
+        let ApplyOutcome::Parts(parts) = &plan.outcomes[position] else { continue };
+        let index = match &plan.effects[position] {
+            Effect::Write(indexes) => indexes.first().copied().flatten(),
+            _ => Some(entry.id.index),
+        };
+        if let ([PartOutcome::Written { .. }], Some(index)) = (parts.as_slice(), index) {
+            let (entry, change, unsettled) = (entry.clone(), Arc::clone(change), Unsettled::of(plan, position, entry));
+            tables.entry(table).or_default().push(Write { position, entry, change, index, unsettled });
+        }
+    }
+    tables
 }
 
-fn key_columns(rows: &EncodedRows, physical: &PhysicalTable) -> Result<RecordBatch, Fault> {
-    let positions = physical.layout(rows.version).definition.primary_key_positions();
-    if positions.is_empty() {
-        return Err(Fault::Statement(format!("table {} has no primary key", physical.definition.id)));
-    }
-    Ok(rows.read(physical).map_err(Fault::Statement)?.project(&positions)?)
-}
-
-fn retain(rows: &mut EncodedRows, kept: Vec<bool>, physical: &PhysicalTable) -> Result<(), Fault> {
-    if kept.contains(&false) {
-        let left = filter_record_batch(&rows.read(physical).map_err(Fault::Statement)?, &BooleanArray::from(kept))?;
-        rows.data = batch::encode(&left).map_err(|error| Fault::Statement(error.to_string()))?;
-        rows.count = left.num_rows() as u32;
-    }
-    Ok(())
-}
-
-/// Whether the entry is to be applied: its idempotency key is new, and its table exists.
-fn is_accepted(plan: &TransactionPlan) -> bool {
-    match plan.outcomes.as_slice() {
-        [ApplyOutcome::Parts(parts)] => matches!(parts.as_slice(), [PartOutcome::Written { .. }]),
-        _ => false,
-    }
+fn stored_columns(physical: &PhysicalTable) -> usize {
+    physical.definition.columns.len() + HIDDEN_COLUMNS.len()
 }
 
 /// The most blocks that DuckDB holds for these deleted rows. Rows of the same entry are stored together, or

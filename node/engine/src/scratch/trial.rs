@@ -238,7 +238,7 @@ fn write_row(connection: &Connection, catalog: &Catalog, table: &Table) -> Resul
     let values = KeyValues::default();
     let before = StateBefore { keys: &keys, values: &values, time: LogTime(0) };
     let id = LogId { term: 1, leader: ReplicaId(1), index: 1 };
-    let entry = DecodedEntry { part: PART, id, time: LogTime(0), ledger: None, action };
+    let entry = DecodedEntry::new(PART, id, LogTime(0), action);
     let plan = plan::plan(&[entry], |_| Some(&before));
     write::atomically(connection, || write::insert(connection, catalog, &plan))
 }

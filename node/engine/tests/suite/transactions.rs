@@ -1,5 +1,7 @@
 //! Transactions and old snapshots: a store has the rows of a model, whatever happens to it between their entries.
 
+mod batching;
+
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
@@ -35,6 +37,7 @@ struct Replica {
     folder: TempDir,
     table: Table,
     log: Vec<Payload>,
+    outcomes: Vec<ApplyOutcome>,
     /// The keys of the ledger after `log`.
     ledger: Changes,
 }
@@ -58,9 +61,13 @@ fn rewrite_of(key: u64, rows: &RecordBatch, gone: RowIds) -> Rewrite {
 impl Replica {
     async fn new() -> Self {
         let (folder, table) = (tempfile::tempdir().unwrap(), Table { primary_key: vec![ColumnId(0)], ..events() });
-        let mut replica = Self { store: open_eager(folder.path()), folder, table, log: vec![], ledger: Changes::new() };
+        let mut replica = Self::of(open_eager(folder.path()), folder, table);
         replica.add(set_schema(&replica.table)).await;
         replica
+    }
+
+    fn of(store: Store, folder: TempDir, table: Table) -> Self {
+        Self { store, folder, table, log: Vec::new(), outcomes: Vec::new(), ledger: Changes::new() }
     }
 
     fn ledger<T>(&self, read: impl FnOnce(Ledger<'_>) -> T) -> T {
@@ -77,7 +84,9 @@ impl Replica {
 
     async fn add(&mut self, payload: Payload) -> ApplyOutcome {
         self.log.push(payload.clone());
-        apply(&self.store, 1, self.log.len() as u64, payload).await
+        let outcome = apply(&self.store, 1, self.log.len() as u64, payload).await;
+        self.outcomes.push(outcome.clone());
+        outcome
     }
 
     async fn add_stamped(&mut self, op: LedgerOp, body: CommandBody) -> ApplyOutcome {
@@ -270,7 +279,7 @@ async fn a_deletion_that_needs_tombstones_is_undone() {
     const ENTRIES: u64 = 140;
     let ((folder, store), txn) = (fresh_small(128), writer(1));
     store.set_level(LEVEL);
-    let mut replica = Replica { store, folder, table: events(), log: vec![], ledger: Changes::new() };
+    let mut replica = Replica::of(store, folder, events());
     // With so wide a table in the file, row groups have 2,048 rows.
     replica.add(set_schema(&widest(9))).await;
     replica.add(set_schema(&events())).await;

@@ -11,7 +11,7 @@ fn entry(index: u64, time: u64, parts: &[(u128, u64, u32)]) -> DecodedEntry {
     let parts = parts.iter().map(part).collect();
     let action = Action::Rows(AppendRows { table: TableId(1), parts });
     let id = LogId { term: 1, leader: ReplicaId(1), index };
-    DecodedEntry { part: PartitionId(1), id, time: LogTime(time), ledger: None, action }
+    DecodedEntry::new(PartitionId(1), id, LogTime(time), action)
 }
 
 #[test]

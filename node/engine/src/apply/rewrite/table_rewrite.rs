@@ -1,0 +1,80 @@
+//! The rows that a transaction deletes from one table.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+use arrow::array::RecordBatch;
+use duckdb::Connection;
+use raftduck_model::{LogIndex, PartitionId, Table, TableId};
+
+use super::deletion::{Deletion, TableShape};
+use super::sort_hint::SortHint;
+use super::{OVERTAKEN, SPAN_DISCOUNT};
+use crate::apply::stored_keys;
+use crate::fault::Fault;
+use crate::store::shared::Shared;
+
+pub(in crate::apply) struct TableRewrite {
+    pub(super) definition: Arc<Table>,
+    pub(super) shape: TableShape,
+    /// The entries that take effect.
+    pub(super) entries: Vec<(PartitionId, LogIndex)>,
+    /// See [`super::key_check::Replaced::keys`].
+    pub(super) keys: Option<(RecordBatch, Vec<u64>)>,
+    pub(super) deletions: Vec<(Deletion, Option<SortHint>)>,
+    /// The numbers of rows that are listed, in spans, and found by their keys.
+    pub(super) listed: usize,
+    pub(super) spanned: usize,
+    pub(super) replaced: usize,
+    /// See [`crate::apply::Applier::held_by_deleting`].
+    pub(super) held: u64,
+    pub(super) is_large: bool,
+}
+
+impl TableRewrite {
+    pub(in crate::apply) fn changes(&self, table: TableId, part: PartitionId) -> bool {
+        table == self.definition.id && self.entries.iter().any(|(changed, _)| *changed == part)
+    }
+
+    /// Call it before the new rows are inserted.
+    pub(in crate::apply) fn delete_by_key(&mut self, connection: &Connection) -> Result<(), Fault> {
+        if let Some((keys, writes)) = &self.keys {
+            let writes = self.shape.has_past.then_some(writes.as_slice());
+            self.replaced = stored_keys::delete(connection, &self.definition, keys, writes)?;
+        }
+        Ok(())
+    }
+
+    /// Call it after the new rows are inserted, since it may delete some of them. Fails unless all rows exist.
+    pub(in crate::apply) fn delete_by_id(&self, connection: &Connection) -> Result<(), Fault> {
+        let mut found = 0;
+        for (deletion, hint) in &self.deletions {
+            found += if self.is_large {
+                deletion.write_tombstones(connection, self.shape)?
+            } else {
+                deletion.delete(connection, self.shape, hint.as_ref())?
+            };
+        }
+        if found == self.listed + self.spanned { Ok(()) } else { Err(Fault::Statement(OVERTAKEN.into())) }
+    }
+
+    /// Updates the state in memory, before queries see the transaction.
+    pub(in crate::apply) fn publish(&self, shared: &Shared) {
+        let table = self.definition.id;
+        match self.entries.as_slice() {
+            [(part, _)] if self.is_large && !self.deletions.is_empty() => {
+                *shared.tombstones.lock() = Some((*part, table))
+            }
+            _ => _ = shared.uncheckpointed.fetch_add(self.held, Relaxed),
+        }
+        for (part, index) in &self.entries {
+            shared.partitions.get(*part).0.changes.lock().note(table, *index);
+        }
+    }
+
+    /// Brings the next checkpoint and vacuum closer.
+    pub(in crate::apply) fn count_deleted(&self, shared: &Shared) {
+        shared.checkpoints.note(&shared.options, 0, (self.listed + self.spanned / SPAN_DISCOUNT) as u64);
+        shared.vacuum.add((self.listed + self.replaced) as u64);
+    }
+}
