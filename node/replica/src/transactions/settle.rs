@@ -19,6 +19,9 @@ use crate::rows::PartitionRows;
 
 /// How often intents are looked up. Until they are settled, each reader has to do that.
 const SETTLE_INTERVAL: Duration = Duration::from_millis(100);
+/// While transactions keep coming and no writer waits for one, the interval doubles up to this. Otherwise each small
+/// transaction would take a third entry.
+const MAX_SETTLE_INTERVAL: Duration = Duration::from_millis(500);
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 /// What is not answered in this time is left for the next round.
 const CALL_TIME: Duration = Duration::from_secs(1);
@@ -72,16 +75,19 @@ fn propose(partition: PartitionId, op: LedgerOp, after: Stamp) -> (PartitionId, 
 }
 
 async fn settle_all(member: &Member) {
+    let mut interval = SETTLE_INTERVAL;
     loop {
         let intents = led(member).into_iter().map(|led| (led.rows.with_ledger(|ledger| ledger.intents()), led));
         let intents: Vec<_> = intents.filter(|(intents, _)| !intents.is_empty()).collect();
         if intents.is_empty() {
+            interval = SETTLE_INTERVAL;
             let _ = timeout(SWEEP_INTERVAL, member.settler.written.notified()).await;
         }
         let statuses = statuses(member, &intents).await;
         let settled = join_all(intents.iter().map(|(intents, led)| settle(member, led, intents, &statuses))).await;
         if !settled.contains(&Verdict::Unfinished) {
-            let _ = timeout(SETTLE_INTERVAL, member.settler.awaited.notified()).await;
+            let is_awaited = timeout(interval, member.settler.awaited.notified()).await.is_ok();
+            interval = if is_awaited { SETTLE_INTERVAL } else { MAX_SETTLE_INTERVAL.min(2 * interval) };
         }
     }
 }
