@@ -125,14 +125,16 @@ impl Lookahead {
     }
 
     /// What a query of these tables needs to see all entries up to `upto`, which [`Self::position`] has reached.
-    /// `can_read` says whether it can read rows of a table's version from the log's entries.
+    /// `can_read` says whether it can read rows of a table's version from the log's entries, and `sees` whether its
+    /// snapshot has the write with an `_idx`.
     pub(crate) fn table_changes(
         &self,
         tables: &[TableId],
         upto: LogIndex,
         can_read: impl Fn(TableId, SchemaVersion) -> bool,
+        sees: impl Fn(TableId, u64) -> bool,
     ) -> TableChanges {
-        self.pending.lock().table_changes(tables, upto, can_read)
+        self.pending.lock().table_changes(tables, upto, can_read, sees)
     }
 
     /// Whether the keys as of `least` are still here. The replica may be being removed, or replaced by a snapshot.

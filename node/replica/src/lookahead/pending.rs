@@ -43,6 +43,8 @@ enum Effect {
     },
     /// Adds exactly these rows, which have this version of their table.
     Rows(SchemaVersion, CommittedAppend),
+    /// The write with this `_idx` changes the table's rows. How, is known once it is applied.
+    Rewrite(TableId, u64),
     /// How it changes these tables' rows is known once it is applied.
     Tables(Vec<TableId>),
 }
@@ -117,7 +119,7 @@ impl Pending {
         let later = self.entries.range(self.entries.partition_point(|entry| entry.index <= after)..);
         later.flat_map(|entry| match &entry.effect {
             Effect::Keys { events, .. } => events.as_slice(),
-            Effect::Rows(..) | Effect::Tables(_) => &[],
+            Effect::Rows(..) | Effect::Rewrite(..) | Effect::Tables(_) => &[],
         })
     }
 
@@ -166,7 +168,11 @@ impl Pending {
                 self.note(index, requests, changes, effect)
             }
             CommandBody::Rewrite(rewrite) | CommandBody::Upsert(rewrite, _) => {
-                self.note(index, vec![rewrite.part.key], changes, Effect::Tables(vec![rewrite.table]))
+                let row_index =
+                    if let LedgerEffect::Write(indexes) = effect { indexes.first().copied().flatten() } else { None };
+                let effect = row_index
+                    .map_or_else(|| Effect::Tables(vec![rewrite.table]), |it| Effect::Rewrite(rewrite.table, it));
+                self.note(index, vec![rewrite.part.key], changes, effect)
             }
             CommandBody::DropTable(table) => self.note(index, Vec::new(), changes, Effect::Tables(vec![table])),
             CommandBody::Empty => {
@@ -260,6 +266,7 @@ impl Pending {
         tables: &[TableId],
         upto: LogIndex,
         can_read: impl Fn(TableId, SchemaVersion) -> bool,
+        sees: impl Fn(TableId, u64) -> bool,
     ) -> TableChanges {
         let mut changes = TableChanges { applied: self.applied.unwrap_or_default().min(upto), appends: Vec::new() };
         for Entry { index, effect, .. } in self.entries.iter().take_while(|entry| entry.index <= upto) {
@@ -270,6 +277,7 @@ impl Pending {
                     false
                 }
                 Effect::Rows(..) => true,
+                Effect::Rewrite(table, row_index) => tables.contains(table) && sees(*table, *row_index),
                 Effect::Tables(changed) => changed.iter().any(|table| tables.contains(table)),
                 Effect::Keys { .. } => false,
             };

@@ -1,6 +1,7 @@
 use proptest::collection::vec;
 use proptest::prelude::*;
 use raftduck_model::kv::{Change, Changes, Compare, Expected, KeyValues, Transaction, with_lease};
+use raftduck_model::ledger::{LedgerCommand, LedgerOp, PartWrite};
 use raftduck_model::{Append, BodyDigest, CommandBody, Part, Rewrite, RowIds};
 
 use super::*;
@@ -42,7 +43,7 @@ fn pending(bodies: impl IntoIterator<Item = CommandBody>) -> Pending {
 
 /// What has to be applied for a query of the table, and which entries it reads from the log.
 fn needs(pending: &Pending, table: u32, upto: u64, can_read: bool) -> (u64, Vec<u64>) {
-    let changes = pending.table_changes(&[TableId(table)], LogIndex(upto), |_, _| can_read);
+    let changes = pending.table_changes(&[TableId(table)], LogIndex(upto), |_, _| can_read, |_, _| true);
     (changes.applied.0, changes.appends.iter().map(|append| append.index.0).collect())
 }
 
@@ -57,6 +58,22 @@ fn a_query_needs_only_the_entries_of_its_tables() {
     assert_eq!(needs(&pending, 1, 16, true), (13, vec![15]));
     pending.forget(LogIndex(14));
     assert_eq!(needs(&pending, 2, 16, true), (14, vec![16]));
+}
+
+#[test]
+fn a_query_does_not_wait_for_a_rewrite_that_its_snapshot_lacks() {
+    let mut pending = pending([]);
+    for index in 11..=12 {
+        let op =
+            LedgerOp::Write { table: TableId(1), parts: vec![PartWrite { writer: None, bytes: 0, deletes: true }] };
+        let ledger = Some(LedgerCommand { stamp: Stamp::FIRST.plus(index), op });
+        let command = Command { time: LogTime(index), ledger, body: rewrite(1, index.into()) };
+        pending.preview(LogIndex(index), Some(command), &KeyValues::default(), |_| false);
+    }
+    for index in 10..=12 {
+        let sees = |_, row_index| row_index <= Stamp::FIRST.plus(index).last_row_index();
+        assert_eq!(pending.table_changes(&[TableId(1)], LogIndex(12), |_, _| true, sees).applied, LogIndex(index));
+    }
 }
 
 #[test]

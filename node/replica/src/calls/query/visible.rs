@@ -54,7 +54,7 @@ impl VisibleWrites {
         deadline: Instant,
     ) -> Result<Self, Vec<GroupId>> {
         wait_for_each(member, groups, &bounds, deadline, LocalReplica::wait_previewed).await?;
-        let mut changes = table_changes(groups, statement, &bounds);
+        let mut changes = table_changes(groups, statement, &bounds, &visibility);
         for TableChanges { appends, .. } in changes.values_mut().filter(|_| !visibility.is_speculative) {
             for CommittedAppend { table, partition, parts, .. } in appends.iter_mut() {
                 parts.retain(|(_, (row_index, _))| visibility.sees(*table, *partition, *row_index));
@@ -116,15 +116,22 @@ impl VisibleWrites {
     }
 }
 
-fn table_changes(groups: &[LocalReplica], statement: &Statement, bounds: &Indexes) -> BTreeMap<GroupId, TableChanges> {
+fn table_changes(
+    groups: &[LocalReplica],
+    statement: &Statement,
+    bounds: &Indexes,
+    visibility: &Visibility,
+) -> BTreeMap<GroupId, TableChanges> {
     let tables: Vec<TableId> = statement.tables.iter().map(|table| table.id).chain(statement.watched.clone()).collect();
     let can_read = |id, version| {
         let mut named = statement.tables.iter().filter(|table| table.id == id).peekable();
         named.peek().is_some()
             && named.all(|table| table.version == version && table.time_travel.is_none() && !table.is_provisional())
     };
+    let needs_all = visibility.is_speculative || statement.tables.iter().any(|table| table.time_travel.is_some());
     let of = |local: &LocalReplica| {
-        Some((local.id(), local.rows.as_ref()?.table_changes(&tables, *bounds.get(&local.id())?, can_read)))
+        let sees = |table, row_index| needs_all || visibility.sees(table, PartitionId(local.id().0), row_index);
+        Some((local.id(), local.rows.as_ref()?.table_changes(&tables, *bounds.get(&local.id())?, can_read, sees)))
     };
     groups.iter().filter_map(of).collect()
 }
