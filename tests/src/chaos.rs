@@ -134,7 +134,7 @@ pub async fn run(config: ChaosConfig) -> Result<()> {
     // If all stores are killed, they may forget changes that a watcher has yet to see.
     let counted = run.counters.stop().await;
     run.fault(Fault::KillAll).await.with_context(|| run.cluster.logs())?;
-    run.balance_leaders().await?;
+    run.balance_leaders().await.with_context(|| run.cluster.logs())?;
 
     let Run {
         cluster,

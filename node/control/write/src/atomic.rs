@@ -4,6 +4,7 @@
 //! and small inserts share one.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use parking_lot::Mutex;
 use raftduck_cluster::control::Control;
@@ -17,8 +18,9 @@ use tokio::time::Instant;
 
 use crate::key;
 
-/// Before so many parts are sent under a key, it is looked up. Each replica would have to undo those of a retry.
+/// Before so many parts or bytes are sent under a key, it is looked up. Each replica would have to undo those of a retry.
 const LOOKUP_PARTS: usize = 4;
+const LOOKUP_BYTES: usize = 64 << 10;
 
 pub(crate) struct Request<'a> {
     pub table: &'a Table,
@@ -41,6 +43,7 @@ pub(crate) struct Atomic<'a> {
     pub start: Savepoint,
     progress: Mutex<Progress>,
     turn: Mutex<Turn>,
+    is_looked_up: AtomicBool,
 }
 
 /// How much of a request's writes some parts are.
@@ -76,7 +79,15 @@ impl<'a> Atomic<'a> {
         let transaction = request.within.clone().unwrap_or_else(own);
         transaction.undo_failed(request.deadline).await?;
         let (start, progress) = (transaction.savepoint(), Mutex::new(Progress::Unsent));
-        Ok(Self { control, request, transaction, start, progress, turn: Mutex::default() })
+        Ok(Self {
+            control,
+            request,
+            transaction,
+            start,
+            progress,
+            turn: Mutex::default(),
+            is_looked_up: AtomicBool::new(false),
+        })
     }
 
     pub(crate) fn spread(&self) -> Spread {
@@ -105,6 +116,7 @@ impl<'a> Atomic<'a> {
         if self.request.key.is_none() {
             return Ok(None);
         }
+        self.is_looked_up.store(true, Relaxed);
         let (_, CommitKey { home, key, body }) = self.commit_key(self.request.spread.home);
         match self.control.router.committed(home, key, self.request.deadline).await.map_err(WriteError::Unwritten)? {
             None => Ok(None),
@@ -124,18 +136,25 @@ impl<'a> Atomic<'a> {
         let Request { table, key, spread, deadline, .. } = self.request;
         // The key's home has to remember the entry, and counts only its new rows.
         let suits_key = |part: &Part| key.is_none() || part.partition == spread.home && part.gone.is_empty();
-        if extent == Extent::Whole && self.is_alone() && self.transaction.id().is_none() {
-            let outcomes = match parts.as_slice() {
-                [part] if suits_key(part) => self.append_committing(mode, part.clone()).await?.map(|it| vec![it]),
-                parts => self.append_in_group(mode, parts).await?,
-            };
-            if let Some(outcomes) = outcomes {
-                return Ok(outcomes);
-            }
-            if parts.len() >= LOOKUP_PARTS && self.earlier().await?.is_some() {
-                *self.progress.lock() = Progress::Duplicate;
-                return Ok(vec![Ok(WrittenPart::default()); parts.len()]);
-            }
+        let is_first = self.is_alone() && self.transaction.id().is_none();
+        let is_whole = is_first && extent == Extent::Whole;
+        let only = parts.first().filter(|part| is_whole && parts.len() == 1 && suits_key(part));
+        if is_whole
+            && only.is_none()
+            && let Some(outcomes) = self.append_in_group(mode, &parts).await?
+        {
+            return Ok(outcomes);
+        }
+        let is_large =
+            parts.len() >= LOOKUP_PARTS || parts.iter().map(|part| part.data.len()).sum::<usize>() > LOOKUP_BYTES;
+        if is_first && is_large && !self.is_looked_up.load(Relaxed) && self.earlier().await?.is_some() {
+            *self.progress.lock() = Progress::Duplicate;
+            return Ok(vec![Ok(WrittenPart::default()); parts.len()]);
+        }
+        if let Some(part) = only
+            && let Some(outcome) = self.append_committing(mode, part.clone()).await?
+        {
+            return Ok(vec![outcome]);
         }
         if !parts.is_empty() {
             *self.progress.lock() = Progress::Uncommitted;

@@ -28,9 +28,6 @@ pub use self::remember::remember;
 use crate::atomic::{Atomic, Done, Extent, Request, is_transient};
 use crate::{key, legacy};
 
-/// Before more bytes than these are sent under a key, it is looked up.
-const LOOKUP_BYTES: usize = 64 << 10;
-
 #[derive(Clone)]
 pub struct Write<'a> {
     pub target: Target,
@@ -200,11 +197,6 @@ async fn send(
     parts: &[Part],
     receipt: Option<&Receipt<'_>>,
 ) -> Result<Done, WriteError> {
-    if parts.iter().map(|part| part.data.len()).sum::<usize>() > LOOKUP_BYTES
-        && let Some(done) = atomic.earlier().await?
-    {
-        return Ok(done);
-    }
     // A receipt names the rows by their transaction.
     let extent = if receipt.is_some() { Extent::Piece } else { Extent::Whole };
     let outcomes = atomic.append(WriteMode { if_current: true, alone: false, ..mode }, parts.to_vec(), extent).await;
