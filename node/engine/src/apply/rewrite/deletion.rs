@@ -31,6 +31,7 @@ pub(super) struct Deletion {
     /// What the SQL reads as `gone`.
     listed: Option<RecordBatch>,
     rows: usize,
+    is_spanned: bool,
 }
 
 /// Which rows of a deletion a statement is about.
@@ -52,7 +53,7 @@ impl Deletion {
     /// None if the ids are no spans.
     pub(super) fn of_spans(table: TableId, part: PartitionId, ids: &RowIds, deleted_by: u64) -> Option<Self> {
         let (condition, deleted_by) = (ids.span_condition()?, deleted_by.to_string());
-        Some(Self { table, parts: vec![part], condition, deleted_by, listed: None, rows: ids.rows() })
+        Some(Self { table, parts: vec![part], condition, deleted_by, listed: None, rows: ids.rows(), is_spanned: true })
     }
 
     /// The rows are sorted, and each is there once. None without rows.
@@ -73,7 +74,7 @@ impl Deletion {
                 (condition, "gone.c3".to_owned(), Some(columns(rows)?))
             }
         };
-        Ok(Some(Self { table, parts, condition, deleted_by, listed, rows: rows.len() }))
+        Ok(Some(Self { table, parts, condition, deleted_by, listed, rows: rows.len(), is_spanned: false }))
     }
 
     /// Deletes the rows, and returns how many existed. A wrong hint only costs time.
@@ -99,7 +100,8 @@ impl Deletion {
 
     fn delete_rows(&self, connection: &Connection, shape: TableShape, hint: Option<&SortHint>) -> Result<usize, Fault> {
         let delete = self.delete_sql(Kind::Rows, hint);
-        if shape.has_past && !shape.has_padding && past::can_move(self.rows, shape.columns) {
+        // Spans need no join, so to scan them twice is faster than RETURNING.
+        if !self.is_spanned && shape.has_past && !shape.has_padding && past::can_move(self.rows, shape.columns) {
             let moved = past::moving(self.table, &delete, &self.deleted_by);
             return self.execute(connection, &format!("{moved} {}", self.source("deleted", Kind::Rows, None)), hint);
         }
