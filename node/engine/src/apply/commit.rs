@@ -79,7 +79,7 @@ impl Applier {
                 let ((), committed) = shared.commit(connection, || {
                     rewrites.iter_mut().try_for_each(|rewrite| rewrite.delete_by_key(connection))?;
                     write::insert(connection, catalog, &plan)?;
-                    rewrites.iter().try_for_each(|rewrite| rewrite.delete_by_id(connection))?;
+                    rewrites.iter().try_for_each(|rewrite| rewrite.delete_by_id(connection, catalog))?;
                     shared.check_memory(connection, plan.bytes())
                 })?;
                 note(journal);

@@ -15,10 +15,10 @@ use std::sync::Arc;
 
 use duckdb::Connection;
 use raftduck_model::table::HIDDEN_COLUMNS;
-use raftduck_model::{LogIndex, PartitionId, RowIds, TableId};
+use raftduck_model::{LogIndex, PartitionId, RowIds, Table, TableId};
 use raftduck_txn::Effect;
 
-use self::deletion::{Deletion, ListedRow, TableShape};
+use self::deletion::{Deletion, ListedRow};
 use self::key_check::Replaced;
 use self::sort_hint::SortHint;
 use self::table_rewrite::TableRewrite;
@@ -85,7 +85,11 @@ impl Applier {
         }
         let plan = self.plan(&decided);
         // A write that takes no effect leaves its idempotency key to later entries.
-        positions.into_iter().for_each(|position| assumed.outcomes[position] = plan.outcomes[position].clone());
+        for position in positions {
+            if is_written(&plan.outcomes[position]) || !matches!(decided[position].action, Action::Rows(_)) {
+                assumed.outcomes[position] = plan.outcomes[position].clone();
+            }
+        }
         if assumed.outcomes != plan.outcomes {
             return Err(Fault::Statement("they depend on each other's outcomes".into()));
         }
@@ -124,10 +128,9 @@ impl Applier {
         if has_past {
             self.create_past(table)?;
         }
-        let (has_padding, definition) = (self.catalog.learned.pads.are_in(table), Arc::clone(&physical.definition));
         Ok(TableRewrite {
-            shape: TableShape { has_past, has_padding, columns: stored_columns(physical) },
-            definition,
+            definition: Arc::clone(&physical.definition),
+            has_past,
             entries: writes.iter().map(|write| (write.entry.part, LogIndex(write.entry.id.index))).collect(),
             keys,
             deletions,
@@ -206,12 +209,11 @@ fn accepted_writes(entries: &[DecodedEntry], plan: &TransactionPlan) -> BTreeMap
     let mut tables = BTreeMap::<TableId, Vec<Write>>::new();
     for (position, entry) in entries.iter().enumerate() {
         let (Some(change), Some(table)) = (&entry.change, entry.action.table()) else { continue };
-        let ApplyOutcome::Parts(parts) = &plan.outcomes[position] else { continue };
         let index = match &plan.effects[position] {
             Effect::Write(indexes) => indexes.first().copied().flatten(),
             _ => Some(entry.id.index),
         };
-        if let ([PartOutcome::Written { .. }], Some(index)) = (parts.as_slice(), index) {
+        if let Some(index) = index.filter(|_| is_written(&plan.outcomes[position])) {
             let (entry, change, unsettled) = (entry.clone(), Arc::clone(change), Unsettled::of(plan, position, entry));
             tables.entry(table).or_default().push(Write { position, entry, change, index, unsettled });
         }
@@ -219,8 +221,12 @@ fn accepted_writes(entries: &[DecodedEntry], plan: &TransactionPlan) -> BTreeMap
     tables
 }
 
-fn stored_columns(physical: &PhysicalTable) -> usize {
-    physical.definition.columns.len() + HIDDEN_COLUMNS.len()
+fn is_written(outcome: &ApplyOutcome) -> bool {
+    matches!(outcome, ApplyOutcome::Parts(parts) if matches!(parts.as_slice(), [PartOutcome::Written { .. }]))
+}
+
+fn stored_columns(table: &Table) -> usize {
+    table.columns.len() + HIDDEN_COLUMNS.len()
 }
 
 /// The most blocks that DuckDB holds for these deleted rows. Rows of the same entry are stored together, or

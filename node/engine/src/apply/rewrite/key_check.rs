@@ -49,7 +49,7 @@ impl Applier {
         };
         let mut holders: BTreeMap<PartitionId, KeyHolders<'_>> = BTreeMap::new();
         if writes.iter().all(replaces)
-            && past::can_move(all.num_rows(), stored_columns(physical))
+            && past::can_move(all.num_rows(), stored_columns(table))
             && !self.catalog.learned.pads.are_in(table.id)
             && !self.held_by_deleting(table.id, 2 * all.num_rows() as u64)?.1
         {

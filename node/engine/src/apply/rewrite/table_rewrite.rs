@@ -9,14 +9,15 @@ use raftduck_model::{LogIndex, PartitionId, Table, TableId};
 
 use super::deletion::{Deletion, TableShape};
 use super::sort_hint::SortHint;
-use super::{OVERTAKEN, SPAN_DISCOUNT};
+use super::{OVERTAKEN, SPAN_DISCOUNT, stored_columns};
+use crate::apply::catalog::Catalog;
 use crate::apply::stored_keys;
 use crate::fault::Fault;
 use crate::store::shared::Shared;
 
 pub(in crate::apply) struct TableRewrite {
     pub(super) definition: Arc<Table>,
-    pub(super) shape: TableShape,
+    pub(super) has_past: bool,
     /// The entries that take effect.
     pub(super) entries: Vec<(PartitionId, LogIndex)>,
     /// See [`super::key_check::Replaced::keys`].
@@ -39,20 +40,22 @@ impl TableRewrite {
     /// Call it before the new rows are inserted.
     pub(in crate::apply) fn delete_by_key(&mut self, connection: &Connection) -> Result<(), Fault> {
         if let Some((keys, writes)) = &self.keys {
-            let writes = self.shape.has_past.then_some(writes.as_slice());
+            let writes = self.has_past.then_some(writes.as_slice());
             self.replaced = stored_keys::delete(connection, &self.definition, keys, writes)?;
         }
         Ok(())
     }
 
     /// Call it after the new rows are inserted, since it may delete some of them. Fails unless all rows exist.
-    pub(in crate::apply) fn delete_by_id(&self, connection: &Connection) -> Result<(), Fault> {
-        let mut found = 0;
+    pub(in crate::apply) fn delete_by_id(&self, connection: &Connection, catalog: &Catalog) -> Result<(), Fault> {
+        let (has_padding, columns) =
+            (catalog.learned.pads.are_in(self.definition.id), stored_columns(&self.definition));
+        let (shape, mut found) = (TableShape { has_past: self.has_past, has_padding, columns }, 0);
         for (deletion, hint) in &self.deletions {
             found += if self.is_large {
-                deletion.write_tombstones(connection, self.shape)?
+                deletion.write_tombstones(connection, shape)?
             } else {
-                deletion.delete(connection, self.shape, hint.as_ref())?
+                deletion.delete(connection, shape, hint.as_ref())?
             };
         }
         if found == self.listed + self.spanned { Ok(()) } else { Err(Fault::Statement(OVERTAKEN.into())) }

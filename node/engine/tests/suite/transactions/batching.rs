@@ -95,6 +95,16 @@ async fn an_update_of_a_row_that_an_unsettled_transaction_has_replaced_is_blocke
     replica.compare_with_one_that_is_behind().await;
 }
 
+#[tokio::test]
+async fn a_long_row_that_is_deleted_at_once_takes_its_padding_along() {
+    let mut replica = Replica::with_notes().await;
+    let op = LedgerOp::Write { table: notes().id, parts: vec![PartWrite { writer: None, bytes: 1, deletes: false }] };
+    replica.add_stamped(op, append(&notes(), vec![part(0, &batch(0..1, 1, 10_000))])).await;
+    assert!(replica.count("t2").await > 1, "it has no padding");
+    replica.rewrite(None, 1, replica.id_of(notes(), 0).await, None).await;
+    replica.compare_with_one_that_is_behind().await;
+}
+
 #[derive(Clone, Debug)]
 enum Step {
     Upsert(OnConflict),
