@@ -128,7 +128,9 @@ fn table_changes(
         named.peek().is_some()
             && named.all(|table| table.version == version && table.time_travel.is_none() && !table.is_provisional())
     };
-    let needs_all = visibility.is_speculative || statement.tables.iter().any(|table| table.time_travel.is_some());
+    let needs_all = visibility.is_speculative
+        || visibility.is_stale
+        || statement.tables.iter().any(|table| table.time_travel.is_some());
     let of = |local: &LocalReplica| {
         let sees = |table, row_index| needs_all || visibility.sees(table, PartitionId(local.id().0), row_index);
         Some((local.id(), local.rows.as_ref()?.table_changes(&tables, *bounds.get(&local.id())?, can_read, sees)))
