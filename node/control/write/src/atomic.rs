@@ -149,6 +149,8 @@ impl<'a> Atomic<'a> {
             parts.len() >= LOOKUP_PARTS || parts.iter().map(|part| part.data.len()).sum::<usize>() > LOOKUP_BYTES;
         if is_first && is_large && !self.is_looked_up.load(Relaxed) && self.earlier().await?.is_some() {
             *self.progress.lock() = Progress::Duplicate;
+        }
+        if *self.progress.lock() == Progress::Duplicate {
             return Ok(vec![Ok(WrittenPart::default()); parts.len()]);
         }
         if let Some(part) = only
