@@ -11,6 +11,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use raftduck_wire::client::{Client, ClientError, Rows, RowsOptions};
 use raftduck_wire::http::{DdlAnswer, SqlRequest, media};
+use tokio::sync::RwLock;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
@@ -36,6 +37,8 @@ pub struct Alterations {
 #[derive(Debug, Default)]
 struct Shared {
     stopped: AtomicBool,
+    /// Held exclusively during a pause.
+    running: RwLock<()>,
     batches: AtomicU64,
     /// The conversions that were sent, and those that were acknowledged.
     begun: AtomicU64,
@@ -62,6 +65,12 @@ impl Alterations {
             Some(ended) = self.clients.join_next() => ended?.map(drop),
             waited = wait::until("the column's type is changed", 2 * TIMEOUT, converted) => waited,
         }
+    }
+
+    /// No client begins a write or a change during `work`.
+    pub async fn paused<T>(&self, work: impl Future<Output = T>) -> T {
+        let _pause = self.shared.running.write().await;
+        work.await
     }
 
     /// Stops the clients, and checks every batch and replica. Returns the number of conversions.
@@ -95,6 +104,7 @@ impl Alterations {
 async fn write(client: Client, shared: Arc<Shared>) -> Result<Vec<Written>> {
     let mut written = Vec::new();
     while !shared.stopped.load(SeqCst) {
+        drop(shared.running.read().await);
         let (batch, before) = (shared.batches.fetch_add(1, SeqCst), shared.done.load(SeqCst));
         insert(&client, batch).await?;
         written.push((batch, before..=shared.begun.load(SeqCst)));
@@ -114,6 +124,7 @@ async fn insert(client: &Client, batch: u64) -> Result<()> {
 
 async fn alter(controls: Vec<Client>, pause: Duration, shared: Arc<Shared>) -> Result<Vec<Written>> {
     for step in (1..=MAX_CONVERSIONS).take_while(|_| !shared.stopped.load(SeqCst)) {
+        drop(shared.running.read().await);
         let (client, key) = (&controls[step as usize % controls.len()], format!("alter-{step}"));
         let kind = ["BIGINT", "VARCHAR", "DOUBLE"][step as usize % 3];
         ddl(client, &format!("ALTER TABLE altered RENAME label{} TO label{step}", step - 1), &key).await?;

@@ -340,11 +340,12 @@ impl Run {
     }
 
     /// A worker that is behind gets no leaders, and the load does not wait for it. So it may need a pause to catch up.
+    /// Above all, it applies schema changes no faster than the others.
     async fn balance_leaders(&self) -> Result<()> {
         let balanced = || self.cluster.wait_for_balanced_leaders();
         match tokio::time::timeout(CATCH_UP_TIME, balanced()).await {
             Ok(result) => result,
-            Err(_) => self.load.paused(balanced()).await,
+            Err(_) => self.load.paused(self.alterations.paused(balanced())).await,
         }
     }
 
