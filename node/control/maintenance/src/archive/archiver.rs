@@ -139,7 +139,8 @@ impl Archiver<'_> {
                 _ => {}
             }
             pause = match (&error, &self.record.error) {
-                (None, _) => self.config.interval,
+                // A point ages until the next round ends. So under load, rounds begin earlier, and are shorter.
+                (None, _) => self.config.interval - began.elapsed().min(self.config.interval / 2),
                 (Some(_), None) => RETRY_PAUSE,
                 (Some(_), Some(_)) => 2 * pause,
             }
