@@ -30,6 +30,8 @@ pub struct Stats {
     pub entries: u64,
     /// Entries that were written again so that an old segment could be removed.
     pub relocated: u64,
+    /// The size of the records and payloads that were synced.
+    pub written_bytes: u64,
     /// Frames that were synced.
     pub syncs: u64,
     /// The time that these syncs took, in microseconds.

@@ -163,7 +163,9 @@ impl Writer {
         for (entry, length, location) in written {
             state.set_location(entry, length, location);
         }
-        state.queue.bytes -= batch.requests.iter().map(Request::bytes).sum::<u64>();
+        let bytes = batch.requests.iter().map(Request::bytes).sum::<u64>();
+        state.queue.bytes -= bytes;
+        state.stats.written_bytes += bytes;
         state.stats.syncs += 1;
         state.stats.sync_micros += took.as_micros() as u64;
         state.stats.relocated += batch.relocated.len() as u64;

@@ -8,7 +8,7 @@ use crate::volume::space;
 
 /// The current statistics. Blocks while the file system is asked for its free space.
 pub(crate) fn figures(store: &Store) -> FiguresResponse {
-    let engine = store.engine.stats();
+    let (engine, log) = (store.engine.stats(), store.member.wal.stats());
     // If the file system does not answer, the other statistics are still useful.
     let (volume_bytes, free_bytes) = space::bytes(&store.records.folder).unwrap_or_default();
     let mut lag = Vec::new();
@@ -23,7 +23,8 @@ pub(crate) fn figures(store: &Store) -> FiguresResponse {
     }
     FiguresResponse {
         rows_bytes: engine.file_bytes,
-        log_bytes: store.member.wal.stats().disk_bytes,
+        log_bytes: log.disk_bytes,
+        written_bytes: log.written_bytes,
         volume_bytes,
         free_bytes,
         queries: u32::try_from(engine.running_queries).unwrap_or(u32::MAX),
