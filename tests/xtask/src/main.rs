@@ -6,6 +6,7 @@ mod console;
 mod cycles;
 mod docs;
 mod drivers;
+mod features;
 mod fuzz;
 mod help;
 mod http;
@@ -234,7 +235,10 @@ fn main() -> Result<()> {
             cargo(["fmt", "--all", "--check", "--manifest-path", fuzz::MANIFEST]).run()
         }
         Task::Cycles => cycles::check(),
-        Task::Build => cargo(["build", "--release", "--workspace", "--lib", "--bins", "--tests"]).run(),
+        Task::Build => {
+            features::check()?;
+            cargo(["build", "--release", "--workspace", "--lib", "--bins", "--tests"]).run()
+        }
         Task::Clippy => {
             let clippy = cargo(["clippy", "--workspace", "--all-targets", "--", "-D", "warnings"]);
             run_in_own_target(clippy)
