@@ -1,7 +1,7 @@
-//! Divides waiting entries into as few transactions as possible, since each statement takes milliseconds.
+//! Divides waiting entries into few transactions, since each statement takes milliseconds.
 //!
 //! Only a partition's own entries have an order. So one whose next entry cannot join a transaction waits for the next,
-//! while the others go on. A replica that is behind thus needs far fewer transactions than the others have taken.
+//! while the others go on. Changes of a table's schema or history, and deletions of spans, each take one of their own.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet, VecDeque};
 use std::mem::take;
@@ -48,9 +48,8 @@ struct NextTransaction {
     tables: BTreeMap<TableId, WriteKind>,
     /// The piece of failed entries that these entries belong to. None for entries that have not failed before.
     piece: Option<(PartitionId, u64)>,
-    /// The partitions with entries that undo writes, and those with rewrites. No partition is in both.
+    /// The partitions with entries that undo writes. These have no rewrites.
     undoing: BTreeSet<PartitionId>,
-    rewriting: BTreeSet<PartitionId>,
     /// The idempotency keys of the rewrites, the decoded size of their new rows, and the rows that they delete.
     requests: HashSet<(PartitionId, KeyDigest)>,
     rewritten_bytes: usize,
@@ -78,7 +77,7 @@ impl NextTransaction {
             Some(change) => {
                 !self.undoing.contains(&entry.part) && !self.requests.contains(&(entry.part, change.request))
             }
-            None => !is_undo(entry) || !self.rewriting.contains(&entry.part),
+            None => !is_undo(entry) || self.requests.iter().all(|(part, _)| *part != entry.part),
         };
         self.entries.is_empty()
             || piece == self.piece && suits_partition && kind.is_none_or(|kind| *kind == WriteKind::of(entry))
@@ -92,7 +91,6 @@ impl NextTransaction {
             self.bytes += table_bytes(table) as usize;
         }
         if let Some(change) = &entry.change {
-            self.rewriting.insert(entry.part);
             self.requests.insert((entry.part, change.request));
             self.rewritten_bytes += entry.action.bytes();
             self.deleted_rows += change.gone.rows();
