@@ -6,6 +6,7 @@
 pub mod archive_status;
 pub mod catalog;
 pub mod control;
+mod figures;
 mod insert_queue;
 pub mod keys;
 pub mod lease;

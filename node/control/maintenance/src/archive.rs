@@ -12,6 +12,7 @@ use tokio::time::{Instant, sleep};
 
 mod archiver;
 mod connection;
+mod pace;
 mod shared_state;
 mod snapshot;
 

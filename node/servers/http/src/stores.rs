@@ -1,31 +1,19 @@
 //! `GET /v1/stores`: the sizes and the current load of each store, as it reports them.
 
 use std::collections::{BTreeMap, HashMap};
-use std::time::Duration;
 
 use axum::extract::State;
 use axum::response::Response;
-use futures::future::join_all;
 use raftduck_control::caller::Role;
 use raftduck_model::{GroupId, StoreId};
 use raftduck_wire::http::{StoreFigures, StoresAnswer};
-use raftduck_wire::proto::store::{FiguresRequest, FiguresResponse};
-use tokio::time::timeout;
+use raftduck_wire::proto::store::FiguresResponse;
 
 use super::openapi::Operation;
 use super::{App, json};
 
-/// Stores that take longer are left out, so that the others can be shown.
-const PATIENCE: Duration = Duration::from_secs(1);
-
 pub(super) async fn stores(State(app): State<App>) -> Response {
-    let view = app.control.view();
-    let asked = view.connected().filter_map(|store| Some((store, app.control.stores.client(store)?)));
-    let asked = asked.map(|(store, mut client)| async move {
-        let answer = timeout(PATIENCE, client.figures(FiguresRequest {})).await.ok()?;
-        Some((store, answer.ok()?.into_inner()))
-    });
-    json(&answer(join_all(asked).await.into_iter().flatten().collect()))
+    json(&answer(app.control.figures().await))
 }
 
 /// Adds the followers' lag, which only leaders know, to the followers' own reports.

@@ -20,6 +20,7 @@ use tracing::{info, warn};
 use uuid::Uuid;
 
 use super::connection::Failures;
+use super::pace::Pace;
 use super::{RETRY_PAUSE, catch_up, cluster, shared_state};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -129,7 +130,7 @@ struct Archiver<'a> {
 impl Archiver<'_> {
     /// Ends with a round that began after `stop`.
     async fn run(mut self, stop: &CancellationToken) {
-        let mut pause = RETRY_PAUSE;
+        let (mut pace, mut retry_pause) = (Pace::new(self.config.interval), RETRY_PAUSE);
         loop {
             let (began, is_last) = (Instant::now(), stop.is_cancelled());
             let error = self.round().boxed().await.err().map(|error| error.to_string());
@@ -138,13 +139,7 @@ impl Archiver<'_> {
                 (None, Some(_)) => info!("archiving works again"),
                 _ => {}
             }
-            pause = match (&error, &self.record.error) {
-                // A point ages until the next round ends. So under load, rounds begin earlier, and are shorter.
-                (None, _) => self.config.interval - began.elapsed().min(self.config.interval / 2),
-                (Some(_), None) => RETRY_PAUSE,
-                (Some(_), Some(_)) => 2 * pause,
-            }
-            .min(self.config.interval);
+            let has_failed = error.is_some();
             self.record.error = error;
             *self.control.archive.record.lock() = self.record.clone();
             // If this fails, other gateways show an older state.
@@ -152,7 +147,14 @@ impl Archiver<'_> {
             if is_last {
                 return;
             }
-            stop.run_until_cancelled(sleep_until(began + pause)).await;
+            if has_failed {
+                let pause = retry_pause.min(self.config.interval);
+                stop.run_until_cancelled(sleep_until(began + pause)).await;
+                retry_pause = 2 * pause;
+            } else {
+                stop.run_until_cancelled(pace.wait(self.control, began)).await;
+                retry_pause = RETRY_PAUSE;
+            }
         }
     }
 
