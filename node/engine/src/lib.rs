@@ -20,6 +20,7 @@ mod scratch;
 mod snapshot;
 mod spill;
 mod store;
+mod streaming;
 pub mod system_memory;
 mod system_tables;
 mod time_zone;
