@@ -1,7 +1,6 @@
 //! `raftduck bench`: gives a benchmark the cluster that it measures.
 
 use std::convert::identity;
-use std::num::NonZeroU16;
 
 use raftduck_bench::{BackupBaseline, BackupOptions, Benchmark, Scale, ScaleOptions, Target};
 use raftduck_engine::resources::Machine;
@@ -9,7 +8,6 @@ use raftduck_engine::resources::Machine;
 use crate::cli::LocalOptions;
 use crate::cli::bench::{BenchCommand, On, ScaleClusters};
 use crate::local::supervisor::{ClusterPlan, LocalCluster, REPLICAS};
-use crate::machine::ResourceShares;
 use crate::{client, local, machine, shutdown};
 
 pub(crate) async fn run(command: BenchCommand) -> anyhow::Result<()> {
@@ -45,12 +43,8 @@ async fn scale(options: &ScaleOptions, clusters: &ScaleClusters) -> anyhow::Resu
     let folder = tempfile::Builder::new().prefix("raftduck-bench-").tempdir()?;
     let memory = clusters.memory.map_or_else(|| Machine::current().memory_bytes / 2, |memory| memory.0);
     let scale = Scale::prepare(options, folder.path(), memory / 2, machine::cores().get().into())?;
-    let one_thread = |plan: ClusterPlan| ClusterPlan {
-        shares: ResourceShares { threads: NonZeroU16::MIN, ..plan.shares },
-        ..without_cache(plan)
-    };
     for workers in &options.workers {
-        on_new_cluster(&clusters.with(*workers), one_thread, async |target, _| scale.measure(target).await).await?;
+        on_new_cluster(&clusters.with(*workers), without_cache, async |target, _| scale.measure(target).await).await?;
     }
     Ok(())
 }

@@ -4,6 +4,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, ensure};
+use arrow::array::RecordBatch;
 use arrow::compute::concat_batches;
 use raftduck_engine::plain::PlainDuckDb;
 use raftduck_model::ident::quote;
@@ -44,18 +45,14 @@ impl Dataset {
             let (mut from, mut sending) = (0, JoinSet::new());
             loop {
                 let to = from + batch_rows;
-                let batches = self
-                    .plain
-                    .query(&format!("SELECT * FROM {} WHERE rowid >= {from} AND rowid < {to}", quote(name)))?;
-                let schema = batches.first().context("a result without columns")?.schema();
-                let batch = concat_batches(&schema, &batches)?;
+                let batch =
+                    self.rows(&format!("SELECT * FROM {} WHERE rowid >= {from} AND rowid < {to}", quote(name)))?;
                 if batch.num_rows() == 0 {
                     break;
                 }
                 loaded += batch.num_rows() as u64;
-                let rows = Rows { body: raftduck_terminal::encode_ipc(&batch)?, content_type: media::ARROW };
                 let (client, table) = (client.clone(), name.clone());
-                sending.spawn(async move { client.insert(&table, &rows, &RowsOptions::default()).await });
+                sending.spawn(async move { insert(&client, &table, &batch).await });
                 while sending.len() >= MAX_REQUESTS {
                     sending.join_next().await.transpose()?.transpose()?;
                 }
@@ -68,11 +65,29 @@ impl Dataset {
         Ok(loaded)
     }
 
+    /// Adds a copy of the largest table's first row, in the single DuckDB and in the cluster.
+    pub(crate) async fn write_row(&self, client: &Client) -> anyhow::Result<()> {
+        let largest = self.text("SELECT table_name FROM duckdb_tables() ORDER BY estimated_size DESC")?;
+        let name = largest.context("DuckDB has no table")?;
+        let first = format!("SELECT * FROM {} WHERE rowid = 0", quote(&name));
+        self.plain.execute(&format!("INSERT INTO {} {first}", quote(&name)))?;
+        insert(client, &name, &self.rows(&first)?).await
+    }
+
+    fn rows(&self, sql: &str) -> anyhow::Result<RecordBatch> {
+        let batches = self.plain.query(sql)?;
+        Ok(concat_batches(&batches.first().context("a result without columns")?.schema(), &batches)?)
+    }
+
+    /// The first value of a result.
+    fn text(&self, sql: &str) -> anyhow::Result<Option<String>> {
+        Ok(TextTable::from_batches(&self.plain.query(sql)?)?.rows.into_iter().flatten().next())
+    }
+
     /// Creates a table in the cluster with the columns that it has in the single DuckDB.
     async fn create(&self, client: &Client, name: &str, key: Option<&str>, is_replicated: bool) -> anyhow::Result<()> {
         let sql = format!("SELECT sql FROM duckdb_tables() WHERE table_name = '{}'", name.replace('\'', "''"));
-        let made = TextTable::from_batches(&self.plain.query(&sql)?)?.rows.pop().and_then(|mut row| row.pop());
-        let made = made.with_context(|| format!("DuckDB has no table {name}"))?;
+        let made = self.text(&sql)?.with_context(|| format!("DuckDB has no table {name}"))?;
         let by = match key {
             _ if is_replicated => " WITH (replicated)".to_owned(),
             Some(key) => format!(" PARTITIONED BY ({})", quote(key)),
@@ -81,6 +96,12 @@ impl Dataset {
         client.ddl(&format!("{}{by}", made.trim_end_matches(';'))).await?;
         Ok(())
     }
+}
+
+async fn insert(client: &Client, table: &str, batch: &RecordBatch) -> anyhow::Result<()> {
+    let rows = Rows { body: raftduck_terminal::encode_ipc(batch)?, content_type: media::ARROW };
+    client.insert(table, &rows, &RowsOptions::default()).await?;
+    Ok(())
 }
 
 /// The names and texts of the queries in a folder: those in `only`, or all if that is empty.

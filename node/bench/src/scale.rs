@@ -4,8 +4,7 @@
 //! query lasts at least as long as its busiest worker plus the gateway. The speed-up is one DuckDB's CPU time over that
 //! sum. Wall time confirms it, while each process is limited to the same small part of a core.
 //!
-//! Each DuckDB has one thread. A thread that streams a result spins while it waits for another, which would add CPU time
-//! whenever that one waits for a shared core.
+//! Each DuckDB has its default threads, and a row is written before each query.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -124,7 +123,6 @@ impl<'a> Scale<'a> {
             ensure!(names.contains(&wanted.as_str()), "there is no query {wanted:?}, only {}", names.join(", "));
         }
         queries.retain(|(name, _)| options.queries.is_empty() || options.queries.contains(name));
-        dataset.plain.execute("SET threads = 1")?;
         let processes = f64::from(options.workers.iter().max().map_or(1, |workers| workers + 1));
         print_line!("CPU times. Speed-up: one DuckDB's, over the busiest worker's plus the gateway's.");
         Ok(Self { options, dataset, queries, quota: (QUOTAS_FRACTION * threads as f64 / processes).min(1.0) })
@@ -171,6 +169,7 @@ impl<'a> Scale<'a> {
         for (name, sql) in &self.queries {
             let mut times = Vec::new();
             for _ in 0..self.options.runs {
+                self.dataset.write_row(client).await?;
                 let began = Instant::now();
                 answer(client, sql).await.with_context(|| format!("asking {name} under a quota"))?;
                 times.push(began.elapsed());
@@ -184,6 +183,7 @@ impl<'a> Scale<'a> {
     async fn cost(&self, client: &Client, target: &Target, sql: &str) -> anyhow::Result<Cost> {
         let (mut costs, mut single) = (Vec::new(), Vec::new());
         for _ in 0..self.options.runs {
+            self.dataset.write_row(client).await?;
             let before = usage::own_seconds();
             let expected = self.dataset.plain.query(sql).context("in one DuckDB")?;
             single.push(Duration::from_secs_f64(usage::own_seconds() - before));
