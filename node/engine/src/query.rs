@@ -34,7 +34,7 @@ use arrow::datatypes::SchemaRef;
 use duckdb::Connection;
 use raftduck_model::{LogIndex, PartitionId};
 use tokio::sync::mpsc::error::TrySendError;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
 
 use crate::arrow_scan::ArrowScan;
 use crate::error::QueryError;
@@ -57,10 +57,9 @@ const MAX_WAITING_BATCHES: usize = 16;
 /// single rows are longer.
 const MIN_WAITING_BATCHES: usize = 4;
 
-/// Describes a query's result: its columns, and the state of the partitions that it was read from.
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// The state of the partitions that a query's result is read from.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ResultInfo {
-    pub schema: SchemaRef,
     /// The last entry of each partition that was applied when the rows were read. A partition without any entry is left
     /// out, and so is one that was removed.
     pub applied: BTreeMap<PartitionId, LogIndex>,
@@ -74,9 +73,12 @@ pub struct ResultInfo {
     pub is_filtered: bool,
 }
 
+/// Gets a result's columns when its first rows are ready. It is closed if the query fails before.
+type LateSchema = watch::Receiver<Option<SchemaRef>>;
+
 enum Message {
-    /// The result's columns, and the query's thread, which the reader wakes when the channel has room.
-    Start(SchemaRef, Thread),
+    /// The statement is prepared. The reader wakes the query's thread when the channel has room.
+    Start(LateSchema, Thread),
     /// The second field is what the rows reserve of [`Slots::unread_budget`], if anything.
     Batch(RecordBatch, Option<OwnedSemaphorePermit>),
     End {
@@ -88,10 +90,10 @@ enum Message {
 
 /// The result of a running query. Dropping it ends the query.
 pub struct QueryStream {
-    /// The result's columns, and the state that it was read from.
     pub info: ResultInfo,
     /// How long the query waited for a slot.
     pub queued: Duration,
+    schema: LateSchema,
     messages: mpsc::Receiver<Message>,
     thread: Thread,
     running: Arc<RunningQueries>,
@@ -100,6 +102,15 @@ pub struct QueryStream {
 }
 
 impl QueryStream {
+    /// The result's columns. Waits until its first rows are ready.
+    pub async fn schema(&mut self) -> Result<SchemaRef, QueryError> {
+        let known = self.schema.wait_for(Option::is_some).await.ok().and_then(|schema| schema.clone());
+        match known {
+            Some(schema) => Ok(schema),
+            None => Err(self.next().await.err().unwrap_or_else(unexpected_end)),
+        }
+    }
+
     /// The next rows, or `None` after the last. Use no rows before this has returned `None`: a query can fail half-way.
     ///
     /// # Errors
@@ -122,10 +133,7 @@ impl QueryStream {
             }
             Some(Message::Failed(error)) => Err(error),
             // The thread ended without sending the reason, so the query itself may know it.
-            Some(Message::Start(..)) | None => Err(self
-                .query
-                .ended()
-                .map_or_else(|| QueryError::Store("the query ended unexpectedly".into()), end_error)),
+            Some(Message::Start(..)) | None => Err(self.query.ended().map_or_else(unexpected_end, end_error)),
         }
     }
 
@@ -199,11 +207,11 @@ pub(crate) async fn start(
         Some(Message::Start(schema, thread)) => {
             // From here on, dropping the stream ends the query.
             std::mem::forget(end_on_drop);
-            let answered = ResultInfo { schema, applied, changed, without_rows, is_filtered };
-            Ok(QueryStream { info: answered, queued, messages, thread, running, query, ended: None })
+            let info = ResultInfo { applied, changed, without_rows, is_filtered };
+            Ok(QueryStream { info, queued, schema, messages, thread, running, query, ended: None })
         }
         Some(Message::Failed(error)) => Err(error),
-        _ => Err(QueryError::Store("the query ended unexpectedly".into())),
+        _ => Err(unexpected_end()),
     }
 }
 
@@ -310,6 +318,10 @@ impl Drop for InterruptOnDrop<'_> {
     }
 }
 
+fn unexpected_end() -> QueryError {
+    QueryError::Store("the query ended unexpectedly".into())
+}
+
 fn end_error(ended: EndReason) -> QueryError {
     match ended {
         EndReason::Deadline | EndReason::Dropped => QueryError::Timeout,
@@ -327,11 +339,13 @@ fn run(
     scans: &[&ArrowScan],
     output: &ResultSender,
 ) -> Result<(), QueryError> {
+    let (announce, announced) = watch::channel(None);
+    output.send(Message::Start(announced, std::thread::current()))?;
     let batches = prepared.statement.stream_arrow([])?;
     let schema = arrow_result::schema(&batches.get_schema(), &prepared.kinds);
     let mut coalescer = BatchCoalescer::new(Arc::clone(&schema), spec.max_rows);
     let mut unread = InterruptOnDrop(Some(connection));
-    output.send(Message::Start(schema, std::thread::current()))?;
+    announce.send_replace(Some(schema));
 
     for batch in batches {
         if let Some(full) = coalescer.add(batch?)? {

@@ -254,7 +254,7 @@ impl Store {
         self.0.shared.checkpoints.request_and_wait().await
     }
 
-    /// Runs one SELECT over the tables that it names, and returns once the columns of its result are known.
+    /// Runs one SELECT over the tables that it names, and returns once it is prepared.
     pub async fn query(&self, spec: QuerySpec) -> Result<QueryStream, QueryError> {
         query::start(self.shared(), self.connector(), &self.0.slots, spec).await
     }

@@ -196,7 +196,7 @@ impl QueryProcess {
         Ok(Some(self.frame(response_tag::ROWS).await?).filter(|values| !values.is_empty()))
     }
 
-    /// Runs the statement. Returns once the result's columns are known.
+    /// Runs the statement. Returns once its first rows are ready.
     pub async fn run(mut self) -> Result<ProcessAnswer, ProcessError> {
         self.write(request_tag::RUN, &[]).await?;
         let schema = batch::decode_schema(&self.frame(response_tag::SCHEMA).await?).map_err(broken)?;

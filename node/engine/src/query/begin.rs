@@ -79,7 +79,7 @@ pub(super) async fn with_given(
         let made = session.and_then(|session| session.with(&admitted.spec, most_bytes, admitted.query()));
         let _ = sender.send((made, admitted));
     });
-    made.await.map_err(|_| QueryError::Store("the query ended unexpectedly".into()))
+    made.await.map_err(|_| super::unexpected_end())
 }
 
 /// Opens a session over the current tables. This takes DuckDB's locks, and a checkpoint may wait for it, so it must not

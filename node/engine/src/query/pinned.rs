@@ -183,15 +183,9 @@ impl PinnedRead {
         drop(self.statements.send((sql, sender)));
         match messages.recv().await {
             Some(Message::Start(schema, thread)) => {
-                let info = ResultInfo {
-                    schema,
-                    applied: BTreeMap::new(),
-                    changed: BTreeMap::new(),
-                    without_rows: false,
-                    is_filtered: false,
-                };
+                let (info, queued) = (ResultInfo::default(), Duration::ZERO);
                 let (running, query) = (Arc::clone(&self.running), Arc::clone(&self.query));
-                Ok(QueryStream { info, queued: Duration::ZERO, messages, thread, running, query, ended: None })
+                Ok(QueryStream { info, queued, schema, messages, thread, running, query, ended: None })
             }
             Some(Message::Failed(error)) => Err(error),
             _ => Err(self.query.ended().map_or(QueryError::Closing, end_error)),

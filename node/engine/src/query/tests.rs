@@ -277,13 +277,8 @@ async fn a_reader_that_took_rows_does_not_count_as_stopped() {
     let (sender, messages) = mpsc::channel(1);
     assert!(sender.try_send(Message::Batch(RecordBatch::new_empty(Arc::clone(&schema)), None)).is_ok());
     let mut stream = QueryStream {
-        info: ResultInfo {
-            schema,
-            applied: BTreeMap::new(),
-            changed: BTreeMap::new(),
-            without_rows: false,
-            is_filtered: false,
-        },
+        info: ResultInfo::default(),
+        schema: watch::channel(Some(schema)).1,
         queued: Duration::ZERO,
         messages,
         thread: std::thread::current(),

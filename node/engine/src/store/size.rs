@@ -24,12 +24,11 @@ impl Store {
     ///
     /// The size of a large table is estimated from its first rows, so that the time does not grow with it.
     pub async fn table_bytes(&self, table: TableId) -> Result<u64, QueryError> {
+        if self.shared().schemas.stored_version(table).is_none() {
+            return Ok(0);
+        }
         let sql = size_query(&format!("store.main.{}", table.physical_name()), SAMPLED_SEGMENTS);
-        let mut answer = match self.query(QuerySpec::new(sql, Vec::new(), LONGEST)).await {
-            // No partition here has learned of the table yet.
-            Err(QueryError::Statement(_)) => return Ok(0),
-            answer => answer?,
-        };
+        let mut answer = self.query(QuerySpec::new(sql, Vec::new(), LONGEST)).await?;
         let mut bytes = 0;
         while let Some(batch) = answer.next().await? {
             let column = batch.columns().first().and_then(|column| column.as_primitive_opt::<Int64Type>());

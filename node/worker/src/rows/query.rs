@@ -2,6 +2,7 @@
 
 use std::time::Instant;
 
+use bytes::Bytes;
 use futures::stream::BoxStream;
 use futures::{Stream, StreamExt, stream};
 use raftduck_engine::{Damage, QueryError, QuerySpec, QueryStream, QueryTable, Store};
@@ -100,9 +101,19 @@ async fn with_first_rows(frames: BoxStream<'static, QueryFrame>) -> BoxStream<'s
     stream::iter(first).chain(frames).boxed()
 }
 
-fn frames(answer: QueryStream, damage: Damage) -> impl Stream<Item = QueryFrame> + Send {
+fn frames(mut answer: QueryStream, damage: Damage) -> impl Stream<Item = QueryFrame> + Send {
+    let frames = async move {
+        match answer.schema().await {
+            Ok(schema) => result_frames(answer, batch::encode_schema(&schema), damage).left_stream(),
+            Err(error) => stream::iter([frame(Frame::Error(failure(&error, &damage)))]).right_stream(),
+        }
+    };
+    stream::once(frames).flatten()
+}
+
+fn result_frames(answer: QueryStream, schema: Bytes, damage: Damage) -> impl Stream<Item = QueryFrame> + Send {
     let start = QueryStart {
-        schema: batch::encode_schema(&answer.info.schema),
+        schema,
         answered: bounds(&answer.info.applied),
         changed: if answer.info.is_filtered { Vec::new() } else { bounds(&answer.info.changed) },
         queued_micros: u64::try_from(answer.queued.as_micros()).unwrap_or(u64::MAX),

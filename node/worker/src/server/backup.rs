@@ -120,7 +120,7 @@ impl Call {
     }
 
     async fn send_result(&self, mut result: QueryStream) -> anyhow::Result<()> {
-        self.send(Response::Schema(batch::encode_schema(&result.info.schema))).await?;
+        self.send(Response::Schema(batch::encode_schema(&*result.schema().await?))).await?;
         while let Some(rows) = result.next().await? {
             self.send_rows(&rows).await?;
         }

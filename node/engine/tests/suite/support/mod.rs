@@ -183,11 +183,11 @@ pub(crate) fn spec(sql: &str, tables: &[Table]) -> QuerySpec {
 
 pub(crate) async fn run(store: &Store, spec: QuerySpec) -> Result<(SchemaRef, Vec<RecordBatch>), QueryError> {
     let mut stream = store.query(spec).await?;
-    let mut batches = Vec::new();
+    let (schema, mut batches) = (stream.schema().await?, Vec::new());
     while let Some(batch) = stream.next().await? {
         batches.push(batch);
     }
-    Ok((Arc::clone(&stream.info.schema), batches))
+    Ok((schema, batches))
 }
 
 /// Reads the result to its end. Returns its number of rows, and whether it was truncated.
