@@ -8,8 +8,9 @@ use anyhow::{Result, ensure};
 use crate::run::cargo;
 
 pub(crate) fn check() -> Result<()> {
-    let tree =
-        |edges| cargo(["tree", "--workspace", "--prefix", "none", "--format", "{p}|{f}", "--edges", edges]).output();
+    let tree = |edges| {
+        cargo(["tree", "--workspace", "--prefix=none", "--color=never", "--format={p}|{f}", "--edges", edges]).output()
+    };
     let found = added_by_tests(&tree("normal")?, &tree("normal,dev")?).join(", ");
     ensure!(found.is_empty(), "only tests turn on {found}. Name that under [dependencies] in tests/Cargo.toml too");
     Ok(())
