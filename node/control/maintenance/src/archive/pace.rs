@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use raftduck_cluster::control::Control;
 use raftduck_model::StoreId;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep_until, timeout_at};
 
 /// The bytes per second that all stores together write to their logs during a load, at least.
 const LOAD_RATE: f64 = 1e6;
@@ -30,7 +30,8 @@ impl Pace {
     pub(super) async fn wait(&mut self, control: &Control, began: Instant) {
         let due = began + self.interval.saturating_sub(began.elapsed());
         sleep_until(began + self.interval / 2).await;
-        let written = control.figures().await.into_iter().map(|(store, figures)| (store, figures.written_bytes));
+        let Ok(figures) = timeout_at(due, control.figures()).await else { return };
+        let written = figures.into_iter().map(|(store, figures)| (store, figures.written_bytes));
         if self.write_rate(written, Instant::now()) < LOAD_RATE {
             sleep_until(due).await;
         }
