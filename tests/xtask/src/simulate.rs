@@ -6,9 +6,11 @@ use crate::run::{CommandLine, cache, cargo};
 
 /// The manifest of the simulation.
 pub(crate) const MANIFEST: &str = "tests/simulation/Cargo.toml";
+/// From this many seeds on, the profile `search` saves more time than it takes to compile.
+const SEARCH_SEEDS: u64 = 500;
 
-fn cargo_simulation(command: &str, more: &[&str]) -> Result<CommandLine> {
-    let run = cargo([command, "--release", "--manifest-path", MANIFEST]).args(more);
+fn cargo_simulation(command: &str, profile: &str, more: &[&str]) -> Result<CommandLine> {
+    let run = cargo([command, "--profile", profile, "--manifest-path", MANIFEST]).args(more);
     // Clippy lints it while it is compiled. `cargo clippy` would go through all dependencies a second time.
     Ok(run.env("CARGO_TARGET_DIR", cache("simulation")?).env("RUSTC_WORKSPACE_WRAPPER", "clippy-driver"))
 }
@@ -17,10 +19,11 @@ fn cargo_simulation(command: &str, more: &[&str]) -> Result<CommandLine> {
 pub(crate) fn run(seed: u64, seeds: Option<u64>) -> Result<()> {
     let seed = seed.to_string();
     let many = seeds.map(|seeds| vec!["--seeds".to_owned(), seeds.to_string()]).unwrap_or_default();
-    cargo_simulation("run", &["--quiet", "--", "--seed", &seed])?.args(many).run()
+    let profile = if seeds >= Some(SEARCH_SEEDS) { "search" } else { "release" };
+    cargo_simulation("run", profile, &["--quiet", "--", "--seed", &seed])?.args(many).run()
 }
 
 /// Lints the simulation and runs its tests.
 pub(crate) fn test() -> Result<()> {
-    cargo_simulation("test", &[])?.run()
+    cargo_simulation("test", "release", &[])?.run()
 }
