@@ -69,7 +69,7 @@ mod tests {
 
     #[test]
     fn a_result_may_be_empty_or_endless() {
-        assert_eq!(count_rows("FROM range(9000) WHERE hash(range) = 0").unwrap(), 0);
+        assert_eq!(count_rows("FROM range(9000) WHERE range % 2 = 2").unwrap(), 0);
         assert_eq!(count_rows("FROM range(1000000000000000)").unwrap(), 2 * 2048);
     }
 }
