@@ -107,6 +107,7 @@ impl MemoryRows {
         bytes: Bytes,
     ) -> io::Result<Bytes> {
         let command = Command::decode(bytes).map_err(io::Error::other)?;
+        tracing::debug!(target: "simulation", %partition, index, ?command);
         let decision = state.apply(command, Entry { store: self.store, partition, index, check: &self.check });
         Ok(decision.map(Decision::to_bytes).unwrap_or_default())
     }

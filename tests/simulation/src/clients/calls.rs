@@ -33,7 +33,8 @@ impl Clients {
             let delay = self.random.up_to(DELAYS[self.random.below(DELAYS.len())]);
             self.late_copies.0.lock().push((Instant::now() + delay, part.clone()));
         }
-        let answer = self.send_to_leader(gateway, part).await?;
+        let answer = self.send_to_leader(gateway, part.clone()).await?;
+        tracing::debug!(target: "simulation", ?part, ?answer);
         answer.iter().for_each(|written| gateway.observe(Stamp(written.stamp)));
         Some(answer)
     }
