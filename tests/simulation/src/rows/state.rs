@@ -214,9 +214,13 @@ impl Partition {
                 check.fail(format!("2: {store}: row {value} is written again by entry {index}"));
             }
         }
-        if let (stamp, Slot::NONE) = Stamp::of_row(first.0) {
-            check.history().committed(part.key.0 as u64, part.key, stamp);
-        }
+        let commit = match Stamp::of_row(first.0) {
+            // A leader that has not heard of the new level gives no stamps. Such writes precede all others.
+            (stamp, _) if stamp < Stamp::FIRST => Stamp(index),
+            (stamp, Slot::NONE) => stamp,
+            _ => return,
+        };
+        check.history().committed(part.key.0 as u64, part.key, commit);
     }
 
     fn rewrite(&mut self, Rewrite { table, part, gone, .. }: &Rewrite, row_index: u64, entry: Entry<'_>) -> Decision {
