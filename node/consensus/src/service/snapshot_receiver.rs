@@ -21,6 +21,7 @@ use crate::frame::FrameKind;
 use crate::group::Group;
 use crate::host::inner::HostInner;
 use crate::machine::Snapshot;
+use crate::timing::INSTALL_TIMEOUT;
 use crate::types::{SnapshotMeta, to_raft};
 
 /// The number of frames that wait to be written, and the longest of them: 16 MiB. This release sends pieces of 256 KiB,
@@ -111,13 +112,16 @@ async fn collect_and_install(
         reply.answer(codec::encode_snapshot_ack(writer.written)).await;
     }
     // The files may have been damaged on the sender's disk or on this one.
-    match progress.upgrade() {
-        Some(progress) => progress.verify(&snapshot).await.map_err(|error| damaged(error.to_string()))?,
-        None => return Err(stopped("the replica does not run any more")),
-    }
+    let progress = progress.upgrade().ok_or_else(|| stopped("the replica does not run any more"))?;
+    progress.verify(&snapshot).await.map_err(|error| damaged(error.to_string()))?;
     let meta = SnapshotMeta { last_log_id: Some(to_raft(head.last)), last_membership: head.membership };
     let snapshot = RaftSnapshot { meta, snapshot: SnapshotData::Received(Box::new(snapshot)) };
     let answer = raft.install_full_snapshot(head.vote, snapshot).await.map_err(stopped)?;
+    // Openraft ignores a snapshot of entries that it knows to be committed, even if they are not on this disk yet. The
+    // leader would count on them after a crash. Once they are applied, they are on disk.
+    if answer.vote == head.vote && timeout(INSTALL_TIMEOUT, progress.wait(head.last.index)).await != Ok(true) {
+        return Err(stopped("the replica has not written the entries that the snapshot stands for"));
+    }
     Ok(Some(codec::encode_snapshot_answer(&answer.vote)))
 }
 
