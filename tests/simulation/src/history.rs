@@ -150,7 +150,8 @@ impl History {
             }
         }
         let is_read = |coin: &Coin| read.tables.contains(&coin.table) && read.partitions.contains_key(&coin.partition);
-        for txn in self.acknowledged.iter().take(read.acknowledged).filter(|txn| self.commits[txn] > stamp) {
+        let newest = stamp.max(Stamp::FIRST.previous());
+        for txn in self.acknowledged.iter().take(read.acknowledged).filter(|txn| self.commits[txn] > newest) {
             let Writes { inserted, deleted } = &self.writes[txn];
             if inserted.iter().chain(deleted).any(is_read) {
                 return Err(format!("4: the snapshot {stamp} lacks transaction {txn}, which was acknowledged before"));
@@ -168,9 +169,13 @@ impl History {
             }
             None => {}
         }
-        expected.retain(is_read);
-        let found = BTreeSet::from_iter(read.coins.iter().copied());
-        if found != expected || found.len() < read.coins.len() {
+        let mut found = BTreeSet::from_iter(read.coins.iter().copied());
+        let has_repeats = found.len() < read.coins.len();
+        // A snapshot from before stamps closes no partition, so it has whichever writes without stamps are applied.
+        let is_decided = |coin: &Coin| stamp >= Stamp::FIRST || lives.get(coin).is_none_or(|life| life.0 > newest);
+        expected.retain(|coin| is_read(coin) && is_decided(coin));
+        found.retain(is_decided);
+        if found != expected || has_repeats {
             let wrong: Vec<_> = found.symmetric_difference(&expected).map(|it| (it, lives.get(it))).collect();
             let (count, of, own) = (read.coins.len(), expected.len(), read.own.as_ref().map(|own| own.0));
             return Err(format!("4: a read at {stamp} by {own:?} has {count} rows for {of}, and differs in {wrong:?}"));
