@@ -18,8 +18,7 @@ use tokio::time::Instant;
 
 use crate::key;
 
-/// Before so many parts or bytes are sent under a key, it is looked up. Each replica would have to undo those of a retry.
-const LOOKUP_PARTS: usize = 4;
+/// Before more bytes are sent under a key, it is looked up. Each replica would have to undo those of a retry.
 const LOOKUP_BYTES: usize = 64 << 10;
 
 pub(crate) struct Request<'a> {
@@ -145,8 +144,7 @@ impl<'a> Atomic<'a> {
         {
             return Ok(outcomes);
         }
-        let is_large =
-            parts.len() >= LOOKUP_PARTS || parts.iter().map(|part| part.data.len()).sum::<usize>() > LOOKUP_BYTES;
+        let is_large = parts.iter().map(|part| part.data.len()).sum::<usize>() > LOOKUP_BYTES;
         if is_first && is_large && !self.is_looked_up.load(Relaxed) && self.earlier().await?.is_some() {
             *self.progress.lock() = Progress::Duplicate;
         }
