@@ -182,8 +182,8 @@ impl Command {
         out.put_u8(if self.ledger.is_some() { COMMAND_VERSION_WITH_LEDGER } else { COMMAND_VERSION });
         out.put_u64_le(self.time.0);
         if let Some(ledger) = &self.ledger {
-            // It has nothing that JSON cannot express.
-            out.put_bytes_with_length(&serde_json::to_vec(ledger).unwrap_or_default());
+            // It has nothing that postcard cannot express.
+            out.put_bytes_with_length(&postcard::to_allocvec(ledger).unwrap_or_default());
         }
         match &self.body {
             CommandBody::Empty => out.put_u8(TAG_EMPTY),
@@ -235,7 +235,7 @@ impl Command {
         };
         let time = LogTime(input.u64("log time")?);
         let ledger = has_ledger.then(|| input.bytes("ledger command")).transpose()?;
-        let ledger = ledger.map(|json| serde_json::from_slice(&json)).transpose();
+        let ledger = ledger.map(|encoded| postcard::from_bytes(&encoded)).transpose();
         let ledger = ledger.map_err(|_| DecodeError::Invalid("the command for the ledger is unknown"))?;
         let body = match input.u8("command")? {
             TAG_EMPTY => CommandBody::Empty,

@@ -1,6 +1,7 @@
 //! The commands for a partition's ledger of transactions. `raftduck_txn` applies them.
 //!
-//! They are in logs as JSON, so no name may change.
+//! Logs have them in postcard's encoding, and calls as JSON. So the names and the order of fields are fixed, and new
+//! variants go last.
 
 use std::fmt;
 use std::num::ParseIntError;
@@ -32,7 +33,6 @@ pub struct Owner {
     /// The number of the token, if there is one.
     pub caller: Option<u64>,
     /// Whether its client renews it, and any gateway may go on with it.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_detached: bool,
 }
 
@@ -110,11 +110,9 @@ pub enum LedgerOp {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct PartWrite {
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub writer: Option<Writer>,
     /// About how many bytes it writes and deletes.
     pub bytes: u64,
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub deletes: bool,
 }
 

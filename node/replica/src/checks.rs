@@ -18,7 +18,7 @@ use raftduck_wire::proto::store::refused::Code;
 use raftduck_wire::proto::store::{Refused, RowsPart};
 use tokio::time::{Instant, timeout_at};
 
-use crate::rows::{InvalidRows, PartitionRows, RowStore, TableError, value_of};
+use crate::rows::{InvalidRows, PartitionRows, RowStore, TableError};
 use crate::space::may_propose;
 
 /// How long a client should wait before it retries, if this store is overloaded or full.
@@ -89,7 +89,7 @@ pub(crate) fn upsert(part: &RowsPart, table: &Table) -> Result<Option<OnConflict
 
 /// Checks that no other statement holds the table's lock.
 pub(crate) fn unlocked(rows: &dyn PartitionRows, table: &Table, owner: u64) -> Result<(), Refused> {
-    if value_of(rows, &table_lock::key(table.id)).is_some_and(|lock| lock.value != table_lock::value(owner)) {
+    if rows.value(&table_lock::key(table.id)).is_some_and(|lock| lock.value != table_lock::value(owner)) {
         return Err(refused(Code::Busy, format!("a large UPDATE or DELETE is changing table {:?}", table.name)));
     }
     Ok(())

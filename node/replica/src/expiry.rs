@@ -19,7 +19,7 @@ use tokio_util::sync::CancellationToken;
 use self::time_points::TimePoints;
 use crate::leadership::clock::LogClock;
 use crate::leadership::context::LeaderContext;
-use crate::rows::{Decision, PartitionRows, read_all, value_of};
+use crate::rows::{Decision, PartitionRows, read_all};
 
 mod time_points;
 
@@ -168,7 +168,7 @@ async fn time_point(context: &LeaderContext, timers: &Timers, entry: LogIndex, l
 fn delete(rows: &dyn PartitionRows, key: &Bytes, revision: LogIndex, request: KeyDigest, level: u32) -> CommandBody {
     let of = |key: &Bytes| Compare { key: key.clone(), expected: Expected::Revision(revision) };
     let mark = Expiry::mark(key);
-    let is_there = value_of(rows, key).is_some_and(|stored| stored.revision == revision);
+    let is_there = rows.value(key).is_some_and(|stored| stored.revision == revision);
     let gone = |key: &Bytes| Change { key: key.clone(), value: None };
     let (compare, then) = if is_there {
         (vec![of(key), of(&mark)], vec![gone(key), gone(&mark)])

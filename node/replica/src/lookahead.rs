@@ -25,7 +25,7 @@ use raftduck_txn::Ledger;
 use tokio::sync::watch;
 
 use self::pending::{Pending, Preview};
-use crate::rows::{AppliedKey, Decision, PartitionRows, Range, value_of};
+use crate::rows::{AppliedKey, Decision, PartitionRows, Range};
 
 pub(crate) use self::pending::TableChanges;
 
@@ -249,6 +249,10 @@ impl PartitionRows for Lookahead {
         previewed.max(self.applied.time())
     }
 
+    fn value(&self, key: &[u8]) -> Option<VersionedValue> {
+        KeyView { before: &AppliedKeys(&*self.applied), since: self.pending.lock().values() }.get(key)
+    }
+
     fn values(&self, range: Range<'_>) -> Vec<(Bytes, VersionedValue)> {
         let pending = self.pending.lock();
         if pending.values().is_empty() {
@@ -284,7 +288,7 @@ struct AppliedKeys<'a>(&'a dyn PartitionRows);
 
 impl StoredKeys for AppliedKeys<'_> {
     fn value(&self, key: &[u8]) -> Option<VersionedValue> {
-        value_of(self.0, key)
+        self.0.value(key)
     }
 
     fn scan<'a>(&'a self, prefix: &'a [u8], after: &'a [u8]) -> KeyRange<'a> {

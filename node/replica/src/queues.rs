@@ -21,7 +21,7 @@ use tokio::time::{Instant, sleep};
 use crate::admission::Admission;
 use crate::leadership::context::LeaderContext;
 use crate::leadership::stall::Stall;
-use crate::rows::{Decision, PartitionRows, decided, value_of};
+use crate::rows::{Decision, PartitionRows, decided};
 use crate::space::proposal_bytes;
 
 pub(crate) use self::waiting_calls::Claim;
@@ -232,7 +232,7 @@ impl QueueManager {
     }
 
     fn value(&self, key: &[u8]) -> Option<Bytes> {
-        value_of(&*self.context.rows, key).map(|stored| stored.value)
+        self.context.rows.value(key).map(|stored| stored.value)
     }
 
     fn handle(&mut self, QueueCall { request, claim, bytes, admission, reply }: QueueCall) {

@@ -76,6 +76,8 @@ pub trait PartitionRows: StateMachine {
     /// The newest entry's time.
     fn time(&self) -> LogTime;
 
+    fn value(&self, key: &[u8]) -> Option<VersionedValue>;
+
     /// The keys with this prefix that come after `after`, in order, with their values.
     fn values(&self, range: Range<'_>) -> Vec<(Bytes, VersionedValue)>;
 
@@ -88,12 +90,6 @@ pub trait PartitionRows: StateMachine {
 
     /// The last entry whose effects are in a finished checkpoint. The log may be purged up to it.
     fn checkpointed(&self) -> Option<LogId>;
-}
-
-pub(crate) fn value_of(rows: &dyn PartitionRows, key: &[u8]) -> Option<VersionedValue> {
-    // If the key exists, it is the first one with itself as prefix.
-    let found = rows.values(Range { prefix: key, after: &[], limit: 1, bytes: usize::MAX });
-    found.into_iter().find(|(found, _)| found == key).map(|(_, stored)| stored)
 }
 
 /// The most keys in one read, during which all keys of the partition are locked. The caller parses them on a

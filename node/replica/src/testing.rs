@@ -140,6 +140,10 @@ impl PartitionRows for NoRows {
         LogTime(0)
     }
 
+    fn value(&self, _: &[u8]) -> Option<VersionedValue> {
+        None
+    }
+
     fn values(&self, _: Range<'_>) -> Vec<(Bytes, VersionedValue)> {
         Vec::new()
     }

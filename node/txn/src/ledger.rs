@@ -48,12 +48,6 @@ impl Ledger<'_> {
         self.scan(&Key::INTENTS, &[]).collect()
     }
 
-    /// The unsettled transaction that has written rows with this `_idx`.
-    pub fn writer_of(self, row_index: u64) -> Option<TxnId> {
-        let (stamp, slot) = Stamp::of_row(row_index);
-        self.intent(self.get(Key::Slot(slot))?).filter(|intent| intent.first <= stamp).map(|intent| intent.txn)
-    }
-
     pub fn history(self, table: TableId) -> TableHistory {
         self.get(Key::Table(table)).unwrap_or_else(|| TableHistory::new(table))
     }

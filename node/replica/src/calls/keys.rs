@@ -13,7 +13,7 @@ use tonic::Status;
 use super::{Failure, admit_keys, deadline_after, keys_caught_up, not_leader, refuse};
 use crate::local_replica::LocalReplica;
 use crate::member::Member;
-use crate::rows::{Decision, PartitionRows, Range, decided, value_of};
+use crate::rows::{Decision, PartitionRows, Range, decided};
 use crate::space::{SMALL_BYTES, may_propose, space_for};
 use crate::{checks, read_index};
 
@@ -91,7 +91,7 @@ fn room(
 
 /// Whether a change takes more memory than the value that it replaces.
 fn takes_more(rows: &dyn PartitionRows, Change { key, value }: &Change) -> bool {
-    let length = value_of(rows, key).map(|stored| stored.value.len());
+    let length = rows.value(key).map(|stored| stored.value.len());
     value.as_ref().is_some_and(|value| length.is_none_or(|length| value.len() > length))
 }
 
@@ -147,7 +147,7 @@ pub(crate) async fn keys(member: &Member, request: KeysRequest) -> Result<KeysRe
 /// The TTL in milliseconds, or the lease, with which this revision of a key was written.
 fn expiry(rows: &dyn PartitionRows, key: &[u8], revision: LogIndex) -> (Option<u64>, Option<Bytes>) {
     let key = Expiry::mark(key);
-    let Some(mark) = value_of(rows, &key).filter(|mark| mark.revision == revision) else { return (None, None) };
+    let Some(mark) = rows.value(&key).filter(|mark| mark.revision == revision) else { return (None, None) };
     let ttl = Expiry::read(&key, &mark.value).map(|expiry| expiry.after.as_millis() as u64);
     (ttl, lease_of(&Change { key, value: Some(mark.value) }).map(Bytes::copy_from_slice))
 }

@@ -6,16 +6,15 @@ use raftduck_model::{LogTime, PartitionId, Slot, Stamp, TableId};
 use serde::{Deserialize, Serialize};
 
 use super::Ledger;
-use super::intents::Intent;
 use super::records::Key;
 use super::update::Draft;
 use crate::time_travel::CommittedSpan;
 use crate::visibility::Span;
 
 /// The most commits that a partition keeps for a table. Beyond that, its history gets shorter.
-/// Each takes about 20 bytes of memory.
+/// Each takes about 12 bytes of memory.
 pub const MAX_COMMITS: u32 = 250_000;
-const BLOCK_COMMITS: u32 = 64;
+const BLOCK_COMMITS: usize = 64;
 /// History expires in steps of this time, or of this share of its length.
 const MIN_STEP: Duration = Duration::from_secs(10);
 const STEPS: u64 = 8;
@@ -53,28 +52,37 @@ struct Block {
     /// The oldest write.
     first: Stamp,
     base: Stamp,
-    count: u32,
-    /// Four numbers for each transaction: its commit from `base`, its slot, and how long before the commit it has begun
-    /// and ended. As a text, they are only parsed if they are needed.
-    commits: String,
+    commits: Vec<BlockCommit>,
+}
+
+/// It has differences of stamps, which take fewer bytes.
+#[derive(Serialize, Deserialize)]
+struct BlockCommit {
+    /// From the block's base to the commit.
+    stamp: i64,
+    slot: Slot,
+    /// From the first and the last write to the commit.
+    first: i64,
+    last: i64,
 }
 
 impl Block {
-    fn add(&mut self, intent: &Intent, stamp: Stamp) {
+    fn add(&mut self, &CommittedSpan { span: Span { slot, first, last, .. }, stamp }: &CommittedSpan) {
         let since = |earlier: Stamp| stamp.0.wrapping_sub(earlier.0).cast_signed();
-        self.commits +=
-            &format!("{} {} {} {} ", since(self.base), intent.slot.0, since(intent.first), since(intent.last));
-        (self.key.0, self.first, self.count) = (self.key.0.max(stamp), self.first.min(intent.first), self.count + 1);
+        self.commits.push(BlockCommit { stamp: since(self.base), slot, first: since(first), last: since(last) });
+        (self.key.0, self.first) = (self.key.0.max(stamp), self.first.min(first));
     }
 
-    fn commits(self, table: TableId, partition: PartitionId) -> Vec<CommittedSpan> {
-        let numbers: Vec<i64> = self.commits.split(' ').filter_map(|number| number.parse().ok()).collect();
-        let commit = |&[commit, slot, first, last]: &[i64; 4]| {
-            let stamp = Stamp(self.base.0.wrapping_add_signed(commit));
+    fn is_full(&self) -> bool {
+        self.commits.len() >= BLOCK_COMMITS
+    }
+
+    fn commits(self, table: TableId, partition: PartitionId) -> impl Iterator<Item = CommittedSpan> {
+        self.commits.into_iter().map(move |BlockCommit { stamp, slot, first, last }| {
+            let stamp = Stamp(self.base.0.wrapping_add_signed(stamp));
             let [first, last] = [first, last].map(|before| Stamp(stamp.0.wrapping_add_signed(-before)));
-            CommittedSpan { span: Span { table, partition, slot: Slot(slot as u16), first, last }, stamp }
-        };
-        numbers.as_chunks().0.iter().map(commit).collect()
+            CommittedSpan { span: Span { table, partition, slot, first, last }, stamp }
+        })
     }
 
     fn key(&self, table: TableId) -> Key {
@@ -124,27 +132,30 @@ impl Ledger<'_> {
 }
 
 impl Draft<'_> {
-    pub(super) fn record_commit(&mut self, table: TableId, intent: &Intent, stamp: Stamp) {
+    pub(super) fn record_commits(&mut self, table: TableId, commits: &[CommittedSpan]) {
         let mut history = self.now().history(table);
-        let (newest, number) = history.block;
-        let mut block = match self.now().get::<Block>(Key::Commit(table, newest, number)) {
-            Some(block) if block.count < BLOCK_COMMITS => {
-                self.delete(block.key(table));
-                block
+        let newest = Key::Commit(table, history.block.0, history.block.1);
+        let mut open = self.now().get::<Block>(newest).filter(|block| !block.is_full());
+        if open.is_some() {
+            self.delete(newest);
+        }
+        for commit @ &CommittedSpan { span, stamp } in commits {
+            let key = (stamp, Slot((history.block.1.0 + 1) % Slot::MAX.0));
+            let block = open.get_or_insert(Block { key, first: span.first, base: stamp, commits: Vec::new() });
+            block.add(commit);
+            (history.committed, history.commits, history.block) =
+                (history.committed.max(stamp), history.commits + 1, block.key);
+            history.mark(self.time, stamp);
+            if let Some(full) = open.take_if(|block| block.is_full()) {
+                self.put(full.key(table), &full);
             }
-            _ => {
-                let key = (stamp, Slot((number.0 + 1) % Slot::MAX.0));
-                Block { key, first: intent.first, base: stamp, count: 0, commits: String::new() }
-            }
-        };
-        block.add(intent, stamp);
-        self.put(block.key(table), &block);
-        (history.committed, history.commits, history.block) =
-            (history.committed.max(stamp), history.commits + 1, block.key);
-        history.mark(self.time, stamp);
-        if history.commits > MAX_COMMITS {
-            let oldest = self.now().scan::<Block>(&Key::commits(table), &[]).next();
-            self.forget_blocks(&mut history, oldest);
+        }
+        if let Some(block) = open {
+            self.put(block.key(table), &block);
+        }
+        while history.commits > MAX_COMMITS {
+            let Some(oldest) = self.now().scan::<Block>(&Key::commits(table), &[]).next() else { break };
+            self.forget_blocks(&mut history, [oldest]);
         }
         self.put(Key::Table(table), &history);
     }
@@ -153,7 +164,7 @@ impl Draft<'_> {
         for block in blocks {
             self.delete(block.key(history.table));
             (history.horizon, history.commits) =
-                (history.horizon.max(block.key.0), history.commits.saturating_sub(block.count));
+                (history.horizon.max(block.key.0), history.commits.saturating_sub(block.commits.len() as u32));
         }
     }
 
@@ -219,10 +230,11 @@ mod tests {
             all.push(CommittedSpan { span, stamp: first.plus(1 + number * 37 % 100) });
         }
         let end = Stamp::FIRST.plus(20 * COUNT);
-        for number in (0..COUNT).map(|number| number ^ 3) {
-            apply(&mut keys, end, LedgerOp::Settle { commits: vec![(txn(number), all[number as usize].stamp)] });
+        let mut commits = (0..COUNT).map(|number| number ^ 3).map(|number| (txn(number), all[number as usize].stamp));
+        for count in [1, 2, 61, 1, 150, 85] {
+            apply(&mut keys, end, LedgerOp::Settle { commits: commits.by_ref().take(count).collect() });
         }
-        assert!(keys.bytes() < 30 * COUNT as usize, "{}", keys.bytes());
+        assert!(keys.bytes() < 14 * COUNT as usize, "{}", keys.bytes());
         for horizon in (0..12 * COUNT).step_by(171).map(|ticks| Stamp::FIRST.plus(ticks)) {
             let effect = apply(&mut keys, end, LedgerOp::Expire { table: TABLE, horizon });
             all.retain(|commit| commit.stamp > horizon);

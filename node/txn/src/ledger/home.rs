@@ -89,7 +89,7 @@ impl Draft<'_> {
         let record = HomeRecord::Committed { txn, at: self.time, stamp, partitions: partitions.clone() };
         self.put(Key::HomeRecord(txn), &record);
         self.clock.committed = stamp;
-        self.settle(txn, stamp);
+        self.settle(&[(txn, stamp)]);
         Verdict::Committed(stamp)
     }
 

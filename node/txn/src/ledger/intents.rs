@@ -1,5 +1,7 @@
 //! A partition's part in transactions: their writes, until these are settled or undone.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use raftduck_model::ledger::{PartWrite, TxnId, Writer};
 use raftduck_model::{LogIndex, LogTime, PartitionId, Slot, Stamp, TableId};
 use serde::{Deserialize, Serialize};
@@ -7,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::Ledger;
 use super::records::Key;
 use super::update::{Draft, Effect, Verdict};
+use crate::time_travel::CommittedSpan;
 use crate::visibility::{Span, Visibility};
 
 /// One entry undoes writes of about this size.
@@ -107,10 +110,7 @@ impl Draft<'_> {
         if let Some(intent) = self.now().intent(txn) {
             return Some(Intent { epoch: intent.epoch.max(epoch), ..intent });
         }
-        let mut slots = (0..Slot::MAX.0).map(|step| Slot((self.clock.slot.0 + step) % Slot::MAX.0 + 1));
-        let slot = slots.find(|slot| self.now().get::<TxnId>(Key::Slot(*slot)).is_none())?;
-        self.clock.slot = slot;
-        self.put(Key::Slot(slot), &txn);
+        let slot = self.take_slot()?;
         Some(Intent {
             txn,
             index: self.index,
@@ -124,6 +124,19 @@ impl Draft<'_> {
             steps: Vec::new(),
             step_bytes: 0,
         })
+    }
+
+    /// Slots are taken in turn, so the intents are read about once in each turn.
+    fn take_slot(&mut self) -> Option<Slot> {
+        let last = self.clock.slot;
+        let mut next = (0..Slot::MAX.0).map(|step| Slot((last.0 + step) % Slot::MAX.0 + 1));
+        (self.clock.slot, self.clock.free_slots) = if self.clock.free_slots > 0 {
+            (next.next()?, self.clock.free_slots - 1)
+        } else {
+            let taken = BTreeSet::from_iter(self.now().intents().iter().map(|intent| intent.slot));
+            (next.find(|slot| !taken.contains(slot))?, next.take_while(|slot| !taken.contains(slot)).count() as u16)
+        };
+        Some(self.clock.slot)
     }
 
     /// Undoes the newest step. A rollback to a savepoint leaves an intent in any case, which refuses late writes.
@@ -146,7 +159,7 @@ impl Draft<'_> {
         let undone = intent.spans(self.now().partition).map(|span| Span { first: kept.plus(1), ..span });
         let undone = undone.filter(|span| span.first <= span.last).collect();
         if after.is_none() && kept == end {
-            self.remove(&intent);
+            self.delete(Key::Intent(intent.txn));
             // Readers then get a snapshot above the undone writes, which needs no filter.
             for table in intent.tables {
                 let mut history = self.now().history(table);
@@ -163,16 +176,17 @@ impl Draft<'_> {
         (Effect::Undo(undone), if kept == end { Verdict::Done } else { Verdict::Unfinished })
     }
 
-    pub(super) fn settle(&mut self, txn: TxnId, stamp: Stamp) {
-        // An intent that began later comes from a write that arrived after the first one was settled.
-        let Some(intent) = self.now().intent(txn).filter(|it| !it.is_aborted && it.first < stamp) else { return };
-        self.remove(&intent);
-        self.clock.committed = self.clock.committed.max(stamp);
-        intent.tables.iter().for_each(|table| self.record_commit(*table, &intent, stamp));
-    }
-
-    fn remove(&mut self, intent: &Intent) {
-        self.delete(Key::Intent(intent.txn));
-        self.delete(Key::Slot(intent.slot));
+    pub(super) fn settle(&mut self, commits: &[(TxnId, Stamp)]) {
+        let mut by_table = BTreeMap::<TableId, Vec<CommittedSpan>>::new();
+        for &(txn, stamp) in commits {
+            // An intent that began later comes from a write that arrived after the first one was settled.
+            let Some(intent) = self.now().intent(txn).filter(|it| !it.is_aborted && it.first < stamp) else { continue };
+            self.delete(Key::Intent(txn));
+            self.clock.committed = self.clock.committed.max(stamp);
+            for span in intent.spans(self.now().partition) {
+                by_table.entry(span.table).or_default().push(CommittedSpan { span, stamp });
+            }
+        }
+        by_table.iter().for_each(|(table, commits)| self.record_commits(*table, commits));
     }
 }

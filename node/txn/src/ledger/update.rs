@@ -1,5 +1,6 @@
 //! Applies a command to a ledger. The result never depends on rows.
 
+use bytes::Bytes;
 use raftduck_model::kv::{Change, Changes, KeyRange, KeyView, StoredKeys, VersionedValue};
 use raftduck_model::ledger::{LedgerCommand, LedgerOp};
 use raftduck_model::{LogIndex, LogTime, Stamp, TableId};
@@ -8,6 +9,9 @@ use serde::{Deserialize, Serialize};
 use super::Ledger;
 use super::records::{Clock, Key};
 use crate::visibility::Span;
+
+/// Most records are shorter.
+const VALUE_BYTES: usize = 128;
 
 #[derive(Default)]
 pub struct Update {
@@ -63,7 +67,7 @@ impl Ledger<'_> {
             }
             LedgerOp::Undo { writer, after, begun } => draft.undo(*writer, command.stamp, *after, *begun),
             LedgerOp::Settle { commits } => {
-                commits.iter().for_each(|(txn, stamp)| draft.settle(*txn, *stamp));
+                draft.settle(commits);
                 (Effect::None, Verdict::Done)
             }
             LedgerOp::Expire { table, horizon } => {
@@ -93,11 +97,16 @@ impl Draft<'_> {
     }
 
     pub(super) fn put(&mut self, key: Key, value: &impl Serialize) {
-        self.changes.insert(key.bytes(), (self.index, serde_json::to_vec(value).ok().map(Into::into)));
+        let value = postcard::to_extend(value, Vec::with_capacity(VALUE_BYTES)).ok();
+        self.change(key, value.map(|value| Bytes::copy_from_slice(&value)));
     }
 
     pub(super) fn delete(&mut self, key: Key) {
-        self.changes.insert(key.bytes(), (self.index, None));
+        self.change(key, None);
+    }
+
+    fn change(&mut self, key: Key, value: Option<Bytes>) {
+        self.changes.insert(Bytes::copy_from_slice(&key.bytes()), (self.index, value));
     }
 }
 

@@ -152,6 +152,10 @@ impl PartitionRows for EnginePartition {
         self.engine.partition(self.partition).applied().time
     }
 
+    fn value(&self, key: &[u8]) -> Option<VersionedValue> {
+        self.engine.partition(self.partition).value(key)
+    }
+
     fn values(&self, range: Range<'_>) -> Vec<(Bytes, VersionedValue)> {
         let Range { prefix, after, limit, bytes } = range;
         self.engine.partition(self.partition).values(prefix, after, limit, bytes)

@@ -121,6 +121,10 @@ impl PartitionRows for MemoryPartition {
         self.rows.read_partition(self.partition, |state| state.time)
     }
 
+    fn value(&self, key: &[u8]) -> Option<VersionedValue> {
+        self.rows.read_partition(self.partition, |state| state.value(key))
+    }
+
     fn values(&self, range: Range<'_>) -> Vec<(Bytes, VersionedValue)> {
         self.rows
             .read_partition(self.partition, |state| state.scan(range.prefix, range.after).take(range.limit).collect())

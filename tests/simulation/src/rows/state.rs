@@ -231,7 +231,11 @@ impl Partition {
         let found = self.rows.get(table).into_iter().flat_map(BTreeMap::values).filter(|row| is_gone(row));
         let deleters: Vec<Option<u64>> = found.map(|row| row.deleted_by).collect();
         if deleters.len() < gone.rows() || deleters.iter().any(Option::is_some) {
-            let writer = |row_index| self.ledger(entry.partition).writer_of(row_index);
+            let intents = self.ledger(entry.partition).intents();
+            let writer = |row_index| {
+                let (stamp, slot) = Stamp::of_row(row_index);
+                intents.iter().find(|intent| intent.slot == slot && intent.first <= stamp).map(|intent| intent.txn)
+            };
             let holder = deleters.into_iter().flatten().filter_map(writer).find(|txn| Some(*txn) != writer(row_index));
             return holder.map_or(Decision::Overtaken, |holder| Decision::Blocked { holder });
         }

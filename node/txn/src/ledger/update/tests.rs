@@ -231,4 +231,8 @@ fn a_transaction_is_refused_while_all_slots_are_taken() {
     let mut write = |number| partition.write_as(begin(number).send_to(HOME).0, 1).map(|row| Stamp::of_row(row).1);
     assert!((1..=Slot::MAX.0).all(|slot| write(slot.into()) == Some(Slot(slot))));
     assert_eq!((write(0), write(7)), (None, Some(Slot(7))));
+    let commits = [9, 5, 6, 2047].map(|number| (begin(number).id(), Stamp::MAX)).to_vec();
+    partition.apply(LedgerOp::Settle { commits });
+    let write = |number| partition.write_as(begin(number).send_to(HOME).0, 1).map(|row| Stamp::of_row(row).1.0);
+    assert_eq!(Vec::from_iter((5000..5005).map(write)), [Some(5), Some(6), Some(9), Some(2047), None]);
 }
