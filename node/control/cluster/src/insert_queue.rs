@@ -6,6 +6,7 @@ use std::mem::take;
 use parking_lot::Mutex;
 use raftduck_model::ledger::KeyedRequest;
 use raftduck_model::{PartitionId, Table, TableId};
+use tokio::sync::oneshot::error::TryRecvError;
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 
@@ -15,7 +16,7 @@ use crate::route::{Part, WriteMode};
 const GROUP_BYTES: usize = 512 << 10;
 const GROUP_INSERTS: usize = 256;
 
-/// Has a queue for each table with a round under way.
+/// Has a queue for each table with an insert under way.
 #[derive(Default)]
 pub(crate) struct InsertQueues(Mutex<HashMap<TableId, Queue>>);
 
@@ -23,6 +24,26 @@ pub(crate) struct InsertQueues(Mutex<HashMap<TableId, Queue>>);
 struct Queue {
     groups: Vec<Group>,
     inserts: watch::Sender<usize>,
+    /// The end of the insert that has found the table idle. None once others wait, whose rounds have a task.
+    lone: Option<oneshot::Receiver<()>>,
+}
+
+impl Queue {
+    fn is_idle(&mut self) -> bool {
+        self.lone.as_mut().is_some_and(|ended| ended.try_recv() != Err(TryRecvError::Empty))
+    }
+}
+
+/// Where an insert is.
+pub(crate) enum Place {
+    /// No other is under way, so it need not wait.
+    Alone(Turn),
+    /// It is the first that waits. The caller has to run the table's rounds, once the lone insert has ended.
+    First {
+        lone: oneshot::Receiver<()>,
+        waiting: watch::Receiver<usize>,
+    },
+    Behind,
 }
 
 /// Inserts that one entry can commit, since their keys have the same home.
@@ -54,24 +75,22 @@ pub enum GroupOutcome {
 pub type Turn = Option<oneshot::Sender<()>>;
 
 impl InsertQueues {
-    /// If the queue is new, the caller has to run its rounds. It then gets the number of waiting inserts.
-    pub(crate) fn add(
-        &self,
-        table: &Table,
-        mode: WriteMode,
-        home: PartitionId,
-        member: Member,
-    ) -> Option<watch::Receiver<usize>> {
+    pub(crate) fn add(&self, table: &Table, mode: WriteMode, home: PartitionId, member: Member) -> Place {
         let mut queues = self.0.lock();
-        let is_new = !queues.contains_key(&table.id);
-        let Queue { groups, inserts } = queues.entry(table.id).or_default();
+        let Some(queue) = queues.get_mut(&table.id).and_then(|queue| (!queue.is_idle()).then_some(queue)) else {
+            let (turn, ended) = oneshot::channel();
+            queues.retain(|_, queue| !queue.is_idle());
+            queues.insert(table.id, Queue { lone: Some(ended), ..Queue::default() });
+            return Place::Alone(Some(turn));
+        };
+        let Queue { groups, inserts, lone } = queue;
         let fits = |group: &Group| (group.table.version, group.mode, group.home) == (table.version, mode, home);
         match groups.iter_mut().find(|group| fits(group) && group.has_room_for(&member)) {
             Some(group) => group.members.push(member),
             None => groups.push(Group { table: table.clone(), mode, home, members: vec![member] }),
         }
         inserts.send_modify(|inserts| *inserts += 1);
-        is_new.then(|| inserts.subscribe())
+        lone.take().map_or(Place::Behind, |lone| Place::First { lone, waiting: inserts.subscribe() })
     }
 
     /// The groups of the next round, and the number of their inserts. Removes a queue that has none.
@@ -110,15 +129,18 @@ mod tests {
                 (KeyedRequest { key: KeyDigest(key), body: BodyDigest(0), rows: 1 }, oneshot::channel().0);
             let member = Member { parts: Vec::new(), bytes, request, deadline: Instant::now(), reply };
             let table = Table { version: SchemaVersion(version), ..table.clone() };
-            queues.add(&table, WriteMode::default(), PartitionId(home), member).is_some()
+            queues.add(&table, WriteMode::default(), PartitionId(home), member)
         };
         let inserts = [(1, 1, 1, 1), (1, 2, 2, 1), (2, 1, 3, 1), (1, 1, 1, 1), (1, 1, 4, GROUP_BYTES), (1, 1, 5, 1)];
-        let are_first = inserts.map(|(version, home, key, bytes)| add(version, home, key, bytes));
+        assert!(matches!(add(1, 1, 0, 1), Place::Alone(_)));
+        let Place::Alone(_turn) = add(1, 1, 0, 1) else { panic!("it waits for an insert that has ended") };
+        let are_first =
+            inserts.map(|(version, home, key, bytes)| matches!(add(version, home, key, bytes), Place::First { .. }));
         assert_eq!(are_first, [true, false, false, false, false, false]);
         let (groups, count) = queues.take(table.id).unwrap();
         let keys = |group: &Group| Vec::from_iter(group.members.iter().map(|member| member.request.key.0));
         assert_eq!(Vec::from_iter(groups.iter().map(keys)), [vec![1, 5], vec![2], vec![3], vec![1], vec![4]]);
         assert_eq!(count, inserts.len());
-        assert!(queues.take(table.id).is_none() && add(1, 1, 6, 1));
+        assert!(queues.take(table.id).is_none() && matches!(add(1, 1, 6, 1), Place::Alone(_)));
     }
 }

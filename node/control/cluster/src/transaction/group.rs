@@ -17,7 +17,7 @@ use tokio::time::{Instant, timeout};
 
 use super::{Commit, CommitKey, Transaction};
 use crate::control::Control;
-use crate::insert_queue::{Group, GroupOutcome, Member, Turn};
+use crate::insert_queue::{Group, GroupOutcome, Member, Place, Turn};
 use crate::route::{Chunk, Part, WriteMode};
 
 /// The most unpacked bytes of an insert that joins a group.
@@ -46,8 +46,10 @@ impl Insert<'_> {
         let (Self { table, mode, parts, key, deadline }, (reply, outcome)) = (self, oneshot::channel());
         let request = key.for_rows(parts.iter().map(|part| u64::from(part.rows)).sum());
         let member = Member { parts: parts.to_vec(), bytes, request, deadline, reply };
-        if let Some(waiting) = control.insert_queues.add(table, mode, key.home, member) {
-            tokio::spawn(run_rounds(control.outside(), table.id, waiting));
+        match control.insert_queues.add(table, mode, key.home, member) {
+            Place::Alone(turn) => return GroupOutcome::Alone(turn),
+            Place::First { lone, waiting } => _ = tokio::spawn(run_rounds(control.outside(), table.id, lone, waiting)),
+            Place::Behind => {}
         }
         outcome.await.unwrap_or(GroupOutcome::Unknown)
     }
@@ -65,19 +67,28 @@ impl Insert<'_> {
     }
 }
 
-async fn run_rounds(control: Control, table: TableId, mut waiting: watch::Receiver<usize>) {
-    while let Some((groups, inserts)) = control.insert_queues.take(table) {
+async fn run_rounds(
+    control: Control,
+    table: TableId,
+    lone: oneshot::Receiver<()>,
+    mut waiting: watch::Receiver<usize>,
+) {
+    let (mut turns, mut inserts) = (vec![lone], 1);
+    loop {
         let began = Instant::now();
-        let turns = groups.into_iter().map(|group| {
-            let (turn, ended) = oneshot::channel();
-            tokio::spawn(group.run(control.clone(), Some(turn)));
-            ended
-        });
-        if timeout(ROUND_TIME, join_all(turns)).await.is_ok() {
-            let expected = inserts + *waiting.borrow();
+        let has_ended = timeout(ROUND_TIME, join_all(turns)).await.is_ok();
+        let expected = inserts + *waiting.borrow();
+        if has_ended && expected > 1 {
             let all_wait = waiting.wait_for(|inserts| *inserts >= expected);
             drop(timeout(LINGER_TIME.min(began.elapsed() / 4), all_wait).await);
         }
+        let Some((groups, count)) = control.insert_queues.take(table) else { return };
+        let run = |group: Group| {
+            let (turn, ended) = oneshot::channel();
+            tokio::spawn(group.run(control.clone(), Some(turn)));
+            ended
+        };
+        (turns, inserts) = (groups.into_iter().map(run).collect(), count);
     }
 }
 
