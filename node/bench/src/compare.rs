@@ -23,8 +23,10 @@ const BATCH_ROWS: i64 = 100_000;
 pub(crate) const QUERY_TIMEOUT: Duration = Duration::from_secs(600);
 /// The relative difference up to which floating-point numbers count as equal, since their sums depend on the order.
 const RELATIVE_TOLERANCE: f64 = 1e-9;
+/// ClickBench adds this to each time before it compares them, so that the shortest queries do not decide.
+const ADDED_TIME: Duration = Duration::from_millis(10);
 
-/// Loads the rows into both, runs each query on both in turns, and prints the times side by side.
+/// Loads the rows into both, runs each query on both in turns after a write, and prints the times side by side.
 pub async fn run(
     options: &CompareOptions,
     target: &Target,
@@ -65,6 +67,7 @@ impl Comparison<'_> {
         let mut head = vec!["query", "cluster", "one DuckDB", "times", "result"];
         head.extend(clickhouse.as_ref().map(|_| "ClickHouse"));
         let (mut table, mut reasons) = (new_table(head), BTreeMap::new());
+        let (mut over_duckdb, mut over_clickhouse) = (Vec::new(), Vec::new());
         let (mut cluster, mut single, mut wrong) = (Duration::ZERO, Duration::ZERO, 0);
         let queries = queries_in(&self.options.folder, &self.options.queries)?;
         for (place, (name, sql)) in queries.iter().enumerate() {
@@ -80,10 +83,14 @@ impl Comparison<'_> {
                 format!("{:.2}", times.cluster.as_secs_f64() / times.single.as_secs_f64()),
                 times.outcome.as_ref().map_or_else(|why| why.clone(), |()| "equal".to_owned()),
             ];
-            row.extend(clickhouse.as_ref().map(|all| {
+            over_duckdb.push((times.cluster, times.single));
+            if let Some(all) = &clickhouse {
                 let time = all.lines().find_map(|line| line.strip_prefix(name.as_str())?.strip_prefix(' '));
-                time.unwrap_or("skipped").to_owned()
-            }));
+                let parse =
+                    |time: &str| Duration::try_from_secs_f64(time.strip_suffix(" ms")?.parse::<f64>().ok()? / 1e3).ok();
+                over_clickhouse.extend(time.and_then(parse).map(|time| (times.cluster, time)));
+                row.push(time.unwrap_or("skipped").to_owned());
+            }
             table.add_row(row);
             (cluster, single, wrong) =
                 (cluster + times.cluster, single + times.single, wrong + u32::from(times.outcome.is_err()));
@@ -94,6 +101,14 @@ impl Comparison<'_> {
         print_line!("{table}");
         let times = cluster.as_secs_f64() / single.as_secs_f64();
         print_line!("all: {} and {}, {times:.2} times", ms(cluster), ms(single));
+        for (other, times) in [("DuckDB", over_duckdb), ("ClickHouse", over_clickhouse)] {
+            if let Some(mean) = mean_ratio(&times) {
+                let count = times.len();
+                print_line!(
+                    "geometric mean of {count} queries, {ADDED_TIME:?} added to each: {mean:.2} times {other}'s"
+                );
+            }
+        }
         if self.options.during_compaction {
             self.print_pending_rows("after").await?;
         }
@@ -119,6 +134,7 @@ impl Comparison<'_> {
         let (mut cluster, mut single, mut outcome) = (Vec::new(), Vec::new(), Ok(()));
         for time in 0..self.options.runs {
             let statement = with_comment(sql, time);
+            self.dataset.write_row(&self.client).await?;
             let began = Instant::now();
             let answer = answer(&self.client, &statement).await;
             cluster.push(began.elapsed());
@@ -127,12 +143,20 @@ impl Comparison<'_> {
             single.push(began.elapsed());
             let compared = match answer {
                 Ok(answer) if have_equal_rows(&answer, &expected)? => Ok(()),
+                Ok(_) if self.differ_in_ties(sql, &expected).await => Ok(()),
                 Ok(_) => Err("DIFFERENT".to_owned()),
                 Err(error) => Err(error_code(&error)),
             };
             outcome = outcome.and(compared);
         }
         Ok(QueryComparison { cluster: median(cluster), single: median(single), outcome })
+    }
+
+    /// Whether both return the same rows once the query says which of the rows that tie at its LIMIT it wants.
+    async fn differ_in_ties(&self, sql: &str, expected: &[RecordBatch]) -> bool {
+        let Some(sql) = expected.first().and_then(|rows| without_ties(sql, rows.num_columns())) else { return false };
+        let are_equal = async { have_equal_rows(&answer(&self.client, &sql).await?, &self.dataset.plain.query(&sql)?) };
+        are_equal.await.unwrap_or(false)
     }
 
     /// The reasons why the stores did not execute more of a query themselves.
@@ -150,6 +174,21 @@ pub(crate) async fn answer(client: &Client, sql: &str) -> anyhow::Result<Vec<Rec
     let answer = client.bytes(&SqlRequest { timeout_ms, ..SqlRequest::new(sql) }, media::ARROW).await?;
     let batches = StreamReader::try_new(answer.as_ref(), None).and_then(Iterator::collect);
     batches.context("the result's stream is cut off")
+}
+
+/// Sorts a query that ends with a LIMIT by all of its columns too.
+fn without_ties(sql: &str, columns: usize) -> Option<String> {
+    let upper = sql.to_ascii_uppercase();
+    let (head, limit) = sql.split_at(upper.rfind("LIMIT").filter(|at| !upper[*at..].contains(')'))?);
+    let all = (1..=columns).map(|place| place.to_string()).collect::<Vec<_>>().join(", ");
+    Some(format!("{head}{} {all} {limit}", if upper.contains("ORDER BY") { "," } else { "ORDER BY" }))
+}
+
+/// The geometric mean of the first time over the second. None without times.
+fn mean_ratio(times: &[(Duration, Duration)]) -> Option<f64> {
+    let logarithm =
+        |(own, other): &(Duration, Duration)| (*own + ADDED_TIME).div_duration_f64(*other + ADDED_TIME).ln();
+    (!times.is_empty()).then(|| (times.iter().map(logarithm).sum::<f64>() / times.len() as f64).exp())
 }
 
 struct QueryComparison {
@@ -229,5 +268,13 @@ mod tests {
         assert!(!same("VALUES (NULL::VARCHAR)", "VALUES ('NULL')"));
         assert!(same("SELECT 1 WHERE false", "SELECT 1 WHERE false"));
         assert!(!same("SELECT 1.50::DECIMAL(9, 2)", "SELECT 1.51::DECIMAL(9, 2)"));
+    }
+
+    #[test]
+    fn ties_at_a_limit_are_broken_by_all_columns() {
+        let sorted = |sql| without_ties(sql, 2);
+        assert_eq!(sorted("FROM t limit 3").unwrap(), "FROM t ORDER BY 1, 2 limit 3");
+        assert_eq!(sorted("FROM t ORDER BY n LIMIT 3 OFFSET 1").unwrap(), "FROM t ORDER BY n , 1, 2 LIMIT 3 OFFSET 1");
+        assert_eq!([sorted("FROM t"), sorted("FROM (FROM t LIMIT 1)")], [None, None]);
     }
 }

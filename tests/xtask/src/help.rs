@@ -25,7 +25,10 @@ const CONTENTS: &[(&str, &[&str])] = &[
     ("Checks that only GitHub runs", &["compose", "http"]),
     ("Files that are generated from the code (--check only compares)", &["docs", "charts", "console"]),
     ("Long tests", &["backup", "chaos", "combinations", "logic", "rows", "scale", "statements"]),
-    ("Benchmarks (`raftduck bench` measures ingest and queries)", &["idle", "opening", "peers", "results", "tpc"]),
+    (
+        "Benchmarks (`raftduck bench` measures ingest and queries)",
+        &["clickbench", "idle", "opening", "peers", "results", "tpc"],
+    ),
     ("Checks of the manual (`docs` includes `links`)", &["links", "tutorial"]),
     ("Releasing", &["package"]),
 ];

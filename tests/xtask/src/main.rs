@@ -220,6 +220,16 @@ enum Task {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<String>,
     },
+    /// Runs ClickBench's queries over generated rows on a cluster, a single DuckDB and ClickHouse's engine (needs Python).
+    Clickbench {
+        /// A clone of github.com/ClickHouse/ClickBench.
+        clone: PathBuf,
+        /// The number of rows.
+        rows: u64,
+        /// More arguments of `raftduck bench compare`, such as --workers 5.
+        #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+        arguments: Vec<String>,
+    },
     /// Packs the programs and DuckDB's library into an archive in target/package, with its SHA-256.
     Package,
 }
@@ -295,6 +305,7 @@ fn main() -> Result<()> {
         Task::Backup { minutes } => backup::backup(minutes),
         Task::Peers(Arguments { arguments }) => peers::peers(&arguments),
         Task::Tpc { which, scale, arguments } => tpc::tpc(which, scale, &arguments),
+        Task::Clickbench { clone, rows, arguments } => tpc::clickbench(&clone, rows, &arguments),
         Task::Package => package::package(),
     }
 }

@@ -1,8 +1,9 @@
-//! TPC-H and TPC-DS. An extension of DuckDB generates their tables and queries.
+//! TPC-H, TPC-DS and ClickBench. An extension of DuckDB generates the tables and queries of the first two.
 
 use std::fs;
+use std::path::Path;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use clap::ValueEnum;
 
 use crate::python;
@@ -23,8 +24,7 @@ pub(crate) enum Benchmark {
     Ds,
 }
 
-/// Creates the tables and queries if they do not exist, and runs them with ClickHouse's engine and
-/// `raftduck bench compare`.
+/// Creates the tables and queries if they do not exist, and runs them.
 pub(crate) fn tpc(which: Benchmark, scale: f64, arguments: &[String]) -> Result<()> {
     let name = match which {
         Benchmark::H => "tpch",
@@ -36,11 +36,30 @@ pub(crate) fn tpc(which: Benchmark, scale: f64, arguments: &[String]) -> Result<
         let make = ["tests/xtask/src/tpc.py", name, &scale.to_string()];
         CommandLine::new(tools.join("bin/python")).args(make).args([&folder]).run()?;
     }
+    compare(&folder, arguments)
+}
+
+/// The same for the queries in a clone of ClickBench, whose license does not allow a copy of them here.
+pub(crate) fn clickbench(clone: &Path, rows: u64, arguments: &[String]) -> Result<()> {
+    let clone = std::path::absolute(clone).context("finding the clone")?;
+    let queries = clone.join("duckdb/queries.sql");
+    ensure!(queries.is_file(), "there is no {}: clone github.com/ClickHouse/ClickBench", queries.display());
+    let tools = python::environment("tpc-python", &[PACKAGE])?;
+    let folder = cache(&format!("clickbench-{rows}"))?;
+    if !folder.exists() {
+        let make = CommandLine::new(tools.join("bin/python")).args(["tests/xtask/src/clickbench.py"]);
+        make.args([&clone]).args([rows.to_string()]).args([&folder]).run()?;
+    }
+    compare(&folder, arguments)
+}
+
+/// Runs a folder's queries with ClickHouse's engine and `raftduck bench compare`.
+fn compare(folder: &Path, arguments: &[String]) -> Result<()> {
     build_programs()?;
     // Before the cluster starts, since both would use the same cores.
     let measured = python::environment("clickhouse-python", &[CLICKHOUSE]).and_then(|tools| {
         let measure = CommandLine::new(tools.join("bin/python")).args(["tests/xtask/src/clickhouse.py"]);
-        measure.args([&folder]).output()
+        measure.args([folder]).output()
     });
     let times = measured.unwrap_or_else(|error| {
         println!("ClickHouse is skipped: {error:#}");
@@ -49,5 +68,5 @@ pub(crate) fn tpc(which: Benchmark, scale: f64, arguments: &[String]) -> Result<
     let clickhouse = folder.join("clickhouse");
     fs::write(&clickhouse, times).context("writing ClickHouse's times")?;
     let compare = cargo(["run", "--release", "--bin", "raftduck", "--", "bench", "compare"]);
-    compare.args([&folder]).arg("--clickhouse", clickhouse).args(arguments).run()
+    compare.args([folder]).arg("--clickhouse", clickhouse).args(arguments).run()
 }
