@@ -98,7 +98,8 @@ fn groups(root: &Path, own: &str) -> Vec<Group> {
 
 impl Group {
     fn limit(&self) -> Option<u64> {
-        self.number(self.names.limit)
+        // Version 1 has nearly 2^63 in place of no limit.
+        self.number(self.names.limit).filter(|limit| *limit < 1 << 62)
     }
 
     /// What the group's processes can still take. The kernel counts cached files too, but gives them up first.
