@@ -12,6 +12,7 @@ import { type PanelView, toSavedChart } from "./dashboard-format.ts";
 import { Grid } from "./grid.tsx";
 import { Icon } from "./icon.tsx";
 import { Notes } from "./load-form.tsx";
+import { isAnalyzedPlan, Plan } from "./plan.tsx";
 import { ProblemBox } from "./problem.tsx";
 import { isOneQuery, isReadOnly, isRemoval } from "./session.ts";
 import { ModalDialog } from "./shortcuts.tsx";
@@ -236,6 +237,8 @@ function RowsResult({ tab, answer, sql, params }: { tab: Tab; answer: QueryResul
         settings ? <Chart answer={answer} title={title(tab)} settings={settings} onChange={setSettings} /> : <NoChart />
       ) : view === "summary" ? (
         <Summary answer={answer} />
+      ) : isAnalyzedPlan(answer) ? (
+        <Plan answer={answer} />
       ) : (
         <Grid columns={answer.columns} rows={answer.rows} label="Rows" displayedRows={displayedRows} />
       )}

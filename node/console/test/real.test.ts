@@ -79,6 +79,17 @@ test("an error of the engine is marked at its position", { skip }, async () => {
   assert.equal(await page.locator(".cm-wrong").textContent(), "nobody");
 });
 
+test("EXPLAIN ANALYZE is shown as a tree with times", { skip }, async () => {
+  const { page, errors } = await openConsole(browser, url);
+  await signIn(page);
+  await runStatement(page, "EXPLAIN ANALYZE SELECT city, max(rain_mm) FROM weather WHERE rain_mm > 1 GROUP BY city");
+  const rows = page.getByRole("region", { name: "Plan" }).getByRole("row");
+  await rows.filter({ hasText: /by store 127\.0\.0\.1:\d+.* ms/ }).waitFor();
+  await rows.filter({ hasText: /scan (weather|rows in memory)/ }).locator(".operator").first().waitFor();
+  await assertAccessible(page, "a plan");
+  assert.deepEqual(errors, []);
+});
+
 test("the notice of a statement is shown", { skip }, async () => {
   const { page } = await openConsole(browser, url);
   await signIn(page);

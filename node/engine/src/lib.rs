@@ -44,6 +44,7 @@ pub use process::{
 pub use query::fair_queue::{FairQueue, QueuePermit};
 pub use query::given::QueryTable;
 pub use query::pinned::{Copied, PinSpec, PinnedRead};
+pub use query::profile::{Operator, Profile};
 pub use query::scanned::ScanStats;
 pub use query::spec::QuerySpec;
 pub use query::{QueryStream, ResultInfo};

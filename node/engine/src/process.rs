@@ -41,7 +41,7 @@ use crate::fault::Fault;
 use crate::spill::SpillFolder;
 use raftduck_rows::batch;
 
-const VERSION: u32 = 7;
+const VERSION: u32 = 8;
 /// The longest frame: a batch, and the number of its table.
 const FRAME_BYTES: usize = batch::UNPACKED_BYTES + parent::TABLE_NUMBER_BYTES;
 
@@ -139,6 +139,8 @@ mod request_tag {
     pub(crate) const PLAN: u8 = 10;
     /// Sent instead of HEAD: the child is to try its protections.
     pub(crate) const PROBE: u8 = 11;
+    /// The statement is to be profiled.
+    pub(crate) const PROFILE: u8 = 12;
 }
 
 /// The tags of frames from the child to the parent.
@@ -146,6 +148,7 @@ mod response_tag {
     pub(crate) const SCHEMA: u8 = 1;
     /// Rows of the result, or the response to KEYS, which has no bytes if there are too many.
     pub(crate) const ROWS: u8 = 2;
+    /// A byte that says whether the result was truncated, and the profile if there is one.
     pub(crate) const END: u8 = 3;
     pub(crate) const STATEMENT: u8 = 4;
     pub(crate) const MEMORY: u8 = 5;

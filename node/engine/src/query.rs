@@ -14,6 +14,7 @@ pub(crate) mod fair_queue;
 pub(crate) mod given;
 pub(crate) mod pinned;
 pub(crate) mod pool;
+pub(crate) mod profile;
 pub(crate) mod running;
 pub(crate) mod scanned;
 pub(crate) mod session;
@@ -42,6 +43,7 @@ use crate::fault::Fault;
 use crate::query::arrow_result::{MAX_CACHED_SQL_BYTES, Prepared};
 use crate::query::begin::{Admitted, StartedQuery};
 use crate::query::coalesce::BatchCoalescer;
+use crate::query::profile::Profile;
 use crate::query::running::{EndReason, Query, RunningQueries};
 use crate::query::scanned::ScanStats;
 use crate::query::session::QuerySession;
@@ -81,11 +83,16 @@ enum Message {
     Start(LateSchema, Thread),
     /// The second field is what the rows reserve of [`Slots::unread_budget`], if anything.
     Batch(RecordBatch, Option<OwnedSemaphorePermit>),
-    End {
-        truncated: bool,
-        scanned: ScanStats,
-    },
+    End(Summary),
     Failed(QueryError),
+}
+
+/// What is known after a result's last row.
+#[derive(Default)]
+struct Summary {
+    truncated: bool,
+    scanned: ScanStats,
+    profile: Profile,
 }
 
 /// The result of a running query. Dropping it ends the query.
@@ -98,7 +105,7 @@ pub struct QueryStream {
     thread: Thread,
     running: Arc<RunningQueries>,
     query: Arc<Query>,
-    ended: Option<(bool, ScanStats)>,
+    ended: Option<Summary>,
 }
 
 impl QueryStream {
@@ -127,8 +134,8 @@ impl QueryStream {
                 self.thread.unpark();
                 Ok(Some(rows))
             }
-            Some(Message::End { truncated, scanned }) => {
-                self.ended = Some((truncated, scanned));
+            Some(Message::End(summary)) => {
+                self.ended = Some(summary);
                 Ok(None)
             }
             Some(Message::Failed(error)) => Err(error),
@@ -139,12 +146,17 @@ impl QueryStream {
 
     /// Whether the result was truncated at [`QuerySpec::max_rows`]. Known after its last row.
     pub fn truncated(&self) -> bool {
-        self.ended.is_some_and(|(truncated, _)| truncated)
+        self.ended.as_ref().is_some_and(|summary| summary.truncated)
     }
 
     /// What the query read from its tables. Known after its last row.
     pub fn scanned(&self) -> ScanStats {
-        self.ended.map(|(_, scanned)| scanned).unwrap_or_default()
+        self.ended.as_ref().map(|summary| summary.scanned).unwrap_or_default()
+    }
+
+    /// Known after the last row of a query with [`QuerySpec::is_profiled`], unless it was truncated.
+    pub fn profile(&self) -> Profile {
+        self.ended.as_ref().map(|summary| summary.profile.clone()).unwrap_or_default()
     }
 }
 
@@ -243,7 +255,8 @@ fn answer(session: QuerySession, spec: &QuerySpec, output: &ResultSender) -> Opt
     };
     // The reader has already received any error.
     let is_whole = output.query.on(&session.connection, ran).is_ok() && output.query.was_not_ended();
-    is_whole.then_some(session)
+    // Later queries would pay for their profiles too.
+    (is_whole && (!spec.is_profiled || scanned::begin(&session.connection).is_ok())).then_some(session)
 }
 
 /// Sends a query's result from its thread to the reader.
@@ -272,7 +285,7 @@ impl ResultSender {
                 room.is_some() || waiting < MIN_WAITING_BATCHES
             }
             // The query releases its slot after this message, and slots are what limits the rows without a reservation.
-            Message::End { .. } => !self.has_unreserved.get(),
+            Message::End(_) => !self.has_unreserved.get(),
             Message::Start(..) | Message::Failed(_) => true,
         };
         if may_go { self.sender.try_send(message) } else { Err(TrySendError::Full(message)) }
@@ -341,6 +354,9 @@ fn run(
 ) -> Result<(), QueryError> {
     let (announce, announced) = watch::channel(None);
     output.send(Message::Start(announced, std::thread::current()))?;
+    if spec.is_profiled {
+        profile::begin(connection)?;
+    }
     let batches = prepared.statement.stream_arrow([])?;
     let schema = arrow_result::schema(&batches.get_schema(), &prepared.kinds);
     let mut coalescer = BatchCoalescer::new(Arc::clone(&schema), spec.max_rows);
@@ -365,6 +381,7 @@ fn run(
         unread.0 = None;
     }
     drop(unread);
+    let profile = if spec.is_profiled && !coalescer.truncated { profile::end(connection) } else { Profile::default() };
     // The last rows and the end are sent right after each other, so that they travel together.
     if let Some(rest) = rest {
         output.send(Message::Batch(rest, None))?;
@@ -372,7 +389,7 @@ fn run(
     if coalescer.truncated || spec.sql.len() > MAX_CACHED_SQL_BYTES {
         prepared.statement.discard();
     }
-    output.send(Message::End { truncated: coalescer.truncated, scanned })
+    output.send(Message::End(Summary { truncated: coalescer.truncated, scanned, profile }))
 }
 
 #[cfg(test)]

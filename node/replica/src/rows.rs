@@ -237,6 +237,8 @@ pub struct Statement {
     pub table_snapshots: BTreeMap<String, TableSnapshot>,
     /// Whether any later snapshot would do as well.
     pub accepts_later: bool,
+    /// Whether the answer's end has the operators of its plan.
+    pub is_profiled: bool,
 }
 
 /// A running answer. Dropping it ends the statement.

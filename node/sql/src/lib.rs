@@ -45,7 +45,7 @@ pub use params::{BindError, Param, Params};
 pub use pivot::{MissingPivotValues, unlisted};
 pub use plan::{
     Destination, Merge, Plan, PlanError, PlanLine, SemiJoin, Shipment, StorePartitions, all_read_replicated, explain,
-    plan, spread, unsplit_reason,
+    plan, spread, store_name, unsplit_reason,
 };
 pub use reduce::{
     AGGREGATES, Cut, Describe, Division, EarlySubqueries, EarlySubquery, IncrementalQuery, MAX_EARLY_ROWS,

@@ -13,7 +13,7 @@ use crate::check::{Columns, StatementInfo};
 mod explain;
 mod spread;
 
-pub use explain::{PlanLine, explain, unsplit_reason};
+pub use explain::{PlanLine, explain, store_name, unsplit_reason};
 pub use spread::spread;
 
 /// The partitions of which a store has a replica that can answer queries now.

@@ -98,6 +98,9 @@ impl Exchanges {
         let own = if request.memory_bytes > 0 { request.memory_bytes } else { u64::MAX };
         let limits = ProcessLimits { time, memory_bytes: self.limits.memory_bytes.min(own), ..self.limits.clone() };
         let mut process = self.processes.take(&limits, &request.sql, None).await.map_err(failed)?;
+        if request.profile {
+            process.profile().await.map_err(failed)?;
+        }
         let mut unfinished = 0;
         // The process numbers the tables from 0 too.
         for ExchangedTable { table, senders } in &request.tables {
@@ -199,7 +202,8 @@ async fn answer(running: &mut ProcessAnswer, sender: &mpsc::Sender<QueryFrame>) 
                 Frame::Batch(encoded)
             }
             None => {
-                let end = QueryEnd { rows, truncated: running.truncated(), ..QueryEnd::default() };
+                let (truncated, profile) = (running.truncated(), running.profile().0.into());
+                let end = QueryEnd { rows, truncated, profile, ..QueryEnd::default() };
                 let _ = sender.send(frame(Frame::End(end))).await;
                 break;
             }

@@ -115,6 +115,9 @@ async fn check_explain_analyze(client: &Client) -> Result<()> {
     let sent = figures.iter().map(|(sent, _)| sent).sum::<u64>();
     let have_read = figures.iter().all(|(_, read)| *read > 0);
     ensure!(figures.len() > 1 && sent == 5000 && have_read && last[2] == 1, "{answer:?}");
+    let place = |part: &str| plan.iter().position(|row| row[5].as_str().is_some_and(|text| text.contains(part)));
+    let places = ["─ by store 127.0.0.1:", "─ scan ", "─ on the gateway", "─ ungrouped aggregate"].map(place);
+    ensure!(places[0].is_some() && places.is_sorted() && place("_part").is_none(), "{answer:?}");
     Ok(())
 }
 

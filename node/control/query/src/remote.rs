@@ -5,6 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::StreamExt;
 use futures::stream::{self, BoxStream};
+use raftduck_engine::Profile;
 use raftduck_model::{PartitionId, Stamp, StoreId, Table, TableId};
 use raftduck_request::answer::{ResultError, ResultItem, ResultStream};
 use raftduck_request::meter::{Meter, StoreAnswer};
@@ -130,6 +131,7 @@ impl AnswerStats {
             rows: end.rows + self.cached,
             bytes: self.bytes + end.bytes_delivered,
             rows_read: end.rows_read,
+            profile: Profile(end.profile.to_vec()),
         });
         Frame::End { truncated: end.truncated, rows: end.rows }
     }
@@ -206,6 +208,7 @@ async fn call(work: Execution<'_>, query: StoreQuery<'_>, began: Instant) -> Res
         snapshot: if let Snapshot::At(stamp) = asked.snapshot { Some(stamp.0) } else { None },
         txn: asked.call.transaction.as_ref().and_then(|transaction| transaction.id()).map(Into::into),
         speculative: asked.snapshot == Snapshot::Speculative,
+        profile: is_explained,
         ..QueryRequest::default()
     };
     let response = if query.may_have_given

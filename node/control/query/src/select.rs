@@ -29,10 +29,12 @@ mod attempts;
 pub(crate) mod early;
 mod explain;
 pub(crate) mod history;
+mod operators;
 mod pushdown;
 mod spread;
 
 use attempts::{Attempts, Means};
+use explain::Explained;
 use pushdown::Pushdown;
 use spread::Spreading;
 
@@ -112,7 +114,7 @@ impl Execution<'_> {
             };
             if explain == Some(Explain::Plan) {
                 meter.plan("explain");
-                let lines = explain::planned(&query.early, &plan, spreading.obstacle)?;
+                let lines = Explained { query, plan: &plan, obstacle: spreading.obstacle }.planned()?;
                 return Ok(Answer::of(lines, coverage(&view), asked.max_rows));
             }
             meter.enter(Stage::Run);
@@ -134,7 +136,12 @@ impl Execution<'_> {
                     let answer = spreading.observe(answer, spread.as_ref());
                     meter.plan(plan_name(&plan));
                     return match explain {
-                        Some(_) => explain::analyzed(asked, &query.early, &plan, spreading.obstacle, answer).await,
+                        Some(_) => {
+                            Box::pin(
+                                Explained { query, plan: &plan, obstacle: spreading.obstacle }.analyzed(asked, answer),
+                            )
+                            .await
+                        }
                         None => Ok(answer),
                     };
                 }

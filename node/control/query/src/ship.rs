@@ -202,24 +202,29 @@ impl Execution<'_> {
     /// Runs the statement, and returns once its first rows have arrived.
     async fn answer(self, leased: LeasedProcess, coverage: Coverage) -> Result<Answer, StatementError> {
         let asked = self.asked;
-        let LeasedProcess { process, turn, limits } = leased;
+        let LeasedProcess { mut process, turn, limits } = leased;
+        if asked.call.meter.is_traced() {
+            process.profile().await.map_err(|error| asked.process_error(error))?;
+        }
         let mut running = process.run().await.map_err(|error| asked.process_error(error))?;
         let first = match running.next().await.map_err(|error| asked.process_error(error))? {
             Some(rows) => ResultItem::Rows(rows),
             None => ResultItem::End { truncated: running.truncated() },
         };
         let schema = running.schema.clone();
-        let state = (Some(first), running, turn, self.statements.process_pool.clone(), limits);
+        let state =
+            (Some(first), running, turn, self.statements.process_pool.clone(), limits, asked.call.meter.clone());
         let pieces: ResultStream = stream::unfold(Some(state), move |state| async move {
-            let (first, mut running, turn, process_pool, limits) = state?;
+            let (first, mut running, turn, process_pool, limits, meter) = state?;
             let next = match first {
                 Some(piece) => Ok(piece),
                 None => next(&mut running).await,
             };
             if matches!(next, Ok(ResultItem::Rows(_))) {
-                return Some((next, Some((None, running, turn, process_pool, limits))));
+                return Some((next, Some((None, running, turn, process_pool, limits, meter))));
             }
             if next.is_ok() {
+                meter.set_profile(running.profile());
                 process_pool.keep(running, limits);
             }
             Some((next, None))

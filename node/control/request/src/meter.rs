@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use raftduck_engine::Profile;
 use raftduck_model::StoreId;
 use raftduck_wire::http::Statistics;
 use tokio::time::Instant;
@@ -42,6 +43,7 @@ pub struct StoreAnswer {
     pub rows: u64,
     pub bytes: u64,
     pub rows_read: u64,
+    pub profile: Profile,
 }
 
 /// A store's answer, and the times from the request's arrival to the call and to the answer's end.
@@ -69,6 +71,8 @@ struct Measurements {
     at: Option<(Stage, Instant)>,
     /// Each store's answer, if tracing is on.
     traced: Option<Vec<StoreTrace>>,
+    /// That of the gateway's query process, if tracing is on.
+    profile: Profile,
 }
 
 impl Measurements {
@@ -180,7 +184,8 @@ impl Meter {
 
     /// Starts to record each store's answer. Earlier ones are discarded.
     pub fn trace(&self) {
-        self.counted.lock().traced = Some(Vec::new());
+        let mut counted = self.counted.lock();
+        (counted.traced, counted.profile) = (Some(Vec::new()), Profile::default());
     }
 
     /// Whether each store's answer is recorded.
@@ -198,6 +203,15 @@ impl Meter {
     /// The answers recorded since [`Meter::trace`].
     pub fn traced(&self) -> Vec<StoreTrace> {
         self.counted.lock().traced.clone().unwrap_or_default()
+    }
+
+    /// Records the profile of the gateway's query process.
+    pub fn set_profile(&self, profile: Profile) {
+        self.counted.lock().profile = profile;
+    }
+
+    pub fn profile(&self) -> Profile {
+        self.counted.lock().profile.clone()
     }
 
     /// The statistics up to now; `None` for a request that runs nothing.

@@ -21,6 +21,7 @@ use crate::fault::is_volume_full;
 use crate::nice;
 use crate::query::arrow_result::{self, MAX_CACHED_SQL_BYTES, Prepared};
 use crate::query::coalesce::BatchCoalescer;
+use crate::query::profile;
 use crate::store::instance::{self, InstanceLimits};
 use crate::time_zone::ConnectionZone;
 use raftduck_rows::batch;
@@ -107,19 +108,22 @@ fn serve(tag: u8, head: &[u8], input: &mut impl Read, output: &mut impl Write) -
         if tables.have_replaced_views {
             checked.needs_tables(&statement.sql);
         }
-        answer_with(&connection, &statement, planned, output)?;
+        let is_truncated = answer_with(&connection, &statement, planned, output)?;
+        let profile = if tables.is_profiled && !is_truncated { profile::end(&connection).0 } else { Vec::new() };
+        write_frame(output, response_tag::END, &[&[u8::from(is_truncated)][..], &profile].concat())?;
         output.flush()?;
         tables.clear()?;
         confinement.watchdog.end();
     }
 }
 
+/// Sends the result's columns and rows. Returns whether it was truncated.
 fn answer_with<'a>(
     connection: &'a Connection,
     asked: &Statement,
     planned: Option<Prepared<'a>>,
     output: &mut impl Write,
-) -> Result<(), ChildError> {
+) -> Result<bool, ChildError> {
     let mut prepared = planned.map_or_else(|| arrow_result::prepare(connection, &asked.sql), Ok)?;
     let batches = prepared.statement.stream_arrow([])?;
     let schema = arrow_result::schema(&batches.get_schema(), &prepared.kinds);
@@ -139,8 +143,7 @@ fn answer_with<'a>(
     if coalescer.truncated || asked.sql.len() > MAX_CACHED_SQL_BYTES {
         prepared.statement.discard();
     }
-    write_frame(output, response_tag::END, &[coalescer.truncated.into()])?;
-    Ok(())
+    Ok(coalescer.truncated)
 }
 
 /// Sends rows in frames of at most the permitted length.

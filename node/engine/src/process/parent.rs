@@ -16,6 +16,7 @@ use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 use tokio::time::{Instant, timeout_at};
 
 use super::{Head, ProcessError, ProcessLimits, Statement, VERSION, frame_head, read_head, request_tag, response_tag};
+use crate::query::profile::Profile;
 use crate::spill::ProcessFolder;
 use raftduck_rows::batch;
 
@@ -182,6 +183,11 @@ impl QueryProcess {
         self.write(request_tag::PLAN, &[]).await
     }
 
+    /// Asks for [`ProcessAnswer::profile`]. Call it before [`Self::run`].
+    pub async fn profile(&mut self) -> Result<(), ProcessError> {
+        self.write(request_tag::PROFILE, &[]).await
+    }
+
     /// Sends rows of a table, encoded by [`batch::encode`], with the schema in which a store returns them
     /// ([`raftduck_rows::arrow_schema::of_answer`]).
     pub async fn rows(&mut self, table: u32, rows: &Bytes) -> Result<(), ProcessError> {
@@ -200,7 +206,7 @@ impl QueryProcess {
     pub async fn run(mut self) -> Result<ProcessAnswer, ProcessError> {
         self.write(request_tag::RUN, &[]).await?;
         let schema = batch::decode_schema(&self.frame(response_tag::SCHEMA).await?).map_err(broken)?;
-        Ok(ProcessAnswer { schema, process: self, truncated: None })
+        Ok(ProcessAnswer { schema, process: self, truncated: None, profile: Profile::default() })
     }
 
     fn held_bytes(&self) -> Option<u64> {
@@ -289,6 +295,7 @@ pub struct ProcessAnswer {
     pub schema: SchemaRef,
     process: QueryProcess,
     truncated: Option<bool>,
+    profile: Profile,
 }
 
 impl ProcessAnswer {
@@ -310,6 +317,7 @@ impl ProcessAnswer {
             (response_tag::ROWS, bytes) => Ok(Some(bytes)),
             (response_tag::END, bytes) => {
                 self.truncated = Some(bytes.first() == Some(&1));
+                self.profile = Profile(bytes.get(1..).unwrap_or_default().to_vec());
                 Ok(None)
             }
             (tag, bytes) => Err(self.process.failure(tag, &bytes)),
@@ -327,5 +335,10 @@ impl ProcessAnswer {
     /// Whether the result was truncated at its greatest number of rows. Known after the last row.
     pub fn truncated(&self) -> bool {
         self.truncated == Some(true)
+    }
+
+    /// Known after the last row, if [`QueryProcess::profile`] has asked for it.
+    pub fn profile(&self) -> Profile {
+        self.profile.clone()
     }
 }

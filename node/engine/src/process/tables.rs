@@ -22,7 +22,7 @@ use super::{ChildError, broken, read_frame, request_tag, response_tag, write_fra
 use crate::arrow_scan::{self, ArrowScan};
 use crate::fault::Fault;
 use crate::query::arrow_result::{self, Prepared};
-use crate::query::{given, view};
+use crate::query::{given, profile, view};
 use crate::store::instance::WholeBlocks;
 
 /// Rows are appended once they have this many bytes, or when they are needed: DuckDB parses and plans for each append.
@@ -44,6 +44,7 @@ pub(super) struct StatementTables<'a> {
     whole_blocks: Option<WholeBlocks>,
     /// Whether the views of the current statement had to become tables.
     pub have_replaced_views: bool,
+    pub is_profiled: bool,
 }
 
 /// A table of a statement.
@@ -94,6 +95,7 @@ impl<'a> StatementTables<'a> {
             incoming: Vec::new(),
             whole_blocks: None,
             have_replaced_views: false,
+            is_profiled: false,
         })
     }
 
@@ -120,6 +122,10 @@ impl<'a> StatementTables<'a> {
                 // DuckDB plans the statement again to run it on the rows. If this plan fails, that one fails too, and
                 // returns the error.
                 request_tag::PLAN => planned = arrow_result::prepare(self.connection, sql).ok(),
+                request_tag::PROFILE => {
+                    profile::begin(self.connection)?;
+                    self.is_profiled = true;
+                }
                 request_tag::ROWS => {
                     let number = bytes.first_chunk().ok_or_else(|| broken("rows came without a table"))?;
                     self.add(u32::from_le_bytes(*number) as usize, bytes.slice(TABLE_NUMBER_BYTES..), max_view_bytes)?;
@@ -138,6 +144,9 @@ impl<'a> StatementTables<'a> {
 
     /// Removes the rows of the statement.
     pub(crate) fn clear(&mut self) -> Result<(), Fault> {
+        if std::mem::take(&mut self.is_profiled) {
+            profile::stop(self.connection)?;
+        }
         let mut drops = Vec::new();
         for IncomingTable { table, view, .. } in self.incoming.drain(..) {
             match view {

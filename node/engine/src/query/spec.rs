@@ -34,6 +34,8 @@ pub struct QuerySpec {
     /// Whether rows may come in another order than they are stored in. An ORDER BY is kept anyway. To keep the order
     /// through a join, DuckDB uses only one thread.
     pub in_any_order: bool,
+    /// Whether to measure each operator: see [`crate::QueryStream::profile`].
+    pub is_profiled: bool,
     /// The number of rows after which the result is truncated.
     pub max_rows: Option<u64>,
     /// A memory limit, if it is to be lower than the store's. It applies to all of `query_tables` together, and to each
@@ -59,6 +61,7 @@ impl QuerySpec {
             table_snapshots: BTreeMap::new(),
             watched: Vec::new(),
             in_any_order: false,
+            is_profiled: false,
             max_rows: None,
             memory_bytes: None,
             caller: 0,

@@ -241,7 +241,7 @@ fn rows_wait_for_their_reader_within_a_bound() {
     let column: ArrayRef = Arc::new(Int64Array::from_iter_values(0..1_000));
     let rows = RecordBatch::try_new(arrow_schema::of_table(&table()), vec![column]).unwrap();
     let each = rows.get_array_memory_size().div_ceil(1 << 10);
-    let end = || Message::End { truncated: false, scanned: ScanStats::default() };
+    let end = || Message::End(Summary::default());
     for (room, expected) in [
         (0, MIN_WAITING_BATCHES),
         (1, MIN_WAITING_BATCHES),

@@ -69,6 +69,7 @@ async fn start(member: &Member, mut request: QueryRequest) -> Result<QueryAnswer
         visibility: Visibility::ALL,
         table_snapshots: BTreeMap::new(),
         accepts_later: request.snapshot.is_none(),
+        is_profiled: request.profile,
     };
     let ids: Vec<TableId> = tables.iter().map(|table| table.id).collect();
     let (stamp, own) =

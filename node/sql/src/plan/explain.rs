@@ -36,19 +36,30 @@ pub fn unsplit_reason(tree: &Tree, catalog: &Meta) -> String {
     }
 }
 
-pub fn explain(plan: &Plan) -> Vec<PlanLine> {
+/// What users know a store by: the first label of its host's name if no other has the same, or else its address.
+pub fn store_name(store: StoreId, cluster: &Meta) -> String {
+    fn label(address: &str) -> &str {
+        address.split(['.', ':']).next().unwrap_or_default()
+    }
+    let Some(address) = cluster.stores.get(&store).map(|info| info.address.as_str()) else { return store.to_string() };
+    let namesakes = cluster.stores.values().filter(|other| label(&other.address) == label(address));
+    let is_name = address.starts_with(char::is_alphabetic) && namesakes.count() == 1;
+    if is_name { label(address) } else { address }.to_owned()
+}
+
+pub fn explain(plan: &Plan, cluster: &Meta) -> Vec<PlanLine> {
     let numbers = |partitions: &[PartitionId]| {
         partitions.iter().map(|partition| partition.to_string()).collect::<Vec<_>>().join(",")
     };
     let names = |tables: &[Table]| tables.iter().map(|table| table.name.as_str()).collect::<Vec<_>>().join(", ");
     let held = |(store, partitions): &(StoreId, Vec<PartitionId>)| {
-        PlanLine::from(format!("  from store {store}: partitions {}", numbers(partitions)))
+        PlanLine::from(format!("  from store {}: partitions {}", store_name(*store, cluster), numbers(partitions)))
     };
     let (mut lines, missing) = match plan {
         Plan::Catalog => return vec!["Catalog: the gateway runs it, no table is read".to_owned().into()],
         Plan::Process(reason) => return vec![format!("Process: a query process runs it, because {reason}").into()],
         Plan::Local { store, partitions, tables, missing } => {
-            let text = format!("Local: store {store} runs it whole over {}", names(tables));
+            let text = format!("Local: store {} runs it whole over {}", store_name(*store, cluster), names(tables));
             let first = PlanLine { text, answers: Some(String::new()) };
             (vec![first, format!("  partitions {}", numbers(partitions)).into()], missing)
         }

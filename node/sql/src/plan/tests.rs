@@ -1,6 +1,7 @@
 use proptest::prelude::*;
 
 use raftduck_model::Distribution;
+use raftduck_model::meta::StoreInfo;
 
 use super::*;
 use crate::check::check;
@@ -16,7 +17,7 @@ fn planned(sql: &str, holdings: &[StorePartitions]) -> Vec<String> {
 }
 
 fn explained(facts: &StatementInfo, meta: &Meta, holdings: &[StorePartitions]) -> Vec<String> {
-    explain(&plan(facts, meta, holdings).unwrap())
+    explain(&plan(facts, meta, holdings).unwrap(), meta)
         .into_iter()
         .map(|line| line.text.replace("00000000-0000-0000-0000-00000000000", "s"))
         .collect()
@@ -153,4 +154,14 @@ proptest! {
             prop_assert!(holdings.iter().all(|holding| !holding.partitions.contains(&partition)));
         }
     }
+}
+
+#[test]
+fn a_store_is_named_by_the_first_label_of_its_host_if_that_tells_it_from_the_others() {
+    let addresses = ["db-0.db.svc:9000", "db-1.db.svc:9000", "box:1", "box:2", "10.0.0.1:9000", "[::1]:9000"];
+    let mut cluster = Meta::default();
+    let info = |address: &str| StoreInfo { address: address.to_owned(), level: 1 };
+    cluster.stores.extend((1..).map(store).zip(addresses.map(info)));
+    let names = Vec::from_iter((1..=6).map(|number| store_name(store(number), &cluster)));
+    assert_eq!(names, ["db-0", "db-1", "box:1", "box:2", "10.0.0.1:9000", "[::1]:9000"]);
 }

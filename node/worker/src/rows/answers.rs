@@ -208,7 +208,7 @@ impl CachedAnswer {
         };
         self.frames.push(match frame {
             // Reading a cached answer scans no rows.
-            Frame::End(end) => Frame::End(QueryEnd { rows_read: 0, bytes_read: 0, ..*end }),
+            Frame::End(end) => Frame::End(QueryEnd { rows: end.rows, truncated: end.truncated, ..QueryEnd::default() }),
             frame => frame.clone(),
         });
         self.bytes <= ANSWER_BYTES
@@ -252,6 +252,7 @@ mod tests {
             visibility: raftduck_txn::Visibility::ALL,
             table_snapshots: BTreeMap::new(),
             accepts_later: true,
+            is_profiled: false,
         }
     }
 

@@ -61,6 +61,7 @@ pub(crate) async fn query(
         table_snapshots: statement.table_snapshots,
         watched: statement.watched,
         in_any_order: statement.in_any_order,
+        is_profiled: statement.is_profiled,
         max_rows: statement.max_rows,
         memory_bytes: statement.memory_bytes,
         caller: statement.caller,
@@ -134,8 +135,8 @@ fn result_frames(answer: QueryStream, schema: Bytes, damage: Damage) -> impl Str
                 }
                 Ok(None) => {
                     let (truncated, scanned) = (answer.truncated(), answer.scanned());
-                    let (rows_read, bytes_read) = (scanned.rows, scanned.bytes);
-                    break Frame::End(QueryEnd { rows, truncated, rows_read, bytes_read, ..QueryEnd::default() });
+                    let (rows_read, bytes_read, profile) = (scanned.rows, scanned.bytes, answer.profile().0.into());
+                    break Frame::End(QueryEnd { rows, truncated, rows_read, bytes_read, profile, bytes_delivered: 0 });
                 }
                 Err(error) => break Frame::Error(failure(&error, &damage)),
             }

@@ -53,6 +53,7 @@ impl Transfer<'_> {
             tables: tables.collect::<Result<_, _>>().map_err(internal)?,
             timeout_ms: u32::try_from(asked.time_left().as_millis()).unwrap_or(u32::MAX),
             memory_bytes: asked.call.bounds.memory.map_or(0, |memory| memory.0),
+            profile: asked.call.meter.is_traced(),
         };
         // All stores have to be ready before any of them sends rows.
         let (stores, opened): (Vec<StoreId>, Vec<_>) = self.open_all(&request).await?.into_iter().unzip();

@@ -90,7 +90,7 @@ fn plans_of_the_tpch_queries_are_as_recorded() {
             Plan::Ship { tables, from, statement, reason, refused, missing }
         };
         // The first line of a plan with shipped rows is the reason, which is not known here.
-        let lines = explain(&plan).into_iter().skip(usize::from(!is_by_store));
+        let lines = explain(&plan, known.catalog).into_iter().skip(usize::from(!is_by_store));
         let early = results.into_keys().map(|sql| EarlyStep { sql, traced: Vec::new() }.line());
         let lines: Vec<String> = early.chain(lines.map(|line| line.text)).collect();
         plans += &format!("{title}\n{}\n", lines.join("\n"));
