@@ -143,7 +143,7 @@ impl Comparison<'_> {
             single.push(began.elapsed());
             let compared = match answer {
                 Ok(answer) if have_equal_rows(&answer, &expected)? => Ok(()),
-                Ok(_) if self.differ_in_ties(sql, &expected).await => Ok(()),
+                Ok(answer) if self.differ_in_ties(sql, &answer, &expected).await => Ok(()),
                 Ok(_) => Err("DIFFERENT".to_owned()),
                 Err(error) => Err(error_code(&error)),
             };
@@ -152,11 +152,13 @@ impl Comparison<'_> {
         Ok(QueryComparison { cluster: median(cluster), single: median(single), outcome })
     }
 
-    /// Whether both return the same rows once the query says which of the rows that tie at its LIMIT it wants.
-    async fn differ_in_ties(&self, sql: &str, expected: &[RecordBatch]) -> bool {
+    /// Whether both returned as many rows, and return the same ones once the query says which of the rows that tie at
+    /// its LIMIT it wants.
+    async fn differ_in_ties(&self, sql: &str, given: &[RecordBatch], expected: &[RecordBatch]) -> bool {
+        let count = |batches: &[RecordBatch]| batches.iter().map(RecordBatch::num_rows).sum::<usize>();
         let Some(sql) = expected.first().and_then(|rows| without_ties(sql, rows.num_columns())) else { return false };
         let are_equal = async { have_equal_rows(&answer(&self.client, &sql).await?, &self.dataset.plain.query(&sql)?) };
-        are_equal.await.unwrap_or(false)
+        count(given) == count(expected) && are_equal.await.unwrap_or(false)
     }
 
     /// The reasons why the stores did not execute more of a query themselves.
