@@ -1,6 +1,6 @@
 // Shows the result of EXPLAIN ANALYZE: its tree, with a bar for the time of each part.
 
-import type { QueryResult } from "./api.ts";
+import type { QueryResult, Value } from "./api.ts";
 import { formatBytes, formatCount, formatMillis } from "./values.ts";
 
 const COLUMNS = ["start_ms", "ms", "rows", "bytes", "rows_read", "plan"];
@@ -10,13 +10,15 @@ const LINE = /^([│├└─ ]*)(.*)$/s;
 type Figure = number | null;
 type Step = [start: Figure, millis: Figure, rows: Figure, bytes: Figure, rowsRead: Figure, text: string];
 
+/** The counts are 64-bit integers, which arrive as strings. */
+const toStep = (row: Value[]) => [...row.slice(0, 5).map((figure) => (figure === null ? null : Number(figure))), String(row[5])] as Step;
+
 export function isAnalyzedPlan({ columns, rows }: QueryResult): boolean {
-  const isStep = (row: unknown[]) => typeof row[5] === "string" && row.slice(0, 5).every((figure) => figure === null || typeof figure === "number");
-  return columns.map(({ name }) => name).join() === COLUMNS.join() && rows.every(isStep);
+  return columns.map(({ name }) => name).join() === COLUMNS.join() && rows.every((row) => !toStep(row).some(Number.isNaN));
 }
 
 export function Plan({ answer }: { answer: QueryResult }) {
-  const steps = answer.rows as Step[];
+  const steps = answer.rows.map(toStep);
   const end = steps.reduce((end, [start, millis]) => Math.max(end, (start ?? 0) + (millis ?? 0)), Number.MIN_VALUE);
   const percent = (millis: Figure) => `${((millis ?? 0) / end) * 100}%`;
   const cell = (figure: Figure, format: (figure: number) => string) => <td>{figure !== null && format(figure)}</td>;
