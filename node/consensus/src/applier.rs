@@ -1,9 +1,8 @@
 //! Passes committed entries from openraft to a [`StateMachine`], without blocking openraft.
 //!
-//! Openraft passes one commit at a time, and considers it applied when the call returns. A state machine with a fixed
-//! cost per call (one transaction) would then fall behind a fast group. So the call returns once the entries are
-//! queued, and a task applies all queued entries in one call. The index that was really applied is in [`Progress`];
-//! nothing in this crate uses openraft's. The state machine previews each entry before it is queued.
+//! Openraft passes no further entries until a call returns, and reads need a preview of each as soon as it is committed.
+//! So the call returns once the entries are previewed and queued, and a task applies all queued entries in one call. The
+//! index that was really applied is in [`Progress`]; nothing in this crate uses openraft's.
 
 use std::io;
 use std::mem::take;
@@ -11,9 +10,9 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
-use futures::{Stream, StreamExt};
+use futures::{Stream, TryStreamExt};
 use openraft::storage::{EntryResponder, RaftStateMachine, Snapshot as RaftSnapshot};
-use openraft::{OptionalSend, RaftSnapshotBuilder};
+use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
 use parking_lot::Mutex;
 use raftduck_model::{LogId, Payload};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
@@ -24,7 +23,10 @@ use crate::codec::{corrupt, decode_stored_membership, encode_stored_membership};
 use crate::counters::GroupCounters;
 use crate::durable::{self, FlushState};
 use crate::machine::{ApplyWaiter, CommittedEntry, Snapshot, StateMachine, payload_of};
-use crate::types::{LeaderId, Node, RaftLogId, SnapshotMeta, StoredMembership, Types, from_raft, to_raft};
+use crate::storage::LogStore;
+use crate::types::{
+    Command, LeaderId, Membership, RaftLogId, SnapshotMeta, StoredMembership, Types, from_raft, to_raft,
+};
 
 /// The limit of committed entries that wait in memory for state machines, in KiB. Beyond it, they wait in the log.
 const QUEUE_KIB: usize = 64 << 10;
@@ -66,7 +68,7 @@ pub(crate) struct Progress {
     pub disk_hangs: Arc<AtomicBool>,
 }
 
-type LiveSnapshot = RaftSnapshot<LeaderId, u64, Node, SnapshotData>;
+pub(crate) type LiveSnapshot = RaftSnapshot<LeaderId, Membership, SnapshotData>;
 
 impl Progress {
     pub(crate) fn subscribe(&self) -> watch::Receiver<ApplyStatus> {
@@ -162,8 +164,7 @@ enum QueueItem {
 pub(crate) enum SnapshotData {
     /// The files are written when they are needed, so making this snapshot copies nothing.
     Live(Arc<dyn StateMachine>),
-    /// Received, verified and ready to be installed. Boxed, because it would enlarge all of openraft's commands, and
-    /// each group has space for 4,096 of them.
+    /// Received, verified and ready to be installed. Boxed, because it would enlarge all of openraft's commands.
     Received(Box<Snapshot>),
 }
 
@@ -208,6 +209,7 @@ impl Piece {
 /// Openraft's interface to a [`StateMachine`], with the queue of entries to apply.
 #[derive(Clone)]
 pub(crate) struct Applier {
+    log: LogStore,
     queue: mpsc::UnboundedSender<QueueItem>,
     budget: ApplyBudget,
     /// Lets this group queue one piece even if the shared budget is used up. Otherwise it would wait for as long as
@@ -220,6 +222,7 @@ impl Applier {
     /// Starts the task that applies entries. It ends when the last clone is dropped and the queue is empty.
     pub(crate) async fn start(
         machine: Arc<dyn StateMachine>,
+        log: LogStore,
         durable: watch::Receiver<FlushState>,
         budget: ApplyBudget,
     ) -> io::Result<(Self, Arc<Progress>, JoinHandle<()>)> {
@@ -234,7 +237,7 @@ impl Applier {
         });
         let (queue, queued) = mpsc::unbounded_channel();
         let task = tokio::spawn(run(progress.clone(), durable, queued));
-        let applier = Self { queue, budget, own_budget: Arc::new(Semaphore::new(1)), progress: progress.clone() };
+        let applier = Self { log, queue, budget, own_budget: Arc::new(Semaphore::new(1)), progress: progress.clone() };
         Ok((applier, progress, task))
     }
 
@@ -364,13 +367,19 @@ impl RaftStateMachine<Types> for Applier {
         Ok((meta.last_log_id, meta.last_membership))
     }
 
-    async fn apply<S>(&mut self, mut entries: S) -> Result<(), io::Error>
+    async fn apply<S>(&mut self, entries: S) -> Result<(), io::Error>
     where
         S: Stream<Item = Result<EntryResponder<Types>, io::Error>> + Unpin + OptionalSend,
     {
-        let mut piece = Piece::default();
-        while let Some(entry) = entries.next().await {
-            let mut entry = committed(entry?);
+        let entries: Vec<_> = entries.try_collect().await?;
+        let end = entries.last().map_or(0, |(last, _)| last.log_id.index + 1);
+        let (mut piece, mut read) = (Piece::default(), Vec::new().into_iter());
+        for (mut entry, responder) in entries {
+            if entry.payload == EntryPayload::Normal(Command::DEFERRED) && read.len() == 0 {
+                read = self.log.read_from(entry.log_id.index, end).await?.into_iter();
+            }
+            entry = read.next().unwrap_or(entry);
+            let mut entry = committed((entry, responder));
             let is_proposed_here = entry.done.is_some();
             // A replica that stops may have skipped the entry before.
             if self.progress.stopping() || self.progress.machine.preview(&mut entry) {

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
+use futures::TryStreamExt;
 use openraft::storage::{RaftLogStorage, RaftLogStorageExt, RaftStateMachine};
 use openraft::testing::log::{StoreBuilder, Suite};
 use openraft::{EntryPayload, RaftLogReader, StorageError};
@@ -21,7 +22,7 @@ use tokio::time::timeout;
 
 use crate::applier::{Applier, ApplyBudget, SnapshotData};
 use crate::durable::FlushState;
-use crate::machine::{Snapshot, StateMachine};
+use crate::machine::StateMachine;
 use crate::storage::{LogStore, PassedOver};
 use crate::types::{Command, Entry, SnapshotMeta, Types, Vote, from_raft, to_raft};
 use machine::MemoryMachine;
@@ -42,8 +43,9 @@ impl StoreBuilder<Types, LogStore, Applier> for Builder {
         let machine = Arc::new(MemoryMachine::with_gaps(&self.folder.path().join(format!("machine-{group}"))));
         // The suite applies entries that it never appended.
         let (_, durable) = watch::channel(FlushState::opened(u64::MAX));
-        let (applier, _, _) = Applier::start(machine, durable, ApplyBudget::default()).await.unwrap();
-        Ok(((), LogStore::new(self.wal.group(group), PassedOver::default()), applier))
+        let log = LogStore::new(self.wal.group(group), PassedOver::default());
+        let (applier, _, _) = Applier::start(machine, log.clone(), durable, ApplyBudget::default()).await.unwrap();
+        Ok(((), log, applier))
     }
 }
 
@@ -53,6 +55,12 @@ fn the_store_conforms_to_openrafts_suite() {
     let wal = open(&folder);
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
     runtime.block_on(Suite::test_all(Builder { wal, folder, next: AtomicU32::new(1) })).unwrap();
+}
+
+fn empty_log() -> LogStore {
+    let options = Options { segment_bytes: 1 << 20, ..Options::default() };
+    let (wal, _) = Wal::open_driven(Arc::new(MemDisk::new()), "/log".as_ref(), options, abort_process()).unwrap();
+    LogStore::new(wal.group(GroupId(1)), PassedOver::default())
 }
 
 fn entry(term: u64, index: u64, data: &[u8]) -> Entry {
@@ -111,8 +119,24 @@ async fn a_read_for_a_follower_is_bounded_in_bytes_and_has_an_entry_at_least() {
     log.blocking_append((0..8).map(|index| entry(1, index, &vec![0; 900 << 10]))).await.unwrap();
     let read = log.limited_get_log_entries(0, 8).await.unwrap();
     assert!((1..=3).contains(&read.len()), "{} entries of 900 KiB in one frame", read.len());
-    let all: Vec<_> = futures::StreamExt::collect::<Vec<_>>(log.entries_stream(0..8).await).await;
-    assert_eq!(all.len(), 8);
+}
+
+#[tokio::test]
+async fn openraft_collects_no_commands_and_the_state_machine_gets_all_of_them() {
+    let folder = tempfile::tempdir().unwrap();
+    let wal = open(&folder);
+    let mut log = LogStore::new(wal.group(GroupId(1)), PassedOver::default());
+    log.blocking_append((0..8).map(|index| entry(1, index, &vec![0; 900 << 10]))).await.unwrap();
+    let collected: Vec<_> = log.entries_stream(0..7).await.try_collect().await.unwrap();
+    assert!(collected.iter().all(|entry| entry.payload == EntryPayload::Normal(Command::DEFERRED)));
+
+    let machine = Arc::new(MemoryMachine::with_gaps(folder.path()));
+    machine.keeps_commands.store(true, Ordering::Relaxed);
+    let started = Applier::start(machine.clone(), log.clone(), log.durable(), ApplyBudget::default()).await;
+    let (mut applier, progress, _) = started.unwrap();
+    applier.apply(futures::stream::iter(collected.into_iter().map(|entry| Ok((entry, None))))).await.unwrap();
+    assert!(progress.wait(6).await);
+    assert_eq!(Vec::from_iter(machine.commands.lock().iter().map(|command| command.len())), [900 << 10; 7]);
 }
 
 #[tokio::test]
@@ -120,7 +144,8 @@ async fn nothing_is_applied_that_is_not_on_this_stores_disk() {
     let folder = tempfile::tempdir().unwrap();
     let machine = Arc::new(MemoryMachine::with_gaps(folder.path()));
     let (on_disk, durable) = watch::channel(FlushState::opened(1));
-    let (mut applier, progress, _) = Applier::start(machine.clone(), durable, ApplyBudget::default()).await.unwrap();
+    let (mut applier, progress, _) =
+        Applier::start(machine.clone(), empty_log(), durable, ApplyBudget::default()).await.unwrap();
     let mut applied = progress.subscribe();
     for index in 0..3 {
         let committed = futures::stream::iter([Ok((entry(1, index, b"x"), None))]);
@@ -158,7 +183,8 @@ async fn a_snapshot_that_could_not_be_installed_is_tried_again_and_a_damaged_one
     let folder = tempfile::tempdir().unwrap();
     let machine = Arc::new(MemoryMachine::with_gaps(folder.path()));
     let (_, durable) = watch::channel(FlushState::opened(u64::MAX));
-    let (mut applier, progress, _) = Applier::start(machine.clone(), durable, ApplyBudget::default()).await.unwrap();
+    let (mut applier, progress, _) =
+        Applier::start(machine.clone(), empty_log(), durable, ApplyBudget::default()).await.unwrap();
     let meta = SnapshotMeta::default();
     machine.failing_installs.store(1, Ordering::Relaxed);
     let snapshot = machine.snapshot().await.unwrap();
@@ -178,8 +204,8 @@ async fn a_state_machine_that_hangs_holds_up_no_other_groups() {
     let (hung, other) =
         (Arc::new(MemoryMachine::with_gaps(folder.path())), Arc::new(MemoryMachine::with_gaps(folder.path())));
     let budget = ApplyBudget::default();
-    let (mut full, ..) = Applier::start(hung.clone(), durable.clone(), budget.clone()).await.unwrap();
-    let (mut applier, progress, _) = Applier::start(other, durable, budget).await.unwrap();
+    let (mut full, ..) = Applier::start(hung.clone(), empty_log(), durable.clone(), budget.clone()).await.unwrap();
+    let (mut applier, progress, _) = Applier::start(other, empty_log(), durable, budget).await.unwrap();
     let _closed = hung.gate.write().await;
     // More than the queue may hold.
     let large = entry(1, 0, &vec![0; 1 << 20]);
@@ -197,11 +223,4 @@ async fn a_state_machine_that_hangs_holds_up_no_other_groups() {
         };
         timeout(Duration::from_secs(60), applied).await.unwrap();
     }
-}
-
-/// Openraft allocates space for 4,096 commands in each group, and all of it is in use after some minutes. Each command
-/// takes as much space as the largest one, which installs a snapshot.
-#[test]
-fn commands_hold_no_whole_snapshot() {
-    assert!(size_of::<SnapshotData>() < size_of::<Snapshot>());
 }

@@ -35,8 +35,6 @@ pub(crate) struct FlushState {
     next: u64,
     /// The number of appends that were requested. The log completes them in this order.
     requested: u64,
-    /// The number of appends that are on disk.
-    written: u64,
     /// Truncations that happened while appends were being written.
     truncations: Vec<Truncation>,
 }
@@ -60,11 +58,6 @@ impl FlushState {
         index < self.next
     }
 
-    /// Whether all requested appends are on disk.
-    pub(crate) fn is_flushed(&self) -> bool {
-        self.written == self.requested
-    }
-
     /// Records that an append was requested. Returns its number, for [`FlushState::finish_append`].
     pub(crate) fn begin_append(&mut self) -> u64 {
         self.requested += 1;
@@ -73,7 +66,6 @@ impl FlushState {
 
     /// Records that an append is on disk. `next` is the index after its last entry.
     pub(crate) fn finish_append(&mut self, number: u64, next: u64) {
-        self.written = number;
         // A truncation before this append was requested cannot affect this or later appends.
         self.truncations.retain(|truncation| truncation.requested >= number);
         let kept = self.truncations.iter().map(|truncation| truncation.next).min().unwrap_or(u64::MAX);

@@ -11,7 +11,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use openraft::errors::{InitializeError as RaftInitializeError, LinearizableReadError, RaftError};
 use openraft::type_config::async_runtime::watch::WatchReceiver;
-use openraft::{EntryPayload, Instant as _, RaftLogReader, RaftMetrics, RaftState, ReadPolicy, ServerState};
+use openraft::{EntryPayload, Instant as _, RaftMetrics, RaftState, ReadPolicy, ServerState};
 use raftduck_model::meta::Replica;
 use raftduck_model::{GroupId, LogId, LogIndex, ReplicaId};
 use tokio::sync::{oneshot, watch};
@@ -44,8 +44,7 @@ pub(crate) struct GroupInner {
     pub log: LogStore,
     pub progress: Arc<Progress>,
     pub status: watch::Receiver<Status>,
-    pub opened: Instant,
-    /// When a leader last sent something to this replica. The same as `opened` if none has.
+    /// When a leader last sent something to this replica, or else when it was opened.
     pub heard: parking_lot::Mutex<Instant>,
     pub purges: Arc<Purges>,
     /// The calls of [`Group::read_index`] that wait, and when a reader last asked for the commit index.
@@ -143,7 +142,8 @@ impl Group {
             match self.0.raft.initialize(members).await {
                 Ok(()) => Ok(()),
                 Err(RaftError::APIError(RaftInitializeError::NotAllowed(_))) => Err(InitializeError::Already),
-                Err(RaftError::APIError(RaftInitializeError::NotInMembers(_))) => Err(InitializeError::NotAMember),
+                // A set of voters that has this replica is a valid membership.
+                Err(RaftError::APIError(_)) => Err(InitializeError::NotAMember),
                 Err(RaftError::Fatal(_)) => Err(Stopped.into()),
             }
         })
@@ -171,9 +171,6 @@ impl Group {
         if bytes > COMMAND_BYTES {
             return refused(ProposeError::TooLarge { bytes, limit: COMMAND_BYTES });
         }
-        if self.is_stopping() {
-            return refused(ProposeError::Stopped);
-        }
         // New entries would act as heartbeats: the followers would keep this leader.
         if self.0.progress.disk_hangs.load(Ordering::Relaxed) {
             return refused(ProposeError::Busy);
@@ -191,11 +188,6 @@ impl Group {
             Some(Err(_)) => refused(ProposeError::Stopped),
             None => refused(ProposeError::Busy),
         }
-    }
-
-    /// Whether openraft shuts down. If the first call during that is cancelled, all later ones panic (until 0.10.2).
-    pub(crate) fn is_stopping(&self) -> bool {
-        self.0.raft.metrics().borrow_watched().running_state.is_err()
     }
 
     /// The entry that a linearizable read that starts now must see (Ongaro's thesis §6.4). Only a leader can tell,
@@ -295,14 +287,7 @@ impl Group {
         let mut log = self.0.log.clone();
         let mut next = self.applied().map_or(0, |applied| applied.0 + 1);
         while next <= upto.0 {
-            let entries = log.limited_get_log_entries(next, upto.0 + 1).await?;
-            if entries.first().is_none_or(|first| first.log_id.index != next) {
-                return Err(io::Error::new(
-                    io::ErrorKind::NotFound,
-                    format!("entry {next} is not in the log any more"),
-                ));
-            }
-            for entry in entries {
+            for entry in log.read_from(next, upto.0 + 1).await? {
                 next = entry.log_id.index + 1;
                 if let EntryPayload::Normal(command) = entry.payload {
                     read(LogIndex(entry.log_id.index), command.data());

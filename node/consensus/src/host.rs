@@ -10,7 +10,8 @@ use std::sync::{Arc, Once, OnceLock};
 use std::time::Duration;
 
 use futures::future::{BoxFuture, join_all};
-use openraft::errors::Fatal;
+use openraft::ConfigError;
+use openraft::errors::RaftError;
 use parking_lot::RwLock;
 use raftduck_model::{GroupId, ReplicaId};
 use raftduck_wal::Wal;
@@ -55,7 +56,7 @@ pub enum OpenError {
     },
     /// The log and the state machine contradict each other, or one of them cannot be read.
     #[error("group {group} cannot start from what its log and its state machine hold: {reason}")]
-    Start { group: GroupId, reason: Box<Fatal<Types>> },
+    Start { group: GroupId, reason: Box<RaftError<Types, ConfigError>> },
 }
 
 /// All Raft replicas of a store. Clones share them. Everything runs on the runtime that calls [`Host::open`]. That
@@ -146,7 +147,7 @@ impl Host {
         let log = LogStore::new(self.0.wal.group(id), self.0.passed.clone());
         // The meta group must not wait for partitions that apply rows.
         let budget = if id == GroupId::META { ApplyBudget::default() } else { self.0.budget.clone() };
-        let started = Applier::start(machine, log.durable(), budget).await;
+        let started = Applier::start(machine, log.clone(), log.durable(), budget).await;
         let (applier, progress, task) = started.map_err(|source| OpenError::StateMachine { group: id, source })?;
         let (purges, reads, refusals) =
             (Arc::<Purges>::default(), Arc::<PendingReads>::default(), Arc::<Refusals>::default());
@@ -164,8 +165,7 @@ impl Host {
         let status = status::follow(raft.clone(), &progress);
         refusals.follow(status.clone());
         let task = parking_lot::Mutex::new(Some(task));
-        let opened = tokio::time::Instant::now();
-        let heard = parking_lot::Mutex::new(opened);
+        let heard = parking_lot::Mutex::new(tokio::time::Instant::now());
         let divergence = OnceLock::new();
         Ok(Group(Arc::new(GroupInner {
             id,
@@ -174,7 +174,6 @@ impl Host {
             log,
             progress,
             status,
-            opened,
             heard,
             purges,
             reads,

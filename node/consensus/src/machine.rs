@@ -10,7 +10,7 @@ use raftduck_model::{LogId, Payload};
 
 use crate::blocking::detached;
 use crate::codec::encode_stored_membership;
-use crate::types::{Command, Node, RaftLogId, StoredMembership};
+use crate::types::{Command, Membership, RaftLogId, StoredMembership};
 
 /// The state of one replica. There is one call at a time for each group, except that [`StateMachine::applied`],
 /// [`StateMachine::preview`] and [`StateMachine::snapshot`] may run at the same time as [`StateMachine::apply`].
@@ -102,7 +102,7 @@ pub struct CommittedEntry {
 pub type ReplyCallback = Box<dyn FnOnce(Bytes) + Send>;
 
 /// Converts the payload of an openraft entry.
-pub(crate) fn payload_of(id: RaftLogId, payload: EntryPayload<Command, u64, Node>) -> Payload {
+pub(crate) fn payload_of(id: RaftLogId, payload: EntryPayload<Command, Membership>) -> Payload {
     match payload {
         EntryPayload::Blank => Payload::Blank,
         EntryPayload::Normal(command) => Payload::Command(command.data()),

@@ -4,15 +4,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures::future::BoxFuture;
-use openraft::ChangeMembers;
 use openraft::errors::{ChangeMembershipError, ClientWriteError, RaftError};
+use openraft::impls::ChangeMembers;
 use openraft::raft::Precondition;
 use openraft::type_config::async_runtime::watch::WatchReceiver;
 use raftduck_model::meta::Replica;
 use raftduck_model::{LogId, ReplicaId};
 
 use crate::group::{Group, Stopped};
-use crate::types::{LeaderId, Node, from_raft, to_raft};
+use crate::types::{Node, from_raft, to_raft};
 
 /// A group's members, as of the last membership in a replica's log.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -82,7 +82,7 @@ impl Group {
             at: at.map(from_raft),
             committed: at.is_some() && at <= metrics.local_committed,
             voters: membership.voter_ids().filter_map(known).collect(),
-            learners: membership.learner_ids().filter_map(known).collect(),
+            learners: membership.non_write_voter_ids().filter_map(known).collect(),
             joint: membership.get_joint_config().len() > 1,
         }
     }
@@ -98,14 +98,6 @@ impl Group {
         Box::pin(async move {
             let last_membership_log_id = seen.at.map(to_raft);
             let unchanged = Precondition::LastMembershipLogId { last_membership_log_id };
-            // A new leader has to commit an entry of its own first (Ongaro's correction of his thesis). Openraft
-            // enforces that only from 0.10.2 on. Otherwise two leaders could change the same membership in different
-            // ways, each with a majority that shares no replica with the other.
-            let committed =
-                self.state(|state| state.cluster_committed().map(|last| last.leader_id)).await.ok_or(Stopped)?;
-            // Term 0 has no leader.
-            let committed_leader_id = committed.unwrap_or(LeaderId { term: 0, node_id: 0 });
-            let established = Precondition::CommittedLeaderId { committed_leader_id };
             let change = match step {
                 MembershipChange::AddLearner(replica) => {
                     ChangeMembers::AddNodes(BTreeMap::from([(replica.id.0, Node { store: replica.store })]))
@@ -115,7 +107,7 @@ impl Group {
                     ChangeMembers::ReplaceAllVoters(voters.into_iter().map(|replica| replica.0).collect())
                 }
             };
-            match self.0.raft.change_membership_if(change, false, [unchanged, established]).await {
+            match self.0.raft.change_membership_if(change, false, [unchanged]).await {
                 Ok(_) => Ok(()),
                 Err(RaftError::Fatal(_)) => Err(Stopped.into()),
                 Err(RaftError::APIError(error)) => Err(match error {
@@ -123,9 +115,9 @@ impl Group {
                         MembershipError::NotLeader
                     }
                     ClientWriteError::PreconditionFailed(_)
-                    | ClientWriteError::ChangeMembershipError(ChangeMembershipError::InProgress(_)) => {
-                        MembershipError::Superseded
-                    }
+                    | ClientWriteError::ChangeMembershipError(
+                        ChangeMembershipError::InProgress(_) | ChangeMembershipError::UncommittedLeaderLog(_),
+                    ) => MembershipError::Superseded,
                     error => MembershipError::Refused(error.to_string()),
                 }),
             }

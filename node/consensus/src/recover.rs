@@ -102,7 +102,7 @@ pub fn read(
         last,
         committed: further(state.committed, applied.last),
         voters: voters.map(|set| set.iter().copied().filter_map(known).collect()).collect(),
-        learners: membership.learner_ids().filter_map(known).collect(),
+        learners: membership.non_write_voter_ids().filter_map(known).collect(),
     })
 }
 

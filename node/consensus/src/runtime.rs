@@ -1,7 +1,5 @@
-//! The async runtime for openraft: Tokio, except that channels take less memory, and that pauses of the process hardly
-//! count.
+//! The async runtime for openraft: Tokio, except that pauses of the process hardly count.
 
-mod channel;
 mod clock;
 mod timeout;
 
@@ -15,14 +13,9 @@ pub use clock::exclude_pauses;
 pub(crate) use clock::{read_clock, read_clock_every};
 use timeout::{Elapsed, Timeout};
 
-#[allow(deprecated)] // the other path needs one more dependency, which would always need the same version
-type Tokio = openraft::TokioRuntime;
+type Tokio = openraft::impls::TokioRuntime;
 
-/// The shortest timeout. Openraft would give up each heartbeat when the next one is due. [`crate::transport`] has
-/// timeouts of its own for all requests.
-const MIN_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// Tokio with small channels, and a clock without pauses.
+/// Tokio with a clock without pauses.
 #[derive(Debug)]
 pub struct Runtime(Tokio);
 
@@ -36,7 +29,7 @@ impl AsyncRuntime for Runtime {
     type TimeoutError = Elapsed;
     type Timeout<R, T: Future<Output = R> + OptionalSend> = Timeout<T>;
     type ThreadLocalRng = <Tokio as AsyncRuntime>::ThreadLocalRng;
-    type Mpsc = channel::BoxedMpsc;
+    type Mpsc = <Tokio as AsyncRuntime>::Mpsc;
     type Watch = <Tokio as AsyncRuntime>::Watch;
     type Oneshot = <Tokio as AsyncRuntime>::Oneshot;
     type Mutex<T: OptionalSend + 'static> = <Tokio as AsyncRuntime>::Mutex<T>;
@@ -58,7 +51,7 @@ impl AsyncRuntime for Runtime {
     }
 
     fn timeout<R, F: Future<Output = R> + OptionalSend>(duration: Duration, future: F) -> Self::Timeout<R, F> {
-        Timeout::new(Moment::now() + duration.max(MIN_TIMEOUT), future)
+        Timeout::new(Moment::now() + duration, future)
     }
 
     fn timeout_at<R, F: Future<Output = R> + OptionalSend>(deadline: Moment, future: F) -> Self::Timeout<R, F> {
@@ -82,15 +75,5 @@ impl AsyncRuntime for Runtime {
         F: Future<Output = T>,
     {
         self.0.block_on(future)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[tokio::test]
-    async fn openraft_gives_up_no_request_before_the_transport_does() {
-        assert!(Runtime::timeout(Duration::ZERO, tokio::task::yield_now()).await.is_ok());
     }
 }

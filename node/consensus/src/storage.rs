@@ -1,6 +1,6 @@
 //! Openraft's log storage for one group, on top of the store's shared write-ahead log.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, RangeBounds};
@@ -10,7 +10,7 @@ use std::time::Duration;
 use futures::{Stream, stream};
 use openraft::storage::{IOFlushed, RaftLogStorage};
 use openraft::{EntryPayload, LogState, OptionalSend, RaftLogReader};
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 use raftduck_model::{GroupId, LogId, limits};
 use raftduck_wal::GroupLog;
 use tokio::sync::{oneshot, watch};
@@ -19,7 +19,7 @@ use tokio::time::sleep;
 use crate::blocking::blocking;
 use crate::codec::{corrupt, decode_payload, decode_vote, encode_payload, encode_vote};
 use crate::durable::FlushState;
-use crate::types::{Entry, LeaderId, RaftLogId, Types, Vote, from_raft, to_raft};
+use crate::types::{Command, Entry, LeaderId, Membership, RaftLogId, Types, Vote, from_raft, to_raft};
 
 /// Bytes of entries that are read at once, for a follower or for the state machine. Two full entries keep a frame below
 /// [`limits::FRAME_BYTES`], with space for headers and for an entry that exceeded its limit.
@@ -51,6 +51,8 @@ pub(crate) struct LogStore {
     pub(crate) group: GroupLog,
     passed: PassedOver,
     durable: Arc<watch::Sender<FlushState>>,
+    /// The memberships that were appended since the start. Openraft answers their proposers with them.
+    memberships: Arc<Mutex<BTreeMap<RaftLogId, Membership>>>,
 }
 
 impl LogStore {
@@ -58,7 +60,8 @@ impl LogStore {
     pub(crate) fn new(group: GroupLog, passed: PassedOver) -> Self {
         let state = group.state();
         let next = state.last.or(state.purged).map_or(0, |last| last.index.saturating_add(1));
-        Self { group, passed, durable: Arc::new(watch::Sender::new(FlushState::opened(next))) }
+        let durable = Arc::new(watch::Sender::new(FlushState::opened(next)));
+        Self { group, passed, durable, memberships: Arc::default() }
     }
 
     /// The newest leader that this replica has voted for or follows. Updated before any answer to a candidate is sent.
@@ -72,9 +75,13 @@ impl LogStore {
         self.durable.subscribe()
     }
 
-    /// Whether all appended entries are on disk.
-    pub(crate) fn is_flushed(&self) -> bool {
-        self.durable.borrow().is_flushed()
+    /// Reads the entry at `start`, and some of those that follow before `end`.
+    pub(crate) async fn read_from(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
+        let entries = self.limited_get_log_entries(start, end).await?;
+        match entries.first() {
+            Some(first) if first.log_id.index == start => Ok(entries),
+            _ => Err(io::Error::new(io::ErrorKind::NotFound, format!("entry {start} is not in the log any more"))),
+        }
     }
 
     async fn read(&self, from: u64, to: u64, bytes: usize) -> io::Result<Vec<Entry>> {
@@ -147,28 +154,18 @@ impl RaftLogReader<Types> for LogStore {
         self.read(start, end, READ_BYTES).await
     }
 
+    /// Gives the entries to apply, with [`Command::DEFERRED`] for their payloads. Openraft collects all of them before it
+    /// applies the first, and they may be far larger than memory allows.
     async fn entries_stream<R>(&mut self, range: R) -> impl Stream<Item = Result<Entry, io::Error>> + OptionalSend
     where
         R: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
         let (start, end) = self.bounds(&range);
-        let log = self.clone();
-        // The entries that wait to be applied may be far larger than memory allows.
-        let pieces = stream::unfold(Some(start), move |next| {
-            let mut log = log.clone();
-            async move {
-                let from = next.filter(|from| *from < end)?;
-                let (piece, next) = match log.limited_get_log_entries(from, end).await {
-                    Ok(entries) => {
-                        let next = entries.last().map(|entry| entry.log_id.index + 1);
-                        (entries.into_iter().map(Ok).collect(), next)
-                    }
-                    Err(error) => (vec![Err(error)], None),
-                };
-                Some((stream::iter(piece), next))
-            }
-        });
-        Box::pin(futures::StreamExt::flatten(pieces))
+        stream::iter(self.group.ids(start, end).into_iter().map(to_raft).map(|log_id| {
+            let membership = self.memberships.lock().get(&log_id).cloned();
+            let payload = membership.map_or(EntryPayload::Normal(Command::DEFERRED), EntryPayload::Membership);
+            Ok(Entry { log_id, payload })
+        }))
     }
 
     async fn read_vote(&mut self) -> Result<Option<Vote>, io::Error> {
@@ -215,8 +212,12 @@ impl RaftLogStorage<Types> for LogStore {
         I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
-        let encoded =
-            |entry: Entry| raftduck_wal::Entry { id: from_raft(entry.log_id), payload: encode_payload(&entry.payload) };
+        let encoded = |entry: Entry| {
+            if let EntryPayload::Membership(membership) = &entry.payload {
+                self.memberships.lock().insert(entry.log_id, membership.clone());
+            }
+            raftduck_wal::Entry { id: from_raft(entry.log_id), payload: encode_payload(&entry.payload) }
+        };
         let entries: Vec<_> = entries.into_iter().map(encoded).collect();
         let next = entries.last().map_or(0, |last| last.id.index.saturating_add(1));
         let (mut number, durable) = (0, self.durable.clone());
@@ -244,6 +245,7 @@ impl RaftLogStorage<Types> for LogStore {
 
     async fn purge(&mut self, upto: RaftLogId) -> Result<(), io::Error> {
         self.group.purge(from_raft(upto));
+        self.memberships.lock().retain(|id, _| id.index > upto.index);
         Ok(())
     }
 }

@@ -48,7 +48,7 @@ impl Default for Timing {
 pub struct TimingError(String);
 
 impl Timing {
-    /// The interval at which a store's timer attends to its groups. Heartbeats and elections may be late by that.
+    /// The interval at which a store's timer reads the clock. Heartbeats may be late by that.
     pub(crate) fn round(&self) -> Duration {
         (self.heartbeat / ROUNDS_PER_HEARTBEAT).max(Duration::from_millis(1))
     }
@@ -68,7 +68,9 @@ impl Timing {
             election_timeout_max: millis(self.election_max),
             quorum_loss_probe_interval: Some(millis(self.quorum_loss_probe)),
             enable_pre_vote: Some(true),
-            // A restarted leader has to be elected again, since another one may have been elected meanwhile.
+            // See `host/timer.rs`.
+            enable_tick: false,
+            // A restarted leader would stand for election without a pre-vote, and depose one that was elected meanwhile.
             enable_leader_restore: Some(false),
             install_snapshot_timeout: millis(INSTALL_TIMEOUT),
             // Snapshots are made when a follower needs one, and the log is purged only by `Group::purge`.
@@ -80,9 +82,9 @@ impl Timing {
             // An item is a range of indexes, so a long queue costs nothing. A state machine that lags must not block
             // openraft's task, which would stop the heartbeats.
             state_machine_channel_size: Some(1 << 20),
-            // Space for timestamps of a feature that is not compiled in. The default takes 144 KiB for each group.
+            // Space for timestamps of a feature that is not compiled in.
             log_stage_capacity: Some(1),
-            backoff: "30ms 60ms 120ms 240ms ...500ms".to_owned(),
+            backoff: Some("30ms 60ms 120ms 240ms ...500ms".to_owned()),
             ..Config::default()
         }
         .validate()

@@ -20,19 +20,18 @@ use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable};
 use openraft::network::RPCOption;
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult, TransferLeaderRequest,
-    TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse, VoteRequest,
+    VoteResponse,
 };
-use openraft::storage::Snapshot as RaftSnapshot;
 use openraft::{OptionalSend, RPCTypes, RaftNetworkFactory, RaftNetworkV2};
 use raftduck_model::codec::DecodeError;
 use raftduck_model::{GroupId, ReplicaId, StoreId};
 use raftduck_wire::rope::Rope;
 
-use crate::applier::SnapshotData;
+use crate::applier::{LiveSnapshot, SnapshotData};
 use crate::codec::{self, RefusalCode};
 use crate::frame::{FrameAddress, FrameKind, StreamClass};
-use crate::types::{LeaderId, Node, Types, Vote};
+use crate::types::{Node, Types, Vote};
 use call::Call;
 use link::CallError;
 pub(crate) use link::Links;
@@ -129,10 +128,7 @@ impl Network {
     /// Sends a heartbeat and waits for its answer for as long as the answer could renew the leader's lease. If it were
     /// given up when the next one is due, a leader would lose its quorum wherever answers often take longer than that,
     /// as between processes with little processor time. The next heartbeat is sent after the answer.
-    async fn send_heartbeat(
-        &self,
-        request: AppendEntriesRequest<Types>,
-    ) -> Result<StreamAppendResult<Types>, CallError> {
+    async fn send_heartbeat(&self, request: AppendEntriesRequest<Types>) -> Result<AppendResult<Types>, CallError> {
         // A leader whose own disk hangs applies nothing more. Without its heartbeats, the others elect a new leader.
         if !self.links.may_send_heartbeat(self.peer) || self.disk_hangs.load(Ordering::Relaxed) {
             return Err(CallError::BackingOff);
@@ -152,16 +148,15 @@ impl RaftNetworkV2<Types> for Network {
         &mut self,
         rpc: AppendEntriesRequest<Types>,
         _option: RPCOption,
-    ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
-        let answer = self.send_heartbeat(rpc).await;
-        answer.map(AppendEntriesResponse::from).map_err(|error| self.rpc_error(RPCTypes::AppendEntries, error))
+    ) -> Result<AppendResult<Types>, RPCError<Types>> {
+        self.send_heartbeat(rpc).await.map_err(|error| self.rpc_error(RPCTypes::AppendEntries, error))
     }
 
     fn stream_append<'s, S>(
         &'s mut self,
         mut input: S,
         _option: RPCOption,
-    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<StreamAppendResult<Types>, RPCError<Types>>>, RPCError<Types>>>
+    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<AppendResult<Types>, RPCError<Types>>>, RPCError<Types>>>
     where
         S: Stream<Item = AppendEntriesRequest<Types>> + OptionalSend + Unpin + 'static,
     {
@@ -179,7 +174,7 @@ impl RaftNetworkV2<Types> for Network {
                 let link = this.links.get(this.peer, StreamClass::Log);
                 let input =
                     Box::pin(commits::with_entries(input, this.reads.clone(), commits::wait(this.address.group)));
-                let answers = pipeline::run(link, this.address, this.purges.clone(), this.reads.clone(), input);
+                let answers = pipeline::run(link, this.address, this.purges.clone(), input);
                 Box::pin(answers.map(|answer| answer.map_err(|error| this.append_error(error))))
             };
             Ok(answers)
@@ -209,7 +204,7 @@ impl RaftNetworkV2<Types> for Network {
     async fn full_snapshot(
         &mut self,
         vote: Vote,
-        snapshot: RaftSnapshot<LeaderId, u64, Node, SnapshotData>,
+        snapshot: LiveSnapshot,
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _option: RPCOption,
     ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
@@ -217,7 +212,7 @@ impl RaftNetworkV2<Types> for Network {
         let send = async {
             // Openraft keeps trying while a store is away, and making a snapshot reads the whole partition. So ask for
             // a pre-vote first, which changes nothing on the other replica.
-            let probe = VoteRequest { vote, last_log_id: None, leadership_transfer: false };
+            let probe = VoteRequest::new(vote, None);
             let probe = codec::encode_vote_request(&probe);
             this.ask(FrameKind::PreVote, probe, PROBE_TIMEOUT, codec::decode_vote_answer).await?;
             let sent = snapshot_sender::send(this, vote, snapshot).await;

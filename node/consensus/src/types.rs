@@ -27,7 +27,9 @@ impl openraft::RaftTypeConfig for Types {
     type Term = u64;
     type LeaderId = openraft::impls::leader_id_adv::LeaderId<u64, u64>;
     type Vote = openraft::Vote<Self::LeaderId>;
-    type Payload = openraft::EntryPayload<Command, u64, Node>;
+    type Membership = Membership;
+    type MembershipEdit = openraft::impls::ChangeMembers<u64, Node>;
+    type Payload = openraft::EntryPayload<Command, Membership>;
     type Entry = openraft::Entry<Self::LeaderId, Self::Payload>;
     type AsyncRuntime = Runtime;
     type Responder<T>
@@ -72,6 +74,9 @@ impl Default for Node {
 pub struct Command(Bytes);
 
 impl Command {
+    /// Stands for a payload that is still in the log. The applier reads it from there.
+    pub(crate) const DEFERRED: Self = Self(Bytes::new());
+
     /// Copies `data` behind the payload's header.
     pub fn new(data: &[u8]) -> Self {
         Self::encode(|payload| payload.put_slice(data))

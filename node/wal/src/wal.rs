@@ -236,6 +236,13 @@ impl GroupLog {
         group.slot(id.index).map_or(group.row.purged >= Some(id), |slot| slot.id == id)
     }
 
+    /// The positions of the entries of `from..to`, up to the first that does not exist. Reads nothing from the disk.
+    pub fn ids(&self, from: u64, to: u64) -> Vec<LogId> {
+        let state = self.wal.0.shared.state.lock();
+        let Some(group) = state.groups.get(&self.group) else { return Vec::new() };
+        (from..to).map_while(|index| group.slot(index).map(|slot| slot.id)).collect()
+    }
+
     /// The index of an entry that has to be relocated to free an old segment, but cannot be read. The log grows until
     /// the entry is purged or the group removed.
     pub fn unreadable_entry(&self) -> Option<u64> {

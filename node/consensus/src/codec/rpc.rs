@@ -2,7 +2,7 @@
 
 use bytes::{BufMut, Bytes};
 use openraft::raft::{
-    AppendEntriesRequest, StreamAppendError, StreamAppendResult, TransferLeaderError, TransferLeaderRequest,
+    AppendEntriesRequest, AppendError, AppendResult, TransferLeaderError, TransferLeaderRequest,
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use raftduck_model::codec::{DecodeError, Reader, Write};
@@ -86,18 +86,19 @@ pub fn decode_append(bytes: Bytes) -> Result<AppendEntriesRequest<Types>, Decode
 }
 
 /// Encodes up to where a follower's log matches the leader's, or why it does not.
-pub fn encode_append_answer(answer: &StreamAppendResult<Types>) -> Bytes {
+pub fn encode_append_answer(answer: &AppendResult<Types>) -> Bytes {
     let mut out = start(32);
     match answer {
         Ok(matched) => {
             out.put_u8(0);
             put_position(&mut out, *matched);
         }
-        Err(StreamAppendError::Conflict(id)) => {
+        // Without the hint, the leader finds the last entry that matches by a binary search.
+        Err(AppendError::Conflict { log_id, hint: _ }) => {
             out.put_u8(1);
-            out.put_log_id(from_raft(*id));
+            out.put_log_id(from_raft(*log_id));
         }
-        Err(StreamAppendError::HigherVote(vote)) => {
+        Err(AppendError::HigherVote(vote)) => {
             out.put_u8(2);
             write_vote(&mut out, vote);
         }
@@ -105,11 +106,11 @@ pub fn encode_append_answer(answer: &StreamAppendResult<Types>) -> Bytes {
     out.freeze()
 }
 
-pub fn decode_append_answer(bytes: Bytes) -> Result<StreamAppendResult<Types>, DecodeError> {
+pub fn decode_append_answer(bytes: Bytes) -> Result<AppendResult<Types>, DecodeError> {
     decode(bytes, "append response version", |input| match input.u8("append response")? {
         0 => Ok(Ok(position(input, "matched position")?)),
-        1 => Ok(Err(StreamAppendError::Conflict(read_log_id(input)?))),
-        2 => Ok(Err(StreamAppendError::HigherVote(read_vote(input)?))),
+        1 => Ok(Err(AppendError::Conflict { log_id: read_log_id(input)?, hint: None })),
+        2 => Ok(Err(AppendError::HigherVote(read_vote(input)?))),
         other => Err(DecodeError::Unknown { what: "append response", value: other.into() }),
     })
 }
@@ -119,14 +120,16 @@ pub fn encode_vote_request(request: &VoteRequest<Types>) -> Bytes {
     let mut out = start(48);
     write_vote(&mut out, &request.vote);
     put_position(&mut out, request.last_log_id);
-    out.put_u8(request.leadership_transfer.into());
+    out.put_u8(request.leadership_transfer_from.is_some().into());
     out.freeze()
 }
 
+/// The frame says whether a leader has asked for the election, but not which one. The candidate's vote stands for it.
 pub fn decode_vote_request(bytes: Bytes) -> Result<VoteRequest<Types>, DecodeError> {
     decode(bytes, "vote request version", |input| {
         let (vote, last_log_id) = (read_vote(input)?, position(input, "candidate's last position")?);
-        Ok(VoteRequest { vote, last_log_id, leadership_transfer: read_flag(input, "leadership transfer")? })
+        let leadership_transfer_from = read_flag(input, "leadership transfer")?.then_some(vote);
+        Ok(VoteRequest { vote, last_log_id, leadership_transfer_from })
     })
 }
 

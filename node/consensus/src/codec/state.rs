@@ -12,7 +12,7 @@ use super::header::{PAYLOAD_BLANK, PAYLOAD_COMMAND, PAYLOAD_MEMBERSHIP, VERSION}
 use super::{decode, open, read_flag, start};
 use crate::types::{Command, LeaderId, Membership, Node, RaftLogId, StoredMembership, Vote, from_raft, to_raft};
 
-type Payload = EntryPayload<Command, u64, Node>;
+type Payload = EntryPayload<Command, Membership>;
 
 /// Encodes an entry's payload for the log. A command's bytes are shared, not copied.
 pub fn encode_payload(payload: &Payload) -> Bytes {

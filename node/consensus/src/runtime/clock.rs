@@ -83,6 +83,14 @@ impl Instant for Moment {
         }
     }
 
+    fn checked_add(&self, duration: Duration) -> Option<Self> {
+        Some(Self { time: self.time.checked_add(duration)?, ..*self })
+    }
+
+    fn checked_sub(&self, duration: Duration) -> Option<Self> {
+        Some(Self { time: self.time.checked_sub(duration)?, ..*self })
+    }
+
     /// The real time since then, with all pauses. Openraft uses this only in metrics.
     fn elapsed(&self) -> Duration {
         (self.time + self.left_out).elapsed()

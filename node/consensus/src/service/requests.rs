@@ -1,16 +1,16 @@
 //! Answers control frames. Each is one request with one answer.
 
-use std::pin::pin;
 use std::time::Duration;
 
 use bytes::Bytes;
-use openraft::raft::{AppendEntriesRequest, StreamAppendResult, TransferLeaderRequest, VoteRequest};
+use openraft::raft::{AppendEntriesRequest, TransferLeaderRequest, VoteRequest};
+use openraft::type_config::async_runtime::watch::WatchReceiver;
 use raftduck_model::codec::DecodeError;
 
 use crate::codec::{self, Refusal, RefusalCode};
 use crate::frame::FrameKind;
 use crate::group::Group;
-use crate::types::{RaftLogId, Types};
+use crate::types::Types;
 
 /// How long a group may take to answer a control frame. The sender's timeout is much shorter.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(2);
@@ -57,8 +57,16 @@ pub(super) async fn handle(group: &Group, request: Request) -> Result<Bytes, Ref
 async fn ask(group: &Group, request: Request) -> Result<Bytes, Refusal> {
     let raft = &group.0.raft;
     Ok(match request {
-        Request::Heartbeat(request) => codec::encode_append_answer(&answer_heartbeat(group, request).await?),
-        Request::Vote(request) => codec::encode_vote_answer(&raft.vote(request).await.map_err(stopped)?),
+        Request::Heartbeat(request) => {
+            codec::encode_append_answer(&raft.append_entries(request).await.map_err(stopped)?)
+        }
+        Request::Vote(mut request) => {
+            // The frame does not name the leader that hands over. Only reads by lease would need that, and there are none.
+            if let Some(leader) = &mut request.leadership_transfer_from {
+                *leader = raft.server_metrics().borrow_watched().vote;
+            }
+            codec::encode_vote_answer(&raft.vote(request).await.map_err(stopped)?)
+        }
         Request::PreVote(request) => codec::encode_vote_answer(&raft.pre_vote(request).await.map_err(stopped)?),
         Request::Transfer(request) => {
             codec::encode_transfer_answer(&raft.handle_transfer_leader(request).await.map_err(stopped)?)
@@ -66,35 +74,9 @@ async fn ask(group: &Group, request: Request) -> Result<Bytes, Refusal> {
     })
 }
 
-/// Answers a heartbeat. Before 0.10.2, openraft answers only when all earlier entries are on disk. If most disks took
-/// longer than the leader's lease, the leader would refuse writes, stop sending and be replaced. But from a heartbeat
-/// it only has to learn which replicas follow it.
-async fn answer_heartbeat(
-    group: &Group,
-    request: AppendEntriesRequest<Types>,
-) -> Result<StreamAppendResult<Types>, Refusal> {
-    let (vote, prev) = (request.vote, request.prev_log_id);
-    let is_writing = !group.0.log.is_flushed();
-    let mut answer = pin!(group.0.raft.append_entries(request));
-    // Openraft handles this request after the heartbeat.
-    let follows = group.state(move |state| {
-        let is_committed = prev.as_ref() <= state.local_committed();
-        let has = |prev: RaftLogId| state.log_ids.get(prev.index) == Some(prev);
-        *state.vote_ref() == vote && (is_committed || prev.is_none_or(has))
-    });
-    let answer = tokio::select! {
-        biased;
-        answer = &mut answer => answer.map_err(stopped)?,
-        Some(true) = follows, if is_writing => return Ok(Ok(prev)),
-    };
-    if answer.is_conflict() && prev.is_none() {
-        return Err(Refusal::new(RefusalCode::Malformed, "nothing conflicts with the log's beginning"));
-    }
-    Ok(answer.into_stream_result(prev, prev))
-}
-
 #[cfg(test)]
 mod tests {
+    use std::pin::pin;
     use std::sync::Arc;
 
     use futures::poll;
@@ -107,7 +89,7 @@ mod tests {
     use crate::Host;
     use crate::conformance::machine::MemoryMachine;
     use crate::transport::tests::{ADDRESS, GROUP, NoAddresses, at, config, vote};
-    use crate::types::{Entry, to_raft};
+    use crate::types::{Entry, RaftLogId, to_raft};
 
     fn request(prev_log_id: Option<RaftLogId>, entries: Vec<Entry>) -> AppendEntriesRequest<Types> {
         AppendEntriesRequest { vote: vote(), prev_log_id, leader_commit: None, entries }
@@ -131,15 +113,15 @@ mod tests {
         let last = to_raft(at(0));
         let entry = Entry { log_id: last, payload: EntryPayload::Blank };
         let mut append = pin!(follower.0.raft.append_entries(request(None, vec![entry])));
-        while follower.0.log.is_flushed() {
+        while !follower.0.log.group.has_entry(at(0)) {
             assert!(poll!(append.as_mut()).is_pending());
             yield_now().await;
         }
-        let answer = handle(&follower, Request::Heartbeat(request(Some(last), vec![]))).await.unwrap();
-        assert_eq!(answer, codec::encode_append_answer(&Ok(Some(last))));
+        let answer = handle(&follower, Request::Heartbeat(request(None, vec![]))).await.unwrap();
+        assert_eq!(answer, codec::encode_append_answer(&Ok(None)));
         assert!(poll!(append.as_mut()).is_pending());
         while disk.round() == Round::Done {}
-        assert!(append.await.unwrap().is_success());
+        assert!(append.await.unwrap().is_ok());
         host.shutdown().await;
     }
 }

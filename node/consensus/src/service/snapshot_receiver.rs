@@ -21,7 +21,6 @@ use crate::frame::FrameKind;
 use crate::group::Group;
 use crate::host::inner::HostInner;
 use crate::machine::Snapshot;
-use crate::timing::INSTALL_TIMEOUT;
 use crate::types::{SnapshotMeta, to_raft};
 
 /// The number of frames that wait to be written, and the longest of them: 16 MiB. This release sends pieces of 256 KiB,
@@ -117,11 +116,6 @@ async fn collect_and_install(
     let meta = SnapshotMeta { last_log_id: Some(to_raft(head.last)), last_membership: head.membership };
     let snapshot = RaftSnapshot { meta, snapshot: SnapshotData::Received(Box::new(snapshot)) };
     let answer = raft.install_full_snapshot(head.vote, snapshot).await.map_err(stopped)?;
-    // Openraft ignores a snapshot of entries that it knows to be committed, even if they are not on this disk yet. The
-    // leader would count on them after a crash. Once they are applied, they are on disk.
-    if answer.vote == head.vote && timeout(INSTALL_TIMEOUT, progress.wait(head.last.index)).await != Ok(true) {
-        return Err(stopped("the replica has not written the entries that the snapshot stands for"));
-    }
     Ok(Some(codec::encode_snapshot_answer(&answer.vote)))
 }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::{Stream, StreamExt};
-use openraft::raft::{AppendEntriesRequest, StreamAppendError, StreamAppendResult};
+use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult};
 use raftduck_model::codec::DecodeError;
 use raftduck_wire::rope::Rope;
 use tokio::sync::OwnedSemaphorePermit;
@@ -16,7 +16,6 @@ use tokio::time::Instant;
 use super::call::Call;
 use super::link::{CallError, Link};
 use super::purges::Purges;
-use super::reads::PendingReads;
 use crate::codec;
 use crate::frame::{FrameAddress, FrameKind};
 use crate::types::{RaftLogId, Types};
@@ -42,11 +41,11 @@ impl RequestRange {
     }
 
     /// Returns the answer if it is possible for this request. Openraft assumes that it is.
-    pub(super) fn check(self, answer: StreamAppendResult<Types>) -> Result<StreamAppendResult<Types>, CallError> {
+    pub(super) fn check(self, answer: AppendResult<Types>) -> Result<AppendResult<Types>, CallError> {
         let sound = match &answer {
             Ok(matched) => *matched >= self.prev && *matched <= self.last,
-            Err(StreamAppendError::Conflict(id)) => Some(*id) == self.prev,
-            Err(StreamAppendError::HigherVote(_)) => true,
+            Err(AppendError::Conflict { log_id, .. }) => Some(*log_id) == self.prev,
+            Err(AppendError::HigherVote(_)) => true,
         };
         if sound {
             Ok(answer)
@@ -68,7 +67,6 @@ struct Pipeline<S> {
     call: Call,
     link: Arc<Link>,
     purges: Arc<Purges>,
-    reads: Arc<PendingReads>,
     /// The requests to send. None once they have ended.
     input: Option<S>,
     /// An encoded request that waits for its share of the link's budget.
@@ -87,7 +85,7 @@ enum Event {
     TimedOut,
 }
 
-type AppendResult = Result<StreamAppendResult<Types>, CallError>;
+type Outcome = Result<AppendResult<Types>, CallError>;
 
 /// Sends the requests of `input` and yields the answers. The stream ends after the first answer that is not a match, or
 /// after the last answer once `input` has ended. It fails if the follower delays one of the `purges` for too long.
@@ -95,9 +93,8 @@ pub(super) fn run<S>(
     link: Arc<Link>,
     address: FrameAddress,
     purges: Arc<Purges>,
-    reads: Arc<PendingReads>,
     input: S,
-) -> impl Stream<Item = AppendResult> + Send
+) -> impl Stream<Item = Outcome> + Send
 where
     S: Stream<Item = AppendEntriesRequest<Types>> + Send + Unpin + 'static,
 {
@@ -105,7 +102,6 @@ where
         call: Call::open(link.clone(), address),
         link,
         purges,
-        reads,
         input: Some(input),
         held: None,
         sent: VecDeque::new(),
@@ -124,7 +120,7 @@ impl<S> Pipeline<S>
 where
     S: Stream<Item = AppendEntriesRequest<Types>> + Send + Unpin + 'static,
 {
-    async fn next(&mut self) -> Option<AppendResult> {
+    async fn next(&mut self) -> Option<Outcome> {
         loop {
             if self.over || (self.input.is_none() && self.held.is_none() && self.sent.is_empty()) {
                 return None;
@@ -148,11 +144,7 @@ where
                     Ok(()) => continue,
                     Err(error) => Err(error),
                 },
-                Event::Answer(Err(error)) => Err(error),
-                Event::Answer(Ok(body)) => match self.take_answer(body) {
-                    Ok(Ok(matched)) if self.is_repeated_later(matched) => continue,
-                    outcome => outcome,
-                },
+                Event::Answer(body) => body.and_then(|body| self.take_answer(body)),
                 Event::TimedOut => Err(CallError::Timeout(ANSWER_TIMEOUT)),
             };
             return Some(outcome);
@@ -162,16 +154,6 @@ where
     fn oldest(&self) -> Option<RequestRange> {
         let held = self.held.as_ref().map(|(range, ..)| *range);
         self.sent.front().map(|sent| sent.range).or(held)
-    }
-
-    /// Whether to skip this answer, because the answer to a later request will include it: a request without entries,
-    /// which only carries the commit index. Openraft before 0.10.2 takes the first answer for both, as if the follower
-    /// had heard from the leader when the later request was sent. So a leader that was frozen, and replaced meanwhile,
-    /// could confirm a linearizable read with an answer from before. That concerns only reads that are waiting already,
-    /// since later ones need answers to later requests. If no read waits, answers are not skipped, so that commits need
-    /// not wait for the later one.
-    fn is_repeated_later(&self, matched: Option<RaftLogId>) -> bool {
-        self.reads.any_waiting() && self.oldest().is_some_and(|next| next.last <= matched)
     }
 
     /// The first entry in flight that the follower is not known to have.
@@ -220,7 +202,7 @@ where
         Ok(())
     }
 
-    fn take_answer(&mut self, body: Bytes) -> AppendResult {
+    fn take_answer(&mut self, body: Bytes) -> Outcome {
         let Some(sent) = self.sent.pop_front() else {
             return Err(CallError::Malformed(DecodeError::Invalid("a response without a request")));
         };
@@ -228,58 +210,5 @@ where
         self.deadline = Instant::now() + ANSWER_TIMEOUT;
         let answer = codec::decode_append_answer(body).map_err(CallError::Malformed)?;
         sent.range.check(answer)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use futures::FutureExt;
-    use futures::stream::Empty;
-    use tokio::sync::watch;
-
-    use super::*;
-    use crate::frame::StreamClass;
-    use crate::transport::Links;
-    use crate::transport::tests::{ADDRESS, NoAddresses, at, config, store};
-    use crate::types::to_raft;
-
-    #[tokio::test]
-    async fn while_reads_wait_an_answer_is_held_back_that_a_later_one_will_repeat() {
-        let (_stop, stopped) = watch::channel(false);
-        let link = Links::new(&config(), Arc::new(NoAddresses), stopped).get(store(2), StreamClass::Log);
-        let position = |index: u64| Some(to_raft(at(index)));
-        let sent = [(7, 8), (8, 9), (9, 9), (9, 9)].map(|(prev, last)| SentRequest {
-            range: RequestRange { prev: position(prev), last: position(last) },
-            bytes: 0,
-            _room: link.budget.clone().try_acquire_owned().unwrap(),
-        });
-        let reads = Arc::<PendingReads>::default();
-        let mut pipeline = Pipeline {
-            call: Call::open(link.clone(), ADDRESS),
-            link: link.clone(),
-            purges: Arc::default(),
-            reads: reads.clone(),
-            input: None::<Empty<AppendEntriesRequest<Types>>>,
-            held: None,
-            sent: sent.into(),
-            sent_bytes: 0,
-            deadline: Instant::now() + ANSWER_TIMEOUT,
-            over: false,
-        };
-        let answer = |index: u64| {
-            let body = codec::encode_append_answer(&Ok(position(index)));
-            link.answered(ADDRESS.frame(1, FrameKind::Answer, body));
-        };
-        let read = reads.begin();
-        answer(8);
-        assert_eq!(pipeline.next().await.unwrap().unwrap().unwrap(), position(8));
-        answer(9);
-        assert!(pipeline.next().now_or_never().is_none());
-        drop(read);
-        for _ in 0..2 {
-            answer(9);
-            assert_eq!(pipeline.next().await.unwrap().unwrap().unwrap(), position(9));
-        }
-        assert!(pipeline.next().await.is_none());
     }
 }

@@ -6,7 +6,6 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use openraft::storage::Snapshot as RaftSnapshot;
 use raftduck_model::LogIndex;
 use tokio::time::{Instant, sleep, sleep_until};
 use xxhash_rust::xxh3::Xxh3;
@@ -14,13 +13,13 @@ use xxhash_rust::xxh3::Xxh3;
 use super::Network;
 use super::call::Call;
 use super::link::CallError;
-use crate::applier::SnapshotData;
+use crate::applier::{LiveSnapshot, SnapshotData};
 use crate::blocking::blocking;
 use crate::codec::{self, FileHead, RefusalCode, SnapshotChunk, SnapshotHead};
 use crate::frame::{FrameKind, StreamClass};
 use crate::machine::Snapshot;
 use crate::timing::INSTALL_TIMEOUT;
-use crate::types::{LeaderId, Node, Vote};
+use crate::types::Vote;
 
 /// The size of a piece of a file.
 const CHUNK_BYTES: usize = 256 << 10;
@@ -62,11 +61,7 @@ impl From<SendError> for CallError {
 }
 
 /// Sends a snapshot. Returns the receiver's vote once it has installed the snapshot.
-pub(super) async fn send(
-    network: &Network,
-    vote: Vote,
-    snapshot: RaftSnapshot<LeaderId, u64, Node, SnapshotData>,
-) -> Result<Vote, SendError> {
+pub(super) async fn send(network: &Network, vote: Vote, snapshot: LiveSnapshot) -> Result<Vote, SendError> {
     let turn = network.links.snapshots.acquire().await.map_err(|_| CallError::Broken)?;
     // Openraft will assume that the follower has exactly what was applied when it requested this snapshot, even if the
     // files contain more. If the log was purged beyond that while the snapshot waited for its turn, the follower would

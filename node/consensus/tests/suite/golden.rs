@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use openraft::raft::{
-    AppendEntriesRequest, StreamAppendError, TransferLeaderError, TransferLeaderRequest, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, TransferLeaderError, TransferLeaderRequest, VoteRequest, VoteResponse,
 };
 use openraft::{EntryPayload, StoredMembership, Vote};
 use raftduck_consensus::codec::*;
@@ -65,15 +65,21 @@ fn append_requests_and_their_answers_keep_their_bytes() {
 
     assert_eq!(hex(&encode_append_answer(&Ok(None))), "010000");
     assert_eq!(hex(&encode_append_answer(&Ok(Some(raft(5, 3, 9))))), format!("010001{ID}"));
-    assert_eq!(hex(&encode_append_answer(&Err(StreamAppendError::Conflict(raft(5, 3, 9))))), format!("0101{ID}"));
-    let higher = Err(StreamAppendError::HigherVote(Vote::new_committed(7, 2)));
+    assert_eq!(
+        hex(&encode_append_answer(&Err(AppendError::Conflict { log_id: raft(5, 3, 9), hint: None }))),
+        format!("0101{ID}")
+    );
+    let higher = Err(AppendError::HigherVote(Vote::new_committed(7, 2)));
     assert_eq!(hex(&encode_append_answer(&higher)), format!("0102{VOTE}"));
 }
 
 #[test]
 fn votes_and_transfers_keep_their_bytes() {
-    let request =
-        VoteRequest { vote: Vote::new_committed(7, 2), last_log_id: Some(raft(5, 3, 9)), leadership_transfer: true };
+    let request = VoteRequest {
+        vote: Vote::new_committed(7, 2),
+        last_log_id: Some(raft(5, 3, 9)),
+        leadership_transfer_from: Some(Vote::new_committed(7, 2)),
+    };
     assert_eq!(hex(&encode_vote_request(&request)), format!("01{VOTE}01{ID}01"));
     let answer = VoteResponse { vote: Vote::new_committed(7, 2), vote_granted: false, last_log_id: None };
     assert_eq!(hex(&encode_vote_answer(&answer)), format!("01{VOTE}0000"));

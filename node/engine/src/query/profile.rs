@@ -65,7 +65,7 @@ fn operator(connection: &Connection, node: &ProfilingInfo, depth: usize) -> Opti
     let time = || Duration::try_from_secs_f64(node.metrics.get("timing")?.parse().ok()?).ok();
     Some(Operator {
         depth,
-        kind: node.metrics.get("type").filter(|kind| *kind != "RESULT_COLLECTOR")?.clone(),
+        kind: node.metrics.get("type").filter(|kind| !matches!(kind.as_str(), "RESULT_COLLECTOR" | "EXECUTE"))?.clone(),
         details: node.metrics.get("extra_info").and_then(|text| details(connection, text)).unwrap_or_default(),
         rows: number("intermediate_rows").unwrap_or_default(),
         rows_scanned: number("rows_scanned"),

@@ -1,5 +1,6 @@
 //! The keys of a ledger. Their values are in postcard's encoding, so the order of their fields is fixed.
 
+use bytes::Bytes;
 use raftduck_model::kv::LEDGER;
 use raftduck_model::ledger::TxnId;
 use raftduck_model::{Slot, Stamp, TableId};
@@ -36,6 +37,7 @@ const fn prefix(kind: u8) -> [u8; 3] {
 }
 
 impl Key {
+    const CLOCK: [u8; 3] = prefix(b'c');
     pub(super) const INTENTS: [u8; 3] = prefix(b'i');
     pub(super) const TABLES: [u8; 3] = prefix(b't');
     pub(super) const HOME_RECORDS: [u8; 3] = prefix(b'h');
@@ -48,7 +50,7 @@ impl Key {
     pub(super) fn bytes(self) -> KeyBytes {
         let of = |prefix: &[u8], txn: TxnId| join(&[prefix, &txn.home.0.to_be_bytes(), &txn.number.to_be_bytes()]);
         match self {
-            Self::Clock => join(&[&prefix(b'c')]),
+            Self::Clock => join(&[&Self::CLOCK]),
             Self::Intent(txn) => of(&Self::INTENTS, txn),
             Self::Table(table) => join(&[&Self::TABLES, &table.0.to_be_bytes()]),
             Self::Commit(table, stamp, slot) => {
@@ -57,8 +59,17 @@ impl Key {
             Self::HomeRecord(txn) => of(&Self::HOME_RECORDS, txn),
         }
     }
+
+    pub(super) fn stored(self) -> Bytes {
+        match self {
+            // Every entry writes it.
+            Self::Clock => Bytes::from_static(&Self::CLOCK),
+            _ => Bytes::copy_from_slice(&self.bytes()),
+        }
+    }
 }
 
+#[inline]
 fn join(pieces: &[&[u8]]) -> KeyBytes {
     let mut key = KeyBytes::new();
     pieces.iter().for_each(|piece| key.extend_from_slice(piece));

@@ -97,8 +97,10 @@ impl Draft<'_> {
     }
 
     pub(super) fn put(&mut self, key: Key, value: &impl Serialize) {
-        let value = postcard::to_extend(value, Vec::with_capacity(VALUE_BYTES)).ok();
-        self.change(key, value.map(|value| Bytes::copy_from_slice(&value)));
+        // Values stay in memory, so none may have spare capacity.
+        let short = postcard::to_slice(value, &mut [0; VALUE_BYTES]).map(|value| Bytes::copy_from_slice(value));
+        let long = |_| postcard::to_extend(value, Vec::new()).map(|value| value.into_boxed_slice().into());
+        self.change(key, short.or_else(long).ok());
     }
 
     pub(super) fn delete(&mut self, key: Key) {
@@ -106,7 +108,7 @@ impl Draft<'_> {
     }
 
     fn change(&mut self, key: Key, value: Option<Bytes>) {
-        self.changes.insert(Bytes::copy_from_slice(&key.bytes()), (self.index, value));
+        self.changes.insert(key.stored(), (self.index, value));
     }
 }
 
