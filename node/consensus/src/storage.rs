@@ -14,6 +14,7 @@ use parking_lot::{Mutex, RwLock};
 use raftduck_model::{GroupId, LogId, limits};
 use raftduck_wal::GroupLog;
 use tokio::sync::{oneshot, watch};
+use tokio::task::yield_now;
 use tokio::time::sleep;
 
 use crate::blocking::blocking;
@@ -230,7 +231,13 @@ impl RaftLogStorage<Types> for LogStore {
             durable.send_modify(|durable| durable.finish_append(number, next));
             callback.io_completed(Ok(()));
         };
-        self.group.append(entries, Box::new(done));
+        self.group.stage(entries, Box::new(done));
+        // Entries for several groups often arrive in one message. They share a sync if the tasks that are ready run first.
+        let log = self.group.clone();
+        tokio::spawn(async move {
+            yield_now().await;
+            log.begin_sync();
+        });
         Ok(())
     }
 

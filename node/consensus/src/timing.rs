@@ -64,6 +64,10 @@ impl Timing {
         Config {
             cluster_name: cluster.to_owned(),
             heartbeat_interval: millis(self.heartbeat),
+            // A follower that has just confirmed entries needs none.
+            heartbeat_min_interval: Some(millis(
+                self.election_min.saturating_sub(self.heartbeat).min(self.heartbeat) / 2,
+            )),
             election_timeout_min: millis(self.election_min),
             election_timeout_max: millis(self.election_max),
             quorum_loss_probe_interval: Some(millis(self.quorum_loss_probe)),

@@ -172,8 +172,7 @@ impl RaftNetworkV2<Types> for Network {
                 }))
             } else {
                 let link = this.links.get(this.peer, StreamClass::Log);
-                let input =
-                    Box::pin(commits::with_entries(input, this.reads.clone(), commits::wait(this.address.group)));
+                let input = Box::pin(commits::paced(input, this.reads.clone(), commits::Pace::of(this.address.group)));
                 let answers = pipeline::run(link, this.address, this.purges.clone(), input);
                 Box::pin(answers.map(|answer| answer.map_err(|error| this.append_error(error))))
             };

@@ -148,16 +148,19 @@ impl Wal {
 }
 
 impl Inner {
-    /// Changes the state, unless the log is closed. Wakes the log thread if there is now something to sync.
-    fn update(&self, change: impl FnOnce(&mut State)) {
+    /// Changes the state, unless the log is closed. Returns whether the log thread has something to do now.
+    fn change(&self, change: impl FnOnce(&mut State)) -> bool {
         let mut state = self.shared.state.lock();
         if state.phase != Phase::Open {
-            return;
+            return false;
         }
         change(&mut state);
-        let wake = state.queue.has_urgent() || state.queue.fatal.is_some();
-        drop(state);
-        if wake {
+        state.queue.has_urgent() || state.queue.fatal.is_some()
+    }
+
+    /// Like [`Self::change`], and wakes the log thread if it is needed.
+    fn update(&self, change: impl FnOnce(&mut State)) {
+        if self.change(change) {
             self.shared.wake.notify_one();
         }
     }
@@ -253,8 +256,19 @@ impl GroupLog {
     /// last entry, or replace all entries from the first one's index on. Anything else (a gap, a purged index, a
     /// payload of more than half a segment) is a bug of the caller, and ends the log through its fatal hook.
     pub fn append(&self, entries: Vec<Entry>, done: DurableCallback) {
+        self.stage(entries, done);
+        self.begin_sync();
+    }
+
+    /// Like [`Self::append`], but the entries may wait until [`Self::begin_sync`], to share a sync with others.
+    pub fn stage(&self, entries: Vec<Entry>, done: DurableCallback) {
         let crcs = entries.iter().map(|entry| crc32fast::hash(&entry.payload)).collect();
-        self.wal.0.update(|state| state.append(self.group, entries, crcs, Some(done)));
+        self.wal.0.change(|state| state.append(self.group, entries, crcs, Some(done)));
+    }
+
+    /// Has the staged entries of all groups written.
+    pub fn begin_sync(&self) {
+        self.wal.0.update(|_| {});
     }
 
     /// Removes every entry after `last`, or all entries if it is None.

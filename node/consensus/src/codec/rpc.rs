@@ -19,6 +19,8 @@ const RESERVED_PAYLOAD: usize = 4 << 10;
 /// A payload smaller than its frame divided by this is copied. The log caches payloads in memory, and a payload of a
 /// few bytes must not keep a frame of megabytes alive.
 const SMALL_PART: usize = 16;
+/// So is one below this size, or it would keep the connection's buffer from being used again.
+const MIN_SHARED_BYTES: usize = 4 << 10;
 
 fn put_position(out: &mut bytes::BytesMut, id: Option<RaftLogId>) {
     out.put_option(id, |out, id| out.put_log_id(from_raft(id)));
@@ -71,7 +73,7 @@ pub fn decode_append(bytes: Bytes) -> Result<AppendEntriesRequest<Types>, Decode
             }
             last = Some(log_id);
             let mut payload = input.bytes("payload")?;
-            if payload.len() < whole / SMALL_PART {
+            if payload.len() < MIN_SHARED_BYTES.max(whole / SMALL_PART) {
                 payload = Bytes::copy_from_slice(&payload);
             }
             let payload = decode_payload(payload)?;
