@@ -84,7 +84,7 @@ async fn a_stream_that_holds_up_a_purge_ends_at_the_next_one_and_no_other_does()
             entries: vec![Entry { log_id: to_raft(at(next)), payload: EntryPayload::Blank }],
         };
         let (link, purges) = (links.get(store(2), StreamClass::Log), leader.0.purges.clone());
-        let mut outcomes = pin!(pipeline::run(link, ADDRESS, purges, Arc::default(), stream::iter([request])));
+        let mut outcomes = pin!(pipeline::run(link, ADDRESS, purges, stream::iter([request])));
         matches!(outcomes.next().await, Some(Err(CallError::Purged)))
     };
     assert!(!is_cut(purged.0).await, "the follower may be a moment behind");
@@ -154,7 +154,7 @@ async fn no_snapshot_is_made_if_the_log_has_gone_further_while_it_waited_for_its
     let is_outdated = async |applied: u64| {
         let last_log_id = Some(to_raft(at(applied)));
         let meta = SnapshotMeta { last_log_id, last_membership: StoredMembership::default() };
-        let snapshot = RaftSnapshot { meta, snapshot: SnapshotData::Live(machine.clone()) };
+        let snapshot = LiveSnapshot { meta, snapshot: SnapshotData::Live(machine.clone()) };
         let sent = snapshot_sender::send(&network, vote(), snapshot).await;
         matches!(sent, Err(SendError::Outdated))
     };
