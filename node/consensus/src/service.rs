@@ -7,6 +7,8 @@ mod reply;
 mod requests;
 mod session;
 mod snapshot_receiver;
+#[cfg(test)]
+mod tests;
 
 use std::pin::Pin;
 use std::sync::Arc;

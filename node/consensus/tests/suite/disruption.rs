@@ -72,7 +72,7 @@ async fn a_leader_that_hands_over_to_a_dead_store_is_followed_by_another_one() {
     until(&handle, "there was an election", |status| status.term > term).await;
 }
 
-/// Openraft's leader would stay silent forever, and replicas without its newest entries could elect no leader.
+/// Replicas without its newest entries could elect no other leader.
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn a_leader_whose_successor_never_comes_stands_for_election_again() {
     let mut cluster = Cluster::start(1).await;
@@ -84,8 +84,9 @@ async fn a_leader_whose_successor_never_comes_stands_for_election_again() {
     let kept = cluster.stop(behind).await;
     let _alone = handle.propose(b"in its log only");
     handle.transfer_leader(replica(GROUP, dead).id).await.unwrap();
-    until(&handle, "it leads no more", |status| status.role != Role::Leader).await;
+    let term = handle.status().borrow().term;
     cluster.open_with(behind, 1, kept).await;
+    until(&handle, "it is elected again", |status| status.term > term && status.role == Role::Leader).await;
     cluster.write(GROUP, b"after").await;
 }
 

@@ -1,16 +1,14 @@
 //! Peers that are strangers, send garbage, or never answer.
 
-use std::pin::pin;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
-use crate::common::cluster::{Cluster, GROUP, TIMEOUT, TOKEN, cluster_id, replica, store, until};
+use crate::common::cluster::{Cluster, GROUP, TIMEOUT, TOKEN, cluster_id, replica, store};
 use bytes::Bytes;
 use openraft::raft::AppendEntriesRequest;
 use openraft::{StoredMembership, Vote};
 use raftduck_consensus::codec::{self, FileHead, RefusalCode, SnapshotChunk, SnapshotHead};
 use raftduck_consensus::{FrameKind, StreamClass};
-use raftduck_model::{GroupId, LogId, LogIndex, ReplicaId, limits};
+use raftduck_model::{GroupId, LogId, ReplicaId, limits};
 use raftduck_wire::credential::Credential;
 use raftduck_wire::proto::peer::Frame;
 use raftduck_wire::proto::peer::peer_client::PeerClient;
@@ -20,7 +18,6 @@ use tokio::time::timeout;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Endpoint;
 use tonic::{Code, Request, Status, Streaming};
-use xxhash_rust::xxh3::xxh3_64;
 
 /// Opens a stream to store 1 with the given metadata.
 async fn connect(
@@ -207,30 +204,6 @@ async fn a_snapshot_whose_pieces_or_hashes_are_wrong_is_refused_and_leaves_nothi
     }
     assert_eq!(cluster.machine(1, GROUP).installed.load(Ordering::Relaxed), 0);
     assert_eq!(cluster.settled(GROUP).await.digest, before.digest);
-}
-
-/// Regression: the replica crashed before it had written them, and its leader panicked.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_snapshot_of_entries_that_a_replica_knows_is_confirmed_only_once_these_are_applied() {
-    let cluster = Cluster::start(1).await;
-    let machine = cluster.machine(1, GROUP);
-    let gate = machine.gate.write().await;
-    let last = cluster.leading(GROUP).await.1.propose(b"known").committed().await.unwrap();
-    until(&cluster.group(1, GROUP), "it is committed", |status| status.committed >= Some(LogIndex(last.index))).await;
-    let (frames, mut answers) = connect(&cluster, TOKEN, &metadata(&cluster, StreamClass::Snapshot)).await.unwrap();
-    let frame = |kind: FrameKind, body: Bytes| frame(replica(GROUP, 1).id.0, 1, kind as u32, body);
-    let head = codec::encode_snapshot_head(&SnapshotHead {
-        vote: Vote::new_committed(last.term, last.leader.0),
-        last,
-        membership: StoredMembership::default(),
-        files: vec![FileHead { name: "empty".into(), size: 0 }],
-    });
-    assert_eq!(ask(&frames, &mut answers, frame(FrameKind::SnapshotHead, head)).await.0, Some(FrameKind::Answer));
-    let end = frame(FrameKind::SnapshotEnd, codec::encode_snapshot_end(&[xxh3_64(b"")]));
-    let mut answer = pin!(ask(&frames, &mut answers, end));
-    assert!(timeout(Duration::from_millis(200), answer.as_mut()).await.is_err());
-    drop(gate);
-    assert_eq!((answer.await.0, machine.installed.load(Ordering::Relaxed)), (Some(FrameKind::Answer), 0));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
