@@ -22,7 +22,7 @@ use self::draft::Draft;
 pub use self::group::Insert;
 use self::keeper::{Keeper, State};
 pub use self::outcome::{OpenTransaction, Outcome, end, list, outcome};
-pub use self::write::{Conflict, PartOutcome};
+pub use self::write::{Conflict, PartOutcome, wait_for_writers};
 use crate::control::Control;
 pub use crate::insert_queue::{GroupOutcome, Turn};
 use crate::route::Failure;

@@ -1,10 +1,13 @@
 //! Changes of the catalog in transactions.
 
+use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use anyhow::Result;
 use raftduck_tests::cluster::{Cluster, ClusterConfig, Role};
 use raftduck_tests::launch::TOKEN;
+use tokio::time::timeout;
 use tokio_postgres::Client;
 
 use super::transactions::{outcome, wait_for, wait_for_waiter};
@@ -116,6 +119,33 @@ async fn writers_and_changes_wait_for_a_draft_until_it_or_its_gateway_ends() -> 
     watcher.batch_execute("INSERT INTO t VALUES (6, 'six', 6)").await?;
     assert_eq!(outcome(&watcher, ROWS).await, "1|one|0 3|three|0 6|six|6");
     assert_eq!(outcome(&watcher, "FROM z").await, "42P01");
+    Ok(())
+}
+
+/// Regression: rows that an `UPDATE` had just replaced, or a `ROLLBACK` removed, made the change fail.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_change_is_checked_against_the_rows_that_transactions_leave() -> Result<()> {
+    let (_cluster, own, other) = start(3).await?;
+    let add_nulls = "INSERT INTO t SELECT range, '', NULL FROM range(10, 30)";
+    let replace_nulls = format!("{add_nulls}; COMMIT; BEGIN; UPDATE t SET b = 0 WHERE b IS NULL");
+    for (writes, end, expected) in [
+        (add_nulls, "ROLLBACK", ""),
+        (add_nulls, "COMMIT", "23502"),
+        (&replace_nulls, "COMMIT", ""),
+        (&replace_nulls, "ROLLBACK", "23502"),
+    ] {
+        for overlaps in [false, true] {
+            other.batch_execute(&format!("BEGIN; {writes}")).await?;
+            let mut change = pin!(outcome(&own, "ALTER TABLE t ALTER b SET NOT NULL"));
+            if overlaps {
+                assert!(timeout(Duration::from_millis(300), &mut change).await.is_err(), "{writes}");
+            }
+            other.batch_execute(end).await?;
+            assert_eq!(change.await, expected, "{writes}; {end}");
+            own.batch_execute("ALTER TABLE t ALTER b DROP NOT NULL").await?;
+            own.batch_execute("DELETE FROM t WHERE id >= 10").await?;
+        }
+    }
     Ok(())
 }
 

@@ -6,13 +6,14 @@ use std::time::Duration;
 use arrow::array::{RecordBatch, new_null_array};
 use arrow::error::ArrowError;
 use raftduck_model::ledger::TxnId;
-use raftduck_model::{KeyDigest, PartitionId, Stamp, Table};
+use raftduck_model::{KeyDigest, PartitionId, Stamp, Table, TableId};
 use raftduck_rows::{arrow_schema, batch};
 use raftduck_txn::{Call, Reply, Status};
 use tokio::time::Instant;
 
 use super::Transaction;
 use super::keeper::State;
+use crate::control::Control;
 use crate::route::{
     AppendError, Failure, NotWrittenReason, Part, PermanentFailure, SplitError, WriteMode, WrittenPart,
 };
@@ -194,6 +195,16 @@ impl Transaction {
         }
         false
     }
+}
+
+/// Waits, outside of any transaction, for those that have written to a table so far.
+pub async fn wait_for_writers(control: &Control, table: TableId, deadline: Instant) -> Result<(), WriteError> {
+    let intents = control.router.intents(deadline).await.map_err(WriteError::Unwritten)?;
+    let waiter = Transaction::new(control, None, None);
+    for (partition, intent) in intents.iter().filter(|(_, intent)| intent.tables.contains(&table)) {
+        waiter.wait_in(intent.txn, *partition, deadline).await?;
+    }
+    Ok(())
 }
 
 /// Gives the rows the columns that the table retains for a rollback. Returns the version that has these.

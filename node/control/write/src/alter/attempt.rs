@@ -3,7 +3,8 @@
 //! Applying a log entry cannot fail, so a change that rows may violate is validated first:
 //! 1. It becomes pending in the catalog. From then on, leaders abort it before they accept a row that violates it.
 //! 2. An empty write to each partition follows all rows that were accepted without that check.
-//! 3. A linearizable query converts the stored rows.
+//! 3. A linearizable query converts the stored rows, and those that open transactions may leave. If that fails, it runs
+//!    again when these have ended.
 //! 4. The change is committed, unless it was aborted.
 
 use std::sync::Arc;
@@ -11,6 +12,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use futures::TryStreamExt;
 use raftduck_cluster::catalog::{self, ChangeError};
+use raftduck_cluster::transaction;
 use raftduck_cluster::view::ClusterView;
 use raftduck_cluster::write_error::WriteError;
 use raftduck_model::catalog::{CatalogOp, TableChange};
@@ -114,10 +116,25 @@ impl Attempt<'_> {
         let values = self.table.columns.iter().map(|column| quote(&column.name).into_owned()).collect();
         let rows = Projection { values, from: self.table.qualified_name().sql() };
         let Some(sql) = next.validation(self.table.version, rows) else { return Ok(()) };
+        let Execution { control, asked, .. } = self.work;
+        control.router.write_nothing(self.table, asked.deadline).await.map_err(WriteError::Unwritten)?;
+        // A transaction has locked the table, and has waited for its other writers.
+        if self.view.meta.has(Feature::Transactions) && asked.call.transaction.is_none() {
+            match self.check_rows(&sql, Snapshot::Speculative).await {
+                // The row may be one that a transaction has deleted, or that its rollback will remove.
+                Err(StatementError::Statement { .. }) => {
+                    transaction::wait_for_writers(control, self.table.id, asked.deadline).await?;
+                }
+                checked => return checked,
+            }
+        }
+        self.check_rows(&sql, Snapshot::Newest).await
+    }
+
+    async fn check_rows(self, sql: &str, snapshot: Snapshot) -> Result<(), StatementError> {
         let asked = StatementRequest {
             consistency: Consistency::Linearizable,
-            // An open transaction may add rows, or bring deleted ones back.
-            snapshot: if self.view.meta.has(Feature::Transactions) { Snapshot::Speculative } else { Snapshot::Newest },
+            snapshot,
             partial: Partial::Deny,
             params: Params::default(),
             // Stores convert without the session's settings.
@@ -125,9 +142,7 @@ impl Attempt<'_> {
             call: RequestContext { settings: Arc::default(), ..self.work.asked.call.clone() },
             ..self.work.asked.clone()
         };
-        let written = self.work.control.router.write_nothing(self.table, asked.deadline).await;
-        written.map_err(WriteError::Unwritten)?;
-        let answer = Execution { asked: &asked, ..self.work }.select(self.view.clone(), &sql, None).await;
+        let answer = Execution { asked: &asked, ..self.work }.select(self.view.clone(), sql, None).await;
         let mut pieces = answer.map_err(|error| error.map_offset(|_| None))?.pieces;
         while pieces.try_next().await.map_err(|error| asked.answer_error(error))?.is_some() {}
         Ok(())
