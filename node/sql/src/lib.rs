@@ -44,13 +44,13 @@ pub use limits::keep_limits;
 pub use params::{BindError, Param, Params};
 pub use pivot::{MissingPivotValues, unlisted};
 pub use plan::{
-    Destination, Merge, Plan, PlanError, PlanLine, SemiJoin, Shipment, StorePartitions, all_read_replicated, explain,
-    plan, spread, store_name, unsplit_reason,
+    Destination, Merge, Plan, PlanError, PlanLine, Routing, SemiJoin, Shipment, StorePartitions, all_read_replicated,
+    explain, plan, spread, store_name, unsplit_reason,
 };
 pub use reduce::{
-    AGGREGATES, Cut, Describe, Division, EarlySubqueries, EarlySubquery, IncrementalQuery, MAX_EARLY_ROWS,
-    SplitContext, cut, early_subqueries, has_early_subqueries, is_by_row, keys, not_a_row_value, split_incremental,
-    without_states,
+    AGGREGATES, Cut, Describe, Division, EarlySubqueries, EarlySubquery, GroupEstimate, IncrementalQuery,
+    MAX_EARLY_ROWS, SplitContext, TableStatistics, cut, early_subqueries, has_early_subqueries, is_by_row, keys,
+    not_a_row_value, split_incremental, without_states,
 };
 pub use resolve::{
     BuiltInNames, Dialect, Environment, Qualified, Resolution, qualify_new, qualify_stored, quote_stars, resolve,

@@ -104,8 +104,17 @@ pub struct Shipment {
     pub is_reduced: bool,
     /// Whether it gives the stores the groups of a large table, instead of the rows of a small one.
     pub is_groups: bool,
+    /// An input of which each store needs only a part.
+    pub routing: Option<Routing>,
     /// If it is the last shipment, and the statement only sorts its rows: how to do without a query process.
     pub merge: Option<Merge>,
+}
+
+/// A store needs only those rows of an input whose column would be a partition key in one of the partitions that it reads.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Routing {
+    pub input: String,
+    pub column: usize,
 }
 
 /// How the gateway makes a statement's result of answers that the stores have sorted.
@@ -134,6 +143,7 @@ impl Shipment {
             destination: Destination::Process,
             is_reduced: false,
             is_groups: false,
+            routing: None,
             merge: None,
         }
     }

@@ -20,7 +20,7 @@ use tokio::time::Instant;
 
 use crate::names::with_named_tables;
 use crate::prepare::{Names, Query};
-use crate::remote::size::{self, MAX_AGE};
+use crate::remote::size::{self, MAX_AGE, Size};
 use crate::remote::{Holdings, Permission, QuarantineHandle, StoreRefusal};
 use crate::ship::{self, Reduction, ShippedStatement, Spread};
 use crate::{Execution, StatementError, StatementRequest, hidden_columns, system_tables};
@@ -112,10 +112,10 @@ impl Execution<'_> {
                 Some((plan, spread)) => (plan, Some(spread)),
                 None => (attempts.plan(&view, query, is_quarantined).await?, None),
             };
+            let explained = Explained { query, plan: &plan, obstacle: spreading.obstacle };
             if explain == Some(Explain::Plan) {
                 meter.plan("explain");
-                let lines = Explained { query, plan: &plan, obstacle: spreading.obstacle }.planned()?;
-                return Ok(Answer::of(lines, coverage(&view), asked.max_rows));
+                return Ok(Answer::of(explained.planned()?, coverage(&view), asked.max_rows));
             }
             meter.enter(Stage::Run);
             if explain.is_some() {
@@ -123,7 +123,7 @@ impl Execution<'_> {
             }
             let run = async {
                 if shared.is_none() {
-                    shared = Box::pin(work.with_shared_snapshot(query, &plan)).await?;
+                    shared = Box::pin(work.with_shared_snapshot(query, &plan, spread.as_ref())).await?;
                 }
                 let work = Execution { asked: shared.as_ref().unwrap_or(asked), ..work };
                 work.run_plan(&view, query, &plan, spread.as_ref(), &quarantine).await
@@ -136,12 +136,7 @@ impl Execution<'_> {
                     let answer = spreading.observe(answer, spread.as_ref());
                     meter.plan(plan_name(&plan));
                     return match explain {
-                        Some(_) => {
-                            Box::pin(
-                                Explained { query, plan: &plan, obstacle: spreading.obstacle }.analyzed(asked, answer),
-                            )
-                            .await
-                        }
+                        Some(_) => Box::pin(explained.analyzed(asked, answer)).await,
                         None => Ok(answer),
                     };
                 }
@@ -265,7 +260,9 @@ impl Execution<'_> {
             return Ok(known);
         }
         let may_exchange = means.exchange && from.len() > 1;
-        let (bytes, valid_until) = self.sizes_of(&tables, everywhere, may_exchange).await;
+        let (sizes, valid_until) = self.sizes_of(&tables, everywhere, may_exchange).await;
+        let bytes: BTreeMap<TableId, u64> = sizes.iter().map(|(id, size)| (*id, size.bytes)).collect();
+        let statistics = sizes.into_iter().map(|(id, size)| (id, size.statistics)).collect();
         let least = self.control.limits.min_exchange_bytes;
         let least = if division.in_place { least.min(MIN_IN_PLACE_BYTES) } else { least };
         tables.sort_by_key(|shipment| bytes.get(&shipment.table.id).copied().unwrap_or(u64::MAX));
@@ -274,6 +271,7 @@ impl Execution<'_> {
             let known = SplitContext {
                 catalog: &catalog,
                 bytes: &bytes,
+                statistics: &statistics,
                 can_broadcast: means.give && catalog.has(Feature::BroadcastTables),
                 can_broadcast_groups: means.give_groups,
                 everywhere,
@@ -294,14 +292,14 @@ impl Execution<'_> {
         format!("{division:?} {:?} {}", self.asked.max_rows, without_comments(&query.sql))
     }
 
-    /// The known sizes of tables in bytes, and until when they are valid. With `everywhere`, the sizes of replicated
+    /// The known sizes of tables, and until when they are valid. With `everywhere`, the sizes of replicated
     /// tables may change, because no store has to be given these tables.
     async fn sizes_of(
         self,
         tables: &[Shipment],
         everywhere: bool,
         may_exchange: bool,
-    ) -> (BTreeMap<TableId, u64>, Instant) {
+    ) -> (BTreeMap<TableId, Size>, Instant) {
         let now = Instant::now();
         // The plan for a single table depends on its size only if stores can exchange its rows.
         if tables.len() < 2 && !may_exchange {
@@ -314,12 +312,12 @@ impl Execution<'_> {
             let is_there = everywhere && shipment.is_everywhere();
             let patience = if is_there { Duration::ZERO } else { patience };
             let size = self.statements.sizes.of(self.control, stored, patience).await;
-            let valid_until = match size {
+            let valid_until = match &size {
                 _ if is_there => now + MAX_AGE,
                 Some(size) if !size.is_new || tables.len() < 2 => size.valid_until,
                 _ => now,
             };
-            (size.map(|size| (shipment.table.id, size.bytes)), valid_until)
+            (size.map(|size| (shipment.table.id, size)), valid_until)
         });
         let sizes = join_all(sizes).await;
         let valid_until = sizes.iter().map(|(_, until)| *until).fold(now + MAX_AGE, Instant::min);

@@ -13,7 +13,9 @@ use raftduck_model::{Column, Feature, PartitionId, StoreId, Table};
 use raftduck_request::answer::{Answer, Coverage, ResultError, ResultItem, ResultStream};
 use raftduck_request::meter::Stage;
 use raftduck_sql::token::shape;
-use raftduck_sql::{Cut, Destination, Merge, Shipment, SplitContext, StorePartitions, Tree, cut, unsplit_reason};
+use raftduck_sql::{
+    Cut, Destination, GroupEstimate, Merge, Shipment, SplitContext, StorePartitions, Tree, cut, unsplit_reason,
+};
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout_at};
 
@@ -29,6 +31,7 @@ mod hedge;
 mod in_place;
 pub mod local;
 mod merge;
+mod routed;
 mod slow_reader;
 mod states;
 mod transfer;
@@ -59,6 +62,8 @@ pub(crate) struct ShippedStatement<'a> {
 pub(crate) struct Spread {
     /// The stores that may be asked in place of a slow one.
     pub stores: Vec<StorePartitions>,
+    /// The fewest of them that have all partitions of the statement. Only these are asked for its snapshot.
+    pub fewest: Vec<(StoreId, Vec<PartitionId>)>,
     /// Whether each of them has all partitions.
     pub in_place: bool,
     /// Whether the statement can also run without a query process. It then does not wait for one.
@@ -267,6 +272,8 @@ pub(crate) struct Reduction {
     pub is_by_store: bool,
     /// See [`Cut::gathered_bytes`].
     pub gathered_bytes: u64,
+    /// See [`Cut::gathered_groups`].
+    pub gathered_groups: GroupEstimate,
     /// See [`Cut::can_divide`].
     pub can_divide: bool,
     /// When the statement has to be reduced again, as its tables may have grown.
@@ -285,6 +292,7 @@ impl Reduction {
             everywhere,
             is_by_store: false,
             gathered_bytes: 0,
+            gathered_groups: GroupEstimate::default(),
             can_divide: false,
             valid_until,
         }
@@ -333,7 +341,7 @@ pub(crate) fn reduce(
     if let Some(error) = failed {
         return Err(error);
     }
-    let Some(Cut { steps, statement, merge, refused, gathered_bytes, can_divide }) = cut else {
+    let Some(Cut { steps, statement, merge, refused, gathered_bytes, gathered_groups, can_divide }) = cut else {
         let without_rows = |sent: Shipment| Shipment { query: Some(format!("{} LIMIT 0", select_all(&sent))), ..sent };
         if is_description {
             let tables = tables.into_iter().map(without_rows).collect();
@@ -355,6 +363,7 @@ pub(crate) fn reduce(
         refused,
         is_by_store,
         gathered_bytes,
+        gathered_groups,
         can_divide,
         ..Reduction::none(tables, known.everywhere, None)
     })

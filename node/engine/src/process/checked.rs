@@ -22,12 +22,12 @@ pub(super) struct CheckedStatements {
 }
 
 impl CheckedStatements {
-    /// Refuses a text that is not exactly one SELECT. Returns its [`arrow_view::max_bytes`].
+    /// Refuses a text that is not exactly one SELECT. Returns its [`arrow_view::max_rows`].
     pub(crate) fn check(&mut self, connection: &Connection, sql: &str) -> Result<usize, QueryError> {
         if let Some(known) = self.results.get(sql) {
             return Ok(*known);
         }
-        let result = arrow_view::max_bytes(&view::check_one_select(connection, sql)?);
+        let result = arrow_view::max_rows(&view::check_one_select(connection, sql)?);
         if sql.len() <= MAX_STATEMENT_BYTES {
             if self.bytes + sql.len() > MAX_BYTES {
                 *self = Self::default();
@@ -40,8 +40,8 @@ impl CheckedStatements {
 
     /// Lets a statement begin with tables from now on, since its rows were too many for views.
     pub(crate) fn needs_tables(&mut self, sql: &str) {
-        if let Some(max_view_bytes) = self.results.get_mut(sql) {
-            *max_view_bytes = 0;
+        if let Some(max_view_rows) = self.results.get_mut(sql) {
+            *max_view_rows = 0;
         }
     }
 }

@@ -85,8 +85,8 @@ fn serve(tag: u8, head: &[u8], input: &mut impl Read, output: &mut impl Write) -
         instance::harden(&connection)?;
         Ok::<_, ChildError>(connection)
     })?;
-    let (mut tables, mut checked) = (StatementTables::new(&connection)?, CheckedStatements::default());
     let views_share = usize::try_from(head.memory_bytes / 100 * VIEWS_SHARE).unwrap_or(usize::MAX);
+    let (mut tables, mut checked) = (StatementTables::new(&connection, views_share)?, CheckedStatements::default());
     let mut zone = ConnectionZone::default();
     // Runs one statement after the other, until one fails or the parent closes the pipe.
     loop {
@@ -103,8 +103,8 @@ fn serve(tag: u8, head: &[u8], input: &mut impl Read, output: &mut impl Write) -
         confinement.watchdog.begin(Duration::from_millis(statement.time_millis), None);
         zone.follow(&connection, &statement.sql)?;
         // This check runs while the statement's rows are being sent.
-        let max_view_bytes = checked.check(&connection, &statement.sql)?.min(views_share);
-        let planned = tables.load(&statement.sql, max_view_bytes, input, output)?;
+        let max_view_rows = checked.check(&connection, &statement.sql)?;
+        let planned = tables.load(&statement.sql, max_view_rows, input, output)?;
         if tables.have_replaced_views {
             checked.needs_tables(&statement.sql);
         }

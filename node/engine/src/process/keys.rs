@@ -1,8 +1,9 @@
 //! The distinct values of a column, without NULL, by which stores filter the rows of another table.
 
 use arrow::array::{ArrayRef, RecordBatch, UInt64Array};
-use arrow::compute::{concat_batches, filter, is_not_null, partition, sort, take};
+use arrow::compute::{concat_batches, take};
 use arrow::error::ArrowError;
+use arrow::row::{RowConverter, SortField};
 use bytes::Bytes;
 use duckdb::Connection;
 use raftduck_model::Table;
@@ -33,6 +34,10 @@ impl KeySource {
             self.rows.clear();
         }
         Ok(())
+    }
+
+    pub(crate) fn rows(&self) -> usize {
+        usize::try_from(self.count).unwrap_or(usize::MAX)
     }
 
     /// Whether the rows are too many to be kept here. For few, DuckDB would take far longer to plan than to read them,
@@ -89,7 +94,11 @@ fn of_rows(table: &Table, place: usize, rows: &[Bytes]) -> Result<RecordBatch, C
 
 /// In order, so that stores recognise the same keys, however the rows have arrived.
 fn distinct(values: &ArrayRef) -> Result<ArrayRef, ArrowError> {
-    let sorted = sort(&filter(values, &is_not_null(values)?)?, None)?;
-    let firsts = partition(std::slice::from_ref(&sorted))?.ranges().into_iter().map(|equal| equal.start as u64);
-    take(&sorted, &UInt64Array::from_iter_values(firsts), None)
+    // Arrow's sort kernels are compiled without optimization.
+    let converter = RowConverter::new(vec![SortField::new(values.data_type().clone())])?;
+    let keys = converter.convert_columns(std::slice::from_ref(values))?;
+    let mut sorted: Vec<_> = keys.iter().zip(0..).filter(|(_, row)| values.is_valid(*row as usize)).collect();
+    sorted.sort_unstable();
+    sorted.dedup_by_key(|(key, _)| *key);
+    take(values, &UInt64Array::from_iter_values(sorted.into_iter().map(|(_, row)| row)), None)
 }

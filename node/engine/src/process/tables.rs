@@ -37,6 +37,8 @@ const MAX_BLOCK_TABLE_COLUMNS: usize = 64;
 /// The tables in a query process' DuckDB.
 pub(super) struct StatementTables<'a> {
     connection: &'a Connection,
+    /// What the rows of all views may take.
+    max_view_bytes: usize,
     /// The empty views of earlier statements with their definitions, by name in lower case.
     kept: HashMap<String, (String, ArrowScan)>,
     /// The tables of the current statement, by their numbers.
@@ -87,10 +89,11 @@ impl IncomingTable {
 }
 
 impl<'a> StatementTables<'a> {
-    pub(crate) fn new(connection: &'a Connection) -> Result<Self, Fault> {
+    pub(crate) fn new(connection: &'a Connection, max_view_bytes: usize) -> Result<Self, Fault> {
         arrow_scan::register(connection)?;
         Ok(Self {
             connection,
+            max_view_bytes,
             kept: HashMap::new(),
             incoming: Vec::new(),
             whole_blocks: None,
@@ -100,11 +103,11 @@ impl<'a> StatementTables<'a> {
     }
 
     /// Receives the tables of a statement until the parent asks to run it, and answers requests for distinct values.
-    /// Returns the statement, if it was prepared meanwhile. The rows of all views may take `max_view_bytes`.
+    /// Returns the statement, if it was prepared meanwhile. All views together may have `max_view_rows`.
     pub(crate) fn load(
         &mut self,
         sql: &str,
-        max_view_bytes: usize,
+        max_view_rows: usize,
         input: &mut impl Read,
         output: &mut impl Write,
     ) -> Result<Option<Prepared<'a>>, ChildError> {
@@ -117,7 +120,9 @@ impl<'a> StatementTables<'a> {
                     // The plan may be for another table of this name. The connection keeps it cached, unless a table is
                     // created.
                     planned = None;
-                    self.declare(serde_json::from_slice(&bytes).map_err(broken)?, max_view_bytes > 0)?;
+                    let table = serde_json::from_slice(&bytes).map_err(broken)?;
+                    let may_be_view = max_view_rows > 0 && !arrow_view::may_sum_twice(sql, &table);
+                    self.declare(table, may_be_view)?;
                 }
                 // DuckDB plans the statement again to run it on the rows. If this plan fails, that one fails too, and
                 // returns the error.
@@ -128,7 +133,7 @@ impl<'a> StatementTables<'a> {
                 }
                 request_tag::ROWS => {
                     let number = bytes.first_chunk().ok_or_else(|| broken("rows came without a table"))?;
-                    self.add(u32::from_le_bytes(*number) as usize, bytes.slice(TABLE_NUMBER_BYTES..), max_view_bytes)?;
+                    self.add(u32::from_le_bytes(*number) as usize, bytes.slice(TABLE_NUMBER_BYTES..), max_view_rows)?;
                 }
                 request_tag::KEYS => {
                     let (table, column): (String, String) = serde_json::from_slice(&bytes).map_err(broken)?;
@@ -198,10 +203,11 @@ impl<'a> StatementTables<'a> {
     }
 
     /// Adds encoded rows to the table with this number.
-    fn add(&mut self, number: usize, rows: Bytes, max_view_bytes: usize) -> Result<(), ChildError> {
+    fn add(&mut self, number: usize, rows: Bytes, max_view_rows: usize) -> Result<(), ChildError> {
         self.incoming.get_mut(number).ok_or_else(|| broken("rows came before their table"))?.add(rows)?;
         let views = self.incoming.iter().filter(|incoming| incoming.view.is_some());
-        if views.map(|incoming| incoming.bytes).sum::<usize>() > max_view_bytes {
+        let (bytes, rows) = views.fold((0, 0), |(bytes, rows), view| (bytes + view.bytes, rows + view.keys.rows()));
+        if bytes > self.max_view_bytes || rows > max_view_rows {
             self.incoming.iter_mut().try_for_each(|incoming| incoming.replace_view(self.connection))?;
             self.have_replaced_views = true;
         }

@@ -19,6 +19,8 @@ use crate::system_memory::{available_bytes, resident_bytes};
 /// The time between two checks during a request. A CPU fills some 20 MiB meanwhile.
 const BUSY_INTERVAL: Duration = Duration::from_millis(10);
 const IDLE_INTERVAL: Duration = Duration::from_millis(100);
+/// The size of the process is read again after so much of its CPU time. Reading it takes longer than a check without it.
+const MEASURE_CPU_TIME: Duration = Duration::from_millis(2);
 /// What a process takes for DuckDB itself and for small statements. It is never killed for that.
 const BASE_BYTES: u64 = 64 << 20;
 
@@ -53,6 +55,21 @@ impl MemoryLimit {
     }
 }
 
+/// The resident memory of a process, which grows only while it computes.
+#[derive(Default)]
+struct Resident {
+    /// Its CPU time at the last measurement, and the result.
+    last: Option<(Duration, u64)>,
+}
+
+impl Resident {
+    fn bytes(&mut self, cpu: Duration, measure: impl FnOnce() -> Option<u64>) -> Option<u64> {
+        let recent = self.last.filter(|(then, _)| cpu < *then + MEASURE_CPU_TIME);
+        self.last = recent.or_else(|| Some((cpu, measure()?)));
+        self.last.map(|(_, bytes)| bytes)
+    }
+}
+
 #[derive(Default)]
 pub(super) struct Watchdog {
     request: Mutex<Option<Request>>,
@@ -64,7 +81,10 @@ impl Watchdog {
         let watchdog = Arc::new(Self::default());
         let (watched, parent) = (Arc::clone(&watchdog), getppid());
         let limit = MemoryLimit { own_bytes: memory_bytes, reserve_bytes: machine.reserve_bytes() };
-        let is_too_large = move || resident_bytes().is_some_and(|bytes| limit.is_exceeded(bytes, available_bytes));
+        let mut resident = Resident::default();
+        let mut is_too_large = move || {
+            resident.bytes(cpu_time(), resident_bytes).is_some_and(|bytes| limit.is_exceeded(bytes, available_bytes))
+        };
         thread::Builder::new().name("watch".into()).spawn(move || {
             while getppid() == parent && watched.check_time() && !is_too_large() {
                 watched.pause();
@@ -120,6 +140,13 @@ mod tests {
         assert!(!request.is_late(time, cpu));
         assert!(request.is_late(time, cpu * 2));
         assert!(request.is_late(time * 2, Duration::ZERO));
+    }
+
+    #[test]
+    fn a_process_is_measured_again_once_it_has_computed() {
+        let mut resident = Resident::default();
+        let sizes = [0, 1, 2, 3, 9].map(|millis| resident.bytes(Duration::from_millis(millis), || Some(millis)));
+        assert_eq!(sizes, [0, 0, 2, 2, 9].map(Some));
     }
 
     #[test]

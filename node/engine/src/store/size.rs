@@ -1,10 +1,11 @@
-//! The size of a table in the store's file.
+//! The size of a table in the store's file, and the numbers of its rows and values.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use arrow::array::AsArray;
+use arrow::array::{AsArray, RecordBatch};
 use arrow::datatypes::Int64Type;
-use raftduck_model::TableId;
+use raftduck_model::{ColumnId, TableId};
 
 use crate::error::QueryError;
 use crate::query::spec::QuerySpec;
@@ -17,6 +18,15 @@ const LONGEST: Duration = Duration::from_secs(5);
 const SAMPLED_SEGMENTS: u32 = 1_000;
 /// So many more are looked at for each column, so that the last columns of a wide table are among them.
 const SEGMENTS_PER_COLUMN: u32 = 4;
+
+/// What the store's file has of a table, in all of its partitions.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct TableCounts {
+    pub rows: u64,
+    /// DuckDB's estimates of distinct values, which come from samples and include deleted rows. Columns of some types
+    /// have none.
+    pub distinct: BTreeMap<ColumnId, u64>,
+}
 
 impl Store {
     /// The size of the blocks that hold the table's rows in all partitions here, as of the last checkpoint. A block
@@ -36,6 +46,36 @@ impl Store {
         }
         Ok(bytes.unsigned_abs())
     }
+
+    pub async fn table_counts(&self, table: TableId) -> Result<TableCounts, QueryError> {
+        let mut counts = TableCounts::default();
+        if self.shared().schemas.stored_version(table).is_none() {
+            return Ok(counts);
+        }
+        let sql = counts_query(&format!("store.main.{}", table.physical_name()));
+        let mut answer = self.query(QuerySpec::new(sql, Vec::new(), LONGEST)).await?;
+        while let Some(batch) = answer.next().await? {
+            let distinct = batch.schema_ref().fields().iter().enumerate().filter_map(|(place, field)| {
+                Some((ColumnId(field.name().strip_prefix('c')?.parse().ok()?), first_number(&batch, place)?))
+            });
+            counts = TableCounts { rows: first_number(&batch, 0).unwrap_or_default(), distinct: distinct.collect() };
+        }
+        Ok(counts)
+    }
+}
+
+fn first_number(batch: &RecordBatch, column: usize) -> Option<u64> {
+    batch.columns().get(column)?.as_primitive_opt::<Int64Type>()?.iter().next()??.try_into().ok()
+}
+
+/// A query for one row with the number of a table's rows, and that of each column's distinct values under its name.
+fn counts_query(table: &str) -> String {
+    // The scan skips all rows. If DuckDB saw that when it plans, it would drop the statistics too.
+    format!(
+        "SELECT (SELECT count(*) FROM {table}) AS row_count,
+                TRY_CAST(variant_extract(stats(COLUMNS('^c[0-9]+$')), 'approx_unique') AS BIGINT)
+         FROM (SELECT 1) LEFT JOIN (FROM {table} WHERE rowid < (SELECT 0)) ON true"
+    )
 }
 
 /// A query for the bytes of a table in the database `store`. If the table has more than about `segments` segments, the

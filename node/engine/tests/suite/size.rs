@@ -15,3 +15,15 @@ async fn the_size_of_a_table_is_that_of_its_blocks() {
     assert!(bytes > 0 && bytes < file, "{bytes} of {file}");
     assert_eq!(store.table_bytes(TableId(99)).await, Ok(0));
 }
+
+#[tokio::test]
+async fn a_store_counts_the_rows_of_a_table_and_estimates_its_distinct_values() {
+    let (_folder, store) = fresh();
+    let table = events();
+    apply_all(&store, 1, 1, vec![set_schema(&table), insert(&table, 1, &rows(0, 15_000))]).await;
+    store.checkpoint().await.unwrap();
+    let counts = store.table_counts(table.id).await.unwrap();
+    assert_eq!(counts.rows, 15_000);
+    assert!((5_000..=20_000).contains(&counts.distinct[&table.column_id(0)]), "{counts:?}");
+    assert_eq!(store.table_counts(TableId(99)).await, Ok(Default::default()));
+}

@@ -200,6 +200,7 @@ objects! {
 keywords! {
     enum CompareOp {
         Equal = "COMPARE_EQUAL",
+        NotEqual = "COMPARE_NOTEQUAL",
         Less = "COMPARE_LESSTHAN",
         LessOrEqual = "COMPARE_LESSTHANOREQUALTO",
         Greater = "COMPARE_GREATERTHAN",

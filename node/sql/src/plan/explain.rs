@@ -103,6 +103,9 @@ pub fn explain(plan: &Plan, cluster: &Meta) -> Vec<PlanLine> {
                 if !own.is_empty() && !sent.is_everywhere() && all_read_replicated(from) {
                     lines.push(format!("    with {}, which every store has", own.join(", ")).into());
                 }
+                let routed = sent.routing.iter().map(|routing| &routing.input);
+                lines
+                    .extend(routed.map(|input| format!("    with only the rows of {input} for its partitions").into()));
                 lines.extend(sent.semi_joins.iter().map(|SemiJoin { column, table, with }| {
                     format!(
                         "    where {column} is one of the {} of {table} that were shipped, if they are few",

@@ -10,14 +10,17 @@ mod divide;
 mod duplicates;
 mod exchange;
 mod inputs;
+mod ranges;
 mod remaining;
 mod reuse;
 mod set_order;
 mod sort;
+mod statistics;
 mod top_groups;
 mod unused_order;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use raftduck_model::ids::{SchemaVersion, TableId};
 use raftduck_model::meta::Meta;
@@ -25,6 +28,7 @@ use raftduck_model::table::{Column, Table};
 
 pub use self::divide::Division;
 use self::inputs::Inputs;
+pub use self::statistics::{GroupEstimate, TableStatistics};
 use super::columns::name_columns;
 use super::group::{SplitQuery, split_groups};
 use super::inline::inline;
@@ -51,6 +55,8 @@ pub struct SplitContext<'a> {
     pub catalog: &'a Meta,
     /// The size in bytes of one copy of each table on the volumes, if it is known.
     pub bytes: &'a BTreeMap<TableId, u64>,
+    /// Those that are known.
+    pub statistics: &'a BTreeMap<TableId, Arc<TableStatistics>>,
     /// Whether the stores accept tables as input for a query.
     pub can_broadcast: bool,
     /// Whether such a table may be the groups of a large one, whose size is only guessed.
@@ -75,6 +81,8 @@ pub struct Cut {
     pub refused: Vec<String>,
     /// The approximate size of the tables of which the query process gets all rows.
     pub gathered_bytes: u64,
+    /// The most groups that the query process merges for one of the steps.
+    pub gathered_groups: GroupEstimate,
     /// Whether stores may send less if they divide more of the work: see [`Division`].
     pub can_divide: bool,
 }
@@ -102,10 +110,11 @@ pub fn cut(mut tree: Tree, known: &SplitContext<'_>, describe: &mut Describe<'_>
     SIMPLIFYING_PASSES.iter().for_each(|pass| pass(&mut tree));
     let table_refs = TableRefs::assign_names(&mut tree, known.catalog)?;
     RESOLVING_PASSES.iter().for_each(|pass| pass(&table_refs, &mut tree));
-    let mut splitter =
-        Splitter { table_refs, known, describe, answers: Vec::new(), steps: Vec::new(), refused: Vec::new() };
+    let (answers, steps, refused, gathered_groups) = Default::default();
+    let mut splitter = Splitter { table_refs, known, describe, answers, steps, refused, gathered_groups };
     SPLITTING_PASSES.iter().for_each(|pass| pass(&mut splitter, &mut tree));
     let mut statement = splitter.ship_rest(tree)?;
+    splitter.steps.iter_mut().for_each(|(sent, query)| ranges::mark_ranges(query, &sent.reads));
     let merge = sort::sort_on_stores(&splitter.steps, &statement, splitter.describe);
     for tree in splitter.steps.iter_mut().map(|(_, query)| query).chain([&mut statement]) {
         keep_limits(tree);
@@ -114,7 +123,8 @@ pub fn cut(mut tree: Tree, known: &SplitContext<'_>, describe: &mut Describe<'_>
         |(sent, query): &&Step| sent.destination == Destination::Process && remaining::has_all_rows(query);
     let gathered_bytes = splitter.steps.iter().filter(is_gathered).map(|step| splitter.bytes_sent(step)).sum();
     let can_divide = known.division.may_help(&statement);
-    Some(Cut { steps: splitter.steps, statement, merge, refused: splitter.refused, gathered_bytes, can_divide })
+    let Splitter { steps, refused, gathered_groups, .. } = splitter;
+    Some(Cut { steps, statement, merge, refused, gathered_bytes, gathered_groups, can_divide })
 }
 
 /// The outermost SELECTs in a part of the tree, beginning with the last one. Each comes with whether its reader ignores
@@ -161,6 +171,7 @@ struct Splitter<'a, 'b> {
     answers: Vec<Table>,
     steps: Vec<Step>,
     refused: Vec<String>,
+    gathered_groups: GroupEstimate,
 }
 
 /// The tables whose rows a tree needs.
@@ -234,9 +245,13 @@ impl Splitter<'_, '_> {
         let split = self.split(query, local_query, &names, &answers);
         let SplitQuery { stores, rest } =
             split.ok_or_else(|| Some("its result cannot be merged from partial results".to_owned()))?;
+        let partial = stores.query().as_select().filter(|_| !local_query.is_whole);
+        let estimate = partial.and_then(|partial| self.estimate_groups(partial)).unwrap_or_default();
         let inputs = self.plan_inputs(stores, given, &|_, _| Some(self.known.division.to_all_stores())).ok_or(None)?;
         let reads = self.own_tables(query, &inputs);
-        self.add_answers(&answers, inputs, reads, rest)
+        let rest = self.add_answers(&answers, inputs, reads, rest)?;
+        self.gathered_groups = self.gathered_groups.max(estimate);
+        Ok(rest)
     }
 
     /// The tables of a query that stores read from their own partitions, and not from `inputs`.

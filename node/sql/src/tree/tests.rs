@@ -32,6 +32,7 @@ fn the_deepest_statement_takes_half_of_a_threads_stack() {
         let known = SplitContext {
             catalog: &catalog,
             bytes: &BTreeMap::new(),
+            statistics: &BTreeMap::new(),
             can_broadcast: true,
             can_broadcast_groups: true,
             everywhere: false,
@@ -65,6 +66,7 @@ fn the_deepest_statements_can_be_split_on_a_threads_stack() {
             let context = SplitContext {
                 catalog: &catalog,
                 bytes: &BTreeMap::new(),
+                statistics: &BTreeMap::new(),
                 can_broadcast: true,
                 can_broadcast_groups: true,
                 everywhere: false,

@@ -190,9 +190,16 @@ impl store_server::Store for StoreService {
     }
 
     async fn table_size(&self, request: Request<TableSizeRequest>) -> Result<Response<TableSizeResponse>, Status> {
-        let bytes = self.store()?.engine.table_bytes(TableId(request.into_inner().table)).await;
-        let response = bytes.map(|bytes| Response::new(TableSizeResponse { bytes }));
-        response.map_err(|error| Status::unavailable(error.to_string()))
+        let (store, TableSizeRequest { table, with_counts }) = (self.store()?, request.into_inner());
+        let unavailable = |error: raftduck_engine::QueryError| Status::unavailable(error.to_string());
+        let mut response = TableSizeResponse::default();
+        if with_counts {
+            let counts = store.engine.table_counts(TableId(table)).await.map_err(unavailable)?;
+            response.rows = counts.rows;
+            response.distinct = counts.distinct.into_iter().map(|(column, count)| (column.0, count)).collect();
+        }
+        response.bytes = store.engine.table_bytes(TableId(table)).await.map_err(unavailable)?;
+        Ok(Response::new(response))
     }
 
     async fn meta(&self, request: Request<MetaRequest>) -> Result<Response<MetaResponse>, Status> {

@@ -1,4 +1,4 @@
-//! Estimates the sizes of tables, which the planner uses.
+//! Estimates the sizes and statistics of tables, which the planner uses.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -10,8 +10,9 @@ use futures::stream::FuturesUnordered;
 use parking_lot::Mutex;
 use raftduck_cluster::control::Control;
 use raftduck_cluster::view::{ClusterView, Stores};
-use raftduck_model::{Table, TableId, limits};
-use raftduck_wire::proto::store::TableSizeRequest;
+use raftduck_model::{ColumnId, Table, TableId, limits};
+use raftduck_sql::TableStatistics;
+use raftduck_wire::proto::store::{TableSizeRequest, TableSizeResponse};
 use raftduck_wire::rpc;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
@@ -22,16 +23,29 @@ use crate::StatementRequest;
 pub async fn table_bytes(control: &Control, table: TableId, patience: Duration) -> Option<u64> {
     let stores: Vec<_> =
         control.view().meta.stores.keys().map(|store| control.stores.client(*store)).collect::<Option<_>>()?;
-    join_all(stores.into_iter().map(|store| ask(store, table, patience))).await.into_iter().sum()
+    let request = TableSizeRequest { table: table.0, with_counts: false };
+    let answers = join_all(stores.into_iter().map(|store| ask(store, request, patience))).await;
+    answers.into_iter().map(|answer| Some(answer?.bytes)).sum()
 }
 
-async fn ask(mut store: rpc::Store, table: TableId, patience: Duration) -> Option<u64> {
-    let answer = timeout(patience, store.table_size(TableSizeRequest { table: table.0 })).await.ok()?;
-    Some(answer.ok()?.into_inner().bytes)
+async fn ask(mut store: rpc::Store, request: TableSizeRequest, patience: Duration) -> Option<TableSizeResponse> {
+    Some(timeout(patience, store.table_size(request)).await.ok()?.ok()?.into_inner())
+}
+
+/// The statistics of a table with so many rows, from the answer of a store that has some of them. `key` is its partition
+/// key.
+fn extrapolate(answer: &TableSizeResponse, rows: u64, key: Option<ColumnId>) -> TableStatistics {
+    let column = |(id, distinct): (&u32, &u64)| {
+        // Values that repeat on this store are probably on the others too.
+        let is_own = key == Some(ColumnId(*id)) || *distinct > answer.rows / 2;
+        let all = (u128::from(*distinct) * u128::from(rows)).checked_div(answer.rows.into()).filter(|_| is_own);
+        (ColumnId(*id), all.map_or(*distinct, |all| all.min(rows.into()) as u64))
+    };
+    TableStatistics { rows, distinct: answer.distinct.iter().map(column).collect() }
 }
 
 /// The answers of the calls that end first, which are at least half of them. The other calls are left in `calls`.
-async fn first_answers(calls: &mut FuturesUnordered<impl Future<Output = Option<u64>>>) -> Vec<Option<u64>> {
+async fn first_answers<T>(calls: &mut FuturesUnordered<impl Future<Output = T>>) -> Vec<T> {
     let half = calls.len().div_ceil(2);
     let mut answers: Vec<_> = calls.by_ref().take(half).collect().await;
     answers.extend(calls.take_until(sleep(SHORT_WAIT)).collect::<Vec<_>>().await);
@@ -71,10 +85,11 @@ struct TableSize {
     is_asked: bool,
 }
 
-#[derive(Clone, Copy)]
+#[derive(Clone)]
 pub(crate) struct Size {
     /// The approximate size on a single volume that has the whole table.
     pub bytes: u64,
+    pub statistics: Arc<TableStatistics>,
     /// Whether the size may soon change.
     pub is_new: bool,
     /// When the stores have to be asked again, and plans that depend on the size made again.
@@ -89,11 +104,12 @@ impl Size {
     /// A table may be in the middle of its load, and stores only count what their checkpoints have. So a size is
     /// trusted for half as long as it has been about the same. A large one is trusted for a second per MiB, since more
     /// rows would hardly change a plan.
-    fn after(last: Option<Self>, bytes: u64, now: Instant) -> Self {
+    fn after(last: Option<&Self>, bytes: u64, statistics: TableStatistics, now: Instant) -> Self {
         let stable = last.map(|last| last.stable).filter(|(then, _)| then.abs_diff(bytes) <= then / 4);
         let stable = stable.unwrap_or((bytes, now));
         let age = ((now - stable.1) / 2).max(Duration::from_secs(bytes >> 20)).clamp(MIN_AGE, MAX_AGE);
-        Self { bytes: bytes.max(SMALL_BYTES), is_new: bytes == 0, valid_until: now + age, stable }
+        let statistics = Arc::new(statistics);
+        Self { bytes: bytes.max(SMALL_BYTES), statistics, is_new: bytes == 0, valid_until: now + age, stable }
     }
 }
 
@@ -107,8 +123,8 @@ impl TableSizes {
                 sizes.clear();
             }
             let entry = sizes.entry(table).or_default();
-            let known = *entry.size.borrow();
-            let is_valid = known.is_some_and(|size| !size.is_new && Instant::now() < size.valid_until);
+            let known = entry.size.borrow().clone();
+            let is_valid = known.as_ref().is_some_and(|size| !size.is_new && Instant::now() < size.valid_until);
             if !entry.is_asked && !is_valid && entry.updated.is_none_or(|updated| updated.elapsed() >= SHORT_WAIT) {
                 entry.is_asked = true;
                 // This continues for later statements, even if this one does not wait any longer.
@@ -118,10 +134,10 @@ impl TableSizes {
             }
             (known, entry.size.subscribe())
         };
-        if known.is_none_or(|size| size.is_new) {
+        if known.as_ref().is_none_or(|size| size.is_new) {
             let _ = timeout(if known.is_some() { patience.min(SHORT_WAIT) } else { patience }, size.changed()).await;
         }
-        *size.borrow()
+        size.borrow().clone()
     }
 
     async fn update(self, view: Arc<ClusterView>, stores: Arc<Stores>, table: TableId) {
@@ -129,12 +145,17 @@ impl TableSizes {
         let all = view.meta.stores.len() as u64;
         let is_everywhere = view.meta.tables.get(&table).is_some_and(Table::is_replicated);
         let copies = if is_everywhere { all } else { u64::from(view.meta.replication.max(1)) };
-        let publish = |answers: &[Option<u64>], is_final: bool| {
-            let (sum, count) = answers.iter().flatten().fold((0, 0), |(sum, count), bytes| (sum + bytes, count + 1));
-            let bytes = (sum * all).checked_div(copies * count);
+        let key = view.meta.tables.get(&table).and_then(|table| Some(table.column_id(table.key()?)));
+        let publish = |answers: &[Option<TableSizeResponse>], is_final: bool| {
+            let answers = || answers.iter().flatten();
+            let whole = |of: fn(&TableSizeResponse) -> u64| {
+                (answers().map(of).sum::<u64>() * all).checked_div(copies * answers().count() as u64)
+            };
+            let (bytes, rows) = (whole(|answer| answer.bytes), whole(|answer| answer.rows).unwrap_or_default());
+            let statistics = answers().max_by_key(|answer| answer.rows).map(|answer| extrapolate(answer, rows, key));
             let mut sizes = self.0.lock();
             let Some(entry) = sizes.get_mut(&table) else { return };
-            let last = *entry.size.borrow();
+            let last = entry.size.borrow().clone();
             if is_final {
                 (entry.is_asked, entry.updated) = (false, Some(Instant::now()));
             } else if last.is_some() || bytes.is_none() {
@@ -142,9 +163,11 @@ impl TableSizes {
                 return;
             }
             // This also ends the wait of statements if no store has answered.
-            entry.size.send_replace(bytes.map(|bytes| Size::after(last, bytes, Instant::now())).or(last));
+            let size = bytes.zip(statistics).map(|(bytes, it)| Size::after(last.as_ref(), bytes, it, Instant::now()));
+            entry.size.send_replace(size.or(last));
         };
-        let mut calls = asked.map(|store| ask(store, table, CALL_TIMEOUT)).collect();
+        let request = TableSizeRequest { table: table.0, with_counts: true };
+        let mut calls = asked.map(|store| ask(store, request, CALL_TIMEOUT)).collect();
         let mut answers = first_answers(&mut calls).await;
         if !calls.is_empty() {
             // A frozen store must not delay the first plans.
@@ -172,12 +195,18 @@ mod tests {
         let (began, mut last) = (Instant::now(), None);
         let mut seconds_valid = |second: u64, mib: u64| {
             let now = began + Duration::from_secs(second);
-            let size = Size::after(last, mib << 20, now);
-            last = Some(size);
-            (size.valid_until - now).as_secs()
+            let size = Size::after(last.as_ref(), mib << 20, TableStatistics::default(), now);
+            (last.insert(size).valid_until - now).as_secs()
         };
         let answers = [(0, 4), (100, 4), (200, 5), (300, 6), (9_000, 6), (9_600, 90), (9_700, 9_000)];
         assert_eq!(answers.map(|(second, mib)| seconds_valid(second, mib)), [10, 50, 100, 10, 600, 90, 600]);
+    }
+
+    #[test]
+    fn other_stores_have_further_values_of_the_key_and_of_nearly_unique_columns() {
+        let answer = TableSizeResponse { bytes: 1, rows: 1_000, distinct: [(0, 50), (1, 50), (2, 1_100)].into() };
+        let statistics = extrapolate(&answer, 4_000, Some(ColumnId(0)));
+        assert_eq!(statistics.distinct.into_values().collect::<Vec<_>>(), [200, 50, 4_000]);
     }
 
     #[tokio::test]

@@ -11,6 +11,7 @@ use tokio::time::timeout_at;
 
 use super::{StoreRefusal, encode_tables};
 use crate::prepare::Query;
+use crate::ship::Spread;
 use crate::{Execution, Snapshot, StatementError, StatementRequest, system_tables};
 
 impl Execution<'_> {
@@ -19,9 +20,11 @@ impl Execution<'_> {
         self,
         query: &Query,
         plan: &Plan,
+        spread: Option<&Spread>,
     ) -> Result<Option<StatementRequest>, StoreRefusal> {
         let asked = self.asked;
         let (Plan::Ship { from, .. } | Plan::PerStore { from, .. }) = plan else { return Ok(None) };
+        let from = spread.map_or(from, |spread| &spread.fewest);
         let mut tables = query.tables();
         tables.retain(|table| !system_tables::contains(table.id));
         if (asked.snapshot, asked.consistency) != (Snapshot::Newest, Consistency::Linearizable)

@@ -138,7 +138,7 @@ impl<'a> Execution<'a> {
             return None;
         }
         let Ok(plan @ Plan::Ship { .. }) = plan(&query.facts, &view.meta, holdings) else { return None };
-        *shared = Box::pin(self.with_shared_snapshot(query, &plan)).await.ok()?;
+        *shared = Box::pin(self.with_shared_snapshot(query, &plan, None)).await.ok()?;
         let work = Execution { asked: shared.as_ref().unwrap_or(self.asked), ..self };
         let known = work.run_early(view, query, explain == Some(Explain::Analyze)).await;
         self.asked.call.meter.enter(Stage::Plan);

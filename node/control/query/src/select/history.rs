@@ -1,5 +1,5 @@
-//! What earlier queries have shown. The gateway has no statistics of values, so it learns from a run how selective a
-//! query is, and how many groups it has. Queries that differ only in their constants count as one.
+//! What earlier queries have shown. Statistics do not say how selective a query's conditions are, and so how many groups
+//! it has, but a run does. Queries that differ only in their constants count as one.
 
 use std::collections::HashMap;
 use std::sync::Arc;

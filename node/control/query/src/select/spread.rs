@@ -43,6 +43,10 @@ const MAX_GATHERED_BYTES: u64 = 32 << 20;
 const OVERRUN_FACTOR: u64 = 4;
 /// The gateway merges fewer rows than this in about the time that a shuffle adds.
 const MIN_SHUFFLED_ROWS: u64 = 200_000;
+/// The same for rows with long keys.
+const MIN_SHUFFLED_BYTES: u64 = 2 << 20;
+/// A group that a store sends takes at least about this many bytes.
+const GROUP_BYTES: u64 = 8;
 
 const TOO_MANY_ROWS: &str = "the gateway would have to gather too many rows";
 const BUSY: &str = "other queries keep the stores busy";
@@ -106,7 +110,10 @@ impl<'a> Spreading<'a> {
         (self.rows_before, self.obstacle) = (asked.call.meter.rows_read(), None);
         let obstacle = match self.strategy {
             Strategy::Fewest(why) => Some(why),
-            _ if rows_read.is_some_and(|rows| rows < min_bytes / ROW_BYTES) => Some("its last run scanned few rows"),
+            // With any other strategy, merging its groups takes long, however few rows it scans.
+            Strategy::Gather if rows_read.is_some_and(|rows| rows < min_bytes / ROW_BYTES) => {
+                Some("its last run scanned few rows")
+            }
             _ => (control.running.count() > MAX_RUNNING).then_some(BUSY),
         };
         if obstacle.is_some() && !self.is_explained {
@@ -145,7 +152,7 @@ impl<'a> Spreading<'a> {
         holdings: &[StorePartitions],
         bytes: u64,
     ) -> Result<(Plan, Spread), &'static str> {
-        let Replicas { from, stores, in_place } =
+        let Replicas { from, fewest, stores, in_place } =
             self.replicas(view, query, holdings).ok_or("no further store has up-to-date replicas")?;
         loop {
             if let Strategy::Fewest(why) = self.strategy {
@@ -175,11 +182,14 @@ impl<'a> Spreading<'a> {
                 Strategy::Gather => Strategy::Divide,
                 _ => Strategy::Shuffle,
             };
-            if gathered_bytes <= max_bytes || tables.iter().any(|sent| sent.merge.is_some()) {
+            let groups = reduction.gathered_groups.sent_by(from.len());
+            let are_many = self.strategy == Strategy::Gather && can_divide && is_too_many(groups, in_place, max_bytes);
+            if gathered_bytes <= max_bytes && !are_many || tables.iter().any(|sent| sent.merge.is_some()) {
                 let reason = format!("it is spread over {} stores, to read about {} MiB", from.len(), bytes >> 20);
                 let plan = Plan::Ship { tables, from, statement, reason, refused, missing: Vec::new() };
                 let max_bytes = max_bytes.saturating_mul(OVERRUN_FACTOR);
-                return Ok((plan, Spread { stores, in_place, is_optional, max_bytes, effort: Default::default() }));
+                let effort = Default::default();
+                return Ok((plan, Spread { stores, fewest, in_place, is_optional, max_bytes, effort }));
             }
             self.strategy = self.after_overflow;
         }
@@ -187,17 +197,18 @@ impl<'a> Spreading<'a> {
 
     /// Divides the query's partitions. None unless several stores together have all of them.
     fn replicas(&self, view: &ClusterView, query: &Query, holdings: &[StorePartitions]) -> Option<Replicas> {
-        let fewest = match plan(&query.facts, &view.meta, holdings).ok()? {
-            Plan::Local { store, partitions, missing, .. } if missing.is_empty() => vec![(store, partitions)],
-            Plan::Ship { from, missing, .. } if missing.is_empty() => from,
-            _ => return None,
+        let fewest_of = |holdings: &[StorePartitions]| match plan(&query.facts, &view.meta, holdings).ok()? {
+            Plan::Local { store, partitions, missing, .. } if missing.is_empty() => Some(vec![(store, partitions)]),
+            Plan::Ship { from, missing, .. } if missing.is_empty() => Some(from),
+            _ => None,
         };
+        let fewest = fewest_of(holdings)?;
         let needed: BTreeSet<PartitionId> = fewest.iter().flat_map(|(_, partitions)| partitions).copied().collect();
         let (in_place, mut stores) = (fewest.len() == 1, holdings.to_vec());
         stores.retain(|held| !self.work.statements.history.is_slow(held.store) && !is_behind(view, held.store));
         stores.retain(|held| !in_place || held.partitions.is_superset(&needed));
         let from = spread(&needed, view.meta.everywhere.as_ref().map(|partition| partition.id), &stores)?;
-        (from.len() > 1).then_some(Replicas { from, stores, in_place })
+        (from.len() > 1).then_some(Replicas { from, fewest: fewest_of(&stores)?, stores, in_place })
     }
 
     /// Handles the failure of a spread plan. Returns the refusal if it would be that of any plan.
@@ -242,20 +253,28 @@ impl<'a> Spreading<'a> {
 
 struct Replicas {
     from: Vec<(StoreId, Vec<PartitionId>)>,
+    /// See [`Spread::fewest`].
+    fewest: Vec<(StoreId, Vec<PartitionId>)>,
     /// See [`Spread::stores`].
     stores: Vec<StorePartitions>,
     in_place: bool,
+}
+
+/// Whether a run in which the stores send so many groups would show that they have to merge these themselves.
+fn is_too_many(groups: u64, in_place: bool, max_bytes: u64) -> bool {
+    // To merge them in place, each store scans all rows. Only a run can tell whether that is faster, unless it would fail.
+    if in_place { groups > max_bytes.saturating_mul(OVERRUN_FACTOR) / GROUP_BYTES } else { groups >= MIN_SHUFFLED_ROWS }
 }
 
 /// The strategy for later runs, if the gateway has held this one up. `fallback` is the next that can send it less.
 fn next_strategy(spread: &Spread, fallback: Strategy, run_time: Duration, rows_read: u64) -> Option<Strategy> {
     let Effort { gathered_bytes, gathered_rows, process_time } = *spread.effort.lock();
     if spread.is_optional {
-        // While the stores take longer than the gateway, fewer would be slower, and so would scanning all rows on each.
-        return (gathered_bytes > MIN_GATHERED_BYTES && process_time > run_time / 2).then_some(fallback);
+        // While the stores take much longer than the gateway, fewer would be slower, and so would scanning all rows on each.
+        return (gathered_bytes > MIN_GATHERED_BYTES && process_time > run_time / 3).then_some(fallback);
     }
     // A shuffle waits for its slowest store, so it has to save a noticeable part of the run.
-    if gathered_rows < MIN_SHUFFLED_ROWS || process_time < run_time / 10 {
+    if gathered_rows < MIN_SHUFFLED_ROWS && gathered_bytes < MIN_SHUFFLED_BYTES || process_time < run_time / 10 {
         return None;
     }
     match fallback {
@@ -294,14 +313,15 @@ mod tests {
         let process_time = Duration::from_millis(millis);
         let effort = Effort { gathered_bytes: 8 * gathered_rows, gathered_rows, process_time }.into();
         let stores = (0..10).map(|number| StorePartitions { store: store(number), partitions: BTreeSet::new() });
-        let spread = Spread { stores: stores.collect(), in_place, is_optional: in_place, max_bytes: 32 << 20, effort };
+        let (stores, fewest) = (stores.collect(), Vec::new());
+        let spread = Spread { stores, fewest, in_place, is_optional: in_place, max_bytes: 32 << 20, effort };
         next_strategy(&spread, fallback, Duration::from_millis(100), 10_000_000)
     }
 
     /// Regression: TPC-H's Q16 stayed spread while the gateway took longer than one store, as its rows compress well.
     #[test]
-    fn only_a_gateway_that_takes_most_of_a_run_for_many_rows_changes_a_plan_in_place() {
-        for (rows, millis, expected) in [(250_000, 60, true), (250_000, 40, false), (1_000, 99, false)] {
+    fn only_a_gateway_that_takes_a_third_of_a_run_for_many_rows_changes_a_plan_in_place() {
+        for (rows, millis, expected) in [(250_000, 40, true), (250_000, 30, false), (1_000, 99, false)] {
             assert_eq!(next(true, Strategy::Divide, rows, millis).is_some(), expected, "{rows} {millis}");
         }
     }

@@ -6,12 +6,14 @@ use std::sync::Arc;
 use futures::FutureExt;
 use futures::future::try_join_all;
 use raftduck_model::{PartitionId, ReplicaId, StoreId, Table, TableId};
-use raftduck_sql::{Destination, Shipment, StorePartitions, spread};
+use raftduck_sql::{Destination, Routing, Shipment, StorePartitions, spread};
 use raftduck_wire::proto::store::{Delivery, GivenTable, PartitionBound, QueryStart};
+use tokio::task::spawn_blocking;
 
 use super::answer_cache::Question;
 use super::hedge::Hedge;
 use super::in_place::{InPlace, Share};
+use super::routed::RoutedTable;
 use super::transfer::Transfer;
 use crate::remote::{self, CachedAnswer, OpenAnswer, StoreQuery, StoreRefusal};
 use crate::{StatementError, hidden_columns, system_tables};
@@ -23,6 +25,8 @@ struct Fragment<'a> {
     sql: String,
     zoned: String,
     given: Vec<GivenTable>,
+    /// One of these, of which each store gets only a part.
+    routed: Option<RoutedTable>,
     delivery: Option<&'a Delivery>,
     in_place: Option<InPlace<'a>>,
     /// Whether the order of each answer's rows matters.
@@ -101,6 +105,7 @@ impl Transfer<'_> {
         let all: Vec<Table> = all.into_values().cloned().collect();
         let mut given = given.to_vec();
         let sql = self.query_of(shipment, &all, &mut given).await?;
+        let routed = self.routed(shipment, &given).await;
         let in_place = InPlace::of(shipment, self.shipped.tables);
         let mut compared = in_place.as_ref().map_or_else(|| shipment.reads.clone(), InPlace::tables);
         compared.retain(|table| self.needs_one_state(table));
@@ -114,6 +119,7 @@ impl Transfer<'_> {
             sql,
             zoned,
             given,
+            routed,
             delivery,
             in_place,
             is_sorted: false,
@@ -122,6 +128,15 @@ impl Transfer<'_> {
             watched,
             oldest,
         })
+    }
+
+    async fn routed(&self, shipment: &Shipment, given: &[GivenTable]) -> Option<RoutedTable> {
+        let Routing { input, column } = shipment.routing.clone()?;
+        let table = self.shipped.tables.iter().find(|sent| sent.table.name == input)?.table.clone();
+        let definition = serde_json::to_vec(&table).ok()?;
+        let given = given.iter().find(|given| given.table == definition)?.clone();
+        let partitions = self.work.control.view().meta.partition_count()?;
+        spawn_blocking(move || RoutedTable::split(&given, &table, column, partitions)).await.ok()?
     }
 
     /// Whether several answers read the same rows of a table, and these must not differ. A statement that one store
@@ -193,6 +208,7 @@ impl Fragment<'_> {
         tables.sort_by_key(|table| table.id);
         let read_bounds = first.as_ref().and_then(|first| bounds_of(first, &partitions));
         let cached = work.statements.store_answers.find(self.question(&partitions));
+        let narrowed = self.routed.as_ref().map(|routed| routed.narrow(&self.given, share.partitions));
         let query = StoreQuery {
             store,
             name: &self.shipment.table.name,
@@ -200,7 +216,7 @@ impl Fragment<'_> {
             tables: &tables,
             partitions: &partitions,
             read_bounds: read_bounds.as_deref(),
-            given: &self.given,
+            given: narrowed.as_ref().unwrap_or(&self.given),
             may_have_given: first.as_ref().is_some_and(|first| first.keeps_given),
             in_any_order: share.count > 1 && !self.is_sorted,
             watched: &self.watched,

@@ -58,6 +58,7 @@ fn reduction(sql: &str, max_rows: Option<u64>) -> Reduction {
     let known = SplitContext {
         catalog: &catalog(),
         bytes: &BTreeMap::new(),
+        statistics: &BTreeMap::new(),
         can_broadcast: true,
         can_broadcast_groups: true,
         everywhere: true,

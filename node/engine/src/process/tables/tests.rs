@@ -45,8 +45,8 @@ fn up_to(count: i64) -> RecordBatch {
 fn load<'a>(tables: &mut StatementTables<'a>, sql: &str, frames: &[Frame]) -> (Option<Prepared<'a>>, Vec<u8>) {
     let (mut input, mut output) = (Vec::new(), Vec::new());
     frames.iter().for_each(|(tag, bytes)| write_frame(&mut input, *tag, bytes).unwrap());
-    let max_view_bytes = CheckedStatements::default().check(tables.connection, sql).unwrap().min(VIEW_BYTES);
-    (tables.load(sql, max_view_bytes, &mut input.as_slice(), &mut output).unwrap(), output)
+    let max_view_rows = CheckedStatements::default().check(tables.connection, sql).unwrap();
+    (tables.load(sql, max_view_rows, &mut input.as_slice(), &mut output).unwrap(), output)
 }
 
 /// Runs a statement that returns one number. Returns that, and the names of the tables that were views.
@@ -63,7 +63,7 @@ fn run(tables: &mut StatementTables<'_>, sql: &str, frames: &[Frame]) -> (i64, S
 #[test]
 fn a_statement_is_not_prepared_for_the_tables_of_an_earlier_one() {
     let connection = open();
-    let mut tables = StatementTables::new(&connection).unwrap();
+    let mut tables = StatementTables::new(&connection, VIEW_BYTES).unwrap();
     let (sql, declared) = ("SELECT sum(a)::BIGINT FROM t", declare("t", "BIGINT"));
     assert_eq!(run(&mut tables, sql, &[declared.clone(), PLAN, send(0, &up_to(3))]), (6, "t".into()));
     assert!(load(&mut tables, sql, &[PLAN, declared, RUN]).0.is_none());
@@ -72,7 +72,7 @@ fn a_statement_is_not_prepared_for_the_tables_of_an_earlier_one() {
 #[test]
 fn views_become_tables_when_the_memory_for_them_is_full() {
     let connection = open();
-    let mut tables = StatementTables::new(&connection).unwrap();
+    let mut tables = StatementTables::new(&connection, VIEW_BYTES).unwrap();
     let sql = "SELECT (sum(a) + (SELECT count(*) FROM u))::BIGINT FROM t";
     // Each statement finds what the one before has left.
     for (batches, views) in [(1, "tu"), (9, ""), (0, "tu"), (2, "tu"), (9, ""), (9, "")] {
@@ -83,16 +83,29 @@ fn views_become_tables_when_the_memory_for_them_is_full() {
     }
 }
 
+#[test]
+fn floating_point_numbers_that_are_read_twice_get_a_table() {
+    let connection = open();
+    let mut tables = StatementTables::new(&connection, VIEW_BYTES).unwrap();
+    let twice = "SELECT count(*) FROM sums WHERE a = (SELECT max(a) FROM sums)";
+    for (sql, kind, views) in
+        [(twice, "DOUBLE", ""), (twice, "BIGINT", "sums"), ("SELECT count(a) FROM sums", "DOUBLE", "sums")]
+    {
+        assert_eq!(run(&mut tables, sql, &[declare("sums", kind), PLAN]), (0, views.into()), "{sql} {kind}");
+    }
+}
+
 /// Regression: on views, such joins ran out of time or memory, and recursions took fifty times as long.
 #[test]
 fn several_joins_and_recursions_get_tables() {
     let connection = open();
-    let mut tables = StatementTables::new(&connection).unwrap();
+    let mut tables = StatementTables::new(&connection, VIEW_BYTES).unwrap();
     let recursion = "(WITH RECURSIVE r(n) AS (FROM u UNION SELECT a FROM r JOIN t ON a = n) FROM r)";
     for (from, rows, views) in [
         ("t JOIN u USING (a)", 20_000, "tu"),
         ("(FROM t) WHERE a IN (FROM u)", 20_000, "tu"),
         (r#"t JOIN u USING (a) WHERE a::TEXT <> '"type":"JOIN"'"#, 20_000, "tu"),
+        ("t JOIN u USING (a) WHERE a < (SELECT max(a) FROM t)", 20_000, "tu"),
         ("t, u, t AS v WHERE t.a = u.a AND u.a = v.a", 20_000, ""),
         ("t JOIN u USING (a) WHERE a IN (FROM t)", 20_000, ""),
         ("t JOIN u USING (a) WHERE a IN (FROM t)", 100, "tu"),
@@ -108,7 +121,7 @@ fn several_joins_and_recursions_get_tables() {
 #[test]
 fn a_function_that_needs_statistics_gets_them() {
     let connection = open();
-    let mut tables = StatementTables::new(&connection).unwrap();
+    let mut tables = StatementTables::new(&connection, VIEW_BYTES).unwrap();
     let (sql, rows) = ("SELECT bit_length(BITSTRING_AGG(a)) FROM t", numbers([Some(3), Some(9)]));
     load(&mut tables, sql, &[declare("t", "BIGINT"), PLAN, send(0, &rows), RUN]);
     assert_eq!(connection.query_row(sql, [], |row| row.get(0)), Ok(7));
@@ -117,7 +130,7 @@ fn a_function_that_needs_statistics_gets_them() {
 #[test]
 fn values_of_every_type_compare_like_their_constants() {
     let connection = open();
-    let mut tables = StatementTables::new(&connection).unwrap();
+    let mut tables = StatementTables::new(&connection, VIEW_BYTES).unwrap();
     let uuid = "'ffffffff-0000-4000-8000-00000000000A'";
     for (kind, value) in [
         ("HUGEINT", "-99999999999999999999999999999999999999"),
@@ -146,7 +159,7 @@ fn values_of_every_type_compare_like_their_constants() {
 #[test]
 fn distinct_values_are_returned_as_rows_unless_there_are_too_many() {
     let connection = open();
-    let mut tables = StatementTables::new(&connection).unwrap();
+    let mut tables = StatementTables::new(&connection, VIEW_BYTES).unwrap();
     let mut keys_of = |sql: &str, rows: RecordBatch| {
         let keys = (request_tag::KEYS, br#"["t", "a"]"#.to_vec());
         let (_, output) = load(&mut tables, sql, &[declare("t", "BIGINT"), send(0, &rows), keys, RUN]);
@@ -173,7 +186,7 @@ fn distinct_values_are_returned_as_rows_unless_there_are_too_many() {
 #[test]
 fn a_statement_whose_views_became_tables_begins_with_tables() {
     let (connection, mut checked, sql) = (open(), CheckedStatements::default(), "FROM t");
-    let mut tables = StatementTables::new(&connection).unwrap();
+    let mut tables = StatementTables::new(&connection, VIEW_BYTES).unwrap();
     for (batches, expected) in [(9, true), (1, false)] {
         let frames = [vec![declare("t", "BIGINT")], vec![send(0, &up_to(100_000)); batches], vec![RUN]].concat();
         load(&mut tables, sql, &frames);

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::statistics::divides_evenly;
 use super::{Inputs, Splitter, Step};
 use crate::ast::{Expr, Modifier, Select, Visit};
 use crate::node::{statement, table};
@@ -17,6 +18,9 @@ use crate::tree::Tree;
 const MAX_REPEATED_BYTES: u64 = 32 << 20;
 /// They do so with more, too, if the other side is this many times as large: to divide it, each would scan all of it.
 const PROBE_FACTOR: u64 = 4;
+/// If each store counts some of a group's distinct values, the process gets each group from all. That is slow from this
+/// many groups on.
+const MAX_REPEATED_GROUPS: u64 = 10_000;
 
 /// What is known about a statement that is spread over all replicas.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -88,10 +92,13 @@ impl Splitter<'_, '_> {
         let names = result_names(&self.table_refs, self.describe, query)?;
         let (called, answers) = (self.table_refs.unused_name("groups"), self.table_refs.unused_name("answers"));
         let SplitQuery { stores, rest: merge } = split_groups(&self.table_refs, local, query, &names, &called)?;
-        let keys = stores.query().as_select()?.group_by.len();
-        if keys == 0 || merge.has(Expr::is_subquery) {
+        let keys = &stores.query().as_select()?.group_by;
+        if keys.is_empty() || merge.has(Expr::is_subquery) {
             return None;
         }
+        let distinct: Vec<_> = keys.iter().map(|key| self.distinct_values(query, key)).collect();
+        // The arguments of DISTINCT aggregates follow the query's own keys.
+        let are_few = self.combinations(query, keys.get(..merge.group_by.len())?) < MAX_REPEATED_GROUPS;
         let inputs = self.plan_inputs(stores, given, &|_, _| Some(Destination::Stores))?;
         // Copies of a subquery share their answers, so that sums of floating-point numbers are equal in them.
         let is_same =
@@ -102,13 +109,14 @@ impl Splitter<'_, '_> {
         let groups = self.shipment_of(&called, &inputs, self.own_tables(query, &inputs)).ok()?;
         self.table_refs.reserve_name(&called);
         self.table_refs.add_given(groups.table.clone());
-        let by_key = groups.table.columns.iter().take(keys).enumerate().filter_map(|(column, key)| {
+        let by_key = groups.table.columns.iter().zip(distinct).enumerate().filter_map(|(column, (key, distinct))| {
             let placement = Placement { exchanged: BTreeMap::from([(called.clone(), column)]), ..Placement::default() };
             let merged = check_local(&self.table_refs, &placement, &merge).ok().filter(LocalQuery::completes_groups)?;
-            Some((column, kind(&key.kind)?, merged))
+            // Without statistics, an integer most likely has many values.
+            let is_integer = kind(&key.kind)?.is_integer();
+            Some(((divides_evenly(distinct), merged.counts_distinct == are_few, distinct, is_integer), column, merged))
         });
-        // Without statistics, these are the keys that most likely have many values.
-        let (column, _, merged) = by_key.max_by_key(|(_, kind, merged)| (merged.counts_distinct, kind.is_integer()))?;
+        let (_, column, merged) = by_key.max_by_key(|(rank, ..)| *rank)?;
         let SplitQuery { stores, rest } = self.split(&merge, &merged, &names, &answers)?;
         let tables = vec![groups.table.clone()];
         let groups = Shipment { destination: Destination::Exchange { column: Some(column) }, ..groups };

@@ -14,6 +14,7 @@ use raftduck_model::table::Table;
 use super::broadcast::{CHEAP_BYTES, FILTERED_FRACTION, width_of};
 use super::divide::is_distinct;
 use super::remaining::{SIMILAR_SIZE_FACTOR, has_all_rows};
+use super::statistics::divides_evenly;
 use super::{Inputs, Splitter, Step, inner_queries, queries};
 use crate::ast::{Expr, ExprKind, Select, TableRef, Visit};
 use crate::node::statement;
@@ -35,6 +36,8 @@ struct Exchange {
     local_query: LocalQuery,
     /// The size of the tables of which every store would get all rows.
     replicated_bytes: u64,
+    /// Whether the column that divides the largest table has so few values that some stores would get most rows.
+    is_uneven: bool,
 }
 
 impl Splitter<'_, '_> {
@@ -182,10 +185,11 @@ impl Splitter<'_, '_> {
                     None => replicated_bytes = replicated_bytes.saturating_add(*bytes),
                 }
             }
-            Some(Exchange { placement, local_query, replicated_bytes })
+            let is_uneven = !divides_evenly(self.distinct_values_at(&largest.name, column));
+            Some(Exchange { placement, local_query, replicated_bytes, is_uneven })
         });
         let mut found: Vec<Exchange> = found.filter(|found| found.replicated_bytes <= *largest_bytes).collect();
-        found.sort_by_key(|found| (found.replicated_bytes, !found.local_query.is_whole));
+        found.sort_by_key(|found| (found.replicated_bytes, found.is_uneven, !found.local_query.is_whole));
         found
     }
 }

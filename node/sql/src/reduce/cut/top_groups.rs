@@ -3,17 +3,21 @@
 //! `SELECT c.*, sum(price) FROM sale JOIN customer c … GROUP BY ALL ORDER BY sum(price) DESC LIMIT 10` is an example.
 //! The sales are grouped by customer first ([`super::super::eager`]). Joining these groups in the query process would
 //! take the rows of all customers. Instead, each store joins the groups with its own customers, and sends ten of them.
+//! If the join is on their partition key, it gets only the groups of these.
 //!
 //! The groups of different stores are not merged before that. The query aggregates them again, and for that it does not
 //! matter into how many groups the rows of one customer are divided.
 
 use std::collections::BTreeSet;
 
+use raftduck_model::{ColumnType, Table};
+
 use super::broadcast::{CHEAP_BYTES, width_of};
 use super::{Splitter, find_same_query};
 use crate::ast::{Modifier, Select, TableRef, Visit};
 use crate::node::{rename_table, statement, table};
-use crate::plan::{Destination, Shipment};
+use crate::plan::{Destination, Routing, SemiJoin, Shipment};
+use crate::reduce::join::semi_joins;
 use crate::reduce::names::result_columns;
 use crate::reduce::table_refs::table_names_in;
 
@@ -34,9 +38,9 @@ impl Splitter<'_, '_> {
             return None;
         }
         let (steps_before, mut joined) = (self.steps.len(), query.clone());
-        let rest = self.give_groups(groups, called).and_then(|given| {
+        let rest = self.give_groups(groups, called).and_then(|name| {
             let mut node = table(called);
-            rename_table(&mut node, &given);
+            rename_table(&mut node, &name);
             joined.from.visit_relations(|part| {
                 if is_groups(part) {
                     part.clone_from(&node);
@@ -44,12 +48,30 @@ impl Splitter<'_, '_> {
             });
             let (given, local_query) = self.tables_to_send(&joined).ok()?;
             let is_cheap = local_query.is_whole && self.are_cheap_to_send(&joined, &given);
-            is_cheap.then(|| self.ask(&joined, &given, &local_query).ok())?
+            let (routing, first_new) = (self.routing(&joined, &name, &given), self.steps.len());
+            let rest = is_cheap.then(|| self.ask(&joined, &given, &local_query).ok())??;
+            if let Some((reader, _)) = self.steps.get_mut(first_new..).and_then(<[_]>::last_mut) {
+                reader.routing = routing;
+            }
+            Some(rest)
         });
         if rest.is_none() {
             self.steps.truncate(steps_before);
         }
         rest
+    }
+
+    /// The column of the table `groups` that a query joins with the partition key of a table that is not `given`.
+    fn routing(&self, query: &Select, groups: &str, given: &BTreeSet<String>) -> Option<Routing> {
+        let mut joins = semi_joins(&self.table_refs, &[], &statement(query.clone())).into_iter();
+        let (_, SemiJoin { column, .. }) = joins.find(|(filtered, SemiJoin { table, with, .. })| {
+            let is_key = self.table_refs.table(table).and_then(Table::key_column) == Some(with);
+            // Stores return a UUID as text, which has another hash.
+            let is_own = !given.contains(&table.to_ascii_lowercase()) && with.kind != ColumnType::Uuid;
+            filtered == groups && is_key && is_own
+        })?;
+        let (column, _) = self.table_refs.table(groups)?.column(&column)?;
+        Some(Routing { input: groups.to_owned(), column })
     }
 
     /// Whether the groups probably take far fewer bytes than the rows with which `query` joins them, and few enough to

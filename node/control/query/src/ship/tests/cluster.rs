@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
+use std::sync::Arc;
 
 use arrow::array::RecordBatch;
 use arrow::compute::concat_batches;
@@ -13,7 +14,9 @@ use raftduck_model::hash::{KeyValue, key_hash};
 use raftduck_model::meta::Meta;
 use raftduck_model::{Column, ColumnType, PartitionId, Table, TableId};
 use raftduck_request::answer::ResultItem;
-use raftduck_sql::{Destination, Division, Shipment, SplitContext, Tree, has_early_subqueries, keep_limits, keys};
+use raftduck_sql::{
+    Destination, Division, Shipment, SplitContext, TableStatistics, Tree, has_early_subqueries, keep_limits, keys,
+};
 
 use super::super::in_place::{InPlace, Share};
 use super::super::merge::merge;
@@ -33,6 +36,7 @@ pub(super) struct Cluster {
     pub scratch: Scratch,
     pub catalog: Meta,
     bytes: BTreeMap<TableId, u64>,
+    pub statistics: BTreeMap<TableId, Arc<TableStatistics>>,
     /// Whether every store has the replicated tables. Otherwise, only the first store has them.
     pub everywhere: bool,
     /// See [`SplitContext::min_exchange_bytes`].
@@ -53,6 +57,7 @@ impl Cluster {
             scratch,
             catalog,
             bytes,
+            statistics: BTreeMap::new(),
             everywhere: true,
             min_exchange_bytes: None,
             division: Division::default(),
@@ -90,6 +95,7 @@ impl Cluster {
         let known = SplitContext {
             catalog,
             bytes,
+            statistics: &self.statistics,
             can_broadcast: true,
             can_broadcast_groups: true,
             everywhere,
@@ -269,12 +275,12 @@ impl Cluster {
             };
             after.insert_str(0, "USE main; ");
             for Shipment { table, destination, .. } in &given {
-                let share = match destination {
-                    Destination::Exchange { column: Some(column) } => {
-                        format!("WHERE {} % {STORES} = {store}", hash(&table.columns[*column]))
-                    }
-                    _ => String::new(),
+                let column = match destination {
+                    Destination::Exchange { column } => *column,
+                    _ => shipment.routing.as_ref().filter(|routing| routing.input == table.name).map(|it| it.column),
                 };
+                let share = column.map(|column| format!("WHERE {} % {STORES} = {store}", hash(&table.columns[column])));
+                let share = share.unwrap_or_default();
                 before += &format!("CREATE VIEW {0} AS FROM given.{0} {share}; ", table.name);
                 after.insert_str(0, &format!("DROP VIEW {}; ", table.name));
             }

@@ -185,6 +185,7 @@ fn a_small_table_waits_for_another_only_if_a_third_one_needs_it() {
         let known = SplitContext {
             catalog: &catalog,
             bytes: &bytes,
+            statistics: &BTreeMap::new(),
             can_broadcast: false,
             can_broadcast_groups: true,
             everywhere: true,

@@ -75,6 +75,7 @@ fn plans_of_the_tpch_queries_are_as_recorded() {
         let known = SplitContext {
             catalog: &catalog,
             bytes: &bytes,
+            statistics: &BTreeMap::new(),
             can_broadcast: true,
             can_broadcast_groups: true,
             everywhere: true,

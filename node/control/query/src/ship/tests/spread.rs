@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use raftduck_cluster::testkit::store;
-use raftduck_model::{PartitionId, TableId};
-use raftduck_sql::{Destination, Division, Shipment, StorePartitions, spread};
+use raftduck_model::{ColumnId, PartitionId, TableId};
+use raftduck_sql::{Destination, Division, Shipment, StorePartitions, TableStatistics, spread};
 
 use super::catalog;
 use super::cluster::Cluster;
@@ -135,5 +135,64 @@ fn each_partition_is_read_once_and_all_stores_read_equally_many() {
         read.sort();
         assert_eq!(read, Vec::from_iter(all.clone()));
         assert_eq!(spread(&all, None, &(3..count).map(holding).collect::<Vec<_>>()), None);
+    }
+}
+
+/// `t` has a million rows, and so many distinct values in `a` and `b`.
+fn with_statistics(division: Division, a: u64, b: u64) -> Cluster {
+    let mut cluster = cluster(division, 1);
+    let distinct = (0..).map(ColumnId).zip([1_000_000, a, b]).collect();
+    cluster.statistics.insert(TableId(1), TableStatistics { rows: 1_000_000, distinct }.into());
+    cluster
+}
+
+#[test]
+fn groups_are_estimated_unless_a_condition_may_leave_few_rows() {
+    let cluster = with_statistics(Division::default(), 50_000, 10);
+    for (sql, sent) in [
+        ("SELECT b, count(*) FROM t GROUP BY b", 30),
+        ("SELECT a, count(*) FROM t AS x WHERE b <> '' AND b NOT LIKE 'x%' GROUP BY x.a", 150_000),
+        ("SELECT b, count(DISTINCT a) FROM t GROUP BY 1", 1_000_000),
+        ("SELECT t.a, max(c) FROM t JOIN u ON t.k = u.a GROUP BY ALL", 150_000),
+        ("SELECT a // 1000, b, count(*) FROM t GROUP BY ALL", 30),
+        ("SELECT a, count(*) FROM t WHERE b = 'x' GROUP BY a", 0),
+        // Nothing is left to merge.
+        ("SELECT k, count(*) FROM t GROUP BY k", 0),
+    ] {
+        assert_eq!(cluster.reduction(sql).gathered_groups.sent_by(3), sent, "{sql}");
+    }
+}
+
+#[test]
+fn rows_are_divided_by_a_column_with_many_values() {
+    let groups = "SELECT a, b, sum(k) AS s FROM t GROUP BY a, b ORDER BY a, b";
+    let counts = "SELECT b, count(DISTINCT a) AS n FROM t GROUP BY b ORDER BY b";
+    for (sql, a, b, read, exchanged) in [
+        (groups, 5, 50_000, "read b", "exchange key1"),
+        (groups, 50_000, 5, "read a", "exchange key0"),
+        (counts, 50_000, 5, "read a", "exchange key1"),
+        // The process would get each of the groups from every store.
+        (counts, 50_000, 20_000, "read b", "exchange key0"),
+    ] {
+        let divided = |in_place| with_statistics(Division { in_place, many_groups: true, small_groups: false }, a, b);
+        assert_eq!([inputs(&divided(true), sql), inputs(&divided(false), sql)], [read, exchanged], "{sql} {a} {b}");
+    }
+}
+
+#[test]
+fn a_range_in_a_join_is_marked_for_the_estimates_of_stores() {
+    let cluster = cluster(Division::default(), 1);
+    for (from, is_marked) in [
+        ("t JOIN u ON t.k = u.a WHERE t.a >= 2 AND t.a < 5", true),
+        ("t LEFT JOIN u AS x ON t.k = x.a AND x.k BETWEEN 2 AND 7", true),
+        ("t WHERE a BETWEEN 2 AND 4 AND NOT EXISTS (FROM u WHERE u.a = t.k)", true),
+        ("t JOIN u ON t.k = u.a WHERE t.a >= 2 AND t.k < 5", false),
+        ("t JOIN u ON t.k = u.a WHERE t.a BETWEEN 2 AND 4 OR b = 'a'", false),
+        ("t WHERE a BETWEEN 2 AND 4", false),
+    ] {
+        let sql = format!("SELECT b, count(*) AS n FROM {from} GROUP BY b ORDER BY b");
+        assert_eq!(cluster.compare(&sql), Some(true), "{sql}");
+        let query = cluster.reduction(&sql).tables.pop().unwrap().query.unwrap();
+        assert_eq!(query.contains("IS NOT NULL) OR"), is_marked, "{query}");
     }
 }

@@ -88,3 +88,17 @@ fn groups_are_computed_once_for_a_statement_and_not_kept_for_others() {
     assert_eq!(sent(&cluster, &sql), "groups, answers, answers_2");
     assert!(cluster.reduction(&sql).tables.iter().all(|sent| !sent.is_cached()));
 }
+
+#[test]
+fn a_store_gets_only_the_groups_that_can_match_its_partitions() {
+    let cluster = cluster(12);
+    for (from, is_routed) in [
+        (JOINED, true),
+        ("customer LEFT JOIN sale ON customer = buyer", true),
+        ("sale JOIN customer ON country = buyer", false),
+    ] {
+        let sql = format!("SELECT sum(price), customer, name, address FROM {from} GROUP BY ALL ORDER BY ALL LIMIT 9");
+        assert_eq!(sent(&cluster, &sql), "groups, answers", "{sql}");
+        assert_eq!(cluster.reduction(&sql).tables[1].routing.is_some(), is_routed, "{sql}");
+    }
+}
