@@ -239,6 +239,8 @@ pub struct Statement {
     pub accepts_later: bool,
     /// Whether the answer's end has the operators of its plan.
     pub is_profiled: bool,
+    /// Whether this store divides the answer's rows among others, and so reads them again.
+    pub is_divided: bool,
 }
 
 /// A running answer. Dropping it ends the statement.

@@ -99,7 +99,12 @@ fn items_of(data: &ArrayData) -> usize {
 
 /// Encodes a batch without its schema.
 pub fn encode(batch: &RecordBatch) -> Result<Bytes, EncodeError> {
-    let compression = (value_bytes(batch) >= MIN_COMPRESSED_BYTES).then_some(CompressionType::LZ4_FRAME);
+    encode_with(batch, true)
+}
+
+fn encode_with(batch: &RecordBatch, may_compress: bool) -> Result<Bytes, EncodeError> {
+    let compression =
+        (may_compress && value_bytes(batch) >= MIN_COMPRESSED_BYTES).then_some(CompressionType::LZ4_FRAME);
     let options = IpcWriteOptions::try_new(8, false, MetadataVersion::V5)
         .and_then(|options| options.try_with_compression(compression))
         .map_err(EncodeError)?;
@@ -118,6 +123,7 @@ pub fn encode(batch: &RecordBatch) -> Result<Bytes, EncodeError> {
 pub struct Pieces {
     /// The remaining rows, in reverse order.
     rest: Vec<RecordBatch>,
+    may_compress: bool,
 }
 
 impl Pieces {
@@ -126,12 +132,18 @@ impl Pieces {
         // gigabytes only to see that they are too long would take long.
         let pieces = value_bytes(rows).div_ceil(PIECE_BYTES / 4 * 3).max(1);
         let (count, each) = (rows.num_rows(), rows.num_rows().div_ceil(pieces).max(1));
-        Self { rest: (0..count).step_by(each).rev().map(|from| rows.slice(from, each.min(count - from))).collect() }
+        let rest = (0..count).step_by(each).rev().map(|from| rows.slice(from, each.min(count - from))).collect();
+        Self { rest, may_compress: true }
+    }
+
+    /// Pieces that this process decodes again.
+    pub fn uncompressed(rows: &RecordBatch) -> Self {
+        Self { may_compress: false, ..Self::of(rows) }
     }
 
     fn encode_next(&mut self) -> Result<Option<Bytes>, PieceError> {
         while let Some(rows) = self.rest.pop() {
-            let (encoded, half) = (encode(&rows)?, rows.num_rows() / 2);
+            let (encoded, half) = (encode_with(&rows, self.may_compress)?, rows.num_rows() / 2);
             let is_short = unpacked_bytes(&encoded).is_ok_and(|bytes| half == 0 || bytes <= PIECE_BYTES);
             if encoded.len() <= UNPACKED_BYTES && is_short {
                 return Ok(Some(encoded));

@@ -9,49 +9,57 @@ use arrow::datatypes::{
     TimestampMicrosecondType, TimestampNanosecondType, UInt8Type, UInt16Type, UInt32Type, UInt64Type,
 };
 use raftduck_model::PartitionId;
-use raftduck_model::hash::{KeyValue, partition_of};
+use raftduck_model::hash::{KeyValue, key_hash, partition_of_hash};
 
 /// The indices of each partition's rows, if `column` is the partition key. `None` if its type cannot be a key.
 pub fn rows_by_hash(column: &dyn Array, partitions: NonZeroU32) -> Option<BTreeMap<PartitionId, Vec<u32>>> {
-    let mut rows: BTreeMap<PartitionId, Vec<u32>> = BTreeMap::new();
-    for row in 0..column.len() {
-        rows.entry(partition_of(key_at(column, row)?, partitions)).or_default().push(row as u32);
+    // Partitions are numbered from 1.
+    let (mut rows, mut next) = (vec![Vec::new(); partitions.get() as usize + 1], 0);
+    // Rows with one key often follow each other.
+    for run in key_hashes(column)?.chunk_by(u64::eq) {
+        let (partition, end) = (partition_of_hash(*run.first()?, partitions), next + run.len() as u32);
+        rows.get_mut(partition.0 as usize)?.extend(std::mem::replace(&mut next, end)..end);
     }
-    Some(rows)
+    Some((0..).map(PartitionId).zip(rows).filter(|(_, rows)| !rows.is_empty()).collect())
 }
 
-/// The value of a column in one row, as it is hashed. `None` if the column's type cannot be a key.
-pub fn key_at(column: &dyn Array, row: usize) -> Option<KeyValue<'_>> {
-    if column.is_null(row) {
-        return Some(KeyValue::Null);
-    }
-    macro_rules! integer {
+/// The hash of each row's value. `None` if the column's type cannot be a key.
+fn key_hashes(column: &dyn Array) -> Option<Vec<u64>> {
+    macro_rules! integers {
         ($kind:ty) => {
-            KeyValue::Integer(i128::from(column.as_primitive::<$kind>().value(row)))
+            hashes(column.as_primitive::<$kind>(), |value| Some(KeyValue::Integer(i128::from(value))))
         };
     }
-    Some(match column.data_type() {
-        DataType::Boolean => KeyValue::Boolean(column.as_boolean().value(row)),
-        DataType::Int8 => integer!(Int8Type),
-        DataType::Int16 => integer!(Int16Type),
-        DataType::Int32 => integer!(Int32Type),
-        DataType::Int64 => integer!(Int64Type),
-        DataType::UInt8 => integer!(UInt8Type),
-        DataType::UInt16 => integer!(UInt16Type),
-        DataType::UInt32 => integer!(UInt32Type),
-        DataType::UInt64 => integer!(UInt64Type),
-        DataType::Decimal128(_, 0) => integer!(Decimal128Type),
-        DataType::Utf8 => KeyValue::Text(column.as_string::<i32>().value(row)),
+    let timestamp = |value| Some(KeyValue::Timestamp(value));
+    match column.data_type() {
+        DataType::Boolean => hashes(column.as_boolean(), |value| Some(KeyValue::Boolean(value))),
+        DataType::Int8 => integers!(Int8Type),
+        DataType::Int16 => integers!(Int16Type),
+        DataType::Int32 => integers!(Int32Type),
+        DataType::Int64 => integers!(Int64Type),
+        DataType::UInt8 => integers!(UInt8Type),
+        DataType::UInt16 => integers!(UInt16Type),
+        DataType::UInt32 => integers!(UInt32Type),
+        DataType::UInt64 => integers!(UInt64Type),
+        DataType::Decimal128(_, 0) => integers!(Decimal128Type),
+        DataType::Utf8 => hashes(column.as_string::<i32>(), |value| Some(KeyValue::Text(value))),
         DataType::FixedSizeBinary(16) => {
-            KeyValue::Uuid(uuid::Uuid::from_slice(column.as_fixed_size_binary().value(row)).ok()?)
+            hashes(column.as_fixed_size_binary(), |value| uuid::Uuid::from_slice(value).ok().map(KeyValue::Uuid))
         }
-        DataType::Date32 => KeyValue::Date(column.as_primitive::<Date32Type>().value(row)),
+        DataType::Date32 => hashes(column.as_primitive::<Date32Type>(), |value| Some(KeyValue::Date(value))),
         DataType::Timestamp(TimeUnit::Nanosecond, None) => {
-            KeyValue::Timestamp(column.as_primitive::<TimestampNanosecondType>().value(row))
+            hashes(column.as_primitive::<TimestampNanosecondType>(), timestamp)
         }
         DataType::Timestamp(TimeUnit::Microsecond, _) => {
-            KeyValue::Timestamp(column.as_primitive::<TimestampMicrosecondType>().value(row))
+            hashes(column.as_primitive::<TimestampMicrosecondType>(), timestamp)
         }
-        _ => return None,
-    })
+        _ => hashes((0..column.len()).map(|row| column.is_valid(row).then_some(())), |()| None),
+    }
+}
+
+fn hashes<'a, T>(
+    values: impl IntoIterator<Item = Option<T>>,
+    key: impl Fn(T) -> Option<KeyValue<'a>>,
+) -> Option<Vec<u64>> {
+    values.into_iter().map(|value| value.map_or(Some(KeyValue::Null), &key).map(key_hash)).collect()
 }

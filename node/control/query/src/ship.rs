@@ -62,7 +62,8 @@ pub(crate) struct ShippedStatement<'a> {
 pub(crate) struct Spread {
     /// The stores that may be asked in place of a slow one.
     pub stores: Vec<StorePartitions>,
-    /// The fewest of them that have all partitions of the statement. Only these are asked for its snapshot.
+    /// The fewest of them that have all partitions of the statement. Only these are asked for its snapshot, and
+    /// for broadcast tables.
     pub fewest: Vec<(StoreId, Vec<PartitionId>)>,
     /// Whether each of them has all partitions.
     pub in_place: bool,

@@ -13,6 +13,7 @@ mod inputs;
 mod ranges;
 mod remaining;
 mod reuse;
+mod second_stage;
 mod set_order;
 mod sort;
 mod statistics;
@@ -110,21 +111,16 @@ pub fn cut(mut tree: Tree, known: &SplitContext<'_>, describe: &mut Describe<'_>
     SIMPLIFYING_PASSES.iter().for_each(|pass| pass(&mut tree));
     let table_refs = TableRefs::assign_names(&mut tree, known.catalog)?;
     RESOLVING_PASSES.iter().for_each(|pass| pass(&table_refs, &mut tree));
-    let (answers, steps, refused, gathered_groups) = Default::default();
-    let mut splitter = Splitter { table_refs, known, describe, answers, steps, refused, gathered_groups };
-    SPLITTING_PASSES.iter().for_each(|pass| pass(&mut splitter, &mut tree));
-    let mut statement = splitter.ship_rest(tree)?;
-    splitter.steps.iter_mut().for_each(|(sent, query)| ranges::mark_ranges(query, &sent.reads));
-    let merge = sort::sort_on_stores(&splitter.steps, &statement, splitter.describe);
-    for tree in splitter.steps.iter_mut().map(|(_, query)| query).chain([&mut statement]) {
-        keep_limits(tree);
+    if known.min_exchange_bytes.is_some() && known.division.exchanges_groups(&tree) {
+        let first = SplitContext { division: Division { many_groups: false, ..known.division }, ..*known };
+        let mut splitter = Splitter::new(table_refs.clone(), &first, describe);
+        if let Some(rest) = splitter.split_statement(tree.clone()).and_then(|rest| splitter.add_second_stage(&rest)) {
+            return Some(Cut { can_divide: false, ..splitter.into_cut(rest) });
+        }
     }
-    let is_gathered =
-        |(sent, query): &&Step| sent.destination == Destination::Process && remaining::has_all_rows(query);
-    let gathered_bytes = splitter.steps.iter().filter(is_gathered).map(|step| splitter.bytes_sent(step)).sum();
-    let can_divide = known.division.may_help(&statement);
-    let Splitter { steps, refused, gathered_groups, .. } = splitter;
-    Some(Cut { steps, statement, merge, refused, gathered_bytes, gathered_groups, can_divide })
+    let mut splitter = Splitter::new(table_refs, known, describe);
+    let rest = splitter.split_statement(tree)?;
+    Some(splitter.into_cut(rest))
 }
 
 /// The outermost SELECTs in a part of the tree, beginning with the last one. Each comes with whether its reader ignores
@@ -172,6 +168,8 @@ struct Splitter<'a, 'b> {
     steps: Vec<Step>,
     refused: Vec<String>,
     gathered_groups: GroupEstimate,
+    /// Those of `answers` whose groups have to be merged, by name in lower case. With the distinct values of each key.
+    group_keys: BTreeMap<String, Vec<Option<u64>>>,
 }
 
 /// The tables whose rows a tree needs.
@@ -182,7 +180,32 @@ struct Needed<'t> {
     rest: Tree,
 }
 
-impl Splitter<'_, '_> {
+impl<'a, 'b> Splitter<'a, 'b> {
+    fn new(table_refs: TableRefs<'a>, known: &'a SplitContext<'a>, describe: &'a mut Describe<'b>) -> Self {
+        let (answers, steps, refused, gathered_groups, group_keys) = Default::default();
+        Self { table_refs, known, describe, answers, steps, refused, gathered_groups, group_keys }
+    }
+
+    /// Adds all steps, and returns the statement that runs on what they send.
+    fn split_statement(&mut self, mut tree: Tree) -> Option<Tree> {
+        SPLITTING_PASSES.iter().for_each(|pass| pass(self, &mut tree));
+        self.ship_rest(tree)
+    }
+
+    fn into_cut(mut self, mut statement: Tree) -> Cut {
+        self.steps.iter_mut().for_each(|(sent, query)| ranges::mark_ranges(query, &sent.reads));
+        let merge = sort::sort_on_stores(&self.steps, &statement, self.describe);
+        for tree in self.steps.iter_mut().map(|(_, query)| query).chain([&mut statement]) {
+            keep_limits(tree);
+        }
+        let is_gathered =
+            |(sent, query): &&Step| sent.destination == Destination::Process && remaining::has_all_rows(query);
+        let gathered_bytes = self.steps.iter().filter(is_gathered).map(|step| self.bytes_sent(step)).sum();
+        let can_divide = self.known.division.may_help(&statement);
+        let Self { steps, refused, gathered_groups, .. } = self;
+        Cut { steps, statement, merge, refused, gathered_bytes, gathered_groups, can_divide }
+    }
+
     /// Replaces the queries that stores can run on their own partitions, from the outermost inwards.
     fn run_local_queries(&mut self, tree: &mut Tree) {
         let mut left: Vec<_> = queries(tree).into_iter().map(|query| (query, true)).collect();
@@ -247,10 +270,15 @@ impl Splitter<'_, '_> {
             split.ok_or_else(|| Some("its result cannot be merged from partial results".to_owned()))?;
         let partial = stores.query().as_select().filter(|_| !local_query.is_whole);
         let estimate = partial.and_then(|partial| self.estimate_groups(partial)).unwrap_or_default();
+        let keys = partial.map(|partial| self.distinct_keys(partial)).unwrap_or_default();
         let inputs = self.plan_inputs(stores, given, &|_, _| Some(self.known.division.to_all_stores())).ok_or(None)?;
         let reads = self.own_tables(query, &inputs);
         let rest = self.add_answers(&answers, inputs, reads, rest)?;
         self.gathered_groups = self.gathered_groups.max(estimate);
+        // Otherwise the rest reads earlier answers.
+        if !keys.is_empty() && self.answers.last().is_some_and(|table| table.name == answers) {
+            self.group_keys.insert(answers.to_ascii_lowercase(), keys);
+        }
         Ok(rest)
     }
 

@@ -17,6 +17,7 @@ use crate::tree::{Tree, defines_alias};
 const MAX_COLUMNS: usize = 1 << 16;
 
 /// The table references of a statement. In the statement's tree, each of them has its own name.
+#[derive(Clone)]
 pub(super) struct TableRefs<'a> {
     catalog: &'a Meta,
     /// The tables by the lower-case names of their references. Their `name` is the reference's name.

@@ -2,6 +2,7 @@
 
 use std::time::Instant;
 
+use arrow::array::RecordBatch;
 use bytes::Bytes;
 use futures::stream::BoxStream;
 use futures::{Stream, StreamExt, stream};
@@ -50,6 +51,7 @@ pub(crate) async fn query(
         return Ok(answer);
     }
     let held = statement.partitions.len();
+    let encode: Encode = if statement.is_divided { Pieces::uncompressed } else { Pieces::of };
     let mut spec = QuerySpec {
         sql: statement.sql,
         is_one_select: statement.checked_by == raftduck_engine::build(),
@@ -86,9 +88,9 @@ pub(crate) async fn query(
     let frames = match slot {
         Some(slot) if applied.len() == held && !without_rows && !answer.info.is_filtered && has_seen_changes => {
             let changed = changed_before.unwrap_or_else(|| answer.info.changed.clone());
-            slot.record(applied.clone(), changed, frames(answer, damage)).boxed()
+            slot.record(applied.clone(), changed, frames(answer, damage, encode)).boxed()
         }
-        _ => frames(answer, damage).boxed(),
+        _ => frames(answer, damage, encode).boxed(),
     };
     Ok(QueryAnswer { applied, without_rows, frames: with_first_rows(frames).await })
 }
@@ -102,17 +104,24 @@ async fn with_first_rows(frames: BoxStream<'static, QueryFrame>) -> BoxStream<'s
     stream::iter(first).chain(frames).boxed()
 }
 
-fn frames(mut answer: QueryStream, damage: Damage) -> impl Stream<Item = QueryFrame> + Send {
+type Encode = fn(&RecordBatch) -> Pieces;
+
+fn frames(mut answer: QueryStream, damage: Damage, encode: Encode) -> impl Stream<Item = QueryFrame> + Send {
     let frames = async move {
         match answer.schema().await {
-            Ok(schema) => result_frames(answer, batch::encode_schema(&schema), damage).left_stream(),
+            Ok(schema) => result_frames(answer, batch::encode_schema(&schema), damage, encode).left_stream(),
             Err(error) => stream::iter([frame(Frame::Error(failure(&error, &damage)))]).right_stream(),
         }
     };
     stream::once(frames).flatten()
 }
 
-fn result_frames(answer: QueryStream, schema: Bytes, damage: Damage) -> impl Stream<Item = QueryFrame> + Send {
+fn result_frames(
+    answer: QueryStream,
+    schema: Bytes,
+    damage: Damage,
+    encode: Encode,
+) -> impl Stream<Item = QueryFrame> + Send {
     let start = QueryStart {
         schema,
         answered: bounds(&answer.info.applied),
@@ -120,7 +129,7 @@ fn result_frames(answer: QueryStream, schema: Bytes, damage: Damage) -> impl Str
         queued_micros: u64::try_from(answer.queued.as_micros()).unwrap_or(u64::MAX),
         ..start()
     };
-    let rest = stream::unfold(Some((answer, damage, Pieces::default(), 0)), |state| async {
+    let rest = stream::unfold(Some((answer, damage, Pieces::default(), 0)), move |state| async move {
         let (mut answer, damage, mut pieces, mut rows) = state?;
         let last = loop {
             match pieces.next() {
@@ -131,7 +140,7 @@ fn result_frames(answer: QueryStream, schema: Bytes, damage: Damage) -> impl Str
             match answer.next().await {
                 Ok(Some(batch)) => {
                     rows += batch.num_rows() as u64;
-                    pieces = Pieces::of(&batch);
+                    pieces = encode(&batch);
                 }
                 Ok(None) => {
                     let (truncated, scanned) = (answer.truncated(), answer.scanned());

@@ -120,7 +120,7 @@ impl store_server::Store for StoreService {
     async fn query(&self, request: Request<QueryRequest>) -> Result<Response<BoxStream<QueryFrame>>, Status> {
         let (store, mut request) = (self.store()?, request.into_inner());
         store.kept_tables.complete(&mut request).map_err(|_| Status::not_found("a broadcast table is not cached"))?;
-        let delivery = request.deliver.take();
+        let delivery = request.deliver.clone();
         let frames = calls::query(&store.member, request).await;
         let Some(delivery) = delivery else { return Ok(Response::new(frames.map(Ok).boxed())) };
         let delivered = exchange::sender::deliver(store.clone(), delivery, frames);
@@ -193,8 +193,8 @@ impl store_server::Store for StoreService {
         let (store, TableSizeRequest { table, with_counts }) = (self.store()?, request.into_inner());
         let unavailable = |error: raftduck_engine::QueryError| Status::unavailable(error.to_string());
         let mut response = TableSizeResponse::default();
-        if with_counts {
-            let counts = store.engine.table_counts(TableId(table)).await.map_err(unavailable)?;
+        // The size is of use without them.
+        if with_counts && let Ok(counts) = store.engine.table_counts(TableId(table)).await {
             response.rows = counts.rows;
             response.distinct = counts.distinct.into_iter().map(|(column, count)| (column.0, count)).collect();
         }

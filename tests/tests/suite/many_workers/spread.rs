@@ -62,3 +62,24 @@ async fn three_workers_share_a_query_unless_one_alone_is_better() -> Result<()> 
     ensure!(json!(answer.rows) == json!([[100_000]]), "{answer:?}");
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_fewest_stores_send_a_broadcast_table_and_all_see_its_changes() -> Result<()> {
+    let config = ClusterConfig { workers: 5, control_flags: &["--spread-from=0B"], ..ClusterConfig::default() };
+    let (_cluster, client) = Cluster::start_with(config).await?.with_client()?;
+    load(&client).await?;
+    wait::until("three stores at most send the devices to five", TIMEOUT, async || {
+        let plan = client.query(&SqlRequest::new(format!("EXPLAIN ANALYZE {JOIN}"))).await.ok()?;
+        let plan = json!(plan.rows).to_string();
+        let (given, joined) = plan.split_once("gives every store")?.1.split_once("ships answers")?;
+        let [senders, readers] = [given, joined].map(|step| step.matches("by store").count());
+        (senders <= 3 && readers == 5).then_some(())
+    })
+    .await?;
+    for (id, count) in [(1, 5850), (2, 5700), (3, 5550)] {
+        client.insert_sql(&SqlRequest::new(format!("DELETE FROM devices WHERE id = {id}")), None).await?;
+        expect(&client, JOIN, json!([[count]])).await?;
+        expect(&client, JOIN, json!([[count]])).await?;
+    }
+    Ok(())
+}

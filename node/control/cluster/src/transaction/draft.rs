@@ -111,15 +111,10 @@ impl Transaction {
     /// Waits for the transactions that have written to a table before it was locked. Its next statements may move all
     /// values to another column or table.
     async fn wait_for_writers(&self, table: &Table, deadline: Instant) -> Result<(), WriteError> {
-        let router = &self.control.router;
-        router.write_nothing(table, deadline).await.map_err(WriteError::Unwritten)?;
-        loop {
-            let mut intents = router.intents(deadline).await.map_err(WriteError::Unwritten)?.into_iter();
-            match intents.find(|(_, intent)| intent.tables.contains(&table.id) && Some(intent.txn) != self.id()) {
-                Some((partition, intent)) => self.wait_in(intent.txn, partition, deadline).await?,
-                None => return Ok(()),
-            }
-        }
+        self.control.router.write_nothing(table, deadline).await.map_err(WriteError::Unwritten)?;
+        // They may write to further partitions meanwhile.
+        while self.wait_for_intents(table.id, deadline).await? {}
+        Ok(())
     }
 
     /// Whether another transaction has locked a table to which this one has written, and so waits for it.

@@ -176,6 +176,16 @@ impl Transaction {
         }
     }
 
+    /// Waits for the other transactions that have written to a table so far. Returns whether there were any.
+    pub(super) async fn wait_for_intents(&self, table: TableId, deadline: Instant) -> Result<bool, WriteError> {
+        let mut intents = self.control.router.intents(deadline).await.map_err(WriteError::Unwritten)?;
+        intents.retain(|(_, intent)| intent.tables.contains(&table) && Some(intent.txn) != self.id());
+        for (partition, intent) in &intents {
+            self.wait_in(intent.txn, *partition, deadline).await?;
+        }
+        Ok(!intents.is_empty())
+    }
+
     /// Whether the chain of waits leads back to this transaction, and it is the youngest in it.
     async fn is_deadlock_victim(&self, own: TxnId, mut holder: TxnId, deadline: Instant) -> bool {
         let waits_for = |reply| match reply {
@@ -199,12 +209,7 @@ impl Transaction {
 
 /// Waits, outside of any transaction, for those that have written to a table so far.
 pub async fn wait_for_writers(control: &Control, table: TableId, deadline: Instant) -> Result<(), WriteError> {
-    let intents = control.router.intents(deadline).await.map_err(WriteError::Unwritten)?;
-    let waiter = Transaction::new(control, None, None);
-    for (partition, intent) in intents.iter().filter(|(_, intent)| intent.tables.contains(&table)) {
-        waiter.wait_in(intent.txn, *partition, deadline).await?;
-    }
-    Ok(())
+    Transaction::new(control, None, None).wait_for_intents(table, deadline).await.map(drop)
 }
 
 /// Gives the rows the columns that the table retains for a rollback. Returns the version that has these.

@@ -24,8 +24,6 @@ pub(super) enum Strategy {
     Gather,
     /// The stores merge the groups too.
     Divide,
-    /// They exchange rows instead of groups, so that they can also run what reads the groups.
-    Shuffle,
     /// The fewest stores run it, for this reason.
     Fewest(&'static str),
 }

@@ -158,11 +158,7 @@ impl<'a> Spreading<'a> {
             if let Strategy::Fewest(why) = self.strategy {
                 return Err(why);
             }
-            let division = Division {
-                in_place,
-                many_groups: self.strategy != Strategy::Gather,
-                small_groups: self.strategy == Strategy::Shuffle,
-            };
+            let division = Division { in_place, many_groups: self.strategy == Strategy::Divide };
             let means = Means { division, ..Means::default() };
             let tables = Shipment::all(&query.facts, &view.meta).map_err(|_| "a table was dropped")?;
             let reduction = self.work.reduction(query, &view.meta, tables, &from, means).await.ok();
@@ -177,13 +173,13 @@ impl<'a> Spreading<'a> {
             } else {
                 u64::MAX
             };
-            self.after_overflow = match self.strategy {
-                _ if !can_divide => Strategy::Fewest(TOO_MANY_ROWS),
-                Strategy::Gather => Strategy::Divide,
-                _ => Strategy::Shuffle,
-            };
-            let groups = reduction.gathered_groups.sent_by(from.len());
-            let are_many = self.strategy == Strategy::Gather && can_divide && is_too_many(groups, in_place, max_bytes);
+            self.after_overflow = if can_divide { Strategy::Divide } else { Strategy::Fewest(TOO_MANY_ROWS) };
+            let (groups, is_nested) = (reduction.gathered_groups, !refused.is_empty());
+            // To merge them in place, each store scans all rows. Only a run can tell whether that is faster, unless it would
+            // fail, or the gateway would go on with about as many groups as there are rows.
+            let is_sure = !in_place || is_nested && groups.are_small(from.len());
+            let most = if is_sure { MIN_SHUFFLED_ROWS } else { max_bytes.saturating_mul(OVERRUN_FACTOR) / GROUP_BYTES };
+            let are_many = can_divide && groups.sent_by(from.len()) >= most;
             if gathered_bytes <= max_bytes && !are_many || tables.iter().any(|sent| sent.merge.is_some()) {
                 let reason = format!("it is spread over {} stores, to read about {} MiB", from.len(), bytes >> 20);
                 let plan = Plan::Ship { tables, from, statement, reason, refused, missing: Vec::new() };
@@ -205,6 +201,8 @@ impl<'a> Spreading<'a> {
         let fewest = fewest_of(holdings)?;
         let needed: BTreeSet<PartitionId> = fewest.iter().flat_map(|(_, partitions)| partitions).copied().collect();
         let (in_place, mut stores) = (fewest.len() == 1, holdings.to_vec());
+        // The same stores have to send the broadcast tables for each run, since caches depend on the order of the rows.
+        stores.sort_by_key(|held| held.store);
         stores.retain(|held| !self.work.statements.history.is_slow(held.store) && !is_behind(view, held.store));
         stores.retain(|held| !in_place || held.partitions.is_superset(&needed));
         let from = spread(&needed, view.meta.everywhere.as_ref().map(|partition| partition.id), &stores)?;
@@ -238,8 +236,8 @@ impl<'a> Spreading<'a> {
         let Some(shape) = self.shape.take() else { return answer };
         let (history, meter) = (self.work.statements.history.clone(), self.work.asked.call.meter.clone());
         let before = self.rows_before;
-        let (run_time, rows_read) = (self.planned.elapsed(), meter.rows_read().saturating_sub(before));
-        if let Some(next) = spread.and_then(|spread| next_strategy(spread, self.after_overflow, run_time, rows_read)) {
+        if let Some(next) = spread.and_then(|spread| next_strategy(spread, self.after_overflow, self.planned.elapsed()))
+        {
             history.note_strategy(&shape, next);
         }
         let pieces = answer.pieces.inspect(move |piece| {
@@ -260,30 +258,16 @@ struct Replicas {
     in_place: bool,
 }
 
-/// Whether a run in which the stores send so many groups would show that they have to merge these themselves.
-fn is_too_many(groups: u64, in_place: bool, max_bytes: u64) -> bool {
-    // To merge them in place, each store scans all rows. Only a run can tell whether that is faster, unless it would fail.
-    if in_place { groups > max_bytes.saturating_mul(OVERRUN_FACTOR) / GROUP_BYTES } else { groups >= MIN_SHUFFLED_ROWS }
-}
-
 /// The strategy for later runs, if the gateway has held this one up. `fallback` is the next that can send it less.
-fn next_strategy(spread: &Spread, fallback: Strategy, run_time: Duration, rows_read: u64) -> Option<Strategy> {
+fn next_strategy(spread: &Spread, fallback: Strategy, run_time: Duration) -> Option<Strategy> {
     let Effort { gathered_bytes, gathered_rows, process_time } = *spread.effort.lock();
     if spread.is_optional {
         // While the stores take much longer than the gateway, fewer would be slower, and so would scanning all rows on each.
         return (gathered_bytes > MIN_GATHERED_BYTES && process_time > run_time / 3).then_some(fallback);
     }
     // A shuffle waits for its slowest store, so it has to save a noticeable part of the run.
-    if gathered_rows < MIN_SHUFFLED_ROWS && gathered_bytes < MIN_SHUFFLED_BYTES || process_time < run_time / 10 {
-        return None;
-    }
-    match fallback {
-        Strategy::Fewest(_) => None,
-        // Sending a row costs a store about twice as much as merging one costs the gateway.
-        _ if gathered_rows > 2 * rows_read / spread.stores.len().max(1) as u64 => Some(Strategy::Shuffle),
-        Strategy::Divide => Some(fallback),
-        Strategy::Gather | Strategy::Shuffle => None,
-    }
+    let are_many = gathered_rows >= MIN_SHUFFLED_ROWS || gathered_bytes >= MIN_SHUFFLED_BYTES;
+    (fallback == Strategy::Divide && are_many && process_time >= run_time / 10).then_some(fallback)
 }
 
 fn is_behind(view: &ClusterView, store: StoreId) -> bool {
@@ -304,18 +288,15 @@ fn host_of(address: &str) -> &str {
 
 #[cfg(test)]
 mod tests {
-    use raftduck_cluster::testkit::store;
-
     use super::*;
 
-    /// After a run of 100 ms, in which each of ten stores has read a million rows.
+    /// After a run of 100 ms.
     fn next(in_place: bool, fallback: Strategy, gathered_rows: u64, millis: u64) -> Option<Strategy> {
         let process_time = Duration::from_millis(millis);
         let effort = Effort { gathered_bytes: 8 * gathered_rows, gathered_rows, process_time }.into();
-        let stores = (0..10).map(|number| StorePartitions { store: store(number), partitions: BTreeSet::new() });
-        let (stores, fewest) = (stores.collect(), Vec::new());
+        let (stores, fewest) = Default::default();
         let spread = Spread { stores, fewest, in_place, is_optional: in_place, max_bytes: 32 << 20, effort };
-        next_strategy(&spread, fallback, Duration::from_millis(100), 10_000_000)
+        next_strategy(&spread, fallback, Duration::from_millis(100))
     }
 
     /// Regression: TPC-H's Q16 stayed spread while the gateway took longer than one store, as its rows compress well.
@@ -327,15 +308,12 @@ mod tests {
     }
 
     #[test]
-    fn many_groups_are_shuffled_and_their_rows_only_if_those_are_hardly_more() {
-        use Strategy::{Divide, Fewest, Shuffle};
+    fn many_groups_are_shuffled_if_merging_them_takes_long() {
+        use Strategy::{Divide, Fewest};
         for (fallback, rows, millis, expected) in [
             (Divide, 1_000, 99, None),
             (Divide, 500_000, 5, None),
             (Divide, 500_000, 30, Some(Divide)),
-            (Divide, 5_000_000, 30, Some(Shuffle)),
-            (Shuffle, 500_000, 30, None),
-            (Shuffle, 5_000_000, 30, Some(Shuffle)),
             (Fewest(TOO_MANY_ROWS), 5_000_000, 99, None),
         ] {
             assert_eq!(next(false, fallback, rows, millis), expected, "{fallback:?} {rows} {millis}");

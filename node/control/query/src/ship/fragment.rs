@@ -217,7 +217,7 @@ impl Fragment<'_> {
             partitions: &partitions,
             read_bounds: read_bounds.as_deref(),
             given: narrowed.as_ref().unwrap_or(&self.given),
-            may_have_given: first.as_ref().is_some_and(|first| first.keeps_given),
+            may_have_given: self.transfer.all_keep_given() || first.as_ref().is_some_and(|first| first.keeps_given),
             in_any_order: share.count > 1 && !self.is_sorted,
             watched: &self.watched,
             accepts_cached: shipped.spread.is_some_and(|spread| spread.in_place),

@@ -103,12 +103,19 @@ impl<'a> Transfer<'a> {
 
     /// The stores to ask for a table. One store has all rows of a replicated table.
     pub(super) fn stores_for(&self, shipment: &Shipment) -> Vec<&'a (StoreId, Vec<PartitionId>)> {
-        let from = self.shipped.from.iter();
+        // Mostly, stores only confirm the gateway's copy of a broadcast table.
+        let spread = self.shipped.spread.filter(|_| shipment.is_cached() && self.all_keep_given());
+        let from = spread.map_or(self.shipped.from, |spread| &spread.fewest).iter();
         if shipment.is_everywhere() {
             from.filter(|one| self.has_replicated(one)).take(1).collect()
         } else {
             from.collect()
         }
+    }
+
+    /// Whether all stores are known to keep given tables. Below this level, each has to say so in an answer.
+    pub(super) fn all_keep_given(&self) -> bool {
+        self.work.control.view().meta.has(Feature::Transactions)
     }
 
     /// Whether the store is asked for replicated tables.

@@ -29,8 +29,6 @@ pub struct Division {
     pub in_place: bool,
     /// The stores have too many groups or distinct rows for one process to merge.
     pub many_groups: bool,
-    /// In addition, a group has so few rows that stores may as well exchange these.
-    pub small_groups: bool,
 }
 
 impl Division {
@@ -39,12 +37,18 @@ impl Division {
         if self.in_place { Destination::InPlace { column: None } } else { Destination::Stores }
     }
 
-    /// Whether the next of `many_groups` and `small_groups` may help, if this is left for the query process.
+    /// Whether stores group their own rows of a query, and exchange the groups. Those that have all rows of its only table
+    /// rather divide these. Dividing the rows of a join would part those that are colocated.
+    pub(super) fn exchanges_groups(self, query: &impl Visit) -> bool {
+        self.many_groups && !(self.in_place && table_names_in(query).len() == 1)
+    }
+
+    /// Whether `many_groups` may help, if this is left for the query process.
     pub(super) fn may_help(self, rest: &Tree) -> bool {
-        let is_nested = rest.selects().nth(1).is_some();
         if self.many_groups {
-            return is_nested && !self.small_groups && !self.in_place;
+            return false;
         }
+        let is_nested = rest.selects().nth(1).is_some();
         let has_distinct_call = rest.exprs().filter_map(Expr::as_call).any(|call| call.distinct);
         let merges = |query: &Select| !query.group_by.is_empty() || is_distinct(query);
         let drops_rows = |query: &Select| query.having.is_some() || query.modifiers.iter().any(Modifier::is_limit);
@@ -62,21 +66,21 @@ impl Splitter<'_, '_> {
     /// Makes the stores divide a query's rows by other columns than the partition keys, if that pays. Returns the rest
     /// of the query.
     pub(super) fn divide(&mut self, query: &Select) -> Option<Select> {
-        let Division { in_place, many_groups, small_groups } = self.known.division;
+        let division @ Division { in_place, many_groups } = self.known.division;
         if self.known.min_exchange_bytes.is_none() || !(in_place || many_groups) {
             return None;
         }
         // A shuffle would also move the rows of tables that are joined where they are.
-        let may_exchange = many_groups && (in_place || table_names_in(query).len() == 1);
+        let may_exchange = many_groups && table_names_in(query).len() == 1;
         match self.tables_to_send(query) {
-            Ok((given, local_query)) if many_groups && !local_query.completes_groups() && !in_place => {
+            Ok((given, local_query)) if division.exchanges_groups(query) && !local_query.completes_groups() => {
                 self.exchange_groups(query, &given, &local_query)
             }
             Ok((_, local_query)) if may_exchange && (!local_query.completes_groups() || is_distinct(query)) => {
                 self.exchange_if(query, LocalQuery::completes_groups)
             }
             Ok((given, _)) if in_place && self.is_costly_to_repeat(query, &given) => self.exchange(query),
-            Err(Some(_)) if many_groups && (in_place || small_groups) => self.exchange(query),
+            Err(Some(_)) if many_groups && in_place => self.exchange(query),
             _ => None,
         }
     }
@@ -92,14 +96,15 @@ impl Splitter<'_, '_> {
         let names = result_names(&self.table_refs, self.describe, query)?;
         let (called, answers) = (self.table_refs.unused_name("groups"), self.table_refs.unused_name("answers"));
         let SplitQuery { stores, rest: merge } = split_groups(&self.table_refs, local, query, &names, &called)?;
-        let keys = &stores.query().as_select()?.group_by;
+        let partial = stores.query().as_select()?;
+        let keys = &partial.group_by;
         if keys.is_empty() || merge.has(Expr::is_subquery) {
             return None;
         }
-        let distinct: Vec<_> = keys.iter().map(|key| self.distinct_values(query, key)).collect();
+        let distinct = self.distinct_keys(partial);
         // The arguments of DISTINCT aggregates follow the query's own keys.
         let are_few = self.combinations(query, keys.get(..merge.group_by.len())?) < MAX_REPEATED_GROUPS;
-        let inputs = self.plan_inputs(stores, given, &|_, _| Some(Destination::Stores))?;
+        let inputs = self.plan_inputs(stores, given, &|_, _| Some(self.known.division.to_all_stores()))?;
         // Copies of a subquery share their answers, so that sums of floating-point numbers are equal in them.
         let is_same =
             |(sent, query): &&Step| matches!(sent.destination, Destination::Exchange { .. }) && *query == inputs.query;

@@ -31,13 +31,13 @@ const MAX_COLUMNS: usize = 12;
 const MAX_CHECKS: usize = 400;
 
 /// A possible exchange for a query.
-struct Exchange {
-    placement: Placement,
-    local_query: LocalQuery,
+pub(super) struct Exchange {
+    pub placement: Placement,
+    pub local_query: LocalQuery,
     /// The size of the tables of which every store would get all rows.
-    replicated_bytes: u64,
+    pub replicated_bytes: u64,
     /// Whether the column that divides the largest table has so few values that some stores would get most rows.
-    is_uneven: bool,
+    pub is_uneven: bool,
 }
 
 impl Splitter<'_, '_> {
@@ -131,7 +131,7 @@ impl Splitter<'_, '_> {
     }
 
     /// The ways to exchange rows so that stores can run a query, at least in part. The best one is the first.
-    fn exchanges(&self, query: &Select) -> Vec<Exchange> {
+    pub(super) fn exchanges(&self, query: &Select) -> Vec<Exchange> {
         let all: BTreeSet<String> = table_names_in(query).into_iter().collect();
         let mut tables: Vec<(u64, &Table)> = all
             .iter()

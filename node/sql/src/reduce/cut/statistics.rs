@@ -13,6 +13,8 @@ use crate::reduce::table_refs::table_names_in;
 
 /// With fewer values in the column that divides rows, the stores' shares would be uneven.
 const MIN_DIVIDING_VALUES: u64 = 64;
+/// With fewer rows of a group on each store, merging the groups takes a large part of a query's time.
+const SMALL_GROUP_ROWS: u64 = 6;
 
 /// Approximate numbers about a whole table.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -25,6 +27,7 @@ pub struct TableStatistics {
 /// The groups into which stores aggregate their rows. The default stands for an unknown number.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
 pub struct GroupEstimate {
+    /// The combinations that the keys can have, which may be more than the rows.
     groups: u64,
     rows: u64,
 }
@@ -33,6 +36,11 @@ impl GroupEstimate {
     /// How many rows so many stores send together, if each may have rows of any group.
     pub fn sent_by(self, stores: usize) -> u64 {
         self.groups.saturating_mul(stores as u64).min(self.rows)
+    }
+
+    /// Whether each of so many stores has only a few rows of a group.
+    pub fn are_small(self, stores: usize) -> bool {
+        self.rows < self.sent_by(stores).saturating_mul(SMALL_GROUP_ROWS)
     }
 }
 
@@ -50,7 +58,7 @@ impl Splitter<'_, '_> {
             return None;
         }
         let rows = table_names_in(query).iter().filter_map(|name| Some(self.statistics(name)?.rows)).max()?;
-        Some(GroupEstimate { groups: self.combinations(query, &query.group_by).min(rows), rows })
+        Some(GroupEstimate { groups: self.combinations(query, &query.group_by), rows })
     }
 
     /// The number of combinations of values that some expressions of a query can have. Only its plain columns count.
@@ -58,8 +66,13 @@ impl Splitter<'_, '_> {
         keys.iter().filter_map(|key| self.distinct_values(query, key)).fold(1, u64::saturating_mul)
     }
 
+    /// The number of distinct values of each expression by which a query groups.
+    pub(super) fn distinct_keys(&self, query: &Select) -> Vec<Option<u64>> {
+        query.group_by.iter().map(|key| self.distinct_values(query, key)).collect()
+    }
+
     /// The number of distinct values of an expression, if it is a column that only one of the query's tables has.
-    pub(super) fn distinct_values(&self, query: &Select, value: &Expr) -> Option<u64> {
+    fn distinct_values(&self, query: &Select, value: &Expr) -> Option<u64> {
         let (column, qualifier) = value.column_names().split_last()?;
         let mut found = query.from.relations().filter_map(|relation| {
             let (position, _) = self.table_refs.table_of(relation)?.column(column)?;

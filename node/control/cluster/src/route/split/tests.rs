@@ -5,7 +5,6 @@ use arrow::compute::concat_batches;
 use proptest::prelude::*;
 use raftduck_model::{ColumnType, Distribution, TableId};
 use raftduck_rows::batch::decode;
-use raftduck_rows::keys::key_at;
 
 use super::*;
 use crate::testkit::{self, column};
@@ -148,8 +147,8 @@ proptest! {
         for part in &parts {
             let rows = decode(part.data.clone(), &input.schema()).unwrap();
             prop_assert_eq!(rows.num_rows(), part.rows as usize);
-            for row in 0..rows.num_rows() {
-                let key = key_at(rows.column(0), row).unwrap();
+            for key in rows.column(0).as_primitive::<arrow::datatypes::Int64Type>() {
+                let key = key.map_or(KeyValue::Null, |key| KeyValue::Integer(key.into()));
                 prop_assert_eq!(partition_of(key, NonZeroU32::new(12).unwrap()), part.partition);
             }
             prop_assert!(rows.column(1).as_string::<i32>().iter().is_sorted());

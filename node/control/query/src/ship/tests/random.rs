@@ -66,7 +66,7 @@ struct Placement {
     division: Division,
 }
 
-const UNDIVIDED: Division = Division { in_place: false, many_groups: false, small_groups: false };
+const UNDIVIDED: Division = Division { in_place: false, many_groups: false };
 
 static PLACEMENTS: [Placement; 5] = [
     // Stores can be given each of these tables.
@@ -154,7 +154,7 @@ fn random_statements_have_the_results_of_a_single_duckdb() {
 #[test]
 fn random_statements_have_the_results_of_a_single_duckdb_when_spread() {
     let spread = |(number, in_place, many_groups): (usize, bool, bool)| Placement {
-        division: Division { in_place, many_groups, small_groups: many_groups && number == 0 },
+        division: Division { in_place, many_groups },
         exchange: Some(1),
         ..PLACEMENTS[number]
     };

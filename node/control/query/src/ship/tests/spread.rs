@@ -46,24 +46,23 @@ fn stores_with_all_partitions_send_each_other_nothing_and_divide_large_build_sid
 #[test]
 fn stores_with_all_partitions_group_before_a_join_until_the_groups_are_too_many() {
     let sql = "SELECT u.a, count(t.k) AS n FROM u LEFT JOIN t ON t.a = u.a GROUP BY u.a ORDER BY u.a";
-    for (many_groups, expected) in [(false, ""), (true, "read a, read a")] {
-        assert_eq!(inputs(&cluster(Division { in_place: true, many_groups, small_groups: false }, 56), sql), expected);
+    for (many_groups, expected) in [(false, ""), (true, "exchange key0, exchange a")] {
+        assert_eq!(inputs(&cluster(Division { in_place: true, many_groups }, 56), sql), expected);
     }
 }
 
 #[test]
 fn stores_merge_many_groups() {
-    let [with_all, with_some] =
-        [true, false].map(|in_place| cluster(Division { in_place, many_groups: true, small_groups: true }, 1));
+    let [with_all, with_some] = [true, false].map(|in_place| cluster(Division { in_place, many_groups: true }, 1));
     for (sql, read, exchanged) in [
         ("SELECT a, avg(k) AS m FROM t GROUP BY a ORDER BY m, a LIMIT 3", "read a", "exchange key0"),
         ("SELECT a % 4 AS x, count(*) AS n FROM t GROUP BY x HAVING n > 28 ORDER BY x", "", "exchange key0"),
         ("SELECT count(DISTINCT a) AS n, count(a) AS m FROM t", "read a", "exchange key0"),
         ("SELECT DISTINCT b FROM t ORDER BY b", "read b", "exchange b"),
-        ("SELECT max(n) AS m FROM (SELECT count(*) AS n FROM t GROUP BY b)", "read b", "exchange b"),
+        ("SELECT max(n) AS m FROM (SELECT count(*) AS n FROM t GROUP BY b)", "read b", "exchange key0"),
         (
             "SELECT b, max(c) AS m FROM t JOIN u ON t.a = u.k GROUP BY b ORDER BY b",
-            "read b, read all",
+            "read all, exchange key0",
             "broadcast, exchange key0",
         ),
         ("SELECT a, count(*) AS n FROM t GROUP BY ROLLUP (a) ORDER BY ALL", "", ""),
@@ -73,18 +72,22 @@ fn stores_merge_many_groups() {
 }
 
 #[test]
-fn stores_exchange_rows_in_place_of_groups_only_if_these_are_small() {
-    let [large, small] =
-        [false, true].map(|small_groups| cluster(Division { in_place: false, many_groups: true, small_groups }, 10));
-    for (sql, rows) in [
-        ("SELECT max(n) AS m FROM (SELECT count(*) AS n FROM t GROUP BY b)", "exchange b"),
+fn stores_run_what_reads_many_groups() {
+    let cluster = cluster(Division { in_place: false, many_groups: true }, 10);
+    let groups = "(SELECT a, avg(k) AS m, count(*) AS n FROM t GROUP BY a)";
+    for (sql, expected) in [
+        ("SELECT max(n) AS m FROM (SELECT count(*) AS n FROM t GROUP BY b)".to_owned(), "exchange key0"),
         (
-            "SELECT max(n) AS m FROM (SELECT count(t.k) AS n FROM u LEFT JOIN t ON t.a = u.k GROUP BY u.k)",
-            "exchange a, exchange k",
+            "SELECT max(n) AS m FROM (SELECT count(t.k) AS n FROM u LEFT JOIN t ON t.a = u.k GROUP BY u.k)".to_owned(),
+            "exchange key0, exchange k",
         ),
+        (format!("SELECT max(c) AS c, max(m) AS m FROM {groups} g JOIN u ON g.a = u.k"), "exchange key0, exchange k"),
+        (format!("SELECT sum(g.n + h.n) AS n FROM {groups} g JOIN {groups} h ON g.a = h.a"), "exchange key0"),
     ] {
-        assert_eq!([inputs(&large, sql), inputs(&small, sql)], ["exchange key0", rows], "{sql}");
-        assert!(large.reduction(sql).can_divide && !small.reduction(sql).can_divide, "{sql}");
+        assert_eq!(inputs(&cluster, &sql), expected, "{sql}");
+        let reduction = cluster.reduction(&sql);
+        let gathered = reduction.tables.iter().filter(|sent| sent.destination == Destination::Process).count();
+        assert!(gathered == 1 && !reduction.statement.unwrap().contains("GROUP BY"), "{sql}");
     }
 }
 
@@ -164,6 +167,14 @@ fn groups_are_estimated_unless_a_condition_may_leave_few_rows() {
 }
 
 #[test]
+fn groups_are_small_if_each_store_has_few_rows_of_them() {
+    let sql = "SELECT a, count(*) FROM t GROUP BY a";
+    let groups = with_statistics(Division::default(), 50_000, 10).reduction(sql).gathered_groups;
+    assert_eq!([3, 6].map(|stores| groups.are_small(stores)), [false, true]);
+    assert!(!cluster(Division::default(), 1).reduction(sql).gathered_groups.are_small(6), "nothing is known");
+}
+
+#[test]
 fn rows_are_divided_by_a_column_with_many_values() {
     let groups = "SELECT a, b, sum(k) AS s FROM t GROUP BY a, b ORDER BY a, b";
     let counts = "SELECT b, count(DISTINCT a) AS n FROM t GROUP BY b ORDER BY b";
@@ -174,7 +185,7 @@ fn rows_are_divided_by_a_column_with_many_values() {
         // The process would get each of the groups from every store.
         (counts, 50_000, 20_000, "read b", "exchange key0"),
     ] {
-        let divided = |in_place| with_statistics(Division { in_place, many_groups: true, small_groups: false }, a, b);
+        let divided = |in_place| with_statistics(Division { in_place, many_groups: true }, a, b);
         assert_eq!([inputs(&divided(true), sql), inputs(&divided(false), sql)], [read, exchanged], "{sql} {a} {b}");
     }
 }
@@ -189,6 +200,7 @@ fn a_range_in_a_join_is_marked_for_the_estimates_of_stores() {
         ("t JOIN u ON t.k = u.a WHERE t.a >= 2 AND t.k < 5", false),
         ("t JOIN u ON t.k = u.a WHERE t.a BETWEEN 2 AND 4 OR b = 'a'", false),
         ("t WHERE a BETWEEN 2 AND 4", false),
+        ("t JOIN u ON t.k = u.a JOIN u AS x ON x.k = u.k WHERE t.a BETWEEN 2 AND 4", false),
     ] {
         let sql = format!("SELECT b, count(*) AS n FROM {from} GROUP BY b ORDER BY b");
         assert_eq!(cluster.compare(&sql), Some(true), "{sql}");
