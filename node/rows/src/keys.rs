@@ -63,3 +63,40 @@ fn hashes<'a, T>(
 ) -> Option<Vec<u64>> {
     values.into_iter().map(|value| value.map_or(Some(KeyValue::Null), &key).map(key_hash)).collect()
 }
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use arrow::array::{
+        ArrayRef, BooleanArray, Date32Array, FixedSizeBinaryArray, Float64Array, Int8Array, StringArray,
+        TimestampMicrosecondArray, UInt64Array,
+    };
+    use raftduck_model::hash::partition_of;
+
+    use super::*;
+
+    #[test]
+    fn rows_go_to_the_partitions_of_their_keys_in_their_order() {
+        fn rows<T: Copy>(value: T) -> Vec<Option<T>> {
+            vec![Some(value), Some(value), None, Some(value)]
+        }
+        let uuids = FixedSizeBinaryArray::try_from_sparse_iter_with_size(rows([7_u8; 16]).into_iter(), 16).unwrap();
+        let columns: [(ArrayRef, _); 7] = [
+            (Arc::new(BooleanArray::from(rows(true))), KeyValue::Boolean(true)),
+            (Arc::new(Int8Array::from(rows(-3))), KeyValue::Integer(-3)),
+            (Arc::new(UInt64Array::from(rows(u64::MAX))), KeyValue::Integer(u64::MAX.into())),
+            (Arc::new(StringArray::from(rows("a"))), KeyValue::Text("a")),
+            (Arc::new(uuids), KeyValue::Uuid(uuid::Uuid::from_bytes([7; 16]))),
+            (Arc::new(Date32Array::from(rows(9))), KeyValue::Date(9)),
+            (Arc::new(TimestampMicrosecondArray::from(rows(9))), KeyValue::Timestamp(9)),
+        ];
+        let count = NonZeroU32::new(1_000).unwrap();
+        for (column, key) in columns {
+            let expected = [(key, vec![0, 1, 3]), (KeyValue::Null, vec![2])];
+            let expected = expected.map(|(key, rows)| (partition_of(key, count), rows));
+            assert_eq!(rows_by_hash(&column, count), Some(expected.into()), "{key:?}");
+        }
+        assert_eq!(rows_by_hash(&Float64Array::from(rows(1.0)), count), None);
+    }
+}

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::StreamExt;
@@ -201,8 +202,10 @@ impl<'a> Spreading<'a> {
         let fewest = fewest_of(holdings)?;
         let needed: BTreeSet<PartitionId> = fewest.iter().flat_map(|(_, partitions)| partitions).copied().collect();
         let (in_place, mut stores) = (fewest.len() == 1, holdings.to_vec());
-        // The same stores have to send the broadcast tables for each run, since caches depend on the order of the rows.
+        // Caches hold a broadcast table as certain stores have sent it. So only a failure changes which are asked.
+        let failures = self.work.statements.store_failures.load(Ordering::Relaxed);
         stores.sort_by_key(|held| held.store);
+        stores.rotate_left(failures.checked_rem(holdings.len())?);
         stores.retain(|held| !self.work.statements.history.is_slow(held.store) && !is_behind(view, held.store));
         stores.retain(|held| !in_place || held.partitions.is_superset(&needed));
         let from = spread(&needed, view.meta.everywhere.as_ref().map(|partition| partition.id), &stores)?;
@@ -236,8 +239,8 @@ impl<'a> Spreading<'a> {
         let Some(shape) = self.shape.take() else { return answer };
         let (history, meter) = (self.work.statements.history.clone(), self.work.asked.call.meter.clone());
         let before = self.rows_before;
-        if let Some(next) = spread.and_then(|spread| next_strategy(spread, self.after_overflow, self.planned.elapsed()))
-        {
+        let run_time = self.planned.elapsed();
+        if let Some(next) = spread.and_then(|spread| next_strategy(spread, self.after_overflow, run_time)) {
             history.note_strategy(&shape, next);
         }
         let pieces = answer.pieces.inspect(move |piece| {
