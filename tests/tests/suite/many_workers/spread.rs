@@ -68,12 +68,13 @@ async fn the_fewest_stores_send_a_broadcast_table_and_all_see_its_changes() -> R
     let config = ClusterConfig { workers: 5, control_flags: &["--spread-from=0B"], ..ClusterConfig::default() };
     let (_cluster, client) = Cluster::start_with(config).await?.with_client()?;
     load(&client).await?;
-    wait::until("three stores at most send the devices to five", TIMEOUT, async || {
+    // Any three stores have all partitions. Depending on the placement, four or five get a share of three at most.
+    wait::until("three stores at most send the devices to more", TIMEOUT, async || {
         let plan = client.query(&SqlRequest::new(format!("EXPLAIN ANALYZE {JOIN}"))).await.ok()?;
         let plan = json!(plan.rows).to_string();
         let (given, joined) = plan.split_once("gives every store")?.1.split_once("ships answers")?;
         let [senders, readers] = [given, joined].map(|step| step.matches("by store").count());
-        (senders <= 3 && readers == 5).then_some(())
+        (senders <= 3 && readers > 3).then_some(())
     })
     .await?;
     for (id, count) in [(1, 5850), (2, 5700), (3, 5550)] {
