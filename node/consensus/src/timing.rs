@@ -3,9 +3,9 @@
 //! When a leader fails, writes stop for `election_max` (a follower does not vote while the dead leader's lease may be
 //! valid) + a random part of `election_min..election_max` + one round of votes (a sync). With the defaults that is 0.6
 //! to 0.7 s plus the vote, which waits for any sync in progress. If only the leader's process ended, and not its
-//! machine, the random part is skipped (`service/failover.rs`): 0.35 to 0.45 s. A follower misses at least two
-//! heartbeats in a row before it stands for election (`election_max` / `heartbeat` > 3). So a busy core that stalls for
-//! 200 ms causes no election. Longer pauses of the whole process hardly count (`runtime/clock.rs`).
+//! machine, the random part is skipped (`service/failover.rs`): 0.35 to 0.45 s. An idle follower gets only every second
+//! heartbeat, and still misses two in a row before it stands for election. So a busy core that stalls for 200 ms causes
+//! no election. Longer pauses of the whole process hardly count (`runtime/clock.rs`).
 
 use std::time::Duration;
 
@@ -57,6 +57,16 @@ impl Timing {
     /// processor quota may leave time for only one round between two pauses.
     pub(crate) fn is_heartbeat_due(&self, since_last: Duration) -> bool {
         since_last + self.round() / 2 >= self.heartbeat
+    }
+
+    /// For how long a follower still refuses votes after a heartbeat, whether that was sent or skipped.
+    pub fn min_lease(&self) -> Duration {
+        2 * self.heartbeat
+    }
+
+    /// Whether a follower can do without a heartbeat, this long after it was sent the last one.
+    pub(crate) fn may_skip_heartbeat(&self, since_last: Duration) -> bool {
+        since_last + self.min_lease() <= self.election_max
     }
 
     pub(crate) fn config(&self, cluster: &str) -> Result<Config, TimingError> {

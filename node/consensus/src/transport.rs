@@ -2,6 +2,7 @@
 
 mod call;
 mod commits;
+mod heartbeat;
 mod link;
 mod pipeline;
 mod purges;
@@ -11,7 +12,7 @@ mod snapshot_sender;
 
 use std::future::Future;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -33,6 +34,7 @@ use crate::codec::{self, RefusalCode};
 use crate::frame::{FrameAddress, FrameKind, StreamClass};
 use crate::types::{Node, Types, Vote};
 use call::Call;
+use heartbeat::AcceptedHeartbeat;
 use link::CallError;
 pub(crate) use link::Links;
 pub use purges::CatchUp;
@@ -62,7 +64,17 @@ impl NetworkFactory {
         let address = FrameAddress { group: self.group, from: self.replica, to: ReplicaId(target) };
         let (links, purges, reads) = (self.links.clone(), self.purges.clone(), self.reads.clone());
         let (refusals, disk_hangs) = (self.refusals.clone(), self.disk_hangs.clone());
-        Network { address, peer: node.store, links, purges, reads, refusals, disk_hangs, for_heartbeats }
+        Network {
+            address,
+            peer: node.store,
+            links,
+            purges,
+            reads,
+            refusals,
+            disk_hangs,
+            for_heartbeats,
+            accepted: None,
+        }
     }
 }
 
@@ -90,6 +102,8 @@ pub(crate) struct Network {
     disk_hangs: Arc<AtomicBool>,
     /// Whether this sends heartbeats: one request at a time, on another stream than the entries.
     for_heartbeats: bool,
+    /// The last heartbeat that was sent, if the follower has accepted it.
+    accepted: Option<AcceptedHeartbeat>,
 }
 
 impl Network {
@@ -124,21 +138,6 @@ impl Network {
         }
         self.rpc_error(RPCTypes::AppendEntries, error)
     }
-
-    /// Sends a heartbeat and waits for its answer for as long as the answer could renew the leader's lease. If it were
-    /// given up when the next one is due, a leader would lose its quorum wherever answers often take longer than that,
-    /// as between processes with little processor time. The next heartbeat is sent after the answer.
-    async fn send_heartbeat(&self, request: AppendEntriesRequest<Types>) -> Result<AppendResult<Types>, CallError> {
-        // A leader whose own disk hangs applies nothing more. Without its heartbeats, the others elect a new leader.
-        if !self.links.may_send_heartbeat(self.peer) || self.disk_hangs.load(Ordering::Relaxed) {
-            return Err(CallError::BackingOff);
-        }
-        let range = pipeline::RequestRange::of(&request);
-        let body = codec::append_rope(&request);
-        let lease = self.links.timing.election_max;
-        let answer = self.ask(FrameKind::Heartbeat, body, lease, codec::decode_append_answer).await?;
-        range.check(answer)
-    }
 }
 
 impl RaftNetworkV2<Types> for Network {
@@ -160,17 +159,17 @@ impl RaftNetworkV2<Types> for Network {
     where
         S: Stream<Item = AppendEntriesRequest<Types>> + OptionalSend + Unpin + 'static,
     {
-        let this = &*self;
         Box::pin(async move {
-            let answers: BoxStream<'s, _> = if this.for_heartbeats {
+            let answers: BoxStream<'s, _> = if self.for_heartbeats {
                 Box::pin(futures::stream::once(async move {
                     match input.next().await {
-                        Some(request) => this.send_heartbeat(request).await,
+                        Some(request) => self.send_heartbeat(request).await,
                         None => Err(CallError::Broken),
                     }
-                    .map_err(|error| this.rpc_error(RPCTypes::AppendEntries, error))
+                    .map_err(|error| self.rpc_error(RPCTypes::AppendEntries, error))
                 }))
             } else {
+                let this = &*self;
                 let link = this.links.get(this.peer, StreamClass::Log);
                 let input = Box::pin(commits::paced(input, this.reads.clone(), commits::Pace::of(this.address.group)));
                 let answers = pipeline::run(link, this.address, this.purges.clone(), input);

@@ -3,6 +3,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::LazyLock;
 
 const GROUPS: &str = "/sys/fs/cgroup";
 /// What a process may assume where the system does not say how much there is.
@@ -29,6 +30,13 @@ static VERSIONS: [Names; 2] = [
     Names { controller: "", limit: "memory.max", used: "memory.current", cached: ["active_file ", "inactive_file "] },
 ];
 
+/// This process' control groups that limit its memory. Finding them takes longer than reading their figures.
+static LIMITED_GROUPS: LazyLock<Vec<Group>> = LazyLock::new(|| {
+    let mut own = groups(Path::new(GROUPS), &fs::read_to_string("/proc/self/cgroup").unwrap_or_default());
+    own.retain(|group| group.limit().is_some());
+    own
+});
+
 struct Group {
     folder: PathBuf,
     names: &'static Names,
@@ -37,7 +45,7 @@ struct Group {
 /// The memory that this process can use, in bytes: the machine's, or the limit of its control groups if that is less.
 pub fn total_bytes() -> u64 {
     let total = machine().and_then(|text| kernel_bytes(&text, "MemTotal:")).or_else(mac_bytes).unwrap_or(UNKNOWN_TOTAL);
-    own_groups().filter_map(|group| group.limit()).fold(total, u64::min)
+    LIMITED_GROUPS.iter().filter_map(Group::limit).fold(total, u64::min)
 }
 
 /// How many more bytes this process can take before the system has to end a process for lack of memory. `None` if the
@@ -46,7 +54,7 @@ pub(crate) fn available_bytes() -> Option<u64> {
     let machine = machine()?;
     let swap = kernel_bytes(&machine, "SwapFree:").unwrap_or_default();
     let available = kernel_bytes(&machine, "MemAvailable:")?.saturating_add(swap);
-    Some(own_groups().filter_map(|group| group.available()).fold(available, u64::min))
+    Some(LIMITED_GROUPS.iter().filter_map(Group::available).fold(available, u64::min))
 }
 
 /// The private writable memory of a process, which is what the operating system limits. `None` if it cannot be read.
@@ -74,10 +82,6 @@ fn machine() -> Option<String> {
 fn mac_bytes() -> Option<u64> {
     let output = Command::new("/usr/sbin/sysctl").args(["-n", "hw.memsize"]).output().ok()?;
     str::from_utf8(&output.stdout).ok()?.trim().parse().ok()
-}
-
-fn own_groups() -> impl Iterator<Item = Group> {
-    groups(Path::new(GROUPS), &fs::read_to_string("/proc/self/cgroup").unwrap_or_default()).into_iter()
 }
 
 /// The control groups in `own`, which is the text of `/proc/self/cgroup`, and those above them. A container often sees

@@ -16,7 +16,7 @@ use raftduck_model::{
     BodyDigest, CommittedAppend, KeyDigest, LogId, LogIndex, LogTime, Part, PartitionId, SchemaVersion, Table, TableId,
 };
 use raftduck_txn::{TableSnapshot, Verdict, Visibility};
-use raftduck_wire::proto::store::{QueryError, QueryFrame, RowsPart};
+use raftduck_wire::proto::store::{Premise, QueryError, QueryFrame, RowsPart};
 use serde::{Deserialize, Serialize};
 
 /// The rows of all partitions on a store.
@@ -226,6 +226,8 @@ pub struct Statement {
     /// Those entries from an earlier answer. If they are still the last ones, the new answer says so and has no rows.
     /// Empty if there was no earlier answer.
     pub unless_changed_since: BTreeMap<PartitionId, LogIndex>,
+    /// The statement runs only if all of these hold.
+    pub premises: Vec<Premise>,
     /// The last entry of each partition that a linearizable read has to see, besides those of `unapplied`. All of them
     /// are applied here. Empty for a stale read.
     pub least: BTreeMap<PartitionId, LogIndex>,

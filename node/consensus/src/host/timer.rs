@@ -3,6 +3,7 @@
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Weak;
+use std::sync::atomic::Ordering;
 
 use futures::FutureExt;
 use tokio::time::{Instant, MissedTickBehavior, interval};
@@ -24,6 +25,7 @@ pub(super) async fn run(host: Weak<HostInner>, timing: Timing) {
         read_clock();
         if timing.is_heartbeat_due(last_heartbeat.elapsed()) {
             last_heartbeat = Instant::now();
+            host.links.is_optional_round.fetch_not(Ordering::Relaxed);
             host.groups.read().values().flatten().for_each(send_heartbeat);
         }
     }

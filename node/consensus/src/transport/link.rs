@@ -6,7 +6,7 @@ mod connection;
 use std::collections::hash_map::Entry;
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -65,6 +65,8 @@ pub(crate) struct Links {
     /// The number of messages sent, without answers.
     pub(crate) sent: AtomicU64,
     pub(super) timing: Timing,
+    /// Set for every second round of heartbeats. All idle groups skip the same ones, which then take no message at all.
+    pub(crate) is_optional_round: AtomicBool,
     links: Mutex<HashMap<(StoreId, StreamClass), Arc<Link>>>,
     /// Peers that log entries do not reach, and until when they get no heartbeats either.
     unreachable: Mutex<HashMap<StoreId, Instant>>,
@@ -81,6 +83,7 @@ impl Links {
             snapshots: Semaphore::new(1),
             sent: AtomicU64::new(0),
             timing: config.timing.clone(),
+            is_optional_round: AtomicBool::new(false),
             links: Mutex::default(),
             unreachable: Mutex::default(),
         })

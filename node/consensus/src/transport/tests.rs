@@ -94,7 +94,7 @@ async fn a_stream_that_holds_up_a_purge_ends_at_the_next_one_and_no_other_does()
     host.shutdown().await;
 }
 
-fn network(links: Arc<Links>) -> Network {
+pub(super) fn network(links: Arc<Links>) -> Network {
     Network {
         address: ADDRESS,
         peer: store(2),
@@ -104,6 +104,7 @@ fn network(links: Arc<Links>) -> Network {
         refusals: Arc::default(),
         disk_hangs: Arc::default(),
         for_heartbeats: false,
+        accepted: None,
     }
 }
 
@@ -136,7 +137,7 @@ async fn connecting_may_take_as_long_as_elections_wait() {
 #[tokio::test]
 async fn a_leader_whose_disk_hangs_sends_no_heartbeats() {
     let (_stop, stopped) = watch::channel(false);
-    let network = network(Links::new(&config(), Arc::new(NoAddresses), stopped));
+    let mut network = network(Links::new(&config(), Arc::new(NoAddresses), stopped));
     network.disk_hangs.store(true, Ordering::Relaxed);
     let heartbeat = AppendEntriesRequest { vote: vote(), prev_log_id: None, leader_commit: None, entries: vec![] };
     let sent = network.send_heartbeat(heartbeat).await;

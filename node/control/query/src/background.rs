@@ -34,6 +34,7 @@ impl StatementRequest {
             clock: clock(),
             consistency: Consistency::Linearizable,
             snapshot: Snapshot::Newest,
+            read_indexes: Default::default(),
             partial: Partial::Deny,
             max_rows: None,
             led_by: None,

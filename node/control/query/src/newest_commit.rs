@@ -21,7 +21,7 @@ impl Execution<'_> {
             };
             let stamps = from.iter().map(|(store, held)| self.newest_commit(*store, held, std::slice::from_ref(table)));
             match self.asked.in_time(try_join_all(stamps)).await? {
-                Ok(stamps) => return Ok(stamps.into_iter().max().unwrap_or_default()),
+                Ok(stamps) => return Ok(stamps.into_iter().map(|(stamp, _)| stamp).max().unwrap_or_default()),
                 Err(StoreRefusal::Elsewhere { store, partitions, .. }) => holdings.refuse(store, &partitions),
                 Err(StoreRefusal::Final(error)) => return Err(error),
                 Err(other) => return Err(StatementError::Internal(format!("a store has no snapshot: {other:?}"))),

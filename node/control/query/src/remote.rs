@@ -12,13 +12,13 @@ use raftduck_request::meter::{Meter, StoreAnswer};
 use raftduck_rows::batch;
 use raftduck_wire::http;
 use raftduck_wire::proto::store::{
-    Consistency, Delivery, GivenTable, PartitionBound, QueryEnd, QueryError, QueryFrame, QueryRequest, QueryStart,
-    query_error, query_frame,
+    Consistency, Delivery, GivenTable, PartitionBound, Premise, QueryEnd, QueryError, QueryFrame, QueryRequest,
+    QueryStart, query_error, query_frame,
 };
 use tokio::time::{Instant, timeout_at};
 use tonic::Streaming;
-use uuid::Uuid;
 
+use crate::ship::CachedAnswer;
 use crate::{Execution, Snapshot, StatementError, StatementRequest, hidden_columns};
 
 mod holdings;
@@ -52,21 +52,13 @@ pub struct StoreQuery<'a> {
     pub accepts_cached: bool,
     /// The store's earlier answer to the query, if it is cached. If it is still valid, the store sends no rows.
     pub cached: Option<&'a CachedAnswer>,
+    /// On these depend the given tables that no store has confirmed.
+    pub premises: &'a [Premise],
     pub max_rows: Option<u64>,
     /// The stores that get the rows, instead of this process.
     pub delivery: Option<&'a Delivery>,
     /// Is told if the store ends while it runs the query.
     pub quarantine: &'a QuarantineHandle,
-}
-
-pub struct CachedAnswer {
-    /// No other answer has the same.
-    pub id: Uuid,
-    /// For each partition, a log entry since which the tables have not changed.
-    pub changed: Vec<PartitionBound>,
-    /// The rows as Arrow IPC record batch messages, and their number.
-    pub rows: Vec<Bytes>,
-    pub count: u64,
 }
 
 /// Why a store did not answer.
@@ -85,6 +77,8 @@ pub enum StoreRefusal {
     TooMuchGiven,
     /// The stores of a spread query send more rows than the gateway should merge.
     TooMuchGathered,
+    /// A broadcast table was taken from the cache, and may have changed. The next attempt asks for it.
+    PremiseFailed,
     /// The query would fail on every store.
     Final(StatementError),
 }
@@ -180,11 +174,13 @@ async fn call(work: Execution<'_>, query: StoreQuery<'_>, began: Instant) -> Res
     } else {
         query.watched.iter().map(|table| table.0).collect()
     };
+    let read_indexes = bounds_of(&asked.read_indexes, query.partitions).filter(|_| query.read_bounds.is_none());
     let request = QueryRequest {
         sql: asked.zoned(query.sql),
         tables: encode_tables(query.tables)?,
-        partitions: match query.read_bounds {
-            Some(read_bounds) => read_bounds.to_vec(),
+        has_read_indexes: read_indexes.is_some(),
+        partitions: match query.read_bounds.or(read_indexes.as_deref()) {
+            Some(bounds) => bounds.to_vec(),
             None => query.partitions.iter().map(|p| PartitionBound { partition: p.0, least_index: 0 }).collect(),
         },
         consistency: match asked.consistency {
@@ -202,6 +198,7 @@ async fn call(work: Execution<'_>, query: StoreQuery<'_>, began: Instant) -> Res
         watched,
         accepts_cached: query.accepts_cached && !is_explained,
         unless: cached.map(|cached| cached.changed.clone()).unwrap_or_default(),
+        premises: query.premises.to_vec(),
         checked_by: raftduck_engine::build().into(),
         caller: asked.call.caller.number().unwrap_or_default(),
         deliver: query.delivery.cloned(),
@@ -225,6 +222,11 @@ async fn call(work: Execution<'_>, query: StoreQuery<'_>, began: Instant) -> Res
     // What the statement writes then commits after what it has read.
     control.router.observe(Stamp(answer.start.snapshot));
     Ok(answer)
+}
+
+/// The bounds of these partitions, if each has one.
+pub(crate) fn bounds_of(known: &[PartitionBound], partitions: &[PartitionId]) -> Option<Vec<PartitionBound>> {
+    partitions.iter().map(|partition| known.iter().find(|bound| bound.partition == partition.0).copied()).collect()
 }
 
 fn encode_tables(tables: &[Table]) -> Result<Vec<Bytes>, StatementError> {
@@ -300,6 +302,7 @@ pub(crate) async fn first_rows(
 fn refusal(asked: &StatementRequest, error: QueryError, query: &StoreQuery<'_>) -> StoreRefusal {
     match error.code() {
         query_error::Code::SnapshotTooOld => StoreRefusal::Final(StatementError::SnapshotTooOld(error.detail)),
+        query_error::Code::PremiseFailed => StoreRefusal::PremiseFailed,
         query_error::Code::Statement => StoreRefusal::Final(StatementError::statement(error.detail)),
         query_error::Code::CatalogChanged => StoreRefusal::Final(StatementError::CatalogChanged(error.detail)),
         query_error::Code::Resources => StoreRefusal::Final(match error.lacking() {

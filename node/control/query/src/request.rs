@@ -18,6 +18,7 @@ use raftduck_request::notice::Notices;
 use raftduck_request::settings::Settings;
 use raftduck_sql::{Clock, ParsedStatement};
 use raftduck_wire::http::{Consistency, Partial, RowsAnswer};
+use raftduck_wire::proto::store::PartitionBound;
 use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
@@ -127,6 +128,8 @@ pub struct StatementRequest {
     pub clock: Clock,
     pub consistency: Consistency,
     pub snapshot: Snapshot,
+    /// The read indexes that came with the snapshot, if it was taken for this statement.
+    pub read_indexes: Arc<[PartitionBound]>,
     /// Whether the answer may leave out partitions that are unavailable.
     pub partial: Partial,
     pub max_rows: Option<u64>,
@@ -169,6 +172,7 @@ impl StatementRequest {
             clock: Clock { offset: call.settings.utc_offset(), ..clock() },
             consistency: options.consistency,
             snapshot: Snapshot::Newest,
+            read_indexes: Arc::default(),
             partial: if options.allows_partial { Partial::Allow } else { Partial::Deny },
             max_rows: options.max_rows,
             timeout,

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use arrow::array::RecordBatch;
-use futures::future::join_all;
+use futures::future::{BoxFuture, join_all};
 use raftduck_cluster::view::ClusterView;
 use raftduck_engine::Scratch;
 use raftduck_model::meta::Meta;
@@ -41,7 +41,7 @@ use spread::Spreading;
 /// Stores that have all partitions divide rows by a column without moving them, so that pays from this size on.
 const MIN_IN_PLACE_BYTES: u64 = 1 << 20;
 
-impl Execution<'_> {
+impl<'a> Execution<'a> {
     /// Runs a query on the cluster as `view` describes it.
     pub async fn select(
         self,
@@ -57,7 +57,19 @@ impl Execution<'_> {
         self.select_written(self.view_for(text), text, explain, true).await
     }
 
-    pub(crate) async fn select_as(
+    /// Boxed, or each crate that runs queries would compile all of their path again.
+    pub(crate) fn select_as(
+        self,
+        view: Arc<ClusterView>,
+        text: &'a str,
+        explain: Option<Explain>,
+        names: Names,
+        may_spread: bool,
+    ) -> BoxFuture<'a, Result<Answer, StatementError>> {
+        Box::pin(self.attempt_until_answered(view, text, explain, names, may_spread))
+    }
+
+    async fn attempt_until_answered(
         self,
         view: Arc<ClusterView>,
         text: &str,

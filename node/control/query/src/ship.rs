@@ -36,6 +36,7 @@ mod slow_reader;
 mod states;
 mod transfer;
 
+pub use answer_cache::CachedAnswer;
 use slow_reader::end_if_unread;
 use transfer::{Transfer, select_all};
 

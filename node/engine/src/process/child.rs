@@ -12,6 +12,7 @@ use duckdb::Connection;
 use super::checked::CheckedStatements;
 use super::confine::confine;
 use super::tables::StatementTables;
+use super::watchdog::WatchedInput;
 use super::{
     ChildError, Head, Statement, VERSION, broken, parquet_file, probe, read_frame, request_tag, response_tag,
     scratch_server, write_frame,
@@ -104,7 +105,12 @@ fn serve(tag: u8, head: &[u8], input: &mut impl Read, output: &mut impl Write) -
         zone.follow(&connection, &statement.sql)?;
         // This check runs while the statement's rows are being sent.
         let max_view_rows = checked.check(&connection, &statement.sql)?;
-        let planned = tables.load(&statement.sql, max_view_rows, input, output)?;
+        let planned = tables.load(
+            &statement.sql,
+            max_view_rows,
+            &mut WatchedInput(&mut *input, &confinement.watchdog),
+            output,
+        )?;
         if tables.have_replaced_views {
             checked.needs_tables(&statement.sql);
         }

@@ -4,6 +4,7 @@
 //! The limits of all children together may exceed their container's, since few statements come near them. The kernel
 //! must not be the one to notice: under Kubernetes with cgroup v2, it kills all processes of the container.
 
+use std::io::Read;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use std::{io, thread};
@@ -31,6 +32,8 @@ struct Request {
     cpu_before: Duration,
     time_limit: Duration,
     cpu_limit: Option<Duration>,
+    /// Whether the process waits for its parent, and so takes no more memory.
+    is_waiting: bool,
 }
 
 impl Request {
@@ -73,7 +76,7 @@ impl Resident {
 #[derive(Default)]
 pub(super) struct Watchdog {
     request: Mutex<Option<Request>>,
-    begun: Condvar,
+    busy: Condvar,
 }
 
 impl Watchdog {
@@ -97,8 +100,13 @@ impl Watchdog {
 
     /// Begins a request with these limits.
     pub(super) fn begin(&self, time_limit: Duration, cpu_limit: Option<Duration>) {
-        *self.request.lock() = Some(Request { begun: Instant::now(), cpu_before: cpu_time(), time_limit, cpu_limit });
-        self.begun.notify_one();
+        let (begun, cpu_before) = (Instant::now(), cpu_time());
+        *self.request.lock() = Some(Request { begun, cpu_before, time_limit, cpu_limit, is_waiting: false });
+        self.busy.notify_one();
+    }
+
+    fn set_waiting(&self, is_waiting: bool) {
+        self.request.lock().iter_mut().for_each(|request| request.is_waiting = is_waiting);
     }
 
     pub(super) fn end(&self) {
@@ -117,11 +125,27 @@ impl Watchdog {
 
     fn pause(&self) {
         let mut request = self.request.lock();
-        if request.is_none() && self.begun.wait_for(&mut request, IDLE_INTERVAL).timed_out() {
+        if request.is_none_or(|request| request.is_waiting)
+            && self.busy.wait_for(&mut request, IDLE_INTERVAL).timed_out()
+        {
             return;
         }
         drop(request);
         thread::sleep(BUSY_INTERVAL);
+    }
+}
+
+/// The parent's pipe. A statement spends most of its time waiting for rows there, and needs few checks meanwhile.
+pub(super) struct WatchedInput<'a, R>(pub R, pub &'a Watchdog);
+
+impl<R: Read> Read for WatchedInput<'_, R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let Self(input, watchdog) = self;
+        watchdog.set_waiting(true);
+        let read = input.read(buffer);
+        watchdog.set_waiting(false);
+        watchdog.busy.notify_one();
+        read
     }
 }
 
@@ -136,7 +160,13 @@ mod tests {
     #[test]
     fn a_request_is_late_by_its_cpu_time_and_also_if_it_hangs() {
         let (time, cpu) = (Duration::from_secs(120), Duration::from_secs(5));
-        let request = Request { begun: Instant::now(), cpu_before: cpu, time_limit: time, cpu_limit: Some(cpu) };
+        let request = Request {
+            begun: Instant::now(),
+            cpu_before: cpu,
+            time_limit: time,
+            cpu_limit: Some(cpu),
+            is_waiting: false,
+        };
         assert!(!request.is_late(time, cpu));
         assert!(request.is_late(time, cpu * 2));
         assert!(request.is_late(time * 2, Duration::ZERO));

@@ -156,7 +156,7 @@ fn staleness(member: &Member, local: &LocalReplica) -> Staleness {
     let silence = local.group.time_since_contact();
     let leads = local.group.status().borrow().role == Role::Leader;
     // For this long after a quorum has answered the leader, no other can be elected, so nothing is newer than its log.
-    let is_newest = leads && silence < member.config.timing.election_max;
+    let is_newest = leads && silence < member.config.timing.min_lease();
     Staleness {
         leader_heard_ms: if is_newest { 0 } else { silence.as_millis() as u64 },
         applied: local.rows.as_ref().and_then(|rows| rows.position()).map(|index| index.0),

@@ -64,6 +64,7 @@ async fn start(member: &Member, mut request: QueryRequest) -> Result<QueryAnswer
             .iter()
             .map(|last| (PartitionId(last.partition), LogIndex(last.least_index)))
             .collect(),
+        premises: request.premises,
         least: BTreeMap::new(),
         unapplied: Vec::new(),
         visibility: Visibility::ALL,
@@ -78,8 +79,10 @@ async fn start(member: &Member, mut request: QueryRequest) -> Result<QueryAnswer
     let reader = Reader { member, groups: &groups, tables: &ids, stamp, own, deadline };
     if request.snapshot_only {
         let bounds = read_indexes(member, &groups, &tables, deadline).await?;
+        let bound = |(group, index): (&GroupId, &LogIndex)| PartitionBound { partition: group.0, least_index: index.0 };
+        let answered = bounds.iter().map(bound).collect();
         let stamp = Box::pin(reader.newest_commit(bounds)).await.map_err(|groups| not_ready(&groups))?;
-        let start = query_frame::Frame::Start(QueryStart { snapshot: stamp.0, ..QueryStart::default() });
+        let start = query_frame::Frame::Start(QueryStart { snapshot: stamp.0, answered, ..QueryStart::default() });
         let frames = stream::iter([QueryFrame { frame: Some(start) }]).boxed();
         return Ok(QueryAnswer { applied: BTreeMap::new(), without_rows: false, frames });
     }
@@ -89,7 +92,10 @@ async fn start(member: &Member, mut request: QueryRequest) -> Result<QueryAnswer
     };
     let (mut bounds, mut early, mut wait_until) = (Indexes::new(), None, deadline.min(Instant::now() + CATCH_UP));
     let mut known = None;
-    if consistency == Consistency::Linearizable {
+    if request.has_read_indexes && has_newest_catalog(member) {
+        check_tables(member, &tables, deadline).await?;
+        wait_until = deadline;
+    } else if consistency == Consistency::Linearizable {
         let applied = applied_completely(member, &groups, &request.partitions).filter(|_| !has_time_travel);
         // It is taken after the positions, and counts only if no entry follows these.
         known = applied.as_ref().and_then(|_| reader.known());
@@ -166,6 +172,17 @@ async fn read_indexes(
     deadline: Instant,
 ) -> Result<Indexes, QueryError> {
     let bounds = read_index::read_indexes(member, groups, deadline).await.map_err(|groups| not_ready(&groups))?;
+    check_tables(member, tables, deadline).await?;
+    Ok(bounds)
+}
+
+/// The leader of any partition knows all acknowledged changes.
+fn has_newest_catalog(member: &Member) -> bool {
+    member.replicas().iter().any(LocalReplica::is_ready)
+}
+
+/// Makes sure that this store's catalog has the tables in these versions.
+async fn check_tables(member: &Member, tables: &[Table], deadline: Instant) -> Result<(), QueryError> {
     let deadline = deadline.min(Instant::now() + CATCH_UP);
     let mut meta = member.meta.clone();
     for table in tables {
@@ -184,7 +201,7 @@ async fn read_indexes(
             return Err(failure(Code::CatalogChanged, detail));
         }
     }
-    Ok(bounds)
+    Ok(())
 }
 
 /// The replicas here of these partitions, in their order. Fails if one is missing.

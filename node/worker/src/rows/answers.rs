@@ -247,6 +247,7 @@ mod tests {
             accepts_cached: false,
             watched: Vec::new(),
             unless_changed_since: BTreeMap::new(),
+            premises: Vec::new(),
             least: BTreeMap::new(),
             unapplied: Vec::new(),
             visibility: raftduck_txn::Visibility::ALL,

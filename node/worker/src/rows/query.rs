@@ -7,12 +7,12 @@ use bytes::Bytes;
 use futures::stream::BoxStream;
 use futures::{Stream, StreamExt, stream};
 use raftduck_engine::{Damage, QueryError, QuerySpec, QueryStream, QueryTable, Store};
-use raftduck_model::PartitionId;
+use raftduck_model::{PartitionId, Table, TableId};
 use raftduck_replica::{QueryAnswer, Statement};
 use raftduck_rows::batch::{self, Pieces};
 use raftduck_wire::proto::store::query_error::{Code, Resource};
 use raftduck_wire::proto::store::query_frame::Frame;
-use raftduck_wire::proto::store::{self, QueryEnd, QueryFrame, QueryStart};
+use raftduck_wire::proto::store::{self, Premise, QueryEnd, QueryFrame, QueryStart};
 
 use super::answers::AnswerCache;
 use super::{bounds, frame};
@@ -23,6 +23,10 @@ pub(crate) async fn query(
     cache: &AnswerCache,
     mut statement: Statement,
 ) -> Result<QueryAnswer, store::QueryError> {
+    if !statement.premises.iter().all(|premise| holds(premise, engine, &statement)) {
+        let detail = "a table has changed since the rows that come with the query were read".to_owned();
+        return Err(store::QueryError { code: Code::PremiseFailed.into(), detail, ..Default::default() });
+    }
     // Caches know only the applied rows. This is asked after they are found unchanged.
     let is_applied = |it: &Statement| {
         it.table_snapshots.is_empty() && engine.is_applied_state(&it.visibility, &it.tables, &it.partitions)
@@ -93,6 +97,19 @@ pub(crate) async fn query(
         _ => frames(answer, damage, encode).boxed(),
     };
     Ok(QueryAnswer { applied, without_rows, frames: with_first_rows(frames).await })
+}
+
+/// Whether this replica has applied the last change that the earlier answer had, and no later one, and whether the
+/// statement sees just that. Replicas that have restarted name different entries as the last change of the same rows.
+fn holds(premise: &Premise, engine: &Store, statement: &Statement) -> bool {
+    let (partition, ids) =
+        (PartitionId(premise.partition), Vec::from_iter(premise.tables.iter().copied().map(TableId)));
+    let tables: Option<Vec<Table>> =
+        ids.iter().map(|id| statement.tables.iter().find(|table| table.id == *id).cloned()).collect();
+    engine.partition(partition).applied().index().0 >= premise.changed
+        && engine.last_changes(&ids, &[partition]).get(&partition).is_some_and(|last| last.0 <= premise.applied)
+        && !statement.unapplied.iter().any(|append| append.partition == partition && ids.contains(&append.table))
+        && tables.is_some_and(|tables| engine.is_applied_state(&statement.visibility, &tables, &[partition]))
 }
 
 /// Waits for the frame that follows an answer's start, since the gateway can do nothing before. So a short answer is

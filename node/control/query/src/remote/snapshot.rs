@@ -33,18 +33,20 @@ impl Execution<'_> {
         {
             return Ok(None);
         }
-        let stamps = from.iter().map(|(store, partitions)| self.newest_commit(*store, partitions, &tables).boxed());
-        let stamps = timeout_at(asked.deadline, try_join_all(stamps)).await.map_err(|_| asked.timeout_error())??;
-        let snapshot = Snapshot::At(stamps.into_iter().max().unwrap_or_default());
-        Ok(Some(StatementRequest { snapshot, ..asked.clone() }))
+        let calls = from.iter().map(|(store, partitions)| self.newest_commit(*store, partitions, &tables).boxed());
+        let answers = timeout_at(asked.deadline, try_join_all(calls)).await.map_err(|_| asked.timeout_error())??;
+        let snapshot = Snapshot::At(answers.iter().map(|(stamp, _)| *stamp).max().unwrap_or_default());
+        let read_indexes = answers.into_iter().flat_map(|(_, read_indexes)| read_indexes).collect();
+        Ok(Some(StatementRequest { snapshot, read_indexes, ..asked.clone() }))
     }
 
+    /// The stamp of the newest commit to the tables in these partitions, and their read indexes.
     pub(crate) async fn newest_commit(
         self,
         store: StoreId,
         partitions: &[PartitionId],
         tables: &[Table],
-    ) -> Result<Stamp, StoreRefusal> {
+    ) -> Result<(Stamp, Vec<PartitionBound>), StoreRefusal> {
         let elsewhere = |partitions, why| StoreRefusal::Elsewhere { store, partitions, why };
         let lost = |why: &str| elsewhere(Vec::new(), format!("store {store} did not respond: {why}"));
         let request = QueryRequest {
@@ -58,7 +60,7 @@ impl Execution<'_> {
         let mut client = self.control.stores.client(store).ok_or_else(|| lost("it has no address"))?;
         let first = async { client.query(request).await?.into_inner().message().await };
         match first.await.map_err(|status| lost(status.message()))?.and_then(|frame| frame.frame) {
-            Some(Frame::Start(start)) => Ok(Stamp(start.snapshot)),
+            Some(Frame::Start(start)) => Ok((Stamp(start.snapshot), start.answered)),
             Some(Frame::Error(error)) if error.code() == query_error::Code::CatalogChanged => {
                 Err(StatementError::CatalogChanged(error.detail).into())
             }

@@ -116,6 +116,7 @@ impl<'a> Attempts<'a> {
                 tracing::debug!(%store, %partition, "a store was behind others, a query runs again without it");
                 self.holdings.pass_over(store, partition);
             }
+            StoreRefusal::PremiseFailed => tracing::debug!("a broadcast table has changed, a query runs again"),
             StoreRefusal::TooMuchGiven | StoreRefusal::TooMuchGathered => {
                 tracing::info!("a statement runs again with fewer tables given to the stores: they are too large");
                 self.means.give_less(plan);

@@ -39,6 +39,7 @@ impl Execution<'_> {
                 watched: &[],
                 accepts_cached: false,
                 cached: None,
+                premises: &[],
                 max_rows: asked.max_rows,
                 delivery: None,
                 quarantine: pushdown.quarantine,

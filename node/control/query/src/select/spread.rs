@@ -215,7 +215,7 @@ impl<'a> Spreading<'a> {
     /// Handles the failure of a spread plan. Returns the refusal if it would be that of any plan.
     pub(crate) fn handle_refusal(&mut self, refusal: StoreRefusal, in_place: bool) -> Option<StoreRefusal> {
         let (strategy, may_repeat) = match &refusal {
-            StoreRefusal::Elsewhere { .. } => return Some(refusal),
+            StoreRefusal::Elsewhere { .. } | StoreRefusal::PremiseFailed => return Some(refusal),
             StoreRefusal::TooMuchGathered => (self.after_overflow, true),
             // The fewest stores find a plan that gives less, which later runs use too. A single one needs none.
             StoreRefusal::TooMuchGiven => (Strategy::Fewest("the tables for the stores are too large"), in_place),

@@ -80,6 +80,7 @@ impl Transfer<'_> {
                 watched: &[],
                 accepts_cached: false,
                 cached: None,
+                premises: &[],
                 max_rows: None,
                 delivery: None,
                 quarantine: self.shipped.quarantine,

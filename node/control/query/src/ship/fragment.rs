@@ -7,15 +7,15 @@ use futures::FutureExt;
 use futures::future::try_join_all;
 use raftduck_model::{PartitionId, ReplicaId, StoreId, Table, TableId};
 use raftduck_sql::{Destination, Routing, Shipment, StorePartitions, spread};
-use raftduck_wire::proto::store::{Delivery, GivenTable, PartitionBound, QueryStart};
+use raftduck_wire::proto::store::{Delivery, GivenTable};
 use tokio::task::spawn_blocking;
 
-use super::answer_cache::Question;
+use super::answer_cache::{CachedAnswer, Question};
 use super::hedge::Hedge;
 use super::in_place::{InPlace, Share};
 use super::routed::RoutedTable;
 use super::transfer::Transfer;
-use crate::remote::{self, CachedAnswer, OpenAnswer, StoreQuery, StoreRefusal};
+use crate::remote::{self, OpenAnswer, StoreQuery, StoreRefusal, bounds_of};
 use crate::{StatementError, hidden_columns, system_tables};
 
 /// What the calls for one shipment have in common.
@@ -59,6 +59,9 @@ impl Transfer<'_> {
         delivery: Option<&Delivery>,
     ) -> Result<Vec<Option<Arc<CachedAnswer>>>, StoreRefusal> {
         let (fragment, stores) = (self.fragment(shipment, given, delivery).await?, self.stores_for(shipment));
+        if let Some(cached) = fragment.assume_cached(&stores) {
+            return Ok(cached.into_iter().map(Some).collect());
+        }
         let (hedge, mut answers) = (Hedge::new(stores.len()), Vec::new());
         for (place, (store, partitions)) in stores.iter().enumerate() {
             let share = Share { partitions, place, count: stores.len() };
@@ -150,6 +153,21 @@ impl Transfer<'_> {
 }
 
 impl Fragment<'_> {
+    /// The cached answers of these stores, if all may be used without a call.
+    fn assume_cached(&self, stores: &[&(StoreId, Vec<PartitionId>)]) -> Option<Vec<Arc<CachedAnswer>>> {
+        if self.in_place.is_some() || !self.transfer.may_assume() {
+            return None;
+        }
+        let find = |partitions| {
+            let answer = self.transfer.work.statements.store_answers.find(self.question(partitions))?;
+            answer.premises(&self.watched).map(|premises| (answer, premises))
+        };
+        let found: Vec<_> = stores.iter().map(|(_, partitions)| find(partitions)).collect::<Option<_>>()?;
+        let answers = found.iter().map(|(answer, _)| Arc::clone(answer)).collect();
+        self.transfer.assumed.lock().extend(found);
+        Some(answers)
+    }
+
     async fn fetch(
         &self,
         hedge: &Hedge,
@@ -199,14 +217,15 @@ impl Fragment<'_> {
             None => (self.sql.clone(), self.shipment.reads.clone(), share.partitions.to_vec()),
         };
         // At its first query, a store makes sure that it knows the current definitions of all tables of the statement.
-        for table in self.all.iter().filter(|_| first.is_none()) {
+        let premises = self.transfer.premises_in(&partitions);
+        for table in self.all.iter().filter(|_| first.is_none() || !premises.is_empty()) {
             if tables.iter().all(|read| read.id != table.id) {
                 tables.push(table.clone());
             }
         }
         // A store reuses its views for the same list.
         tables.sort_by_key(|table| table.id);
-        let read_bounds = first.as_ref().and_then(|first| bounds_of(first, &partitions));
+        let read_bounds = first.as_ref().and_then(|first| bounds_of(&first.answered, &partitions));
         let cached = work.statements.store_answers.find(self.question(&partitions));
         let narrowed = self.routed.as_ref().map(|routed| routed.narrow(&self.given, share.partitions));
         let query = StoreQuery {
@@ -222,11 +241,16 @@ impl Fragment<'_> {
             watched: &self.watched,
             accepts_cached: shipped.spread.is_some_and(|spread| spread.in_place),
             cached: cached.as_deref(),
+            premises: &premises,
             max_rows: None,
             delivery: self.delivery,
             quarantine: shipped.quarantine,
         };
-        let answer = remote::open(*work, query).await?;
+        let answer = remote::open(*work, query).await.inspect_err(|refusal| {
+            if matches!(refusal, StoreRefusal::PremiseFailed) {
+                self.transfer.assumed.lock().iter().for_each(|(answer, _)| answer.doubt());
+            }
+        })?;
         if self.in_place.as_ref().is_some_and(InPlace::is_hashed) && answer.start.build != raftduck_engine::build() {
             return Err(StatementError::Internal(format!("store {store} may hash rows differently")).into());
         }
@@ -238,7 +262,7 @@ impl Fragment<'_> {
         let start = answer.start.clone();
         let new = transfer.rows(number, store, answer).await?;
         let answer = new.map(|new| transfer.work.statements.store_answers.keep(self.question(&partitions), new));
-        let answer = answer.or(cached);
+        let answer = answer.or_else(|| cached.inspect(|cached| cached.confirm(&start)));
         let changed = answer.as_ref().map(|answer| answer.changed.as_slice()).unwrap_or_default();
         transfer.record_states(&self.compared, store, &start.answered, changed);
         transfer.first_starts.lock().entry(store).or_insert_with(|| Arc::new(start));
@@ -248,10 +272,4 @@ impl Fragment<'_> {
     fn question<'q>(&'q self, partitions: &'q [PartitionId]) -> Question<'q> {
         Question { shipment: self.shipment, sql: &self.zoned, partitions, given: &self.given, oldest: self.oldest }
     }
-}
-
-/// How far an earlier answer had read these partitions, if it read all of them.
-fn bounds_of(earlier: &QueryStart, partitions: &[PartitionId]) -> Option<Vec<PartitionBound>> {
-    let bound = |partition: &PartitionId| earlier.answered.iter().find(|it| it.partition == partition.0).copied();
-    partitions.iter().map(bound).collect()
 }

@@ -11,15 +11,15 @@ use raftduck_model::ident::quote;
 use raftduck_model::{Distribution, Feature, LogIndex, PartitionId, StoreId, Table};
 use raftduck_request::answer::ResultError;
 use raftduck_sql::{Destination, SemiJoin, Shipment};
-use raftduck_wire::proto::store::{GivenTable, PartitionBound, QueryStart};
+use raftduck_wire::http::Consistency;
+use raftduck_wire::proto::store::{GivenTable, PartitionBound, Premise, QueryStart};
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout_at};
-use uuid::Uuid;
 
-use super::ShippedStatement;
 use super::states::States;
+use super::{CachedAnswer, ShippedStatement};
 use crate::error::internal;
-use crate::remote::{CachedAnswer, Frame, OpenAnswer, StoreRefusal};
+use crate::remote::{Frame, OpenAnswer, StoreRefusal};
 use crate::{Execution, Snapshot, StatementError, hidden_columns, system_tables};
 
 /// The most bytes of tables that stores are given with one query, so that they fit into one message.
@@ -47,6 +47,8 @@ pub(super) struct Transfer<'a> {
     pub replicated: Option<PartitionId>,
     /// The states that the answers are based on, of rows that several of them read.
     pub states: parking_lot::Mutex<States>,
+    /// The cached answers that are used without a call, and what the stores have to check for them.
+    pub assumed: parking_lot::Mutex<Vec<(Arc<CachedAnswer>, Vec<Premise>)>>,
     /// Locked during an exchange. Stores take part in few at a time, so those of one statement follow each other.
     pub exchanging: Mutex<()>,
 }
@@ -55,8 +57,8 @@ impl<'a> Transfer<'a> {
     /// A transfer without a process.
     pub(super) fn new(work: Execution<'a>, shipped: &'a ShippedStatement<'a>) -> Self {
         let replicated = work.control.view().meta.everywhere.as_ref().map(|partition| partition.id);
-        let (numbers, first_starts, states, exchanging) = Default::default();
-        Self { work, shipped, numbers, process: None, first_starts, replicated, states, exchanging }
+        let (numbers, first_starts, states, assumed, exchanging) = Default::default();
+        Self { work, shipped, numbers, process: None, first_starts, replicated, states, assumed, exchanging }
     }
 
     fn process(&self) -> Result<&'a Mutex<QueryProcess>, StatementError> {
@@ -116,6 +118,25 @@ impl<'a> Transfer<'a> {
     /// Whether all stores are known to keep given tables. Below this level, each has to say so in an answer.
     pub(super) fn all_keep_given(&self) -> bool {
         self.work.control.view().meta.has(Feature::Transactions)
+    }
+
+    /// Whether broadcast tables may be taken from the cache without a call. The queries that read them then check them,
+    /// so they need one snapshot, and have to be sent for all partitions.
+    pub(super) fn may_assume(&self) -> bool {
+        let asked = self.work.asked;
+        matches!(asked.snapshot, Snapshot::At(_))
+            && asked.consistency == Consistency::Linearizable
+            // A transaction may have changed the tables itself, and EXPLAIN ANALYZE is to show all work.
+            && asked.call.transaction.is_none()
+            && !asked.call.meter.is_traced()
+            && self.shipped.tables.iter().all(|sent| !sent.is_everywhere() || sent.inputs.is_empty())
+    }
+
+    /// What a store has to check in these partitions.
+    pub(super) fn premises_in(&self, partitions: &[PartitionId]) -> Vec<Premise> {
+        let assumed = self.assumed.lock();
+        let all = assumed.iter().flat_map(|(_, premises)| premises);
+        all.filter(|premise| partitions.contains(&PartitionId(premise.partition))).cloned().collect()
     }
 
     /// Whether the store is asked for replicated tables.
@@ -227,18 +248,17 @@ impl<'a> Transfer<'a> {
     ) -> Result<Option<CachedAnswer>, StoreRefusal> {
         let asked = self.work.asked;
         let elsewhere = |why| Err(StoreRefusal::Elsewhere { store, partitions: Vec::new(), why });
-        let (changed, is_new) = (opened.start.changed.clone(), !opened.start.unchanged);
-        let mut answer = CachedAnswer { id: Uuid::new_v4(), changed, rows: Vec::new(), count: 0 };
+        let (start, mut received) = (opened.start.clone(), Vec::new());
         let mut frames = opened.frames();
         loop {
             match timeout_at(asked.deadline, frames.next()).await {
                 Err(_) => return Err(StoreRefusal::Final(asked.timeout_error())),
-                Ok(Some(Ok(Frame::Rows(rows)))) => self.take(number, rows, &mut answer.rows).await?,
+                Ok(Some(Ok(Frame::Rows(rows)))) => self.take(number, rows, &mut received).await?,
                 Ok(Some(Ok(Frame::End { rows: count, .. }))) => {
                     if let Some(spread) = self.shipped.spread.filter(|_| number.is_some()) {
                         spread.effort.lock().gathered_rows += count;
                     }
-                    return Ok(is_new.then_some(CachedAnswer { count, ..answer }));
+                    return Ok((!start.unchanged).then(|| CachedAnswer::new(&start, received, count)));
                 }
                 Ok(Some(Err(ResultError::Lost(why)))) => return elsewhere(why),
                 Ok(Some(Err(broken))) => return Err(StoreRefusal::Final(broken.into())),

@@ -101,8 +101,10 @@ impl VisibleWrites {
         let changed: BTreeMap<u32, u64> = changes.map(|append| (append.partition.0, append.index.0)).collect();
         let (stamp, bounds) = (self.stamp().unwrap_or_default(), self.bounds);
         let frames = answer.frames.map(move |mut frame| {
-            if let Some(Frame::Start(QueryStart { answered, changed: last_changes, snapshot, .. })) = &mut frame.frame {
-                *snapshot = stamp.0;
+            if let Some(Frame::Start(QueryStart { answered, applied, changed: last_changes, snapshot, .. })) =
+                &mut frame.frame
+            {
+                (*snapshot, *applied) = (stamp.0, answered.clone());
                 for seen in answered {
                     seen.least_index = seen.least_index.max(bounds.get(&GroupId(seen.partition)).map_or(0, |it| it.0));
                 }

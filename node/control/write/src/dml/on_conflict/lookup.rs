@@ -72,6 +72,7 @@ pub(crate) async fn stored_rows(
                 watched: &[],
                 accepts_cached: false,
                 cached: None,
+                premises: &[],
                 max_rows: None,
                 delivery: None,
                 quarantine: &quarantine,
