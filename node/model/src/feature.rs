@@ -62,6 +62,10 @@ pub enum Feature {
     MaterializedViews,
     /// Stamps, the ledger of transactions, and past tables.
     Transactions,
+    /// Every store keeps broadcast tables under their ids, without saying so first.
+    KeptBroadcastTables,
+    /// [`crate::placement::InitialPlacement::Consecutive`].
+    ConsecutivePlacement,
 }
 
 impl Feature {
@@ -87,7 +91,7 @@ impl Feature {
             | Self::Backups
             | Self::MaterializedViews
             | Self::QueryLog => 8,
-            Self::Transactions => 9,
+            Self::Transactions | Self::KeptBroadcastTables | Self::ConsecutivePlacement => 9,
         }
     }
 

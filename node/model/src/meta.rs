@@ -12,6 +12,7 @@ use uuid::Uuid;
 use crate::catalog::{Catalog, CatalogOp};
 use crate::ids::{ClusterId, Epoch, GroupId, ObjectId, PartitionId, ReplicaId, StoreId};
 use crate::ledger::TxnId;
+use crate::placement::InitialPlacement;
 use crate::stamp::Stamp;
 use crate::table::{Column, Table};
 
@@ -168,6 +169,9 @@ pub enum MetaCommand {
         partitions: u32,
         /// The number of replicas of each partition.
         replication: u32,
+        /// Only the default below [`crate::Feature::ConsecutivePlacement`].
+        #[serde(default, skip_serializing_if = "InitialPlacement::is_default")]
+        placement: InitialPlacement,
     },
     RegisterStore {
         store: StoreId,

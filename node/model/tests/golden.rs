@@ -140,6 +140,7 @@ fn meta_and_its_commands_have_this_json() {
             replicas: vec![Replica { id: ReplicaId(1), store: store(1) }],
             partitions: 1,
             replication: 1,
+            placement: Default::default(),
         },
         MetaCommand::RegisterStore { store: store(2), info: at("b:1") },
         MetaCommand::PartitionCreated { partition: PartitionId(1) },

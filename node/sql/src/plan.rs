@@ -104,6 +104,8 @@ pub struct Shipment {
     pub is_reduced: bool,
     /// Whether it gives the stores the groups of a large table, instead of the rows of a small one.
     pub is_groups: bool,
+    /// Whether the query process gets the rows of a small table, which the statement reads beside a much larger one.
+    pub is_dimension: bool,
     /// An input of which each store needs only a part.
     pub routing: Option<Routing>,
     /// If it is the last shipment, and the statement only sorts its rows: how to do without a query process.
@@ -143,6 +145,7 @@ impl Shipment {
             destination: Destination::Process,
             is_reduced: false,
             is_groups: false,
+            is_dimension: false,
             routing: None,
             merge: None,
         }
@@ -156,7 +159,11 @@ impl Shipment {
 
     /// Whether a gateway keeps its rows for later statements, while their tables do not change.
     pub fn is_cached(&self) -> bool {
-        self.destination == Destination::Stores && !self.is_groups
+        match self.destination {
+            Destination::Stores => !self.is_groups,
+            Destination::Process => self.is_dimension,
+            Destination::Exchange { .. } | Destination::InPlace { .. } => false,
+        }
     }
 
     /// Whether it reads only replicated tables, of which every store has all rows.

@@ -39,7 +39,15 @@ pub(crate) fn catalog() -> Meta {
     let replicas =
         stores.iter().zip(1..).map(|((store, _), id)| Replica { id: ReplicaId(id), store: *store }).collect();
     let cluster = ClusterId(store(9).0);
-    meta.apply(MetaCommand::Bootstrap { cluster, stores, replicas, partitions: 12, replication: 3 }).unwrap();
+    meta.apply(MetaCommand::Bootstrap {
+        cluster,
+        stores,
+        replicas,
+        partitions: 12,
+        replication: 3,
+        placement: Default::default(),
+    })
+    .unwrap();
     for (id, name, columns) in [
         (1, "t", vec!["k TIMESTAMP", "a BIGINT", "b VARCHAR"]),
         (2, "u", vec!["k TIMESTAMP", "c BIGINT"]),

@@ -158,7 +158,14 @@ impl Stores {
             volume.cluster = Some(request.cluster_uuid);
         }
         let BootstrapRequest { cluster_uuid: cluster, partitions, replication, .. } = *request;
-        let command = MetaCommand::Bootstrap { cluster, stores, replicas, partitions, replication };
+        let command = MetaCommand::Bootstrap {
+            cluster,
+            stores,
+            replicas,
+            partitions,
+            replication,
+            placement: Default::default(),
+        };
         self.meta.apply(command).unwrap();
     }
 

@@ -165,6 +165,7 @@ impl Clients {
             replicas: membership.meta.clone(),
             partitions: self.partitions,
             replication: 3,
+            placement: Default::default(),
         };
         self.gateway().command(&bootstrap).await?;
         let (table, quiet) = (self.create(TABLE).await?, self.create(QUIET_TABLE).await?);

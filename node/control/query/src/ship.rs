@@ -25,6 +25,7 @@ use crate::remote::{QuarantineHandle, StoreRefusal, size};
 use crate::{Execution, StatementError};
 
 mod answer_cache;
+mod assumptions;
 mod exchange;
 mod fragment;
 mod hedge;
@@ -137,7 +138,8 @@ impl Execution<'_> {
         self.asked.call.meter.enter(Stage::Run);
         let transfer = Transfer::new(self, shipped);
         let given = transfer.given_for(&sorted, &transfer.fetch_tables(inputs).await?);
-        let answers = transfer.open_sorted(&sorted, &given).await?;
+        let answers = transfer.open_sorted(&sorted, &given).await;
+        let answers = answers.map_err(|refusal| transfer.assumptions.lock().suspect(refusal))?;
         transfer.check_same_state()?;
         let answers = answers.into_iter().map(|answer| answer.pieces(self.asked.deadline));
         let (schema, pieces) = merge::merge(answers.collect::<Result<_, _>>()?, how, self.asked.max_rows)?;

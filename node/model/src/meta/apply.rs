@@ -5,15 +5,15 @@ use std::collections::BTreeSet;
 use crate::ids::{ClusterId, PartitionId, ReplicaId, StoreId, TableId};
 use crate::limits;
 use crate::meta::{Meta, MetaCommand, MetaError, MetaReply, Partition, PartitionState, Replica, StoreInfo};
-use crate::placement::count_groups_on;
+use crate::placement::{InitialPlacement, count_groups_on};
 use crate::table::Table;
 
 impl Meta {
     /// Applies a command. Nothing else changes this state.
     pub fn apply(&mut self, command: MetaCommand) -> Result<MetaReply, MetaError> {
         match command {
-            MetaCommand::Bootstrap { cluster, stores, replicas, partitions, replication } => {
-                self.bootstrap(cluster, stores, replicas, partitions, replication)
+            MetaCommand::Bootstrap { cluster, stores, replicas, partitions, replication, placement } => {
+                self.bootstrap(cluster, stores, replicas, partitions, replication, placement)
             }
             MetaCommand::RegisterStore { store, info } => self.register_store(store, info),
             MetaCommand::DrainStore { store, draining } => self.drain_store(store, draining),
@@ -68,6 +68,7 @@ impl Meta {
         replicas: Vec<Replica>,
         partitions: u32,
         replication: u32,
+        placement: InitialPlacement,
     ) -> Result<MetaReply, MetaError> {
         if let Some(found) = self.cluster {
             return if found == cluster {
@@ -88,11 +89,12 @@ impl Meta {
         self.replication = replication;
         let order: Vec<StoreId> = stores.iter().map(|(id, _)| *id).collect();
         self.stores.extend(stores);
+        let first = |index: u32| placement.first_store(index as usize, partitions as usize, order.len());
         self.partitions = (0..partitions)
             .map(|index| Partition {
                 id: PartitionId(index + 1),
                 replicas: (0..replication)
-                    .map(|copy| self.new_replica(order[(index + copy) as usize % order.len()]))
+                    .map(|copy| self.new_replica(order[(first(index) + copy as usize) % order.len()]))
                     .collect(),
                 state: PartitionState::Creating,
                 change: None,

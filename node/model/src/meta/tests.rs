@@ -29,6 +29,7 @@ fn bootstrap(cluster: u128) -> MetaCommand {
         replicas: (1..=3).map(|number| Replica { id: ReplicaId(number), store: store(number.into()) }).collect(),
         partitions: 4,
         replication: 2,
+        placement: Default::default(),
     }
 }
 

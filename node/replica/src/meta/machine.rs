@@ -207,6 +207,7 @@ mod tests {
                 replicas: vec![Replica { id: ReplicaId(1), store }],
                 partitions: 1,
                 replication: 1,
+                placement: Default::default(),
             },
             MetaCommand::RegisterStore { store, info: StoreInfo { level: LEVEL + 1, ..info } },
             MetaCommand::RaiseLevel { to: LEVEL + 1, at: None },

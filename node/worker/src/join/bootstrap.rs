@@ -8,7 +8,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use raftduck_consensus::InitializeError;
 use raftduck_model::meta::{Meta, MetaCommand, MetaError, Replica, StoreInfo};
-use raftduck_model::{ClusterId, GroupId, ReplicaId, StoreId};
+use raftduck_model::placement::InitialPlacement;
+use raftduck_model::{ClusterId, Feature, GroupId, ReplicaId, StoreId};
 use raftduck_replica::{Member, Membership};
 use raftduck_wire::http::BootstrapRequest;
 use raftduck_wire::proto::store::{IdentifyRequest, JoinRequest};
@@ -67,12 +68,14 @@ pub(crate) async fn bootstrap(worker: &Arc<Worker>, request: BootstrapRequest) -
         (None, Some(member)) => return Err(first_store_lost(&request.stores[0], member)),
         (None, None) => membership(request.cluster_uuid, &stores),
     };
+    let is_consecutive = stores.iter().all(|(_, info)| Feature::ConsecutivePlacement.is_at(info.level));
     let command = MetaCommand::Bootstrap {
         cluster: request.cluster_uuid,
         stores,
         replicas: membership.meta.clone(),
         partitions: request.partitions,
         replication: request.replication,
+        placement: if is_consecutive { InitialPlacement::Consecutive } else { InitialPlacement::RoundRobin },
     };
     if member.is_none() {
         // Check the command before anything is written. Once volumes record this cluster, a wrong list of stores can no

@@ -1,9 +1,4 @@
-//! Caches stores' answers for tables that are given to other stores: these are small, change rarely, and are needed by
-//! many queries.
-//!
-//! Such an answer is used without a call. The stores that are given it check that the table is unchanged in their own
-//! partitions. If it is not, the statement starts again, which costs much more than a call. So for tables that have
-//! changed recently, the store that answered is asked first.
+//! Caches stores' answers for the small tables of a join, which change rarely, and are needed by many queries.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -116,6 +116,7 @@ impl Transfer<'_> {
         let watched = watched.iter().map(hidden_columns::stored_id).collect();
         let (view, zoned) = (self.work.control.view(), self.work.asked.zoned(&sql));
         let oldest = view.meta.partitions.iter().flat_map(|partition| &partition.replicas).map(|one| one.id).min();
+        self.assumptions.lock().note_requested(shipment);
         Ok(Fragment {
             transfer: self,
             shipment,
@@ -155,17 +156,10 @@ impl Transfer<'_> {
 impl Fragment<'_> {
     /// The cached answers of these stores, if all may be used without a call.
     fn assume_cached(&self, stores: &[&(StoreId, Vec<PartitionId>)]) -> Option<Vec<Arc<CachedAnswer>>> {
-        if self.in_place.is_some() || !self.transfer.may_assume() {
-            return None;
-        }
-        let find = |partitions| {
-            let answer = self.transfer.work.statements.store_answers.find(self.question(partitions))?;
-            answer.premises(&self.watched).map(|premises| (answer, premises))
-        };
-        let found: Vec<_> = stores.iter().map(|(_, partitions)| find(partitions)).collect::<Option<_>>()?;
-        let answers = found.iter().map(|(answer, _)| Arc::clone(answer)).collect();
-        self.transfer.assumed.lock().extend(found);
-        Some(answers)
+        let cache = &self.transfer.work.statements.store_answers;
+        let found = stores.iter().map(|(_, partitions)| cache.find(self.question(partitions)));
+        let found = found.collect::<Option<Vec<_>>>().filter(|_| self.in_place.is_none())?;
+        self.transfer.assumptions.lock().assume(&found, &self.watched).map(|()| found)
     }
 
     async fn fetch(
@@ -216,8 +210,9 @@ impl Fragment<'_> {
             }
             None => (self.sql.clone(), self.shipment.reads.clone(), share.partitions.to_vec()),
         };
+        let premises = self.transfer.assumptions.lock().premises_in(&partitions);
         // At its first query, a store makes sure that it knows the current definitions of all tables of the statement.
-        let premises = self.transfer.premises_in(&partitions);
+        // It also needs those of which premises speak.
         for table in self.all.iter().filter(|_| first.is_none() || !premises.is_empty()) {
             if tables.iter().all(|read| read.id != table.id) {
                 tables.push(table.clone());
@@ -246,11 +241,7 @@ impl Fragment<'_> {
             delivery: self.delivery,
             quarantine: shipped.quarantine,
         };
-        let answer = remote::open(*work, query).await.inspect_err(|refusal| {
-            if matches!(refusal, StoreRefusal::PremiseFailed) {
-                self.transfer.assumed.lock().iter().for_each(|(answer, _)| answer.doubt());
-            }
-        })?;
+        let answer = remote::open(*work, query).await?;
         if self.in_place.as_ref().is_some_and(InPlace::is_hashed) && answer.start.build != raftduck_engine::build() {
             return Err(StatementError::Internal(format!("store {store} may hash rows differently")).into());
         }

@@ -11,11 +11,11 @@ use raftduck_model::ident::quote;
 use raftduck_model::{Distribution, Feature, LogIndex, PartitionId, StoreId, Table};
 use raftduck_request::answer::ResultError;
 use raftduck_sql::{Destination, SemiJoin, Shipment};
-use raftduck_wire::http::Consistency;
-use raftduck_wire::proto::store::{GivenTable, PartitionBound, Premise, QueryStart};
+use raftduck_wire::proto::store::{GivenTable, PartitionBound, QueryStart};
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout_at};
 
+use super::assumptions::Assumptions;
 use super::states::States;
 use super::{CachedAnswer, ShippedStatement};
 use crate::error::internal;
@@ -47,8 +47,7 @@ pub(super) struct Transfer<'a> {
     pub replicated: Option<PartitionId>,
     /// The states that the answers are based on, of rows that several of them read.
     pub states: parking_lot::Mutex<States>,
-    /// The cached answers that are used without a call, and what the stores have to check for them.
-    pub assumed: parking_lot::Mutex<Vec<(Arc<CachedAnswer>, Vec<Premise>)>>,
+    pub assumptions: parking_lot::Mutex<Assumptions>,
     /// Locked during an exchange. Stores take part in few at a time, so those of one statement follow each other.
     pub exchanging: Mutex<()>,
 }
@@ -57,8 +56,9 @@ impl<'a> Transfer<'a> {
     /// A transfer without a process.
     pub(super) fn new(work: Execution<'a>, shipped: &'a ShippedStatement<'a>) -> Self {
         let replicated = work.control.view().meta.everywhere.as_ref().map(|partition| partition.id);
-        let (numbers, first_starts, states, assumed, exchanging) = Default::default();
-        Self { work, shipped, numbers, process: None, first_starts, replicated, states, assumed, exchanging }
+        let (numbers, first_starts, states, exchanging) = Default::default();
+        let assumptions = Assumptions::new(work.asked, shipped.tables).into();
+        Self { work, shipped, numbers, process: None, first_starts, replicated, states, assumptions, exchanging }
     }
 
     fn process(&self) -> Result<&'a Mutex<QueryProcess>, StatementError> {
@@ -79,14 +79,16 @@ impl<'a> Transfer<'a> {
                 let met = shipment.semi_joins.iter().map(|meeting| &meeting.table);
                 self.inputs_of(shipment).into_iter().chain(met).all(is_done)
             };
-            let (ready, others): (Vec<_>, Vec<_>) = waiting.into_iter().partition(is_ready);
+            let (mut ready, others): (Vec<_>, Vec<_>) = waiting.into_iter().partition(is_ready);
             waiting = others;
+            // A cached table needs no call if one for another follows.
+            ready.sort_by_key(|shipment| !shipment.is_cached());
             for shipment in ready {
                 let (name, given) = (shipment.table.name.as_str(), self.given_for(shipment, &done));
                 transfers.push(async move { Ok::<_, StoreRefusal>((name, self.fetch_table(shipment, given).await?)) });
             }
             let Some(transferred) = transfers.next().await else { break };
-            let (name, table) = transferred?;
+            let (name, table) = transferred.map_err(|refusal| self.assumptions.lock().suspect(refusal))?;
             done.insert(name, table);
             if done.values().flatten().flat_map(|table| &table.rows).map(Bytes::len).sum::<usize>() > GIVEN_BYTES {
                 return Err(StoreRefusal::TooMuchGiven);
@@ -117,26 +119,7 @@ impl<'a> Transfer<'a> {
 
     /// Whether all stores are known to keep given tables. Below this level, each has to say so in an answer.
     pub(super) fn all_keep_given(&self) -> bool {
-        self.work.control.view().meta.has(Feature::Transactions)
-    }
-
-    /// Whether broadcast tables may be taken from the cache without a call. The queries that read them then check them,
-    /// so they need one snapshot, and have to be sent for all partitions.
-    pub(super) fn may_assume(&self) -> bool {
-        let asked = self.work.asked;
-        matches!(asked.snapshot, Snapshot::At(_))
-            && asked.consistency == Consistency::Linearizable
-            // A transaction may have changed the tables itself, and EXPLAIN ANALYZE is to show all work.
-            && asked.call.transaction.is_none()
-            && !asked.call.meter.is_traced()
-            && self.shipped.tables.iter().all(|sent| !sent.is_everywhere() || sent.inputs.is_empty())
-    }
-
-    /// What a store has to check in these partitions.
-    pub(super) fn premises_in(&self, partitions: &[PartitionId]) -> Vec<Premise> {
-        let assumed = self.assumed.lock();
-        let all = assumed.iter().flat_map(|(_, premises)| premises);
-        all.filter(|premise| partitions.contains(&PartitionId(premise.partition))).cloned().collect()
+        self.work.control.view().meta.has(Feature::KeptBroadcastTables)
     }
 
     /// Whether the store is asked for replicated tables.
@@ -231,11 +214,18 @@ impl<'a> Transfer<'a> {
             return self.exchange(shipment, number, &exchanged, &given).await.map(|()| None);
         }
         let definition = serde_json::to_vec(&shipment.table).map_err(internal)?;
-        let answers = self.ask_stores(shipment, number, &given, None).await?;
+        // Rows that are to be cached are collected first.
+        let answers = self.ask_stores(shipment, number.filter(|_| !shipment.is_cached()), &given, None).await?;
         let rows: Vec<Bytes> = answers.iter().flatten().flat_map(|answer| answer.rows.iter().cloned()).collect();
+        if let Some(number) = number {
+            for rows in &rows {
+                self.send_to_process(number, rows).await?;
+            }
+            return Ok(None);
+        }
         let is_kept = shipment.is_cached() && rows.iter().map(Bytes::len).sum::<usize>() >= MIN_KEPT_BYTES;
         let id = answers.iter().flatten().filter(|_| is_kept).flat_map(|answer| answer.id.into_bytes()).collect();
-        Ok(number.is_none().then(|| GivenTable { table: definition.into(), rows, id }))
+        Ok(Some(GivenTable { table: definition.into(), rows, id }))
     }
 
     /// Receives one store's rows and passes them to the process, which knows their table by `number`. Without a number,
@@ -269,14 +259,7 @@ impl<'a> Transfer<'a> {
 
     async fn take(&self, number: Option<u32>, rows: Bytes, received: &mut Vec<Bytes>) -> Result<(), StoreRefusal> {
         if let Some(number) = number {
-            let mut process = self.process()?.lock().await;
-            let began = Instant::now();
-            process.rows(number, &rows).await.map_err(|error| self.work.asked.process_error(error))?;
-            let Some(spread) = self.shipped.spread else { return Ok(()) };
-            let mut effort = spread.effort.lock();
-            effort.gathered_bytes += rows.len() as u64;
-            effort.process_time += began.elapsed();
-            return if effort.gathered_bytes > spread.max_bytes { Err(StoreRefusal::TooMuchGathered) } else { Ok(()) };
+            return self.send_to_process(number, &rows).await;
         }
         received.push(rows);
         if received.iter().map(Bytes::len).sum::<usize>() > GIVEN_BYTES {
@@ -284,6 +267,17 @@ impl<'a> Transfer<'a> {
         } else {
             Ok(())
         }
+    }
+
+    async fn send_to_process(&self, number: u32, rows: &Bytes) -> Result<(), StoreRefusal> {
+        let mut process = self.process()?.lock().await;
+        let began = Instant::now();
+        process.rows(number, rows).await.map_err(|error| self.work.asked.process_error(error))?;
+        let Some(spread) = self.shipped.spread else { return Ok(()) };
+        let mut effort = spread.effort.lock();
+        effort.gathered_bytes += rows.len() as u64;
+        effort.process_time += began.elapsed();
+        if effort.gathered_bytes > spread.max_bytes { Err(StoreRefusal::TooMuchGathered) } else { Ok(()) }
     }
 }
 

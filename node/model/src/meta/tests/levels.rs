@@ -59,6 +59,7 @@ fn a_new_cluster_is_of_its_oldest_release() {
             replicas: vec![Replica { id: ReplicaId(1), store: store(1) }],
             partitions: 1,
             replication: 1,
+            placement: Default::default(),
         })
         .map(|_| meta.level)
     };

@@ -28,6 +28,7 @@ fn cluster(stores: usize, partitions: u32, copies: u32) -> (Meta, StoreObservati
         replicas: (0..stores.min(3)).map(replica).collect(),
         partitions,
         replication: copies,
+        placement: Default::default(),
     })
     .unwrap();
     for number in 1..=partitions {

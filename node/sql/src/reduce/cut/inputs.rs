@@ -40,12 +40,15 @@ impl Splitter<'_, '_> {
             .iter()
             .map(|table| (lower(table), self.table_refs.unused_name(&format!("{}_given", table.name))))
             .collect();
-        let Needed { mut tables, mut rest } = if self.known.division.in_place {
-            // No rows travel, and DuckDB pushes conditions into its scans by itself.
-            Needed { tables: tables.into_iter().map(|table| (table, None)).collect(), rest: stores.clone() }
-        } else {
-            self.needed(&stores, tables)
+        let is_broadcast = |table: &Table| {
+            destination(&lower(table), table) == Some(Destination::InPlace { column: None })
+                && self.is_filtered_once(&stores, table)
         };
+        let (sent, in_place): (Vec<_>, Vec<_>) =
+            tables.into_iter().partition(|table| !self.known.division.in_place || is_broadcast(table));
+        let Needed { mut tables, mut rest } = self.needed(&stores, sent);
+        // DuckDB pushes conditions into its scans of these by itself.
+        tables.extend(in_place.into_iter().map(|table| (table, None)));
         self.table_refs.for_stores(&mut rest, &names);
         let name = |table: &Table| names.get(&lower(table)).cloned().unwrap_or_default();
         let called = tables.iter().map(|(table, _)| Table { name: name(table), ..Table::clone(table) });
@@ -63,10 +66,14 @@ impl Splitter<'_, '_> {
             let name = name(table);
             let columns = columns.get(&name.to_ascii_lowercase()).cloned().unwrap_or_default();
             let (shipment, query) = self.step(table, columns, pushdown.as_ref())?;
-            let destination = destination(&lower(table), &shipment.table)?;
+            let destination = match destination(&lower(table), &shipment.table)? {
+                Destination::InPlace { .. } if pushdown.is_some() => Destination::Stores,
+                other => other,
+            };
             let sent = Table { name: name.clone(), ..shipment.table };
             let step = (Shipment { table: sent, destination, is_reduced: true, ..shipment }, query);
-            let (shipment, query) = filtered(step, filters.get(&lower(table)).into_iter().flatten(), &everywhere);
+            let filters = filters.get(&lower(table)).filter(|_| !matches!(destination, Destination::InPlace { .. }));
+            let (shipment, query) = filtered(step, filters.into_iter().flatten(), &everywhere);
             let same = find_same_query(self.steps.iter().chain(&inputs.steps), &query, destination).cloned();
             let sent = same.unwrap_or_else(|| {
                 inputs.steps.push((shipment.clone(), query));
@@ -81,6 +88,15 @@ impl Splitter<'_, '_> {
             }
         }
         Some(inputs)
+    }
+
+    /// Whether one store evaluates the conditions on a small table that all could read in place. What they leave is
+    /// cached, while each store would evaluate them in every run.
+    fn is_filtered_once(&self, query: &Tree, table: &Table) -> bool {
+        let bytes = self.bytes_read(query, &BTreeSet::from([lower(table)])).into_values().next();
+        self.known.can_broadcast
+            && bytes.is_some_and(|bytes| bytes <= CHEAP_BYTES)
+            && self.pushdown(query, table).is_some()
     }
 
     /// The semi-joins by which large tables in `given` are filtered with smaller ones that have conditions. By the

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use raftduck_model::ids::TableId;
 use raftduck_model::table::Table;
 
-use super::broadcast::CHEAP_BYTES;
+use super::broadcast::{CHEAP_BYTES, width_of};
 use super::{Needed, Splitter, Step, read_columns};
 use crate::ast::{Modifier, Select};
 use crate::plan::{Destination, SemiJoin, Shipment};
@@ -24,9 +24,20 @@ impl Splitter<'_, '_> {
     /// Adds steps that send what the statement reads from the remaining tables. Returns the statement that runs on
     /// these rows.
     pub(super) fn ship_rest(&mut self, tree: Tree) -> Option<Tree> {
-        let (steps, rest) = self.remaining_steps(tree)?;
+        let (mut steps, rest) = self.remaining_steps(tree)?;
+        steps.iter_mut().for_each(|(sent, _)| sent.is_dimension = self.is_dimension(sent));
         self.steps.extend(steps);
         Some(rest)
+    }
+
+    /// Whether a table's rows are as few as those that are broadcast, and so can be cached like them.
+    fn is_dimension(&self, sent: &Shipment) -> bool {
+        let ([stored], Some(bytes)) = (sent.reads.as_slice(), self.known.bytes.get(&sent.table.id)) else {
+            return false;
+        };
+        self.known.can_broadcast
+            && bytes / width_of(&stored.columns) * width_of(&sent.table.columns) <= CHEAP_BYTES
+            && self.known.bytes.values().any(|other| other / SIMILAR_SIZE_FACTOR > *bytes)
     }
 
     /// The steps that send what the statement reads from the remaining tables, beginning with the smallest table, and

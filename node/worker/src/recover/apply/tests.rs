@@ -38,6 +38,7 @@ fn remaining_volume() -> (tempfile::TempDir, Volume) {
         replicas: meta.clone(),
         partitions: 1,
         replication: 3,
+        placement: Default::default(),
     };
     let created = MetaCommand::PartitionCreated { partition: PartitionId(1) };
     let commands: Vec<Bytes> = [bootstrap, created].iter().map(|command| encode_command(command).unwrap()).collect();

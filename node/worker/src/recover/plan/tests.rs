@@ -20,6 +20,7 @@ fn state() -> Meta {
         replicas: replicas.collect(),
         partitions: 2,
         replication: 3,
+        placement: Default::default(),
     })
     .unwrap();
     for partition in 1..=2 {
