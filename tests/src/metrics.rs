@@ -1,4 +1,4 @@
-//! Reads a worker's `/metrics`, as a scraper does.
+//! Reads a process' `/metrics`, as a scraper does.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,12 @@ pub struct Metrics(String);
 
 impl Metrics {
     pub async fn of(worker: &str) -> Result<Self> {
-        Ok(Self(Client::new(&format!("http://{worker}"), ClientConfig::default())?.metrics().await?))
+        Self::through(&Client::new(&format!("http://{worker}"), ClientConfig::default())?).await
+    }
+
+    /// Those of a gateway need a client with a token.
+    pub async fn through(client: &Client) -> Result<Self> {
+        Ok(Self(client.metrics().await?))
     }
 
     /// The value of one series, given by its name and its labels as they are written.

@@ -52,7 +52,7 @@ pub struct StoreQuery<'a> {
     pub accepts_cached: bool,
     /// The store's earlier answer to the query, if it is cached. If it is still valid, the store sends no rows.
     pub cached: Option<&'a CachedAnswer>,
-    /// On these depend the given tables that no store has confirmed.
+    /// What has to hold for the cached tables that the statement uses without a call.
     pub premises: &'a [Premise],
     pub max_rows: Option<u64>,
     /// The stores that get the rows, instead of this process.
@@ -147,7 +147,7 @@ pub async fn open(work: Execution<'_>, query: StoreQuery<'_>) -> Result<OpenAnsw
     let began = Instant::now();
     let opened = timeout_at(asked.deadline, call(work, query, began)).await;
     let outcome = match &opened {
-        Ok(Ok(_) | Err(StoreRefusal::Final(_))) => "ok",
+        Ok(Ok(_) | Err(StoreRefusal::Final(_) | StoreRefusal::PremiseFailed)) => "ok",
         Ok(Err(_)) => "broken",
         Err(_) => "timeout",
     };
@@ -174,7 +174,8 @@ async fn call(work: Execution<'_>, query: StoreQuery<'_>, began: Instant) -> Res
     } else {
         query.watched.iter().map(|table| table.0).collect()
     };
-    let read_indexes = bounds_of(&asked.read_indexes, query.partitions).filter(|_| query.read_bounds.is_none());
+    let read_indexes = bounds_of(&asked.read_indexes, query.partitions);
+    let read_indexes = read_indexes.filter(|known| !known.is_empty() && query.read_bounds.is_none());
     let request = QueryRequest {
         sql: asked.zoned(query.sql),
         tables: encode_tables(query.tables)?,

@@ -2,6 +2,7 @@
 
 use anyhow::{Context, Result, ensure};
 use raftduck_tests::cluster::{Cluster, ClusterConfig, Role, TIMEOUT};
+use raftduck_tests::metrics::Metrics;
 use raftduck_tests::wait;
 use raftduck_wire::client::Client;
 use raftduck_wire::http::SqlRequest;
@@ -10,6 +11,7 @@ use serde_json::{Value, json};
 use super::{load, queries_with_results};
 
 const JOIN: &str = "SELECT count(*) FROM readings JOIN devices d ON device = d.id WHERE name LIKE 'device%'";
+const QUERY_CALLS: &str = r#"raftduck_store_call_seconds_count{call="query",outcome="ok"}"#;
 
 async fn expect(client: &Client, sql: &str, expected: Value) -> Result<()> {
     let answer = client.query(&SqlRequest::new(sql)).await?;
@@ -31,16 +33,20 @@ async fn three_workers_share_a_query_unless_one_alone_is_better() -> Result<()> 
     let config = ClusterConfig { control_flags: &["--spread-from=0B"], ..ClusterConfig::default() };
     let (mut cluster, client) = Cluster::start_with(config).await?.with_client()?;
     load(&client).await?;
-    wait_for_plan(&client, JOIN, "each store reads all of").await?;
+    let (unfiltered, _) = JOIN.split_once(" WHERE").context("the join has no condition")?;
+    wait_for_plan(&client, unfiltered, "each store reads all of").await?;
+    wait_for_plan(&client, JOIN, "gives every store").await?;
     for (sql, expected, _) in queries_with_results() {
         expect(&client, sql, expected).await?;
     }
     // Stores cache their answers until either table changes.
     expect(&client, JOIN, json!([[6000]])).await?;
+    expect(&client, unfiltered, json!([[6000]])).await?;
     for (change, count) in [("DELETE FROM devices WHERE id = 1", 5850), ("DELETE FROM readings WHERE id = 0", 5849)] {
         client.insert_sql(&SqlRequest::new(change), None).await?;
-        expect(&client, JOIN, json!([[count]])).await?;
-        expect(&client, JOIN, json!([[count]])).await?;
+        for sql in [JOIN, JOIN, unfiltered, unfiltered] {
+            expect(&client, sql, json!([[count]])).await?;
+        }
     }
     let invalid = client.query(&SqlRequest::new("SELECT sum(name::INTEGER) FROM devices")).await;
     let error = invalid.err().context("a name is a number")?.to_string();
@@ -77,10 +83,24 @@ async fn the_fewest_stores_send_a_broadcast_table_and_all_see_its_changes() -> R
         (senders <= 3 && readers > 3).then_some(())
     })
     .await?;
-    for (id, count) in [(1, 5850), (2, 5700), (3, 5550)] {
-        client.insert_sql(&SqlRequest::new(format!("DELETE FROM devices WHERE id = {id}")), None).await?;
-        expect(&client, JOIN, json!([[count]])).await?;
-        expect(&client, JOIN, json!([[count]])).await?;
+    let calls = async || Metrics::through(&client).await.ok()?.value(QUERY_CALLS).ok();
+    for (round, (change, count)) in (1..).zip([
+        ("DELETE FROM devices WHERE id = 1", 5850),
+        ("UPDATE devices SET name = 'spare' WHERE id IN (2, 3, 4)", 5400),
+        ("INSERT INTO devices VALUES (1, 'device again')", 5550),
+        ("TRUNCATE devices", 0),
+    ]) {
+        // A new condition, since the stores are asked first for rows that have just changed.
+        let join = format!("{JOIN} AND name <> '{round}'");
+        wait::until("only the join takes calls", TIMEOUT, async || {
+            let before = calls().await?;
+            client.query(&SqlRequest::new(&join)).await.ok()?;
+            (calls().await? - before <= 5.0).then_some(())
+        })
+        .await?;
+        client.insert_sql(&SqlRequest::new(change), None).await?;
+        expect(&client, &join, json!([[count]])).await?;
+        expect(&client, &join, json!([[count]])).await?;
     }
     Ok(())
 }

@@ -44,6 +44,25 @@ fn stores_with_all_partitions_send_each_other_nothing_and_divide_large_build_sid
 }
 
 #[test]
+fn a_small_table_with_conditions_is_broadcast_even_to_stores_that_have_it() {
+    let sql = "SELECT c, sum(t.k) AS s FROM t JOIN u ON t.a = u.k WHERE c > DATE '2024-01-02' GROUP BY c ORDER BY c";
+    for (mib, expected) in [(1, "broadcast"), (56, "read all")] {
+        assert_eq!(inputs(&cluster(Division { in_place: true, ..Division::default() }, mib), sql), expected);
+    }
+}
+
+#[test]
+fn only_a_small_table_beside_a_large_one_is_cached_for_the_query_process() {
+    let join = "SELECT u.k, c, t.k FROM t FULL JOIN u ON t.a = u.k WHERE random() < 2 ORDER BY ALL";
+    for (mib, expected) in [(1, vec!["u"]), (56, vec![])] {
+        let mut cluster = cluster(Division::default(), mib);
+        cluster.min_exchange_bytes = None;
+        let cached = cluster.reduction(join).tables.into_iter().filter(Shipment::is_cached);
+        assert_eq!(Vec::from_iter(cached.map(|sent| sent.table.name)), expected);
+    }
+}
+
+#[test]
 fn stores_with_all_partitions_group_before_a_join_until_the_groups_are_too_many() {
     let sql = "SELECT u.a, count(t.k) AS n FROM u LEFT JOIN t ON t.a = u.a GROUP BY u.a ORDER BY u.a";
     for (many_groups, expected) in [(false, ""), (true, "exchange key0, exchange a")] {
