@@ -87,7 +87,7 @@ pub struct Statements {
     with_early_results: cache::Cache<Option<String>>,
     texts: cache::Cache<String>,
     defaults: cache::Cache<defaults::EvaluatedTable>,
-    store_answers: cache::Cache<ship::CachedAnswer>,
+    store_answers: cache::Cache<remote::CachedAnswer>,
     sizes: size::TableSizes,
     history: Arc<select::history::History>,
     pub sequences: sequences::Sequences,

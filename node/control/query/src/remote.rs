@@ -18,14 +18,16 @@ use raftduck_wire::proto::store::{
 use tokio::time::{Instant, timeout_at};
 use tonic::Streaming;
 
-use crate::ship::CachedAnswer;
 use crate::{Execution, Snapshot, StatementError, StatementRequest, hidden_columns};
 
+mod answer_cache;
 mod holdings;
 mod quarantine;
 pub(crate) mod size;
 mod snapshot;
 
+pub use answer_cache::CachedAnswer;
+pub(crate) use answer_cache::Question;
 pub use holdings::Holdings;
 pub use quarantine::QuarantineHandle;
 pub(crate) use quarantine::{Permission, Quarantine};

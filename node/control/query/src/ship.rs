@@ -24,7 +24,6 @@ use crate::prepare::{MAX_LIST_TREE_BYTES, PlanCheck, is_reducible};
 use crate::remote::{QuarantineHandle, StoreRefusal, size};
 use crate::{Execution, StatementError};
 
-mod answer_cache;
 mod assumptions;
 mod exchange;
 mod fragment;
@@ -37,7 +36,6 @@ mod slow_reader;
 mod states;
 mod transfer;
 
-pub use answer_cache::CachedAnswer;
 use slow_reader::end_if_unread;
 use transfer::{Transfer, select_all};
 

@@ -12,8 +12,7 @@ use raftduck_sql::{Destination, Shipment};
 use raftduck_wire::http::Consistency;
 use raftduck_wire::proto::store::Premise;
 
-use super::CachedAnswer;
-use crate::remote::StoreRefusal;
+use crate::remote::{CachedAnswer, StoreRefusal};
 use crate::{Snapshot, StatementError, StatementRequest, system_tables};
 
 /// What one attempt at a statement has assumed.

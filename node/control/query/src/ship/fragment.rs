@@ -10,12 +10,11 @@ use raftduck_sql::{Destination, Routing, Shipment, StorePartitions, spread};
 use raftduck_wire::proto::store::{Delivery, GivenTable};
 use tokio::task::spawn_blocking;
 
-use super::answer_cache::{CachedAnswer, Question};
 use super::hedge::Hedge;
 use super::in_place::{InPlace, Share};
 use super::routed::RoutedTable;
 use super::transfer::Transfer;
-use crate::remote::{self, OpenAnswer, StoreQuery, StoreRefusal, bounds_of};
+use crate::remote::{self, CachedAnswer, OpenAnswer, Question, StoreQuery, StoreRefusal, bounds_of};
 use crate::{StatementError, hidden_columns, system_tables};
 
 /// What the calls for one shipment have in common.

@@ -15,11 +15,11 @@ use raftduck_wire::proto::store::{GivenTable, PartitionBound, QueryStart};
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout_at};
 
+use super::ShippedStatement;
 use super::assumptions::Assumptions;
 use super::states::States;
-use super::{CachedAnswer, ShippedStatement};
 use crate::error::internal;
-use crate::remote::{Frame, OpenAnswer, StoreRefusal};
+use crate::remote::{CachedAnswer, Frame, OpenAnswer, StoreRefusal};
 use crate::{Execution, Snapshot, StatementError, hidden_columns, system_tables};
 
 /// The most bytes of tables that stores are given with one query, so that they fit into one message.
