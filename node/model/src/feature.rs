@@ -64,7 +64,7 @@ pub enum Feature {
     Transactions,
     /// Every store keeps broadcast tables under their ids, without saying so first.
     KeptBroadcastTables,
-    /// [`crate::placement::InitialPlacement::Consecutive`].
+    /// [`crate::meta::InitialPlacement::Consecutive`].
     ConsecutivePlacement,
 }
 

@@ -12,7 +12,6 @@ use uuid::Uuid;
 use crate::catalog::{Catalog, CatalogOp};
 use crate::ids::{ClusterId, Epoch, GroupId, ObjectId, PartitionId, ReplicaId, StoreId};
 use crate::ledger::TxnId;
-use crate::placement::InitialPlacement;
 use crate::stamp::Stamp;
 use crate::table::{Column, Table};
 
@@ -21,6 +20,7 @@ mod catalog;
 mod change;
 mod drafts;
 mod excerpt;
+mod initial_placement;
 mod level;
 mod recovery;
 mod requests;
@@ -29,6 +29,7 @@ mod stored;
 mod stores;
 
 pub use drafts::{Draft, DraftAction};
+pub use initial_placement::InitialPlacement;
 pub use level::LEVEL;
 pub use recovery::{RecoveredPartition, Recovery};
 pub use requests::Requests;

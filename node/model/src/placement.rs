@@ -1,9 +1,7 @@
 //! Decides where replicas and leaders should be, with pure functions.
 
-mod initial;
 mod leaders;
 mod plan;
 
-pub use initial::InitialPlacement;
 pub use leaders::{GroupLeader, Transfer, spread_leaders};
 pub use plan::{StoreObservations, count_groups_on, plan};

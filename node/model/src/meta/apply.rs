@@ -4,8 +4,10 @@ use std::collections::BTreeSet;
 
 use crate::ids::{ClusterId, PartitionId, ReplicaId, StoreId, TableId};
 use crate::limits;
-use crate::meta::{Meta, MetaCommand, MetaError, MetaReply, Partition, PartitionState, Replica, StoreInfo};
-use crate::placement::{InitialPlacement, count_groups_on};
+use crate::meta::{
+    InitialPlacement, Meta, MetaCommand, MetaError, MetaReply, Partition, PartitionState, Replica, StoreInfo,
+};
+use crate::placement::count_groups_on;
 use crate::table::Table;
 
 impl Meta {

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use raftduck_consensus::InitializeError;
+use raftduck_model::meta::InitialPlacement;
 use raftduck_model::meta::{Meta, MetaCommand, MetaError, Replica, StoreInfo};
-use raftduck_model::placement::InitialPlacement;
 use raftduck_model::{ClusterId, Feature, GroupId, ReplicaId, StoreId};
 use raftduck_replica::{Member, Membership};
 use raftduck_wire::http::BootstrapRequest;
