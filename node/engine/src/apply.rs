@@ -39,6 +39,7 @@ pub(crate) mod write;
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, mpsc};
+use std::time::Instant;
 
 use duckdb::Connection;
 use raftduck_model::{LogId, LogTime, PartitionId, Table, TableId};
@@ -104,6 +105,8 @@ pub(crate) struct Applier {
     removals: Removals,
     compactor: Compactor,
     cache: BlockCache,
+    /// When entries were last applied.
+    last_drained: Instant,
 }
 
 impl Applier {
@@ -112,8 +115,8 @@ impl Applier {
         let partitions = shared.partitions.all().into_iter().map(|(id, _)| id);
         let replaced = ReplacedValues::new(stale_values, partitions.collect());
         let (removed, removals) = (BTreeSet::new(), Removals::default());
-        let (compactor, cache) = (Compactor::new(), BlockCache::default());
-        Self { connection, catalog, shared, stale_rows: 0, replaced, removed, removals, compactor, cache }
+        let (compactor, cache, last_drained) = (Compactor::new(), BlockCache::default(), Instant::now());
+        Self { connection, catalog, shared, stale_rows: 0, replaced, removed, removals, compactor, cache, last_drained }
     }
 
     /// Runs until a job tells it to stop or the store halts.

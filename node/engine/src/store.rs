@@ -83,6 +83,7 @@ struct Inner {
     slots: Slots,
     exports: Exporter,
     connector: Connector,
+    sizes: size::KnownSizes,
     threads: Mutex<Vec<JoinHandle<()>>>,
 }
 
@@ -143,7 +144,8 @@ impl Store {
             checkpoint::run(&checkpointing, &checkpointer);
         };
         let threads = Mutex::new(vec![start("apply", Box::new(apply))?, start("checkpoint", Box::new(checkpoint))?]);
-        Ok(Self(Arc::new(Inner { shared, folder, jobs, queue, slots, exports, connector, threads })))
+        let sizes = size::KnownSizes::default();
+        Ok(Self(Arc::new(Inner { shared, folder, jobs, queue, slots, exports, connector, sizes, threads })))
     }
 
     /// The partition's state. It is empty if this store has never had the partition.

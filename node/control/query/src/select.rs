@@ -20,9 +20,9 @@ use tokio::time::Instant;
 
 use crate::names::with_named_tables;
 use crate::prepare::{Names, Query};
-use crate::remote::size::{self, MAX_AGE, Size};
+use crate::remote::size::{self, Size};
 use crate::remote::{Holdings, Permission, QuarantineHandle, StoreRefusal};
-use crate::ship::{self, Reduction, ShippedStatement, Spread};
+use crate::ship::{self, Reduction, ShippedStatement, Spread, Validity};
 use crate::{Execution, StatementError, StatementRequest, hidden_columns, system_tables};
 
 mod attempts;
@@ -264,17 +264,17 @@ impl<'a> Execution<'a> {
     ) -> Result<Arc<Reduction>, StatementError> {
         let (version, everywhere, division) = (catalog.catalog_version, all_read_replicated(from), means.division);
         let (reductions, key) = (&self.statements.reductions, self.reduction_key(query, division));
+        let may_exchange = means.exchange && from.len() > 1;
+        let sizes = self.sizes_of(&tables, everywhere, may_exchange).await;
         if means == (Means { division, ..Means::default() })
             && let Some(known) = reductions.get(&key, version)
             && known.everywhere == everywhere
-            && Instant::now() < known.valid_until
+            && known.validity.holds(&sizes)
         {
             return Ok(known);
         }
-        let may_exchange = means.exchange && from.len() > 1;
-        let (sizes, valid_until) = self.sizes_of(&tables, everywhere, may_exchange).await;
         let bytes: BTreeMap<TableId, u64> = sizes.iter().map(|(id, size)| (*id, size.bytes)).collect();
-        let statistics = sizes.into_iter().map(|(id, size)| (id, size.statistics)).collect();
+        let statistics = sizes.iter().map(|(id, size)| (*id, size.statistics.clone())).collect();
         let least = self.control.limits.min_exchange_bytes;
         let least = if division.in_place { least.min(MIN_IN_PLACE_BYTES) } else { least };
         tables.sort_by_key(|shipment| bytes.get(&shipment.table.id).copied().unwrap_or(u64::MAX));
@@ -292,8 +292,8 @@ impl<'a> Execution<'a> {
             };
             ship::reduce(scratch, &sql, tables, &known, max_rows)
         };
-        let reduction = Arc::new(Reduction { valid_until, ..self.scratch(reduce).await?? });
-        if Instant::now() < valid_until && means.exchange && (means.give_groups || is_for_all(self.asked)) {
+        let reduction = Arc::new(Reduction { validity: Validity::Sizes(sizes), ..self.scratch(reduce).await?? });
+        if means.exchange && (means.give_groups || is_for_all(self.asked)) {
             reductions.put(&key, version, reduction.clone());
         }
         Ok(reduction)
@@ -304,36 +304,21 @@ impl<'a> Execution<'a> {
         format!("{division:?} {:?} {}", self.asked.max_rows, without_comments(&query.sql))
     }
 
-    /// The known sizes of tables, and until when they are valid. With `everywhere`, the sizes of replicated
-    /// tables may change, because no store has to be given these tables.
-    async fn sizes_of(
-        self,
-        tables: &[Shipment],
-        everywhere: bool,
-        may_exchange: bool,
-    ) -> (BTreeMap<TableId, Size>, Instant) {
-        let now = Instant::now();
+    /// The known sizes of tables. With `everywhere`, no store has to be given replicated tables, so nothing waits for
+    /// their sizes.
+    async fn sizes_of(self, tables: &[Shipment], everywhere: bool, may_exchange: bool) -> BTreeMap<TableId, Size> {
         // The plan for a single table depends on its size only if stores can exchange its rows.
         if tables.len() < 2 && !may_exchange {
-            return (BTreeMap::new(), now + MAX_AGE);
+            return BTreeMap::new();
         }
-        // Few statements over one table need an exchange, so they do not wait for its size.
-        let patience = if tables.len() < 2 { Duration::ZERO } else { size::patience(self.asked) };
         let sizes = tables.iter().map(async |shipment| {
-            let stored = hidden_columns::stored_id(&shipment.table);
-            let is_there = everywhere && shipment.is_everywhere();
-            let patience = if is_there { Duration::ZERO } else { patience };
-            let size = self.statements.sizes.of(self.control, stored, patience).await;
-            let valid_until = match &size {
-                _ if is_there => now + MAX_AGE,
-                Some(size) if !size.is_new || tables.len() < 2 => size.valid_until,
-                _ => now,
-            };
-            (size.map(|size| (shipment.table.id, size)), valid_until)
+            // Few statements over one table need an exchange.
+            let waits = tables.len() > 1 && !(everywhere && shipment.is_everywhere());
+            let patience = if waits { size::patience(self.asked) } else { Duration::ZERO };
+            let size = self.statements.sizes.of(self.control, hidden_columns::stored_id(&shipment.table), patience);
+            Some((shipment.table.id, size.await?))
         });
-        let sizes = join_all(sizes).await;
-        let valid_until = sizes.iter().map(|(_, until)| *until).fold(now + MAX_AGE, Instant::min);
-        (sizes.into_iter().filter_map(|(size, _)| size).collect(), valid_until)
+        join_all(sizes).await.into_iter().flatten().collect()
     }
 
     /// The cluster as the query sees it.

@@ -1,7 +1,7 @@
 //! Runs statements in a query process of the gateway, on rows that stores send or without any.
 
-use std::collections::HashMap;
 use std::collections::hash_map::Entry;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use futures::{FutureExt, StreamExt, stream};
 use raftduck_cluster::scratch::ScratchError;
 use raftduck_engine::resources::{engine_threads, query_processes};
 use raftduck_engine::{FairQueue, ProcessAnswer, ProcessError, ProcessLimits, QueryProcess, QueuePermit, Scratch};
-use raftduck_model::{Column, Feature, PartitionId, StoreId, Table};
+use raftduck_model::{Column, Feature, PartitionId, StoreId, Table, TableId};
 use raftduck_request::answer::{Answer, Coverage, ResultError, ResultItem, ResultStream};
 use raftduck_request::meter::Stage;
 use raftduck_sql::token::shape;
@@ -21,7 +21,8 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::cache::MemorySize;
 use crate::prepare::{MAX_LIST_TREE_BYTES, PlanCheck, is_reducible};
-use crate::remote::{QuarantineHandle, StoreRefusal, size};
+use crate::remote::size::Size;
+use crate::remote::{QuarantineHandle, StoreRefusal};
 use crate::{Execution, StatementError};
 
 mod assumptions;
@@ -38,6 +39,9 @@ mod transfer;
 
 use slow_reader::end_if_unread;
 use transfer::{Transfer, select_all};
+
+/// How long a statement runs as it is written after its reduction has failed.
+const UNREDUCED_TIME: Duration = Duration::from_secs(600);
 
 /// A query process, and the right to use it.
 pub struct LeasedProcess {
@@ -136,10 +140,17 @@ impl Execution<'_> {
         self.asked.call.meter.enter(Stage::Run);
         let transfer = Transfer::new(self, shipped);
         let given = transfer.given_for(&sorted, &transfer.fetch_tables(inputs).await?);
-        let answers = transfer.open_sorted(&sorted, &given).await;
+        let answers = if transfer.exchanged_inputs(&sorted).is_empty() {
+            transfer.open_sorted(&sorted, &given).await
+        } else {
+            transfer.open_exchanged(&sorted, &given).await
+        };
         let answers = answers.map_err(|refusal| transfer.assumptions.lock().suspect(refusal))?;
         transfer.check_same_state()?;
-        let answers = answers.into_iter().map(|answer| answer.pieces(self.asked.deadline));
+        if let Some((store, _)) = answers.iter().find(|(_, answer)| answer.start.build != raftduck_engine::build()) {
+            return Err(StatementError::Internal(format!("store {store} may make other sort keys")).into());
+        }
+        let answers = answers.into_iter().map(|(_, answer)| answer.pieces(self.asked.deadline));
         let (schema, pieces) = merge::merge(answers.collect::<Result<_, _>>()?, how, self.asked.max_rows)?;
         let pieces = pieces
             .inspect(move |_| {
@@ -278,15 +289,30 @@ pub(crate) struct Reduction {
     pub gathered_groups: GroupEstimate,
     /// See [`Cut::can_divide`].
     pub can_divide: bool,
-    /// When the statement has to be reduced again, as its tables may have grown.
-    pub valid_until: Instant,
+    pub validity: Validity,
+}
+
+/// For how long later runs use a reduction.
+#[derive(Clone, Debug)]
+pub(crate) enum Validity {
+    /// While its tables have these sizes.
+    Sizes(BTreeMap<TableId, Size>),
+    Until(Instant),
+}
+
+impl Validity {
+    pub(crate) fn holds(&self, sizes: &BTreeMap<TableId, Size>) -> bool {
+        match self {
+            Self::Sizes(then) => then == sizes,
+            Self::Until(end) => Instant::now() < *end,
+        }
+    }
 }
 
 impl Reduction {
     /// Keeps the original statement, and has the stores send all rows of its tables.
     pub(crate) fn none(tables: Vec<Shipment>, everywhere: bool, why: Option<String>) -> Self {
         let refused = why.into_iter().collect();
-        let valid_until = Instant::now() + size::MAX_AGE;
         Self {
             tables,
             statement: None,
@@ -296,7 +322,7 @@ impl Reduction {
             gathered_bytes: 0,
             gathered_groups: GroupEstimate::default(),
             can_divide: false,
-            valid_until,
+            validity: Validity::Until(Instant::now() + UNREDUCED_TIME),
         }
     }
 }

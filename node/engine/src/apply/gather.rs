@@ -1,4 +1,5 @@
-//! Takes the waiting entries of all partitions. If no caller waits for them, it waits a moment for more.
+//! Takes the waiting entries of all partitions. If no caller waits for them, transactions keep a distance, so that each
+//! has many entries. An entry after a pause is applied at once: queries read such rows with less work than others.
 
 use std::sync::mpsc;
 use std::time::Instant;
@@ -17,7 +18,7 @@ impl Applier {
         let mut waiting = Vec::new();
         let mut batches = Vec::new();
         let mut job = Some(first);
-        let mut until = Instant::now() + self.shared.options.gather_time;
+        let mut until = self.last_drained + self.shared.options.gather_time;
         while let Some(taken) = job.take() {
             if matches!(taken, Job::Wake) {
                 job = self.next_job(jobs, until);
@@ -39,6 +40,7 @@ impl Applier {
         }
         let begun = Instant::now();
         let applied = self.apply(waiting).and_then(|()| self.prune());
+        self.last_drained = Instant::now();
         if self.or_halt("applying", applied).is_none() {
             return false;
         }

@@ -97,8 +97,14 @@ fn distinct(values: &ArrayRef) -> Result<ArrayRef, ArrowError> {
     // Arrow's sort kernels are compiled without optimization.
     let converter = RowConverter::new(vec![SortField::new(values.data_type().clone())])?;
     let keys = converter.convert_columns(std::slice::from_ref(values))?;
-    let mut sorted: Vec<_> = keys.iter().zip(0..).filter(|(_, row)| values.is_valid(*row as usize)).collect();
+    let keys = keys.iter().map(|key| (prefix(key.data()), key));
+    let mut sorted: Vec<_> = keys.zip(0..).filter(|(_, row)| values.is_valid(*row as usize)).collect();
     sorted.sort_unstable();
     sorted.dedup_by_key(|(key, _)| *key);
     take(values, &UInt64Array::from_iter_values(sorted.into_iter().map(|(_, row)| row)), None)
+}
+
+/// A number that compares as the first bytes of a key do, but several times as fast.
+fn prefix(key: &[u8]) -> u128 {
+    u128::from_be_bytes(std::array::from_fn(|place| key.get(place).copied().unwrap_or(0)))
 }

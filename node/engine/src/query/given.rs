@@ -8,6 +8,7 @@ use raftduck_rows::{arrow_schema, batch};
 use crate::apply::appendable;
 use crate::fault::Fault;
 use crate::query::view::{definition, quoted};
+use crate::transaction;
 
 /// A table that is sent with a query.
 #[derive(Clone, Debug, PartialEq)]
@@ -29,7 +30,7 @@ pub(crate) fn create(
         return Ok(0);
     }
     // If anything fails, the connection is closed, and the transaction with it.
-    connection.execute_batch("BEGIN TRANSACTION")?;
+    transaction::begin(connection)?;
     let mut left = most_bytes;
     for QueryTable { table, rows } in given {
         if !are_wanted() {
@@ -43,7 +44,7 @@ pub(crate) fn create(
         }
         append(connection, table, Some("temp"), rows)?;
     }
-    connection.execute_batch("COMMIT")?;
+    transaction::commit(connection)?;
     Ok(most_bytes - left)
 }
 

@@ -141,7 +141,9 @@ impl QuerySession {
         }
         if self.given != *given || self.given_bytes > memory_bytes {
             // The columns of a prepared statement may be those of other tables with the same names.
-            self.connection.flush_prepared_statement_cache();
+            if !self.given.iter().map(|old| &old.table).eq(given.iter().map(|new| &new.table)) {
+                self.connection.flush_prepared_statement_cache();
+            }
             given::drop_all(&self.connection, &std::mem::take(&mut self.given))?;
             // All stores need the rows in the same order, since sums of floating-point numbers depend on it.
             self.allow_any_order(false)?;

@@ -1,11 +1,12 @@
 //! The size of a table in the store's file, and the numbers of its rows and values.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
 use arrow::array::{AsArray, RecordBatch};
 use arrow::datatypes::Int64Type;
-use raftduck_model::{ColumnId, TableId};
+use parking_lot::Mutex;
+use raftduck_model::{ColumnId, LogIndex, PartitionId, TableId};
 
 use crate::error::QueryError;
 use crate::query::spec::QuerySpec;
@@ -21,46 +22,67 @@ const SEGMENTS_PER_COLUMN: u32 = 4;
 
 /// What the store's file has of a table, in all of its partitions.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct TableCounts {
+pub struct TableSize {
+    /// The size of the blocks that hold its rows, as of the last checkpoint. A block that small tables share counts for
+    /// each of them. That of a large table is estimated from its first rows, so that the time does not grow with it.
+    pub bytes: u64,
     pub rows: u64,
     /// DuckDB's estimates of distinct values, which come from samples and include deleted rows. Columns of some types
     /// have none.
     pub distinct: BTreeMap<ColumnId, u64>,
 }
 
+/// The last entry of each partition that may have changed a table.
+type LastChanges = BTreeMap<PartitionId, LogIndex>;
+
+/// The sizes that were measured after a checkpoint had the table's last changes. Gateways keep asking for them.
+#[derive(Default)]
+pub(super) struct KnownSizes(Mutex<HashMap<TableId, (LastChanges, TableSize)>>);
+
 impl Store {
-    /// The size of the blocks that hold the table's rows in all partitions here, as of the last checkpoint. A block
-    /// that small tables share counts for each of them. Returns 0 if the store does not have the table.
-    ///
-    /// The size of a large table is estimated from its first rows, so that the time does not grow with it.
-    pub async fn table_bytes(&self, table: TableId) -> Result<u64, QueryError> {
-        if self.shared().schemas.stored_version(table).is_none() {
-            return Ok(0);
+    /// The size of a table. It is empty if the store does not have the table.
+    pub async fn table_size(&self, table: TableId) -> Result<TableSize, QueryError> {
+        let (shared, KnownSizes(known)) = (self.shared(), &self.0.sizes);
+        if shared.schemas.stored_version(table).is_none() {
+            return Ok(TableSize::default());
         }
-        let sql = size_query(&format!("store.main.{}", table.physical_name()), SAMPLED_SEGMENTS);
-        let mut answer = self.query(QuerySpec::new(sql, Vec::new(), LONGEST)).await?;
-        let mut bytes = 0;
-        while let Some(batch) = answer.next().await? {
-            let column = batch.columns().first().and_then(|column| column.as_primitive_opt::<Int64Type>());
-            bytes += column.into_iter().flatten().flatten().sum::<i64>();
+        let changes = shared.partitions.last_changes(&[table], shared.partitions.indexes().into_keys());
+        if let Some((_, size)) = known.lock().get(&table).filter(|(then, _)| *then == changes) {
+            return Ok(size.clone());
         }
-        Ok(bytes.unsigned_abs())
+        let is_checkpointed = changes.iter().all(|(partition, changed)| {
+            self.partition(*partition).checkpointed().map_or(0, |last| last.index) >= changed.0
+        });
+        let size = self.measure(&format!("store.main.{}", table.physical_name())).await?;
+        if is_checkpointed {
+            let mut known = known.lock();
+            known.retain(|table, _| shared.schemas.stored_version(*table).is_some());
+            known.insert(table, (changes, size.clone()));
+        }
+        Ok(size)
     }
 
-    pub async fn table_counts(&self, table: TableId) -> Result<TableCounts, QueryError> {
-        let mut counts = TableCounts::default();
-        if self.shared().schemas.stored_version(table).is_none() {
-            return Ok(counts);
-        }
-        let sql = counts_query(&format!("store.main.{}", table.physical_name()));
+    async fn measure(&self, table: &str) -> Result<TableSize, QueryError> {
+        let bytes = self.one_row(size_query(table, SAMPLED_SEGMENTS)).await?.and_then(|row| first_number(&row, 0));
+        let size = TableSize { bytes: bytes.unwrap_or_default(), ..TableSize::default() };
+        let counts = match self.one_row(counts_query(table)).await {
+            Ok(Some(counts)) => counts,
+            // The bytes are of use without the counts.
+            Ok(None) | Err(QueryError::Statement(_)) => return Ok(size),
+            Err(error) => return Err(error),
+        };
+        let distinct = counts.schema_ref().fields().iter().enumerate().filter_map(|(place, field)| {
+            Some((ColumnId(field.name().strip_prefix('c')?.parse().ok()?), first_number(&counts, place)?))
+        });
+        Ok(TableSize { rows: first_number(&counts, 0).unwrap_or_default(), distinct: distinct.collect(), ..size })
+    }
+
+    async fn one_row(&self, sql: String) -> Result<Option<RecordBatch>, QueryError> {
         let mut answer = self.query(QuerySpec::new(sql, Vec::new(), LONGEST)).await?;
-        while let Some(batch) = answer.next().await? {
-            let distinct = batch.schema_ref().fields().iter().enumerate().filter_map(|(place, field)| {
-                Some((ColumnId(field.name().strip_prefix('c')?.parse().ok()?), first_number(&batch, place)?))
-            });
-            counts = TableCounts { rows: first_number(&batch, 0).unwrap_or_default(), distinct: distinct.collect() };
-        }
-        Ok(counts)
+        let row = answer.next().await?;
+        // A session is kept only if its answer was read to the end.
+        while answer.next().await?.is_some() {}
+        Ok(row)
     }
 }
 

@@ -6,6 +6,7 @@ use std::time::Instant;
 use futures::StreamExt;
 use futures::future::ready;
 use futures::stream;
+use raftduck_engine::TableSize;
 use raftduck_model::{StoreId, TableId};
 use raftduck_replica::{Member, Membership, calls};
 use raftduck_wire::proto::peer::Frame;
@@ -190,16 +191,10 @@ impl store_server::Store for StoreService {
     }
 
     async fn table_size(&self, request: Request<TableSizeRequest>) -> Result<Response<TableSizeResponse>, Status> {
-        let (store, TableSizeRequest { table, with_counts }) = (self.store()?, request.into_inner());
-        let unavailable = |error: raftduck_engine::QueryError| Status::unavailable(error.to_string());
-        let mut response = TableSizeResponse::default();
-        // The size is of use without them.
-        if with_counts && let Ok(counts) = store.engine.table_counts(TableId(table)).await {
-            response.rows = counts.rows;
-            response.distinct = counts.distinct.into_iter().map(|(column, count)| (column.0, count)).collect();
-        }
-        response.bytes = store.engine.table_bytes(TableId(table)).await.map_err(unavailable)?;
-        Ok(Response::new(response))
+        let size = self.store()?.engine.table_size(TableId(request.into_inner().table)).await;
+        let TableSize { bytes, rows, distinct } = size.map_err(|error| Status::unavailable(error.to_string()))?;
+        let distinct = distinct.into_iter().map(|(column, count)| (column.0, count)).collect();
+        Ok(Response::new(TableSizeResponse { bytes, rows, distinct }))
     }
 
     async fn meta(&self, request: Request<MetaRequest>) -> Result<Response<MetaResponse>, Status> {

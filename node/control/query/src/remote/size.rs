@@ -23,7 +23,7 @@ use crate::StatementRequest;
 pub async fn table_bytes(control: &Control, table: TableId, patience: Duration) -> Option<u64> {
     let stores: Vec<_> =
         control.view().meta.stores.keys().map(|store| control.stores.client(*store)).collect::<Option<_>>()?;
-    let request = TableSizeRequest { table: table.0, with_counts: false };
+    let request = TableSizeRequest { table: table.0 };
     let answers = join_all(stores.into_iter().map(|store| ask(store, request, patience))).await;
     answers.into_iter().map(|answer| Some(answer?.bytes)).sum()
 }
@@ -61,9 +61,9 @@ const WAIT_FRACTION: u32 = 4;
 const SHORT_WAIT: Duration = Duration::from_millis(300);
 /// How long the call continues for later statements. On a busy store, it waits for other queries.
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
-/// The bounds of how long a size is recent enough for planning: see [`Size::after`].
+/// The bounds of how long a size is recent enough for planning: see [`Estimate::after`].
 const MIN_AGE: Duration = Duration::from_secs(10);
-pub(crate) const MAX_AGE: Duration = Duration::from_secs(600);
+const MAX_AGE: Duration = Duration::from_secs(600);
 /// The assumed size of a table that has no rows in any checkpoint yet. It is small, or new.
 const SMALL_BYTES: u64 = 256 << 10;
 
@@ -78,38 +78,47 @@ pub(crate) struct TableSizes(Arc<Mutex<HashMap<TableId, TableSize>>>);
 /// The last known size of a table.
 #[derive(Default)]
 struct TableSize {
-    size: watch::Sender<Option<Size>>,
+    estimate: watch::Sender<Option<Estimate>>,
     /// When the stores answered last.
     updated: Option<Instant>,
     /// Whether the stores are being asked.
     is_asked: bool,
 }
 
-#[derive(Clone)]
+/// What a plan is based on. It stays the same until the table has grown or shrunk by a quarter.
+#[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Size {
     /// The approximate size on a single volume that has the whole table.
     pub bytes: u64,
     pub statistics: Arc<TableStatistics>,
-    /// Whether the size may soon change.
-    pub is_new: bool,
-    /// When the stores have to be asked again, and plans that depend on the size made again.
-    pub valid_until: Instant,
-    /// The size when it last changed by much, and the time of that.
-    stable: (u64, Instant),
 }
 
-impl Size {
-    /// The size that follows `last`, if the stores report `bytes`.
+#[derive(Clone)]
+struct Estimate {
+    size: Size,
+    /// Since when the table has had about this size.
+    since: Instant,
+    /// Whether no checkpoint has rows of the table, so that its size may soon change.
+    is_new: bool,
+    /// When the stores have to be asked again.
+    valid_until: Instant,
+}
+
+impl Estimate {
+    /// The estimate that follows `last`, if the stores report `bytes`.
     ///
     /// A table may be in the middle of its load, and stores only count what their checkpoints have. So a size is
     /// trusted for half as long as it has been about the same. A large one is trusted for a second per MiB, since more
     /// rows would hardly change a plan.
     fn after(last: Option<&Self>, bytes: u64, statistics: TableStatistics, now: Instant) -> Self {
-        let stable = last.map(|last| last.stable).filter(|(then, _)| then.abs_diff(bytes) <= then / 4);
-        let stable = stable.unwrap_or((bytes, now));
-        let age = ((now - stable.1) / 2).max(Duration::from_secs(bytes >> 20)).clamp(MIN_AGE, MAX_AGE);
-        let statistics = Arc::new(statistics);
-        Self { bytes: bytes.max(SMALL_BYTES), statistics, is_new: bytes == 0, valid_until: now + age, stable }
+        let size = Size { bytes: bytes.max(SMALL_BYTES), statistics: Arc::new(statistics) };
+        let is_near = |old: u64, new: u64| old.abs_diff(new) <= old / 4;
+        let same = last.filter(|Self { size: old, .. }| {
+            is_near(old.bytes, size.bytes) && is_near(old.statistics.rows, size.statistics.rows)
+        });
+        let (size, since) = same.map_or((size, now), |same| (same.size.clone(), same.since));
+        let age = ((now - since) / 2).max(Duration::from_secs(bytes >> 20)).clamp(MIN_AGE, MAX_AGE);
+        Self { size, since, is_new: bytes == 0, valid_until: now + age }
     }
 }
 
@@ -117,27 +126,28 @@ impl TableSizes {
     /// Estimates a table's size from the answers of the connected stores. Returns none if it is not known in time. An
     /// old estimate is still returned, while the stores are asked for a new one for later statements.
     pub(crate) async fn of(&self, control: &Control, table: TableId, patience: Duration) -> Option<Size> {
-        let (known, mut size) = {
+        let (known, mut estimate) = {
             let mut sizes = self.0.lock();
             if sizes.len() >= limits::TABLES && !sizes.contains_key(&table) {
                 sizes.clear();
             }
             let entry = sizes.entry(table).or_default();
-            let known = entry.size.borrow().clone();
-            let is_valid = known.as_ref().is_some_and(|size| !size.is_new && Instant::now() < size.valid_until);
+            let known = entry.estimate.borrow().clone();
+            let is_valid = known.as_ref().is_some_and(|known| !known.is_new && Instant::now() < known.valid_until);
             if !entry.is_asked && !is_valid && entry.updated.is_none_or(|updated| updated.elapsed() >= SHORT_WAIT) {
                 entry.is_asked = true;
                 // This continues for later statements, even if this one does not wait any longer.
                 tokio::spawn(self.clone().update(control.view(), control.stores.clone(), table));
             } else if !entry.is_asked || known.is_some() {
-                return known;
+                return known.map(|known| known.size);
             }
-            (known, entry.size.subscribe())
+            (known, entry.estimate.subscribe())
         };
-        if known.as_ref().is_none_or(|size| size.is_new) {
-            let _ = timeout(if known.is_some() { patience.min(SHORT_WAIT) } else { patience }, size.changed()).await;
+        if known.as_ref().is_none_or(|known| known.is_new) {
+            let _ =
+                timeout(if known.is_some() { patience.min(SHORT_WAIT) } else { patience }, estimate.changed()).await;
         }
-        size.borrow().clone()
+        estimate.borrow().as_ref().map(|estimate| estimate.size.clone())
     }
 
     async fn update(self, view: Arc<ClusterView>, stores: Arc<Stores>, table: TableId) {
@@ -155,7 +165,7 @@ impl TableSizes {
             let statistics = answers().max_by_key(|answer| answer.rows).map(|answer| extrapolate(answer, rows, key));
             let mut sizes = self.0.lock();
             let Some(entry) = sizes.get_mut(&table) else { return };
-            let last = entry.size.borrow().clone();
+            let last = entry.estimate.borrow().clone();
             if is_final {
                 (entry.is_asked, entry.updated) = (false, Some(Instant::now()));
             } else if last.is_some() || bytes.is_none() {
@@ -163,10 +173,11 @@ impl TableSizes {
                 return;
             }
             // This also ends the wait of statements if no store has answered.
-            let size = bytes.zip(statistics).map(|(bytes, it)| Size::after(last.as_ref(), bytes, it, Instant::now()));
-            entry.size.send_replace(size.or(last));
+            let size =
+                bytes.zip(statistics).map(|(bytes, it)| Estimate::after(last.as_ref(), bytes, it, Instant::now()));
+            entry.estimate.send_replace(size.or(last));
         };
-        let request = TableSizeRequest { table: table.0, with_counts: true };
+        let request = TableSizeRequest { table: table.0 };
         let mut calls = asked.map(|store| ask(store, request, CALL_TIMEOUT)).collect();
         let mut answers = first_answers(&mut calls).await;
         if !calls.is_empty() {
@@ -195,11 +206,22 @@ mod tests {
         let (began, mut last) = (Instant::now(), None);
         let mut seconds_valid = |second: u64, mib: u64| {
             let now = began + Duration::from_secs(second);
-            let size = Size::after(last.as_ref(), mib << 20, TableStatistics::default(), now);
+            let size = Estimate::after(last.as_ref(), mib << 20, TableStatistics::default(), now);
             (last.insert(size).valid_until - now).as_secs()
         };
         let answers = [(0, 4), (100, 4), (200, 5), (300, 6), (9_000, 6), (9_600, 90), (9_700, 9_000)];
         assert_eq!(answers.map(|(second, mib)| seconds_valid(second, mib)), [10, 50, 100, 10, 600, 90, 600]);
+    }
+
+    /// Regression: each new answer of the stores had all statements over the table planned again.
+    #[test]
+    fn a_size_stays_the_same_until_bytes_or_rows_differ_by_a_quarter() {
+        let after = |last: Option<&Estimate>, mib: u64, rows: u64| {
+            Estimate::after(last, mib << 20, TableStatistics { rows, ..Default::default() }, Instant::now())
+        };
+        let first = after(None, 100, 1_000);
+        let is_same = |(mib, rows)| after(Some(&first), mib, rows).size == first.size;
+        assert_eq!([(120, 800), (130, 1_000), (100, 700)].map(is_same), [true, false, false]);
     }
 
     #[test]

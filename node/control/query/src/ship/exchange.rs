@@ -13,7 +13,7 @@ use uuid::Uuid;
 use super::transfer::{Transfer, select_all};
 use crate::StatementError;
 use crate::error::internal;
-use crate::remote::{self, StoreQuery, StoreRefusal};
+use crate::remote::{self, OpenAnswer, StoreQuery, StoreRefusal};
 
 /// How long an exchange waits for stores that send no rows. It does not need them.
 const OTHERS_PATIENCE: Duration = Duration::from_millis(500);
@@ -32,16 +32,28 @@ impl Transfer<'_> {
         self.exchanged_inputs(shipment).into_iter().chain([shipment]).flat_map(|sent| &sent.inputs).collect()
     }
 
-    /// Has the stores exchange the rows of `inputs` and run a query on them. The process gets the result, for the table
-    /// that it knows by `number`.
+    /// Has the stores exchange the inputs of a query and run it. The process gets the result, for the table that it
+    /// knows by `number`.
     pub(crate) async fn exchange(
         &self,
         shipment: &Shipment,
         number: Option<u32>,
-        inputs: &[&Shipment],
         given: &[GivenTable],
     ) -> Result<(), StoreRefusal> {
-        let (asked, _turn) = (self.work.asked, self.exchanging.lock().await);
+        let _turn = self.exchanging.lock().await;
+        let receiving = self.open_exchanged(shipment, given).await?.into_iter().map(async |(store, answer)| {
+            self.rows(number, store, answer).await.map_err(|refusal| self.of_receiver(store, refusal))
+        });
+        try_join_all(receiving).await.map(drop)
+    }
+
+    /// Has the stores exchange the inputs of a query and run it. Returns their answers unread.
+    pub(super) async fn open_exchanged(
+        &self,
+        shipment: &Shipment,
+        given: &[GivenTable],
+    ) -> Result<Vec<(StoreId, OpenAnswer)>, StoreRefusal> {
+        let (asked, inputs) = (self.work.asked, self.exchanged_inputs(shipment));
         let sql = shipment.query.clone().unwrap_or_else(|| select_all(shipment));
         let tables = inputs.iter().map(|input| {
             let table = serde_json::to_vec(&input.table)?.into();
@@ -57,7 +69,7 @@ impl Transfer<'_> {
         };
         // All stores have to be ready before any of them sends rows.
         let (stores, opened): (Vec<StoreId>, Vec<_>) = self.open_all(&request).await?.into_iter().unzip();
-        let sending = (0..).zip(inputs).map(async |(table, input)| {
+        let sending = (0..).zip(&inputs).map(async |(table, input)| {
             let column = match input.destination {
                 Destination::Exchange { column } => column.map(|column| column as u32),
                 Destination::Process | Destination::Stores | Destination::InPlace { .. } => None,
@@ -85,18 +97,20 @@ impl Transfer<'_> {
                 delivery: None,
                 quarantine: self.shipped.quarantine,
             };
-            let refused = |refusal: StoreRefusal| match refusal {
-                // The next attempt would try a store without partitions of the statement again.
-                StoreRefusal::Elsewhere { why, .. } if !self.sends_rows(*store) => {
-                    StoreRefusal::Final(StatementError::Resources(why))
-                }
-                refusal => refusal,
-            };
             let first = remote::first_rows(asked, &query, frames, None, Instant::now());
             let first = timeout_at(asked.deadline, first).await.map_err(|_| asked.timeout_error())?;
-            self.rows(number, *store, first.map_err(refused)?).await.map_err(refused)
+            Ok((*store, first.map_err(|refusal| self.of_receiver(*store, refusal))?))
         });
-        try_join(try_join_all(sending), try_join_all(receiving)).await.map(drop)
+        try_join(try_join_all(sending), try_join_all(receiving)).await.map(|(_, answers)| answers)
+    }
+
+    /// Interprets the refusal of a store that has received rows.
+    fn of_receiver(&self, store: StoreId, refusal: StoreRefusal) -> StoreRefusal {
+        match refusal {
+            // The next attempt would try a store without partitions of the statement again.
+            StoreRefusal::Elsewhere { why, .. } if !self.sends_rows(store) => StatementError::Resources(why).into(),
+            refusal => refusal,
+        }
     }
 
     fn sends_rows(&self, store: StoreId) -> bool {

@@ -71,12 +71,12 @@ impl Transfer<'_> {
         Ok(try_join_all(answers).await?.concat())
     }
 
-    /// Asks the stores for rows with sort keys, and returns the answers unread.
+    /// Asks the stores for sorted rows, and returns the answers unread.
     pub(super) async fn open_sorted(
         &self,
         shipment: &Shipment,
         given: &[GivenTable],
-    ) -> Result<Vec<OpenAnswer>, StoreRefusal> {
+    ) -> Result<Vec<(StoreId, OpenAnswer)>, StoreRefusal> {
         let fragment = Fragment { is_sorted: true, ..self.fragment(shipment, given, None).await? };
         let stores = self.stores_for(shipment);
         let (hedge, mut opening) = (Hedge::new(stores.len()), Vec::new());
@@ -86,11 +86,8 @@ impl Transfer<'_> {
         }
         let mut answers = Vec::new();
         for Opened { store, answer, .. } in try_join_all(opening).await?.into_iter().flatten() {
-            if answer.start.build != raftduck_engine::build() {
-                return Err(StatementError::Internal(format!("store {store} may make other sort keys")).into());
-            }
             self.record_states(&fragment.compared, store, &answer.start.answered, &answer.start.changed);
-            answers.push(answer);
+            answers.push((store, answer));
         }
         Ok(answers)
     }

@@ -209,9 +209,8 @@ impl<'a> Transfer<'a> {
             system_tables::send_rows(self.work, self.process()?, &shipment.table, number).await?;
             return Ok(None);
         }
-        let exchanged = self.exchanged_inputs(shipment);
-        if !exchanged.is_empty() {
-            return self.exchange(shipment, number, &exchanged, &given).await.map(|()| None);
+        if !self.exchanged_inputs(shipment).is_empty() {
+            return self.exchange(shipment, number, &given).await.map(|()| None);
         }
         let definition = serde_json::to_vec(&shipment.table).map_err(internal)?;
         // Rows that are to be cached are collected first.

@@ -36,7 +36,7 @@ pub(super) fn sort_on_stores(steps: &[Step], rest: &Tree, describe: &mut Describ
     let number = |value: Option<&Expr>| value.map_or(Some(None), |value| value.number().map(Some));
     let offset = number(limit.and_then(|limit| limit.offset.as_ref()))?.unwrap_or(0);
     let count = number(limit.and_then(|limit| limit.count.as_ref()))?;
-    let is_input = |(input, _): &Step| matches!(input.destination, Destination::Stores | Destination::InPlace { .. });
+    let is_input = |(input, _): &Step| input.destination != Destination::Process;
     // A key ignores collations.
     let has_collation = |tree: &Tree| tree.has(|part| matches!(part.kind, ExprKind::Collate(_)));
     let answers = [Table { distribution: Distribution::Random, ..sent.table.clone() }];
