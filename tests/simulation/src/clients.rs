@@ -19,9 +19,10 @@ use raftduck_wire::rpc;
 use tokio::time::{sleep, timeout};
 use uuid::Uuid;
 
+use crate::bug::InjectedBug;
 use crate::check::Checker;
 use crate::gateway::{COIN_TABLES, Gateway, QUIET_TABLE, TABLE, leader};
-use crate::machine::{InjectedBug, cluster};
+use crate::machine::cluster;
 use crate::random::Random;
 use crate::rows::{FoundRow, encode};
 

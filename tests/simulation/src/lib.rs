@@ -4,6 +4,7 @@
 //! The stores run the product's own code: `raftduck-replica` and all crates below it. Only [`rows`] and [`records`] are
 //! in memory, where a worker has DuckDB and files, and [`network`] replaces TCP.
 
+mod bug;
 mod check;
 mod clients;
 mod clock;
@@ -19,6 +20,6 @@ mod rows;
 mod run;
 mod service;
 
+pub use bug::InjectedBug;
 pub use check::EventCounts;
-pub use machine::InjectedBug;
 pub use run::{Outcome, Settings, run};

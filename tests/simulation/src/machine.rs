@@ -13,6 +13,7 @@ use raftduck_wal::testing::MemDisk;
 use raftduck_wire::credential::Credential;
 use uuid::Uuid;
 
+use crate::bug::InjectedBug;
 use crate::check::Checker;
 use crate::network::PORT;
 use crate::random::Random;
@@ -21,21 +22,6 @@ use crate::rows::MemoryRows;
 
 /// How long each store holds committed entries back before it applies them, unless a caller waits for them.
 const APPLY_DELAYS: [Duration; 3] = [Duration::ZERO, Duration::from_millis(50), Duration::from_secs(2)];
-
-/// A bug that can be injected, to test that the checks find it.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, clap::ValueEnum)]
-pub enum InjectedBug {
-    /// A leader acknowledges a write as soon as it has proposed it.
-    AcknowledgeBeforeQuorum,
-    /// A store loses its idempotency keys when it restarts.
-    ForgetKeys,
-    /// A store now and then loses a row that it has just applied.
-    LoseRow,
-    /// Reads do not ask the leader for the commit index.
-    ReadWithoutIndex,
-    /// Queries do not read the rows of entries that are not applied yet.
-    SkipUnappliedRows,
-}
 
 pub struct Machine {
     pub store: StoreId,

@@ -20,7 +20,7 @@ use tonic::transport::Server;
 use turmoil::net::TcpListener;
 
 use crate::clock;
-use crate::machine::{InjectedBug, Machine, Process, cluster, credential};
+use crate::machine::{Machine, Process, cluster, credential};
 use crate::network::{Connector, PORT, incoming};
 use crate::service::StoreService;
 
@@ -46,11 +46,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Runs until the process is killed.
 pub async fn run(machine: Arc<Machine>, membership: Membership) -> anyhow::Result<()> {
     clock::set_offset(machine.clock.clone());
-    match machine.bug {
-        Some(InjectedBug::ForgetKeys) => machine.rows.forget_keys(),
-        Some(InjectedBug::LoseRow) => machine.rows.lose_rows(),
-        Some(InjectedBug::SkipUnappliedRows) => machine.rows.skip_unapplied_rows(),
-        _ => {}
+    if let Some(bug) = machine.bug {
+        machine.rows.inject(bug);
     }
     let disk = Arc::new(machine.disk.lock().clone());
     let hook = machine.clone();

@@ -24,6 +24,7 @@ pub use self::state::Partition;
 
 use self::partition::MemoryPartition;
 use self::state::Entry;
+use crate::bug::InjectedBug;
 use crate::check::Checker;
 use crate::random::Random;
 
@@ -48,13 +49,7 @@ struct PartitionStates {
     current: BTreeMap<PartitionId, Partition>,
     /// The state at the last checkpoint, to which a crash returns.
     durable: BTreeMap<PartitionId, Partition>,
-    /// Whether a bug was injected that loses keys. Replicas may then differ in their keys, and the checks have to find
-    /// what results from that.
-    loses_keys: bool,
-    /// Whether a bug was injected that loses rows.
-    loses_rows: bool,
-    /// Whether a bug was injected by which queries see only applied rows.
-    skips_unapplied: bool,
+    bug: Option<InjectedBug>,
 }
 
 /// A row is one number.
@@ -119,7 +114,9 @@ impl MemoryRows {
         change: impl FnOnce(&mut Partition) -> io::Result<T>,
     ) -> io::Result<T> {
         let mut partitions = self.partitions.lock();
-        let (with_keys, loses_rows) = (!partitions.loses_keys, partitions.loses_rows);
+        // Replicas that forget keys differ in them. The checks have to find what results from that.
+        let with_keys = partitions.bug != Some(InjectedBug::ForgetKeys);
+        let loses_rows = partitions.bug == Some(InjectedBug::LoseRow);
         let state = partitions.current.entry(partition).or_default();
         let changed = change(state)?;
         if loses_rows && self.random.percent(1) {
@@ -156,21 +153,14 @@ impl MemoryRows {
         partitions.current = partitions.durable.clone();
     }
 
-    /// From now on, loses the newest row now and then.
-    pub fn lose_rows(&self) {
-        self.partitions.lock().loses_rows = true;
-    }
-
-    pub fn skip_unapplied_rows(&self) {
-        self.partitions.lock().skips_unapplied = true;
-    }
-
-    /// Loses all idempotency keys, as a build would that does not store them.
-    pub fn forget_keys(&self) {
+    /// Call it at each start of the store.
+    pub fn inject(&self, bug: InjectedBug) {
         let mut partitions = self.partitions.lock();
-        partitions.loses_keys = true;
-        partitions.current.values_mut().for_each(|partition| partition.keys.clear());
-        partitions.durable = partitions.current.clone();
+        partitions.bug = Some(bug);
+        if bug == InjectedBug::ForgetKeys {
+            partitions.current.values_mut().for_each(|partition| partition.keys.clear());
+            partitions.durable = partitions.current.clone();
+        }
     }
 }
 
@@ -212,8 +202,10 @@ impl raftduck_replica::RowStore for MemoryRows {
     }
 
     fn query(&self, mut statement: Statement) -> BoxFuture<'_, Result<QueryAnswer, QueryError>> {
-        if self.partitions.lock().skips_unapplied {
-            statement.unapplied.clear();
+        match self.partitions.lock().bug {
+            Some(InjectedBug::SkipUnappliedRows) => statement.unapplied.clear(),
+            Some(InjectedBug::ReadOpenWrites) => statement.visibility.hidden.clear(),
+            _ => {}
         }
         Box::pin(async move { Ok(query::query(self, &statement)) })
     }

@@ -15,11 +15,12 @@ use raftduck_txn::HomeRecord;
 use tempfile::TempDir;
 use turmoil::Sim;
 
+use crate::bug::InjectedBug;
 use crate::check::{Checker, EventCounts};
 use crate::clients::Clients;
 use crate::faults::{Faults, MAX_LATENCY};
 use crate::gateway::COIN_TABLES;
-use crate::machine::{InjectedBug, Machine};
+use crate::machine::Machine;
 use crate::random::Random;
 use crate::rows::Partition;
 use crate::{clock, process};

@@ -17,7 +17,8 @@ use raftduck_wire::proto::store::{
 use tonic::codegen::BoxStream;
 use tonic::{Request, Response, Status, Streaming};
 
-use crate::machine::{InjectedBug, Machine};
+use crate::bug::InjectedBug;
+use crate::machine::Machine;
 
 #[derive(Clone)]
 pub struct StoreService {

@@ -64,3 +64,23 @@ fn reads_without_the_commit_index_are_found() {
 fn queries_that_skip_unapplied_rows_are_found() {
     check_is_found("skip-unapplied-rows", 4);
 }
+
+#[test]
+fn queries_that_see_open_transactions_are_found() {
+    check_is_found("read-open-writes", 4);
+}
+
+#[test]
+fn a_snapshot_that_lacks_acknowledged_commits_is_found() {
+    check_is_found("lowest-snapshot", 4);
+}
+
+#[test]
+fn a_commit_with_a_stamp_below_its_writes_is_found() {
+    check_is_found("commit-below-writes", 4);
+}
+
+#[test]
+fn a_rollback_that_leaves_writes_is_found() {
+    check_is_found("partial-rollback", 4);
+}

@@ -12,6 +12,7 @@ use raftduck_wire::proto::store::{Consistency, PartitionBound, QueryRequest};
 use tokio::time::{sleep, timeout};
 
 use super::{Clients, PAUSE, QueryResult, request};
+use crate::bug::InjectedBug;
 use crate::gateway::Gateway;
 use crate::history::{Read, Writes, sum};
 use crate::rows::FoundRow;
@@ -98,7 +99,10 @@ impl Clients {
         };
         let given = match snapshot {
             Snapshot::OfOneStore | Snapshot::Stale => None,
-            Snapshot::Shared => ask(None, true).await?.iter().map(|answer| answer.stamp).max(),
+            Snapshot::Shared => {
+                let stamps = ask(None, true).await?.into_iter().map(|answer| answer.stamp);
+                if self.bug == Some(InjectedBug::LowestSnapshot) { stamps.min() } else { stamps.max() }
+            }
             Snapshot::At(stamp, least) => {
                 acknowledged = least;
                 Some(stamp)

@@ -17,6 +17,7 @@ use tokio::time::{sleep, timeout};
 
 use super::snapshots::Snapshot;
 use super::{Clients, PAUSE, Write};
+use crate::bug::InjectedBug;
 use crate::gateway::Gateway;
 use crate::history::{Coin, Writes, sum};
 use crate::rows::FoundRow;
@@ -189,7 +190,10 @@ impl Transaction<'_> {
         // As in a group commit, other requests may come first.
         let keys = (0..clients.random.below(3)).map(|_| KeyDigest(clients.number().into())).chain([key]);
         let requests = keys.map(|key| KeyedRequest { key, body: BodyDigest(0), rows: 1 }).collect();
-        let call = self.coordinator.lock().commit(requests, self.known_stamp());
+        let mut call = self.coordinator.lock().commit(requests, self.known_stamp());
+        if let (Some(InjectedBug::CommitBelowWrites), Call::Propose { after, .. }) = (clients.bug, &mut call) {
+            *after = Stamp::default();
+        }
         let verdict = self.propose(id.home, &call).await?;
         match verdict {
             Verdict::Committed(_) => clients.check.history().answered(id.number, true),
@@ -286,7 +290,10 @@ impl Transaction<'_> {
     }
 
     async fn roll_back_to(&self, savepoint: Savepoint) -> Option<()> {
-        let calls = self.coordinator.lock().roll_back_to(savepoint);
+        let mut calls = self.coordinator.lock().roll_back_to(savepoint);
+        if self.clients.bug == Some(InjectedBug::PartialRollback) {
+            calls.pop();
+        }
         let verdicts = join_all(calls.iter().map(|(partition, call)| self.propose(*partition, call))).await;
         verdicts.iter().all(|verdict| *verdict == Some(Verdict::Done)).then_some(())
     }
