@@ -36,7 +36,10 @@ pub(crate) async fn run(command: BenchCommand) -> anyhow::Result<()> {
         }
     };
     benchmark.check(&options)?;
-    on_new_cluster(&cluster, identity, async |target, _| benchmark.run(&options, target).await).await
+    on_new_cluster(&cluster, identity, async |target, local| {
+        benchmark.run(&options, target, &mut || local.start_worker(target.workers + 1)).await
+    })
+    .await
 }
 
 async fn scale(options: &ScaleOptions, clusters: &ScaleClusters) -> anyhow::Result<()> {

@@ -14,7 +14,7 @@ use tokio::time::sleep;
 use self::probes::Probe;
 use self::work::Work;
 use crate::measurement::Measurement;
-use crate::{Bench, Target, data, print_goal, small};
+use crate::{AddWorker, Bench, Target, data, print_goal, small};
 
 /// Each kind of work lasts at least so many times `--seconds`, so that it includes several checkpoints.
 const LENGTH: u32 = 4;
@@ -23,7 +23,7 @@ const MAX_P99: Duration = Duration::from_millis(500);
 /// For queries of the table that is being written.
 const MAX_P95: Duration = Duration::from_secs(2);
 
-pub(crate) async fn run(bench: &Bench<'_>, target: &Target) -> anyhow::Result<()> {
+pub(crate) async fn run(bench: &Bench<'_>, target: &Target, add_worker: &mut AddWorker<'_>) -> anyhow::Result<()> {
     print_line!("\nsmall requests beside heavy work on another table, without retries");
     for table in [probes::QUIET, probes::WRITTEN] {
         bench.client.ddl(&data::CREATE.replacen("readings", table, 1)).await.context("CREATE TABLE")?;
@@ -34,6 +34,9 @@ pub(crate) async fn run(bench: &Bench<'_>, target: &Target) -> anyhow::Result<()
 
     let alone = measure(bench, target, Work::Nothing, None).await?;
     for work in Work::HEAVY {
+        if matches!(work, Work::Copy) {
+            add_worker()?;
+        }
         let beside = measure(bench, target, work, Some(&alone)).await?;
         let each = || Probe::ALL.iter().zip(alone.iter().zip(&beside));
         let (own, others): (Vec<_>, Vec<_>) = each().partition(|(probe, _)| **probe == Probe::BusyTable);

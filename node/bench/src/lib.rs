@@ -68,6 +68,9 @@ impl Target {
     }
 }
 
+/// Starts a further worker, which joins the [`Target`].
+pub type AddWorker<'a> = dyn FnMut() -> anyhow::Result<()> + 'a;
+
 /// The benchmarks that share a cluster.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Benchmark {
@@ -95,8 +98,13 @@ impl Benchmark {
     }
 
     /// Measures, and prints the results.
-    pub async fn run(self, options: &BenchOptions, target: &Target) -> anyhow::Result<()> {
-        Bench::new(options, target)?.run(self, target).await
+    pub async fn run(
+        self,
+        options: &BenchOptions,
+        target: &Target,
+        add_worker: &mut AddWorker<'_>,
+    ) -> anyhow::Result<()> {
+        Bench::new(options, target)?.run(self, target, add_worker).await
     }
 }
 
@@ -127,7 +135,7 @@ impl<'a> Bench<'a> {
         })
     }
 
-    async fn run(&self, benchmark: Benchmark, target: &Target) -> anyhow::Result<()> {
+    async fn run(&self, benchmark: Benchmark, target: &Target, add_worker: &mut AddWorker<'_>) -> anyhow::Result<()> {
         let runs = |one| benchmark == one || benchmark == Benchmark::All;
         let workers = target.workers;
         print_line!("{workers} workers, a gateway and one plain DuckDB on the same {} cores\n", self.threads);
@@ -157,7 +165,7 @@ impl<'a> Bench<'a> {
             }
         }
         if benchmark == Benchmark::Mixed {
-            Box::pin(beside::run(self, target)).await?;
+            Box::pin(beside::run(self, target, add_worker)).await?;
         }
         if benchmark == Benchmark::Changes {
             changes::run(self, target, &plain).await?;

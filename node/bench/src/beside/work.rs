@@ -8,7 +8,7 @@ use bytes::Bytes;
 use futures::future::{join_all, try_join_all};
 use raftduck_terminal::encode_ipc;
 use raftduck_wire::client::{Rows, RowsOptions};
-use raftduck_wire::http::{OperationKind, OperationRequest, SqlRequest, media};
+use raftduck_wire::http::{ClusterAnswer, OperationKind, OperationRequest, SqlRequest, media};
 use tokio::time::{sleep, timeout};
 use uuid::Uuid;
 
@@ -20,6 +20,8 @@ const LOADERS: usize = 3;
 /// The number of different batches, which the loaders send again and again.
 const BODIES: u64 = 16;
 const HEAVY_QUERIES: usize = 4;
+const COPY_TIMEOUT: Duration = Duration::from_secs(600);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 #[derive(Clone, Copy)]
 pub(super) enum Work {
@@ -30,11 +32,13 @@ pub(super) enum Work {
     Backup,
     Update,
     Delete,
+    /// A further worker gets its share of the replicas.
+    Copy,
 }
 
 impl Work {
-    pub(super) const HEAVY: [Self; 6] =
-        [Self::Load, Self::Compaction, Self::HeavyQueries, Self::Backup, Self::Update, Self::Delete];
+    pub(super) const HEAVY: [Self; 7] =
+        [Self::Load, Self::Compaction, Self::HeavyQueries, Self::Backup, Self::Update, Self::Delete, Self::Copy];
 
     /// Returns what was done. Work that has no end of its own stops after `time`.
     pub(super) async fn run(self, bench: &Bench<'_>, target: &Target, time: Duration) -> anyhow::Result<String> {
@@ -67,6 +71,10 @@ impl Work {
             }
             Self::Update => change("an UPDATE", format!("UPDATE {TABLE} SET c3 = c3 + 1 WHERE c1 % 10 = 0")).await?,
             Self::Delete => change("a DELETE", format!("DELETE FROM {TABLE} WHERE c1 % 2 = 0")).await?,
+            Self::Copy => {
+                let copied = timeout(COPY_TIMEOUT, wait_for_copies(bench, target)).await;
+                format!("beside the copy of {} replicas", copied.context("the new worker has not got its share")??)
+            }
         };
         Ok(format!("{done}, {:.1} s", began.elapsed().as_secs_f64()))
     }
@@ -104,6 +112,20 @@ async fn load(bench: &Bench<'_>, time: Duration) -> anyhow::Result<String> {
         rates.join(" + "),
         refused.get()
     ))
+}
+
+/// Waits until a worker has joined and has its share. Returns the number of replicas in a share.
+async fn wait_for_copies(bench: &Bench<'_>, target: &Target) -> anyhow::Result<usize> {
+    let workers = usize::from(target.workers) + 1;
+    loop {
+        let ClusterAnswer { stores, partitions, .. } = bench.client.cluster().await?;
+        let share = partitions.iter().map(|partition| partition.replicas.len()).sum::<usize>() / workers;
+        let filled = stores.iter().filter(|store| store.groups as usize >= share).count();
+        if filled == workers && partitions.iter().all(|partition| partition.change.is_none()) {
+            return Ok(share);
+        }
+        sleep(POLL_INTERVAL).await;
+    }
 }
 
 async fn query_heavily(bench: &Bench<'_>) {
