@@ -211,11 +211,17 @@ impl Group {
         self.0.log.promised().map(|leader| (leader.term, ReplicaId(leader.node_id)))
     }
 
+    /// Tells the followers the commit index now, for a read that waits there. Otherwise they get it with later entries or
+    /// a heartbeat.
+    pub fn announce_commit_index(&self) {
+        self.0.reads.request_commit_index();
+    }
+
     /// What this replica knows as the leader, without asking the others whether it still leads. None if it does not
     /// lead, or if its group is changing from one set of voters to another.
     pub fn leader_state(&self) -> BoxFuture<'_, Option<LeaderState>> {
         Box::pin(async move {
-            self.0.reads.request_commit_index();
+            self.announce_commit_index();
             let own = self.0.replica.0;
             let lead = self.state(move |state| {
                 let vote = state.vote_ref();

@@ -103,7 +103,12 @@ impl Leader<'_> {
         let rows = self.rows;
         let (least, reply) = match call {
             Call::Propose { op, after } => return self.propose(op, after).await.map(Reply::Verdict),
-            Call::Close(stamp) => return self.close(stamp).await.map(Reply::Closed),
+            Call::Close(stamp) => {
+                let index = self.close(stamp).await?;
+                // The reader's replica needs this entry, which may be later than its read index.
+                self.local.group.announce_commit_index();
+                return Ok(Reply::Closed(index));
+            }
             Call::Newest => {
                 let (least, newest) = (self.catch_up().await?, rows.with_ledger(|ledger| ledger.newest_commit()));
                 // A lower snapshot closes no partition, so it could gain writes that have no stamp yet.
