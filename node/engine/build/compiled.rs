@@ -53,7 +53,7 @@ pub(crate) fn library(out: &Path, target: &str) -> Result<Library> {
     let folder = project.join("lib");
     fs::create_dir_all(&folder).context("making a folder")?;
     link_shared_library(&archive_folder(&project.join("target").join(target).join("release/build"))?, &folder, target)?;
-    Ok(Library { folder, version: VERSION })
+    Ok(Library { folder, version: VERSION, is_wrapped: false })
 }
 
 /// The folder in which `libduckdb-sys` left its archives.

@@ -33,12 +33,15 @@ const VERSION: &str = "RAFTDUCK_DUCKDB_VERSION";
 struct Library {
     folder: PathBuf,
     version: &'static str,
+    /// Whether `wait_for_task.c` was written for it.
+    is_wrapped: bool,
 }
 
 fn main() -> Result<()> {
     println!("cargo::rerun-if-changed=build");
     println!("cargo::rerun-if-env-changed=DUCKDB_LIB_DIR");
     println!("cargo::rerun-if-env-changed=RAFTDUCK_DUCKDB");
+    println!("cargo::rustc-check-cfg=cfg(wrapped_executor)");
     // The whole archive: only DuckDB's library refers to it, so a linker would leave it out.
     cc::Build::new().file("build/jemalloc.c").link_lib_modifier("+whole-archive").try_compile("raftduck_jemalloc")?;
     if let Some(folder) = env::var_os("DUCKDB_LIB_DIR") {
@@ -48,7 +51,7 @@ fn main() -> Result<()> {
     }
     let out = PathBuf::from(env::var_os("OUT_DIR").context("cargo gives no OUT_DIR")?);
     let target = env::var("TARGET").context("cargo gives no TARGET")?;
-    let Library { folder, version } = match env::var("RAFTDUCK_DUCKDB").as_deref() {
+    let Library { folder, version, is_wrapped } = match env::var("RAFTDUCK_DUCKDB").as_deref() {
         Ok("compiled") => compiled::library(&out, &target)?,
         Ok("released") => released::library(&out, &target).map_err(|reasons| {
             anyhow::anyhow!(
@@ -69,6 +72,13 @@ fn main() -> Result<()> {
             }
         },
     };
+    if is_wrapped {
+        println!("cargo::rustc-cfg=wrapped_executor");
+        let mut wrapper = cc::Build::new();
+        // DuckDB's exceptions pass through it.
+        wrapper.file("build/wait_for_task.c").flag("-fexceptions");
+        wrapper.link_lib_modifier("+whole-archive").try_compile("raftduck_wait_for_task")?;
+    }
     println!("cargo::rustc-link-search=native={}", folder.display());
     println!("cargo::metadata={FOLDER}={}", folder.display());
     println!("cargo::rustc-env={VERSION}={version}");

@@ -64,9 +64,9 @@ pub(crate) fn library(out: &Path, target: &str) -> Result<Library, String> {
     let Some(platform) = PLATFORMS.iter().find(|platform| platform.target == target) else {
         return Err(format!("there is none for {target}"));
     };
-    let pypi = from_pypi(platform, out).map(|folder| Library { folder, version: "2.0.1" });
+    let pypi = from_pypi(platform, out).map(|folder| Library { folder, version: "2.0.1", is_wrapped: true });
     pypi.or_else(|pypi| match from_maven(platform, out) {
-        Ok(folder) => Ok(Library { folder, version: "2.0.0" }),
+        Ok(folder) => Ok(Library { folder, version: "2.0.0", is_wrapped: false }),
         Err(maven) => Err(format!("PyPI: {pypi:#}; Maven: {maven:#}")),
     })
 }

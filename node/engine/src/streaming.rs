@@ -4,6 +4,8 @@
 //! tasks (`BufferedData::ReplenishBuffer`). The API for pending results returns in between, but the `duckdb` crate
 //! neither offers it nor gives its handles away. The linker prefers this definition to that in the shared library, so
 //! `Statement::stream_arrow` calls it, and returns when the first rows are ready.
+//!
+//! On Linux, `build/wait_for_task.c` also ends the spinning of later fetches.
 
 use std::time::{Duration, Instant};
 use std::{ptr, thread};
@@ -65,6 +67,26 @@ mod tests {
     fn a_query_runs_up_to_its_first_rows_before_it_is_streamed() {
         let error = count_rows("SELECT error('late') FROM (SELECT sum(range) AS n FROM range(9000)) WHERE n > 0");
         assert!(error.unwrap_err().to_string().contains("late"));
+    }
+
+    /// The library's calls reach the wrapper only if the program exports it.
+    #[cfg(wrapped_executor)]
+    #[test]
+    fn a_reader_sleeps_while_another_thread_has_the_last_task() {
+        use rustix::time::{ClockId, clock_gettime};
+
+        let connection = Connection::open_in_memory().unwrap();
+        connection.execute_batch("SET threads = 2; SET preserve_insertion_order = false").unwrap();
+        let used = || std::time::Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap();
+        // The first vector opens the stream, and the next one has a row that takes no processor.
+        let sql = "SELECT CASE WHEN range = 3000 THEN sleep_ms(range // 10) END FROM range(4096)";
+        let mut statement = connection.prepare(sql).unwrap();
+        let batches = statement.stream_arrow([]).unwrap();
+        // Leaves the task to the other thread.
+        std::thread::sleep(std::time::Duration::from_millis(50));
+        let before = used();
+        assert_eq!(batches.map(|batch| batch.unwrap().num_rows()).sum::<usize>(), 4096);
+        assert!((used() - before).as_millis() < 50, "{:?}", used() - before);
     }
 
     #[test]
