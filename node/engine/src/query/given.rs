@@ -7,7 +7,7 @@ use raftduck_rows::{arrow_schema, batch};
 
 use crate::apply::appendable;
 use crate::fault::Fault;
-use crate::query::view::{definition, quoted};
+use crate::query::view::definition;
 use crate::transaction;
 
 /// A table that is sent with a query.
@@ -18,43 +18,33 @@ pub struct QueryTable {
     pub rows: Vec<Bytes>,
 }
 
-/// Creates the tables on a connection that has no transaction, and returns their size in bytes. Fails if they take more
-/// than `most_bytes`, or once `are_wanted` returns false.
-pub(crate) fn create(
-    connection: &Connection,
-    given: &[QueryTable],
-    most_bytes: u64,
-    are_wanted: &dyn Fn() -> bool,
-) -> Result<u64, Fault> {
-    if given.is_empty() {
-        return Ok(0);
+/// The size of the tables. Fails if it is more than `most_bytes`.
+pub(crate) fn bytes_within(given: &[QueryTable], most_bytes: u64) -> Result<u64, Fault> {
+    let mut left = most_bytes;
+    for rows in given.iter().flat_map(|given| &given.rows) {
+        let bytes = batch::unpacked_bytes(rows).map_err(|error| Fault::Storage(error.to_string()))?;
+        let beyond = || Fault::Memory(format!("the tables that come with it take more than {most_bytes} bytes"));
+        left = left.checked_sub(bytes as u64).ok_or_else(beyond)?;
     }
+    Ok(most_bytes - left)
+}
+
+/// Creates or replaces the tables on a connection that has no transaction. Fails once `are_wanted` returns false.
+pub(crate) fn replace(
+    connection: &Connection,
+    given: &[&QueryTable],
+    are_wanted: &dyn Fn() -> bool,
+) -> Result<(), Fault> {
     // If anything fails, the connection is closed, and the transaction with it.
     transaction::begin(connection)?;
-    let mut left = most_bytes;
     for QueryTable { table, rows } in given {
         if !are_wanted() {
             return Err(Fault::Interrupted);
         }
-        connection.execute_batch(&format!("CREATE TEMP TABLE {}", definition(table)))?;
-        for rows in rows {
-            let bytes = batch::unpacked_bytes(rows).map_err(|error| Fault::Storage(error.to_string()))?;
-            let beyond = || Fault::Memory(format!("the tables that come with it take more than {most_bytes} bytes"));
-            left = left.checked_sub(bytes as u64).ok_or_else(beyond)?;
-        }
+        connection.execute_batch(&format!("CREATE OR REPLACE TEMP TABLE {}", definition(table)))?;
         append(connection, table, Some("temp"), rows)?;
     }
-    transaction::commit(connection)?;
-    Ok(most_bytes - left)
-}
-
-pub(crate) fn drop_all(connection: &Connection, given: &[QueryTable]) -> Result<(), Fault> {
-    if given.is_empty() {
-        return Ok(());
-    }
-    let drop = |given: &QueryTable| format!("DROP TABLE temp.main.{}", quoted(&given.table.name));
-    let drops: Vec<String> = given.iter().map(drop).collect();
-    Ok(connection.execute_batch(&drops.join("; "))?)
+    transaction::commit(connection)
 }
 
 /// Appends rows to a table of `database`, or of the connection's default database.

@@ -139,16 +139,13 @@ impl QuerySession {
             self.connection.execute_batch(&format!("SET operator_memory_limit = '{memory_bytes}B'"))?;
             self.memory_bytes = memory_bytes;
         }
-        if self.given != *given || self.given_bytes > memory_bytes {
-            // The columns of a prepared statement may be those of other tables with the same names.
-            if !self.given.iter().map(|old| &old.table).eq(given.iter().map(|new| &new.table)) {
-                self.connection.flush_prepared_statement_cache();
-            }
-            given::drop_all(&self.connection, &std::mem::take(&mut self.given))?;
+        let changed: Vec<&QueryTable> = given.iter().filter(|table| !self.given.contains(table)).collect();
+        self.given_bytes = given::bytes_within(given, memory_bytes)?;
+        if !changed.is_empty() {
             // All stores need the rows in the same order, since sums of floating-point numbers depend on it.
             self.allow_any_order(false)?;
-            self.given_bytes = given::create(&self.connection, given, memory_bytes, &|| query.ended().is_none())?;
-            self.given = given.clone();
+            given::replace(&self.connection, &changed, &|| query.ended().is_none())?;
+            self.given.clone_from(given);
         }
         self.allow_any_order(spec.in_any_order)?;
         self.zone.follow(&self.connection, &spec.sql)?;
@@ -183,8 +180,8 @@ impl IdleSessions {
         Self { idle: Mutex::default(), most, memory_bytes }
     }
 
-    /// Returns a session with these views: preferably an idle one that has the tables in `given` too, else any idle
-    /// one, else a new one.
+    /// Returns a session with these views, whose given tables have the same definitions, and preferably the same rows.
+    /// Another one would lose its prepared statements, and its own query would have to create its tables again.
     pub(crate) fn take(
         &self,
         connector: &Connector,
@@ -193,8 +190,11 @@ impl IdleSessions {
     ) -> Result<QuerySession, Fault> {
         let kept = {
             let mut idle = self.idle.lock();
-            let place = idle.iter().rposition(|session| session.views == *views && session.given == given);
-            place.or_else(|| idle.iter().rposition(|session| session.views == *views)).map(|place| idle.remove(place))
+            let fits = |session: &QuerySession| {
+                session.views == *views && session.given.iter().map(|it| &it.table).eq(given.iter().map(|it| &it.table))
+            };
+            let place = idle.iter().rposition(|session| fits(session) && session.given == given);
+            place.or_else(|| idle.iter().rposition(fits)).map(|place| idle.remove(place))
         };
         kept.map_or_else(|| QuerySession::open(connector, views), Ok)
     }

@@ -16,8 +16,11 @@ use crate::query::running::RunningQueries;
 use crate::query::session::IdleSessions;
 use crate::store::options::StoreOptions;
 
-/// Idle sessions that are kept for each query that may run: one statement of a gateway reads several tables.
-const SESSIONS_PER_QUERY: usize = 4;
+/// An idle session is kept for each so many bytes of DuckDB's memory, within these bounds. Each part of a join needs its
+/// own, and a dashboard has many joins.
+const MEMORY_PER_SESSION: u64 = 16 << 20;
+const MIN_SESSIONS: u64 = 16;
+const MAX_SESSIONS: u64 = 64;
 
 /// How often a waiting query checks whether a running one has a reader that stopped reading.
 const UNREAD_CHECK_INTERVAL: Duration = Duration::from_millis(500);
@@ -59,7 +62,7 @@ impl Slot {
 impl Slots {
     pub(crate) fn new(options: &StoreOptions) -> io::Result<Self> {
         let unread_bytes = (options.memory_bytes / UNREAD_FRACTION).min(MAX_UNREAD_BYTES) as usize;
-        let sessions = SESSIONS_PER_QUERY * options.concurrent_queries;
+        let sessions = (options.memory_bytes / MEMORY_PER_SESSION).clamp(MIN_SESSIONS, MAX_SESSIONS) as usize;
         let slots = options.slots();
         Ok(Self {
             queue: FairQueue::bounded(slots, slots - options.concurrent_queries, options.waiting_queries),

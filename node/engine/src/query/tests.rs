@@ -212,6 +212,26 @@ async fn a_session_keeps_the_order_of_rows_unless_its_query_allows_any() {
     }
 }
 
+/// Regression: the parts of one join took each other's session, and created their tables again in each run.
+#[tokio::test]
+async fn a_session_is_kept_for_each_set_of_given_tables_and_gets_their_new_rows() {
+    let (_folder, store) = fresh(|_| {});
+    let sessions = IdleSessions::new(4, 64 << 20);
+    for (name, value, idle) in [("a", 1, 1), ("b", 2, 2), ("a", 1, 2), ("a", 3, 2)] {
+        let given = Table { name: name.into(), ..table() };
+        let rows = RecordBatch::try_new(arrow_schema::of_answer(&given), vec![Arc::new(Int64Array::from(vec![value]))]);
+        let query_tables = vec![given::QueryTable { table: given, rows: vec![batch::encode(&rows.unwrap()).unwrap()] }];
+        let spec = QuerySpec { query_tables, ..QuerySpec::new("", vec![table()], Duration::from_secs(60)) };
+        let query = store.shared().running.register(Instant::now() + spec.timeout);
+        let session =
+            begin::begin(store.shared(), store.connector(), &sessions, &query.0, &spec, None).unwrap().session;
+        let sql = format!("SELECT sum(k)::BIGINT FROM {name}");
+        assert_eq!(session.connection.prepare_cached(&sql).unwrap().query_row([], |row| row.get(0)), Ok(value));
+        sessions.put(session);
+        assert_eq!(sessions.idle(), idle, "{name} {value}");
+    }
+}
+
 #[test]
 fn rows_of_other_partitions_are_left_out_within_the_scan() {
     let connection = Connection::open_in_memory().unwrap();
