@@ -9,6 +9,7 @@ mod flush;
 mod partition;
 mod sort;
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::mem::take;
 use std::ops::Range;
@@ -46,6 +47,7 @@ struct State {
     /// While a checkpoint waits for the buffer to be empty: the bytes that it may have. They only decrease.
     drain_limit: Option<usize>,
     flushed: Vec<Flushed>,
+    last_flushed: Option<(TableId, PartitionId)>,
 }
 
 struct TableBuffer {
@@ -142,7 +144,7 @@ impl WriteBuffer {
     }
 
     pub(crate) fn has(&self, scope: Scope, limits: RunLimits) -> bool {
-        self.0.lock().largest(scope, limits).is_some()
+        self.0.lock().next_to_flush(scope, limits).is_some()
     }
 
     /// The flushes since the last call, oldest first.
@@ -158,6 +160,7 @@ impl WriteBuffer {
         }
         table.partitions.retain(|_, buffer| buffer.rows > 0);
         state.tables.retain(|_, table| !table.partitions.is_empty());
+        state.last_flushed = Some((flushed.table, flushed.part));
         state.flushed.push(flushed);
     }
 }
@@ -174,8 +177,9 @@ impl State {
     }
 
     /// Flushing the largest first makes partitions fill at different times, and their runs twice as long as the
-    /// buffer's share for each.
-    fn largest(&self, scope: Scope, limits: RunLimits) -> Option<(&Arc<Table>, PartitionId, &PartitionBuffer)> {
+    /// buffer's share for each. Remainders follow in the order of their partitions: DuckDB merges them into shared row
+    /// groups, which a scan of other partitions can then skip.
+    fn next_to_flush(&self, scope: Scope, limits: RunLimits) -> Option<(&Arc<Table>, PartitionId, &PartitionBuffer)> {
         let bytes = self.bytes();
         let within = self.partitions().filter(|(definition, part, buffer)| match scope {
             Scope::All => true,
@@ -185,6 +189,10 @@ impl State {
             Scope::Complete => buffer.next_run(limits).is_complete,
             Scope::Above(budget) => bytes > budget,
         });
-        within.max_by_key(|(_, _, buffer)| buffer.bytes)
+        within.max_by_key(|(definition, part, buffer)| {
+            let is_remainder = buffer.rows < limits.group_rows && !matches!(scope, Scope::Above(_) | Scope::Complete);
+            let place = Some((definition.id, *part));
+            ((!is_remainder).then_some(buffer.bytes), place > self.last_flushed, Reverse(place))
+        })
     }
 }

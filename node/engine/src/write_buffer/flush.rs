@@ -47,7 +47,7 @@ impl Shared {
         Ok(())
     }
 
-    /// Flushes the next run of the largest partition in the scope. Returns false if there is none.
+    /// Flushes the next run in the scope. Returns false if there is none.
     ///
     /// # Errors
     /// [`Fault::Memory`] if it can be tried again. After other faults, the store has halted.
@@ -74,7 +74,7 @@ impl Shared {
 
     fn front(&self, scope: Scope) -> Option<Front> {
         let (limits, state) = (self.run_limits(), self.buffer.0.lock());
-        let (definition, part, buffer) = state.largest(scope, limits)?;
+        let (definition, part, buffer) = state.next_to_flush(scope, limits)?;
         let (definition, run, follows_run) = (Arc::clone(definition), buffer.next_run(limits), buffer.follows_run);
         Some(Front {
             definition,

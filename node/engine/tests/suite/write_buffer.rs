@@ -70,6 +70,24 @@ async fn a_load_is_written_once_in_sorted_row_groups_of_one_partition() {
 }
 
 #[tokio::test]
+async fn the_last_rows_of_a_load_lie_in_the_order_of_their_partitions() {
+    let (_folder, store) = fresh();
+    store.set_sort_keys([(events().id, Vec::new())].into());
+    for partition in 1..=5 {
+        apply(&store, partition, 1, set_schema(&events())).await;
+    }
+    apply_all(&store, 5, 2, (0..8).map(|entry| insert(&events(), entry, &rows(0, GROUP))).collect()).await;
+    // In another order than that of their sizes.
+    for (partition, count) in [(1, 9_000), (2, 11_000), (3, 10_000), (4, 12_000)] {
+        apply(&store, partition, 2, insert(&events(), 1, &rows(0, count))).await;
+    }
+    store.checkpoint().await.unwrap();
+    let descents = "SELECT count(*) FROM
+        (FROM store.main.t1 WHERE _part < 5 QUALIFY _part < lag(_part) OVER (ORDER BY rowid))";
+    assert_eq!(number(&store, descents, &[]).await, 0);
+}
+
+#[tokio::test]
 async fn rows_from_before_a_load_are_compacted_and_its_runs_are_not() {
     let (_folder, store) = fresh_with(|options| options.compaction = Compaction::Eager);
     apply_all(&store, 1, 1, vec![set_schema(&events()), insert(&events(), 1, &rows(0, 5 * GROUP))]).await;
