@@ -9,7 +9,7 @@ use super::StorePartitions;
 /// Assigns each partition to one store, so that the busiest store has as few as possible. None if no store has one of
 /// them. If the partition `everywhere` is among them, every chosen store reads it.
 ///
-/// The result does not depend on the order of `holdings`, so that a store is asked for the rows that it has in memory.
+/// Earlier stores of `holdings` get the lower partitions.
 pub fn spread(
     partitions: &BTreeSet<PartitionId>,
     everywhere: Option<PartitionId>,
@@ -18,7 +18,6 @@ pub fn spread(
     let everywhere = everywhere.filter(|partition| partitions.contains(partition));
     let stores = holdings.iter().filter(|store| everywhere.is_none_or(|it| store.partitions.contains(&it)));
     let mut shares: Vec<Share<'_>> = stores.map(|held| Share { held, assigned: BTreeSet::new() }).collect();
-    shares.sort_by_key(|share| share.held.store);
     let divided: Vec<PartitionId> = partitions.iter().copied().filter(|it| Some(*it) != everywhere).collect();
     let mut most = divided.len().div_ceil(shares.len().max(1));
     for partition in divided {

@@ -208,8 +208,13 @@ impl<'a> Spreading<'a> {
         stores.rotate_left(failures.checked_rem(holdings.len())?);
         stores.retain(|held| !self.work.statements.history.is_slow(held.store) && !is_behind(view, held.store));
         stores.retain(|held| !in_place || held.partitions.is_superset(&needed));
+        let fewest = fewest_of(&stores)?;
+        // In a balanced cluster, each store then reads the partitions that it leads, and closes them without a call.
+        let leads = |store, id: &PartitionId| view.leader(id.group()).is_some_and(|leader| leader.store == store);
+        stores
+            .sort_by_cached_key(|held| (held.partitions.iter().copied().find(|id| leads(held.store, id)), held.store));
         let from = spread(&needed, view.meta.everywhere.as_ref().map(|partition| partition.id), &stores)?;
-        (from.len() > 1).then_some(Replicas { from, fewest: fewest_of(&stores)?, stores, in_place })
+        (from.len() > 1).then_some(Replicas { from, fewest, stores, in_place })
     }
 
     /// Handles the failure of a spread plan. Returns the refusal if it would be that of any plan.
