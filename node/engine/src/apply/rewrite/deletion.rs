@@ -139,10 +139,18 @@ impl Deletion {
         self.with_listed(|| connection.prepare(&sql)?.query_map([], |row| row.get(0))?.collect())
     }
 
+    /// How many of the rows exist.
+    pub(super) fn count(&self, connection: &Connection) -> Result<u64, Fault> {
+        self.aggregate(connection, "count(*)")
+    }
+
     /// The number of row groups that have some of the rows, if all groups are full.
     pub(super) fn row_groups(&self, connection: &Connection, group_rows: u64) -> Result<u64, Fault> {
-        let rows = self.source(&self.live(), Kind::Rows, None);
-        let sql = format!("SELECT count(DISTINCT t.rowid // {group_rows}) {rows}");
+        self.aggregate(connection, &format!("count(DISTINCT t.rowid // {group_rows})"))
+    }
+
+    fn aggregate(&self, connection: &Connection, aggregate: &str) -> Result<u64, Fault> {
+        let sql = format!("SELECT {aggregate} {}", self.source(&self.live(), Kind::Rows, None));
         self.with_listed(|| connection.query_row(&sql, [], |row| row.get(0)))
     }
 

@@ -5,12 +5,12 @@ use std::iter::repeat_n;
 
 use arrow::array::{BooleanArray, RecordBatch};
 use arrow::compute::{concat_batches, filter_record_batch};
-use raftduck_model::{OnConflict, PartitionId};
+use raftduck_model::{OnConflict, PartitionId, RowIds, TableId};
 use raftduck_rows::batch;
 use raftduck_rows::primary_key::PrimaryKeys;
 
-use super::deletion::ListedRow;
-use super::{Write, stored_columns};
+use super::deletion::{Deletion, ListedRow};
+use super::{OVERTAKEN, Write, stored_columns};
 use crate::apply::catalog::PhysicalTable;
 use crate::apply::conflicts::{KeyHolders, Verdict};
 use crate::apply::decode::{Action, EncodedRows};
@@ -80,7 +80,10 @@ impl Applier {
                 continue;
             }
             match holders.decide(*index, keys, &change.gone, change.on_conflict.unwrap_or_default()) {
-                Verdict::Duplicate(row) => entry.action = Action::KeysChecked { duplicate: Some(row) },
+                Verdict::Duplicate(row) => {
+                    self.check_not_overtaken(table.id, entry, &change.gone, entries.len() == 1)?;
+                    entry.action = Action::KeysChecked { duplicate: Some(row) };
+                }
                 Verdict::Free => entry.action = Action::KeysChecked { duplicate: None },
                 Verdict::Write { kept, replaced: rows } => {
                     replaced.rows.extend(rows.into_iter().map(|row| (entry.part, row, *index)));
@@ -89,6 +92,24 @@ impl Applier {
             }
         }
         Ok(replaced)
+    }
+
+    /// Fails unless the rows that an entry deletes exist. Otherwise a key may be taken only by the next version of its own
+    /// row, which is a conflict and no duplicate.
+    fn check_not_overtaken(
+        &self,
+        table: TableId,
+        entry: &DecodedEntry,
+        gone: &RowIds,
+        is_alone: bool,
+    ) -> Result<(), Fault> {
+        let listed: Vec<ListedRow> = gone.iter().map(|row| (entry.part, row, 0)).collect();
+        let Some(deletion) = Deletion::of_listed(table, &listed)?.filter(|_| entry.ledger.is_some()) else {
+            return Ok(());
+        };
+        // The table lacks what the transaction's other entries write, so that has to be divided first.
+        let exist = is_alone && self.write(|connection, _, _| deletion.count(connection))? == listed.len() as u64;
+        if exist { Ok(()) } else { Err(Fault::Statement(OVERTAKEN.into())) }
     }
 }
 
