@@ -137,7 +137,7 @@ async fn load(options: IngestOptions, client: Client) -> anyhow::Result<()> {
     let mut new_table = is_new.then_some(new_table);
     let clients = if loader.on_conflict.is_some() { 1 } else { usize::from(options.clients) };
     if let Some(key) = key.as_deref().filter(|_| !is_new)
-        && !loader.begin(key, if options.replace { Start::Replace } else { Start::Append }).await?
+        && !loader.begin(key, Start { create: None, replaces: options.replace }).await?
     {
         loader.tell_repeated();
         return Ok(());
@@ -150,7 +150,7 @@ async fn load(options: IngestOptions, client: Client) -> anyhow::Result<()> {
             if let Some(planned) = new_table.take_if(|_| !upload.chunk.is_empty()) {
                 let sql = table::creation(&loader.client, &planned.await?, options.partition_key.as_deref()).await?;
                 if let Some(key) = &key {
-                    loader.begin(key, Start::Create(sql)).await?;
+                    loader.begin(key, Start { create: Some(sql), replaces: options.replace }).await?;
                 } else {
                     loader.client.ddl(&sql).await?;
                 }

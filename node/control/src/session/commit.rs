@@ -186,8 +186,13 @@ impl Session {
         // Only its rights and its timeout are used.
         let mut asked = self.request(&Statement::parse("SELECT 1")?, Params::default(), options)?;
         asked.call.transaction = Some(started);
+        self.lock_for(tables, &asked).await
+    }
+
+    /// The same, with the rights and the timeout of a statement in the transaction.
+    pub(super) async fn lock_for(&self, tables: &[ObjectName], asked: &StatementRequest) -> Result<(), Problem> {
         let (control, meta) = (&self.control(), self.catalog().await?);
-        let work = Execution { control, statements: &self.gateway().statements, asked: &asked };
+        let work = Execution { control, statements: &self.gateway().statements, asked };
         let lock = |name| work.target(&meta, name).map(|table| CatalogOp::Lock { table: table.qualified_name() });
         let ops = tables.iter().map(lock).collect::<Result<_, _>>()?;
         Ok(ddl::apply(work, ops, "LOCK TABLE").await.map(drop)?)

@@ -15,6 +15,7 @@ use raftduck_request::caller::{Caller, Role};
 use raftduck_request::meter::Meter;
 use raftduck_request::problem::{Code, Problem};
 use raftduck_rows::batch;
+use raftduck_sql::ParsedStatement;
 use raftduck_wire::http::DdlAnswer;
 use raftduck_write::computed::Evaluator;
 use raftduck_write::held;
@@ -116,6 +117,10 @@ impl Session {
         }
         self.store_early(key).await?;
         if is_atomic {
+            if let (ParsedStatement::Change(head), "TRUNCATE TABLE") = (&*asked.head, statement.tag()) {
+                // Otherwise two reloads could each keep the other's rows.
+                Box::pin(self.lock_for(std::slice::from_ref(&head.table), asked)).await?;
+            }
             return run().await.inspect(|_| self.refresh_after_commit(asked));
         }
         let outcome = run().await;

@@ -23,10 +23,10 @@ pub(super) struct Transaction {
 }
 
 /// What comes before the rows.
-pub(super) enum Start {
-    Create(String),
-    Replace,
-    Append,
+pub(super) struct Start {
+    /// The statement that creates the table, unless another load does that first.
+    pub create: Option<String>,
+    pub replaces: bool,
 }
 
 /// The idempotency key of a whole load. A pipe counts only by the load's name.
@@ -56,14 +56,15 @@ fn digest(path: &Path) -> io::Result<u128> {
 impl Transaction {
     /// `table` is the table's name in SQL. None if an earlier load under the key has written the rows.
     pub(super) async fn begin(client: &Client, table: &str, key: &str, start: Start) -> anyhow::Result<Option<Self>> {
-        let (sql, is_first) = match start {
-            Start::Create(sql) => (Some(sql), true),
-            Start::Replace => (Some(format!("LOCK TABLE {table}; DELETE FROM {table}")), true),
-            Start::Append => {
-                (None, client.query(&SqlRequest::new(format!("SELECT 1 FROM {table} LIMIT 1"))).await?.rows.is_empty())
-            }
-        };
+        let Start { create, replaces } = start;
+        let is_empty = replaces
+            || create.is_some()
+            || client.query(&SqlRequest::new(format!("SELECT 1 FROM {table} LIMIT 1"))).await?.rows.is_empty();
+        let deletion = replaces.then(|| format!("TRUNCATE {table}"));
+        let sql = create.into_iter().chain(deletion).reduce(|first, next| format!("{first}; {next}"));
         let begun = client.begin(&BeginRequest { sql }, key).await.context("cannot begin a transaction")?;
+        // A load that takes the key from now on leaves its rows in the table.
+        let is_first = replaces || is_empty && begun.duplicate;
         let (renewer, id) = (client.with_retries(0), begun.id.clone());
         let renewal = tokio::spawn(async move {
             loop {
