@@ -16,6 +16,7 @@ pub(crate) mod replace;
 pub mod returning;
 pub(crate) mod spool;
 mod statement;
+pub(crate) mod turn;
 pub(crate) mod upsert;
 
 use std::sync::Arc;

@@ -153,6 +153,40 @@ const CASES: &[(&str, &str)] = &[
          2: FROM t WHERE id = 3 => 3|31",
     ),
     (
+        "a row that another transaction gives a new key",
+        "1: UPDATE t SET id = 3 WHERE id = 1
+         2: UPDATE t SET v = 11 WHERE v = 10 => waits
+         1: COMMIT
+         2: resumes =>  / 40001
+         2: FROM t ORDER BY id => 2|20 3|11 / 25P02",
+    ),
+    (
+        "a row's next version is no duplicate of it",
+        "1: UPDATE t SET v = 11 WHERE id = 1
+         2: UPDATE t SET id = 1, v = v + 1 WHERE id = 1 => waits
+         1: COMMIT
+         2: resumes =>  / 40001
+         2: FROM t WHERE id = 1 => 1|12 / 25P02
+         2: UPDATE t SET id = 2 WHERE id = 1 => 23505 / 25P02",
+    ),
+    (
+        "P4 with a MERGE",
+        "1: UPDATE t SET v = 11 WHERE id = 1
+         2: MERGE INTO t USING (SELECT 1 AS i) s ON id = i WHEN MATCHED THEN UPDATE SET v = v + 1 => waits
+         1: COMMIT
+         2: resumes =>  / 40001
+         2: FROM t WHERE id = 1 => 1|12 / 25P02",
+    ),
+    (
+        "TRUNCATE locks its table",
+        "1: TRUNCATE t
+         2: INSERT INTO t VALUES (3, 30) => waits
+         1: COMMIT
+         2: resumes
+         2: COMMIT
+         1: FROM t => 3|30",
+    ),
+    (
         "a deadlock",
         "1: UPDATE t SET v = 11 WHERE id = 1
          2: UPDATE t SET v = 22 WHERE id = 2

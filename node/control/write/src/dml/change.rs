@@ -9,30 +9,29 @@
 mod condition;
 pub(crate) mod merge;
 pub(crate) mod plan;
+mod recheck;
 pub(crate) mod search;
 pub(crate) mod spans;
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::BTreeMap;
 
-use arrow::array::{AsArray, BooleanArray, RecordBatch};
-use arrow::compute::filter_record_batch;
-use arrow::datatypes::UInt64Type;
+use arrow::array::RecordBatch;
 use raftduck_cluster::route::WriteMode;
 use raftduck_cluster::transaction::Conflict;
 use raftduck_cluster::write_error::WriteError;
 use raftduck_model::ident::quote;
 use raftduck_model::{PartitionId, Slot};
-use raftduck_query::error::internal;
 use raftduck_query::gather::{gather, next_rows, open};
 use raftduck_query::{Execution, Snapshot, StatementError};
 
 pub use self::condition::delete_where;
 use self::plan::{Plan, Planner, SpooledPlan};
+use self::recheck::FoundKeys;
 use self::search::Search;
 use super::blocking::compute;
-use super::on_conflict::take_turn;
 use super::returning::Returning;
 use super::spool::PIECE_BYTES;
+use super::turn::{take_turn, yield_to_retries};
 use crate::atomic::{Atomic, Extent};
 
 /// A statement that finds more rows runs its query again, and spools its changes.
@@ -69,19 +68,22 @@ struct Change<'a> {
     rows: u64,
     /// The `_idx` from which on the statement's own rows are in its transaction's slot.
     own_rows: BTreeMap<PartitionId, u64>,
-    /// The hashes of the primary keys that the first search has found. As in PostgreSQL, later searches only check
-    /// these rows again.
-    first_keys: Option<HashSet<u64>>,
+    /// What the first search has found.
+    first_keys: Option<FoundKeys>,
 }
 
 impl Change<'_> {
     async fn run(&mut self) -> Result<(), StatementError> {
         let Execution { asked, .. } = self.search.work;
         let (mut turn, mut duplicate) = (None, None);
+        yield_to_retries(self.search.work, self.atomic, &self.search.table).await;
         while let Some(conflict) = self.attempt().await? {
             // A MERGE finds the row that another transaction has inserted meanwhile.
             let may_retry = match &conflict {
-                Conflict::Overtaken => true,
+                Conflict::Overtaken => {
+                    duplicate = None;
+                    true
+                }
                 Conflict::DuplicateKey { key, .. } => {
                     self.search.head.merge.is_some() && duplicate.replace(key.clone()).as_ref() != Some(key)
                 }
@@ -128,15 +130,9 @@ impl Change<'_> {
         if !has_keys {
             return Ok(Some(found));
         }
-        let mut keys = HashSet::new();
-        for rows in &mut found {
-            let hashes = rows.remove_column(rows.num_columns().saturating_sub(1));
-            let hashes = hashes.as_primitive_opt::<UInt64Type>().map_or(&[][..], |hashes| hashes.values());
-            if let Some(first) = &self.first_keys {
-                let is_first = BooleanArray::from(Vec::from_iter(hashes.iter().map(|hash| first.contains(hash))));
-                *rows = filter_record_batch(rows, &is_first).map_err(internal)?;
-            }
-            keys.extend(hashes);
+        let keys = FoundKeys::take(&mut found);
+        if let Some(first) = &self.first_keys {
+            found = Box::pin(first.retain(search, &keys, found)).await?;
         }
         if !self.atomic.has_sent() {
             self.first_keys = Some(keys);

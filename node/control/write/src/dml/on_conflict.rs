@@ -6,7 +6,6 @@
 use std::collections::{BTreeSet, HashMap};
 use std::ops::Range;
 use std::sync::Arc;
-use std::time::Duration;
 
 use arrow::array::{ArrayRef, AsArray, RecordBatch, StructArray, UInt32Array};
 use arrow::compute::concat_batches;
@@ -14,7 +13,6 @@ use arrow::datatypes::UInt32Type;
 use futures::stream;
 use raftduck_cluster::route::WriteMode;
 use raftduck_cluster::route::split::{cut, partitions_of, row_sizes, slices};
-use raftduck_cluster::table_locks::{Access, Lock};
 use raftduck_cluster::write_error::WriteError;
 use raftduck_model::ident::quote;
 use raftduck_model::{Column, ColumnType, PartitionId, Table};
@@ -25,7 +23,6 @@ use raftduck_query::ship::local::{LocalQuery, encode_local, stand_in};
 use raftduck_query::{Execution, Snapshot, StatementError, StatementRequest};
 use raftduck_rows::primary_key::PrimaryKeys;
 use raftduck_rows::{arrow_schema, draft};
-use tokio::time::timeout;
 
 use super::assignments::{Assignments, push_row};
 use super::columns::conform;
@@ -33,6 +30,7 @@ use super::found::RowId;
 use super::replace::{replacement, take};
 use super::returning::Returning;
 use super::spool::PIECE_BYTES;
+use super::turn::{take_turn, yield_to_retries};
 use crate::atomic::{Atomic, Extent};
 use crate::computed::Evaluator;
 
@@ -43,8 +41,6 @@ pub(crate) const EXCLUDED: &str = "excluded";
 const POSITION: &str = "position of the new row";
 /// The size of the rows whose keys are looked up at once. The keys are sent to stores along with a query.
 pub(crate) const LOOKUP_BYTES: usize = 4 << 20;
-/// After a conflict, statements of this gateway take turns. They go on without one after this time.
-const TURN_TIME: Duration = Duration::from_secs(2);
 
 pub(crate) struct Resolver {
     pub table: Arc<Table>,
@@ -97,6 +93,7 @@ impl Resolver {
     ) -> Result<u64, StatementError> {
         let (slices, mut written) = (slices(rows, LOOKUP_BYTES), 0);
         let extent = if slices.len() > 1 { Extent::Piece } else { extent };
+        yield_to_retries(work, atomic, &self.table).await;
         for rows in slices {
             let (sizes, mut groups, mut turn) = (row_sizes(&rows), Vec::new(), None);
             for (partition, members) in partitions_of(&rows, &self.table, atomic.spread())? {
@@ -209,12 +206,6 @@ impl Resolver {
             found.remove_column(0).as_primitive_opt::<UInt32Type>().ok_or_else(not_one_value)?.values().to_vec();
         Ok((positions, Evaluator::new(work, &self.table).complete(conform(&found, &self.table)?).await?))
     }
-}
-
-/// Waits for this gateway's other writes that have met a conflict in the table.
-pub(crate) async fn take_turn(work: Execution<'_>, table: &Table) -> Option<Lock> {
-    let taken = work.control.table_locks.take(table.id, Access::Exclusive);
-    timeout(TURN_TIME.min(work.asked.time_left() / 2), taken).await.ok()
 }
 
 fn not_one_value() -> StatementError {

@@ -26,9 +26,10 @@ use raftduck_rows::arrow_schema;
 use raftduck_rows::primary_key::PrimaryKeys;
 
 use super::found::RowId;
-use super::on_conflict::{LOOKUP_BYTES, lookup, take_turn};
+use super::on_conflict::{LOOKUP_BYTES, lookup};
 use super::replace::{DELETIONS_PER_ENTRY, replacement, take};
 use super::statement::WriteStatement;
+use super::turn::take_turn;
 use crate::atomic::Extent;
 use crate::computed::Evaluator;
 use crate::legacy;

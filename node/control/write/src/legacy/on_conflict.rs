@@ -8,9 +8,10 @@ use raftduck_model::hash::key_digest;
 use raftduck_model::{KeyDigest, PartitionId};
 use raftduck_query::{Execution, StatementError};
 
-use crate::dml::on_conflict::{LOOKUP_BYTES, Resolved, Resolver, take_turn};
+use crate::dml::on_conflict::{LOOKUP_BYTES, Resolved, Resolver};
 use crate::dml::replace::{replacement, take};
 use crate::dml::returning::Returning;
+use crate::dml::turn::take_turn;
 
 /// The new rows for one log entry, which are the same at each attempt.
 struct Group {

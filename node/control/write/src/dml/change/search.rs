@@ -141,9 +141,7 @@ impl<'a> Search<'a> {
             push_row(&mut sql, self.work.asked, &self.table, &head.alias, &set);
         }
         if has_keys {
-            let key = self.table.primary_key_positions().into_iter().filter_map(|at| self.table.columns.get(at));
-            let key: Vec<_> = key.map(|column| format!("{alias}.{}", quote(&column.name))).collect();
-            sql.push(&format!(", hash({}) AS \"key hash\"", key.join(", ")));
+            sql.push(&format!(", {} AS \"key hash\"", self.key_hash()));
         }
         sql.push(" FROM ");
         if let Some(others) = &head.others {
@@ -161,6 +159,21 @@ impl<'a> Search<'a> {
             }
         }
         Ok(sql)
+    }
+
+    fn key_hash(&self) -> String {
+        let key = self.table.primary_key_positions().into_iter().filter_map(|at| self.table.columns.get(at));
+        let key: Vec<_> = key.map(|column| format!("{}.{}", quote(&self.head.alias), quote(&column.name))).collect();
+        format!("hash({})", key.join(", "))
+    }
+
+    /// A query with a row for each of these hashes that a stored primary key has.
+    pub(super) fn query_of_keys(&self, hashes: &[u64]) -> SplicedSql {
+        let (table, alias, hash) = (quote(&self.exposed.name), quote(&self.head.alias), self.key_hash());
+        let hashes: Vec<_> = hashes.iter().map(u64::to_string).collect();
+        let mut sql = SplicedSql::numbering(&self.work.asked.sql);
+        sql.push(&format!("SELECT {hash} AS hash FROM {table} AS {alias} WHERE {hash} IN ({})", hashes.join(", ")));
+        sql
     }
 
     pub(crate) fn with_clause(&self) -> SplicedSql {
