@@ -7,13 +7,15 @@ mod keeper;
 mod outcome;
 mod write;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use raftduck_model::ledger::{KeyedRequest, Owner, TxnId};
-use raftduck_model::{BodyDigest, KeyDigest, PartitionId, Stamp};
+use raftduck_model::meta::Meta;
+use raftduck_model::{BodyDigest, KeyDigest, PartitionId, Stamp, TableId};
 use raftduck_txn::{Coordinator, Reply, Verdict};
 use tokio::sync::{OnceCell, watch};
 use tokio::time::Instant;
@@ -23,6 +25,7 @@ pub use self::group::Insert;
 use self::keeper::{Keeper, State};
 pub use self::outcome::{OpenTransaction, Outcome, end, list, outcome};
 pub use self::write::{Conflict, PartOutcome, wait_for_writers};
+use crate::catalog;
 use crate::control::Control;
 pub use crate::insert_queue::{GroupOutcome, Turn};
 use crate::route::Failure;
@@ -51,7 +54,11 @@ pub struct Transaction {
     /// The writes after this point have to be undone before it goes on.
     failed_since: Mutex<Option<Savepoint>>,
     undoing: tokio::sync::Mutex<()>,
-    snapshot: OnceCell<Stamp>,
+    /// With the catalog from right before it.
+    snapshot: OnceCell<(Stamp, Arc<Meta>)>,
+    /// The tables to which it has written since its last rollback. It goes on there under any name, since a transaction
+    /// that swaps them waits for it.
+    bound: Mutex<BTreeSet<TableId>>,
     /// Whether its home may have a record of it.
     has_record: Arc<AtomicBool>,
     /// The size of its parts that can block others: those that delete rows or have primary keys.
@@ -106,6 +113,7 @@ impl Transaction {
             failed_since: Mutex::default(),
             undoing: Default::default(),
             snapshot: OnceCell::new(),
+            bound: Mutex::default(),
             has_record: Arc::default(),
             contended_bytes: AtomicUsize::new(0),
             draft: Mutex::default(),
@@ -158,8 +166,17 @@ impl Transaction {
 
     /// The snapshot that all of its statements read at REPEATABLE READ. The first call takes it.
     pub async fn snapshot(&self, deadline: Instant) -> Result<Stamp, WriteError> {
-        let newest = self.snapshot.get_or_try_init(|| self.control.router.newest_commit(deadline)).await;
-        newest.copied().map_err(|error| WriteError::Unwritten(error.nothing_written()))
+        let take = || async {
+            let catalog = catalog::newest_view(&self.control, deadline).await?.meta.clone();
+            let newest = self.control.router.newest_commit(deadline).await;
+            newest.map(|stamp| (stamp, catalog)).map_err(|error| WriteError::Unwritten(error.nothing_written()))
+        };
+        self.snapshot.get_or_try_init(take).await.map(|(stamp, _)| *stamp)
+    }
+
+    /// None before [`Self::snapshot`].
+    pub fn catalog_of_snapshot(&self) -> Option<&Meta> {
+        self.snapshot.get().map(|(_, catalog)| &**catalog)
     }
 
     /// Fails if it was ended from outside. Its own writes may be gone then.
@@ -192,6 +209,7 @@ impl Transaction {
             *self.failed_since.lock() = None;
             return Ok(());
         };
+        self.bound.lock().clear();
         let mut calls = coordinator.lock().roll_back_to(savepoint.rows);
         while !calls.is_empty() {
             // An undo may begin an intent, whose stamp the coordinator has to learn.

@@ -37,6 +37,8 @@ pub enum WriteError {
     KeyOfEarlierLevel,
     #[error("could not serialize access: another transaction has changed some of the rows")]
     Conflict,
+    #[error("could not serialize access: {what} was replaced after the transaction's snapshot")]
+    Replaced { what: String },
     #[error("deadlock detected: the transaction waits for transaction {holder}, which waits for it")]
     Deadlock { holder: TxnId },
     #[error(

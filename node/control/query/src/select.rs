@@ -31,6 +31,7 @@ mod explain;
 pub(crate) mod history;
 mod operators;
 mod pushdown;
+mod replaced;
 mod spread;
 
 use attempts::{Attempts, Means};
@@ -86,6 +87,7 @@ impl<'a> Execution<'a> {
         if let Some(error) = query.unreadable.take() {
             return Err(error);
         }
+        self.check_not_replaced(&query)?;
         // Changes from stores without a common snapshot would have gaps.
         let linearizable = (query.has_time_travel() && asked.consistency == Consistency::Stale)
             .then(|| Box::new(StatementRequest { consistency: Consistency::Linearizable, ..asked.clone() }));

@@ -133,6 +133,7 @@ impl<'a> Atomic<'a> {
         extent: Extent,
     ) -> Result<Vec<PartOutcome>, WriteError> {
         let Request { table, key, spread, deadline, .. } = self.request;
+        let mode = WriteMode { renames: Some(table.renames), ..mode };
         // The key's home has to remember the entry, and counts only its new rows.
         let suits_key = |part: &Part| key.is_none() || part.partition == spread.home && part.gone.is_empty();
         let is_first = self.is_alone() && self.transaction.id().is_none();

@@ -19,6 +19,7 @@ use crate::rows::TableError;
 
 enum Obstacle {
     Draft(TxnId),
+    Renamed,
     Definition(Box<Table>),
 }
 
@@ -30,6 +31,8 @@ pub(super) struct Terms {
     pub if_current: bool,
     /// They do not wait for a draft.
     pub precedes_lock: bool,
+    /// They are refused if the table has had more names since.
+    pub renames: Option<u64>,
 }
 
 /// [`Leadership::submit`], once the rows are checked against the table's newest definition.
@@ -38,7 +41,7 @@ pub(super) async fn submit(
     local: &LocalReplica,
     leadership: &Leadership,
     write: Write,
-    Terms { request, if_current, precedes_lock }: Terms,
+    Terms { request, if_current, precedes_lock, renames }: Terms,
     deadline: Instant,
 ) -> Result<bool, Failure> {
     let mut checked = None;
@@ -48,7 +51,10 @@ pub(super) async fn submit(
             // ahead of the empty write with which its validation begins.
             let meta = member.meta.borrow();
             let newest = stricter(&meta, &write.table).filter(|newest| checked.as_ref() != Some(*newest));
+            let is_renamed =
+                renames.zip(meta.tables.get(&write.table.id)).is_some_and(|(sent, now)| now.renames > sent);
             match (holder(&meta, &write).filter(|_| !precedes_lock), newest) {
+                _ if is_renamed => Obstacle::Renamed,
                 (Some(holder), _) => Obstacle::Draft(holder),
                 (None, Some(newest)) => Obstacle::Definition(Box::new(newest.clone())),
                 (None, None) => return Ok(leadership.submit(write)),
@@ -68,6 +74,7 @@ pub(super) async fn submit(
                 drop(write);
                 return Err(blocked(member, local, writer, holder).await);
             }
+            Obstacle::Renamed => return Err(refuse(Code::Outdated, "the table was renamed")),
             Obstacle::Definition(newest) => *newest,
         };
         if if_current && newest.is_revised_since(write.table.version) {

@@ -158,7 +158,7 @@ async fn write(
     if gone.is_some() {
         rows_caught_up(local, deadline).await?;
     }
-    let (if_current, wants_own_entry, precedes_lock) = (part.if_current, part.alone, part.precedes_lock);
+    let RowsPart { if_current, alone: wants_own_entry, precedes_lock, renames, .. } = part;
     let bytes = checks::stored_bytes(&*member.rows, &part)?.max(part.data.len()) + part.gone.len();
     let ledger = PartWrite {
         writer: part.writer(),
@@ -195,9 +195,8 @@ async fn write(
     let (reply, outcome) = oneshot::channel();
     let is_alone = wants_own_entry || !may_propose(space_for(&local.group, &member.space_now), limits::ENTRY_BYTES);
     let write = Write { table, part, gone, on_conflict, reply, is_alone, ledger, after, admission };
-    if !alter::submit(member, local, &leadership, write, alter::Terms { request, if_current, precedes_lock }, deadline)
-        .await?
-    {
+    let terms = alter::Terms { request, if_current, precedes_lock, renames };
+    if !alter::submit(member, local, &leadership, write, terms, deadline).await? {
         return if local.is_ready() {
             Err(refuse(Code::Busy, "more requests wait for this partition than it may hold"))
         } else {

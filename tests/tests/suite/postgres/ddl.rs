@@ -122,6 +122,58 @@ async fn writers_and_changes_wait_for_a_draft_until_it_or_its_gateway_ends() -> 
     Ok(())
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn no_write_goes_to_a_table_that_was_swapped_out() -> Result<()> {
+    let (cluster, own, other) = start(3).await?;
+    let watcher = connect(&cluster).await?;
+    let swap = |table| {
+        format!(
+            "BEGIN; LOCK TABLE {table}; CREATE TABLE next AS FROM {table}; DROP TABLE IF EXISTS old;
+             ALTER TABLE {table} RENAME TO old; ALTER TABLE next RENAME TO {table}"
+        )
+    };
+    for write in
+        ["INSERT INTO t VALUES (3, 'three', 3)", "UPDATE t SET b = 0 WHERE id = 1", "DELETE FROM t WHERE id = 2"]
+    {
+        own.batch_execute(&swap("t")).await?;
+        let commit = async {
+            wait_for_waiter(&watcher).await?;
+            anyhow::Ok(own.batch_execute("COMMIT").await?)
+        };
+        let (written, committed) = tokio::join!(outcome(&other, write), commit);
+        assert_eq!((written.as_str(), committed?), ("", ()), "{write}");
+    }
+    assert_eq!(outcome(&own, ROWS).await, "1|one|0 3|three|3");
+
+    // The lock does not wait for rows that a gateway still holds.
+    other.batch_execute("CREATE TABLE e (k INTEGER)").await?;
+    other.batch_execute("BEGIN; INSERT INTO e VALUES (1)").await?;
+    own.batch_execute(&format!("{}; COMMIT", swap("e"))).await?;
+    assert_eq!(outcome(&other, "COMMIT").await, "40001");
+    assert_eq!(outcome(&own, "FROM old UNION ALL FROM e").await, "");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_snapshot_does_not_take_a_replaced_table_for_empty() -> Result<()> {
+    let (_cluster, own, other) = start(1).await?;
+    own.batch_execute("CREATE MATERIALIZED VIEW m WITH (refresh = 'manual') AS FROM t").await?;
+    let replace = "CREATE OR REPLACE TABLE t AS FROM t";
+    for (name, change, by, expected) in [
+        ("m", "REFRESH MATERIALIZED VIEW m", &other, "40001"),
+        ("t", replace, &other, "40001"),
+        ("t", replace, &own, "2"),
+    ] {
+        let count = format!("SELECT count(*) FROM {name}");
+        own.batch_execute("BEGIN ISOLATION LEVEL REPEATABLE READ").await?;
+        assert_eq!(outcome(&own, &count).await, "2", "{change}");
+        by.batch_execute(change).await?;
+        assert_eq!(outcome(&own, &count).await, expected, "{change}");
+        own.batch_execute("ROLLBACK").await?;
+    }
+    Ok(())
+}
+
 /// Regression: rows that an `UPDATE` had just replaced, or a `ROLLBACK` removed, made the change fail.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_change_is_checked_against_the_rows_that_transactions_leave() -> Result<()> {

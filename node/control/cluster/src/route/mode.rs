@@ -16,6 +16,8 @@ pub struct WriteMode {
     pub alone: bool,
     /// The transaction has written to the table before another locked it.
     pub precedes_lock: bool,
+    /// The table's [`raftduck_model::Table::renames`] when it was found by its name, if it must still have that name.
+    pub renames: Option<u64>,
 }
 
 impl WriteMode {
@@ -24,8 +26,9 @@ impl WriteMode {
     }
 
     pub(super) fn apply_to(self, part: RowsPart) -> RowsPart {
-        let Self { on_conflict, keeps_keys, lock_owner, if_current, alone, precedes_lock } = self;
-        RowsPart { on_conflict: on_conflict as u32, keeps_keys, lock_owner, if_current, alone, precedes_lock, ..part }
+        let Self { on_conflict, keeps_keys, lock_owner, if_current, alone, precedes_lock, renames } = self;
+        let on_conflict = on_conflict as u32;
+        RowsPart { on_conflict, keeps_keys, lock_owner, if_current, alone, precedes_lock, renames, ..part }
     }
 }
 

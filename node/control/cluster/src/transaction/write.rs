@@ -81,7 +81,8 @@ impl Transaction {
         let table = stored.as_ref().unwrap_or(table);
         let own = coordinator.lock().id();
         'anew: loop {
-            let mut mode = mode;
+            let mut mode =
+                WriteMode { renames: mode.renames.filter(|_| !self.bound.lock().contains(&table.id)), ..mode };
             match &self.request {
                 Some(request) => Self::name_parts(request, own, &mut parts),
                 // A partition would take a part that was undone for a duplicate.
@@ -93,6 +94,7 @@ impl Transaction {
                 let is_new = is_first_write && outcomes.iter().all(Option::is_none);
                 let left: Vec<_> = outcomes.iter_mut().zip(&parts).filter(|(outcome, _)| outcome.is_none()).collect();
                 if left.is_empty() {
+                    self.bound.lock().extend(outcomes.iter().flatten().any(Result::is_ok).then_some(table.id));
                     return Ok(outcomes.into_iter().flatten().collect());
                 }
                 let sent = left.iter().map(|(_, part)| (*part).clone()).collect();

@@ -24,7 +24,7 @@ impl From<WriteError> for Problem {
             WriteError::Unwritten(error) => Self::from(&error),
             WriteError::Split(error) => error.into(),
             WriteError::KeyReused | WriteError::KeyOfEarlierLevel => key_reused(&error.to_string()),
-            WriteError::Conflict | WriteError::Aborted => {
+            WriteError::Conflict | WriteError::Replaced { .. } | WriteError::Aborted => {
                 Self::new(Code::Conflict, error.to_string()).hint("run the transaction again")
             }
             WriteError::Deadlock { .. } => {
