@@ -6,6 +6,7 @@
 //! that the statement can need ([`remaining`]).
 
 mod broadcast;
+mod common;
 mod divide;
 mod duplicates;
 mod exchange;
@@ -194,6 +195,7 @@ impl<'a, 'b> Splitter<'a, 'b> {
 
     fn into_cut(mut self, mut statement: Tree) -> Cut {
         self.steps.iter_mut().for_each(|(sent, query)| ranges::mark_ranges(query, &sent.reads));
+        self.share_merges(&mut statement);
         let merge = sort::sort_on_stores(&self.steps, &statement, self.describe);
         for tree in self.steps.iter_mut().map(|(_, query)| query).chain([&mut statement]) {
             keep_limits(tree);

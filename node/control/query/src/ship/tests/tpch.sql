@@ -123,3 +123,6 @@ group by cntrycode
 order by cntrycode;
 -- all rows of a table, but for a column
 select * exclude (l_comment) from lineitem where l_shipdate>=date '1998-01-01';
+-- 15, with two copies of its subquery
+select l_suppkey from (select l_suppkey,sum(l_tax) as total from lineitem group by l_suppkey) one
+where total>=all(select total from (select l_suppkey,sum(l_tax) as total from lineitem group by l_suppkey) other);
