@@ -66,6 +66,8 @@ pub enum Feature {
     KeptBroadcastTables,
     /// [`crate::meta::InitialPlacement::Consecutive`].
     ConsecutivePlacement,
+    /// [`crate::Table::constraints`], [`crate::Column::declared`], and changes of sequences.
+    Declarations,
 }
 
 impl Feature {
@@ -91,7 +93,7 @@ impl Feature {
             | Self::Backups
             | Self::MaterializedViews
             | Self::QueryLog => 8,
-            Self::Transactions | Self::KeptBroadcastTables | Self::ConsecutivePlacement => 9,
+            Self::Transactions | Self::KeptBroadcastTables | Self::ConsecutivePlacement | Self::Declarations => 9,
         }
     }
 

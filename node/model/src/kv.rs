@@ -207,6 +207,8 @@ pub const BACKUPS: [u8; 2] = [SYSTEM_PREFIX, b'b'];
 pub const VIEWS: [u8; 2] = [SYSTEM_PREFIX, b'v'];
 /// The prefix of those with the state of sessions. It extends [`VIEWS`], since stores of level 8 refuse a new one.
 pub const SESSIONS: [u8; 3] = [SYSTEM_PREFIX, b'v', b'S'];
+/// The prefix of those with the holders of locks.
+pub const LOCKS: [u8; 3] = [SYSTEM_PREFIX, b'v', b'L'];
 /// The prefix of the keys of the partition's ledger of transactions. Only [`crate::ledger`]'s commands change them.
 pub const LEDGER: [u8; 2] = [SYSTEM_PREFIX, b'g'];
 /// The prefix of the keys of a queue's jobs.

@@ -13,6 +13,7 @@ pub mod hash;
 pub mod ident;
 pub mod ids;
 mod json;
+pub mod jsonb;
 pub mod kv;
 pub mod ledger;
 pub mod limits;

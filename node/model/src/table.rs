@@ -11,11 +11,13 @@ use crate::name::{QualifiedName, SchemaName};
 use crate::time_travel::{PastRows, TimeTravel};
 
 mod codec;
+mod constraint;
 mod conversion;
 mod history;
 pub mod point;
 mod widening;
 
+pub use constraint::{Constraint, ConstraintKind, ForeignKey, Index, IndexKey};
 pub use conversion::Projection;
 pub(crate) use history::Retained;
 pub use history::{ColumnChange, Conversion, History, PendingChange};
@@ -37,9 +39,11 @@ pub struct Table {
     /// Empty if there is none.
     #[serde(default, skip_serializing_if = "is_default")]
     pub primary_key: Vec<ColumnId>,
-    /// The expressions of its CHECK constraints.
+    /// The expressions of the CHECK constraints that it was created with, and that have no names.
     #[serde(default, skip_serializing_if = "is_default")]
     pub checks: Vec<String>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub constraints: Vec<Constraint>,
     #[serde(default, skip_serializing_if = "is_default")]
     pub comment: Option<String>,
     /// The options of `WITH (name = value)`, by their names in lower case.
@@ -47,7 +51,8 @@ pub struct Table {
     pub options: BTreeMap<String, String>,
     #[serde(default, skip_serializing_if = "is_default")]
     pub history: History,
-    /// How often it was renamed. It tells a store that a query found the table under a name that it no longer has.
+    /// How often it was renamed, or got a constraint to enforce. It tells a store that a statement has to look the table
+    /// up again.
     #[serde(default, skip_serializing_if = "is_default")]
     pub renames: u64,
     #[serde(default, skip_serializing_if = "is_default")]
@@ -80,6 +85,19 @@ pub struct Column {
     pub is_always_default: bool,
     #[serde(default, skip_serializing_if = "is_default")]
     pub comment: Option<String>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub declared: Declared,
+}
+
+/// What a column's definition said that makes no difference to stores.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct Declared {
+    /// PostgreSQL's name of its type where that says more, such as `jsonb` or `character varying(20)`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub type_name: Option<String>,
+    /// Its sequence comes from `AS IDENTITY`, and not from SERIAL.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub is_identity: bool,
 }
 
 /// How a table's rows are assigned to partitions.
@@ -113,6 +131,19 @@ impl Column {
         self.default_expression.is_some() || self.generated.is_some()
     }
 
+    pub fn is_jsonb(&self) -> bool {
+        self.declared.type_name.as_deref() == Some("jsonb")
+    }
+
+    pub fn is_identity(&self) -> bool {
+        (self.declared.is_identity || self.is_always_default) && self.default_expression.is_some()
+    }
+
+    /// Its type as SQL, with all that its definition said.
+    pub fn declared_type(&self) -> String {
+        self.declared.type_name.clone().unwrap_or_else(|| self.kind.to_string())
+    }
+
     /// The text of its default, whether that is a literal or not.
     pub fn default_sql(&self) -> Option<&str> {
         self.default_expression.as_deref().or(self.default.as_deref())
@@ -130,6 +161,7 @@ impl Column {
             generated: None,
             is_always_default: false,
             comment: None,
+            declared: Declared::default(),
         }
     }
 }
@@ -182,11 +214,16 @@ impl Table {
 
     /// Whether a gateway has to evaluate anything for its rows.
     pub fn has_expressions(&self) -> bool {
-        !self.checks.is_empty() || self.columns.iter().any(Column::is_computed)
+        !self.checks.is_empty()
+            || self.constraints.iter().any(|constraint| constraint.check().is_some())
+            || self.columns.iter().any(|column| column.is_computed() || column.is_jsonb())
     }
 
     /// What a cluster needs to hold this definition, apart from its distribution.
     pub fn feature(&self) -> Option<Feature> {
+        if !self.constraints.is_empty() || self.columns.iter().any(|column| !is_default(&column.declared)) {
+            return Some(Feature::Declarations);
+        }
         if self.options.contains_key(HISTORY_OPTION) {
             return Some(Feature::Transactions);
         }

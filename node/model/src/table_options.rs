@@ -123,6 +123,8 @@ impl Table {
 
     /// Updates the options for a column that is about to be replaced with `after`, or dropped.
     pub(crate) fn follow_column(&mut self, position: usize, after: Option<&Column>) -> Result<(), MetaError> {
+        let id = self.column_id(position);
+        self.constraints.retain(|constraint| after.is_some() || !constraint.columns.contains(&id));
         let old = &self.columns[position].name;
         if let Some(name) = self.options.get_mut(RETENTION_COLUMN).filter(|name| name.eq_ignore_ascii_case(old)) {
             let Some(after) = after.filter(|after| is_time(&after.kind)) else {

@@ -3,12 +3,12 @@
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use super::validate::{check_column_name, check_columns};
+use super::validate::{check_column_name, check_columns, check_constraints};
 use crate::column::ColumnType;
 use crate::ids::{SchemaVersion, TableId};
 use crate::limits;
 use crate::reply::MetaError;
-use crate::table::{Column, ColumnChange, Conversion, PendingChange, Table};
+use crate::table::{Column, ColumnChange, Constraint, Conversion, Declared, PendingChange, Table};
 use crate::table_options::OptionChanges;
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -28,6 +28,14 @@ pub enum TableChange {
     Abort { id: Uuid },
     /// See [`Table::with_options`].
     SetOptions(OptionChanges),
+    /// If it is enforced, a transaction has to lock the table and to check its rows.
+    AddConstraint(Constraint),
+    /// Drops one of [`Table::constraints`].
+    DropConstraint { name: String },
+    /// Drops one of [`Table::checks`].
+    DropCheck { expression: String },
+    /// See the fields of [`Column`].
+    Declare { column: String, declared: Declared, is_always_default: bool },
 }
 
 impl ColumnChange {
@@ -78,6 +86,15 @@ impl Table {
                 return self.with_change(&pending.column, pending.change);
             }
             TableChange::SetOptions(changes) => return self.with_options(&changes),
+            TableChange::AddConstraint(constraint) => self.add_constraint(constraint)?,
+            TableChange::DropConstraint { name } => self.constraints.retain(|constraint| constraint.name != name),
+            TableChange::DropCheck { expression } => {
+                self.checks.extract_if(.., |check| *check == expression).next();
+            }
+            TableChange::Declare { column, declared, is_always_default } => {
+                let (position, column) = self.require_column(&column)?;
+                self.columns[position] = Column { declared, is_always_default, ..column.clone() };
+            }
             TableChange::Abort { id } => drop(self.history.pending.take_if(|pending| pending.id == id)),
         }
         Ok(self)
@@ -98,7 +115,10 @@ impl Table {
                 (Some(Column { name: to, ..column }), Conversion::Cast)
             }
             ColumnChange::Drop => (None, Conversion::Cast),
-            ColumnChange::SetType { kind, conversion } => (Some(Column { kind, ..column }), conversion),
+            ColumnChange::SetType { kind, conversion } => {
+                let type_name = column.declared.type_name.filter(|_| kind == column.kind);
+                (Some(Column { kind, declared: Declared { type_name, ..column.declared }, ..column }), conversion)
+            }
             ColumnChange::SetDefault { literal, expression } => {
                 (Some(Column { default: literal, default_expression: expression, ..column }), Conversion::Cast)
             }
@@ -132,9 +152,23 @@ impl Table {
         Ok(())
     }
 
+    fn add_constraint(&mut self, constraint: Constraint) -> Result<(), MetaError> {
+        // Leaders then refuse the rows of gateways that do not know the constraint.
+        self.renames = self.renames.saturating_add(constraint.is_enforced().into());
+        self.constraints.push(constraint);
+        check_constraints(self).map_err(MetaError::invalid)
+    }
+
+    /// Whether only a copy of the table can have this change, since it concerns a key.
+    pub fn moves_rows(&self, position: usize, change: &ColumnChange) -> bool {
+        (self.primary_key_positions().contains(&position) || self.key() == Some(position))
+            && self.check_change(position, change).is_err()
+    }
+
     /// Refuses a change that would move rows to other partitions, or break the primary key.
     fn check_change(&self, position: usize, change: &ColumnChange) -> Result<(), &'static str> {
         let old = &self.columns[position].kind;
+        let restricts = |it: &Constraint| it.is_enforced() && it.columns.contains(&self.column_id(position));
         let is_partition_key = self.key() == Some(position);
         match change {
             ColumnChange::SetType { kind, conversion: Conversion::Cast | Conversion::Exact } if kind == old => Ok(()),
@@ -142,6 +176,9 @@ impl Table {
                 if self.primary_key.contains(&self.column_id(position)) =>
             {
                 Err("is in the primary key: copy the rows into a new table instead")
+            }
+            ColumnChange::SetType { .. } if self.constraints.iter().any(restricts) => {
+                Err("has a constraint: change its type with ALTER TABLE")
             }
             ColumnChange::Drop if self.columns.len() == 1 => Err("is the table's only column: drop the table instead"),
             // Integers of all widths have the same hash.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use super::materialization::History;
 use super::object::{Definition, Object, ObjectKind};
 use super::op::{CatalogOp, CommentTarget};
+use super::sequence::Sequence;
 use super::validate::{check_name, check_new_table, json_bytes};
 use super::{Catalog, Schema};
 use crate::feature::Feature;
@@ -100,6 +101,7 @@ impl Batch<'_> {
             }
             CatalogOp::Lock { table } => self.applied.is_changed |= self.table(&table).map(|_| true)?,
             CatalogOp::Create { name, definition, if_not_exists } => self.create(name, definition, if_not_exists)?,
+            CatalogOp::AlterSequence { name, sequence, restarts } => self.alter_sequence(&name, sequence, restarts)?,
             CatalogOp::Drop { kind, name, if_exists: true, .. } if self.catalog.occupant(kind, &name).is_none() => {}
             CatalogOp::Drop { kind, name, keep_until, .. } => self.drop(kind, &name, keep_until)?,
             CatalogOp::Rename { kind, name, to } => {
@@ -136,6 +138,10 @@ impl Batch<'_> {
     }
 
     fn create(&mut self, name: QualifiedName, definition: Definition, if_not_exists: bool) -> Result<(), MetaError> {
+        if definition.kind() == ObjectKind::Sequence && Feature::Declarations.is_at(self.level) {
+            self.catalog.check_object_count()?;
+            self.catalog.vacate_sequence_name(&name);
+        }
         if if_not_exists && self.catalog.occupant(definition.kind(), &name).is_some() {
             return Ok(());
         }
@@ -145,6 +151,15 @@ impl Batch<'_> {
         self.put_object(Object { id, name, comment: None, definition })?;
         self.catalog.last_object = id;
         Ok(())
+    }
+
+    fn alter_sequence(&mut self, name: &QualifiedName, new: Sequence, restarts: bool) -> Result<(), MetaError> {
+        let mut object = self.object(ObjectKind::Sequence, name)?;
+        if let Definition::Sequence(old) = &mut object.definition {
+            let next = if restarts { new.next } else { old.next };
+            *old = Sequence { next, generation: old.generation.wrapping_add(1), ..new };
+        }
+        self.put_object(object)
     }
 
     fn drop(&mut self, kind: ObjectKind, name: &QualifiedName, keep_until: Option<u64>) -> Result<(), MetaError> {
@@ -172,7 +187,9 @@ impl Batch<'_> {
             ObjectKind::Table => {
                 let table = self.table(name)?;
                 let renames = table.renames.saturating_add((to != *name && Feature::Catalog.is_at(self.level)).into());
-                self.put_table(Table { schema: to.schema, name: to.name, renames, ..table })
+                self.put_table(Table { schema: to.schema.clone(), name: to.name.clone(), renames, ..table })?;
+                self.catalog.tables.values_mut().for_each(|table| table.follow_table(name, &to));
+                Ok(())
             }
             _ => {
                 let object = self.object(kind, name)?;

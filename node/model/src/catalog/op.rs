@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 use super::alter::TableChange;
 use super::materialization::History;
 use super::object::{Definition, ObjectKind};
+use super::sequence::Sequence;
 use crate::ids::{SchemaVersion, TableId};
 use crate::name::{QualifiedName, SchemaName};
 use crate::table::Table;
@@ -35,6 +36,12 @@ pub enum CatalogOp {
         name: QualifiedName,
         definition: Definition,
         if_not_exists: bool,
+    },
+    /// Replaces a sequence's definition. Its next value stays unless it `restarts`.
+    AlterSequence {
+        name: QualifiedName,
+        sequence: Sequence,
+        restarts: bool,
     },
     /// With `keep_until`, a table can be brought back until then.
     Drop {

@@ -16,7 +16,12 @@ impl Table {
         let after = before.clone().altered(change.clone())?;
         let pending = before.history.pending.map(|pending| (pending.column, pending.change));
         let column_change = match change {
-            TableChange::AddColumn { .. } | TableChange::SetOptions(_) => return self.altered(change),
+            TableChange::AddColumn { .. }
+            | TableChange::SetOptions(_)
+            | TableChange::AddConstraint(_)
+            | TableChange::DropConstraint { .. }
+            | TableChange::DropCheck { .. }
+            | TableChange::Declare { .. } => return self.altered(change),
             TableChange::AlterColumn { column, change } => Some((column, change)),
             TableChange::Commit { .. } => pending,
             TableChange::Expect { .. } | TableChange::Prepare(_) | TableChange::Abort { .. } => None,

@@ -24,11 +24,27 @@ pub struct Sequence {
     /// It was made for a SERIAL or IDENTITY column, and is dropped when no table uses it any more.
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_owned: bool,
+    /// It becomes owned once a table uses it. Dumps say OWNED BY before they set the default.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub awaits_owner: bool,
+    /// How often it was altered. Gateways then give up the values that they have reserved.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub generation: u32,
 }
 
 impl Default for Sequence {
     fn default() -> Self {
-        Self { start: 1, increment: 1, min: 1, max: i64::MAX, cycle: false, next: Some(1), is_owned: false }
+        Self {
+            start: 1,
+            increment: 1,
+            min: 1,
+            max: i64::MAX,
+            cycle: false,
+            next: Some(1),
+            is_owned: false,
+            awaits_owner: false,
+            generation: 0,
+        }
     }
 }
 

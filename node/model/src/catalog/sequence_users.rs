@@ -5,8 +5,9 @@ use std::sync::Arc;
 use super::Catalog;
 use super::object::{Definition, Object};
 use super::sequence::{NextValues, Sequence};
+use crate::name::QualifiedName;
 use crate::reply::MetaError;
-use crate::table::Table;
+use crate::table::{Column, Table};
 
 impl Catalog {
     pub fn sequences(&self) -> impl Iterator<Item = (&Object, &Sequence)> {
@@ -14,6 +15,12 @@ impl Catalog {
             Definition::Sequence(sequence) => Some((&**object, sequence)),
             _ => None,
         })
+    }
+
+    /// The sequence of a SERIAL or IDENTITY column.
+    pub fn owned_sequence(&self, column: &Column) -> Option<(&Object, &Sequence)> {
+        let default = column.default_expression.as_ref()?;
+        self.sequences().find(|(object, sequence)| sequence.is_owned && Sequence::call(&object.name) == *default)
     }
 
     pub fn set_next_values(&mut self, values: &NextValues) {
@@ -39,10 +46,38 @@ impl Catalog {
         }
     }
 
+    /// Whether the object is a sequence that only stays for UNDROP.
+    pub fn is_of_dropped_table(&self, object: &Object) -> bool {
+        matches!(object.definition, Definition::Sequence(Sequence { is_owned: true, .. }))
+            && self.check_unused(object, |_| true).is_ok()
+    }
+
+    /// Gives such a sequence another name, if it has this one.
+    pub(super) fn vacate_sequence_name(&mut self, name: &QualifiedName) {
+        let call = Sequence::call(name);
+        let is_kept = self.dropped.iter().flat_map(|dropped| defaults(&dropped.table)).any(|sql| sql.contains(&call));
+        let is_it = |object: &Arc<Object>| is_kept && object.name == *name && self.is_of_dropped_table(object);
+        let Some(position) = self.objects.iter().position(is_it) else { return };
+        let object = Arc::make_mut(&mut self.objects[position]);
+        object.name.name = format!("{:.50}_dropped_{}", name.name, object.id.0);
+        let columns = self.dropped.iter_mut().flat_map(|dropped| &mut dropped.table.columns);
+        for sql in columns.filter_map(|column| column.default_expression.as_mut()) {
+            *sql = sql.replace(&call, &Sequence::call(&object.name));
+        }
+    }
+
     /// Drops the sequences of SERIAL and IDENTITY columns that are gone, and that UNDROP cannot bring back.
     pub(super) fn drop_orphaned_sequences(&mut self) {
         let tables = self.tables.values().chain(self.dropped.iter().map(|dropped| &dropped.table));
         let all: String = tables.flat_map(defaults).collect();
+        for object in &mut self.objects {
+            if let Definition::Sequence(sequence @ Sequence { awaits_owner: true, .. }) = object.definition
+                && all.contains(&Sequence::call(&object.name))
+            {
+                let owned = Sequence { is_owned: true, awaits_owner: false, ..sequence };
+                Arc::make_mut(object).definition = Definition::Sequence(owned);
+            }
+        }
         self.objects.retain(|object| {
             !matches!(object.definition, Definition::Sequence(Sequence { is_owned: true, .. }))
                 || all.contains(&Sequence::call(&object.name))

@@ -11,7 +11,7 @@ use crate::feature::Feature;
 use crate::limits;
 use crate::name::QualifiedName;
 use crate::reply::MetaError;
-use crate::table::{Distribution, HIDDEN_COLUMNS, Table};
+use crate::table::{Constraint, Distribution, HIDDEN_COLUMNS, Table};
 
 impl Catalog {
     /// Checks that a new object of this kind can have the name.
@@ -117,6 +117,20 @@ fn check_primary_key(table: &Table) -> Result<(), String> {
     }
 }
 
+pub(super) fn check_constraints(table: &Table) -> Result<(), String> {
+    let mut names = BTreeSet::new();
+    for constraint @ Constraint { name, columns, .. } in &table.constraints {
+        check_name("constraint", name)?;
+        if !names.insert(name.to_ascii_lowercase()) {
+            return Err(format!("constraint {name:?} exists already"));
+        }
+        if constraint.positions(table).len() < columns.len() {
+            return Err(format!("a column of constraint {name:?} was dropped"));
+        }
+    }
+    Ok(())
+}
+
 pub(super) fn check_columns(columns: usize) -> Result<(), MetaError> {
     if columns <= limits::COLUMNS { Ok(()) } else { Err(MetaError::TooManyColumns { columns, limit: limits::COLUMNS }) }
 }
@@ -134,6 +148,7 @@ pub(super) fn check_table(table: &Table) -> Result<(), String> {
         return Err(format!("table {name:?} has no columns"));
     }
     check_primary_key(table)?;
+    check_constraints(table)?;
     let Some(key) = table.key() else { return Ok(()) };
     match columns.get(key) {
         None => Err(format!("table {name:?} has no column {key} to partition by")),

@@ -1,6 +1,6 @@
 //! The commands that change the catalog. Those of levels 1 to 7 are batches of one operation, in other words.
 
-use crate::catalog::{CatalogOp, ObjectKind, QualifiedName, TableChange};
+use crate::catalog::{CatalogOp, Definition, ObjectKind, QualifiedName, Sequence, TableChange};
 use crate::feature::Feature;
 use crate::ids::TableId;
 use crate::meta::{Meta, MetaCommand, MetaError, MetaReply};
@@ -30,11 +30,21 @@ impl MetaCommand {
     }
 }
 
-fn names_history(op: &CatalogOp) -> bool {
+/// What the operation needs beyond [`Feature::Catalog`].
+fn later_feature(op: &CatalogOp) -> Option<Feature> {
+    use TableChange::{AddConstraint, Declare, DropCheck, DropConstraint, SetOptions};
     match op {
-        CatalogOp::CreateTable { table, .. } => table.options.contains_key(HISTORY_OPTION),
-        CatalogOp::AlterTable { change: TableChange::SetOptions(changes), .. } => changes.contains_key(HISTORY_OPTION),
-        _ => false,
+        CatalogOp::CreateTable { table, .. } => table.feature().filter(|it| it.level() > Feature::Catalog.level()),
+        CatalogOp::AlterTable { change: SetOptions(changes), .. } => {
+            changes.contains_key(HISTORY_OPTION).then_some(Feature::Transactions)
+        }
+        CatalogOp::AlterTable {
+            change: AddConstraint(_) | DropConstraint { .. } | DropCheck { .. } | Declare { .. },
+            ..
+        }
+        | CatalogOp::Create { definition: Definition::Sequence(Sequence { awaits_owner: true, .. }), .. }
+        | CatalogOp::AlterSequence { .. } => Some(Feature::Declarations),
+        _ => None,
     }
 }
 
@@ -45,9 +55,7 @@ impl Meta {
     /// If the cluster's level has none.
     pub fn command(&self, ops: Vec<CatalogOp>) -> Result<MetaCommand, MetaError> {
         // Replicas of the meta group that run an older release would not apply it as the others do.
-        if ops.iter().any(names_history) {
-            self.require(Feature::Transactions)?;
-        }
+        ops.iter().filter_map(later_feature).try_for_each(|feature| self.require(feature))?;
         match self.require(Feature::Catalog) {
             Ok(()) => Ok(MetaCommand::ChangeCatalog { ops }),
             Err(error) => <[CatalogOp; 1]>::try_from(ops).ok().and_then(|[op]| self.legacy_command(op)).ok_or(error),

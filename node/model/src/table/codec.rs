@@ -48,8 +48,14 @@ impl Column {
             generated,
             is_always_default,
             comment,
+            declared,
         } = self;
-        id.is_none() && default_expression.is_none() && generated.is_none() && !is_always_default && comment.is_none()
+        id.is_none()
+            && default_expression.is_none()
+            && generated.is_none()
+            && !is_always_default
+            && comment.is_none()
+            && is_default(declared)
     }
 }
 
@@ -65,6 +71,7 @@ impl Table {
             schema,
             primary_key,
             checks,
+            constraints,
             comment,
             options,
             history,
@@ -75,6 +82,7 @@ impl Table {
             && schema.is_main()
             && primary_key.is_empty()
             && checks.is_empty()
+            && constraints.is_empty()
             && comment.is_none()
             && options.is_empty()
             && is_default(history)
