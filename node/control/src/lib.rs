@@ -37,5 +37,7 @@ pub use raftduck_request::problem::{Code, Problem, SOON};
 pub use raftduck_request::{answer, caller, encode, meter};
 pub use raftduck_sql::Param;
 pub use raftduck_write::ddl::{table_info, tables_answer};
-pub use session::{Refused, Session, TransactionStatus, leaves_transaction_open, split_script};
+pub use session::{
+    AdvisoryLock, BatchOutcome, LockScope, Refused, Session, TransactionStatus, leaves_transaction_open, split_script,
+};
 pub use statement::Description;

@@ -26,23 +26,28 @@ use uuid::Uuid;
 use crate::gateway::{Gateway, current_catalog};
 use crate::statement::{self, Description};
 
+mod batch;
 mod commands;
 mod commit;
 mod detached;
 mod held;
 mod keys;
 mod legacy;
+mod locks;
 mod logging;
 mod portable;
 mod queries;
 mod queues;
 mod results;
 mod script;
+mod sequences;
 mod state;
 #[cfg(test)]
 mod tests;
 mod transaction;
 
+pub use batch::BatchOutcome;
+pub use locks::{AdvisoryLock, LockScope};
 pub use logging::Refused;
 pub use script::{leaves_transaction_open, split_script};
 use state::State;
@@ -59,6 +64,9 @@ struct Inner {
     protocol: &'static str,
     database: DatabaseName,
     state: Mutex<State>,
+    /// Tells its locks from those of other sessions.
+    id: u64,
+    locks: Mutex<Option<locks::SessionLocks>>,
     notices: Notices,
     /// See [`Session::logged_failures`].
     failures: Arc<AtomicU64>,
@@ -78,6 +86,8 @@ impl Gateway {
             protocol,
             database,
             state: Mutex::default(),
+            id: Uuid::new_v4().as_u64_pair().1,
+            locks: Mutex::default(),
             notices: Notices::default(),
             failures: Arc::default(),
             cancelled: Mutex::default(),
@@ -134,7 +144,14 @@ impl Session {
         if let StatementKind::Session(command) = &statement.kind {
             return results::logged(self.run_command(command, &options).await, logged);
         }
-        let asked = match async { self.join(self.request(statement, params, &options)?).await }.await {
+        let asked = async {
+            let asked = self.request(statement, params, &options)?;
+            if !statement.locks.tables.is_empty() {
+                Box::pin(self.lock_relations(&statement.locks, &options)).await?;
+            }
+            self.join(asked).await
+        };
+        let asked = match asked.await {
             Ok(asked) => asked,
             Err(problem) => return results::logged(Err(problem), logged),
         };
@@ -223,6 +240,7 @@ impl Session {
             return Err(Problem::new(Code::Unauthorized, "the token was removed or changed").hint("connect again"));
         }
         in_scope?;
+        self.check_advisory_locks()?;
         self.bearer().role.require(role)?;
         let state = self.0.state.lock();
         state.check_not_failed()?;
@@ -243,6 +261,14 @@ impl Session {
         self.finish_rollback().await;
         let meta = current_catalog(&self.control()).await?;
         Ok(self.context(Meter::default()).visible_catalog(&meta))
+    }
+
+    /// The same without asking, so it may lack what another gateway has just changed.
+    pub fn known_catalog(&self) -> Arc<Meta> {
+        let meta = self.control().view().meta.clone();
+        let context = self.context(Meter::default());
+        // Only a limited token could find by a name what it may not see.
+        if context.search_path().visible.is_some() { context.visible_catalog(&meta) } else { meta }
     }
 
     /// Stores a statement in the cluster, and returns the id by which any client can run it.

@@ -40,27 +40,34 @@ pub(crate) fn run<'a>(
 }
 
 async fn run_in_turn(work: Execution<'_>) -> Result<StatementOutcome, StatementError> {
-    let Execution { statements, control, asked } = work;
+    let Execution { control, asked, .. } = work;
     let reply = async {
         let before = (required_role(&asked.head) == Role::Admin).then(|| control.view().meta.clone());
         let outcome = run_with_current_catalog(work).await.map_err(|error| error.with_offset_in(&asked.sql));
         before.inspect(|before| views::warn_of_broken_views(work, before));
         outcome
     };
-    let Some(most) = asked.call.bounds.statements else { return reply.await };
-    asked.call.meter.enter(Stage::Queue);
-    let turn = timeout_at(asked.deadline, statements.caller_limits.take(asked.call.caller, most.get()));
-    let turn = asked.unless_cancelled(turn).await?.map_err(|_| StatementError::NoTurn { most: most.get() })?;
+    let Some(turn) = take_turn(work).await? else { return reply.await };
     Ok(match reply.await? {
         StatementOutcome::Answer(answer) => StatementOutcome::Answer(answer.with_guard(turn)),
         reply => reply,
     })
 }
 
+/// None if the token may run any number of statements at once.
+pub(crate) async fn take_turn(work: Execution<'_>) -> Result<Option<impl Send + use<>>, StatementError> {
+    let Execution { statements, asked, .. } = work;
+    let Some(most) = asked.call.bounds.statements else { return Ok(None) };
+    asked.call.meter.enter(Stage::Queue);
+    let turn = timeout_at(asked.deadline, statements.caller_limits.take(asked.call.caller, most.get()));
+    asked.unless_cancelled(turn).await?.map(Some).map_err(|_| StatementError::NoTurn { most: most.get() })
+}
+
 async fn run_with_current_catalog(work: Execution<'_>) -> Result<StatementOutcome, StatementError> {
     let Execution { control, asked, .. } = work;
     work.check_temporary_schema().await?;
     let needs_newest_catalog = match &*asked.head {
+        ParsedStatement::CreateTable(head) if head.names_other_tables() => true,
         // The meta group checks these against the newest catalog.
         ParsedStatement::CreateTable(_)
         | ParsedStatement::Catalog(CatalogStatement::Drop { .. })
@@ -88,6 +95,8 @@ async fn run_with_current_catalog(work: Execution<'_>) -> Result<StatementOutcom
         | ParsedStatement::CreateTableAs(_)
         | ParsedStatement::CreateMaterializedView(_)
         | ParsedStatement::Refresh { .. }
+        | ParsedStatement::WithWrites(_)
+        | ParsedStatement::Truncate { .. }
         | ParsedStatement::Copy(_)
         | ParsedStatement::InsertValues(Insert { columns: None, .. })
         | ParsedStatement::InsertSelect(Insert { columns: None, .. }) => true,
@@ -140,6 +149,8 @@ async fn attempt(work: Execution<'_>) -> Result<StatementOutcome, StatementError
         | ParsedStatement::InsertSelect(_)
         | ParsedStatement::CreateTableAs(_)
         | ParsedStatement::Copy(_)
+        | ParsedStatement::WithWrites(_)
+        | ParsedStatement::Truncate { .. }
         | ParsedStatement::Change(_) => dml::run(work).await,
         ParsedStatement::Select { text, explain } => {
             let text = if explain.is_none() { Box::pin(select_next_values(work, text)).await? } else { text };

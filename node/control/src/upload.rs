@@ -155,7 +155,7 @@ impl Upload<'_> {
                 splitter.is_repeatable |= within.is_some();
                 self.parse_and_split(control, splitter, &notes)
             };
-            rows::upsert(control, write, on_conflict, read).await
+            rows::upsert(control, &session.gateway().statements, write, on_conflict, read).await
         };
         let answer = catalog::with_current_catalog(control, deadline, false, staleness, write).await?;
         Ok(RowsAnswer { notes: notes.into_inner(), ..answer })

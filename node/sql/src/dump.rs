@@ -5,9 +5,12 @@ use raftduck_model::catalog::{
     View,
 };
 use raftduck_model::ident::quote;
+use raftduck_model::table::ConstraintKind;
 use raftduck_model::{Column, Table};
 
+use crate::constraints::Printer;
 use crate::expression::{lacks_sequence, with_current_names};
+use crate::head::Like;
 
 mod identities;
 
@@ -59,10 +62,19 @@ fn finish_sequence(object: &Object, sequence: &Sequence) -> String {
 pub fn table(table: &Table, catalog: &Catalog) -> String {
     let mut lines: Vec<String> = table.columns.iter().map(|one| column(one, table, catalog)).collect();
     let key = table.primary_key_positions().into_iter().filter_map(|position| table.columns.get(position));
-    if !table.primary_key.is_empty() {
+    if !table.primary_key.is_empty() && table.constraints.iter().all(|it| it.kind != ConstraintKind::PrimaryKey) {
         lines.push(format!("PRIMARY KEY ({})", listed(key.map(|column| &column.name))));
     }
     lines.extend(table.checks.iter().map(|check| format!("CHECK ({})", with_current_names(check, table))));
+    let mut indexes = String::new();
+    for constraint in &table.constraints {
+        let (printer, own) = (Printer::new(constraint, table), quote(&constraint.name));
+        let mark = if let ConstraintKind::ForeignKey(_) = constraint.kind { " NOT ENFORCED" } else { "" };
+        match printer.definition(|key| key.table.sql()) {
+            Some(definition) => lines.push(format!("CONSTRAINT {own} {definition}{mark}")),
+            None => indexes.extend(printer.index(&name(&table.qualified_name())).map(|sql| sql + ";\n")),
+        }
+    }
     let placement = table.key_column().map(|key| format!(" PARTITIONED BY ({})", quote(&key.name))).unwrap_or_default();
     let mut options = Vec::from_iter(table.is_replicated().then(|| "replicated".to_owned()));
     options.extend(table.options.iter().map(|(name, value)| format!("{name} = {}", literal(value))));
@@ -70,7 +82,7 @@ pub fn table(table: &Table, catalog: &Catalog) -> String {
     let name = name(&table.qualified_name());
     let of_columns = column_comments(&name, table.columns.iter().map(|column| (&column.name, &column.comment)));
     let comment = comment("TABLE", &name, &table.comment);
-    format!("CREATE TABLE {name} (\n    {}\n){placement}{with};\n{comment}{of_columns}", lines.join(",\n    "))
+    format!("CREATE TABLE {name} (\n    {}\n){placement}{with};\n{indexes}{comment}{of_columns}", lines.join(",\n    "))
 }
 
 fn column(column: &Column, table: &Table, catalog: &Catalog) -> String {
@@ -92,7 +104,27 @@ fn column(column: &Column, table: &Table, catalog: &Catalog) -> String {
             (.., Some(literal)) => format!(" DEFAULT {literal}"),
             _ => String::new(),
         };
-    format!("{} {}{value}{}", quote(&column.name), column.kind, if column.nullable { "" } else { " NOT NULL" })
+    let kind = column.declared_type();
+    format!("{} {kind}{value}{}", quote(&column.name), if column.nullable { "" } else { " NOT NULL" })
+}
+
+/// The definitions of the columns that `LIKE table` stands for.
+pub fn columns_like(like: &Like, table: &Table) -> String {
+    let copy = |column: &Column| {
+        let value = match (&column.generated, column.default_sql()) {
+            (Some(sql), _) if like.includes("GENERATED") => {
+                format!("GENERATED ALWAYS AS ({})", with_current_names(sql, table))
+            }
+            _ if column.is_identity() && like.includes("IDENTITY") => {
+                format!("GENERATED {} AS IDENTITY", if column.is_always_default { "ALWAYS" } else { "BY DEFAULT" })
+            }
+            (_, Some(sql)) if !column.is_identity() && like.includes("DEFAULTS") => format!("DEFAULT ({sql})"),
+            _ => String::new(),
+        };
+        let required = if column.nullable { "" } else { " NOT NULL" };
+        format!("{} {} {value}{required}", quote(&column.name), column.declared_type())
+    };
+    table.columns.iter().map(copy).collect::<Vec<_>>().join(", ")
 }
 
 fn options(&Sequence { increment, min, max, cycle, next, .. }: &Sequence) -> String {

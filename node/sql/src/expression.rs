@@ -95,10 +95,14 @@ pub fn without_sequences(sql: &str) -> String {
 }
 
 fn sequence_name(argument: &Token<'_>) -> Option<ObjectName> {
-    let text = argument.text.strip_prefix('\'')?.strip_suffix('\'')?.replace("''", "'");
-    let tokens = significant(&text);
+    Some(object_name(&argument.text.strip_prefix('\'')?.strip_suffix('\'')?.replace("''", "'")))
+}
+
+/// The name in a text such as the argument of `nextval`.
+pub fn object_name(text: &str) -> ObjectName {
+    let tokens = significant(text);
     let whole = leading_name(&tokens).filter(|(_, length)| *length == tokens.len());
-    Some(whole.map_or_else(|| text.as_str().into(), |(name, _)| name))
+    whole.map_or_else(|| text.into(), |(name, _)| name)
 }
 
 /// The name with which the tokens begin, and the number of its tokens.
@@ -138,7 +142,7 @@ fn rename<'a>(sql: &str, new: impl Fn(&str) -> Option<&'a str>) -> String {
 }
 
 /// The names that are not those of a function, field, argument or type, in an expression as DuckDB prints it.
-fn references(sql: &str) -> Vec<(Range<usize>, String)> {
+pub(crate) fn references(sql: &str) -> Vec<(Range<usize>, String)> {
     let tokens = significant(sql);
     let (mut found, mut type_depth) = (Vec::new(), 0_usize);
     for (at, token) in tokens.iter().enumerate() {

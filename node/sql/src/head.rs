@@ -11,12 +11,16 @@ use crate::token::{Kind, Token, tokens};
 mod alter;
 mod catalog;
 mod change;
+mod compound;
 mod conflict;
+mod constraint;
 mod copy;
 mod create;
 mod create_object;
+mod definition;
 mod drop;
 mod insert;
+mod locking;
 mod materialized;
 mod merge;
 mod options;
@@ -31,9 +35,13 @@ pub use copy::{CopyStatement, Files};
 pub use materialized::{CreateMaterializedView, RefreshOption};
 pub use merge::{Match, Merge, MergeAction, MergeClause, MergeValues};
 
-pub use alter::{AlterAction, AlterTable};
+pub use alter::{AlterAction, AlterTable, Alteration};
 pub use catalog::{CatalogStatement, Commented, Existing};
-pub use sequence::{IdentityColumn, extract_identities};
+pub use compound::WithWrites;
+pub use constraint::{ClauseKind, ConstraintClause};
+pub use definition::{ColumnDefinition, Like, TableDefinition};
+pub use locking::{TableLocks, take_locking_clauses};
+pub use sequence::{Identity, SequenceOptions};
 
 /// The maximum number of words, numbers, strings and symbols in one SQL statement. DuckDB's parser needs up to 10 µs
 /// and 5 KB for each, and cannot be interrupted.
@@ -90,6 +98,12 @@ pub enum ParsedStatement {
     Change(Change),
     InsertValues(Insert),
     Copy(CopyStatement),
+    WithWrites(WithWrites),
+    /// A TRUNCATE that is more than one [`Change`].
+    Truncate {
+        tables: Vec<ObjectName>,
+        restarts_identity: bool,
+    },
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -123,6 +137,14 @@ pub struct CreateTable {
     /// How the table's rows are distributed.
     pub placement: Placement,
     pub options: OptionChanges,
+    /// ON COMMIT DROP.
+    pub ends_with_transaction: bool,
+}
+
+impl CreateTable {
+    pub fn names_other_tables(&self) -> bool {
+        tokens(&self.sql).iter().any(|token| token.is_word("LIKE") || token.is_word("REFERENCES"))
+    }
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -134,6 +156,8 @@ pub struct Insert {
     pub columns: Option<Vec<String>>,
     /// BY NAME: each column of the query is written to the table's column of the same name.
     pub by_name: bool,
+    /// OVERRIDING SYSTEM VALUE.
+    pub overrides_identity: bool,
     /// The query with the statement's WITH clause, or everything from VALUES on, which DuckDB parses as a query too.
     pub rows: String,
     pub conflict: Option<Conflict>,
@@ -168,6 +192,7 @@ pub struct Change {
     /// The condition after WHERE.
     pub filter: Option<Range<usize>>,
     pub merge: Option<Box<Merge>>,
+    pub is_truncate: bool,
     /// The items after RETURNING.
     pub returning: Vec<Range<usize>>,
 }

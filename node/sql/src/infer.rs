@@ -3,8 +3,11 @@
 //! DuckDB tells the types of all of a statement's parameters or of none, and none for as little as `n + $1`. So it is
 //! asked for the types of their neighbours instead.
 
-use crate::ast::{Expr, ExprKind, GroupMode, LiteralKind, Modifier, Op, Query, SubqueryKind, TableRef, Visit};
+use crate::ast::{
+    Expr, ExprKind, GroupMode, LiteralKind, Modifier, Op, Query, SubqueryKind, TableKind, TableRef, Visit,
+};
 use crate::node::{cast, cast_to, constant, function, select, statement};
+use crate::params::type_named;
 use crate::tree::Tree;
 
 /// Each probe is planned, so the parameters of further subqueries get no type.
@@ -26,20 +29,42 @@ pub struct ParameterUse {
     pub is_operand: bool,
 }
 
-/// Returns a probe for each SELECT whose parameters have neighbours. Its own parameters are NULL.
-pub fn probes(tree: &Tree) -> Vec<Probe> {
+/// Returns a probe for each SELECT whose parameters have neighbours. Its own parameters are NULL. Those with a
+/// `declared` type count as neighbours.
+pub fn probes(tree: &Tree, declared: &[Option<String>]) -> Vec<Probe> {
+    let mut tree = tree.clone();
+    tree.visit_exprs(|expr| {
+        let kind = parameter(expr).and_then(|name| declared.get(name.parse::<usize>().ok()?.checked_sub(1)?)?.as_ref());
+        if let Some(kind) = kind.and_then(|kind| type_named(kind)) {
+            *expr = cast_to(null(), kind).named(&expr.alias);
+        }
+    });
     let probe = |query: &Query| {
         let mut found = Neighbours::default();
         let mut left: Vec<&Expr> = query.as_select().map(|select| select.root_exprs().collect()).unwrap_or_default();
         let from = query.as_select().map(|select| &select.from);
         let mut relations: Vec<&TableRef> = from.into_iter().collect();
+        // The cells of one column, in VALUES or in the parts of a UNION.
+        let mut tables: Vec<Vec<&[Expr]>> = Vec::new();
+        if let Query::SetOperation(set) = query {
+            tables.push(set.parts.iter().map(Query::items).collect());
+        }
         while let Some(relation) = relations.pop() {
+            if let TableKind::Values(values) = &relation.kind {
+                tables.push(values.rows.iter().map(Vec::as_slice).collect());
+            }
             left.extend(relation.kind.root_exprs());
             relations.extend(relation.as_join().into_iter().flat_map(|join| join.sides()));
         }
         while let Some(expr) = left.pop() {
             found.visit(expr);
             left.extend(expr.kind.root_exprs());
+        }
+        for rows in tables {
+            for column in 0..rows.first().map_or(0, |row| row.len()) {
+                let cells = rows.iter().filter_map(|row| row.get(column));
+                found.alike(cells.filter(|cell| !cell.has(Expr::is_column)), false);
+            }
         }
         for limit in query.modifiers().iter().filter(|modifier| matches!(modifier, Modifier::Limit(_))) {
             found.add(limit.root_exprs(), &cast(null(), "BIGINT"), false);
@@ -101,7 +126,11 @@ impl Neighbours {
                 if let (Some(value), [item]) = (&any.child, any.query().items())
                     && let Some(call) = item.as_call().filter(|call| call.lower_name() == "unnest")
                 {
-                    self.add(call.values(), &function("list_value", vec![value.clone()]), false);
+                    let lists = call.values().flat_map(|list| match &list.kind {
+                        ExprKind::Operator(operator) if operator.op == Op::Coalesce => operator.children.as_slice(),
+                        _ => std::slice::from_ref(list),
+                    });
+                    self.add(lists, &function("list_value", vec![value.clone()]), false);
                 }
             }
             _ => {}
@@ -113,7 +142,10 @@ impl Neighbours {
         let (parameters, others): (Vec<_>, Vec<_>) = all.partition(|expr| parameter(expr).is_some());
         let is_null =
             |expr: &Expr| matches!(&expr.kind, ExprKind::Constant(value) if value.literal.kind == LiteralKind::Null);
-        if let Some(other) = others.into_iter().find(|other| !is_null(other)) {
+        // The type of a column says more than that of a constant.
+        if let Some(other) =
+            others.into_iter().filter(|other| !is_null(other)).min_by_key(|it| !it.has(Expr::is_column))
+        {
             self.add(parameters, other, is_operand);
         }
     }

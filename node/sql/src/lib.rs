@@ -12,9 +12,11 @@
 //! From the second step on, the statement is a [`Tree`] of the types in [`ast`].
 
 pub mod ast;
+pub mod batch;
 mod bind;
 mod check;
 mod clock;
+pub mod constraints;
 pub mod dump;
 pub mod expression;
 mod functions;

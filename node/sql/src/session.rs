@@ -2,11 +2,11 @@
 
 use raftduck_model::catalog::ObjectName;
 
-use crate::head::HeadError;
+use crate::head::{HeadError, TableLocks};
 use crate::token::{Kind, Token, scan};
 
 /// No such statement is longer.
-const MAX_TOKENS: usize = 1_000;
+const MAX_TOKENS: usize = 20_000;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum SessionStatement {
@@ -33,7 +33,12 @@ pub enum SessionStatement {
     ShowTransaction(Option<String>),
     KillTransaction(String),
     /// LOCK TABLE, with the tables whose writers it excludes.
-    Lock(Vec<ObjectName>),
+    Lock(TableLocks),
+    /// Accepted with a notice that gives this reason, and without effect.
+    Ignored {
+        tag: &'static str,
+        reason: &'static str,
+    },
 }
 
 /// What a client asks of a transaction.
@@ -73,6 +78,8 @@ impl SessionStatement {
             "ROLLBACK" | "ABORT" => |parser| parser.rollback(),
             "KILL" => |parser| parser.expect("TRANSACTION").and_then(|()| parser.id()).map(Self::KillTransaction),
             "LOCK" => |parser| parser.lock(),
+            "ANALYZE" => |parser| Ok(parser.ignore("ANALYZE", "workers keep their statistics up to date")),
+            "VACUUM" => |parser| Ok(parser.ignore("VACUUM", "workers free space by themselves")),
             "SAVEPOINT" => |parser| parser.name().map(Self::Savepoint),
             "RELEASE" => |parser| parser.savepoint().map(Self::Release),
             _ => return Ok(None),
@@ -97,6 +104,7 @@ impl SessionStatement {
             Self::Show(_) | Self::ShowTransaction(_) => "SHOW",
             Self::KillTransaction(_) => "KILL",
             Self::Lock(_) => "LOCK TABLE",
+            Self::Ignored { tag, .. } => tag,
             Self::Begin(_) => "BEGIN",
             Self::Commit => "COMMIT",
             Self::Rollback | Self::RollbackTo(_) => "ROLLBACK",
@@ -138,6 +146,11 @@ impl Parser<'_> {
         let text = self.rest.first().and_then(read).ok_or_else(|| self.expected(what))?;
         self.rest.split_off_first();
         Ok(text)
+    }
+
+    fn ignore(&mut self, tag: &'static str, reason: &'static str) -> SessionStatement {
+        self.rest = self.rest.split_at(self.rest.iter().take_while(|token| !token.is_symbol(';')).count()).1;
+        SessionStatement::Ignored { tag, reason }
     }
 
     fn skip_noise(&mut self) -> &mut Self {
@@ -189,7 +202,7 @@ impl Parser<'_> {
         } else if self.take("IN") && !(self.take_any(&MODES) && self.take("MODE")) {
             return Err(self.expected("a lock mode"));
         }
-        Ok(SessionStatement::Lock(tables))
+        Ok(SessionStatement::Lock(TableLocks { tables, nowait: self.take("NOWAIT") }))
     }
 
     fn modes(&mut self) -> Result<Modes, HeadError> {
@@ -251,6 +264,9 @@ impl Parser<'_> {
             if self.take(word) {
                 return Err(HeadError::Refused { what: format!("SET {word}"), advice, offset: 0 });
             }
+        }
+        if self.take("CONSTRAINTS") {
+            return Ok(self.ignore("SET CONSTRAINTS", "no constraint is deferred"));
         }
         if self.take("SESSION CHARACTERISTICS AS TRANSACTION") {
             return self.modes().map(SessionStatement::SetDefaultModes);

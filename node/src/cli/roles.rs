@@ -194,6 +194,9 @@ pub(crate) struct ControlOptions {
     /// How long UNDROP TABLE can bring a dropped table back. Its space is freed earlier if a volume runs short.
     #[arg(long, env = "RAFTDUCK_KEEP_DROPPED", default_value = "1h", value_name = "TIME", help_heading = "Resources")]
     pub keep_dropped: Time,
+    /// Turns the setting postgres_semantics on for PostgreSQL's clients, so that 7 / 2 is 3.
+    #[arg(long, env = "RAFTDUCK_POSTGRES_SEMANTICS")]
+    pub postgres_semantics: bool,
     #[command(flatten)]
     pub locations: LocationOptions,
     /// Lets backups and restores use any directory of this machine, besides the named locations.
@@ -256,6 +259,7 @@ impl ControlOptions {
             limits: Limits {
                 bodies_bytes: limits.bodies_bytes.min(bodies),
                 busy_wait,
+                postgres_semantics: self.postgres_semantics,
                 keep_dropped: self.keep_dropped.0,
                 min_spread_bytes: self.spread_from.map(|bytes| bytes.0),
                 min_exchange_bytes: self.exchange_from.map_or(limits.min_exchange_bytes, |bytes| bytes.0),

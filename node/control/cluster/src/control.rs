@@ -59,6 +59,8 @@ pub struct Shared {
     pub temporary_schemas: TemporarySchemas,
     pub stores: Arc<Stores>,
     pub table_locks: TableLocks,
+    /// Requests for a named lock take one of these, by its hash. At once, all but one would have to try again.
+    pub(crate) lock_turns: [tokio::sync::Mutex<()>; 32],
     pub(crate) insert_queues: InsertQueues,
     pub router: Router,
     /// DuckDB processes without data, which parse statements and read types.
@@ -96,6 +98,7 @@ impl Control {
             version_rounds: VersionRounds::default(),
             temporary_schemas: TemporarySchemas::default(),
             table_locks: TableLocks::default(),
+            lock_turns: Default::default(),
             insert_queues: InsertQueues::default(),
             stores,
             scratch,
@@ -163,6 +166,7 @@ impl Control {
             version_rounds: VersionRounds::default(),
             temporary_schemas: TemporarySchemas::default(),
             table_locks: TableLocks::default(),
+            lock_turns: Default::default(),
             insert_queues: InsertQueues::default(),
             stores,
             scratch: ScratchPool::in_this_process().unwrap(),

@@ -4,10 +4,11 @@ mod detached;
 mod draft;
 mod group;
 mod keeper;
+mod lock;
 mod outcome;
 mod write;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
@@ -23,6 +24,7 @@ use tokio::time::Instant;
 use self::draft::Draft;
 pub use self::group::Insert;
 use self::keeper::{Keeper, State};
+pub use self::lock::{Claim, LockRequest};
 pub use self::outcome::{OpenTransaction, Outcome, end, list, outcome};
 pub use self::write::{Conflict, PartOutcome, wait_for_writers};
 use crate::catalog;
@@ -64,6 +66,10 @@ pub struct Transaction {
     /// The size of its parts that can block others: those that delete rows or have primary keys.
     contended_bytes: AtomicUsize,
     draft: Mutex<Draft>,
+    /// Set once its home has confirmed a record of it.
+    registered: OnceCell<TxnId>,
+    /// The named locks that it may hold, each with what it is known to hold.
+    locks: Mutex<BTreeMap<String, Option<Claim>>>,
     /// The request for which it was resumed.
     request: Option<String>,
 }
@@ -117,6 +123,8 @@ impl Transaction {
             has_record: Arc::default(),
             contended_bytes: AtomicUsize::new(0),
             draft: Mutex::default(),
+            registered: OnceCell::new(),
+            locks: Mutex::default(),
             request: None,
         }
     }
@@ -162,6 +170,16 @@ impl Transaction {
             Ok(_) => Err(self.abort()),
             Err(error) => Err(WriteError::Unwritten(error.nothing_written())),
         }
+    }
+
+    /// Makes sure that its home has a record of it, by which others can tell that it is open.
+    async fn register(&self, deadline: Instant) -> Result<TxnId, WriteError> {
+        let register = || async {
+            let partitions = self.control.view().meta.partition_count().ok_or(WriteError::NotReady)?;
+            let txn = self.coordinator(PartitionId(rand::random_range(1..=partitions.get()))).lock().id();
+            self.renew(deadline).await.map(|()| txn)
+        };
+        self.registered.get_or_try_init(register).await.copied()
     }
 
     /// The snapshot that all of its statements read at REPEATABLE READ. The first call takes it.
@@ -316,6 +334,9 @@ impl Drop for Transaction {
                     true
                 }
             });
+        }
+        if let (Some(release), Ok(runtime)) = (self.release_locks(), tokio::runtime::Handle::try_current()) {
+            runtime.spawn(release);
         }
     }
 }

@@ -1,6 +1,7 @@
 //! Why a request's rows are not all known to be written.
 
 use raftduck_model::ledger::TxnId;
+use raftduck_request::problem::Problem;
 
 use crate::catalog::{CatalogUnavailable, ChangeError};
 use crate::route::{AppendError, SplitError};
@@ -39,10 +40,15 @@ pub enum WriteError {
     Conflict,
     #[error("could not serialize access: {what} was replaced after the transaction's snapshot")]
     Replaced { what: String },
+    #[error("duplicate key ({key}) violates unique constraint {constraint:?}")]
+    NotUnique { constraint: String, key: String },
+    /// A read for a lock or a constraint has failed. Nothing stays of the request.
+    #[error(transparent)]
+    Query(Problem),
     #[error("deadlock detected: the transaction waits for transaction {holder}, which waits for it")]
     Deadlock { holder: TxnId },
     #[error(
-        "the time was up while the statement waited for transaction {holder}, which has changed the same rows or tables"
+        "the time was up while the statement waited for transaction {holder}, which holds the same rows, tables or locks"
     )]
     Blocked { holder: TxnId },
     #[error("the transaction was rolled back: it was ended, or its gateway lost touch with the workers")]
@@ -75,4 +81,10 @@ pub enum WriteError {
         /// The table was created for these rows.
         created: bool,
     },
+}
+
+impl WriteError {
+    pub fn internal(error: impl std::error::Error + 'static) -> Self {
+        Self::Query(Problem::internal(&error))
+    }
 }

@@ -2,13 +2,15 @@
 
 use std::sync::Arc;
 
+use raftduck_cluster::transaction::Transaction;
 use raftduck_model::limits;
 use raftduck_request::caller::{Bearer, Bodies, Caller, Role};
 use raftduck_request::meter::Meter;
 use raftduck_request::problem::Problem;
 use raftduck_request::settings::Settings;
-use raftduck_sql::Clock;
+use raftduck_sql::{Clock, classify};
 use raftduck_wire::http::{Consistency, Partial};
+use tokio::time::Instant;
 use uuid::Uuid;
 
 use crate::prepare::clock;
@@ -21,6 +23,24 @@ impl StatementRequest {
         let call = RequestContext::of(Bearer::new(Caller::Jobs, Role::Write), Meter::default());
         let call = RequestContext { room: bodies.growing(Caller::Jobs, 0)?, ..call };
         Ok(Self::new(&Statement::parse("SELECT 1")?, Params::default(), &options, call)?)
+    }
+
+    /// The request for the queries by which a transaction checks a constraint. Their results are small.
+    pub fn for_check(transaction: Arc<Transaction>, deadline: Instant) -> Result<Self, StatementError> {
+        let call = RequestContext::of(Bearer::new(Caller::Views, Role::Write), Meter::default());
+        let call = RequestContext { room: Arc::new(|_| Ok(())), transaction: Some(transaction), ..call };
+        let statement = Statement::parse("SELECT 1").map_err(StatementError::Final)?;
+        let asked = Self::new(&statement, Params::default(), &Options::default(), call)?;
+        // A store that ends during one check must not keep all others from running.
+        let params_text = asked.name.clone();
+        Ok(Self { deadline, timeout: deadline.saturating_duration_since(Instant::now()), params_text, ..asked })
+    }
+
+    /// The request for another statement, which is a step of this one.
+    pub fn for_statement(&self, sql: String) -> Result<Self, StatementError> {
+        let head = classify(&sql).map_err(|error| StatementError::from(error).map_offset(|_| None))?;
+        let part = self.for_part(&sql);
+        Ok(Self { head: head.into(), sql, ..part })
     }
 
     /// A new request within this one's time and memory. It sees all tables and partitions, and nothing of the session.

@@ -30,6 +30,9 @@ pub enum StatementError {
     /// COPY cannot read or write its files. It says if some were written.
     #[error(transparent)]
     Files(raftduck_request::problem::Problem),
+    /// An error that needs no further handling, not even another attempt with a newer catalog.
+    #[error(transparent)]
+    Final(raftduck_request::problem::Problem),
     /// The statement is wrong, as DuckDB or this gateway says.
     #[error("{detail}")]
     Statement { detail: String, offset: Option<usize> },
@@ -125,7 +128,9 @@ impl StatementError {
             | Self::Change(ChangeError::Refused(MetaError::NoSuchSchema { .. })) => CatalogStaleness::Possible,
             Self::NoSuchTable { .. } => CatalogStaleness::Missing,
             Self::Statement { .. } | Self::Value { .. } | Self::NoSuchColumn { .. } => CatalogStaleness::Possible,
-            Self::Null { .. } | Self::Check { .. } => CatalogStaleness::Possible,
+            Self::Null { .. } | Self::Check { .. } | Self::Write(WriteError::NotUnique { .. }) => {
+                CatalogStaleness::Possible
+            }
             _ => CatalogStaleness::None,
         }
     }

@@ -166,6 +166,8 @@ pub fn required_role(head: &ParsedStatement) -> Role {
         ParsedStatement::InsertValues { .. }
         | ParsedStatement::InsertSelect { .. }
         | ParsedStatement::Change(_)
+        | ParsedStatement::WithWrites(_)
+        | ParsedStatement::Truncate { .. }
         | ParsedStatement::Refresh { .. }
         | ParsedStatement::Copy(_) => Role::Write,
         ParsedStatement::CreateTable(_)

@@ -7,6 +7,7 @@ use raftduck_request::caller::Role;
 use raftduck_request::problem::Problem;
 use raftduck_request::settings;
 use raftduck_sql::expression::select_of_sequences;
+use raftduck_sql::head::{TableLocks, take_locking_clauses};
 use raftduck_sql::session::SessionStatement;
 use raftduck_sql::token::{self, scan};
 use raftduck_sql::{HeadError, ParsedStatement, classify};
@@ -18,6 +19,8 @@ pub struct Statement {
     sql: Arc<str>,
     pub kind: StatementKind,
     tag: Arc<str>,
+    /// What its clauses such as FOR UPDATE lock. Its text has blanks in their place.
+    pub locks: TableLocks,
 }
 
 #[derive(Clone, Debug)]
@@ -29,6 +32,8 @@ pub enum StatementKind {
 impl Statement {
     pub fn parse(sql: &str) -> Result<Self, Problem> {
         let is_of_catalog = |statement: &SessionStatement| matches!(statement, SessionStatement::Show(Some(name)) if settings::canonical_name(name).is_none());
+        let (sql, locks) = take_locking_clauses(sql).map_err(refusal)?;
+        let sql = &*sql;
         let of_session = SessionStatement::parse(sql).map_err(refusal)?;
         let (tag, kind) = match of_session.filter(|statement| !is_of_catalog(statement)) {
             Some(statement) => (statement.tag().into(), StatementKind::Session(statement)),
@@ -37,7 +42,7 @@ impl Statement {
                 (tag(sql, &head), StatementKind::Database(head.into()))
             }
         };
-        Ok(Self { sql: sql.into(), kind, tag })
+        Ok(Self { sql: sql.into(), kind, tag, locks })
     }
 
     pub fn sql(&self) -> &str {
@@ -79,13 +84,7 @@ impl Statement {
             StatementKind::Session(statement) => {
                 matches!(statement, SessionStatement::Show(_) | SessionStatement::ShowTransaction(_))
             }
-            StatementKind::Database(head) => match &**head {
-                ParsedStatement::InsertValues(insert) | ParsedStatement::InsertSelect(insert) => {
-                    !insert.returning.is_empty()
-                }
-                ParsedStatement::Change(change) => !change.returning.is_empty(),
-                _ => self.is_read_only(),
-            },
+            StatementKind::Database(head) => returns_rows(head),
         }
     }
 
@@ -103,6 +102,15 @@ impl Statement {
     /// The highest number of a parameter.
     pub fn parameter_count(&self) -> usize {
         self.parameters().iter().filter_map(|name| name.parse::<u16>().ok()).max().unwrap_or(0).into()
+    }
+}
+
+fn returns_rows(head: &ParsedStatement) -> bool {
+    match head {
+        ParsedStatement::InsertValues(insert) | ParsedStatement::InsertSelect(insert) => !insert.returning.is_empty(),
+        ParsedStatement::Change(change) => !change.returning.is_empty(),
+        ParsedStatement::WithWrites(with) => returns_rows(&with.main),
+        _ => required_role(head) == Role::Read,
     }
 }
 
@@ -129,6 +137,7 @@ fn tag(sql: &str, head: &ParsedStatement) -> Arc<str> {
     let first = words.next().unwrap_or_default();
     let mut kind = || words.next().unwrap_or_default().replace("MATERIALIZED", "MATERIALIZED VIEW");
     match (head, first.as_str()) {
+        (ParsedStatement::WithWrites(with), _) => tag(sql, &with.main),
         _ if required_role(head) == Role::Read => "SELECT".into(),
         (_, "CREATE" | "DROP" | "ALTER" | "UNDROP" | "REFRESH") => format!("{first} {}", kind()).into(),
         (_, "TRUNCATE") => "TRUNCATE TABLE".into(),

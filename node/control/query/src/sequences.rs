@@ -31,6 +31,7 @@ pub struct Sequences(Mutex<BTreeMap<ObjectId, Arc<tokio::sync::Mutex<Reserved>>>
 pub struct Reserved {
     next: i64,
     count: u64,
+    generation: u32,
     /// When values were last reserved, and how often that happened without a pause.
     streak: Option<(Instant, u32)>,
 }
@@ -59,7 +60,7 @@ impl Sequences {
     ) -> Result<i64, StatementError> {
         let mut own =
             timeout_at(deadline, self.of(control, id).lock_owned()).await.map_err(|_| StatementError::Busy)?;
-        if own.count < count {
+        if own.count < count || own.generation != sequence.generation {
             let streak = own.streak.filter(|(last, _)| last.elapsed() < PAUSE).map_or(0, |(_, streak)| streak);
             let wanted = if streak >= BUSY_AFTER && count < ADVANCE { ADVANCE / count * count } else { count };
             let reply =
@@ -68,7 +69,12 @@ impl Sequences {
             let MetaReply::Values { first, count, .. } = reply else {
                 return Err(StatementError::Internal("the catalog did not return values".to_owned()));
             };
-            *own = Reserved { next: first, count, streak: Some((Instant::now(), streak.saturating_add(1))) };
+            *own = Reserved {
+                next: first,
+                count,
+                generation: sequence.generation,
+                streak: Some((Instant::now(), streak.saturating_add(1))),
+            };
         }
         let ended =
             || StatementError::statement(format!("a sequence reaches its last value within these {count} rows"));

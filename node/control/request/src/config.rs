@@ -84,6 +84,8 @@ pub struct Limits {
     pub append_time: Duration,
     /// How long a request's new rows wait while stores have room for none of them. The request is then refused as busy.
     pub busy_wait: Duration,
+    /// The default of the setting of this name.
+    pub postgres_semantics: bool,
     /// How long open requests may continue after the process was told to stop.
     pub drain_time: Duration,
     /// The size in bytes from which on stores exchange the rows of a table, if that lets them run a query. They send
@@ -106,6 +108,7 @@ impl Default for Limits {
             append_time: Duration::from_secs(30),
             // About as long as a store takes to apply the half of its limit that one partition may have.
             busy_wait: Duration::from_secs(10),
+            postgres_semantics: false,
             // Longer than a write takes. Kubernetes ends a gateway's pod after 60 s, of which its preStop hook takes 5.
             drain_time: Duration::from_secs(50),
             // An exchange starts a process on each store, which takes as long as sending a few MiB.

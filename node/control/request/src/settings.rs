@@ -34,8 +34,11 @@ const DEFINITIONS: &[(&str, &str, Values)] = &[
     ("client_min_messages", "notice", Values::Any),
     ("DateStyle", "ISO, MDY", Values::Only(&["iso", "iso,mdy", "iso, ymd", "iso, dmy"])),
     ("default_table_access_method", "heap", FIXED),
+    ("default_tablespace", "", Values::Only(&["pg_default"])),
     ("default_transaction_isolation", "read committed", ISOLATION),
     ("default_transaction_read_only", "off", SWITCH),
+    ("default_with_oids", "off", Values::Only(&["false"])),
+    ("escape_string_warning", "off", SWITCH),
     ("extra_float_digits", "1", Values::Any),
     ("idle_in_transaction_session_timeout", "0", MILLIS),
     ("idle_session_timeout", "0", MILLIS),
@@ -48,6 +51,7 @@ const DEFINITIONS: &[(&str, &str, Values)] = &[
     ("lock_timeout", "0", Values::Any),
     ("max_identifier_length", "255", FIXED),
     ("max_index_keys", "32", FIXED),
+    ("postgres_semantics", "off", SWITCH),
     ("row_security", "on", SWITCH),
     ("search_path", "main", Values::Parsed("a list of schemas", |text| schemas(text).map(|_| text.to_owned()))),
     ("server_encoding", "UTF8", FIXED),
@@ -55,10 +59,13 @@ const DEFINITIONS: &[(&str, &str, Values)] = &[
     ("server_version_num", "160000", FIXED),
     ("standard_conforming_strings", "on", Values::Only(&["true"])),
     ("statement_timeout", "1min", Values::Parsed("a time such as 30s", |text| timeout(text).map(|_| text.to_owned()))),
+    ("synchronize_seqscans", "off", SWITCH),
     ("synchronous_commit", "on", Values::Any),
     ("TimeZone", "UTC", Values::Parsed("a time zone such as Europe/Berlin", time_zone)),
     ("transaction_isolation", "read committed", ISOLATION),
     ("transaction_read_only", "off", SWITCH),
+    ("transaction_timeout", "0", FIXED),
+    ("xmloption", "content", FIXED),
 ];
 
 #[derive(Clone, Default, Debug)]
@@ -152,6 +159,11 @@ impl Settings {
 
     pub fn statement_timeout(&self) -> Option<Duration> {
         timeout(self.changed.get("statement_timeout")?)
+    }
+
+    /// How long a statement waits for a lock that it has asked for.
+    pub fn lock_timeout(&self) -> Option<Duration> {
+        timeout(self.changed.get("lock_timeout")?).filter(|time| *time < limits::STATEMENT_TIME)
     }
 
     pub fn isolation(&self) -> &str {

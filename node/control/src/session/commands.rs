@@ -72,6 +72,13 @@ impl Session {
         match command {
             SessionStatement::Begin(_) => self.take_key(options).await?,
             SessionStatement::Commit => self.commit(options.key.as_deref()).await?,
+            SessionStatement::DiscardAll => self.release_advisory_locks().await,
+            SessionStatement::Rollback => {
+                let ended = self.0.state.lock().rolled_back.clone();
+                if let Some(ended) = ended {
+                    super::locks::release(&ended).await;
+                }
+            }
             SessionStatement::RollbackTo(_) => {
                 if let Some(started) = self.in_transaction(|open| open.started.clone()).flatten() {
                     started.check_alive()?;
@@ -136,6 +143,7 @@ impl Session {
             Release(name) => state.release(name)?,
             RollbackTo(name) => state.roll_back_to(name)?,
             Commit | Show(_) | ShowTransaction(_) | KillTransaction(_) | Lock(_) => {}
+            Ignored { tag, reason } => self.0.notices.add(format!("{tag} has no effect: {reason}")),
         }
         Ok(())
     }

@@ -8,10 +8,10 @@ use raftduck_cluster::control::Control;
 use raftduck_cluster::transaction::{self, Commit, CommitKey, Outcome, Transaction};
 use raftduck_cluster::write_error::WriteError;
 use raftduck_maintenance::views;
-use raftduck_model::Feature;
-use raftduck_model::catalog::{CatalogOp, ObjectKind, ObjectName};
+use raftduck_model::catalog::{CatalogOp, ObjectKind};
 use raftduck_model::ledger::TxnId;
-use raftduck_query::{Execution, Options, Params, Snapshot, Statement, StatementRequest};
+use raftduck_model::{Feature, TableId};
+use raftduck_query::{Execution, Options, Snapshot, StatementRequest};
 use raftduck_request::answer::record_batch;
 use raftduck_request::caller::Role;
 use raftduck_request::problem::{Code, Problem};
@@ -104,6 +104,7 @@ impl Session {
     pub(super) async fn commit(&self, key: Option<&str>) -> Result<(), Problem> {
         let committed = async {
             self.store_held(key, true).await?;
+            self.drop_tables(&self.in_transaction(|open| open.dropped_at_commit.clone()).unwrap_or_default()).await?;
             let open = self.in_transaction(|open| (open.started.clone(), open.key.filter(|_| !open.is_replay)));
             let Some((Some(started), key)) =
                 open.filter(|(started, _)| started.as_ref().is_some_and(|it| it.id().is_some()))
@@ -174,28 +175,30 @@ impl Session {
         if is_confirmed { Ok(()) } else { Err(unknown()) }
     }
 
-    /// Keeps other writers out of the tables until the transaction ends.
-    pub(super) async fn lock_tables(&self, tables: &[ObjectName], options: &Options) -> Result<(), Problem> {
-        if tables.is_empty() {
+    /// Notes a table that the statement has created with ON COMMIT DROP. Outside of a transaction, it is dropped at once.
+    pub(super) async fn drop_at_commit(&self, asked: &StatementRequest) -> Result<(), Problem> {
+        let (ParsedStatement::CreateTable(head) | ParsedStatement::CreateTableAs(head)) = &*asked.head else {
             return Ok(());
+        };
+        let meta = self.control().view().meta.clone();
+        let table = meta.find_table(&head.name, &asked.call.search_path()).filter(|_| head.ends_with_transaction);
+        let ids = Vec::from_iter(table.map(|table| table.id));
+        match self.in_transaction(|open| open.dropped_at_commit.extend(&ids)) {
+            Some(()) => Ok(()),
+            None => self.drop_tables(&ids).await,
         }
-        self.require(Role::Write)?;
-        self.gateway().control.view().meta.require(Feature::Transactions)?;
-        let outside = || Problem::new(Code::BadStatement, "LOCK TABLE needs a transaction").with_sqlstate("25P01");
-        let started = self.started().ok_or_else(outside)?;
-        // Only its rights and its timeout are used.
-        let mut asked = self.request(&Statement::parse("SELECT 1")?, Params::default(), options)?;
-        asked.call.transaction = Some(started);
-        self.lock_for(tables, &asked).await
     }
 
-    /// The same, with the rights and the timeout of a statement in the transaction.
-    pub(super) async fn lock_for(&self, tables: &[ObjectName], asked: &StatementRequest) -> Result<(), Problem> {
-        let (control, meta) = (&self.control(), self.catalog().await?);
+    async fn drop_tables(&self, ids: &[TableId]) -> Result<(), Problem> {
+        if ids.is_empty() {
+            return Ok(());
+        }
+        let (control, asked) = (&self.control(), &self.bare_request(&Options::default())?);
+        let (meta, kind) = (control.view().meta.clone(), ObjectKind::Table);
+        let names = ids.iter().filter_map(|id| Some(meta.tables.get(id)?.qualified_name()));
+        let ops = names.map(|name| CatalogOp::Drop { kind, name, if_exists: true, keep_until: None }).collect();
         let work = Execution { control, statements: &self.gateway().statements, asked };
-        let lock = |name| work.target(&meta, name).map(|table| CatalogOp::Lock { table: table.qualified_name() });
-        let ops = tables.iter().map(lock).collect::<Result<_, _>>()?;
-        Ok(ddl::apply(work, ops, "LOCK TABLE").await.map(drop)?)
+        Ok(Box::pin(ddl::apply(work, ops, "DROP TABLE")).await.map(drop)?)
     }
 
     /// The id and the status of a transaction. Without an id, it is the session's own, which has none before it writes.

@@ -15,7 +15,6 @@ use raftduck_request::caller::{Caller, Role};
 use raftduck_request::meter::Meter;
 use raftduck_request::problem::{Code, Problem};
 use raftduck_rows::batch;
-use raftduck_sql::ParsedStatement;
 use raftduck_wire::http::DdlAnswer;
 use raftduck_write::computed::Evaluator;
 use raftduck_write::held;
@@ -79,7 +78,7 @@ impl Session {
     async fn insert(&self, table: Arc<Table>, rows: RecordBatch, key: Option<&str>) -> Result<(), Problem> {
         let room = self.reserve()?;
         // Clients expect a duplicate key to be reported at its statement.
-        let is_checked = !table.primary_key.is_empty()
+        let is_checked = (!table.primary_key.is_empty() || table.has_unique_constraints())
             && self.transaction_status() != TransactionStatus::Idle
             && self.started().is_some();
         match self.in_transaction(|open| open.writes.hold(table.clone(), rows.clone(), room)) {
@@ -96,7 +95,10 @@ impl Session {
         asked: &StatementRequest,
     ) -> Result<StatementOutcome, Problem> {
         let (control, statements) = (&self.control(), &self.gateway().statements);
-        let run = || async { Ok(statement::run(control, statements, asked).await?) };
+        let run = || async {
+            let outcome = statement::run(control, statements, asked).await?;
+            self.drop_at_commit(asked).await.map(|()| outcome)
+        };
         let Some(is_replay) = self.in_transaction(|open| open.is_replay) else { return run().await };
         if is_replay {
             let (done, elapsed_ms) = (statement.tag().to_owned(), asked.call.meter.elapsed_ms());
@@ -117,10 +119,6 @@ impl Session {
         }
         self.store_early(key).await?;
         if is_atomic {
-            if let (ParsedStatement::Change(head), "TRUNCATE TABLE") = (&*asked.head, statement.tag()) {
-                // Otherwise two reloads could each keep the other's rows.
-                Box::pin(self.lock_for(std::slice::from_ref(&head.table), asked)).await?;
-            }
             return run().await.inspect(|_| self.refresh_after_commit(asked));
         }
         let outcome = run().await;
@@ -210,7 +208,7 @@ impl Session {
             }
         };
         let request = Write { target: Target::Table(table), key, within, digest, meter: Meter::default(), deadline };
-        Box::pin(rows::write(&self.control(), request, split)).await.map(drop)
+        Box::pin(rows::write(&self.control(), &gateway.statements, request, split)).await.map(drop)
     }
 
     /// Notes a write for a later ROLLBACK, unless it is known to have done nothing.

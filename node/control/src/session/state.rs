@@ -50,6 +50,8 @@ pub(super) struct Transaction {
     pub key: Option<CommitKey>,
     /// The keys of the materialized views to refresh after its commit, each with the statement that asked for it.
     pub refreshes: Vec<(String, StatementRequest)>,
+    /// The tables with ON COMMIT DROP.
+    pub dropped_at_commit: Vec<raftduck_model::TableId>,
     /// Whether it has committed under its key before, so that its writes are skipped.
     pub is_replay: bool,
     settings_before: Scoped,

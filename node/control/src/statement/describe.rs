@@ -28,17 +28,22 @@ pub(crate) async fn describe(
     let describe = || async {
         let mut parameters = declared.to_vec();
         parameters.resize(statement.parameter_count().max(declared.len()), None);
-        if parameters.contains(&None) {
-            Box::pin(work.infer_parameters(&mut parameters)).await?;
+        let parts = parts(asked)?;
+        for asked in &parts {
+            if parameters.contains(&None) {
+                Box::pin(Execution { asked, ..work }.infer_parameters(&mut parameters)).await?;
+            }
         }
+        let asked = parts.last().unwrap_or(asked);
         if !statement.returns_rows() {
             return Ok(Description { parameters, schema: None });
         }
         let with_nulls = |unknown: Option<&'static str>| {
             let null =
                 |kind: &Option<String>| Param { text: None, kind: kind.as_deref().or(unknown).map(str::to_owned) };
-            let params = Params::typed(parameters.iter().map(null).collect()).only(&statement.parameters());
-            async move { result_schema(Execution { asked: &StatementRequest { params, ..asked.clone() }, ..work }).await }
+            let params = Params::typed(parameters.iter().map(null).collect());
+            let asked = StatementRequest { params, ..asked.clone() }.for_part(&asked.sql);
+            async move { result_schema(Execution { asked: &asked, ..work }).await }
         };
         // A value of unknown type will be a string literal, which is text unless its place needs another type.
         let schema = match with_nulls(Some("VARCHAR")).await {
@@ -49,6 +54,12 @@ pub(crate) async fn describe(
     };
     let described = with_current_catalog(control, asked.deadline, false, StatementError::staleness, describe).await;
     described.map_err(|error| error.with_offset_in(&asked.sql))
+}
+
+/// The statements that run for one. The last has its result.
+fn parts(asked: &StatementRequest) -> Result<Vec<StatementRequest>, StatementError> {
+    let ParsedStatement::WithWrites(head) = &*asked.head else { return Ok(vec![asked.clone()]) };
+    (0..=head.shapes.len()).map(|done| asked.for_statement(head.next(&asked.sql, &head.shapes[..done]))).collect()
 }
 
 async fn result_schema(work: Execution<'_>) -> Result<Option<SchemaRef>, StatementError> {

@@ -123,7 +123,15 @@ impl Load<'_> {
         let (target, meter) = (Target::Table(self.table.clone()), self.upload.meter.clone());
         let mode = WriteMode { alone: true, ..self.on_conflict.into() };
         let read = |splitter| self.upload.parse_and_split(self.control(), splitter, self.notes);
-        write_in_mode(self.control(), Write { target, key, within: None, digest, meter, deadline }, mode, read).await
+        let statements = &self.upload.session.gateway().statements;
+        write_in_mode(
+            self.control(),
+            statements,
+            Write { target, key, within: None, digest, meter, deadline },
+            mode,
+            read,
+        )
+        .await
     }
 
     fn control(&self) -> &Control {

@@ -1,7 +1,8 @@
-//! ALTER TABLE for columns and options: turns a statement into a change of the table's newest version.
+//! ALTER TABLE: turns a statement into changes of the table's newest version.
 
 use std::sync::Arc;
 
+use futures::future::BoxFuture;
 use raftduck_cluster::catalog::{self, ChangeError};
 use raftduck_engine::cast_sql;
 use raftduck_model::catalog::{CatalogOp, ObjectKind, ObjectName, QualifiedName, TableChange};
@@ -11,34 +12,126 @@ use raftduck_model::table::{ColumnChange, Conversion};
 use raftduck_model::table_options::OptionChanges;
 use raftduck_model::{Column, ColumnType, Feature, Table};
 use raftduck_query::{Execution, StatementError};
-use raftduck_sql::head::{AlterAction, AlterTable};
+use raftduck_sql::head::{AlterAction, AlterTable, Alteration};
 use raftduck_sql::token::tokens;
 use raftduck_wire::http::DdlAnswer;
 
+use crate::enclosing::Enclosing;
 use crate::{ddl, definition};
 
 mod attempt;
 pub mod evolve;
 mod fields;
+pub(crate) mod indexes;
+mod locked;
+mod rebuild;
 
 use attempt::Attempt;
 pub use evolve::evolve;
+use locked::Locked;
 
 const DONE: &str = "ALTER TABLE";
 
 pub async fn run(work: Execution<'_>, head: &AlterTable) -> Result<DdlAnswer, StatementError> {
     let Execution { control, asked, .. } = work;
     control.view().meta.partition_count().ok_or(StatementError::NotReady)?;
+    let meta = catalog::newest_view(control, asked.deadline).await?.meta.clone();
+    let name = meta.resolve(ObjectKind::Table, &head.table, &work.search_path());
+    work.authorize_definition(&name)?;
+    match (meta.table_named(&name), head.alterations.as_slice()) {
+        (None, _) if head.if_exists => ddl::apply(work, Vec::new(), DONE).await,
+        (table, [Alteration::Column(column, action)]) => match table.filter(|_| meta.has(Feature::Declarations)) {
+            Some(table) if needs_lock(work, table, column, action).await? => {
+                in_transaction(work, &head.table, &head.alterations).await
+            }
+            _ => online(work, &head.table, column, action).await,
+        },
+        (_, alterations) => in_transaction(work, &head.table, alterations).await,
+    }
+}
+
+/// Whether the change of a column takes several steps.
+async fn needs_lock(
+    work: Execution<'_>,
+    table: &Table,
+    name: &str,
+    action: &AlterAction,
+) -> Result<bool, StatementError> {
+    Ok(match (action, table.column(name)) {
+        (AlterAction::Add { definition, .. }, None) => {
+            let (column, _, constraints) = definition::read_column(work, table, definition).await?;
+            column.is_computed() || !column.nullable && column.default.is_none() || !constraints.is_empty()
+        }
+        (AlterAction::SetType { kind, .. }, Some((_, column)))
+            if column.declared.type_name != kind.as_deref().and_then(definition::type_name) =>
+        {
+            true
+        }
+        (AlterAction::Drop { .. } | AlterAction::SetType { .. }, Some((position, _))) => {
+            let change = column_change(work, &work.control.view().meta.clone(), table, name, action).await?;
+            change.is_some_and(|it| table.moves_rows(position, &it)) || !locked::dependents(table, position).is_empty()
+        }
+        // An earlier attempt under the key may have done it in a transaction.
+        (AlterAction::Add { .. } | AlterAction::Drop { .. }, _) => {
+            ddl::request_id(work.asked).is_some() && matches!(Enclosing::begin(work).await, Ok(None))
+        }
+        _ => false,
+    })
+}
+
+/// Makes all changes or none, while the table is locked.
+fn in_transaction<'a>(
+    work: Execution<'a>,
+    name: &'a ObjectName,
+    alterations: &'a [Alteration],
+) -> BoxFuture<'a, Result<DdlAnswer, StatementError>> {
+    Box::pin(async move {
+        if let Some(enclosing) = Enclosing::begin(work).await? {
+            let locked = Locked { work: enclosing.work(), transaction: &enclosing.transaction, name };
+            let altered = async {
+                ddl::lock(locked.work, std::slice::from_ref(name)).await?;
+                for alteration in alterations {
+                    locked.apply(alteration).await?;
+                }
+                Ok(())
+            };
+            let outcome = altered.await;
+            enclosing.end(outcome).await?;
+        }
+        let meta = work.control.view().meta.clone();
+        let table = meta.find_table(name, &work.search_path()).map(|table| ddl::table_info(table, &meta));
+        Ok(DdlAnswer { table, ..ddl::apply(work, Vec::new(), DONE).await? })
+    })
+}
+
+/// Changes one column in one step, while the table takes rows.
+fn online<'a>(
+    work: Execution<'a>,
+    table: &'a ObjectName,
+    column: &'a str,
+    action: &'a AlterAction,
+) -> BoxFuture<'a, Result<DdlAnswer, StatementError>> {
+    Box::pin(change_column(work, table, column, action))
+}
+
+async fn change_column(
+    work: Execution<'_>,
+    table: &ObjectName,
+    column: &str,
+    action: &AlterAction,
+) -> Result<DdlAnswer, StatementError> {
+    let Execution { control, asked, .. } = work;
     loop {
         let view = catalog::newest_view(control, asked.deadline).await?;
-        let name = view.meta.resolve(ObjectKind::Table, &head.table, &work.search_path());
+        let name = view.meta.resolve(ObjectKind::Table, table, &work.search_path());
         work.authorize_definition(&name)?;
         let table = view.meta.table_named(&name);
-        if table.is_none() && head.if_exists {
-            return ddl::apply(work, Vec::new(), DONE).await;
-        }
-        if let AlterAction::Add { definition, if_not_exists } = &head.action {
-            let column = define(work, &name, definition).await?;
+        if let AlterAction::Add { definition, if_not_exists } = action {
+            let column = match table.and_then(|table| table.column(column)) {
+                // The catalog says that it exists.
+                Some((_, existing)) => Column::new(column, existing.kind.clone()),
+                None => define(work, &name, definition).await?,
+            };
             if column.is_computed() {
                 let advice = "add it without the expression, then use ALTER COLUMN … SET DEFAULT for new rows and UPDATE for old ones";
                 return Err(StatementError::refused(
@@ -46,6 +139,7 @@ pub async fn run(work: Execution<'_>, head: &AlterTable) -> Result<DdlAnswer, St
                     advice,
                 ));
             }
+            definition::note_lengths(work, column.declared.type_name.iter());
             let change = TableChange::AddColumn { column, if_not_exists: *if_not_exists };
             return ddl::apply(work, vec![CatalogOp::AlterTable { table: name, change }], DONE).await;
         }
@@ -55,10 +149,10 @@ pub async fn run(work: Execution<'_>, head: &AlterTable) -> Result<DdlAnswer, St
             return ddl::change(work, MetaCommand::ChangeCatalog { ops: Vec::new() }, DONE).await;
         }
         let table = table.ok_or_else(|| refused(MetaError::NoSuchTable { name: name.to_string() }))?;
-        let Some(change) = column_change(work, &view.meta, table, head).await? else {
+        let Some(change) = column_change(work, &view.meta, table, column, action).await? else {
             return ddl::apply(work, Vec::new(), DONE).await;
         };
-        if let Some(answer) = (Attempt { work, view: &view, table }).change(&head.column, change).await? {
+        if let Some(answer) = (Attempt { work, view: &view, table }).change(column, change).await? {
             return Ok(answer);
         }
     }
@@ -83,15 +177,16 @@ async fn column_change(
     work: Execution<'_>,
     meta: &Arc<Meta>,
     table: &Table,
-    head: &AlterTable,
+    name: &str,
+    action: &AlterAction,
 ) -> Result<Option<ColumnChange>, StatementError> {
-    let column = match table.require_column(&head.column) {
-        Err(_) if head.action == (AlterAction::Drop { if_exists: true }) => return Ok(None),
+    let column = match table.require_column(name) {
+        Err(_) if *action == (AlterAction::Drop { if_exists: true }) => return Ok(None),
         found => found.map_err(refused)?.1,
     };
     let cast_to = |kind| ColumnChange::SetType { kind, conversion: Conversion::Cast };
     let name = quote(&column.name);
-    Ok(Some(match &head.action {
+    Ok(Some(match action {
         AlterAction::Add { .. } => return Ok(None),
         AlterAction::Drop { .. } => ColumnChange::Drop,
         AlterAction::Rename { to } => ColumnChange::Rename { to: to.clone() },
@@ -147,22 +242,17 @@ fn may_depend_on_zone(table: &Table, value: &str, kind: &ColumnType) -> bool {
 
 /// Has DuckDB parse a column's definition.
 async fn define(work: Execution<'_>, table: &QualifiedName, text: &str) -> Result<Column, StatementError> {
-    let (Table { columns, checks, primary_key, .. }, _) =
-        definition::read(work, table, &format!("CREATE TABLE t ({text})")).await?;
-    if !checks.is_empty() || !primary_key.is_empty() {
-        return Err(StatementError::refused(
-            "adding a constraint is not supported",
-            "create a table with it, and copy the rows",
-        ));
+    let empty = Table { schema: table.schema.clone(), name: table.name.clone(), ..Table::default() };
+    let (column, _, constraints) = definition::read_column(work, &empty, text).await?;
+    if !constraints.is_empty() {
+        return Err(StatementError::refused("adding a constraint is not supported here", "use ADD CONSTRAINT"));
     }
-    let [column] = <[Column; 1]>::try_from(columns)
-        .map_err(|_| StatementError::statement("ADD COLUMN takes one column's definition"))?;
     Ok(column)
 }
 
 async fn parse_type(work: Execution<'_>, column: &Column, kind: &str) -> Result<ColumnType, StatementError> {
     let defined = define(work, &QualifiedName::main("t"), &format!("{} {kind}", quote(&column.name))).await?;
-    if defined != Column::new(&defined.name, defined.kind.clone()) {
+    if !definition::is_only_type(&defined) {
         return Err(StatementError::refused("a default or a constraint is not supported here", "give only the type"));
     }
     Ok(defined.kind)

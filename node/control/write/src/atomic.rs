@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
+use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use raftduck_cluster::control::Control;
 use raftduck_cluster::route::{AppendError, Failure, Part, PermanentFailure, Spread, WriteMode, WrittenPart};
@@ -14,14 +15,17 @@ use raftduck_cluster::transaction::{
 };
 use raftduck_cluster::write_error::WriteError;
 use raftduck_model::{BodyDigest, PartitionId, Table};
+use raftduck_query::Statements;
 use tokio::time::Instant;
 
 use crate::key;
+use crate::unique::UniqueKeys;
 
 /// Before more bytes are sent under a key, it is looked up. Each replica would have to undo those of a retry.
 const LOOKUP_BYTES: usize = 64 << 10;
 
 pub(crate) struct Request<'a> {
+    pub statements: &'a Statements,
     pub table: &'a Table,
     /// The session's transaction. The key is not used then: the transaction has its own.
     pub within: Option<Arc<Transaction>>,
@@ -125,6 +129,13 @@ impl<'a> Atomic<'a> {
         }
     }
 
+    /// None if the table has no unique constraints.
+    pub(crate) fn unique_keys(&self) -> Option<UniqueKeys<'_>> {
+        let (Request { statements, table, deadline, .. }, transaction) = (&self.request, &self.transaction);
+        let keys = UniqueKeys { control: self.control, statements, table, transaction, deadline: *deadline };
+        table.has_unique_constraints().then_some(keys)
+    }
+
     /// Returns the outcome of each part. Their keys and digests do not matter.
     pub(crate) async fn append(
         &self,
@@ -132,6 +143,25 @@ impl<'a> Atomic<'a> {
         parts: Vec<Part>,
         extent: Extent,
     ) -> Result<Vec<PartOutcome>, WriteError> {
+        let has_new_keys = !mode.keeps_unique_keys && parts.iter().any(|part| part.rows > 0);
+        let Some(keys) = self.unique_keys().filter(|_| has_new_keys) else {
+            return self.send(mode, parts, extent).await;
+        };
+        let checked: BoxFuture<'_, _> = Box::pin(async move {
+            let rows = keys.rows_of(&parts).await?;
+            keys.lock(&rows).await?;
+            let outcomes = self.send(mode, parts, Extent::Piece).await?;
+            let checked = keys.check(&rows).await;
+            if checked.is_err() && self.transaction.is_resumed() {
+                // It cannot undo only these rows.
+                self.transaction.abandon(self.control.deadline()).await?;
+            }
+            checked.map(|()| outcomes)
+        });
+        checked.await
+    }
+
+    async fn send(&self, mode: WriteMode, parts: Vec<Part>, extent: Extent) -> Result<Vec<PartOutcome>, WriteError> {
         let Request { table, key, spread, deadline, .. } = self.request;
         let mode = WriteMode { renames: Some(table.renames), ..mode };
         // The key's home has to remember the entry, and counts only its new rows.

@@ -3,22 +3,24 @@
 
 use std::sync::Arc;
 
-use arrow::array::{Array, ArrayRef, AsArray, BooleanArray, RecordBatch, new_null_array};
+use arrow::array::{Array, ArrayRef, AsArray, BooleanArray, RecordBatch, StringArray, new_null_array};
 use arrow::compute::{CastOptions, cast_with_options, concat, interleave};
 use arrow::datatypes::DataType;
 use raftduck_cluster::control::Control;
 use raftduck_engine::{Scratch, cast_sql};
 use raftduck_formats::MemoryReserver;
 use raftduck_model::catalog::SearchPath;
-use raftduck_model::{BodyDigest, Column, ColumnType, Table};
+use raftduck_model::{BodyDigest, Column, ColumnType, Table, jsonb};
 use raftduck_query::error::internal;
 use raftduck_query::gather::refused;
 use raftduck_query::{Execution, StatementError, Statements};
 use raftduck_request::caller::Caller;
 use raftduck_rows::{arrow_schema, batch, draft, values};
+use raftduck_sql::constraints::{self, Printer};
 use raftduck_sql::expression::{Volatile, columns_read, replace, volatile_calls, with_current_names};
 use tokio::time::Instant;
 
+use crate::dml::blocking::compute;
 use crate::rows::affects_split;
 
 pub mod next_values;
@@ -27,6 +29,8 @@ mod volatile;
 /// The limits of the rows that DuckDB evaluates at once. Other statements are parsed between two such pieces.
 const PIECE_ROWS: usize = 32 << 10;
 const PIECE_BYTES: usize = 4 << 20;
+/// Documents up to this size are rewritten on the statement's thread.
+const INLINE_BYTES: usize = 16 << 10;
 /// Rows are in memory as pieces or as a draft, as a whole, and encoded.
 const COPIES: usize = 3;
 /// The size of one value that a gateway draws, with its place in the lists that merge it with given values.
@@ -84,16 +88,21 @@ impl<'a> Evaluator<'a> {
                 arrays[position] = merge(&arrays[position], defaults, &omitted)?;
             }
         }
-        let inputs = |sql: &str, arrays: &[ArrayRef]| -> Inputs {
+        for position in Vec::from_iter((0..arrays.len()).filter(|position| table.columns[*position].is_jsonb())) {
+            let documents = arrays[position].clone();
+            let is_small = documents.get_array_memory_size() <= INLINE_BYTES;
+            arrays[position] = compute(is_small, move || canonical(documents)).await?;
+        }
+        let inputs = |positions: Vec<usize>, arrays: &[ArrayRef]| -> Inputs {
             let input = |position: usize| (table.columns[position].clone(), arrays[position].clone());
-            columns_read(sql, table).into_iter().map(input).collect()
+            positions.into_iter().map(input).collect()
         };
         for (position, sql) in generated_in_order(table) {
             arrays[position] = self
                 .evaluate(
                     &with_current_names(sql, table),
                     &table.columns[position].kind,
-                    inputs(sql, &arrays),
+                    inputs(columns_read(sql, table), &arrays),
                     count,
                     &mut held,
                 )
@@ -102,8 +111,9 @@ impl<'a> Evaluator<'a> {
         for (column, array) in table.columns.iter().zip(&arrays).filter(|(column, _)| column.is_computed()) {
             check_values(column, array)?;
         }
-        for sql in &table.checks {
-            let (inputs, sql) = (inputs(sql, &arrays), with_current_names(sql, table));
+        for check in constraints::of(table) {
+            let Some(sql) = check.check().and_then(|_| Printer::new(&check, table).condition()) else { continue };
+            let inputs = inputs(check.positions(table), &arrays);
             let holds = self.evaluate(&sql, &ColumnType::Boolean, inputs, count, &mut held).await?;
             let refused = (1..).zip(holds.as_boolean()).filter(|(_, holds)| *holds == Some(false));
             let refused: Vec<u64> = refused.map(|(row, _)| row).take(REFUSED_ROWS).collect();
@@ -231,6 +241,13 @@ fn merge(given: &ArrayRef, defaults: ArrayRef, omitted: &BooleanArray) -> Result
     let mut places: Vec<_> = (0..given.len()).map(|row| (0, row)).collect();
     omitted.values().set_indices().enumerate().for_each(|(default, row)| places[row] = (1, default));
     interleave(&[given, &defaults], &places).map_err(internal)
+}
+
+/// Gives equal documents the same text, so that they are equal in groups and keys too.
+fn canonical(documents: ArrayRef) -> ArrayRef {
+    let Some(texts) = documents.as_string_opt::<i32>() else { return documents };
+    let rewrite = |text: &str| jsonb::canonical(text).unwrap_or_else(|| text.to_owned());
+    Arc::new(texts.iter().map(|text| text.map(rewrite)).collect::<StringArray>())
 }
 
 fn check_values(column: &Column, array: &ArrayRef) -> Result<(), StatementError> {

@@ -2,13 +2,15 @@
 
 use raftduck_cluster::catalog;
 use raftduck_cluster::control::Control;
-use raftduck_model::catalog::{CatalogOp, Definition, Object, ObjectKind, ObjectName, View, ViewColumn};
+use raftduck_model::catalog::{
+    CatalogOp, Definition, Object, ObjectKind, ObjectName, QualifiedName, Sequence, View, ViewColumn,
+};
 use raftduck_model::hash::body_digest;
 use raftduck_model::meta::{Meta, MetaCommand, MetaReply};
 use raftduck_model::{Column, Distribution, Feature, Table};
 use raftduck_query::{Execution, StatementError, StatementRequest};
 use raftduck_request::meter::Stage;
-use raftduck_sql::head::{CreateTable, Existing, Placement};
+use raftduck_sql::head::{CreateTable, Existing, Placement, SequenceOptions};
 use raftduck_wire::http::{DdlAnswer, TableColumn, TableInfo, TablesAnswer, ViewInfo};
 use uuid::Uuid;
 
@@ -48,6 +50,43 @@ pub(crate) fn partition_key(
     let none =
         || StatementError::statement(format!("PARTITIONED BY names {name:?}, which is not a column of the table"));
     place.ok_or_else(none).map(Some)
+}
+
+/// Creates a table that a statement needs for itself, and returns it with its id.
+pub(crate) async fn create_table(
+    work: Execution<'_>,
+    mut ops: Vec<CatalogOp>,
+    table: Table,
+) -> Result<Table, StatementError> {
+    ops.push(CatalogOp::CreateTable { table: Box::new(table), if_not_exists: false });
+    let command = work.control.view().meta.command(ops)?;
+    match catalog::change(work.control, None, command, work.asked.deadline).await? {
+        MetaReply::Table { table } => Ok(table),
+        _ => Err(StatementError::Internal("the catalog did not return the new table".to_owned())),
+    }
+}
+
+/// Keeps other writers out of the tables until the statement's transaction ends.
+pub async fn lock(work: Execution<'_>, tables: &[ObjectName]) -> Result<(), StatementError> {
+    let (meta, committed) = (work.control.view().meta.clone(), work.control.outside().view().meta.clone());
+    let (own, mut ops) = (work.asked.call.transaction.as_ref().and_then(|transaction| transaction.id()), Vec::new());
+    for name in tables {
+        let table = work.target(&meta, name)?;
+        if own.is_none() || committed.holder(table.id) != own {
+            ops.push(CatalogOp::Lock { table: table.qualified_name() });
+        }
+    }
+    apply(work, ops, "LOCK TABLE").await.map(drop)
+}
+
+pub(crate) fn altered_sequence(
+    name: &QualifiedName,
+    old: Sequence,
+    options: &SequenceOptions,
+) -> Result<CatalogOp, StatementError> {
+    let sequence =
+        options.apply(Some(old)).map_err(|it| StatementError::of_class("22023", format!("a sequence needs {it}")))?;
+    Ok(CatalogOp::AlterSequence { name: name.clone(), sequence, restarts: options.restarts() })
 }
 
 /// CREATE SEQUENCE and CREATE TYPE.
@@ -125,8 +164,11 @@ pub fn table_info(table: &Table, meta: &Meta) -> TableInfo {
         replicated: table.is_replicated(),
         partitions: if table.is_replicated() { 1 } else { meta.partitions.len() as u32 },
         columns: table.columns.iter().map(column).collect(),
-        definition: (table.has_expressions() || !table.primary_key.is_empty() || !table.options.is_empty())
-            .then(|| raftduck_sql::dump::table(table, meta)),
+        definition: (table.has_expressions()
+            || !table.primary_key.is_empty()
+            || !table.options.is_empty()
+            || !table.constraints.is_empty())
+        .then(|| raftduck_sql::dump::table(table, meta)),
         rows: None,
         bytes: None,
     }

@@ -1,14 +1,25 @@
 //! Reads the definitions of columns and constraints.
 
-use raftduck_model::catalog::{Catalog, CatalogOp, Definition, ObjectKind, ObjectName, QualifiedName, Sequence};
+use std::collections::BTreeMap;
+
+use raftduck_model::catalog::{CatalogOp, Definition, ObjectKind, ObjectName, QualifiedName, Sequence};
 use raftduck_model::column::TypeError;
+use raftduck_model::ident::quote;
+use raftduck_model::meta::{Meta, MetaError};
 use raftduck_model::table::ColumnChange;
-use raftduck_model::{Column, ColumnType, Distribution, Table};
+use raftduck_model::{Column, ColumnType, Distribution, Feature, Table, limits};
 use raftduck_query::prepare::checked;
 use raftduck_query::{Execution, StatementError, sequences};
+use raftduck_sql::dump::columns_like;
 use raftduck_sql::expression::{columns_read, replace, sequence_calls, volatile_calls, without_sequences};
-use raftduck_sql::head::{IdentityColumn, extract_identities};
+use raftduck_sql::head::{ClauseKind, ColumnDefinition, ConstraintClause, HeadError, Identity, Like, TableDefinition};
+use raftduck_sql::token::scan;
 use raftduck_sql::user_types::expand_columns;
+
+pub(crate) mod constraints;
+
+/// Naming them takes the square of their number.
+const MOST_CONSTRAINTS: usize = 1_024;
 
 /// Reads `CREATE TABLE name (…)`. Returns the table without its distribution, and the operations that create the
 /// sequences of its SERIAL and IDENTITY columns.
@@ -17,10 +28,107 @@ pub(crate) async fn read(
     name: &QualifiedName,
     sql: &str,
 ) -> Result<(Table, Vec<CatalogOp>), StatementError> {
+    let definition = parse(work, sql)?;
+    let (mut table, ops) = build(work, name, &definition).await?;
+    note_lengths(work, table.columns.iter().flat_map(|column| &column.declared.type_name));
+    // Earlier levels keep no names.
+    let keeps_names = work.control.view().meta.has(Feature::Declarations);
+    let mut checks = std::mem::take(&mut table.checks).into_iter();
+    for mut clause in definition.constraints {
+        if let ClauseKind::Check(sql) = &mut clause.kind {
+            *sql = checks.next().ok_or_else(|| StatementError::Internal("DuckDB has left out a check".to_owned()))?;
+        }
+        match (&clause.kind, keeps_names && clause.name.is_some()) {
+            (ClauseKind::Check(sql), false) => table.checks.push(sql.clone()),
+            (ClauseKind::PrimaryKey, false) => {}
+            _ => table.constraints.push(constraints::resolve(work, &table, &clause)?),
+        }
+    }
+    Ok((table, ops))
+}
+
+/// Reads a further column for a table. Also returns the operation that creates its sequence, and its constraints.
+pub(crate) async fn read_column(
+    work: Execution<'_>,
+    table: &Table,
+    sql: &str,
+) -> Result<(Column, Vec<CatalogOp>, Vec<ConstraintClause>), StatementError> {
+    let TableDefinition { columns, constraints } = parse(work, &format!("({sql}\n)"))?;
+    let no_column = || StatementError::statement("ADD COLUMN takes one column's definition");
+    let [own] = <[_; 1]>::try_from(columns).map_err(|_| no_column())?;
+    let definition = TableDefinition { columns: read_by(sql, table).chain([own]).collect(), constraints: Vec::new() };
+    let (mut read, ops) = build(work, &table.qualified_name(), &definition).await?;
+    Ok((read.columns.pop().ok_or_else(no_column)?, ops, constraints))
+}
+
+/// The condition of a CHECK for a table, as DuckDB prints it.
+pub(crate) async fn read_check(work: Execution<'_>, table: &Table, sql: &str) -> Result<String, StatementError> {
+    let mut definition = parse(work, &format!("(\"no column\" INTEGER, CHECK ({sql}\n))"))?;
+    definition.columns.extend(read_by(sql, table));
+    let (mut read, _) = build(work, &table.qualified_name(), &definition).await?;
+    read.checks.pop().ok_or_else(|| StatementError::statement("CHECK takes one condition"))
+}
+
+/// The names and types of the table's columns that a text may read.
+fn read_by(sql: &str, table: &Table) -> impl Iterator<Item = ColumnDefinition> {
+    let named: BTreeMap<usize, &Column> = scan(sql).filter_map(|token| table.column(&token.name()?)).collect();
+    named
+        .into_values()
+        .map(|it| ColumnDefinition { sql: format!("{} {}", quote(&it.name), it.kind), ..Default::default() })
+}
+
+/// See [`raftduck_model::table::Declared::type_name`].
+pub(crate) fn type_name(kind: &str) -> Option<String> {
+    TableDefinition::parse(&format!("(c {kind}\n)")).ok()?.columns.pop()?.type_name
+}
+
+pub(crate) fn note_lengths<'a>(work: Execution<'_>, mut type_names: impl Iterator<Item = &'a String>) {
+    if type_names.any(|name| name.contains('(')) {
+        work.asked.call.notices.add("the length of a text is recorded, and not enforced: a CHECK on length() would be");
+    }
+}
+
+/// Expands LIKE and the user's types.
+fn parse(work: Execution<'_>, sql: &str) -> Result<TableDefinition, StatementError> {
     let (meta, path) = (work.control.view().meta.clone(), work.search_path());
-    let sql = expand_columns(sql, &meta, &path).map_err(|error| StatementError::statement(error.to_string()))?;
-    let (sql, identities) =
-        extract_identities(&sql).map_err(|error| StatementError::from(error).map_offset(|_| None))?;
+    let unplaced = |error: HeadError| StatementError::from(error).map_offset(|_| None);
+    let (mut edits, mut copied, mut width) = (Vec::new(), Vec::new(), 0);
+    for like in Like::all_in(sql).map_err(unplaced)? {
+        let missing = || StatementError::NoSuchTable { name: like.table.to_string(), offset: None };
+        let visible = work.asked.call.visible_catalog(&meta);
+        let source = visible.find_table(&like.table, &path).ok_or_else(missing)?;
+        width += source.columns.len();
+        if width > limits::COLUMNS {
+            return Err(MetaError::TooManyColumns { columns: width, limit: limits::COLUMNS }.into());
+        }
+        let all = raftduck_sql::constraints::of(source);
+        let included =
+            all.iter().filter(|it| like.includes(if it.check().is_some() { "CONSTRAINTS" } else { "INDEXES" }));
+        copied.extend(included.filter_map(|constraint| constraints::copied(constraint, source)));
+        edits.push((like.span.clone(), columns_like(&like, source)));
+    }
+    let sql = replace(sql, edits);
+    let sql = expand_columns(&sql, &meta, &path).map_err(|error| StatementError::statement(error.to_string()))?;
+    let mut definition = TableDefinition::parse(&sql).map_err(unplaced)?;
+    definition.constraints.extend(copied);
+    if definition.constraints.len() > MOST_CONSTRAINTS {
+        return Err(StatementError::statement(format!(
+            "a table is created with at most {MOST_CONSTRAINTS} constraints"
+        )));
+    }
+    Ok(definition)
+}
+
+/// Has DuckDB read the columns, the primary key and the checks.
+async fn build(
+    work: Execution<'_>,
+    name: &QualifiedName,
+    definition: &TableDefinition,
+) -> Result<(Table, Vec<CatalogOp>), StatementError> {
+    let (meta, path) = (work.control.view().meta.clone(), work.search_path());
+    let columns = definition.columns.iter().map(|column| column.sql.clone());
+    let elements: Vec<_> = columns.chain(definition.constraints.iter().filter_map(constraints::for_duckdb)).collect();
+    let sql = format!("CREATE TABLE {} ({})", quote(&name.name), elements.join(", "));
     let table = work.scratch(move |scratch| scratch.read_definition(&sql)).await??;
     let mut table = Table { schema: name.schema.clone(), name: name.name.clone(), ..table };
     check_expressions(work, &table).await?;
@@ -37,8 +145,9 @@ pub(crate) async fn read(
         *sql = replace(sql, calls);
     }
     let mut ops = Vec::new();
-    for column in &mut table.columns {
-        if let Some(identity) = identities.iter().find(|identity| identity.name.eq_ignore_ascii_case(&column.name)) {
+    for (column, ColumnDefinition { type_name, identity, .. }) in table.columns.iter_mut().zip(&definition.columns) {
+        column.declared.type_name = type_name.clone().filter(|_| meta.has(Feature::Declarations));
+        if let Some(identity) = identity {
             ops.push(add_identity(work, name, column, identity).await?);
         }
     }
@@ -78,9 +187,15 @@ pub async fn named_type(work: Execution<'_>, name: &ObjectName, sql: &str) -> Re
     }
     let (table, _) = read(work, &QualifiedName::main("t"), &format!("CREATE TABLE t (value {sql}\n)")).await?;
     match table.columns.as_slice() {
-        [only] if *only == Column::new("value", only.kind.clone()) && table.checks.is_empty() => Ok(only.kind.clone()),
+        [only] if is_only_type(only) && table.checks.is_empty() && table.constraints.is_empty() => {
+            Ok(only.kind.clone())
+        }
         _ => Err(StatementError::statement("CREATE TYPE takes one type, without a default or a constraint")),
     }
+}
+
+pub(crate) fn is_only_type(column: &Column) -> bool {
+    *column == Column { declared: column.declared.clone(), ..Column::new(&column.name, column.kind.clone()) }
 }
 
 /// The distribution of a table that has a primary key, and says no other.
@@ -93,11 +208,11 @@ pub(crate) fn by_primary_key(table: &Table) -> Result<Distribution, StatementErr
 }
 
 /// Gives the column a sequence of its own.
-async fn add_identity(
+pub(crate) async fn add_identity(
     work: Execution<'_>,
     table: &QualifiedName,
     column: &mut Column,
-    identity: &IdentityColumn,
+    identity: &Identity,
 ) -> Result<CatalogOp, StatementError> {
     if !column.kind.is_integer() || column.default.is_some() || column.is_computed() {
         return Err(StatementError::statement(format!(
@@ -122,14 +237,16 @@ async fn add_identity(
             == Some(&Sequence::call(&name));
     column.default_expression = Some(Sequence::call(&name));
     (column.nullable, column.is_always_default) = (false, identity.is_always);
+    column.declared.is_identity = !identity.is_serial && meta.has(Feature::Declarations);
     let definition = Definition::Sequence(Sequence { is_owned: true, ..identity.sequence });
     Ok(CatalogOp::Create { name, definition, if_not_exists })
 }
 
 /// `stem`, or that with the first number that no sequence has.
-fn free_sequence_name(catalog: &Catalog, stem: QualifiedName) -> QualifiedName {
+fn free_sequence_name(meta: &Meta, stem: QualifiedName) -> QualifiedName {
     let (mut name, mut number) = (stem.clone(), 0);
-    while catalog.object(ObjectKind::Sequence, &name).is_some() {
+    let gives_way = |object| meta.has(Feature::Declarations) && meta.is_of_dropped_table(object);
+    while meta.object(ObjectKind::Sequence, &name).is_some_and(|object| !gives_way(object)) {
         number += 1;
         name.name = format!("{}{number}", stem.name);
     }

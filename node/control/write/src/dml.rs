@@ -1,11 +1,11 @@
 //! Statements that write rows: INSERT, UPDATE, DELETE, MERGE, COPY and CREATE TABLE … AS.
 
 pub(crate) mod assignments;
-mod blocking;
+pub(crate) mod blocking;
 pub mod change;
 pub(crate) mod columns;
 pub(crate) mod copy;
-mod create_table_as;
+pub(crate) mod create_table_as;
 pub(crate) mod found;
 pub(crate) mod insert;
 pub mod insert_select;
@@ -16,8 +16,10 @@ pub(crate) mod replace;
 pub mod returning;
 pub(crate) mod spool;
 mod statement;
+mod truncate;
 pub(crate) mod turn;
 pub(crate) mod upsert;
+mod with_writes;
 
 use std::sync::Arc;
 
@@ -30,7 +32,7 @@ use raftduck_sql::{Change, ParsedStatement};
 use raftduck_wire::http::RowsAnswer;
 
 use self::statement::{Source, WriteStatement};
-use crate::{legacy, truncation};
+use crate::{ddl, legacy, truncation};
 
 /// Runs the statement with the catalog that this gateway has.
 pub fn run(work: Execution<'_>) -> BoxFuture<'_, Result<StatementOutcome, StatementError>> {
@@ -51,6 +53,10 @@ async fn dispatch(work: Execution<'_>) -> Result<StatementOutcome, StatementErro
         ParsedStatement::Copy(CopyStatement::To { query, files }) => {
             copy::export(work, query, files).await.map(StatementOutcome::Written)
         }
+        ParsedStatement::WithWrites(head) => Box::pin(with_writes::run(work, head)).await,
+        ParsedStatement::Truncate { tables, restarts_identity } => {
+            Box::pin(truncate::run(work, tables, *restarts_identity)).await.map(StatementOutcome::Done)
+        }
         _ if legacy::is_needed(control, asked.call.key.as_deref()) && asked.call.transaction.is_none() => {
             Box::pin(legacy::run(work)).await
         }
@@ -62,14 +68,16 @@ async fn dispatch(work: Execution<'_>) -> Result<StatementOutcome, StatementErro
 }
 
 async fn write(work: Execution<'_>) -> Result<StatementOutcome, StatementError> {
-    let (name, source) = match &*work.asked.head {
+    let meta = work.control.view().meta.clone();
+    let (table, source) = match &*work.asked.head {
         ParsedStatement::Change(head) => return Box::pin(change(work, head)).await,
-        ParsedStatement::InsertValues(head) => (&head.table, Source::Values(head)),
-        ParsedStatement::InsertSelect(head) => (&head.table, Source::Select(head)),
-        ParsedStatement::Copy(CopyStatement::From { table, files }) => (table, Source::Files(files)),
+        ParsedStatement::InsertValues(head) => (insert::target(work, &meta, head)?, Source::Values(head)),
+        ParsedStatement::InsertSelect(head) => (insert::target(work, &meta, head)?, Source::Select(head)),
+        ParsedStatement::Copy(CopyStatement::From { table, files }) => {
+            (Arc::new(work.target(&meta, table)?.clone()), Source::Files(files))
+        }
         _ => return Err(StatementError::Internal("the statement writes no rows".to_owned())),
     };
-    let table = Arc::new(work.target(&work.control.view().meta, name)?.clone());
     let (done, returning) = WriteStatement::new(work, &table).run(source).await?;
     work.asked.record_plan(work.control, "insert");
     returning.finish(work, work.asked.rows_answer(&table, done.rows, done.is_duplicate)).await
@@ -77,6 +85,10 @@ async fn write(work: Execution<'_>) -> Result<StatementOutcome, StatementError> 
 
 async fn change(work: Execution<'_>, head: &Change) -> Result<StatementOutcome, StatementError> {
     let Execution { control, asked, .. } = work;
+    if head.is_truncate && asked.call.transaction.is_some() {
+        // Otherwise two reloads could each keep the other's rows.
+        ddl::lock(work, std::slice::from_ref(&head.table)).await?;
+    }
     let view = with_named_tables(&work.view_for(&asked.sql), &asked.sql);
     let table = Arc::new(work.target(&view.meta, &head.table)?.clone());
     let set: Vec<_> = head.set.iter().flatten().map(|(column, _)| column.clone()).collect();

@@ -5,12 +5,15 @@
 
 pub mod alter;
 mod atomic;
+pub mod batch;
 pub mod computed;
 pub mod ddl;
 pub mod definition;
 pub mod dml;
+mod enclosing;
 pub mod held;
 pub mod key;
 pub mod legacy;
 pub mod rows;
 pub mod truncation;
+mod unique;

@@ -13,7 +13,7 @@ use raftduck_cluster::write_error::WriteError;
 use raftduck_model::catalog::{CatalogOp, QualifiedName};
 use raftduck_model::meta::MetaReply;
 use raftduck_model::{BodyDigest, Column, LogIndex, OnConflict, PartitionId, SchemaVersion, Table, TableId};
-use raftduck_query::WrittenRows;
+use raftduck_query::{Statements, WrittenRows};
 use raftduck_request::meter::{Meter, Stage};
 use raftduck_rows::primary_key::PrimaryKeys;
 use raftduck_wire::http::RowsAnswer;
@@ -85,17 +85,23 @@ impl Splitter {
 ///
 /// # Errors
 /// Those of `read` and of [`WriteError`]. No row is written then, unless the error says otherwise.
-pub async fn write<E, F>(control: &Control, request: Write<'_>, read: impl Fn(Splitter) -> F) -> Result<RowsAnswer, E>
+pub async fn write<E, F>(
+    control: &Control,
+    statements: &Statements,
+    request: Write<'_>,
+    read: impl Fn(Splitter) -> F,
+) -> Result<RowsAnswer, E>
 where
     E: From<WriteError>,
     F: Future<Output = SplitResult<E>>,
 {
-    upsert(control, request, OnConflict::Fail, read).await
+    upsert(control, statements, request, OnConflict::Fail, read).await
 }
 
 /// Like [`write()`], with an action for rows whose primary keys are taken.
 pub async fn upsert<E, F>(
     control: &Control,
+    statements: &Statements,
     request: Write<'_>,
     on_conflict: OnConflict,
     read: impl Fn(Splitter) -> F,
@@ -104,12 +110,13 @@ where
     E: From<WriteError>,
     F: Future<Output = SplitResult<E>>,
 {
-    write_in_mode(control, request, on_conflict.into(), read).await.map(|(answer, _)| answer)
+    write_in_mode(control, statements, request, on_conflict.into(), read).await.map(|(answer, _)| answer)
 }
 
 /// Like [`upsert`]. With [`WriteMode::alone`], also returns where an earlier request has written the rows.
 pub async fn write_in_mode<E, F>(
     control: &Control,
+    statements: &Statements,
     request: Write<'_>,
     mode: WriteMode,
     read: impl Fn(Splitter) -> F,
@@ -121,7 +128,7 @@ where
     // The same body with another action is another request.
     let request = Write { digest: BodyDigest(request.digest.0.rotate_left(mode.on_conflict as u32)), ..request };
     if request.within.is_some() || !legacy::is_needed(control, request.key) {
-        match write_atomically(control, &request, mode, &read).await {
+        match write_atomically(control, statements, &request, mode, &read).await {
             Err(Refusal::Write(WriteError::KeyOfEarlierLevel)) => {}
             Err(Refusal::Write(error)) => return Err(error.into()),
             Err(Refusal::Rows(error)) => return Err(error),
@@ -144,6 +151,7 @@ impl<E> From<WriteError> for Refusal<E> {
 
 async fn write_atomically<E: From<WriteError>, F: Future<Output = SplitResult<E>>>(
     control: &Control,
+    statements: &Statements,
     Write { target, key, within, digest, meter, deadline }: &Write<'_>,
     mode: WriteMode,
     read: &impl Fn(Splitter) -> F,
@@ -156,7 +164,7 @@ async fn write_atomically<E: From<WriteError>, F: Future<Output = SplitResult<E>
     let begin = || {
         Atomic::begin(
             control,
-            Request { table: &table, within: within.clone(), key, digest, spread, caller: None, deadline },
+            Request { statements, table: &table, within: within.clone(), key, digest, spread, caller: None, deadline },
         )
     };
     let receipt = key.filter(|_| mode.alone).map(|key| Receipt { control, table: &table, key, deadline });

@@ -1,17 +1,46 @@
-//! Parses the changes of columns in ALTER TABLE.
+//! Parses the changes of columns and constraints in ALTER TABLE.
 
 use raftduck_model::catalog::ObjectName;
 
 use super::parser::Parser;
-use super::{HeadError, ParsedStatement};
+use super::{ConstraintClause, HeadError, Identity, ParsedStatement, SequenceOptions};
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct AlterTable {
     pub table: ObjectName,
     pub if_exists: bool,
-    pub column: String,
-    pub action: AlterAction,
+    pub alterations: Vec<Alteration>,
 }
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Alteration {
+    Column(String, AlterAction),
+    AddIdentity(String, Identity),
+    DropIdentity {
+        column: String,
+        if_exists: bool,
+    },
+    AlterIdentity(String, SequenceOptions),
+    AddConstraint(ConstraintClause),
+    DropConstraint {
+        name: String,
+        if_exists: bool,
+    },
+    RenameConstraint {
+        name: String,
+        to: String,
+    },
+    ValidateConstraint(String),
+    /// One of [`IGNORED`].
+    Ignored(&'static str),
+}
+
+/// The first words of changes that concern what Raftduck does not have.
+#[rustfmt::skip]
+const IGNORED: &[&str] = &[
+    "CLUSTER ON", "DISABLE TRIGGER", "ENABLE TRIGGER", "OWNER TO", "REPLICA IDENTITY", "SET COMPRESSION", "SET LOGGED",
+    "SET STATISTICS", "SET STORAGE", "SET UNLOGGED",
+];
 
 /// What happens to the column. Types and expressions are the user's text, in which all brackets are balanced.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -53,31 +82,62 @@ impl Parser<'_> {
             return Err(self.refuse("ALTER of anything but a table", "drop it and create it again"));
         }
         let if_exists = self.take_words(&["IF", "EXISTS"]);
-        let table = self.object_name()?;
+        let table = self.table_name()?;
         if let Some(changes) = self.option_changes()? {
             return self.end(ParsedStatement::AlterOptions { table, if_exists, changes });
         }
+        let alterations = self.comma_separated(Self::alteration)?;
+        self.end(ParsedStatement::AlterTable(AlterTable { table, if_exists, alterations }))
+    }
+
+    fn alteration(&mut self) -> Result<Alteration, HeadError> {
+        if let Some(alteration) = self.alter_constraint()?.or_else(|| self.ignored()) {
+            return Ok(alteration);
+        }
         let (column, action) = if self.take("ADD") {
+            if let Some(constraint) = self.constraint(None)? {
+                return Ok(Alteration::AddConstraint(constraint));
+            }
             self.add_column()?
         } else if self.take("DROP") {
             self.drop_column()?
         } else if self.take("RENAME") {
             self.rename_column()?
         } else if self.take("ALTER") {
-            self.alter_column()?
+            return self.alter_column();
         } else {
             return Err(
                 self.refuse("this change of a table", "copy the table with CREATE OR REPLACE TABLE … AS SELECT")
             );
         };
-        if self.peek().is_some_and(|token| token.is_symbol(',')) {
-            return Err(self.syntax_error("a separate ALTER TABLE for each change"));
-        }
-        self.end(ParsedStatement::AlterTable(AlterTable { table, if_exists, column, action }))
+        Ok(Alteration::Column(column, action))
+    }
+
+    fn ignored(&mut self) -> Option<Alteration> {
+        let words = IGNORED.iter().find(|words| self.take_phrase(words))?;
+        let _value = self.text_until("", |parser| parser.take_symbol(','));
+        Some(Alteration::Ignored(words))
+    }
+
+    fn alter_constraint(&mut self) -> Result<Option<Alteration>, HeadError> {
+        const NAME: &str = "a constraint's name";
+        Ok(Some(if self.take_phrase("DROP CONSTRAINT") {
+            let (if_exists, name) = (self.take_phrase("IF EXISTS"), self.name(NAME)?);
+            self.cascade();
+            Alteration::DropConstraint { name, if_exists }
+        } else if self.take_phrase("RENAME CONSTRAINT") {
+            let name = self.name(NAME)?;
+            self.expect_word("TO")?;
+            Alteration::RenameConstraint { name, to: self.name(NAME)? }
+        } else if self.take_phrase("VALIDATE CONSTRAINT") {
+            Alteration::ValidateConstraint(self.name(NAME)?)
+        } else {
+            return Ok(None);
+        }))
     }
 
     fn add_column(&mut self) -> Result<(String, AlterAction), HeadError> {
-        self.column_keyword()?;
+        self.take("COLUMN");
         let if_not_exists = self.take_words(&["IF", "NOT", "EXISTS"]);
         let start = self.at;
         let (column, path) = self.field_path()?;
@@ -89,7 +149,7 @@ impl Parser<'_> {
     }
 
     fn drop_column(&mut self) -> Result<(String, AlterAction), HeadError> {
-        self.column_keyword()?;
+        self.take("COLUMN");
         let if_exists = self.take_words(&["IF", "EXISTS"]);
         let (column, path) = self.field_path()?;
         let _ = self.take("CASCADE") || self.take("RESTRICT");
@@ -100,7 +160,7 @@ impl Parser<'_> {
     }
 
     fn rename_column(&mut self) -> Result<(String, AlterAction), HeadError> {
-        self.column_keyword()?;
+        self.take("COLUMN");
         let (column, path) = self.field_path()?;
         if !path.is_empty() {
             return Err(self.refuse("renaming a struct's field", "use ALTER COLUMN … TYPE … USING struct_pack(…)"));
@@ -109,8 +169,8 @@ impl Parser<'_> {
         Ok((column, AlterAction::Rename { to: self.name("a column's name")? }))
     }
 
-    fn alter_column(&mut self) -> Result<(String, AlterAction), HeadError> {
-        self.column_keyword()?;
+    fn alter_column(&mut self) -> Result<Alteration, HeadError> {
+        self.take("COLUMN");
         let column = self.name("a column's name")?;
         let action = if self.take_words(&["SET", "DEFAULT"]) {
             AlterAction::SetDefault(Some(self.fragment("an expression")?))
@@ -126,20 +186,17 @@ impl Parser<'_> {
                 kind,
                 using: self.take("USING").then(|| self.fragment("an expression")).transpose()?,
             }
+        } else if self.take("ADD") {
+            let identity = self.identity()?.ok_or(self.syntax_error("GENERATED … AS IDENTITY"))?;
+            return Ok(Alteration::AddIdentity(column, identity));
+        } else if self.take_phrase("DROP IDENTITY") {
+            return Ok(Alteration::DropIdentity { column, if_exists: self.take_phrase("IF EXISTS") });
+        } else if self.is("RESTART") {
+            return Ok(Alteration::AlterIdentity(column, self.sequence_options(false)?));
         } else {
-            return Err(self.syntax_error("TYPE, or SET or DROP with DEFAULT or NOT NULL"));
+            return self.ignored().ok_or(self.syntax_error("TYPE, or SET or DROP with DEFAULT or NOT NULL"));
         };
-        Ok((column, action))
-    }
-
-    /// Skips the optional word COLUMN.
-    fn column_keyword(&mut self) -> Result<(), HeadError> {
-        if !self.take("COLUMN")
-            && ["CONSTRAINT", "PRIMARY", "UNIQUE", "FOREIGN", "CHECK"].iter().any(|word| self.is(word))
-        {
-            return Err(self.refuse("a change of a table's constraints", "create a table with them, and copy the rows"));
-        }
-        Ok(())
+        Ok(Alteration::Column(column, action))
     }
 
     /// Parses a column's name, and the names of fields after it.

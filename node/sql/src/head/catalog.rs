@@ -3,7 +3,7 @@
 use raftduck_model::catalog::{DatabaseName, Macro, ObjectKind, ObjectName, SchemaName};
 
 use super::parser::Parser;
-use super::{CreateTable, HeadError, ParsedStatement};
+use super::{ConstraintClause, CreateTable, HeadError, ParsedStatement, SequenceOptions};
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum CatalogStatement {
@@ -22,11 +22,29 @@ pub enum CatalogStatement {
         definition: Macro,
         existing: Existing,
     },
-    /// Accepted, and without effect.
     CreateIndex {
         table: ObjectName,
+        index: ConstraintClause,
+        if_not_exists: bool,
     },
-    DropIndex,
+    DropIndex {
+        names: Vec<ObjectName>,
+    },
+    RenameIndex {
+        name: ObjectName,
+        to: String,
+        if_exists: bool,
+    },
+    AlterSequence {
+        name: ObjectName,
+        if_exists: bool,
+        options: Box<SequenceOptions>,
+    },
+    /// Accepted with this notice, and without effect.
+    Ignored {
+        tag: &'static str,
+        notice: &'static str,
+    },
     /// With `purge`, tables cannot be brought back.
     Drop {
         kind: ObjectKind,
@@ -88,7 +106,10 @@ impl CatalogStatement {
             Self::CreateView { .. } => "CREATE VIEW",
             Self::CreateMacro { .. } => "CREATE MACRO",
             Self::CreateIndex { .. } => "CREATE INDEX",
-            Self::DropIndex => "DROP INDEX",
+            Self::DropIndex { .. } => "DROP INDEX",
+            Self::RenameIndex { .. } => "ALTER INDEX",
+            Self::AlterSequence { .. } => "ALTER SEQUENCE",
+            Self::Ignored { tag, .. } => tag,
             Self::Drop { kind: ObjectKind::Table, .. } => "DROP TABLE",
             Self::Drop { kind: ObjectKind::View, .. } => "DROP VIEW",
             Self::Drop { kind: ObjectKind::Macro | ObjectKind::TableMacro, .. } => "DROP MACRO",
@@ -106,7 +127,7 @@ impl CatalogStatement {
 impl ParsedStatement {
     /// Whether it creates a temporary object, or changes an object that may be one.
     pub fn may_define_temporary(&self) -> bool {
-        use CatalogStatement::{Comment, CreateIndex, CreateMacro, CreateView, Drop, Rename};
+        use CatalogStatement::{Comment, CreateIndex, CreateMacro, CreateView, Drop, DropIndex, Rename};
         match self {
             Self::CreateTable(CreateTable { name, .. })
             | Self::CreateTableAs(CreateTable { name, .. })
@@ -115,9 +136,8 @@ impl ParsedStatement {
             | Self::Catalog(CreateView { name, .. } | CreateMacro { name, .. }) => {
                 name.schema.as_deref().is_some_and(|schema| SchemaName::from(schema).is_temporary_alias())
             }
-            Self::Catalog(Drop { .. } | Rename { .. } | Comment { .. } | CreateIndex { .. }) | Self::AlterTable(_) => {
-                true
-            }
+            Self::Catalog(Drop { .. } | Rename { .. } | Comment { .. } | CreateIndex { .. } | DropIndex { .. })
+            | Self::AlterTable(_) => true,
             _ => false,
         }
     }
@@ -167,10 +187,13 @@ impl Parser<'_> {
 
     /// Parses the rest of an ALTER if it changes the name of a table or view. Otherwise, reads nothing.
     pub(super) fn alter_name(&mut self) -> Result<Option<ParsedStatement>, HeadError> {
+        if let Some(statement) = self.alter_other()? {
+            return self.end(statement.into()).map(Some);
+        }
         let at = self.at;
         if let Some(kind) = self.object_kind().filter(|kind| kind.is_relation()) {
             let if_exists = self.take_words(&["IF", "EXISTS"]);
-            let name = self.object_name()?;
+            let name = self.table_name()?;
             if self.take_words(&["RENAME", "TO"]) {
                 let to = self.name("the new name")?;
                 return self.end(CatalogStatement::Rename { kind, name, to, if_exists }.into()).map(Some);
@@ -187,9 +210,32 @@ impl Parser<'_> {
         Ok(None)
     }
 
+    /// The same for a change of an owner, an index or a sequence.
+    fn alter_other(&mut self) -> Result<Option<CatalogStatement>, HeadError> {
+        let mut owned = Self { ..*self };
+        if (owned.object_kind().is_some() || owned.take("SCHEMA"))
+            && owned.table_name().is_ok()
+            && owned.take_phrase("OWNER TO")
+        {
+            self.at = owned.at;
+            let notice = "OWNER TO has no effect: objects have no owners";
+            return self.name("a role").map(|_| Some(CatalogStatement::Ignored { tag: "ALTER", notice }));
+        }
+        if self.take("INDEX") {
+            let (if_exists, name) = (self.take_phrase("IF EXISTS"), self.object_name()?);
+            self.expect_word("RENAME").and_then(|()| self.expect_word("TO"))?;
+            return Ok(Some(CatalogStatement::RenameIndex { name, to: self.name("the new name")?, if_exists }));
+        }
+        self.take("SEQUENCE").then(|| self.alter_sequence()).transpose()
+    }
+
     /// Parses the rest of a COMMENT after its first word.
     pub(super) fn comment(&mut self) -> Result<ParsedStatement, HeadError> {
         self.expect_word("ON")?;
+        if self.is("INDEX") || self.is("CONSTRAINT") {
+            let notice = "the comment has no effect: indexes and constraints keep none";
+            return Ok(CatalogStatement::Ignored { tag: "COMMENT", notice }.into());
+        }
         let on = if let Some(kind) = self.object_kind() {
             Commented::Object(kind, self.object_name()?)
         } else if self.take("SCHEMA") {

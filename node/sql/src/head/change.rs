@@ -94,12 +94,24 @@ impl Parser<'_> {
     /// Parses the rest of a TRUNCATE after its first word.
     pub(super) fn truncate(&mut self) -> Result<ParsedStatement, HeadError> {
         self.take("TABLE");
-        let change = self.parse_target(None, &["WHERE"])?;
-        self.end(ParsedStatement::Change(change))
+        let change = self.parse_target(None, &["WHERE", "RESTART", "CONTINUE", "CASCADE", "RESTRICT"])?;
+        let mut tables = vec![change.table.clone()];
+        while self.take_symbol(',') {
+            tables.push(self.table_name()?);
+        }
+        let restarts_identity = !self.take_phrase("CONTINUE IDENTITY") && self.take_phrase("RESTART IDENTITY");
+        // Foreign keys are not enforced, so there is nothing to cascade to.
+        self.cascade();
+        self.end(if tables.len() > 1 || restarts_identity {
+            ParsedStatement::Truncate { tables, restarts_identity }
+        } else {
+            ParsedStatement::Change(Change { is_truncate: true, ..change })
+        })
     }
 
     /// Parses the table to change and its alias. The words in `next` may follow it, and are not read as an alias.
     pub(super) fn parse_target(&mut self, with: Option<Range<usize>>, next: &[&str]) -> Result<Change, HeadError> {
+        self.take("ONLY");
         let from = self.offset();
         let table = self.object_name()?;
         let named = self.take("AS") || self.peek().is_some_and(|token| token.name().is_some());
@@ -110,7 +122,18 @@ impl Parser<'_> {
             table.name.clone()
         };
         let (target, returning) = (from..self.previous_end(), Vec::new());
-        Ok(Change { table, alias, with, target, others: None, set: None, filter: None, merge: None, returning })
+        Ok(Change {
+            table,
+            alias,
+            with,
+            target,
+            others: None,
+            set: None,
+            filter: None,
+            merge: None,
+            is_truncate: false,
+            returning,
+        })
     }
 
     /// Parses WHERE, up to the end of the statement.

@@ -5,11 +5,13 @@ use std::ops::Range;
 use super::parser::Parser;
 use super::{Assignment, HeadError};
 
-/// What an INSERT does with a row whose primary key is taken.
+/// What an INSERT does with a row whose key is taken.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Conflict {
     /// The columns that the statement expects the key to have. Empty if it names none.
     pub key: Vec<String>,
+    /// ON CONSTRAINT.
+    pub constraint: Option<String>,
     pub action: ConflictAction,
 }
 
@@ -37,7 +39,7 @@ impl Parser<'_> {
         } else {
             return Err(self.syntax_error("REPLACE or IGNORE"));
         };
-        Ok(Some(Conflict { key: Vec::new(), action }))
+        Ok(Some(Conflict { key: Vec::new(), constraint: None, action }))
     }
 
     /// Whether the clause begins here, and not a join on a column named `conflict`.
@@ -53,20 +55,18 @@ impl Parser<'_> {
         if !self.take_words(&["ON", "CONFLICT"]) {
             return Ok(None);
         }
-        if self.is("ON") {
-            return Err(self.refuse("ON CONSTRAINT", "name the columns of the primary key"));
-        }
+        let constraint = self.take_phrase("ON CONSTRAINT").then(|| self.name("a constraint's name")).transpose()?;
         let key = if self.take_symbol('(') { self.names()? } else { Vec::new() };
         if self.is("WHERE") {
             return Err(self.refuse("WHERE before DO", "write DO UPDATE SET … WHERE"));
         }
         self.expect_word("DO")?;
         if self.take("NOTHING") {
-            return Ok(Some(Conflict { key, action: ConflictAction::Nothing }));
+            return Ok(Some(Conflict { key, constraint, action: ConflictAction::Nothing }));
         }
         self.expect_word("UPDATE")?;
         let set = self.assignments(alias)?;
         let filter = self.take("WHERE").then(|| self.read_until(&["RETURNING"])).transpose()?;
-        Ok(Some(Conflict { key, action: ConflictAction::Update { set, filter } }))
+        Ok(Some(Conflict { key, constraint, action: ConflictAction::Update { set, filter } }))
     }
 }

@@ -9,7 +9,6 @@ use super::{CreateTable, Existing, HeadError, ParsedStatement, Placement};
 
 /// Words after CREATE that are not supported, with advice on what to do instead.
 const NOT_CREATED: &[(&str, &str)] = &[
-    ("UNIQUE", "give the table a PRIMARY KEY"),
     ("SECRET PERSISTENT", "there is no external access"),
     ("TRIGGER", "let the client do it"),
     ("DATABASE", "all tables are in one catalog"),
@@ -35,14 +34,10 @@ impl Parser<'_> {
         let Some(columns) = self.peek().filter(|token| token.is_symbol('(') && !has_only_names) else {
             return self.create_as(name, existing);
         };
-        // DuckDB checks the definition without the other tables, and would call the referenced one missing.
-        if let Some(token) = self.tokens.iter().find(|it| it.offset > columns.offset && it.is_word("REFERENCES")) {
-            let (what, advice) = ("a foreign key".to_owned(), "leave it out: joins do not need it");
-            return Err(HeadError::Refused { what, advice, offset: token.offset });
-        }
         let (columns_from, columns_to) = (columns.offset, self.skip_brackets()?);
         let columns = self.text.get(columns_from..columns_to).unwrap_or_default();
         let (placement, options) = self.table_clauses()?;
+        let ends_with_transaction = self.on_commit(&name)?;
         if self.is("AS") {
             return Err(self.refuse("CREATE TABLE (…) AS", "leave the types out: the query has them"));
         }
@@ -50,19 +45,29 @@ impl Parser<'_> {
             return Err(self.syntax_error("PARTITIONED BY (column), WITH (options) or the end of the statement"));
         }
         let sql = format!("CREATE TABLE {} {columns}", quote(&name.name));
-        Ok(ParsedStatement::CreateTable(CreateTable { sql, name, existing, aliases: Vec::new(), placement, options }))
+        Ok(ParsedStatement::CreateTable(CreateTable {
+            sql,
+            name,
+            existing,
+            aliases: Vec::new(),
+            placement,
+            options,
+            ends_with_transaction,
+        }))
     }
 
     /// Parses the rest of a CREATE TABLE without columns.
     fn create_as(&mut self, name: ObjectName, existing: Existing) -> Result<ParsedStatement, HeadError> {
         let aliases = self.column_aliases()?;
         let (placement, options) = self.table_clauses()?;
+        let ends_with_transaction = self.on_commit(&name)?;
         if !self.take("AS") {
             return Err(self.syntax_error("'(' and the columns, or AS and a query"));
         }
         if self.is_query() {
             Ok(ParsedStatement::CreateTableAs(CreateTable {
-                sql: self.rest(),
+                sql: self.query_with_data(),
+                ends_with_transaction,
                 name,
                 existing,
                 aliases,
@@ -72,6 +77,29 @@ impl Parser<'_> {
         } else {
             Err(self.syntax_error("a query"))
         }
+    }
+
+    /// The query up to the end of the statement, which may say WITH NO DATA.
+    fn query_with_data(&self) -> String {
+        let before = |words: &str| {
+            let mut end = Self { at: self.tokens.len().checked_sub(words.split(' ').count())?, ..*self };
+            self.text.get(self.offset()..end.offset()).filter(|_| end.take_phrase(words))
+        };
+        match before("WITH NO DATA") {
+            Some(query) => format!("SELECT * FROM ({query}) LIMIT 0"),
+            None => before("WITH DATA").map_or_else(|| self.rest(), str::to_owned),
+        }
+    }
+
+    /// Returns whether ON COMMIT DROP follows.
+    fn on_commit(&mut self, table: &ObjectName) -> Result<bool, HeadError> {
+        if !self.take_phrase("ON COMMIT") || self.take_phrase("PRESERVE ROWS") {
+            return Ok(false);
+        }
+        if table.schema.as_deref() == Some("temp") && self.take("DROP") {
+            return Ok(true);
+        }
+        Err(self.refuse("this ON COMMIT", "a temporary table takes PRESERVE ROWS or DROP"))
     }
 
     /// Parses PARTITIONED BY and WITH, in any order.

@@ -21,6 +21,8 @@ impl Parser<'_> {
         let or_replace = self.take_words(&["OR", "REPLACE"]);
         let is_temporary =
             ["TEMP", "TEMPORARY"].iter().any(|word| self.take(word) || self.take_words(&["LOCAL", word]));
+        // It only permits losing rows.
+        self.take("UNLOGGED");
         Modifiers { or_replace, is_temporary }
     }
 
@@ -69,7 +71,7 @@ impl Parser<'_> {
             CatalogStatement::CreateMacro { name, definition: self.macro_definition()?, existing }
         } else if self.take("SEQUENCE") {
             let (name, existing) = self.new_name(modifiers)?;
-            let sequence = self.sequence_options()?;
+            let sequence = self.new_sequence()?;
             return self.end(ParsedStatement::CreateSequence { name, sequence, existing }).map(Some);
         } else if self.take("TYPE") {
             let (name, existing) = self.new_name(modifiers)?;
@@ -80,12 +82,9 @@ impl Parser<'_> {
             let sql = self.text_until("a type", |_| false)?;
             return Ok(Some(ParsedStatement::CreateType { name, sql, existing }));
         } else if self.take("INDEX") {
-            while self.peek().is_some() && !self.take("ON") {
-                self.at += 1;
-            }
-            let table = self.object_name()?;
-            self.text_until("the index's columns", |_| false)?;
-            CatalogStatement::CreateIndex { table }
+            self.create_index(false)?
+        } else if self.take_phrase("UNIQUE INDEX") {
+            self.create_index(true)?
         } else {
             return Ok(None);
         };

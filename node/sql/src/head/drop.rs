@@ -17,10 +17,11 @@ impl Parser<'_> {
             let (if_exists, names) = (self.take_words(&["IF", "EXISTS"]), self.comma_separated(Self::schema_name)?);
             CatalogStatement::DropSchema { names, if_exists, cascade: self.cascade(), purge: self.take("PURGE") }
         } else if self.take("INDEX") {
+            self.take("CONCURRENTLY");
             self.take_words(&["IF", "EXISTS"]);
-            self.comma_separated(Self::object_name)?;
+            let names = self.comma_separated(Self::object_name)?;
             self.cascade();
-            CatalogStatement::DropIndex
+            CatalogStatement::DropIndex { names }
         } else {
             return Err(self.refuse("this DROP", "there are tables, views, schemas, macros, sequences and types"));
         };
@@ -34,7 +35,7 @@ impl Parser<'_> {
         self.end(CatalogStatement::Undrop { name }.into())
     }
 
-    fn cascade(&mut self) -> bool {
+    pub(super) fn cascade(&mut self) -> bool {
         !self.take("RESTRICT") && self.take("CASCADE")
     }
 }

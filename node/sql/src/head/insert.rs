@@ -25,6 +25,7 @@ impl Parser<'_> {
                 alias,
                 columns,
                 by_name,
+                overrides_identity: false,
                 rows,
                 conflict,
                 returning,
@@ -36,21 +37,27 @@ impl Parser<'_> {
             && self.tokens.get(self.at + 2).is_some_and(ends_name);
         let names = self.peek().is_some_and(|token| token.is_symbol('(')) && (is_column || !self.is_query());
         let columns = (names && !by_name && self.take_symbol('(')).then(|| self.names()).transpose()?;
+        let overrides_identity = self.take_phrase("OVERRIDING SYSTEM VALUE");
         if !self.is_query() {
             return Err(self.syntax_error("VALUES or a query"));
         }
-        let has_values = self.is("VALUES");
-        if has_values && (by_name || with.is_some()) {
-            return Err(self.refuse("VALUES after WITH or BY NAME", "write SELECT 1 AS a instead of VALUES (1)"));
+        if self.is("VALUES") && by_name {
+            return Err(self.refuse("VALUES after BY NAME", "write SELECT 1 AS a instead of VALUES (1)"));
         }
+        let first = self.at;
+        let mut has_values = self.is("VALUES") && with.is_none();
         let rows = match &with {
             Some(with) => self.query_after(with)?,
             None => self.inserted_rows()?,
         };
+        // The gateway cannot evaluate rows that read tables.
+        let has = |word| self.tokens.iter().take(self.at).skip(first).any(|token| token.is_word(word));
+        has_values &= !(has("SELECT") && has("FROM")) || has("DEFAULT");
         if conflict.is_none() {
             conflict = self.on_conflict(&alias)?;
         }
-        let insert = Insert { table, alias, columns, by_name, rows, conflict, returning: self.returning()? };
+        let insert =
+            Insert { table, alias, columns, by_name, overrides_identity, rows, conflict, returning: self.returning()? };
         self.end(if has_values { ParsedStatement::InsertValues(insert) } else { ParsedStatement::InsertSelect(insert) })
     }
 

@@ -33,6 +33,9 @@ impl Parser<'_> {
                 Err(self.refuse("EXPLAIN of anything but a query", ADVICE))
             };
         }
+        if let Some(statement) = self.with_writes()? {
+            return Ok(statement);
+        }
         let with = self.with_before_change();
         if self.is_query() {
             return Ok(ParsedStatement::Select { text: self.rest(), explain: None });

@@ -80,6 +80,11 @@ impl<'a> Parser<'a> {
         all
     }
 
+    /// The same for words with a blank between them.
+    pub(super) fn take_phrase(&mut self, words: &str) -> bool {
+        self.take_words(&words.split(' ').collect::<Vec<_>>())
+    }
+
     pub(super) fn take_symbol(&mut self, symbol: char) -> bool {
         let found = self.peek().is_some_and(|token| token.is_symbol(symbol));
         self.at += usize::from(found);
@@ -130,6 +135,12 @@ impl<'a> Parser<'a> {
         let at = self.at;
         let parts = self.dotted_name("a table's name")?;
         ObjectName::from_parts(&parts).ok_or_else(|| self.other_database(at))
+    }
+
+    /// The same after an optional ONLY, which makes no difference without inheritance.
+    pub(super) fn table_name(&mut self) -> Result<ObjectName, HeadError> {
+        self.at += usize::from(self.is("ONLY") && self.next_token().is_some_and(|token| token.name().is_some()));
+        self.object_name()
     }
 
     pub(super) fn dotted_name(&mut self, expected: &'static str) -> Result<Vec<String>, HeadError> {

@@ -1,137 +1,136 @@
 //! Parses the options of a sequence, and the columns that have a sequence of their own.
 
-use std::ops::Range;
-
 use raftduck_model::catalog::{ObjectName, Sequence};
 
-use super::HeadError;
 use super::parser::Parser;
-use crate::expression::{replace, significant};
+use super::{CatalogStatement, HeadError};
 
-/// The names of SERIAL's types, with the integers that they stand for.
-const SERIALS: &[(&str, &str)] =
-    &[("SMALLSERIAL SERIAL2", "SMALLINT"), ("SERIAL SERIAL4", "INTEGER"), ("BIGSERIAL SERIAL8", "BIGINT")];
-
-/// A column that is SERIAL or `GENERATED … AS IDENTITY`.
-#[derive(Debug)]
-pub struct IdentityColumn {
-    pub name: String,
+/// What makes a column SERIAL or `GENERATED … AS IDENTITY`.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Identity {
     pub sequence: Sequence,
     /// The option `SEQUENCE NAME`.
     pub sequence_name: Option<ObjectName>,
     /// `GENERATED ALWAYS`.
     pub is_always: bool,
+    pub is_serial: bool,
 }
 
-/// Takes what DuckDB does not know out of the definitions of columns, which are in the first brackets of `sql`: SERIAL,
-/// IDENTITY, and STORED, which all generated columns are.
-pub fn extract_identities(sql: &str) -> Result<(String, Vec<IdentityColumn>), HeadError> {
-    let tokens = significant(sql);
-    let at = tokens.iter().position(|token| token.is_symbol('(')).map_or(tokens.len(), |open| open + 1);
-    let mut parser = Parser { text: sql, tokens: &tokens, at };
-    let (mut edits, mut identities) = (Vec::new(), Vec::new());
-    loop {
-        identities.extend(parser.identity_column(&mut edits)?);
-        if !parser.take_symbol(',') {
-            return Ok((replace(sql, edits), identities));
+/// The options that a statement names. An inner None stands for the default.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct SequenceOptions {
+    start: Option<i64>,
+    increment: Option<i64>,
+    min: Option<Option<i64>>,
+    max: Option<Option<i64>>,
+    cycle: Option<bool>,
+    /// The largest value of its type.
+    largest: Option<i64>,
+    is_owned: Option<bool>,
+    name: Option<ObjectName>,
+    restart: Option<Option<i64>>,
+}
+
+impl SequenceOptions {
+    pub fn restarts(&self) -> bool {
+        self.restart.is_some()
+    }
+
+    /// The sequence that they make of `old`, or a new one. The error says what is expected instead.
+    pub fn apply(&self, old: Option<Sequence>) -> Result<Sequence, &'static str> {
+        let increment = self.increment.or(old.map(|old| old.increment)).unwrap_or(1);
+        let largest = self.largest.unwrap_or(i64::MAX);
+        let (least, most) = if increment < 0 { (-largest - 1, -1) } else { (1, largest) };
+        // A limit that is only that of the old type follows the new one.
+        let is_of_type = |limit: i64| TYPES.iter().any(|(_, largest)| [*largest, -largest - 1].contains(&limit));
+        let kept = |limit: i64| Some(limit).filter(|limit| self.largest.is_none() || !is_of_type(*limit));
+        let min = self.min.unwrap_or(old.and_then(|old| kept(old.min))).unwrap_or(least);
+        let max = self.max.unwrap_or(old.and_then(|old| kept(old.max))).unwrap_or(most);
+        let start = self.start.or(old.map(|old| old.start)).unwrap_or(if increment < 0 { max } else { min });
+        let next = self.restart.flatten().unwrap_or(start);
+        if increment == 0 {
+            return Err("an INCREMENT other than 0");
+        } else if min >= max {
+            return Err("a MINVALUE below the MAXVALUE");
+        } else if ![start, next].iter().all(|value| (min..=max).contains(value)) {
+            return Err("a START from MINVALUE to MAXVALUE");
         }
+        let old = old.unwrap_or_default();
+        let (cycle, is_owned) = (self.cycle.unwrap_or(old.cycle), old.is_owned && self.is_owned != Some(false));
+        let awaits_owner = self.is_owned.unwrap_or(old.awaits_owner);
+        Ok(Sequence { start, increment, min, max, cycle, next: Some(next), is_owned, awaits_owner, ..old })
     }
 }
 
+const TYPES: [(&str, i64); 4] =
+    [("SMALLINT", i16::MAX as i64), ("INT", i32::MAX as i64), ("INTEGER", i32::MAX as i64), ("BIGINT", i64::MAX)];
+
 impl Parser<'_> {
-    /// Reads to the end of a column's definition, or of a table's constraint.
-    fn identity_column(
-        &mut self,
-        edits: &mut Vec<(Range<usize>, String)>,
-    ) -> Result<Option<IdentityColumn>, HeadError> {
-        let name = self.peek().and_then(|token| token.name()).filter(|_| !self.is("CONSTRAINT"));
-        let (type_at, mut found, mut sequence_name) = (self.at + 1, None, None);
-        while self.peek().is_some_and(|token| !token.is_symbol(',') && !token.closes()) {
-            let start = self.offset();
-            let is_always = self.take_words(&["GENERATED", "ALWAYS", "AS", "IDENTITY"]);
-            let instead = if is_always || self.take_words(&["GENERATED", "BY", "DEFAULT", "AS", "IDENTITY"]) {
-                let mut sequence = Sequence::default();
-                if self.take_symbol('(') {
-                    sequence = self.options(Some(&mut sequence_name))?;
-                    self.expect_symbol(')', "an option of a sequence, or ')'")?;
-                }
-                found = Some((sequence, is_always));
-                " "
-            } else if let Some((_, integer)) = self.refused(SERIALS).filter(|_| self.at == type_at && name.is_some()) {
-                self.at += 1;
-                found = Some((Sequence::default(), false));
-                integer
-            } else if self.previous_token().is_some_and(|token| token.is_symbol(')')) && self.take("STORED") {
-                " "
-            } else {
-                self.skip("a column's definition")?;
-                continue;
-            };
-            edits.push((start..self.previous_end(), instead.to_owned()));
+    /// Parses `GENERATED … AS IDENTITY`, if it follows.
+    pub(super) fn identity(&mut self) -> Result<Option<Identity>, HeadError> {
+        let is_always = self.take_phrase("GENERATED ALWAYS AS IDENTITY");
+        if !is_always && !self.take_phrase("GENERATED BY DEFAULT AS IDENTITY") {
+            return Ok(None);
         }
-        Ok(name.zip(found).map(|(name, (sequence, is_always))| IdentityColumn {
-            name,
-            sequence,
-            sequence_name,
-            is_always,
-        }))
+        let mut options = SequenceOptions::default();
+        if self.take_symbol('(') {
+            options = self.sequence_options(true)?;
+            self.expect_symbol(')', "an option of a sequence, or ')'")?;
+        }
+        let sequence = options.apply(None).map_err(|expected| self.syntax_error(expected))?;
+        Ok(Some(Identity { sequence, sequence_name: options.name, is_always, is_serial: false }))
+    }
+
+    /// Parses the options of CREATE SEQUENCE.
+    pub(super) fn new_sequence(&mut self) -> Result<Sequence, HeadError> {
+        self.sequence_options(false)?.apply(None).map_err(|expected| self.syntax_error(expected))
+    }
+
+    /// Parses the rest of an ALTER SEQUENCE after these words.
+    pub(super) fn alter_sequence(&mut self) -> Result<CatalogStatement, HeadError> {
+        let (if_exists, name) = (self.take_phrase("IF EXISTS"), self.object_name()?);
+        Ok(CatalogStatement::AlterSequence { name, if_exists, options: Box::new(self.sequence_options(false)?) })
     }
 
     /// Parses as many options as follow.
-    pub(super) fn sequence_options(&mut self) -> Result<Sequence, HeadError> {
-        self.options(None)
-    }
-
-    /// With `name`, one of the options may be `SEQUENCE NAME`.
-    fn options(&mut self, mut name: Option<&mut Option<ObjectName>>) -> Result<Sequence, HeadError> {
-        let (mut start, mut increment, mut min, mut max, mut cycle) = (None, 1, None, None, false);
-        let mut largest = i64::MAX;
+    pub(super) fn sequence_options(&mut self, may_have_name: bool) -> Result<SequenceOptions, HeadError> {
+        let mut options = SequenceOptions::default();
         loop {
             if self.take("START") {
                 self.take("WITH");
-                start = Some(self.integer()?);
+                options.start = Some(self.integer()?);
+            } else if self.take("RESTART") {
+                options.restart = Some(if self.take("WITH") { Some(self.integer()?) } else { self.integer().ok() });
             } else if self.take("INCREMENT") {
                 self.take("BY");
-                increment = self.integer()?;
+                options.increment = Some(self.integer()?);
             } else if self.take("MINVALUE") {
-                min = Some(self.integer()?);
+                options.min = Some(Some(self.integer()?));
             } else if self.take("MAXVALUE") {
-                max = Some(self.integer()?);
-            } else if self.take("CYCLE") {
-                cycle = true;
-            } else if let Some(name) = name.as_deref_mut().filter(|_| self.take_words(&["SEQUENCE", "NAME"])) {
-                *name = Some(self.object_name()?);
+                options.max = Some(Some(self.integer()?));
+            } else if self.take_phrase("NO MINVALUE") {
+                options.min = Some(None);
+            } else if self.take_phrase("NO MAXVALUE") {
+                options.max = Some(None);
+            } else if let Some(words) = ["CYCLE", "NO CYCLE"].into_iter().find(|words| self.take_phrase(words)) {
+                options.cycle = Some(words == "CYCLE");
+            } else if may_have_name && self.take_phrase("SEQUENCE NAME") {
+                options.name = Some(self.object_name()?);
+            } else if self.take_phrase("OWNED BY") {
+                options.is_owned = Some(self.dotted_name("table.column or NONE")?.len() > 1);
             } else if self.take("CACHE") {
                 // Gateways decide that by how fast values are used.
                 self.integer()?;
             } else if self.take("AS") {
-                let types = [
-                    ("SMALLINT", i16::MAX.into()),
-                    ("INT", i32::MAX.into()),
-                    ("INTEGER", i32::MAX.into()),
-                    ("BIGINT", i64::MAX),
-                ];
-                let found = types.into_iter().find(|(name, _)| self.take(name));
-                largest = found.ok_or(self.syntax_error("SMALLINT, INTEGER or BIGINT"))?.1;
-            } else if !["MINVALUE", "MAXVALUE", "CYCLE"].into_iter().any(|option| self.take_words(&["NO", option])) {
-                break;
+                let found = TYPES.into_iter().find(|(name, _)| self.take(name));
+                options.largest = Some(found.ok_or(self.syntax_error("SMALLINT, INTEGER or BIGINT"))?.1);
+            } else {
+                return Ok(options);
             }
-        }
-        let (least, most) = if increment < 0 { (-largest - 1, -1) } else { (1, largest) };
-        let (min, max) = (min.unwrap_or(least), max.unwrap_or(most));
-        let start = start.unwrap_or(if increment < 0 { max } else { min });
-        if increment == 0 {
-            Err(self.syntax_error("an INCREMENT other than 0"))
-        } else if min >= max {
-            Err(self.syntax_error("a MINVALUE below the MAXVALUE"))
-        } else if !(min..=max).contains(&start) {
-            Err(self.syntax_error("a START from MINVALUE to MAXVALUE"))
-        } else {
-            Ok(Sequence { start, increment, min, max, cycle, next: Some(start), is_owned: false })
         }
     }
 
-    fn integer(&mut self) -> Result<i64, HeadError> {
+    pub(super) fn integer(&mut self) -> Result<i64, HeadError> {
         let sign = ['-', '+'].into_iter().find(|sign| self.take_symbol(*sign)).unwrap_or('+');
         let number = self.peek().and_then(|token| format!("{sign}{}", token.text).parse().ok());
         let number = number.ok_or(self.syntax_error("an integer of 64 bits"))?;

@@ -11,9 +11,7 @@ impl Parser<'_> {
     /// read.
     pub(super) fn with_before_change(&mut self) -> Option<Range<usize>> {
         let (first, from) = (self.at, self.offset());
-        let is_before_change = self.take("WITH")
-            && self.skip_entries().is_ok()
-            && ["INSERT", "UPDATE", "DELETE", "MERGE"].iter().any(|word| self.is(word));
+        let is_before_change = self.take("WITH") && self.skip_entries().is_ok() && self.is_write();
         if is_before_change {
             return Some(from..self.previous_end());
         }
@@ -21,17 +19,26 @@ impl Parser<'_> {
         None
     }
 
-    /// Skips the entries of a WITH clause, such as `a(b) AS (SELECT 1), c AS (SELECT 2)`.
-    fn skip_entries(&mut self) -> Result<(), HeadError> {
+    pub(super) fn is_write(&self) -> bool {
+        ["INSERT", "UPDATE", "DELETE", "MERGE"].iter().any(|word| self.is(word))
+    }
+
+    /// Skips the entries of a WITH clause, such as `a(b) AS (SELECT 1), c AS (SELECT 2)`. Returns the tokens of each one's
+    /// query, with its brackets.
+    pub(super) fn skip_entries(&mut self) -> Result<Vec<Range<usize>>, HeadError> {
+        let mut queries = Vec::new();
         loop {
             while self.peek().is_some_and(|token| !token.opens()) {
                 self.at += 1;
             }
+            let start = self.at;
             self.skip_brackets()?;
             // Brackets with an entry's columns or key come before its query. After that, there may be another entry.
-            let continues = self.is("AS") || self.is("USING") || self.peek().is_some_and(|token| token.is_symbol(','));
-            if !continues {
-                return Ok(());
+            if !self.is("AS") && !self.is("USING") {
+                queries.push(start..self.at);
+                if !self.take_symbol(',') {
+                    return Ok(queries);
+                }
             }
         }
     }

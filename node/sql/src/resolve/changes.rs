@@ -64,6 +64,7 @@ pub(super) fn definition(table: &Table, offset: Option<usize>) -> Result<Table, 
         name: format!("changes of {}", table.id),
         schema: SCHEMA.into(),
         primary_key: Vec::new(),
+        constraints: Vec::new(),
         time_travel: Some(TimeTravel { source: table.id, rows }),
         ..table.clone()
     };

@@ -39,6 +39,7 @@ pub(super) fn lasting(script: &str) -> String {
             }
             Commit => marks.clear(),
             Set { .. } | SetTransaction(_) | Show(_) | ShowTransaction(_) | Lock(_) | KillTransaction(_) => {}
+            Ignored { .. } => {}
         }
     }
     // A statement may end with a comment.

@@ -167,6 +167,10 @@ impl Router {
         order: Order,
         deadline: Instant,
     ) -> Result<Appended, AppendError> {
+        if let Some(part) = parts.iter().find(|part| part.rows > 0 && table.has_unique_constraints()) {
+            let why = "this kind of write cannot check the table's UNIQUE constraints".to_owned();
+            return Err(AppendError::of(part.partition, Failure::Final(PermanentFailure::Invalid(why))));
+        }
         summarise(self.send_in_order(Some(table), parts, order, true, deadline).await)
     }
 

@@ -8,6 +8,8 @@ pub struct WriteMode {
     pub on_conflict: OnConflict,
     /// The new rows have the primary keys of those that they replace.
     pub keeps_keys: bool,
+    /// The same for all other unique keys, and they stay in their partitions. Only gateways need to know.
+    pub keeps_unique_keys: bool,
     /// See [`raftduck_model::table_lock`]. 0 without the lock.
     pub lock_owner: u64,
     /// The catalog may have been outdated when the request arrived, so its rows must not be converted.
@@ -26,7 +28,7 @@ impl WriteMode {
     }
 
     pub(super) fn apply_to(self, part: RowsPart) -> RowsPart {
-        let Self { on_conflict, keeps_keys, lock_owner, if_current, alone, precedes_lock, renames } = self;
+        let Self { on_conflict, keeps_keys, lock_owner, if_current, alone, precedes_lock, renames, .. } = self;
         let on_conflict = on_conflict as u32;
         RowsPart { on_conflict, keeps_keys, lock_owner, if_current, alone, precedes_lock, renames, ..part }
     }

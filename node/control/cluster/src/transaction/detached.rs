@@ -79,6 +79,10 @@ impl Transaction {
         self.commit(key, 0, deadline).await
     }
 
+    pub fn is_resumed(&self) -> bool {
+        self.request.is_some()
+    }
+
     /// Rolls a resumed transaction back for all of its requests.
     pub async fn abandon(&self, deadline: Instant) -> Result<(), WriteError> {
         self.roll_back();

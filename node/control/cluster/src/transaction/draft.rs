@@ -8,7 +8,7 @@ use futures::future::BoxFuture;
 use raftduck_model::catalog::CatalogOp;
 use raftduck_model::ledger::TxnId;
 use raftduck_model::meta::{DraftAction, MetaCommand, MetaReply};
-use raftduck_model::{PartitionId, Stamp, Table, TableId};
+use raftduck_model::{Stamp, Table, TableId};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::Transaction;
@@ -141,11 +141,8 @@ impl Transaction {
         if self.draft.lock().recorded.is_some() {
             return self.check_alive();
         }
-        let partitions = self.control.view().meta.partition_count().ok_or(WriteError::NotReady)?;
-        let coordinator = self.coordinator(PartitionId(rand::random_range(1..=partitions.get())));
-        let txn = coordinator.lock().id();
-        self.renew(deadline).await?;
-        let begun = coordinator.lock().begun().unwrap_or_default();
+        let txn = self.register(deadline).await?;
+        let begun = self.coordinator(txn.home).lock().begun().unwrap_or_default();
         self.draft.lock().recorded = Some((txn, begun));
         Ok(())
     }

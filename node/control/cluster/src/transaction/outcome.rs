@@ -100,7 +100,7 @@ pub async fn end(control: &Control, txn: TxnId, deadline: Instant) -> Result<boo
     Ok(is_aborted)
 }
 
-async fn status(control: &Control, txn: TxnId, deadline: Instant) -> Result<Status, WriteError> {
+pub(super) async fn status(control: &Control, txn: TxnId, deadline: Instant) -> Result<Status, WriteError> {
     let call = Call::Status { txns: vec![(txn, Stamp::MAX)], closed: None };
     let first = |reply| if let Reply::Statuses(statuses) = reply { statuses.first().copied() } else { None };
     let status = control.router.call_ledger(txn.home, call, first, deadline).await;

@@ -169,13 +169,24 @@ impl Transaction {
                     return Err(WriteError::Unwritten(AppendError::of(partition, failure)));
                 }
             }
-            if let Some(own) = self.id().filter(|_| began.elapsed() >= SHORT_WAIT) {
-                State::end(&self.state, State::Waiting(holder));
-                if self.is_deadlock_victim(own, holder, deadline).await {
-                    return Err(WriteError::Deadlock { holder });
-                }
+            self.check_deadlock(holder, began, deadline).await?;
+        }
+    }
+
+    /// Records a wait that has lasted a while, and fails if it closes a cycle.
+    pub(super) async fn check_deadlock(
+        &self,
+        holder: TxnId,
+        began: Instant,
+        deadline: Instant,
+    ) -> Result<(), WriteError> {
+        if let Some(own) = self.id().filter(|_| began.elapsed() >= SHORT_WAIT) {
+            State::end(&self.state, State::Waiting(holder));
+            if self.is_deadlock_victim(own, holder, deadline).await {
+                return Err(WriteError::Deadlock { holder });
             }
         }
+        Ok(())
     }
 
     /// Waits for the other transactions that have written to a table so far. Returns whether there were any.

@@ -22,6 +22,8 @@ impl From<WriteError> for Problem {
             WriteError::Create(error) => error.into(),
             WriteError::Catalog(error) => error.into(),
             WriteError::Unwritten(error) => Self::from(&error),
+            WriteError::Query(problem) => problem,
+            WriteError::NotUnique { .. } => Self::new(Code::DuplicateKey, error.to_string()),
             WriteError::Split(error) => error.into(),
             WriteError::KeyReused | WriteError::KeyOfEarlierLevel => key_reused(&error.to_string()),
             WriteError::Conflict | WriteError::Replaced { .. } | WriteError::Aborted => {

@@ -23,13 +23,21 @@ impl Execution<'_> {
             }
             _ => return Ok(()),
         };
+        let declared = types.to_vec();
         let read = move |scratch: &Scratch| {
             let tree = Tree::parse(&scratch.parse(&query).ok().filter(|json| json.len() <= TREE_BYTES)?).ok()?;
             let rows = tree.rows().iter().map(Vec::as_slice).chain([tree.query().items()]);
             let cells = rows.flat_map(|row| row.iter().zip(&columns));
             let known: Vec<_> =
                 cells.filter_map(|(cell, kind)| Some((parameter(cell)?.to_owned(), kind.clone()))).collect();
-            let probes = probes(&tree)
+            let named: std::collections::HashSet<_> = known.iter().map(|(name, _)| name).collect();
+            // The usual INSERT needs no probe.
+            let has_type =
+                |(kind, number): (&Option<String>, usize)| kind.is_some() || named.contains(&number.to_string());
+            if declared.iter().zip(1..).all(has_type) {
+                return Some((known, Vec::new()));
+            }
+            let probes = probes(&tree, &declared)
                 .into_iter()
                 .filter_map(|probe| Some((scratch.unparse(&probe.query.to_json()).ok()?, probe.uses)));
             Some((known, probes.collect::<Vec<_>>()))

@@ -5,6 +5,18 @@ use raftduck_request::problem::{Code, Problem, SOON};
 
 use crate::StatementError;
 
+impl StatementError {
+    /// A wrong statement, with its SQLSTATE.
+    pub fn of_class(sqlstate: &'static str, detail: impl Into<String>) -> Self {
+        Self::Final(Problem::new(Code::BadStatement, detail).with_sqlstate(sqlstate))
+    }
+
+    /// For a statement that has left some of its steps in its transaction.
+    pub fn without_retry(self) -> Self {
+        Self::Final(self.into())
+    }
+}
+
 impl From<StatementError> for Problem {
     fn from(error: StatementError) -> Self {
         let offset = error.offset();
@@ -13,7 +25,9 @@ impl From<StatementError> for Problem {
             (detail, _) => detail,
         };
         let problem = match error {
-            StatementError::Forbidden(problem) | StatementError::Files(problem) => problem,
+            StatementError::Forbidden(problem) | StatementError::Files(problem) | StatementError::Final(problem) => {
+                problem
+            }
             StatementError::Request(_) => Self::new(Code::BadRequest, detail),
             StatementError::Statement { .. } => Self::new(Code::BadStatement, detail),
             StatementError::Refused { advice, .. } if advice.is_empty() => Self::new(Code::NotSupported, detail),

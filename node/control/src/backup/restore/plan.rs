@@ -1,13 +1,13 @@
 //! Decides what a restore adds to the catalog. Pure.
 
 use raftduck_backup::STAGING_PREFIX;
+use raftduck_model::Table;
 use raftduck_model::catalog::{
     Catalog, CatalogOp, CommentTarget, Definition, Object, ObjectKind, QualifiedName, Schema, SchemaName, Sequence,
     TableChange,
 };
-use raftduck_model::{Column, ColumnId, Table};
 use raftduck_request::problem::{Code, Problem};
-use raftduck_sql::expression::with_current_names;
+use raftduck_sql::constraints::without_history;
 
 use crate::backup::record::Record;
 
@@ -139,18 +139,8 @@ impl Plan {
 impl PlannedTable {
     /// The new table has the columns that the source had last, and none of its history.
     fn new(source: &Table, record: &Record) -> Self {
-        let current = |sql: &String| with_current_names(sql, source);
-        let column = |old: &Column| Column { id: None, generated: old.generated.as_ref().map(current), ..old.clone() };
-        let mut staged = Table {
-            schema: staging_schema(record),
-            name: format!("table_{}", source.id),
-            columns: source.columns.iter().map(column).collect(),
-            primary_key: source.primary_key_positions().into_iter().map(|position| ColumnId(position as u32)).collect(),
-            checks: source.checks.iter().map(current).collect(),
-            history: Default::default(),
-            renames: 0,
-            ..source.clone()
-        };
+        let mut staged =
+            Table { schema: staging_schema(record), name: format!("table_{}", source.id), ..without_history(source) };
         let retention = RETENTION.into_iter().filter_map(|name| staged.options.remove_entry(name)).collect();
         Self { retention, source: source.clone(), staged, name: source.qualified_name() }
     }

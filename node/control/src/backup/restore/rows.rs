@@ -120,8 +120,9 @@ impl Restore<'_> {
         let (key, target) = (file.name.clone(), table.clone());
         let split = tokio::task::spawn_blocking(move || parts(batches, &target, &key, Spread::of(&key, partitions)));
         let parts = split.await.map_err(|error| Problem::internal(&error))??;
-        // No primary key is in a backup twice, so one that is taken was written by an earlier attempt.
+        // No key is in a backup twice, so one that is taken was written by an earlier attempt.
         let on_conflict = if table.primary_key.is_empty() { OnConflict::Fail } else { OnConflict::Ignore };
+        let table = raftduck_model::Table { constraints: Vec::new(), ..raftduck_model::Table::clone(&table) };
         let router = self.control.router.with(on_conflict.into());
         for parts in parts.chunks(PARTS_AT_ONCE) {
             let append = || async {

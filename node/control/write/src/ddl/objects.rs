@@ -12,16 +12,15 @@ use raftduck_model::catalog::{
 use raftduck_model::ident::quote;
 use raftduck_model::meta::{Meta, MetaError};
 use raftduck_query::prepare::Names;
-use raftduck_query::{Execution, StatementError, offset_of};
+use raftduck_query::{Execution, StatementError, offset_of, sequences};
 use raftduck_sql::expression::lacks_sequence;
 use raftduck_sql::head::{CatalogStatement, Commented, Existing};
 use raftduck_sql::token::{Token, tokens};
 use raftduck_sql::{qualify_new, view_path};
 use raftduck_wire::http::DdlAnswer;
 
-use super::apply;
-
-const NO_INDEX: &str = "indexes are not kept: every column has the minimum and maximum of each row group instead";
+use super::{altered_sequence, apply};
+use crate::alter::indexes;
 
 pub async fn run(work: Execution<'_>, statement: CatalogStatement) -> Result<DdlAnswer, StatementError> {
     let done = statement.tag();
@@ -99,14 +98,22 @@ impl Planner<'_> {
                 let definition = self.qualified(&name, Definition::Macro(definition)).await?;
                 creation(work, meta, name, definition, existing)?
             }
-            CatalogStatement::CreateIndex { table } => {
-                let (_, name) = self.existing(ObjectKind::Table, &table)?;
-                meta.table_named(&name).ok_or_else(|| meta.missing(ObjectKind::Table, &name))?;
-                work.asked.call.notices.add(NO_INDEX);
-                Vec::new()
+            CatalogStatement::CreateIndex { table, index, if_not_exists } => {
+                indexes::create(work, &table, index, if_not_exists).await?
             }
-            CatalogStatement::DropIndex => {
-                work.asked.call.notices.add(NO_INDEX);
+            CatalogStatement::DropIndex { names } => indexes::drop(work, &names)?,
+            CatalogStatement::RenameIndex { name, to, if_exists } => {
+                indexes::rename(work, &name, to, if_exists).await.map(|()| Vec::new())?
+            }
+            CatalogStatement::AlterSequence { name, if_exists, options } => {
+                let (_, full) = self.existing(ObjectKind::Sequence, &name)?;
+                match sequences::find(meta, &name, &work.search_path()) {
+                    Err(_) if if_exists => Vec::new(),
+                    found => vec![altered_sequence(&full, found?.1, &options)?],
+                }
+            }
+            CatalogStatement::Ignored { notice, .. } => {
+                work.asked.call.notices.add(notice);
                 Vec::new()
             }
             CatalogStatement::Drop { kind, names, if_exists, purge, is_materialized } => {

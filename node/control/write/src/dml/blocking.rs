@@ -5,7 +5,7 @@ use raftduck_query::error::internal;
 use tokio::task::spawn_blocking;
 
 /// Runs `work` on a thread that may block, unless it `is_quick`: passing it on would take longer then.
-pub(super) async fn compute<T: Send + 'static>(
+pub(crate) async fn compute<T: Send + 'static>(
     is_quick: bool,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, StatementError> {

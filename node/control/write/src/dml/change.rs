@@ -180,7 +180,7 @@ impl Change<'_> {
             table: search.table.clone(),
             deletes: search.deletes(),
             // A row may take the key of another that a later entry deletes.
-            moves_all: search.head.merge.is_none() && !search.keeps_keys() && (is_large || found.ids.len() > 1),
+            moves_all: search.head.merge.is_none() && search.may_set_keys() && (is_large || found.ids.len() > 1),
             returns: self.returning.is_wanted(),
             spread: self.atomic.spread(),
         };
@@ -202,7 +202,11 @@ impl Change<'_> {
         if !parts.is_empty() {
             self.search.work.asked.call.meter.partitions(planned.chunk_by(|one, next| one.0 == next.0).count());
         }
-        let mode = WriteMode { keeps_keys: self.search.keeps_keys(), ..WriteMode::default() };
+        let mode = WriteMode {
+            keeps_keys: self.search.keeps_keys(),
+            keeps_unique_keys: !self.search.may_move_rows(),
+            ..WriteMode::default()
+        };
         let mut conflict = None;
         for ((partition, rows), outcome) in planned.into_iter().zip(self.atomic.append(mode, parts, extent).await?) {
             match outcome {

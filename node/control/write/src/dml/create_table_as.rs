@@ -193,7 +193,7 @@ impl InsertSelect<'_> {
 }
 
 /// A unique name for a table that does not have all of its rows yet.
-fn temporary_name(name: &str) -> String {
+pub(crate) fn temporary_name(name: &str) -> String {
     // With the rest of the name, this is at most 250 bytes.
     let name: String = name.chars().take(50).collect();
     format!("{name} being filled {}", Uuid::new_v4())

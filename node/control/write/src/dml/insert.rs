@@ -25,11 +25,18 @@ use crate::computed::next_values::with_next_values;
 mod cells;
 mod plain;
 
+/// The table as the statement may write to it.
+pub(crate) fn target(work: Execution<'_>, meta: &Meta, head: &Insert) -> Result<Arc<Table>, StatementError> {
+    let mut table = work.target(meta, &head.table)?.clone();
+    table.columns.iter_mut().for_each(|column| column.is_always_default &= !head.overrides_identity);
+    Ok(Arc::new(table))
+}
+
 /// The table and the rows of a statement.
 pub(crate) async fn evaluate(work: Execution<'_>, head: &Insert) -> Result<(Arc<Table>, RecordBatch), StatementError> {
     let meta = work.control.view().meta.clone();
     meta.partition_count().ok_or(StatementError::NotReady)?;
-    let table = Arc::new(work.target(&meta, &head.table)?.clone());
+    let table = target(work, &meta, head)?;
     let rows = with_rows(work, head, &table, Arc::default(), |rows| rows).await?;
     Ok((table, rows))
 }

@@ -49,7 +49,7 @@ impl<'a> Load<'a> {
 
     pub(super) async fn write(&mut self, mut rows: RecordBatch, extent: Extent) -> Result<(), StatementError> {
         let (is_small, spread) = (value_bytes(&rows) <= INLINE_BYTES, self.atomic.spread());
-        if !matches!(self.conflicts, Conflicts::AtApply(OnConflict::Fail)) {
+        if matches!(self.conflicts, Conflicts::AtApply(action) if action != OnConflict::Fail) {
             // As in DuckDB, the first of a statement's rows with the same key counts.
             let table = self.table.clone();
             rows = compute(is_small, move || one_row_per_key(&rows, &table, PrimaryKeys::firsts)).await??;

@@ -3,7 +3,7 @@
 //! One log entry replaces the stored rows and inserts the others. It changes nothing if a stored row has changed, or if
 //! a free key was taken meanwhile. Its rows are then read again, so the result is exact among concurrent writers.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -13,6 +13,7 @@ use arrow::datatypes::UInt32Type;
 use futures::stream;
 use raftduck_cluster::route::WriteMode;
 use raftduck_cluster::route::split::{cut, partitions_of, row_sizes, slices};
+use raftduck_cluster::transaction::Conflict;
 use raftduck_cluster::write_error::WriteError;
 use raftduck_model::ident::quote;
 use raftduck_model::{Column, ColumnType, PartitionId, Table};
@@ -33,6 +34,7 @@ use super::spool::PIECE_BYTES;
 use super::turn::{take_turn, yield_to_retries};
 use crate::atomic::{Atomic, Extent};
 use crate::computed::Evaluator;
+use crate::unique::{has_whole_key, with_whole_key};
 
 pub(crate) mod lookup;
 
@@ -44,6 +46,8 @@ pub(crate) const LOOKUP_BYTES: usize = 4 << 20;
 
 pub(crate) struct Resolver {
     pub table: Arc<Table>,
+    /// The positions of the keys whose conflicts it handles. DO UPDATE has one.
+    arbiters: Vec<Vec<usize>>,
     /// Computes the updated rows. None for DO NOTHING.
     update: Option<LocalQuery>,
 }
@@ -57,13 +61,14 @@ pub(crate) struct Resolved {
 }
 
 impl Resolver {
-    pub(crate) fn ignoring(table: Arc<Table>) -> Self {
-        Self { table, update: None }
+    pub(crate) fn ignoring(table: Arc<Table>, arbiters: Vec<Vec<usize>>) -> Self {
+        Self { table, arbiters, update: None }
     }
 
     pub(crate) async fn updating(
         work: Execution<'_>,
         table: Arc<Table>,
+        key: Vec<usize>,
         alias: &str,
         set: &Assignments,
         filter: Option<&Range<usize>>,
@@ -79,10 +84,14 @@ impl Resolver {
         if let Some(filter) = filter {
             sql.push(" WHERE ").push_user(statement, filter);
         }
-        Ok(Self { table, update: Some(LocalQuery::prepare(work, &sql, pairs, "ON CONFLICT").await?) })
+        Ok(Self {
+            table,
+            arbiters: vec![key],
+            update: Some(LocalQuery::prepare(work, &sql, pairs, "ON CONFLICT").await?),
+        })
     }
 
-    /// Writes rows with distinct keys. Returns the number of those that are inserted or updated.
+    /// Of rows with the same key, the first counts. Returns the number of those that are inserted or updated.
     pub(crate) async fn write(
         &self,
         work: Execution<'_>,
@@ -91,19 +100,32 @@ impl Resolver {
         extent: Extent,
         returning: &mut Returning,
     ) -> Result<u64, StatementError> {
+        let rows = match self.arbiters.as_slice() {
+            [key] if rows.num_rows() > 1 => {
+                let firsts = (0..).zip(keys_of(rows, key)?.firsts());
+                &take(
+                    rows,
+                    firsts.filter(|(row, is_first)| *is_first || !has_whole_key(rows, key, *row)).map(|it| it.0),
+                )?
+            }
+            _ => rows,
+        };
         let (slices, mut written) = (slices(rows, LOOKUP_BYTES), 0);
         let extent = if slices.len() > 1 { Extent::Piece } else { extent };
         yield_to_retries(work, atomic, &self.table).await;
         for rows in slices {
-            let (sizes, mut groups, mut turn) = (row_sizes(&rows), Vec::new(), None);
+            let (mut left, mut turn) = (BTreeMap::new(), None);
             for (partition, members) in partitions_of(&rows, &self.table, atomic.spread())? {
-                groups.extend(cut(&members, &sizes).into_iter().map(|rows| (partition, rows.to_vec())));
+                left.extend(members.into_iter().map(|row| (row, partition)));
+            }
+            if let Some(keys) = atomic.unique_keys() {
+                Box::pin(keys.lock(&rows)).await?;
             }
             loop {
-                let done = self.attempt(work, atomic, &rows, &mut groups, extent).await?;
+                let done = self.attempt(work, atomic, &rows, &mut left, extent).await?;
                 written += done.num_rows() as u64;
                 returning.add(&done).await;
-                if groups.is_empty() {
+                if left.is_empty() {
                     break;
                 }
                 if work.asked.snapshot != Snapshot::Newest {
@@ -117,29 +139,43 @@ impl Resolver {
         Ok(written)
     }
 
-    /// Writes an entry for each group of new rows, and leaves the groups that have met a conflict. Returns what is written.
+    /// Writes the new rows that are `left` with their partitions, and leaves those that have met a conflict. Returns what is
+    /// written.
     async fn attempt(
         &self,
         work: Execution<'_>,
         atomic: &Atomic<'_>,
         rows: &RecordBatch,
-        groups: &mut Vec<(PartitionId, Vec<u32>)>,
+        left: &mut BTreeMap<u32, PartitionId>,
         extent: Extent,
     ) -> Result<RecordBatch, StatementError> {
-        let wanted = groups.iter().flat_map(|(_, rows)| rows).copied().collect();
-        let partitions = groups.iter().map(|(partition, _)| *partition).collect();
+        let (wanted, partitions) = left.iter().map(|(row, partition)| (*row, *partition)).unzip();
         let Resolved { values, writes } = self.resolve(work, rows, wanted, partitions).await?;
-        groups.retain(|(_, rows)| rows.iter().any(|row| writes.contains_key(row)));
-        let part = |(partition, rows): &(PartitionId, Vec<u32>)| {
-            let writes = || rows.iter().filter_map(|row| writes.get(row));
-            replacement(*partition, &take(&values, writes().map(|(row, _)| *row))?, writes().filter_map(|it| it.1))
-        };
-        let parts = groups.iter().map(part).collect::<Result<_, _>>()?;
-        let mut outcomes = atomic.append(WriteMode::default(), parts, extent).await?.into_iter();
-        let written = groups.extract_if(.., |_| outcomes.next().is_some_and(|outcome| outcome.is_ok()));
-        let mut done: Vec<u32> = written.flat_map(|(_, rows)| rows).collect();
-        done.sort_unstable();
-        take(&values, done.iter().filter_map(|row| Some(writes.get(row)?.0)))
+        left.retain(|row, _| writes.contains_key(row));
+        let (sizes, mut by_partition) = (row_sizes(rows), BTreeMap::<PartitionId, Vec<u32>>::new());
+        for (row, own) in &*left {
+            by_partition.entry(writes[row].1.map_or(*own, |stored| stored.partition)).or_default().push(*row);
+        }
+        let (mut groups, mut parts, mut done) = (Vec::new(), Vec::new(), BTreeSet::new());
+        for (partition, members) in &by_partition {
+            for group in cut(members, &sizes) {
+                let new = take(&values, group.iter().map(|row| writes[row].0))?;
+                parts.push(replacement(*partition, &new, group.iter().filter_map(|row| writes[row].1))?);
+                groups.push(group);
+            }
+        }
+        let handles_primary_key = self.arbiters.contains(&self.table.primary_key_positions());
+        for (group, outcome) in groups.into_iter().zip(atomic.append(WriteMode::default(), parts, extent).await?) {
+            match outcome {
+                Ok(_) => done.extend(group.iter().copied()),
+                Err(taken @ Conflict::DuplicateKey { .. }) if !handles_primary_key => {
+                    return Err(WriteError::from(taken).into());
+                }
+                Err(_) => {}
+            }
+        }
+        left.retain(|row, _| !done.contains(row));
+        take(&values, done.iter().map(|row| writes[row].0))
     }
 
     /// Finds out what to write for the `wanted` rows, which belong to these partitions.
@@ -150,31 +186,46 @@ impl Resolver {
         wanted: Vec<u32>,
         partitions: BTreeSet<PartitionId>,
     ) -> Result<Resolved, StatementError> {
-        let keys_of = |rows| PrimaryKeys::of(rows, &self.table).map_err(internal);
-        let key = self.table.primary_key_positions();
-        let stored = lookup::stored_rows(work, &self.table, &key, &take(rows, wanted.clone())?, &partitions).await?;
-        let keys = keys_of(rows)?;
-        let by_key: HashMap<&[u8], u32> = keys.iter().zip(0..).collect();
-        let conflicting: Option<Vec<u32>> =
-            keys_of(&stored.values)?.iter().map(|key| by_key.get(key).copied()).collect();
-        let conflicting =
-            conflicting.ok_or_else(|| StatementError::Internal("a store sent a row of another key".to_owned()))?;
-        let ids: HashMap<u32, _> = conflicting.iter().copied().zip(stored.ids.iter().copied()).collect();
-        let mut writes: HashMap<_, _> =
-            wanted.into_iter().filter(|row| !ids.contains_key(row)).map(|row| (row, (row, None))).collect();
-
-        let (positions, updated) = self.updated(work, &stored.values, rows, conflicting).await?;
-        for ((position, key), row) in positions.into_iter().zip(keys_of(&updated)?.iter()).zip(rows.num_rows() as u32..)
-        {
-            if keys.get(position as usize) != Some(key) {
+        let (mut arbiters, new) = (Vec::new(), take(rows, wanted.clone())?);
+        for key in &self.arbiters {
+            let is_local = self.table.key().is_some_and(|own| key.contains(&own));
+            let partitions = if is_local { &partitions } else { &lookup::all_partitions(work, &self.table) };
+            let stored = lookup::stored_rows(work, &self.table, key, &with_whole_key(&new, key)?, partitions).await?;
+            arbiters.push((key, keys_of(rows, key)?, keys_of(&stored.values, key)?, stored));
+        }
+        // The stored row with each key, until a new row has met it or has taken the key.
+        let mut holders: HashMap<(usize, &[u8]), Option<u32>> = HashMap::new();
+        for (arbiter, (_, _, stored, _)) in arbiters.iter().enumerate() {
+            holders.extend(stored.iter().zip(0..).map(|(key, row)| ((arbiter, key), Some(row))));
+        }
+        let (mut writes, mut met) = (HashMap::new(), BTreeMap::new());
+        for row in wanted {
+            let whole = arbiters.iter().enumerate().filter(|(_, (key, ..))| has_whole_key(rows, key, row));
+            let keys: Vec<_> =
+                whole.filter_map(|(arbiter, (_, new, ..))| Some((arbiter, new.get(row as usize)?))).collect();
+            if let Some(holder) = keys.iter().find_map(|key| Some(holders.get_mut(key)?.take())) {
+                met.extend(holder.map(|stored| (row, stored)));
+            } else {
+                holders.extend(keys.into_iter().map(|key| (key, None)));
+                writes.insert(row, (row, None));
+            }
+        }
+        let Some((key, _, _, stored)) = arbiters.first().filter(|_| self.update.is_some()) else {
+            return Ok(Resolved { values: rows.clone(), writes });
+        };
+        let old = take(&stored.values, met.values().copied())?;
+        let (positions, updated) = self.updated(work, &old, rows, met.keys().copied().collect()).await?;
+        let fixed: Vec<usize> = key.iter().copied().chain(self.table.key()).collect();
+        let (before, after) = (keys_of(&stored.values, &fixed)?, keys_of(&updated, &fixed)?);
+        for ((position, key), row) in positions.into_iter().zip(after.iter()).zip(rows.num_rows() as u32..) {
+            let old = met.remove(&position).ok_or_else(not_one_value)?;
+            if before.get(old as usize) != Some(key) {
                 return Err(StatementError::refused(
-                    "ON CONFLICT cannot change a row's primary key",
-                    "DELETE the row and INSERT it again",
+                    "ON CONFLICT cannot change a row's primary key, partition key or conflict target",
+                    "use MERGE, or DELETE the row and INSERT it again",
                 ));
             }
-            if writes.insert(position, (row, ids.get(&position).copied().flatten())).is_some() {
-                return Err(not_one_value());
-            }
+            writes.insert(position, (row, stored.id(old)));
         }
         Ok(Resolved { values: concat_batches(updated.schema_ref(), [rows, &updated]).map_err(internal)?, writes })
     }
@@ -206,6 +257,10 @@ impl Resolver {
             found.remove_column(0).as_primitive_opt::<UInt32Type>().ok_or_else(not_one_value)?.values().to_vec();
         Ok((positions, Evaluator::new(work, &self.table).complete(conform(&found, &self.table)?).await?))
     }
+}
+
+fn keys_of(rows: &RecordBatch, key: &[usize]) -> Result<PrimaryKeys, StatementError> {
+    rows.project(key).and_then(|keys| PrimaryKeys::with_nulls(&keys)).map_err(internal)
 }
 
 fn not_one_value() -> StatementError {

@@ -63,6 +63,7 @@ impl<'a> WriteStatement<'a> {
         let Execution { control, asked, .. } = self.work;
         let (table, key) = (&**self.table, asked.call.key.as_deref());
         let request = Request {
+            statements: self.work.statements,
             table,
             within: asked.call.transaction.clone(),
             key,

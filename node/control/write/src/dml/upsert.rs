@@ -4,11 +4,12 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use arrow::array::RecordBatch;
+use raftduck_model::table::ConstraintKind;
 use raftduck_model::{OnConflict, Table};
 use raftduck_query::{Execution, Snapshot, StatementError, offset_of};
-use raftduck_sql::Insert;
 use raftduck_sql::head::{Conflict, ConflictAction};
 use raftduck_sql::token::{Kind, Token, tokens};
+use raftduck_sql::{Insert, constraints};
 
 use super::assignments::NewValue;
 use super::columns::positions;
@@ -17,6 +18,7 @@ use super::insert_select::InsertSelect;
 use super::load::Conflicts;
 use super::on_conflict::{EXCLUDED, Resolver};
 use super::returning::Returning;
+use crate::unique::plain_key;
 
 pub(crate) struct Insertion {
     /// The columns that get values.
@@ -52,6 +54,40 @@ impl Insertion {
     }
 }
 
+/// The positions of the keys whose conflicts a clause handles.
+pub(crate) fn arbiters(table: &Table, conflict: &Conflict) -> Result<Vec<Vec<usize>>, StatementError> {
+    let mut keys = constraints::of(table);
+    keys.retain(|key| key.is_unique() || key.kind == ConstraintKind::PrimaryKey);
+    keys.sort_by_key(|key| (key.is_unique(), !key.is_plain()));
+    let has_keys = !keys.is_empty();
+    let named = conflict.key.iter().map(|name| Ok(table.require_column(name)?.0));
+    let named = named.collect::<Result<BTreeSet<_>, StatementError>>()?;
+    keys.retain(|key| named.is_empty() || BTreeSet::from_iter(key.positions(table)) == named);
+    keys.retain(|key| conflict.constraint.as_ref().is_none_or(|name| name.eq_ignore_ascii_case(&key.name)));
+    if keys.is_empty() {
+        let name = &table.name;
+        return Err(StatementError::of_class(
+            "42P10",
+            match has_keys {
+                true => format!("the conflict target is not the PRIMARY KEY of {name:?}, nor one of its UNIQUE keys"),
+                false => format!("table {name:?} has no PRIMARY KEY or UNIQUE key, so no row can conflict"),
+            },
+        ));
+    }
+    if !named.is_empty() || conflict.action != ConflictAction::Nothing {
+        keys.truncate(1);
+    }
+    let refusal = || {
+        StatementError::refused(
+            "ON CONFLICT is not supported for a partial index or one on expressions",
+            "name another key, or use MERGE",
+        )
+    };
+    keys.iter()
+        .map(|key| if key.is_unique() { plain_key(table, key).ok_or_else(refusal) } else { Ok(key.positions(table)) })
+        .collect()
+}
+
 /// Checks the conflict clause, and leaves it to the partitions if they can decide alone.
 async fn conflicts(
     work: Execution<'_>,
@@ -60,28 +96,19 @@ async fn conflicts(
     table: &Arc<Table>,
     inserted: &[usize],
 ) -> Result<Conflicts, StatementError> {
-    let key: BTreeSet<usize> = table.primary_key_positions().into_iter().collect();
-    if key.is_empty() {
-        return Err(StatementError::statement(format!(
-            "table {:?} has no PRIMARY KEY, so no row can conflict",
-            table.name
-        )));
-    }
-    if !conflict.key.is_empty() && BTreeSet::from_iter(positions(table, Some(&conflict.key))?) != key {
-        return Err(StatementError::statement(format!(
-            "the conflict target is not the PRIMARY KEY of {:?}",
-            table.name
-        )));
-    }
-    // Partitions decide by their newest rows, which an older snapshot may lack.
-    let is_newest = work.asked.snapshot == Snapshot::Newest;
+    let arbiters = arbiters(table, conflict)?;
+    let key = arbiters.first().cloned().unwrap_or_default();
+    // Partitions know only the primary key, and decide by their newest rows, which an older snapshot may lack.
+    let is_for_partitions = work.asked.snapshot == Snapshot::Newest && arbiters == [table.primary_key_positions()];
     // The columns that take the new row's values.
     let mut replaced = Vec::new();
     let (set, filter) = match &conflict.action {
-        ConflictAction::Nothing if is_newest && head.returning.is_empty() => {
+        ConflictAction::Nothing if is_for_partitions && head.returning.is_empty() => {
             return Ok(Conflicts::AtApply(OnConflict::Ignore));
         }
-        ConflictAction::Nothing => return Ok(Conflicts::Resolved(Box::new(Resolver::ignoring(table.clone())))),
+        ConflictAction::Nothing => {
+            return Ok(Conflicts::Resolved(Box::new(Resolver::ignoring(table.clone(), arbiters))));
+        }
         ConflictAction::Replace => {
             replaced.extend(inserted);
             let value = |at: &usize| Some((*at, NewValue::column(EXCLUDED, &table.columns.get(*at)?.name)));
@@ -99,10 +126,10 @@ async fn conflicts(
     let is_replaced = |at: usize| {
         table.columns[at].generated.is_some() || replaced.contains(&at) || key.contains(&at) && !set.contains_key(&at)
     };
-    if is_newest && filter.is_none() && (0..table.columns.len()).all(is_replaced) {
+    if is_for_partitions && filter.is_none() && (0..table.columns.len()).all(is_replaced) {
         return Ok(Conflicts::AtApply(OnConflict::Replace));
     }
-    Ok(Conflicts::Resolved(Box::new(Resolver::updating(work, table.clone(), &head.alias, &set, filter).await?)))
+    Ok(Conflicts::Resolved(Box::new(Resolver::updating(work, table.clone(), key, &head.alias, &set, filter).await?)))
 }
 
 /// Whether the value is `excluded.column`.

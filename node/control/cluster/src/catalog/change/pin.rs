@@ -97,6 +97,7 @@ fn names_of(catalog: &Catalog, op: &CatalogOp) -> Vec<QualifiedName> {
         }
         CatalogOp::Comment { on: CommentTarget::Schema(_), .. }
         | CatalogOp::AlterTable { .. }
+        | CatalogOp::AlterSequence { .. }
         | CatalogOp::Expect { .. }
         | CatalogOp::Lock { .. }
         | CatalogOp::Renew { .. }

@@ -69,8 +69,13 @@ impl<'a> Search<'a> {
         !self.may_set(&self.table.primary_key_positions())
     }
 
+    /// Whether it may change a primary key or another unique one.
+    pub(super) fn may_set_keys(&self) -> bool {
+        !self.keeps_keys() || self.table.unique_constraints().any(|key| self.may_set(&key.positions(&self.table)))
+    }
+
     pub(super) fn may_move_rows(&self) -> bool {
-        !self.keeps_keys() || self.may_set(self.table.key().as_slice())
+        self.may_set_keys() || self.may_set(self.table.key().as_slice())
     }
 
     pub(crate) async fn returning(&self) -> Result<Returning, StatementError> {

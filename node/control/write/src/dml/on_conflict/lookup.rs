@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arrow::array::{Array, ArrayRef, RecordBatch};
+use arrow::compute::concat_batches;
 use bytes::Bytes;
 use raftduck_model::ident::quote;
 use raftduck_model::table::HIDDEN_COLUMNS;
@@ -16,11 +17,13 @@ use raftduck_query::names::with_named_tables;
 use raftduck_query::remote::{self, Holdings, QuarantineHandle, StoreQuery, StoreRefusal};
 use raftduck_query::ship::local::{encode_local, local_table};
 use raftduck_query::{Execution, StatementError, StatementRequest, hidden_columns};
+use raftduck_rows::arrow_schema;
 use raftduck_rows::batch::value_bytes;
 use raftduck_wire::http::Consistency;
 use raftduck_wire::proto::store::GivenTable;
 use tokio::time::sleep;
 
+use crate::dml::columns::conform;
 use crate::dml::found::FoundRows;
 
 /// The pause before stores are asked again for partitions that none could answer for.
@@ -34,20 +37,55 @@ pub(crate) async fn stored_rows(
     rows: &RecordBatch,
     partitions: &BTreeSet<PartitionId>,
 ) -> Result<FoundRows, StatementError> {
+    let names = HIDDEN_COLUMNS.into_iter().chain(table.columns.iter().map(|column| column.name.as_str())).collect();
+    FoundRows::read(matches(work, table, key, rows.project(key).map_err(internal)?, names, partitions).await?, table)
+        .await
+}
+
+/// The key of each row that has one of `keys`, which have only the columns at the positions `key`.
+pub(crate) async fn stored_keys(
+    work: Execution<'_>,
+    table: &Table,
+    key: &[usize],
+    keys: &RecordBatch,
+) -> Result<RecordBatch, StatementError> {
+    let shape = local_table(key.iter().filter_map(|position| table.columns.get(*position)));
+    let names = shape.columns.iter().map(|column| column.name.as_str()).collect();
+    let found = matches(work, table, key, keys.clone(), names, &all_partitions(work, table)).await?;
+    let found = found.iter().map(|rows| conform(rows, &shape)).collect::<Result<Vec<_>, _>>()?;
+    concat_batches(&arrow_schema::of_table(&shape), &found).map_err(internal)
+}
+
+pub(crate) fn all_partitions(work: Execution<'_>, table: &Table) -> BTreeSet<PartitionId> {
+    let meta = work.control.view().meta.clone();
+    let ids = meta.all_partitions().map(|partition| partition.id);
+    ids.filter(|id| meta.is_everywhere(id.group()) == table.is_replicated()).collect()
+}
+
+async fn matches(
+    work: Execution<'_>,
+    table: &Table,
+    key: &[usize],
+    rows: RecordBatch,
+    columns: Vec<&str>,
+    partitions: &BTreeSet<PartitionId>,
+) -> Result<Vec<RecordBatch>, StatementError> {
+    if rows.num_rows() == 0 {
+        return Ok(Vec::new());
+    }
     let asked = StatementRequest { consistency: Consistency::Linearizable, ..work.asked.clone() };
     let work = Execution { asked: &asked, ..work };
     let (_, exposed) = hidden_columns::expose(&with_named_tables(&work.control.view(), ""), table);
     let keys = local_table(key.iter().filter_map(|position| table.columns.get(*position)));
-    let rows = rows.project(key).map_err(internal)?;
     let equal = |(column, values): (&Column, &ArrayRef)| {
         // Only `=` lets DuckDB skip row groups by the range of the wanted values.
         let operator = if values.null_count() == 0 { "=" } else { "IS NOT DISTINCT FROM" };
         format!("(stored.{0} {operator} wanted.{0})", quote(&column.name))
     };
     let same_key = keys.columns.iter().zip(rows.columns()).map(equal).collect::<Vec<_>>().join(" AND ");
-    let names = table.columns.iter().map(|column| quote(&column.name)).collect::<Vec<_>>().join(", ");
-    let (ids, from, wanted) = (HIDDEN_COLUMNS.join(", "), quote(&exposed.name), quote(&keys.name));
-    let sql = format!("SELECT {ids}, {names} FROM {from} AS stored SEMI JOIN {wanted} AS wanted ON {same_key}");
+    let names = columns.into_iter().map(quote).collect::<Vec<_>>().join(", ");
+    let (from, wanted) = (quote(&exposed.name), quote(&keys.name));
+    let sql = format!("SELECT {names} FROM {from} AS stored SEMI JOIN {wanted} AS wanted ON {same_key}");
     let rows = vec![encode_local(rows.columns(), &keys)?];
     let given = [GivenTable { table: serde_json::to_vec(&keys).map_err(internal)?.into(), rows, id: Bytes::new() }];
     let quarantine = QuarantineHandle::new(work.statements.quarantine.clone(), asked.digest());
@@ -88,7 +126,7 @@ pub(crate) async fn stored_rows(
             }
         }
         match left.first() {
-            None => return FoundRows::read(found, table).await,
+            None => return Ok(found),
             Some(_) if asked.time_left() > PAUSE => sleep(PAUSE).await,
             Some(partition) => {
                 return Err(StatementError::NoQuorum(format!("no store can read partition {partition} now")));

@@ -1,0 +1,75 @@
+//! Many runs of one statement in a transaction, as drivers send them.
+
+use futures::future::BoxFuture;
+use raftduck_cluster::catalog::newest_view;
+use raftduck_query::{Execution, Options, Params, Statement, StatementError, StatementRequest};
+use raftduck_request::problem::{Code, Problem};
+use raftduck_sql::Param;
+use raftduck_write::batch::Batch;
+
+use super::Session;
+
+pub enum BatchOutcome {
+    /// The number of rows of each run.
+    Done(Vec<u64>),
+    /// Nothing was written. The runs have to go one by one.
+    Unsuited,
+    /// Nothing was written. Smaller batches show which run fails, if any does by itself.
+    Refused,
+}
+
+impl Session {
+    /// Runs a statement with each list of parameters, in few writes. It needs an open transaction.
+    pub fn execute_batch<'a>(
+        &'a self,
+        statement: &'a Statement,
+        runs: Vec<Vec<Param>>,
+    ) -> BoxFuture<'a, Result<BatchOutcome, Problem>> {
+        Box::pin(self.or_fail(async move {
+            let asked = self.join(self.request(statement, Params::default(), &Options::default())?).await?;
+            let (session, statement) = (self.clone(), statement.clone());
+            self.to_end(async move { session.run_batch(&statement, &asked, &runs).await }).await
+        }))
+    }
+
+    async fn run_batch(
+        &self,
+        statement: &Statement,
+        asked: &StatementRequest,
+        runs: &[Vec<Param>],
+    ) -> Result<BatchOutcome, Problem> {
+        let work = Execution { control: &self.control(), statements: &self.gateway().statements, asked };
+        work.check_temporary_schema().await?;
+        newest_view(work.control, asked.deadline).await?;
+        let (Some(transaction), Some(batch)) = (&asked.call.transaction, Batch::plan(work)) else {
+            return Ok(BatchOutcome::Unsuited);
+        };
+        self.store_held(None, false).await?;
+        let _turn = crate::statement::take_turn(work).await?;
+        let (start, logged) = (transaction.savepoint(), self.log(statement.tag(), statement.sql()));
+        let runs: Vec<&[Param]> = runs.iter().map(Vec::as_slice).collect();
+        let outcome = match batch.run(&runs).await.map_err(StatementError::into) {
+            Ok(Some(counts)) => {
+                logged.end(Ok(Some(counts.iter().sum())));
+                return Ok(BatchOutcome::Done(counts));
+            }
+            Ok(None) => BatchOutcome::Unsuited,
+            Err(problem) if may_be_of_one_run(&problem) => BatchOutcome::Refused,
+            Err(problem) => {
+                logged.end(Err(&problem));
+                return Err(problem);
+            }
+        };
+        logged.end(Ok(Some(0)));
+        transaction.roll_back_to(start, asked.deadline).await?;
+        Ok(outcome)
+    }
+}
+
+fn may_be_of_one_run(problem: &Problem) -> bool {
+    use Code::{BadStatement, BadValue, DuplicateKey, NotReturned, NotSupported, TableDropped, TooLarge};
+    matches!(
+        problem.code(),
+        BadStatement | BadValue | DuplicateKey | NotReturned | NotSupported | TableDropped | TooLarge
+    )
+}

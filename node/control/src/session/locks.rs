@@ -1,0 +1,207 @@
+//! The locks that a client asks for: those of tables, and advisory ones.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use raftduck_cluster::transaction::{Claim, LockRequest, Transaction};
+use raftduck_cluster::write_error::WriteError;
+use raftduck_model::Feature;
+use raftduck_model::catalog::{ObjectKind, ObjectName};
+use raftduck_query::{Execution, Options, Params, Statement, StatementRequest};
+use raftduck_request::caller::Role;
+use raftduck_request::problem::{Code, Problem};
+use raftduck_sql::head::TableLocks;
+use raftduck_write::ddl;
+use tokio::time::Instant;
+
+use super::Session;
+
+/// NOWAIT waits so long, since the locks of a transaction outlast its end by a moment.
+const GRACE: Duration = Duration::from_millis(300);
+/// The most advisory locks of a session, and of its transaction.
+const MOST_LOCKS: usize = 1_024;
+
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct AdvisoryLock {
+    /// One number or two.
+    pub key: Vec<i64>,
+    pub is_shared: bool,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum LockScope {
+    Session,
+    Transaction,
+}
+
+/// The advisory locks that outlast a session's transactions.
+pub(super) struct SessionLocks {
+    /// It writes nothing, and is alive for as long as the session has such locks.
+    holder: Arc<Transaction>,
+    /// How often each was taken.
+    counts: BTreeMap<AdvisoryLock, u64>,
+}
+
+impl AdvisoryLock {
+    fn name(&self) -> String {
+        format!("advisory {:?}", self.key)
+    }
+
+    fn claim(&self) -> Claim {
+        if self.is_shared { Claim::Shared } else { Claim::Exclusive }
+    }
+}
+
+fn not_available(what: &str, error: WriteError) -> Problem {
+    let WriteError::Blocked { holder } = error else { return error.into() };
+    Problem::new(Code::Conflict, format!("could not lock {what}: transaction {holder} holds it")).with_sqlstate("55P03")
+}
+
+impl Session {
+    /// A request that only has the session's rights and timeout.
+    pub(super) fn bare_request(&self, options: &Options) -> Result<StatementRequest, Problem> {
+        let mut asked = self.request(&Statement::parse("SELECT 1")?, Params::default(), options)?;
+        asked.call.transaction = self.started();
+        Ok(asked)
+    }
+
+    /// LOCK TABLE.
+    pub(super) async fn lock_tables(&self, locks: &TableLocks, options: &Options) -> Result<(), Problem> {
+        if !locks.tables.is_empty() && self.has_transactions() && self.started().is_none() {
+            return Err(Problem::new(Code::BadStatement, "LOCK TABLE needs a transaction").with_sqlstate("25P01"));
+        }
+        self.lock(&locks.tables, locks.nowait, options).await
+    }
+
+    /// Takes the locks of FOR UPDATE and its kin.
+    pub(super) async fn lock_relations(&self, locks: &TableLocks, options: &Options) -> Result<(), Problem> {
+        let (meta, path) = (self.catalog().await?, self.search_path());
+        // The other names are those of functions and of WITH.
+        let exists = |name: &&ObjectName| {
+            meta.occupant(ObjectKind::Table, &meta.resolve(ObjectKind::Table, name, &path)).is_some()
+        };
+        let tables: Vec<_> = locks.tables.iter().filter(exists).cloned().collect();
+        self.lock(&tables, locks.nowait, options).await
+    }
+
+    /// Outside of a transaction, it only waits until the tables are free.
+    async fn lock(&self, tables: &[ObjectName], nowait: bool, options: &Options) -> Result<(), Problem> {
+        if tables.is_empty() {
+            return Ok(());
+        }
+        self.require(Role::Write)?;
+        let (asked, meta) = (&self.bare_request(options)?, self.catalog().await?);
+        meta.require(Feature::Transactions)?;
+        let work = Execution { control: &self.control(), statements: &self.gateway().statements, asked };
+        let (started, patience) =
+            (&asked.call.transaction, nowait.then_some(GRACE).or(asked.call.settings.lock_timeout()));
+        if patience.is_some() || started.is_none() {
+            let waiter = started.clone().unwrap_or_else(|| self.new_holder());
+            let until =
+                Instant::now() + patience.map_or(asked.time_left(), |time| time.max(GRACE).min(asked.time_left()));
+            for name in tables {
+                let freed = asked.unless_cancelled(waiter.wait_until_free(work.target(&meta, name)?.id, until)).await?;
+                freed.map_err(|error| not_available(&format!("table {name}"), error))?;
+            }
+        }
+        if started.is_some() { Ok(ddl::lock(work, tables).await?) } else { Ok(()) }
+    }
+
+    fn new_holder(&self) -> Arc<Transaction> {
+        Arc::new(Transaction::new(&self.gateway().control, self.bearer().caller.number(), None))
+    }
+
+    /// Returns false if another session holds it, unless this one `waits`.
+    pub fn take_advisory_lock(
+        &self,
+        lock: AdvisoryLock,
+        scope: LockScope,
+        waits: bool,
+    ) -> BoxFuture<'_, Result<bool, Problem>> {
+        Box::pin(self.or_fail(async move {
+            self.bearer().role.require(Role::Write)?;
+            self.gateway().control.view().meta.require(Feature::Transactions)?;
+            let asked = self.bare_request(&Options::default())?;
+            let holder = match scope {
+                LockScope::Session => self.0.locks.lock().as_ref().map(|locks| locks.holder.clone()),
+                LockScope::Transaction => asked.call.transaction.clone(),
+            };
+            let holder = holder.unwrap_or_else(|| self.new_holder());
+            if holder.lock_count() >= MOST_LOCKS {
+                return Err(Problem::new(
+                    Code::TooLarge,
+                    format!("a session holds at most {MOST_LOCKS} advisory locks"),
+                ));
+            }
+            let timeout = if waits { asked.call.settings.lock_timeout() } else { Some(Duration::ZERO) };
+            let (name, deadline) = (&lock.name(), asked.deadline);
+            let patience = timeout.map_or(deadline, |time| Instant::now() + time.min(asked.timeout));
+            let request = LockRequest { name, claim: lock.claim(), session: Some(self.0.id), patience, deadline };
+            match holder.lock(request).await {
+                Err(WriteError::Blocked { .. }) if !waits => return Ok(false),
+                Err(error) if timeout.is_some() => return Err(not_available(name, error)),
+                taken => taken?,
+            }
+            if scope == LockScope::Session {
+                let mut locks = self.0.locks.lock();
+                *locks
+                    .get_or_insert(SessionLocks { holder, counts: BTreeMap::new() })
+                    .counts
+                    .entry(lock)
+                    .or_default() += 1;
+            } else if asked.call.transaction.is_none() {
+                release(&holder).await;
+            }
+            Ok(true)
+        }))
+    }
+
+    /// Returns whether the session has held it.
+    pub fn release_advisory_lock(&self, lock: AdvisoryLock) -> BoxFuture<'_, Result<bool, Problem>> {
+        Box::pin(self.or_fail(async move {
+            let (holder, kept) = {
+                let mut locks = self.0.locks.lock();
+                let Some(SessionLocks { holder, counts }) = locks.as_mut().filter(|it| it.counts.contains_key(&lock))
+                else {
+                    self.0.notices.warn("the session does not hold this advisory lock");
+                    return Ok(false);
+                };
+                counts.entry(lock.clone()).and_modify(|count| *count -= 1);
+                counts.retain(|_, count| *count > 0);
+                let left = (holder.clone(), counts.keys().find(|held| held.key == lock.key).map(AdvisoryLock::claim));
+                locks.take_if(|locks| locks.counts.is_empty());
+                left
+            };
+            holder.unlock(&lock.name(), kept, self.gateway().control.deadline()).await?;
+            Ok(true)
+        }))
+    }
+
+    pub async fn release_advisory_locks(&self) {
+        let locks = self.0.locks.lock().take();
+        if let Some(locks) = locks {
+            release(&locks.holder).await;
+        }
+    }
+
+    /// Fails once if others may have taken the session's advisory locks.
+    pub(super) fn check_advisory_locks(&self) -> Result<(), Problem> {
+        match self.0.locks.lock().take_if(|locks| locks.holder.check_alive().is_err()) {
+            Some(_) => Err(Problem::new(Code::LeaseOver, "the session has lost its advisory locks").hint(
+                "they end after 12 hours, by KILL TRANSACTION, or when the gateway loses touch with the workers",
+            )),
+            None => Ok(()),
+        }
+    }
+}
+
+/// Rolls a transaction back, and returns when others can take its named locks.
+pub(super) async fn release(transaction: &Transaction) {
+    transaction.roll_back();
+    if let Some(release) = transaction.release_locks() {
+        // It goes on if the client leaves.
+        let _ = tokio::spawn(release).await;
+    }
+}
