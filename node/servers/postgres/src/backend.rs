@@ -1,5 +1,6 @@
 //! The one way from a statement's text to the core.
 
+mod effects;
 mod inputs;
 
 use arrow::datatypes::Schema;
@@ -8,9 +9,10 @@ use raftduck_formats::render::type_name;
 use raftduck_model::catalog::ObjectName;
 use raftduck_model::ident::quote;
 use raftduck_postgres_codec::types::Column;
+use raftduck_sql::batch::Template;
 
 use crate::cursor::Cursor;
-use crate::dialect::{Literals, Translation, translate};
+use crate::dialect::{Context, Literals, Translation, translate};
 use crate::error::{Error, Result, from_core, to_core};
 
 pub(crate) struct Backend {
@@ -25,6 +27,8 @@ pub(crate) struct Backend {
 pub(crate) struct Query {
     pub statement: Statement,
     pub translation: Box<Translation>,
+    /// Whether several of its runs may become one statement.
+    pub is_mergeable: bool,
 }
 
 #[derive(Clone, Default)]
@@ -44,11 +48,20 @@ impl Query {
     fn new(mut translation: Translation) -> Result<Self> {
         let sql = std::mem::take(&mut translation.sql);
         let statement = Statement::parse(&sql).map_err(|problem| translation.locate(from_core(problem)))?;
-        Ok(Self { statement, translation: Box::new(translation) })
+        let is_mergeable = translation.inputs.is_empty()
+            && statement.head().is_some_and(|head| Template::of(statement.sql(), head).is_some());
+        Ok(Self { statement, translation: Box::new(translation), is_mergeable })
     }
 
     fn error(&self, problem: Problem) -> Error {
-        self.translation.locate(from_core(problem))
+        let mut error = self.translation.locate(from_core(problem));
+        // To PostgreSQL, such a table is missing like any other.
+        if error.sqlstate == "3F000"
+            && ["SELECT", "INSERT", "UPDATE", "DELETE", "MERGE"].contains(&self.statement.tag())
+        {
+            error.sqlstate = crate::error::sqlstate::UNDEFINED_TABLE;
+        }
+        error
     }
 
     fn columns(&self, schema: &Schema) -> Vec<Column> {
@@ -58,12 +71,18 @@ impl Query {
 
 impl Backend {
     pub(crate) async fn prepare(&self, sql: &str) -> Result<Query> {
-        let translation = translate(sql, Literals::Probe)?;
+        let (catalog, path) = (self.session.known_catalog(), &self.session.search_path());
+        let context = Context { catalog: &catalog, path, has_semantics: self.has_semantics() };
+        let translation = translate(sql, Literals::Probe, context)?;
         if translation.probes.is_empty() {
             return Query::new(translation);
         }
         let types = self.literal_types(translation).await?;
-        Query::new(translate(sql, Literals::Typed(&types))?)
+        Query::new(translate(sql, Literals::Typed(&types), context)?)
+    }
+
+    fn has_semantics(&self) -> bool {
+        self.session.setting("postgres_semantics").is_some_and(|value| value == "on")
     }
 
     /// Logs the error of work that began when the session had logged `failures`, unless the core has.
@@ -96,19 +115,21 @@ impl Backend {
     }
 
     pub(crate) async fn execute(&self, query: &Query, mut params: Vec<Param>) -> Result<Executed> {
-        let Query { statement, translation } = query;
+        let Query { statement, translation, .. } = query;
         // A client may declare more parameters than the statement uses, and the translation may drop some.
         params.truncate(translation.parameters);
-        params.extend(self.inputs(&translation.inputs).await?);
+        params.extend(self.inputs(translation, &params).await?);
         let params = Params::typed(params).only(&translation.used_parameters);
-        for assignment in &translation.assignments {
-            let set = Statement::parse(assignment).map_err(from_core)?;
-            self.session.execute(&set, Params::default(), Options::default()).await.map_err(from_core)?;
+        for (name, value, is_local) in &translation.assignments {
+            self.set_config(name, value, *is_local).await?;
         }
         let has_failed = self.session.transaction_status() == TransactionStatus::Failed;
         let outcome = self.session.execute(statement, params, Options::default()).await;
         let outcome = outcome.map_err(|problem| query.error(problem))?;
         Ok(match outcome {
+            Outcome::Answer(answer) if translation.effects.iter().any(Option::is_some) => {
+                Executed::Rows(Box::pin(self.run_effects(query, answer)).await?)
+            }
             Outcome::Answer(answer) => Executed::Rows(Cursor::new(query.columns(&answer.schema), answer.batches())),
             Outcome::Written(written) => Executed::Done(counted_tag(statement.tag(), written.rows)),
             Outcome::Done(_) if has_failed => Executed::Done("ROLLBACK".to_owned()),

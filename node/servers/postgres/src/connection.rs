@@ -1,5 +1,6 @@
 //! An authenticated connection: the loop over its messages, and what ends each exchange.
 
+mod batch;
 mod client;
 mod copy_in;
 mod execute;
@@ -52,6 +53,7 @@ pub(crate) struct Connection {
     statements: Named<Arc<Prepared>>,
     /// Portals of Bind messages, and cursors.
     portals: Named<Portal>,
+    batch: batch::Batch,
     /// The values of [`REPORTED`] that the client knows.
     reported: [Option<String>; REPORTED.len()],
     phase: Phase,
@@ -77,6 +79,7 @@ impl Connection {
             backend,
             statements: Named::statements(),
             portals: Named::portals(),
+            batch: Default::default(),
             reported: Default::default(),
             phase: Phase::Ready,
             in_implicit_transaction: false,
@@ -108,7 +111,13 @@ impl Connection {
         loop {
             self.wait_for_message(stop).await?;
             let is_query = self.client.socket.next_type() == Some(b'Q');
-            let outcome = match self.client.socket.receive(&self.memory).await {
+            let message = self.client.socket.receive(&self.memory).await;
+            if self.ends_batch(&message)
+                && let Err(error) = Box::pin(self.run_batch()).await
+            {
+                self.fail(error).await?;
+            }
+            let outcome = match message {
                 Ok(Frontend::Terminate(_)) => return Ok(()),
                 Ok(Frontend::Sync(_)) => self.ready().await,
                 // The rest of a COPY that has failed.
@@ -119,12 +128,15 @@ impl Connection {
                 Err(error) => Err(error),
             };
             if let Err(error) = outcome {
+                let error = Box::pin(self.run_batch()).await.err().unwrap_or(error);
                 self.fail(error).await?;
             }
             if is_query {
                 self.ready().await?;
             }
-            self.client.socket.flush_if_full().await?;
+            if self.batch.is_empty() {
+                self.client.socket.flush_if_full().await?;
+            }
         }
     }
 

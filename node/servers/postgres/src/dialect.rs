@@ -4,15 +4,21 @@
 //! and the tables of the catalog become WITH clauses. What depends on the session becomes a further parameter.
 
 mod edits;
+mod effect;
+mod kind;
 mod literal;
 mod macros;
+mod operation;
 mod picture;
 mod rewrite;
+mod scope;
 mod term;
 #[cfg(test)]
 mod tests;
 mod translation;
 mod type_name;
 
+pub(crate) use effect::Effect;
 pub(crate) use rewrite::translate;
-pub(crate) use translation::{Literals, Translation};
+pub(crate) use scope::Context;
+pub(crate) use translation::{Literals, Translation, has_word};

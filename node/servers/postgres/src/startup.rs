@@ -106,6 +106,9 @@ impl Startup {
             return Err(error.hint(format!("the only database is {DATABASE}")));
         }
         let session = gateway.session(bearer, "postgres", DatabaseName::Own).map_err(from_core)?;
+        if gateway.control.limits.postgres_semantics {
+            session.set("postgres_semantics", "on").map_err(from_core)?;
+        }
         for (name, value) in &parameters {
             session.set(name, value).map_err(from_core)?;
         }

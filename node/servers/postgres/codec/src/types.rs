@@ -47,10 +47,20 @@ impl Column {
     }
 }
 
-/// The oid and the modifier of a column's type.
-pub fn of_column(kind: &raftduck_model::ColumnType) -> (u32, i32) {
-    let column = Column::new("", &kind.to_string());
-    (column.ty.oid(), column.modifier)
+/// The oid and the modifier of the type that a column was declared with.
+pub fn of_column(column: &raftduck_model::Column) -> (u32, i32) {
+    let Some(name) = &column.declared.type_name else {
+        let column = Column::new("", &column.kind.to_string());
+        return (column.ty.oid(), column.modifier);
+    };
+    let mut parts = name.split(['(', ')', '[']);
+    let (scalar, array) = match parts.next() {
+        Some("jsonb") => (Type::JSONB, Type::JSONB_ARRAY),
+        Some("character") => (Type::BPCHAR, Type::BPCHAR_ARRAY),
+        _ => (Type::VARCHAR, Type::VARCHAR_ARRAY),
+    };
+    let modifier = parts.next().and_then(|length| length.parse::<i32>().ok()?.checked_add(MODIFIER_HEADER));
+    (if name.ends_with(']') { array.oid() } else { scalar.oid() }, modifier.unwrap_or(-1))
 }
 
 /// The smallest type that holds all values of the type that DuckDB calls `name`.

@@ -3,6 +3,7 @@
 pub mod arrays;
 pub(crate) mod binary;
 mod datetime;
+mod interval;
 pub(crate) mod native;
 mod numeric;
 #[cfg(test)]
@@ -16,6 +17,7 @@ use jiff::tz::TimeZone;
 use pgwire::api::Type;
 use raftduck_model::limits;
 
+pub use self::datetime::with_offset_of_zone;
 use crate::error::{Error, Result, sqlstate};
 
 /// The most bytes of a row on the wire. Hexadecimal notation doubles the largest row of a table.

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::{Backend, Query};
 use crate::catalog::snapshot::Snapshot;
-use crate::dialect::Translation;
+use crate::dialect::{Translation, has_word};
 use crate::error::{Error, Result, from_core};
 
 impl Backend {
@@ -28,14 +28,39 @@ impl Backend {
     }
 
     /// The parameters that follow the client's. All come from one version of the catalog.
-    pub(super) async fn inputs(&self, names: &[String]) -> Result<Vec<Param>> {
+    pub(super) async fn inputs(&self, translation: &Translation, given: &[Param]) -> Result<Vec<Param>> {
+        let names = &translation.inputs;
         let mut texts: Vec<_> = names.iter().map(|name| self.session_input(name)).collect();
         if texts.contains(&None) {
             let meta = self.session.catalog().await.map_err(from_core)?;
             let (path, bearer, names) = (self.session.search_path(), self.session.bearer().clone(), names.to_vec());
+            let current = match names.iter().any(|name| name == "sequence_values") {
+                true => Some(
+                    self.session
+                        .gateway()
+                        .control
+                        .with_current_sequences(meta.catalog.clone())
+                        .await
+                        .map_err(from_core)?,
+                ),
+                false => None,
+            };
+            let says = |name| {
+                translation.schema_names.contains(&name)
+                    || given.iter().filter_map(|it| it.text.as_deref()).any(|text| has_word(text, name))
+            };
+            // pg_dump empties the path, so that all names come with their schemas.
+            let has_path = self.session.setting("search_path").is_some_and(|path| !path.is_empty());
+            let prefers_public = !says("main") && (says("public") || !has_path || self.has_semantics());
             let work = move || {
                 let may_write = |name: &QualifiedName| bearer.role >= Role::Write && bearer.check_change(name).is_ok();
-                let snapshot = Snapshot { catalog: &meta.catalog, path: &path, may_write: &may_write };
+                let snapshot = Snapshot {
+                    catalog: current.as_ref().unwrap_or(&meta.catalog),
+                    path: &path,
+                    may_write: &may_write,
+                    has_path,
+                    prefers_public,
+                };
                 texts.into_iter().zip(names).map(|(text, name)| text.or_else(|| snapshot.input(&name))).collect()
             };
             texts = tokio::task::spawn_blocking(work).await.map_err(Error::internal)?;

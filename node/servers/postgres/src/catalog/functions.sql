@@ -58,7 +58,7 @@ CREATE MACRO format_type($oid, $modifier) AS regexp_replace(
     '^(numeric|character varying|character)',
     '\1' || CASE
         WHEN coalesce($modifier, -1) < 4 THEN ''
-        WHEN $modifier < 65536 THEN '(' || ($modifier - 4) || ')'
+        WHEN $oid NOT IN (1700, 1231) THEN '(' || ($modifier - 4) || ')'
         ELSE '(' || _pg_precision($modifier) || ',' || _pg_scale($modifier) || ')'
     END
 );
@@ -92,7 +92,15 @@ CREATE MACRO pg_get_constraintdef($oid), pg_get_constraintdef($oid, $pretty)
 AS _pg_lookup(FROM _pg_constraints, id, definition)[$oid];
 CREATE MACRO pg_get_indexdef($oid) AS pg_get_indexdef($oid, 0, false);
 CREATE MACRO pg_get_indexdef($oid, $column, $pretty)
-AS _pg_lookup(FROM _pg_constraints WHERE kind = 'p', index_id, [index_definition] || names)[$oid][$column + 1];
+AS _pg_lookup(FROM _pg_indexes, id, [definition] || keys)[$oid][$column + 1];
+CREATE MACRO _pg_action($options, $event)
+AS coalesce(nullif(regexp_extract($options, $event || ' ((SET )?\w+)', 1), ''), 'NO ACTION');
+CREATE MACRO _pg_action_code($options, $event) AS lower(split_part(_pg_action($options, $event), ' ', -1)[1]);
+CREATE MACRO pg_get_serial_sequence($table, $column) AS _pg_lookup(
+    FROM _pg_dependencies WHERE number > 0, target || ' ' || column_name, sequence
+)[_pg_regclass_oid($table) || ' ' || $column];
+CREATE MACRO _pg_sequence_state($name)
+AS SELECT last_value, 0::BIGINT AS log_cnt, is_called FROM _pg_sequence_values WHERE id = _pg_regclass_oid($name);
 CREATE MACRO pg_get_function_arguments($oid), pg_get_function_identity_arguments($oid)
 AS _pg_lookup(FROM _pg_functions, id, array_to_string(parameters, ', '))[$oid];
 CREATE MACRO pg_get_function_result($oid)
@@ -117,10 +125,10 @@ CREATE MACRO pg_client_encoding(), getdatabaseencoding() AS 'UTF8'::VARCHAR;
 -- What Raftduck does not have, or what the catalog does not know
 
 CREATE MACRO pg_is_in_recovery(), pg_is_other_temp_schema($schema), pg_relation_is_publishable($table) AS false;
-CREATE MACRO pg_advisory_unlock_all(), pg_tablespace_location($space) AS ''::VARCHAR;
+CREATE MACRO pg_tablespace_location($space) AS ''::VARCHAR;
 CREATE MACRO
     pg_get_partkeydef($table), pg_get_ruledef($rule), pg_get_ruledef($rule, $pretty), pg_get_triggerdef($trigger),
-    pg_get_triggerdef($trigger, $pretty), pg_get_serial_sequence($table, $column),
+    pg_get_triggerdef($trigger, $pretty),
     pg_get_statisticsobjdef_columns($statistics), shobj_description($object, $class)
 AS NULL::VARCHAR;
 CREATE MACRO
@@ -129,4 +137,6 @@ CREATE MACRO
 AS NULL::BIGINT;
 CREATE MACRO pg_partition_ancestors($table) AS unnest([]::UINTEGER[]);
 CREATE MACRO pg_partition_ancestors($table) AS TABLE unnest([]::UINTEGER[]);
+CREATE MACRO acldefault($kind, $owner) AS NULL::VARCHAR[];
+CREATE MACRO pg_options_to_table($options) AS TABLE (SELECT '' AS option_name, '' AS option_value WHERE false);
 CREATE MACRO pg_available_extensions() AS TABLE (SELECT name, default_version, comment FROM pg_available_extensions);

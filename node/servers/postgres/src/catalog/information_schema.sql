@@ -18,7 +18,8 @@ CREATE VIEW columns (
     table_catalog name = current_database(), table_schema name = schema_name, table_name name = r.name,
     column_name name = c.name, ordinal_position int4 = number, column_default text = if(is_generated, NULL, expression),
     is_nullable text = if(is_required, 'NO', 'YES'), data_type text = if(category = 'A', 'ARRAY', sql_name),
-    character_maximum_length int4 = NULL, character_octet_length int4 = if(t.name = 'text', 1 << 30, NULL),
+    character_maximum_length int4 = if(category = 'S' AND modifier > 0, modifier - 4, NULL),
+    character_octet_length int4 = if(category = 'S', if(modifier > 0, 4 * (modifier - 4), 1 << 30), NULL),
     numeric_precision int4 = CASE
         WHEN t.name IN ('int2', 'int4', 'int8') THEN 8 * size
         WHEN t.name = 'float4' THEN 24
@@ -35,7 +36,8 @@ CREATE VIEW columns (
     character_set_name name, collation_catalog name, collation_schema name, collation_name name, domain_catalog name,
     domain_schema name, domain_name name, udt_catalog name = current_database(), udt_schema name = 'pg_catalog',
     udt_name name = t.name, scope_catalog name, scope_schema name, scope_name name, maximum_cardinality int4 = NULL,
-    dtd_identifier name = number, is_self_referencing text = 'NO', is_identity text = 'NO', identity_generation text,
+    dtd_identifier name = number, is_self_referencing text = 'NO', is_identity text = if(identity IS NULL, 'NO', 'YES'),
+    identity_generation text = CASE identity WHEN 'a' THEN 'ALWAYS' WHEN 'd' THEN 'BY DEFAULT' END,
     identity_start text, identity_increment text, identity_maximum text, identity_minimum text,
     identity_cycle text = 'NO', is_generated text = if(c.is_generated, 'ALWAYS', 'NEVER'),
     generation_expression text = if(c.is_generated, expression, NULL), is_updatable text = if(kind = 'r', 'YES', 'NO')
@@ -52,8 +54,9 @@ CREATE VIEW views (
 CREATE VIEW table_constraints (
     constraint_catalog name = current_database(), constraint_schema name = schema_name, constraint_name name = name,
     table_catalog name = current_database(), table_schema name = schema_name, table_name name = table_name,
-    constraint_type text = if(kind = 'p', 'PRIMARY KEY', 'CHECK'), is_deferrable text = 'NO',
-    initially_deferred text = 'NO', enforced text = 'YES', nulls_distinct text
+    constraint_type text = split_part(definition, ' (', 1), is_deferrable text = 'NO',
+    initially_deferred text = 'NO', enforced text = if(kind = 'f', 'NO', 'YES'),
+    nulls_distinct text = if(kind = 'u', 'YES', NULL)
 ) FROM _pg_constraints;
 
 CREATE VIEW check_constraints (
@@ -65,13 +68,13 @@ CREATE VIEW key_column_usage (
     constraint_catalog name = current_database(), constraint_schema name = schema_name, constraint_name name = name,
     table_catalog name = current_database(), table_schema name = schema_name, table_name name = table_name,
     column_name name = unnest(names), ordinal_position int4 = generate_subscripts(names, 1),
-    position_in_unique_constraint int4 = NULL
-) FROM _pg_constraints WHERE kind = 'p';
+    position_in_unique_constraint int4 = generate_subscripts(target_names, 1)
+) FROM _pg_constraints WHERE kind <> 'c';
 
 CREATE VIEW constraint_column_usage (
-    table_catalog name = current_database(), table_schema name = schema_name, table_name name = table_name,
-    column_name name = unnest(names), constraint_catalog name = current_database(),
-    constraint_schema name = schema_name, constraint_name name = name
+    table_catalog name = current_database(), table_schema name = coalesce(target_schema, schema_name),
+    table_name name = coalesce(target_name, table_name), column_name name = unnest(coalesce(target_names, names)),
+    constraint_catalog name = current_database(), constraint_schema name = schema_name, constraint_name name = name
 ) FROM _pg_constraints;
 
 CREATE VIEW table_privileges (
@@ -101,9 +104,11 @@ CREATE VIEW character_sets (
 );
 
 CREATE VIEW referential_constraints (
-    constraint_catalog name, constraint_schema name, constraint_name name, unique_constraint_catalog name,
-    unique_constraint_schema name, unique_constraint_name name, match_option text, update_rule text, delete_rule text
-) WHERE false;
+    constraint_catalog name = current_database(), constraint_schema name = schema_name, constraint_name name = name,
+    unique_constraint_catalog name = current_database(), unique_constraint_schema name = target_schema,
+    unique_constraint_name name = target_key, match_option text = if(contains(options, 'FULL'), 'FULL', 'NONE'),
+    update_rule text = _pg_action(options, 'UPDATE'), delete_rule text = _pg_action(options, 'DELETE')
+) FROM _pg_constraints WHERE kind = 'f';
 
 CREATE VIEW triggers (
     trigger_catalog name, trigger_schema name, trigger_name name, event_manipulation text, event_object_catalog name,

@@ -4,18 +4,28 @@ CREATE VIEW _pg_schemas (id oid, name text) FROM $schemas;
 
 CREATE VIEW _pg_relations (
     id oid, name text, schema_id oid, schema_name text, kind text, width int2, checks int2, has_key bool,
-    is_temporary bool, is_visible bool, privileges _text, regclass text, definition text
+    is_temporary bool, is_visible bool, privileges _text, regclass text, definition text, has_references bool
 ) FROM $relations;
 
 CREATE VIEW _pg_columns (
     relation oid, number int2, name text, type_id oid, modifier int4, is_required bool, expression text,
-    is_generated bool
+    is_generated bool, identity text
 ) FROM $columns;
 
 CREATE VIEW _pg_constraints (
     id oid, name text, schema_id oid, schema_name text, relation oid, table_name text, kind text, definition text,
-    expression text, numbers _int2, names _text, index_id oid, index_definition text
+    expression text, numbers _int2, names _text, index_id oid, options text, target oid, target_schema text,
+    target_name text, target_key text, target_numbers _int2, target_names _text
 ) FROM $constraints;
+
+CREATE VIEW _pg_indexes (
+    id oid, name text, schema_name text, relation oid, table_name text, is_unique bool, is_primary bool, numbers _int2,
+    keys _text, flags _int2, predicate text, definition text
+) FROM $indexes;
+
+CREATE VIEW _pg_dependencies (
+    id oid, target oid, number int4, kind text, column_name text, sequence text
+) FROM $dependencies;
 
 CREATE VIEW _pg_types (
     id oid, name text, sql_name text, schema_id oid, is_visible bool, size int2, category text, element oid,
@@ -29,6 +39,9 @@ CREATE VIEW _pg_functions (
 CREATE VIEW _pg_sequences (
     id oid, name text, schema_name text, start int8, increment int8, min int8, max int8, cycle bool
 ) FROM $sequences;
+
+-- Only this one has to ask where the sequences stand.
+CREATE VIEW _pg_sequence_values (id oid, last_value int8, is_called bool) FROM $sequence_values;
 
 CREATE VIEW _pg_comments (id oid, class oid, number int4, comment text) FROM $comments;
 

@@ -14,7 +14,8 @@ CREATE VIEW pg_class OID 1259 (
     relam oid = CASE kind WHEN 'r' THEN 2 WHEN 'i' THEN 403 ELSE 0 END, relfilenode oid, reltablespace oid,
     relpages int4, reltuples float4 = -1, relallvisible int4, reltoastrelid oid, relhasindex bool = has_key,
     relisshared bool, relpersistence char = if(is_temporary, 't', 'p'), relkind char = kind, relnatts int2 = width,
-    relchecks int2 = checks, relhasrules bool, relhastriggers bool, relhassubclass bool, relrowsecurity bool,
+    relchecks int2 = checks, relhasrules bool, relhastriggers bool = has_references, relhassubclass bool,
+    relrowsecurity bool,
     relforcerowsecurity bool, relispopulated bool = true, relreplident char = if(kind IN ('r', 'm'), 'd', 'n'),
     relispartition bool, relrewrite oid, relfrozenxid oid, relminmxid oid, relacl _text, reloptions _text,
     relpartbound text
@@ -25,7 +26,8 @@ CREATE VIEW pg_attribute OID 1249 (
     attcacheoff int4 = -1, atttypmod int4 = modifier, attndims int2 = category = 'A',
     attbyval bool = size BETWEEN 1 AND 8, attalign char = _pg_alignment(size), attstorage char = _pg_storage(id, size),
     attcompression char, attnotnull bool = is_required, atthasdef bool = expression IS NOT NULL, atthasmissing bool,
-    attidentity char, attgenerated char = if(is_generated, 's', ''), attisdropped bool, attislocal bool = true,
+    attidentity char = coalesce(identity, ''), attgenerated char = if(is_generated, 's', ''), attisdropped bool,
+    attislocal bool = true,
     attinhcount int2, attstattarget int2 = -1, attcollation oid = collation_id, attacl _text, attoptions _text,
     attfdwoptions _text, attmissingval text
 ) FROM _pg_columns c JOIN _pg_types ON id = type_id
@@ -33,7 +35,8 @@ CREATE VIEW pg_attribute OID 1249 (
 ORDER BY relation, number;
 
 CREATE VIEW pg_attrdef OID 2604 (
-    oid oid = 2000000000 + row_number() OVER (), adrelid oid = relation, adnum int2 = number, adbin text = expression
+    oid oid = 2000000000 + row_number() OVER (ORDER BY relation, number), adrelid oid = relation, adnum int2 = number,
+    adbin text = expression
 ) FROM _pg_columns WHERE expression IS NOT NULL;
 
 CREATE VIEW pg_type OID 1247 (
@@ -54,21 +57,25 @@ CREATE VIEW pg_enum OID 3501 (
 ) FROM (SELECT id, unnest(labels) AS label, generate_subscripts(labels, 1) AS number FROM _pg_types);
 
 CREATE VIEW pg_constraint OID 2606 (
-    oid oid = id, conname name = name, connamespace oid = schema_id, contype char = kind, condeferrable bool,
-    condeferred bool, convalidated bool = true, conrelid oid = relation, contypid oid, conindid oid = index_id,
-    conparentid oid, confrelid oid, confupdtype char = ' ', confdeltype char = ' ', confmatchtype char = ' ',
-    conislocal bool = true, coninhcount int2, connoinherit bool = kind = 'p', conkey _int2 = numbers, confkey _int2,
-    conpfeqop _oid, conppeqop _oid, conffeqop _oid, confdelsetcols _int2, conexclop _oid, conbin text = expression
+    oid oid = id, conname name = name, connamespace oid = schema_id, contype char = kind,
+    condeferrable bool = contains(options, 'DEFER'), condeferred bool = contains(options, 'DEFERRED'),
+    convalidated bool = kind <> 'f', conrelid oid = relation, contypid oid, conindid oid = index_id, conparentid oid,
+    confrelid oid = coalesce(target, 0), confupdtype char = if(kind = 'f', _pg_action_code(options, 'UPDATE'), ' '),
+    confdeltype char = if(kind = 'f', _pg_action_code(options, 'DELETE'), ' '),
+    confmatchtype char = if(kind = 'f', if(contains(options, 'FULL'), 'f', 's'), ' '), conislocal bool = true,
+    coninhcount int2, connoinherit bool = kind <> 'c', conkey _int2 = numbers, confkey _int2 = target_numbers,
+    conpfeqop _oid, conppeqop _oid, conffeqop _oid, confdelsetcols _int2, conexclop _oid, conbin text = expression,
+    conenforced bool = kind <> 'f'
 ) FROM _pg_constraints;
 
--- Clients find a primary key through its index.
 CREATE VIEW pg_index OID 2610 (
-    indexrelid oid = index_id, indrelid oid = relation, indnatts int2 = len(numbers), indnkeyatts int2 = len(numbers),
-    indisunique bool = true, indnullsnotdistinct bool, indisprimary bool = true, indisexclusion bool,
+    indexrelid oid = id, indrelid oid = relation, indnatts int2 = len(numbers), indnkeyatts int2 = len(numbers),
+    indisunique bool = is_unique, indnullsnotdistinct bool, indisprimary bool = is_primary, indisexclusion bool,
     indimmediate bool = true, indisclustered bool, indisvalid bool = true, indcheckxmin bool, indisready bool = true,
     indislive bool = true, indisreplident bool, indkey int2vector = numbers, indcollation oidvector = zeros,
-    indclass oidvector = zeros, indoption int2vector = zeros, indexprs text, indpred text
-) FROM (SELECT *, repeat([0], len(numbers)) AS zeros FROM _pg_constraints WHERE kind = 'p');
+    indclass oidvector = zeros, indoption int2vector = flags, indexprs text = keys[list_position(numbers, 0)],
+    indpred text = predicate
+) FROM (SELECT *, repeat([0], len(numbers)) AS zeros FROM _pg_indexes);
 
 -- Macros take and return "any" (2276), or records (2249).
 CREATE VIEW pg_proc OID 1255 (
@@ -137,91 +144,26 @@ CREATE VIEW pg_views (
 
 CREATE VIEW pg_indexes (
     schemaname name = schema_name, tablename name = table_name, indexname name = name, tablespace name,
-    indexdef text = index_definition
-) FROM _pg_constraints WHERE kind = 'p';
+    indexdef text = definition
+) FROM _pg_indexes;
 
 -- The catalog has no statistics.
 CREATE VIEW pg_stat_user_tables (
     relid oid = id, schemaname name = schema_name, relname name = name, n_live_tup int8 = NULL, n_dead_tup int8 = NULL
 ) FROM _pg_relations WHERE kind = 'r';
 
--- Raftduck has none of the following. Views depend on nothing, since they look names up whenever they are read.
-
-CREATE VIEW pg_auth_members OID 1261 (
-    oid oid, roleid oid, member oid, grantor oid, admin_option bool, inherit_option bool, set_option bool
-) WHERE false;
-
-CREATE VIEW pg_available_extensions (name name, default_version text, installed_version text, comment text) WHERE false;
-
-CREATE VIEW pg_depend OID 2608 (
-    classid oid, objid oid, objsubid int4, refclassid oid, refobjid oid, refobjsubid int4, deptype char
-) WHERE false;
-
-CREATE VIEW pg_event_trigger OID 3466 (
-    oid oid, evtname name, evtevent name, evtowner oid, evtfoid oid, evtenabled char, evttags _text
-) WHERE false;
-
-CREATE VIEW pg_extension OID 3079 (
-    oid oid, extname name, extowner oid, extnamespace oid, extrelocatable bool, extversion text, extconfig _oid,
-    extcondition _text
-) WHERE false;
-
-CREATE VIEW pg_foreign_server OID 1417 (
-    oid oid, srvname name, srvowner oid, srvfdw oid, srvtype text, srvversion text, srvacl _text, srvoptions _text
-) WHERE false;
-
-CREATE VIEW pg_foreign_table OID 3118 (ftrelid oid, ftserver oid, ftoptions _text) WHERE false;
-
-CREATE VIEW pg_inherits OID 2611 (inhrelid oid, inhparent oid, inhseqno int4, inhdetachpending bool) WHERE false;
-
 CREATE VIEW pg_matviews (
     schemaname name = schema_name, matviewname name = name, matviewowner name = $user, tablespace name,
     hasindexes bool, ispopulated bool = true, definition text = definition
 ) FROM _pg_relations WHERE kind = 'm';
 
-CREATE VIEW pg_opclass OID 2616 (
-    oid oid, opcmethod oid, opcname name, opcnamespace oid, opcowner oid, opcfamily oid, opcintype oid, opcdefault bool,
-    opckeytype oid
-) WHERE false;
+CREATE VIEW pg_depend OID 2608 (
+    classid oid = 1259, objid oid = id, objsubid int4, refclassid oid = 1259, refobjid oid = target,
+    refobjsubid int4 = number, deptype char = kind
+) FROM _pg_dependencies;
 
-CREATE VIEW pg_partitioned_table OID 3350 (
-    partrelid oid, partstrat char, partnatts int2, partdefid oid, partattrs int2vector, partclass oidvector,
-    partcollation oidvector, partexprs text
-) WHERE false;
-
-CREATE VIEW pg_policy OID 3256 (
-    oid oid, polname name, polrelid oid, polcmd char, polpermissive bool, polroles _oid, polqual text, polwithcheck text
-) WHERE false;
-
-CREATE VIEW pg_publication OID 6104 (
-    oid oid, pubname name, pubowner oid, puballtables bool, pubinsert bool, pubupdate bool, pubdelete bool,
-    pubtruncate bool, pubviaroot bool
-) WHERE false;
-
-CREATE VIEW pg_publication_namespace OID 6237 (oid oid, pnpubid oid, pnnspid oid) WHERE false;
-
-CREATE VIEW pg_publication_rel OID 6106 (
-    oid oid, prpubid oid, prrelid oid, prqual text, prattrs int2vector
-) WHERE false;
-
-CREATE VIEW pg_range OID 3541 (
-    rngtypid oid, rngsubtype oid, rngmultitypid oid, rngcollation oid, rngsubopc oid, rngcanonical regproc,
-    rngsubdiff regproc
-) WHERE false;
-
-CREATE VIEW pg_rewrite OID 2618 (
-    oid oid, rulename name, ev_class oid, ev_type char, ev_enabled char, is_instead bool, ev_qual text, ev_action text
-) WHERE false;
-
-CREATE VIEW pg_shdescription OID 2396 (objoid oid, classoid oid, description text) WHERE false;
-
-CREATE VIEW pg_statistic_ext OID 3381 (
-    oid oid, stxrelid oid, stxname name, stxnamespace oid, stxowner oid, stxstattarget int4, stxkeys int2vector,
-    stxkind _text, stxexprs text
-) WHERE false;
-
-CREATE VIEW pg_trigger OID 2620 (
-    oid oid, tgrelid oid, tgparentid oid, tgname name, tgfoid oid, tgtype int2, tgenabled char, tgisinternal bool,
-    tgconstrrelid oid, tgconstrindid oid, tgconstraint oid, tgdeferrable bool, tginitdeferred bool, tgnargs int2,
-    tgattr int2vector, tgargs bytea, tgqual text, tgoldtable name, tgnewtable name
-) WHERE false;
+CREATE VIEW pg_sequences (
+    schemaname name = schema_name, sequencename name = name, sequenceowner name = $user, data_type text = 'bigint',
+    start_value int8 = start, min_value int8 = min, max_value int8 = max, increment_by int8 = increment,
+    cycle bool = cycle, cache_size int8 = 1, last_value int8 = if(is_called, last_value, NULL)
+) FROM _pg_sequences JOIN _pg_sequence_values USING (id);

@@ -1,5 +1,6 @@
 //! The inputs of the catalog's views and functions, from what a session may see. `inputs.sql` has their columns.
 
+mod constraints;
 mod relations;
 
 use std::collections::BTreeMap;
@@ -7,7 +8,7 @@ use std::collections::BTreeMap;
 use pgwire::api::Type;
 use raftduck_model::ColumnType;
 use raftduck_model::catalog::{
-    Catalog, DATABASE, Definition, Object, ObjectKind, QualifiedName, SchemaName, SearchPath,
+    Catalog, DATABASE, Definition, Object, ObjectKind, QualifiedName, SchemaName, SearchPath, Sequence,
 };
 use raftduck_model::ident::KEYWORDS;
 use raftduck_postgres_codec::types;
@@ -20,8 +21,8 @@ use super::views::{self, INFORMATION_SCHEMA, PG_CATALOG};
 const FIXED_SCHEMAS: [(u32, &str); 3] = [(11, PG_CATALOG), (2200, "main"), (13_000, INFORMATION_SCHEMA)];
 const FIRST_FUNCTION_OID: u32 = 8000;
 const FIRST_USER_OID: u32 = 16_384;
-/// Checks and the overloads of macros have no ids. They are counted from these oids on.
-const FIRST_CHECK_OID: u32 = 1_800_000_000;
+/// Constraints and the overloads of macros have no ids. They are counted from these oids on.
+const FIRST_CONSTRAINT_OID: u32 = 1_300_000_000;
 const FIRST_MACRO_OID: u32 = 1_900_000_000;
 
 /// What an id of the catalog stands for. Each has an oid that stays the same on all gateways and through renaming.
@@ -43,6 +44,10 @@ pub(crate) struct Snapshot<'a> {
     pub path: &'a SearchPath,
     /// Whether the token may write to a table. It may read all that the catalog has.
     pub may_write: &'a dyn Fn(&QualifiedName) -> bool,
+    /// Without a search path, every name is written with its schema.
+    pub has_path: bool,
+    /// Whether `main` is shown as `public`, as long as that name means it.
+    pub prefers_public: bool,
 }
 
 impl Snapshot<'_> {
@@ -50,19 +55,21 @@ impl Snapshot<'_> {
     pub(crate) fn input(&self, name: &str) -> Option<String> {
         Some(match name {
             "reserved_words" => RESERVED_WORDS.to_owned(),
-            "search_path" => json!(self.search_path()).to_string(),
+            "search_path" => array(self.search_path().iter().map(|schema| json!(self.shown(schema)))),
             "implicit_path" => {
                 let temporary = self.path.temporary.clone().filter(|schema| self.catalog.has_schema(schema));
                 let implicit = temporary.into_iter().chain([PG_CATALOG.into()]);
-                array(implicit.chain(self.search_path()).map(|schema| json!(schema)))
+                array(implicit.chain(self.search_path()).map(|schema| json!(self.shown(&schema))))
             }
-            "schemas" => array(self.schemas().map(|(id, name)| json!({"id": id, "name": name}))),
+            "schemas" => array(self.schemas().map(|(id, name)| json!({"id": id, "name": self.shown(name)}))),
             "relations" => array(self.relations().map(|relation| self.relation_row(&relation))),
-            "columns" => array(self.relations().flat_map(|relation| relation.column_rows())),
+            "columns" => array(self.relations().flat_map(|relation| self.column_rows(&relation))),
             "constraints" => array(self.constraints()),
+            "indexes" => array(self.indexes()),
+            "dependencies" => array(self.dependencies()),
             "types" => array(self.types()),
             "functions" => array(self.functions()),
-            "sequences" => array(self.sequences()),
+            "sequences" | "sequence_values" => array(self.sequences()),
             "comments" => array(self.comments()),
             "names" => array(self.names()),
             "keywords" => {
@@ -87,12 +94,32 @@ impl Snapshot<'_> {
         shown.map(|schema| (oid(schema.id.0, Part::Object), &*schema.name)).chain(FIXED_SCHEMAS)
     }
 
+    fn shown<'s>(&self, schema: &'s str) -> &'s str {
+        let is_renamed =
+            self.prefers_public && schema == "main" && self.catalog.resolve_schema("public", self.path).is_main();
+        if is_renamed { "public" } else { schema }
+    }
+
+    /// The name as SQL, with its schema only if that is needed.
+    fn shortest(&self, name: &QualifiedName, is_visible: bool) -> String {
+        let own = quote(&name.name);
+        if is_visible && self.has_path { own } else { format!("{}.{own}", quote(self.shown(&name.schema))) }
+    }
+
+    fn regclass(&self, table: &QualifiedName) -> String {
+        self.shortest(table, self.is_visible(ObjectKind::Table, table))
+    }
+
     fn schema_oid(&self, schema: &str) -> u32 {
         self.schemas().find(|(_, name)| name.eq_ignore_ascii_case(schema)).map_or(0, |(oid, _)| oid)
     }
 
     fn objects(&self) -> impl Iterator<Item = (u32, &Object)> {
-        let shown = self.catalog.objects.iter().filter(|object| self.path.shows(&object.name.schema));
+        let shown = self
+            .catalog
+            .objects
+            .iter()
+            .filter(|object| self.path.shows(&object.name.schema) && !self.catalog.is_of_dropped_table(object));
         shown.map(|object| (oid(object.id.0, Part::Object), &**object))
     }
 
@@ -123,8 +150,8 @@ impl Snapshot<'_> {
             let Definition::Type { kind: ColumnType::Enum(labels) } = definition else { continue };
             let is_visible = self.is_visible(ObjectKind::Type, name);
             rows.push(json!({
-                "id": id, "name": name.name, "sql_name": shortest(name, is_visible), "is_visible": is_visible,
-                "schema_id": self.schema_oid(&name.schema), "schema_name": name.schema, "size": 4, "category": 'E',
+                "id": id, "name": name.name, "sql_name": self.shortest(name, is_visible), "is_visible": is_visible,
+                "schema_id": self.schema_oid(&name.schema), "schema_name": self.shown(&name.schema), "size": 4, "category": 'E',
                 "element": 0, "array_id": 0, "prefix": "enum_", "collation_id": 0, "labels": labels,
             }));
         }
@@ -145,7 +172,7 @@ impl Snapshot<'_> {
             for overload in &function.overloads {
                 let parameters: Vec<_> = overload.parameters.iter().map(|parameter| &parameter.name).collect();
                 rows.push(json!({
-                    "id": FIRST_MACRO_OID + rows.len() as u32, "name": name.name, "schema_name": name.schema,
+                    "id": FIRST_MACRO_OID + rows.len() as u32, "name": name.name, "schema_name": self.shown(&name.schema),
                     "schema_id": self.schema_oid(&name.schema), "is_visible": self.is_visible(definition.kind(), name),
                     "is_table": function.is_table, "parameters": parameters, "body": overload.body, "comment": comment,
                 }));
@@ -158,8 +185,10 @@ impl Snapshot<'_> {
         self.objects().filter_map(|(id, Object { name, definition, .. })| {
             let Definition::Sequence(sequence) = definition else { return None };
             Some(json!({
-                "id": id, "name": name.name, "schema_name": name.schema, "start": sequence.start,
+                "id": id, "name": name.name, "schema_name": self.shown(&name.schema), "start": sequence.start,
                 "increment": sequence.increment, "min": sequence.min, "max": sequence.max, "cycle": sequence.cycle,
+                "last_value": last_value(sequence).unwrap_or(sequence.next.unwrap_or(sequence.start)),
+                "is_called": last_value(sequence).is_some(),
             }))
         })
     }
@@ -200,7 +229,8 @@ impl Snapshot<'_> {
         for (kind, rows) in [("relation", relations), ("type", self.types()), ("function", self.functions())] {
             for row in rows {
                 let (id, name) = (&row["id"], row["name"].as_str().unwrap_or_default());
-                let schema = SchemaName::from(row["schema_name"].as_str().unwrap_or(PG_CATALOG));
+                let schema = row["schema_name"].as_str().unwrap_or(PG_CATALOG);
+                let schema = if schema == "public" { public.clone() } else { SchemaName::from(schema) };
                 add(kind, &format!("{schema}.{name}"), id);
                 let prefixes = [
                     (row["is_visible"] == true, String::new()),
@@ -227,9 +257,13 @@ impl Snapshot<'_> {
     }
 }
 
-/// The name as SQL, with its schema only if that is needed.
-fn shortest(name: &QualifiedName, is_visible: bool) -> String {
-    if is_visible { quote(&name.name) } else { format!("{}.{}", quote(&name.schema), quote(&name.name)) }
+/// None if the sequence is at its beginning.
+fn last_value(sequence: &Sequence) -> Option<i64> {
+    let Some(next) = sequence.next else {
+        return Some(if sequence.increment > 0 { sequence.max } else { sequence.min });
+    };
+    next.checked_sub(sequence.increment)
+        .filter(|last| next != sequence.start && (sequence.min..=sequence.max).contains(last))
 }
 
 /// Writes each row at once, since it takes far more memory as a value than as text.

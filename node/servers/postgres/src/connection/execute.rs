@@ -63,6 +63,7 @@ impl Connection {
         let bytes = size_of::<Prepared>() + PARSED_BYTES * length + size_of::<Parameter>() * declared.len();
         Ok(Arc::new(Prepared {
             _memory: self.memory.reserve(bytes)?,
+            bytes,
             sql: sql.to_owned(),
             command,
             offset,

@@ -93,6 +93,10 @@ impl Connection {
         let is_last = self.client.socket.next_type() == Some(b'S');
         // A portal that fails is dropped, so that the rest of a broken result cannot pass for complete.
         let mut portal = self.portals.take(&name)?;
+        if portal.prepared.mergeable().is_some() && !(is_last && self.batch.is_empty()) {
+            self.defer(portal);
+            return Ok(());
+        }
         self.execute(&mut portal, limit, is_last).await.map_err(|error| error.located_in(&portal.prepared.sql))?;
         // Some drivers name a portal for each statement, and leave it to the transaction's end to close them.
         if matches!(portal.state, State::Open(_)) { self.portals.insert(&name, portal) } else { Ok(()) }

@@ -33,6 +33,7 @@ pub(super) struct Prepared {
     pub parameters: Mutex<Option<Arc<[Parameter]>>>,
     /// The types of the columns as they were last described. Clients decode later results by them.
     pub described: Mutex<Option<Vec<Type>>>,
+    pub bytes: usize,
     pub _memory: Reservation,
 }
 
@@ -66,6 +67,8 @@ pub(super) struct Portal {
     pub formats: Option<Vec<i16>>,
     /// Whether it outlives its transaction.
     pub is_held: bool,
+    /// The size of its parameters.
+    pub bytes: usize,
     _memory: Reservation,
 }
 
@@ -84,7 +87,14 @@ impl Portal {
         memory: &Memory,
     ) -> Result<Self> {
         let bytes = params.iter().map(|param| size_of::<Param>() + param.text.as_ref().map_or(0, String::len)).sum();
-        Ok(Self { prepared, state: State::Bound(params), formats, is_held: false, _memory: memory.reserve(bytes)? })
+        Ok(Self {
+            prepared,
+            state: State::Bound(params),
+            formats,
+            is_held: false,
+            bytes,
+            _memory: memory.reserve(bytes)?,
+        })
     }
 }
 

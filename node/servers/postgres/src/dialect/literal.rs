@@ -3,7 +3,7 @@
 use jiff::tz::TimeZone;
 use pgwire::api::Type;
 use raftduck_postgres_codec::lexer::unescape;
-use raftduck_postgres_codec::value::{Format, Value};
+use raftduck_postgres_codec::value::{Format, Value, with_offset_of_zone};
 
 use super::term::{self, Form, Term};
 use super::type_name::TypeName;
@@ -109,7 +109,7 @@ fn digits(number: &str) -> Option<(i64, i64)> {
 }
 
 /// The type that holds all of these numbers exactly.
-fn decimal_type(numbers: &[&str]) -> Result<String> {
+pub(super) fn decimal_type(numbers: &[&str]) -> Result<String> {
     let (mut whole, mut scale) = (0, 0);
     for number in numbers {
         let own = digits(number).ok_or_else(|| {
@@ -149,6 +149,9 @@ pub(super) fn typed(constant: &str, to: &TypeName) -> Result<Option<String>> {
         "bytea" | "blob" if is_array => Type::BYTEA_ARRAY,
         _ if is_array => Type::TEXT_ARRAY,
         "bytea" => Type::BYTEA,
+        "jsonb" => Type::JSONB,
+        "interval" if !is_whole_units(constant) => Type::INTERVAL,
+        "timestamptz" if with_offset_of_zone(constant).is_some() => Type::TIMESTAMPTZ,
         "bool" | "boolean" if decode(constant, &Type::BOOL).is_ok() => Type::BOOL,
         _ if to.is_unbounded_numeric() => Type::NUMERIC,
         "date" | "timestamp" | "timestamptz" if has_short_year(constant) => {
@@ -167,6 +170,13 @@ pub(super) fn typed(constant: &str, to: &TypeName) -> Result<Option<String>> {
         to.element = "VARCHAR".to_owned();
     }
     Ok(Some(format!("CAST({} AS {})", sql(&value), to.sql())))
+}
+
+/// Whether an interval is like `3 days`, which stays readable in the definition of a view.
+fn is_whole_units(interval: &str) -> bool {
+    interval.split_once(' ').is_some_and(|(count, unit)| {
+        count.parse::<i32>().is_ok() && unit.len() > 2 && unit.bytes().all(|it| it.is_ascii_alphabetic())
+    })
 }
 
 /// `01/02/03` is in the year 1 for DuckDB, and in 2003 for PostgreSQL.

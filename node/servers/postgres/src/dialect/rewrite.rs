@@ -3,7 +3,9 @@
 mod calls;
 mod casts;
 mod columns;
+mod effects;
 mod names;
+mod operations;
 mod operators;
 mod order;
 
@@ -12,9 +14,10 @@ use std::ops::Range;
 use raftduck_sql::token::{Kind, scan};
 
 use super::edits::Edits;
+use super::scope::{Context, Scope};
 use super::term::{self, Form, Term};
-use super::translation::{Literals, Translation};
-use crate::catalog::views::View;
+use super::translation::{Literals, Translation, has_word};
+use crate::catalog::views::{PG_CATALOG, View};
 use crate::error::{Error, Result};
 
 /// The core refuses longer statements.
@@ -24,31 +27,50 @@ const MAX_GENERATED_BYTES: usize = 16 << 20;
 /// The first words of statements without expressions.
 const VERBATIM: &[&str] = &["comment", "drop", "reset", "set", "show", "use"];
 
-pub(crate) fn translate(sql: &str, literals: Literals<'_>) -> Result<Translation> {
+/// Columns that exist only for statements that name them.
+const HIDDEN_COLUMNS: [&str; 2] = ["last_value", "tableoid"];
+
+pub(crate) fn translate(sql: &str, literals: Literals<'_>, context: Context<'_>) -> Result<Translation> {
     let tokens = if sql.len() > MAX_STATEMENT_BYTES { Vec::new() } else { term::tokens(sql) };
     let terms = term::parse(sql, &tokens)?;
     let is_insert = terms.first().is_some_and(|first| first.is(&["insert"]));
     let mut state = State {
         translation: Translation::default(),
         literals,
+        scope: Scope::of(&terms, context),
+        words: HIDDEN_COLUMNS.into_iter().filter(|name| tokens.iter().any(|token| token.is_word(name))).collect(),
+        unnumbered: Vec::new(),
+        depth: 0,
+        effect_calls: Vec::new(),
         views: Vec::new(),
         generated: 0,
         has_clauses: false,
         is_insert,
     };
-    state.translation.parameters = parameter_numbers(sql).max().unwrap_or(0);
+    let mut parameters = Vec::new();
+    term::for_each_sequence(&terms, &mut |terms| {
+        parameters.extend(terms.iter().filter(|term| matches!(term.form, Form::Parameter)))
+    });
+    state.unnumbered = parameters.iter().filter(|term| term.text == "?").map(|term| term.offset).collect();
+    state.unnumbered.sort_unstable();
+    state.translation.parameters = parameter_numbers(parameters.into_iter().map(|term| term.text)).max().unwrap_or(0);
     let mut rewriter = Rewriter { source: sql, arguments: None, edits: Edits::default(), state: &mut state };
     if terms.first().is_some_and(|first| !first.is(VERBATIM)) {
         rewriter.statement(&terms)?;
     }
     let (sql, source_map) = rewriter.edits.apply(sql, 0..sql.len());
-    let used_parameters = parameter_numbers(&sql).map(|number| number.to_string()).collect();
+    if !state.translation.inputs.is_empty() {
+        let is_named = |name: &&str| tokens.iter().any(|token| token.kind == Kind::Text && has_word(token.text, name));
+        state.translation.schema_names = ["main", "public"].into_iter().filter(is_named).collect();
+    }
+    let used = scan(&sql).filter(|token| token.kind == Kind::Parameter).map(|token| token.text);
+    let used_parameters = parameter_numbers(used).map(|number| number.to_string()).collect();
     Ok(Translation { sql, source_map, used_parameters, ..state.translation })
 }
 
-fn parameter_numbers(sql: &str) -> impl Iterator<Item = usize> {
+fn parameter_numbers<'a>(texts: impl Iterator<Item = &'a str>) -> impl Iterator<Item = usize> {
     let mut unnumbered = 1..;
-    scan(sql).filter(|token| token.kind == Kind::Parameter).filter_map(move |token| match token.text {
+    texts.filter_map(move |text| match text {
         "?" => unnumbered.next(),
         text => parameter_index(text).map(|index| index + 1),
     })
@@ -62,12 +84,27 @@ fn parameter_index(text: &str) -> Option<usize> {
 struct State<'l> {
     translation: Translation,
     literals: Literals<'l>,
+    scope: Scope<'l>,
+    /// Those of [`HIDDEN_COLUMNS`] that the statement names.
+    words: Vec<&'static str>,
+    /// The offsets of its `?`.
+    unnumbered: Vec<usize>,
+    /// How many macros are being applied.
+    depth: usize,
+    /// The offsets of the calls in [`Translation::effects`].
+    effect_calls: Vec<usize>,
     /// The names and queries of the WITH clauses to add, each after those that it reads.
     views: Vec<(String, String)>,
     generated: usize,
     /// Whether the statement is more than one SELECT list.
     has_clauses: bool,
     is_insert: bool,
+}
+
+impl State<'_> {
+    fn has_word(&self, word: &str) -> bool {
+        self.words.contains(&word)
+    }
 }
 
 struct Rewriter<'r, 'l> {
@@ -93,13 +130,14 @@ enum Place {
 impl Rewriter<'_, '_> {
     fn statement(&mut self, terms: &[Term<'_>]) -> Result<()> {
         self.column_definitions(terms)?;
+        self.find_effects(terms);
         self.sequence(terms, Place::Other)?;
         self.result_names(terms);
         self.order_attributes(terms)?;
         let Translation { assignments, inputs, probes, .. } = &self.state.translation;
         let starts_with = |words: &[&str]| terms.first().is_some_and(|first| first.is(words));
         if !assignments.is_empty() && (self.state.has_clauses || !starts_with(&["select"])) {
-            return Err(Error::unsupported("set_config is supported only in a SELECT without clauses").hint("use SET"));
+            return Err(Error::unsupported("set_config is supported only as a column of a SELECT").hint("use SET"));
         }
         if self.state.views.is_empty() && inputs.len() == probes.len() {
             return Ok(());
@@ -142,14 +180,23 @@ impl Rewriter<'_, '_> {
         let is_query =
             start == Place::Other || terms.first().is_some_and(|first| first.is(&["select", "from", "with"]));
         let mut is_edited = Vec::new();
-        let mut taken = 0;
+        let (mut taken, mut operations) = (0, self.operations(terms));
         for (at, term) in terms.iter().enumerate() {
             let (before, after) = (terms.split_at(at).0, terms.split_at(at + 1).1);
             let follows = |words: &[&str]| before.last().is_some_and(|previous| previous.is(words));
             let edits = self.edits.count();
             match term.form {
-                _ if at < taken => {}
-                Form::Keyword(_) | Form::Symbol(_) => taken = at + 1 + self.operator(term, after)?,
+                _ if at < taken => drop(operations.pop_if(|operation| operation.terms.start == at)),
+                _ if let Some(operation) = operations.pop_if(|operation| operation.terms.start == at) => {
+                    taken = operation.terms.end;
+                    self.operation(terms, operation)?;
+                }
+                Form::Name(_)
+                    if term.is(&["desc"]) && before.last().is_some_and(Term::is_operand) && !follows(&["as"]) =>
+                {
+                    self.descending(term, after.first())?;
+                }
+                Form::Keyword(_) | Form::Symbol(_) => taken = at + 1 + self.operator(term, before, after)?,
                 _ => {
                     let is_compared = place == Place::Value && operators::is_compared(before.last(), after);
                     self.operand(term, if is_compared { Place::Compared } else { place }, after.first())?;
@@ -198,20 +245,25 @@ impl Rewriter<'_, '_> {
         }
         match &term.form {
             Form::Text | Form::Number => self.constant(term, place),
-            Form::Parameter => Ok(self.parameter(term.text)),
+            Form::Parameter => Ok(self.parameter(term)),
             Form::Name(_) => self.name(term, place, next),
             Form::Call(call) => self.call(call, place),
             Form::Cast(cast) => self.cast(cast),
             Form::Group(terms) => {
                 self.sequence(terms, if place == Place::Other { Place::Value } else { place }).map(|()| None)
             }
+            Form::Suffixed(pair) if let Some(text) = self.subscript(pair)? => Ok(Some(text)),
             Form::Suffixed(pair) => self.suffixed(pair, place).map(|()| None),
             Form::Keyword(_) | Form::Symbol(_) => Ok(None),
         }
     }
 
-    fn parameter(&mut self, name: &str) -> Option<String> {
-        Some(match self.arguments?.iter().find(|(known, _)| *known == name) {
+    fn parameter(&mut self, Term { text: name, offset, .. }: &Term<'_>) -> Option<String> {
+        if *name == "?" {
+            // A macro may repeat it, or change the order.
+            return Some(format!("${}", self.state.unnumbered.partition_point(|earlier| earlier <= offset)));
+        }
+        Some(match self.arguments?.iter().find(|(known, _)| known == name) {
             Some((_, text)) => text.clone(),
             None => format!("CAST(${} AS VARCHAR)", self.input(name.trim_start_matches('$')) + 1),
         })
@@ -260,7 +312,10 @@ impl Rewriter<'_, '_> {
     fn read(&mut self, view: &View) -> Result<String> {
         let name = view.clause_name();
         if !self.state.views.iter().any(|(known, _)| *known == name) {
-            let query = self.expand(&view.query, &[])?;
+            let mut query = self.expand(&view.query, &[])?;
+            if self.state.has_word("tableoid") && view.schema == PG_CATALOG {
+                query = format!("(SELECT *, CAST({} AS UINTEGER) AS tableoid FROM {query})", view.oid);
+            }
             self.state.views.push((name.clone(), query));
             self.state.translation.has_oids = true;
         }

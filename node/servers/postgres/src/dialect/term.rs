@@ -19,9 +19,24 @@ const KEYWORDS: &[&str] = &[
     "like", "limit", "not", "offset", "on", "or", "order", "placing", "qualify", "returning", "select", "set", "some",
     "then", "to", "trailing", "union", "using", "values", "when", "where", "window", "with",
 ];
+#[rustfmt::skip]
+const CLAUSES: &[&str] = &[
+    "except", "fetch", "from", "group", "having", "intersect", "limit", "offset", "order", "qualify", "returning",
+    "select", "union", "where", "window",
+];
+#[rustfmt::skip]
+const UNITS: &[&str] = &[
+    "centuries", "century", "day", "decade", "hour", "microsecond", "millennia", "millennium", "millisecond", "minute",
+    "month", "quarter", "second", "week", "year",
+];
+/// Operators of several signs, beyond those that the rule in [`Parser::primary`] finds.
+const SIGNS: &[&str] = &["@>", "<@", "#-", "&&", "^@", "//", "**", "?|", "?&"];
 /// Types that need care in `type 'constant'`.
-const CONSTANT_TYPES: &[&str] =
-    &["bytea", "date", "dec", "decimal", "float", "jsonb", "numeric", "regclass", "timestamp", "timestamptz"];
+#[rustfmt::skip]
+const CONSTANT_TYPES: &[&str] = &[
+    "bigint", "bool", "boolean", "bytea", "date", "dec", "decimal", "float", "float8", "int", "integer", "interval", "json",
+    "jsonb", "numeric", "regclass", "text", "time", "timestamp", "timestamptz", "uuid",
+];
 
 pub(super) struct Term<'a> {
     pub form: Form<'a>,
@@ -40,7 +55,7 @@ pub(super) enum Form<'a> {
     Parameter,
     /// Its parts in lower case.
     Name(Vec<String>),
-    /// What is in brackets, or between CASE and END.
+    /// What is in brackets, between CASE and END, or between INTERVAL and its unit.
     Group(Vec<Term<'a>>),
     Call(Box<Call<'a>>),
     Cast(Box<Cast<'a>>),
@@ -61,6 +76,25 @@ pub(super) struct Cast<'a> {
     pub is_try: bool,
 }
 
+impl<'a> Call<'a> {
+    /// The name by which macros know it, and its arguments. The field of `extract` and its kin is a part of that name.
+    pub(super) fn signature(&self) -> (String, Vec<&[Term<'a>]>) {
+        let name = self.name.last_part();
+        match (name, self.arguments.as_slice()) {
+            ("extract" | "date_part", [field, separator, value @ ..]) if separator.is(&["from", ","]) => {
+                let field = field.text.trim_matches('\'').trim_end_matches(['s', 'S']).to_ascii_lowercase();
+                (format!("extract {field}"), vec![value])
+            }
+            ("substring" | "overlay", all) if all.iter().any(|term| term.is(&["from"])) => {
+                let is_in_order = all.iter().skip_while(|term| !term.is(&["for"])).all(|term| !term.is(&["from"]));
+                let parts = all.split(|term| is_in_order && term.is(&["placing", "from", "for"]));
+                (name.to_owned(), parts.collect())
+            }
+            (_, all) => (name.to_owned(), items(all)),
+        }
+    }
+}
+
 impl<'a> Term<'a> {
     pub(super) fn span(&self) -> Range<usize> {
         self.offset..self.offset + self.text.len()
@@ -70,6 +104,10 @@ impl<'a> Term<'a> {
     pub(super) fn is(&self, texts: &[&str]) -> bool {
         let own = if let Form::Symbol(symbol) = self.form { symbol } else { self.text };
         texts.iter().any(|text| own.eq_ignore_ascii_case(text))
+    }
+
+    pub(super) fn is_operand(&self) -> bool {
+        !matches!(self.form, Form::Keyword(_) | Form::Symbol(_))
     }
 
     /// The parts of its name. Empty if it is no name.
@@ -111,6 +149,49 @@ pub(super) fn span(terms: &[Term<'_>]) -> Range<usize> {
 /// The items of a list with commas.
 pub(super) fn items<'t, 'a>(terms: &'t [Term<'a>]) -> Vec<&'t [Term<'a>]> {
     if terms.is_empty() { Vec::new() } else { terms.split(|term| term.is(&[","])).collect() }
+}
+
+/// Where the items of the first SELECT are among the terms.
+pub(super) fn select_list(terms: &[Term<'_>]) -> Vec<Range<usize>> {
+    let is = |at: usize, words: &[&str]| terms.get(at).is_some_and(|term| term.is(words) && term.parts().is_empty());
+    let Some(mut start) = (0..terms.len()).find(|at| is(*at, &["select"])).map(|at| at + 1) else { return Vec::new() };
+    if is(start, &["distinct", "all"]) {
+        start += if is(start + 1, &["on"]) { 3 } else { 1 };
+    }
+    let end = (start..terms.len()).find(|at| is(*at, CLAUSES) && !is(at - 1, &["distinct"])).unwrap_or(terms.len());
+    let commas = (start..end).filter(|at| is(*at, &[","]));
+    commas.chain([end]).map(|comma| std::mem::replace(&mut start, comma + 1)..comma).collect()
+}
+
+/// The value of an item of SELECT, and its alias.
+pub(super) fn without_alias<'t, 'a>(item: &'t [Term<'a>]) -> (&'t [Term<'a>], Option<&'t str>) {
+    match item {
+        [value @ .., Term { form: Form::Keyword("as"), .. }, alias] => (value, Some(alias.last_part())),
+        [.., last, alias @ Term { form: Form::Name(_), .. }] if last.is_operand() => {
+            (item.split_at(item.len() - 1).0, Some(alias.last_part()))
+        }
+        _ => (item, None),
+    }
+}
+
+pub(super) fn is_query(terms: &[Term<'_>]) -> bool {
+    terms.first().is_some_and(|first| first.is(&["select", "from", "with", "values"]))
+}
+
+/// Visits the terms within each pair of brackets, from the inside out, and then these.
+pub(super) fn for_each_sequence<'t, 'a>(terms: &'t [Term<'a>], visit: &mut impl FnMut(&'t [Term<'a>])) {
+    for term in terms {
+        match &term.form {
+            Form::Group(terms) => for_each_sequence(terms, visit),
+            Form::Call(call) => {
+                [&call.arguments, &call.clauses].into_iter().for_each(|it| for_each_sequence(it, visit))
+            }
+            Form::Cast(cast) => for_each_sequence(&cast.value, visit),
+            Form::Suffixed(pair) => for_each_sequence(pair.as_slice(), visit),
+            _ => {}
+        }
+    }
+    visit(terms);
 }
 
 /// The tokens without blanks.
@@ -213,7 +294,7 @@ impl<'a> Parser<'_, 'a> {
                 }
                 Form::Text
             }
-            (Kind::Parameter, _) => Form::Parameter,
+            (Kind::Parameter, text) if text != "?" || !self.is_between_operands(previous) => Form::Parameter,
             (Kind::Number, digits) => {
                 if digits == "0" && self.touches("xXoObB") {
                     self.next()?;
@@ -224,6 +305,10 @@ impl<'a> Parser<'_, 'a> {
             (_, "[") => Form::Group(self.closed_by("]")?),
             (_, "{") => Form::Group(self.closed_by("}")?),
             (_, symbol) => {
+                let is_sign = |sign: &&str| sign.strip_prefix(symbol).is_some_and(|next| self.touches(next));
+                if SIGNS.iter().any(is_sign) {
+                    self.next()?;
+                }
                 while "<>=!~#|-".contains(symbol) && self.touches("<>=~|*") {
                     self.next()?;
                 }
@@ -231,6 +316,35 @@ impl<'a> Parser<'_, 'a> {
             }
         };
         self.finish(token.offset, form)
+    }
+
+    /// Whether a `?` that was just read is the operator of `jsonb`.
+    fn is_between_operands(&self, previous: Option<&Term<'a>>) -> bool {
+        previous.is_some_and(|term| {
+            term.is_operand() && !term.is(&["interval", "glob", "first", "next", "rows", "range", "sample"])
+        }) && (self.is_kind(0, &[Kind::Text, Kind::Parameter, Kind::Word, Kind::Quoted])
+            || self.touches("|&")
+            || self.is(0, "("))
+    }
+
+    /// Reads the rest of `INTERVAL 3 DAY`, if a unit follows the next operand.
+    fn interval_with_unit(&mut self) -> Result<Option<Form<'a>>, Stop> {
+        let mut depth = 0;
+        let last = self.rest.iter().position(|token| {
+            depth += i32::from(token.is_symbol('(')) - i32::from(token.is_symbol(')'));
+            depth <= 0
+        });
+        let is_unit = |word: &str| {
+            UNITS
+                .iter()
+                .any(|unit| [word, word.trim_end_matches(['s', 'S'])].iter().any(|it| unit.eq_ignore_ascii_case(it)))
+        };
+        let is_count = self.is(0, "(") || self.is_kind(0, &[Kind::Text, Kind::Number, Kind::Parameter]);
+        if !is_count || !last.and_then(|last| self.rest.get(last + 1)).is_some_and(|token| is_unit(token.text)) {
+            return Ok(None);
+        }
+        let count = self.primary(None)?;
+        self.next().map(|_| Some(Form::Group(vec![count])))
     }
 
     fn word(&mut self, token: Token<'a>, previous: Option<&Term<'a>>) -> Result<Form<'a>, Stop> {
@@ -249,10 +363,19 @@ impl<'a> Parser<'_, 'a> {
                 return self.closed_by("end").map(Form::Group);
             }
         }
-        if self.is_kind(0, &[Kind::Text])
-            && CONSTANT_TYPES.iter().any(|name| token.is_word(name))
-            && let Some(to) = TypeName::parse(self.source, &mut [token].as_slice())
+        if token.is_word("interval")
+            && let Some(interval) = self.interval_with_unit()?
         {
+            return Ok(interval);
+        }
+        // As in `timestamp with time zone '…'`.
+        let (words, after) = self.rest.split_at(if self.is(1, "time") && self.is(2, "zone") { 3 } else { 0 });
+        if after.first().is_some_and(|next| next.kind == Kind::Text)
+            && words.first().is_none_or(|word| word.is_word("with") || word.is_word("without"))
+            && CONSTANT_TYPES.iter().any(|name| token.is_word(name))
+            && let Some(to) = TypeName::parse(self.source, &mut [&[token], words].concat().as_slice())
+        {
+            self.rest = after;
             return Ok(Form::Cast(Box::new(Cast { value: vec![self.primary(None)?], to, is_try: false })));
         }
         let mut parts = Vec::from_iter(token.name());

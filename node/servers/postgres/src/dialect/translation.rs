@@ -6,6 +6,7 @@ use pgwire::api::Type;
 use raftduck_postgres_codec::types::Column;
 
 use super::edits::SourceMap;
+use super::effect::Effect;
 use crate::error::{Error, sqlstate};
 
 /// How to read constants without a cast that look like `bytea` or like arrays. Only their context gives them a type.
@@ -30,8 +31,12 @@ pub(crate) struct Translation {
     pub probes: Vec<(usize, usize)>,
     /// The types of parameters, by index, whose casts were replaced.
     pub parameter_types: BTreeMap<usize, String>,
-    /// The SET statements that calls of `set_config` stand for.
-    pub assignments: Vec<String>,
+    /// For each column of the result, the function whose arguments it has instead of its result.
+    pub effects: Vec<Option<Effect>>,
+    /// The arguments of those calls of `set_config` that are within expressions.
+    pub assignments: Vec<(String, String, bool)>,
+    /// Which of the names `main` and `public` its constants have.
+    pub schema_names: Vec<&'static str>,
     pub warnings: Vec<String>,
     /// In such a statement, UINTEGER means `oid`.
     pub has_oids: bool,
@@ -39,6 +44,9 @@ pub(crate) struct Translation {
     pub(super) names: Vec<Option<String>>,
     /// The names under which the statement selects `"char"` columns of the catalog.
     pub(super) char_names: BTreeSet<String>,
+    /// Whether each item of the result is `jsonb`, where that is known, and the names of the statement's `jsonb` columns.
+    pub(super) are_jsonb: Vec<Option<bool>>,
+    pub(super) jsonb_names: BTreeSet<String>,
     pub(super) source_map: SourceMap,
 }
 
@@ -64,13 +72,29 @@ impl Translation {
     /// The result's columns, from DuckDB's names and types.
     pub(crate) fn columns<'a>(&self, fields: impl ExactSizeIterator<Item = (&'a str, String)>) -> Vec<Column> {
         // If the numbers differ, an item has made several columns.
-        let mut names = self.names.iter().take(if self.names.len() == fields.len() { usize::MAX } else { 0 });
-        let columns = fields.map(|(name, kind)| {
-            let name = names.next().and_then(Option::as_deref).unwrap_or(name);
+        let has_items = self.names.len() == fields.len();
+        let columns = fields.enumerate().map(|(at, (name, kind))| {
+            let item = Some(at).filter(|_| has_items);
+            let name = item.and_then(|at| self.names.get(at)?.as_deref()).unwrap_or(name);
             let column = Column::new(name, &self.type_name(kind));
-            let is_char = self.has_oids && column.ty == Type::TEXT && self.char_names.contains(name);
-            if is_char { Column { ty: Type::CHAR, ..column } } else { column }
+            let is_jsonb = || {
+                item.and_then(|at| *self.are_jsonb.get(at)?)
+                    .unwrap_or_else(|| self.jsonb_names.contains(&name.to_ascii_lowercase()))
+            };
+            match (self.effects.get(at).copied().flatten(), &column.ty) {
+                (Some(effect), _) => Column { ty: effect.result(), ..column },
+                (_, &Type::TEXT) if self.has_oids && self.char_names.contains(name) => {
+                    Column { ty: Type::CHAR, ..column }
+                }
+                (_, &Type::JSON) if is_jsonb() => Column { ty: Type::JSONB, ..column },
+                _ => column,
+            }
         });
         columns.collect()
     }
+}
+
+/// Whether a text is this word, or a pattern or list with it.
+pub(crate) fn has_word(text: &str, word: &str) -> bool {
+    text.split(|c: char| !c.is_alphanumeric() && c != '_').any(|own| own.eq_ignore_ascii_case(word))
 }

@@ -72,7 +72,7 @@ fn encode_scalar(value: &Value<'_>, ty: &Type, zone: &TimeZone, out: &mut BytesM
         }
         (&Type::JSONB, _) => {
             out.put_u8(JSONB_VERSION);
-            text::encode(value, &Type::JSON, zone, out);
+            text::encode(value, ty, zone, out);
         }
         _ if is_text(ty) => text::encode(value, ty, zone, out),
         _ => return None,

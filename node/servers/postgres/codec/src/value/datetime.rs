@@ -72,6 +72,23 @@ pub(super) fn interval(months: i32, days: i32, micros: i64, out: &mut BytesMut) 
     }
 }
 
+/// Replaces the abbreviation of a zone by its offset. DuckDB would take some for other zones, and others for zones with
+/// summer time.
+pub fn with_offset_of_zone(text: &str) -> Option<String> {
+    #[rustfmt::skip]
+    const OFFSETS: &[(&str, &str)] = &[
+        ("HST", "-10"), ("AKST", "-09"), ("PST AKDT", "-08"), ("MST PDT", "-07"), ("CST MDT", "-06"), ("EST CDT ACT", "-05"),
+        ("AST EDT", "-04"), ("NST", "-03:30"), ("ADT BRT ART", "-03"), ("WET", "+00"), ("CET MET MEZ BST WAT", "+01"),
+        ("CEST MEST MESZ EET IST SAST", "+02"), ("EEST MSK EAT", "+03"), ("PKT", "+05"), ("HKT SGT AWST", "+08"),
+        ("JST KST", "+09"), ("ACST", "+09:30"), ("AEST", "+10"), ("ACDT", "+10:30"), ("AEDT", "+11"), ("NZST", "+12"),
+        ("NZDT", "+13"),
+    ];
+    let (time, zone) = text.trim_end().rsplit_once(' ')?;
+    let (_, offset) = OFFSETS.iter().find(|(names, _)| names.split(' ').any(|name| name.eq_ignore_ascii_case(zone)))?;
+    let missing = [" 00:00:00", ":00"].get(time.matches(':').count()).unwrap_or(&"");
+    Some(format!("{}{missing}{offset}", time.trim_end()))
+}
+
 fn infinity(is_negative: bool, out: &mut BytesMut) {
     out.put_slice(if is_negative { b"-infinity" } else { b"infinity" });
 }

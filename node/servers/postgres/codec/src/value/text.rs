@@ -5,6 +5,7 @@ use std::borrow::Cow;
 use bytes::{BufMut, BytesMut};
 use jiff::tz::TimeZone;
 use pgwire::api::Type;
+use raftduck_model::jsonb;
 
 use super::{ARRAY_DIMENSIONS, ARRAY_ELEMENTS, Value, array_too_large, datetime, enclosed, native, quote_from};
 use crate::error::{Error, Result, sqlstate};
@@ -22,18 +23,23 @@ pub(crate) fn encode(value: &Value<'_>, ty: &Type, zone: &TimeZone, out: &mut By
         Value::Timestamp { micros } => datetime::timestamp(micros, None, out),
         Value::TimestampTz { micros } => datetime::timestamp(micros, Some(zone), out),
         Value::Interval { months, days, micros } => datetime::interval(months, days, micros, out),
-        Value::List(ref items) if *ty != Type::JSON => enclosed(*b"{}", items, out, |item, out| {
-            if matches!(item, Value::Null) {
-                return out.put_slice(b"NULL");
-            }
-            let start = out.len();
-            encode(item, &Type::JSON, zone, out);
-            let text = &out[start..];
-            let is_special = |byte: &u8| b"{},\"\\ \t\n\r\x0b\x0c".contains(byte);
-            if text.is_empty() || text.eq_ignore_ascii_case(b"NULL") || text.iter().any(is_special) {
-                quote_from(start, out);
-            }
-        }),
+        Value::Text(ref text) if *ty == Type::JSONB => {
+            out.put_slice(jsonb::canonical(text).as_deref().unwrap_or(text).as_bytes())
+        }
+        Value::List(ref items) if !matches!(*ty, Type::JSON | Type::JSONB) => {
+            enclosed(*b"{}", items, out, |item, out| {
+                if matches!(item, Value::Null) {
+                    return out.put_slice(b"NULL");
+                }
+                let start = out.len();
+                encode(item, &Type::JSON, zone, out);
+                let text = &out[start..];
+                let is_special = |byte: &u8| b"{},\"\\ \t\n\r\x0b\x0c".contains(byte);
+                if text.is_empty() || text.eq_ignore_ascii_case(b"NULL") || text.iter().any(is_special) {
+                    quote_from(start, out);
+                }
+            })
+        }
         _ => native::cell(value, out),
     }
 }
@@ -52,6 +58,7 @@ pub(crate) fn decode<'a>(text: &'a str, ty: &Type, zone: &TimeZone) -> Result<Va
             Cow::Owned(text) => datetime::without_offset(&text).to_owned().into(),
         })),
         Type::TIME => Some(Value::Text(datetime::time_without_offset(trimmed).into())),
+        Type::TIMESTAMPTZ if let Some(text) = datetime::with_offset_of_zone(trimmed) => Some(Value::Text(text.into())),
         Type::TIMESTAMPTZ => {
             let is_local = datetime::without_offset(trimmed).len() == trimmed.len();
             Some(match is_local.then(|| datetime::local_instant(trimmed, zone)).flatten() {
@@ -59,7 +66,8 @@ pub(crate) fn decode<'a>(text: &'a str, ty: &Type, zone: &TimeZone) -> Result<Va
                 None => Value::Text(datetime::with_duckdb_era(trimmed)),
             })
         }
-        Type::INTERVAL => Some(Value::Text(trimmed.replace(" +", " ").into())),
+        Type::INTERVAL => Some(Value::Text(super::interval::normalized(trimmed).map_or(trimmed.into(), Cow::Owned))),
+        Type::JSONB => Some(Value::Text(jsonb::canonical(text).map_or(text.into(), Cow::Owned))),
         _ => match types::element(ty) {
             Some(element) => {
                 let mut parser = ArrayParser { rest: trimmed, element, zone, elements: 0 };

@@ -2,13 +2,16 @@
 
 use super::{Place, Rewriter};
 use crate::catalog::views::{INFORMATION_SCHEMA, PG_CATALOG};
-use crate::dialect::macros::{self, CLAUSES, Macro, OID, REST};
+use crate::dialect::kind::{self, Kind};
+use crate::dialect::macros::{self, CLAUSES, Level, Macro, OID, REST};
 use crate::dialect::term::{self, Call, Form, Term};
 use crate::dialect::{literal, picture};
 use crate::error::{Error, Result};
 
 /// Rounding to so few places needs none of the digits that `::numeric` cannot hold.
 const FEW_PLACES: u8 = 15;
+/// A chain of operators has no brackets that would bound the recursion.
+const MAX_DEPTH: usize = 128;
 
 impl Rewriter<'_, '_> {
     pub(super) fn call(&mut self, call: &Call<'_>, place: Place) -> Result<Option<String>> {
@@ -19,17 +22,26 @@ impl Rewriter<'_, '_> {
             _ => None,
         };
         if let Some(name) = name {
-            let arguments = term::items(&call.arguments);
-            let find = |is_table| macros::find(name, arguments.len(), is_table);
-            if let Some(function) = find(place == Place::Table) {
+            if let Some(arguments) = self.effect(call)? {
+                return Ok(Some(arguments));
+            }
+            let (signature, arguments) = call.signature();
+            if let Some(text) = self.by_constant(name, &arguments)? {
+                return Ok(Some(text));
+            }
+            let kinds = || arguments.iter().map(|argument| self.kind(argument)).collect();
+            let find = |is_table| self.find(&signature, is_table, kinds);
+            // A macro that only corrects a function leaves to DuckDB what it cannot pass on.
+            let is_plain = !call.arguments.iter().any(|term| term.is(&["distinct", "order", ":", "=>"]));
+            let fits = |it: &&Macro| {
+                it.level == Level::Everywhere || is_plain && (call.clauses.is_empty() || it.body.contains(CLAUSES))
+            };
+            if let Some(function) = find(place == Place::Table).filter(fits) {
                 return self.apply(function, &arguments, &call.clauses).map(Some);
             }
             // In FROM, any function makes a table.
-            if let Some(function) = find(false) {
+            if let Some(function) = find(false).filter(|it| place == Place::Table && it.level == Level::Everywhere) {
                 return Ok(Some(format!("unnest([{}])", self.apply(function, &arguments, &call.clauses)?)));
-            }
-            if let Some(text) = self.by_constant(name, &arguments)? {
-                return Ok(Some(text));
             }
             if call.name.parts().len() > 1 {
                 self.replace(call.name.span(), raftduck_model::ident::quote(name).into_owned())?;
@@ -39,16 +51,39 @@ impl Rewriter<'_, '_> {
         self.sequence(&call.clauses, Place::Value).map(|()| None)
     }
 
+    pub(super) fn kind(&self, terms: &[Term<'_>]) -> Kind {
+        if self.arguments.is_none() { self.state.scope.kind(terms) } else { kind::UNKNOWN }
+    }
+
+    /// The macro for a call or an operator, unless that stays as it is.
+    pub(super) fn find(
+        &self,
+        name: &str,
+        is_table: bool,
+        arguments: impl FnOnce() -> Vec<Kind>,
+    ) -> Option<&'static Macro> {
+        let level = if self.arguments.is_none() { self.state.scope.level() } else { Level::Everywhere };
+        macros::fitting(name, level, arguments).find(|it| it.is_table == is_table).filter(|it| !it.body.is_empty())
+    }
+
     pub(super) fn apply(&mut self, function: &Macro, given: &[&[Term<'_>]], clauses: &[Term<'_>]) -> Result<String> {
         if !clauses.is_empty() && !function.body.contains(CLAUSES) {
             return Err(Error::unsupported(format!("{} with FILTER or OVER is not supported", function.name)));
         }
-        let mut arguments = vec![(CLAUSES, self.text(clauses, Place::Value)?)];
+        self.state.depth += 1;
+        if self.state.depth > MAX_DEPTH {
+            return Err(Error::limit(format!("operators and calls are nested at most {MAX_DEPTH} deep")));
+        }
+        let mut arguments = vec![(CLAUSES, self.text(clauses, Place::Value)?), ("$op", function.name.clone())];
         // An argument that is not used must not add its inputs and views.
-        for (at, name) in function.parameters.iter().enumerate().filter(|(_, name)| function.body.contains(*name)) {
+        for (at, (name, kind)) in
+            function.parameters.iter().enumerate().filter(|(_, (name, _))| function.body.contains(*name))
+        {
             let rest = given.get(at..).unwrap_or_default();
             let text = if *name == REST {
                 rest.iter().map(|terms| self.text(terms, Place::Value)).collect::<Result<Vec<_>>>()?.join(", ")
+            } else if let Some(text) = self.quoted_as(rest.first().copied().unwrap_or_default(), *kind)? {
+                text
             } else {
                 self.value(
                     rest.first().copied().unwrap_or_default(),
@@ -57,7 +92,24 @@ impl Rewriter<'_, '_> {
             };
             arguments.push((name, text));
         }
+        self.state.depth -= 1;
         self.expand(function.body, &arguments)
+    }
+
+    /// Gives an argument without a type that of its parameter.
+    fn quoted_as(&mut self, argument: &[Term<'_>], wanted: Option<Kind>) -> Result<Option<String>> {
+        let to = match wanted.filter(|_| self.kind(argument) == kind::QUOTED) {
+            Some("document" | "jsonb") => "jsonb",
+            Some("texts") => "text[]",
+            Some(name @ ("interval" | "int")) => name,
+            _ => return Ok(None),
+        };
+        let value = literal::string(argument).map(|text| Ok(literal::quote(&text)));
+        let value = value.unwrap_or_else(|| self.value(argument, Place::Value))?;
+        match value.starts_with('\'') {
+            true => self.expand(&format!("{value}::{to}"), &[]).map(Some),
+            false => self.expand(&format!("$x::{to}"), &[("$x", value)]).map(Some),
+        }
     }
 
     /// Functions whose translation depends on a constant among their arguments.
@@ -101,11 +153,8 @@ impl Rewriter<'_, '_> {
                 format!("{name}($1)")
             }
             ("set_config", [setting, value, [is_local]]) if is_local.is(&["true", "false"]) => {
-                let (setting, value) = (constant(setting)?, literal::quote(&constant(value)?));
-                let scope = if is_local.is(&["true"]) { "LOCAL" } else { "SESSION" };
-                let setting = raftduck_model::ident::quote(&setting);
-                self.state.translation.assignments.push(format!("SET {scope} {setting} = {value}"));
-                format!("{value}::VARCHAR")
+                self.state.translation.assignments.push((constant(setting)?, constant(value)?, is_local.is(&["true"])));
+                format!("{}::VARCHAR", literal::quote(&constant(value)?))
             }
             _ => return Ok(None),
         };

@@ -6,10 +6,10 @@ use pgwire::api::Type;
 
 use super::{Place, Rewriter, parameter_index};
 use crate::catalog::views::{self, PG_CATALOG};
-use crate::dialect::literal;
 use crate::dialect::term::{self, Cast, Form, Term};
 use crate::dialect::translation::Literals;
 use crate::dialect::type_name::TypeName;
+use crate::dialect::{kind, literal};
 use crate::error::{Error, Result, sqlstate};
 
 impl Rewriter<'_, '_> {
@@ -26,6 +26,14 @@ impl Rewriter<'_, '_> {
         let conversion = conversion(to)?;
         if typed.is_some() && (conversion.is_none() || to.name == "bytea" || to.name == "numeric") {
             return Ok(typed);
+        }
+        let target = format!("::{}", kind::of_type(&to.with_element(&to.name)));
+        if let Some(function) = self.find(&target, false, || vec![self.kind(value)]).filter(|_| !is_try) {
+            let prepared = self.apply(function, &[value], &[])?;
+            return match conversion {
+                Some(body) => self.expand(&body, &[("$x", prepared)]).map(Some),
+                None => Ok(Some(format!("CAST({prepared} AS {})", to.sql()))),
+            };
         }
         let Some(mut body) = conversion else {
             // A constant with a cast is not ambiguous.
@@ -102,6 +110,12 @@ impl Rewriter<'_, '_> {
 
     /// A constant without a cast.
     pub(super) fn constant(&mut self, term: &Term<'_>, place: Place) -> Result<Option<String>> {
+        let is_scientific =
+            matches!(term.form, Form::Number) && term.text.contains(['e', 'E']) && !term.text.contains(['x', 'X']);
+        if is_scientific && self.arguments.is_none() && self.state.scope.context.has_semantics {
+            // One with too many digits stays a DOUBLE.
+            return Ok(literal::decimal_type(&[term.text]).ok().map(|kind| format!("CAST('{}' AS {kind})", term.text)));
+        }
         let may_be_ambiguous = self.arguments.is_none() && term.text.contains(['\\', '{']);
         let text = may_be_ambiguous.then(|| literal::string(slice::from_ref(term))).flatten().unwrap_or_default();
         let is_bytea = literal::is_hexadecimal(&text);

@@ -39,7 +39,7 @@ impl Rewriter<'_, '_> {
     fn column_type(&mut self, column: Option<&Term<'_>>, definition: &[Term<'_>]) -> Result<()> {
         let span = term::span(definition);
         let text = self.source.get(span.clone()).unwrap_or_default();
-        let Some(column) = column.filter(|column| !column.is(&["constraint"])) else { return Ok(()) };
+        let Some(column) = column.filter(|column| !column.is(&["constraint", "like"])) else { return Ok(()) };
         let Some(kind) = TypeName::parse(text, &mut term::tokens(text).as_slice()) else { return Ok(()) };
         let written = span.start..span.start + kind.span.end;
         if kind.is_unbounded_numeric() {
@@ -47,7 +47,13 @@ impl Rewriter<'_, '_> {
             self.state.translation.warnings.push(warning);
             return self.replace(written, kind.with_element(NUMERIC));
         }
-        if kind.is_renamed { self.replace(written, kind.sql()) } else { Ok(()) }
+        // The core records these spellings.
+        match (kind.name.as_str(), kind.modifier) {
+            ("jsonb", _) => self.replace(written, kind.with_element("jsonb")),
+            ("varchar", None) => self.replace(written, kind.with_element("character varying")),
+            _ if kind.is_renamed => self.replace(written, kind.sql()),
+            _ => Ok(()),
+        }
     }
 }
 

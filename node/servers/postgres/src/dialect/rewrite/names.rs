@@ -1,26 +1,20 @@
 //! Names of the catalog's tables, and the names that PostgreSQL gives to the columns of a result.
 
-use std::ops::Range;
-
 use pgwire::api::Type;
-use raftduck_model::catalog::DATABASE;
+use raftduck_model::catalog::{DATABASE, ObjectKind, ObjectName};
 use raftduck_model::ident;
 
 use super::{Place, Rewriter};
 use crate::catalog::views::{self, INFORMATION_SCHEMA, INTERNAL, PG_CATALOG};
-use crate::dialect::macros;
-use crate::dialect::term::{self, Form, Term};
+use crate::dialect::kind::UNKNOWN;
+use crate::dialect::term::{self, Form, Term, select_list};
+use crate::dialect::{Context, literal};
 use crate::error::{Error, Result, sqlstate};
 
 /// Functions that are called without parentheses. `user` is left to DuckDB, where it may be a column.
 const NILADIC: &[&str] = &["current_catalog", "current_role", "current_schema", "current_user", "session_user"];
 const JOIN_WORDS: &[&str] =
     &["anti", "asof", "cross", "full", "inner", "left", "natural", "positional", "right", "semi"];
-#[rustfmt::skip]
-const CLAUSES: &[&str] = &[
-    "except", "fetch", "from", "group", "having", "intersect", "limit", "offset", "order", "qualify", "returning",
-    "select", "union", "where", "window",
-];
 const UNNAMED: &str = "?column?";
 
 impl Rewriter<'_, '_> {
@@ -29,8 +23,16 @@ impl Rewriter<'_, '_> {
             [database, rest @ ..] if database == DATABASE && rest.len() > 1 => rest,
             parts => parts,
         };
+        let has_alias = next.is_some_and(|next| next.is(&["as"]) || is_alias(next));
         match (place, parts) {
             (Place::Other, _) => Ok(None),
+            (Place::Table, _)
+                if self.state.has_word("last_value")
+                    && let Some(sequence) = self.sequence_named(parts) =>
+            {
+                let query = self.expand("_pg_sequence_state($x)", &[("$x", sequence)])?;
+                Ok(Some(if has_alias { query } else { format!("{query} AS {}", ident::quote(term.last_part())) }))
+            }
             (Place::Table, [name]) => {
                 let view = views::find(PG_CATALOG, name).or(self.arguments.and(views::find(INTERNAL, name)));
                 view.map(|view| self.read(view)).transpose()
@@ -44,14 +46,21 @@ impl Rewriter<'_, '_> {
                     Error::new(sqlstate::UNDEFINED_TABLE, format!("relation \"{}\" does not exist", parts.join(".")))
                 };
                 let clause = self.read(views::find(schema, &rest.join(".")).ok_or_else(missing)?)?;
-                let has_alias = next.is_some_and(|next| next.is(&["as"]) || is_alias(next));
                 Ok(Some(if has_alias || clause == name { clause } else { format!("{clause} AS {name}") }))
             }
             (_, [name]) if term.is(NILADIC) => {
-                macros::find(name, 0, false).map(|function| self.apply(function, &[], &[])).transpose()
+                self.find(name, false, Vec::new).map(|function| self.apply(function, &[], &[])).transpose()
             }
             _ => Ok(None),
         }
+    }
+
+    /// The full name as a constant, if only a sequence has this one. PostgreSQL reads it like a table.
+    fn sequence_named(&self, parts: &[String]) -> Option<String> {
+        let (Context { catalog, path, .. }, name) = (self.state.scope.context, ObjectName::from_parts(parts)?);
+        let sequence = catalog.object(ObjectKind::Sequence, &catalog.resolve(ObjectKind::Sequence, &name, path))?;
+        let is_free = catalog.occupant(ObjectKind::Table, &catalog.resolve(ObjectKind::Table, &name, path)).is_none();
+        is_free.then(|| literal::quote(&sequence.name.sql()))
     }
 
     /// Names the items whose text was replaced, after which DuckDB would name them. Casts keep their column's name,
@@ -79,9 +88,14 @@ impl Rewriter<'_, '_> {
 
     /// The result's names are changed on the wire: as aliases, they could change what other names refer to.
     pub(super) fn result_names(&mut self, statement: &[Term<'_>]) {
-        if statement.first().is_some_and(|first| first.is(&["select", "with"])) {
+        self.state.translation.jsonb_names = self.state.scope.jsonb_names().collect();
+        let returns = statement.iter().any(|term| term.is(&["returning"]));
+        if statement.first().is_some_and(|first| first.is(&["select", "with"])) && !returns {
             let items = select_list(statement).into_iter().filter_map(|range| statement.get(range));
-            self.state.translation.names = items.map(implicit_name).collect();
+            let is_jsonb =
+                |item| Some(self.state.scope.kind_of_item(item)).filter(|it| *it != UNKNOWN).map(|it| it == "jsonb");
+            (self.state.translation.names, self.state.translation.are_jsonb) =
+                items.map(|item| (implicit_name(item), is_jsonb(item))).unzip();
         }
     }
 }
@@ -89,18 +103,6 @@ impl Rewriter<'_, '_> {
 /// Whether the term after a table is its alias.
 pub(super) fn is_alias(term: &Term<'_>) -> bool {
     matches!(term.form, Form::Name(_) | Form::Call(_)) && !term.is(JOIN_WORDS)
-}
-
-/// Where the items of the first SELECT are among the terms.
-fn select_list(terms: &[Term<'_>]) -> Vec<Range<usize>> {
-    let is = |at: usize, words: &[&str]| terms.get(at).is_some_and(|term| term.is(words) && term.parts().is_empty());
-    let Some(mut start) = (0..terms.len()).find(|at| is(*at, &["select"])).map(|at| at + 1) else { return Vec::new() };
-    if is(start, &["distinct", "all"]) {
-        start += if is(start + 1, &["on"]) { 3 } else { 1 };
-    }
-    let end = (start..terms.len()).find(|at| is(*at, CLAUSES) && !is(at - 1, &["distinct"])).unwrap_or(terms.len());
-    let commas = (start..end).filter(|at| is(*at, &[","]));
-    commas.chain([end]).map(|comma| std::mem::replace(&mut start, comma + 1)..comma).collect()
 }
 
 /// PostgreSQL's name for an item. None if it has an alias, is a column, or may make several columns.
@@ -154,6 +156,7 @@ fn fallback_name(term: &Term<'_>) -> Option<String> {
             name => name,
         },
         Form::Group(_) if term.bare().text.starts_with(['c', 'C']) => "case",
+        Form::Group(_) if term.bare().text.starts_with(['i', 'I']) => "interval",
         _ => return None,
     };
     Some(name.to_owned())

@@ -18,9 +18,27 @@ pub(super) fn is_compared(previous: Option<&Term<'_>>, after: &[Term<'_>]) -> bo
     previous.into_iter().chain(next).any(|term| term.is(COMPARISONS))
 }
 
+/// Whether the operand of ANY is an array that is not spelled out.
+fn may_be_null(terms: &[Term<'_>]) -> bool {
+    match terms.first().map(|first| (&first.bare().form, first.bare().text)) {
+        Some((Form::Suffixed(pair), _)) => !pair[0].is(&["array"]),
+        Some((Form::Group(inner), text)) => !text.starts_with('[') && !term::is_query(inner),
+        _ => !term::is_query(terms),
+    }
+}
+
 impl Rewriter<'_, '_> {
+    pub(super) fn descending(&mut self, word: &Term<'_>, next: Option<&Term<'_>>) -> Result<()> {
+        let has_own_order = self.arguments.is_some() || next.is_some_and(|next| next.is(&["nulls"]));
+        if has_own_order || !self.state.scope.context.has_semantics {
+            return Ok(());
+        }
+        self.replace(word.span(), "DESC NULLS FIRST".to_owned())
+    }
+
     /// Returns how many of the terms after the operator it has translated too.
-    pub(super) fn operator(&mut self, operator: &Term<'_>, after: &[Term<'_>]) -> Result<usize> {
+    pub(super) fn operator(&mut self, operator: &Term<'_>, before: &[Term<'_>], after: &[Term<'_>]) -> Result<usize> {
+        let is_quantifier = self.arguments.is_none() && before.last().is_some_and(|term| term.is(COMPARISONS));
         let (Form::Keyword(name) | Form::Symbol(name)) = operator.form else { return Ok(0) };
         let (text, taken) = match (name, after) {
             ("collate", [collation, ..]) if ["default", "c", "posix"].contains(&collation.last_part()) => {
@@ -50,6 +68,12 @@ impl Rewriter<'_, '_> {
                     _ => (format!("{name} {}([{list}])", quantifier.text), 2),
                 }
             }
+            // DuckDB takes a NULL for an empty array.
+            ("any" | "some" | "all", [array, ..])
+                if is_quantifier && let Some(inner) = array.inner().filter(|it| may_be_null(it)) =>
+            {
+                (format!("{name}(coalesce({}, [NULL]))", self.text(inner, Place::Compared)?), 1)
+            }
             _ if name.len() != operator.text.len() => (name.to_owned(), 0),
             _ => return Ok(0),
         };
@@ -77,6 +101,17 @@ impl Rewriter<'_, '_> {
         }
         let end = term::span(pattern).end;
         self.replace(end..end, r"ESCAPE '\'".to_owned())
+    }
+
+    pub(super) fn subscript(&mut self, [operand, suffix]: &[Term<'_>; 2]) -> Result<Option<String>> {
+        let Some(inner) = suffix.inner().filter(|_| suffix.text.starts_with('[')) else { return Ok(None) };
+        let operands: Vec<_> =
+            [slice::from_ref(operand)].into_iter().chain(inner.split(|term| term.is(&[":"]))).collect();
+        let found = self.find("[]", false, || operands.iter().map(|terms| self.kind(terms)).collect());
+        found
+            .filter(|_| operands.iter().all(|terms| !terms.is_empty()))
+            .map(|it| self.apply(it, &operands, &[]))
+            .transpose()
     }
 
     pub(super) fn suffixed(&mut self, [operand, suffix]: &[Term<'_>; 2], place: Place) -> Result<()> {

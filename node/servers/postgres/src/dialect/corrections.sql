@@ -1,0 +1,65 @@
+-- Functions and operators for which DuckDB has another value than PostgreSQL, or none. macros.rs describes the syntax.
+-- Where they can, the bodies do without lambdas and `error`, which workers do not run.
+
+-- Numbers
+
+CREATE MACRO round($x float) AS round_even($x, 0);
+CREATE MACRO "#"($a integer, $b integer) RETURNS common AS xor($a, $b);
+CREATE MACRO div($a, $b) RETURNS numeric AS trunc($a // $b);
+
+-- Texts
+
+CREATE MACRO substring($text, $pattern text) AS if(
+    regexp_matches($text, $pattern), regexp_extract($text, $pattern, regexp_matches($pattern, '(^|[^\\])\([^?]')::INTEGER), NULL
+);
+-- DuckDB counts a position below 1 from the end.
+CREATE MACRO _pg_positive($n) AS if($n < 1, 1, $n);
+CREATE MACRO substr($text, $start), substring($text, $start) AS substr($text, _pg_positive($start::BIGINT));
+CREATE MACRO substr($text, $start, $count), substring($text, $start, $count) AS substr(
+    $text, _pg_positive($start::BIGINT), _pg_positive($count::BIGINT + least($start::BIGINT, 1)) - 1
+);
+CREATE MACRO split_part($text, $separator, $n) AS CASE
+    WHEN $text IS NULL OR $separator IS NULL OR $n IS NULL THEN NULL
+    WHEN $separator = '' THEN if(abs($n) = 1, $text, '')
+    ELSE split_part($text, $separator, $n)
+END;
+CREATE MACRO string_to_array($text, $separator) AS CASE
+    WHEN $text = '' THEN []
+    WHEN $separator = '' AND $text IS NOT NULL THEN [$text]
+    ELSE string_split($text, coalesce($separator, ''))
+END;
+CREATE MACRO to_hex($n int) RETURNS text AS lower(hex($n & 4294967295));
+CREATE MACRO to_hex($n) RETURNS text AS lower(hex($n));
+CREATE MACRO octet_length($text text) RETURNS int AS strlen($text);
+CREATE MACRO length($bytes bytea) AS octet_length($bytes);
+CREATE MACRO sha256($bytes bytea) RETURNS bytea AS unhex(sha256($bytes));
+
+CREATE MACRO _pg_likes($text, $patterns) AS unnest(list_transform($patterns, lambda _pg_item: $text LIKE _pg_item));
+CREATE MACRO _pg_ilikes($text, $patterns) AS unnest(list_transform($patterns, lambda _pg_item: $text ILIKE _pg_item));
+CREATE MACRO "like any"($text, $patterns) AS true = ANY(SELECT _pg_likes($text, coalesce($patterns::text[], [NULL])));
+CREATE MACRO "ilike any"($text, $patterns) AS true = ANY(SELECT _pg_ilikes($text, coalesce($patterns::text[], [NULL])));
+CREATE MACRO "like all"($text, $patterns) AS true = ALL(SELECT _pg_likes($text, coalesce($patterns::text[], [NULL])));
+CREATE MACRO "not like all"($text, $patterns)
+AS false = ALL(SELECT _pg_likes($text, coalesce($patterns::text[], [NULL])));
+CREATE MACRO "not ilike all"($text, $patterns)
+AS false = ALL(SELECT _pg_ilikes($text, coalesce($patterns::text[], [NULL])));
+
+-- Times
+
+CREATE MACRO "extract second"($x) RETURNS numeric AS microsecond($x) * 0.000001;
+CREATE MACRO "extract millisecond"($x) RETURNS numeric AS microsecond($x) * 0.001;
+CREATE MACRO _pg_months($x) AS 12 * year($x) + month($x);
+CREATE MACRO _pg_micros($x) AS 3600000000 * hour($x) + 60000000 * minute($x) + microsecond($x);
+CREATE MACRO sum($x interval) AS to_months((sum(_pg_months($x)) $clauses)::INTEGER)
+    + to_days((sum(day($x)) $clauses)::INTEGER) + to_microseconds((sum(_pg_micros($x)) $clauses)::BIGINT);
+CREATE MACRO clock_timestamp() RETURNS timestamptz AS now();
+
+-- Arrays
+
+CREATE MACRO array_length($array, $dimension) AS nullif(array_length($array, $dimension), 0);
+CREATE MACRO cardinality($array array) RETURNS int AS len($array);
+CREATE MACRO "||"($a array, $b array), array_cat($a, $b) AS coalesce($a || $b, $a, $b);
+CREATE MACRO "||"($array array, $item exact), "||"($array texts, $item text) AS list_append($array, $item);
+CREATE MACRO "@>"($a array, $b array) AS if($a IS NULL, NULL, list_has_all($a, $b) AND list_count($b) = len($b));
+CREATE MACRO "<@"($a array, $b array) AS if($b IS NULL, NULL, list_has_all($b, $a) AND list_count($a) = len($a));
+CREATE MACRO unnest($a, $b) AS TABLE (SELECT unnest($a) AS unnest, unnest($b));

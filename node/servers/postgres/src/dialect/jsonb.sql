@@ -1,0 +1,90 @@
+-- The operators and casts of jsonb, whose values are DuckDB's JSON. macros.rs describes the syntax.
+
+-- Comparison
+
+CREATE MACRO _pg_json_rank($j) AS CASE json_type($j)
+    WHEN 'NULL' THEN 1 WHEN 'VARCHAR' THEN 2 WHEN 'BOOLEAN' THEN 4 WHEN 'OBJECT' THEN 6
+    WHEN 'ARRAY' THEN if(json_array_length($j) = 0, 0, 5) ELSE 3
+END;
+-- The last field tells integers apart that are one DOUBLE.
+CREATE MACRO _pg_json_key($j) AS CASE WHEN $j IS NOT NULL THEN row(
+    _pg_json_rank($j),
+    coalesce(TRY_CAST($j::VARCHAR AS DOUBLE), json_array_length($j) + len(json_keys($j))),
+    if(json_type($j) = 'VARCHAR', json_extract_string($j, '$'),
+        coalesce(TRY_CAST($j::VARCHAR AS HUGEINT)::VARCHAR, json_normalize($j)::VARCHAR))
+) END;
+CREATE MACRO
+    "="($a document, $b document), "<>"($a document, $b document), "!="($a document, $b document),
+    "<"($a document, $b document), "<="($a document, $b document), ">"($a document, $b document),
+    ">="($a document, $b document), "is distinct from"($a document, $b document),
+    "is not distinct from"($a document, $b document)
+AS _pg_json_key($a) $op _pg_json_key($b);
+CREATE MACRO "order by"($j document) AS _pg_json_key($j);
+
+-- DuckDB looks for the second document at any depth of the first, unless both have a root that is nowhere else.
+CREATE MACRO _pg_json_contains($a, $b) AS json_contains(
+    '{"\u0001root":' || $a || '}',
+    '{"\u0001root":' || if(json_type($a) = 'ARRAY' AND json_type($b) NOT IN ('ARRAY', 'OBJECT'), '[' || $b || ']', $b)
+        || '}'
+);
+CREATE MACRO "@>"($a document, $b document) AS _pg_json_contains($a, $b);
+CREATE MACRO "<@"($a document, $b document) AS _pg_json_contains($b, $a);
+
+-- Keys and items
+
+-- DuckDB's arrows bind less tightly.
+CREATE MACRO "->"($j document, $key) AS json_extract($j, $key);
+CREATE MACRO "[]"($j jsonb, $key) RETURNS jsonb AS json_extract($j, $key);
+CREATE MACRO "->>"($j jsonb, $key) AS _pg_jsonb_unquoted(json_extract($j, $key));
+CREATE MACRO "->>"($j document, $key) AS json_extract_string($j, $key);
+CREATE MACRO "#>"($j document, $path texts) AS json_extract($j, _pg_json_pointer($path));
+CREATE MACRO "#>>"($j jsonb, $path texts) AS _pg_jsonb_unquoted(json_extract($j, _pg_json_pointer($path)));
+
+CREATE MACRO _pg_json_items($j) AS json_extract(if(json_type($j) = 'ARRAY', $j::VARCHAR, '[' || $j || ']'), '$[*]');
+-- The keys of an object, or the items of an array, each as JSON.
+CREATE MACRO _pg_json_names($j) AS _pg_json_items(if(json_type($j) = 'OBJECT', to_json(json_keys($j)), $j));
+CREATE MACRO "?"($j, $key) RETURNS bool AS list_contains(_pg_json_names($j), to_json($key::VARCHAR));
+CREATE MACRO _pg_json_texts($keys) AS json_extract(to_json(list_distinct($keys)), '$[*]');
+CREATE MACRO "?|"($j document, $keys texts), "?|"($j, $keys) RETURNS bool
+AS list_has_any(_pg_json_names($j), _pg_json_texts($keys));
+CREATE MACRO "?&"($j document, $keys texts), "?&"($j, $keys) RETURNS bool
+AS list_has_all(_pg_json_names($j), _pg_json_texts($keys));
+
+-- New documents
+
+CREATE MACRO _pg_json_members($j) AS map(json_keys($j), json_extract($j, '$.*'));
+CREATE MACRO "||"($a jsonb, $b jsonb) RETURNS jsonb AS CASE
+    WHEN json_type($a) = 'OBJECT' AND json_type($b) = 'OBJECT'
+    THEN to_json(map_concat(_pg_json_members($a), _pg_json_members($b)))
+    ELSE to_json(_pg_json_items($a) || _pg_json_items($b))
+END;
+CREATE MACRO _pg_json_without($j, $keys) AS CASE
+    WHEN $keys IS NULL THEN NULL
+    WHEN json_type($j) = 'OBJECT' THEN to_json(map_from_entries(
+        list_filter(map_entries(_pg_json_members($j)), lambda _pg_item: NOT list_contains($keys, _pg_item.key))
+    ))
+    ELSE to_json(list_filter(_pg_json_items($j), lambda _pg_item: NOT list_contains(_pg_json_texts($keys), _pg_item)))
+END;
+CREATE MACRO "-"($j document, $key text) RETURNS jsonb AS _pg_json_without($j, if($key IS NULL, NULL, [$key]));
+CREATE MACRO "-"($j document, $keys texts) RETURNS jsonb AS _pg_json_without($j, $keys);
+CREATE MACRO "-"($j document, $index integer) RETURNS jsonb AS json_remove($j, '$[' || $index || ']');
+CREATE MACRO "#-"($j document, $path texts) RETURNS jsonb AS json_remove($j, _pg_json_pointer($path));
+CREATE MACRO
+    jsonb_set($j document, $path texts, $value document), jsonb_set($j document, $path texts, $value),
+    jsonb_set($j, $path, $value)
+RETURNS jsonb AS CASE
+    WHEN $value IS NULL THEN NULL
+    -- DuckDB would create the missing steps of the path.
+    WHEN json_type($j, _pg_json_pointer($path[:-2])) IN ('OBJECT', 'ARRAY')
+    THEN json_set($j, _pg_json_pointer($path), $value::JSON)
+    WHEN $path IS NOT NULL THEN $j
+END;
+CREATE MACRO jsonb_strip_nulls($j) RETURNS jsonb AS json_strip_nulls($j);
+
+-- Text
+
+-- No line break is within a string, so those of `json_pretty` show where blanks belong.
+CREATE MACRO _pg_jsonb_text($j) AS regexp_replace(replace(json_pretty($j), ',' || chr(10), ', ' || chr(10)), '\n *', '', 'g');
+CREATE MACRO _pg_jsonb_unquoted($j)
+AS if(json_type($j) IN ('ARRAY', 'OBJECT'), _pg_jsonb_text($j), json_extract_string($j, '$'));
+CREATE MACRO "::text"($j jsonb) AS _pg_jsonb_text($j);

@@ -1,0 +1,127 @@
+//! Applies the macros for operators, which depend on the kinds of their operands.
+
+use std::ops::Range;
+
+use super::{Place, Rewriter};
+use crate::dialect::kind::Kind;
+use crate::dialect::macros::Macro;
+use crate::dialect::operation::Chain;
+use crate::dialect::term::{self, Form, Term};
+use crate::error::Result;
+
+const ORDER: &str = "order by";
+const AFTER_SORT_KEY: &[&str] = &[",", "asc", "desc", "nulls", "limit", "offset", "fetch"];
+
+/// Terms that are replaced as a whole.
+pub(super) struct Operation {
+    pub terms: Range<usize>,
+    operands: Vec<Range<usize>>,
+    rule: Rule,
+}
+
+enum Rule {
+    Macro(&'static Macro),
+    /// DuckDB takes a NULL in a row for a value.
+    CompareRows(&'static str),
+}
+
+/// A part of a chain, with the outermost operations in it.
+struct Part {
+    terms: Range<usize>,
+    kind: Kind,
+    found: Vec<Operation>,
+}
+
+impl Rewriter<'_, '_> {
+    /// The outermost operations among the terms, from the last to the first.
+    pub(super) fn operations(&self, terms: &[Term<'_>]) -> Vec<Operation> {
+        let (mut found, mut at, mut clause) = (Vec::new(), 0, "");
+        while let Some(term) = terms.get(at).filter(|_| self.arguments.is_none()) {
+            if let Form::Keyword(word @ ("set" | "order" | "where" | "returning" | "select" | "limit")) = term.form {
+                clause = word;
+            }
+            let begins_item = terms.get(at.wrapping_sub(1)).is_some_and(|before| before.is(&["set", "by", ","]));
+            let Some(chain) = Chain::at(terms, at).filter(|_| !(clause == "set" && begins_item)) else {
+                at += 1;
+                continue;
+            };
+            at = chain.terms.end;
+            let is_sort_key =
+                clause == "order" && begins_item && terms.get(at).is_none_or(|next| next.is(AFTER_SORT_KEY));
+            if chain.operators.is_empty() && !is_sort_key {
+                continue;
+            }
+            let whole = self.fold(terms, &chain);
+            match self.find(ORDER, false, || vec![whole.kind]).filter(|_| is_sort_key) {
+                Some(key) => found.push(Operation {
+                    terms: chain.terms.clone(),
+                    operands: vec![chain.terms],
+                    rule: Rule::Macro(key),
+                }),
+                None => found.extend(whole.found),
+            }
+        }
+        found.reverse();
+        found
+    }
+
+    fn fold(&self, terms: &[Term<'_>], chain: &Chain) -> Part {
+        let scope = &self.state.scope;
+        let operand = |range: Range<usize>| Part {
+            kind: scope.kind_of_term(&terms[range.end - 1]),
+            terms: range,
+            found: Vec::new(),
+        };
+        chain.fold(operand, |mut left, operator, right| {
+            let (kinds, whole) = (vec![left.kind, right.kind], left.terms.start..right.terms.end);
+            let width = |part: &Part| fields(&terms[part.terms.clone()]).len();
+            let compares_rows =
+                operator.strength == 1 && kinds == ["row", "row"] && width(&left) == width(&right) && width(&left) > 1;
+            let rule = match compares_rows {
+                true => Some(Rule::CompareRows(operator.name)),
+                false => self.find(operator.name, false, || kinds.clone()).map(Rule::Macro),
+            };
+            match rule {
+                Some(rule) => {
+                    left.found = vec![Operation { terms: whole.clone(), operands: vec![left.terms, right.terms], rule }]
+                }
+                None => left.found.extend(right.found),
+            }
+            Part { terms: whole, kind: scope.result(operator.name, kinds), found: left.found }
+        })
+    }
+
+    pub(super) fn operation(&mut self, terms: &[Term<'_>], operation: Operation) -> Result<()> {
+        let operands: Vec<_> = operation.operands.into_iter().map(|range| &terms[range]).collect();
+        let text = match operation.rule {
+            Rule::Macro(function) => self.apply(function, &operands, &[])?,
+            Rule::CompareRows(operator) => self.compare_rows(operator, fields(operands[0]), fields(operands[1]))?,
+        };
+        self.replace(term::span(&terms[operation.terms]), text)
+    }
+
+    fn compare_rows(&mut self, operator: &str, left: Vec<&[Term<'_>]>, right: Vec<&[Term<'_>]>) -> Result<String> {
+        let (mut sql, last) = (String::new(), left.len() - 1);
+        for (place, (left, right)) in left.into_iter().zip(right).enumerate() {
+            let (left, right) = (self.value(left, Place::Compared)?, self.value(right, Place::Compared)?);
+            sql += &match operator {
+                _ if place == last => format!("({left} {operator} {right}"),
+                "=" => format!("({left} = {right} AND "),
+                "<>" | "!=" => format!("({left} <> {right} OR "),
+                _ => {
+                    let strict = operator.trim_end_matches('=');
+                    format!("({left} {strict} {right} OR {left} = {right} AND ")
+                }
+            };
+        }
+        Ok(sql + &")".repeat(last + 1))
+    }
+}
+
+/// Those of `(a, b)` or `ROW(a, b)`. Empty for anything else.
+fn fields<'t, 'a>(row: &'t [Term<'a>]) -> Vec<&'t [Term<'a>]> {
+    let is_constructor =
+        |it: &&Term<'_>| it.text.starts_with('(') || matches!(&it.form, Form::Call(call) if call.name.is(&["row"]));
+    let inner = term::single(row).filter(is_constructor).and_then(Term::inner);
+    inner.filter(|inner| !term::is_query(inner)).map(term::items).unwrap_or_default()
+}
