@@ -1,11 +1,11 @@
-"""dbt builds a view, a table and an incremental model, and again after their source has changed."""
+"""dbt builds a project, and again after its source has changed. It also passes its own tests for adapters."""
 
 import shutil
 from pathlib import Path
 
 import pytest
 
-from program_clients import output, run_psql
+from program_clients import PROGRAMS, output, run_psql
 from scenario import HERE, TOOLS, Server
 
 
@@ -25,3 +25,13 @@ def test_dbt_runs_twice(server: Server, tmp_path: Path) -> None:
     assert run() == ["3|85.00", "1|10.00", "3|60.00", "4|5.00"]
     relations = run_psql(server, "\\dtv shop.*").split()
     assert relations == ["shop|history|table|tester", "shop|paid|view|tester", "shop|total|table|tester"]
+
+
+@pytest.mark.full
+def test_adapter_suite(either, reference, run, tmp_path):
+    # The suite expects this user to own its tables.
+    run_psql(reference, f"DROP ROLE IF EXISTS root; CREATE USER root SUPERUSER PASSWORD '{reference.token}'")
+    options = "" if either == reference else "-c postgres_semantics=on"
+    suite = shutil.copy(PROGRAMS / "dbt_suite.py", tmp_path)
+    report = run(TOOLS / "dbt/bin/pytest", "--quiet", "--tb=short", suite, PGUSER="root", PGOPTIONS=options)
+    assert "\n40 passed" in report

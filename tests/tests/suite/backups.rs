@@ -26,6 +26,8 @@ const SCRIPT: &str = "
         ticket BIGINT DEFAULT nextval('tickets'), twice INTEGER GENERATED ALWAYS AS (price * 2), code VARCHAR);
     INSERT INTO shop.orders (price, code) SELECT range, range FROM range(500);
     ALTER TABLE shop.orders DROP COLUMN gone;
+    ALTER TABLE shop.orders ADD UNIQUE (ticket), ADD CONSTRAINT late CHECK (ticket >= 100);
+    CREATE INDEX ON shop.orders (ticket DESC);
     ALTER TABLE shop.orders RENAME COLUMN price TO cents;
     ALTER TABLE shop.orders ALTER code TYPE BIGINT USING code::BIGINT + 1;
     ALTER TABLE shop.orders ADD COLUMN note VARCHAR DEFAULT 'old';

@@ -4,6 +4,7 @@ mod cancel;
 mod ddl;
 mod idle;
 mod isolation;
+mod locks;
 mod messages;
 mod transactions;
 

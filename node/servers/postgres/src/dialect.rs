@@ -5,6 +5,7 @@
 
 mod edits;
 mod effect;
+mod inverse;
 mod kind;
 mod literal;
 mod macros;
@@ -19,6 +20,7 @@ mod translation;
 mod type_name;
 
 pub(crate) use effect::Effect;
+pub(crate) use inverse::untranslate;
 pub(crate) use rewrite::translate;
 pub(crate) use scope::Context;
 pub(crate) use translation::{Literals, Translation, has_word};

@@ -11,7 +11,7 @@ const REFUSED: &[(&str, &str)] = &[
     ("BEGIN START COMMIT ROLLBACK ABORT END", "every statement is a transaction of its own"),
     ("INSTALL LOAD", "extensions are chosen when Raftduck is built"),
     ("CALL", "query tables with SELECT"),
-    ("CHECKPOINT FORCE VACUUM ANALYZE", "the workers do it"),
+    ("CHECKPOINT FORCE", "the workers do it"),
     ("REINDEX", "there are no indexes"),
     ("PREPARE EXECUTE DEALLOCATE", "send params with the statement"),
     ("SHOW", "use SHOW TABLES, or DESCRIBE for one table"),

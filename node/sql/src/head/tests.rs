@@ -23,13 +23,15 @@ fn shown(sql: &str) -> String {
             format!("create {name}")
         }
         Ok(ParsedStatement::Catalog(statement)) => statement.tag().to_owned(),
-        Ok(ParsedStatement::AlterTable(AlterTable {
-            table,
-            action: AlterAction::Add { definition, if_not_exists },
-            ..
-        })) => {
-            format!("add [{table}] {if_not_exists} [{definition}]")
-        }
+        Ok(ParsedStatement::AlterTable(AlterTable { table, alterations, .. })) => match alterations.as_slice() {
+            [Alteration::Column(_, AlterAction::Add { definition, if_not_exists })] => {
+                format!("add [{table}] {if_not_exists} [{definition}]")
+            }
+            [Alteration::Column(column, action)] => format!("alter [{column}] {action:?}"),
+            all => format!("{} alterations", all.len()),
+        },
+        Ok(ParsedStatement::Truncate { tables, .. }) => format!("truncate {} tables", tables.len()),
+        Ok(ParsedStatement::WithWrites(with)) => format!("with {} writes", with.shapes.len()),
         Ok(ParsedStatement::CreateTableAs(create)) => {
             let CreateTable { sql, name, existing, placement, .. } = create;
             let if_not_exists = existing == Existing::Keep;
@@ -48,7 +50,6 @@ fn shown(sql: &str) -> String {
             let (others, filter) = (others.as_ref().map(of), filter.as_ref().map(of));
             format!("{with}change [{table}] {alias} [{}] {others:?} {set:?} {filter:?}", of(&target))
         }
-        Ok(ParsedStatement::AlterTable(AlterTable { column, action, .. })) => format!("alter [{column}] {action:?}"),
         Ok(ParsedStatement::AlterOptions { changes, .. }) => format!("options {changes:?}"),
         Ok(ParsedStatement::CreateMaterializedView(view)) => {
             format!("{:?} {} {} [{}]", view.refresh, view.keeps_history, view.with_data, view.sql)
@@ -228,7 +229,6 @@ fn unsupported_statements_are_refused_by_name() {
         ("PRAGMA version", "refused PRAGMA"),
         ("SET threads = 1", "refused SET"),
         ("CHECKPOINT", "refused CHECKPOINT"),
-        ("VACUUM", "refused VACUUM"),
         ("BEGIN", "refused BEGIN"),
         ("CALL pragma_version()", "refused CALL"),
         ("INSTALL httpfs", "refused INSTALL"),

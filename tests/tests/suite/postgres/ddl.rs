@@ -17,7 +17,7 @@ const TABLES: &str = "SELECT table_name FROM information_schema.tables WHERE tab
 const ROWS: &str = "SELECT * FROM t ORDER BY 1";
 
 /// Two clients of different gateways.
-async fn start(workers: u16) -> Result<(Cluster, Client, Client)> {
+pub(super) async fn start(workers: u16) -> Result<(Cluster, Client, Client)> {
     let cluster = Cluster::start_with(ClusterConfig { workers, controls: 2, ..ClusterConfig::default() }).await?;
     let (other, own) = (connect(&cluster).await?, log_in(&cluster.postgres_address(1), TOKEN).await?);
     own.batch_execute("CREATE TABLE t (id INTEGER PRIMARY KEY, a VARCHAR NOT NULL, b DOUBLE)").await?;

@@ -2,7 +2,9 @@
 
 use raftduck_model::catalog::{Catalog, DATABASE, DatabaseName, Definition, Object, QualifiedName, SchemaName, View};
 use raftduck_model::ident::quote;
+use raftduck_model::table::{Constraint, ConstraintKind};
 use raftduck_model::{ColumnType, Table};
+use raftduck_sql::constraints::Printer;
 use raftduck_sql::expression::with_current_names;
 use raftduck_sql::token::{Token, tokens};
 use serde_json::{Map, Value, json};
@@ -89,7 +91,9 @@ impl<'a> Lister<'a> {
             "table_type": if table.schema.is_temporary() { "LOCAL TEMPORARY" } else { "BASE TABLE" },
             "is_insertable_into": self.flag(!table.schema.is_system(), ["NO", "YES"]),
             "comment": table.comment, "table_comment": table.comment, "column_count": table.columns.len(),
-            "has_primary_key": !table.primary_key.is_empty(), "check_constraint_count": table.checks.len(), "index_count": 0,
+            "has_primary_key": !table.primary_key.is_empty(),
+            "check_constraint_count": table.checks.len() + table.constraints.iter().filter_map(Constraint::check).count(),
+            "index_count": 0,
             "sql": (!self.is_standard).then(|| raftduck_sql::dump::table(table, self.catalog).trim_end().to_owned()),
         });
         with(self.of_table(table), fields)
@@ -166,6 +170,23 @@ impl<'a> Lister<'a> {
                 "NOT NULL".to_owned(),
                 None,
             );
+        }
+        for constraint in &table.constraints {
+            let (printer, positions) = (Printer::new(constraint, table), constraint.positions(table));
+            let kind = match constraint.kind {
+                ConstraintKind::Unique => "UNIQUE",
+                ConstraintKind::Check(_) => "CHECK",
+                ConstraintKind::ForeignKey(_) => "FOREIGN KEY",
+                ConstraintKind::PrimaryKey | ConstraintKind::Index(_) => continue,
+            };
+            let mark = if constraint.is_enforced() { "" } else { " NOT ENFORCED" };
+            let fields = json!({
+                "constraint_index": rows.len(), "constraint_type": kind, "constraint_name": constraint.name,
+                "constraint_text": printer.definition(|key| key.table.sql()).map(|text| text + mark),
+                "constraint_column_names": column_names(table, &positions), "constraint_column_indexes": positions,
+                "expression": printer.condition(),
+            });
+            rows.push(with(self.of_table(table), fields));
         }
         rows
     }

@@ -95,6 +95,11 @@ pub fn to_duckdb(ty: &Type) -> Option<String> {
 
 /// The type of an array's elements, or `None` if `ty` is no array.
 pub fn element(ty: &Type) -> Option<&'static Type> {
+    let ty = match *ty {
+        Type::INT2_VECTOR => &Type::INT2_ARRAY,
+        Type::OID_VECTOR => &Type::OID_ARRAY,
+        _ => ty,
+    };
     TYPES.iter().find(|(_, array, _)| array == ty).map(|(element, ..)| element)
 }
 

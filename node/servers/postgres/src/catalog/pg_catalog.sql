@@ -158,9 +158,14 @@ CREATE VIEW pg_matviews (
 ) FROM _pg_relations WHERE kind = 'm';
 
 CREATE VIEW pg_depend OID 2608 (
-    classid oid = 1259, objid oid = id, objsubid int4, refclassid oid = 1259, refobjid oid = target,
+    classid oid = class, objid oid = id, objsubid int4, refclassid oid = 1259, refobjid oid = target,
     refobjsubid int4 = number, deptype char = kind
-) FROM _pg_dependencies;
+) FROM (
+    SELECT 1259 AS class, id, target, number, kind FROM _pg_dependencies
+    UNION ALL
+    SELECT 2604, d.oid, r.id, 0, 'n' FROM pg_attrdef d JOIN _pg_relations r
+    ON regexp_extract(adbin, 'nextval\(''(.*?)''::', 1) = regclass AND kind = 'S'
+);
 
 CREATE VIEW pg_sequences (
     schemaname name = schema_name, sequencename name = name, sequenceowner name = $user, data_type text = 'bigint',

@@ -18,7 +18,8 @@ use super::builtin::{self, RESERVED_WORDS, TYPE_ALIASES, TYPES, quote};
 use super::views::{self, INFORMATION_SCHEMA, PG_CATALOG};
 
 /// `main` has the oid of PostgreSQL's `public`.
-const FIXED_SCHEMAS: [(u32, &str); 3] = [(11, PG_CATALOG), (2200, "main"), (13_000, INFORMATION_SCHEMA)];
+const FIXED_SCHEMAS: [(u32, &str); 3] = [(11, PG_CATALOG), (MAIN_OID, "main"), (13_000, INFORMATION_SCHEMA)];
+const MAIN_OID: u32 = 2200;
 const FIRST_FUNCTION_OID: u32 = 8000;
 const FIRST_USER_OID: u32 = 16_384;
 /// Constraints and the overloads of macros have no ids. They are counted from these oids on.
@@ -82,8 +83,8 @@ impl Snapshot<'_> {
     /// The schemas of the path that exist. `main` is always searched.
     fn search_path(&self) -> Vec<SchemaName> {
         let listed = self.path.schemas.iter().map(|schema| self.catalog.resolve_schema(schema, self.path));
-        let mut schemas: Vec<_> = listed.filter(|schema| self.catalog.has_schema(schema)).collect();
-        if !schemas.contains(&SchemaName::MAIN) {
+        let mut schemas: Vec<_> = listed.filter(|schema| self.has_path && self.catalog.has_schema(schema)).collect();
+        if self.has_path && !schemas.contains(&SchemaName::MAIN) {
             schemas.push(SchemaName::MAIN);
         }
         schemas
@@ -201,6 +202,13 @@ impl Snapshot<'_> {
                 rows.push(json!({"id": id, "class": class, "number": number, "comment": comment}));
             }
         };
+        // pg_dump would restore any other comment.
+        add(
+            MAIN_OID.into(),
+            "pg_namespace",
+            0,
+            Some("standard public schema").filter(|_| self.shown("main") != "main"),
+        );
         for schema in self.catalog.schemas.iter().filter(|schema| self.path.shows(&schema.name)) {
             add(oid(schema.id.0, Part::Object).into(), "pg_namespace", 0, schema.comment.as_deref());
         }

@@ -52,14 +52,23 @@ CREATE MACRO _pg_months($x) AS 12 * year($x) + month($x);
 CREATE MACRO _pg_micros($x) AS 3600000000 * hour($x) + 60000000 * minute($x) + microsecond($x);
 CREATE MACRO sum($x interval) AS to_months((sum(_pg_months($x)) $clauses)::INTEGER)
     + to_days((sum(day($x)) $clauses)::INTEGER) + to_microseconds((sum(_pg_micros($x)) $clauses)::BIGINT);
+CREATE MACRO "-"($a time, $b time) AS to_microseconds(date_diff('microsecond', $b, $a));
+CREATE MACRO "+"($day date, $other quoted), "-"($day date, $other quoted);
+CREATE MACRO "+"($day date, $days integer), "-"($day date, $days integer) AS $day $op $days::INTEGER;
+CREATE MACRO "truncate century"($x moment) RETURNS first AS date_trunc('century', $x - to_years(1)) + to_years(1);
+CREATE MACRO "truncate millennium"($x moment) RETURNS first AS date_trunc('millennium', $x - to_years(1)) + to_years(1);
+-- DuckDB's own compare the days of intervals before their hours.
+CREATE MACRO least($a interval, $rest) AS list_min([$a, $rest]);
+CREATE MACRO greatest($a interval, $rest) AS list_max([$a, $rest]);
 CREATE MACRO clock_timestamp() RETURNS timestamptz AS now();
 
 -- Arrays
 
 CREATE MACRO array_length($array, $dimension) AS nullif(array_length($array, $dimension), 0);
 CREATE MACRO cardinality($array array) RETURNS int AS len($array);
-CREATE MACRO "||"($a array, $b array), array_cat($a, $b) AS coalesce($a || $b, $a, $b);
+CREATE MACRO "||"($a texts, $b texts), "||"($a array, $b array), array_cat($a, $b) AS coalesce($a || $b, $a, $b);
 CREATE MACRO "||"($array array, $item exact), "||"($array texts, $item text) AS list_append($array, $item);
-CREATE MACRO "@>"($a array, $b array) AS if($a IS NULL, NULL, list_has_all($a, $b) AND list_count($b) = len($b));
-CREATE MACRO "<@"($a array, $b array) AS if($b IS NULL, NULL, list_has_all($b, $a) AND list_count($a) = len($a));
-CREATE MACRO unnest($a, $b) AS TABLE (SELECT unnest($a) AS unnest, unnest($b));
+CREATE MACRO "@>"($a texts, $b texts), "@>"($a array, $b array)
+AS if($a IS NULL, NULL, list_has_all($a, $b) AND list_count($b) = len($b));
+CREATE MACRO "<@"($a texts, $b texts), "<@"($a array, $b array)
+AS if($b IS NULL, NULL, list_has_all($b, $a) AND list_count($a) = len($a));

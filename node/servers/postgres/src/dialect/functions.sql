@@ -39,7 +39,8 @@ CREATE MACRO btrim($text, $characters) AS trim($text, $characters);
 CREATE MACRO initcap($text) AS array_to_string(
     list_transform(regexp_extract_all($text, '[\pL\pN]+|[^\pL\pN]+'), lambda word: upper(word[1]) || lower(word[2:])), ''
 );
-CREATE MACRO quote_literal($text) AS chr(39) || replace($text::VARCHAR, chr(39), chr(39) || chr(39)) || chr(39);
+CREATE MACRO quote_literal($text)
+AS if(contains($text::VARCHAR, '\'), 'E''', '''') || regexp_replace($text::VARCHAR, '[''\\]', '\0\0', 'g') || '''';
 CREATE MACRO quote_nullable($text) AS coalesce(quote_literal($text), 'NULL');
 CREATE MACRO parse_ident($name) AS list_transform(
     regexp_extract_all($name, '("[^"]*")+|[^."\s]+'),

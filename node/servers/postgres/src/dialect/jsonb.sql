@@ -33,6 +33,13 @@ CREATE MACRO "<@"($a document, $b document) AS _pg_json_contains($b, $a);
 -- Keys and items
 
 -- DuckDB's arrows bind less tightly.
+CREATE MACRO "->"($j jsonb, $key quoted) AS json_extract($j, $key);
+CREATE MACRO "->>"($j jsonb, $key quoted) AS _pg_jsonb_unquoted(json_extract($j, $key));
+-- A scalar is like an array of itself.
+CREATE MACRO _pg_jsonb_item($j, $index)
+AS json_extract(if(json_type($j) IN ('ARRAY', 'OBJECT'), $j::VARCHAR, '[' || $j || ']'), $index);
+CREATE MACRO "->"($j jsonb, $index integer) AS _pg_jsonb_item($j, $index);
+CREATE MACRO "->>"($j jsonb, $index integer) AS _pg_jsonb_unquoted(_pg_jsonb_item($j, $index));
 CREATE MACRO "->"($j document, $key) AS json_extract($j, $key);
 CREATE MACRO "[]"($j jsonb, $key) RETURNS jsonb AS json_extract($j, $key);
 CREATE MACRO "->>"($j jsonb, $key) AS _pg_jsonb_unquoted(json_extract($j, $key));
@@ -40,11 +47,12 @@ CREATE MACRO "->>"($j document, $key) AS json_extract_string($j, $key);
 CREATE MACRO "#>"($j document, $path texts) AS json_extract($j, _pg_json_pointer($path));
 CREATE MACRO "#>>"($j jsonb, $path texts) AS _pg_jsonb_unquoted(json_extract($j, _pg_json_pointer($path)));
 
-CREATE MACRO _pg_json_items($j) AS json_extract(if(json_type($j) = 'ARRAY', $j::VARCHAR, '[' || $j || ']'), '$[*]');
+CREATE MACRO _pg_json_items($j)
+AS json_extract(if(json_type($j) = 'ARRAY', $j::VARCHAR, '[' || $j || ']'), '$[*]')::JSON[];
 -- The keys of an object, or the items of an array, each as JSON.
 CREATE MACRO _pg_json_names($j) AS _pg_json_items(if(json_type($j) = 'OBJECT', to_json(json_keys($j)), $j));
 CREATE MACRO "?"($j, $key) RETURNS bool AS list_contains(_pg_json_names($j), to_json($key::VARCHAR));
-CREATE MACRO _pg_json_texts($keys) AS json_extract(to_json(list_distinct($keys)), '$[*]');
+CREATE MACRO _pg_json_texts($keys) AS json_extract(to_json(list_distinct($keys)), '$[*]')::JSON[];
 CREATE MACRO "?|"($j document, $keys texts), "?|"($j, $keys) RETURNS bool
 AS list_has_any(_pg_json_names($j), _pg_json_texts($keys));
 CREATE MACRO "?&"($j document, $keys texts), "?&"($j, $keys) RETURNS bool

@@ -67,7 +67,8 @@ impl Macro {
         let typed =
             || self.parameters.iter().zip(arguments).filter_map(|((_, wanted), given)| Some(((*wanted)?, *given)));
         // A constant in quotes takes any type, but only from another argument.
-        let is_anchored = typed().any(|(wanted, given)| kind::is(given, wanted) && !kind::is(given, "text"));
+        let is_anchored = typed()
+            .any(|(wanted, given)| kind::is(given, wanted) && !kind::is(given, "text") && !kind::is(given, "exact"));
         (arguments.len() == count || has_rest && arguments.len() + 1 >= count)
             && typed().all(|(wanted, given)| kind::is(given, wanted) || given == kind::QUOTED && is_anchored)
     }

@@ -10,7 +10,7 @@ CREATE MACRO "+", "-", "*", "%", "&", "|", coalesce, greatest, least, nullif, mo
 CREATE MACRO "at time zone"($a timestamptz, $b), make_timestamp RETURNS timestamp;
 CREATE MACRO "at time zone"($a timestamp, $b), now, current_timestamp, to_timestamp RETURNS timestamptz;
 CREATE MACRO current_date, make_date, to_date RETURNS date;
-CREATE MACRO date_trunc, date_bin RETURNS common;
+CREATE MACRO date_trunc, "truncate century", "truncate millennium", date_bin RETURNS common;
 
 CREATE MACRO "||"($a array, $b), array_append, array_cat, array_remove, array_replace, trim_array RETURNS first;
 CREATE MACRO string_to_array, regexp_split_to_array RETURNS texts;

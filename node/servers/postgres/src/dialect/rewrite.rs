@@ -196,6 +196,14 @@ impl Rewriter<'_, '_> {
                 {
                     self.descending(term, after.first())?;
                 }
+                Form::Call(ref call)
+                    if place == Place::Table
+                        && call.name.last_part() == "unnest"
+                        && call.is_plain()
+                        && term::items(&call.arguments).len() > 1 =>
+                {
+                    taken = at + 1 + self.zip(term, call, after)?
+                }
                 Form::Keyword(_) | Form::Symbol(_) => taken = at + 1 + self.operator(term, before, after)?,
                 _ => {
                     let is_compared = place == Place::Value && operators::is_compared(before.last(), after);
@@ -230,7 +238,7 @@ impl Rewriter<'_, '_> {
     fn operand(&mut self, term: &Term<'_>, place: Place, next: Option<&Term<'_>>) -> Result<()> {
         match self.replacement(term, place, next) {
             Ok(Some(text)) => self.replace(term.span(), text),
-            Ok(None) => Ok(()),
+            Ok(None) => self.keep_scales(term.alternatives()),
             Err(error) if error.offset.is_none() && self.arguments.is_none() => Err(error.at(term.offset)),
             Err(error) => Err(error),
         }

@@ -164,7 +164,7 @@ impl<'a> Scope<'a> {
             }
             Form::Cast(cast) => kind::of_type(&cast.to.with_element(&cast.to.name)),
             Form::Call(call) => self.kind_of_call(call),
-            Form::Group(terms) => self.kind_of_group(term.text, terms),
+            Form::Group(terms) => self.kind_of_group(term, terms),
             Form::Suffixed(pair) => match pair.as_ref() {
                 [array, items] if array.is(&["array"]) => self.kind_of_term(items),
                 [list, index] if index.inner().is_some_and(|it| it.iter().any(|it| it.is(&[":"]))) => {
@@ -181,17 +181,12 @@ impl<'a> Scope<'a> {
         self.result(&name, arguments.into_iter().map(|argument| self.kind(argument)).collect())
     }
 
-    fn kind_of_group(&self, text: &str, terms: &[Term<'_>]) -> Kind {
+    fn kind_of_group(&self, group: &Term<'_>, terms: &[Term<'_>]) -> Kind {
         let items = term::items(terms);
-        match text.as_bytes().first().map(u8::to_ascii_lowercase) {
+        match group.text.as_bytes().first().map(u8::to_ascii_lowercase) {
             Some(b'[') => kind::array_of(kind::common(items.into_iter().map(|item| self.kind(item)))),
             Some(b'i') => "interval",
-            Some(b'c') => {
-                let branches = terms
-                    .split(|term| term.is(&["when"]))
-                    .flat_map(|it| it.split(|it| it.is(&["then", "else"])).skip(1));
-                kind::common(branches.map(|branch| self.kind(branch)))
-            }
+            Some(b'c') => kind::common(group.alternatives().into_iter().map(|value| self.kind(value))),
             Some(b'(') if term::is_query(terms) => {
                 let first = term::select_list(terms).into_iter().next().and_then(|range| terms.get(range));
                 first.map_or(UNKNOWN, |item| self.kind_of_item(item))

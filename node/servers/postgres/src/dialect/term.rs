@@ -77,6 +77,11 @@ pub(super) struct Cast<'a> {
 }
 
 impl<'a> Call<'a> {
+    /// Whether its arguments have no names and no modifiers.
+    pub(super) fn is_plain(&self) -> bool {
+        !self.arguments.iter().any(|term| term.is(&["distinct", "order", ":", "=>"]))
+    }
+
     /// The name by which macros know it, and its arguments. The field of `extract` and its kin is a part of that name.
     pub(super) fn signature(&self) -> (String, Vec<&[Term<'a>]>) {
         let name = self.name.last_part();
@@ -84,6 +89,11 @@ impl<'a> Call<'a> {
             ("extract" | "date_part", [field, separator, value @ ..]) if separator.is(&["from", ","]) => {
                 let field = field.text.trim_matches('\'').trim_end_matches(['s', 'S']).to_ascii_lowercase();
                 (format!("extract {field}"), vec![value])
+            }
+            ("date_trunc", [unit, _, value @ ..])
+                if ["'century'", "'millennium'"].contains(&&*unit.text.to_ascii_lowercase()) =>
+            {
+                (format!("truncate {}", unit.text.trim_matches('\'').to_ascii_lowercase()), items(value))
             }
             ("substring" | "overlay", all) if all.iter().any(|term| term.is(&["from"])) => {
                 let is_in_order = all.iter().skip_while(|term| !term.is(&["for"])).all(|term| !term.is(&["from"]));
@@ -104,6 +114,18 @@ impl<'a> Term<'a> {
     pub(super) fn is(&self, texts: &[&str]) -> bool {
         let own = if let Form::Symbol(symbol) = self.form { symbol } else { self.text };
         texts.iter().any(|text| own.eq_ignore_ascii_case(text))
+    }
+
+    /// The values of which a CASE, or a call such as `coalesce`, returns one. Empty for other terms.
+    pub(super) fn alternatives(&self) -> Vec<&[Self]> {
+        match &self.form {
+            Form::Call(call) if call.name.is(&["coalesce", "greatest", "least"]) => items(&call.arguments),
+            Form::Group(terms) if self.text.starts_with(['c', 'C']) => {
+                let clauses = terms.split(|term| term.is(&["when"]));
+                clauses.flat_map(|clause| clause.split(|term| term.is(&["then", "else"])).skip(1)).collect()
+            }
+            _ => Vec::new(),
+        }
     }
 
     pub(super) fn is_operand(&self) -> bool {

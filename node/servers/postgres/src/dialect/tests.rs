@@ -4,10 +4,15 @@ use std::collections::BTreeMap;
 
 use raftduck_model::catalog::{Catalog, SearchPath};
 
-use super::{Literals, macros, translate};
+use super::{Context, Literals, Translation, macros};
 use crate::catalog::snapshot::Snapshot;
 use crate::catalog::views::{INTERNAL, VIEWS};
 use crate::error::Error;
+
+fn translate(text: &str, literals: Literals<'_>) -> Result<Translation, Error> {
+    let context = Context { catalog: &Catalog::default(), path: &SearchPath::default(), has_semantics: false };
+    super::translate(text, literals, context)
+}
 
 fn sql(text: &str) -> String {
     translate(text, Literals::Probe).unwrap().sql
@@ -55,9 +60,13 @@ fn errors_point_into_the_original() {
 
 #[test]
 fn growth_and_nesting_are_bounded() {
-    for tail in
-        ["::numeric".repeat(30), "::int".repeat(10_000), "+(".repeat(10_000), format!("::bytea{}", "[]".repeat(10_000))]
-    {
+    for tail in [
+        "::numeric".repeat(30),
+        "::int".repeat(10_000),
+        "+(".repeat(10_000),
+        format!("::jsonb{}", " -> 1".repeat(1_000)),
+        format!("::bytea{}", "[]".repeat(10_000)),
+    ] {
         assert_eq!(sqlstate(&format!("SELECT a{tail}")), Some("54000"));
     }
     assert_eq!(sqlstate(&format!("SELECT {}a{}", "btrim(".repeat(98), ")".repeat(98))), None);
@@ -77,12 +86,19 @@ fn any_part_of_a_statement_is_translated_or_refused_at_a_place_within_it() {
 
 #[test]
 fn every_definition_expands_and_has_its_inputs() {
-    let calls = macros::definitions().flat_map(Result::unwrap).map(|function| {
+    let untyped = macros::definitions().flat_map(Result::unwrap).filter(|it| it.level == macros::Level::Everywhere);
+    let calls = untyped.map(|function| {
         let clause = if function.is_table { "FROM" } else { "SELECT" };
         format!("{clause} {}({})", function.name, vec!["a"; function.parameters.len()].join(", "))
     });
     let views = VIEWS.iter().filter(|view| view.schema != INTERNAL);
-    let snapshot = Snapshot { catalog: &Catalog::default(), path: &SearchPath::default(), may_write: &|_| true };
+    let snapshot = Snapshot {
+        catalog: &Catalog::default(),
+        path: &SearchPath::default(),
+        may_write: &|_| true,
+        has_path: true,
+        prefers_public: false,
+    };
     for text in calls.chain(views.map(|view| format!("FROM {}.{}", view.schema, view.name))) {
         let translation = translate(&text, Literals::Probe).unwrap();
         assert_ne!(translation.sql, text);

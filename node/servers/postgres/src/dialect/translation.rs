@@ -42,8 +42,8 @@ pub(crate) struct Translation {
     pub has_oids: bool,
     /// PostgreSQL's name of each result column, where it is not DuckDB's.
     pub(super) names: Vec<Option<String>>,
-    /// The names under which the statement selects `"char"` columns of the catalog.
-    pub(super) char_names: BTreeSet<String>,
+    /// The names under which the statement selects columns of the catalog whose types DuckDB lacks.
+    pub(super) catalog_types: BTreeMap<String, Type>,
     /// Whether each item of the result is `jsonb`, where that is known, and the names of the statement's `jsonb` columns.
     pub(super) are_jsonb: Vec<Option<bool>>,
     pub(super) jsonb_names: BTreeSet<String>,
@@ -83,8 +83,11 @@ impl Translation {
             };
             match (self.effects.get(at).copied().flatten(), &column.ty) {
                 (Some(effect), _) => Column { ty: effect.result(), ..column },
-                (_, &Type::TEXT) if self.has_oids && self.char_names.contains(name) => {
-                    Column { ty: Type::CHAR, ..column }
+                (_, &(Type::TEXT | Type::INT2_ARRAY | Type::OID_ARRAY))
+                    if let Some(ty) =
+                        self.catalog_types.get(name).filter(|ty| (**ty == Type::CHAR) == (column.ty == Type::TEXT)) =>
+                {
+                    Column { ty: ty.clone(), ..column }
                 }
                 (_, &Type::JSON) if is_jsonb() => Column { ty: Type::JSONB, ..column },
                 _ => column,

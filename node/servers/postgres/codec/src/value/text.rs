@@ -26,6 +26,12 @@ pub(crate) fn encode(value: &Value<'_>, ty: &Type, zone: &TimeZone, out: &mut By
         Value::Text(ref text) if *ty == Type::JSONB => {
             out.put_slice(jsonb::canonical(text).as_deref().unwrap_or(text).as_bytes())
         }
+        Value::List(ref items) if matches!(*ty, Type::INT2_VECTOR | Type::OID_VECTOR) => {
+            for (place, item) in items.iter().enumerate() {
+                out.put_bytes(b' ', place.min(1));
+                native::cell(item, out);
+            }
+        }
         Value::List(ref items) if !matches!(*ty, Type::JSON | Type::JSONB) => {
             enclosed(*b"{}", items, out, |item, out| {
                 if matches!(item, Value::Null) {

@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 
 use super::{FIRST_CONSTRAINT_OID, Part, Snapshot, oid};
 use crate::catalog::builtin::quote;
+use crate::dialect::untranslate;
 
 /// How many oids each table has for its constraints and their indexes, and after how many tables they repeat.
 const OIDS_PER_TABLE: u32 = 1 << 11;
@@ -48,13 +49,13 @@ impl Snapshot<'_> {
 
     fn constraint_row(&self, table: &Table, Listed { constraint, id, index_id }: &Listed) -> Option<Value> {
         let printer = Printer::quoting(constraint, table, quote);
-        let definition = printer.definition(|key| self.regclass(&key.table))?;
+        let definition = untranslate(&printer.definition(|key| self.regclass(&key.table))?);
         let mut row = json!({
             "id": id, "name": constraint.name, "schema_id": self.schema_oid(&table.schema),
             "schema_name": self.shown(&table.schema), "relation": oid(table.id.0, Part::Table), "table_name": table.name,
             "index_id": index_id.unwrap_or(0), "numbers": Vec::from_iter(constraint.positions(table).iter().map(|at| at + 1)),
             "names": constraints::names(table, &constraint.columns), "definition": definition,
-            "expression": printer.condition(), "options": "",
+            "expression": printer.condition().as_deref().map(untranslate), "options": "",
         });
         row["kind"] = json!(match &constraint.kind {
             ConstraintKind::PrimaryKey => 'p',

@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 use super::constraints::{Listed, key_positions, listed};
 use super::{Part, Snapshot, oid};
 use crate::catalog::views::{INTERNAL, PG_CATALOG, VIEWS};
+use crate::dialect::untranslate;
 
 /// A row of `pg_class`.
 pub(super) struct Relation<'a> {
@@ -132,7 +133,8 @@ impl Snapshot<'_> {
             });
             match attribute.column.zip(relation.table) {
                 Some((Column { generated: Some(sql), .. }, table)) => {
-                    (row["expression"], row["is_generated"]) = (json!(with_current_names(sql, table)), json!(true));
+                    (row["expression"], row["is_generated"]) =
+                        (json!(untranslate(&with_current_names(sql, table))), json!(true));
                 }
                 Some((column, _)) if column.is_identity() && self.catalog.owned_sequence(column).is_some() => {
                     row["identity"] = json!(if column.is_always_default { 'a' } else { 'd' });
@@ -152,7 +154,7 @@ impl Snapshot<'_> {
             let name = self.shortest(&name, self.is_visible(ObjectKind::Sequence, &name));
             (place, format!("nextval('{}'::regclass)", name.replace('\'', "''")))
         });
-        replace(sql, calls)
+        untranslate(&replace(sql, calls))
     }
 
     /// A view's query as PostgreSQL writes it. pg_dump cuts its last character off.

@@ -32,9 +32,9 @@ impl Rewriter<'_, '_> {
             let kinds = || arguments.iter().map(|argument| self.kind(argument)).collect();
             let find = |is_table| self.find(&signature, is_table, kinds);
             // A macro that only corrects a function leaves to DuckDB what it cannot pass on.
-            let is_plain = !call.arguments.iter().any(|term| term.is(&["distinct", "order", ":", "=>"]));
             let fits = |it: &&Macro| {
-                it.level == Level::Everywhere || is_plain && (call.clauses.is_empty() || it.body.contains(CLAUSES))
+                it.level == Level::Everywhere
+                    || call.is_plain() && (call.clauses.is_empty() || it.body.contains(CLAUSES))
             };
             if let Some(function) = find(place == Place::Table).filter(fits) {
                 return self.apply(function, &arguments, &call.clauses).map(Some);
@@ -49,6 +49,18 @@ impl Rewriter<'_, '_> {
         }
         self.sequence(&call.arguments, Place::Value)?;
         self.sequence(&call.clauses, Place::Value).map(|()| None)
+    }
+
+    /// `unnest(a, b)` in FROM, which DuckDB has for one array only. Returns how many further terms it has translated.
+    pub(super) fn zip(&mut self, term: &Term<'_>, call: &Call<'_>, after: &[Term<'_>]) -> Result<usize> {
+        let arrays = term::items(&call.arguments).into_iter().map(|array| self.value(array, Place::Value));
+        let mut arrays = arrays.collect::<Result<Vec<_>>>()?;
+        let ordinality = after.get(1).filter(|word| word.is(&["ordinality"]));
+        arrays.extend(ordinality.map(|_| format!("generate_series(1, greatest(len({})))", arrays.join("), len("))));
+        let alias = ordinality.map_or("", |_| " AS ordinality");
+        let query = format!("(SELECT unnest({}){alias})", arrays.join(") AS unnest, unnest("));
+        self.replace(term.offset..ordinality.unwrap_or(term).span().end, query)?;
+        Ok(ordinality.map_or(0, |_| 2))
     }
 
     pub(super) fn kind(&self, terms: &[Term<'_>]) -> Kind {
@@ -102,6 +114,12 @@ impl Rewriter<'_, '_> {
             Some("document" | "jsonb") => "jsonb",
             Some("texts") => "text[]",
             Some(name @ ("interval" | "int")) => name,
+            Some("array") if let Some(items) = literal::string(argument).and_then(|text| literal::elements(&text)) => {
+                // Arrays of text have definitions of their own.
+                let is_number = |item: &&str| item.parse::<i64>().is_ok();
+                let items = items.iter().map(|item| Some(item.trim_matches('\'')).filter(is_number).unwrap_or(item));
+                return Ok(Some(format!("[{}]", items.collect::<Vec<_>>().join(", "))));
+            }
             _ => return Ok(None),
         };
         let value = literal::string(argument).map(|text| Ok(literal::quote(&text)));

@@ -68,6 +68,25 @@ impl Rewriter<'_, '_> {
         self.expand(&body, &[("$x", value)]).map(Some)
     }
 
+    /// DuckDB rounds decimals for their common type if that would have more than 38 digits, but not for their sum. So
+    /// each that may be so wide gets a zero of the others' types added.
+    pub(super) fn keep_scales(&mut self, mut values: Vec<&[Term<'_>]>) -> Result<()> {
+        const MOST_VALUES: usize = 16;
+        values.retain(|value| self.kind(value) == "numeric");
+        for value in values.iter().filter(|_| values.len() <= MOST_VALUES) {
+            let may_be_wide = match term::single(value).map(|term| (&term.form, term.text)) {
+                Some((Form::Cast(cast), _)) if cast.to.is_unbounded_numeric() => true,
+                Some((Form::Number, text)) if !text.contains(['e', 'E']) => false,
+                _ => self.state.scope.context.has_semantics,
+            };
+            for other in values.iter().filter(|other| may_be_wide && !std::ptr::eq(*other, value)) {
+                let (end, other) = (term::span(value).end, self.value(other, Place::Value)?);
+                self.replace(end..end, format!("+ CASE WHEN false THEN {other} ELSE 0 END"))?;
+            }
+        }
+        Ok(())
+    }
+
     /// Notes the type of a parameter, which the core cannot infer without its cast.
     fn declare(&mut self, value: Option<&Term<'_>>, to: &TypeName) {
         let parameter = value.filter(|term| matches!(term.form, Form::Parameter) && self.arguments.is_none());

@@ -1,6 +1,9 @@
 //! The types of columns in CREATE TABLE and ALTER TABLE.
 
+use std::slice;
+
 use super::Rewriter;
+use crate::dialect::literal;
 use crate::dialect::term::{self, Term};
 use crate::dialect::type_name::TypeName;
 use crate::error::Result;
@@ -41,6 +44,14 @@ impl Rewriter<'_, '_> {
         let text = self.source.get(span.clone()).unwrap_or_default();
         let Some(column) = column.filter(|column| !column.is(&["constraint", "like"])) else { return Ok(()) };
         let Some(kind) = TypeName::parse(text, &mut term::tokens(text).as_slice()) else { return Ok(()) };
+        if let Some([_, default]) =
+            definition.windows(2).find(|pair| pair[0].is(&["default"]) && !kind.dimensions.is_empty())
+            && default.text.starts_with("'{")
+            && let Some(array) = literal::string(slice::from_ref(default))
+            && let Some(array) = literal::typed(&array, &kind)?
+        {
+            self.replace(default.span(), array)?;
+        }
         let written = span.start..span.start + kind.span.end;
         if kind.is_unbounded_numeric() {
             let warning = format!("column {} has no precision, so its values are rounded to {NUMERIC}", column.text);

@@ -6,7 +6,7 @@ use raftduck_model::ident;
 
 use super::{Place, Rewriter};
 use crate::catalog::views::{self, INFORMATION_SCHEMA, INTERNAL, PG_CATALOG};
-use crate::dialect::kind::UNKNOWN;
+use crate::dialect::kind::{self, UNKNOWN};
 use crate::dialect::term::{self, Form, Term, select_list};
 use crate::dialect::{Context, literal};
 use crate::error::{Error, Result, sqlstate};
@@ -15,6 +15,8 @@ use crate::error::{Error, Result, sqlstate};
 const NILADIC: &[&str] = &["current_catalog", "current_role", "current_schema", "current_user", "session_user"];
 const JOIN_WORDS: &[&str] =
     &["anti", "asof", "cross", "full", "inner", "left", "natural", "positional", "right", "semi"];
+/// Words that only DuckDB reserves.
+const RESERVED: &[&str] = &["anti", "asof", "at", "positional", "semi", "unpack"];
 const UNNAMED: &str = "?column?";
 
 impl Rewriter<'_, '_> {
@@ -25,6 +27,7 @@ impl Rewriter<'_, '_> {
         };
         let has_alias = next.is_some_and(|next| next.is(&["as"]) || is_alias(next));
         match (place, parts) {
+            _ if term.is(RESERVED) && next.is_none_or(follows_name) => Ok(Some(format!("\"{}\"", term.text))),
             (Place::Other, _) => Ok(None),
             (Place::Table, _)
                 if self.state.has_word("last_value")
@@ -71,9 +74,10 @@ impl Rewriter<'_, '_> {
             let item = terms.get(range.clone()).unwrap_or_default();
             if let [column @ alias] | [column, Term { form: Form::Keyword("as"), .. }, alias] = item
                 && self.state.translation.has_oids
-                && views::column_type(column.last_part()) == Some(&Type::CHAR)
+                && let Some(ty @ (&Type::CHAR | &Type::INT2_VECTOR | &Type::OID_VECTOR)) =
+                    views::column_type(column.last_part())
             {
-                self.state.translation.char_names.insert(alias.last_part().to_owned());
+                self.state.translation.catalog_types.insert(alias.last_part().to_owned(), ty.clone());
             }
             let is_cast = matches!(item, [Term { form: Form::Cast(_), .. }]);
             if (is_edited.get(range).is_some_and(|edits| edits.contains(&true)) || (is_cast && !is_result))
@@ -103,6 +107,12 @@ impl Rewriter<'_, '_> {
 /// Whether the term after a table is its alias.
 pub(super) fn is_alias(term: &Term<'_>) -> bool {
     matches!(term.form, Form::Name(_) | Form::Call(_)) && !term.is(JOIN_WORDS)
+}
+
+/// Whether one of [`RESERVED`] before this term is a name.
+fn follows_name(next: &Term<'_>) -> bool {
+    let is_type = || kind::of_type(next.text) != UNKNOWN && !next.is(&["time"]);
+    if next.is_operand() { next.is(&["asc", "desc", "nulls", "at"]) || is_type() } else { !next.is(&["join"]) }
 }
 
 /// PostgreSQL's name for an item. None if it has an alias, is a column, or may make several columns.

@@ -44,7 +44,7 @@ impl Rewriter<'_, '_> {
             ("collate", [collation, ..]) if ["default", "c", "posix"].contains(&collation.last_part()) => {
                 (String::new(), 1)
             }
-            ("like" | "ilike" | "~~" | "~~*" | "!~~" | "!~~*", _) => {
+            ("like" | "ilike" | "~~" | "~~*" | "!~~" | "!~~*", _) if before.last().is_some_and(|it| !it.is(&[","])) => {
                 return self.like(operator, name, after).map(|()| 0);
             }
             ("#>" | "#>>", [path, ..]) => {
@@ -57,8 +57,7 @@ impl Rewriter<'_, '_> {
             }
             (_, [quantifier, array, ..])
                 if quantifier.is(&["any", "some", "all"])
-                    && let Some(elements) =
-                        literal::string(slice::from_ref(array)).and_then(|text| literal::elements(&text)) =>
+                    && let Some(elements) = self.elements(array)? =>
             {
                 // In a list of IN, constants take the type of the left side.
                 let list = elements.join(", ");
@@ -79,6 +78,25 @@ impl Rewriter<'_, '_> {
         };
         let end = after.split_at(taken).0.last().unwrap_or(operator).span().end;
         self.replace(operator.offset..end, text).map(|()| taken)
+    }
+
+    /// The elements of an array that is spelled out. pg_dump writes each IN with one, and a CHECK takes no ANY.
+    fn elements(&mut self, array: &Term<'_>) -> Result<Option<Vec<String>>> {
+        match &array.bare().form {
+            Form::Suffixed(pair) if pair[0].is(&["array"]) => {
+                let items = term::items(pair[1].inner().unwrap_or_default());
+                items.into_iter().map(|item| self.value(item, Place::Compared).map(Some)).collect()
+            }
+            Form::Cast(cast)
+                if cast.to.name == "text"
+                    && let [inner] = cast.value.as_slice() =>
+            {
+                Ok(self
+                    .elements(inner)?
+                    .map(|items| items.iter().map(|item| format!("CAST({item} AS VARCHAR)")).collect()))
+            }
+            _ => Ok(literal::string(slice::from_ref(array)).and_then(|text| literal::elements(&text))),
+        }
     }
 
     /// In PostgreSQL, a backslash in a pattern escapes. Other constants keep DuckDB's faster LIKE.

@@ -1,0 +1,16 @@
+CREATE TABLE d (id int, doc jsonb, took interval);
+INSERT INTO d VALUES (1, '{"n": 10, "aa": [1,2]}', '1 day'), (2, '{"aa":[1, 2],"n":10}', '2 hours'), (3, '{"n": 9}', NULL);
+SELECT doc::text, count(*) FROM d GROUP BY doc ORDER BY 2;
+SELECT id FROM d ORDER BY doc -> 'n', id;
+SELECT id FROM d WHERE doc -> 'n' > '9' AND doc ? 'aa' AND doc @> '{"aa": [2]}' AND doc ->> 'n' = '10' ORDER BY 1;
+UPDATE d SET doc = doc - 'aa' || '{"z": null}', id = 4 WHERE id = 1 RETURNING doc;
+WITH parts AS (SELECT doc -> 'aa' AS part FROM d) SELECT part || '3' FROM parts WHERE part = '[1,2]';
+SELECT sum(took) FROM d;
+SELECT id FROM d WHERE id <> ALL (NULL::int[]) OR (NULL, 1) > (id, 0);
+SELECT timestamptz '2026-07-01 12:00 BST', interval 'P1DT2H', '-1 days +02:00:00'::interval, substr('hello', -2);
+SELECT * FROM unnest(ARRAY[1, 2], ARRAY['a']) u(a, b);
+-- Words that only DuckDB reserves, and decimals of different widths
+CREATE TABLE visits (at timestamp, fee numeric(8,2), tags text[] DEFAULT '{a}');
+INSERT INTO visits (at, fee) VALUES ('2024-01-01', 1.25);
+SELECT tags, at, at AT TIME ZONE 'UTC', coalesce(fee, (0)::numeric) FROM visits WHERE at < now() ORDER BY at DESC;
+SELECT * FROM unnest('{1,2}'::int[], '{a}'::text[], ARRAY[true]) WITH ORDINALITY ORDER BY 1;
