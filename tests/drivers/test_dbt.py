@@ -34,4 +34,4 @@ def test_adapter_suite(either, reference, run, tmp_path):
     options = "" if either == reference else "-c postgres_semantics=on"
     suite = shutil.copy(PROGRAMS / "dbt_suite.py", tmp_path)
     report = run(TOOLS / "dbt/bin/pytest", "--quiet", "--tb=short", suite, PGUSER="root", PGOPTIONS=options)
-    assert "\n40 passed" in report
+    assert "\n44 passed" in report

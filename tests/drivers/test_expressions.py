@@ -53,7 +53,10 @@ def shortest(by_form):
 def test_expressions(reference, server, count):
     generator, compared = Generator(int(os.environ.get("DRIVERS_SEED", count))), 0
     differences, errors = defaultdict(list), defaultdict(list)
-    with psycopg.connect(reference.url(), autocommit=True) as theirs, psycopg.connect(server.url(), autocommit=True) as ours:
+    with (
+        psycopg.connect(reference.url(), autocommit=True) as theirs,
+        psycopg.connect(server.url(), autocommit=True) as ours,
+    ):
         ours.execute("SET postgres_semantics = on")
         for connection in theirs, ours:
             connection.execute(f"DROP TABLE IF EXISTS operands; {table('operands')}")
@@ -62,7 +65,9 @@ def test_expressions(reference, server, count):
             cases = [(*case, *evaluate(theirs, [case[1]])) for case in cases]
             cases = [case for case in cases if isinstance(case[2], tuple)]
             compared += len(cases)
-            for (form, sql, (oid, expected)), seen in zip(cases, evaluate(ours, [case[1] for case in cases]), strict=True):
+            for (form, sql, (oid, expected)), seen in zip(
+                cases, evaluate(ours, [case[1] for case in cases]), strict=True
+            ):
                 if isinstance(seen, Exception):
                     errors[form].append(f"{sql}: {seen.diag.message_primary.splitlines()[0]}")
                 elif not are_equal(oid, expected, seen[1]):

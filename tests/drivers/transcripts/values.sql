@@ -14,3 +14,17 @@ CREATE TABLE visits (at timestamp, fee numeric(8,2), tags text[] DEFAULT '{a}');
 INSERT INTO visits (at, fee) VALUES ('2024-01-01', 1.25);
 SELECT tags, at, at AT TIME ZONE 'UTC', coalesce(fee, (0)::numeric) FROM visits WHERE at < now() ORDER BY at DESC;
 SELECT * FROM unnest('{1,2}'::int[], '{a}'::text[], ARRAY[true]) WITH ORDINALITY ORDER BY 1;
+SELECT timestamptz '2024-07-01' AT TIME ZONE 'PST', at AT TIME ZONE 'UTC+2' FROM ONLY visits;
+-- jsonb stays jsonb in a view and in a copy
+CREATE VIEW shown AS SELECT '{"b":1,"a":[1,2]}'::jsonb AS doc;
+CREATE TABLE copied AS SELECT * FROM shown;
+SELECT doc || '{"z":1}', doc IN ('{"b":1,"a":[1,2]}'), doc -> 'a' NOT IN ('1', '[1,  2]') FROM copied;
+SELECT key, value FROM copied, jsonb_each_text(doc) ORDER BY key;
+CREATE TABLE stamped (seen timestamptz(3) DEFAULT CURRENT_TIMESTAMP(3));
+SELECT pg_try_advisory_xact_lock(hashtext('a'));
+-- Classes of errors
+CREATE SCHEMA of_values;
+DROP SCHEMA of_values;
+DROP TABLE shown;
+SELECT 'x'::date;
+SELECT (SELECT unnest(ARRAY[1, 2]));

@@ -1,5 +1,6 @@
 //! A request to run a statement: its options, its context, and the checked request made from them.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -51,6 +52,8 @@ pub struct Options {
     pub meter: Meter,
     /// The memory that the request has reserved already. It is kept until the statement ends.
     pub reservation: Option<Arc<Reservation>>,
+    /// The names, in lower case, of those JSON columns of a new table's or view's query that are `jsonb`.
+    pub jsonb_names: Arc<BTreeSet<String>>,
 }
 
 impl Options {
@@ -122,6 +125,8 @@ pub struct StatementRequest {
     /// Identifies the statement's writes: the client's idempotency key, or a random one.
     pub name: String,
     pub params: raftduck_sql::Params,
+    /// See [`Options::jsonb_names`].
+    pub jsonb_names: Arc<BTreeSet<String>>,
     /// The parameters as they were sent.
     pub params_text: String,
     /// The value of `now()`. An UPDATE or DELETE may search for its rows several times, and needs the same time then.
@@ -179,6 +184,7 @@ impl StatementRequest {
             deadline: call.meter.arrived() + timeout,
             call,
             led_by: options.led_by,
+            jsonb_names: options.jsonb_names.clone(),
             is_generated: false,
             is_per_store: false,
         })

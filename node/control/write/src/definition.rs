@@ -82,6 +82,13 @@ pub(crate) fn type_name(kind: &str) -> Option<String> {
     TableDefinition::parse(&format!("(c {kind}\n)")).ok()?.columns.pop()?.type_name
 }
 
+/// Whether a column of a new table's or view's query is `jsonb`.
+pub(crate) fn is_jsonb(work: Execution<'_>, name: &str, kind: &str) -> bool {
+    kind == "JSON"
+        && work.asked.jsonb_names.contains(&name.to_ascii_lowercase())
+        && work.control.view().meta.has(Feature::Declarations)
+}
+
 pub(crate) fn note_lengths<'a>(work: Execution<'_>, mut type_names: impl Iterator<Item = &'a String>) {
     if type_names.any(|name| name.contains('(')) {
         work.asked.call.notices.add("the length of a text is recorded, and not enforced: a CHECK on length() would be");

@@ -67,6 +67,9 @@ pub struct ViewColumn {
     pub kind: String,
     #[serde(default, skip_serializing_if = "is_default")]
     pub comment: Option<String>,
+    /// Whether PostgreSQL's clients see its JSON as `jsonb`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_jsonb: bool,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]

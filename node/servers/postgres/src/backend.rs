@@ -124,7 +124,10 @@ impl Backend {
             self.set_config(name, value, *is_local).await?;
         }
         let has_failed = self.session.transaction_status() == TransactionStatus::Failed;
-        let outcome = self.session.execute(statement, params, Options::default()).await;
+        let outcome = self
+            .session
+            .execute(statement, params, Options { jsonb_names: translation.jsonb_names.clone(), ..Options::default() })
+            .await;
         let outcome = outcome.map_err(|problem| query.error(problem))?;
         Ok(match outcome {
             Outcome::Answer(answer) if translation.effects.iter().any(Option::is_some) => {

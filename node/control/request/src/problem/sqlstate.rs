@@ -6,6 +6,9 @@ use super::{Code, Problem};
 const BY_TEXT: &[(&str, &str)] = &[
     ("Parser Error", "42601"),
     ("syntax error", "42601"),
+    (" field format", "22007"),
+    (" field value out of range", "22008"),
+    ("More than one row returned", "21000"),
     ("out of range", "22003"),
     ("Conversion Error", "22P02"),
     ("Out of Range Error", "22003"),
@@ -52,6 +55,13 @@ impl Problem {
             Code::NotFound | Code::NoSuchKey | Code::NoSuchQuery | Code::NoSuchJob | Code::NoSuchSchedule => "42704",
             Code::TableExists => "42P07",
             Code::ColumnExists => "42701",
+            Code::BadTable if detail.ends_with("exists already") => match detail.split(' ').next() {
+                Some("schema") => "42P06",
+                Some("sequence") => "42P07",
+                _ => "42710",
+            },
+            Code::BadTable if detail.contains(": add CASCADE") => "2BP01",
+            Code::BadTable if detail.contains("\" is a ") && detail.contains(", not a ") => "42809",
             Code::BadTable => "42P16",
             Code::TableDropped | Code::Conflict => "40001",
             Code::Deadlock => "40P01",

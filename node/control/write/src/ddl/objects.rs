@@ -21,6 +21,7 @@ use raftduck_wire::http::DdlAnswer;
 
 use super::{altered_sequence, apply};
 use crate::alter::indexes;
+use crate::definition::is_jsonb;
 
 pub async fn run(work: Execution<'_>, statement: CatalogStatement) -> Result<DdlAnswer, StatementError> {
     let done = statement.tag();
@@ -256,7 +257,12 @@ impl Planner<'_> {
         }
         let own = found.iter().map(|(name, _)| name).skip(aliases.len());
         let names = distinct(aliases.iter().chain(own).map(String::as_str));
-        let columns = names.into_iter().zip(found).map(|(name, (_, kind))| ViewColumn { name, kind, comment: None });
+        let columns = names.into_iter().zip(found).map(|(name, (own, kind))| ViewColumn {
+            is_jsonb: is_jsonb(self.work, &own, &kind),
+            name,
+            kind,
+            comment: None,
+        });
         Ok(View { sql, aliases, columns: columns.collect(), path, materialization: None })
     }
 

@@ -20,7 +20,7 @@ use uuid::Uuid;
 
 use super::insert_select::{InsertSelect, table_columns};
 use super::statement::WriteStatement;
-use crate::{ddl, key, legacy};
+use crate::{ddl, definition, key, legacy};
 
 /// The least time for renaming or dropping a new table once its rows were written, or could not be.
 const CLEANUP_TIME: Duration = Duration::from_secs(10);
@@ -90,7 +90,11 @@ impl InsertSelect<'_> {
         found.iter_mut().zip(&head.aliases).for_each(|((name, _), alias)| name.clone_from(alias));
         // In another zone than UTC, a cast to TIMESTAMP would store the local time.
         let keeps_zones = asked.call.settings.time_zone() != "UTC" || self.reads_time_zones().await?;
-        let columns = table_columns(found, keeps_zones)?;
+        let mut columns = table_columns(found, keeps_zones)?;
+        for column in &mut columns {
+            column.declared.type_name =
+                definition::is_jsonb(self.work, &column.name, &column.kind.to_string()).then(|| "jsonb".to_owned());
+        }
         let key = ddl::partition_key(control, &head.placement, &columns)?;
         let positions: Vec<usize> = (0..columns.len()).collect();
         let QualifiedName { schema, name } = full.clone();

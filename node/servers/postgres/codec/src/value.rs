@@ -17,7 +17,7 @@ use jiff::tz::TimeZone;
 use pgwire::api::Type;
 use raftduck_model::limits;
 
-pub use self::datetime::with_offset_of_zone;
+pub use self::datetime::{offset_of_zone, with_offset_of_zone};
 use crate::error::{Error, Result, sqlstate};
 
 /// The most bytes of a row on the wire. Hexadecimal notation doubles the largest row of a table.

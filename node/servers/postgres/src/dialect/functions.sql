@@ -34,6 +34,8 @@ END;
 
 -- Texts
 
+-- PostgreSQL promises no particular values. Clients make the keys of advisory locks with it.
+CREATE MACRO hashtext($text) AS (md5_number_lower($text::VARCHAR) >> 33)::INTEGER;
 CREATE MACRO btrim($text) AS trim($text);
 CREATE MACRO btrim($text, $characters) AS trim($text, $characters);
 CREATE MACRO initcap($text) AS array_to_string(
@@ -41,6 +43,7 @@ CREATE MACRO initcap($text) AS array_to_string(
 );
 CREATE MACRO quote_literal($text)
 AS if(contains($text::VARCHAR, '\'), 'E''', '''') || regexp_replace($text::VARCHAR, '[''\\]', '\0\0', 'g') || '''';
+CREATE MACRO regexp_like($rest) AS regexp_matches($rest);
 CREATE MACRO quote_nullable($text) AS coalesce(quote_literal($text), 'NULL');
 CREATE MACRO parse_ident($name) AS list_transform(
     regexp_extract_all($name, '("[^"]*")+|[^."\s]+'),
@@ -62,6 +65,8 @@ END;
 -- Times
 
 CREATE MACRO statement_timestamp() AS now();
+CREATE MACRO current_timestamp($digits)
+AS now() - to_microseconds(epoch_us(now()) % (10 ^ (6 - least($digits, 6)))::BIGINT);
 CREATE MACRO date_bin($width, $time, $origin) AS time_bucket($width::INTERVAL, $time, cast_to_type($origin, $time));
 
 -- Arrays
@@ -94,3 +99,7 @@ CREATE MACRO json_array_elements($json), jsonb_array_elements($json) AS unnest(j
 CREATE MACRO json_array_elements($json), jsonb_array_elements($json) AS TABLE unnest(json_extract($json, '$[*]'));
 CREATE MACRO json_array_elements_text($json), jsonb_array_elements_text($json) AS unnest($json ->> '$[*]');
 CREATE MACRO json_array_elements_text($json), jsonb_array_elements_text($json) AS TABLE unnest($json ->> '$[*]');
+CREATE MACRO jsonb_each($json)
+AS TABLE (SELECT unnest(json_keys($json)) AS key, unnest(json_extract($json, '$.*')) AS value);
+CREATE MACRO json_each_text($json), jsonb_each_text($json)
+AS TABLE (SELECT key, _pg_jsonb_unquoted(value) AS value FROM jsonb_each($json));

@@ -3,7 +3,7 @@
 use jiff::tz::TimeZone;
 use pgwire::api::Type;
 use raftduck_postgres_codec::lexer::unescape;
-use raftduck_postgres_codec::value::{Format, Value, with_offset_of_zone};
+use raftduck_postgres_codec::value::{Format, Value, offset_of_zone, with_offset_of_zone};
 
 use super::term::{self, Form, Term};
 use super::type_name::TypeName;
@@ -170,6 +170,29 @@ pub(super) fn typed(constant: &str, to: &TypeName) -> Result<Option<String>> {
         to.element = "VARCHAR".to_owned();
     }
     Ok(Some(format!("CAST({} AS {})", sql(&value), to.sql())))
+}
+
+/// A timestamp with two digits for an offset of one, which DuckDB needs. With `postgres_semantics`, a type without a zone
+/// loses its offset. None if it stays as it is.
+pub(super) fn with_usual_offset(constant: &str, to: &TypeName, has_semantics: bool) -> Option<String> {
+    let (time, offset) = constant.split_at(constant.rfind(['+', '-']).filter(|_| to.dimensions.is_empty())?);
+    let (sign, digits) = offset.split_at(1);
+    match to.name.as_str() {
+        _ if !time.contains(':') || !digits.bytes().all(|it| it.is_ascii_digit() || it == b':') => None,
+        "timestamp" if has_semantics => Some(time.trim_end().to_owned()),
+        "timestamp" | "timestamptz" if digits.len() == 1 => Some(format!("{}{sign}0{digits}", time.trim_end())),
+        _ => None,
+    }
+}
+
+/// DuckDB's name for a zone such as `PST` or `UTC+2`. In PostgreSQL, that one is west of Greenwich.
+pub(super) fn fixed_zone(name: &str) -> Option<String> {
+    let offset = name.strip_prefix("UTC").or(name.strip_prefix("GMT")).unwrap_or(name);
+    match offset.split_at_checked(1).filter(|(_, digits)| digits.bytes().all(|it| it.is_ascii_digit() || it == b':')) {
+        Some(("+", digits)) => Some(format!("UTC-{digits}")),
+        Some(("-", digits)) => Some(format!("UTC+{digits}")),
+        _ => offset_of_zone(name).map(|offset| format!("UTC{offset}")),
+    }
 }
 
 /// Whether an interval is like `3 days`, which stays readable in the definition of a view.

@@ -9,7 +9,7 @@ use super::term::{Form, Term};
 const PRECEDENCE: [&[&str]; 8] = [
     &["is distinct from", "is not distinct from"],
     &["=", "<>", "!=", "<", "<=", ">", ">="],
-    &["like any", "ilike any", "like all", "not like all", "not ilike all", "similar to", "not similar to"],
+    &["like any", "ilike any", "like all", "not like all", "not ilike all", "similar to", "not similar to", "in", "not in"],
     &[
         "||", "->", "->>", "#>", "#>>", "#-", "@>", "<@", "?", "?|", "?&", "&&", "^@", "~", "~*", "!~", "!~*", "&", "|", "#",
         "<<", ">>",

@@ -204,6 +204,10 @@ impl Rewriter<'_, '_> {
                 {
                     taken = at + 1 + self.zip(term, call, after)?
                 }
+                // No table inherits.
+                Form::Name(_) if place == Place::Table && term.is(&["only"]) => {
+                    self.replace(term.span(), String::new())?
+                }
                 Form::Keyword(_) | Form::Symbol(_) => taken = at + 1 + self.operator(term, before, after)?,
                 _ => {
                     let is_compared = place == Place::Value && operators::is_compared(before.last(), after);
@@ -228,7 +232,7 @@ impl Rewriter<'_, '_> {
                 Form::Symbol(",") => (list, list),
                 Form::Keyword(_) | Form::Symbol(_) => (Place::Value, list),
                 _ if at == 0 && term.is(&["table"]) => (Place::Table, list),
-                _ if place == Place::Table => (Place::Other, list),
+                _ if place == Place::Table && !term.is(&["only"]) => (Place::Other, list),
                 _ => (place, list),
             };
         }

@@ -4,9 +4,11 @@
 //! DuckDB.
 
 use std::cell::RefCell;
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 
+use raftduck_model::ColumnType;
 use raftduck_model::catalog::{Catalog, Definition, ObjectKind, ObjectName, SearchPath};
+use raftduck_postgres_codec::types;
 
 use super::kind::{self, Kind, QUOTED, UNKNOWN};
 use super::macros::{self, Level};
@@ -29,6 +31,8 @@ pub(super) struct Scope<'a> {
     pub context: Context<'a>,
     /// By `column`, and by `alias.column`.
     names: HashMap<String, Kind>,
+    /// The modifiers of the types of text columns. -1 unless all with the name have the same length.
+    pub lengths: BTreeMap<String, i32>,
     relations: HashSet<(Vec<String>, String)>,
     /// The kinds of terms, by their offsets and lengths.
     known: RefCell<HashMap<(usize, usize), Kind>>,
@@ -36,8 +40,8 @@ pub(super) struct Scope<'a> {
 
 impl<'a> Scope<'a> {
     pub(super) fn of(statement: &[Term<'_>], context: Context<'a>) -> Self {
-        let (names, relations, known) = Default::default();
-        let mut scope = Self { context, names, relations, known };
+        let (names, lengths, relations, known) = Default::default();
+        let mut scope = Self { context, names, lengths, relations, known };
         term::for_each_sequence(statement, &mut |terms| scope.add_relations(terms));
         term::for_each_sequence(statement, &mut |terms| scope.add_aliases(terms, std::ptr::eq(terms, statement)));
         scope
@@ -62,7 +66,8 @@ impl<'a> Scope<'a> {
         let mut is_in_from = false;
         for (at, pair) in terms.windows(2).enumerate() {
             is_in_from = (is_in_from || pair[0].is(&["from"])) && !pair[0].is(&["select", "where", "by"]);
-            if !pair[0].is(&["from", "join", "update", "into", "using", "table"]) && !(is_in_from && pair[0].is(&[","]))
+            if !pair[0].is(&["from", "join", "update", "into", "using", "table", "only"])
+                && !(is_in_from && pair[0].is(&[","]))
             {
                 continue;
             }
@@ -79,22 +84,34 @@ impl<'a> Scope<'a> {
         }
     }
 
-    fn columns_of(&self, parts: &[String]) -> Option<Vec<(String, Kind)>> {
+    fn columns_of(&mut self, parts: &[String]) -> Option<Vec<(String, Kind)>> {
         let (Context { catalog, path, .. }, name) = (self.context, ObjectName::from_parts(parts)?);
         if let Some(table) = catalog.find_table(&name, path) {
+            for column in table.columns.iter().filter(|column| column.kind == ColumnType::Varchar) {
+                let own = types::of_column(column).1;
+                self.lengths
+                    .entry(column.name.to_ascii_lowercase())
+                    .and_modify(|other| *other = if *other == own { own } else { -1 })
+                    .or_insert(own);
+            }
             return Some(table.columns.iter().map(|it| (it.name.to_ascii_lowercase(), kind::of_column(it))).collect());
         }
         let view = catalog.object(ObjectKind::View, &catalog.resolve(ObjectKind::View, &name, path))?;
         let Definition::View(view) = &view.definition else { return None };
-        Some(view.columns.iter().map(|it| (it.name.to_ascii_lowercase(), kind::of_type(&it.kind))).collect())
+        Some(
+            view.columns
+                .iter()
+                .map(|it| (it.name.to_ascii_lowercase(), if it.is_jsonb { "jsonb" } else { kind::of_type(&it.kind) }))
+                .collect(),
+        )
     }
 
     /// Those of the outermost query hide no column.
     fn add_aliases(&mut self, terms: &[Term<'_>], is_outermost: bool) {
         for item in term::select_list(terms).into_iter().filter_map(|range| terms.get(range)) {
-            if let (value, Some(alias)) = term::without_alias(item)
-                && !(is_outermost && self.names.contains_key(alias))
-            {
+            let (value, Some(alias)) = term::without_alias(item) else { continue };
+            self.lengths.remove(alias);
+            if !(is_outermost && self.names.contains_key(alias)) {
                 self.add(alias.to_owned(), self.kind_of_item(value));
             }
         }

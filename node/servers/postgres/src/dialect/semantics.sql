@@ -9,6 +9,8 @@ CREATE MACRO "/"($a, $b) RETURNS common AS $a // $b;
 CREATE MACRO generate_series($first, $last) AS unnest(generate_series($first, $last));
 CREATE MACRO generate_series($first, $last, $step) AS unnest(generate_series($first, $last, $step));
 
+CREATE MACRO date_trunc($unit, $day date) RETURNS timestamptz AS date_trunc($unit, $day::TIMESTAMPTZ);
+
 CREATE MACRO _pg_similar($text, $pattern) AS regexp_full_match($text, '(?s)' || array_to_string(list_transform(
     regexp_extract_all($pattern, '(?s)\\.|\[\^?\]?(?:\[:\w+:\]|[^\]])*\]|.'),
     lambda part: CASE WHEN part = '%' THEN '.*' WHEN part = '_' THEN '.' WHEN part IN ('.', '^', '$') THEN '\' || part

@@ -1,6 +1,7 @@
 //! A translated statement, and what is needed to run it.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use pgwire::api::Type;
 use raftduck_postgres_codec::types::Column;
@@ -46,7 +47,9 @@ pub(crate) struct Translation {
     pub(super) catalog_types: BTreeMap<String, Type>,
     /// Whether each item of the result is `jsonb`, where that is known, and the names of the statement's `jsonb` columns.
     pub(super) are_jsonb: Vec<Option<bool>>,
-    pub(super) jsonb_names: BTreeSet<String>,
+    pub jsonb_names: Arc<BTreeSet<String>>,
+    /// See [`super::scope::Scope::lengths`].
+    pub(super) lengths: BTreeMap<String, i32>,
     pub(super) source_map: SourceMap,
 }
 
@@ -88,6 +91,9 @@ impl Translation {
                         self.catalog_types.get(name).filter(|ty| (**ty == Type::CHAR) == (column.ty == Type::TEXT)) =>
                 {
                     Column { ty: ty.clone(), ..column }
+                }
+                (_, &Type::TEXT) if let Some(&modifier @ 0..) = self.lengths.get(&name.to_ascii_lowercase()) => {
+                    Column { ty: Type::VARCHAR, modifier, ..column }
                 }
                 (_, &Type::JSON) if is_jsonb() => Column { ty: Type::JSONB, ..column },
                 _ => column,

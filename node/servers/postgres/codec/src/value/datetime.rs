@@ -72,9 +72,9 @@ pub(super) fn interval(months: i32, days: i32, micros: i64, out: &mut BytesMut) 
     }
 }
 
-/// Replaces the abbreviation of a zone by its offset. DuckDB would take some for other zones, and others for zones with
+/// The offset of the zone with this abbreviation. DuckDB would take some for other zones, and others for zones with
 /// summer time.
-pub fn with_offset_of_zone(text: &str) -> Option<String> {
+pub fn offset_of_zone(zone: &str) -> Option<&'static str> {
     #[rustfmt::skip]
     const OFFSETS: &[(&str, &str)] = &[
         ("HST", "-10"), ("AKST", "-09"), ("PST AKDT", "-08"), ("MST PDT", "-07"), ("CST MDT", "-06"), ("EST CDT ACT", "-05"),
@@ -83,8 +83,14 @@ pub fn with_offset_of_zone(text: &str) -> Option<String> {
         ("JST KST", "+09"), ("ACST", "+09:30"), ("AEST", "+10"), ("ACDT", "+10:30"), ("AEDT", "+11"), ("NZST", "+12"),
         ("NZDT", "+13"),
     ];
-    let (time, zone) = text.trim_end().rsplit_once(' ')?;
     let (_, offset) = OFFSETS.iter().find(|(names, _)| names.split(' ').any(|name| name.eq_ignore_ascii_case(zone)))?;
+    Some(offset)
+}
+
+/// Replaces the abbreviation of a zone at the end of a time by its offset.
+pub fn with_offset_of_zone(text: &str) -> Option<String> {
+    let (time, zone) = text.trim_end().rsplit_once(' ')?;
+    let offset = offset_of_zone(zone)?;
     let missing = [" 00:00:00", ":00"].get(time.matches(':').count()).unwrap_or(&"");
     Some(format!("{}{missing}{offset}", time.trim_end()))
 }

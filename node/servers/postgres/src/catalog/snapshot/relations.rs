@@ -99,7 +99,7 @@ impl Snapshot<'_> {
         };
         let columns = view.into_iter().flat_map(|view| &view.columns).map(|column| {
             let types::Column { ty, modifier, .. } = types::Column::new(&column.name, &column.kind);
-            let comment = column.comment.as_deref();
+            let (ty, comment) = (if column.is_jsonb { Type::JSONB } else { ty }, column.comment.as_deref());
             Attribute { name: &column.name, ty: (ty.oid(), modifier), comment, ..Attribute::default() }
         });
         let is_visible = self.is_visible(object.definition.kind(), &object.name);

@@ -20,6 +20,11 @@ impl Rewriter<'_, '_> {
         let number = single.filter(|term| matches!(term.form, Form::Number) && to.is_unbounded_numeric());
         let constant = literal::string(value).or(number.map(|term| term.text.to_owned()));
         let typed = match constant.as_ref().filter(|_| !is_try) {
+            Some(time)
+                if let Some(time) = literal::with_usual_offset(time, to, self.state.scope.context.has_semantics) =>
+            {
+                Some(format!("CAST({} AS {})", literal::quote(&time), to.sql()))
+            }
             Some(constant) => literal::typed(constant, to)?,
             None => None,
         };

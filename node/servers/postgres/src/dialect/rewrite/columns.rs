@@ -61,6 +61,13 @@ impl Rewriter<'_, '_> {
         // The core records these spellings.
         match (kind.name.as_str(), kind.modifier) {
             ("jsonb", _) => self.replace(written, kind.with_element("jsonb")),
+            ("time" | "timestamptz", Some(..6)) => {
+                self.state
+                    .translation
+                    .warnings
+                    .push(format!("column {} keeps microseconds, whatever its precision", column.text));
+                self.replace(written, kind.with_element(&kind.name))
+            }
             ("varchar", None) => self.replace(written, kind.with_element("character varying")),
             _ if kind.is_renamed => self.replace(written, kind.sql()),
             _ => Ok(()),

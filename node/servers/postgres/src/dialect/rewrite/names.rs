@@ -1,5 +1,7 @@
 //! Names of the catalog's tables, and the names that PostgreSQL gives to the columns of a result.
 
+use std::sync::Arc;
+
 use pgwire::api::Type;
 use raftduck_model::catalog::{DATABASE, ObjectKind, ObjectName};
 use raftduck_model::ident;
@@ -92,7 +94,8 @@ impl Rewriter<'_, '_> {
 
     /// The result's names are changed on the wire: as aliases, they could change what other names refer to.
     pub(super) fn result_names(&mut self, statement: &[Term<'_>]) {
-        self.state.translation.jsonb_names = self.state.scope.jsonb_names().collect();
+        self.state.translation.jsonb_names = Arc::new(self.state.scope.jsonb_names().collect());
+        self.state.translation.lengths = std::mem::take(&mut self.state.scope.lengths);
         let returns = statement.iter().any(|term| term.is(&["returning"]));
         if statement.first().is_some_and(|first| first.is(&["select", "with"])) && !returns {
             let items = select_list(statement).into_iter().filter_map(|range| statement.get(range));

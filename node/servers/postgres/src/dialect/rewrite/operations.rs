@@ -23,6 +23,8 @@ enum Rule {
     Macro(&'static Macro),
     /// DuckDB takes a NULL in a row for a value.
     CompareRows(&'static str),
+    /// IN or NOT IN with a list, for a kind that is compared by this key.
+    Among(&'static Macro, &'static str),
 }
 
 /// A part of a chain, with the outermost operations in it.
@@ -79,6 +81,11 @@ impl Rewriter<'_, '_> {
                 operator.strength == 1 && kinds == ["row", "row"] && width(&left) == width(&right) && width(&left) > 1;
             let rule = match compares_rows {
                 true => Some(Rule::CompareRows(operator.name)),
+                false
+                    if matches!(operator.name, "in" | "not in") && !members(&terms[right.terms.clone()]).is_empty() =>
+                {
+                    self.find(ORDER, false, || vec![left.kind]).map(|key| Rule::Among(key, operator.name))
+                }
                 false => self.find(operator.name, false, || kinds.clone()).map(Rule::Macro),
             };
             match rule {
@@ -95,6 +102,11 @@ impl Rewriter<'_, '_> {
         let operands: Vec<_> = operation.operands.into_iter().map(|range| &terms[range]).collect();
         let text = match operation.rule {
             Rule::Macro(function) => self.apply(function, &operands, &[])?,
+            Rule::Among(key, operator) => {
+                let keys: Result<Vec<_>> =
+                    members(operands[1]).into_iter().map(|item| self.apply(key, &[item], &[])).collect();
+                format!("({} {operator} ({}))", self.apply(key, &operands[..1], &[])?, keys?.join(", "))
+            }
             Rule::CompareRows(operator) => self.compare_rows(operator, fields(operands[0]), fields(operands[1]))?,
         };
         self.replace(term::span(&terms[operation.terms]), text)
@@ -115,6 +127,14 @@ impl Rewriter<'_, '_> {
             };
         }
         Ok(sql + &")".repeat(last + 1))
+    }
+}
+
+/// The items of a list in brackets. Empty for a subquery.
+fn members<'t, 'a>(list: &'t [Term<'a>]) -> Vec<&'t [Term<'a>]> {
+    match list {
+        [Term { form: Form::Group(inner), .. }] if !term::is_query(inner) => term::items(inner),
+        _ => Vec::new(),
     }
 }
 

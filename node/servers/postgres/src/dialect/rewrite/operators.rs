@@ -47,6 +47,11 @@ impl Rewriter<'_, '_> {
             ("like" | "ilike" | "~~" | "~~*" | "!~~" | "!~~*", _) if before.last().is_some_and(|it| !it.is(&[","])) => {
                 return self.like(operator, name, after).map(|()| 0);
             }
+            ("zone", [zone, ..])
+                if let Some(zone) = literal::string(slice::from_ref(zone)).and_then(|it| literal::fixed_zone(&it)) =>
+            {
+                (format!("ZONE '{zone}'"), 1)
+            }
             ("#>" | "#>>", [path, ..]) => {
                 let path = slice::from_ref(path);
                 let steps = match literal::string(path).and_then(|path| literal::elements(&path)) {
