@@ -41,6 +41,18 @@ def test_an_error_is_that_of_the_first_run_that_fails(connect):
     assert connection.execute("SELECT * FROM t").fetchall() == []
 
 
+def test_upserts_keep_their_place_among_other_statements(connect):
+    connection, texts = connect(), ["NULL", None, "", ' "a\\", [b\'] ']
+    connection.execute("CREATE TABLE t (k int PRIMARY KEY, v text)")
+    with connection.transaction(), connection.cursor() as cursor:
+        cursor.executemany(STATEMENTS[0], [(key % 5, str(key)) for key in range(10)])
+        with connection.transaction(force_rollback=True):
+            cursor.executemany(STATEMENTS[0], [(4, "undone"), (9, "undone")])
+        cursor.executemany("UPDATE t SET v = $2 WHERE k = $1", enumerate(texts))
+        cursor.executemany(STATEMENTS[0], [(5, "first"), (5, "last")])
+    assert connection.execute("SELECT * FROM t ORDER BY k").fetchall() == list(enumerate([*texts, "9", "last"]))
+
+
 def test_a_batch_is_few_statements(postgres):
     """Each statement has a time of its own."""
     postgres.execute("CREATE TEMP TABLE t (k int PRIMARY KEY, seen timestamptz)")

@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
+use raftduck_model::ColumnType;
 use raftduck_model::ident::quote;
 
 use crate::expression::{replace, significant, span};
@@ -117,11 +118,9 @@ impl<'a> Template<'a> {
             }
             Form::Change { head, before_where, .. } => {
                 let used: BTreeSet<usize> = parameters().map(|(_, number)| number).collect();
-                used.iter().all(|number| have_one_type(runs, *number)).then_some(())?;
-                let list = |item: fn(&usize) -> String| used.iter().map(item).collect::<Vec<_>>().join(", ");
-                rows = values(&format!("({})", list(|number| format!("${number}"))), runs)?;
-                let (word, names) = (if head.set.is_some() { "FROM" } else { "USING" }, list(column_for));
-                edits.push((*before_where..*before_where, format!(" {word} (VALUES {}) {ROWS}({names}) ", rows.sql)));
+                rows = unnested(&used, runs)?;
+                let word = if head.set.is_some() { "FROM" } else { "USING" };
+                edits.push((*before_where..*before_where, format!(" {word} ({}) {ROWS} ", rows.sql)));
                 edits.extend(parameters().map(|(place, number)| (place, format!(" {} ", column_for(&number)))));
             }
         }
@@ -173,17 +172,33 @@ fn is_constant(tokens: &[Token<'_>]) -> bool {
     matches!(first.kind, Kind::Parameter | Kind::Text | Kind::Number) && (cast.is_empty() || is_cast)
 }
 
-/// Whether one column can hold a parameter of all runs without changing it.
-fn have_one_type(runs: &[&Run], number: usize) -> bool {
-    let given = runs.iter().filter_map(|run| run.get(number - 1)).filter(|param| param.text.is_some());
-    let families = given.map(|param| match param.kind.as_deref() {
-        Some("SMALLINT" | "INTEGER") => Some("BIGINT"),
-        Some(kind) if kind.starts_with("DECIMAL") && param.text.as_ref().is_some_and(|it| it.len() < 20) => {
-            Some("DECIMAL")
-        }
-        kind => kind,
-    });
-    families.collect::<BTreeSet<_>>().len() <= 1
+/// A query with a column for each of these parameters. One list of each is parsed far faster than VALUES.
+fn unnested(numbers: &BTreeSet<usize>, runs: &[&Run]) -> Option<Merged> {
+    let (mut items, mut params) = (Vec::new(), Vec::new());
+    for number in numbers {
+        let given: Vec<&Param> = runs.iter().map(|run| run.get(number - 1)).collect::<Option<_>>()?;
+        let quoted = |text: &str| format!("\"{}\"", text.replace('\\', r"\\").replace('"', "\\\""));
+        let texts: Vec<_> = given.iter().map(|param| param.text.as_deref().map_or("NULL".to_owned(), quoted)).collect();
+        params.push(Param { text: Some(format!("[{}]", texts.join(","))), kind: Some("VARCHAR[]".to_owned()) });
+        items.push(format!("CAST(unnest(${}) AS {}) AS {}", params.len(), common_type(&given)?, column_for(number)));
+    }
+    Some(Merged { sql: format!("SELECT {}", items.join(", ")), params })
+}
+
+/// The type that holds all of these values unchanged.
+fn common_type(params: &[&Param]) -> Option<String> {
+    let has_values = params.iter().any(|param| param.text.is_some());
+    let typed = params.iter().filter(|param| param.text.is_some() || !has_values);
+    let names: BTreeSet<&str> = typed.map(|param| param.kind.as_deref().unwrap_or("VARCHAR")).collect();
+    if names.len() == 1 || names.is_subset(&["BIGINT", "INTEGER", "SMALLINT"].into()) {
+        return names.first().map(|widest| (*widest).to_owned());
+    }
+    let mut most = 0;
+    for name in names {
+        let ColumnType::Decimal { scale, .. } = name.parse().ok()? else { return None };
+        most = most.max(scale);
+    }
+    Some(format!("DECIMAL(38, {most})"))
 }
 
 /// The row for each run, with parameters of its own.

@@ -2,6 +2,8 @@
 
 use futures::future::BoxFuture;
 use raftduck_cluster::catalog::newest_view;
+use raftduck_cluster::write_error::WriteError;
+use raftduck_model::OnConflict;
 use raftduck_query::{Execution, Options, Params, Statement, StatementError, StatementRequest};
 use raftduck_request::problem::{Code, Problem};
 use raftduck_sql::Param;
@@ -44,10 +46,23 @@ impl Session {
         let (Some(transaction), Some(batch)) = (&asked.call.transaction, Batch::plan(work)) else {
             return Ok(BatchOutcome::Unsuited);
         };
-        self.store_held(None, false).await?;
         let _turn = crate::statement::take_turn(work).await?;
-        let (start, logged) = (transaction.savepoint(), self.log(statement.tag(), statement.sql()));
+        let logged = self.log(statement.tag(), statement.sql());
         let runs: Vec<&[Param]> = runs.iter().map(Vec::as_slice).collect();
+        // A driver sends a large batch in pieces, which then share one write.
+        if let Some((table, pieces)) = batch.replacing_rows(&runs).await {
+            for rows in pieces {
+                let room = self.reserve()?;
+                let fits = self.in_transaction(|open| open.writes.hold(table.clone(), rows, OnConflict::Replace, room));
+                if !fits.ok_or(WriteError::Aborted)? {
+                    self.store_held(None, false).await?;
+                }
+            }
+            logged.end(Ok(Some(runs.len() as u64)));
+            return Ok(BatchOutcome::Done(vec![1; runs.len()]));
+        }
+        self.store_held(None, false).await?;
+        let start = transaction.savepoint();
         let outcome = match batch.run(&runs).await.map_err(StatementError::into) {
             Ok(Some(counts)) => {
                 logged.end(Ok(Some(counts.iter().sum())));

@@ -9,7 +9,7 @@ use raftduck_cluster::transaction;
 use raftduck_formats::{Body, MESSAGE_BYTES};
 use raftduck_model::catalog::ObjectName;
 use raftduck_model::hash::body_digest;
-use raftduck_model::{BodyDigest, Table};
+use raftduck_model::{BodyDigest, OnConflict, Table};
 use raftduck_query::{Statement, StatementOutcome, StatementRequest};
 use raftduck_request::caller::{Caller, Role};
 use raftduck_request::meter::Meter;
@@ -81,10 +81,10 @@ impl Session {
         let is_checked = (!table.primary_key.is_empty() || table.has_unique_constraints())
             && self.transaction_status() != TransactionStatus::Idle
             && self.started().is_some();
-        match self.in_transaction(|open| open.writes.hold(table.clone(), rows.clone(), room)) {
+        match self.in_transaction(|open| open.writes.hold(table.clone(), rows.clone(), OnConflict::Fail, room)) {
             Some(true) if !is_checked => Ok(()),
             Some(_) => self.store_early(key).await,
-            None => self.store(table, rows, key, None).await,
+            None => self.store(table, rows, OnConflict::Fail, key, None).await,
         }
     }
 
@@ -133,7 +133,12 @@ impl Session {
     pub(super) async fn store_if_read(&self, asked: &StatementRequest) -> Result<(), Problem> {
         let (gateway, tables) =
             (self.gateway(), self.in_transaction(|open| open.writes.held_tables()).unwrap_or_default());
-        if !tables.is_empty() && Box::pin(held::may_read(&self.control(), &gateway.statements, asked, &tables)).await? {
+        // The client may count on the locks of its upserts for whatever it reads next.
+        let needs_locks = self.in_transaction(|open| open.writes.holds_upserts()) == Some(true);
+        if needs_locks
+            || !tables.is_empty()
+                && Box::pin(held::may_read(&self.control(), &gateway.statements, asked, &tables)).await?
+        {
             self.store_early(asked.call().key.as_deref()).await?;
         }
         Ok(())
@@ -172,8 +177,8 @@ impl Session {
             let has_key = session.in_transaction(|open| open.key.is_some()) == Some(true);
             let within = (!is_all || has_key).then_some(started);
             for held in held {
-                let (table, rows) = held.concat()?;
-                session.store(table, rows, None, within.clone()).await?;
+                let (on_conflict, (table, rows)) = (held.on_conflict, held.concat()?);
+                session.store(table, rows, on_conflict, None, within.clone()).await?;
             }
             Ok(())
         }))
@@ -183,6 +188,7 @@ impl Session {
         &self,
         table: Arc<Table>,
         rows: RecordBatch,
+        on_conflict: OnConflict,
         key: Option<&str>,
         within: Option<Arc<transaction::Transaction>>,
     ) -> Result<(), Problem> {
@@ -208,7 +214,7 @@ impl Session {
             }
         };
         let request = Write { target: Target::Table(table), key, within, digest, meter: Meter::default(), deadline };
-        Box::pin(rows::write(&self.control(), &gateway.statements, request, split)).await.map(drop)
+        Box::pin(rows::upsert(&self.control(), &gateway.statements, request, on_conflict, split)).await.map(drop)
     }
 
     /// Notes a write for a later ROLLBACK, unless it is known to have done nothing.

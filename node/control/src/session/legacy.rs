@@ -2,7 +2,7 @@
 
 use arrow::array::RecordBatch;
 use raftduck_cluster::route::SplitError;
-use raftduck_model::Table;
+use raftduck_model::{OnConflict, Table};
 use raftduck_request::problem::{Code, Problem};
 use raftduck_rows::primary_key::{PrimaryKeys, describe};
 use raftduck_write::legacy::rows;
@@ -54,8 +54,15 @@ impl Session {
                 if rows.num_rows() == 1 { "1 row".to_owned() } else { format!("{} rows", rows.num_rows()) },
                 table.name
             );
-            let stored =
-                self.store(table, rows, key.as_ref().map(|key| format!("{key}.{number}")).as_deref(), None).await;
+            let stored = self
+                .store(
+                    table,
+                    rows,
+                    OnConflict::Fail,
+                    key.as_ref().map(|key| format!("{key}.{number}")).as_deref(),
+                    None,
+                )
+                .await;
             self.record(position, what, stored.as_ref().err());
             stored?;
         }

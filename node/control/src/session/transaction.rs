@@ -6,7 +6,7 @@ use std::sync::Arc;
 use arrow::array::RecordBatch;
 use arrow::compute::concat_batches;
 use raftduck_formats::MemoryReserver;
-use raftduck_model::{Table, TableId};
+use raftduck_model::{OnConflict, Table, TableId};
 use raftduck_request::problem::{Code, Problem};
 use raftduck_rows::arrow_schema;
 use raftduck_rows::batch::held_bytes;
@@ -39,6 +39,7 @@ pub(super) struct Writes {
 /// Rows for one definition of a table.
 pub(super) struct HeldRows {
     pub table: Arc<Table>,
+    pub on_conflict: OnConflict,
     pub batches: Vec<(Position, RecordBatch)>,
 }
 
@@ -61,12 +62,19 @@ impl Writes {
     }
 
     /// Adds rows. Returns whether there is memory to go on holding them.
-    pub(super) fn hold(&mut self, table: Arc<Table>, rows: RecordBatch, room: MemoryReserver) -> bool {
+    pub(super) fn hold(
+        &mut self,
+        table: Arc<Table>,
+        rows: RecordBatch,
+        on_conflict: OnConflict,
+        room: MemoryReserver,
+    ) -> bool {
         self.position += 1;
         self.bytes += size_of_rows(&rows);
-        match self.held.iter_mut().find(|held| (held.table.id, held.table.version) == (table.id, table.version)) {
+        let latest = self.held.iter_mut().rfind(|held| held.table.id == table.id);
+        match latest.filter(|held| (held.table.version, held.on_conflict) == (table.version, on_conflict)) {
             Some(held) => held.batches.push((self.position, rows)),
-            None => self.held.push(HeldRows { table, batches: vec![(self.position, rows)] }),
+            None => self.held.push(HeldRows { table, on_conflict, batches: vec![(self.position, rows)] }),
         }
         // Storing them takes as much again.
         self.bytes <= HELD_BYTES && self.room.get_or_insert(room)(2 * self.bytes).is_ok()
@@ -80,6 +88,10 @@ impl Writes {
             self.keys.insert((table, key.into()), self.position);
         }
         taken
+    }
+
+    pub(super) fn holds_upserts(&self) -> bool {
+        self.held.iter().any(|held| held.on_conflict != OnConflict::Fail)
     }
 
     pub(super) fn held_tables(&self) -> Vec<TableId> {

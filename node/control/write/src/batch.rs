@@ -5,9 +5,10 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use arrow::array::RecordBatch;
 use futures::future::BoxFuture;
-use raftduck_model::Table;
 use raftduck_model::ident::quote;
+use raftduck_model::{OnConflict, Table};
 use raftduck_query::error::internal;
 use raftduck_query::gather::for_each_batch;
 use raftduck_query::ship::local::local_table;
@@ -18,7 +19,9 @@ use raftduck_sql::head::ConflictAction;
 use raftduck_sql::{Params, ParsedStatement};
 
 use crate::dml::columns::{conform, positions};
-use crate::dml::insert::with_rows;
+use crate::dml::insert::{target, with_rows};
+use crate::dml::load::Conflicts;
+use crate::dml::upsert::Insertion;
 use crate::dml::{self, upsert};
 
 pub struct Batch<'a> {
@@ -72,6 +75,27 @@ impl<'a> Batch<'a> {
             places: key.iter().map(|position| given.iter().position(|it| it == position)).collect::<Option<_>>()?,
             key: Arc::new(local_table(key.iter().map(|position| &table.columns[*position]))),
             is_one_each,
+        })
+    }
+
+    /// The table and the rows of all runs, if each replaces a whole row and none can fail by what is stored. Any error is
+    /// left for [`Self::run`] to report.
+    pub fn replacing_rows<'b>(&'b self, runs: &'b [&Run]) -> BoxFuture<'b, Option<(Arc<Table>, Vec<RecordBatch>)>> {
+        Box::pin(async move {
+            let ParsedStatement::InsertValues(head) = &*self.work.asked.head else { return None };
+            let table = target(self.work, &self.work.control.view().meta, head).ok()?;
+            let is_whole =
+                table.columns.iter().filter(|column| column.generated.is_none()).count() == self.inserted.len();
+            (is_whole && self.is_one_each && !table.has_unique_constraints()).then_some(head.conflict.as_ref()?)?;
+            let (columns, mut pieces) = (Vec::from_iter(self.inserted.iter().map(String::as_str)), Vec::new());
+            for runs in runs.chunks(self.template.capacity()) {
+                let asked = &self.request(self.template.merge(runs, &columns)?).ok()?;
+                let ParsedStatement::InsertValues(head) = &*asked.head else { return None };
+                let Insertion { values, conflicts, .. } =
+                    Insertion::prepare(Execution { asked, ..self.work }, head, &table, true).await.ok()?;
+                pieces.push(values.filter(|_| matches!(conflicts, Conflicts::AtApply(OnConflict::Replace)))?);
+            }
+            Some((table, pieces))
         })
     }
 

@@ -85,20 +85,6 @@ impl Splitter {
 ///
 /// # Errors
 /// Those of `read` and of [`WriteError`]. No row is written then, unless the error says otherwise.
-pub async fn write<E, F>(
-    control: &Control,
-    statements: &Statements,
-    request: Write<'_>,
-    read: impl Fn(Splitter) -> F,
-) -> Result<RowsAnswer, E>
-where
-    E: From<WriteError>,
-    F: Future<Output = SplitResult<E>>,
-{
-    upsert(control, statements, request, OnConflict::Fail, read).await
-}
-
-/// Like [`write()`], with an action for rows whose primary keys are taken.
 pub async fn upsert<E, F>(
     control: &Control,
     statements: &Statements,

@@ -10,7 +10,8 @@ CREATE MACRO div($a, $b) RETURNS numeric AS trunc($a // $b);
 -- Texts
 
 CREATE MACRO substring($text, $pattern text) AS if(
-    regexp_matches($text, $pattern), regexp_extract($text, $pattern, regexp_matches($pattern, '(^|[^\\])\([^?]')::INTEGER), NULL
+    regexp_matches($text, $pattern),
+    regexp_extract($text, $pattern, regexp_matches($pattern, '(^|[^\\])\([^?]')::INTEGER), NULL
 );
 -- DuckDB counts a position below 1 from the end.
 CREATE MACRO _pg_positive($n) AS if($n < 1, 1, $n);

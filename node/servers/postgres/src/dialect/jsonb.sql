@@ -60,7 +60,7 @@ AS list_has_all(_pg_json_names($j), _pg_json_texts($keys));
 
 -- New documents
 
-CREATE MACRO _pg_json_members($j) AS map(json_keys($j), json_extract($j, '$.*'));
+CREATE MACRO _pg_json_members($j) AS map(json_keys($j), json_extract($j, '$.*')::JSON[]);
 CREATE MACRO "||"($a jsonb, $b jsonb) RETURNS jsonb AS CASE
     WHEN json_type($a) = 'OBJECT' AND json_type($b) = 'OBJECT'
     THEN to_json(map_concat(_pg_json_members($a), _pg_json_members($b)))
@@ -82,6 +82,9 @@ CREATE MACRO
     jsonb_set($j, $path, $value)
 RETURNS jsonb AS CASE
     WHEN $value IS NULL THEN NULL
+    WHEN json_array_length($j, _pg_json_pointer($path[:-2])) <= TRY_CAST($path[-1] AS INTEGER)
+        AND json_type($j, _pg_json_pointer($path[:-2])) = 'ARRAY'
+    THEN json_set($j, _pg_json_pointer($path[:-2]) || '/-', $value::JSON)
     -- DuckDB would create the missing steps of the path.
     WHEN json_type($j, _pg_json_pointer($path[:-2])) IN ('OBJECT', 'ARRAY')
     THEN json_set($j, _pg_json_pointer($path), $value::JSON)
@@ -92,7 +95,8 @@ CREATE MACRO jsonb_strip_nulls($j) RETURNS jsonb AS json_strip_nulls($j);
 -- Text
 
 -- No line break is within a string, so those of `json_pretty` show where blanks belong.
-CREATE MACRO _pg_jsonb_text($j) AS regexp_replace(replace(json_pretty($j), ',' || chr(10), ', ' || chr(10)), '\n *', '', 'g');
+CREATE MACRO _pg_jsonb_text($j)
+AS regexp_replace(replace(json_pretty($j), ',' || chr(10), ', ' || chr(10)), '\n *', '', 'g');
 CREATE MACRO _pg_jsonb_unquoted($j)
 AS if(json_type($j) IN ('ARRAY', 'OBJECT'), _pg_jsonb_text($j), json_extract_string($j, '$'));
 CREATE MACRO "::text"($j jsonb) AS _pg_jsonb_text($j);

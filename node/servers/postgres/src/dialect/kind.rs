@@ -2,7 +2,7 @@
 
 use raftduck_model::Column;
 
-/// One of the names in [`NAMES`], `array`, `texts` for an array of text, `row`, or one of the constants below.
+/// One of the names in [`NAMES`], `array`, `texts` and `ints` for arrays of those, `row`, or one of the constants below.
 pub(super) type Kind = &'static str;
 
 pub(super) const UNKNOWN: Kind = "unknown";
@@ -29,7 +29,7 @@ const NAMES: [(Kind, &str); 14] = [
 /// Further names that a macro's parameter may have for its type.
 const FAMILIES: [(&str, &[Kind]); 6] = [
     ("text", &[QUOTED]),
-    ("array", &["texts"]),
+    ("array", &["texts", "ints"]),
     ("integer", &["int", "bigint"]),
     ("exact", &["int", "bigint", "numeric"]),
     ("moment", &["date", "timestamp", "timestamptz"]),
@@ -50,7 +50,13 @@ pub(super) fn of_type(name: &str) -> Kind {
 }
 
 pub(super) fn array_of(element: Kind) -> Kind {
-    if is(element, "text") { "texts" } else { "array" }
+    if is(element, "text") {
+        "texts"
+    } else if element == "int" {
+        "ints"
+    } else {
+        "array"
+    }
 }
 
 pub(super) fn of_column(column: &Column) -> Kind {

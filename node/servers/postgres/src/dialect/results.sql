@@ -15,6 +15,7 @@ CREATE MACRO date_trunc, "truncate century", "truncate millennium", date_bin RET
 CREATE MACRO "||"($a array, $b), array_append, array_cat, array_remove, array_replace, trim_array RETURNS first;
 CREATE MACRO string_to_array, regexp_split_to_array RETURNS texts;
 CREATE MACRO "||"($a, $b array), array_agg, array_prepend, array RETURNS array;
+CREATE MACRO "[]"($a ints) RETURNS int;
 CREATE MACRO row RETURNS row;
 
 CREATE MACRO sum($x int), count, row_number, rank, dense_rank RETURNS bigint;
@@ -24,7 +25,8 @@ CREATE MACRO
     "^", power, sqrt, cbrt, exp, ln, log, pi, random, sin, cos, atan, degrees, radians
 RETURNS float;
 CREATE MACRO
-    abs, round, trunc, floor, ceil, ceiling, sign, sum, avg, min, max, lag, lead, first_value, last_value, collate, gcd
+    abs, round, trunc, floor, ceil, ceiling, sign, sum, avg, min, max, lag, lead, first_value, last_value, collate, gcd,
+    "<<", ">>"
 RETURNS first;
 CREATE MACRO
     "extract century", "extract decade", "extract year", "extract isoyear", "extract quarter", "extract month",

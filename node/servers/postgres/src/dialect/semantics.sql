@@ -5,6 +5,8 @@ CREATE MACRO "/"($a interval, $b) RETURNS interval;
 CREATE MACRO "/"($a numeric, $b), "/"($a, $b numeric), "/"($a float, $b), "/"($a, $b float) RETURNS common
 AS $a::DOUBLE // $b;
 CREATE MACRO "/"($a, $b) RETURNS common AS $a // $b;
+-- A quotient is a DOUBLE, which a cast would round to even.
+CREATE MACRO "::int"($x numeric), "::bigint"($x numeric) AS round($x);
 
 CREATE MACRO generate_series($first, $last) AS unnest(generate_series($first, $last));
 CREATE MACRO generate_series($first, $last, $step) AS unnest(generate_series($first, $last, $step));

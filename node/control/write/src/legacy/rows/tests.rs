@@ -10,11 +10,12 @@ use raftduck_cluster::route::testkit::{Cluster, Fault, cluster};
 use raftduck_cluster::route::{Chunk, Failure, SplitError};
 use raftduck_cluster::testkit;
 use raftduck_model::hash::{KeyValue, partition_of};
-use raftduck_model::{ColumnType, Distribution, PartitionId, SchemaVersion};
+use raftduck_model::{ColumnType, Distribution, OnConflict, PartitionId, SchemaVersion};
+use raftduck_query::Statements;
 use raftduck_request::meter::Meter;
 
 use super::*;
-use crate::rows::write;
+use crate::rows::upsert;
 
 /// A table with as many columns as its version number.
 pub(crate) fn table(version: u32) -> Arc<Table> {
@@ -53,7 +54,7 @@ async fn send(
     let request =
         Write { target: Target::Table(table), key, within: None, digest: BodyDigest(body << 32), meter, deadline };
     let read = |splitter: Splitter| async move { Ok(cut_for(partitions, splitter.table.version.0)) };
-    write(&cluster.control(), request, read).await
+    upsert(&cluster.control(), &Statements::default(), request, OnConflict::Fail, read).await
 }
 
 #[tokio::test]
@@ -96,7 +97,7 @@ async fn a_load_that_cannot_be_read_makes_no_table() {
     let deadline = meter.arrived() + Duration::from_secs(10);
     let request = Write { target, key: Some("k"), within: None, digest: BodyDigest(1), meter, deadline };
     let read = |_: Splitter| async { Err(WriteError::Split(SplitError::RowTooLarge { row: 1, most: 1 })) };
-    let error = write(&cluster.control(), request, read).await.unwrap_err();
+    let error = upsert(&cluster.control(), &Statements::default(), request, OnConflict::Fail, read).await.unwrap_err();
     assert!(matches!(error, WriteError::Split(SplitError::RowTooLarge { .. })), "{error:?}");
     assert!(cluster.truth.lock().calls.is_empty());
 }
