@@ -41,6 +41,14 @@ def test_an_error_is_that_of_the_first_run_that_fails(connect):
     assert connection.execute("SELECT * FROM t").fetchall() == []
 
 
+def test_a_batch_that_fails_without_a_transaction_leaves_the_connection_usable(connect):
+    cursor = connect().execute("CREATE TABLE t (k int PRIMARY KEY); INSERT INTO t VALUES (1)")
+    with pytest.raises(psycopg.errors.UniqueViolation):
+        cursor.executemany("INSERT INTO t VALUES ($1)", [[2], [1]])
+    cursor.executemany("INSERT INTO t VALUES ($1)", [[3], [4]])
+    assert cursor.execute("SELECT sum(k) FROM t").fetchone() == (8,)
+
+
 def test_upserts_keep_their_place_among_other_statements(connect):
     connection, texts = connect(), ["NULL", None, "", ' "a\\", [b\'] ']
     connection.execute("CREATE TABLE t (k int PRIMARY KEY, v text)")

@@ -41,6 +41,7 @@ REFUSED = {
     "SELECT 'NaN'::numeric": "not a finite number",
     "SELECT '01/02/03'::date": "ambiguous",
     "SELECT to_char(now(), 'RM')": "RM",
+    "ALTER TABLE t ALTER a TYPE bigint USING b, ALTER b TYPE bigint USING a": "USING cannot read",
     r"CREATE TABLE dialect_default (b bytea DEFAULT '\x6162')": "cannot be determined",
     "CREATE VIEW dialect_view AS SELECT relname FROM pg_class": "cannot read",
 }

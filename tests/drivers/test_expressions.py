@@ -7,6 +7,7 @@ arguments that only PostgreSQL refuses. The generator leaves the others out.
 import json
 import math
 import os
+import re
 from collections import defaultdict
 
 import psycopg
@@ -17,6 +18,8 @@ from expressions import Generator, table
 AT_ONCE = 20
 # The oids of numeric, float4 and float8, and of json and jsonb.
 FRACTIONS, DOCUMENTS = {1700, 700, 701}, {114, 3802}
+# Only a product has millions of days. Its last microseconds are beyond 15 digits.
+INTERVAL, LONG_INTERVAL = 1186, re.compile(rb"(.*\d{7} days .*:)([\d.]+)")
 
 
 def evaluate(connection, expressions):
@@ -40,6 +43,8 @@ def are_equal(oid, expected, seen):
         return expected is seen
     if oid in FRACTIONS:
         return math.isclose(float(expected), float(seen), rel_tol=1e-12, abs_tol=1e-15)
+    if oid == INTERVAL and (both := [LONG_INTERVAL.fullmatch(text) for text in (expected, seen)]) and all(both):
+        return both[0][1] == both[1][1] and math.isclose(float(both[0][2]), float(both[1][2]), abs_tol=1e-3)
     return expected == seen or oid in DOCUMENTS and repr(json.loads(expected)) == repr(json.loads(seen))
 
 

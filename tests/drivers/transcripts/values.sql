@@ -28,3 +28,13 @@ DROP SCHEMA of_values;
 DROP TABLE shown;
 SELECT 'x'::date;
 SELECT (SELECT unnest(ARRAY[1, 2]));
+-- Types come from any place of FROM, and from a new table's own columns
+SELECT c.doc || '{"z":1}', item || '[3]' FROM (copied c JOIN visits ON true), jsonb_array_elements('[[1]]') item;
+CREATE TABLE checked (doc jsonb CHECK (doc @> '{}'), body text, seen timestamptz) WITH (fillfactor = 100);
+INSERT INTO checked (doc) VALUES ('[]');
+INSERT INTO checked VALUES ('{}', '{"b":2, "a":1}', '2026-01-01 10:00:00.000 +02:00'), ('{}', '{"a":1,"b":2}', NULL);
+ALTER TABLE checked ALTER body TYPE jsonb USING body::jsonb;
+SELECT count(DISTINCT body), max(seen), count(*)::numeric, bool_or(seen = '2026-01-01 09:00 BST') FROM checked;
+SELECT s.current_database, value FROM (SELECT * FROM current_database()) s, jsonb_array_elements('[1]');
+SET TIME ZONE INTERVAL '+02:00' HOUR TO MINUTE;
+SELECT max(seen)::text FROM checked;

@@ -11,3 +11,9 @@ INSERT INTO b VALUES ((SELECT max(id) FROM a), 'last');
 WITH gone AS (DELETE FROM b RETURNING id) UPDATE a SET v = NULL WHERE id IN (SELECT id FROM gone) RETURNING id;
 ROLLBACK;
 SELECT * FROM a UNION ALL SELECT * FROM b ORDER BY 1;
+-- A query that two writes read runs once
+CREATE TABLE pool AS SELECT n FROM generate_series(1, 100) g(n);
+CREATE TABLE drawn (n int);
+WITH few AS (SELECT n FROM pool ORDER BY random() LIMIT 10), kept AS (INSERT INTO drawn SELECT n FROM few)
+DELETE FROM pool WHERE n IN (SELECT n FROM few);
+SELECT count(*) FROM (TABLE pool UNION TABLE drawn) both_tables;

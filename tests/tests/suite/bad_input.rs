@@ -90,7 +90,7 @@ fn cases() -> Vec<Case> {
             "a default of 39 digits",
             "ALTER TABLE wide_numbers ADD COLUMN d HUGEINT DEFAULT 170141183460469231731687303715884105727",
         ),
-        sql("a unique constraint", "CREATE TABLE p (a INTEGER UNIQUE)"),
+        sql("a unique key of a missing column", "CREATE TABLE p (a INTEGER, UNIQUE (b))"),
         sql("a huge string in SELECT", "SELECT repeat('a', 1500000000)"),
         sql("a huge string in WHERE", "SELECT count(*) FROM load WHERE repeat('a', 1500000000) = text"),
         sql("a huge list in SELECT", "SELECT len(range(300000000))"),

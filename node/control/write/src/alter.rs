@@ -1,5 +1,6 @@
 //! ALTER TABLE: turns a statement into changes of the table's newest version.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
@@ -63,7 +64,7 @@ async fn needs_lock(
             column.is_computed() || !column.nullable && column.default.is_none() || !constraints.is_empty()
         }
         (AlterAction::SetType { kind, .. }, Some((_, column)))
-            if column.declared.type_name != kind.as_deref().and_then(definition::type_name) =>
+            if column.is_jsonb() || column.declared.type_name != kind.as_deref().and_then(definition::type_name) =>
         {
             true
         }
@@ -79,6 +80,21 @@ async fn needs_lock(
     })
 }
 
+/// In PostgreSQL, each USING reads the old row. Here, it would read what the changes before it have left.
+fn check_conversions(alterations: &[Alteration]) -> Result<(), StatementError> {
+    let mut converted = BTreeSet::new();
+    for alteration in alterations {
+        let Alteration::Column(column, AlterAction::SetType { using, .. }) = alteration else { continue };
+        let mut names = tokens(using.as_deref().unwrap_or_default()).into_iter().filter_map(|token| token.name());
+        if let Some(name) = names.find(|name| converted.contains(&name.to_ascii_lowercase())) {
+            let what = format!("USING cannot read {name:?} after the statement has converted it");
+            return Err(StatementError::refused(what, "change the order, or use several statements"));
+        }
+        converted.insert(column.to_ascii_lowercase());
+    }
+    Ok(())
+}
+
 /// Makes all changes or none, while the table is locked.
 fn in_transaction<'a>(
     work: Execution<'a>,
@@ -86,6 +102,7 @@ fn in_transaction<'a>(
     alterations: &'a [Alteration],
 ) -> BoxFuture<'a, Result<DdlAnswer, StatementError>> {
     Box::pin(async move {
+        check_conversions(alterations)?;
         if let Some(enclosing) = Enclosing::begin(work).await? {
             let locked = Locked { work: enclosing.work(), transaction: &enclosing.transaction, name };
             let altered = async {

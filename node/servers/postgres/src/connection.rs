@@ -113,7 +113,7 @@ impl Connection {
             let is_query = self.client.socket.next_type() == Some(b'Q');
             let message = self.client.socket.receive(&self.memory).await;
             if self.ends_batch(&message)
-                && let Err(error) = Box::pin(self.run_batch()).await
+                && let Err(error) = Box::pin(self.run_batch(matches!(message, Ok(Frontend::Sync(_))))).await
             {
                 self.fail(error).await?;
             }
@@ -128,7 +128,7 @@ impl Connection {
                 Err(error) => Err(error),
             };
             if let Err(error) = outcome {
-                let error = Box::pin(self.run_batch()).await.err().unwrap_or(error);
+                let error = Box::pin(self.run_batch(false)).await.err().unwrap_or(error);
                 self.fail(error).await?;
             }
             if is_query {

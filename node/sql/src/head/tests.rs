@@ -31,7 +31,7 @@ fn shown(sql: &str) -> String {
             all => format!("{} alterations", all.len()),
         },
         Ok(ParsedStatement::Truncate { tables, .. }) => format!("truncate {} tables", tables.len()),
-        Ok(ParsedStatement::WithWrites(with)) => format!("with {} writes", with.shapes.len()),
+        Ok(ParsedStatement::WithWrites(with)) => format!("with {} steps", with.shapes.len()),
         Ok(ParsedStatement::CreateTableAs(create)) => {
             let CreateTable { sql, name, existing, placement, .. } = create;
             let if_not_exists = existing == Existing::Keep;
@@ -174,7 +174,8 @@ fn a_with_clause_may_come_before_a_change() {
         ("WITH w AS (SELECT (1) update) FROM w", "select [WITH w AS (SELECT (1) update) FROM w]"),
         ("EXPLAIN WITH w AS (SELECT 1) DELETE FROM t", "refused EXPLAIN of anything but a query"),
         ("WITH w AS (SELECT 1) DELETE FROM t; FROM w", "error at byte 36: one statement at a time"),
-        ("WITH w AS (SELECT 1) INSERT INTO t VALUES (1)", "refused VALUES after WITH or BY NAME"),
+        ("INSERT INTO t BY NAME VALUES (1)", "refused VALUES after BY NAME"),
+        ("WITH q AS (FROM t), w AS (DELETE FROM t USING q) INSERT INTO u FROM q", "with 2 steps"),
         (
             "WITH w AS (SELECT 1) INSERT INTO t SELECT 1) x, (FROM w",
             "error at byte 43: an opening bracket before expected",
@@ -233,7 +234,6 @@ fn unsupported_statements_are_refused_by_name() {
         ("CALL pragma_version()", "refused CALL"),
         ("INSTALL httpfs", "refused INSTALL"),
         ("CREATE MACRO m(a INT) AS 1, (a TEXT) AS 2", "refused overloading by type"),
-        ("CREATE UNIQUE INDEX i ON t(a)", "refused CREATE UNIQUE"),
         ("CREATE OR REPLACE TABLE IF NOT EXISTS t (a INT)", "refused OR REPLACE with IF NOT EXISTS"),
         ("CREATE TABLE t (a INT) AS SELECT 1", "refused CREATE TABLE (…) AS"),
         ("CREATE TABLE t AS 1", "error at byte 18: a query expected"),
@@ -252,7 +252,7 @@ fn unsupported_statements_are_refused_by_name() {
         (" -- nothing", "error the statement is empty"),
         ("SELECT 1; SELECT 2", "error at byte 10: one statement at a time"),
         ("INSERT INTO t VALUES (1); DROP TABLE t", "error at byte 26: one statement at a time"),
-        ("ALTER TABLE t ADD c INT, d INT", "error at byte 23: a separate ALTER TABLE for each change expected"),
+        ("ALTER TABLE t ADD c INT, d INT", "refused this change of a table"),
         ("ALTER TABLE t ADD c INT); DROP TABLE t", "error at byte 26: one statement at a time"),
         ("ALTER TABLE t ADD c INT) (", "error at byte 23: a column's definition expected"),
         ("SELECT 'x", "error at byte 7: the end of a quote or comment that begins here expected"),

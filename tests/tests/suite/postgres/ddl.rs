@@ -31,6 +31,7 @@ async fn each_change_is_hidden_from_others_and_can_be_rolled_back() -> Result<()
     let before = "1|one|1.25 2|two|2.75";
     for (changes, query, expected) in [
         ("DROP TABLE t", ROWS, "42P01"),
+        ("ALTER TABLE t DROP CONSTRAINT t_pkey, DROP b; INSERT INTO t VALUES (2, 'two')", ROWS, "1|one 2|two 2|two"),
         ("DROP TABLE t; CREATE TABLE t (n SERIAL, s TEXT); INSERT INTO t (s) VALUES ('x')", ROWS, "1|x"),
         ("CREATE OR REPLACE TABLE t AS SELECT id + 10 AS id FROM t", ROWS, "11 12"),
         ("ALTER TABLE t RENAME TO u; DELETE FROM u WHERE id = 1; CREATE VIEW t AS SELECT a FROM u", ROWS, "two"),

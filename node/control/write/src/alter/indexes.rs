@@ -41,7 +41,7 @@ pub(crate) async fn create(
 }
 
 pub(crate) fn drop(work: Execution<'_>, names: &[ObjectName]) -> Result<Vec<CatalogOp>, StatementError> {
-    let (meta, mut ops) = (work.control.view().meta.clone(), Vec::new());
+    let (meta, mut ops) = (work.asked.call.visible_catalog(&work.control.view().meta), Vec::new());
     for name in names {
         match find(work, &meta, name)? {
             Some((table, Constraint { name, kind: ConstraintKind::Index(_), .. })) => {
@@ -65,7 +65,7 @@ pub(crate) async fn rename(
     to: String,
     if_exists: bool,
 ) -> Result<(), StatementError> {
-    let meta = work.control.view().meta.clone();
+    let meta = work.asked.call.visible_catalog(&work.control.view().meta);
     match find(work, &meta, name)? {
         Some((table, Constraint { name, .. })) => {
             let table = ObjectName { schema: Some(table.schema.to_string()), name: table.name.clone() };

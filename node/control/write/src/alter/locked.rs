@@ -143,13 +143,21 @@ impl Locked<'_> {
         let dependents = dependents(table, position);
         self.change(Vec::new(), dependents.iter().map(|it| dropping(table, &it.name)).collect()).await?;
         let (free, change) = (&self.table()?, column_change(self.work, &meta, table, name, action).await?);
-        match change.filter(|change| free.moves_rows(position, change)) {
-            Some(change) => Rebuild::of(free).with_change(position, change)?.run(self.work).await?,
+        let type_name =
+            if let AlterAction::SetType { kind: Some(kind), .. } = action { definition::type_name(kind) } else { None };
+        // Only a gateway gives documents their normal text.
+        let becomes_jsonb = type_name.as_deref() == Some("jsonb");
+        match change.filter(|change| becomes_jsonb || free.moves_rows(position, change)) {
+            Some(change) => {
+                let mut rebuild = Rebuild::of(free);
+                rebuild.new.columns[position].declared.type_name.clone_from(&type_name);
+                rebuild.with_change(position, change)?.run(self.work).await?;
+            }
             None => self.online(name, action).await?,
         }
-        let AlterAction::SetType { kind, .. } = action else { return Ok(()) };
+        let AlterAction::SetType { .. } = action else { return Ok(()) };
         let changed = self.table()?;
-        let (column, type_name) = (changed.require_column(name)?.1, kind.as_deref().and_then(definition::type_name));
+        let column = changed.require_column(name)?.1;
         definition::note_lengths(self.work, type_name.iter());
         let mut changes =
             vec![declaring(&Column { declared: Declared { type_name, ..column.declared }, ..column.clone() })];

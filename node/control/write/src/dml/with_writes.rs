@@ -85,7 +85,8 @@ impl<'a> Parts<'a> {
             }
         }
         let Some(target) = target else {
-            let work = Execution { asked: &self.reader().asked.for_statement(read.clone())?, ..self.reader() };
+            let asked = &StatementRequest { max_rows: None, ..self.reader().asked.for_statement(read.clone())? };
+            let work = Execution { asked, ..self.reader() };
             return open_answer(work, work.view_for(read), read).await.map(StatementOutcome::Answer);
         };
         self.written.push(self.inside.target(&view.meta, target)?.id);

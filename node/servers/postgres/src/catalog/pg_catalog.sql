@@ -152,6 +152,9 @@ CREATE VIEW pg_stat_user_tables (
     relid oid = id, schemaname name = schema_name, relname name = name, n_live_tup int8 = NULL, n_dead_tup int8 = NULL
 ) FROM _pg_relations WHERE kind = 'r';
 
+CREATE VIEW pg_statio_all_tables (relid oid = id, schemaname name = schema_name, relname name = name)
+FROM _pg_relations WHERE kind = 'r';
+
 CREATE VIEW pg_matviews (
     schemaname name = schema_name, matviewname name = name, matviewowner name = $user, tablespace name,
     hasindexes bool, ispopulated bool = true, definition text = definition

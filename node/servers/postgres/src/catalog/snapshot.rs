@@ -83,8 +83,8 @@ impl Snapshot<'_> {
     /// The schemas of the path that exist. `main` is always searched.
     fn search_path(&self) -> Vec<SchemaName> {
         let listed = self.path.schemas.iter().map(|schema| self.catalog.resolve_schema(schema, self.path));
-        let mut schemas: Vec<_> = listed.filter(|schema| self.has_path && self.catalog.has_schema(schema)).collect();
-        if self.has_path && !schemas.contains(&SchemaName::MAIN) {
+        let mut schemas: Vec<_> = listed.filter(|schema| self.catalog.has_schema(schema)).collect();
+        if !schemas.contains(&SchemaName::MAIN) {
             schemas.push(SchemaName::MAIN);
         }
         schemas
@@ -244,6 +244,7 @@ impl Snapshot<'_> {
                     (row["is_visible"] == true, String::new()),
                     (!schema.is_system(), format!("{DATABASE}.{schema}.")),
                     (schema == public, "public.".to_owned()),
+                    (schema == public, format!("{DATABASE}.public.")),
                     (schema.is_temporary(), "pg_temp.".to_owned()),
                 ];
                 for (_, prefix) in prefixes.into_iter().filter(|(applies, _)| *applies) {

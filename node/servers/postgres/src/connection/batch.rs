@@ -73,8 +73,9 @@ impl Connection {
         self.batch.runs.push((responses, portal));
     }
 
-    /// After an error, the responses end with those before the run that has failed.
-    pub(super) async fn run_batch(&mut self) -> Result<()> {
+    /// After an error, the responses end with those before the run that has failed. A batch that `is_last` before a
+    /// Sync commits before its last response, since drivers expect no error after that.
+    pub(super) async fn run_batch(&mut self, is_last: bool) -> Result<()> {
         let Some(prepared) = self.batch.statement().cloned() else { return Ok(()) };
         let (mut all, later) = (std::mem::take(&mut self.batch).runs, self.client.socket.output.split());
         let mut left = vec![all.as_mut_slice()];
@@ -83,8 +84,12 @@ impl Connection {
                 .socket
                 .output
                 .unsplit(runs.first_mut().map(|(responses, _)| responses.split()).unwrap_or_default());
+            let (is_last, count) = (is_last && left.is_empty(), runs.len());
             match self.merge(&prepared, runs).await? {
                 BatchOutcome::Done(counts) => {
+                    if is_last {
+                        self.end_implicit_transaction().await?;
+                    }
                     let tag = prepared.mergeable().map_or("", |query| query.statement.tag());
                     for ((responses, _), rows) in runs.iter().zip(counts) {
                         self.client.socket.output.extend_from_slice(responses);
@@ -93,9 +98,11 @@ impl Connection {
                 }
                 BatchOutcome::Refused => left.extend(runs.chunks_mut(runs.len().div_ceil(2)).rev()),
                 BatchOutcome::Unsuited => {
-                    for (responses, portal) in runs {
+                    for ((responses, portal), number) in runs.iter_mut().zip(1..) {
                         self.client.socket.output.extend_from_slice(responses);
-                        self.execute(portal, ALL_ROWS, false).await.map_err(|error| error.located_in(&prepared.sql))?;
+                        self.execute(portal, ALL_ROWS, is_last && number == count)
+                            .await
+                            .map_err(|error| error.located_in(&prepared.sql))?;
                     }
                 }
             }

@@ -50,6 +50,7 @@ AS false = ALL(SELECT _pg_ilikes($text, coalesce($patterns::text[], [NULL])));
 CREATE MACRO "extract second"($x) RETURNS numeric AS microsecond($x) * 0.000001;
 CREATE MACRO "extract millisecond"($x) RETURNS numeric AS microsecond($x) * 0.001;
 CREATE MACRO _pg_months($x) AS 12 * year($x) + month($x);
+CREATE MACRO "extract quarter"($x interval) AS month($x) // 3 + if(_pg_months($x) < 0, -1, 1);
 CREATE MACRO _pg_micros($x) AS 3600000000 * hour($x) + 60000000 * minute($x) + microsecond($x);
 CREATE MACRO sum($x interval) AS to_months((sum(_pg_months($x)) $clauses)::INTEGER)
     + to_days((sum(day($x)) $clauses)::INTEGER) + to_microseconds((sum(_pg_micros($x)) $clauses)::BIGINT);

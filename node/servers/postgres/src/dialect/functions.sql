@@ -74,6 +74,8 @@ CREATE MACRO date_bin($width, $time, $origin) AS time_bucket($width::INTERVAL, $
 CREATE MACRO array_upper($array, $dimension) AS nullif(array_length($array, $dimension), 0)::INTEGER;
 CREATE MACRO array_lower($array, $dimension) AS if(array_length($array, $dimension) > 0, 1, NULL);
 CREATE MACRO array_remove($array, $value) AS list_filter($array, lambda _pg_item: _pg_item IS DISTINCT FROM $value);
+CREATE MACRO generate_subscripts($array, $dimension)
+AS TABLE unnest(generate_series(1, array_length($array, $dimension)));
 CREATE MACRO _pg_expandarray($array) AS unnest(list_transform($array, lambda x, n: {'x': x, 'n': n::INTEGER}));
 CREATE MACRO string_to_array($text, $separator) AS TABLE unnest([string_to_array($text, $separator)]);
 

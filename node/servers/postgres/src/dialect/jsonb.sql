@@ -51,7 +51,8 @@ CREATE MACRO _pg_json_items($j)
 AS json_extract(if(json_type($j) = 'ARRAY', $j::VARCHAR, '[' || $j || ']'), '$[*]')::JSON[];
 -- The keys of an object, or the items of an array, each as JSON.
 CREATE MACRO _pg_json_names($j) AS _pg_json_items(if(json_type($j) = 'OBJECT', to_json(json_keys($j)), $j));
-CREATE MACRO "?"($j, $key) RETURNS bool AS list_contains(_pg_json_names($j), to_json($key::VARCHAR));
+CREATE MACRO "?"($j, $key) RETURNS bool
+AS if($key IS NULL, NULL, list_contains(_pg_json_names($j), to_json($key::VARCHAR)));
 CREATE MACRO _pg_json_texts($keys) AS json_extract(to_json(list_distinct($keys)), '$[*]')::JSON[];
 CREATE MACRO "?|"($j document, $keys texts), "?|"($j, $keys) RETURNS bool
 AS list_has_any(_pg_json_names($j), _pg_json_texts($keys));

@@ -58,6 +58,7 @@ pub(crate) fn translate(sql: &str, literals: Literals<'_>, context: Context<'_>)
     if terms.first().is_some_and(|first| !first.is(VERBATIM)) {
         rewriter.statement(&terms)?;
     }
+    rewriter.zone_as_interval(&terms)?;
     let (sql, source_map) = rewriter.edits.apply(sql, 0..sql.len());
     if !state.translation.inputs.is_empty() {
         let is_named = |name: &&str| tokens.iter().any(|token| token.kind == Kind::Text && has_word(token.text, name));
@@ -259,6 +260,9 @@ impl Rewriter<'_, '_> {
             Form::Text | Form::Number => self.constant(term, place),
             Form::Parameter => Ok(self.parameter(term)),
             Form::Name(_) => self.name(term, place, next),
+            Form::Call(call) if place == Place::Table => {
+                Ok(self.call(call, place)?.map(|table| names::with_column_name(table, call, next)))
+            }
             Form::Call(call) => self.call(call, place),
             Form::Cast(cast) => self.cast(cast),
             Form::Group(terms) => {

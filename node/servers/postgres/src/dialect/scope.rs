@@ -15,6 +15,7 @@ use super::macros::{self, Level};
 use super::operation::Chain;
 use super::term::{self, Call, Form, Term};
 
+const BEFORE_RELATION: &[&str] = &["exists", "from", "into", "join", "lateral", "only", "table", "update", "using"];
 /// Each is looked up in the catalog.
 const MOST_RELATIONS: usize = 256;
 
@@ -64,15 +65,24 @@ impl<'a> Scope<'a> {
 
     fn add_relations(&mut self, terms: &[Term<'_>]) {
         let mut is_in_from = false;
-        for (at, pair) in terms.windows(2).enumerate() {
-            is_in_from = (is_in_from || pair[0].is(&["from"])) && !pair[0].is(&["select", "where", "by"]);
-            if !pair[0].is(&["from", "join", "update", "into", "using", "table", "only"])
-                && !(is_in_from && pair[0].is(&[","]))
-            {
+        for (at, term) in terms.iter().enumerate() {
+            let follows = |words: &[&str]| terms.get(at.wrapping_sub(1)).is_some_and(|before| before.is(words));
+            is_in_from = (is_in_from || follows(&["from"])) && !follows(&["select", "where", "by"]);
+            let begins_join = at == 0 && terms.iter().any(|term| term.is(&["join"]));
+            if !(begins_join || follows(BEFORE_RELATION) || is_in_from && follows(&[","])) {
                 continue;
             }
-            let name = if let Form::Call(call) = &pair[1].form { &call.name } else { &pair[1] };
-            let alias = terms.iter().skip(at + 2).find(|term| !term.is(&["as"])).map_or("", Term::last_part);
+            let name = if let Form::Call(call) = &term.form { &call.name } else { term };
+            let alias = terms.iter().skip(at + 1).find(|term| !term.is(&["as"])).map_or("", Term::last_part);
+            if let Form::Call(call) = &term.form {
+                if terms[0].is(&["create"]) && follows(&["table", "exists"]) {
+                    self.add_new_columns(&call.arguments);
+                } else if self.result(name.last_part(), Vec::new()) == "jsonb" {
+                    [alias.to_owned(), "value".to_owned(), format!("{alias}.value")]
+                        .into_iter()
+                        .for_each(|name| self.add(name, "jsonb"));
+                }
+            }
             if self.relations.len() < MOST_RELATIONS && self.relations.insert((name.parts().to_vec(), alias.to_owned()))
             {
                 for (column, kind) in self.columns_of(name.parts()).unwrap_or_default() {
@@ -80,6 +90,17 @@ impl<'a> Scope<'a> {
                     self.add(format!("{}.{column}", name.last_part()), kind);
                     self.add(column, kind);
                 }
+            }
+        }
+    }
+
+    /// For the checks and generated columns of a CREATE TABLE.
+    fn add_new_columns(&mut self, definitions: &[Term<'_>]) {
+        for definition in term::items(definitions) {
+            if let [name, first, rest @ ..] = definition
+                && !rest.iter().take(3).any(|word| word.is(&["with"]) || word.text.ends_with(']'))
+            {
+                self.add(name.last_part().to_owned(), kind::of_type(first.text));
             }
         }
     }

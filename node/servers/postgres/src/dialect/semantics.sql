@@ -11,6 +11,10 @@ CREATE MACRO "::int"($x numeric), "::bigint"($x numeric) AS round($x);
 CREATE MACRO generate_series($first, $last) AS unnest(generate_series($first, $last));
 CREATE MACRO generate_series($first, $last, $step) AS unnest(generate_series($first, $last, $step));
 
+-- DuckDB subtracts the months last.
+CREATE MACRO "+"($time timestamptz, $other quoted), "-"($time timestamptz, $other quoted);
+CREATE MACRO "+"($time timestamptz, $span interval), "-"($time timestamptz, $span interval)
+AS ($time $op to_months(_pg_months($span)::INTEGER)) $op ($span - to_months(_pg_months($span)::INTEGER));
 CREATE MACRO date_trunc($unit, $day date) RETURNS timestamptz AS date_trunc($unit, $day::TIMESTAMPTZ);
 
 CREATE MACRO _pg_similar($text, $pattern) AS regexp_full_match($text, '(?s)' || array_to_string(list_transform(

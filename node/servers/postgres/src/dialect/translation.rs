@@ -86,7 +86,7 @@ impl Translation {
             };
             match (self.effects.get(at).copied().flatten(), &column.ty) {
                 (Some(effect), _) => Column { ty: effect.result(), ..column },
-                (_, &(Type::TEXT | Type::INT2_ARRAY | Type::OID_ARRAY))
+                (_, &(Type::TEXT | Type::TEXT_ARRAY | Type::INT2_ARRAY | Type::OID_ARRAY))
                     if let Some(ty) =
                         self.catalog_types.get(name).filter(|ty| (**ty == Type::CHAR) == (column.ty == Type::TEXT)) =>
                 {

@@ -87,10 +87,10 @@ pub fn offset_of_zone(zone: &str) -> Option<&'static str> {
     Some(offset)
 }
 
-/// Replaces the abbreviation of a zone at the end of a time by its offset.
+/// Replaces a blank and an offset, or the abbreviation of a zone, at the end of a time by that offset alone.
 pub fn with_offset_of_zone(text: &str) -> Option<String> {
     let (time, zone) = text.trim_end().rsplit_once(' ')?;
-    let offset = offset_of_zone(zone)?;
+    let offset = offset_of_zone(zone).or(zone.starts_with(['+', '-']).then_some(zone))?;
     let missing = [" 00:00:00", ":00"].get(time.matches(':').count()).unwrap_or(&"");
     Some(format!("{}{missing}{offset}", time.trim_end()))
 }

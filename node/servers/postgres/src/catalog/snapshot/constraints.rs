@@ -1,5 +1,7 @@
 //! Constraints and indexes, and what depends on what.
 
+use std::collections::BTreeSet;
+
 use raftduck_model::Table;
 use raftduck_model::catalog::Definition;
 use raftduck_model::table::{Constraint, ConstraintKind, ForeignKey};
@@ -110,10 +112,14 @@ impl Snapshot<'_> {
 
     /// Sequences belong to columns, and views have to be created after those that they read.
     pub(super) fn dependencies(&self) -> Vec<Value> {
-        let mut rows = Vec::new();
+        let (mut rows, mut owned) = (Vec::new(), BTreeSet::new());
         for table in self.tables() {
             for (column, number) in table.columns.iter().zip(1..) {
-                let Some((sequence, _)) = self.catalog.owned_sequence(column) else { continue };
+                // A copy by LIKE shares the sequence of the older table.
+                let Some((sequence, _)) = self.catalog.owned_sequence(column).filter(|(it, _)| owned.insert(it.id))
+                else {
+                    continue;
+                };
                 rows.push(json!({
                     "id": oid(sequence.id.0, Part::Object), "target": oid(table.id.0, Part::Table), "number": number,
                     "kind": if column.is_identity() { 'i' } else { 'a' }, "column_name": column.name,

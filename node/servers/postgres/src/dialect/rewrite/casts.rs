@@ -3,6 +3,7 @@
 use std::slice;
 
 use pgwire::api::Type;
+use raftduck_postgres_codec::value::with_offset_of_zone;
 
 use super::{Place, Rewriter, parameter_index};
 use crate::catalog::views::{self, PG_CATALOG};
@@ -31,6 +32,10 @@ impl Rewriter<'_, '_> {
         let conversion = conversion(to)?;
         if typed.is_some() && (conversion.is_none() || to.name == "bytea" || to.name == "numeric") {
             return Ok(typed);
+        }
+        if to.is_unbounded_numeric() && to.dimensions.is_empty() && kind::is(self.kind(value), "integer") {
+            // Workers can compute this form, and PostgreSQL can read it.
+            return Ok(Some(format!("({} * CAST(1 AS DECIMAL(38, 0)))", self.value(value, Place::Value)?)));
         }
         let target = format!("::{}", kind::of_type(&to.with_element(&to.name)));
         if let Some(function) = self.find(&target, false, || vec![self.kind(value)]).filter(|_| !is_try) {
@@ -92,6 +97,18 @@ impl Rewriter<'_, '_> {
         Ok(())
     }
 
+    /// `SET TIME ZONE INTERVAL '+02:00' HOUR TO MINUTE`, which the core takes as a number of hours.
+    pub(super) fn zone_as_interval(&mut self, statement: &[Term<'_>]) -> Result<()> {
+        if statement.first().is_some_and(|first| first.is(&["set"]))
+            && let Some(value @ [interval, ..]) = statement.split(|term| term.is(&["zone"])).nth(1)
+            && let Some(text) = interval.inner().and_then(literal::string)
+            && let Some(hours) = text.strip_suffix(":00")
+        {
+            self.replace(term::span(value), literal::quote(hours))?;
+        }
+        Ok(())
+    }
+
     /// Notes the type of a parameter, which the core cannot infer without its cast.
     fn declare(&mut self, value: Option<&Term<'_>>, to: &TypeName) {
         let parameter = value.filter(|term| matches!(term.form, Form::Parameter) && self.arguments.is_none());
@@ -140,11 +157,13 @@ impl Rewriter<'_, '_> {
             // One with too many digits stays a DOUBLE.
             return Ok(literal::decimal_type(&[term.text]).ok().map(|kind| format!("CAST('{}' AS {kind})", term.text)));
         }
-        let may_be_ambiguous = self.arguments.is_none() && term.text.contains(['\\', '{']);
+        let may_be_ambiguous = self.arguments.is_none() && term.text.contains(['\\', '{', ':']);
         let text = may_be_ambiguous.then(|| literal::string(slice::from_ref(term))).flatten().unwrap_or_default();
         let is_bytea = literal::is_hexadecimal(&text);
         let meets_column = place == Place::Compared || self.state.is_insert;
-        if !(is_bytea || (meets_column && text.starts_with('{') && literal::elements(&text).is_some())) {
+        let is_array = text.starts_with('{') && literal::elements(&text).is_some();
+        let has_zone = text.get(4..5) == Some("-") && with_offset_of_zone(&text).is_some();
+        if !(is_bytea || meets_column && (is_array || has_zone)) {
             return literal::respelled(term);
         }
         let Literals::Typed(types) = self.state.literals else {
@@ -155,6 +174,7 @@ impl Rewriter<'_, '_> {
             return Ok(Some(format!("${}", index + 1)));
         };
         let kind = match types.get(&term.offset).map(String::as_str) {
+            Some(name) if kind::of_type(name) == "timestamptz" => "timestamptz",
             Some("BLOB") => "bytea",
             Some(kind) if kind.ends_with(']') => kind,
             // DuckDB's cast of `{1}` to a list fails by itself.

@@ -23,6 +23,7 @@ impl Rewriter<'_, '_> {
             return Ok(());
         };
         if verb.is(&["create"]) {
+            self.storage_parameters(rest)?;
             let columns = name.inner().or(rest.first().and_then(Term::inner)).unwrap_or_default();
             for column in term::items(columns) {
                 self.column_type(column.first(), column.get(1..).unwrap_or_default())?;
@@ -34,6 +35,23 @@ impl Rewriter<'_, '_> {
                     self.column_type(Some(name), skip(rest, &["set", "data", "type"]))?;
                 }
             }
+        }
+        Ok(())
+    }
+
+    /// Drops a WITH that only tunes PostgreSQL's pages and its vacuum.
+    fn storage_parameters(&mut self, clauses: &[Term<'_>]) -> Result<()> {
+        let is_theirs = |item: &[Term<'_>]| {
+            item.first()
+                .map(Term::last_part)
+                .is_some_and(|name| ["fillfactor", "oids"].contains(&name) || name.starts_with("autovacuum_"))
+        };
+        if let Some(clause @ [with, list]) = clauses.get(..2)
+            && with.is(&["with"])
+            && list.inner().is_some_and(|list| term::items(list).into_iter().all(is_theirs))
+        {
+            self.state.translation.warnings.push(format!("WITH {} has no effect", list.text));
+            self.replace(term::span(clause), String::new())?;
         }
         Ok(())
     }

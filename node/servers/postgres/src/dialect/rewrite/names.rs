@@ -9,7 +9,7 @@ use raftduck_model::ident;
 use super::{Place, Rewriter};
 use crate::catalog::views::{self, INFORMATION_SCHEMA, INTERNAL, PG_CATALOG};
 use crate::dialect::kind::{self, UNKNOWN};
-use crate::dialect::term::{self, Form, Term, select_list};
+use crate::dialect::term::{self, Call, Form, Term, select_list};
 use crate::dialect::{Context, literal};
 use crate::error::{Error, Result, sqlstate};
 
@@ -76,10 +76,9 @@ impl Rewriter<'_, '_> {
             let item = terms.get(range.clone()).unwrap_or_default();
             if let [column @ alias] | [column, Term { form: Form::Keyword("as"), .. }, alias] = item
                 && self.state.translation.has_oids
-                && let Some(ty @ (&Type::CHAR | &Type::INT2_VECTOR | &Type::OID_VECTOR)) =
-                    views::column_type(column.last_part())
+                && let Some(ty) = catalog_type(column)
             {
-                self.state.translation.catalog_types.insert(alias.last_part().to_owned(), ty.clone());
+                self.state.translation.catalog_types.insert(alias.last_part().to_owned(), ty);
             }
             let is_cast = matches!(item, [Term { form: Form::Cast(_), .. }]);
             if (is_edited.get(range).is_some_and(|edits| edits.contains(&true)) || (is_cast && !is_result))
@@ -110,6 +109,29 @@ impl Rewriter<'_, '_> {
 /// Whether the term after a table is its alias.
 pub(super) fn is_alias(term: &Term<'_>) -> bool {
     matches!(term.form, Form::Name(_) | Form::Call(_)) && !term.is(JOIN_WORDS)
+}
+
+/// Gives the translation of a function in FROM the name that its only column has in PostgreSQL.
+pub(super) fn with_column_name(table: String, call: &Call<'_>, next: Option<&Term<'_>>) -> String {
+    if !table.starts_with("unnest(")
+        || next.is_some_and(|next| next.is(&["as", "with"]) || is_alias(next) || matches!(next.form, Form::Call(_)))
+    {
+        return table;
+    }
+    let name = call.name.last_part();
+    format!("{table} AS \"{name}\"(\"{}\")", if name.contains("_array_elements") { "value" } else { name })
+}
+
+/// The type of a column of the catalog, or of an array of it, if DuckDB has no such type.
+fn catalog_type(value: &Term<'_>) -> Option<Type> {
+    if let Form::Call(call) = &value.form
+        && call.name.is(&["array_agg"])
+    {
+        return (views::column_type(call.arguments.first()?.last_part())? == &Type::NAME).then_some(Type::NAME_ARRAY);
+    }
+    views::column_type(value.last_part())
+        .filter(|ty| [Type::CHAR, Type::INT2_VECTOR, Type::OID_VECTOR].contains(ty))
+        .cloned()
 }
 
 /// Whether one of [`RESERVED`] before this term is a name.
