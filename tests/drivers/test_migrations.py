@@ -29,7 +29,7 @@ def test_alembic(either, run, tmp_path):
     def alembic(*arguments):
         return run(sys.executable, "-m", "alembic", *arguments, PGOPTIONS="-c search_path=league")
 
-    run_psql(either, "CREATE SCHEMA league")
+    run_psql(either, "CREATE SCHEMA league; CREATE TABLE not_in_league (n int)")
     alembic("init", "scripts")
     settings, script = tmp_path / "alembic.ini", tmp_path / "scripts/env.py"
     settings.write_text(settings.read_text().replace("driver://user:pass@localhost/dbname", either.url()))
@@ -41,6 +41,7 @@ def test_alembic(either, run, tmp_path):
         assert "No new upgrade operations" in alembic("check")
         run_psql(either, f"INSERT INTO league.player (goals) VALUES ({goals})")
     assert run_psql(either, "SELECT id FROM league.player WHERE since <= now() ORDER BY id").split() == ["1", "2"]
+    run_psql(either, "DROP TABLE not_in_league")
     alembic("downgrade", "base")
     assert run_psql(either, "\\dt league.*") == "league|alembic_version|table|tester"
 

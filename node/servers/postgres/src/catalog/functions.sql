@@ -65,7 +65,7 @@ CREATE MACRO format_type($oid, $modifier) AS regexp_replace(
 
 -- Visibility and rights. The catalog has only what the token may see.
 
-CREATE MACRO pg_table_is_visible($oid) AS _pg_lookup(FROM _pg_relations, id, is_visible)[$oid];
+CREATE MACRO pg_table_is_visible($oid) AS _pg_lookup(FROM _pg_relations, id, is_listed)[$oid];
 CREATE MACRO pg_type_is_visible($oid) AS _pg_lookup(FROM _pg_types, id, is_visible)[$oid];
 CREATE MACRO pg_function_is_visible($oid) AS _pg_lookup(FROM _pg_functions, id, is_visible)[$oid];
 CREATE MACRO pg_collation_is_visible($oid), pg_has_role($role, $right), pg_has_role($who, $role, $right) AS true;

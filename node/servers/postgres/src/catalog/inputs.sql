@@ -4,7 +4,7 @@ CREATE VIEW _pg_schemas (id oid, name text) FROM $schemas;
 
 CREATE VIEW _pg_relations (
     id oid, name text, schema_id oid, schema_name text, kind text, width int2, checks int2, has_key bool,
-    is_temporary bool, is_visible bool, privileges _text, regclass text, definition text, has_references bool
+    is_temporary bool, is_listed bool, privileges _text, regclass text, definition text, has_references bool
 ) FROM $relations;
 
 CREATE VIEW _pg_columns (

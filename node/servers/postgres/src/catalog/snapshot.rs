@@ -90,6 +90,12 @@ impl Snapshot<'_> {
         schemas
     }
 
+    /// Whether the path names `main`. If not, its tables must not pass for the path's: a migration tool would drop them.
+    fn lists_main(&self) -> bool {
+        let mut named = self.path.schemas.iter().map(|schema| self.catalog.resolve_schema(schema, self.path));
+        self.path.schemas.is_empty() || named.any(|schema| schema.is_main())
+    }
+
     fn schemas(&self) -> impl Iterator<Item = (u32, &str)> {
         let shown = self.catalog.schemas.iter().filter(|schema| self.path.shows(&schema.name));
         shown.map(|schema| (oid(schema.id.0, Part::Object), &*schema.name)).chain(FIXED_SCHEMAS)

@@ -26,7 +26,7 @@ pub(super) struct Batch {
 }
 
 impl Batch {
-    fn statement(&self) -> Option<&Arc<Prepared>> {
+    pub(super) fn statement(&self) -> Option<&Arc<Prepared>> {
         self.runs.first().map(|(_, portal)| &portal.prepared)
     }
 

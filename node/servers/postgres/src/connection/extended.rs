@@ -24,8 +24,18 @@ impl Connection {
         if name.is_empty() {
             self.statements.remove("");
         }
-        let prepared =
-            self.prepare(&parse.query, &parse.type_oids).await.map_err(|error| error.located_in(&parse.query))?;
+        // Some drivers parse and describe a statement again for each run of a batch.
+        let types = || parse.type_oids.iter().map(|oid| parameter::declared(*oid));
+        let prepared = match self
+            .batch
+            .statement()
+            .filter(|own| own.sql == parse.query && own.declared.iter().cloned().eq(types()))
+        {
+            Some(own) => own.clone(),
+            None => {
+                self.prepare(&parse.query, &parse.type_oids).await.map_err(|error| error.located_in(&parse.query))?
+            }
+        };
         self.statements.insert(&name, prepared)?;
         self.client.socket.send(ParseComplete::new())
     }
@@ -75,7 +85,11 @@ impl Connection {
             has_rows
         } else {
             let prepared = self.statements.get(&name)?.clone();
-            let (parameters, columns) = self.describe_statement(&prepared).await?;
+            let known = prepared.parameters.lock().clone().filter(|_| !self.batch.is_empty());
+            let (parameters, columns) = match known {
+                Some(parameters) => (parameters, None),
+                None => self.describe_statement(&prepared).await?,
+            };
             let oids = parameters.iter().map(|parameter| parameter.ty.oid());
             self.client.socket.send(ParameterDescription::new(oids.collect()))?;
             if let Some(columns) = &columns {

@@ -70,6 +70,8 @@ impl Decoder {
         let mut builders: Vec<_> =
             self.columns.iter().map(|column| Builder::new(&column.ty, self.options.format)).collect();
         let rest = self.rows(&input, &mut builders).and_then(|rest| match rest.len() {
+            // pg_restore sends empty lines.
+            _ if self.has_ended && rest.trim_ascii().is_empty() => Ok(0),
             1.. if self.has_ended => Err(malformed("there is data after the end marker")),
             1.. if is_last => Err(malformed("the data ends within a row or a quoted value")),
             length if length > limits::PART_BYTES => {

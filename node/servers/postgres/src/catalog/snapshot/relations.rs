@@ -121,6 +121,7 @@ impl Snapshot<'_> {
             "has_key": constraints.iter().any(|it| it.index_id.is_some()),
             "has_references": constraints.iter().any(|it| matches!(it.constraint.kind, ConstraintKind::ForeignKey(_))),
             "is_temporary": name.schema.is_temporary(), "is_visible": is_visible, "privileges": privileges,
+            "is_listed": *is_visible && (!name.schema.is_main() || self.lists_main()),
             "regclass": self.shortest(name, *is_visible), "definition": relation.query.map(|sql| self.view_definition(sql)),
         })
     }
