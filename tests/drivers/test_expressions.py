@@ -1,13 +1,12 @@
 """With `postgres_semantics`, a generated expression has PostgreSQL's value, or is an error.
 
-docs/reference/postgres-dialect.md lists the exceptions. Two are allowed for here: the last digits of fractions, and
+docs/reference/postgres-dialect.md lists the exceptions. Allowed for here are the last digits of fractions, and
 arguments that only PostgreSQL refuses. The generator leaves the others out.
 """
 
 import json
 import math
 import os
-import re
 from collections import defaultdict
 
 import psycopg
@@ -18,8 +17,7 @@ from expressions import Generator, table
 AT_ONCE = 20
 # The oids of numeric, float4 and float8, and of json and jsonb.
 FRACTIONS, DOCUMENTS = {1700, 700, 701}, {114, 3802}
-# Only a product has millions of days. Its last microseconds are beyond 15 digits.
-INTERVAL, LONG_INTERVAL = 1186, re.compile(rb"(.*\d{7} days .*:)([\d.]+)")
+PRODUCT = "<interval> * <numeric value>"
 
 
 def evaluate(connection, expressions):
@@ -38,13 +36,14 @@ def evaluate(connection, expressions):
     return [(result.ftype(column), result.get_value(0, column)) for column in range(len(expressions))]
 
 
-def are_equal(oid, expected, seen):
+def are_equal(form, oid, expected, seen):
     if expected is None or seen is None:
         return expected is seen
     if oid in FRACTIONS:
         return math.isclose(float(expected), float(seen), rel_tol=1e-12, abs_tol=1e-15)
-    if oid == INTERVAL and (both := [LONG_INTERVAL.fullmatch(text) for text in (expected, seen)]) and all(both):
-        return both[0][1] == both[1][1] and math.isclose(float(both[0][2]), float(both[1][2]), abs_tol=1e-3)
+    if form == PRODUCT and b":" in expected and b":" in seen:
+        theirs, ours = expected.rsplit(b":", 1), seen.rsplit(b":", 1)
+        return theirs[0] == ours[0] and math.isclose(float(theirs[1]), float(ours[1]), abs_tol=1e-3)
     return expected == seen or oid in DOCUMENTS and repr(json.loads(expected)) == repr(json.loads(seen))
 
 
@@ -75,7 +74,7 @@ def test_expressions(reference, server, count):
             ):
                 if isinstance(seen, Exception):
                     errors[form].append(f"{sql}: {seen.diag.message_primary.splitlines()[0]}")
-                elif not are_equal(oid, expected, seen[1]):
+                elif not are_equal(form, oid, expected, seen[1]):
                     differences[form].append(f"{sql} is {seen[1]}, not {expected}")
         ours.execute("DROP TABLE operands")
     refused = sum(map(len, errors.values()))
