@@ -29,7 +29,7 @@ use raftduck_sql::constraints::Printer;
 use tokio::time::Instant;
 
 use crate::dml::blocking::compute;
-use crate::dml::on_conflict::{LOOKUP_BYTES, lookup};
+use crate::dml::on_conflict::lookup::{self, LOOKUP_BYTES};
 use crate::dml::replace::take;
 
 /// A write of more rows locks all keys of its table.

@@ -41,8 +41,6 @@ pub(crate) mod lookup;
 /// The name of the new row in the clause.
 pub(crate) const EXCLUDED: &str = "excluded";
 const POSITION: &str = "position of the new row";
-/// The size of the rows whose keys are looked up at once. The keys are sent to stores along with a query.
-pub(crate) const LOOKUP_BYTES: usize = 4 << 20;
 
 pub(crate) struct Resolver {
     pub table: Arc<Table>,
@@ -110,7 +108,7 @@ impl Resolver {
             }
             _ => rows,
         };
-        let (slices, mut written) = (slices(rows, LOOKUP_BYTES), 0);
+        let (slices, mut written) = (slices(rows, lookup::LOOKUP_BYTES), 0);
         let extent = if slices.len() > 1 { Extent::Piece } else { extent };
         yield_to_retries(work, atomic, &self.table).await;
         for rows in slices {

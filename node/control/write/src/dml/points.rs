@@ -26,7 +26,7 @@ use raftduck_rows::arrow_schema;
 use raftduck_rows::primary_key::PrimaryKeys;
 
 use super::found::RowId;
-use super::on_conflict::{LOOKUP_BYTES, lookup};
+use super::on_conflict::lookup::{self, LOOKUP_BYTES};
 use super::replace::{DELETIONS_PER_ENTRY, replacement, take};
 use super::statement::WriteStatement;
 use super::turn::take_turn;

@@ -8,7 +8,8 @@ use raftduck_model::hash::key_digest;
 use raftduck_model::{KeyDigest, PartitionId};
 use raftduck_query::{Execution, StatementError};
 
-use crate::dml::on_conflict::{LOOKUP_BYTES, Resolved, Resolver};
+use crate::dml::on_conflict::lookup::LOOKUP_BYTES;
+use crate::dml::on_conflict::{Resolved, Resolver};
 use crate::dml::replace::{replacement, take};
 use crate::dml::returning::Returning;
 use crate::dml::turn::take_turn;

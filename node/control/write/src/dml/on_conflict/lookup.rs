@@ -26,6 +26,8 @@ use tokio::time::sleep;
 use crate::dml::columns::conform;
 use crate::dml::found::FoundRows;
 
+/// The size of the rows whose keys are looked up at once. The keys are sent to stores along with a query.
+pub(crate) const LOOKUP_BYTES: usize = 4 << 20;
 /// The pause before stores are asked again for partitions that none could answer for.
 const PAUSE: Duration = Duration::from_millis(50);
 
