@@ -31,8 +31,6 @@ use crate::{Execution, StatementError};
 const MIN_BYTES: u64 = 8 << 20;
 /// A scanned row counts as this many bytes.
 const ROW_BYTES: u64 = 8;
-/// The same if no store has all partitions. The gateway then merges in any case, so spreading only adds calls.
-const SHIPPED_ROW_BYTES: u64 = 32;
 /// With more queries at a time, all replicas have work anyway, and spreading only adds to it.
 const MAX_RUNNING: usize = 2;
 /// A store gets no share if one of its replicas has this many committed entries left to apply.
@@ -45,7 +43,7 @@ const MAX_GATHERED_BYTES: u64 = 32 << 20;
 /// much as they should. Below that, only later runs may get another plan.
 const OVERRUN_FACTOR: u64 = 4;
 /// The gateway merges fewer rows than this in about the time that a shuffle adds.
-const MIN_SHUFFLED_ROWS: u64 = 100_000;
+const MIN_SHUFFLED_ROWS: u64 = 200_000;
 /// The same for rows with long keys.
 const MIN_SHUFFLED_BYTES: u64 = 2 << 20;
 /// A group that a store sends takes at least about this many bytes.
@@ -111,12 +109,10 @@ impl<'a> Spreading<'a> {
         let rows_read = statements.history.of(self.shape.as_ref()?).rows_read;
         let min_bytes = control.limits.min_spread_bytes.unwrap_or(MIN_BYTES);
         (self.rows_before, self.obstacle) = (asked.call.meter.rows_read(), None);
-        let may_be_local = holdings.iter().any(|held| held.partitions.len() >= view.meta.partitions.len());
-        let row_bytes = if may_be_local { ROW_BYTES } else { SHIPPED_ROW_BYTES };
         let obstacle = match self.strategy {
             Strategy::Fewest(why) => Some(why),
             // With any other strategy, merging its groups takes long, however few rows it scans.
-            Strategy::Gather if rows_read.is_some_and(|rows| rows < min_bytes / row_bytes) => {
+            Strategy::Gather if rows_read.is_some_and(|rows| rows < min_bytes / ROW_BYTES) => {
                 Some("its last run scanned few rows")
             }
             _ => (control.running.count() > MAX_RUNNING).then_some(BUSY),
