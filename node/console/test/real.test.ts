@@ -94,7 +94,7 @@ test("the notice of a statement is shown", { skip }, async () => {
   const { page } = await openConsole(browser, url);
   await signIn(page);
   await runStatement(page, "CREATE INDEX cities ON weather (city)");
-  await page.getByText(/^indexes are not kept/).waitFor();
+  await page.getByText(/^no index is built/).waitFor();
 });
 
 test("a cancelled query ends on the stores", { skip }, async () => {
