@@ -33,7 +33,7 @@ const VERSION: &str = "RAFTDUCK_DUCKDB_VERSION";
 struct Library {
     folder: PathBuf,
     version: &'static str,
-    /// Whether `wait_for_task.c` was written for it.
+    /// Whether `wait_for_task.c` and `allocation_limit.rs` were written for it.
     is_wrapped: bool,
 }
 
@@ -41,7 +41,7 @@ fn main() -> Result<()> {
     println!("cargo::rerun-if-changed=build");
     println!("cargo::rerun-if-env-changed=DUCKDB_LIB_DIR");
     println!("cargo::rerun-if-env-changed=RAFTDUCK_DUCKDB");
-    println!("cargo::rustc-check-cfg=cfg(wrapped_executor)");
+    println!("cargo::rustc-check-cfg=cfg(wrapped_library)");
     // The whole archive: only DuckDB's library refers to it, so a linker would leave it out.
     cc::Build::new().file("build/jemalloc.c").link_lib_modifier("+whole-archive").try_compile("raftduck_jemalloc")?;
     if let Some(folder) = env::var_os("DUCKDB_LIB_DIR") {
@@ -73,7 +73,7 @@ fn main() -> Result<()> {
         },
     };
     if is_wrapped {
-        println!("cargo::rustc-cfg=wrapped_executor");
+        println!("cargo::rustc-cfg=wrapped_library");
         let mut wrapper = cc::Build::new();
         // DuckDB's exceptions pass through it.
         wrapper.file("build/wait_for_task.c").flag("-fexceptions");

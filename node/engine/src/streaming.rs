@@ -70,7 +70,7 @@ mod tests {
     }
 
     /// The library's calls reach the wrapper only if the program exports it.
-    #[cfg(wrapped_executor)]
+    #[cfg(wrapped_library)]
     #[test]
     fn a_reader_sleeps_while_another_thread_has_the_last_task() {
         use rustix::time::{ClockId, clock_gettime};

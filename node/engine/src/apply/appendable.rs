@@ -17,8 +17,11 @@ use arrow::compute::{cast, take};
 use arrow::datatypes::{DataType, Field, IntervalMonthDayNanoType, IntervalUnit, Schema, SchemaRef};
 use arrow::error::ArrowError;
 use duckdb::core::{DataChunkHandle, LogicalTypeHandle};
-use duckdb::ffi;
 use duckdb::vtab::{record_batch_to_duckdb_data_chunk, to_duckdb_logical_type_for_field};
+use duckdb::{Appender, ffi};
+
+use crate::fault::Fault;
+use crate::query::allocation_limit;
 
 /// DuckDB's vector size.
 pub(crate) const PIECE: usize = 2048;
@@ -35,6 +38,13 @@ pub(crate) fn pieces(batch: &RecordBatch) -> Result<Vec<RecordBatch>, ArrowError
             if plain { Ok(batch.slice(from, rows)) } else { piece(batch, from, rows) }
         })
         .collect()
+}
+
+pub(crate) fn append(appender: &mut Appender<'_>, batch: &RecordBatch) -> Result<(), Fault> {
+    for piece in pieces(batch)? {
+        allocation_limit::exempt(|| appender.append_record_batch(piece))?;
+    }
+    Ok(())
 }
 
 /// The schema of the [`pieces`] of batches that have this one.
@@ -56,8 +66,10 @@ pub(crate) fn write_chunk(piece: Option<&RecordBatch>, output: &mut DataChunkHan
     };
     // Texts and lists in `output` would count against DuckDB's memory limit. At that limit, its C API throws a C++
     // exception, which aborts the process when it reaches Rust. A chunk of our own has no such limit.
-    let mut chunk = DataChunkHandle::new(&types(piece.schema_ref())?);
-    record_batch_to_duckdb_data_chunk(piece, &mut chunk)?;
+    let chunk = allocation_limit::exempt(|| {
+        let mut chunk = DataChunkHandle::new(&types(piece.schema_ref())?);
+        record_batch_to_duckdb_data_chunk(piece, &mut chunk).map(|()| chunk)
+    })?;
     for column in 0..chunk.num_columns().min(output.num_columns()) as u64 {
         // SAFETY: Both chunks are alive and have this column, with the type from `types`. A reference shares the
         // ownership of the vector's buffer, so `chunk` may be dropped before `output` is read.

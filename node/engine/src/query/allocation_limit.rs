@@ -7,8 +7,9 @@
 //! The limit counts for the whole process, so another thread's allocation can fail at the same moment. The apply thread
 //! tries again. If that happens in a commit or a checkpoint, the store halts, and recovers from the log.
 
-use std::sync::OnceLock;
+use std::cell::Cell;
 
+use parking_lot::Mutex;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use crate::resources::Machine;
@@ -17,8 +18,13 @@ use crate::system_memory::held_bytes;
 /// How much may always be allocated until the next [`AllocationLimit::update`], since other threads need a little too.
 const MIN_HEADROOM_BYTES: u64 = 2 << 20;
 
-/// The limit with which the process was started. All stores of a process share it.
-static ORIGINAL: OnceLock<Rlimit> = OnceLock::new();
+/// The limit with which the process was started, while another one is set. All stores of a process share it.
+static ORIGINAL: Mutex<Option<Rlimit>> = Mutex::new(None);
+
+thread_local! {
+    /// Whether this thread is within [`exempt`].
+    static IS_EXEMPT: Cell<bool> = const { Cell::new(false) };
+}
 
 /// The operating system's limit for the private memory of this process, which follows the memory that is available. It
 /// is only set while queries run.
@@ -35,20 +41,58 @@ impl AllocationLimit {
 
     /// Allows half of what is available now: other processes may take memory too until the next call.
     pub(crate) fn update(&mut self) {
-        let Some((available, held)) = (self.available)().zip(held_bytes(std::process::id())) else { return };
+        let Some(available) = (self.available)() else { return };
         let headroom = (available.saturating_sub(Machine::current().reserve_bytes()) / 2).max(MIN_HEADROOM_BYTES);
-        let original = ORIGINAL.get_or_init(|| getrlimit(Resource::Data));
-        let bytes = original.current.unwrap_or(u64::MAX).min(held.saturating_add(headroom));
-        set(Rlimit { current: Some(bytes), maximum: original.maximum });
+        allow(headroom, ORIGINAL.lock().get_or_insert_with(|| getrlimit(Resource::Data)));
         self.is_set = true;
     }
 
     /// Restores the limit with which the process was started.
     pub(crate) fn lift(&mut self) {
-        if let Some(original) = ORIGINAL.get().filter(|_| self.is_set) {
-            set(*original);
+        if let Some(original) = ORIGINAL.lock().take_if(|_| self.is_set) {
+            set(original);
             self.is_set = false;
         }
+    }
+}
+
+/// Runs a copy of rows into DuckDB's vectors, for which the limit is raised if necessary. These functions of the C API
+/// let the exception of a failed allocation through, and that aborts the process when it reaches Rust.
+pub(crate) fn exempt<T>(copy: impl FnOnce() -> T) -> T {
+    let before = IS_EXEMPT.replace(true);
+    let result = copy();
+    IS_EXEMPT.set(before);
+    result
+}
+
+/// Replaces `duckdb::Allocator::DefaultAllocate` in the pinned library, where it only calls jemalloc.
+#[cfg(wrapped_library)]
+#[expect(unsafe_code, reason = "the C API has no way to set an allocator")]
+#[unsafe(export_name = "_ZN6duckdb9Allocator15DefaultAllocateEPNS_20PrivateAllocatorDataEm")]
+extern "C" fn allocate(_private: *mut u8, bytes: u64) -> *mut u8 {
+    /// Other threads may take the room first, until one of their own allocations fails.
+    const ATTEMPTS: usize = 64;
+    unsafe extern "C" {
+        safe fn duckdb_je_malloc(bytes: u64) -> *mut u8;
+    }
+    for _ in 0..ATTEMPTS {
+        let block = duckdb_je_malloc(bytes);
+        if !block.is_null() || !IS_EXEMPT.get() {
+            return block;
+        }
+        if let Some(original) = &*ORIGINAL.lock() {
+            // jemalloc rounds sizes up, and needs room for its own records.
+            allow(bytes.saturating_add(MIN_HEADROOM_BYTES).saturating_mul(2), original);
+        }
+    }
+    std::ptr::null_mut()
+}
+
+/// Lets the process take so many more bytes than it has.
+fn allow(headroom: u64, original: &Rlimit) {
+    if let Some(held) = held_bytes(std::process::id()) {
+        let bytes = original.current.unwrap_or(u64::MAX).min(held.saturating_add(headroom));
+        set(Rlimit { current: Some(bytes), maximum: original.maximum });
     }
 }
 
@@ -56,5 +100,38 @@ fn set(limit: Rlimit) {
     // The soft limit may always be set up to the hard one. If the system refuses it all the same, queries run without.
     if let Err(error) = setrlimit(Resource::Data, limit) {
         tracing::debug!(%error, "no limit for allocations");
+    }
+}
+
+#[cfg(all(test, wrapped_library))]
+mod tests {
+    use std::process::Command;
+    use std::sync::Arc;
+
+    use arrow::array::{ArrayRef, RecordBatch, StringArray};
+    use duckdb::core::DataChunkHandle;
+
+    use super::*;
+    use crate::apply::appendable;
+
+    /// Regression: a worker aborted when it scanned its write buffer while other queries had taken all memory.
+    #[test]
+    fn rows_are_copied_beyond_the_limit() {
+        // The limit would also count for the other tests of this process.
+        if std::env::var_os("IS_ALONE").is_none() {
+            let mut alone = Command::new(std::env::current_exe().unwrap());
+            let output = alone.arg("rows_are_copied_beyond_the_limit").env("IS_ALONE", "1").output().unwrap();
+            assert!(String::from_utf8_lossy(&output.stdout).contains("1 passed"), "{output:?}");
+            return;
+        }
+        let texts: ArrayRef = Arc::new(StringArray::from(vec!["a".repeat(64 << 10); 1_000]));
+        let rows = RecordBatch::try_from_iter([("text", texts)]).unwrap();
+        let mut chunk = DataChunkHandle::new(&appendable::types(rows.schema_ref()).unwrap());
+        let mut limit = AllocationLimit::new(|| Some(0));
+        limit.update();
+        appendable::write_chunk(Some(&rows), &mut chunk).unwrap();
+        assert!(allocate(std::ptr::null_mut(), 1 << 30).is_null());
+        limit.lift();
+        assert_eq!(chunk.len(), 1_000);
     }
 }

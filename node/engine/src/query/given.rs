@@ -61,9 +61,7 @@ pub(crate) fn append(
     };
     for rows in rows {
         let rows = batch::decode(rows.clone(), &schema).map_err(|error| Fault::Storage(error.to_string()))?;
-        for piece in appendable::pieces(&rows).map_err(|error| Fault::Storage(error.to_string()))? {
-            appender.append_record_batch(piece)?;
-        }
+        appendable::append(&mut appender, &rows)?;
     }
     Ok(appender.flush()?)
 }

@@ -64,7 +64,7 @@ async fn fail_checkpoint(store: &Store) {
 fn begun(store: &Store) -> StartedQuery {
     let spec = QuerySpec::new("", vec![table()], Duration::from_secs(60));
     let query = store.shared().running.register(Instant::now() + spec.timeout);
-    begin::begin(store.shared(), store.connector(), &IdleSessions::new(1, 64 << 20), &query.0, &spec, None).unwrap()
+    begin::begin(store.shared(), store.connector(), &IdleSessions::new(1, 64 << 20), &query.0, &spec).unwrap()
 }
 
 impl StartedQuery {
@@ -79,7 +79,7 @@ impl StartedQuery {
             connection.query_row("SELECT count(*) FROM events", [], |row| row.get(0)).unwrap()
         };
         let counts = [Shown::Except(Vec::new()), Shown::Only(vec![ONE]), Shown::Except(vec![ONE])].map(count);
-        (self.applied.iter().map(|(id, index)| (*id, *index)).collect(), counts)
+        (self.info.applied.iter().map(|(id, index)| (*id, *index)).collect(), counts)
     }
 }
 
@@ -201,8 +201,7 @@ async fn a_session_keeps_the_order_of_rows_unless_its_query_allows_any() {
     for in_any_order in [true, true, false, true] {
         let spec = QuerySpec { in_any_order, ..QuerySpec::new("", vec![table()], Duration::from_secs(60)) };
         let query = store.shared().running.register(Instant::now() + spec.timeout);
-        let session =
-            begin::begin(store.shared(), store.connector(), &sessions, &query.0, &spec, None).unwrap().session;
+        let session = begin::begin(store.shared(), store.connector(), &sessions, &query.0, &spec).unwrap().session;
         let keeps_order = |connection: &Connection| {
             connection.query_row("SELECT current_setting('preserve_insertion_order')", [], |row| row.get(0))
         };
@@ -223,8 +222,7 @@ async fn a_session_is_kept_for_each_set_of_given_tables_and_gets_their_new_rows(
         let query_tables = vec![given::QueryTable { table: given, rows: vec![batch::encode(&rows.unwrap()).unwrap()] }];
         let spec = QuerySpec { query_tables, ..QuerySpec::new("", vec![table()], Duration::from_secs(60)) };
         let query = store.shared().running.register(Instant::now() + spec.timeout);
-        let session =
-            begin::begin(store.shared(), store.connector(), &sessions, &query.0, &spec, None).unwrap().session;
+        let session = begin::begin(store.shared(), store.connector(), &sessions, &query.0, &spec).unwrap().session;
         let sql = format!("SELECT sum(k)::BIGINT FROM {name}");
         assert_eq!(session.connection.prepare_cached(&sql).unwrap().query_row([], |row| row.get(0)), Ok(value));
         sessions.put(session);

@@ -85,7 +85,7 @@ impl LocalScratch {
             // It is rolled back, so that the table stays empty.
             let transaction = connection.unchecked_transaction()?;
             let mut appender = transaction.appender_to_catalog_and_db(&table.name, "temp", "main")?;
-            appendable::pieces(&rows)?.into_iter().try_for_each(|piece| appender.append_record_batch(piece))?;
+            appendable::append(&mut appender, &rows)?;
             appender.flush()?;
             drop(appender);
             Ok(arrow_result::answer(&transaction, sql))
