@@ -9,7 +9,10 @@ VALUES = {
     "bigint": ["0", "5", "-3", "4000000000"],
     "numeric": ["0.00", "0.50", "1.50", "2.50", "-2.50", "3.14", "-0.07", "1234.56"],
     "float": ["0", "0.5", "2.5", "-3.5", "1", "0.1", "1e-7", "123456.789", "1e20"],
-    "text": ["", " ", "a", "b", "ab", "Hello World", " pad ", "a,b,,c", "é€x", "12", "it's", "a_%", "x\\y", "NULL"],
+    "text": [
+        *["", " ", "a", "b", "ab", "Hello World", " pad ", "a,b,,c", "é€x", "12"],
+        *["it's", "a_%", "x\\y", "a\nb", "NULL"],
+    ],
     "bool": ["true", "false"],
     "date": ["2024-02-29", "2023-01-31", "2021-01-03", "2000-12-31", "1969-07-20"],
     "time": ["00:00", "12:34:56.789", "23:59:59"],
@@ -30,7 +33,7 @@ VALUES = {
     "texts": ["{}", "{a}", "{a,b}", '{b,NULL,"x y",""}', "{a,0}"],
     "jsonb": [
         *["null", "true", "1", "10", "9.5", '"a"', '"x, y: z"', "[]", "{}", "[1,2]", '["a", null, [1]]', '{"a":1}'],
-        *['{"b": {"a": 1}, "a": [1, 2]}', '{"ab": null, "b": "é", "b": "a"}'],
+        *['{"b": {"a": 1}, "a": [1, 2]}', '{"ab": null, "b": "é", "b": "a"}', '{"$": 1, "/a": 2}'],
     ],
 }
 TYPES = {"numeric": "numeric(10,2)", "ints": "int[]", "texts": "text[]"}
@@ -65,7 +68,8 @@ FORMS = {
         <float value>::text; <numeric value>::text; <bool>::text; <date>::text; <time>::text; <timestamp>::text;
         <timestamptz>::text; <interval>::text; <ints>::text; <texts>::text; <jsonb value>::text; (<texts>)[<int>];
         to_char(<timestamp>, 'YYYY-MM-DD HH24:MI:SS Dy IW'); array_to_string(<texts>, ','); jsonb_typeof(<jsonb>);
-        <jsonb> ->> <key>; <jsonb> #>> <path>""",
+        <jsonb> ->> <key>; <jsonb> #>> <path>; concat(<bool value>, <interval>, <ints>, <float value>);
+        concat_ws('/', <int> < <int>, <timestamptz>, <jsonb value>); format('%s %L', <bool value>, <texts>)""",
     "bool": """NOT <bool>; <bool> AND <bool>; <bool> OR <bool>; <bool> IS NOT TRUE; <text> IS NULL; <int>::bool;
         <int> <compare> <numeric>; <date> <compare> <timestamp>; <int> BETWEEN <int> AND <int>; <int> IN (<int>, <int>);
         <text> NOT IN (<text>, <text>); <int> <compare> ANY (<ints>); <int> <compare> ALL (<ints>); <text> LIKE <text>;
@@ -73,7 +77,8 @@ FORMS = {
         <text> LIKE ANY (<texts>); <text> ~ <regex>; <text> !~* <regex>; starts_with(<text>, <text>); <ints> @> <ints>;
         <texts> <@ <texts>; <ints> && <ints>; <jsonb> @> <jsonb>; <jsonb> <@ <jsonb>; <jsonb> ? <text>; <jsonb> ?| <texts>;
         <jsonb> ?& <texts>; <jsonb> -> <key> IS NULL; <jsonb> = <jsonb>; <jsonb> <compare> to_jsonb(<int>);
-        <jsonb> <compare> '"b"'""",
+        (<int>, <text>) IN ((<int>, <text>), (1, 'a')); (<int>, <bool>) NOT IN ((<int>, <bool>)); (<int>, <date>) IS NULL;
+        (<int>, <text>) IS NOT NULL; <jsonb> <compare> '"b"'""",
     "date": "<date> + <int>; <date> - <int>; <timestamp>::date; <timestamptz>::date; make_date(2024, <int>, <int>)",
     "time": "<time> + <interval>; <time> - <interval>; <timestamp>::time",
     "timestamp": """<timestamp> + <interval>; <timestamp> - <interval>; <date> + <interval>; <date> + <time>;
@@ -90,7 +95,8 @@ FORMS = {
         regexp_split_to_array(<text>, <regex>)""",
     "jsonb": """<jsonb> -> <key>; <jsonb> #> <path>; <jsonb> || <jsonb>; <jsonb> - <text>; <jsonb> - <int>;
         <jsonb> - <texts>; <jsonb> #- <path>; to_jsonb(<text>); to_jsonb(<ints>); jsonb_build_object('a', <jsonb>);
-        jsonb_build_array(<int>, <text>, <bool>); jsonb_set(<jsonb>, <path>, <jsonb>); jsonb_strip_nulls(<jsonb>)""",
+        jsonb_build_array(<int>, <text>, <bool>); jsonb_set(<jsonb>, <path>, <jsonb>); jsonb_strip_nulls(<jsonb>);
+        to_jsonb(<timestamp>); jsonb_build_object('a', <timestamptz>); jsonb_build_array(<interval>, <date>, <time>)""",
 }
 UNITS = ["millennium", "century", "decade", "year", "quarter", "month", "week", "day", "hour", "minute", "second"]
 WORDS = {
@@ -99,9 +105,9 @@ WORDS = {
     "unit": UNITS,
     "field": [*UNITS, "milliseconds", "microseconds", "epoch", "dow", "isodow", "doy", "isoyear"],
     "zone": ["'UTC'", "'Europe/Berlin'", "'America/New_York'", "'Asia/Kolkata'"],
-    "regex": ["'a'", "'^[a-z]+$'", r"'\s+'", "'(l+)o'", r"'\d|,'"],
+    "regex": ["'a'", "'^[a-z]+$'", r"'\s+'", "'(l+)o'", "'a.b'", r"'\d|,'"],
     "like": ["'a%'", "'_'", "'%O%'", r"'a\_%'", "'(a|b)+'", "'.'"],
-    "key": ["'a'", "'b'", "'ab'", "'0'", "0", "1", "(-1)"],
+    "key": ["'a'", "'b'", "'ab'", "'$'", "'/a'", "'0'", "0", "1", "(-1)"],
     "path": ["'{a}'", "'{b,a}'", "'{a,0}'", "'{1}'", "'{c,d}'"],
 }
 

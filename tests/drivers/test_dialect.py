@@ -1,4 +1,4 @@
-"""Casts, constants and functions. PostgreSQL passes these tests too, except those of what Raftduck refuses."""
+"""Casts, constants and functions. PostgreSQL passes these tests too, except those of what Raftduck refuses or ignores."""
 
 from datetime import date
 from decimal import Decimal as D
@@ -93,3 +93,11 @@ def test_copy_leaves_generated_columns_out(postgres: Connection) -> None:
     postgres.execute("INSERT INTO doubled (n) VALUES (4)")
     with postgres.cursor().copy("COPY doubled TO STDOUT") as copy:
         assert list(copy.rows()) == [("4",)]
+
+
+def test_words_without_effect_say_so(postgres: Connection) -> None:
+    notices = []
+    postgres.add_notice_handler(lambda notice: notices.append(notice.message_primary.split(":")[0]))
+    for statement in "CREATE UNLOGGED TABLE fleeting (n int)", "TRUNCATE fleeting CASCADE", "DROP TABLE fleeting":
+        postgres.execute(statement)
+    assert notices == ["UNLOGGED has no effect", "CASCADE has no effect"]

@@ -136,7 +136,7 @@ enum Task {
     Clients,
     /// Runs real clients of PostgreSQL and Flight SQL against a cluster (tests/drivers/run lists the requirements).
     Drivers {
-        /// Runs only psql, psycopg, JDBC and ADBC.
+        /// Runs only psql, pg_dump, psycopg, JDBC and ADBC, and fewer generated expressions.
         #[arg(long)]
         short: bool,
         /// Arguments of pytest, such as -k dbt.

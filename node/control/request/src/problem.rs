@@ -61,7 +61,7 @@ raftduck_wire::codes! {
     TableDropped = 409 "table_dropped",
     /// The statement was cancelled: nothing was written.
     Cancelled = 409 "cancelled",
-    /// A row has the primary key of another: nothing was written.
+    /// A row has the primary key or a unique value of another: nothing was written.
     DuplicateKey = 409 "duplicate_key",
     /// Another transaction has changed the same rows, or this one was ended: run it again.
     Conflict = 409 "conflict",

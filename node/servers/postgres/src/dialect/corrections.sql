@@ -9,10 +9,11 @@ CREATE MACRO div($a, $b) RETURNS numeric AS trunc($a // $b);
 
 -- Texts
 
-CREATE MACRO substring($text, $pattern text) AS if(
+CREATE MACRO _pg_first_match($text, $pattern) AS if(
     regexp_matches($text, $pattern),
     regexp_extract($text, $pattern, regexp_matches($pattern, '(^|[^\\])\([^?]')::INTEGER), NULL
 );
+CREATE MACRO substring($text, $pattern text) AS _pg_first_match($text, $pattern);
 -- DuckDB counts a position below 1 from the end.
 CREATE MACRO _pg_positive($n) AS if($n < 1, 1, $n);
 CREATE MACRO substr($text, $start), substring($text, $start) AS substr($text, _pg_positive($start::BIGINT));

@@ -12,7 +12,8 @@
 //!
 //! Bodies are translated like statements, so they may use other macros and the catalog's tables. `$rest` takes all
 //! remaining arguments, `$oid` takes a `regclass` as a number, `$clauses` is the call's FILTER and OVER, and `$op` is the
-//! operator. Any other `$name` is an input from the session.
+//! operator. Any other `$name` is an input from the session. `$rest output` passes each argument through the macro
+//! `"as output"` for its type, if there is one.
 
 use std::collections::HashMap;
 use std::sync::LazyLock;
@@ -64,8 +65,8 @@ pub(super) struct Macro {
 impl Macro {
     fn takes(&self, arguments: &[Kind]) -> bool {
         let (count, has_rest) = (self.parameters.len(), self.parameters.iter().any(|(name, _)| *name == REST));
-        let typed =
-            || self.parameters.iter().zip(arguments).filter_map(|((_, wanted), given)| Some(((*wanted)?, *given)));
+        let single = self.parameters.iter().filter(|(name, _)| *name != REST);
+        let typed = || single.clone().zip(arguments).filter_map(|((_, wanted), given)| Some(((*wanted)?, *given)));
         // A constant in quotes takes any type, but only from another argument.
         let is_anchored = typed()
             .any(|(wanted, given)| kind::is(given, wanted) && !kind::is(given, "text") && !kind::is(given, "exact"));

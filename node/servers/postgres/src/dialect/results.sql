@@ -44,6 +44,9 @@ CREATE MACRO
     md5, chr, regexp_replace, to_char, format, array_to_string, string_agg, quote_literal, quote_ident, jsonb_typeof
 RETURNS text;
 CREATE MACRO "=", "<>", "!=", "<", "<=", ">", ">=", "~", "~*", "!~", "!~*", "@>", "<@", "&&" RETURNS bool;
+CREATE MACRO
+    "is", "is not", "is distinct from", "is not distinct from", "in", "not in", "similar to", starts_with
+RETURNS bool;
 CREATE MACRO decode RETURNS bytea;
 
 CREATE MACRO "->"($a document, $b), "#>"($a document, $b) RETURNS first;

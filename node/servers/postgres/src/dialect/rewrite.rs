@@ -131,6 +131,7 @@ enum Place {
 impl Rewriter<'_, '_> {
     fn statement(&mut self, terms: &[Term<'_>]) -> Result<()> {
         self.column_definitions(terms)?;
+        self.ignored_words(terms);
         self.find_effects(terms);
         self.sequence(terms, Place::Other)?;
         self.result_names(terms);

@@ -5,6 +5,10 @@ CREATE MACRO "/"($a interval, $b) RETURNS interval;
 CREATE MACRO "/"($a numeric, $b), "/"($a, $b numeric), "/"($a float, $b), "/"($a, $b float) RETURNS common
 AS $a::DOUBLE // $b;
 CREATE MACRO "/"($a, $b) RETURNS common AS $a // $b;
+-- DuckDB would round both to a DOUBLE first, if their types together have more than 38 digits.
+CREATE MACRO "%"($a numeric, $b numeric), mod($a numeric, $b numeric) RETURNS common AS if(
+    typeof($a % $b) = 'DOUBLE', cast_to_type($a::DECIMAL(38, 15) % $b::DECIMAL(38, 15), $a % $b), $a % $b
+);
 -- A quotient is a DOUBLE, which a cast would round to even.
 CREATE MACRO "::int"($x numeric), "::bigint"($x numeric) AS round($x);
 
@@ -50,3 +54,40 @@ CREATE MACRO "::text"($x bytea) AS '\x' || lower(hex($x));
 CREATE MACRO "::text"($x array) AS _pg_array_text($x::VARCHAR[]);
 CREATE MACRO "||"($a text, $b float), "||"($a text, $b interval) AS $a || _pg_text($b);
 CREATE MACRO "||"($a float, $b text), "||"($a interval, $b text) AS _pg_text($a) || $b;
+
+CREATE MACRO "as output"($x bool) AS left($x::VARCHAR, 1);
+CREATE MACRO "as output"($x float), "as output"($x numeric), "as output"($x interval) AS _pg_text($x);
+CREATE MACRO "as output"($x bytea) AS '\x' || lower(hex($x));
+CREATE MACRO "as output"($x array) AS _pg_array_text($x::VARCHAR[]);
+CREATE MACRO "as output"($x jsonb) AS _pg_jsonb_text($x);
+CREATE MACRO concat($rest output) AS concat($rest);
+CREATE MACRO concat_ws($rest output) AS concat_ws($rest);
+
+-- JSON
+
+CREATE MACRO "as json"($x timestamp) AS replace($x::VARCHAR, ' ', 'T');
+CREATE MACRO "as json"($x timestamptz) AS regexp_replace(replace($x::VARCHAR, ' ', 'T'), '[-+]\d\d$', '\0:00');
+CREATE MACRO "as json"($x interval) AS _pg_text($x);
+CREATE MACRO "as json"($x bytea) AS '\x' || lower(hex($x));
+CREATE MACRO to_json($rest json), to_jsonb($rest json) AS to_json($rest);
+CREATE MACRO json_build_object($rest json), jsonb_build_object($rest json) AS json_object($rest);
+CREATE MACRO json_build_array($rest json), jsonb_build_array($rest json) AS json_array($rest);
+
+-- DuckDB takes a key that begins with $ or / for a path. A parameter may be a number.
+CREATE MACRO _pg_json_step($key) AS cast_to_type(if(
+    left($key::VARCHAR, 1) IN ('$', '/'), '/' || replace(replace($key::VARCHAR, '~', '~0'), '/', '~1'), $key::VARCHAR
+), coalesce($key, '0'));
+CREATE MACRO "->"($j document, $key text) AS json_extract($j, _pg_json_step($key));
+CREATE MACRO "->>"($j jsonb, $key text) AS _pg_jsonb_unquoted(json_extract($j, _pg_json_step($key)));
+CREATE MACRO "->>"($j json, $key text) AS json_extract_string($j, _pg_json_step($key));
+
+-- Regular expressions, in which RE2's dot matches no line break
+
+CREATE MACRO "~"($text text, $pattern), regexp_like($text, $pattern) AS regexp_matches($text, '(?s)' || $pattern);
+CREATE MACRO "!~"($text text, $pattern) AS NOT regexp_matches($text, '(?s)' || $pattern);
+CREATE MACRO "~*"($text text, $pattern) AS regexp_matches($text, '(?si)' || $pattern);
+CREATE MACRO "!~*"($text text, $pattern) AS NOT regexp_matches($text, '(?si)' || $pattern);
+CREATE MACRO regexp_replace($text, $pattern, $new) AS regexp_replace($text, $pattern, $new, 's');
+CREATE MACRO regexp_replace($text, $pattern, $new, $flags) AS regexp_replace($text, $pattern, $new, 's' || $flags);
+CREATE MACRO regexp_split_to_array($text, $pattern) AS regexp_split_to_array($text, $pattern, 's');
+CREATE MACRO substring($text, $pattern text) AS _pg_first_match($text, '(?s)' || $pattern);

@@ -93,7 +93,7 @@ impl Rewriter<'_, '_> {
         {
             let rest = given.get(at..).unwrap_or_default();
             let text = if *name == REST {
-                rest.iter().map(|terms| self.text(terms, Place::Value)).collect::<Result<Vec<_>>>()?.join(", ")
+                rest.iter().map(|terms| self.converted(terms, *kind)).collect::<Result<Vec<_>>>()?.join(", ")
             } else if let Some(text) = self.quoted_as(rest.first().copied().unwrap_or_default(), *kind)? {
                 text
             } else {
@@ -106,6 +106,14 @@ impl Rewriter<'_, '_> {
         }
         self.state.depth -= 1;
         self.expand(function.body, &arguments)
+    }
+
+    /// An argument after the macro `"as FORM"` for its kind, if there is one.
+    fn converted(&mut self, argument: &[Term<'_>], form: Option<&str>) -> Result<String> {
+        match form.and_then(|form| self.find(&format!("as {form}"), false, || vec![self.kind(argument)])) {
+            Some(conversion) => self.apply(conversion, &[argument], &[]),
+            None => self.text(argument, Place::Value),
+        }
     }
 
     /// Gives an argument without a type that of its parameter.
@@ -178,8 +186,12 @@ impl Rewriter<'_, '_> {
         };
         let names: Vec<_> = (1..=values.len()).map(|number| format!("${number}")).collect();
         let mut arguments = Vec::new();
-        for (name, terms) in names.iter().zip(values) {
-            arguments.push((name.as_str(), self.value(terms, Place::Value)?));
+        for (parameter, terms) in names.iter().zip(values) {
+            let value = match name {
+                "format" => format!("({})", self.converted(terms, Some("output"))?),
+                _ => self.value(terms, Place::Value)?,
+            };
+            arguments.push((parameter.as_str(), value));
         }
         self.expand(&body, &arguments).map(Some)
     }

@@ -39,6 +39,20 @@ impl Rewriter<'_, '_> {
         Ok(())
     }
 
+    /// Warns of the words that the core accepts without effect.
+    pub(super) fn ignored_words(&mut self, statement: &[Term<'_>]) {
+        let warning = match statement {
+            [verb, word, ..] if verb.is(&["create"]) && word.is(&["unlogged"]) => {
+                "UNLOGGED has no effect: all tables are durable"
+            }
+            [verb, _, .., word] if verb.is(&["truncate"]) && word.is(&["cascade"]) => {
+                "CASCADE has no effect: foreign keys are not enforced, so only the named tables are emptied"
+            }
+            _ => return,
+        };
+        self.state.translation.warnings.push(warning.to_owned());
+    }
+
     /// Drops a WITH that only tunes PostgreSQL's pages and its vacuum.
     fn storage_parameters(&mut self, clauses: &[Term<'_>]) -> Result<()> {
         let is_theirs = |item: &[Term<'_>]| {

@@ -5,10 +5,12 @@ use std::ops::Range;
 use super::{Place, Rewriter};
 use crate::dialect::kind::Kind;
 use crate::dialect::macros::Macro;
-use crate::dialect::operation::Chain;
+use crate::dialect::operation::{Chain, Infix};
 use crate::dialect::term::{self, Form, Term};
 use crate::error::Result;
 
+/// A longer list of IN stays one, which DuckDB joins instead of comparing each row.
+const MAX_COMPARED_ROWS: usize = 100;
 const ORDER: &str = "order by";
 const AFTER_SORT_KEY: &[&str] = &[",", "asc", "desc", "nulls", "limit", "offset", "fetch"];
 
@@ -23,6 +25,10 @@ enum Rule {
     Macro(&'static Macro),
     /// DuckDB takes a NULL in a row for a value.
     CompareRows(&'static str),
+    /// The same for IN or NOT IN with a list.
+    RowAmong(&'static str),
+    /// IS or IS NOT, which holds for a row if it does for each field.
+    RowIsNull(&'static str),
     /// IN or NOT IN with a list, for a kind that is compared by this key.
     Among(&'static Macro, &'static str),
 }
@@ -76,19 +82,7 @@ impl Rewriter<'_, '_> {
         };
         chain.fold(operand, |mut left, operator, right| {
             let (kinds, whole) = (vec![left.kind, right.kind], left.terms.start..right.terms.end);
-            let width = |part: &Part| fields(&terms[part.terms.clone()]).len();
-            let compares_rows =
-                operator.strength == 1 && kinds == ["row", "row"] && width(&left) == width(&right) && width(&left) > 1;
-            let rule = match compares_rows {
-                true => Some(Rule::CompareRows(operator.name)),
-                false
-                    if matches!(operator.name, "in" | "not in") && !members(&terms[right.terms.clone()]).is_empty() =>
-                {
-                    self.find(ORDER, false, || vec![left.kind]).map(|key| Rule::Among(key, operator.name))
-                }
-                false => self.find(operator.name, false, || kinds.clone()).map(Rule::Macro),
-            };
-            match rule {
+            match self.rule(&terms[left.terms.clone()], operator, &terms[right.terms.clone()], &kinds) {
                 Some(rule) => {
                     left.found = vec![Operation { terms: whole.clone(), operands: vec![left.terms, right.terms], rule }]
                 }
@@ -96,6 +90,21 @@ impl Rewriter<'_, '_> {
             }
             Part { terms: whole, kind: scope.result(operator.name, kinds), found: left.found }
         })
+    }
+
+    fn rule(&self, left: &[Term<'_>], operator: &Infix, right: &[Term<'_>], kinds: &[Kind]) -> Option<Rule> {
+        let (name, width) = (operator.name, if kinds[0] == "row" { fields(left).len() } else { 0 });
+        let is_alike = |row: &&[Term<'_>]| width > 1 && fields(row).len() == width;
+        match (name, right) {
+            _ if operator.strength == 1 && is_alike(&right) => Some(Rule::CompareRows(name)),
+            ("is" | "is not", [null]) if width > 1 && null.is(&["null"]) => Some(Rule::RowIsNull(name)),
+            ("in" | "not in", _) => match members(right).as_slice() {
+                [] => None,
+                rows if rows.len() <= MAX_COMPARED_ROWS && rows.iter().all(is_alike) => Some(Rule::RowAmong(name)),
+                _ => self.find(ORDER, false, || vec![kinds[0]]).map(|key| Rule::Among(key, name)),
+            },
+            _ => self.find(name, false, || kinds.to_vec()).map(Rule::Macro),
+        }
     }
 
     pub(super) fn operation(&mut self, terms: &[Term<'_>], operation: Operation) -> Result<()> {
@@ -108,6 +117,15 @@ impl Rewriter<'_, '_> {
                 format!("({} {operator} ({}))", self.apply(key, &operands[..1], &[])?, keys?.join(", "))
             }
             Rule::CompareRows(operator) => self.compare_rows(operator, fields(operands[0]), fields(operands[1]))?,
+            Rule::RowAmong(operator) => {
+                let equal = |row| self.compare_rows("=", fields(operands[0]), fields(row));
+                let any = members(operands[1]).into_iter().map(equal).collect::<Result<Vec<_>>>()?.join(" OR ");
+                format!("({}({any}))", operator.trim_end_matches("in"))
+            }
+            Rule::RowIsNull(operator) => {
+                let test = |field| Ok(format!("{} {operator} NULL", self.value(field, Place::Value)?));
+                format!("({})", fields(operands[0]).into_iter().map(test).collect::<Result<Vec<_>>>()?.join(" AND "))
+            }
         };
         self.replace(term::span(&terms[operation.terms]), text)
     }
