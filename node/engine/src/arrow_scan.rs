@@ -19,7 +19,7 @@ use raftduck_rows::batch::value_bytes;
 use crate::apply::appendable;
 use crate::fault::Fault;
 use crate::query::scanned::ScanStats;
-use crate::query::view::{PLAN_ONCE, quoted};
+use crate::query::view::quoted;
 
 const FUNCTION: &str = "raftduck_sent_rows";
 /// A scan gets one thread for this many rows. Each further thread has groups or hash tables of its own to merge.
@@ -89,8 +89,7 @@ impl ArrowScan {
         let columns: Vec<String> = columns
             .map(|(place, column)| format!("CAST(c{place} AS {}) AS {}", column.kind, quoted(&column.name)))
             .collect();
-        // With the condition, each run is planned for the number of rows that it reads.
-        let select = format!("SELECT {} FROM {FUNCTION}({}) WHERE {PLAN_ONCE}", columns.join(", "), self.number);
+        let select = format!("SELECT {} FROM {FUNCTION}({})", columns.join(", "), self.number);
         // No condition passes an OFFSET.
         if Self::is_flat(table) { select } else { format!("FROM ({select} OFFSET 0)") }
     }

@@ -39,7 +39,6 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
 
 use crate::arrow_scan::ArrowScan;
 use crate::error::QueryError;
-use crate::fault::Fault;
 use crate::query::arrow_result::{MAX_CACHED_SQL_BYTES, Prepared};
 use crate::query::begin::{Admitted, StartedQuery};
 use crate::query::coalesce::BatchCoalescer;
@@ -80,7 +79,7 @@ type LateSchema = watch::Receiver<Option<SchemaRef>>;
 
 enum Message {
     /// The statement is prepared. The reader wakes the query's thread when the channel has room.
-    Start(LateSchema, Thread),
+    Start(ResultInfo, LateSchema, Thread),
     /// The second field is what the rows reserve of [`Slots::unread_budget`], if anything.
     Batch(RecordBatch, Option<OwnedSemaphorePermit>),
     End(Summary),
@@ -185,41 +184,30 @@ pub(crate) async fn start(
     let registered = running.register_of(spec.caller, deadline);
     let query = Arc::clone(&registered.0);
     let end_on_drop = EndOnDrop { running: &running, query: &query };
-    let failed = |fault: Fault| query.ended().map_or_else(|| fault.into(), end_error);
-    let mut admitted = Admitted { spec, registered, _slot: slot };
-    let mut ready = None;
-    if !admitted.spec.query_tables.is_empty() {
-        let made;
-        (made, admitted) = begin::with_given(shared, connector, slots, admitted).await?;
-        begin::check_current(shared, &admitted.spec)?;
-        ready = Some(made.map_err(failed)?);
-    }
-    let (store, connector, sessions) = (Arc::clone(shared), connector.clone(), Arc::clone(&slots.sessions));
-    let begin = tokio::task::spawn_blocking(move || {
-        let started = begin::begin(&store, &connector, &sessions, admitted.query(), &admitted.spec, ready);
-        (started, admitted)
-    });
-    let (started, admitted) = begin.await.map_err(|error| QueryError::Store(error.to_string()))?;
-    begin::check_current(shared, &admitted.spec)?;
-    let StartedQuery { session, applied, changed, without_rows, is_filtered } = started.map_err(failed)?;
-
+    let admitted = Admitted { spec, registered, _slot: slot };
     // One more place than for rows, so that the reason for the end always fits.
     let (sender, mut messages) = mpsc::channel(MAX_WAITING_BATCHES + 1);
     let (sessions, unread_budget) = (Arc::clone(&slots.sessions), Arc::clone(&slots.unread_budget));
+    let (shared, connector) = (Arc::clone(shared), connector.clone());
     slots.threads.run(move || {
         let query = Arc::clone(admitted.query());
         let output = ResultSender { sender, query, unread_budget, has_unreserved: Cell::new(false) };
-        if let Some(session) = answer(session, &admitted.spec, &output) {
-            sessions.put(session);
+        let started = begin::begin(&shared, &connector, &sessions, admitted.query(), &admitted.spec);
+        let started = started.map_err(|fault| output.query.ended().map_or_else(|| fault.into(), end_error));
+        let started = begin::check_current(&shared, &admitted.spec).and(started);
+        drop((shared, connector));
+        match started.map(|started| answer(started, &admitted.spec, &output)) {
+            Ok(Some(session)) => sessions.put(session),
+            Ok(None) => {}
+            Err(error) => drop(output.send(Message::Failed(error))),
         }
         // The read transaction has ended only now.
         drop(admitted);
     });
     match messages.recv().await {
-        Some(Message::Start(schema, thread)) => {
+        Some(Message::Start(info, schema, thread)) => {
             // From here on, dropping the stream ends the query.
             std::mem::forget(end_on_drop);
-            let info = ResultInfo { applied, changed, without_rows, is_filtered };
             Ok(QueryStream { info, queued, schema, messages, thread, running, query, ended: None })
         }
         Some(Message::Failed(error)) => Err(error),
@@ -241,12 +229,16 @@ impl Drop for EndOnDrop<'_> {
 
 /// Runs the query on this thread. Returns its session if another query may use it. If the query fails, its reader
 /// learns that before the connection is closed, which can take long.
-fn answer(session: QuerySession, spec: &QuerySpec, output: &ResultSender) -> Option<QuerySession> {
+fn answer(
+    StartedQuery { session, info }: StartedQuery,
+    spec: &QuerySpec,
+    output: &ResultSender,
+) -> Option<QuerySession> {
     let scans = session.scans();
     let ran = |connection: &Connection| {
         let checked = if spec.is_one_select { Ok(()) } else { view::check_one_select(connection, &spec.sql).map(drop) };
         let prepared = checked.and_then(|()| Ok(arrow_result::prepare(connection, &spec.sql)?));
-        prepared.and_then(|prepared| run(connection, prepared, spec, &scans, output)).map_err(|error| {
+        prepared.and_then(|prepared| run(connection, prepared, spec, info, &scans, output)).map_err(|error| {
             // DuckDB may report an interrupt as any error of the operation that it interrupted.
             let error = output.query.ended().map_or(error, end_error);
             // Sending fails only if the reader has gone, and then nobody needs the error.
@@ -349,11 +341,12 @@ fn run(
     connection: &Connection,
     mut prepared: Prepared<'_>,
     spec: &QuerySpec,
+    info: ResultInfo,
     scans: &[&ArrowScan],
     output: &ResultSender,
 ) -> Result<(), QueryError> {
     let (announce, announced) = watch::channel(None);
-    output.send(Message::Start(announced, std::thread::current()))?;
+    output.send(Message::Start(info, announced, std::thread::current()))?;
     if spec.is_profiled {
         profile::begin(connection)?;
     }

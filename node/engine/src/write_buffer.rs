@@ -27,10 +27,9 @@ use crate::store::run_layout::RunLayout;
 
 pub(crate) use self::partition::{Chunk, RunLimits};
 
-/// A table is being loaded if it has got so many row groups' worth of rows in about the last [`RATE_TIME`]. At a lower
-/// rate, its partitions would not fill one between two checkpoints.
-const BULK_GROUPS: u64 = 4;
-const RATE_TIME: Duration = Duration::from_secs(10);
+/// A table is being loaded if it has got a row group's worth of rows in about this time. At a lower rate, its partitions
+/// would not fill one between two checkpoints. The rows until then stay mixed, so every scan reads them.
+const RATE_TIME: Duration = Duration::from_millis(2_500);
 /// While it is drained, the buffer shrinks by so many times what is added to it.
 const DRAIN_FACTOR: usize = 2;
 
@@ -92,7 +91,7 @@ impl WriteBuffer {
         let (mut state, now) = (self.0.lock(), Instant::now());
         let (recent, at) = state.rates.entry(table).or_insert((0.0, now));
         (*recent, *at) = (*recent * (-(now - *at).div_duration_f64(RATE_TIME)).exp() + rows as f64, now);
-        *recent >= (BULK_GROUPS * group_rows) as f64
+        *recent >= group_rows as f64
     }
 
     /// While a checkpoint waits for the buffer, whoever adds rows has to flush more.

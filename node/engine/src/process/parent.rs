@@ -23,7 +23,7 @@ use raftduck_rows::batch;
 /// The hidden subcommand that calls [`super::run_child`].
 const SUBCOMMAND: &str = "query-process";
 /// The most that [`QueryProcess::distinct_values`] returns, in bytes: the values go to every store.
-pub(super) const MAX_KEYS_BYTES: usize = 1 << 20;
+pub(super) const MAX_KEYS_BYTES: usize = 4 << 20;
 /// The length of the table's number, which precedes its rows.
 pub(super) const TABLE_NUMBER_BYTES: usize = size_of::<u32>();
 /// The additional time that the child has after its own deadline, to report that it is late.
@@ -224,7 +224,8 @@ impl QueryProcess {
             for part in parts {
                 self.input.write_all(part).await?;
             }
-            self.input.flush().await
+            // The child does nothing with these before a later request, so a few small ones need not wake it.
+            if matches!(tag, request_tag::TABLE | request_tag::ROWS) { Ok(()) } else { self.input.flush().await }
         };
         match timeout_at(self.deadline, sent).await {
             Ok(Ok(())) => Ok(()),

@@ -19,7 +19,7 @@ use crate::system_memory::{available_bytes, resident_bytes};
 
 /// The time between two checks during a request. A CPU fills some 20 MiB meanwhile.
 const BUSY_INTERVAL: Duration = Duration::from_millis(10);
-const IDLE_INTERVAL: Duration = Duration::from_millis(100);
+const IDLE_INTERVAL: Duration = Duration::from_millis(250);
 /// The size of the process is read again after so much of its CPU time. Reading it takes longer than a check without it.
 const MEASURE_CPU_TIME: Duration = Duration::from_millis(2);
 /// What a process takes for DuckDB itself and for small statements. It is never killed for that.

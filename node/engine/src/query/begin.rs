@@ -10,32 +10,24 @@ use std::sync::Arc;
 
 use duckdb::Connection;
 use raftduck_model::{LogIndex, PartitionId};
-use tokio::sync::oneshot;
 
 use crate::error::QueryError;
 use crate::fault::Fault;
 use crate::query::changes::Changes;
 use crate::query::running::{Query, RegisteredQuery};
 use crate::query::session::{IdleSessions, QuerySession, Views};
-use crate::query::slots::{Slot, Slots};
+use crate::query::slots::Slot;
 use crate::query::snapshot::Filter;
 use crate::query::spec::QuerySpec;
 use crate::query::view::Shown;
 use crate::store::instance::Connector;
 use crate::store::shared::Shared;
-use crate::transaction;
+use crate::{ResultInfo, transaction};
 
 /// A query whose transaction has begun, and the state that the transaction sees.
 pub(crate) struct StartedQuery {
     pub session: QuerySession,
-    /// See [`crate::ResultInfo::applied`].
-    pub applied: BTreeMap<PartitionId, LogIndex>,
-    /// See [`crate::ResultInfo::changed`].
-    pub changed: BTreeMap<PartitionId, LogIndex>,
-    /// See [`crate::ResultInfo::without_rows`].
-    pub without_rows: bool,
-    /// See [`crate::ResultInfo::is_filtered`].
-    pub is_filtered: bool,
+    pub info: ResultInfo,
 }
 
 /// Makes the connection's transaction read from the file, so that it sees no later commit.
@@ -47,8 +39,8 @@ pub(super) fn pin_snapshot(connection: &Connection) -> Result<(), Fault> {
     Ok(())
 }
 
-/// A query that holds a slot. It moves into the threads that work for it. So if its caller goes away, it keeps its slot
-/// and counts as running until their work has ended.
+/// A query that holds a slot. It moves into the thread that works for it. So if its caller goes away, it keeps its slot
+/// and counts as running until that work has ended.
 pub(super) struct Admitted {
     pub spec: QuerySpec,
     pub registered: RegisteredQuery,
@@ -61,29 +53,7 @@ impl Admitted {
     }
 }
 
-/// Opens a session that has the tables sent with the query. Returns the query too.
-pub(super) async fn with_given(
-    shared: &Arc<Shared>,
-    connector: &Connector,
-    slots: &Slots,
-    admitted: Admitted,
-) -> Result<(Result<QuerySession, Fault>, Admitted), QueryError> {
-    let (shared, connector, sessions) = (Arc::clone(shared), connector.clone(), Arc::clone(&slots.sessions));
-    let connect =
-        tokio::task::spawn_blocking(move || (open_session(&shared, &connector, &sessions, &admitted.spec), admitted));
-    let (session, admitted) = connect.await.map_err(|error| QueryError::Store(error.to_string()))?;
-    let (sender, made) = oneshot::channel();
-    let most_bytes = slots.sessions.memory_bytes;
-    // On a thread that is demoted if this takes long: it spins until DuckDB's threads have helped to write the tables.
-    slots.threads.run(move || {
-        let made = session.and_then(|session| session.with(&admitted.spec, most_bytes, admitted.query()));
-        let _ = sender.send((made, admitted));
-    });
-    made.await.map_err(|_| super::unexpected_end())
-}
-
-/// Opens a session over the current tables. This takes DuckDB's locks, and a checkpoint may wait for it, so it must not
-/// run on a thread of low priority.
+/// Opens a session over the current tables.
 fn open_session(
     shared: &Shared,
     connector: &Connector,
@@ -95,16 +65,17 @@ fn open_session(
     sessions.take(connector, &current_views(shared, spec).0, &spec.query_tables)
 }
 
-/// Starts the query, in the `ready` session if that still fits. Commits wait for a fraction of a millisecond, so this
-/// must not run on a thread of low priority.
+/// Starts the query. Commits wait for a fraction of a millisecond.
 pub(crate) fn begin(
     shared: &Shared,
     connector: &Connector,
     sessions: &IdleSessions,
     query: &Query,
     spec: &QuerySpec,
-    mut ready: Option<QuerySession>,
 ) -> Result<StartedQuery, Fault> {
+    // Writing the tables that are sent with the query can take long, and no checkpoint should wait for that.
+    let with_given = || open_session(shared, connector, sessions, spec)?.with(spec, sessions.memory_bytes, query);
+    let mut ready = (!spec.query_tables.is_empty()).then(with_given).transpose()?;
     let _attached = shared.attachment.keep_attached();
     shared.check_halted()?;
     loop {
@@ -135,7 +106,7 @@ pub(crate) fn begin(
             session.unapplied.iter().try_for_each(|rows| rows.add(&spec.unapplied, &applied))?;
             let without_rows = views.stored.iter().any(Option::is_none);
             let is_filtered = views.filters.iter().any(Option::is_some) || !spec.table_snapshots.is_empty();
-            return Ok(StartedQuery { session, applied, changed, without_rows, is_filtered });
+            return Ok(StartedQuery { session, info: ResultInfo { applied, changed, without_rows, is_filtered } });
         }
         // A table changed, or a partition was added or removed, while the views were made.
         if query.ended().is_some() {

@@ -143,7 +143,9 @@ fn serve(connection: &Connection, query: &Arc<Query>, statements: &Receiver<Stat
         let spec = QuerySpec::new(sql, Vec::new(), Duration::ZERO);
         let checked = view::check_one_select(connection, &spec.sql);
         let prepared = checked.and_then(|_| Ok(prepare_stored(connection, &spec.sql)?));
-        if let Err(error) = prepared.and_then(|prepared| run(connection, prepared, &spec, &[], &output)) {
+        if let Err(error) =
+            prepared.and_then(|prepared| run(connection, prepared, &spec, ResultInfo::default(), &[], &output))
+        {
             return output.send(Message::Failed(query.ended().map_or(error, end_error)));
         }
     }
@@ -182,8 +184,8 @@ impl PinnedRead {
         // If the transaction has ended, no message comes.
         drop(self.statements.send((sql, sender)));
         match messages.recv().await {
-            Some(Message::Start(schema, thread)) => {
-                let (info, queued) = (ResultInfo::default(), Duration::ZERO);
+            Some(Message::Start(info, schema, thread)) => {
+                let queued = Duration::ZERO;
                 let (running, query) = (Arc::clone(&self.running), Arc::clone(&self.query));
                 Ok(QueryStream { info, queued, schema, messages, thread, running, query, ended: None })
             }
