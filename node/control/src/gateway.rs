@@ -64,9 +64,9 @@ impl Gateway {
             bodies: Bodies::new(control.limits.bodies_bytes),
             // No place is reserved, since parsing does not take long.
             reading: FairQueue::new(control.threads.clamp(1, 4), 0),
+            statements: Arc::new(Statements::new(control.memory_bytes)),
             control,
             auth,
-            statements: Arc::default(),
             changes: changes::Streams::default(),
             sessions: CallerLimits::default(),
             streams: CallerLimits::default(),

@@ -109,15 +109,17 @@ pub fn is_handshake_error(status: &Status) -> bool {
 pub fn client(channel: Channel, credential: &Credential) -> Store {
     let client = StoreClient::with_interceptor(grpc::channel(channel), AddCredential(credential.clone()));
     // An append contains parts for several partitions. Its sender keeps it below this limit.
-    client.max_decoding_message_size(ANSWER_BYTES).max_encoding_message_size(MESSAGE_BYTES)
+    client.max_decoding_message_size(ANSWER_BYTES).max_encoding_message_size(QUERY_BYTES)
 }
 
 /// The Store service, with the same message limits as [`client`].
 pub fn server<T>(service: T) -> StoreServer<T> {
-    StoreServer::new(service).max_decoding_message_size(MESSAGE_BYTES).max_encoding_message_size(ANSWER_BYTES)
+    StoreServer::new(service).max_decoding_message_size(QUERY_BYTES).max_encoding_message_size(ANSWER_BYTES)
 }
 
-/// The maximum size of a request to the Store service.
+/// The maximum size of a query with its broadcast tables. Stores of levels below 9 take only [`MESSAGE_BYTES`].
+pub const QUERY_BYTES: usize = 64 << 20;
+/// The maximum size of any other request.
 pub const MESSAGE_BYTES: usize = 4 * limits::FRAME_BYTES;
 /// The maximum size of a response, which may contain the cluster's state. As JSON, that takes up to six times what
 /// [`limits::CATALOG_BYTES`] counts, and catalogs of earlier levels had no limit.

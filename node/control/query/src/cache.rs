@@ -28,7 +28,7 @@ impl<T: MemorySize> MemorySize for Option<T> {
 
 /// A cache with a limit in bytes. If it is exceeded, the least recently used values are evicted.
 pub(crate) struct Cache<V> {
-    limit_bytes: usize,
+    pub limit_bytes: usize,
     inner: Mutex<Inner<V>>,
 }
 

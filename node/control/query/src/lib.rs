@@ -68,6 +68,8 @@ const TEXTS_BYTES: usize = 16 << 20;
 const DEFAULTS_BYTES: usize = 8 << 20;
 /// The cache of stores' answers for small tables that other stores are given, in bytes.
 const STORE_ANSWERS_BYTES: usize = 16 << 20;
+/// They get this fraction of the memory if that is more: a 32nd.
+const STORE_ANSWERS_FRACTION: u64 = 32;
 
 /// The most statements that several stores run in full at the same time. A store runs four queries at once, and a long
 /// answer occupies one of these places until it is read. With more such statements, each could hold a place on one
@@ -111,6 +113,14 @@ pub enum StatementOutcome {
     /// INSERT, UPDATE, DELETE, COPY and CREATE TABLE … AS.
     Written(RowsAnswer),
     Answer(Answer),
+}
+
+impl Statements {
+    /// For a gateway with so much memory for queries.
+    pub fn new(memory_bytes: u64) -> Self {
+        let bytes = usize::try_from(memory_bytes / STORE_ANSWERS_FRACTION).unwrap_or(usize::MAX);
+        Self { store_answers: cache::Cache::new(bytes.max(STORE_ANSWERS_BYTES)), ..Self::default() }
+    }
 }
 
 impl Default for Statements {

@@ -49,6 +49,7 @@ pub(super) fn may_fail(value: &Expr, kind: &Kind<'_, '_>) -> bool {
                 "date_part" | "date_trunc" | "time_bucket" => {
                     call.values().next().is_none_or(|first| first.has(Expr::is_column))
                 }
+                "greatest" | "least" => reads_text(value, kind),
                 // It compares its arguments.
                 "nullif" => casts_text(call.values(), kind),
                 name => NEVER_FAIL.binary_search(&name).is_err(),

@@ -8,10 +8,10 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use raftduck_wire::proto::store::{GivenTable, QueryRequest};
 
-/// The tables may take this fraction of a store's memory: a 32nd.
-const MEMORY_FRACTION: u64 = 32;
-/// And at most this many bytes, which is as much as two gateways cache.
-const MAX_BYTES: u64 = 32 << 20;
+/// The tables may take this fraction of a store's memory: a 16th.
+const MEMORY_FRACTION: u64 = 16;
+/// And at most this many bytes, which is as much as two queries can bring.
+const MAX_BYTES: u64 = 2 * raftduck_wire::rpc::QUERY_BYTES as u64;
 /// A table counts as at least this large. So there are few enough to search them one by one.
 const MIN_TABLE_BYTES: usize = 32 << 10;
 

@@ -208,13 +208,13 @@ impl Fragment<'_> {
         };
         let premises = self.transfer.assumptions.lock().premises_in(&partitions);
         // At its first query, a store makes sure that it knows the current definitions of all tables of the statement.
-        // It also needs those of which premises speak.
-        for table in self.all.iter().filter(|_| first.is_none() || !premises.is_empty()) {
+        // It also needs those of which premises speak. Later queries name them too, since a store reuses its views and
+        // its broadcast tables only for the same list.
+        for table in &self.all {
             if tables.iter().all(|read| read.id != table.id) {
                 tables.push(table.clone());
             }
         }
-        // A store reuses its views for the same list.
         tables.sort_by_key(|table| table.id);
         let read_bounds = first.as_ref().and_then(|first| bounds_of(&first.answered, &partitions));
         let cached = work.statements.store_answers.find(self.question(&partitions));

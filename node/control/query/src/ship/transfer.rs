@@ -12,6 +12,7 @@ use raftduck_model::{Distribution, Feature, LogIndex, PartitionId, StoreId, Tabl
 use raftduck_request::answer::ResultError;
 use raftduck_sql::{Destination, SemiJoin, Shipment};
 use raftduck_wire::proto::store::{GivenTable, PartitionBound, QueryStart};
+use raftduck_wire::rpc;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout_at};
 
@@ -22,8 +23,8 @@ use crate::error::internal;
 use crate::remote::{CachedAnswer, Frame, OpenAnswer, StoreRefusal};
 use crate::{Execution, Snapshot, StatementError, hidden_columns, system_tables};
 
-/// The most bytes of tables that stores are given with one query, so that they fit into one message.
-const GIVEN_BYTES: usize = 12 << 20;
+/// The part of a message that is not for the tables that stores are given with a query.
+const RESERVED_BYTES: usize = 4 << 20;
 /// Stores are not asked to keep a smaller table. Sending it costs less than asking in vain for it.
 const MIN_KEPT_BYTES: usize = 32 << 10;
 
@@ -61,6 +62,13 @@ impl<'a> Transfer<'a> {
         Self { work, shipped, numbers, process: None, first_starts, replicated, states, assumptions, exchanging }
     }
 
+    /// The most bytes of tables that stores are given with one query. They have to fit into a message and into the cache.
+    fn max_given_bytes(&self) -> usize {
+        let is_current = self.work.control.view().meta.has(Feature::Transactions);
+        let message = if is_current { rpc::QUERY_BYTES } else { rpc::MESSAGE_BYTES };
+        message.min(self.work.statements.store_answers.limit_bytes) - RESERVED_BYTES
+    }
+
     fn process(&self) -> Result<&'a Mutex<QueryProcess>, StatementError> {
         self.process.ok_or_else(|| StatementError::Internal("a table has no query process to go to".to_owned()))
     }
@@ -90,7 +98,9 @@ impl<'a> Transfer<'a> {
             let Some(transferred) = transfers.next().await else { break };
             let (name, table) = transferred.map_err(|refusal| self.assumptions.lock().suspect(refusal))?;
             done.insert(name, table);
-            if done.values().flatten().flat_map(|table| &table.rows).map(Bytes::len).sum::<usize>() > GIVEN_BYTES {
+            if done.values().flatten().flat_map(|table| &table.rows).map(Bytes::len).sum::<usize>()
+                > self.max_given_bytes()
+            {
                 return Err(StoreRefusal::TooMuchGiven);
             }
         }
@@ -261,7 +271,7 @@ impl<'a> Transfer<'a> {
             return self.send_to_process(number, &rows).await;
         }
         received.push(rows);
-        if received.iter().map(Bytes::len).sum::<usize>() > GIVEN_BYTES {
+        if received.iter().map(Bytes::len).sum::<usize>() > self.max_given_bytes() {
             Err(StoreRefusal::TooMuchGiven)
         } else {
             Ok(())

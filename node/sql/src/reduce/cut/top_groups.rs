@@ -24,6 +24,8 @@ use crate::reduce::table_refs::table_names_in;
 /// The columns that the query reads of the wide table must be this many times as wide as a group. Each store sends its
 /// groups, and gets those of all.
 const MIN_WIDTH_FACTOR: u64 = 2;
+/// The most bytes of groups if each store gets only those of its partitions. All of them pass through the gateway.
+const MAX_ROUTED_BYTES: u64 = 32 << 20;
 
 impl Splitter<'_, '_> {
     /// Makes stores run a query whose FROM clause has a subquery with groups under the alias `called`. Returns the rest
@@ -34,9 +36,7 @@ impl Splitter<'_, '_> {
         let has_limit = query.modifiers.iter().any(Modifier::is_limit);
         let has_one_key = groups.group_by.len() == 1;
         let is_candidate = self.known.can_broadcast && self.known.can_broadcast_groups && has_limit && has_one_key;
-        if !is_candidate || self.are_smaller_than_rows(groups, query) != Some(true) {
-            return None;
-        }
+        let bytes = is_candidate.then(|| self.bytes_if_smaller_than_rows(groups, query))??;
         let (steps_before, mut joined) = (self.steps.len(), query.clone());
         let rest = self.give_groups(groups, called).and_then(|name| {
             let mut node = table(called);
@@ -49,7 +49,9 @@ impl Splitter<'_, '_> {
             let (given, local_query) = self.tables_to_send(&joined).ok()?;
             let is_cheap = local_query.is_whole && self.are_cheap_to_send(&joined, &given);
             let (routing, first_new) = (self.routing(&joined, &name, &given), self.steps.len());
-            let rest = is_cheap.then(|| self.ask(&joined, &given, &local_query).ok())??;
+            // If they cannot be given, they are computed in vain.
+            let are_few = bytes <= if routing.is_some() { MAX_ROUTED_BYTES } else { CHEAP_BYTES };
+            let rest = (is_cheap && are_few).then(|| self.ask(&joined, &given, &local_query).ok())??;
             if let Some((reader, _)) = self.steps.get_mut(first_new..).and_then(<[_]>::last_mut) {
                 reader.routing = routing;
             }
@@ -74,9 +76,9 @@ impl Splitter<'_, '_> {
         Some(Routing { input: groups.to_owned(), column })
     }
 
-    /// Whether the groups probably take far fewer bytes than the rows with which `query` joins them, and few enough to
-    /// be given: if not, they are computed in vain. A store has at most about one group for each of these rows.
-    fn are_smaller_than_rows(&mut self, groups: &Select, query: &Select) -> Option<bool> {
+    /// The probable size of the groups, if it is far less than that of the rows with which `query` joins them. A store has
+    /// at most about one group for each of these rows.
+    fn bytes_if_smaller_than_rows(&mut self, groups: &Select, query: &Select) -> Option<u64> {
         let grouped: BTreeSet<String> = table_names_in(groups).into_iter().collect();
         let others = table_names_in(query).into_iter().filter(|name| !grouped.contains(name)).collect();
         let read = self.bytes_read(&statement(query.clone()), &others);
@@ -84,7 +86,7 @@ impl Splitter<'_, '_> {
         let wide = self.table_refs.table(&name)?;
         let width = width_of(&result_columns(&self.table_refs, self.describe, groups)?);
         let bytes = (self.bytes_or_most(wide.id) / width_of(&wide.columns)).saturating_mul(width);
-        Some(bytes <= CHEAP_BYTES.min(rows_bytes / MIN_WIDTH_FACTOR))
+        (bytes <= rows_bytes / MIN_WIDTH_FACTOR).then_some(bytes)
     }
 
     /// Adds the steps by which every store gets the groups of all. Returns the name of their table.
