@@ -1,4 +1,4 @@
-"""Casts, constants and functions. PostgreSQL passes these tests too, except those of what Raftduck refuses or ignores."""
+"""Casts, constants and functions. PostgreSQL passes these too, except those of what Raftduck refuses or ignores."""
 
 from datetime import date
 from decimal import Decimal as D
