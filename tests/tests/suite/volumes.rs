@@ -89,7 +89,7 @@ const LATE_VISIT: &str = "INSERT INTO app.visits VALUES ('2024-01-03', 'a')";
 /// From [`Feature::Transactions`] on. The transactions before the last checkpoint, each in a session of its own. The last
 /// two stay open.
 const TRANSACTIONS: [&str; 5] = [
-    "CREATE TABLE app.accounts (id INTEGER PRIMARY KEY, balance INTEGER) WITH (history = '1 day');
+    "CREATE TABLE app.accounts (id INTEGER PRIMARY KEY, balance INTEGER) WITH (history = '100 years');
      INSERT INTO app.accounts SELECT i, 100 FROM range(10) AS r(i)",
     "BEGIN; UPDATE app.accounts SET balance = 90 WHERE id < 2; UPDATE app.accounts SET balance = 110 WHERE id IN (2, 3); COMMIT",
     "BEGIN; DELETE FROM app.accounts WHERE id < 5; UPDATE app.accounts SET balance = 0; ROLLBACK",
@@ -104,6 +104,13 @@ const LATE_STEPS: [&str; 5] = [
     "BEGIN; DELETE FROM app.accounts WHERE id < 4; ROLLBACK",
     "COMMIT",
     "INSERT INTO app.accounts VALUES (10, 1), (11, 1); DELETE FROM app.accounts WHERE id = 0",
+];
+
+/// From [`Feature::Declarations`] on, before the last checkpoint and after it.
+const DECLARED: [&str; 2] = [
+    "CREATE TABLE app.members (mail VARCHAR UNIQUE, age INTEGER CONSTRAINT adult CHECK (age >= 18), tags JSONB);
+     INSERT INTO app.members VALUES ('a', 20, '[1]')",
+    "INSERT INTO app.members VALUES ('b', 30, '[2]')",
 ];
 
 /// Queries whose results must equal those of the build that wrote the volume.
@@ -234,6 +241,12 @@ async fn check_volume(name: &str, level: u32) {
     if Feature::Transactions.is_at(level) {
         check_transactions(&client).await;
     }
+    if Feature::Declarations.is_at(level) {
+        for (values, is_valid) in [("'a', 40", false), ("'b', 40", false), ("'c', 17", false), ("'c', 40", true)] {
+            let insert = SqlRequest::new(format!("INSERT INTO app.members (mail, age) VALUES ({values})"));
+            assert_eq!(client.insert_sql(&insert, None).await.is_ok(), is_valid, "{values}");
+        }
+    }
     assert_eq!(answers(&client).await, expected);
     // Idempotency keys from before and after the last checkpoint are known.
     for (key, from) in [("first", 0), ("second", ROWS)] {
@@ -265,7 +278,7 @@ async fn a_volume_of_this_level_is_written() {
     let config = ClusterConfig { workers: 1, partitions: PARTITIONS, ..ClusterConfig::default() };
     let mut cluster = Cluster::start_with_data(config, |_| Some(data.clone())).await.unwrap();
     let client = cluster.retrying_client().unwrap();
-    for statement in TABLES.into_iter().chain(OBJECTS).chain([MAINTAINED]) {
+    for statement in TABLES.into_iter().chain(OBJECTS).chain([MAINTAINED, DECLARED[0]]) {
         let _: Value = client.statement(&SqlRequest::new(statement), None).await.unwrap();
     }
     insert(&client, "first", 0).await;
@@ -291,7 +304,7 @@ async fn a_volume_of_this_level_is_written() {
         session.batch_execute(sql).await.unwrap();
     }
     insert(&client, "second", ROWS).await;
-    for change in CHANGES.into_iter().chain(OBJECT_CHANGES).chain([LATE_VISIT]) {
+    for change in CHANGES.into_iter().chain(OBJECT_CHANGES).chain([LATE_VISIT, DECLARED[1]]) {
         let _: Value = client.statement(&SqlRequest::new(change), None).await.unwrap();
     }
     client.put("after", "2", KeyIs::Absent).await.unwrap();
