@@ -5,7 +5,12 @@
 
 CREATE MACRO round($x float) AS round_even($x, 0);
 CREATE MACRO "#"($a integer, $b integer) RETURNS common AS xor($a, $b);
-CREATE MACRO div($a, $b) RETURNS numeric AS trunc($a // $b);
+-- DuckDB takes the remainder of two DOUBLEs if the types together have more than 38 digits.
+CREATE MACRO _pg_remainder($a, $b) AS if(
+    typeof($a % $b) = 'DOUBLE', cast_to_type($a::VARCHAR::DECIMAL(38, 15) % $b::VARCHAR::DECIMAL(38, 15), $a % $b), $a % $b
+);
+-- The quotient is a DOUBLE, which may be just below a whole number.
+CREATE MACRO div($a, $b) RETURNS numeric AS round(($a - _pg_remainder($a, $b)) // $b);
 
 -- Texts
 

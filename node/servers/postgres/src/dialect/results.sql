@@ -31,7 +31,7 @@ RETURNS first;
 CREATE MACRO
     "extract century", "extract decade", "extract year", "extract isoyear", "extract quarter", "extract month",
     "extract week", "extract day", "extract dow", "extract isodow", "extract doy", "extract hour", "extract minute",
-    "extract microsecond", "extract epoch"
+    "extract microsecond", "extract epoch", "extract millennium", "extract julian", "extract timezone"
 RETURNS numeric;
 CREATE MACRO
     length, char_length, strpos, position, ascii, array_length, array_position, array_lower, array_upper,

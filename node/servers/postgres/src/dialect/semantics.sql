@@ -5,10 +5,7 @@ CREATE MACRO "/"($a interval, $b) RETURNS interval;
 CREATE MACRO "/"($a numeric, $b), "/"($a, $b numeric), "/"($a float, $b), "/"($a, $b float) RETURNS common
 AS $a::DOUBLE // $b;
 CREATE MACRO "/"($a, $b) RETURNS common AS $a // $b;
--- DuckDB would round both to a DOUBLE first, if their types together have more than 38 digits.
-CREATE MACRO "%"($a numeric, $b numeric), mod($a numeric, $b numeric) RETURNS common AS if(
-    typeof($a % $b) = 'DOUBLE', cast_to_type($a::DECIMAL(38, 15) % $b::DECIMAL(38, 15), $a % $b), $a % $b
-);
+CREATE MACRO "%"($a numeric, $b numeric), mod($a numeric, $b numeric) RETURNS common AS _pg_remainder($a, $b);
 -- A quotient is a DOUBLE, which a cast would round to even.
 CREATE MACRO "::int"($x numeric), "::bigint"($x numeric) AS round($x);
 
@@ -32,6 +29,8 @@ CREATE MACRO "not similar to"($text, $pattern) AS NOT _pg_similar($text, $patter
 -- DuckDB counts a subscript below 1 from the end.
 CREATE MACRO "[]"($array array, $index) AS $array[if($index > 0, $index, NULL)];
 CREATE MACRO "[]"($array array, $first, $last) AS $array[_pg_positive($first):_pg_positive($last + 1) - 1];
+CREATE MACRO array_to_string($array array, $separator) RETURNS text
+AS coalesce(array_to_string($array, $separator), if($array IS NULL OR $separator IS NULL, NULL, ''));
 
 -- Values as text
 
