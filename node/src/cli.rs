@@ -24,6 +24,7 @@ pub(crate) mod keys;
 mod locations;
 pub(crate) mod roles;
 pub(crate) mod secret;
+pub(crate) mod sources;
 mod spill;
 mod tls;
 
@@ -66,6 +67,13 @@ pub(crate) enum Command {
     Sql(SqlOptions),
     /// Loads files into a table, each row once however often the load is repeated.
     Ingest(IngestOptions),
+    /// Shows and steers the sources that fill tables from Kafka, PostgreSQL or files.
+    Source {
+        #[command(subcommand)]
+        command: sources::SourceCommand,
+        #[command(flatten)]
+        server: ServerOptions,
+    },
     /// Writes a table or a query's result to a file.
     Export(ExportOptions),
     /// Prints a table's changes in commit order, as NDJSON with checkpoints from which to go on.
@@ -181,6 +189,8 @@ pub(crate) struct DevOptions {
     pub local: LocalOptions,
     #[command(flatten)]
     pub locations: locations::LocationOptions,
+    #[command(flatten)]
+    pub connections: sources::ConnectionOptions,
     #[command(flatten)]
     pub archive: archive::ArchiveOptions,
 }

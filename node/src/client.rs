@@ -9,6 +9,7 @@ pub(crate) mod ingest;
 pub(crate) mod kv;
 pub(crate) mod queue;
 pub(crate) mod shell;
+pub(crate) mod source;
 pub(crate) mod status;
 pub(crate) mod work;
 

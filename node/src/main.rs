@@ -23,7 +23,7 @@ use admin::{bootstrap, finalise, pass_over, recover, store};
 use clap::CommandFactory;
 use cli::{Cli, Command};
 use client::status::{self, Section};
-use client::{backup, dump, export, health, ingest, kv, queue, shell, work};
+use client::{backup, dump, export, health, ingest, kv, queue, shell, source, work};
 use mimalloc::MiMalloc;
 use raftduck_engine::resources::Machine;
 use raftduck_terminal::print;
@@ -91,6 +91,9 @@ async fn run(cli: Cli) -> anyhow::Result<()> {
         Command::Restore(options) => backup::restore(options).await,
         Command::Kv { command, server } => kv::run(command, client::connect(&server)?).await,
         Command::Queue { command, server } => queue::run(command, client::connect(&server)?).await,
+        Command::Source { command, server } => {
+            source::run(command, client::for_statements(&server, source::TIMEOUT_SECONDS)?).await
+        }
         Command::Schedule(options) => queue::schedule_statement(options).await,
         Command::Work(options) => work::run(options).await,
         Command::Status(options) => status::run(options, Section::Whole).await,

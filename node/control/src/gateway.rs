@@ -3,7 +3,7 @@
 use std::ops::Deref;
 use std::panic::resume_unwind;
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use futures::future::BoxFuture;
 use raftduck_cluster::control::Control;
@@ -23,6 +23,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::jobs::statements::{self, Runner};
+use crate::session::sources::SourceCommands;
 
 /// One of this many connections is reserved for other tokens than the one that uses all the rest.
 const RESERVED_SHARE: usize = 8;
@@ -46,6 +47,7 @@ pub struct Shared {
     pub streams: CallerLimits,
     /// Statements that continue after their clients have disconnected.
     pub writes: TaskTracker,
+    pub source_commands: OnceLock<Arc<dyn SourceCommands>>,
     /// Cancelled when the process is about to stop.
     pub stop: CancellationToken,
 }
@@ -71,6 +73,7 @@ impl Gateway {
             sessions: CallerLimits::default(),
             streams: CallerLimits::default(),
             writes: TaskTracker::new(),
+            source_commands: OnceLock::new(),
             stop,
         }))
     }

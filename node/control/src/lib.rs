@@ -31,12 +31,15 @@ pub use raftduck_model::catalog::DatabaseName;
 pub use raftduck_query::{Options, Params, Statement, StatementOutcome as Outcome, table_bytes};
 pub use raftduck_request::answer::Answer;
 pub use raftduck_request::caller::{Bearer, Caller, Role};
-pub use raftduck_request::config::{ArchiveConfig, ControlConfig, Limits, SpillConfig, TlsFiles};
+pub use raftduck_request::config::{ArchiveConfig, ConnectionSettings, ControlConfig, Limits, SpillConfig, TlsFiles};
 pub use raftduck_request::notice::Notice;
 pub use raftduck_request::problem::{Code, Problem, SOON};
 pub use raftduck_request::{answer, caller, encode, meter};
 pub use raftduck_sql::Param;
 pub use raftduck_write::ddl::{table_info, tables_answer};
+pub use raftduck_write::dml::{check_import_option, files_below};
+pub use raftduck_write::row_changes::{RowChanges, Step};
+pub use session::sources::SourceCommands;
 pub use session::{
     AdvisoryLock, BatchOutcome, LockScope, Refused, Session, TransactionStatus, leaves_transaction_open, split_script,
 };

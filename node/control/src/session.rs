@@ -41,6 +41,7 @@ mod queues;
 mod results;
 mod script;
 mod sequences;
+pub(crate) mod sources;
 mod state;
 #[cfg(test)]
 mod tests;

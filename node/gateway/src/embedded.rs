@@ -123,6 +123,7 @@ mod tests {
             limits: Limits::default(),
             cors_origins: Vec::new(),
             exports: None,
+            connections: Default::default(),
             locations: Default::default(),
             archive: None,
             level: LEVEL,

@@ -19,3 +19,4 @@ fn endpoints() -> Endpoints {
 pub fn openapi() -> serde_json::Value {
     raftduck_http::document(endpoints())
 }
+pub use raftduck_sources::Connections;

@@ -49,6 +49,8 @@ async fn serve_until(config: ControlConfig, stop: CancellationToken) -> anyhow::
     let archiver =
         AbortOnDropHandle::new(tokio::spawn(raftduck_control::archive::run(control.clone(), drained.clone())));
     let gateway = Gateway::new(control, auth, stop.clone());
+    let connections = raftduck_sources::Connections::new(config.connections.0.split_whitespace())?;
+    let sources = AbortOnDropHandle::new(tokio::spawn(raftduck_sources::serve(gateway.clone(), connections)));
     let app = App::new(gateway.clone(), crate::endpoints);
     let statements = AbortOnDropHandle::new(tokio::spawn(gateway.clone().run_jobs(config.exports)));
     let apart =
@@ -70,6 +72,7 @@ async fn serve_until(config: ControlConfig, stop: CancellationToken) -> anyhow::
             OptionFuture::from(flight),
             gateway.drain(),
             statements,
+            sources,
             OptionFuture::from(scraping)
         );
         drained.cancel();

@@ -34,12 +34,19 @@ pub enum SessionStatement {
     KillTransaction(String),
     /// LOCK TABLE, with the tables whose writers it excludes.
     Lock(TableLocks),
+    /// CREATE, ALTER or DROP SOURCE, which is parsed where it runs.
+    Source {
+        tag: &'static str,
+        sql: String,
+    },
     /// Accepted with a notice that gives this reason, and without effect.
     Ignored {
         tag: &'static str,
         reason: &'static str,
     },
 }
+
+const SOURCE_TAGS: [&str; 3] = ["CREATE SOURCE", "ALTER SOURCE", "DROP SOURCE"];
 
 /// What a client asks of a transaction.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -82,7 +89,11 @@ impl SessionStatement {
             "VACUUM" => |parser| Ok(parser.ignore("VACUUM", "workers free space by themselves")),
             "SAVEPOINT" => |parser| parser.name().map(Self::Savepoint),
             "RELEASE" => |parser| parser.savepoint().map(Self::Release),
-            _ => return Ok(None),
+            verb => {
+                let tag = SOURCE_TAGS.into_iter().find(|tag| tag.strip_suffix(" SOURCE") == Some(verb));
+                let tag = tag.filter(|_| tokens.next().is_some_and(|token| token.is_word("SOURCE")));
+                return Ok(tag.map(|tag| Self::Source { tag, sql: sql.to_owned() }));
+            }
         };
         let rest: Vec<_> = tokens.by_ref().take(MAX_TOKENS).collect();
         let mut parser = Parser { rest: &rest, end: sql.len() };
@@ -95,6 +106,10 @@ impl SessionStatement {
         if first.is_word("SHOW") { Ok(statement.ok()) } else { statement.map(Some) }
     }
 
+    pub fn outlasts_session(&self) -> bool {
+        matches!(self, Self::KillTransaction(_) | Self::Source { .. })
+    }
+
     /// The statement's name, as PostgreSQL reports it.
     pub fn tag(&self) -> &'static str {
         match self {
@@ -104,7 +119,7 @@ impl SessionStatement {
             Self::Show(_) | Self::ShowTransaction(_) => "SHOW",
             Self::KillTransaction(_) => "KILL",
             Self::Lock(_) => "LOCK TABLE",
-            Self::Ignored { tag, .. } => tag,
+            Self::Ignored { tag, .. } | Self::Source { tag, .. } => tag,
             Self::Begin(_) => "BEGIN",
             Self::Commit => "COMMIT",
             Self::Rollback | Self::RollbackTo(_) => "ROLLBACK",

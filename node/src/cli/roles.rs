@@ -20,6 +20,7 @@ use super::archive::ArchiveOptions;
 use super::clocks::{Clocks, SignedTime, Time};
 use super::locations::LocationOptions;
 use super::secret::{ClusterToken, secret};
+use super::sources::ConnectionOptions;
 use super::spill::SpillOptions;
 use super::tls::TlsOptions;
 use super::{address, without_empty};
@@ -199,6 +200,8 @@ pub(crate) struct ControlOptions {
     pub postgres_semantics: bool,
     #[command(flatten)]
     pub locations: LocationOptions,
+    #[command(flatten)]
+    pub connections: ConnectionOptions,
     /// Lets backups and restores use any directory of this machine, besides the named locations.
     #[arg(long, env = "RAFTDUCK_BACKUP_ANYWHERE", help_heading = "Object storage")]
     pub backup_anywhere: bool,
@@ -269,6 +272,7 @@ impl ControlOptions {
             exports: self.exports.clone(),
             archive: self.archive.config(&locations)?,
             locations,
+            connections: self.connections.settings()?,
             level: self.level,
         })
     }
@@ -332,6 +336,7 @@ impl WorkerOptions {
             limits: Limits { bodies_bytes: PLAIN_GATEWAY_BYTES as usize, ..Limits::default() },
             cors_origins: Vec::new(),
             exports: None,
+            connections: Default::default(),
             locations: Default::default(),
             archive: None,
             level: self.level,

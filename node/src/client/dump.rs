@@ -4,6 +4,7 @@ use std::fs;
 use std::path::Path;
 
 use anyhow::{Context, ensure};
+use raftduck_control::caller::SOURCES_SCHEMA;
 use raftduck_model::ident;
 use raftduck_sql::dump::NO_HISTORY;
 use raftduck_wire::client::{Client, ClientError};
@@ -36,7 +37,10 @@ pub(crate) async fn run(DumpOptions { folder, timeout, .. }: DumpOptions, client
     definitions(&client, &[]).await?;
     let tables = client.tables().await?.tables;
     let mut script = SCRIPT_BEGIN.to_owned();
-    for table in &tables {
+    // Sources would run while the dump is loaded, from positions that are not those of its rows.
+    for table in
+        tables.iter().filter(|table| table.name.split_once('.').is_none_or(|(schema, _)| schema != SOURCES_SCHEMA))
+    {
         let generated: Vec<_> = table
             .columns
             .iter()

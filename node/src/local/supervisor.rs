@@ -61,6 +61,7 @@ pub(crate) struct ClusterPlan {
     pub spread_from: Option<u64>,
     /// Further options of the gateway.
     pub gateway_flags: Vec<String>,
+    pub connections: raftduck_control::ConnectionSettings,
 }
 
 impl ClusterPlan {
@@ -197,6 +198,7 @@ impl LocalCluster {
         command.arg("--backup-anywhere").args(&self.plan.gateway_flags);
         command.args(self.plan.spread_from.map(|bytes| format!("--spread-from={bytes}")));
         command.arg("--spill-folder").arg(&self.plan.data_folder.path);
+        command.env("RAFTDUCK_CONNECTIONS", &self.plan.connections.0);
         self.spawn(CONTROL.to_owned(), command)
     }
 

@@ -15,6 +15,7 @@ pub mod query_log;
 pub mod route;
 pub mod running;
 pub mod scratch;
+pub mod source_status;
 pub mod startup;
 pub mod table_locks;
 #[cfg(any(test, feature = "testkit"))]

@@ -91,6 +91,18 @@ const ARCHIVE_FAILING: Definition =
     define(Kind::Gauge, "raftduck_archive_failing", NONE, "1 if the last attempt to archive failed.");
 const ARCHIVE_BYTES: Definition =
     define(Kind::Counter, "raftduck_archive_bytes_total", NONE, "Bytes of Parquet that this gateway has archived.");
+const SOURCE_LAG: Definition = define(
+    Kind::Gauge,
+    "raftduck_source_lag_seconds",
+    &["source"],
+    "How far a source that is not paused is behind its upstream.",
+);
+const SOURCE_FAILING: Definition = define(
+    Kind::Gauge,
+    "raftduck_source_failing",
+    &["source"],
+    "1 if a source has stopped at an error, or keeps trying again.",
+);
 const FILE_ERRORS: Definition = define(
     Kind::Gauge,
     "raftduck_file_errors",
@@ -120,6 +132,8 @@ pub const DEFINITIONS: &[Definition] = &[
     ARCHIVE_INTERVAL,
     ARCHIVE_FAILING,
     ARCHIVE_BYTES,
+    SOURCE_LAG,
+    SOURCE_FAILING,
     FILE_ERRORS,
 ];
 
@@ -146,6 +160,8 @@ pub struct Metrics {
     archive_interval: Gauge,
     archive_failing: Gauge,
     archive_bytes: IntCounter,
+    source_lag: GaugeVec,
+    source_failing: GaugeVec,
     file_errors: Gauge,
 }
 
@@ -158,7 +174,7 @@ impl Metrics {
             add(&registry, HistogramVec::new(opts, of.labels)?)
         };
         let gauge = |of: Definition| add(&registry, Gauge::new(of.name, of.help)?);
-        let stores = add(&registry, GaugeVec::new(Opts::new(STORES.name, STORES.help), STORES.labels)?)?;
+        let gauges = |of: Definition| add(&registry, GaugeVec::new(Opts::new(of.name, of.help), of.labels)?);
         gauge(UP)?.set(1.0);
         gauge(STARTED)?.set(SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs_f64());
         let problems = counters(PROBLEMS)?;
@@ -177,13 +193,15 @@ impl Metrics {
             statements: counters(STATEMENTS)?,
             statement_seconds: histograms(STATEMENT_SECONDS)?,
             round_trips: histograms(ROUND_TRIPS)?,
-            stores,
+            stores: gauges(STORES)?,
             leaderless: gauge(LEADERLESS)?,
             epoch: gauge(EPOCH)?,
             archive_lag: gauge(ARCHIVE_LAG)?,
             archive_interval: gauge(ARCHIVE_INTERVAL)?,
             archive_failing: gauge(ARCHIVE_FAILING)?,
             archive_bytes: add(&registry, IntCounter::new(ARCHIVE_BYTES.name, ARCHIVE_BYTES.help)?)?,
+            source_lag: gauges(SOURCE_LAG)?,
+            source_failing: gauges(SOURCE_FAILING)?,
             file_errors: gauge(FILE_ERRORS)?,
             registry,
         })
@@ -234,6 +252,16 @@ impl Metrics {
         self.archive_interval.set(interval.as_secs_f64());
         self.archive_failing.set(is_failing.into());
         self.archive_bytes.inc_by(new_bytes);
+    }
+
+    /// Takes the name and the lag in seconds of each source that is not paused, and whether it fails.
+    pub fn sources(&self, sources: &[(String, f64, bool)]) {
+        self.source_lag.reset();
+        self.source_failing.reset();
+        for (name, lag, is_failing) in sources {
+            self.source_lag.with_label_values(&[name]).set(*lag);
+            self.source_failing.with_label_values(&[name]).set((*is_failing).into());
+        }
     }
 
     /// All metrics in Prometheus' text format. Some are computed from `view` and the bytes reserved for bodies.

@@ -89,6 +89,10 @@ impl Logged {
 
 impl Drop for Logged {
     fn drop(&mut self) {
+        // Several a second would push out those of people.
+        if self.entry.caller == raftduck_request::caller::Caller::Sources.number() {
+            return;
+        }
         self.entry.elapsed_ms = self.began.elapsed().as_micros() as f64 / 1e3;
         self.entry.rows_read = self.meter.statistics().and_then(|statistics| statistics.rows_read);
         if let Some(failures) = self.failures.as_ref().filter(|_| self.entry.outcome != OK) {

@@ -18,7 +18,7 @@ mod snapshot;
 
 pub use archiver::run;
 use connection::Failures;
-pub use shared_state::RESTORING;
+pub use shared_state::{RESTORING, is_restoring};
 
 /// For how long a single backup tries again without getting further.
 const PATIENCE: Duration = Duration::from_secs(60);

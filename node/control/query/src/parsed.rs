@@ -60,6 +60,9 @@ impl Statement {
 
     /// A statement that may be about a temporary object is checked again once its names are resolved.
     pub fn required_role(&self) -> Role {
+        if let StatementKind::Session(SessionStatement::Source { .. }) = self.kind {
+            return Role::Admin;
+        }
         self.head()
             .map_or(Role::Read, |head| if head.may_define_temporary() { Role::Write } else { required_role(head) })
     }

@@ -5,6 +5,7 @@
 //! Statements that read them run in a query process, which receives their rows like those of stores.
 
 use bytes::Bytes;
+use raftduck_cluster::source_status::Board;
 use raftduck_cluster::view::status;
 use raftduck_cluster::{keys, query_log};
 use raftduck_engine::QueryProcess;
@@ -102,6 +103,15 @@ pub(crate) async fn send_rows(
             let mut open = transaction::list(control, asked.deadline).await?;
             open.retain(|open| only.is_none_or(|caller| caller.number() == open.owner.caller));
             rows.send(open.into_iter().map(|open| open_transaction(open, &catalog))).await?;
+        }
+        Source::Sources => {
+            // An error may quote a record.
+            asked.call.bearer.check_unlimited("see sources").map_err(StatementError::Forbidden)?;
+            let board = Board::read(control)
+                .await
+                .map_err(|problem| StatementError::NoQuorum(problem.body().detail.clone()))?;
+            rows.send(board.sources().into_iter().map(|it| with(of(&it), [("lag_seconds", json!(it.lag_seconds()))])))
+                .await?;
         }
         Source::Catalog(listing) => {
             let catalog = asked.call.visible_catalog(&control.view().meta);

@@ -25,7 +25,12 @@ pub enum Caller {
     Jobs,
     /// The gateway itself, which checks the segments of materialized views.
     Views,
+    /// The gateway itself, which runs sources.
+    Sources,
 }
+
+/// The schema with the definitions and positions of sources.
+pub const SOURCES_SCHEMA: &str = "raftduck_sources";
 
 impl Caller {
     /// Whether any program or web page could send requests as this caller: it needs no token, or the well-known local
@@ -34,7 +39,7 @@ impl Caller {
         match self {
             Self::Anonymous => true,
             Self::Token(digest) => digest == body_digest(LOCAL_TOKEN.as_bytes()).0,
-            Self::Jobs | Self::Views => false,
+            Self::Jobs | Self::Views | Self::Sources => false,
         }
     }
 
@@ -45,6 +50,7 @@ impl Caller {
             Self::Token(digest) => Some(digest),
             Self::Jobs => Some(1),
             Self::Views => Some(2),
+            Self::Sources => Some(3),
         }
     }
 }

@@ -47,6 +47,7 @@ pub struct ControlConfig {
     pub exports: Option<PathBuf>,
     /// The buckets and directories for backups and `COPY`.
     pub locations: Locations,
+    pub connections: ConnectionSettings,
     pub archive: Option<ArchiveConfig>,
     /// The newest level that this release knows: [`raftduck_model::meta::LEVEL`], except when an upgrade is rehearsed.
     pub level: u32,
@@ -136,5 +137,16 @@ mod tests {
     fn a_gateway_that_ends_answers_the_writes_under_way() {
         let limits = Limits::default();
         assert!(limits.drain_time > limits.append_time);
+    }
+}
+
+/// The servers that sources may read, as `NAME=URL` with blanks in between.
+#[derive(Clone, Default)]
+pub struct ConnectionSettings(pub String);
+
+/// Hides the passwords.
+impl std::fmt::Debug for ConnectionSettings {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_tuple("ConnectionSettings").finish_non_exhaustive()
     }
 }

@@ -87,6 +87,7 @@ impl Session {
             }
             SessionStatement::ShowTransaction(id) => rows = Some(self.show_transaction(id.as_deref()).await?),
             SessionStatement::Lock(tables) => Box::pin(self.lock_tables(tables, options)).await?,
+            SessionStatement::Source { tag, sql } => Box::pin(self.run_source_command(tag, sql)).await?,
             SessionStatement::KillTransaction(id) => self.kill_transaction(id).await?,
             _ => {}
         }
@@ -142,7 +143,7 @@ impl Session {
             Savepoint(name) => state.savepoint(name)?,
             Release(name) => state.release(name)?,
             RollbackTo(name) => state.roll_back_to(name)?,
-            Commit | Show(_) | ShowTransaction(_) | KillTransaction(_) | Lock(_) => {}
+            Commit | Show(_) | ShowTransaction(_) | KillTransaction(_) | Lock(_) | Source { .. } => {}
             Ignored { tag, reason } => self.0.notices.add(format!("{tag} has no effect: {reason}")),
         }
         Ok(())

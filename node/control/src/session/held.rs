@@ -22,7 +22,7 @@ use raftduck_write::rows::{self, Splitter, Target, Write};
 
 use super::state::Transaction;
 use super::transaction::{Position, size_of_rows};
-use super::{Session, TransactionStatus};
+use super::{MemoryReserver, Session, TransactionStatus};
 use crate::statement;
 
 /// Rows up to this size are split on the session's thread. Passing them to another thread would take longer.
@@ -58,17 +58,27 @@ impl Session {
         self.require(Role::Write)?;
         self.context(Meter::default()).authorize_change(&table.qualified_name())?;
         let (gateway, deadline) = (self.gateway(), self.gateway().control.deadline());
-        let with_defaults = gateway.statements.with_defaults(&gateway.control, deadline, &table).await?;
-        let room = gateway.bodies.growing(Caller::Anonymous, 0)?;
-        let read = move || Ok((body.read(&with_defaults, MESSAGE_BYTES, &room)?, room));
-        let ((rows, notes), room) = gateway.run_blocking(self.bearer().caller, deadline, read).await?;
-        notes.into_iter().for_each(|note| self.0.notices.add(note));
+        let (rows, room) = self.read_draft(&table, body).await?;
         let (control, statements, caller) = (&self.control(), &gateway.statements, self.bearer().caller);
         let evaluator =
             Evaluator { control, statements, table: &table, caller, room: &room, deadline, repeatable: None };
         let rows = evaluator.complete(rows).await?;
         let count = rows.num_rows() as u64;
         self.insert(table, rows, None).await.map(|()| count)
+    }
+
+    pub(super) async fn read_draft(
+        &self,
+        table: &Arc<Table>,
+        body: Body,
+    ) -> Result<(RecordBatch, MemoryReserver), Problem> {
+        let (gateway, deadline) = (self.gateway(), self.gateway().control.deadline());
+        let with_defaults = gateway.statements.with_defaults(&gateway.control, deadline, table).await?;
+        let room = gateway.bodies.growing(Caller::Anonymous, 0)?;
+        let read = move || Ok((body.read(&with_defaults, MESSAGE_BYTES, &room)?, room));
+        let ((rows, notes), room) = gateway.run_blocking(self.bearer().caller, deadline, read).await?;
+        notes.into_iter().for_each(|note| self.0.notices.add(note));
+        Ok((rows, room))
     }
 
     pub(super) fn in_transaction<T>(&self, work: impl FnOnce(&mut Transaction) -> T) -> Option<T> {

@@ -56,7 +56,7 @@ impl Session {
         let cancelled = control.running.cancel(id, visible_to);
         let caller = visible_to.and_then(|caller| match caller {
             Caller::Token(digest) => Some(digest),
-            Caller::Anonymous | Caller::Jobs | Caller::Views => None,
+            Caller::Anonymous | Caller::Jobs | Caller::Views | Caller::Sources => None,
         });
         let request = CancelQuery { id: id.to_owned(), caller };
         let told = if cancelled > 0 { 0 } else { forward_cancellation(control, &request).await };

@@ -51,7 +51,9 @@ impl Session {
         let texts = if sql.contains(';') { split_script(sql)? } else { Vec::new() };
         if texts.len() < 2 {
             let statement = Statement::parse(sql)?;
-            if statement.head().is_none() && !statement.returns_rows() {
+            if matches!(&statement.kind, StatementKind::Session(it) if !it.outlasts_session())
+                && !statement.returns_rows()
+            {
                 let detail = format!(
                     "{} alone is not supported: settings and transactions end with their request",
                     statement.tag()

@@ -31,6 +31,8 @@ use raftduck_sql::head::CopyStatement;
 use raftduck_sql::{Change, ParsedStatement};
 use raftduck_wire::http::RowsAnswer;
 
+pub use self::copy::import::check_import_option;
+pub use self::copy::listing::files_below;
 use self::statement::{Source, WriteStatement};
 use crate::{ddl, legacy, truncation};
 

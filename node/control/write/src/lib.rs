@@ -14,6 +14,7 @@ mod enclosing;
 pub mod held;
 pub mod key;
 pub mod legacy;
+pub mod row_changes;
 pub mod rows;
 pub mod truncation;
 mod unique;

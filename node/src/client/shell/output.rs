@@ -62,7 +62,7 @@ enum Writer {
 
 impl Output {
     /// Standard output, or `file`, which is created or emptied.
-    pub(super) fn open(file: Option<&Path>) -> anyhow::Result<Self> {
+    pub(crate) fn open(file: Option<&Path>) -> anyhow::Result<Self> {
         let Some(path) = file else {
             return Ok(Self { writer: Writer::Stdout(io::stdout()), terminal: io::stdout().is_terminal() });
         };

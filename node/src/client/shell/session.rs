@@ -59,8 +59,8 @@ fn writes_nothing(sql: &str) -> bool {
             head,
             ParsedStatement::Select { .. } | ParsedStatement::ShowTables { .. } | ParsedStatement::Describe { .. }
         ),
-        // The server reports the error.
-        Err(_) => true,
+        // Otherwise, the server reports any error.
+        Err(_) => !matches!(SessionStatement::parse(sql), Ok(Some(statement)) if statement.outlasts_session()),
     }
 }
 

@@ -38,7 +38,13 @@ pub(super) fn lasting(script: &str) -> String {
                 marks.clear();
             }
             Commit => marks.clear(),
-            Set { .. } | SetTransaction(_) | Show(_) | ShowTransaction(_) | Lock(_) | KillTransaction(_) => {}
+            Set { .. }
+            | SetTransaction(_)
+            | Show(_)
+            | ShowTransaction(_)
+            | Lock(_)
+            | KillTransaction(_)
+            | Source { .. } => {}
             Ignored { .. } => {}
         }
     }

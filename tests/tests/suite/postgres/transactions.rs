@@ -103,7 +103,8 @@ async fn a_transaction_ends_with_its_client_its_gateway_or_on_request() -> Resul
     let (client, id) = begin().await?;
     wait_for(&other, &format!("SELECT tables[1] FROM raftduck.transactions WHERE id = '{id}'"), "t").await?;
     assert_eq!(status(&id).await, "|in progress");
-    other.batch_execute(&format!("KILL TRANSACTION '{id}'")).await?;
+    // Regression: HTTP refused it unless it was part of a script.
+    cluster.retrying_client()?.ddl(&format!("KILL TRANSACTION '{id}'")).await?;
     other.batch_execute("UPDATE t SET v = v + 1").await?;
     assert_eq!(sqlstate(client.batch_execute("COMMIT").await)?, "40001");
     assert_eq!(status(&id).await, "|aborted");

@@ -20,10 +20,14 @@ const LEASE: &[u8] = b"\xffbl";
 /// The record is padded to this size, since a full volume takes only values that do not grow.
 const RECORD_BYTES: usize = 1 << 10;
 
+pub async fn is_restoring(control: &Control) -> Result<bool, Error> {
+    Ok(get(control, RESTORING).await?.is_some())
+}
+
 pub(super) async fn check_not_restoring(control: &Control) -> Result<(), Error> {
-    match get(control, RESTORING).await? {
-        Some(_) => Err(Error::Cluster("the cluster is being restored: backups begin when that is done".to_owned())),
-        None => Ok(()),
+    match is_restoring(control).await? {
+        true => Err(Error::Cluster("the cluster is being restored: backups begin when that is done".to_owned())),
+        false => Ok(()),
     }
 }
 

@@ -18,6 +18,7 @@ pub(crate) enum Source {
     Queries,
     QueryLog,
     Transactions,
+    Sources,
     MaterializedViews,
     Catalog(Listing),
 }
@@ -180,6 +181,12 @@ const TABLES: &[SystemTable] = &[
          table_oid BIGINT, comment, is_unique BOOLEAN, is_primary BOOLEAN, expressions, sql",
     ),
     own("transactions", Source::Transactions, "id, gateway, began TIMESTAMP, waits_for, tables VARCHAR[]"),
+    own(
+        "sources",
+        Source::Sources,
+        "source, kind, target, state, lag_seconds DOUBLE, backlog BIGINT, records BIGINT, skipped BIGINT, progress, error, \
+         gateway",
+    ),
 ];
 
 pub(super) fn by_id(id: TableId) -> Option<&'static SystemTable> {

@@ -211,7 +211,7 @@ impl Auth {
 
 fn is_among(bearer: &Bearer, tokens: Option<&Tokens>) -> bool {
     let is_same = |now: &Bearer| now.caller == bearer.caller && now.role >= bearer.role && now.scope == bearer.scope;
-    tokens.is_none_or(|tokens| tokens.iter().any(|(_, now)| is_same(now)))
+    bearer.caller == Caller::Sources || tokens.is_none_or(|tokens| tokens.iter().any(|(_, now)| is_same(now)))
 }
 
 #[cfg(test)]

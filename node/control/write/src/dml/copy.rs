@@ -9,7 +9,7 @@ use raftduck_wire::http::RowsAnswer;
 
 mod export;
 pub(crate) mod import;
-mod listing;
+pub(super) mod listing;
 mod reader;
 
 /// The most files that one statement reads or writes.

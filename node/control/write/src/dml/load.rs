@@ -42,7 +42,7 @@ pub(crate) struct Load<'a> {
 }
 
 impl<'a> Load<'a> {
-    pub(super) fn new(work: Execution<'a>, atomic: &'a Atomic<'a>, table: &'a Arc<Table>) -> Self {
+    pub(crate) fn new(work: Execution<'a>, atomic: &'a Atomic<'a>, table: &'a Arc<Table>) -> Self {
         let (conflicts, returning) = (Conflicts::AtApply(OnConflict::Fail), Returning::default());
         Self { work, atomic, table, conflicts, returning, rows: 0 }
     }

@@ -9,6 +9,7 @@ use raftduck_wire::http::STATEMENTS;
 
 use super::Bearer;
 use crate::caller::reserved_keys::{INSERT_KEYS, STATEMENT_KEYS};
+use crate::caller::{Role, SOURCES_SCHEMA};
 use crate::problem::{Code, Problem};
 
 /// The only tables, keys and queues that a token may use. It may use nothing else, such as the state of the cluster.
@@ -153,6 +154,10 @@ impl Bearer {
         if name.schema.is_storage() {
             let detail = format!("the schema {} belongs to materialized views, and is read-only", name.schema);
             return Err(Problem::new(Code::Forbidden, detail));
+        }
+        if name.schema.eq_ignore_ascii_case(SOURCES_SCHEMA) {
+            self.role.require(Role::Admin)?;
+            self.check_unlimited("change sources")?;
         }
         if self.scope.as_ref().is_none_or(|scope| scope.tables.iter().any(|pattern| pattern.matches(name))) {
             return Ok(());

@@ -14,6 +14,7 @@ use raftduck_model::{OnConflict, Table};
 use raftduck_objects::{Location, Purpose};
 use raftduck_query::error::internal;
 use raftduck_query::{Execution, StatementError};
+use raftduck_request::problem::Problem;
 use raftduck_rows::batch::held_bytes;
 use raftduck_sql::head::Files;
 use tokio::io::AsyncWriteExt;
@@ -39,9 +40,9 @@ struct Options {
 
 impl Options {
     /// Takes the options of `raftduck ingest`, and DuckDB's names for them.
-    fn of(files: &Files) -> Result<Self, StatementError> {
+    fn of(given: &[(String, String)]) -> Result<Self, StatementError> {
         let mut options = Self::default();
-        for (name, value) in &files.options {
+        for (name, value) in given {
             let mut set = |name, value| options.read.set(name, value).map_err(failed);
             match (name.as_str(), value.to_ascii_lowercase().as_str()) {
                 ("format", _) => options.format = Some(format_named(value)?),
@@ -65,6 +66,11 @@ impl Options {
     }
 }
 
+/// Fails unless COPY FROM takes this option.
+pub fn check_import_option(name: &str, value: &str) -> Result<(), Problem> {
+    Ok(Options::of(&[(name.to_owned(), value.to_owned())]).map(drop)?)
+}
+
 pub(crate) struct Import<'a> {
     work: Execution<'a>,
     table: &'a Arc<Table>,
@@ -78,7 +84,8 @@ pub(crate) struct Import<'a> {
 
 impl<'a> Import<'a> {
     pub(crate) fn prepare(work: Execution<'a>, table: &'a Arc<Table>, files: &Files) -> Result<Self, StatementError> {
-        let ((location, pattern), options) = (locate(work, &files.path, Purpose::Import)?, Options::of(files)?);
+        let ((location, pattern), options) =
+            (locate(work, &files.path, Purpose::Import)?, Options::of(&files.options)?);
         if options.on_conflict != OnConflict::Fail && table.primary_key.is_empty() {
             return Err(StatementError::Request("ON_CONFLICT needs a table with a PRIMARY KEY".to_owned()));
         }

@@ -39,9 +39,19 @@ pub(crate) async fn stored_rows(
     rows: &RecordBatch,
     partitions: &BTreeSet<PartitionId>,
 ) -> Result<FoundRows, StatementError> {
+    rows_with_keys(work, table, key, rows.project(key).map_err(internal)?, partitions).await
+}
+
+/// The same for `keys` that have only these columns.
+pub(crate) async fn rows_with_keys(
+    work: Execution<'_>,
+    table: &Arc<Table>,
+    key: &[usize],
+    keys: RecordBatch,
+    partitions: &BTreeSet<PartitionId>,
+) -> Result<FoundRows, StatementError> {
     let names = HIDDEN_COLUMNS.into_iter().chain(table.columns.iter().map(|column| column.name.as_str())).collect();
-    FoundRows::read(matches(work, table, key, rows.project(key).map_err(internal)?, names, partitions).await?, table)
-        .await
+    FoundRows::read(matches(work, table, key, keys, names, partitions).await?, table).await
 }
 
 /// The key of each row that has one of `keys`, which have only the columns at the positions `key`.

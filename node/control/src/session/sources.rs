@@ -1,0 +1,110 @@
+//! The statements about sources, and the writes that only sources make.
+
+use std::sync::Arc;
+
+use arrow::array::RecordBatch;
+use arrow::compute::concat_batches;
+use futures::future::BoxFuture;
+use futures::{TryStreamExt, stream};
+use raftduck_cluster::route::split::slices;
+use raftduck_cluster::write_error::WriteError;
+use raftduck_formats::Body;
+use raftduck_model::ident::quote;
+use raftduck_model::{Feature, Table, limits};
+use raftduck_query::prepare::spliced::SplicedSql;
+use raftduck_query::ship::local::{LocalQuery, encode_local, local_table};
+use raftduck_query::{Execution, Params, Statement, StatementError};
+use raftduck_request::caller::Role;
+use raftduck_request::problem::{Code, Problem};
+use raftduck_rows::batch::value_bytes;
+use raftduck_write::row_changes::RowChanges;
+
+use super::{Session, TransactionStatus};
+use crate::statement::take_turn;
+
+/// Rows go to a query process in pieces of this size.
+const PIECE_BYTES: usize = 1 << 20;
+
+/// Runs CREATE, ALTER and DROP SOURCE. Sources are clients of this crate, so it cannot call them.
+pub trait SourceCommands: Send + Sync {
+    /// Returns warnings.
+    fn run<'a>(&'a self, session: &'a Session, sql: &'a str) -> BoxFuture<'a, Result<Vec<String>, Problem>>;
+}
+
+impl Session {
+    pub(super) async fn run_source_command(&self, tag: &str, sql: &str) -> Result<(), Problem> {
+        self.require(Role::Admin)?;
+        self.bearer().check_unlimited("change sources")?;
+        self.control().view().meta.require(Feature::Transactions).map_err(StatementError::from)?;
+        if self.transaction_status() != TransactionStatus::Idle {
+            return Err(
+                Problem::new(Code::BadStatement, format!("{tag} cannot run in a transaction")).with_sqlstate("25001")
+            );
+        }
+        let commands = self.gateway().source_commands.get().cloned();
+        let commands = commands.ok_or_else(|| Problem::new(Code::NotSupported, "this gateway runs no sources"))?;
+        // Its script may have created the table.
+        if self.in_transaction(|_| ()).is_some() {
+            self.commit(None).await?;
+            self.begin_implicit();
+        }
+        let (session, sql) = (self.clone(), sql.to_owned());
+        for warning in self.to_end(async move { commands.run(&session, &sql).await }).await? {
+            self.0.notices.warn(warning);
+        }
+        Ok(())
+    }
+
+    /// Reads rows for [`RowChanges`]. Like those of the calls below, its errors leave the transaction usable.
+    pub fn read_rows<'a>(&'a self, table: &'a Arc<Table>, body: Body) -> BoxFuture<'a, Result<RecordBatch, Problem>> {
+        Box::pin(async move { Ok(self.read_draft(table, body).await?.0) })
+    }
+
+    /// Applies all of the changes in the open transaction, or none.
+    pub fn apply_changes<'a>(&'a self, table: &Arc<Table>, changes: RowChanges) -> BoxFuture<'a, Result<(), Problem>> {
+        let (session, table) = (self.clone(), table.clone());
+        Box::pin(self.to_end(async move {
+            let statement = Statement::parse(&format!("DELETE FROM {}", table.qualified_name().sql()))?;
+            let asked =
+                &session.join(session.read_request(&statement, Params::default(), limits::STATEMENT_TIME)?).await?;
+            asked.call.authorize_change(&table.qualified_name())?;
+            let work = Execution { control: &session.control(), statements: &session.gateway().statements, asked };
+            let transaction = asked.call.transaction.as_ref().ok_or(WriteError::Aborted)?;
+            session.store_held(None, false).await?;
+            let (_turn, start) = (take_turn(work).await?, transaction.savepoint());
+            let applied = changes.apply(work, &table).await;
+            if applied.is_err() {
+                transaction.roll_back_to(start, asked.deadline).await?;
+            }
+            Ok(applied?)
+        }))
+    }
+
+    /// Runs a query that reads only these rows, under the table's name.
+    pub fn select_over<'a>(
+        &'a self,
+        table: &'a Table,
+        rows: RecordBatch,
+        sql: &'a str,
+    ) -> BoxFuture<'a, Result<RecordBatch, Problem>> {
+        Box::pin(async move {
+            let mut asked = self.read_request(&Statement::parse(sql)?, Params::default(), limits::STATEMENT_TIME)?;
+            asked.max_rows = None;
+            let work = Execution { control: &self.control(), statements: &self.gateway().statements, asked: &asked };
+            let (local, mut whole) = (local_table(&table.columns), SplicedSql::numbering(sql));
+            whole.push(&format!("WITH {} AS (FROM {}) FROM (", quote(&table.name), quote(&local.name)));
+            whole.push(sql).push("\n)");
+            let query = LocalQuery::prepare(work, &whole, local, "a source").await?;
+            let pieces =
+                Vec::from_iter(slices(&rows, PIECE_BYTES).iter().map(|it| encode_local(it.columns(), &query.table)));
+            let answer = query.run(work, stream::iter(pieces)).await?;
+            let (schema, mut batches, mut all, mut bytes) = (answer.schema.clone(), answer.batches(), Vec::new(), 0);
+            while let Some(rows) = batches.try_next().await? {
+                bytes += value_bytes(&rows);
+                raftduck_query::gather::reserve(&asked, bytes)?;
+                all.push(rows);
+            }
+            concat_batches(&schema, &all).map_err(|error| Problem::internal(&error))
+        })
+    }
+}

@@ -1,0 +1,67 @@
+//! A session of the gateway's own, through which sources read and write like any client.
+
+use std::fmt::Display;
+
+use arrow::array::AsArray;
+use futures::TryStreamExt;
+use raftduck_control::{
+    Bearer, Caller, DatabaseName, Gateway, Options, Outcome, Param, Params, Problem, Role, Session, Statement,
+};
+use raftduck_model::limits;
+use serde::de::DeserializeOwned;
+
+/// The values of `$1`, `$2`, …, which DuckDB casts from their text.
+pub(crate) type Values<'a> = &'a [&'a (dyn Display + Sync)];
+
+/// Dropping its last clone rolls an open transaction back.
+#[derive(Clone)]
+pub(crate) struct Client {
+    pub session: Session,
+}
+
+impl Client {
+    pub(crate) fn new(gateway: &Gateway) -> Result<Self, Problem> {
+        let bearer = Bearer::new(Caller::Sources, Role::Admin);
+        Ok(Self { session: gateway.session(bearer, "source", DatabaseName::default())? })
+    }
+
+    /// Returns the number of the rows that it has changed.
+    pub(crate) async fn execute(&self, sql: &str, values: Values<'_>) -> Result<u64, Problem> {
+        Ok(if let Outcome::Written(written) = self.run(sql, values).await? { written.rows } else { 0 })
+    }
+
+    /// Runs a query whose only column has JSON.
+    pub(crate) async fn for_each<T: DeserializeOwned>(
+        &self,
+        sql: &str,
+        values: Values<'_>,
+        mut take: impl FnMut(T),
+    ) -> Result<(), Problem> {
+        let Outcome::Answer(answer) = self.run(sql, values).await? else { return Ok(()) };
+        let mut batches = answer.batches();
+        while let Some(rows) = batches.try_next().await? {
+            for json in rows.column(0).as_string_opt::<i32>().into_iter().flatten().flatten() {
+                take(serde_json::from_str(json).map_err(|error| Problem::internal(&error))?);
+            }
+        }
+        Ok(())
+    }
+
+    pub(crate) async fn query<T: DeserializeOwned>(&self, sql: &str, values: Values<'_>) -> Result<Vec<T>, Problem> {
+        let mut all = Vec::new();
+        self.for_each(sql, values, |row| all.push(row)).await.map(|()| all)
+    }
+
+    async fn run(&self, sql: &str, values: Values<'_>) -> Result<Outcome, Problem> {
+        let params = values.iter().map(|value| Param { text: Some(value.to_string()), kind: None }).collect();
+        let statement = Statement::parse(sql)?;
+        let timeout = (!statement.is_read_only()).then_some(limits::STATEMENT_TIME);
+        self.session.take_notices();
+        self.session.execute(&statement, Params::typed(params), Options { timeout, ..Options::default() }).await
+    }
+}
+
+/// A constant of SQL, in DuckDB and with `standard_conforming_strings`.
+pub(crate) fn literal(text: &str) -> String {
+    format!("'{}'", text.replace('\'', "''"))
+}

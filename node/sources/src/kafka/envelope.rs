@@ -1,0 +1,200 @@
+//! Turns records into changes of a table's rows, as lines of JSON.
+
+use std::borrow::Cow;
+use std::collections::HashSet;
+use std::sync::Arc;
+
+use anyhow::{Context, Result, bail, ensure};
+use bytes::Bytes;
+use raftduck_model::Table;
+use serde_json::value::{RawValue, to_raw_value};
+
+use super::batch::Record;
+use super::connect::{self, Object, object};
+use super::registry::{Schemas, unframe};
+use crate::definition::{Envelope, Format, Metadata, Topic};
+use crate::error::Error;
+use crate::sink::{BATCH_BYTES, Change};
+
+/// What Debezium sends for a large text, binary value or array of texts that an update has not changed.
+const UNAVAILABLE: [&str; 3] = [
+    r#""__debezium_unavailable_value""#,
+    r#""X19kZWJleml1bV91bmF2YWlsYWJsZV92YWx1ZQ==""#,
+    r#"["__debezium_unavailable_value"]"#,
+];
+
+pub(super) struct Decoder {
+    pub topic: Topic,
+    pub table: Arc<Table>,
+    pub schemas: Schemas,
+}
+
+#[derive(Default)]
+pub(super) struct Decoded {
+    pub changes: Vec<Change>,
+    pub refused: Vec<(Record, Error)>,
+}
+
+pub(super) fn reads_keys(topic: &Topic) -> bool {
+    topic.envelope != Envelope::None || topic.select.is_some() || topic.included.iter().any(|it| it.0 == Metadata::Key)
+}
+
+impl Decoder {
+    /// Takes records until their changes fill a batch.
+    pub(super) fn decode(&self, records: &mut impl Iterator<Item = Record>) -> Decoded {
+        let (Decoded { mut changes, mut refused }, mut bytes) = (Decoded::default(), 0);
+        while bytes < BATCH_BYTES
+            && let Some(record) = records.next()
+        {
+            match self.change(&record) {
+                Ok(change) => changes.extend(change.inspect(|change| bytes += change.memory_bytes())),
+                Err(error) => refused.push((record, Error::invalid(error))),
+            }
+        }
+        if self.topic.select.is_some() {
+            // A query keeps no order, so it gets only the last record of each key.
+            let mut seen = HashSet::new();
+            changes.reverse();
+            changes.retain(|change| change.old_key.clone().is_none_or(|key| seen.insert(key)));
+            changes.reverse();
+        }
+        Decoded { changes, refused }
+    }
+
+    /// None for a record that changes nothing.
+    fn change(&self, record: &Record) -> Result<Option<Change>> {
+        let value = record.value.as_deref().map(|value| self.json(value)).transpose()?;
+        let mut change = Change { place: record.place(), ..Change::default() };
+        let (old_key, new) = match (self.topic.envelope, value.filter(|value| value.get() != "null")) {
+            (Envelope::None | Envelope::Debezium, None) => return Ok(None),
+            (Envelope::None, new) => (None, new),
+            (Envelope::Upsert, new) => (Some(self.primary_key(&self.key(record)?)?), new),
+            (Envelope::Debezium, Some(value)) => {
+                let mut event = object(value.get())?;
+                let [op, before, after] =
+                    ["op", "before", "after"].map(|name| event.remove(name).filter(|it| it.get() != "null"));
+                let row = match op.as_deref().map(|op| op.get().trim_matches('"')) {
+                    Some("c" | "r" | "u") if after.is_some() => before.as_ref().or(after.as_ref()),
+                    Some("d") => before.as_ref(),
+                    Some("t") => bail!("a TRUNCATE cannot be applied, since it has no order among the partitions"),
+                    _ => bail!("it is no change event of Debezium"),
+                };
+                let key =
+                    if let Some(row) = row { self.primary_key(row) } else { self.primary_key(&self.key(record)?) };
+                (Some(key?), after.map(Cow::Owned))
+            }
+        };
+        change.old_key = old_key.as_ref().map(line).transpose()?;
+        change.row = new.map(|new| self.row(record, &new, old_key, &mut change.unchanged)).transpose()?;
+        Ok(Some(change))
+    }
+
+    fn row(&self, record: &Record, value: &RawValue, key: Option<Object>, unchanged: &mut Vec<usize>) -> Result<Bytes> {
+        let is_unavailable =
+            |value: &RawValue| self.topic.envelope == Envelope::Debezium && UNAVAILABLE.contains(&value.get());
+        if self.topic.select.is_some() {
+            let is_partial =
+                key.is_some() && object(value.get()).is_ok_and(|row| row.values().any(|it| is_unavailable(it)));
+            ensure!(!is_partial, "a large value is missing: with a SELECT, the table needs REPLICA IDENTITY FULL");
+            let mut row = Object::from([("value".to_owned(), to_raw_value(value.get())?)]);
+            for (name, what) in Metadata::ALL {
+                row.insert(name.to_owned(), self.metadata(record, what)?);
+            }
+            return line(&row);
+        }
+        if key.is_none() && self.topic.included.is_empty() && value.get().starts_with('{') {
+            return Ok(one_line(value.get().into()));
+        }
+        let mut row = object(value.get())?;
+        for (name, value) in row.iter_mut().filter(|(_, value)| is_unavailable(value)) {
+            unchanged.extend(self.table.column(name).map(|(position, _)| position));
+            // It stands in for the old value: texts, bytes and JSON all accept it.
+            if value.get().starts_with('"') {
+                *value = to_raw_value("1000")?;
+            }
+        }
+        for (what, name) in &self.topic.included {
+            row.retain(|other, _| !other.eq_ignore_ascii_case(name));
+            row.insert(name.clone(), self.metadata(record, *what)?);
+        }
+        for (name, value) in key.into_iter().flatten() {
+            // A later record finds the row by its key, whatever the value says.
+            if self.topic.envelope == Envelope::Upsert || field(&row, &name).is_none() {
+                row.retain(|other, _| !other.eq_ignore_ascii_case(&name));
+                row.insert(name, value);
+            }
+        }
+        line(&row)
+    }
+
+    /// The primary key's columns, from an object that has them, or from the value of the only one.
+    fn primary_key(&self, key: &RawValue) -> Result<Object> {
+        ensure!(key.get() != "null", "the record has no key");
+        let (fields, positions) = (object(key.get()).ok(), self.table.primary_key_positions());
+        let column = |position: &usize| {
+            let name = &self.table.columns[*position].name;
+            let value =
+                fields.as_ref().map_or(Some(key).filter(|_| positions.len() == 1), |fields| field(fields, name));
+            let value = value.filter(|value| value.get() != "null");
+            Ok((name.clone(), value.with_context(|| format!("the record's key has no {name:?}"))?.to_owned()))
+        };
+        positions.iter().map(column).collect()
+    }
+
+    fn metadata(&self, record: &Record, what: Metadata) -> Result<Box<RawValue>> {
+        Ok(match what {
+            Metadata::Key => self.key(record)?,
+            Metadata::Timestamp => to_raw_value(&record.time)?,
+            Metadata::Partition => to_raw_value(&record.partition)?,
+            Metadata::Offset => to_raw_value(&record.offset)?,
+        })
+    }
+
+    /// A key has a schema, is a JSON object, or else is a text. Any other is given in base64.
+    fn key(&self, record: &Record) -> Result<Box<RawValue>> {
+        let Some(key) = &record.key else { return Ok(RawValue::NULL.to_owned()) };
+        let has_schema = unframe(key)
+            .is_some_and(|(id, data)| data.starts_with(b"{") || self.schemas.get(&id).is_some_and(Result::is_ok));
+        if (has_schema || key.starts_with(b"{"))
+            && let Ok(json) = self.json(key)
+        {
+            return Ok(json.into_owned());
+        }
+        Ok(match str::from_utf8(key) {
+            Ok(text)
+                if text.starts_with('{')
+                    && let Ok(json) = RawValue::from_string(text.to_owned()) =>
+            {
+                json
+            }
+            Ok(text) if !text.contains('\0') => to_raw_value(text)?,
+            _ => to_raw_value(&base64::Engine::encode(&base64::prelude::BASE64_STANDARD, key))?,
+        })
+    }
+
+    fn json<'a>(&self, bytes: &'a [u8]) -> Result<Cow<'a, RawValue>> {
+        if self.topic.format == Format::Json {
+            let text = unframe(bytes).map_or(bytes, |(_, data)| data);
+            let text = text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(text);
+            let json: &RawValue = serde_json::from_slice(text).context("it is no JSON")?;
+            return connect::payload(json.get()).map_or(Ok(Cow::Borrowed(json)), |payload| payload.map(Cow::Owned));
+        }
+        let found = unframe(bytes).and_then(|(id, data)| Some((self.schemas.get(&id)?, data)));
+        let (schema, data) = found.context("it does not begin with the id of a schema")?;
+        Ok(Cow::Owned(to_raw_value(&schema.clone()?.decode(data)?)?))
+    }
+}
+
+fn field<'a>(object: &'a Object, wanted: &str) -> Option<&'a RawValue> {
+    object.iter().find(|(name, _)| name.eq_ignore_ascii_case(wanted)).map(|(_, value)| &**value)
+}
+
+fn line(object: &Object) -> Result<Bytes> {
+    Ok(one_line(serde_json::to_vec(object)?))
+}
+
+/// Valid JSON has line breaks only between its tokens.
+fn one_line(mut json: Vec<u8>) -> Bytes {
+    json.iter_mut().for_each(|byte| *byte = if matches!(byte, b'\n' | b'\r') { b' ' } else { *byte });
+    json.into()
+}

@@ -1,0 +1,220 @@
+//! A client for simple queries, COPY and replication. `tokio-postgres` lacks the last.
+
+use std::time::Duration;
+
+use bytes::{Buf, Bytes, BytesMut};
+use postgres_protocol::authentication::md5_hash;
+use postgres_protocol::authentication::sasl::{ChannelBinding, SCRAM_SHA_256, ScramSha256};
+use postgres_protocol::message::frontend;
+use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf};
+use tokio::time::timeout;
+
+use crate::connection::{Address, Connection};
+use crate::error::{Error, Result};
+use crate::socket::{self, CONNECT_TIME, Socket};
+
+/// A row and its old values, in hexadecimal, if it has the most bytes that a table takes.
+const MAX_MESSAGE_BYTES: usize = 96 << 20;
+const READ_BYTES: usize = 256 << 10;
+/// A new slot waits for all open transactions, and a COPY for locks.
+const MAX_SILENCE: Duration = Duration::from_secs(600);
+/// They fix the texts of values, and keep the role's own settings from ending or filtering a copy.
+const SETTINGS: [(&str, &str); 13] = [
+    ("application_name", "raftduck"),
+    ("client_encoding", "UTF8"),
+    ("DateStyle", "ISO"),
+    ("IntervalStyle", "postgres"),
+    ("TimeZone", "UTC"),
+    ("extra_float_digits", "3"),
+    ("bytea_output", "hex"),
+    ("standard_conforming_strings", "on"),
+    ("search_path", "pg_catalog"),
+    ("row_security", "off"),
+    ("statement_timeout", "0"),
+    ("idle_in_transaction_session_timeout", "0"),
+    // So long a frozen gateway keeps the slot from its successor.
+    ("wal_sender_timeout", "15s"),
+];
+
+pub(super) struct Server {
+    connection: Connection,
+    address: Address,
+    pub reader: Reader,
+    pub writer: Writer,
+}
+
+impl Server {
+    /// Connects to the first of the addresses that is no standby.
+    pub(super) async fn primary(connection: Connection) -> Result<Self> {
+        let mut errors = Vec::new();
+        for address in &connection.addresses {
+            let mut server = match Self::connect(&connection, address, "false").await {
+                Ok(server) => server,
+                Err(error) => {
+                    errors.push(error.to_string());
+                    continue;
+                }
+            };
+            match server.row("SELECT pg_is_in_recovery()").await? {
+                [is_standby] if is_standby == "f" => return Ok(server),
+                _ => errors.push(format!("{address} is a standby")),
+            }
+        }
+        Err(Error::Transient(errors.join("; ")))
+    }
+
+    /// A second connection, which also takes the commands of logical replication.
+    pub(super) async fn replication(&self) -> Result<Self> {
+        Self::connect(&self.connection, &self.address, "database").await
+    }
+
+    async fn connect(connection: &Connection, address: &Address, replication: &str) -> Result<Self> {
+        let connect = async {
+            let (input, output) = tokio::io::split(open(connection, address).await?);
+            let (reader, writer) = (Reader { input, buffer: BytesMut::new() }, Writer(output));
+            let mut server = Self { connection: connection.clone(), address: address.clone(), reader, writer };
+            server.log_in(replication).await.map(|()| server)
+        };
+        timeout(CONNECT_TIME, connect).await.unwrap_or_else(|late| Err(late.into())).map_err(|error| error.at(address))
+    }
+
+    async fn log_in(&mut self, replication: &str) -> Result<()> {
+        let Self { connection: Connection { user, password, database, .. }, reader, writer, .. } = self;
+        let own = [("user", user.as_str()), ("database", database), ("replication", replication)];
+        writer.send(|out| frontend::startup_message(own.into_iter().chain(SETTINGS), out)).await?;
+        let mut scram = ScramSha256::new(password.as_bytes(), ChannelBinding::unsupported());
+        loop {
+            let mut body = match reader.next().await? {
+                (b'Z', _) => return Ok(()),
+                (b'R', body) => body,
+                _ => continue,
+            };
+            match body.try_get_u32()? {
+                0 => {}
+                3 => writer.send(|out| frontend::password_message(password.as_bytes(), out)).await?,
+                5 => {
+                    let hash = md5_hash(user.as_bytes(), password.as_bytes(), body.try_get_u32()?.to_be_bytes());
+                    writer.send(|out| frontend::password_message(hash.as_bytes(), out)).await?;
+                }
+                10 => writer.send(|out| frontend::sasl_initial_response(SCRAM_SHA_256, scram.message(), out)).await?,
+                11 => {
+                    scram.update(&body)?;
+                    writer.send(|out| frontend::sasl_response(scram.message(), out)).await?;
+                }
+                12 => scram.finish(&body)?,
+                _ => return Err(Error::transient("the server accepts neither a password nor a certificate")),
+            }
+        }
+    }
+
+    /// Returns the rows, with an empty text for NULL. If the statement starts to copy, returns at that point.
+    pub(super) async fn query(&mut self, sql: &str) -> Result<Vec<Vec<String>>> {
+        self.writer.send(|out| frontend::query(sql, out)).await?;
+        self.finish().await
+    }
+
+    /// Reads the rest of a statement's response.
+    pub(super) async fn finish(&mut self) -> Result<Vec<Vec<String>>> {
+        let mut rows = Vec::new();
+        loop {
+            match self.reader.next().await? {
+                (b'Z' | b'H' | b'W', _) => return Ok(rows),
+                (b'D', mut row) => {
+                    let texts =
+                        (0..row.try_get_u16()?).map(|_| Ok(String::from_utf8_lossy(&counted(&mut row)?).into()));
+                    rows.push(texts.collect::<Result<_>>()?);
+                }
+                _ => {}
+            }
+        }
+    }
+
+    /// The first values of the only row.
+    pub(super) async fn row<const N: usize>(&mut self, sql: &str) -> Result<[String; N]> {
+        let row = self.query(sql).await?.pop().and_then(|row| row.first_chunk().cloned());
+        row.ok_or_else(|| Error::transient("the server's result has no such row"))
+    }
+}
+
+async fn open(connection: &Connection, address: &Address) -> Result<Socket> {
+    let (mut stream, mode) = (socket::connect(address).await?, socket::ssl_mode(connection, "prefer"));
+    if mode == "disable" {
+        return Ok(Socket::Left(stream));
+    }
+    let mut request = BytesMut::new();
+    frontend::ssl_request(&mut request);
+    stream.write_all(&request).await?;
+    match stream.read_u8().await? {
+        b'S' => socket::encrypt(stream, connection, address).await,
+        b'N' if mode == "prefer" => Ok(Socket::Left(stream)),
+        b'N' => Err(Error::transient("the server has no TLS")),
+        _ => Err(Error::transient("the server is no PostgreSQL, or accepts no connection now")),
+    }
+}
+
+/// A value after its length.
+pub(super) fn counted(input: &mut Bytes) -> Result<Bytes> {
+    match usize::try_from(input.try_get_i32()?).unwrap_or(0) {
+        length if length <= input.len() => Ok(input.split_to(length)),
+        _ => Err(Error::invalid("a message ends too early")),
+    }
+}
+
+pub(super) struct Writer(WriteHalf<Socket>);
+
+impl Writer {
+    pub(super) async fn send(&mut self, encode: impl FnOnce(&mut BytesMut) -> std::io::Result<()>) -> Result<()> {
+        let mut message = BytesMut::new();
+        encode(&mut message)?;
+        self.0.write_all(&message).await?;
+        Ok(self.0.flush().await?)
+    }
+}
+
+/// Dropping one of its futures loses nothing.
+pub(super) struct Reader {
+    input: ReadHalf<Socket>,
+    buffer: BytesMut,
+}
+
+impl Reader {
+    /// None at the end of the copy.
+    pub(super) async fn copy_data(&mut self) -> Result<Option<Bytes>> {
+        loop {
+            match self.next().await? {
+                (b'd', data) => return Ok(Some(data)),
+                (b'c' | b'C', _) => return Ok(None),
+                _ => {}
+            }
+        }
+    }
+
+    /// A message's tag and body. After an error, the connection is of no more use.
+    async fn next(&mut self) -> Result<(u8, Bytes)> {
+        loop {
+            if let Some(&[tag, ref length @ ..]) = self.buffer.first_chunk::<5>() {
+                let length = 1 + u32::from_be_bytes(*length).max(4) as usize;
+                if length > MAX_MESSAGE_BYTES {
+                    return Err(Error::Fatal(format!("a row takes {} MiB", length >> 20)));
+                }
+                if length <= self.buffer.len() {
+                    let body = self.buffer.split_to(length).freeze().slice(5..);
+                    return if tag == b'E' { Err(server_error(&body)) } else { Ok((tag, body)) };
+                }
+            }
+            if self.buffer.len() == self.buffer.capacity() {
+                self.buffer.reserve(READ_BYTES);
+            }
+            if timeout(MAX_SILENCE, self.input.read_buf(&mut self.buffer)).await?? == 0 {
+                return Err(Error::transient("the server has closed the connection"));
+            }
+        }
+    }
+}
+
+/// All are transient, since the upstream's admin can mend them.
+fn server_error(body: &[u8]) -> Error {
+    let fields = body.split(|byte| *byte == 0).filter_map(<[u8]>::split_first);
+    let texts = fields.filter(|(code, _)| b"MDH".contains(code)).map(|(_, text)| String::from_utf8_lossy(text));
+    Error::Transient(texts.collect::<Vec<_>>().join("; "))
+}
