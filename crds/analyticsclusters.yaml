@@ -141,6 +141,43 @@ spec:
                   rule: '(has(self.new) ? 1 : 0) + (has(self.adopt) ? 1 : 0) + (has(self.restore) ? 1 : 0) + (has(self.recover) ? 1 : 0) == 1'
                 - message: 'recover is reserved: this release makes a new cluster, adopts one''s volumes, or restores a backup'
                   rule: '!has(self.recover)'
+              connections:
+                description: The PostgreSQL and Kafka servers that sources may read.
+                items:
+                  description: A PostgreSQL database or a Kafka cluster.
+                  properties:
+                    caSecretName:
+                      description: A Secret whose ca.crt has the authority of the server's certificate.
+                      type: string
+                    certificateSecretName:
+                      description: A Secret whose tls.crt and tls.key identify the gateways to the server.
+                      type: string
+                    name:
+                      description: The name by which CREATE SOURCE refers to it.
+                      maxLength: 40
+                      pattern: ^[a-z]([-a-z0-9]*[a-z0-9])?$
+                      type: string
+                    secretName:
+                      description: |-
+                        A Secret with the key `password`, or, if there is no url, with the whole URL in the key `uri`. Gateways read it again
+                        whenever they connect.
+                      type: string
+                    url:
+                      description: '`postgres://user@host/database` or `kafka://user@host:9092`, with options, and without a password.'
+                      maxLength: 4096
+                      pattern: ^(postgres|postgresql|kafka)://([^:@\s]+@)?[^@\s]+$
+                      type: string
+                  required:
+                  - name
+                  type: object
+                  x-kubernetes-validations:
+                  - message: a connection needs url or secretName
+                    rule: has(self.url) || has(self.secretName)
+                maxItems: 64
+                type: array
+                x-kubernetes-list-map-keys:
+                - name
+                x-kubernetes-list-type: map
               control:
                 default:
                   replicas: 2

@@ -47,6 +47,24 @@ tests:
         runbook_url: https://example.com/raftduck/procedures.md#raftduckmetagroupwithoutleader
   - {alertname: RaftduckMetaGroupWithoutLeader, eval_time: 5m}
 
+- name: a source that keeps failing is told, and a short lag is not
+  interval: 1m
+  input_series:
+  - series: raftduck_source_failing{namespace="n", app_kubernetes_io_instance="flights", source="shop"}
+    values: 1x6 0x3
+  - series: raftduck_source_lag_seconds{namespace="n", app_kubernetes_io_instance="flights", source="clicks"}
+    values: 60x10
+  alert_rule_test:
+  - {alertname: RaftduckSourceBehind, eval_time: 4m}
+  - alertname: RaftduckSourceBehind
+    eval_time: 5m
+    exp_alerts:
+    - exp_labels: {severity: warning, namespace: n, app_kubernetes_io_instance: flights, source: shop}
+      exp_annotations:
+        summary: "flights: source shop fails, or is more than 15 minutes behind"
+        runbook_url: https://example.com/raftduck/procedures.md#raftducksourcebehind
+  - {alertname: RaftduckSourceBehind, eval_time: 8m}
+
 - name: an overdue restore point is told, and a long interval is not
   interval: 30s
   input_series:

@@ -44,6 +44,7 @@ pub struct Cluster {
     /// The backup that the cluster begins with, if it is new.
     pub restore: Option<api::Restore>,
     pub locations: Vec<api::Location>,
+    pub connections: Vec<api::Connection>,
     pub backup: Option<Backup>,
     pub tokens: Tokens,
     /// Encryption between the cluster's processes.
@@ -187,6 +188,7 @@ impl Cluster {
             level: spec.level.map(|level| parts::in_range("spec.level", level, 1, i32::MAX)).transpose()?,
             origin: parts::origin(spec.bootstrap.as_ref())?,
             restore: restore.map(|restore| backup::restore(restore, &spec.locations)).transpose()?,
+            connections: parts::connections(&spec.connections)?,
             locations: backup::locations(&spec.locations)?,
             backup: spec.backup.as_ref().map(|policy| backup::policy(policy, &spec.locations)).transpose()?,
             tokens: parts::tokens(&spec.auth)?,

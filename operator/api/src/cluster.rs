@@ -4,7 +4,7 @@ use kube::{CustomResource, KubeSchema};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::{AnalyticsClusterStatus, Auth, Backup, Bootstrap, Control, Location, Monitoring, Workers};
+use crate::{AnalyticsClusterStatus, Auth, Backup, Bootstrap, Connection, Control, Location, Monitoring, Workers};
 
 /// The desired state.
 #[derive(CustomResource, Clone, Debug, PartialEq, Serialize, Deserialize, KubeSchema)]
@@ -122,6 +122,11 @@ pub struct AnalyticsClusterSpec {
     #[schemars(length(max = 64))]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["name".to_owned()]))]
     pub locations: Vec<Location>,
+    /// The PostgreSQL and Kafka servers that sources may read.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 64))]
+    #[x_kube(merge_strategy = ListMerge::Map(vec!["name".to_owned()]))]
+    pub connections: Vec<Connection>,
     /// The continuous archive, and scheduled backups. If absent, there are none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backup: Option<Backup>,

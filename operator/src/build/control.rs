@@ -15,7 +15,7 @@ use raftduck_operator_api::{DesiredState, Exports, ServiceType};
 
 use super::labels::{Component, RESTORED};
 use super::pod::{self, HTTP, HTTP_PORT, METRICS, METRICS_PORT, ProbeTimings};
-use super::{Builder, locations, protocols};
+use super::{Builder, connections, locations, protocols};
 use crate::validate::Cluster;
 
 const TOKENS: &str = "tokens";
@@ -63,7 +63,8 @@ fn pod_spec(builder: &Builder) -> PodSpec {
     let certificate = control.tls.as_ref().map(|secret| pod::whole_secret(TLS, secret, TLS_DIR));
     let certificates = certificate.into_iter().chain(builder.cluster_tls());
     let locations = builder.cluster.locations.iter().flat_map(locations::volumes);
-    let (others, other_mounts): (Vec<_>, Vec<_>) = certificates.chain(locations).unzip();
+    let connections = builder.cluster.connections.iter().flat_map(connections::volumes);
+    let (others, other_mounts): (Vec<_>, Vec<_>) = certificates.chain(locations).chain(connections).unzip();
     let (secret, key) = builder.cluster.token_secret();
     let volumes = [builder.credential_volume(), pod::secret_volume(TOKENS, &secret, key), tmp_volume];
     let mounts = [pod::credential_mount(), pod::secret_mount(TOKENS, TOKENS_DIR), tmp_mount.clone()];
@@ -118,6 +119,7 @@ fn env(builder: &Builder) -> Vec<EnvVar> {
         env.push(pod::env_var("SSL_CERT_DIR", format!("/etc/ssl/certs:{TLS_DIR}")));
     }
     env.extend(locations::env(builder));
+    env.extend(connections::env(&cluster.connections));
     env
 }
 

@@ -27,6 +27,7 @@ pub use monitor::kind as pod_monitor_kind;
 pub(crate) use pod::{CLUSTER_TLS, CREDENTIAL, HTTP_PORT};
 
 mod access;
+mod connections;
 mod control;
 mod identity;
 mod locations;

@@ -181,3 +181,12 @@ fn bytes(field: &'static str, text: &str) -> Result<Bytes, InvalidResource> {
 fn secret_name(field: &'static str, name: &str) -> Result<SecretName, InvalidResource> {
     SecretName::new(name).map_err(|source| InvalidResource::Name { field, source })
 }
+
+/// Gateways check the URLs, like those of locations.
+pub(super) fn connections(spec: &[api::Connection]) -> Result<Vec<api::Connection>, InvalidResource> {
+    let secrets = spec.iter().flat_map(|it| [&it.secret_name, &it.ca_secret_name, &it.certificate_secret_name]);
+    for name in secrets.flatten() {
+        SecretName::new(name).map_err(|source| InvalidResource::Name { field: "spec.connections", source })?;
+    }
+    Ok(spec.to_vec())
+}

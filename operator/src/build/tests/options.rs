@@ -65,6 +65,23 @@ fn only_gateways_get_locations_and_their_secrets() {
 }
 
 #[test]
+fn a_connection_names_the_files_of_its_secrets() {
+    let all = built(json!({"connections": [
+        {"name": "a", "secretName": "app", "caSecretName": "ca"},
+        {"name": "b", "url": "kafka://$me@k?sasl=plain", "secretName": "me"},
+    ]}));
+    assert_eq!(all.stateful_set, built(json!({})).stateful_set);
+    let container = all.deployment.spec.unwrap().template.spec.unwrap().containers.remove(0);
+    let mounts = container.volume_mounts.unwrap();
+    let [uri, ca, password] = ["uri-a", "ca-crt-a", "password-b"].map(|end| {
+        let mount = mounts.iter().find(|mount| mount.name.ends_with(end)).unwrap();
+        format!("{}/{}", mount.mount_path, mount.name)
+    });
+    let values: Vec<_> = container.env.unwrap().into_iter().filter_map(|variable| variable.value).collect();
+    assert_eq!(values, [format!("a={uri}?sslrootcert={ca} b=kafka://$$me@k?sasl=plain&password_file={password}")]);
+}
+
+#[test]
 fn an_identity_in_azure_labels_its_pods_once_the_spec_has_changed() {
     let pod = json!({"serviceAccountAnnotations": {"azure.workload.identity/client-id": "1"}});
     let cluster = crate::validate::tests::read(json!({"control": {"pod": pod}})).unwrap();
