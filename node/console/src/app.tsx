@@ -13,12 +13,13 @@ import { KeysPage } from "./keys.tsx";
 import { QueryPage } from "./query.tsx";
 import { QueuesPage } from "./queues.tsx";
 import { SignIn } from "./signin.tsx";
+import { SourcesPage } from "./sources.tsx";
 import { inheritTabs } from "./tabs.ts";
 import { type Theme, theme } from "./theme.ts";
-import { followUser, forgetToken, signOut, takeInherited } from "./user.ts";
+import { followUser, forgetRefusedToken, signOut, takeInherited } from "./user.ts";
 
 /** The pages by URL fragment, up to its `?`. Any other fragment shows the first page. */
-const PAGES = { "#query": "Query", "#dashboards": "Dashboards", "#keys": "Keys", "#queues": "Queues", "#cluster": "Cluster" };
+const PAGES = { "#query": "Query", "#dashboards": "Dashboards", "#sources": "Sources", "#keys": "Keys", "#queues": "Queues", "#cluster": "Cluster" };
 const fragment = signal(location.hash);
 const page = computed(() => Object.keys(PAGES).find((name) => name === fragment.value.split("?")[0]) ?? "#query");
 followUser();
@@ -28,7 +29,7 @@ addEventListener("hashchange", () => (fragment.value = location.hash));
 async function start() {
   const inherited = takeInherited();
   await refreshCatalog();
-  if (catalogProblem.value?.code === "unauthorized") return forgetToken();
+  if (catalogProblem.value?.code === "unauthorized") return forgetRefusedToken();
   // Without an answer, the token may be a stranger's guess.
   if (catalogProblem.value && catalogProblem.value.code !== "forbidden") return;
   for (const vault of inherited) {
@@ -53,6 +54,7 @@ export function App() {
         <QueryPage />
       </div>
       {visiblePage === "#dashboards" && <DashboardsPage hash={fragment.value} />}
+      {visiblePage === "#sources" && <SourcesPage />}
       {visiblePage === "#keys" && <KeysPage />}
       {visiblePage === "#queues" && <QueuesPage />}
       {visiblePage === "#cluster" && <ClusterPage />}

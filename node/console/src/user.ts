@@ -18,7 +18,7 @@ function storeToken(token: string) {
 const removeToken = () => sessionStorage.removeItem(TOKEN_KEY);
 
 /** Removes the token from this browser tab, and makes all others with the same one ask for a token. */
-export function forgetToken() {
+function forgetToken() {
   const stored = sessionStorage.getItem(TOKEN_KEY);
   if (stored) new Vault(stored).write([localStorage], SIGN_OUT_MARK, Date.now());
   removeToken();
@@ -53,6 +53,11 @@ function currentUser(): [string, Vault] {
 
 /** The token, which is empty if there is none, and the stored work of its user. */
 export const [token, vault] = currentUser();
+
+/** A link may have brought another token since the refused request was sent. */
+export function forgetRefusedToken() {
+  if (sessionStorage.getItem(TOKEN_KEY) === token) forgetToken();
+}
 
 function restart() {
   // The user's data must not stay on the screen, and no warning about unsaved work may keep it there.

@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { type ChildProcess, spawn } from "node:child_process";
 import { once } from "node:events";
-import { mkdtemp, readFile, rm, writeFile } from "node:fs/promises";
+import { mkdir, mkdtemp, readFile, rm, writeFile } from "node:fs/promises";
 import { createServer } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -31,7 +31,7 @@ before(async () => {
   url = `http://127.0.0.1:${port}`;
   worker = `127.0.0.1:${port + 1}`;
   folder = await mkdtemp(join(tmpdir(), "raftduck-console-"));
-  const flags = ["--data", folder, "--base-port", String(port), "--token", TOKEN, "--memory", "2GiB"];
+  const flags = ["--data", folder, "--base-port", String(port), "--token", TOKEN, "--memory", "2GiB", `--location=here=${folder}`];
   cluster = spawn(program!, ["dev", ...flags], { stdio: ["ignore", "inherit", "inherit"] });
   browser = await launch();
   await untilReady(cluster, url);
@@ -403,6 +403,21 @@ test("a token sees as much of a dashboard as its limits allow", { skip }, async 
   await panelOf(guest, "Panel 1").getByRole("alert").filter({ hasText: /^there is no table/ }).waitFor();
   const limited = await openWith("only-some-tables");
   await limited.getByRole("alert").filter({ hasText: "needs keys=console/dashboards/" }).waitFor();
+});
+
+test("a failed source shows its error, and can be resumed", { skip }, async () => {
+  await mkdir(join(folder, "inbox"));
+  await writeFile(join(folder, "inbox/arrived.csv"), "n\n<b>one</b>\n");
+  await send("POST", "sql", "CREATE TABLE arrived (n INTEGER); CREATE SOURCE inbox FROM FILES 'here/inbox/' INTO arrived");
+  const { page, errors } = await openConsole(browser, url);
+  await signIn(page);
+  await page.getByRole("link", { name: "Sources" }).click();
+  await page.getByText('"<b>one</b>" is not INTEGER').waitFor({ timeout: 60_000 });
+  await assertAccessible(page, "sources");
+  await writeFile(join(folder, "inbox/arrived.csv"), "n\n1\n");
+  await page.getByRole("button", { name: "Resume" }).click();
+  await page.getByText("1 loaded").waitFor({ timeout: 60_000 });
+  assert.deepEqual(errors, []);
 });
 
 /** The first of several consecutive free ports, below the range from which the kernel assigns ports. */

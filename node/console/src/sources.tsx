@@ -1,0 +1,90 @@
+// Shows the sources with their lag and errors, and steers them.
+
+import { useEffect, useState } from "preact/hooks";
+import { asProblem, type Problem, type QueryResult, quoteIdentifier, runStatement } from "./api.ts";
+import { POLL_MILLIS } from "./cluster-state.ts";
+import { ProblemBox } from "./problem.tsx";
+import { canWrite, checkRole } from "./role.ts";
+import { useFetched } from "./use-fetched.ts";
+import { formatBytes, formatCount, formatMillis } from "./values.ts";
+
+type Action = "Pause" | "Resume" | "Resync";
+type Figure = number | string | null;
+
+interface Source {
+  source: string;
+  kind: "kafka" | "postgres" | "files";
+  target: string;
+  state: string;
+  lag_seconds: Figure;
+  backlog: Figure;
+  records: Figure;
+  skipped: Figure;
+  progress: string | null;
+  error: string | null;
+}
+
+const RESYNC_EFFECTS = {
+  kafka: "It skips the records that Kafka no longer has.",
+  postgres: "It copies all tables again.",
+  files: "It adds the rows of changed files again.",
+};
+
+async function fetchSources(): Promise<Source[]> {
+  const { columns, rows } = (await runStatement("FROM raftduck.sources ORDER BY source")) as QueryResult;
+  return rows.map((row) => Object.fromEntries(columns.map(({ name }, index) => [name, row[index]])) as unknown as Source);
+}
+
+export function SourcesPage() {
+  const fetched = useFetched(fetchSources);
+  const [refusal, setRefusal] = useState<Problem>();
+  useEffect(() => {
+    void checkRole();
+    const timer = setInterval(() => document.hidden || fetched.retry(), POLL_MILLIS);
+    return () => clearInterval(timer);
+  }, []);
+  const alter = ({ source, kind }: Source, action: Action) => {
+    if (action === "Resync" && !confirm(`Resync ${source}? ${RESYNC_EFFECTS[kind]}`)) return;
+    setRefusal(undefined);
+    runStatement(`ALTER SOURCE ${quoteIdentifier(source)} ${action.toUpperCase()}`).then(() => fetched.retry(), (error: unknown) => setRefusal(asProblem(error)));
+  };
+  return (
+    <main class="cluster queues">
+      <h1 class="sr">Sources</h1>
+      {fetched.problem && <ProblemBox problem={fetched.problem} />}
+      {refusal && <ProblemBox problem={refusal} />}
+      {fetched.value?.length === 0 && (
+        <section class="none">
+          <h2>There is no source</h2>
+          <p class="dim">A source fills tables from Kafka, PostgreSQL or files: <code>CREATE SOURCE app FROM POSTGRES shop (PUBLICATION 'analytics') INTO SCHEMA app</code></p>
+        </section>
+      )}
+      {fetched.value?.map((source) => <SourceCard key={source.source} source={source} onAlter={(action) => alter(source, action)} />)}
+    </main>
+  );
+}
+
+function SourceCard({ source, onAlter }: { source: Source; onAlter: (action: Action) => void }) {
+  const { kind, state, backlog, error } = source;
+  const actions: Action[] = [["paused", "failed"].includes(state) ? "Resume" : "Pause", "Resync"];
+  const facts = [
+    `${kind} → ${source.target}`,
+    `${formatMillis(1000 * Number(source.lag_seconds))} behind`,
+    Number(backlog) > 0 && `${(kind === "postgres" ? formatBytes : formatCount)(Number(backlog))} left`,
+    `${formatCount(Number(source.records))} loaded`,
+    Number(source.skipped) > 0 && `${formatCount(Number(source.skipped))} skipped`,
+  ];
+  return (
+    <section class="jobs" aria-label={`Source ${source.source}`}>
+      <header>
+        <h2>{source.source}</h2>
+        <span class={error ? "badge bad" : "badge"}>{state}</span>
+        <span class="spring" />
+        {canWrite.value && actions.map((action) => <button key={action} type="button" onClick={() => onAlter(action)}>{action}</button>)}
+      </header>
+      <p class="dim">{facts.filter(Boolean).join(" · ")}</p>
+      {source.progress && <p>{source.progress}</p>}
+      {error && <p class="wrong">{error}</p>}
+    </section>
+  );
+}
