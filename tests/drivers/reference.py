@@ -8,31 +8,35 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-import psycopg
-
 from scenario import TOOLS, Server
 
 PROGRAMS = TOOLS / "postgresql/bin"
+# PostgreSQL refuses to run as root.
+UNPRIVILEGED = ["unshare", "--map-user=1000", "--map-group=1000"] if os.getuid() == 0 else []
+
+
+def initialize(server: Server, folder: Path) -> None:
+    (folder / "password").write_text(server.token)
+    options = ["--username=tester", "--auth=scram-sha-256", f"--pwfile={folder}/password", "--no-sync"]
+    locale = ["--encoding=UTF8", "--locale-provider=builtin", "--locale=C", "--builtin-locale=C.UTF-8"]
+    subprocess.run(
+        [*UNPRIVILEGED, PROGRAMS / "initdb", *options, *locale, folder / "data"], check=True, capture_output=True
+    )
+    single = [*UNPRIVILEGED, PROGRAMS / "postgres", "--single", "-D", folder / "data", "postgres"]
+    subprocess.run(single, input=b"CREATE DATABASE raftduck\n", check=True, capture_output=True)
 
 
 @contextmanager
 def postgresql(server: Server, folder: Path) -> Iterator[Server]:
-    # PostgreSQL refuses to run as root.
-    user = ["unshare", "--map-user=1000", "--map-group=1000"] if os.getuid() == 0 else []
-    (folder / "password").write_text(server.token)
-    options = ["--username=tester", "--auth=scram-sha-256", f"--pwfile={folder}/password", "--no-sync"]
-    locale = ["--encoding=UTF8", "--locale-provider=builtin", "--locale=C", "--builtin-locale=C.UTF-8"]
-    subprocess.run([*user, PROGRAMS / "initdb", *options, *locale, folder / "data"], check=True, capture_output=True)
+    initialize(server, folder)
     settings = [f"--port={server.port}", "--listen_addresses=127.0.0.1", "--unix_socket_directories=", "--timezone=UTC"]
-    command = [*user, PROGRAMS / "postgres", "-D", folder / "data", *settings]
+    command = [*UNPRIVILEGED, PROGRAMS / "postgres", "-D", folder / "data", *settings]
     with (folder / "log").open("w") as log, subprocess.Popen(command, stderr=log) as process:
         try:
             deadline = time.monotonic() + 60
             while subprocess.call([PROGRAMS / "pg_isready", "--quiet"], env=server.environment()) != 0:
                 assert time.monotonic() < deadline and process.poll() is None, (folder / "log").read_text()
                 time.sleep(0.1)
-            with psycopg.connect(server.url(), dbname="postgres", autocommit=True) as connection:
-                connection.execute("CREATE DATABASE raftduck")
             yield server
         finally:
             process.send_signal(signal.SIGINT)

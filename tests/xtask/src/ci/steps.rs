@@ -131,7 +131,7 @@ pub(super) const STEPS: &[Step] = &[
     step(Main, "chaos", "stress chaos", minutes(3, 4, 15)).after(&["test"]),
     step(Main, "privileged", "privileged", minutes(1, 2, 15)).after(&["test"]),
     step(Main, "clients", "clients", minutes(1, 2, 15)).after(&["test"]),
-    step(Main, "drivers", "drivers --short", minutes(2, 4, 20)).after(&["test"]).unless(no_installers),
+    step(Main, "drivers", "drivers --short", minutes(4, 7, 25)).after(&["test"]).unless(no_installers),
     step(Main, "backup", "backup", minutes(2, 3, 20)).after(&["test"]).unless(no_installers),
     step(Main, "docs", "docs --check", minutes(1, 1, 10)).after(&["test"]),
     step(Main, "demo", "demo", minutes(1, 1, 10)).after(&["test"]),
