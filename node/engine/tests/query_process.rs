@@ -221,7 +221,8 @@ async fn assert_memory_is_taken_as_needed(sql: &str, view_bytes: u64) {
         kib.push(["VmData:", "RssAnon:"].map(|name| (kernel_bytes(&status, name).unwrap() >> 10) as i64));
     }
     let added = |pair: &[[i64; 2]]| [0, 1].map(|kind| pair[1][kind] - pair[0][kind]);
-    let added: Vec<[i64; 2]> = kib.windows(2).map(added).collect();
+    // From the second round on, DuckDB finds the distinct values, for which it takes memory once.
+    let added: Vec<[i64; 2]> = kib[1..].windows(2).map(added).collect();
     let most = (16 << 10) + (view_bytes >> 10) as i64;
     assert!(added.iter().all(|[counted, _]| *counted <= most), "{sql}: {added:?}");
     // Our allocator returns freed pages to the kernel after a delay, and they still count. That is no growth, but it

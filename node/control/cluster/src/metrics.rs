@@ -303,6 +303,7 @@ mod tests {
         metrics.problem("busy");
         metrics.postgres_error("42601");
         metrics.rows(3, false);
+        metrics.sources(&[("shop".to_owned(), 1.0, false)]);
         metrics.statement("local", Duration::ZERO);
         metrics.store_call("append", "ok", Duration::ZERO);
         let text = metrics.text(&ClusterView::default(), 7).unwrap();

@@ -1,7 +1,6 @@
 use std::sync::Arc;
 
-use arrow::array::{AsArray, Int64Array, RecordBatch};
-use arrow::datatypes::Int64Type;
+use arrow::array::{AsArray, Int64Array, RecordBatch, StringArray};
 use raftduck_model::{Column, SchemaVersion, TableId};
 
 use super::*;
@@ -159,27 +158,30 @@ fn values_of_every_type_compare_like_their_constants() {
 #[test]
 fn distinct_values_are_returned_as_rows_unless_there_are_too_many() {
     let connection = open();
-    let mut tables = StatementTables::new(&connection, VIEW_BYTES).unwrap();
-    let mut keys_of = |sql: &str, rows: RecordBatch| {
+    let mut tables = StatementTables::new(&connection, 4 * VIEW_BYTES).unwrap();
+    let mut keys_of = |sql: &str, values: &[Option<i64>]| {
+        let texts = StringArray::from_iter(values.iter().map(|value| value.map(|number| format!("{number:0100}"))));
+        let rows = RecordBatch::try_from_iter([("a", Arc::new(texts) as _)]).unwrap();
         let keys = (request_tag::KEYS, br#"["t", "a"]"#.to_vec());
-        let (_, output) = load(&mut tables, sql, &[declare("t", "BIGINT"), send(0, &rows), keys, RUN]);
+        let (_, output) = load(&mut tables, sql, &[declare("t", "VARCHAR"), send(0, &rows), keys, RUN]);
         tables.clear().unwrap();
         let keys = Some(read_frame(&mut output.as_slice()).unwrap().1).filter(|keys| !keys.is_empty())?;
-        let keys = batch::decode(keys, &arrow_schema::of_answer(&table("keys", "BIGINT"))).unwrap();
-        let mut keys: Vec<Option<i64>> = keys.column(0).as_primitive::<Int64Type>().iter().collect();
+        let keys = batch::decode(keys, &arrow_schema::of_answer(&table("keys", "VARCHAR"))).unwrap();
+        let keys = keys.column(0).as_string::<i32>().iter();
+        let mut keys: Vec<i64> = keys.map(|key| key.unwrap().parse().unwrap()).collect();
         keys.sort_unstable();
         Some(keys)
     };
+    let different = Vec::from_iter((0..60_000).map(Some));
     // The first statement reads a view, and the second one a table.
     for sql in ["FROM t", "SELECT stats(a) FROM t"] {
-        assert_eq!(keys_of(sql, numbers([Some(5), None, Some(2), Some(5)])), Some(vec![Some(2), Some(5)]));
-        assert_eq!(keys_of(sql, numbers([None])), Some(Vec::new()));
-        assert_eq!(keys_of(sql, numbers([])), Some(Vec::new()));
-        assert_eq!(keys_of(sql, up_to(100_000)).map(|keys| keys.len()), Some(100_000));
-        assert_eq!(keys_of(sql, up_to(200_000)), None);
+        assert_eq!(keys_of(sql, &[Some(5), None, Some(2), Some(5)]), Some(vec![2, 5]));
+        assert_eq!(keys_of(sql, &[None]), Some(Vec::new()));
+        assert_eq!(keys_of(sql, &[]), Some(Vec::new()));
+        assert_eq!(keys_of(sql, &different[..30_000]).map(|keys| keys.len()), Some(30_000));
+        assert_eq!(keys_of(sql, &different), None);
         // These are too many rows to be kept for their keys.
-        let repeated = numbers((0..200_000).map(|number| Some(number % 3).filter(|key| *key > 0)));
-        assert_eq!(keys_of(sql, repeated), Some(vec![Some(1), Some(2)]));
+        assert_eq!(keys_of(sql, &[None, Some(1), Some(2)].repeat(30_000)), Some(vec![1, 2]));
     }
 }
 

@@ -74,7 +74,7 @@ fn groups_are_joined_in_the_query_process_if_stores_would_not_send_less() {
         (12, top("sum(price), name, address", "LIMIT 5")),
         // There may be many groups for each customer.
         (12, top("sum(price), day, customer, name, address", "LIMIT 5")),
-        (60, top("sum(price), customer, name, address", "LIMIT 5")),
+        (480, top("sum(price), customer, name, address", "LIMIT 5")),
     ] {
         assert_eq!(sent(&cluster(customer_mib), &sql), "answers, customer", "{sql}");
     }
