@@ -3,6 +3,7 @@
 use std::convert::identity;
 
 use raftduck_bench::{BackupBaseline, BackupOptions, Benchmark, Scale, ScaleOptions, Target};
+use raftduck_control::ConnectionSettings;
 use raftduck_engine::resources::Machine;
 
 use crate::cli::LocalOptions;
@@ -27,6 +28,14 @@ pub(crate) async fn run(command: BenchCommand) -> anyhow::Result<()> {
         }
         BenchCommand::Scale(On { options, cluster }) => return scale(&options, &cluster).await,
         BenchCommand::Backup(On { options, cluster }) => return backup(&options, &cluster).await,
+        BenchCommand::Sources(On { options, cluster }) => {
+            let connections = ConnectionSettings(options.connections().join(" "));
+            let connected = |plan| ClusterPlan { connections, ..plan };
+            return on_new_cluster(&cluster, connected, async |target, _| {
+                raftduck_bench::sources(&options, target).await
+            })
+            .await;
+        }
         BenchCommand::Compare(On { options, cluster }) => {
             // The single DuckDB caches no results either.
             return on_new_cluster(&cluster, without_cache, async |target, local| {

@@ -33,6 +33,7 @@ mod rollup;
 mod scale;
 mod settle;
 mod small;
+mod sources;
 mod storage;
 mod usage;
 
@@ -41,6 +42,7 @@ pub use compare::run as compare;
 pub use options::{BenchOptions, CompareOptions, RaftOptions};
 pub use raft::run as raft;
 pub use scale::{Scale, ScaleOptions};
+pub use sources::{SourcesOptions, run as sources};
 
 /// An empty cluster that runs on this machine.
 pub struct Target {

@@ -1,4 +1,4 @@
-//! Quotes names in SQL text if necessary.
+//! Quotes names and texts in SQL.
 
 use std::borrow::Cow;
 
@@ -7,6 +7,11 @@ use std::borrow::Cow;
 /// This is DuckDB's own rule (`KeywordHelper::WriteOptionallyQuoted`), so types print as DuckDB prints them.
 pub fn quote(name: &str) -> Cow<'_, str> {
     if is_bare(name) { Cow::Borrowed(name) } else { Cow::Owned(format!("\"{}\"", name.replace('"', "\"\""))) }
+}
+
+/// A text as a constant, in DuckDB and with PostgreSQL's `standard_conforming_strings`.
+pub fn literal(text: &str) -> String {
+    format!("'{}'", text.replace('\'', "''"))
 }
 
 fn is_bare(name: &str) -> bool {

@@ -60,8 +60,3 @@ impl Client {
         self.session.execute(&statement, Params::typed(params), Options { timeout, ..Options::default() }).await
     }
 }
-
-/// A constant of SQL, in DuckDB and with `standard_conforming_strings`.
-pub(crate) fn literal(text: &str) -> String {
-    format!("'{}'", text.replace('\'', "''"))
-}

@@ -10,12 +10,13 @@ use std::time::Duration;
 
 use futures::{Stream, TryStreamExt};
 use jiff::Timestamp;
+use raftduck_model::ident::literal;
 use raftduck_objects::{Location, Purpose};
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 use xxhash_rust::xxh3::xxh3_128;
 
-use crate::client::{Client, literal};
+use crate::client::Client;
 use crate::error::{Error, Result};
 use crate::task::Task;
 

@@ -2,7 +2,7 @@
 
 mod avro;
 mod batch;
-mod broker;
+pub(crate) mod broker;
 mod cluster;
 mod connect;
 mod envelope;

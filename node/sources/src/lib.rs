@@ -9,6 +9,7 @@ mod commands;
 mod connection;
 mod definition;
 mod error;
+pub mod feed;
 mod files;
 mod kafka;
 mod postgres;

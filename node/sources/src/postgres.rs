@@ -9,7 +9,7 @@ mod mirror;
 mod pgoutput;
 mod slot;
 mod target;
-mod wire;
+pub(crate) mod wire;
 
 use std::convert::Infallible;
 use std::time::Duration;

@@ -156,14 +156,20 @@ impl Sink {
                 (Some(_), None) => Step::Delete,
                 (Some(_), Some(_)) => Step::Update { unchanged: change.unchanged.clone() },
             };
-            let rows = session.read_rows(&self.table, self.encoding.body(&self.table, rows).await?).await?;
-            return Ok(RowChanges { key: self.key.clone(), old_keys, rows, steps: changes.iter().map(step).collect() });
+            let (rows, room) = session.read_rows(&self.table, self.encoding.body(&self.table, rows).await?).await?;
+            return Ok(RowChanges {
+                key: self.key.clone(),
+                old_keys,
+                rows,
+                room,
+                steps: changes.iter().map(step).collect(),
+            });
         };
         let rows = Encoding::Json(Box::default()).read(session, records(), rows).await?;
         let selected = session.select_over(&records(), rows, select).await?;
-        let rows = session.read_rows(&self.table, Body::of_rows(&selected).map_err(Problem::from)?).await?;
+        let (rows, room) = session.read_rows(&self.table, Body::of_rows(&selected).map_err(Problem::from)?).await?;
         let steps = [vec![Step::Delete; old_keys.num_rows()], vec![Step::Insert; rows.num_rows()]].concat();
-        Ok(RowChanges { key: self.key.clone(), old_keys, rows, steps })
+        Ok(RowChanges { key: self.key.clone(), old_keys, rows, room, steps })
     }
 }
 

@@ -22,11 +22,14 @@ use crate::task::Task;
 use crate::{Sources, files, kafka, postgres};
 
 const TICK: Duration = Duration::from_secs(1);
+/// Without any source. The gateway that creates the first one starts it at once.
+const IDLE_TICK: Duration = Duration::from_secs(10);
 const FIRST_BACKOFF: Duration = Duration::from_millis(250);
 const MAX_BACKOFF: Duration = Duration::from_secs(8);
 
 pub(crate) async fn run(gateway: Gateway, sources: Arc<Sources>) {
-    let mut supervisor = Supervisor { gateway: gateway.clone(), sources, held: BTreeMap::new(), presence: None };
+    let mut supervisor =
+        Supervisor { gateway: gateway.clone(), sources, held: BTreeMap::new(), presence: None, has_listed: false };
     gateway.stop.run_until_cancelled(supervisor.supervise()).await;
     // They release their leases, so that other gateways go on at once.
     join_all(supervisor.held.into_values().map(|held| held.handle).chain(supervisor.presence)).await;
@@ -38,6 +41,7 @@ struct Supervisor {
     held: BTreeMap<TaskId, HeldTask>,
     /// Keeps the lease by which other gateways count this one, while there are sources.
     presence: Option<AbortOnDropHandle<()>>,
+    has_listed: bool,
 }
 
 struct HeldTask {
@@ -51,7 +55,8 @@ struct HeldTask {
 impl Supervisor {
     async fn supervise(&mut self) {
         loop {
-            let _ = timeout(TICK, self.sources.changed.notified()).await;
+            let is_idle = self.presence.is_none() && self.held.is_empty() && self.has_listed;
+            let _ = timeout(if is_idle { IDLE_TICK } else { TICK }, self.sources.changed.notified()).await;
             let has_work = state::exists(&self.gateway.control.view().meta) || !self.held.is_empty();
             if has_work && let Err(problem) = self.balance().await {
                 tracing::warn!(error = problem.body().detail, "the list of sources cannot be read");
@@ -67,6 +72,7 @@ impl Supervisor {
         self.gateway.control.metrics.sources(&Vec::from_iter(figures));
         let rows = state::tasks(&Client::new(&self.gateway)?, "true", &[]).await?;
         let epochs: BTreeMap<TaskId, u64> = rows.into_iter().map(|row| ((row.id, row.task), row.epoch)).collect();
+        self.has_listed = true;
         for (id, held) in &self.held {
             held.epoch.send_replace(epochs.get(id).copied());
         }

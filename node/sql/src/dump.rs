@@ -4,7 +4,7 @@ use raftduck_model::catalog::{
     Catalog, Definition, Incremental, Macro, MacroOverload, MacroParameter, Object, QualifiedName, Refresh, Sequence,
     View,
 };
-use raftduck_model::ident::quote;
+use raftduck_model::ident::{literal, quote};
 use raftduck_model::table::ConstraintKind;
 use raftduck_model::{Column, Table};
 
@@ -212,8 +212,4 @@ fn name(name: &QualifiedName) -> String {
 
 fn listed<'a>(names: impl IntoIterator<Item = &'a String>) -> String {
     names.into_iter().map(|name| quote(name)).collect::<Vec<_>>().join(", ")
-}
-
-fn literal(text: &str) -> String {
-    format!("'{}'", text.replace('\'', "''"))
 }

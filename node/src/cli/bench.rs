@@ -1,7 +1,7 @@
 //! The subcommands of `raftduck bench`.
 
 use clap::{Args, Subcommand};
-use raftduck_bench::{BackupOptions, BenchOptions, CompareOptions, RaftOptions, ScaleOptions};
+use raftduck_bench::{BackupOptions, BenchOptions, CompareOptions, RaftOptions, ScaleOptions, SourcesOptions};
 
 use super::{ByteSize, LOCAL_TOKEN};
 use super::{LocalOptions, ServerOptions};
@@ -29,13 +29,15 @@ pub(crate) enum BenchCommand {
     Rollup(On<BenchOptions>),
     /// A backup beside one DuckDB's Parquet export, its restore beside ingest, and what archiving costs ingest.
     Backup(On<BackupOptions>),
+    /// How fast sources follow your Kafka, beside the same rows by HTTP, and your PostgreSQL.
+    Sources(On<SourcesOptions>),
     /// Health, responses, consistency, writes and elections of any running cluster.
     Raft(On<RaftOptions, ServerOptions>),
     /// Your own tables and queries, compared with one DuckDB with the same rows and as much memory as the workers.
     Compare(On<CompareOptions>),
     /// How much faster queries get with more workers, in CPU time and in wall time with a CPU quota for each process.
     Scale(On<ScaleOptions, ScaleClusters>),
-    /// All of them but `changes`, `storage`, `rollup`, `backup`, `raft`, `scale` and `compare` in one run.
+    /// All of them but `changes`, `storage`, `rollup`, `backup`, `sources`, `raft`, `scale` and `compare` in one run.
     All(On<BenchOptions>),
 }
 

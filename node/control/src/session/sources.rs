@@ -5,18 +5,18 @@ use std::sync::Arc;
 use arrow::array::RecordBatch;
 use arrow::compute::concat_batches;
 use futures::future::BoxFuture;
-use futures::{TryStreamExt, stream};
+use futures::stream;
 use raftduck_cluster::route::split::slices;
 use raftduck_cluster::write_error::WriteError;
-use raftduck_formats::Body;
+use raftduck_formats::{Body, MemoryReserver};
 use raftduck_model::ident::quote;
 use raftduck_model::{Feature, Table, limits};
+use raftduck_query::gather::next_rows;
 use raftduck_query::prepare::spliced::SplicedSql;
 use raftduck_query::ship::local::{LocalQuery, encode_local, local_table};
 use raftduck_query::{Execution, Params, Statement, StatementError};
 use raftduck_request::caller::Role;
 use raftduck_request::problem::{Code, Problem};
-use raftduck_rows::batch::value_bytes;
 use raftduck_write::row_changes::RowChanges;
 
 use super::{Session, TransactionStatus};
@@ -56,8 +56,12 @@ impl Session {
     }
 
     /// Reads rows for [`RowChanges`]. Like those of the calls below, its errors leave the transaction usable.
-    pub fn read_rows<'a>(&'a self, table: &'a Arc<Table>, body: Body) -> BoxFuture<'a, Result<RecordBatch, Problem>> {
-        Box::pin(async move { Ok(self.read_draft(table, body).await?.0) })
+    pub fn read_rows<'a>(
+        &'a self,
+        table: &'a Arc<Table>,
+        body: Body,
+    ) -> BoxFuture<'a, Result<(RecordBatch, MemoryReserver), Problem>> {
+        Box::pin(self.read_draft(table, body))
     }
 
     /// Applies all of the changes in the open transaction, or none.
@@ -97,14 +101,9 @@ impl Session {
             let query = LocalQuery::prepare(work, &whole, local, "a source").await?;
             let pieces =
                 Vec::from_iter(slices(&rows, PIECE_BYTES).iter().map(|it| encode_local(it.columns(), &query.table)));
-            let answer = query.run(work, stream::iter(pieces)).await?;
-            let (schema, mut batches, mut all, mut bytes) = (answer.schema.clone(), answer.batches(), Vec::new(), 0);
-            while let Some(rows) = batches.try_next().await? {
-                bytes += value_bytes(&rows);
-                raftduck_query::gather::reserve(&asked, bytes)?;
-                all.push(rows);
-            }
-            concat_batches(&schema, &all).map_err(|error| Problem::internal(&error))
+            let mut answer = query.run(work, stream::iter(pieces)).await?;
+            let (all, _) = next_rows(&asked, &mut answer.pieces, usize::MAX).await?;
+            concat_batches(&answer.schema, &all).map_err(|error| Problem::internal(&error))
         })
     }
 }

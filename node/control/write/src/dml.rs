@@ -15,7 +15,7 @@ pub mod points;
 pub(crate) mod replace;
 pub mod returning;
 pub(crate) mod spool;
-mod statement;
+pub(crate) mod statement;
 mod truncate;
 pub(crate) mod turn;
 pub(crate) mod upsert;

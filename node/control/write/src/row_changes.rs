@@ -9,19 +9,20 @@ use arrow::row::{RowConverter, Rows, SortField};
 use futures::future::BoxFuture;
 use raftduck_cluster::route::WriteMode;
 use raftduck_cluster::route::split::slices;
+use raftduck_formats::MemoryReserver;
 use raftduck_model::{OnConflict, Table};
 use raftduck_query::error::internal;
 use raftduck_query::{Execution, StatementError};
 use raftduck_rows::arrow_schema;
 
-use crate::atomic::{Atomic, Extent, Request};
+use crate::atomic::Extent;
 use crate::computed::Evaluator;
 use crate::dml::blocking::compute;
 use crate::dml::found::{FoundRows, RowId};
 use crate::dml::load::{Conflicts, Load, Sink};
 use crate::dml::on_conflict::lookup;
 use crate::dml::replace::{DELETIONS_PER_ENTRY, replacement, take};
-use crate::key;
+use crate::dml::statement::WriteStatement;
 
 mod fold;
 
@@ -37,25 +38,17 @@ pub struct RowChanges {
     /// They have only the key's columns.
     pub old_keys: RecordBatch,
     pub steps: Vec<Step>,
+    /// Has reserved the memory of `rows`.
+    pub room: MemoryReserver,
 }
 
 impl RowChanges {
     /// Needs a transaction, which the caller has to roll back to before the call after an error.
     pub fn apply<'a>(self, work: Execution<'a>, table: &'a Arc<Table>) -> BoxFuture<'a, Result<(), StatementError>> {
         Box::pin(async move {
-            let Execution { control, statements, asked } = work;
-            let request = Request {
-                statements,
-                table,
-                within: asked.call.transaction.clone(),
-                key: None,
-                digest: asked.digest(),
-                spread: key::spread(control, None)?,
-                caller: asked.call.caller.number(),
-                deadline: asked.deadline,
-            };
-            let atomic = Atomic::begin(control, request).await?;
+            let atomic = WriteStatement::new(work, table).begin().await?;
             let mut load = Load::new(work, &atomic, table);
+            let _room = self.room.clone();
             let rows = if self.key.is_empty() { self.rows } else { self.delete_old(&mut load).await? };
             let rows = Evaluator::new(work, table).complete(rows).await?;
             if rows.num_rows() > 0 { load.push(rows).await } else { Ok(()) }

@@ -20,14 +20,14 @@ use crate::socket::{self, CONNECT_TIME, Socket};
 const REQUEST_TIME: Duration = Duration::from_secs(30);
 const MAX_RESPONSE_BYTES: usize = 64 << 20;
 
-pub(super) struct Broker {
+pub(crate) struct Broker {
     address: Address,
     socket: Socket,
     versions: Vec<ApiVersion>,
 }
 
 impl Broker {
-    pub(super) async fn connect(connection: &Connection, address: &Address) -> Result<Self> {
+    pub(crate) async fn connect(connection: &Connection, address: &Address) -> Result<Self> {
         if !connection.allows(address) {
             let advice = format!("an admin adds the option allow={address} to its URL");
             return Err(Error::Transient(format!("the connection does not allow the broker {address}: {advice}")));
@@ -77,7 +77,7 @@ impl Broker {
     }
 
     /// Sends the request in this version, or in the newest that the broker knows.
-    pub(super) async fn call<R: Request>(&mut self, request: &R, version: i16) -> Result<R::Response> {
+    pub(crate) async fn call<R: Request>(&mut self, request: &R, version: i16) -> Result<R::Response> {
         let known = self.versions.iter().find(|known| known.api_key == R::KEY);
         let version = known.map_or(version, |known| version.min(known.max_version));
         let header = RequestHeader::default().with_request_api_key(R::KEY).with_request_api_version(version);
@@ -104,7 +104,7 @@ impl Broker {
     }
 }
 
-pub(super) fn check(error_code: i16) -> Result<()> {
+pub(crate) fn check(error_code: i16) -> Result<()> {
     match ResponseError::try_from_code(error_code) {
         None => Ok(()),
         Some(ResponseError::UnknownTopicOrPartition) => Err(Error::transient("it does not exist")),

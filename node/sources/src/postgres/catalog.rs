@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use raftduck_model::ColumnType;
+use raftduck_model::ident::literal;
 use raftduck_postgres_codec::types::TYPES;
 use serde::{Deserialize, Serialize};
 
 use super::wire::Server;
-use crate::client::literal;
 use crate::definition::{Options, Publication};
 use crate::error::{Error, Result};
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use raftduck_model::Table;
 use raftduck_model::catalog::QualifiedName;
+use raftduck_model::ident::literal;
 use serde_json::json;
 use tokio::time::timeout;
 
@@ -14,7 +15,6 @@ use super::pgoutput::{Lsn, Relation, RowChange};
 use super::slot::Snapshot;
 use super::target::Target;
 use super::wire::Server;
-use crate::client::literal;
 use crate::definition::Publication;
 use crate::error::{Error, Result};
 use crate::sink::{BATCH_BYTES, Change};

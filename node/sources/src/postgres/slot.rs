@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
+use raftduck_model::ident::literal;
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
 use super::catalog::identifier;
 use super::pgoutput::Lsn;
 use super::wire::{Reader, Server, Writer};
-use crate::client::literal;
 use crate::connection::Connections;
 use crate::definition::Publication;
 use crate::error::{Error, Result};

@@ -36,7 +36,7 @@ const SETTINGS: [(&str, &str); 13] = [
     ("wal_sender_timeout", "15s"),
 ];
 
-pub(super) struct Server {
+pub(crate) struct Server {
     connection: Connection,
     address: Address,
     pub reader: Reader,
@@ -45,7 +45,7 @@ pub(super) struct Server {
 
 impl Server {
     /// Connects to the first of the addresses that is no standby.
-    pub(super) async fn primary(connection: Connection) -> Result<Self> {
+    pub(crate) async fn primary(connection: Connection) -> Result<Self> {
         let mut errors = Vec::new();
         for address in &connection.addresses {
             let mut server = match Self::connect(&connection, address, "false").await {
@@ -64,7 +64,7 @@ impl Server {
     }
 
     /// A second connection, which also takes the commands of logical replication.
-    pub(super) async fn replication(&self) -> Result<Self> {
+    pub(crate) async fn replication(&self) -> Result<Self> {
         Self::connect(&self.connection, &self.address, "database").await
     }
 
@@ -108,13 +108,13 @@ impl Server {
     }
 
     /// Returns the rows, with an empty text for NULL. If the statement starts to copy, returns at that point.
-    pub(super) async fn query(&mut self, sql: &str) -> Result<Vec<Vec<String>>> {
+    pub(crate) async fn query(&mut self, sql: &str) -> Result<Vec<Vec<String>>> {
         self.writer.send(|out| frontend::query(sql, out)).await?;
         self.finish().await
     }
 
     /// Reads the rest of a statement's response.
-    pub(super) async fn finish(&mut self) -> Result<Vec<Vec<String>>> {
+    pub(crate) async fn finish(&mut self) -> Result<Vec<Vec<String>>> {
         let mut rows = Vec::new();
         loop {
             match self.reader.next().await? {
@@ -130,7 +130,7 @@ impl Server {
     }
 
     /// The first values of the only row.
-    pub(super) async fn row<const N: usize>(&mut self, sql: &str) -> Result<[String; N]> {
+    pub(crate) async fn row<const N: usize>(&mut self, sql: &str) -> Result<[String; N]> {
         let row = self.query(sql).await?.pop().and_then(|row| row.first_chunk().cloned());
         row.ok_or_else(|| Error::transient("the server's result has no such row"))
     }
@@ -153,17 +153,17 @@ async fn open(connection: &Connection, address: &Address) -> Result<Socket> {
 }
 
 /// A value after its length.
-pub(super) fn counted(input: &mut Bytes) -> Result<Bytes> {
+pub(crate) fn counted(input: &mut Bytes) -> Result<Bytes> {
     match usize::try_from(input.try_get_i32()?).unwrap_or(0) {
         length if length <= input.len() => Ok(input.split_to(length)),
         _ => Err(Error::invalid("a message ends too early")),
     }
 }
 
-pub(super) struct Writer(WriteHalf<Socket>);
+pub(crate) struct Writer(WriteHalf<Socket>);
 
 impl Writer {
-    pub(super) async fn send(&mut self, encode: impl FnOnce(&mut BytesMut) -> std::io::Result<()>) -> Result<()> {
+    pub(crate) async fn send(&mut self, encode: impl FnOnce(&mut BytesMut) -> std::io::Result<()>) -> Result<()> {
         let mut message = BytesMut::new();
         encode(&mut message)?;
         self.0.write_all(&message).await?;
@@ -172,14 +172,14 @@ impl Writer {
 }
 
 /// Dropping one of its futures loses nothing.
-pub(super) struct Reader {
+pub(crate) struct Reader {
     input: ReadHalf<Socket>,
     buffer: BytesMut,
 }
 
 impl Reader {
     /// None at the end of the copy.
-    pub(super) async fn copy_data(&mut self) -> Result<Option<Bytes>> {
+    pub(crate) async fn copy_data(&mut self) -> Result<Option<Bytes>> {
         loop {
             match self.next().await? {
                 (b'd', data) => return Ok(Some(data)),
