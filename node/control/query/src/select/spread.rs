@@ -29,6 +29,8 @@ use crate::{Execution, StatementError};
 /// The default size of the columns that a query reads, from which on it is spread. Scanning them takes several times
 /// as long as the further calls and the merge.
 const MIN_BYTES: u64 = 8 << 20;
+/// If no store has all partitions, the gateway merges a join anyway. Spreading then pays from this part of that size on.
+const DIVIDED_FRACTION: u64 = 4;
 /// A scanned row counts as this many bytes.
 const ROW_BYTES: u64 = 8;
 /// With more queries at a time, all replicas have work anyway, and spreading only adds to it.
@@ -107,7 +109,10 @@ impl<'a> Spreading<'a> {
     ) -> Option<(Plan, Spread)> {
         let Execution { statements, control, asked } = self.work;
         let rows_read = statements.history.of(self.shape.as_ref()?).rows_read;
-        let min_bytes = control.limits.min_spread_bytes.unwrap_or(MIN_BYTES);
+        let is_divided = query.facts.tables.len() > 1
+            && holdings.iter().all(|held| held.partitions.len() < view.meta.partitions.len());
+        let min_bytes =
+            control.limits.min_spread_bytes.unwrap_or(MIN_BYTES) / if is_divided { DIVIDED_FRACTION } else { 1 };
         (self.rows_before, self.obstacle) = (asked.call.meter.rows_read(), None);
         let obstacle = match self.strategy {
             Strategy::Fewest(why) => Some(why),
