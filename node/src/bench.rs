@@ -24,7 +24,7 @@ pub(crate) async fn run(command: BenchCommand) -> anyhow::Result<()> {
         BenchCommand::Rollup(on) => (on, Benchmark::Rollup),
         BenchCommand::All(on) => (on, Benchmark::All),
         BenchCommand::Raft(On { options, cluster }) => {
-            return raftduck_bench::raft(options, client::connect(&cluster)?, &cluster.url).await;
+            return raftduck_bench::raft(options, client::connect(&cluster).await?, &cluster.url).await;
         }
         BenchCommand::Scale(On { options, cluster }) => return scale(&options, &cluster).await,
         BenchCommand::Backup(On { options, cluster }) => return backup(&options, &cluster).await,

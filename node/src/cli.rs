@@ -22,6 +22,7 @@ mod given;
 pub(crate) mod jobs;
 pub(crate) mod keys;
 mod locations;
+pub(crate) mod login;
 pub(crate) mod roles;
 pub(crate) mod secret;
 pub(crate) mod sources;
@@ -60,9 +61,13 @@ pub(crate) enum Command {
     /// Runs a worker, which stores rows in one directory.
     Worker(WorkerOptions),
     /// Runs a gateway, which accepts rows and SQL from clients.
-    Control(ControlOptions),
+    Control(Box<ControlOptions>),
     /// Creates a cluster from empty stores. Repeating it changes nothing.
     Bootstrap(BootstrapOptions),
+    /// Signs in by single sign-on or with a password. Later commands for this gateway need no token.
+    Login(login::LoginOptions),
+    /// Forgets the login for this gateway.
+    Logout(ServerOptions),
     /// Runs SQL: one statement, a file, what comes through a pipe, or a prompt.
     Sql(SqlOptions),
     /// Loads files into a table, each row once however often the load is repeated.
@@ -193,6 +198,8 @@ pub(crate) struct DevOptions {
     pub connections: sources::ConnectionOptions,
     #[command(flatten)]
     pub archive: archive::ArchiveOptions,
+    #[command(flatten)]
+    pub oidc: login::OidcOptions,
 }
 
 #[derive(Args, Debug)]

@@ -7,9 +7,11 @@ pub(crate) mod export;
 pub(crate) mod health;
 pub(crate) mod ingest;
 pub(crate) mod kv;
+pub(crate) mod login;
 pub(crate) mod queue;
 pub(crate) mod shell;
 pub(crate) mod source;
+mod state;
 pub(crate) mod status;
 pub(crate) mod work;
 
@@ -26,22 +28,31 @@ use crate::cli::ServerOptions;
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A client for the server in `options`.
-pub(crate) fn connect(options: &ServerOptions) -> anyhow::Result<Client> {
-    Ok(Client::new(&options.url, ClientConfig { token: Some(token(options)?), ..ClientConfig::default() })?)
+pub(crate) async fn connect(options: &ServerOptions) -> anyhow::Result<Client> {
+    signed_in(options, ClientConfig::default()).await
+}
+
+/// Without a token in the options, it uses what `raftduck login` has stored.
+async fn signed_in(options: &ServerOptions, config: ClientConfig) -> anyhow::Result<Client> {
+    let client = Client::new(&options.url, ClientConfig { token: Some(token(options)?), ..config })?;
+    if options.token == LOCAL_TOKEN && options.token_file.is_none() {
+        login::resume(client, &options.url).await
+    } else {
+        Ok(client)
+    }
 }
 
 /// Like [`connect`], for statements that may take `seconds`. It waits a little longer, for the error of a statement
 /// that timed out.
-pub(crate) fn for_statements(options: &ServerOptions, seconds: u64) -> anyhow::Result<Client> {
+pub(crate) async fn for_statements(options: &ServerOptions, seconds: u64) -> anyhow::Result<Client> {
     let attempt_timeout = Duration::from_secs(seconds + 15);
-    let config = ClientConfig { token: Some(token(options)?), attempt_timeout, ..ClientConfig::default() };
-    Ok(Client::new(&options.url, config)?)
+    signed_in(options, ClientConfig { attempt_timeout, ..ClientConfig::default() }).await
 }
 
 /// Like [`connect`], for long loads: it retries through elections and restarts, for about two minutes. If the server
 /// does not answer now, that is reported at once, since the address may be wrong.
 pub(crate) async fn with_long_retries(options: &ServerOptions) -> anyhow::Result<Client> {
-    let client = connect(options)?;
+    let client = connect(options).await?;
     if is_unavailable(&client).await {
         eprint_line!(
             "{} does not respond or is not healthy: what fails is tried again for two minutes or more",

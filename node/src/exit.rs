@@ -128,9 +128,12 @@ pub(crate) fn advice(error: &anyhow::Error) -> &'static str {
     match client_error(error) {
         // Some calls take no token at all, and their hint says what to do instead.
         Some(ClientError::Problem(problem))
-            if problem.code == "unauthorized" || problem.code == "forbidden" && problem.hint.is_none() =>
+            if problem.code == "unauthorized"
+                || problem.code == "forbidden"
+                    && problem.hint.is_none()
+                    && !problem.detail.contains("permission denied") =>
         {
-            "\n  Pass another token: --token-file, --token or RAFTDUCK_TOKEN.\
+            "\n  Sign in with `raftduck login`, or pass another token: --token-file, --token or RAFTDUCK_TOKEN.\
              \n  On Kubernetes, the Secret NAME-tokens of the cluster NAME has one for each role."
         }
         Some(ClientError::Transport { source, .. }) if source.is_connect() => {

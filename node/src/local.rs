@@ -51,6 +51,7 @@ pub(crate) async fn plan(
         spread_from: options.spread_from.map(|bytes| bytes.0),
         gateway_flags: Vec::new(),
         connections: Default::default(),
+        gateway_variables: Vec::new(),
     })
 }
 
@@ -59,10 +60,11 @@ pub(crate) async fn dev(options: DevOptions, log_level: &str) -> anyhow::Result<
     let stop = shutdown::on_signal()?;
     let mut gateway_flags = options.locations.flags()?;
     gateway_flags.extend(options.archive.flags(&options.locations.locations(true)?)?);
-    let connections = options.connections.settings()?;
+    let (connections, gateway_variables) = (options.connections.settings()?, options.oidc.variables()?);
     let folder = options.data.map_or_else(data_folder::default_folder, Ok)?;
     let plan = plan(&options.local, &folder, log_level, &stop).await?;
-    let plan = ClusterPlan { caches_answers: !options.no_result_cache, gateway_flags, connections, ..plan };
+    let plan =
+        ClusterPlan { caches_answers: !options.no_result_cache, gateway_flags, connections, gateway_variables, ..plan };
     let mut local = LocalCluster::start(plan, &stop).await?;
     // The cluster serves even if nobody reads this.
     let _ = print_summary(&local.plan);

@@ -65,34 +65,36 @@ async fn run(cli: Cli) -> anyhow::Result<()> {
         Command::Demo(options) => local::demo::run(options).await,
         Command::Dev(options) => local::dev(options, &cli.log.log_level).await,
         Command::Worker(options) => roles::worker(options).await,
-        Command::Control(options) => roles::control(options).await,
+        Command::Control(options) => roles::control(*options).await,
         Command::Bootstrap(options) => bootstrap::command(options).await,
+        Command::Login(options) => client::login::log_in(options).await,
+        Command::Logout(server) => client::login::log_out(&server.url).await,
         Command::Sql(options) => {
-            let client = client::for_statements(&options.server, options.timeout)?;
+            let client = client::for_statements(&options.server, options.timeout).await?;
             shell::run(options, client).await
         }
         Command::Ingest(options) => {
             let client = match options.table {
                 Some(_) => client::with_long_retries(&options.server).await?,
-                None => client::connect(&options.server)?,
+                None => client::connect(&options.server).await?,
             };
             ingest::run(options, client).await
         }
         Command::Export(options) => {
-            let client = client::for_statements(&options.server, options.timeout)?;
+            let client = client::for_statements(&options.server, options.timeout).await?;
             export::run(options, client).await
         }
         Command::Changes(options) => client::changes::run(options).await,
         Command::Dump(options) => {
-            let client = client::for_statements(&options.server, options.timeout)?;
+            let client = client::for_statements(&options.server, options.timeout).await?;
             dump::run(options, client).await
         }
-        Command::Backup { command, server } => backup::run(command, client::connect(&server)?).await,
+        Command::Backup { command, server } => backup::run(command, client::connect(&server).await?).await,
         Command::Restore(options) => backup::restore(options).await,
-        Command::Kv { command, server } => kv::run(command, client::connect(&server)?).await,
-        Command::Queue { command, server } => queue::run(command, client::connect(&server)?).await,
+        Command::Kv { command, server } => kv::run(command, client::connect(&server).await?).await,
+        Command::Queue { command, server } => queue::run(command, client::connect(&server).await?).await,
         Command::Source { command, server } => {
-            source::run(command, client::for_statements(&server, source::TIMEOUT_SECONDS)?).await
+            source::run(command, client::for_statements(&server, source::TIMEOUT_SECONDS).await?).await
         }
         Command::Schedule(options) => queue::schedule_statement(options).await,
         Command::Work(options) => work::run(options).await,

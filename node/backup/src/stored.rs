@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use raftduck_model::access::{Access, Securable};
 use raftduck_model::catalog::{Catalog, NextValues, Object, Schema, SchemaName};
 use raftduck_model::{PartitionId, Table, TableId};
 use serde::{Deserialize, Serialize};
@@ -138,6 +139,8 @@ pub(crate) struct StoredCatalog {
     schemas: Vec<Schema>,
     tables: Vec<Table>,
     objects: Vec<Object>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    access: Option<Access>,
 }
 
 impl From<&Catalog> for StoredCatalog {
@@ -149,18 +152,30 @@ impl From<&Catalog> for StoredCatalog {
             |table: &Table| table.schema.is_storage() && staged.iter().any(|key| table.name.starts_with(key));
         let tables = catalog.tables.values().filter(|table| is_backed_up(&table.schema) && !is_staged(table));
         let objects = catalog.objects.iter().filter(|object| is_backed_up(&object.name.schema));
+        let mut access = Access::clone(&catalog.access);
+        access.acls.retain(|on, _| match on {
+            Securable::Schema(schema) | Securable::Object { schema, .. } => is_backed_up(&schema.as_str().into()),
+            on => !matches!(on, Securable::Dropped(_)),
+        });
         Self {
             schemas: catalog.schemas.iter().filter(|schema| is_backed_up(&schema.name)).cloned().collect(),
             tables: tables.map(|table| table.at(table.version)).collect(),
             objects: objects.map(|object| Object::clone(object)).collect(),
+            access: Some(access).filter(|access| *access != Access::default()),
         }
     }
 }
 
 impl From<StoredCatalog> for Catalog {
-    fn from(StoredCatalog { schemas, tables, objects }: StoredCatalog) -> Self {
+    fn from(StoredCatalog { schemas, tables, objects, access }: StoredCatalog) -> Self {
         let tables = tables.into_iter().map(|table| (table.id, table)).collect();
-        Self { schemas, tables, objects: objects.into_iter().map(Arc::new).collect(), ..Self::default() }
+        Self {
+            schemas,
+            tables,
+            objects: objects.into_iter().map(Arc::new).collect(),
+            access: Arc::new(access.unwrap_or_default()),
+            ..Self::default()
+        }
     }
 }
 

@@ -55,11 +55,26 @@ impl Session {
                     return Ok(known.info);
                 }
                 Some(known) => known,
-                None => prepare(control, id, request).await?,
+                None => match prepare(control, id.clone(), request.clone()).await {
+                    Ok(record) => record,
+                    Err(problem) => {
+                        self.audit_operation(&id, &request, "is refused", Some(&problem)).await;
+                        return Err(problem);
+                    }
+                },
             };
             let claim = Claim::take(control, record).await?;
             let info = claim.record().info;
-            self.gateway().writes.spawn(run::to_end(self.gateway().clone(), claim));
+            self.audit_operation(&info.id, &info.request, "begins", None).await;
+            let (session, id) = (self.clone(), info.id.clone());
+            self.gateway().writes.spawn(async move {
+                run::to_end(session.gateway().clone(), claim).await;
+                if let Ok(Record { info, .. }) = existing(&session.gateway().control, &id).await {
+                    let error = (info.state != OperationState::Done)
+                        .then(|| Problem::new(Code::Cancelled, "it has not finished: its record says why"));
+                    session.audit_operation(&id, &info.request, "ends", error.as_ref()).await;
+                }
+            });
             Ok(info)
         })
     }
@@ -85,13 +100,26 @@ impl Session {
                 restore::discard(control, &record).await?;
             }
             record.delete(control).await?;
+            self.audit_operation(&id, &record.info.request, "is cancelled or forgotten", None).await;
             Ok(record.info)
         })
     }
 
+    async fn audit_operation(&self, id: &str, request: &OperationRequest, event: &str, error: Option<&Problem>) {
+        let action = if request.kind == OperationKind::Restore { "RESTORE" } else { "BACKUP" };
+        // A location that is refused may have credentials.
+        let location = request
+            .location
+            .clone()
+            .filter(|it| !it.contains('@'))
+            .and_then(|it| Some(it.split('?').next()?.to_owned()));
+        let request = serde_json::json!(OperationRequest { location, ..request.clone() });
+        self.audit(action, id, format!("-- the operation {event}: {request}"), error).await;
+    }
+
     fn for_backups(&self) -> Result<&Control, Problem> {
         self.require(Role::Admin)?;
-        self.bearer().check_unlimited("use backups")?;
+        self.bearer().check_unlimited(Role::Admin, "use backups")?;
         keys::partitions(&self.gateway().control, "backups", Feature::Backups.level())?;
         Ok(&self.gateway().control)
     }

@@ -14,7 +14,7 @@ use raftduck_maintenance::retention::enforce_retention;
 use raftduck_maintenance::views::maintain_views;
 use raftduck_model::meta::Meta;
 use raftduck_query::Statements;
-use raftduck_request::caller::{Auth, Bearer, Bodies, Caller, CallerLimits};
+use raftduck_request::caller::{Auth, Bodies, Caller, CallerLimits};
 use raftduck_request::config::Limits;
 use raftduck_request::problem::Problem;
 use tokio::sync::OwnedSemaphorePermit;
@@ -23,6 +23,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::jobs::statements::{self, Runner};
+use crate::login::Logins;
 use crate::session::sources::SourceCommands;
 
 /// One of this many connections is reserved for other tokens than the one that uses all the rest.
@@ -34,7 +35,8 @@ pub struct Gateway(Arc<Shared>);
 
 pub struct Shared {
     pub control: Arc<Control>,
-    pub(crate) auth: Auth,
+    pub auth: Auth,
+    pub(crate) logins: Logins,
     pub bodies: Bodies,
     /// Limits the bodies that are parsed at the same time. Each may take [`raftduck_formats::ROWS_BYTES`].
     reading: FairQueue,
@@ -66,9 +68,10 @@ impl Gateway {
             bodies: Bodies::new(control.limits.bodies_bytes),
             // No place is reserved, since parsing does not take long.
             reading: FairQueue::new(control.threads.clamp(1, 4), 0),
-            statements: Arc::new(Statements::new(control.memory_bytes)),
+            statements: Arc::new(Statements::new(control.memory_bytes, auth.clone())),
             control,
             auth,
+            logins: Logins::default(),
             changes: changes::Streams::default(),
             sessions: CallerLimits::default(),
             streams: CallerLimits::default(),
@@ -91,20 +94,6 @@ impl Gateway {
     /// Whether every client has all rights, because no tokens are configured.
     pub fn is_open(&self) -> bool {
         self.auth.is_open()
-    }
-
-    pub fn authenticate(&self, token: Option<&[u8]>) -> Result<Bearer, Problem> {
-        self.auth.bearer(token)
-    }
-
-    /// For protocols in which a client only proves that it has a token. `is_it` is called with every known one.
-    pub fn authenticate_with(&self, is_it: impl FnMut(&str) -> bool) -> Result<Bearer, Problem> {
-        self.auth.find(is_it)
-    }
-
-    /// Waits until the bearer's token is removed, or loses rights.
-    pub fn until_removed(&self, bearer: Bearer) -> impl Future<Output = ()> + use<> {
-        self.auth.clone().until_removed(bearer)
     }
 
     /// The sessions of one token may use all connections except the reserved ones. There can be more sessions than
@@ -166,7 +155,7 @@ impl Gateway {
         self.stop.cancelled().await;
         self.writes.close();
         let _ = timeout(self.limits().drain_time, self.writes.wait()).await;
-        query_log::flush(&self.control).await;
+        tokio::join!(query_log::flush(&self.control), self.control.audit.flush());
     }
 }
 

@@ -9,16 +9,20 @@
 // Statements nest so many futures that the compiler needs more steps to prove them `Send`.
 #![recursion_limit = "256"]
 
+mod access;
+mod audit;
 mod backup;
 mod changes;
 mod gateway;
 mod jobs;
+mod login;
 mod session;
 mod statement;
 pub mod upload;
 
 pub use changes::{ChangeFeed, FeedItem, FeedStart};
 pub use gateway::Gateway;
+pub use login::{Attempt, LoginMethod};
 pub use raftduck_cluster::control::Control;
 pub use raftduck_cluster::metrics::DEFINITIONS as METRICS;
 pub use raftduck_cluster::running::CancelKey;

@@ -1,13 +1,14 @@
 //! The core's door: what one client does, in a connection or in a request.
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use raftduck_cluster::catalog::temporary::TemporarySchema;
 use raftduck_cluster::running::RunningQuery;
 use raftduck_formats::MemoryReserver;
+use raftduck_model::access::Privileges;
 use raftduck_model::catalog::{DatabaseName, SearchPath};
 use raftduck_model::meta::Meta;
 use raftduck_query::{
@@ -39,6 +40,7 @@ mod portable;
 mod queries;
 mod queues;
 mod results;
+mod rights;
 mod script;
 mod sequences;
 pub(crate) mod sources;
@@ -60,7 +62,12 @@ pub struct Session(Arc<Inner>);
 
 struct Inner {
     gateway: Gateway,
-    bearer: Bearer,
+    /// As it has logged in.
+    bearer: Arc<Bearer>,
+    renewed: Mutex<rights::Renewed>,
+    /// Whether it has changed definitions, and rights, that are not settled yet.
+    has_changes: AtomicBool,
+    changes_rights: AtomicBool,
     temporary: Mutex<Arc<TemporarySchema>>,
     protocol: &'static str,
     database: DatabaseName,
@@ -79,9 +86,13 @@ struct Inner {
 impl Gateway {
     /// Opens a session, unless the token has too many. `protocol` is only for the query log.
     pub fn session(&self, bearer: Bearer, protocol: &'static str, database: DatabaseName) -> Result<Session, Problem> {
-        Ok(Session(Arc::new(Inner {
+        let bearer = Arc::new(bearer);
+        let session = Session(Arc::new(Inner {
             _place: self.take_place(bearer.caller)?,
             gateway: self.clone(),
+            renewed: Mutex::new((bearer.clone(), None)),
+            has_changes: AtomicBool::default(),
+            changes_rights: AtomicBool::default(),
             bearer,
             temporary: Mutex::default(),
             protocol,
@@ -92,7 +103,9 @@ impl Gateway {
             notices: Notices::default(),
             failures: Arc::default(),
             cancelled: Mutex::default(),
-        })))
+        }));
+        session.take_role_settings();
+        Ok(session)
     }
 }
 
@@ -100,10 +113,6 @@ impl Gateway {
 impl Session {
     pub fn gateway(&self) -> &Gateway {
         &self.0.gateway
-    }
-
-    pub fn bearer(&self) -> &Bearer {
-        &self.0.bearer
     }
 
     /// The types of a statement's parameters and result. `declared` has DuckDB's names of those that the client knows.
@@ -119,6 +128,7 @@ impl Session {
                     schema: self.result_of(command)?.map(|rows| rows.schema()),
                 });
             }
+            self.confirm_rights().await?;
             let (gateway, asked) = (self.gateway(), self.request(statement, Params::default(), &Options::default())?);
             let control = self.control();
             let work = statement::describe(&control, &gateway.statements, &asked, statement, declared);
@@ -136,17 +146,27 @@ impl Session {
         params: Params,
         options: Options,
     ) -> BoxFuture<'a, Result<StatementOutcome, Problem>> {
-        Box::pin(self.or_fail(self.run(statement, params, options)))
+        Box::pin(async move {
+            let outcome = self.or_fail(self.run(statement, params, options)).await;
+            self.settle_changes().await;
+            outcome
+        })
     }
 
     async fn run(&self, statement: &Statement, params: Params, options: Options) -> Result<StatementOutcome, Problem> {
         let id = options.id.clone().unwrap_or_else(|| Uuid::now_v7().to_string().into());
+        // A ROLLBACK needs no rights, and so no quorum.
+        if statement.tag() != "ROLLBACK" {
+            self.confirm_rights().await?;
+        }
+        self.note_change(statement);
         let logged = self.log(statement.tag(), statement.sql()).of_request(&id, &options.meter);
         if let StatementKind::Session(command) = &statement.kind {
             return results::logged(self.run_command(command, &options).await, logged);
         }
         let asked = async {
-            let asked = self.request(statement, params, &options)?;
+            let mut asked = self.request(statement, params, &options)?;
+            asked.call.objects = logged.objects.clone();
             if !statement.locks.tables.is_empty() {
                 Box::pin(self.lock_relations(&statement.locks, &options)).await?;
             }
@@ -195,11 +215,13 @@ impl Session {
     /// Every statement for the database passes here.
     fn request(&self, statement: &Statement, params: Params, options: &Options) -> Result<StatementRequest, Problem> {
         self.require(if statement.advances_sequences() { Role::Write } else { statement.required_role() })?;
-        if let Some(ParsedStatement::Select { explain: Some(_), .. }) = statement.head().map(Arc::as_ref) {
+        if let Some(ParsedStatement::Select { explain: Some(_), .. }) = statement.head().map(Arc::as_ref)
+            && self.0.bearer.scope.is_some()
+        {
             // A plan names and counts the rows behind a view.
-            self.bearer().check_unlimited("use EXPLAIN")?;
+            self.bearer().check_unlimited(Role::Read, "use EXPLAIN")?;
         }
-        let Inner { gateway, bearer, notices, cancelled, .. } = &*self.0;
+        let (Inner { gateway, notices, cancelled, .. }, bearer) = (&*self.0, self.bearer());
         let beside = options.reservation.as_ref().map_or(0, |reservation| reservation.bytes());
         let call = RequestContext {
             key: options.key.clone(),
@@ -212,12 +234,12 @@ impl Session {
     }
 
     fn context(&self, meter: Meter) -> RequestContext {
-        let settings = self.0.state.lock().settings();
+        let (bearer, settings) = (Bearer::clone(&self.bearer()), self.0.state.lock().settings());
         RequestContext {
             settings,
             database: self.0.database,
             temporary: self.0.temporary.lock().clone(),
-            ..RequestContext::of(self.bearer().clone(), meter)
+            ..RequestContext::of(bearer, meter)
         }
     }
 
@@ -228,18 +250,20 @@ impl Session {
     /// Checks that the session may now do with tables what this role may.
     pub(crate) fn require(&self, role: Role) -> Result<(), Problem> {
         let bearer = self.bearer();
-        self.admit(role, if bearer.has_tables() { Ok(()) } else { bearer.check_unlimited("use tables") })
+        self.admit(role, if bearer.has_tables() { Ok(()) } else { bearer.check_unlimited(Role::Read, "use tables") })
     }
 
     /// The same for keys and queues.
-    fn require_for(&self, role: Role, target: Target<'_>) -> Result<(), Problem> {
-        self.admit(role, self.bearer().check(target))
+    fn require_for(&self, needed: Privileges, target: Target<'_>) -> Result<(), Problem> {
+        let role = if needed == Privileges::SELECT { Role::Read } else { Role::Write };
+        self.admit(role, self.bearer().check_for(target, Some(needed)))
     }
 
     fn admit(&self, role: Role, in_scope: Result<(), Problem>) -> Result<(), Problem> {
-        if !self.gateway().auth.is_current(self.bearer()) {
+        if !self.gateway().auth.is_current(&self.0.bearer) {
             return Err(Problem::new(Code::Unauthorized, "the token was removed or changed").hint("connect again"));
         }
+        self.current_bearer()?;
         in_scope?;
         self.check_advisory_locks()?;
         self.bearer().role.require(role)?;
@@ -268,17 +292,17 @@ impl Session {
     pub fn known_catalog(&self) -> Arc<Meta> {
         let meta = self.control().view().meta.clone();
         let context = self.context(Meter::default());
-        // Only a limited token could find by a name what it may not see.
-        if context.search_path().visible.is_some() { context.visible_catalog(&meta) } else { meta }
+        // Only a limited token must not learn what exists. A copy for each statement of a user would take too long.
+        if context.bearer.scope.is_some() { context.visible_catalog(&meta) } else { meta }
     }
 
     /// Stores a statement in the cluster, and returns the id by which any client can run it.
     pub fn store_statement<'a>(&'a self, sql: &'a str) -> BoxFuture<'a, Result<String, Problem>> {
         Box::pin(async move {
             self.require(Role::Write)?;
-            self.bearer().check_unlimited("store statements")?;
+            self.bearer().check_unlimited(Role::Write, "store statements")?;
             let (gateway, options) = (self.gateway(), Options::default());
-            let call = RequestContext::of(self.bearer().clone(), options.meter.clone());
+            let call = RequestContext::of(Bearer::clone(&self.bearer()), options.meter.clone());
             let asked = StatementRequest::new(&Statement::parse(sql)?, Params::default(), &options, call)?;
             gateway.statements.keep(&gateway.control, &asked).await
         })

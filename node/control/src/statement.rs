@@ -4,6 +4,7 @@ use futures::future::BoxFuture;
 use raftduck_cluster::catalog;
 use raftduck_cluster::control::Control;
 use raftduck_maintenance::views;
+use raftduck_model::access::AccessError;
 use raftduck_model::catalog::Definition;
 use raftduck_query::{
     Execution, StatementError, StatementOutcome, StatementRequest, Statements, offset_of, required_role, show,
@@ -72,7 +73,7 @@ async fn run_with_current_catalog(work: Execution<'_>) -> Result<StatementOutcom
         ParsedStatement::CreateTable(_)
         | ParsedStatement::Catalog(CatalogStatement::Drop { .. })
         | ParsedStatement::AlterTable(_)
-            if !work.depends_on_names() =>
+            if !work.depends_on_names() && control.actor.is_none() =>
         {
             return attempt(work).await;
         }
@@ -90,6 +91,7 @@ async fn run_with_current_catalog(work: Execution<'_>) -> Result<StatementOutcom
         | ParsedStatement::AlterTable(_)
         | ParsedStatement::AlterOptions { .. }
         | ParsedStatement::Catalog(_)
+        | ParsedStatement::Access(_)
         | ParsedStatement::CreateSequence { .. }
         | ParsedStatement::CreateType { .. }
         | ParsedStatement::CreateTableAs(_)
@@ -137,6 +139,7 @@ async fn attempt(work: Execution<'_>) -> Result<StatementOutcome, StatementError
                 .map(StatementOutcome::Done)
         }
         ParsedStatement::Catalog(head) => Box::pin(ddl::objects::run(work, head)).await.map(StatementOutcome::Done),
+        ParsedStatement::Access(statement) => Box::pin(crate::access::run(work, statement)).await,
         ParsedStatement::CreateMaterializedView(head) => {
             Box::pin(views::create(work, head)).await.map(StatementOutcome::Done)
         }
@@ -156,6 +159,13 @@ async fn attempt(work: Execution<'_>) -> Result<StatementOutcome, StatementError
             let text = if explain.is_none() { Box::pin(select_next_values(work, text)).await? } else { text };
             let expanded = Box::pin(work.expand_pivots(&text)).await?;
             let query = expanded.text().unwrap_or(&text);
+            if explain.is_some()
+                && Box::pin(work.parse(query, &control.view().meta)).await.is_ok_and(|it| it.is_guarded())
+            {
+                return Err(
+                    AccessError::Denied("to use EXPLAIN: the plan would show rows that are hidden".to_owned()).into()
+                );
+            }
             let answer = timeout_at(asked.deadline, Box::pin(work.select_for_client(query, explain))).await;
             let answer = answer.unwrap_or_else(|_| Err(asked.timeout_error()));
             let answer = answer.map_err(|error| error.map_offset(|offset| expanded.user_offset(offset)));

@@ -2,18 +2,21 @@
 
 use std::sync::Arc;
 
+use arrow::array::RecordBatch;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use raftduck_cluster::catalog::{self, CatalogStaleness};
 use raftduck_cluster::route::Chunk;
 use raftduck_formats::{Body, IngestError, MESSAGE_BYTES, MemoryReserver, ReserveError};
-use raftduck_model::catalog::QualifiedName;
-use raftduck_model::{BodyDigest, Column, OnConflict};
+use raftduck_model::access::{Privileges, RowTest, Securable};
+use raftduck_model::{BodyDigest, Column, OnConflict, Table};
+use raftduck_query::{Execution, StatementRequest};
 use raftduck_request::caller::{Caller, Reservation, Role};
 use raftduck_request::meter::Meter;
 use raftduck_request::problem::{Code, Problem};
 use raftduck_wire::http::RowsAnswer;
 use raftduck_write::computed::Evaluator;
+use raftduck_write::dml::permit::Permit;
 use raftduck_write::rows::{self, Splitter, Target, Write};
 use raftduck_write::truncation::Truncation;
 use tokio::time::Instant;
@@ -72,11 +75,15 @@ impl Upload<'_> {
     pub async fn to_table(&self, name: &str, options: &Options) -> Result<RowsAnswer, Problem> {
         let written = async {
             let within = self.transaction(options).await?;
-            let control = &self.session.gateway().control.within(within.clone());
+            let control = &self.session.acting().within(within.clone());
             let write = || self.write_with(within.as_ref(), options, || self.target(control, name, options));
             self.evolving(within.as_ref(), name, options, write).await
         };
-        self.logged(name, written).await
+        let answer = self.logged(name, written).await?;
+        if answer.created {
+            self.session.audit("CREATE TABLE", &answer.table, "-- for an upload".to_owned(), None).await;
+        }
+        Ok(answer)
     }
 
     async fn transaction(&self, options: &Options) -> Result<Option<Arc<Transaction>>, Problem> {
@@ -87,7 +94,7 @@ impl Upload<'_> {
 
     /// Writes the rows to a table that a server defines, partitioned by its first column. Any writer may create it.
     pub async fn to_builtin_table(&self, name: &str, columns: &[Column]) -> Result<RowsAnswer, Problem> {
-        self.session.bearer().check_change(&QualifiedName::main(name))?;
+        self.session.bearer().check_unlimited(Role::Write, "use the legacy API")?;
         let target = || async {
             Ok(match self.session.gateway().control.view().meta.table(name) {
                 Some(table) => Target::Table(table.clone().into()),
@@ -128,7 +135,11 @@ impl Upload<'_> {
         let Self { session, digest, key, deadline, .. } = *self;
         let Options { on_conflict, load_id, .. } = *options;
         session.require(Role::Write)?;
-        let (notes, control) = (Mutex::default(), &session.gateway().control.within(within.cloned()));
+        let (notes, control) = (
+            Mutex::default(),
+            &if options.create { session.acting() } else { session.gateway().control.outside() }
+                .within(within.cloned()),
+        );
         let write = || async {
             let write = Write {
                 target: target().await?,
@@ -138,6 +149,9 @@ impl Upload<'_> {
                 meter: self.meter.clone(),
                 deadline,
             };
+            if let Target::Table(table) = &write.target {
+                self.permit(control, table, on_conflict)?;
+            }
             if on_conflict != OnConflict::Fail
                 && !matches!(&write.target, Target::Table(table) if !table.primary_key.is_empty())
             {
@@ -175,7 +189,7 @@ impl Upload<'_> {
         // With the name as it was sent, since the table's own spelling would show that it exists.
         self.session
             .bearer()
-            .check_change(&full_name)
+            .check_name(&full_name)
             .map_err(|refusal| refusal.detail(format!("this token may not change {name:?}")))?;
         if let Some(table) = meta.table_by_path(name) {
             return Ok(Target::Table(Arc::new(table.clone())));
@@ -183,7 +197,7 @@ impl Upload<'_> {
         if !options.create {
             return Err(Problem::no_such_table(name));
         }
-        self.session.bearer().role.require(Role::Admin)?;
+        self.session.bearer().check_creation(&meta, &full_name)?;
         let (body, caller) = (self.body.clone(), self.reservation.caller());
         let columns =
             self.session.gateway().run_blocking(caller, self.deadline, move || Ok(body.new_table()?.columns)).await?;
@@ -197,6 +211,37 @@ impl Upload<'_> {
             }
         };
         Ok(Target::New { name: name.to_owned(), columns, key })
+    }
+
+    /// Checks the privileges for the table. If policies apply, returns the request by which rows are checked.
+    fn permit(
+        &self,
+        control: &Control,
+        table: &Table,
+        on_conflict: OnConflict,
+    ) -> Result<Option<Box<StatementRequest>>, Problem> {
+        let (bearer, access) = (self.session.bearer(), control.view().meta.access.clone());
+        if bearer.acting.is_none() && access.acls.is_empty() {
+            return Ok(None);
+        }
+        if let Some(acting) = &bearer.acting {
+            access.check(&acting.rights, &Securable::schema(&table.schema), Privileges::USAGE)?;
+        }
+        let asked = self.session.bare_request(&Default::default())?;
+        let work = Execution { control, statements: &self.session.gateway().statements, asked: &asked };
+        Ok(Permit::of_load(work, table, None, on_conflict)?.is_restricted().then(|| Box::new(asked)))
+    }
+
+    async fn check_rows(
+        &self,
+        control: &Control,
+        asked: Option<Box<StatementRequest>>,
+        table: &Table,
+        rows: &RecordBatch,
+    ) -> Result<(), Problem> {
+        let Some(asked) = &asked else { return Ok(()) };
+        let work = Execution { control, statements: &self.session.gateway().statements, asked };
+        Ok(work.check_rows(table, rows, &[RowTest::Check(Privileges::INSERT)]).await?)
     }
 
     /// Parses the body by a table's columns, and splits its rows.
@@ -214,16 +259,28 @@ impl Upload<'_> {
             *notes.lock() = noted;
             reserve_encoded(gateway, reservation, length, chunks)
         };
-        if table.has_expressions() {
+        // A table that was missing may be another user's by now.
+        let exists = control.view().meta.table_named(&table.qualified_name()).is_some();
+        let checker = if exists { self.permit(control, &table, OnConflict::Fail)? } else { None };
+        if table.has_expressions() || checker.is_some() {
             let (caller, room) =
                 (reservation.caller(), gateway.bodies.growing(Caller::Anonymous, reservation.bytes())?);
             let read = move || Ok((body.read(&table, MESSAGE_BYTES, &room)?, room));
             let ((rows, noted), room) = gateway.run_blocking(caller, deadline, read).await?;
             let (statements, repeatable) =
                 (&gateway.statements, self.key.zip(splitter.is_repeatable.then_some(self.digest)));
-            let evaluator =
-                Evaluator { control, statements, table: &splitter.table, caller, room: &room, deadline, repeatable };
+            let evaluator = Evaluator {
+                control,
+                statements,
+                table: &splitter.table,
+                caller,
+                bearer: &self.session.bearer(),
+                room: &room,
+                deadline,
+                repeatable,
+            };
             let rows = evaluator.complete(rows).await?;
+            self.check_rows(control, checker, &splitter.table, &rows).await?;
             return finish(gateway.run_blocking(caller, deadline, move || Ok((splitter.split(&rows)?, noted))).await?);
         }
         if length <= INLINE_BODY_BYTES && body.files.len() == 1 {
@@ -323,7 +380,7 @@ mod tests {
     async fn rows_for_a_table_that_another_gateway_created_do_not_require_the_role_admin() {
         let gateway = Gateway::without_tokens(catalog::testkit::behind(testkit::table(Vec::new())).await.into());
         let upload = Upload {
-            session: &gateway.session(gateway.authenticate(None).unwrap(), "test", Default::default()).unwrap(),
+            session: &gateway.session(gateway.auth.bearer(None).unwrap(), "test", Default::default()).unwrap(),
             body: Arc::new(Body::new(Vec::new(), None, Default::default())),
             reservation: &gateway.bodies.reserve_none(Caller::Anonymous).unwrap(),
             digest: BodyDigest(0),

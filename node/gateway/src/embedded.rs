@@ -85,10 +85,9 @@ impl EmbeddedGateway {
             .map_err(|error| Problem::internal(error.as_ref()))?;
         let (view, patient_until) = (control.watch(), Instant::now() + MAP_TIMEOUT);
         let tokens = AbortOnDropHandle::new(tokio::spawn(auth.clone().follow()));
-        let router = for_worker(
-            App::new(Gateway::new(control, auth, self.stop.clone()), raftduck_compat::endpoints),
-            self.worker.clone(),
-        );
+        let gateway = Gateway::new(control, auth, self.stop.clone());
+        tokio::spawn(self.stop.clone().run_until_cancelled_owned(gateway.clone().keep_audit_log()));
+        let router = for_worker(App::new(gateway, raftduck_compat::endpoints), self.worker.clone());
         Ok(Started { router, view, patient_until, _tokens: tokens })
     }
 }
@@ -126,6 +125,7 @@ mod tests {
             connections: Default::default(),
             locations: Default::default(),
             archive: None,
+            oidc: None,
             level: LEVEL,
         };
         EmbeddedGateway { config, worker: "worker:8081".to_owned(), stop: CancellationToken::new(), started }

@@ -49,6 +49,10 @@ async fn serve_until(config: ControlConfig, stop: CancellationToken) -> anyhow::
     let archiver =
         AbortOnDropHandle::new(tokio::spawn(raftduck_control::archive::run(control.clone(), drained.clone())));
     let gateway = Gateway::new(control, auth, stop.clone());
+    if let Some(oidc) = config.oidc.clone() {
+        gateway.trust(raftduck_auth::oidc::Issuer::new(oidc)?);
+    }
+    let _audit = AbortOnDropHandle::new(tokio::spawn(gateway.clone().keep_audit_log()));
     let connections = raftduck_sources::Connections::new(config.connections.0.split_whitespace())?;
     let sources = AbortOnDropHandle::new(tokio::spawn(raftduck_sources::serve(gateway.clone(), connections)));
     let app = App::new(gateway.clone(), crate::endpoints);
@@ -75,6 +79,7 @@ async fn serve_until(config: ControlConfig, stop: CancellationToken) -> anyhow::
             sources,
             OptionFuture::from(scraping)
         );
+        gateway.control.audit.flush().await;
         drained.cancel();
         archiver.await
     };

@@ -13,4 +13,14 @@ pub struct Author {
     pub token: Option<u64>,
     #[serde(default)]
     pub is_admin: bool,
+    /// Set if it is a role of the catalog, whose rights of the moment count.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub role: Option<AuthorRole>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AuthorRole {
+    pub id: u64,
+    /// Whether it could log in.
+    pub is_user: bool,
 }

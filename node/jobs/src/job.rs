@@ -247,7 +247,8 @@ impl Job {
         let failures = self.failures.iter().map(|failure| json_bytes(&failure.error) + 60).sum::<usize>();
         let unique = self.unique.as_ref().map_or(0, |unique| json_bytes(&unique.key));
         let holder = self.holder.as_ref().map_or(0, |holder| json_bytes(holder) + 12);
-        let author = self.author.as_ref().map_or(0, |author| json_bytes(&author.name) + 70);
+        let author =
+            self.author.as_ref().map_or(0, |author| json_bytes(&author.name) + 70 + author.role.map_or(0, |_| 50));
         330 + failures + unique + holder + author + 35 * self.after.len()
     }
 
@@ -350,7 +351,7 @@ mod tests {
             returned: Some((4, Returned::Failed)),
             started: 12,
             holder: Some("w".into()),
-            author: Some(Box::new(Author { name: "ann".into(), token: Some(13), is_admin: true })),
+            author: Some(Box::new(Author { name: "ann".into(), token: Some(13), is_admin: true, role: None })),
             result_dropped: false,
             failures: vec![Failure { attempt: 1, wall: 8, error: "no".into() }],
             state: State::Running { lease: 5, lease_ms: 30_000, began: 6, until: 0 },

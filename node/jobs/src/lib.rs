@@ -20,7 +20,7 @@ mod record;
 mod schedule;
 mod stored;
 
-pub use author::Author;
+pub use author::{Author, AuthorRole};
 pub use call::{Call, QueueRefusal, Reply, Request, check_name};
 pub use cron::{Cron, in_fields};
 pub use job::JobId;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use crate::access::Access;
 use crate::ids::{ObjectId, TableId};
 use crate::table::{Table, is_default};
 
@@ -15,9 +16,11 @@ mod materialization;
 mod materialized;
 mod object;
 mod op;
+mod ownership;
 mod patch;
 mod retention;
 mod reversible;
+mod search_path;
 mod sequence;
 mod sequence_users;
 mod validate;
@@ -29,9 +32,10 @@ pub use materialized::MaterializedView;
 pub use object::{Definition, Macro, MacroOverload, MacroParameter, Object, ObjectKind, View, ViewColumn};
 pub use op::{CatalogOp, CommentTarget};
 pub(crate) use patch::{Lock, Patch};
+pub use search_path::{SearchPath, Target};
 pub use sequence::{NextValues, Sequence};
 
-pub use crate::name::{DATABASE, DatabaseName, NamePattern, ObjectName, QualifiedName, SchemaName, SearchPath};
+pub use crate::name::{DATABASE, DatabaseName, NamePattern, ObjectName, QualifiedName, SchemaName};
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Catalog {
@@ -46,6 +50,7 @@ pub struct Catalog {
     pub last_object: ObjectId,
     /// The dropped tables whose rows the stores still keep, in the order in which they were dropped.
     pub dropped: Vec<DroppedTable>,
+    pub access: Arc<Access>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]

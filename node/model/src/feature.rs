@@ -68,6 +68,8 @@ pub enum Feature {
     ConsecutivePlacement,
     /// [`crate::Table::constraints`], [`crate::Column::declared`], and changes of sequences.
     Declarations,
+    /// [`crate::access`].
+    AccessControl,
 }
 
 impl Feature {
@@ -93,7 +95,11 @@ impl Feature {
             | Self::Backups
             | Self::MaterializedViews
             | Self::QueryLog => 8,
-            Self::Transactions | Self::KeptBroadcastTables | Self::ConsecutivePlacement | Self::Declarations => 9,
+            Self::Transactions
+            | Self::KeptBroadcastTables
+            | Self::ConsecutivePlacement
+            | Self::Declarations
+            | Self::AccessControl => 9,
         }
     }
 

@@ -139,6 +139,8 @@ impl PartitionId {
 /// Ids that no table can have. Writes that do not belong to a table use them to hash their idempotency keys
 /// ([`crate::hash::key_digest`]), so that keys of different kinds never collide.
 impl TableId {
+    /// The ids from here on are those of tables that a statement adds to its own copy of the catalog.
+    pub const FIRST_STAND_IN: Self = Self(1 << 30);
     /// Transactions on keys.
     pub const OF_KEYS: Self = Self(u32::MAX);
     /// The jobs of schedules.

@@ -2,6 +2,7 @@
 //! definitions, the commands of a partition's state machine, and the state of the meta group. Nothing here does I/O,
 //! reads a clock or draws a random number.
 
+pub mod access;
 pub mod calendar;
 pub mod catalog;
 pub mod codec;

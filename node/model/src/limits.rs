@@ -59,3 +59,7 @@ pub const CATALOG_BYTES: usize = 16 << 20;
 pub const DRAFT_BYTES: usize = 8 << 20;
 /// The name of a table or column.
 pub const NAME_BYTES: usize = 255;
+/// All roles, grants and policies, as JSON.
+pub const ACCESS_BYTES: usize = 8 << 20;
+/// The number of a user's API tokens that have not expired.
+pub const TOKENS_PER_ROLE: usize = 100;

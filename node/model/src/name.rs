@@ -3,7 +3,6 @@
 use std::borrow::Cow;
 use std::fmt;
 use std::ops::Deref;
-use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -200,17 +199,6 @@ impl fmt::Display for ObjectName {
     }
 }
 
-/// Where a name without a schema is looked up: in the temporary schema, then in `schemas`, then in `main`.
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct SearchPath {
-    pub database: DatabaseName,
-    pub schemas: Vec<SchemaName>,
-    /// The session's temporary schema, which need not exist.
-    pub temporary: Option<SchemaName>,
-    /// If set, names that match none of these mean nothing.
-    pub visible: Option<Arc<[NamePattern]>>,
-}
-
 /// One name, or all names in a schema that have a prefix.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct NamePattern {
@@ -222,24 +210,5 @@ impl NamePattern {
     pub fn matches(&self, other: &QualifiedName) -> bool {
         let compared = if self.is_prefix { other.name.get(..self.name.name.len()) } else { Some(other.name.as_str()) };
         self.name.schema == other.schema && compared.is_some_and(|name| name.eq_ignore_ascii_case(&self.name.name))
-    }
-}
-
-impl SearchPath {
-    /// Whether the session may know of an object with this name.
-    pub fn shows_name(&self, name: &QualifiedName) -> bool {
-        match &self.visible {
-            Some(visible) if !name.schema.is_temporary() => visible.iter().any(|pattern| pattern.matches(name)),
-            _ => self.shows(&name.schema),
-        }
-    }
-
-    /// False for the temporary schemas of other sessions, and for schemas in which nothing can be visible.
-    pub fn shows(&self, schema: &SchemaName) -> bool {
-        if schema.is_temporary() {
-            return self.temporary.as_ref() == Some(schema);
-        }
-        schema.is_main()
-            || self.visible.as_ref().is_none_or(|all| all.iter().any(|pattern| pattern.name.schema == *schema))
     }
 }

@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::access::AccessError;
 use crate::feature::Feature;
 use crate::ids::{ClusterId, ObjectId, StoreId};
 use crate::ledger::TxnId;
@@ -105,6 +106,8 @@ pub enum MetaError {
     },
     #[error("transaction {holder} has changed the same part of the catalog, and has not ended")]
     Locked { holder: TxnId },
+    #[error("{cause}")]
+    Access { cause: AccessError },
     /// The command is not valid.
     #[error("{reason}")]
     Invalid { reason: String },
@@ -113,6 +116,12 @@ pub enum MetaError {
 impl MetaError {
     pub fn invalid(reason: impl Into<String>) -> Self {
         Self::Invalid { reason: reason.into() }
+    }
+}
+
+impl From<AccessError> for MetaError {
+    fn from(cause: AccessError) -> Self {
+        Self::Access { cause }
     }
 }
 

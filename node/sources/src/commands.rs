@@ -4,8 +4,10 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use raftduck_cluster::source_status::Board;
-use raftduck_control::{Code, Problem, Session, SourceCommands};
+use raftduck_control::{Code, Problem, Role, Session, SourceCommands};
+use raftduck_model::access::{Privileges, Securable};
 use raftduck_model::catalog::QualifiedName;
+use raftduck_model::ident::quote;
 use serde_json::{Value, json};
 use tokio::time::{sleep, timeout};
 
@@ -28,6 +30,7 @@ impl SourceCommands for Sources {
             let command = syntax::parse(sql).map_err(|error| {
                 Problem::new(Code::BadStatement, error.message).offset(error.offset).with_sqlstate(error.sqlstate)
             })?;
+            authorize(session, &command)?;
             let (client, name) = (Client::new(session.gateway())?, command.name.clone());
             let warnings = self.apply(session, &client, command).await?;
             self.changed.notify_one();
@@ -123,8 +126,35 @@ impl Sources {
                 warnings.push(error.to_string());
             }
         }
+        revoke_grants(client, &source.source).await?;
         state::delete(client, source).await.map(|()| warnings)
     }
+}
+
+/// A source writes with all rights, so only admins define one.
+fn authorize(session: &Session, command: &Command) -> Result<(), Problem> {
+    let bearer = session.bearer();
+    match (&bearer.acting, &command.action) {
+        (Some(acting), Action::Pause | Action::Resume | Action::Resync) => Ok(acting.access.check(
+            &acting.rights,
+            &Securable::Source(command.name.to_ascii_lowercase()),
+            Privileges::UPDATE,
+        )?),
+        _ => bearer.check_unlimited(Role::Admin, "change sources"),
+    }
+}
+
+/// A later source of the name must not get them.
+async fn revoke_grants(client: &Client, name: &str) -> Result<(), Problem> {
+    let access = client.session.catalog().await?.access.clone();
+    let grantees =
+        Vec::from_iter(access.acl(&Securable::Source(name.to_ascii_lowercase())).grants.keys().map(|role| quote(role)));
+    if !grantees.is_empty() {
+        client
+            .execute(&format!("REVOKE ALL ON SOURCE {} FROM {} CASCADE", quote(name), grantees.join(", ")), &[])
+            .await?;
+    }
+    Ok(())
 }
 
 async fn until_published(client: &Client, name: &str) -> Result<(), Problem> {

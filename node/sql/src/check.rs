@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use raftduck_model::ColumnType;
+use raftduck_model::access::AccessError;
 use raftduck_model::ids::TableId;
 use raftduck_model::meta::Meta;
 use raftduck_model::table::{Column, Table};
@@ -104,6 +105,8 @@ pub enum CheckError {
     /// The statement uses a table of another schema, or a forbidden function. Contains the reason and the position.
     #[error("{0}")]
     Refused(String, Option<usize>),
+    #[error(transparent)]
+    Access(#[from] AccessError),
     /// A view or macro cannot be used in this way. Contains the reason and the position.
     #[error("{0}")]
     Invalid(String, Option<usize>),
@@ -133,7 +136,7 @@ impl CheckError {
             | Self::Refused(_, offset)
             | Self::Invalid(_, offset)
             | Self::Unsupported { offset, .. } => *offset,
-            Self::TooLarge { .. } => None,
+            Self::TooLarge { .. } | Self::Access(_) => None,
         }
     }
 }

@@ -178,7 +178,10 @@ pub fn view_statement(Object { name, .. }: &Object, view: &View) -> String {
 /// What follows CREATE in the statement for a view. `name` is SQL.
 fn view_definition(name: &str, view: &View) -> String {
     let aliases = if view.aliases.is_empty() { String::new() } else { format!(" ({})", listed(&view.aliases)) };
-    let Some(materialization) = &view.materialization else { return format!("VIEW {name}{aliases} AS {}", view.sql) };
+    let options = if view.is_invoker { " WITH (security_invoker)" } else { "" };
+    let Some(materialization) = &view.materialization else {
+        return format!("VIEW {name}{aliases}{options} AS {}", view.sql);
+    };
     let history = if keeps_history(view) { ", keep_history" } else { "" };
     let refresh = literal(materialization.refresh.option());
     format!("MATERIALIZED VIEW {name}{aliases} WITH (refresh = {refresh}{history}) AS {}", view.sql)

@@ -17,6 +17,7 @@ pub enum Volatile {
     Uuid,
     UuidV7,
     Random,
+    User,
     NextValue(ObjectName),
 }
 
@@ -37,6 +38,7 @@ pub fn volatile_calls(sql: &str) -> Vec<(Range<usize>, Volatile)> {
             ("localtimestamp", _) => Volatile::Now("TIMESTAMP"),
             ("current_date", _) => Volatile::Now("DATE"),
             ("current_time" | "localtime", _) => Volatile::Now("TIME"),
+            ("current_user" | "current_role", _) => Volatile::User,
             _ if last == name => return None,
             ("now" | "get_current_timestamp" | "transaction_timestamp", _) => Volatile::Now("TIMESTAMPTZ"),
             ("current_localtimestamp", _) => Volatile::Now("TIMESTAMP"),
@@ -89,9 +91,14 @@ pub fn select_of_sequences(sql: &str) -> Option<String> {
     Some(format!("SELECT {}", named.join(", ")))
 }
 
-/// The text with a value of the same type for each call of `nextval`.
+/// The text with a value of the same type for each call of `nextval`, and for `current_user`.
 pub fn without_sequences(sql: &str) -> String {
-    replace(sql, sequence_calls(sql).into_iter().map(|(place, _)| (place, "CAST(1 AS BIGINT)".to_owned())))
+    let stand_in = |(place, call)| match call {
+        Volatile::NextValue(_) => Some((place, "CAST(1 AS BIGINT)".to_owned())),
+        Volatile::User => Some((place, "CAST(NULL AS VARCHAR)".to_owned())),
+        _ => None,
+    };
+    replace(sql, volatile_calls(sql).into_iter().filter_map(stand_in))
 }
 
 fn sequence_name(argument: &Token<'_>) -> Option<ObjectName> {

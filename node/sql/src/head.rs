@@ -8,6 +8,7 @@ use raftduck_model::table_options::OptionChanges;
 
 use crate::token::{Kind, Token, tokens};
 
+mod access;
 mod alter;
 mod catalog;
 mod change;
@@ -35,6 +36,7 @@ pub use copy::{CopyStatement, Files};
 pub use materialized::{CreateMaterializedView, RefreshOption};
 pub use merge::{Match, Merge, MergeAction, MergeClause, MergeValues};
 
+pub use access::{AccessStatement, AccessStep, CURRENT_USER, Objects, PolicyChange};
 pub use alter::{AlterAction, AlterTable, Alteration};
 pub use catalog::{CatalogStatement, Commented, Existing};
 pub use compound::WithWrites;
@@ -70,6 +72,7 @@ pub enum ParsedStatement {
     },
     CreateTable(CreateTable),
     Catalog(CatalogStatement),
+    Access(AccessStatement),
     CreateMaterializedView(CreateMaterializedView),
     /// REFRESH MATERIALIZED VIEW.
     Refresh {

@@ -28,6 +28,7 @@ mod node;
 mod params;
 mod pivot;
 mod plan;
+mod redact;
 mod reduce;
 mod resolve;
 pub mod session;
@@ -49,13 +50,14 @@ pub use plan::{
     Destination, Merge, Plan, PlanError, PlanLine, Routing, SemiJoin, Shipment, StorePartitions, all_read_replicated,
     explain, plan, spread, store_name, unsplit_reason,
 };
+pub use redact::redacted;
 pub use reduce::{
     AGGREGATES, Cut, Describe, Division, EarlySubqueries, EarlySubquery, GroupEstimate, IncrementalQuery,
     MAX_EARLY_ROWS, SplitContext, TableStatistics, cut, early_subqueries, has_early_subqueries, is_by_row, keys,
     not_a_row_value, split_incremental, without_states,
 };
 pub use resolve::{
-    BuiltInNames, Dialect, Environment, Qualified, Resolution, qualify_new, qualify_stored, quote_stars, resolve,
-    storage_path, view_path,
+    BuiltInNames, Dialect, Environment, Qualified, Resolution, qualify_condition, qualify_new, qualify_stored,
+    quote_stars, resolve, storage_path, view_path,
 };
 pub use tree::{Tree, TreeError};

@@ -50,7 +50,11 @@ pub fn query(view: MaterializedView<'_>, catalog: &Catalog, coverage: Option<&Co
     let stored = |storage, condition: String| {
         let table = catalog.storage(view, storage).ok_or_else(|| missing(&view.materialization.table(storage)))?;
         let columns: Vec<_> = table.columns.iter().skip(1).map(|column| quote(&column.name)).collect();
-        Ok(format!("SELECT {} FROM {} WHERE {condition}", columns.join(", "), table.qualified_name().sql()))
+        Ok::<_, CheckError>(format!(
+            "SELECT {} FROM {} WHERE {condition}",
+            columns.join(", "),
+            table.qualified_name().sql()
+        ))
     };
     let (mut parts, mut conditions) = (Vec::new(), Vec::new());
     if let Some(history) = view.history().filter(|history| !history.committed.is_empty()) {

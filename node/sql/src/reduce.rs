@@ -45,5 +45,6 @@ pub use keys::keys;
 pub(crate) use local::groups;
 pub use merge::AGGREGATES;
 pub use names::Describe;
+pub(crate) use source::conditions;
 pub(crate) use states::has_states;
 pub use states::without_states;

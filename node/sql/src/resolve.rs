@@ -5,7 +5,9 @@
 //! and has no dot. No schema's name has a dot, so a flat name means the same table in every statement.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::Arc;
 
+use raftduck_model::access::Rights;
 use raftduck_model::catalog::{Catalog, Object, ObjectKind, QualifiedName, SearchPath};
 use raftduck_model::{ObjectId, Table, TableId, json_depth};
 
@@ -19,6 +21,7 @@ use crate::tree::{Tree, TreeError};
 mod changes;
 mod columns;
 mod expression;
+mod guard;
 mod lookup;
 mod macros;
 mod qualify;
@@ -27,7 +30,7 @@ mod relation;
 pub use columns::quote_stars;
 use lookup::Lookup;
 pub use lookup::{BuiltInNames, storage_path, view_path};
-pub use qualify::{Qualified, qualify_new, qualify_stored};
+pub use qualify::{Qualified, qualify_condition, qualify_new, qualify_stored};
 
 /// The limit of all definitions and arguments that are copied into a tree, in bytes of JSON.
 const COPIED_BYTES: usize = 8 << 20;
@@ -65,9 +68,13 @@ pub struct Resolution {
     pub incremental_views: BTreeSet<ObjectId>,
     /// Whether the states of aggregates in the tree, if any, all come from such views. Users may make none.
     pub has_trusted_states: bool,
-    /// The resolved queries of the views that could see other columns of the statement. Each has to bind alone: if its
+    /// The resolved queries of the views and policies that could see other columns of the statement. Each has to bind alone: if its
     /// table has lost a column, the reader could supply one of that name.
-    pub lateral_views: BTreeMap<ObjectId, String>,
+    pub lateral_views: BTreeSet<String>,
+    /// Whether views or policies keep some of the rows or columns that it reads from the session.
+    pub is_guarded: bool,
+    /// The tables and views that it names, also through others.
+    pub names: BTreeSet<String>,
 }
 
 /// Rewrites the tree so that it names only tables, by their flat names.
@@ -89,7 +96,10 @@ pub fn resolve<E: Environment>(
         clauses: Vec::new(),
         column_names: Vec::new(),
         named_with_schema: BTreeSet::new(),
-        lateral_views: BTreeMap::new(),
+        lateral_views: BTreeSet::new(),
+        names: BTreeSet::new(),
+        readers: Vec::new(),
+        filtered_tables: 0,
         expanding: Vec::new(),
         parsed: HashMap::new(),
         tables: BTreeMap::new(),
@@ -106,7 +116,8 @@ pub fn resolve<E: Environment>(
     let tables = (resolver.changes > 0 || path.visible.is_some()).then(|| resolver.tables.into_values().collect());
     let has_trusted_states = !resolver.incremental_views.is_empty() && !resolver.has_user_states;
     let (incremental_views, lateral_views) = (resolver.incremental_views, resolver.lateral_views);
-    Ok(Resolution { tables, incremental_views, has_trusted_states, lateral_views })
+    let is_guarded = resolver.hidden_names > 0;
+    Ok(Resolution { tables, incremental_views, has_trusted_states, lateral_views, is_guarded, names: resolver.names })
 }
 
 struct Resolver<'a, E> {
@@ -117,18 +128,23 @@ struct Resolver<'a, E> {
     scope: Scope<'a>,
     /// The names of the WITH clauses around the current node.
     clauses: Vec<String>,
-    /// Keywords such as `current_schema` that the statement uses as aliases.
+    /// Keywords such as `current_schema` that are names of columns in the statement, or in the current view or policy.
     column_names: Vec<&'static str>,
     /// The names that may be those of tables in columns such as `s.t.c`, in lower case.
     named_with_schema: BTreeSet<String>,
-    lateral_views: BTreeMap<ObjectId, String>,
-    /// The views around the current node.
-    expanding: Vec<ObjectId>,
+    lateral_views: BTreeSet<String>,
+    names: BTreeSet<String>,
+    /// Those who read the materialized views around the current node. Their policies apply too.
+    readers: Vec<Arc<Rights>>,
+    /// How often policies have applied.
+    filtered_tables: usize,
+    /// The views and the guarded tables around the current node, each with the rights within it.
+    expanding: Vec<(QualifiedName, Arc<Rights>)>,
     parsed: HashMap<String, String>,
     tables: BTreeMap<TableId, Table>,
     incremental_views: BTreeSet<ObjectId>,
     has_user_states: bool,
-    /// How often views have named something that the session may not see.
+    /// How often it reads a relation of which the session may not see all.
     hidden_names: usize,
     changes: usize,
     depth: usize,
@@ -147,6 +163,8 @@ struct Scope<'a> {
     hidden_clauses: usize,
     /// The relations of the queries around the current node, the innermost last.
     relations: Vec<columns::Binding>,
+    /// The guarded relations of the current SELECT.
+    guarded: Vec<guard::Guarded>,
     /// The arguments of the macro whose body this is.
     arguments: Vec<macros::BoundArgument>,
 }
@@ -220,14 +238,17 @@ impl<'a, E: Environment> Resolver<'a, E> {
 
     fn select(&mut self, node: &mut Select) -> Result<(), E::Error> {
         let (mut from, mut items) = (std::mem::take(&mut node.from), std::mem::take(&mut node.items));
+        let outer = std::mem::take(&mut self.scope.guarded);
         self.part(&mut from)?;
+        let guarded = std::mem::replace(&mut self.scope.guarded, outer);
         items.iter_mut().try_for_each(|item| self.item(item))?;
         self.part(node)?;
         (node.from, node.items) = (from, items);
         if self.tables.values().any(|table| table.time_travel.is_some() && node.from.is_table(&table.name)) {
-            changes::in_commit_order(node);
+            let is_start = changes::is_start(&node.from);
+            changes::in_commit_order(node, is_start);
         }
-        Ok(())
+        Ok(guarded.iter().try_for_each(|guarded| guarded.complete(node))?)
     }
 
     /// DuckDB names a result column after its expression, so an item that changes gets its old text as its alias.

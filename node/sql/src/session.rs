@@ -274,7 +274,7 @@ impl Parser<'_> {
         for (word, advice) in [
             ("GLOBAL", "SET holds for one script or connection"),
             ("VARIABLE", "send parameters with the statement"),
-            ("ROLE", "rights belong to tokens"),
+            ("SESSION AUTHORIZATION", "use SET ROLE"),
         ] {
             if self.take(word) {
                 return Err(HeadError::Refused { what: format!("SET {word}"), advice, offset: 0 });

@@ -202,6 +202,8 @@ pub(crate) struct ControlOptions {
     pub locations: LocationOptions,
     #[command(flatten)]
     pub connections: ConnectionOptions,
+    #[command(flatten)]
+    pub oidc: super::login::OidcOptions,
     /// Lets backups and restores use any directory of this machine, besides the named locations.
     #[arg(long, env = "RAFTDUCK_BACKUP_ANYWHERE", help_heading = "Object storage")]
     pub backup_anywhere: bool,
@@ -273,6 +275,7 @@ impl ControlOptions {
             archive: self.archive.config(&locations)?,
             locations,
             connections: self.connections.settings()?,
+            oidc: self.oidc.config()?,
             level: self.level,
         })
     }
@@ -339,6 +342,7 @@ impl WorkerOptions {
             connections: Default::default(),
             locations: Default::default(),
             archive: None,
+            oidc: None,
             level: self.level,
         }
     }

@@ -10,7 +10,7 @@ fn parse_with(file: &str, args: &[&str]) -> Result<Cli, clap::Error> {
 
 fn control(cli: Cli) -> ControlOptions {
     match cli.command {
-        Command::Control(options) => options,
+        Command::Control(options) => *options,
         other => panic!("{other:?}"),
     }
 }

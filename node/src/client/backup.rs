@@ -44,7 +44,7 @@ pub(crate) async fn run(command: BackupCommand, client: Client) -> anyhow::Resul
 
 pub(crate) async fn restore(options: RestoreOptions) -> anyhow::Result<()> {
     let RestoreOptions { point: wanted, table, new_name, resume, server } = options;
-    let client = super::connect(&server)?;
+    let client = super::connect(&server).await?;
     let request = OperationRequest { table, new_name, ..of_point(OperationKind::Restore, wanted) };
     let is_same = |known: &OperationInfo| known.request == request && known.state != OperationState::Done;
     let known = match resume {

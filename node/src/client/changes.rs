@@ -14,7 +14,7 @@ use crate::cli::data::ChangesOptions;
 const MEMORY_BYTES: usize = 16 << 20;
 
 pub(crate) async fn run(ChangesOptions { table, after, follow, server }: ChangesOptions) -> anyhow::Result<()> {
-    let mut changes = super::connect(&server)?.changes(&table, ChangesRequest { after, follow })?;
+    let mut changes = super::connect(&server).await?.changes(&table, ChangesRequest { after, follow })?;
     let spool = || BufWriter::new(SpooledTempFile::new(MEMORY_BYTES));
     let (mut waiting, mut printed) = (spool(), None);
     while let Some(item) = changes.next().await? {

@@ -207,7 +207,7 @@ async fn add(client: &Client, options: AddOptions) -> anyhow::Result<()> {
 pub(crate) async fn schedule_statement(options: StatementOptions) -> anyhow::Result<()> {
     let StatementOptions { schedule, sql, export, times, run, server } = options;
     let job = new_job(to_raw_value(&StatementJob { sql, export })?, run)?;
-    add_schedule(&client::connect(&server)?, STATEMENTS, &schedule, times, job).await
+    add_schedule(&client::connect(&server).await?, STATEMENTS, &schedule, times, job).await
 }
 
 async fn add_schedule(client: &Client, queue: &str, name: &str, times: Times, job: NewJob) -> anyhow::Result<()> {

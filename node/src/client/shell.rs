@@ -20,6 +20,7 @@ use crate::exit::statement::StatementError;
 use crate::exit::{self, Cancelled};
 
 mod dot;
+mod history;
 mod output;
 mod prompt;
 mod session;

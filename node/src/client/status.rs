@@ -27,7 +27,7 @@ pub(crate) enum Section {
 }
 
 pub(crate) async fn run(options: StatusOptions, section: Section) -> anyhow::Result<()> {
-    let client = client::connect(&options.server)?;
+    let client = client::connect(&options.server).await?;
     if !options.watch {
         return print(render(&client, section, options.output).await?);
     }

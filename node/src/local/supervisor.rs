@@ -62,6 +62,7 @@ pub(crate) struct ClusterPlan {
     /// Further options of the gateway.
     pub gateway_flags: Vec<String>,
     pub connections: raftduck_control::ConnectionSettings,
+    pub gateway_variables: Vec<(&'static str, raftduck_model::access::Secret)>,
 }
 
 impl ClusterPlan {
@@ -199,6 +200,7 @@ impl LocalCluster {
         command.args(self.plan.spread_from.map(|bytes| format!("--spread-from={bytes}")));
         command.arg("--spill-folder").arg(&self.plan.data_folder.path);
         command.env("RAFTDUCK_CONNECTIONS", &self.plan.connections.0);
+        command.envs(self.plan.gateway_variables.iter().map(|(name, value)| (name, &value.0)));
         self.spawn(CONTROL.to_owned(), command)
     }
 

@@ -13,12 +13,13 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use reqwest::redirect::Policy;
 use reqwest::{Method, RequestBuilder, Url};
 use serde::de::DeserializeOwned;
+use tokio::sync::watch;
 use uuid::Uuid;
 
 use crate::credential::Credential;
 use crate::http::{
-    CancelAnswer, ClusterAnswer, HealthAnswer, Problem, QueriesAnswer, RowsAnswer, SchemaAnswer, TableInfo,
-    TablesAnswer, header, media, path,
+    CancelAnswer, ClusterAnswer, HealthAnswer, LoginAnswer, LoginRequest, Problem, QueriesAnswer, RowsAnswer,
+    SchemaAnswer, TableInfo, TablesAnswer, UserAnswer, header, media, path,
 };
 use crate::moment::moment;
 
@@ -136,6 +137,7 @@ pub struct RowsOptions {
 /// A client of one gateway, or of a Service in front of several. Clones share its connections.
 #[derive(Clone, Debug)]
 pub struct Client {
+    renewed: Option<watch::Receiver<String>>,
     http: reqwest::Client,
     base: Url,
     config: ClientConfig,
@@ -156,11 +158,17 @@ impl Client {
         let http = http.redirect(Policy::none()).connect_timeout(Duration::from_secs(2));
         let http = http.timeout(config.attempt_timeout).tcp_nodelay(true);
         let http = http.build().map_err(|source| ClientError::Transport { url: base.to_string(), source })?;
-        Ok(Self { http, base, config })
+        Ok(Self { renewed: None, http, base, config })
     }
 
     pub fn with_token(&self, token: Option<String>) -> Self {
-        Self { config: ClientConfig { token, ..self.config.clone() }, ..self.clone() }
+        Self { config: ClientConfig { token, ..self.config.clone() }, renewed: None, ..self.clone() }
+    }
+
+    /// Each call has the token that was sent last.
+    #[must_use]
+    pub fn with_renewed_token(self, tokens: watch::Receiver<String>) -> Self {
+        Self { renewed: Some(tokens), ..self }
     }
 
     pub fn with_retries(&self, retries: usize) -> Self {
@@ -216,6 +224,14 @@ impl Client {
     /// One table, with its row count and size.
     pub async fn table(&self, name: &str) -> Result<TableInfo, ClientError> {
         self.get(self.url_below(path::TABLES, [name])?).await
+    }
+
+    pub async fn user(&self) -> Result<UserAnswer, ClientError> {
+        self.get(self.url(path::USER)).await
+    }
+
+    pub async fn log_in(&self, step: &LoginRequest) -> Result<LoginAnswer, ClientError> {
+        self.request(Method::POST, self.url(path::LOGIN), |call| call.json(step)).await
     }
 
     /// Stores, the partition map and leaders.
@@ -306,7 +322,7 @@ impl Client {
         if let Some(id) = &self.config.request_id {
             call = call.header(header::REQUEST_ID, id);
         }
-        match &self.config.token {
+        match self.renewed.as_ref().map(watch::Receiver::borrow).as_deref().or(self.config.token.as_ref()) {
             Some(token) => call.bearer_auth(token.trim()),
             None => call,
         }

@@ -12,6 +12,7 @@ use std::sync::{Arc, OnceLock};
 
 use parking_lot::RwLock;
 use raftduck_model::ClusterId;
+use ring::hmac;
 use subtle::ConstantTimeEq;
 use tokio::sync::watch;
 use tonic::metadata::MetadataMap;
@@ -73,6 +74,12 @@ impl Credential {
     /// The secret that calls are sent with.
     pub(crate) fn outgoing_secret(&self) -> String {
         self.secrets.read().first().cloned().unwrap_or_default()
+    }
+
+    /// A secret that is the same in all processes of the cluster, and tells nothing about their own.
+    pub fn derive(&self, purpose: &str) -> String {
+        let tag = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, self.outgoing_secret().as_bytes()), purpose.as_bytes());
+        tag.as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
     }
 
     /// Whether the secret `text` is accepted. The time this takes does not depend on where it differs from a valid one.

@@ -17,6 +17,7 @@ mod changes;
 mod cluster;
 mod jobs;
 mod keys;
+mod login;
 pub mod plain;
 mod problem;
 mod queries;
@@ -45,6 +46,7 @@ pub use keys::{
     KeyAnswer, KeyChange, KeyChanges, KeyCondition, KeyInfo, KeyWatchRequest, KeysAnswer, TransactionAnswer,
     TransactionRequest,
 };
+pub use login::{DeviceCode, IssuerAnswer, LoginAnswer, LoginRequest, PASSWORD_TOKEN, UserAnswer};
 pub use problem::{Problem, WriteOutcome, WriteState};
 pub use queries::{CancelAnswer, QueriesAnswer, QueryInfo, Statistics};
 pub use queues::{JobTotals, QueueInfo, QueueSettings, QueuesAnswer, Rate};
@@ -75,6 +77,10 @@ pub mod path {
     pub const INFER: &str = "/v1/infer";
     /// Stores, the partition map and leaders.
     pub const CLUSTER: &str = "/v1/cluster";
+    /// `GET`: who the client is.
+    pub const USER: &str = "/v1/user";
+    /// `GET`: the OIDC issuer. `POST`: one step of a sign-in.
+    pub const LOGIN: &str = "/v1/login";
     /// Disk usage and load of the stores.
     pub const STORES: &str = "/v1/stores";
     /// Transactions that last for several requests.

@@ -10,7 +10,7 @@ use raftduck_postgres_codec::copy::decode::Decoder;
 use raftduck_postgres_codec::lexer::Lexer;
 use raftduck_postgres_codec::message;
 use raftduck_postgres_codec::parameter::Parameter;
-use raftduck_postgres_codec::scram::Challenge;
+use raftduck_auth::scram::{Challenge, Salt};
 use raftduck_postgres_codec::types::{Column, TYPES};
 use raftduck_postgres_codec::value::Format;
 
@@ -30,7 +30,7 @@ fn decode(input: &[u8]) {
     let mut lines = input.splitn(2, |byte| *byte == b'\n');
     let (line, data) = (String::from_utf8_lossy(lines.next().unwrap_or_default()), lines.next().unwrap_or_default());
     let text = String::from_utf8_lossy(data);
-    let _ = Challenge::new(&line, "", b"").and_then(|challenge| challenge.proof(&text));
+    let _ = Challenge::new(&line, "", &Salt::random()).and_then(|challenge| challenge.proof(&text));
     let Some((_, sql)) = Lexer::new(&line).statement() else { return };
     let Ok(Command::Local(Local::CopyFrom(copy))) = command::parse(sql, |_| Ok(text.to_string())) else { return };
     // Each column is named after its type.

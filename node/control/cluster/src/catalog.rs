@@ -25,6 +25,7 @@ use crate::view::ClusterView;
 mod change;
 pub mod definitions;
 pub(crate) mod error;
+pub mod freshness;
 mod problem;
 mod renewal;
 pub(crate) mod rounds;
@@ -120,7 +121,8 @@ pub async fn with_current_catalog<T, E: From<CatalogUnavailable>, F: Future<Outp
 /// # Errors
 /// If there is no such view before `deadline` or within five seconds, or if there is no cluster yet.
 pub async fn newest_view(control: &Control, deadline: Instant) -> Result<Arc<ClusterView>, CatalogUnavailable> {
-    let deadline = deadline.min(Instant::now() + FRESH_TIMEOUT);
+    let began = Instant::now();
+    let deadline = deadline.min(began + FRESH_TIMEOUT);
     // A gateway that has just started will receive the view in a moment.
     let mut view = control.watch();
     let Ok(Ok(_)) = timeout_at(deadline, view.wait_for(|view| view.meta.partition_count().is_some())).await else {
@@ -145,8 +147,25 @@ pub async fn newest_view(control: &Control, deadline: Instant) -> Result<Arc<Clu
         Ok(Ok(view)) => view.clone(),
         _ => return Err(CatalogUnavailable::Late),
     };
+    control.freshness.confirm(began);
     until_settled(control).await;
     Ok(control.scope().map_or(view.clone(), |transaction| transaction.view_of(view)))
+}
+
+/// Makes sure that this gateway knows every change of rights that has returned.
+pub async fn confirm_rights(control: &Control) -> Result<(), CatalogUnavailable> {
+    if control.freshness.holds() { Ok(()) } else { Box::pin(newest_view(control, control.deadline())).await.map(drop) }
+}
+
+/// Never returns.
+async fn keep_rights_confirmed(control: &Control) {
+    loop {
+        control.freshness.used.notified().await;
+        let until = Instant::now() + freshness::WARM_TIME;
+        while Instant::now() < until {
+            let _ = tokio::join!(newest_view(control, control.deadline()), sleep(freshness::LEASE * 3 / 4));
+        }
+    }
 }
 
 /// Makes sure that the leader of every partition knows each catalog that this gateway receives, and maintains its
@@ -171,6 +190,7 @@ pub async fn settle_updates(control: Arc<Control>, stop: CancellationToken) {
         tokio::select! {
             () = following => {}
             () = renewal::maintain(&control) => {}
+            () = keep_rights_confirmed(&control) => {}
         }
     })
     .await;

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use anyhow::Context;
 use raftduck_engine::resources::query_processes;
 use raftduck_engine::{SpillFolder, is_in_memory, spill_limit};
+use raftduck_model::access::Rights;
 use raftduck_objects::Locations;
 use raftduck_request::caller::AnswerMemory;
 use raftduck_request::config::{ControlConfig, Limits, SpillConfig};
@@ -17,6 +18,8 @@ use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 use crate::archive_status::ArchiveView;
+use crate::audit::AuditQueue;
+use crate::catalog::freshness::Freshness;
 use crate::catalog::rounds::VersionRounds;
 use crate::catalog::scope::Scope;
 use crate::catalog::temporary::TemporarySchemas;
@@ -34,6 +37,8 @@ use crate::view::{self, ClusterView, Stores, ViewTask};
 pub struct Control {
     shared: Arc<Shared>,
     transaction: Option<Arc<dyn Scope>>,
+    /// The role with whose rights it changes the catalog. None for the cluster's own.
+    pub actor: Option<Arc<Rights>>,
 }
 
 impl Deref for Control {
@@ -46,7 +51,7 @@ impl Deref for Control {
 
 impl From<Shared> for Control {
     fn from(shared: Shared) -> Self {
-        Self { shared: Arc::new(shared), transaction: None }
+        Self { shared: Arc::new(shared), transaction: None, actor: None }
     }
 }
 
@@ -56,6 +61,8 @@ pub struct Shared {
     /// The newest catalog version that answers may use, see [`crate::catalog::settle_updates`].
     pub(crate) usable_catalog_version: watch::Sender<u64>,
     pub(crate) version_rounds: VersionRounds,
+    pub(crate) freshness: Freshness,
+    pub audit: AuditQueue,
     pub temporary_schemas: TemporarySchemas,
     pub stores: Arc<Stores>,
     pub table_locks: TableLocks,
@@ -96,6 +103,8 @@ impl Control {
             view,
             usable_catalog_version: watch::Sender::new(0),
             version_rounds: VersionRounds::default(),
+            freshness: Freshness::default(),
+            audit: AuditQueue::default(),
             temporary_schemas: TemporarySchemas::default(),
             table_locks: TableLocks::default(),
             lock_turns: Default::default(),
@@ -118,12 +127,12 @@ impl Control {
     }
 
     pub fn within(&self, transaction: Option<Arc<impl Scope + 'static>>) -> Self {
-        Self { shared: self.shared.clone(), transaction: transaction.map(|transaction| transaction as _) }
+        Self { transaction: transaction.map(|transaction| transaction as _), ..self.clone() }
     }
 
     /// A handle that belongs to no transaction.
     pub fn outside(&self) -> Self {
-        Self { shared: self.shared.clone(), transaction: None }
+        Self { transaction: None, ..self.clone() }
     }
 
     pub(crate) fn scope(&self) -> Option<&dyn Scope> {
@@ -164,6 +173,8 @@ impl Control {
             view,
             usable_catalog_version: watch::Sender::new(u64::MAX),
             version_rounds: VersionRounds::default(),
+            freshness: Freshness::default(),
+            audit: AuditQueue::default(),
             temporary_schemas: TemporarySchemas::default(),
             table_locks: TableLocks::default(),
             lock_turns: Default::default(),

@@ -4,6 +4,7 @@
 //! a `transaction`. `catalog`, `keys` and `lease` read and change what their names say.
 
 pub mod archive_status;
+pub mod audit;
 pub mod catalog;
 pub mod control;
 mod figures;

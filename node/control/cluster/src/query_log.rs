@@ -12,6 +12,7 @@ use bytes::Bytes;
 use futures::future::join_all;
 use jiff::Timestamp;
 use raftduck_model::Feature;
+use raftduck_model::access::{AUDIT, AuditLevel};
 use raftduck_model::hash::body_digest;
 use raftduck_request::caller::Bearer;
 use raftduck_request::meter::Meter;
@@ -23,6 +24,7 @@ use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tonic::Streaming;
 
+use crate::audit::{AuditEntry, UsedObjects, is_change};
 use crate::control::Control;
 
 pub(crate) mod entries;
@@ -47,6 +49,16 @@ pub struct Logged {
     began: Instant,
     /// Counts the entries of a session that did not end well.
     failures: Option<Arc<AtomicU64>>,
+    audited: Option<Box<Audited>>,
+    pub objects: UsedObjects,
+}
+
+/// What the audit log needs beside the entry.
+struct Audited {
+    bearer: Bearer,
+    session: Option<u64>,
+    /// Whether it is logged whatever its outcome.
+    is_due: bool,
 }
 
 fn abridged(text: &str) -> String {
@@ -66,7 +78,46 @@ impl Logged {
             gateway: control.name.clone(),
             ..Entry::default()
         };
-        Self { control: control.clone(), entry, meter: Meter::default(), began: Instant::now(), failures: None }
+        let level = control.view().meta.access.audit_level();
+        // It may turn the log on, or follow in a transaction that does.
+        let is_audited =
+            level > AuditLevel::Off || ["CREATE ROLE", "ALTER ROLE", "GRANT", "ALTER SYSTEM"].contains(&kind);
+        let is_due = level == AuditLevel::All || level == AuditLevel::On && is_change(kind);
+        let audited = is_audited.then(|| Box::new(Audited { bearer: bearer.clone(), session: None, is_due }));
+        let objects = UsedObjects(is_audited.then(Arc::default));
+        Self {
+            control: control.clone(),
+            entry,
+            meter: Meter::default(),
+            began: Instant::now(),
+            failures: None,
+            audited,
+            objects,
+        }
+    }
+
+    /// With `is_due`, it goes into the audit log at every level.
+    pub fn in_session(mut self, id: u64, is_due: bool) -> Self {
+        self.audited.iter_mut().for_each(|it| (it.session, it.is_due) = (Some(id), it.is_due || is_due));
+        self
+    }
+
+    fn audit(&self, Audited { bearer, session, is_due }: &Audited) {
+        let Entry { protocol, kind, sql, outcome, error, row_count, gateway, .. } = &self.entry;
+        let is_on = || self.control.view().meta.access.audit_level() > AuditLevel::Off;
+        let is_first =
+            || is_change(kind) && outcome == OK && !self.control.view().meta.access.settings.contains_key(AUDIT);
+        if *is_due || (outcome == Code::Forbidden.as_str() || is_change(kind)) && is_on() || is_first() {
+            self.control.audit.push(AuditEntry {
+                session: session.map(|id| format!("{id:016x}")),
+                objects: self.objects.0.as_ref().map(|all| all.lock().clone()).unwrap_or_default(),
+                statement: Some(sql.clone()),
+                outcome: outcome.clone(),
+                error: error.clone(),
+                row_count: *row_count,
+                ..AuditEntry::of(bearer, gateway, protocol, kind)
+            });
+        }
     }
 
     pub fn counted_in(mut self, failures: &Arc<AtomicU64>) -> Self {
@@ -98,6 +149,7 @@ impl Drop for Logged {
         if let Some(failures) = self.failures.as_ref().filter(|_| self.entry.outcome != OK) {
             failures.fetch_add(1, Ordering::Relaxed);
         }
+        self.audited.iter().for_each(|audited| self.audit(audited));
         self.control.query_log.unsent.lock().push(std::mem::take(&mut self.entry));
     }
 }

@@ -120,7 +120,7 @@ impl ClusterView {
 
 /// Connections to stores, one for each address, opened at the first use.
 pub struct Stores {
-    credential: Credential,
+    pub credential: Credential,
     addresses: RwLock<BTreeMap<StoreId, String>>,
     clients: RwLock<HashMap<String, Arc<Multiplexer>>>,
 }

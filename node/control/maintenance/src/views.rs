@@ -1,6 +1,7 @@
 //! Creates, refreshes and expires [materialized views](raftduck_query::materialized).
 
 use futures::future::BoxFuture;
+use raftduck_model::access::Privileges;
 use raftduck_model::catalog::{Incremental, ObjectKind, ObjectName};
 use raftduck_model::meta::Meta;
 use raftduck_query::{Execution, StatementError};
@@ -26,7 +27,7 @@ pub fn warn_of_broken_views(work: Execution<'_>, before: &Meta) {
         source.is_some_and(|source| view.columns.iter().all(|(name, _)| source.column(name).is_some()))
     };
     let (now, path) = (work.control.view().meta.clone(), work.search_path());
-    for view in now.materialized_views().filter(|view| path.shows_name(&view.object.name)) {
+    for view in now.materialized_views().filter(|view| now.lists(&path, ObjectKind::View, &view.object.name)) {
         if let Some(query) = view.incremental().filter(|query| is_readable(before, query) && !is_readable(&now, query))
         {
             work.asked.call.notices.warn(format!(
@@ -42,7 +43,7 @@ pub fn warn_of_broken_views(work: Execution<'_>, before: &Meta) {
 pub async fn refresh(work: Execution<'_>, name: &ObjectName) -> Result<DdlAnswer, StatementError> {
     let meta = work.control.view().meta.clone();
     let name = meta.resolve(ObjectKind::View, name, &work.search_path());
-    work.asked.call.authorize_change(&name)?;
+    work.asked.call.authorize_change(&meta, ObjectKind::View, &name, Privileges::MAINTAIN)?;
     let Some(view) = meta.materialized_views().find(|view| view.object.name == name) else {
         return Err(match meta.occupant(ObjectKind::View, &name) {
             Some(kind) => StatementError::statement(format!("{:?} is a {kind}, not a materialized view", name.name)),

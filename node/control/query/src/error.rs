@@ -8,6 +8,7 @@ use raftduck_cluster::scratch::NoFreeProcess;
 use raftduck_cluster::write_error::WriteError;
 use raftduck_engine::{CreateError, Fault, ParseError, ProcessError, QueryError, ScratchError};
 use raftduck_model::PartitionId;
+use raftduck_model::access::AccessError;
 use raftduck_model::meta::MetaError;
 use raftduck_request::answer::{ResultError, without_echo};
 use raftduck_sql::{BindError, CheckError, HeadError, PlanError, TreeError};
@@ -24,7 +25,7 @@ pub enum StatementError {
     /// The request is invalid, apart from the statement itself.
     #[error("{0}")]
     Request(String),
-    /// The token lacks a right.
+    /// The caller lacks a right, or cannot change rights in this way.
     #[error(transparent)]
     Forbidden(raftduck_request::problem::Problem),
     /// COPY cannot read or write its files. It says if some were written.
@@ -258,10 +259,17 @@ impl From<MetaError> for StatementError {
     }
 }
 
+impl From<AccessError> for StatementError {
+    fn from(error: AccessError) -> Self {
+        Self::Forbidden(error.into())
+    }
+}
+
 impl From<CheckError> for StatementError {
     fn from(error: CheckError) -> Self {
         let offset = error.offset();
         match error {
+            CheckError::Access(error) => error.into(),
             CheckError::NoSuchTable(name, offset) => Self::NoSuchTable { name, offset },
             CheckError::Invalid(detail, offset) => Self::Statement { detail, offset },
             CheckError::TooLarge { .. } => Self::TooLarge { detail: error.to_string(), offset },

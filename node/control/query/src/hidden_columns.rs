@@ -13,7 +13,7 @@ use raftduck_model::table::HIDDEN_COLUMNS;
 use raftduck_model::{Column, ColumnType, Table, TableId};
 
 /// A flag in the id of such a table. Stores use the ordinary id.
-pub(crate) const EXPOSED: u32 = 1 << 30;
+pub(crate) const EXPOSED: u32 = TableId::FIRST_STAND_IN.0;
 /// A second flag for the source of a view, since a statement may change that table too.
 const VIEW_SOURCE: u32 = 1 << 29;
 

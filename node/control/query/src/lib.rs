@@ -15,7 +15,7 @@ use raftduck_cluster::scratch::NoFreeProcess;
 use raftduck_engine::resources::MAX_QUERY_PROCESSES;
 use raftduck_engine::{FairQueue, ProcessPool, Scratch};
 use raftduck_request::answer::Answer;
-use raftduck_request::caller::{CallerLimits, Role};
+use raftduck_request::caller::{Auth, CallerLimits, Role};
 use raftduck_sql::ParsedStatement;
 use raftduck_wire::http::{DdlAnswer, RowsAnswer};
 use tokio::sync::Semaphore;
@@ -32,6 +32,7 @@ pub mod names;
 mod newest_commit;
 mod params;
 pub mod parsed;
+pub mod policies;
 pub mod prepare;
 pub mod remote;
 pub mod request;
@@ -105,6 +106,8 @@ pub struct Statements {
     rotation: AtomicUsize,
     pushdowns: Arc<Semaphore>,
     pub imports: Arc<Semaphore>,
+    /// The tokens file, whose users are listed with those of the catalog.
+    pub tokens: Option<Auth>,
 }
 
 pub enum StatementOutcome {
@@ -117,9 +120,13 @@ pub enum StatementOutcome {
 
 impl Statements {
     /// For a gateway with so much memory for queries.
-    pub fn new(memory_bytes: u64) -> Self {
+    pub fn new(memory_bytes: u64, tokens: Auth) -> Self {
         let bytes = usize::try_from(memory_bytes / STORE_ANSWERS_FRACTION).unwrap_or(usize::MAX);
-        Self { store_answers: cache::Cache::new(bytes.max(STORE_ANSWERS_BYTES)), ..Self::default() }
+        Self {
+            store_answers: cache::Cache::new(bytes.max(STORE_ANSWERS_BYTES)),
+            tokens: Some(tokens),
+            ..Self::default()
+        }
     }
 }
 
@@ -143,6 +150,7 @@ impl Default for Statements {
             quarantine: Arc::default(),
             store_failures: AtomicUsize::new(0),
             rotation: AtomicUsize::new(0),
+            tokens: None,
             imports: Arc::new(Semaphore::new(MAX_IMPORTS)),
             pushdowns: Arc::new(Semaphore::new(MAX_PUSHDOWNS)),
         }
@@ -184,6 +192,7 @@ pub fn required_role(head: &ParsedStatement) -> Role {
         | ParsedStatement::CreateTableAs(_)
         | ParsedStatement::CreateMaterializedView(_)
         | ParsedStatement::Catalog(_)
+        | ParsedStatement::Access(_)
         | ParsedStatement::CreateSequence { .. }
         | ParsedStatement::CreateType { .. }
         | ParsedStatement::AlterOptions { .. }

@@ -6,8 +6,9 @@ use std::sync::atomic::Ordering;
 
 use raftduck_cluster::catalog::{self, temporary};
 use raftduck_cluster::view::ClusterView;
+use raftduck_model::access::{AUDIT_TABLE, Access, AccessError, Privileges, Rights, Securable, is_audit_table};
 use raftduck_model::catalog::{
-    Catalog, CatalogOp, Definition, ObjectKind, ObjectName, QualifiedName, SchemaName, SearchPath,
+    Catalog, CatalogOp, Definition, ObjectKind, ObjectName, QualifiedName, SchemaName, SearchPath, Target,
 };
 use raftduck_model::meta::{Meta, MetaError};
 use raftduck_model::{Table, limits};
@@ -22,6 +23,8 @@ const TEMPORARY_OBJECTS: usize = 1_024;
 /// Two names, even if they consist of quotes.
 const QUALIFIED_NAME_BYTES: usize = 5 * limits::NAME_BYTES;
 
+pub type OwnerCheck = fn(&Access, &Rights, &Securable) -> Result<(), AccessError>;
+
 impl RequestContext {
     pub fn search_path(&self) -> SearchPath {
         let schemas = self.settings.search_path().iter().map(|schema| schema.as_str().into()).collect();
@@ -30,6 +33,10 @@ impl RequestContext {
             schemas,
             temporary: Some(self.temporary.name.clone()),
             visible: self.bearer.visible_names(),
+            rights: self.bearer.rights(),
+            settings: self.settings.for_policies(),
+            is_trial: false,
+            target: self.target.clone(),
         }
     }
 
@@ -38,19 +45,31 @@ impl RequestContext {
     pub fn visible_catalog(&self, meta: &Arc<Meta>) -> Arc<Meta> {
         let path = self.search_path();
         let sees_all = path.visible.is_none() && meta.schemas.iter().all(|schema| path.shows(&schema.name));
-        if sees_all && meta.materialized_views().next().is_none() {
+        if sees_all && meta.tables.values().all(|table| !table.schema.is_storage()) {
             return meta.clone();
         }
         Arc::new(meta.seen_by(&path))
     }
 
-    /// Checks that the token is not limited to other tables, or to reading this one.
-    pub fn authorize_change(&self, name: &QualifiedName) -> Result<(), StatementError> {
+    /// Checks that the caller has these privileges on the whole object.
+    pub fn authorize_change(
+        &self,
+        catalog: &Catalog,
+        kind: ObjectKind,
+        name: &QualifiedName,
+        needed: Privileges,
+    ) -> Result<(), StatementError> {
+        self.objects.add(name);
         if name.schema == self.temporary.name {
             Ok(())
         } else {
-            self.bearer.check_change(name).map_err(StatementError::Forbidden)
+            self.bearer.check_change(catalog, kind, name, needed).map_err(StatementError::Forbidden)
         }
+    }
+
+    /// Lets the statement of a table's owner see all of its rows, as it has to when it alters them.
+    pub fn unguard(&mut self, table: QualifiedName) {
+        self.target = Some(Arc::new(Target { stand_in: table.clone(), table, tests: Vec::new(), flags: Vec::new() }));
     }
 }
 
@@ -59,11 +78,22 @@ impl Execution<'_> {
         self.asked.call.search_path()
     }
 
-    /// The table that the statement writes to.
+    /// The table that the statement writes to. The caller has some privilege to write there, perhaps not the right one.
     pub fn target<'c>(self, catalog: &'c Catalog, name: &ObjectName) -> Result<&'c Table, StatementError> {
-        let full = catalog.resolve(ObjectKind::Table, name, &self.search_path());
-        self.asked.call.authorize_change(&full)?;
-        catalog.table_named(&full).ok_or_else(|| {
+        let (path, call) = (self.search_path(), &self.asked.call);
+        let full = catalog.resolve(ObjectKind::Table, name, &path);
+        call.authorize_change(catalog, ObjectKind::Table, &full, Privileges::NONE)?;
+        let table = catalog.table_named(&full);
+        if call.bearer.acting.is_some() {
+            catalog.check_schema_usage(name, &path)?;
+            let on = Securable::relation(&full);
+            let writes =
+                catalog.access.any_privileges(&path.rights, &on).intersects(Privileges::WRITE - Privileges::SELECT);
+            AccessError::unless(writes || table.is_none(), || {
+                format!("for {on}: {} may not write to it", path.rights.user)
+            })?;
+        }
+        table.ok_or_else(|| {
             let is_system = name.schema.as_deref().is_some_and(|schema| SchemaName::from(schema).is_system());
             match catalog.missing(ObjectKind::Table, &full) {
                 _ if is_system => StatementError::refused(
@@ -76,19 +106,54 @@ impl Execution<'_> {
         })
     }
 
-    /// Checks that the caller may create, change or drop the object.
+    /// Checks that the caller may change the definition of the table or view.
     pub fn authorize_definition(self, name: &QualifiedName) -> Result<(), StatementError> {
-        let call = &self.asked.call;
+        self.authorize_owner(ObjectKind::Table, name, Access::check_owner)
+    }
+
+    /// The same for any object. `check` decides for a user, if the object exists.
+    pub fn authorize_owner(
+        self,
+        kind: ObjectKind,
+        name: &QualifiedName,
+        check: OwnerCheck,
+    ) -> Result<(), StatementError> {
+        let (call, meta) = (&self.asked.call, self.control.view().meta.clone());
         let role = if name.schema == call.temporary.name { Role::Write } else { Role::Admin };
         call.bearer.role.require(role).map_err(StatementError::Forbidden)?;
-        call.authorize_change(name)
+        call.authorize_change(&meta, kind, name, Privileges::NONE)?;
+        let acting = call.bearer.acting.as_ref().filter(|_| meta.occupant(kind, name).is_some());
+        Ok(acting.map_or(Ok(()), |acting| check(&meta.access, &acting.rights, &Securable::object(kind, name)))?)
+    }
+
+    /// Checks that the caller may give an object this name.
+    pub fn authorize_creation(self, name: &QualifiedName) -> Result<(), StatementError> {
+        let (call, meta) = (&self.asked.call, self.control.view().meta.clone());
+        call.objects.add(name);
+        if name.schema != call.temporary.name {
+            return call.bearer.check_creation(&meta, name).map_err(StatementError::Forbidden);
+        }
+        call.bearer.role.require(Role::Write).map_err(StatementError::Forbidden)?;
+        let acting = call.bearer.acting.as_ref();
+        Ok(acting.map_or(Ok(()), |it| meta.access.check(&it.rights, &Securable::Database, Privileges::TEMPORARY))?)
+    }
+
+    /// Checks that the caller may create the schema. The catalog checks who changes one that exists.
+    pub fn authorize_schema(self, name: &SchemaName, is_new: bool) -> Result<(), StatementError> {
+        self.authorize_definition(&QualifiedName::new(name.clone(), ""))?;
+        let (meta, acting) = (self.control.view().meta.clone(), self.asked.call.bearer.acting.as_ref());
+        let Some(acting) = acting.filter(|acting| is_new && !acting.rights.is_admin()) else { return Ok(()) };
+        AccessError::unless(!name.eq_ignore_ascii_case("public"), || {
+            "to give the name public another meaning".to_owned()
+        })?;
+        Ok(meta.access.check(&acting.rights, &Securable::Database, Privileges::CREATE)?)
     }
 
     /// The full name of an object that the statement creates. Creates the session's temporary schema if it is needed.
     pub async fn new_name(self, name: &ObjectName) -> Result<QualifiedName, StatementError> {
         let (meta, own) = (self.control.view().meta.clone(), &self.asked.call.temporary);
         let name = meta.place(name, &self.search_path());
-        self.authorize_definition(&name)?;
+        self.authorize_creation(&name)?;
         if name.schema != own.name {
             return Ok(name);
         }
@@ -152,22 +217,29 @@ impl Execution<'_> {
 /// copy while it runs or waits, and the whole catalog may take 80 MB.
 pub fn with_named_tables(view: &ClusterView, sql: &str) -> ClusterView {
     let names = reachable_names(&view.meta, sql);
-    let mut meta = view.meta.with_tables(|table| names.contains(&table.name.to_ascii_lowercase()));
+    let mut meta = view.meta.with_tables(|table| {
+        names.contains(&table.name.to_ascii_lowercase()) || is_audit_table(table) && names.contains(AUDIT_TABLE)
+    });
     meta.catalog.schemas.clone_from(&view.meta.schemas);
     meta.catalog.objects.clone_from(&view.meta.objects);
     ClusterView { meta: Arc::new(meta), ..view.clone() }
 }
 
-/// The names in a statement, and in all views and macros that it may use.
+/// The names in a statement, and in all views, macros and policies that it may use.
 fn reachable_names(catalog: &Catalog, sql: &str) -> HashSet<String> {
     let mut names: HashSet<String> = names_in(sql).collect();
     let mut unused: Vec<_> =
         catalog.objects.iter().map(|object| (object.name.name.to_ascii_lowercase(), &object.definition)).collect();
+    let mut guarded = Vec::from_iter(catalog.access.acls.iter().filter(|(_, acl)| acl.has_row_security));
     loop {
         let used: Vec<_> = unused.extract_if(.., |(name, _)| names.contains(name)).collect();
-        if used.is_empty() {
+        let is_named = |on: &Securable| matches!(on, Securable::Object { name, .. } if names.contains(name));
+        let policies =
+            Vec::from_iter(guarded.extract_if(.., |(on, _)| is_named(on)).flat_map(|(_, acl)| acl.policies.values()));
+        if used.is_empty() && policies.is_empty() {
             return names;
         }
+        names.extend(policies.iter().flat_map(|it| it.using.iter().chain(&it.check)).flat_map(|sql| names_in(sql)));
         for (_, definition) in used {
             match definition {
                 Definition::View(view) => {

@@ -112,6 +112,7 @@ fn returns_rows(head: &ParsedStatement) -> bool {
     match head {
         ParsedStatement::InsertValues(insert) | ParsedStatement::InsertSelect(insert) => !insert.returning.is_empty(),
         ParsedStatement::Change(change) => !change.returning.is_empty(),
+        ParsedStatement::Access(statement) => statement.returns_rows(),
         ParsedStatement::WithWrites(with) => returns_rows(&with.main),
         _ => required_role(head) == Role::Read,
     }
@@ -140,6 +141,7 @@ fn tag(sql: &str, head: &ParsedStatement) -> Arc<str> {
     let first = words.next().unwrap_or_default();
     let mut kind = || words.next().unwrap_or_default().replace("MATERIALIZED", "MATERIALIZED VIEW");
     match (head, first.as_str()) {
+        (ParsedStatement::Access(statement), _) if statement.tag != "ALTER" => statement.tag.into(),
         (ParsedStatement::WithWrites(with), _) => tag(sql, &with.main),
         _ if required_role(head) == Role::Read => "SELECT".into(),
         (_, "CREATE" | "DROP" | "ALTER" | "UNDROP" | "REFRESH") => format!("{first} {}", kind()).into(),

@@ -16,12 +16,12 @@ use raftduck_sql::ast::Visit;
 use raftduck_sql::materialized::{Coverage, table_with_row_ids};
 use raftduck_sql::token::{shape, without_comments};
 use raftduck_sql::{
-    BuiltInNames, Clock, Dialect, Environment, Resolution, StatementInfo, Tree, bind, check, has_early_subqueries,
-    keep_limits, keys, name, resolve, storage_path, unnamed_expressions, without_states,
+    BuiltInNames, Clock, Columns, Dialect, Environment, Resolution, StatementInfo, Tree, bind, check,
+    has_early_subqueries, keep_limits, keys, name, resolve, storage_path, unnamed_expressions, without_states,
 };
 
 use crate::cache::MemorySize;
-use crate::hidden_columns::{self, EXPOSED};
+use crate::hidden_columns;
 use crate::{Execution, StatementError, system_tables};
 
 mod pivot;
@@ -67,6 +67,15 @@ pub enum Names {
 impl Parsed {
     pub fn has_parameters(&self) -> bool {
         !self.facts.parameters.is_empty()
+    }
+
+    /// See [`Resolution::is_guarded`].
+    pub fn is_guarded(&self) -> bool {
+        self.resolution.is_guarded
+    }
+
+    pub fn columns_read(&self, table: TableId) -> Option<&Columns> {
+        self.facts.tables.get(&table)
     }
 
     /// Whether the query reads this incremental view.
@@ -165,19 +174,24 @@ impl Execution<'_> {
         if let Names::Written(path) | Names::Covered(path, _) = &mut names {
             path.temporary.take_if(|schema| !catalog.has_schema(schema));
             // The tables that a statement has added to its own copy of the catalog need no right.
-            let own = catalog.tables.range(TableId(EXPOSED)..TableId::FIRST_RESERVED);
+            let own = catalog.tables.range(TableId::FIRST_STAND_IN..);
             let own = own.map(|(_, table)| NamePattern { name: table.qualified_name(), is_prefix: false });
             path.visible = path.visible.take().map(|visible| visible.iter().cloned().chain(own).collect());
         }
         let (version, key) = (catalog.catalog_version, format!("{names:?} {}", without_comments(text)));
         if let Some(parsed) = self.statements.parsed.get(&key, version) {
-            return Ok(parsed);
+            return Ok(self.noted(parsed));
         }
         let (sql, catalog) = (text.to_owned(), catalog.clone());
         let parse = move |scratch: &Scratch| parse(scratch, &sql, &catalog, &names);
         let parsed = Arc::new(self.within_bounds(shape(text), version, parse).await?);
         self.statements.parsed.put(&key, version, parsed.clone());
-        Ok(parsed)
+        Ok(self.noted(parsed))
+    }
+
+    fn noted(self, parsed: Arc<Parsed>) -> Arc<Parsed> {
+        parsed.resolution.names.iter().for_each(|name| self.asked.call.objects.add(name));
+        parsed
     }
 
     /// Binds the query's parameters and the current time, and makes sure that it can be planned. So an invalid query
@@ -202,7 +216,7 @@ impl Execution<'_> {
     }
 
     async fn plan_lateral_views(self, parsed: &Parsed, catalog: &Arc<Meta>) -> Result<(), StatementError> {
-        for sql in parsed.resolution.lateral_views.values() {
+        for sql in &parsed.resolution.lateral_views {
             let asked = self.asked.for_part(sql);
             let work = Execution { asked: &asked, ..self };
             let view = work.parse_as(sql, catalog, Names::Resolved).await?;
@@ -391,11 +405,11 @@ fn resolved_in(
 ) -> Result<(Tree, Resolution), StatementError> {
     let mut tree = read_tree(json)?;
     let resolution = resolve(&mut tree, environment.catalog, path, environment)?;
-    if path.visible.is_some()
+    if (path.visible.is_some() || resolution.is_guarded)
         && tree.has(|expr| expr.as_call().is_some_and(|call| call.name.eq_ignore_ascii_case("stats")))
     {
         // It would show the extreme values of rows that a view leaves out.
-        return Err(StatementError::refused("stats() is not supported for limited tokens", "use min() and max()"));
+        return Err(StatementError::refused("stats() is not supported with limited rights", "use min() and max()"));
     }
     if resolution.tables.is_some() {
         // The limits of size and depth hold for the new tree too.

@@ -4,12 +4,14 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use arrow::array::RecordBatch;
+use raftduck_cluster::audit::UsedObjects;
 use raftduck_cluster::catalog::temporary::TemporarySchema;
 use raftduck_cluster::control::Control;
 use raftduck_cluster::transaction::Transaction;
 use raftduck_engine::{ProcessError, cast_sql, in_time_zone};
 use raftduck_formats::{MemoryReserver, ReserveError};
-use raftduck_model::catalog::DatabaseName;
+use raftduck_model::catalog::{DatabaseName, Target};
 use raftduck_model::hash::BodyHasher;
 use raftduck_model::{BodyDigest, ColumnType, Stamp, StoreId, Table, limits};
 use raftduck_request::answer::ResultError;
@@ -78,6 +80,10 @@ pub struct RequestContext {
     /// The transaction whose writes the statement sees, and adds to.
     pub transaction: Option<Arc<Transaction>>,
     pub notices: Notices,
+    pub objects: UsedObjects,
+    pub target: Option<Arc<Target>>,
+    /// The rows of [`crate::policies::GIVEN_ROWS`].
+    pub given_rows: Option<Arc<RecordBatch>>,
     /// Measures the request from its arrival on.
     pub meter: Meter,
     pub caller: Caller,
@@ -102,6 +108,9 @@ impl RequestContext {
             settings: Arc::default(),
             transaction: None,
             notices: Notices::default(),
+            objects: UsedObjects::default(),
+            target: None,
+            given_rows: None,
             room: Arc::new(|_| Err(ReserveError::TooLarge)),
         }
     }

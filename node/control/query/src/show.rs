@@ -51,7 +51,9 @@ pub fn create_table(work: Execution<'_>, name: &ObjectName) -> Result<Answer, St
 pub async fn describe(work: Execution<'_>, name: &ObjectName) -> Result<Answer, StatementError> {
     let view = work.control.view();
     let is_system = name.schema.as_deref().is_some_and(|schema| SchemaName::from(schema).is_system());
-    let Some(table) = view.meta.find_table(name, &work.search_path()).filter(|_| !is_system) else {
+    let path = work.search_path();
+    let is_listed = |table: &&Table| !is_system && view.meta.lists(&path, ObjectKind::Table, &table.qualified_name());
+    let Some(table) = view.meta.find_table(name, &path).filter(is_listed) else {
         // A query has the columns of a view or a system table.
         let query = format!("DESCRIBE FROM {}", name.sql());
         let answer = timeout_at(work.asked.deadline, work.select(view.clone(), &query, None)).await;

@@ -4,13 +4,16 @@
 //!
 //! Statements that read them run in a query process, which receives their rows like those of stores.
 
+use arrow::array::RecordBatch;
 use bytes::Bytes;
+use raftduck_cluster::route::split::slices;
 use raftduck_cluster::source_status::Board;
 use raftduck_cluster::view::status;
 use raftduck_cluster::{keys, query_log};
 use raftduck_engine::QueryProcess;
 use raftduck_formats::Format;
 use raftduck_jobs::{ALL_JOBS_PREFIX, parse_job_change, parse_schedule};
+use raftduck_model::access::{Privileges, Securable};
 use raftduck_model::{Feature, PartitionId, Table, TableId, kv};
 use raftduck_request::caller::Caller;
 use raftduck_rows::batch;
@@ -22,8 +25,11 @@ use serde_json::{Map, Value, json};
 use tokio::sync::Mutex;
 
 use crate::error::internal;
+use crate::policies::GIVEN_ROWS;
+use crate::ship::local::encode_local;
 use crate::{Execution, StatementError, StatementRequest};
 
+mod access;
 mod definitions;
 mod listing;
 
@@ -39,7 +45,8 @@ const PIECE_BYTES: usize = 1 << 20;
 /// Whether a statement may name a system table that shows the catalog.
 pub fn may_name_catalog(sql: &str) -> bool {
     let names = [INFORMATION_SCHEMA, "duckdb_", "dropped_tables", "materialized_views", ".macros", ".types"];
-    names.into_iter().any(|name| has(sql, name))
+    let mut names = names.into_iter().chain([".roles", ".grants", ".policies", ".tokens", ".audit_log"]);
+    names.any(|name| has(sql, name))
 }
 
 fn has(sql: &str, name: &str) -> bool {
@@ -63,6 +70,9 @@ pub(crate) async fn send_rows(
 ) -> Result<(), StatementError> {
     let Execution { control, asked, .. } = work;
     let rows = Rows { asked, process, table, number };
+    if let Some(given) = asked.call.given_rows.as_ref().filter(|_| table.id == GIVEN_ROWS) {
+        return rows.send_given(given).await;
+    }
     let reader = keys::KeyReader { control, consistency: asked.consistency, deadline: asked.deadline };
     let unknown = || StatementError::Internal(format!("the cluster has no table {}", table.name));
     let known = definitions::by_id(table.id).ok_or_else(unknown)?;
@@ -106,18 +116,28 @@ pub(crate) async fn send_rows(
         }
         Source::Sources => {
             // An error may quote a record.
-            asked.call.bearer.check_unlimited("see sources").map_err(StatementError::Forbidden)?;
+            let (access, rights) = (control.view().meta.access.clone(), asked.call.bearer.rights());
+            let is_shown = |name: &String| {
+                access.check(&rights, &Securable::Source(name.to_ascii_lowercase()), Privileges::SELECT).is_ok()
+            };
             let board = Board::read(control)
                 .await
                 .map_err(|problem| StatementError::NoQuorum(problem.body().detail.clone()))?;
-            rows.send(board.sources().into_iter().map(|it| with(of(&it), [("lag_seconds", json!(it.lag_seconds()))])))
-                .await?;
+            rows.send(
+                board
+                    .sources()
+                    .into_iter()
+                    .filter(|it| is_shown(&it.source))
+                    .map(|it| with(of(&it), [("lag_seconds", json!(it.lag_seconds()))])),
+            )
+            .await?;
         }
         Source::Catalog(listing) => {
             let catalog = asked.call.visible_catalog(&control.view().meta);
             let lister = Lister::new(&catalog, asked.call.database, known.schema == INFORMATION_SCHEMA);
             rows.send(lister.rows(listing)).await?;
         }
+        Source::Access(listing) => rows.send(access::rows(work, listing).into_iter().map(of)).await?,
         Source::MaterializedViews => rows.send(Box::pin(work.view_statuses()).await?.into_iter().map(of)).await?,
         Source::Schedules => {
             rows.send_keys(reader, &kv::SCHEDULES, |found| parse_schedule(&found.key, &found.value).map(schedule))
@@ -201,6 +221,20 @@ impl Rows<'_> {
             }
         }
         self.send_lines(lines).await
+    }
+
+    async fn send_given(&self, given: &RecordBatch) -> Result<(), StatementError> {
+        for rows in slices(given, PIECE_BYTES) {
+            let columns = self.table.columns.iter().filter_map(|column| rows.column_by_name(&column.name).cloned());
+            let rows = encode_local(&Vec::from_iter(columns), self.table)?;
+            self.process
+                .lock()
+                .await
+                .rows(self.number, &rows)
+                .await
+                .map_err(|error| self.asked.process_error(error))?;
+        }
+        Ok(())
     }
 
     async fn send_lines(&self, lines: Vec<u8>) -> Result<(), StatementError> {

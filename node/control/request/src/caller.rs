@@ -10,7 +10,7 @@ mod limits;
 pub mod reserved_keys;
 
 pub use answer_memory::AnswerMemory;
-pub use auth::{Auth, Bearer, Role, Target, TokenLimits};
+pub use auth::{Acting, Auth, Bearer, Credential, Login, Peer, Role, Target, TokenLimits};
 pub use body_memory::{Bodies, Reservation, STEP_BYTES, ZSTD_WINDOW_LOG};
 pub use limits::CallerLimits;
 
@@ -19,11 +19,11 @@ pub use limits::CallerLimits;
 pub enum Caller {
     /// No tokens are configured, so callers cannot be distinguished.
     Anonymous,
-    /// The bearer of the token with this digest.
+    /// The bearer of the token with this digest, or the user with this id.
     Token(u64),
     /// The gateway itself, which runs queued statements.
     Jobs,
-    /// The gateway itself, which checks the segments of materialized views.
+    /// The gateway itself, which keeps up materialized views and the audit log.
     Views,
     /// The gateway itself, which runs sources.
     Sources,

@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use raftduck_auth::oidc::OidcConfig;
 use raftduck_model::limits;
 use raftduck_objects::Locations;
 use raftduck_wire::credential::Credential;
@@ -27,6 +28,7 @@ pub struct ControlConfig {
     /// A file of tokens, see `caller::auth`. It is read again when it changes. Without a file and without `token`,
     /// every client has all rights.
     pub tokens_file: Option<PathBuf>,
+    pub oidc: Option<OidcConfig>,
     /// States that the missing tokens are intended, so that every client has all rights.
     pub open: bool,
     /// This process's name in answers.

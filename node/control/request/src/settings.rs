@@ -51,7 +51,9 @@ const DEFINITIONS: &[(&str, &str, Values)] = &[
     ("lock_timeout", "0", Values::Any),
     ("max_identifier_length", "255", FIXED),
     ("max_index_keys", "32", FIXED),
+    ("password_encryption", "scram-sha-256", FIXED),
     ("postgres_semantics", "off", SWITCH),
+    ("role", "none", Values::Parsed("a role", |name| Some(name.to_ascii_lowercase()))),
     ("row_security", "on", SWITCH),
     ("search_path", "main", Values::Parsed("a list of schemas", |text| schemas(text).map(|_| text.to_owned()))),
     ("server_encoding", "UTF8", FIXED),
@@ -140,6 +142,16 @@ impl Settings {
         }
         self.changed.insert(name, value);
         Ok(())
+    }
+
+    /// What SET ROLE has set.
+    pub fn role(&self) -> Option<&str> {
+        self.changed.get("role").map(String::as_str).filter(|role| *role != "none")
+    }
+
+    pub fn for_policies(&self) -> BTreeMap<String, String> {
+        let relevant = self.changed.iter().filter(|(name, _)| name.contains('.') || *name == "row_security");
+        relevant.map(|(name, value)| (name.clone(), value.clone())).collect()
     }
 
     pub fn search_path(&self) -> &[String] {

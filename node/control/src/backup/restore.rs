@@ -7,6 +7,7 @@ use raftduck_backup::{Backup, Manifest};
 use raftduck_cluster::catalog;
 use raftduck_cluster::control::Control;
 use raftduck_cluster::keys::KeyReader;
+use raftduck_model::access::is_audit_table;
 use raftduck_model::catalog::{Catalog, CatalogOp, ObjectKind};
 use raftduck_model::limits;
 use raftduck_request::problem::{Code, Problem};
@@ -39,7 +40,9 @@ struct Restore<'a> {
 pub(super) async fn check_empty(control: &Control) -> Result<(), Problem> {
     let (live, deadline) = (live_catalog(control).await?, control.deadline());
     let reader = KeyReader { control, consistency: Consistency::Linearizable, deadline };
-    let found = if let Some(table) = live.tables.values().find(|table| !table.schema.is_temporary()) {
+    let found = if let Some(table) =
+        live.tables.values().find(|table| !table.schema.is_temporary() && !is_audit_table(table))
+    {
         format!("table {}", table.qualified_name())
     } else if let Some(object) = live.objects.iter().find(|object| !object.name.schema.is_temporary()) {
         format!("{} {}", object.definition.kind(), object.name)

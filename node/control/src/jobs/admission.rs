@@ -14,10 +14,10 @@ use crate::jobs::statements::{check_query, export_format};
 
 pub(crate) fn check(bearer: &Bearer, queue: &str, job: &NewJob) -> Result<(), Problem> {
     check_bounds(bearer, queue)?;
-    if queue == STATEMENTS
-        && let Some(name) = Payload::parse(&job.payload)?.export
-    {
-        export_format(&name)?;
+    if queue == STATEMENTS {
+        let payload = Payload::parse(&job.payload)?;
+        payload.check_export(bearer)?;
+        payload.export.as_deref().map(export_format).transpose()?;
     }
     Ok(())
 }
@@ -78,7 +78,7 @@ fn check_parameters(sql: &str) -> Result<(), Problem> {
 
 /// No limits apply to the statements that gateways run, so a token with limits may neither add nor requeue them.
 pub(crate) fn check_bounds(bearer: &Bearer, queue: &str) -> Result<(), Problem> {
-    if queue == STATEMENTS && bearer.bounds != TokenLimits::default() {
+    if queue == STATEMENTS && bearer.login.is_none() && bearer.bounds != TokenLimits::default() {
         let detail = "this token has limits, but statements of a queue run without any";
         return Err(
             Problem::new(Code::Forbidden, detail).hint("send the statement to /v1/sql, or use a token without bounds")
@@ -146,7 +146,7 @@ mod tests {
         ] {
             let payload = serde_json::json!({"sql": sql, "export": "a.csv"}).to_string();
             let job = NewJob::new(RawValue::from_string(payload).unwrap());
-            let refused = check_schedule(&gateway, &gateway.authenticate(None).unwrap(), STATEMENTS, &job).await.err();
+            let refused = check_schedule(&gateway, &gateway.auth.bearer(None).unwrap(), STATEMENTS, &job).await.err();
             assert_eq!(refused.map(|problem| problem.code()), expected, "{sql}");
         }
     }

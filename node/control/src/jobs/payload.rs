@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use raftduck_query::{RequestContext, Statement, StatementKind, required_role};
-use raftduck_request::caller::{Bearer, Caller, Role};
+use raftduck_request::caller::{Bearer, Caller, Role, TokenLimits};
 use raftduck_request::meter::Meter;
 use raftduck_request::problem::{Code, Problem};
 use raftduck_request::settings::Settings;
@@ -30,6 +30,10 @@ impl Payload {
             Problem::new(Code::BadBody, detail)
         })?;
         let (settings, rest) = leading_settings(&sql)?;
+        if settings.role().is_some() {
+            return Err(Problem::new(Code::NotSupported, "SET ROLE is not supported in a job")
+                .hint("it runs as whoever adds it"));
+        }
         let statement = Statement::parse(rest)?;
         let role = statement.head().map(|head| required_role(head)).ok_or_else(|| {
             Problem::new(Code::NotSupported, format!("{} is not supported as a job", statement.tag()))
@@ -49,10 +53,16 @@ impl Payload {
         Ok(Self { sql, statement, export, writes: role > Role::Read, settings: settings.into() })
     }
 
+    /// Files are shared, so no grant on tables covers them.
+    pub(super) fn check_export(&self, author: &Bearer) -> Result<(), Problem> {
+        self.export.as_ref().map_or(Ok(()), |_| author.check_unlimited(Role::Write, "export to a file"))
+    }
+
     /// The statement has its author's rights, but takes its turns and its memory from the share of all jobs.
     pub(super) fn context(&self, author: Bearer) -> RequestContext {
         let context = RequestContext::of(author, Meter::default());
-        RequestContext { caller: Caller::Jobs, settings: self.settings.clone(), ..context }
+        let bounds = TokenLimits { statements: None, ..context.bounds };
+        RequestContext { caller: Caller::Jobs, bounds, settings: self.settings.clone(), ..context }
     }
 }
 

@@ -212,9 +212,12 @@ pub(crate) async fn check_query(
 
 async fn run_logged(runner: &Runner, id: JobId, job: &JobInfo, cancelled: CancellationToken) -> Result<Value, Problem> {
     let payload = payload_of(job)?;
-    let context = RequestContext { cancelled, ..payload.context(author::bearer_of(&runner.control, id, job).await?) };
+    let author = author::bearer_of(&runner.control, runner.statements.tokens.as_ref(), id, job).await?;
+    payload.check_export(&author)?;
+    let mut context = RequestContext { cancelled, ..payload.context(author) };
     let logged = Logged::begin(&runner.control, &context.bearer, "job", payload.statement.tag(), &payload.sql);
     let logged = logged.of_request(&job.id, &context.meter);
+    context.objects = logged.objects.clone();
     let outcome = run_statement(runner, job, &payload, context).await;
     logged.end(outcome.as_ref().map(|result| result.get("rows").and_then(Value::as_u64)));
     outcome

@@ -28,6 +28,7 @@ impl Session {
         runs: Vec<Vec<Param>>,
     ) -> BoxFuture<'a, Result<BatchOutcome, Problem>> {
         Box::pin(self.or_fail(async move {
+            self.confirm_rights().await?;
             let asked = self.join(self.request(statement, Params::default(), &Options::default())?).await?;
             let (session, statement) = (self.clone(), statement.clone());
             self.to_end(async move { session.run_batch(&statement, &asked, &runs).await }).await

@@ -1,11 +1,15 @@
 //! Runs the statements for settings and transactions.
 
+use std::sync::atomic::Ordering;
+
 use arrow::array::RecordBatch;
+use raftduck_cluster::catalog::confirm_rights;
 use raftduck_model::limits;
 use raftduck_query::{Options, StatementOutcome};
 use raftduck_request::answer::{Answer, Coverage, record_batch, string_array};
+use raftduck_request::caller::Role;
 use raftduck_request::problem::{Code, Problem};
-use raftduck_request::settings;
+use raftduck_request::settings::{self, Settings};
 use raftduck_sql::session::{Modes, SessionStatement};
 use raftduck_wire::http::DdlAnswer;
 use tokio::time::Instant;
@@ -15,6 +19,9 @@ use super::{Session, TransactionStatus};
 
 impl Session {
     pub fn setting(&self, name: &str) -> Option<String> {
+        if name.eq_ignore_ascii_case("is_superuser") && self.bearer().has_all_of(Role::Admin) {
+            return Some("on".to_owned());
+        }
         self.0.state.lock().settings().get(name).map(str::to_owned)
     }
 
@@ -43,12 +50,24 @@ impl Session {
         }
         if !self.0.state.lock().has_failed() {
             // The log has the statements as done, since their rows were only held then.
-            return self.commit(None).await.inspect_err(|problem| self.log("COMMIT", "COMMIT").end(Err(problem)));
+            let committed =
+                self.commit(None).await.inspect_err(|problem| self.log("COMMIT", "COMMIT").end(Err(problem)));
+            self.settle_changes().await;
+            return committed;
         }
         if let Some(effects) = self.abandon() {
             self.0.notices.warn(format!("this took effect before the error, and stays: {effects}"));
         }
+        self.audit_rollback().await;
         Ok(())
+    }
+
+    /// For a rollback that no statement names.
+    async fn audit_rollback(&self) {
+        if self.0.has_changes.load(Ordering::Relaxed) {
+            self.audit("ROLLBACK", "", "-- after an error".to_owned(), None).await;
+            self.settle_changes().await;
+        }
     }
 
     /// Rolls the transaction back, and names what stays.
@@ -61,13 +80,26 @@ impl Session {
         command: &SessionStatement,
         options: &Options,
     ) -> Result<StatementOutcome, Problem> {
-        let has_failed = self.0.state.lock().has_failed();
-        let command =
-            if has_failed && *command == SessionStatement::Commit { &SessionStatement::Rollback } else { command };
+        let (has_failed, is_commit) = (self.0.state.lock().has_failed(), *command == SessionStatement::Commit);
+        let command = if has_failed && is_commit { &SessionStatement::Rollback } else { command };
         if matches!(command, SessionStatement::Savepoint(_)) && !has_failed && self.has_transactions() {
             self.store_held(None, false).await?;
         }
+        if let SessionStatement::Set { name, value: Some(value), .. } = command
+            && name == "role"
+            && !has_failed
+        {
+            let mut wanted = Settings::default();
+            wanted.set(name, value)?;
+            if wanted.role().is_some() {
+                confirm_rights(&self.gateway().control).await?;
+            }
+            self.bearer_as(wanted.role())?;
+        }
         self.change_state(command)?;
+        if has_failed && is_commit {
+            self.audit_rollback().await;
+        }
         let mut rows = self.result_of(command)?;
         match command {
             SessionStatement::Begin(_) => self.take_key(options).await?,
@@ -134,7 +166,11 @@ impl Session {
                     Problem::new(Code::BadStatement, "DISCARD ALL cannot run in a transaction").with_sqlstate("25001")
                 );
             }
-            ResetAll => state.reset_all(),
+            ResetAll => {
+                let role = state.settings().role().map(str::to_owned);
+                state.reset_all();
+                role.map_or(Ok(()), |role| state.set("role", Some(&role), false))?;
+            }
             DiscardAll => {
                 state.reset_all();
                 *self.0.temporary.lock() = Default::default();

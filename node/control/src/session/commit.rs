@@ -31,7 +31,7 @@ impl Session {
 
     /// The gateway as the open transaction sees it.
     pub(super) fn control(&self) -> Control {
-        self.gateway().control.within(self.in_transaction(|open| open.started.clone()).flatten())
+        self.acting().within(self.in_transaction(|open| open.started.clone()).flatten())
     }
 
     /// Waits until the last transaction's changes of the catalog are undone, so that no row is made for a table that is

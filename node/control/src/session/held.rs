@@ -7,22 +7,25 @@ use arrow::array::RecordBatch;
 use futures::future::BoxFuture;
 use raftduck_cluster::transaction;
 use raftduck_formats::{Body, MESSAGE_BYTES};
+use raftduck_model::access::{Privileges, Securable};
 use raftduck_model::catalog::ObjectName;
 use raftduck_model::hash::body_digest;
 use raftduck_model::{BodyDigest, OnConflict, Table};
-use raftduck_query::{Statement, StatementOutcome, StatementRequest};
+use raftduck_query::{Execution, Options, Statement, StatementOutcome, StatementRequest};
 use raftduck_request::caller::{Caller, Role};
 use raftduck_request::meter::Meter;
 use raftduck_request::problem::{Code, Problem};
 use raftduck_rows::batch;
 use raftduck_wire::http::DdlAnswer;
 use raftduck_write::computed::Evaluator;
+use raftduck_write::dml::permit::Permit;
 use raftduck_write::held;
 use raftduck_write::rows::{self, Splitter, Target, Write};
 
 use super::state::Transaction;
 use super::transaction::{Position, size_of_rows};
 use super::{MemoryReserver, Session, TransactionStatus};
+use crate::gateway::current_catalog;
 use crate::statement;
 
 /// Rows up to this size are split on the session's thread. Passing them to another thread would take longer.
@@ -32,37 +35,61 @@ impl Session {
     /// The table to write to, by a name of one to three parts.
     pub async fn table(&self, name: &[String]) -> Result<Arc<Table>, Problem> {
         self.require(Role::Write)?;
-        let (catalog, path) = (self.catalog().await?, self.search_path());
-        let table = ObjectName::from_parts(name).and_then(|name| catalog.find_table(&name, &path));
+        self.finish_rollback().await;
+        let (catalog, path) = (current_catalog(&self.control()).await?, self.search_path());
+        let written = ObjectName::from_parts(name);
+        written.iter().try_for_each(|name| catalog.check_schema_usage(name, &path))?;
+        let table =
+            written.and_then(|name| catalog.find_table(&name, &path)).filter(|table| !table.schema.is_storage());
+        if let Some((table, acting)) = table.zip(self.bearer().acting.as_ref()) {
+            catalog.access.check_columns(
+                &acting.rights,
+                &Securable::relation(&table.qualified_name()),
+                Privileges::INSERT,
+                [],
+            )?;
+        }
         table.cloned().map(Arc::new).ok_or_else(|| Problem::no_such_table(&name.join(".")))
     }
 
     /// Inserts rows, whose columns are matched by name and converted. Returns their number.
     pub async fn write(&self, table: &Table, rows: RecordBatch) -> Result<u64, Problem> {
         let body = Body::of_rows(&rows).inspect_err(|_| self.fail())?;
+        let columns = rows.schema_ref().fields().iter().map(|field| field.name().clone()).collect();
         drop(rows);
-        self.write_body(table, body).await
+        self.write_columns(table, body, Some(columns)).await
     }
 
     /// Inserts the rows of a file. Returns their number.
     pub fn write_body<'a>(&'a self, table: &'a Table, body: Body) -> BoxFuture<'a, Result<u64, Problem>> {
+        self.write_columns(table, body, None)
+    }
+
+    fn write_columns<'a>(
+        &'a self,
+        table: &'a Table,
+        body: Body,
+        columns: Option<Vec<String>>,
+    ) -> BoxFuture<'a, Result<u64, Problem>> {
         Box::pin(async move {
             let logged = self.log("UPLOAD", &table.qualified_name().to_string());
-            let written = self.or_fail(self.load(Arc::new(table.clone()), body)).await;
+            let written = self.or_fail(self.load(Arc::new(table.clone()), body, columns)).await;
             logged.end(written.as_ref().map(|rows| Some(*rows)));
             written
         })
     }
 
-    async fn load(&self, table: Arc<Table>, body: Body) -> Result<u64, Problem> {
+    async fn load(&self, table: Arc<Table>, body: Body, columns: Option<Vec<String>>) -> Result<u64, Problem> {
+        self.confirm_rights().await?;
         self.require(Role::Write)?;
-        self.context(Meter::default()).authorize_change(&table.qualified_name())?;
-        let (gateway, deadline) = (self.gateway(), self.gateway().control.deadline());
+        let (control, asked) = (&self.control(), &self.bare_request(&Options::default())?);
+        let work = Execution { control, statements: &self.gateway().statements, asked };
+        let permit = Permit::of_load(work, &table, columns.as_deref(), OnConflict::Fail)?;
         let (rows, room) = self.read_draft(&table, body).await?;
-        let (control, statements, caller) = (&self.control(), &gateway.statements, self.bearer().caller);
-        let evaluator =
-            Evaluator { control, statements, table: &table, caller, room: &room, deadline, repeatable: None };
-        let rows = evaluator.complete(rows).await?;
+        let rows = Evaluator { room: &room, deadline: control.deadline(), ..Evaluator::new(work, &table) }
+            .complete(rows)
+            .await?;
+        work.check_rows(&table, &rows, &permit.inserted()).await?;
         let count = rows.num_rows() as u64;
         self.insert(table, rows, None).await.map(|()| count)
     }
@@ -194,7 +221,7 @@ impl Session {
         }))
     }
 
-    pub(super) async fn store(
+    pub(crate) async fn store(
         &self,
         table: Arc<Table>,
         rows: RecordBatch,

@@ -2,6 +2,7 @@
 
 use raftduck_cluster::keys::changes::{KeyFilter, Kind, Watcher};
 use raftduck_cluster::keys::{self, KeyReader, KeyTransaction};
+use raftduck_model::access::Privileges;
 use raftduck_model::kv::{self, Expiry, KeyEvent};
 use raftduck_request::caller::{Role, Target};
 use raftduck_request::problem::{Code, Problem};
@@ -17,7 +18,7 @@ impl Session {
         key: &str,
         consistency: Consistency,
     ) -> Result<(Option<KeyWithValue>, Option<Staleness>), Problem> {
-        self.require_for(Role::Read, Target::Key(key))?;
+        self.require_for(Privileges::SELECT, Target::Key(key))?;
         self.key_reader(consistency).get(key).await
     }
 
@@ -30,7 +31,7 @@ impl Session {
         keys_only: bool,
         consistency: Consistency,
     ) -> Result<KeysResponse, Problem> {
-        self.require_for(Role::Read, Target::Prefix(prefix))?;
+        self.require_for(Privileges::SELECT, Target::Prefix(prefix))?;
         self.key_reader(consistency).list(prefix, after, limit, keys_only).await
     }
 
@@ -40,9 +41,11 @@ impl Session {
         // Of the internal keys, which are no text, a client changes only the marks of its own.
         let changes = wanted.then.iter().chain(&wanted.otherwise);
         let changed = changes.map(|change| change.key.strip_prefix(Expiry::PREFIX).unwrap_or(&change.key));
-        for name in wanted.compare.iter().map(|compare| &*compare.key).chain(changed).chain(wanted.leases()) {
+        // A condition tells what a key holds.
+        let compared = wanted.compare.iter().map(|compare| (&*compare.key, Privileges::SELECT));
+        for (name, needed) in compared.chain(changed.chain(wanted.leases()).map(|name| (name, Privileges::UPDATE))) {
             let name = str::from_utf8(name).map_err(|_| Problem::new(Code::BadRequest, "a key is text in UTF-8"))?;
-            self.bearer().check(Target::Key(name))?;
+            self.bearer().check_for(Target::Key(name), Some(needed))?;
         }
         let control = &self.gateway().control;
         let written = keys::transact(control, wanted, key, control.deadline()).await?;
@@ -60,7 +63,7 @@ impl Session {
             return Err(Problem::new(Code::BadRequest, "the prefix of watched keys goes beyond their first /")
                 .hint("keys that are alike up to there are kept together; {\"key\": …} watches a single key"));
         }
-        self.require_for(Role::Read, if is_exact { Target::Key(name) } else { Target::Prefix(name) })?;
+        self.require_for(Privileges::SELECT, if is_exact { Target::Key(name) } else { Target::Prefix(name) })?;
         self.watch(name, Kind::Keys, KeyFilter { prefix: name.to_owned().into(), exact: is_exact }, after).await
     }
 

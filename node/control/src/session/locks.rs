@@ -61,7 +61,7 @@ fn not_available(what: &str, error: WriteError) -> Problem {
 
 impl Session {
     /// A request that only has the session's rights and timeout.
-    pub(super) fn bare_request(&self, options: &Options) -> Result<StatementRequest, Problem> {
+    pub(crate) fn bare_request(&self, options: &Options) -> Result<StatementRequest, Problem> {
         let mut asked = self.request(&Statement::parse("SELECT 1")?, Params::default(), options)?;
         asked.call.transaction = self.started();
         Ok(asked)

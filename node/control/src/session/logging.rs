@@ -2,7 +2,9 @@
 
 use std::sync::atomic::Ordering;
 
+use raftduck_cluster::audit::AuditEntry;
 use raftduck_cluster::query_log::Logged;
+use raftduck_model::access::AuditLevel;
 use raftduck_request::caller::Bearer;
 use raftduck_request::problem::Problem;
 
@@ -40,7 +42,29 @@ impl Gateway {
 
 impl Session {
     pub(crate) fn log(&self, kind: &str, text: &str) -> Logged {
-        Logged::begin(&self.gateway().control, self.bearer(), self.0.protocol, kind, text).counted_in(&self.0.failures)
+        // The audit log has to tell whether the changes before took effect.
+        let ends_changes = matches!(kind, "COMMIT" | "ROLLBACK") && self.0.has_changes.load(Ordering::Relaxed);
+        let logged = Logged::begin(&self.gateway().control, &self.bearer(), self.0.protocol, kind, text);
+        if matches!(kind, "UPLOAD" | "CHANGES") {
+            logged.objects.add(&format!("{text:.520}"));
+        }
+        logged.counted_in(&self.0.failures).in_session(self.0.id, ends_changes)
+    }
+
+    /// Puts a change that is no statement into the audit log, and waits until it is there.
+    pub(crate) async fn audit(&self, action: &str, object: &str, text: String, error: Option<&Problem>) {
+        let control = &self.gateway().control;
+        if control.view().meta.access.audit_level() > AuditLevel::Off {
+            control.audit.push(AuditEntry {
+                session: Some(format!("{:016x}", self.0.id)),
+                objects: Some(format!("{object:.520}")).into_iter().filter(|name| !name.is_empty()).collect(),
+                statement: Some(format!("{text:.1000}")),
+                outcome: error.map_or("ok", |problem| problem.code().as_str()).to_owned(),
+                error: error.map(|problem| problem.body().detail.clone()),
+                ..AuditEntry::of(&self.bearer(), &control.name, self.0.protocol, action)
+            });
+            control.audit.flush().await;
+        }
     }
 
     pub fn log_refusal(&self, refused: Refused<'_>, problem: &Problem) {

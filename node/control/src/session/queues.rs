@@ -4,8 +4,9 @@ use futures::stream::{self, StreamExt};
 use raftduck_cluster::keys::changes::{KeyFilter, Kind, Watcher};
 use raftduck_cluster::query_log::Logged;
 use raftduck_jobs::{Call, JobId, QueueRefusal, Record, Reply, Request, check_name, job_key_prefix, parse_schedule};
+use raftduck_model::access::Privileges;
 use raftduck_model::kv::KeyEvent;
-use raftduck_request::caller::{Role, Target};
+use raftduck_request::caller::Target;
 use raftduck_request::problem::{Code, Problem};
 use raftduck_wire::http::{
     CompleteRequest, Consistency, JobState, NewJob, QueueInfo, STATEMENTS, Schedule, StatementJob, path,
@@ -41,13 +42,61 @@ impl Session {
     }
 
     async fn checked_call(&self, queue: String, call: Call) -> Result<Reply, Problem> {
-        self.require_for(if call.is_read() { Role::Read } else { Role::Write }, Target::Queue(&queue))?;
+        let needed = match call {
+            Call::Add { .. } => Privileges::INSERT,
+            _ if call.is_read() => Privileges::SELECT,
+            _ => Privileges::UPDATE,
+        };
+        match self.require_for(needed, Target::Queue(&queue)) {
+            Err(refusal) if queue == STATEMENTS => Box::pin(self.call_for_own(call, refusal)).await,
+            admitted => {
+                admitted?;
+                self.send_call(queue, call).await
+            }
+        }
+    }
+
+    /// A user who may only add statements also sees and changes those of their roles.
+    async fn call_for_own(&self, call: Call, refusal: Problem) -> Result<Reply, Problem> {
+        let bearer = self.bearer();
+        let may_add = self.require_for(Privileges::INSERT, Target::Queue(STATEMENTS)).is_ok();
+        let Some(acting) = bearer.acting.as_ref().filter(|_| may_add) else { return Err(refusal) };
+        let is_own = |author: &Option<String>| {
+            author.as_ref().is_some_and(|name| acting.rights.has_role(name) && acting.access.roles.contains_key(name))
+        };
+        let send = |call| self.send_call(STATEMENTS.to_owned(), call);
+        let is_allowed = match &call {
+            Call::Look | Call::Jobs { .. } => true,
+            Call::Job(id) | Call::Cancel(id) | Call::Requeue(id) | Call::Delete(id) => {
+                matches!(send(Call::Job(*id)).await?, Reply::Jobs(jobs) if jobs.iter().all(|job| is_own(&job.author)))
+            }
+            Call::Schedule(name, _) | Call::Unschedule(name) => match send(Call::Look).await? {
+                Reply::Queues(all) => {
+                    all.iter().filter_map(|queue| queue.schedules.get(name)).all(|old| is_own(&old.author))
+                }
+                _ => false,
+            },
+            _ => false,
+        };
+        let mut reply = if is_allowed { send(call).await? } else { return Err(refusal) };
+        match &mut reply {
+            // They keep their places, by which a listing goes on.
+            Reply::Jobs(jobs) => jobs.iter_mut().filter(|job| !is_own(&job.author)).for_each(|job| {
+                (job.payload, job.result, job.unique, job.failures) = Default::default();
+            }),
+            Reply::Queues(all) => all.iter_mut().for_each(|queue| queue.schedules.retain(|_, it| is_own(&it.author))),
+            _ => {}
+        }
+        Ok(reply)
+    }
+
+    async fn send_call(&self, queue: String, call: Call) -> Result<Reply, Problem> {
         self.check_call(&queue, &call).await?;
         let gateway = self.gateway();
         match call {
             Call::Lease(lease) => jobs::lease(&gateway.control, queue, lease, &gateway.stop).await,
             call => {
-                let author = (queue == STATEMENTS).then(|| Box::new(author::of(self.bearer())));
+                let author = (queue == STATEMENTS).then(|| Box::new(author::of(&self.bearer())));
                 jobs::call(&gateway.control, Request { queue, call, author }, gateway.control.deadline()).await
             }
         }
@@ -55,7 +104,7 @@ impl Session {
 
     /// Refuses statements that the token may not have run, and calls that are not for clients.
     async fn check_call(&self, queue: &str, call: &Call) -> Result<(), Problem> {
-        let (gateway, bearer) = (self.gateway(), self.bearer());
+        let (gateway, bearer) = (self.gateway(), &*self.bearer());
         match call {
             Call::Add { jobs, .. } => jobs.iter().try_for_each(|job| admission::check(bearer, queue, job)),
             Call::Schedule(_, schedule) => {
@@ -84,7 +133,7 @@ impl Session {
         queue: &str,
         leased: Vec<(JobId, CompleteRequest)>,
     ) -> Result<Vec<Result<Reply, Problem>>, Problem> {
-        self.require_for(Role::Write, Target::Queue(queue))?;
+        self.require_for(Privileges::UPDATE, Target::Queue(queue))?;
         let control = &self.gateway().control;
         let deadline = control.deadline();
         let complete =
@@ -94,14 +143,23 @@ impl Session {
 
     /// The state of all queues, by name.
     pub async fn queues(&self) -> Result<Vec<QueueInfo>, Problem> {
-        self.require_for(Role::Read, Target::Path(path::QUEUES))?;
+        self.require_for(Privileges::SELECT, Target::Path(path::QUEUES))?;
         let control = &self.gateway().control;
         jobs::queues(control, control.deadline()).await
     }
 
     /// A schedule as it is stored, which any replica can read, also one of the release before.
     pub async fn schedule(&self, queue: &str, name: String) -> Result<Schedule, Problem> {
-        self.require_to_read(queue)?;
+        if let Err(refusal) = self.require_to_read(queue) {
+            let own = if queue == STATEMENTS {
+                Box::pin(self.call_for_own(Call::Look, refusal.clone())).await?
+            } else {
+                Reply::Done
+            };
+            matches!(own, Reply::Queues(all) if all.iter().any(|it| it.schedules.contains_key(&name)))
+                .then_some(())
+                .ok_or(refusal)?;
+        }
         let key = Record::Schedule(name.clone()).key(queue);
         let (found, _) = self.key_reader(Consistency::Linearizable).get_beside(queue, key).await?;
         match found.and_then(|found| parse_schedule(&found.key, &found.value)) {
@@ -117,7 +175,7 @@ impl Session {
     }
 
     fn require_to_read(&self, queue: &str) -> Result<(), Problem> {
-        self.require_for(Role::Read, Target::Queue(queue))?;
+        self.require_for(Privileges::SELECT, Target::Queue(queue))?;
         check_name(queue).map_err(|detail| Problem::new(Code::BadRequest, detail))
     }
 }

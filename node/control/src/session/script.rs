@@ -7,6 +7,7 @@ use futures::future::BoxFuture;
 use raftduck_model::hash::body_digest;
 use raftduck_model::limits::STATEMENT_BYTES;
 use raftduck_query::{Options, Params, Statement, StatementError, StatementKind, StatementOutcome};
+use raftduck_request::caller::Bearer;
 use raftduck_request::problem::{Code, Problem};
 use raftduck_sql::session::{self, SessionStatement};
 use raftduck_sql::token::scan;
@@ -92,7 +93,7 @@ impl Session {
         Box::pin(async move {
             let (last, before) = script.split_last()?;
             let gateway = self.gateway();
-            let trial = gateway.session(self.bearer().clone(), self.0.protocol, self.0.database).ok()?;
+            let trial = gateway.session(Bearer::clone(&self.0.bearer), self.0.protocol, self.0.database).ok()?;
             *trial.0.temporary.lock() = self.0.temporary.lock().clone();
             trial.apply_settings(&self.0.state.lock().settings().changed()).ok()?;
             let mut is_certain = true;

@@ -1,7 +1,8 @@
 //! Sets where sequences stand.
 
 use futures::future::BoxFuture;
-use raftduck_model::catalog::{CatalogOp, ObjectName, Sequence};
+use raftduck_model::access::Privileges;
+use raftduck_model::catalog::{CatalogOp, ObjectKind, ObjectName, Sequence};
 use raftduck_query::{Execution, Options, sequences};
 use raftduck_request::caller::Role;
 use raftduck_request::problem::{Code, Problem};
@@ -16,7 +17,7 @@ impl Session {
             self.require(Role::Write)?;
             let (meta, mut asked) = (self.catalog().await?, self.bare_request(&Options::default())?);
             let (object, old) = sequences::find(&meta, &name, &self.search_path())?;
-            asked.call.authorize_change(&object.name)?;
+            asked.call.authorize_change(&meta, ObjectKind::Sequence, &object.name, Privileges::UPDATE)?;
             if !(old.min..=old.max).contains(&value) {
                 let detail = format!("{value} is out of range for sequence {name}: {} to {}", old.min, old.max);
                 return Err(Problem::new(Code::BadValue, detail));

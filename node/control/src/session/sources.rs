@@ -27,14 +27,13 @@ const PIECE_BYTES: usize = 1 << 20;
 
 /// Runs CREATE, ALTER and DROP SOURCE. Sources are clients of this crate, so it cannot call them.
 pub trait SourceCommands: Send + Sync {
-    /// Returns warnings.
+    /// Checks the session's rights. Returns warnings.
     fn run<'a>(&'a self, session: &'a Session, sql: &'a str) -> BoxFuture<'a, Result<Vec<String>, Problem>>;
 }
 
 impl Session {
     pub(super) async fn run_source_command(&self, tag: &str, sql: &str) -> Result<(), Problem> {
         self.require(Role::Admin)?;
-        self.bearer().check_unlimited("change sources")?;
         self.control().view().meta.require(Feature::Transactions).map_err(StatementError::from)?;
         if self.transaction_status() != TransactionStatus::Idle {
             return Err(
@@ -71,7 +70,7 @@ impl Session {
             let statement = Statement::parse(&format!("DELETE FROM {}", table.qualified_name().sql()))?;
             let asked =
                 &session.join(session.read_request(&statement, Params::default(), limits::STATEMENT_TIME)?).await?;
-            asked.call.authorize_change(&table.qualified_name())?;
+            asked.call.bearer.check_name(&table.qualified_name())?;
             let work = Execution { control: &session.control(), statements: &session.gateway().statements, asked };
             let transaction = asked.call.transaction.as_ref().ok_or(WriteError::Aborted)?;
             session.store_held(None, false).await?;

@@ -18,7 +18,7 @@ async fn session(rights: &str) -> (Cluster, Session) {
     std::fs::write(file.path(), format!("token {rights}\n")).unwrap();
     let auth = Auth::load(None, Some(file.path())).unwrap();
     let gateway = Gateway::new(cluster.control().into(), auth, CancellationToken::new());
-    (cluster, gateway.session(gateway.authenticate(Some(b"token")).unwrap(), "test", DatabaseName::Own).unwrap())
+    (cluster, gateway.session(gateway.auth.bearer(Some(b"token")).unwrap(), "test", DatabaseName::Own).unwrap())
 }
 
 /// Returns the SQLSTATE of an error.
@@ -166,7 +166,7 @@ async fn a_failed_transaction_accepts_only_a_rollback_which_restores_its_setting
 #[tokio::test]
 async fn one_token_cannot_take_all_sessions() {
     let (_cluster, first) = session("read").await;
-    let open = || first.gateway().session(first.bearer().clone(), "test", DatabaseName::Own);
+    let open = || first.gateway().session(Bearer::clone(&first.bearer()), "test", DatabaseName::Own);
     let most = first.gateway().limits().connections;
     let mut others: Vec<_> = (0..most).map_while(|_| open().ok()).collect();
     assert!(others.len() + 1 < most);

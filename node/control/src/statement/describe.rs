@@ -63,6 +63,9 @@ fn parts(asked: &StatementRequest) -> Result<Vec<StatementRequest>, StatementErr
 }
 
 async fn result_schema(work: Execution<'_>) -> Result<Option<SchemaRef>, StatementError> {
+    if let ParsedStatement::Access(_) = &*work.asked.head {
+        return Ok(Some(crate::access::token_row("")?.schema()));
+    }
     if let Some(returned) = Box::pin(returning::of_unwritten(work, None)).await? {
         return Ok(Some(returned.schema));
     }

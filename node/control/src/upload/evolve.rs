@@ -6,7 +6,7 @@ use raftduck_cluster::transaction::Transaction;
 use raftduck_formats::{Body, MemoryReserver};
 use raftduck_model::Table;
 use raftduck_query::RequestContext;
-use raftduck_request::caller::{Caller, Role};
+use raftduck_request::caller::{Bearer, Caller, Role};
 use raftduck_request::meter::Meter;
 use raftduck_request::problem::{Code, Problem};
 use raftduck_wire::http::RowsAnswer;
@@ -29,7 +29,7 @@ impl Upload<'_> {
         F: Future<Output = Result<RowsAnswer, Problem>>,
     {
         let (gateway, bearer) = (self.session.gateway(), self.session.bearer());
-        let control = &gateway.control.within(within.cloned());
+        let control = &self.session.acting().within(within.cloned());
         let catalog_version = || gateway.control.view().meta.catalog_version;
         loop {
             let known = catalog_version();
@@ -50,7 +50,7 @@ impl Upload<'_> {
             match gateway.run_blocking(self.reservation.caller(), self.deadline, evolve).await? {
                 Some(wanted) => {
                     self.session.require(Role::Admin)?;
-                    let call = RequestContext::of(bearer.clone(), Meter::default());
+                    let call = RequestContext::of(Bearer::clone(&bearer), Meter::default());
                     let call = RequestContext { transaction: within.cloned(), ..call };
                     Box::pin(alter::evolve(control, &gateway.statements, call, &table, &wanted, self.deadline)).await?;
                 }

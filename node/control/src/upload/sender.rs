@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use raftduck_cluster::catalog::{self, ChangeError};
-use raftduck_model::catalog::{CatalogOp, CommentTarget, TableChange};
+use raftduck_model::access::Privileges;
+use raftduck_model::catalog::{CatalogOp, CommentTarget, ObjectKind, TableChange};
 use raftduck_model::meta::{Meta, MetaReply};
 use raftduck_model::table::point;
 use raftduck_model::{Column, Feature, OnConflict, SchemaVersion, Table, limits};
@@ -27,8 +28,14 @@ impl Session {
     pub fn sender_table<'a>(&'a self, wanted: &'a Table) -> BoxFuture<'a, Result<Arc<Table>, Problem>> {
         Box::pin(async move {
             self.require(Role::Write)?;
-            self.bearer().check_change(&wanted.qualified_name())?;
-            let control = &self.gateway().control;
+            let (control, bearer, name) = (&*self.gateway().control, self.bearer(), wanted.qualified_name());
+            let authorize = |meta: &Meta| match meta.table_named(&name) {
+                None if bearer.acting.is_some() && !bearer.has_all_of(Role::Write) => {
+                    bearer.check_creation(meta, &name)
+                }
+                _ => bearer.check_change(meta, ObjectKind::Table, &name, Privileges::INSERT),
+            };
+            authorize(&control.view().meta)?;
             let is_complete = |table: &&Table| {
                 wanted.columns.iter().all(|column| table.column(&column.name).is_some())
                     && comments(table, wanted).is_empty()
@@ -41,7 +48,10 @@ impl Session {
             let mut may_change = true;
             loop {
                 let meta = self.gateway().catalog().await?;
+                authorize(&meta)?;
                 let table = meta.table(&wanted.name);
+                // Senders extend tables that they do not own.
+                let control = if table.is_some() { control } else { &self.acting() };
                 let ops = match table {
                     None => vec![creation(&meta, wanted)?],
                     Some(table) => match [additions(table, wanted), comments(table, wanted)].concat() {
@@ -74,7 +84,7 @@ impl Upload<'_> {
     fn current(&self, table: &Table) -> Result<Arc<Table>, Problem> {
         let view = self.session.gateway().control.view();
         let current = view.meta.tables.get(&table.id).ok_or_else(|| Problem::no_such_table(&table.name))?;
-        self.session.bearer().check_change(&current.qualified_name())?;
+        self.session.bearer().check_name(&current.qualified_name())?;
         Ok(Arc::new(current.clone()))
     }
 }

@@ -39,6 +39,9 @@ pub async fn run(work: Execution<'_>, head: &AlterTable) -> Result<DdlAnswer, St
     let meta = catalog::newest_view(control, asked.deadline).await?.meta.clone();
     let name = meta.resolve(ObjectKind::Table, &head.table, &work.search_path());
     work.authorize_definition(&name)?;
+    let mut asked = asked.clone();
+    meta.table_named(&name).inspect(|_| asked.call.unguard(name.clone()));
+    let work = Execution { asked: &asked, ..work };
     match (meta.table_named(&name), head.alterations.as_slice()) {
         (None, _) if head.if_exists => ddl::apply(work, Vec::new(), DONE).await,
         (table, [Alteration::Column(column, action)]) => match table.filter(|_| meta.has(Feature::Declarations)) {

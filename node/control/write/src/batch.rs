@@ -21,6 +21,7 @@ use raftduck_sql::{Params, ParsedStatement};
 use crate::dml::columns::{conform, positions};
 use crate::dml::insert::{target, with_rows};
 use crate::dml::load::Conflicts;
+use crate::dml::permit::sees_all;
 use crate::dml::upsert::Insertion;
 use crate::dml::{self, upsert};
 
@@ -68,6 +69,8 @@ impl<'a> Batch<'a> {
             }
             _ => return None,
         };
+        // The merged statement would read the keys, and so need more than each run.
+        (is_one_each || sees_all(work, table)).then_some(())?;
         Some(Self {
             work,
             template,

@@ -14,7 +14,7 @@ use raftduck_model::{BodyDigest, Column, ColumnType, Table, jsonb};
 use raftduck_query::error::internal;
 use raftduck_query::gather::refused;
 use raftduck_query::{Execution, StatementError, Statements};
-use raftduck_request::caller::Caller;
+use raftduck_request::caller::{Bearer, Caller};
 use raftduck_rows::{arrow_schema, batch, draft, values};
 use raftduck_sql::constraints::{self, Printer};
 use raftduck_sql::expression::{Volatile, columns_read, replace, volatile_calls, with_current_names};
@@ -45,6 +45,8 @@ pub struct Evaluator<'a> {
     pub statements: &'a Statements,
     pub table: &'a Table,
     pub caller: Caller,
+    /// For `current_user`.
+    pub bearer: &'a Bearer,
     pub room: &'a MemoryReserver,
     pub deadline: Instant,
     /// The client's key and the digest of its request, if a repetition has to split its rows in the same way.
@@ -55,13 +57,14 @@ pub struct Evaluator<'a> {
 type Inputs = Vec<(Column, ArrayRef)>;
 
 impl<'a> Evaluator<'a> {
-    pub(crate) fn new(work: Execution<'a>, table: &'a Table) -> Self {
+    pub fn new(work: Execution<'a>, table: &'a Table) -> Self {
         let Execution { control, statements, asked } = work;
         Self {
             control,
             statements,
             table,
             caller: asked.call.caller,
+            bearer: &asked.call.bearer,
             room: &asked.call.room,
             deadline: asked.deadline,
             repeatable: None,

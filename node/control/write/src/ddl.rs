@@ -2,6 +2,7 @@
 
 use raftduck_cluster::catalog;
 use raftduck_cluster::control::Control;
+use raftduck_model::access::{Privileges, Securable};
 use raftduck_model::catalog::{
     CatalogOp, Definition, Object, ObjectKind, ObjectName, QualifiedName, Sequence, View, ViewColumn,
 };
@@ -11,6 +12,7 @@ use raftduck_model::{Column, Distribution, Feature, Table};
 use raftduck_query::{Execution, StatementError, StatementRequest};
 use raftduck_request::meter::Stage;
 use raftduck_sql::head::{CreateTable, Existing, Placement, SequenceOptions};
+use raftduck_sql::redacted;
 use raftduck_wire::http::{DdlAnswer, TableColumn, TableInfo, TablesAnswer, ViewInfo};
 use uuid::Uuid;
 
@@ -72,6 +74,14 @@ pub async fn lock(work: Execution<'_>, tables: &[ObjectName]) -> Result<(), Stat
     let (own, mut ops) = (work.asked.call.transaction.as_ref().and_then(|transaction| transaction.id()), Vec::new());
     for name in tables {
         let table = work.target(&meta, name)?;
+        let (rights, on) = (work.asked.call.bearer.rights(), Securable::relation(&table.qualified_name()));
+        if !meta
+            .access
+            .any_privileges(&rights, &on)
+            .intersects(Privileges::WRITE - Privileges::SELECT - Privileges::INSERT)
+        {
+            meta.access.check(&rights, &on, Privileges::UPDATE)?;
+        }
         if own.is_none() || committed.holder(table.id) != own {
             ops.push(CatalogOp::Lock { table: table.qualified_name() });
         }
@@ -97,6 +107,7 @@ pub async fn create_object(
     existing: Existing,
 ) -> Result<DdlAnswer, StatementError> {
     let (name, kind) = (work.new_name(name).await?, definition.kind());
+    objects::check_hides_nothing(work, kind, &name).await?;
     let drop = work.replacing(kind, &name, existing);
     let create = CatalogOp::Create { name, definition, if_not_exists: existing == Existing::Keep };
     apply(work, drop.into_iter().chain([create]).collect(), &format!("create {kind}").to_ascii_uppercase()).await
@@ -142,7 +153,7 @@ pub async fn change(work: Execution<'_>, command: MetaCommand, done: &str) -> Re
 pub(crate) fn request_id(asked: &StatementRequest) -> Option<Uuid> {
     // A transaction has a key of its own.
     let key = asked.call.key.as_ref().filter(|_| asked.call.transaction.is_none())?;
-    Some(Uuid::from_u64_pair(body_digest(key.as_bytes()).0, body_digest(asked.sql.as_bytes()).0))
+    Some(Uuid::from_u64_pair(body_digest(key.as_bytes()).0, body_digest(redacted(&asked.sql).as_bytes()).0))
 }
 
 /// Describes a table for the API, without the number of its rows.

@@ -11,6 +11,7 @@ pub(crate) mod insert;
 pub mod insert_select;
 pub(crate) mod load;
 pub(crate) mod on_conflict;
+pub mod permit;
 pub mod points;
 pub(crate) mod replace;
 pub mod returning;

@@ -12,6 +12,7 @@ pub mod rows;
 
 use raftduck_cluster::control::Control;
 use raftduck_model::Feature;
+use raftduck_model::access::AccessError;
 use raftduck_query::{Execution, StatementError, StatementOutcome, offset_of};
 use raftduck_sql::ParsedStatement;
 use raftduck_sql::head::CopyStatement;
@@ -25,6 +26,12 @@ pub fn is_needed(control: &Control, key: Option<&str>) -> bool {
 
 /// Runs an INSERT, UPDATE, DELETE, MERGE or COPY FROM.
 pub(crate) async fn run(work: Execution<'_>) -> Result<StatementOutcome, StatementError> {
+    let (bearer, has_policies) = (&work.asked.call.bearer, work.control.view().meta.access.has_policies());
+    // This code knows no grants and no policies.
+    let is_free = bearer.rights().is_admin() || bearer.acting.is_none() && !has_policies;
+    AccessError::unless(is_free, || {
+        "to repeat a request from before the upgrade: use a new Idempotency-Key".to_owned()
+    })?;
     // Large futures are boxed, since each small INSERT would copy their bytes.
     let written = match &*work.asked.head {
         ParsedStatement::Change(head) => return Box::pin(change::change(work, head.clone())).await,

@@ -273,7 +273,8 @@ async fn create_for_rows<E: From<WriteError>, F: Future<Output = SplitResult<E>>
     let table = create(control, &planned, deadline).await?;
     // Another request may have created the table in the meantime, with other columns.
     let is_as_planned = table.columns == planned.columns && table.distribution == planned.distribution;
-    let chunks = if is_as_planned { Ok(chunks) } else { read(&table).await };
+    // And reading checks the rights on it.
+    let chunks = if is_as_planned && control.actor.is_none() { Ok(chunks) } else { read(&table).await };
     Ok((table, chunks))
 }
 

@@ -8,6 +8,7 @@ use super::op::{CatalogOp, CommentTarget};
 use super::sequence::Sequence;
 use super::validate::{check_name, check_new_table, json_bytes};
 use super::{Catalog, Schema};
+use crate::access::{Access, AccessError, Rights, Securable};
 use crate::feature::Feature;
 use crate::ids::{ObjectId, SchemaVersion, TableId};
 use crate::limits;
@@ -35,17 +36,24 @@ struct Batch<'a> {
     level: u32,
     mode: Mode,
     applied: Applied,
+    actor: Rights,
+    /// What it has dropped. An object that takes such a name takes its grants and policies.
+    vacated: Vec<Securable>,
 }
 
 impl Catalog {
     /// Applies all operations or none, by the rules of a cluster at `level`.
     pub(crate) fn apply_batch(&mut self, ops: Vec<CatalogOp>, level: u32, mode: Mode) -> Result<Applied, MetaError> {
-        let before = (ops.len() > 1).then(|| self.clone());
-        let mut batch = Batch { catalog: self, level, mode, applied: Applied::default() };
+        let before = (ops.len() > 1 || !self.access.acls.is_empty()).then(|| self.clone());
+        let access = self.access.clone();
+        let (applied, actor, vacated) = Default::default();
+        let mut batch = Batch { catalog: self, level, mode, applied, actor, vacated };
         let outcome = ops.into_iter().try_for_each(|op| batch.apply(op)).map(|()| batch.applied);
+        let outcome = outcome.and_then(|applied| check_growth(&access, &self.access).map(|()| applied));
         match (&outcome, before) {
             (Ok(applied), _) if applied.is_changed => self.clean_up(mode),
             (Err(_), Some(before)) => *self = before,
+            (Err(_), None) => self.access = access,
             _ => {}
         }
         outcome
@@ -59,6 +67,7 @@ impl Catalog {
         }
         self.drop_orphaned_sequences();
         self.drop_orphaned_storage();
+        self.drop_orphaned_grants();
     }
 
     /// Adds a table that a recovery found in the partitions, and its schema if that was lost too.
@@ -88,6 +97,7 @@ impl Object {
 
 impl Batch<'_> {
     fn apply(&mut self, op: CatalogOp) -> Result<(), MetaError> {
+        self.catalog.authorize(&self.actor, &op)?;
         match op {
             CatalogOp::CreateTable { table, if_not_exists } => self.create_table(*table, if_not_exists)?,
             CatalogOp::AlterTable { table, change } if self.mode == Mode::Reversible => {
@@ -117,6 +127,27 @@ impl Batch<'_> {
             CatalogOp::Renew { schemas, expires } => self.applied.is_changed |= self.catalog.renew(&schemas, expires),
             CatalogOp::Purge { tables, now } => self.applied.is_changed |= self.catalog.purge(&tables, now),
             CatalogOp::SetHistory { key, from, to } => self.set_history(&key, &from, to)?,
+            CatalogOp::ActAs { role } => {
+                self.catalog.access.require_role(&role)?;
+                self.actor = self.catalog.access.rights(&role);
+            }
+            CatalogOp::Access { change } => {
+                self.catalog.change_access(&self.actor, change)?;
+                self.applied.is_changed = true;
+            }
+        }
+        Ok(())
+    }
+
+    /// Gives an object the rights that it had as `earlier`, or else those of a new one.
+    fn secure(&mut self, on: Securable, earlier: Option<Securable>) -> Result<(), AccessError> {
+        if self.vacated.contains(&on) {
+            return self.catalog.access.check_owner(&self.actor, &on);
+        }
+        if on.qualified_name().is_none_or(|name| name.schema.is_permanent()) {
+            let kept = earlier.map(|earlier| self.catalog.access.acl(&earlier).clone());
+            let acl = kept.unwrap_or_else(|| self.catalog.new_acl(&self.actor.user, &on));
+            self.catalog.put_acl(on, acl);
         }
         Ok(())
     }
@@ -134,7 +165,7 @@ impl Batch<'_> {
         }
         self.put_table(Table { id: self.catalog.next_table, version: SchemaVersion(1), ..table })?;
         self.catalog.next_table.0 += 1;
-        Ok(())
+        Ok(self.secure(Securable::relation(&name), None)?)
     }
 
     fn create(&mut self, name: QualifiedName, definition: Definition, if_not_exists: bool) -> Result<(), MetaError> {
@@ -147,6 +178,7 @@ impl Batch<'_> {
         }
         self.catalog.check_vacant(definition.kind(), &name)?;
         self.catalog.check_object_count()?;
+        self.secure(Securable::object(definition.kind(), &name), None)?;
         let id = ObjectId(self.catalog.last_object.0 + 1);
         self.put_object(Object { id, name, comment: None, definition })?;
         self.catalog.last_object = id;
@@ -174,6 +206,7 @@ impl Batch<'_> {
             self.catalog.check_unused(&dropped, |_| true)?;
             self.catalog.objects.retain(|object| object.id != dropped.id);
         }
+        self.vacated.extend(name.schema.is_permanent().then(|| Securable::object(kind, name)));
         self.applied.is_changed = true;
         Ok(())
     }
@@ -183,6 +216,7 @@ impl Batch<'_> {
         if to != *name || !Feature::Catalog.is_at(self.level) {
             self.catalog.check_vacant(kind, &to)?;
         }
+        self.secure(Securable::object(kind, &to), Some(Securable::object(kind, name)))?;
         match kind {
             ObjectKind::Table => {
                 let table = self.table(name)?;
@@ -242,6 +276,9 @@ impl Batch<'_> {
             return Err(MetaError::invalid(format!("a schema cannot be named {:?}: leave the dot out", &*name)));
         }
         self.catalog.check_object_count()?;
+        if name.is_permanent() {
+            self.secure(Securable::schema(&name), None)?;
+        }
         self.catalog.add_schema(name, expires);
         self.applied.is_changed = true;
         Ok(())
@@ -281,8 +318,8 @@ impl Batch<'_> {
         };
         self.catalog.check_vacant(ObjectKind::Table, name)?;
         self.put_table(self.catalog.dropped[position].table.clone())?;
-        self.catalog.dropped.remove(position);
-        Ok(())
+        let dropped = Securable::Dropped(self.catalog.dropped.remove(position).table.id);
+        Ok(self.secure(Securable::relation(name), Some(dropped))?)
     }
 
     fn set_history(&mut self, key: &str, from: &History, to: History) -> Result<(), MetaError> {
@@ -318,6 +355,7 @@ impl Batch<'_> {
             let replaced = old.map_or(0, Table::definition_bytes);
             self.catalog.check_bytes("table", &table.name, table.definition_bytes(), replaced)?;
         }
+        self.catalog.follow_columns(&table)?;
         self.catalog.tables.insert(table.id, table);
         self.applied.is_changed = true;
         Ok(())
@@ -334,6 +372,15 @@ impl Batch<'_> {
         self.applied.is_changed = true;
         Ok(())
     }
+}
+
+fn check_growth(old: &Arc<Access>, new: &Arc<Access>) -> Result<(), MetaError> {
+    let bytes = if Arc::ptr_eq(old, new) { 0 } else { json_bytes(&**new) };
+    if bytes > limits::ACCESS_BYTES && bytes > json_bytes(&**old) {
+        let reason = format!("roles, grants and policies take at most {} MiB", limits::ACCESS_BYTES >> 20);
+        return Err(AccessError::Invalid(reason).into());
+    }
+    Ok(())
 }
 
 fn unchangeable_schema(name: &SchemaName) -> MetaError {

@@ -1,8 +1,9 @@
 //! Finds objects by their names.
 
 use super::object::{Definition, Object, ObjectKind, View};
+use super::search_path::SearchPath;
 use super::{Catalog, Schema};
-use crate::name::{DATABASE, ObjectName, QualifiedName, SchemaName, SearchPath};
+use crate::name::{DATABASE, ObjectName, QualifiedName, SchemaName};
 use crate::table::Table;
 
 impl Catalog {

@@ -6,6 +6,7 @@ use std::time::Duration;
 use super::Catalog;
 use super::materialization::{History, Incremental, Materialization, Refresh, Storage};
 use super::object::{Object, View};
+use crate::access::is_audit_table;
 use crate::reply::MetaError;
 use crate::table::Table;
 use crate::table_options::parse_duration;
@@ -97,6 +98,6 @@ impl Catalog {
     pub(super) fn drop_orphaned_storage(&mut self) {
         let keys: BTreeSet<String> = self.materialized_views().map(|view| view.key().to_owned()).collect();
         let has_view = |table: &Table| table.name.split_once('_').is_some_and(|(key, _)| keys.contains(key));
-        self.tables.retain(|_, table| !table.schema.is_storage() || has_view(table));
+        self.tables.retain(|_, table| !table.schema.is_storage() || has_view(table) || is_audit_table(table));
     }
 }

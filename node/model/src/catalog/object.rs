@@ -57,6 +57,9 @@ pub struct View {
     pub path: Vec<SchemaName>,
     #[serde(default, skip_serializing_if = "is_default")]
     pub materialization: Option<Box<Materialization>>,
+    /// `security_invoker`: it runs with its reader's rights, not its owner's. From level 9 on.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub is_invoker: bool,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]

@@ -6,6 +6,7 @@ use super::alter::TableChange;
 use super::materialization::History;
 use super::object::{Definition, ObjectKind};
 use super::sequence::Sequence;
+use crate::access::AccessOp;
 use crate::ids::{SchemaVersion, TableId};
 use crate::name::{QualifiedName, SchemaName};
 use crate::table::Table;
@@ -97,6 +98,20 @@ pub enum CatalogOp {
         from: History,
         to: History,
     },
+    /// The batch's later operations are made with this role's rights, and it owns what they create. From level 9 on, like
+    /// the next.
+    ActAs {
+        role: String,
+    },
+    Access {
+        change: AccessOp,
+    },
+}
+
+impl From<AccessOp> for CatalogOp {
+    fn from(change: AccessOp) -> Self {
+        Self::Access { change }
+    }
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]

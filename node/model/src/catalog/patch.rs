@@ -1,11 +1,12 @@
 //! The difference between two catalogs.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
 use super::{Catalog, DroppedTable, Object, Schema};
+use crate::access::{Acl, Role, Securable};
 use crate::ids::{ObjectId, TableId};
 use crate::name::{QualifiedName, SchemaName};
 use crate::table::Table;
@@ -16,6 +17,12 @@ pub(crate) struct Patch {
     dropped: Edits<TableId, DroppedTable>,
     objects: Edits<ObjectId, Object>,
     schemas: Edits<ObjectId, Schema>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    roles: Edits<String, Role>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    acls: Edits<Securable, Acl>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    settings: Edits<String, String>,
 }
 
 /// The new value for each id, or none if it is removed.
@@ -29,6 +36,11 @@ pub(crate) enum Lock {
     Name(QualifiedName),
     /// The schema is created or dropped.
     Schema(SchemaName),
+    Acl(Securable),
+    Role(String),
+    /// Rights name the role, which so has to stay.
+    RoleInUse(String),
+    RoleGone(String),
 }
 
 impl Lock {
@@ -37,6 +49,10 @@ impl Lock {
             (Self::Name(name), Self::Schema(schema)) | (Self::Schema(schema), Self::Name(name)) => {
                 name.schema == *schema
             }
+            (Self::RoleInUse(used), Self::RoleGone(gone)) | (Self::RoleGone(gone), Self::RoleInUse(used)) => {
+                used == gone
+            }
+            (Self::RoleInUse(_), _) => false,
             _ => self == other,
         }
     }
@@ -49,15 +65,19 @@ impl Patch {
             dropped: edits(&old.dropped, &new.dropped, |dropped| dropped.table.id),
             objects: edits(old.objects.iter().map(Arc::as_ref), new.objects.iter().map(Arc::as_ref), |it| it.id),
             schemas: edits(&old.schemas, &new.schemas, |schema| schema.id),
+            roles: map_edits(&old.access.roles, &new.access.roles),
+            acls: map_edits(&old.access.acls, &new.access.acls),
+            settings: map_edits(&old.access.settings, &new.access.settings),
         }
     }
 
     pub(crate) fn apply(&self, catalog: &mut Catalog) {
-        for (id, table) in self.tables.iter().cloned() {
-            match table {
-                Some(table) => catalog.tables.insert(id, table),
-                None => catalog.tables.remove(&id),
-            };
+        edit_map(&mut catalog.tables, &self.tables);
+        if self.roles.len() + self.acls.len() + self.settings.len() > 0 {
+            let access = Arc::make_mut(&mut catalog.access);
+            edit_map(&mut access.roles, &self.roles);
+            edit_map(&mut access.acls, &self.acls);
+            edit_map(&mut access.settings, &self.settings);
         }
         edit(&mut catalog.dropped, &self.dropped, |dropped| dropped.table.id);
         edit(&mut catalog.objects, &self.objects, |object| object.id);
@@ -70,6 +90,9 @@ impl Patch {
         merge(&mut self.dropped, next.dropped);
         merge(&mut self.objects, next.objects);
         merge(&mut self.schemas, next.schemas);
+        merge(&mut self.roles, next.roles);
+        merge(&mut self.acls, next.acls);
+        merge(&mut self.settings, next.settings);
     }
 
     /// The tables that it creates, changes or drops.
@@ -99,7 +122,34 @@ impl Patch {
         });
         let dropped_schemas = self.schemas.iter().filter(|(_, new)| new.is_none()).map(|(id, _)| Lock::Object(*id));
         let names = table_names.chain(object_names).map(Lock::Name);
-        tables.chain(objects).chain(names).chain(schemas).chain(dropped_schemas).collect()
+        tables
+            .chain(objects)
+            .chain(names)
+            .chain(schemas)
+            .chain(dropped_schemas)
+            .chain(self.access_locks(committed))
+            .collect()
+    }
+
+    /// Rights go by names, so a change of these locks them too.
+    fn access_locks(&self, committed: &Catalog) -> Vec<Lock> {
+        let tables = self
+            .tables
+            .iter()
+            .filter_map(|(id, new)| committed.tables.get(id).filter(|old| Some(*old) != new.as_ref()));
+        let objects = committed.objects.iter().filter(|old| self.objects.iter().any(|(id, _)| *id == old.id));
+        let changed = tables
+            .map(|old| Securable::relation(&old.qualified_name()))
+            .chain(objects.map(|old| Securable::object(old.definition.kind(), &old.name)))
+            .chain(self.acls.iter().map(|(on, _)| on.clone()));
+        let joined = self.roles.iter().flat_map(|(_, role)| role).flat_map(|role| role.member_of.keys());
+        let used = BTreeSet::from_iter(self.acls.iter().flat_map(|(_, acl)| acl).flat_map(Acl::roles).chain(joined));
+        let mut locks = Vec::from_iter(changed.map(Lock::Acl).chain(used.into_iter().cloned().map(Lock::RoleInUse)));
+        for (name, role) in &self.roles {
+            locks.push(Lock::Role(name.clone()));
+            locks.extend(role.is_none().then(|| Lock::RoleGone(name.clone())));
+        }
+        locks
     }
 }
 
@@ -121,6 +171,21 @@ fn edit<K: PartialEq, V: Clone, T: From<V>>(items: &mut Vec<T>, edits: &Edits<K,
             (Some(position), None) => drop(items.remove(position)),
             (None, value) => items.extend(value.map(T::from)),
         }
+    }
+}
+
+fn map_edits<K: Ord + Clone, V: Clone + PartialEq>(old: &BTreeMap<K, V>, new: &BTreeMap<K, V>) -> Edits<K, V> {
+    let removed = old.keys().filter(|key| !new.contains_key(key));
+    let changed = new.iter().filter(|(key, value)| old.get(key) != Some(value)).map(|(key, _)| key);
+    removed.chain(changed).map(|key| (key.clone(), new.get(key).cloned())).collect()
+}
+
+fn edit_map<K: Ord + Clone, V: Clone>(map: &mut BTreeMap<K, V>, edits: &Edits<K, V>) {
+    for (key, value) in edits.iter().cloned() {
+        match value {
+            Some(value) => map.insert(key, value),
+            None => map.remove(&key),
+        };
     }
 }
 

@@ -1,6 +1,7 @@
 //! What a catalog keeps only for a time: dropped tables and temporary schemas.
 
 use super::{Catalog, DroppedTable};
+use crate::access::Securable;
 use crate::ids::TableId;
 use crate::limits;
 use crate::name::SchemaName;
@@ -26,6 +27,8 @@ impl Catalog {
         if let Some((table, expires)) = self.tables.remove(&id).zip(keep_until)
             && !table.schema.is_temporary()
         {
+            let acl = self.access.acl(&Securable::relation(&table.qualified_name())).clone();
+            self.put_acl(Securable::Dropped(id), acl);
             self.dropped.push(DroppedTable { table, expires });
         }
     }

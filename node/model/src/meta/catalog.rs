@@ -1,6 +1,6 @@
 //! The commands that change the catalog. Those of levels 1 to 7 are batches of one operation, in other words.
 
-use crate::catalog::{CatalogOp, Definition, ObjectKind, QualifiedName, Sequence, TableChange};
+use crate::catalog::{CatalogOp, Definition, ObjectKind, QualifiedName, Sequence, TableChange, View};
 use crate::feature::Feature;
 use crate::ids::TableId;
 use crate::meta::{Meta, MetaCommand, MetaError, MetaReply};
@@ -44,6 +44,9 @@ fn later_feature(op: &CatalogOp) -> Option<Feature> {
         }
         | CatalogOp::Create { definition: Definition::Sequence(Sequence { awaits_owner: true, .. }), .. }
         | CatalogOp::AlterSequence { .. } => Some(Feature::Declarations),
+        CatalogOp::Create { definition: Definition::View(View { is_invoker: true, .. }), .. }
+        | CatalogOp::ActAs { .. }
+        | CatalogOp::Access { .. } => Some(Feature::AccessControl),
         _ => None,
     }
 }

@@ -1,17 +1,30 @@
 //! Copies of the state with only some of its tables.
 
-use crate::catalog::{Catalog, SearchPath};
+use crate::access::{READ, Securable};
+use crate::catalog::{Catalog, ObjectKind, SearchPath};
 use crate::meta::Meta;
 use crate::table::Table;
 
 impl Meta {
     /// A copy of the state whose catalog has only what a session may know of.
     pub fn seen_by(&self, path: &SearchPath) -> Self {
-        let mut meta = self.with_tables(|table| !table.schema.is_storage() && path.shows_name(&table.qualified_name()));
+        let mut meta = self.with_tables(|table| {
+            !table.schema.is_storage() && self.lists(path, ObjectKind::Table, &table.qualified_name())
+        });
         meta.catalog.schemas = self.schemas.iter().filter(|schema| path.shows(&schema.name)).cloned().collect();
-        meta.catalog.objects = self.objects.iter().filter(|object| path.shows_name(&object.name)).cloned().collect();
+        meta.catalog.objects = self
+            .objects
+            .iter()
+            .filter(|object| self.lists(path, object.definition.kind(), &object.name))
+            .cloned()
+            .collect();
         meta.catalog.dropped =
             self.dropped.iter().filter(|dropped| path.shows_name(&dropped.table.qualified_name())).cloned().collect();
+        if !path.rights.has_role(READ) && path.rights.patterns.is_empty() {
+            meta.catalog
+                .dropped
+                .retain(|dropped| self.access.owns(&path.rights, &Securable::Dropped(dropped.table.id)));
+        }
         meta
     }
 
@@ -37,6 +50,7 @@ impl Meta {
             catalog: Catalog {
                 tables: tables.map(|(id, table)| (*id, table.clone())).collect(),
                 next_table: self.catalog.next_table,
+                access: self.catalog.access.clone(),
                 ..Catalog::default()
             },
             drafts: Vec::new(),

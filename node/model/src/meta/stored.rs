@@ -8,6 +8,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::{Change, Draft, Location, Meta, Partition, Replica, Requests, RestartPermit, StoreInfo};
+use crate::access::Access;
 use crate::catalog::{Catalog, DroppedTable, Object, Schema};
 use crate::ids::{ClusterId, Epoch, ObjectId, ReplicaId, StoreId, TableId};
 use crate::stamp::Stamp;
@@ -55,6 +56,8 @@ struct Stored<'a> {
     recovered_stamp: Stamp,
     #[serde(default, skip_serializing_if = "is_default")]
     drafts: Cow<'a, [Draft]>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    access: Cow<'a, Access>,
 }
 
 impl Serialize for Meta {
@@ -85,6 +88,7 @@ impl Serialize for Meta {
             dropped: Cow::Borrowed(&self.catalog.dropped),
             recovered_stamp: self.recovered_stamp,
             drafts: Cow::Borrowed(&self.drafts),
+            access: Cow::Borrowed(&*self.catalog.access),
         };
         stored.serialize(serializer)
     }
@@ -120,6 +124,7 @@ impl<'de> Deserialize<'de> for Meta {
                 objects: stored.objects.into_iter().map(|object| Arc::new(object.into_owned())).collect(),
                 last_object: stored.last_object,
                 dropped: stored.dropped.into_owned(),
+                access: Arc::new(stored.access.into_owned()),
             },
         })
     }

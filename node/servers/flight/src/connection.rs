@@ -1,6 +1,7 @@
 //! A connection's TLS, HTTP/2 and lifetime, and who sends each of its calls.
 
 use std::convert::Infallible;
+use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,7 +14,8 @@ use hyper::server::conn::http2;
 use hyper::service::service_fn;
 use hyper::{Request, Response};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
-use raftduck_control::Bearer;
+use raftduck_control::caller::{Credential, Peer};
+use raftduck_control::{Attempt, Bearer};
 use raftduck_listener::{Certificate, Connection, HANDSHAKE_TIME, StalledWrites, WRITE_TIME, acceptor};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
@@ -46,7 +48,12 @@ pub(crate) async fn serve(
     stop: CancellationToken,
 ) {
     let (last_bearer, mut bearers) = watch::channel(None);
-    let calls = Arc::new(Calls { server: server.clone(), id: Uuid::new_v4().into(), last_bearer });
+    let calls = Arc::new(Calls {
+        server: server.clone(),
+        id: Uuid::new_v4().into(),
+        address: stream.peer_addr().ok(),
+        last_bearer,
+    });
     // The connection counts as idle while the token of its last call is not valid.
     let admitted = async {
         while let Some(Ok(Ok(()))) = slot.close.run_until_cancelled(timeout(LOGIN_TIME, bearers.changed())).await {
@@ -107,14 +114,19 @@ async fn serve_calls(
 struct Calls {
     server: Arc<Server>,
     id: Arc<Uuid>,
+    address: Option<SocketAddr>,
     last_bearer: watch::Sender<Option<Bearer>>,
 }
 
 impl Calls {
     async fn call(&self, request: Request<Incoming>, is_direct: bool) -> Result<Response<Body>, Status> {
         let Server { gateway, sessions, .. } = &*self.server;
-        let Credentials { token, session } = Credentials::of(request.headers());
-        let bearer = gateway.authenticate(token.as_deref()).map_err(status::of)?;
+        let Credentials { token, user, session } = Credentials::of(request.headers());
+        let forwarded_for =
+            request.headers().get_all("x-forwarded-for").iter().next_back().map(|value| value.as_bytes());
+        let attempt = Attempt { protocol: "flight", peer: Peer::new(self.address, forwarded_for), user: user.clone() };
+        let bearer = gateway.log_in(attempt, token.as_deref()).await.map_err(status::of)?;
+        let user = user.filter(|_| bearer.login.as_ref().is_some_and(|login| login.credential == Credential::Password));
         self.last_bearer.send_replace(Some(bearer.clone()));
         let connection = (is_direct && !preface::is_forwarded(request.headers())).then(|| self.id.clone());
         let has_ids = gateway.has_portable_sessions();
@@ -142,7 +154,7 @@ impl Calls {
         };
         // With an id, a client would leave the state behind that it has on its connection.
         if is_handshake || (has_ids && session.is_none() && !sessions.is_in_use(caller, identity)) {
-            Credentials { token, session: has_ids.then(Uuid::new_v4) }.offer(response.headers_mut());
+            Credentials { token, user, session: has_ids.then(Uuid::new_v4) }.offer(response.headers_mut());
         }
         Ok(response)
     }

@@ -83,7 +83,7 @@ impl Sessions {
             // Otherwise a call has it, or waits for it.
             let Some(slot) = Arc::get_mut(slot).map(tokio::sync::Mutex::get_mut) else { return true };
             let Some(session) = &slot.session else { return false };
-            if gateway.until_removed(session.bearer().clone()).now_or_never().is_some() {
+            if gateway.until_removed(Arc::unwrap_or_clone(session.bearer())).now_or_never().is_some() {
                 return false;
             }
             if slot.connection.as_ref().is_some_and(|connection| connection.strong_count() > 0) {

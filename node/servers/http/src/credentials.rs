@@ -1,11 +1,24 @@
 //! Finds the token in a request's headers.
 
+use std::net::SocketAddr;
+
+use axum::extract::Request;
 use axum::http::{HeaderMap, header};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD as STANDARD;
+use raftduck_control::Attempt;
+use raftduck_control::caller::Peer;
+
+/// Who says that they send the request, and from where.
+pub(crate) fn attempt(request: &Request) -> Attempt {
+    let (headers, address) = (request.headers(), request.extensions().get::<Option<SocketAddr>>());
+    let forwarded_for = headers.get_all("x-forwarded-for").iter().next_back().map(|value| value.as_bytes());
+    let user = authorization(headers).and_then(basic).and_then(|(name, _)| String::from_utf8(name?).ok());
+    Attempt { protocol: "http", peer: Peer::new(address.copied().flatten(), forwarded_for), user }
+}
 
 pub fn token(headers: &HeaderMap) -> Option<Vec<u8>> {
-    authorization(headers).and_then(|value| bearer(value).map(<[u8]>::to_vec).or_else(|| basic(value)))
+    authorization(headers).and_then(|value| bearer(value).map(<[u8]>::to_vec).or_else(|| Some(basic(value)?.1)))
 }
 
 /// Whether a browser may have sent the credentials by itself, at the request of any web page: browsers remember
@@ -23,14 +36,13 @@ fn bearer(value: &[u8]) -> Option<&[u8]> {
     of_scheme(value, b"bearer ").or_else(|| of_scheme(value, b"token ")).filter(|token| !token.is_empty())
 }
 
-/// The token of clients that only support names and passwords (RFC 7617): the password, or the name if the password is
-/// empty.
-fn basic(value: &[u8]) -> Option<Vec<u8>> {
+/// The name and the password (RFC 7617). Without a password, the name is taken for a token.
+fn basic(value: &[u8]) -> Option<(Option<Vec<u8>>, Vec<u8>)> {
     let sent = STANDARD.decode(of_scheme(value, b"basic ")?).ok()?;
     let colon = sent.iter().position(|byte| *byte == b':')?;
     let (name, password) = (sent.get(..colon)?, sent.get(colon + 1..)?);
-    let token = if password.is_empty() { name } else { password };
-    (!token.is_empty()).then(|| token.to_vec())
+    let (name, token) = if password.is_empty() { (None, name) } else { (Some(name.to_vec()), password) };
+    (!token.is_empty()).then(|| (name, token.to_vec()))
 }
 
 /// The value after the scheme's name, which is case-insensitive (RFC 9110, 11.1).

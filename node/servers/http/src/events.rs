@@ -47,13 +47,13 @@ pub(super) async fn watch_keys(State(app): State<App>, Names(name): Names<String
     // A client that reconnects sends the same body, but has received more events since.
     let after = last_event(request.headers())?.max(after);
     let watching = session(&request)?.watch_keys(&text, exact, after).await?;
-    answer(&app, bearer(&request), Kind::Keys, watching)
+    answer(&app, bearer(&request), Kind::Keys, text, watching)
 }
 
 pub(super) async fn of_jobs(State(app): State<App>, Names(queue): Names<String>, request: Request) -> Answered {
     let (session, after) = (session(&request)?, last_event(request.headers())?);
     let watching = session.watch_jobs(&queue, after).await?;
-    answer(&app, session.bearer().clone(), Kind::Jobs, watching)
+    answer(&app, bearer(&request), Kind::Jobs, queue, watching)
 }
 
 fn last_event(headers: &HeaderMap) -> Result<Option<u64>, Problem> {
@@ -71,7 +71,7 @@ pub(super) fn turn(app: &App, caller: Caller) -> Result<OwnedSemaphorePermit, Pr
     })
 }
 
-fn answer(app: &App, bearer: Bearer, kind: Kind, (watcher, first): (Watcher, Vec<KeyEvent>)) -> Answered {
+fn answer(app: &App, bearer: Bearer, kind: Kind, name: String, (watcher, first): (Watcher, Vec<KeyEvent>)) -> Answered {
     let begun = stream::iter(events(kind, &first, watcher.after()));
     let next = stream::unfold(Some((watcher, turn(app, bearer.caller)?)), move |watching| async move {
         let (mut watcher, turn) = watching?;
@@ -88,7 +88,11 @@ fn answer(app: &App, bearer: Bearer, kind: Kind, (watcher, first): (Watcher, Vec
     // If the token was removed or has other keys, a client that reconnects is refused.
     // A watch goes on if its token only loses the right to write.
     let bearer = Bearer { role: Role::Read, ..bearer };
-    let all = all.take_until(app.stop.clone().cancelled_owned()).take_until(app.until_removed(bearer));
+    let all = all.take_until(app.stop.clone().cancelled_owned()).take_until(app.until_hidden(
+        bearer,
+        name,
+        matches!(kind, Kind::Jobs),
+    ));
     // The last header is for nginx, which by default buffers responses until it has some kilobytes.
     let headers = [
         (header::CONTENT_TYPE, EVENTS),
@@ -177,7 +181,7 @@ mod tests {
     async fn begin(app: &App, bearer: Bearer) -> Answered {
         let session = app.session(bearer.clone(), "http", DatabaseName::Memory).unwrap();
         let watching = session.watch_keys("a/", false, None).await;
-        answer(app, bearer, Kind::Keys, watching.unwrap())
+        answer(app, bearer, Kind::Keys, String::new(), watching.unwrap())
     }
 
     #[tokio::test]

@@ -29,6 +29,7 @@ mod files;
 mod infer;
 pub mod internal_query;
 mod keys;
+mod login;
 mod middleware;
 pub mod openapi;
 mod parquet;
@@ -155,6 +156,7 @@ fn routes_with_bodies() -> Routes {
 fn routes_without_bodies() -> Routes {
     Routes::default()
         .get(path::SQL, sql::open, sql::about_open())
+        .get(path::USER, login::user, login::about_user())
         .get(path::SCHEMA, tables::schema, tables::about_schema())
         .get(path::TABLES, tables::all, tables::about_all())
         .get(path::TABLE, tables::one, tables::about_one())
@@ -189,6 +191,8 @@ fn public_routes() -> Routes {
     Routes::default()
         // The page contains no data. It asks the user for a token.
         .get(path::CONSOLE, console::page, console::about())
+        .get(path::LOGIN, login::issuer, login::about_issuer())
+        .post(path::LOGIN, login::step, login::about_step())
         .get(path::OPENAPI, openapi::serve, openapi::about())
         .get(path::HEALTH, probes::health, probes::about_health())
         .get(path::LIVEZ, probes::livez, probes::about_livez())

@@ -70,7 +70,13 @@ async fn serve(State((app, access)): State<(App, Access)>, mut request: Request,
 
 /// Refuses requests without a valid token, and attaches the sender to the request for its handler.
 async fn authenticate(app: &App, access: Access, mut request: Request, next: Next) -> Answered {
-    let bearer = match app.authenticate(credentials::token(request.headers()).as_deref()) {
+    let (attempt, secret) = (credentials::attempt(&request), credentials::token(request.headers()));
+    let login = if app.worker().is_some() {
+        app.auth.bearer(secret.as_deref())
+    } else {
+        app.log_in(attempt, secret.as_deref()).await
+    };
+    let bearer = match login {
         Ok(bearer) => bearer,
         Err(problem) if request.method() == Method::GET && request.uri().path() == path::SQL => {
             return Ok(with_password_prompt(problem));
@@ -119,7 +125,8 @@ async fn admit(app: &App, access: Access, bearer: &Bearer, request: &mut Request
 /// console does not need this, since its own dialog asks for the token.
 fn with_password_prompt(problem: Problem) -> Response {
     let mut response = HttpError(problem).into_response();
-    let basic = HeaderValue::from_static("Basic realm=\"a token as the password\", charset=\"UTF-8\"");
+    let basic =
+        HeaderValue::from_static("Basic realm=\"a user and password, or a token as the password\", charset=\"UTF-8\"");
     response.headers_mut().append(header::WWW_AUTHENTICATE, basic);
     response
 }

@@ -320,7 +320,7 @@ mod tests {
     #[tokio::test]
     async fn a_lease_that_would_end_on_its_way_is_refused() {
         let app = App::behind(testkit::table(Vec::new())).await;
-        let session = app.session(app.authenticate(None).unwrap(), "http", DatabaseName::Memory).unwrap();
+        let session = app.session(app.auth.bearer(None).unwrap(), "http", DatabaseName::Memory).unwrap();
         let request = |body: &'static str| {
             let mut request = Request::new(Body::from(body));
             request.extensions_mut().insert(session.clone());

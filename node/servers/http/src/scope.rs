@@ -1,15 +1,15 @@
-//! Refuses requests of limited tokens by their paths, before a body is read. Sessions check all names themselves.
+//! Refuses requests of limited bearers by their paths, before a body is read. Sessions check all names themselves.
 
 use axum::RequestExt;
 use axum::extract::{MatchedPath, RawPathParams, Request};
 use raftduck_control::Problem;
-use raftduck_control::caller::{Bearer, Target};
+use raftduck_control::caller::{Bearer, Role, Target};
 use raftduck_wire::http::{path, plain};
 
-/// Refuses a request of a limited token, unless it is for a key or queue that the token may use. Routes that are not
+/// Refuses a request of one who may not read everything, unless it is for what they may use. Routes that are not
 /// named here are always refused.
 pub(super) async fn check(bearer: &Bearer, request: &mut Request) -> Result<(), Problem> {
-    if bearer.scope.is_none() {
+    if bearer.has_all_of(Role::Read) {
         return Ok(());
     }
     let route = request.extensions().get::<MatchedPath>().cloned();
@@ -17,6 +17,7 @@ pub(super) async fn check(bearer: &Bearer, request: &mut Request) -> Result<(), 
     let names = request.extract_parts::<RawPathParams>().await.ok();
     let name = names.as_ref().and_then(|names| names.iter().next()).map(|(_, name)| name);
     let target = match (request.method().as_str(), route.as_ref().map_or("", MatchedPath::as_str), name) {
+        (_, path::USER, _) => return Ok(()),
         // These name their keys in the query string or in the body.
         ("GET" | "HEAD" | "POST", path::KEYS, _)
         | ("POST", path::KEY, Some("watch"))

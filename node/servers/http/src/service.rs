@@ -85,6 +85,7 @@ async fn connection(
     connection: Arc<Connection>,
     stop: CancellationToken,
 ) {
+    let address = stream.peer_addr().ok();
     // An HTTP/1.0 client takes the end of the connection for the end of the response.
     let is_unfinished = Arc::new(AtomicBool::new(false));
     let (stream, router) = match tls {
@@ -109,6 +110,7 @@ async fn connection(
         old.store(request.version() == Version::HTTP_10, Ordering::Relaxed);
         // The handlers find out whether the request has a valid token.
         request.extensions_mut().insert(asking.clone());
+        request.extensions_mut().insert(address);
         let answer = router.clone().oneshot(request);
         async move {
             answer.await.map(|mut response| {

@@ -6,6 +6,7 @@ use axum::extract::{Request, State};
 use raftduck_control::caller::Role;
 use raftduck_control::{Code, Problem, table_bytes, table_info, tables_answer};
 use raftduck_model::Table;
+use raftduck_model::access::{Privileges, RowTest, Securable};
 use raftduck_sql::dump;
 use raftduck_wire::http::{SchemaAnswer, TableInfo, TablesAnswer};
 use tokio::time::timeout;
@@ -34,9 +35,13 @@ pub(super) async fn one(State(app): State<App>, Names(name): Names<String>, requ
     let origin = sender(&request)?;
     let meta = origin.session.catalog().await?;
     let table = meta.table_by_path(&name).ok_or_else(|| Problem::no_such_table(&name))?;
+    let (rights, on) = (origin.session.bearer().rights(), Securable::relation(&table.qualified_name()));
+    let may_read = meta.access.check(&rights, &on, Privileges::SELECT).is_ok()
+        && meta.access.condition(&rights, &on, &[RowTest::SELECT]).is_none();
     let (rows, bytes) =
         tokio::join!(timeout(COUNTING, count(table, origin)), table_bytes(&app.control, table.id, PATIENCE));
     let rows = rows.ok().flatten();
+    let bytes = bytes.filter(|_| may_read);
     Ok(json(&TableInfo { rows, bytes, ..table_info(table, &meta) }))
 }
 

@@ -17,8 +17,6 @@ use crate::error::{Error, Result, from_core, to_core};
 
 pub(crate) struct Backend {
     pub session: Session,
-    /// The name under which the client has connected. Only its token decides what it may do.
-    pub user: String,
     /// Identifies the connection in cancel requests.
     pub pid: i32,
 }

@@ -88,7 +88,7 @@ impl Connection {
 
     pub(crate) async fn run(mut self, gateway: &Gateway, stop: &CancellationToken) {
         let _counted = gateway.control.metrics.postgres_connection();
-        let removed = gateway.until_removed(self.backend.session.bearer().clone());
+        let removed = gateway.until_removed((*self.backend.session.bearer()).clone());
         let error = tokio::select! {
             biased;
             () = removed => {
@@ -104,7 +104,10 @@ impl Connection {
     }
 
     async fn serve(&mut self, stop: &CancellationToken) -> Result<()> {
-        self.client.socket.send(ParameterStatus::new("session_authorization".to_owned(), self.backend.user.clone()))?;
+        self.client.socket.send(ParameterStatus::new(
+            "session_authorization".to_owned(),
+            self.backend.session.bearer().name().to_owned(),
+        ))?;
         self.report_settings()?;
         self.client.socket.send(BackendKeyData::new(self.backend.pid, SecretKey::I32(self.client.key.secret)))?;
         self.ready().await?;

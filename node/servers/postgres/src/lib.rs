@@ -17,6 +17,5 @@ mod memory;
 mod server;
 mod socket;
 mod startup;
-mod verifiers;
 
 pub use server::serve;

@@ -17,7 +17,6 @@ use crate::connection::Connection;
 use crate::error::{Error, Result};
 use crate::socket::STARTUP_BYTES;
 use crate::startup::{Request, negotiate};
-use crate::verifiers::Verifiers;
 
 /// Probes keep load balancers from dropping a connection during a long statement. They also find a client that has
 /// vanished, soon enough for those who wait for its transaction.
@@ -32,8 +31,7 @@ pub fn serve(
     stop: CancellationToken,
 ) -> BoxFuture<'static, ()> {
     let limits = gateway.limits();
-    let verifiers = Arc::new(Verifiers::new());
-    let server = Arc::new(Server { gateway, certificate, verifiers, stop: stop.clone() });
+    let server = Arc::new(Server { gateway, certificate, stop: stop.clone() });
     // Boxed, so that the caller does not compile this crate's futures again.
     Box::pin(accept(listener, limits.connections, limits.drain_time, stop, move |stream, place| {
         let server = server.clone();
@@ -57,7 +55,6 @@ pub fn serve(
 struct Server {
     gateway: Gateway,
     certificate: Option<Certificate>,
-    verifiers: Arc<Verifiers>,
     stop: CancellationToken,
 }
 
@@ -73,10 +70,10 @@ impl Server {
                 None
             }
             Request::TooLarge { length } => Some(socket.refuse("a startup message", STARTUP_BYTES, length)),
-            Request::Session(startup) => match startup.log_in(&mut socket, &self.gateway, &self.verifiers).await {
-                Ok((session, user)) => {
+            Request::Session(startup) => match startup.log_in(&mut socket, &self.gateway).await {
+                Ok(session) => {
                     let key = self.gateway.cancel_key();
-                    return Connection::new(socket, Backend { session, user, pid: key.pid }, key).map(Some);
+                    return Connection::new(socket, Backend { session, pid: key.pid }, key).map(Some);
                 }
                 Err(error) => {
                     self.gateway.control.metrics.postgres_error(error.sqlstate);

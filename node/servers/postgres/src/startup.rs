@@ -4,20 +4,19 @@ use std::sync::Arc;
 
 use bytes::{Buf, BytesMut};
 use pgwire::messages::startup::{Authentication, NegotiateProtocolVersion};
-use raftduck_control::{Bearer, DatabaseName, Gateway, Session};
+use raftduck_auth::scram::{Challenge, Salt, random_nonce};
+use raftduck_control::caller::Peer;
+use raftduck_control::{Attempt, Bearer, DatabaseName, Gateway, LoginMethod, Session};
 use raftduck_listener::{Certificate, StalledWrites, WRITE_TIME, acceptor};
 use raftduck_model::catalog::DATABASE;
-use raftduck_postgres_codec::message::{client_first, parameters};
-use raftduck_postgres_codec::scram::{Challenge, MECHANISM, random_nonce};
+use raftduck_postgres_codec::message::{MECHANISM, client_first, parameters};
 use raftduck_postgres_codec::value::utf8;
 use raftduck_wire::certificate::begins_with_tls;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
-use tokio::task::spawn_blocking;
 
 use crate::error::{Error, Result, from_core, sqlstate};
 use crate::socket::{FRAME_BYTES, STARTUP_BYTES, Socket, Stream};
-use crate::verifiers::Verifiers;
 
 const PROTOCOL_3_0: i32 = 3 << 16;
 const CANCEL_REQUEST: i32 = 80_877_102;
@@ -35,12 +34,15 @@ pub(crate) struct Startup {
     version: i32,
     body: BytesMut,
     lacks_tls: bool,
+    is_encrypted: bool,
+    peer: Peer,
 }
 
 /// Negotiates TLS, and reads the first packet after that. It reads no byte ahead, so nothing that was sent in the clear
 /// can pass for encrypted.
 pub(crate) async fn negotiate(tcp: TcpStream, certificate: Option<&Certificate>) -> Result<(Socket, Request)> {
     let mut tls = certificate.map(|certificate| acceptor(certificate, b"postgresql"));
+    let peer = Peer::new(tcp.peer_addr().ok(), None);
     let mut wants_tls = tls.is_some() && begins_with_tls(&tcp).await?;
     let mut stream: Box<dyn Stream> = Box::new(StalledWrites::new(tcp, WRITE_TIME, Arc::default()));
     let request = loop {
@@ -63,20 +65,23 @@ pub(crate) async fn negotiate(tcp: TcpStream, certificate: Option<&Certificate>)
                 stream.flush().await?;
             }
             CANCEL_REQUEST if body.len() == 8 => break Request::Cancel { pid: body.get_i32(), secret: body.get_i32() },
-            version => break Request::Session(Startup { version, body, lacks_tls: tls.is_some() }),
+            version => {
+                break Request::Session(Startup {
+                    version,
+                    body,
+                    lacks_tls: tls.is_some(),
+                    is_encrypted: certificate.is_some() && tls.is_none(),
+                    peer,
+                });
+            }
         }
     };
     Ok((Socket::new(stream), request))
 }
 
 impl Startup {
-    /// Authenticates the client. Returns its session and its user name.
-    pub(crate) async fn log_in(
-        self,
-        socket: &mut Socket,
-        gateway: &Gateway,
-        verifiers: &Arc<Verifiers>,
-    ) -> Result<(Session, String)> {
+    /// Authenticates the client.
+    pub(crate) async fn log_in(self, socket: &mut Socket, gateway: &Gateway) -> Result<Session> {
         if self.version >> 16 != PROTOCOL_3_0 >> 16 {
             return Err(Error::unsupported("the server supports only version 3 of the protocol"));
         }
@@ -90,14 +95,20 @@ impl Startup {
         if self.version != PROTOCOL_3_0 || !extensions.is_empty() {
             socket.send(NegotiateProtocolVersion::new(PROTOCOL_3_0, extensions))?;
         }
-        let bearer = if gateway.is_open() {
-            gateway.authenticate(None).map_err(from_core)?
-        } else {
-            scram(socket, gateway, verifiers).await?
+        let user = parameters.remove("user").unwrap_or_default();
+        let is_private = self.is_encrypted || self.peer.address.is_some_and(|address| address.is_loopback());
+        let attempt = Attempt { protocol: "postgres", peer: self.peer, user: Some(user.to_ascii_lowercase()) };
+        let bearer = match gateway.login_method(&attempt).await {
+            LoginMethod::None => gateway.log_in(attempt, None).await.map_err(from_core)?,
+            LoginMethod::Scram(salt) => scram(socket, gateway, attempt, &salt).await?,
+            LoginMethod::Cleartext if is_private => cleartext(socket, gateway, attempt).await?,
+            LoginMethod::Cleartext => {
+                let message = "single sign-on sends a token as it is, so the gateway needs a TLS certificate";
+                return Err(Error::new(sqlstate::INVALID_AUTHORIZATION_SPECIFICATION, message));
+            }
         };
         socket.send(Authentication::Ok)?;
 
-        let user = parameters.remove("user").unwrap_or_default();
         // Clients send the user's name if no database was chosen.
         if let Some(database) =
             parameters.remove("database").filter(|name| !["", DATABASE, &user].contains(&name.as_str()))
@@ -112,20 +123,27 @@ impl Startup {
         for (name, value) in &parameters {
             session.set(name, value).map_err(from_core)?;
         }
-        Ok((session, user))
+        Ok(session)
     }
 }
 
-async fn scram(socket: &mut Socket, gateway: &Gateway, verifiers: &Arc<Verifiers>) -> Result<Bearer> {
+async fn scram(socket: &mut Socket, gateway: &Gateway, attempt: Attempt, salt: &Salt) -> Result<Bearer> {
+    let malformed = || Error::protocol("the SCRAM message is malformed");
     socket.send(Authentication::SASL(vec![MECHANISM.to_owned()]))?;
     socket.flush().await?;
-    let challenge = Challenge::new(&client_first(socket.receive_password().await?)?, &random_nonce(), &verifiers.salt)?;
+    let challenge = Challenge::new(&client_first(socket.receive_password().await?)?, &random_nonce(), salt)
+        .ok_or_else(malformed)?;
     socket.send(Authentication::SASLContinue(challenge.message.clone().into()))?;
     socket.flush().await?;
-    let proof = challenge.proof(utf8(&socket.receive_password().await?)?)?;
-    let (gateway, verifiers) = (gateway.clone(), verifiers.clone());
-    let (bearer, reply) =
-        spawn_blocking(move || verifiers.authenticate(&gateway, &proof)).await.map_err(Error::internal)??;
+    let proof = challenge.proof(utf8(&socket.receive_password().await?)?).ok_or_else(malformed)?;
+    let (bearer, reply) = gateway.log_in_by_proof(attempt, proof).await.map_err(from_core)?;
     socket.send(Authentication::SASLFinal(reply.into()))?;
     Ok(bearer)
+}
+
+async fn cleartext(socket: &mut Socket, gateway: &Gateway, attempt: Attempt) -> Result<Bearer> {
+    socket.send(Authentication::CleartextPassword)?;
+    socket.flush().await?;
+    let password = socket.receive_password().await?;
+    gateway.log_in(attempt, password.strip_suffix(&[0])).await.map_err(from_core)
 }

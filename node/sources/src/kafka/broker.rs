@@ -60,7 +60,7 @@ impl Broker {
         if mechanism == "PLAIN" {
             return self.authenticate(format!("\0{user}\0{password}")).await.map(drop);
         }
-        let scram = Scram::new(&mechanism, user, raftduck_postgres_codec::scram::random_nonce());
+        let scram = Scram::new(&mechanism, user, raftduck_auth::scram::random_nonce());
         let challenge = self.authenticate(scram.first_message()).await?;
         let (proof, expected) =
             scram.prove(password, &challenge).ok_or_else(|| Error::transient("SCRAM has failed"))?;

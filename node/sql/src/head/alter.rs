@@ -38,7 +38,7 @@ pub enum Alteration {
 /// The first words of changes that concern what Raftduck does not have.
 #[rustfmt::skip]
 const IGNORED: &[&str] = &[
-    "CLUSTER ON", "DISABLE TRIGGER", "ENABLE TRIGGER", "OWNER TO", "REPLICA IDENTITY", "SET COMPRESSION", "SET LOGGED",
+    "CLUSTER ON", "DISABLE TRIGGER", "ENABLE TRIGGER", "REPLICA IDENTITY", "SET COMPRESSION", "SET LOGGED",
     "SET STATISTICS", "SET STORAGE", "SET UNLOGGED",
 ];
 
@@ -93,6 +93,12 @@ impl Parser<'_> {
     fn alteration(&mut self) -> Result<Alteration, HeadError> {
         if let Some(alteration) = self.alter_constraint()?.or_else(|| self.ignored()) {
             return Ok(alteration);
+        }
+        if ["OWNER TO", "ENABLE ROW", "DISABLE ROW", "FORCE ROW", "NO FORCE"]
+            .iter()
+            .any(|words| self.take_phrase(words))
+        {
+            return Err(self.refuse("this change beside others", "give it a statement of its own"));
         }
         let (column, action) = if self.take("ADD") {
             if let Some(constraint) = self.constraint(None)? {

@@ -16,6 +16,7 @@ pub enum CatalogStatement {
         aliases: Vec<String>,
         sql: String,
         existing: Existing,
+        is_invoker: bool,
     },
     CreateMacro {
         name: ObjectName,
@@ -210,17 +211,8 @@ impl Parser<'_> {
         Ok(None)
     }
 
-    /// The same for a change of an owner, an index or a sequence.
+    /// The same for a change of an index or a sequence.
     fn alter_other(&mut self) -> Result<Option<CatalogStatement>, HeadError> {
-        let mut owned = Self { ..*self };
-        if (owned.object_kind().is_some() || owned.take("SCHEMA"))
-            && owned.table_name().is_ok()
-            && owned.take_phrase("OWNER TO")
-        {
-            self.at = owned.at;
-            let notice = "OWNER TO has no effect: objects have no owners";
-            return self.name("a role").map(|_| Some(CatalogStatement::Ignored { tag: "ALTER", notice }));
-        }
         if self.take("INDEX") {
             let (if_exists, name) = (self.take_phrase("IF EXISTS"), self.object_name()?);
             self.expect_word("RENAME").and_then(|()| self.expect_word("TO"))?;
@@ -254,7 +246,7 @@ impl Parser<'_> {
         self.end(CatalogStatement::Comment { on, comment }.into())
     }
 
-    fn comment_text(&mut self) -> Result<String, HeadError> {
+    pub(super) fn comment_text(&mut self) -> Result<String, HeadError> {
         let written = self.peek().map_or("", |token| token.text);
         let quoted = || Some(written.strip_prefix('\'')?.strip_suffix('\'')?.replace("''", "'"));
         let dollar_quoted = || {

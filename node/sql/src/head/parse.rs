@@ -15,7 +15,6 @@ const REFUSED: &[(&str, &str)] = &[
     ("REINDEX", "there are no indexes"),
     ("PREPARE EXECUTE DEALLOCATE", "send params with the statement"),
     ("SHOW", "use SHOW TABLES, or DESCRIBE for one table"),
-    ("GRANT REVOKE", "rights belong to tokens"),
 ];
 
 impl Parser<'_> {
@@ -32,6 +31,9 @@ impl Parser<'_> {
             } else {
                 Err(self.refuse("EXPLAIN of anything but a query", ADVICE))
             };
+        }
+        if let Some(statement) = self.access()? {
+            return Ok(statement);
         }
         if let Some(statement) = self.with_writes()? {
             return Ok(statement);

@@ -1,10 +1,15 @@
 //! Parses DESCRIBE, and those forms of SHOW that list the catalog.
 
+use raftduck_model::access::Securable;
+use raftduck_model::catalog::{ObjectName, QualifiedName};
+use raftduck_model::ident::literal;
+
+use super::access::{CURRENT_USER, Objects};
 use super::parser::Parser;
 use super::{HeadError, ParsedStatement};
 
 /// The forms of SHOW that are queries of system tables.
-const LISTS: [(&[&str], &str); 3] = [
+const LISTS: [(&[&str], &str); 7] = [
     (
         &["ALL", "TABLES"],
         "SELECT database_name AS database, schema_name AS schema, table_name AS name, \
@@ -16,6 +21,10 @@ const LISTS: [(&[&str], &str); 3] = [
         "SELECT database_name, schema_name, schema_name = current_schema() AS current FROM system.duckdb_schemas ORDER BY 2",
     ),
     (&["DATABASES"], "SELECT current_database() AS database_name"),
+    (&["ROLES"], "FROM raftduck.roles ORDER BY name"),
+    (&["USERS"], "FROM raftduck.roles WHERE can_login ORDER BY name"),
+    (&["TOKENS"], "FROM raftduck.tokens ORDER BY ALL"),
+    (&["POLICIES"], "FROM raftduck.policies ORDER BY ALL"),
 ];
 
 impl Parser<'_> {
@@ -25,12 +34,45 @@ impl Parser<'_> {
             ParsedStatement::Select { text: query.to_owned(), explain: None }
         } else if self.take_words(&["CREATE", "TABLE"]) {
             ParsedStatement::Describe { table: self.object_name()?, as_sql: true }
+        } else if self.take("GRANTS") {
+            ParsedStatement::Select { text: self.grants_query()?, explain: None }
         } else if self.take("TABLES") {
             ParsedStatement::ShowTables { schema: if self.take("FROM") { Some(self.schema_name()?) } else { None } }
         } else {
             return Ok(None);
         };
         self.end(statement).map(Some)
+    }
+
+    /// `[ON objects] [FOR role]`. A role's grants include those that it inherits.
+    fn grants_query(&mut self) -> Result<String, HeadError> {
+        let mut sql = "FROM raftduck.grants WHERE true".to_owned();
+        if self.take("ON") {
+            let schema = |name: &str| {
+                Some(name).filter(|name| !name.eq_ignore_ascii_case("public")).unwrap_or("main").to_owned()
+            };
+            let is = |on: Securable| format!("(kind, object) = ({}, {})", literal(on.kind()), literal(&on.name()));
+            let named = |kind, name: ObjectName| match &name.schema {
+                Some(written) => is(Securable::object(kind, &QualifiedName::new(schema(written).as_str(), name.name))),
+                None => format!("ends_with('.' || object, lower({}))", literal(&format!(".{}", name.name))),
+            };
+            let conditions: Vec<_> = match self.objects()? {
+                Objects::Named(kind, names) => names.into_iter().map(|name| named(kind, name)).collect(),
+                Objects::Schemas(names) => names.iter().map(|name| is(Securable::schema(&schema(name)))).collect(),
+                Objects::Other(all) => all.into_iter().map(is).collect(),
+                Objects::AllIn(..) | Objects::Future { .. } => {
+                    return Err(self.refuse("this SHOW", "query raftduck.grants"));
+                }
+            };
+            sql += &format!(" AND ({})", conditions.join(" OR "));
+        }
+        if self.take("FOR") {
+            let role = self.role().map(|role| if role == CURRENT_USER { role } else { literal(&role) })?;
+            sql += &format!(
+                " AND (grantee = {role} OR grantee IN (SELECT unnest(inherits) FROM raftduck.roles WHERE name = {role}))"
+            );
+        }
+        Ok(sql + " ORDER BY ALL")
     }
 
     /// Parses the rest of a DESCRIBE after its first word.

@@ -9,6 +9,7 @@ fn shown(sql: &str) -> String {
         Ok(ParsedStatement::Select { text, explain: Some(Explain::Plan) }) => format!("explain [{text}]"),
         Ok(ParsedStatement::Select { text, explain: Some(Explain::Analyze) }) => format!("analyze [{text}]"),
         Ok(ParsedStatement::ShowTables { .. }) => "show tables".to_owned(),
+        Ok(ParsedStatement::Access(statement)) => statement.tag.to_owned(),
         Ok(ParsedStatement::Describe { table, .. }) => format!("describe [{table}]"),
         Ok(ParsedStatement::CreateTable(create)) => {
             let CreateTable { sql, name, existing, placement, .. } = create;

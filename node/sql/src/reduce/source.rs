@@ -102,7 +102,7 @@ pub(super) fn is_deterministic(call: &Call) -> bool {
 }
 
 /// The conditions in a WHERE or ON that are combined with AND.
-pub(super) fn conditions(clause: &Option<Expr>) -> Vec<&Expr> {
+pub(crate) fn conditions(clause: &Option<Expr>) -> Vec<&Expr> {
     let (mut left, mut found) = (Vec::from_iter(clause), Vec::new());
     while let Some(condition) = left.pop() {
         match &condition.kind {

@@ -6,7 +6,7 @@ use raftduck_model::{Column, Table, TableId};
 
 use crate::ast::{
     Argument, At, AtUnit, BaseTable, Call, Direction, Expr, LiteralKind, Modifier, OrderBy, OrderItem, QualifiedName,
-    Select,
+    Select, TableRef,
 };
 use crate::check::CheckError;
 use crate::expression::{leading_name, significant};
@@ -74,11 +74,9 @@ pub(super) fn definition(table: &Table, offset: Option<usize>) -> Result<Table, 
 
 /// Sorts the rows of a query that reads only changes, unless it sorts or combines them itself. `delete` comes before
 /// `insert`, as an UPDATE needs.
-pub(super) fn in_commit_order(query: &mut Select) {
-    // All rows of a start have the same position.
-    let is_start = |at: &At| at.value.as_literal().is_some_and(|literal| literal.kind == LiteralKind::Null);
+pub(super) fn in_commit_order(query: &mut Select, is_start: bool) {
     let is_plain = query.modifiers.iter().all(|modifier| matches!(modifier, Modifier::Limit(_))) && !groups(query);
-    if is_plain && query.from.column_aliases().is_empty() && !query.from.at().is_some_and(is_start) {
+    if is_plain && query.from.column_aliases().is_empty() && !is_start {
         let item = |column| OrderItem {
             direction: Direction::Ascending,
             expr: qualified_reference(query.from.exposed_name(), column),
@@ -87,4 +85,9 @@ pub(super) fn in_commit_order(query: &mut Select) {
         let order = OrderBy { items: [POSITION, CHANGE_TYPE].map(item).into(), ..OrderBy::default() };
         query.modifiers.insert(0, order.into());
     }
+}
+
+/// Whether the changes begin with all rows, which have the same position.
+pub(super) fn is_start(changes: &TableRef) -> bool {
+    changes.at().and_then(|at| at.value.as_literal()).is_some_and(|literal| literal.kind == LiteralKind::Null)
 }

@@ -17,7 +17,7 @@ pub struct BuiltInNames {
 
 impl BuiltInNames {
     /// Whether an object of this kind and name would hide one of them.
-    pub(super) fn has(&self, kind: ObjectKind, name: &str) -> bool {
+    pub fn has(&self, kind: ObjectKind, name: &str) -> bool {
         let name = name.to_ascii_lowercase();
         match kind {
             ObjectKind::Macro => self.functions.contains(&name),
@@ -84,14 +84,8 @@ pub fn storage_path(database: DatabaseName) -> SearchPath {
     SearchPath { database, visible: Some([storage].into()), ..SearchPath::default() }
 }
 
-/// The search path within a view of this schema, whose creator had the path `creators`. Only a permanent view
-/// sees more than the session.
+/// The search path within a view of this schema, whose creator had the path `creators`. It has the session's rights.
 pub fn view_path(schema: &SchemaName, creators: &[SchemaName], session: &SearchPath) -> SearchPath {
     let schemas = [schema].into_iter().chain(creators).cloned().collect();
-    SearchPath {
-        database: session.database,
-        schemas,
-        temporary: schema.is_temporary().then(|| schema.clone()),
-        visible: session.visible.clone().filter(|_| schema.is_temporary()),
-    }
+    SearchPath { schemas, temporary: schema.is_temporary().then(|| schema.clone()), target: None, ..session.clone() }
 }

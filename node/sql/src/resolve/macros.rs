@@ -121,7 +121,14 @@ impl<'a, E: Environment> Resolver<'a, E> {
     ) -> Result<(), E::Error> {
         let outer = (self.scope.within, self.scope.hidden_clauses);
         (self.scope.within, self.scope.hidden_clauses) = (Some(called.object), self.clauses.len());
+        let definer = self.scope.path.rights.clone();
+        // Its owner could replace it, and so run any query with the rights of a view that calls it.
+        let owner = self.catalog.owner_rights(called.object.definition.kind(), &called.object.name);
+        if owner.is_some_and(|owner| !owner.has_role(&definer.user)) {
+            self.scope.path.rights = self.session.rights.clone();
+        }
         self.with_arguments(arguments, part)?;
+        self.scope.path.rights = definer;
         (self.scope.within, self.scope.hidden_clauses) = outer;
         Ok(())
     }

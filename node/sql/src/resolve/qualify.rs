@@ -36,6 +36,18 @@ pub fn qualify_new<D: Dialect>(
     qualify(definition, schema, lookup, dialect)
 }
 
+/// Qualifies the condition of a policy.
+pub fn qualify_condition<D: Dialect>(
+    sql: &mut String,
+    author: &SearchPath,
+    catalog: &Catalog,
+    dialect: &D,
+) -> Result<(), D::Error> {
+    let path = SearchPath { temporary: None, ..author.clone() };
+    let lookup = Lookup { catalog, built_in: dialect.built_in_names()?, path: &path, within: None };
+    Qualifier::new(lookup, dialect).text(sql, Form::Expression)
+}
+
 /// Qualifies a definition of the catalog by what its names mean there. Earlier releases stored texts as written.
 pub fn qualify_stored<D: Dialect>(object: &Object, catalog: &Catalog, dialect: &D) -> Result<Qualified, D::Error> {
     let path = SearchPath { schemas: vec![object.name.schema.clone()], ..SearchPath::default() };

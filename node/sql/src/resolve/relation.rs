@@ -1,10 +1,16 @@
 //! Resolves tables and views.
 
+use std::sync::Arc;
+
 use raftduck_model::Table;
+use raftduck_model::access::{AUDIT_TABLE, AccessError, RowTest, Securable};
 use raftduck_model::catalog::{
-    Definition, MaterializedView, Object, ObjectKind, ObjectName, QualifiedName, SchemaName, SearchPath, View,
+    DATABASE, Definition, MaterializedView, Object, ObjectKind, ObjectName, QualifiedName, SchemaName, SearchPath,
+    Storage, View,
 };
 
+use super::expression::session_keyword;
+use super::guard::{Guarded, items_without};
 use super::{Environment, Resolver, Scope, changes, storage_path, view_path};
 use crate::ast::{self, BaseTable, Call, Expr, Query, Select, Star, TableKind, TableRef};
 use crate::check::CheckError;
@@ -56,15 +62,22 @@ impl<'a, E: Environment> Resolver<'a, E> {
         let name = catalog.resolve(ObjectKind::Table, &meant, &self.scope.path);
         let schema = SchemaName::from(written.schema.as_deref().unwrap_or("system"));
         let may_be_system = written.schema.is_some() || catalog.occupant(ObjectKind::Table, &name).is_none();
-        if may_be_system
-            && let Some(table) = self.environment.system_table(&QualifiedName::new(schema.clone(), &name.name))
-            && self.scope.path.shows_name(&table.qualified_name())
+        let system_name = QualifiedName::new(schema, &name.name);
+        if system_name == QualifiedName::new(DATABASE, AUDIT_TABLE) && self.scope.path.shows_name(&system_name) {
+            check_is_current(node, "a system table")?;
+            self.audit_log(node, &system_name)?;
+        } else if may_be_system
+            && let Some(table) = self.environment.system_table(&system_name)
+            && self.scope.path.shows_name(&system_name)
         {
             check_is_current(node, "a system table")?;
+            if system_name.schema.is_storage() {
+                self.denied_columns(&system_name, &[])?;
+            }
             self.table(node, &table);
         } else if let Some(table) = catalog.table_named(&name) {
             let changes = as_changes.then(|| changes::definition(table, offset)).transpose()?;
-            self.table(node, changes.as_ref().unwrap_or(table));
+            self.guarded_table(node, table, changes.as_ref().unwrap_or(table))?;
         } else if let Some(object @ Object { definition: Definition::View(view), .. }) =
             catalog.object(ObjectKind::View, &name)
         {
@@ -74,6 +87,7 @@ impl<'a, E: Environment> Resolver<'a, E> {
         } else if self.scope.path.visible.is_none() && !catalog.has_schema(&name.schema) {
             return Err(elsewhere().into());
         } else {
+            self.catalog.check_schema_usage(&written, &self.scope.path).map_err(CheckError::from)?;
             return Err(CheckError::NoSuchTable(written.to_string(), offset).into());
         }
         Ok(())
@@ -104,50 +118,125 @@ impl<'a, E: Environment> Resolver<'a, E> {
                 base.qualified_name.path.insert(0, base.schema.clone());
             }
         }
+        self.column_names.extend(table.columns.iter().filter_map(|column| session_keyword(&column.name)));
         self.tables.entry(table.id).or_insert_with(|| Table { name: flat, schema: SchemaName::MAIN, ..table.clone() });
     }
 
-    fn view(&mut self, node: &mut TableRef, object: &'a Object, view: &View) -> Result<(), E::Error> {
-        let (id, name) = (object.id, &object.name);
-        if self.expanding.contains(&id) {
-            return Err(CheckError::Invalid(format!("view {:?} reads itself", name.to_string()), None).into());
+    fn view(&mut self, node: &mut TableRef, object: &'a Object, view: &'a View) -> Result<(), E::Error> {
+        let (name, columns) = (&object.name, Vec::from_iter(view.columns.iter().map(|column| &column.name)));
+        let denied = self.denied_columns(name, &columns)?;
+        let mut path = view_path(&name.schema, &view.path, &self.scope.path);
+        if let Some(owner) = self.catalog.owner_rights(ObjectKind::View, name).filter(|_| !view.is_invoker) {
+            (path.visible, path.rights) = (self.catalog.access.visible_names(&owner), Arc::new(owner));
+        } else {
+            (path.visible, path.rights) = (self.session.visible.clone(), self.session.rights.clone());
         }
-        let mut path = view_path(&name.schema, &view.path, self.session);
-        let mut query = match view.materialization.as_deref() {
-            None => self.definition(&view.sql)?,
-            Some(materialization) => {
-                self.materialized(MaterializedView { object, view, materialization }, &mut path)?
-            }
-        };
-        let scope = Scope { path, within: Some(object), hidden_clauses: self.clauses.len(), ..Scope::default() };
-        let outer = std::mem::replace(&mut self.scope, scope);
         let hidden_names = self.hidden_names;
-        self.expanding.push(id);
-        self.part(&mut query)?;
-        self.expanding.pop();
-        self.scope = outer;
-        if self.scope.is_lateral && !self.lateral_views.contains_key(&id) {
-            self.lateral_views.insert(id, self.environment.unparse(&statement(query.clone()).to_json())?);
-        }
+        let mut query = match view.materialization.as_deref() {
+            None => self.within(object, name, path, |it| it.resolved(&view.sql))?,
+            Some(materialization) => self.materialized(MaterializedView { object, view, materialization }, path)?,
+        };
+        self.note_if_lateral(&query)?;
         if self.hidden_names > hidden_names && !keeps_all_rows(&query) {
             query = behind_barrier(query);
         }
         self.bind(node, name, true);
         let mut aliases = node.column_aliases().to_vec();
-        aliases.extend(view.aliases.iter().skip(aliases.len()).cloned());
+        if denied.is_empty() {
+            aliases.extend(view.aliases.iter().skip(aliases.len()).cloned());
+        } else {
+            query = select(items_without(&columns, &denied), subquery(query, "", view.aliases.clone())).into();
+            self.scope.guarded.push(Guarded::new(node, name, denied)?);
+        }
         node.kind = subquery(query, "", aliases).kind;
         Ok(())
     }
 
-    /// The query for the rows of a materialized view, whose names are looked up in `path`.
-    fn materialized(&mut self, view: MaterializedView<'_>, path: &mut SearchPath) -> Result<Query, E::Error> {
-        let sql = materialized::query(view, self.catalog, self.environment.coverage(view.object.id))?;
-        if view.incremental().is_none() {
-            return self.definition(&sql);
+    /// Resolves the text of a view or policy, which sees nothing of the statement around it.
+    pub(super) fn within<T>(
+        &mut self,
+        object: &'a Object,
+        name: &QualifiedName,
+        path: SearchPath,
+        resolve: impl FnOnce(&mut Self) -> Result<T, E::Error>,
+    ) -> Result<T, E::Error> {
+        if self.expanding.contains(&(name.clone(), path.rights.clone())) {
+            let what = if object.name == *name { "view" } else { "a policy of table" };
+            return Err(CheckError::Invalid(format!("{what} {:?} reads itself", name.to_string()), None).into());
         }
-        self.incremental_views.insert(view.object.id);
-        *path = storage_path(path.database);
-        Ok(self.parse(&sql)?.0.query)
+        self.expanding.push((name.clone(), path.rights.clone()));
+        let scope = Scope { path, within: Some(object), hidden_clauses: self.clauses.len(), ..Scope::default() };
+        let (outer, column_names) = (std::mem::replace(&mut self.scope, scope), std::mem::take(&mut self.column_names));
+        let resolved = resolve(self)?;
+        self.expanding.pop();
+        self.scope = outer;
+        self.column_names.extend(column_names);
+        Ok(resolved)
+    }
+
+    pub(super) fn resolved(&mut self, sql: &str) -> Result<Query, E::Error> {
+        let mut query = self.definition(sql)?;
+        self.part(&mut query).map(|()| query)
+    }
+
+    pub(super) fn note_if_lateral(&mut self, query: &Query) -> Result<(), E::Error> {
+        if self.scope.is_lateral {
+            self.lateral_views.insert(self.environment.unparse(&statement(query.clone()).to_json())?);
+        }
+        Ok(())
+    }
+
+    /// The query for the rows of a materialized view, whose names are looked up in `path`.
+    fn materialized(&mut self, view: MaterializedView<'a>, path: SearchPath) -> Result<Query, E::Error> {
+        if let Some(query) = self.filtered(view, &path)? {
+            return Ok(query);
+        }
+        let (object, sql) =
+            (view.object, materialized::query(view, self.catalog, self.environment.coverage(view.object.id))?);
+        if view.incremental().is_none() {
+            let path =
+                if self.catalog.storage(view, Storage::Rows).is_some() { storage_path(path.database) } else { path };
+            return self.within(object, &object.name, path, |it| it.resolved(&sql));
+        }
+        self.incremental_views.insert(object.id);
+        self.within(object, &object.name, storage_path(path.database), |it| {
+            let mut query = it.parse(&sql)?.0.query;
+            it.part(&mut query).map(|()| query)
+        })
+    }
+
+    /// A materialized view's own query, if its stored rows would show what policies hide. Fails if its owner may not run that.
+    fn filtered(&mut self, view: MaterializedView<'a>, path: &SearchPath) -> Result<Option<Query>, E::Error> {
+        let (access, name) = (&self.catalog.access, &view.object.name);
+        self.readers.push(self.scope.path.rights.clone());
+        let is_filtered =
+            |on: &Securable| self.readers.iter().any(|it| access.condition(it, on, &[RowTest::SELECT]).is_some());
+        let (must_run, may_run) = match view.incremental() {
+            Some(stored) => (
+                !self.catalog.may_read_source(&path.rights, stored)
+                    || is_filtered(&Securable::relation(&stored.source)),
+                false,
+            ),
+            None => (false, access.acls.keys().any(is_filtered)),
+        };
+        if must_run && view.history().is_some() {
+            return Err(CheckError::from(AccessError::Denied(format!(
+                "for the history of {name}: its source's rows are restricted"
+            )))
+            .into());
+        }
+        let before =
+            (self.tables.clone(), self.incremental_views.clone(), self.lateral_views.clone(), self.hidden_names);
+        let (filtered_tables, is_tried) = (self.filtered_tables, must_run || may_run || !path.rights.is_admin());
+        let query = is_tried
+            .then(|| self.within(view.object, name, path.clone(), |it| it.resolved(&view.view.sql)))
+            .transpose()?;
+        self.readers.pop();
+        if must_run || self.filtered_tables > filtered_tables {
+            return Ok(query);
+        }
+        (self.tables, self.incremental_views, self.lateral_views, self.hidden_names) = before;
+        Ok(None)
     }
 }
 

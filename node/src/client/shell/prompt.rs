@@ -1,13 +1,8 @@
 //! The line editor: several lines, history, colours, and completion of keywords, tables and columns.
 
 use std::borrow::Cow;
-use std::fs::Permissions;
-use std::io;
-use std::os::unix::fs::PermissionsExt;
-use std::path::Path;
 use std::sync::Arc;
 
-use anyhow::Context;
 use parking_lot::RwLock;
 use raftduck_model::ident;
 use raftduck_sql::token::{Kind, tokens};
@@ -18,8 +13,9 @@ use reedline::{
     Suggestion, ValidationResult, Validator, default_emacs_keybindings,
 };
 
+use super::history::Redacting;
 use super::split;
-use crate::local::data_folder::user_folder;
+use crate::client::state;
 
 const HISTORY_STATEMENTS: usize = 10_000;
 const MENU: &str = "completion";
@@ -63,24 +59,16 @@ pub(super) fn editor(names: CompletionNames) -> Reedline {
         .with_highlighter(Box::new(SqlHighlighter))
         .with_validator(Box::new(StatementValidator));
     match history() {
-        Ok(history) => editor = editor.with_history(Box::new(history)),
+        Ok(history) => editor = editor.with_history(Box::new(Redacting(history))),
         Err(error) => eprint_line!("no history is kept: {error}"),
     }
     editor
 }
 
-/// The history file is `$XDG_STATE_HOME/raftduck/history`, or below `~/.local/state`.
 fn history() -> anyhow::Result<FileBackedHistory> {
-    let state = user_folder("XDG_STATE_HOME", ".local/state", |name| std::env::var_os(name));
-    let folder = state.context("HOME is not set")?.join("raftduck");
-    create_private_folder(&folder)?;
+    let folder = state::folder()?;
+    state::create_private_folder(&folder)?;
     Ok(FileBackedHistory::with_file(HISTORY_STATEMENTS, folder.join("history"))?)
-}
-
-/// Creates the folder and denies other users access, since statements contain values.
-fn create_private_folder(folder: &Path) -> io::Result<()> {
-    std::fs::create_dir_all(folder)?;
-    std::fs::set_permissions(folder, Permissions::from_mode(0o700))
 }
 
 struct SqlCompleter(CompletionNames);
@@ -185,13 +173,5 @@ mod tests {
         assert_eq!(offered("SEL"), ["SELECT"]);
         assert_eq!(offered("SELECT max(carr"), ["carrier"]);
         assert!(offered("SELECT ").is_empty());
-    }
-
-    #[test]
-    fn nobody_else_can_read_the_history() {
-        let parent = tempfile::tempdir().unwrap();
-        let folder = parent.path().join("state/raftduck");
-        create_private_folder(&folder).unwrap();
-        assert_eq!(std::fs::metadata(folder).unwrap().permissions().mode() & 0o777, 0o700);
     }
 }

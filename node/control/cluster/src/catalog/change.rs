@@ -37,9 +37,12 @@ const PAUSE: Duration = Duration::from_millis(50);
 pub fn change(
     control: &Control,
     request: Option<Uuid>,
-    change: MetaCommand,
+    mut change: MetaCommand,
     deadline: Instant,
 ) -> BoxFuture<'_, Result<MetaReply, ChangeError>> {
+    if let (MetaCommand::ChangeCatalog { ops }, Some(actor)) = (&mut change, &control.actor) {
+        ops.insert(0, CatalogOp::ActAs { role: actor.user.clone() });
+    }
     // The future's own type nests too deeply for its callers to compile.
     Box::pin(async move {
         pin::pin_names(&control.outside(), &change, deadline).await?;

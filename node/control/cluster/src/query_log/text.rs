@@ -17,11 +17,12 @@ const BEFORE_NAMES: [&str; 9] = ["FROM", "USING", "TO", "TABLE", "SUMMARIZE", "D
 /// A long statement loses its comments, its repeated white space and the ends of long constants. If it is still long,
 /// its beginning is followed by `…` and by each further word and name, once.
 pub(crate) fn condensed(sql: &str) -> String {
+    // A longer statement does not run.
+    let sql = &*raftduck_sql::redacted(sql.get(..sql.floor_char_boundary(STATEMENT_BYTES)).unwrap_or_default());
     if sql.len() <= VERBATIM_BYTES {
         return sql.to_owned();
     }
-    // A longer statement does not run.
-    let mut tokens = scan(sql.get(..sql.floor_char_boundary(STATEMENT_BYTES)).unwrap_or_default());
+    let mut tokens = scan(sql);
     let (mut text, mut strings_may_name) = (String::new(), false);
     let mut may_name = |token: &Token<'_>| {
         strings_may_name |= token.kind == Kind::Word && BEFORE_NAMES.iter().any(|word| token.is_word(word));

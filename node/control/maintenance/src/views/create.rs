@@ -120,6 +120,10 @@ impl Definer<'_> {
             Some(RefreshOption::Every(interval)) => Some(interval.clone()),
             Some(RefreshOption::Incremental) | None => match self.incremental().await? {
                 Ok((incremental, columns)) => {
+                    if head.keeps_history {
+                        // The table cannot be dropped or altered freely afterwards.
+                        self.work.authorize_definition(&incremental.source)?;
+                    }
                     let history = head.keeps_history.then(History::default);
                     let columns = head.keeps_history.then(|| with_batch(columns));
                     return Ok((Refresh::Incremental(Incremental { history, ..incremental }), columns));
@@ -151,6 +155,9 @@ impl Definer<'_> {
         let parsed = work.parse_as(&view.sql, meta, names.clone()).await?;
         if meta.materialized_views().any(|other| parsed.reads(other.object.id)) {
             return Ok(Err("it reads an incremental view, over which a plain VIEW is current and fast".to_owned()));
+        }
+        if parsed.is_guarded() {
+            return Ok(Err("its owner may read only a part of its table".to_owned()));
         }
         let query = work.prepare_as(&view.sql, meta, names.clone()).await?;
         let clock = Clock { micros: work.asked.clock.micros + LATER_MICROS, ..work.asked.clock };

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use raftduck_cluster::catalog;
+use raftduck_model::access::{AccessError, Rights};
 use raftduck_model::catalog::{CatalogOp, Materialization, MaterializedView, ObjectKind, QualifiedName, Storage};
 use raftduck_model::ident::quote;
 use raftduck_model::meta::MetaReply;
@@ -63,7 +64,18 @@ impl ViewStorage<'_> {
         let MaterializedView { object, view, materialization } = self.view;
         let path: Vec<_> = [&object.name.schema].into_iter().chain(&view.path).map(|schema| quote(schema)).collect();
         let settings = [("TimeZone", &materialization.time_zone), ("search_path", &path.join(", "))];
-        let asked = self.work.asked.derived().with_settings(settings)?;
+        let mut asked = self.work.asked.derived().with_settings(settings)?;
+        let meta = self.work.control.view().meta.clone();
+        let owner = meta
+            .owner_rights(ObjectKind::View, &object.name)
+            .map_or_else(|| self.work.asked.call.bearer.rights(), Arc::new);
+        if let Some(incremental) = self.view.incremental() {
+            let denial = || format!("for table {}: the view's owner may not read all of it", incremental.source);
+            // A history has to take the rows that expire.
+            AccessError::unless(self.view.history().is_some() || meta.may_read_source(&owner, incremental), denial)?;
+        } else if !owner.is_admin() {
+            asked.call.bearer = asked.call.bearer.acting_as(Rights::clone(&owner), &meta.access);
+        }
         Ok(StatementRequest { is_generated: self.view.incremental().is_some(), ..asked })
     }
 }

@@ -9,7 +9,8 @@ impl Execution<'_> {
     pub(crate) async fn view_statuses(self) -> Result<Vec<Value>, StatementError> {
         let (meta, mut rows) = (self.asked.call.visible_catalog(&self.control.view().meta), Vec::new());
         // An error may quote rows that the view leaves out.
-        let sees_all = self.search_path().visible.is_none();
+        let path = self.search_path();
+        let sees_all = path.visible.is_none() && (path.rights.bypasses_policies || !meta.access.has_policies());
         for view in meta.materialized_views() {
             let Record { refreshed, error, segments, .. } = Record::load(self, view.key()).await?;
             let refreshed = refreshed.and_then(arrow::temporal_conversions::timestamp_us_to_datetime);

@@ -55,7 +55,9 @@ impl LocalQuery {
         let asked = work.asked.for_part(&sql.text);
         let query = Execution { asked: &asked, ..work }.prepare(&sql.text, &meta).await;
         let query = query.map_err(|error| error.map_offset(|offset| sql.user_offset(offset)))?;
-        if query.facts.tables.keys().any(|id| *id != table.id) {
+        // An object of the session may hide a stand-in.
+        let is_hidden = query.facts.tables.is_empty() && table.id != local_table([]).id;
+        if is_hidden || query.facts.tables.keys().any(|id| *id != table.id) {
             let what = format!("a query over tables in {clause} is not supported");
             return Err(StatementError::refused(what, "use MERGE, or a statement of its own"));
         }

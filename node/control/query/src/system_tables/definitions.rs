@@ -21,6 +21,15 @@ pub(crate) enum Source {
     Sources,
     MaterializedViews,
     Catalog(Listing),
+    Access(AccessListing),
+}
+
+#[derive(Clone, Copy)]
+pub(super) enum AccessListing {
+    Roles,
+    Grants,
+    Policies,
+    Tokens,
 }
 
 #[derive(Clone, Copy)]
@@ -187,6 +196,24 @@ const TABLES: &[SystemTable] = &[
         "source, kind, target, state, lag_seconds DOUBLE, backlog BIGINT, records BIGINT, skipped BIGINT, progress, error, \
          gateway",
     ),
+    own(
+        "roles",
+        Source::Access(AccessListing::Roles),
+        "name, kind, can_login BOOLEAN, is_superuser BOOLEAN, creates_roles BOOLEAN, bypasses_policies BOOLEAN, \
+         has_password BOOLEAN, valid_until TIMESTAMP, member_of VARCHAR[], inherits VARCHAR[], oidc_groups VARCHAR[], \
+         settings VARCHAR[], comment",
+    ),
+    own(
+        "grants",
+        Source::Access(AccessListing::Grants),
+        "grantee, kind, object, column_name, privilege, is_grantable BOOLEAN, grantor",
+    ),
+    own(
+        "policies",
+        Source::Access(AccessListing::Policies),
+        "table_name, name, is_enabled BOOLEAN, is_restrictive BOOLEAN, commands, roles VARCHAR[], condition, with_check",
+    ),
+    own("tokens", Source::Access(AccessListing::Tokens), "user_name, name, created_at TIMESTAMP, expires_at TIMESTAMP"),
 ];
 
 pub(super) fn by_id(id: TableId) -> Option<&'static SystemTable> {

@@ -6,6 +6,7 @@
 mod bounds;
 mod file;
 mod scope;
+mod user;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -24,6 +25,7 @@ pub use bounds::TokenLimits;
 use file::TokensFile;
 use scope::Scope;
 pub use scope::Target;
+pub use user::{Acting, Credential, Login, Peer};
 
 /// The rights of a token. Each role includes the rights of those before it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -88,16 +90,30 @@ type Tokens = Vec<(String, Bearer)>;
 pub struct Bearer {
     pub caller: Caller,
     pub name: Option<Arc<str>>,
+    /// The most that it may do. For a user of the catalog, only `acting` decides.
     pub role: Role,
     pub bounds: TokenLimits,
     /// The only tables, keys and queues that the bearer may use. `None` if it may use whatever its role allows.
     pub scope: Option<Arc<Scope>>,
+    /// None for a token of the file.
+    pub login: Option<Login>,
+    pub acting: Option<Arc<Acting>>,
+    pub peer: Peer,
 }
 
 impl Bearer {
     /// A bearer that only its role limits.
     pub fn new(caller: Caller, role: Role) -> Self {
-        Self { caller, name: None, role, bounds: TokenLimits::default(), scope: None }
+        Self {
+            caller,
+            name: None,
+            role,
+            bounds: TokenLimits::default(),
+            scope: None,
+            login: None,
+            acting: None,
+            peer: Peer::default(),
+        }
     }
 
     /// The token's name, or else that of its role.
@@ -107,7 +123,7 @@ impl Bearer {
 
     /// The caller whose queries the bearer may see. `None` for an admin of everything, who sees all.
     pub fn sees_only(&self) -> Option<Caller> {
-        (self.role < Role::Admin || self.scope.is_some()).then_some(self.caller)
+        (!self.has_all_of(Role::Admin)).then_some(self.caller)
     }
 
     fn of(token: &str, role: Role) -> Self {
@@ -174,6 +190,11 @@ impl Auth {
         found.cloned().ok_or_else(|| Problem::new(Code::Unauthorized, "the token is not known, or no longer"))
     }
 
+    /// The bearers of all tokens.
+    pub fn bearers(&self) -> Vec<Bearer> {
+        self.tokens.borrow().iter().flatten().map(|(_, bearer)| bearer.clone()).collect()
+    }
+
     /// Whether the bearer's token is still there, with the rights that the bearer has.
     pub fn is_current(&self, bearer: &Bearer) -> bool {
         is_among(bearer, self.tokens.borrow().as_ref())
@@ -211,7 +232,9 @@ impl Auth {
 
 fn is_among(bearer: &Bearer, tokens: Option<&Tokens>) -> bool {
     let is_same = |now: &Bearer| now.caller == bearer.caller && now.role >= bearer.role && now.scope == bearer.scope;
-    bearer.caller == Caller::Sources || tokens.is_none_or(|tokens| tokens.iter().any(|(_, now)| is_same(now)))
+    matches!(bearer.caller, Caller::Sources | Caller::Views)
+        || bearer.login.is_some()
+        || tokens.is_none_or(|tokens| tokens.iter().any(|(_, now)| is_same(now)))
 }
 
 #[cfg(test)]

@@ -1,6 +1,8 @@
 //! Converts each error type to a problem. The matches are exhaustive, so a new error variant must get a code here.
 
+use raftduck_auth::oidc::OidcError;
 use raftduck_formats::IngestError;
+use raftduck_model::access::AccessError;
 use raftduck_model::meta::MetaError;
 
 use super::{Code, Problem};
@@ -40,6 +42,7 @@ impl From<MetaError> for Problem {
     fn from(error: MetaError) -> Self {
         let code = match &error {
             MetaError::OtherCluster { .. } | MetaError::BadBootstrap { .. } => Code::BadRequest,
+            MetaError::Access { cause } => return cause.clone().into(),
             MetaError::NotBootstrapped => Code::NotReady,
             // Errors of commands that the gateway never sends.
             MetaError::Retired { .. }
@@ -62,5 +65,27 @@ impl From<MetaError> for Problem {
             }
         };
         Self::new(code, error.to_string())
+    }
+}
+
+impl From<AccessError> for Problem {
+    fn from(error: AccessError) -> Self {
+        let (code, sqlstate) = match error {
+            AccessError::Denied(_) => (Code::Forbidden, "42501"),
+            AccessError::Missing(_) => (Code::BadStatement, "42704"),
+            AccessError::Exists(_) => (Code::BadStatement, "42710"),
+            AccessError::InUse(_) => (Code::BadStatement, "2BP01"),
+            AccessError::Invalid(_) => (Code::BadStatement, "0LP01"),
+        };
+        Self::new(code, error.to_string()).with_sqlstate(sqlstate)
+    }
+}
+
+impl From<OidcError> for Problem {
+    fn from(error: OidcError) -> Self {
+        match error {
+            OidcError::Unavailable(_) => Self::new(Code::LocationUnavailable, error.to_string()),
+            OidcError::Refused(_) => Self::new(Code::Unauthorized, error.to_string()),
+        }
     }
 }

@@ -1,7 +1,10 @@
 //! Decides what a restore adds to the catalog. Pure.
 
+use std::sync::Arc;
+
 use raftduck_backup::STAGING_PREFIX;
 use raftduck_model::Table;
+use raftduck_model::access::{AUDIT_TABLE, Access, AccessOp, Acl, Securable, is_audit_table};
 use raftduck_model::catalog::{
     Catalog, CatalogOp, CommentTarget, Definition, Object, ObjectKind, QualifiedName, Schema, SchemaName, Sequence,
     TableChange,
@@ -20,6 +23,7 @@ pub(super) struct Plan {
     pub objects: Vec<Object>,
     pub tables: Vec<PlannedTable>,
     pub notes: Vec<String>,
+    access: Arc<Access>,
 }
 
 pub(super) struct PlannedTable {
@@ -28,6 +32,7 @@ pub(super) struct PlannedTable {
     /// Its definition while it is loaded.
     pub staged: Table,
     pub name: QualifiedName,
+    pub acl: Option<Acl>,
     /// It is set last, since it would delete rows before they are counted.
     retention: Vec<(String, String)>,
 }
@@ -63,8 +68,9 @@ impl Plan {
             return Ok(Self {
                 schemas: backup.schemas.clone(),
                 objects: backup.objects.iter().map(|object| restored(object)).collect(),
-                tables: backup.tables.values().map(|table| PlannedTable::new(table, record)).collect(),
+                tables: backup.tables.values().map(|table| PlannedTable::new(table, backup, record)).collect(),
                 notes: Vec::new(),
+                access: backup.access.clone(),
             });
         };
         let name = name_of_path(backup, path);
@@ -78,7 +84,13 @@ impl Plan {
             };
             Problem::new(Code::NoSuchTable, format!("the backup has no table {path:?} at {time}")).hint(hint)
         })?;
-        let mut table = PlannedTable::new(source, record);
+        let mut table = PlannedTable::new(source, backup, record);
+        // Its grants and policies may have been taken away since. Without policies, row security shows no rows.
+        let is_secured = |catalog: &Catalog| catalog.access.acl(&Securable::relation(&name)).has_row_security;
+        let mut acl = Acl::default();
+        acl.has_row_security = is_secured(backup) || is_secured(live) || is_audit_table(source);
+        let had_acl = table.acl.is_some();
+        table.acl = (had_acl || acl.has_row_security).then_some(acl);
         if let Some(path) = &record.info.request.new_name {
             // The name may be in a schema that was dropped since.
             let schemas = [&live.schemas[..], &backup.schemas].concat();
@@ -95,6 +107,9 @@ impl Plan {
             let set = format!("ALTER TABLE {} SET ({})", table.name.sql(), options.join(", "));
             plan.notes.push(format!("the retention is left off, so that old rows stay. To set it again: {set}"));
         }
+        if had_acl {
+            plan.notes.push("the table comes back without its owner, grants and policies: set them again".to_owned());
+        }
         plan.tables.push(table);
         Ok(plan)
     }
@@ -105,7 +120,11 @@ impl Plan {
             None => vec![create],
             comment => vec![create, CatalogOp::Comment { on, comment }],
         };
-        let mut steps = Vec::new();
+        let roles =
+            self.access.roles.clone().into_iter().map(|(name, role)| AccessOp::PutRole { name, role: role.into() });
+        let settings =
+            self.access.settings.clone().into_iter().map(|(name, value)| AccessOp::Set { name, value: Some(value) });
+        let mut steps = Vec::from_iter(roles.chain(settings).map(|op| vec![op.into()]));
         for Schema { name, comment, .. } in self.schemas.iter().filter(|schema| !live.has_schema(&schema.name)).cloned()
         {
             let create = CatalogOp::CreateSchema { name: name.clone(), if_not_exists: true, expires: None };
@@ -115,7 +134,12 @@ impl Plan {
             let kind = definition.kind();
             if live.object(kind, &name).is_none() {
                 let create = CatalogOp::Create { name: name.clone(), definition, if_not_exists: false };
-                steps.push(commented(create, CommentTarget::Object { kind, name }, comment));
+                // Without its owner, a view would run with all rights.
+                let owned = self.access.acls.get_key_value(&Securable::object(kind, &name));
+                let owned = owned.map(|(on, acl)| AccessOp::PutAcl { on: on.clone(), acl: acl.clone() }.into());
+                steps.push(
+                    commented(create, CommentTarget::Object { kind, name }, comment).into_iter().chain(owned).collect(),
+                );
             }
         }
         for PlannedTable { staged, name, retention, .. } in &self.tables {
@@ -132,17 +156,24 @@ impl Plan {
                 return Err(Problem::new(Code::BackupConflict, detail).hint("cancel the restore, and start it again"));
             }
         }
+        steps.extend(self.access.acls.clone().into_iter().map(|(on, acl)| vec![AccessOp::PutAcl { on, acl }.into()]));
         Ok(steps)
     }
 }
 
 impl PlannedTable {
     /// The new table has the columns that the source had last, and none of its history.
-    fn new(source: &Table, record: &Record) -> Self {
+    fn new(source: &Table, backup: &Catalog, record: &Record) -> Self {
         let mut staged =
             Table { schema: staging_schema(record), name: format!("table_{}", source.id), ..without_history(source) };
         let retention = RETENTION.into_iter().filter_map(|name| staged.options.remove_entry(name)).collect();
-        Self { retention, source: source.clone(), staged, name: source.qualified_name() }
+        let mut name = source.qualified_name();
+        let acl = backup.access.acls.get(&Securable::relation(&name)).cloned();
+        if is_audit_table(source) {
+            // This cluster has a log of its own.
+            name.name = format!("{AUDIT_TABLE}_{:08x}_{}", record.nonce, source.id);
+        }
+        Self { retention, source: source.clone(), staged, name, acl }
     }
 
     /// The sequences that the table's defaults call. Those of SERIAL and IDENTITY columns get new names: one with the

@@ -10,6 +10,7 @@ use futures::stream::FuturesOrdered;
 use raftduck_backup::{File, LiveRows, Manifest, Segment};
 use raftduck_cluster::catalog;
 use raftduck_cluster::route::{Order, Part, Spread, split};
+use raftduck_model::access::{AccessOp, Securable};
 use raftduck_model::catalog::{CatalogOp, ObjectKind};
 use raftduck_model::{BodyDigest, OnConflict, Table, limits};
 use raftduck_query::{Options, Params, RequestContext, Statement, StatementOutcome, StatementRequest};
@@ -67,10 +68,13 @@ impl Restore<'_> {
     async fn load_table(&self, planned: &PlannedTable) -> Result<u64, Problem> {
         // After a cancellation, nobody would drop the schema again.
         self.claim.save(self.control).await?;
-        let create = vec![
+        let mut create = vec![
             CatalogOp::CreateSchema { name: planned.staged.schema.clone(), if_not_exists: true, expires: None },
             CatalogOp::CreateTable { table: Box::new(planned.staged.clone()), if_not_exists: true },
         ];
+        // Its policies hold from its first row on, and move with it.
+        let on = Securable::relation(&planned.staged.qualified_name());
+        create.extend(planned.acl.clone().map(|acl| AccessOp::PutAcl { on, acl }.into()));
         retry(|| change(self.control, create.clone())).await?;
         let dropped = || Problem::new(Code::TableDropped, "the table that was being restored was dropped");
         let table = Arc::new(self.staged(planned).await?.ok_or_else(dropped)?);
@@ -138,7 +142,7 @@ impl Restore<'_> {
     pub(super) async fn select_number(&self, sql: &str) -> Result<Option<i64>, Problem> {
         let statement = Statement::parse(sql)?;
         let options = Options { timeout: Some(limits::STATEMENT_TIME), ..Options::default() };
-        let context = RequestContext::of(Bearer::new(Caller::Anonymous, Role::Read), Meter::default());
+        let context = RequestContext::of(Bearer::new(Caller::Anonymous, Role::Admin), Meter::default());
         let request = StatementRequest::new(&statement, Params::default(), &options, context)?;
         if let StatementOutcome::Answer(mut answer) =
             statement::run(self.control, &self.gateway.statements, &request).await?

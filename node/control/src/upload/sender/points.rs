@@ -3,8 +3,8 @@
 use futures::future::BoxFuture;
 use raftduck_cluster::catalog::with_current_catalog;
 use raftduck_formats::MESSAGE_BYTES;
-use raftduck_model::Table;
 use raftduck_model::table::point;
+use raftduck_model::{OnConflict, Table};
 use raftduck_query::RequestContext;
 use raftduck_request::caller::{Caller, Role};
 use raftduck_request::meter::{Meter, Stage};
@@ -35,18 +35,20 @@ impl Upload<'_> {
         session.require(Role::Write)?;
         let (gateway, caller, table) = (session.gateway(), reservation.caller(), self.current(table)?);
         let (control, statements) = (&gateway.control, &gateway.statements);
+        let (bearer, checker) = (&*session.bearer(), self.permit(control, &table, OnConflict::Replace)?);
         let (body, with_defaults) = (self.body.clone(), statements.with_defaults(control, deadline, &table).await?);
         let room = gateway.bodies.growing(Caller::Anonymous, reservation.bytes())?;
         let read = move || Ok((body.read(&with_defaults, MESSAGE_BYTES, &room)?, room));
         let ((rows, _), room) = gateway.run_blocking(caller, deadline, read).await?;
         let evaluator =
-            Evaluator { control, statements, table: &table, caller, room: &room, deadline, repeatable: None };
+            Evaluator { control, statements, table: &table, caller, bearer, room: &room, deadline, repeatable: None };
         let rows = evaluator.complete(rows).await?;
+        self.check_rows(control, checker, &table, &rows).await?;
 
         self.meter.enter(Stage::Run);
         let key = point::key(&table, sent);
         let sent: Vec<usize> = sent.columns.iter().filter_map(|column| Some(table.column(&column.name)?.0)).collect();
-        let call = RequestContext::of(session.bearer().clone(), Meter::default());
+        let call = RequestContext::of(bearer.clone(), Meter::default());
         let (call, owned) = (RequestContext { room: session.reserve()?, ..call }, gateway.clone());
         // It continues if the sender times out, since it has to merge its rows with those of the sender's retry.
         let merge = async move {

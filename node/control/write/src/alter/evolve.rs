@@ -17,7 +17,7 @@ use super::refused;
 pub async fn evolve(
     control: &Control,
     statements: &Statements,
-    call: RequestContext,
+    mut call: RequestContext,
     table: &Table,
     wanted: &Table,
     deadline: Instant,
@@ -25,11 +25,13 @@ pub async fn evolve(
     let view = control.view();
     view.meta.require(Feature::AlterColumns).map_err(refused)?;
     let Some(table) = view.meta.tables.get(&table.id).filter(|now| now.version == table.version) else { return Ok(()) };
+    call.unguard(table.qualified_name());
     // Only the validation is run as a statement.
     let scan = Statement::parse(&format!("FROM {}", table.qualified_name().sql()))?;
     let asked =
         &StatementRequest { deadline, ..StatementRequest::new(&scan, Default::default(), &Default::default(), call)? };
     let attempt = Attempt { work: Execution { statements, control, asked }, view: &view, table };
+    attempt.work.authorize_definition(&table.qualified_name())?;
     let mut changes = Vec::new();
     for (old, new) in table.columns.iter().zip(&wanted.columns).filter(|(old, new)| old.kind != new.kind) {
         let change = ColumnChange::SetType { kind: new.kind.clone(), conversion: Conversion::Exact };

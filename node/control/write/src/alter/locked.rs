@@ -51,7 +51,8 @@ fn check_vacant(table: &Table, name: &str) -> Result<(), StatementError> {
 
 impl Locked<'_> {
     fn table(self) -> Result<Table, StatementError> {
-        self.work.target(&self.work.control.view().meta, self.name).cloned()
+        let table = self.work.target(&self.work.control.view().meta, self.name)?.clone();
+        self.work.authorize_definition(&table.qualified_name()).map(|()| table)
     }
 
     async fn change(self, mut ops: Vec<CatalogOp>, changes: Vec<TableChange>) -> Result<(), StatementError> {

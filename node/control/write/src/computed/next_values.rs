@@ -6,7 +6,8 @@ use std::ops::Range;
 use arrow::array::AsArray;
 use arrow::datatypes::Int64Type;
 use raftduck_model::Table;
-use raftduck_model::catalog::ObjectName;
+use raftduck_model::access::Privileges;
+use raftduck_model::catalog::{ObjectKind, ObjectName};
 use raftduck_query::{Execution, StatementError, sequences};
 use raftduck_sql::expression::{Volatile, replace, select_of_sequences, sequence_calls};
 use raftduck_sql::token::tokens;
@@ -39,7 +40,8 @@ pub(crate) async fn with_next_values(
     let mut by_sequence = BTreeMap::new();
     for (place, name) in calls {
         let (sequence, _) = sequences::find(&meta, &name, &path)?;
-        work.asked.call.authorize_change(&sequence.name)?;
+        let authorize = |needed| work.asked.call.authorize_change(&meta, ObjectKind::Sequence, &sequence.name, needed);
+        authorize(Privileges::UPDATE).or_else(|_| authorize(Privileges::USAGE))?;
         by_sequence.entry(sequence.id).or_insert((Volatile::NextValue(name), Vec::new())).1.push(place);
     }
     let mut edits = Vec::new();

@@ -8,6 +8,7 @@ use raftduck_model::ColumnType;
 use raftduck_model::catalog::SearchPath;
 use raftduck_query::error::internal;
 use raftduck_query::{StatementError, sequences};
+use raftduck_request::answer::string_array;
 use raftduck_sql::expression::Volatile;
 use sha2::{Digest, Sha256};
 use tokio::task::spawn_blocking;
@@ -30,6 +31,9 @@ impl Evaluator<'_> {
             Volatile::Now(_) => {
                 let now = self.first_attempts("now", now).await?;
                 Ok((ColumnType::Timestamp, Arc::new(TimestampMicrosecondArray::from_value(now, count))))
+            }
+            Volatile::User => {
+                Ok((ColumnType::Varchar, string_array(std::iter::repeat_n(&self.bearer.rights().user, count))))
             }
             Volatile::NextValue(sequence) => {
                 let view = self.control.view();

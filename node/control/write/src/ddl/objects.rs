@@ -5,18 +5,21 @@ use std::sync::Arc;
 use raftduck_cluster::catalog::definitions::ScratchDialect;
 use raftduck_formats::names::distinct;
 use raftduck_model::Table;
+use raftduck_model::access::{Access, AccessError};
 use raftduck_model::catalog::{
     CatalogOp, CommentTarget, Definition, Macro, MacroOverload, ObjectKind, ObjectName, QualifiedName, SchemaName,
-    View, ViewColumn,
+    SearchPath, View, ViewColumn,
 };
 use raftduck_model::ident::quote;
 use raftduck_model::meta::{Meta, MetaError};
+use raftduck_query::names::OwnerCheck;
 use raftduck_query::prepare::Names;
 use raftduck_query::{Execution, StatementError, offset_of, sequences};
+use raftduck_request::caller::Role;
 use raftduck_sql::expression::lacks_sequence;
 use raftduck_sql::head::{CatalogStatement, Commented, Existing};
 use raftduck_sql::token::{Token, tokens};
-use raftduck_sql::{qualify_new, view_path};
+use raftduck_sql::{Dialect, qualify_new, view_path};
 use raftduck_wire::http::DdlAnswer;
 
 use super::{altered_sequence, apply};
@@ -63,6 +66,23 @@ pub fn creation(
     Ok(drop.into_iter().chain([create]).collect())
 }
 
+/// A macro or type with a built-in name would change what other users' statements mean.
+pub(super) async fn check_hides_nothing(
+    work: Execution<'_>,
+    kind: ObjectKind,
+    name: &QualifiedName,
+) -> Result<(), StatementError> {
+    if name.schema.is_temporary()
+        || work.asked.call.bearer.acting.as_ref().is_none_or(|acting| acting.rights.is_admin())
+    {
+        return Ok(());
+    }
+    let own = name.name.clone();
+    let hides =
+        work.scratch(move |scratch| ScratchDialect(scratch).built_in_names().map(|all| all.has(kind, &own))).await??;
+    Ok(AccessError::unless(!hides, || format!("to hide the built-in {}: take another name", name.name))?)
+}
+
 fn has_history(meta: &Meta, name: &QualifiedName) -> bool {
     meta.materialized_views().any(|view| view.object.name == *name && view.history().is_some())
 }
@@ -84,17 +104,20 @@ impl Planner<'_> {
                 } else {
                     self.schema(&name).map(|_| name.as_str().into())?
                 };
+                work.authorize_schema(&name, !(if_not_exists && meta.has_schema(&name)))?;
                 let drop =
                     CatalogOp::DropSchema { name: name.clone(), if_exists: true, cascade: false, keep_until: None };
                 let create = CatalogOp::CreateSchema { name, if_not_exists, expires: None };
                 if existing == Existing::Replace { vec![drop, create] } else { vec![create] }
             }
-            CatalogStatement::CreateView { name, aliases, sql, existing } => {
+            CatalogStatement::CreateView { name, aliases, sql, existing, is_invoker } => {
                 let (name, view) = new_view(work, &name, aliases, sql).await?;
-                creation(work, meta, name, Definition::View(view), existing)?
+                creation(work, meta, name, Definition::View(View { is_invoker, ..view }), existing)?
             }
             CatalogStatement::CreateMacro { name, definition, existing } => {
                 let name = self.name_for_code(&name).await?;
+                let kind = if definition.is_table { ObjectKind::TableMacro } else { ObjectKind::Macro };
+                check_hides_nothing(work, kind, &name).await?;
                 self.check_macro(&definition).await.map_err(|error| error.map_offset(|_| None))?;
                 let definition = self.qualified(&name, Definition::Macro(definition)).await?;
                 creation(work, meta, name, definition, existing)?
@@ -120,7 +143,7 @@ impl Planner<'_> {
             CatalogStatement::Drop { kind, names, if_exists, purge, is_materialized } => {
                 let keep_until = work.keep_until().filter(|_| !purge);
                 let drop = |name| {
-                    let (kind, name) = self.existing(kind, name)?;
+                    let (kind, name) = self.checked(kind, name, Access::check_drop)?;
                     if kind == ObjectKind::View && !is_materialized && has_history(meta, &name) {
                         let what = format!("DROP VIEW would delete the history of {:?}", name.to_string());
                         return Err(StatementError::refused(what, "if you mean that, use DROP MATERIALIZED VIEW"));
@@ -140,7 +163,7 @@ impl Planner<'_> {
                     |name: &QualifiedName| meta.dropped.iter().any(|dropped| dropped.table.qualified_name() == *name);
                 let name =
                     meta.candidates(&name, &path).into_iter().find(is_kept).unwrap_or_else(|| meta.place(&name, &path));
-                work.authorize_definition(&name)?;
+                work.authorize_creation(&name)?;
                 let dropped = meta.dropped.iter().rfind(|dropped| dropped.table.qualified_name() == name);
                 for column in dropped.into_iter().flat_map(|dropped| &dropped.table.columns) {
                     if let Some(sql) = column.default_expression.as_deref().filter(|sql| lacks_sequence(sql, meta)) {
@@ -155,7 +178,7 @@ impl Planner<'_> {
             }
             CatalogStatement::Rename { kind, name, to, if_exists } => {
                 let (_, name) = self.existing(kind, &name)?;
-                work.authorize_definition(&QualifiedName::new(name.schema.clone(), &to))?;
+                work.authorize_creation(&QualifiedName::new(name.schema.clone(), &to))?;
                 match meta.occupant(kind, &name) {
                     None if if_exists => Vec::new(),
                     // ALTER TABLE renames views too.
@@ -173,6 +196,7 @@ impl Planner<'_> {
                 }
                 let name = meta.table_named(&table).map_or(&table.name, |table| &table.name);
                 let to = QualifiedName::new(self.schema(&schema)?, name);
+                work.authorize_creation(&to)?;
                 let is_skipped = if_exists && meta.occupant(kind, &table).is_none();
                 if is_skipped { Vec::new() } else { vec![CatalogOp::MoveTable { table, to }] }
             }
@@ -182,15 +206,15 @@ impl Planner<'_> {
         })
     }
 
-    /// The name of a new view or macro. A permanent one may later be run with all rights.
+    /// The name of a new view or macro. A token cannot own it, so a permanent one would run with all rights.
     async fn name_for_code(&self, name: &ObjectName) -> Result<QualifiedName, StatementError> {
         let name = self.work.new_name(name).await?;
-        if !name.schema.is_temporary() {
+        if !name.schema.is_temporary() && self.work.asked.call.bearer.acting.is_none() {
             self.work
                 .asked
                 .call
                 .bearer
-                .check_unlimited("create permanent views and macros")
+                .check_unlimited(Role::Admin, "create permanent views and macros")
                 .map_err(StatementError::Forbidden)?;
         }
         Ok(name)
@@ -206,11 +230,21 @@ impl Planner<'_> {
 
     /// Resolves the name of an object that the statement changes. MACRO may stand for MACRO TABLE.
     fn existing(&self, kind: ObjectKind, name: &ObjectName) -> Result<(ObjectKind, QualifiedName), StatementError> {
+        self.checked(kind, name, Access::check_owner)
+    }
+
+    fn checked(
+        &self,
+        kind: ObjectKind,
+        name: &ObjectName,
+        check: OwnerCheck,
+    ) -> Result<(ObjectKind, QualifiedName), StatementError> {
+        self.meta.check_schema_usage(name, &self.work.search_path())?;
         let resolve = |kind| (kind, self.meta.resolve(kind, name, &self.work.search_path()));
         let kinds = [kind].into_iter().chain((kind == ObjectKind::Macro).then_some(ObjectKind::TableMacro));
         let found = kinds.map(resolve).find(|(kind, name)| self.meta.occupant(*kind, name).is_some());
         let (kind, name) = found.unwrap_or_else(|| resolve(kind));
-        self.work.authorize_definition(&name)?;
+        self.work.authorize_owner(kind, &name, check)?;
         Ok((kind, name))
     }
 
@@ -220,7 +254,7 @@ impl Planner<'_> {
         if name.is_temporary() {
             return Err(MetaError::invalid(format!("the schema name {written:?} is reserved")).into());
         }
-        self.work.authorize_definition(&QualifiedName::new(name.clone(), ""))?;
+        self.work.authorize_schema(&name, false)?;
         Ok(name)
     }
 
@@ -241,7 +275,8 @@ impl Planner<'_> {
     async fn view(&self, name: &QualifiedName, aliases: Vec<String>, sql: String) -> Result<View, StatementError> {
         let mut path = self.work.search_path().schemas;
         path.retain(|schema| self.meta.has_schema(schema) && !schema.is_temporary());
-        let names = Names::Written(view_path(&name.schema, &path, &self.work.search_path()));
+        let names =
+            Names::Written(SearchPath { is_trial: true, ..view_path(&name.schema, &path, &self.work.search_path()) });
         if self.work.parse_as(&sql, &self.meta, names.clone()).await?.has_parameters() {
             return Err(StatementError::refused("a view cannot have parameters", "create a table macro"));
         }
@@ -263,7 +298,7 @@ impl Planner<'_> {
             kind,
             comment: None,
         });
-        Ok(View { sql, aliases, columns: columns.collect(), path, materialization: None })
+        Ok(View { sql, aliases, columns: columns.collect(), path, ..View::default() })
     }
 
     /// Checks the syntax, and the tables and functions that the macro names.

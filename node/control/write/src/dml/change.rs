@@ -143,7 +143,9 @@ impl Change<'_> {
     /// The query ends before the first write, since an open one keeps stores from freeing the memory of deleted rows.
     async fn attempt_large(&mut self) -> Result<Option<Conflict>, StatementError> {
         let work = self.search.work;
-        if self.keeps_progress && self.search.deletes() && work.asked.snapshot == Snapshot::Newest {
+        // A span would include the rows that policies hide.
+        let deletes_freely = self.search.deletes() && !self.search.permit.is_restricted();
+        if self.keeps_progress && deletes_freely && work.asked.snapshot == Snapshot::Newest {
             // The search below finds what a conflict leaves, and reports an error of the condition.
             for round in self.search.plan_rounds().await {
                 self.write(round?, Extent::Piece).await?;

@@ -1,9 +1,12 @@
 //! COPY from and to the locations that an admin has named. The gateway moves the bytes, and DuckDB sees no path.
 
+use std::collections::BTreeSet;
+
 use raftduck_formats::render::ResultFormat;
 use raftduck_objects::{Error, Location, Purpose};
 use raftduck_query::{Execution, StatementError};
-use raftduck_request::problem::Problem;
+use raftduck_request::caller::Role;
+use raftduck_request::problem::{Code, Problem};
 use raftduck_sql::head::Files;
 use raftduck_wire::http::RowsAnswer;
 
@@ -14,6 +17,8 @@ mod reader;
 
 /// The most files that one statement reads or writes.
 const MAX_FILES: usize = 100_000;
+/// A file that the folder of every backup has.
+const BACKUP_SCRIPT: &str = "read.sql";
 
 pub(crate) async fn export(work: Execution<'_>, query: &str, files: &Files) -> Result<RowsAnswer, StatementError> {
     let answer = Box::pin(export::run(work, query, files)).await?;
@@ -23,7 +28,7 @@ pub(crate) async fn export(work: Execution<'_>, query: &str, files: &Files) -> R
 
 /// Files belong to no table: a location may have the exports and backups of any.
 pub(crate) fn authorize(work: Execution<'_>) -> Result<(), StatementError> {
-    work.asked.call.bearer.check_unlimited("use COPY with files").map_err(StatementError::Forbidden)
+    work.asked.call.bearer.check_unlimited(Role::Write, "use COPY with files").map_err(StatementError::Forbidden)
 }
 
 /// The named location, and the path within it.
@@ -35,6 +40,23 @@ fn locate(work: Execution<'_>, path: &str, purpose: Purpose) -> Result<(Location
         ),
         error => error.into(),
     })
+}
+
+fn folders_above(path: &str) -> impl Iterator<Item = &str> {
+    path.match_indices('/').filter_map(|(end, _)| path.get(..end)).chain([""])
+}
+
+async fn refuse_backups(location: &Location, folders: BTreeSet<&str>) -> Result<(), StatementError> {
+    for folder in folders {
+        match location.child(folder)?.size(BACKUP_SCRIPT).await {
+            Ok(_) => {
+                return Err(failed(Problem::new(Code::Forbidden, format!("{folder:?} is the directory of a backup"))));
+            }
+            Err(Error::NotFound(_)) => {}
+            Err(error) => return Err(error.into()),
+        }
+    }
+    Ok(())
 }
 
 /// As in DuckDB, `json` has an object on each line.

@@ -19,6 +19,7 @@ use raftduck_sql::{Clock, Insert, Params, StatementInfo, Tree, bind, check};
 use tokio::task::spawn_blocking;
 
 use super::columns::{casts_around, inserted, positions};
+use super::permit::Permit;
 use crate::computed::Evaluator;
 use crate::computed::next_values::with_next_values;
 
@@ -37,7 +38,9 @@ pub(crate) async fn evaluate(work: Execution<'_>, head: &Insert) -> Result<(Arc<
     let meta = work.control.view().meta.clone();
     meta.partition_count().ok_or(StatementError::NotReady)?;
     let table = target(work, &meta, head)?;
+    let permit = Permit::of_insert(work, head, &table, &positions(&table, head.columns.as_deref())?, &[]).await?;
     let rows = with_rows(work, head, &table, Arc::default(), |rows| rows).await?;
+    work.check_rows(&table, &rows, &permit.inserted()).await?;
     Ok((table, rows))
 }
 

@@ -13,6 +13,7 @@ use raftduck_rows::primary_key::PrimaryKeys;
 
 use super::blocking::compute;
 use super::on_conflict::Resolver;
+use super::permit::Permit;
 use super::returning::Returning;
 use crate::atomic::{Atomic, Extent};
 
@@ -37,6 +38,7 @@ pub(crate) struct Load<'a> {
     pub table: &'a Arc<Table>,
     pub conflicts: Conflicts,
     pub returning: Returning,
+    pub permit: Permit,
     /// Those that are inserted or updated so far.
     pub rows: u64,
 }
@@ -44,10 +46,11 @@ pub(crate) struct Load<'a> {
 impl<'a> Load<'a> {
     pub(crate) fn new(work: Execution<'a>, atomic: &'a Atomic<'a>, table: &'a Arc<Table>) -> Self {
         let (conflicts, returning) = (Conflicts::AtApply(OnConflict::Fail), Returning::default());
-        Self { work, atomic, table, conflicts, returning, rows: 0 }
+        Self { work, atomic, table, conflicts, returning, permit: Permit::default(), rows: 0 }
     }
 
     pub(super) async fn write(&mut self, mut rows: RecordBatch, extent: Extent) -> Result<(), StatementError> {
+        self.work.check_rows(self.table, &rows, &self.permit.inserted()).await?;
         let (is_small, spread) = (value_bytes(&rows) <= INLINE_BYTES, self.atomic.spread());
         if matches!(self.conflicts, Conflicts::AtApply(action) if action != OnConflict::Fail) {
             // As in DuckDB, the first of a statement's rows with the same key counts.

@@ -15,6 +15,7 @@ use raftduck_cluster::route::WriteMode;
 use raftduck_cluster::route::split::{cut, partitions_of, row_sizes, slices};
 use raftduck_cluster::transaction::Conflict;
 use raftduck_cluster::write_error::WriteError;
+use raftduck_model::access::{Privileges, RowTest};
 use raftduck_model::ident::quote;
 use raftduck_model::{Column, ColumnType, PartitionId, Table};
 use raftduck_query::error::internal;
@@ -28,6 +29,7 @@ use raftduck_rows::{arrow_schema, draft};
 use super::assignments::{Assignments, push_row};
 use super::columns::conform;
 use super::found::RowId;
+use super::permit::Permit;
 use super::replace::{replacement, take};
 use super::returning::Returning;
 use super::spool::PIECE_BYTES;
@@ -48,6 +50,7 @@ pub(crate) struct Resolver {
     arbiters: Vec<Vec<usize>>,
     /// Computes the updated rows. None for DO NOTHING.
     update: Option<LocalQuery>,
+    pub permit: Permit,
 }
 
 /// What is written for new rows.
@@ -60,7 +63,7 @@ pub(crate) struct Resolved {
 
 impl Resolver {
     pub(crate) fn ignoring(table: Arc<Table>, arbiters: Vec<Vec<usize>>) -> Self {
-        Self { table, arbiters, update: None }
+        Self { table, arbiters, update: None, permit: Permit::default() }
     }
 
     pub(crate) async fn updating(
@@ -85,6 +88,7 @@ impl Resolver {
         Ok(Self {
             table,
             arbiters: vec![key],
+            permit: Permit::default(),
             update: Some(LocalQuery::prepare(work, &sql, pairs, "ON CONFLICT").await?),
         })
     }
@@ -212,7 +216,10 @@ impl Resolver {
             return Ok(Resolved { values: rows.clone(), writes });
         };
         let old = take(&stored.values, met.values().copied())?;
+        // Before the clause sees them, since its errors may quote them.
+        work.check_rows(&self.table, &old, &self.permit.tests(RowTest::Using(Privileges::UPDATE))).await?;
         let (positions, updated) = self.updated(work, &old, rows, met.keys().copied().collect()).await?;
+        work.check_rows(&self.table, &updated, &self.permit.tests(RowTest::Check(Privileges::UPDATE))).await?;
         let fixed: Vec<usize> = key.iter().copied().chain(self.table.key()).collect();
         let (before, after) = (keys_of(&stored.values, &fixed)?, keys_of(&updated, &fixed)?);
         for ((position, key), row) in positions.into_iter().zip(after.iter()).zip(rows.num_rows() as u32..) {

@@ -16,6 +16,7 @@ use super::change::search::Search;
 use super::copy::import::Import;
 use super::insert_select::InsertSelect;
 use super::load::{Conflicts, Load};
+use super::permit::Permit;
 use super::returning::Returning;
 use super::upsert::Insertion;
 use crate::atomic::{Atomic, Done, Extent, Request, is_transient};
@@ -108,11 +109,17 @@ impl<'a> WriteStatement<'a> {
         // Large futures are boxed, since each small INSERT would copy their bytes.
         match source {
             Source::Change(head, view) => {
-                return Box::pin(super::change::change(Search::new(work, head, view, self.table), atomic)).await;
+                let permit = Box::pin(Permit::of_change(work, head, self.table)).await?;
+                return Box::pin(super::change::change(
+                    Search { permit, ..Search::new(work, head, view, self.table) },
+                    atomic,
+                ))
+                .await;
             }
             Source::Values(head) | Source::Select(head) => {
                 let insertion = Insertion::prepare(work, head, self.table, matches!(source, Source::Values(_))).await?;
-                (load.conflicts, load.returning) = (insertion.conflicts, insertion.returning);
+                (load.conflicts, load.returning, load.permit) =
+                    (insertion.conflicts, insertion.returning, insertion.permit);
                 if let Some(rows) = insertion.values {
                     work.asked.call.meter.enter(Stage::Run);
                     load.write(rows, Extent::Whole).await?;
@@ -128,6 +135,7 @@ impl<'a> WriteStatement<'a> {
             }
             Source::Files(files) => {
                 let import = Import::prepare(work, self.table, files)?;
+                load.permit = Permit::of_load(work, self.table, None, import.on_conflict())?;
                 load.conflicts = Conflicts::AtApply(import.on_conflict());
                 Box::pin(import.read_into(&mut load)).await?;
             }

@@ -20,7 +20,7 @@ pub(super) async fn run(
         ddl::lock(work, tables).await?;
         let (meta, mut ops) = (work.control.view().meta.clone(), Vec::new());
         for name in tables {
-            let asked = &work.asked.for_statement(format!("DELETE FROM {}", name.sql()))?;
+            let asked = &work.asked.for_statement(format!("TRUNCATE {}", name.sql()))?;
             super::run(Execution { asked, ..work }).await?;
             let owned = work.target(&meta, name)?.columns.iter().filter_map(|column| meta.owned_sequence(column));
             ops.extend(owned.filter(|_| restarts).map(|(object, old)| {

@@ -17,6 +17,7 @@ use super::insert::with_rows;
 use super::insert_select::InsertSelect;
 use super::load::Conflicts;
 use super::on_conflict::{EXCLUDED, Resolver};
+use super::permit::Permit;
 use super::returning::Returning;
 use crate::unique::plain_key;
 
@@ -27,6 +28,7 @@ pub(crate) struct Insertion {
     pub values: Option<RecordBatch>,
     pub conflicts: Conflicts,
     pub returning: Returning,
+    pub permit: Permit,
 }
 
 impl Insertion {
@@ -45,12 +47,15 @@ impl Insertion {
         } else {
             (Box::pin(query.positions(table, head)).await?, None)
         };
+        let named = head.conflict.as_ref().filter(|conflict| !conflict.key.is_empty() || conflict.constraint.is_some());
+        let key = named.map(|conflict| arbiters(table, conflict)).transpose()?.unwrap_or_default().concat();
+        let permit = Permit::of_insert(work, head, table, &positions, &key).await?;
         let conflicts = match &head.conflict {
-            Some(conflict) => Box::pin(conflicts(work, head, conflict, table, &positions)).await?,
+            Some(conflict) => Box::pin(conflicts(work, head, conflict, table, &positions, permit)).await?,
             None => Conflicts::AtApply(OnConflict::Fail),
         };
         let returning = Returning::prepare(work, table, &head.alias, &head.returning, false).await?;
-        Ok(Self { positions, values, conflicts, returning })
+        Ok(Self { positions, values, conflicts, returning, permit })
     }
 }
 
@@ -95,6 +100,7 @@ async fn conflicts(
     conflict: &Conflict,
     table: &Arc<Table>,
     inserted: &[usize],
+    permit: Permit,
 ) -> Result<Conflicts, StatementError> {
     let arbiters = arbiters(table, conflict)?;
     let key = arbiters.first().cloned().unwrap_or_default();
@@ -126,10 +132,12 @@ async fn conflicts(
     let is_replaced = |at: usize| {
         table.columns[at].generated.is_some() || replaced.contains(&at) || key.contains(&at) && !set.contains_key(&at)
     };
-    if is_for_partitions && filter.is_none() && (0..table.columns.len()).all(is_replaced) {
+    if is_for_partitions && !permit.is_restricted() && filter.is_none() && (0..table.columns.len()).all(is_replaced) {
         return Ok(Conflicts::AtApply(OnConflict::Replace));
     }
-    Ok(Conflicts::Resolved(Box::new(Resolver::updating(work, table.clone(), key, &head.alias, &set, filter).await?)))
+    let mut resolver = Resolver::updating(work, table.clone(), key, &head.alias, &set, filter).await?;
+    resolver.permit = permit;
+    Ok(Conflicts::Resolved(Box::new(resolver)))
 }
 
 /// Whether the value is `excluded.column`.

@@ -169,7 +169,7 @@ pub(super) async fn upsert(
     has_values: bool,
 ) -> Result<StatementOutcome, StatementError> {
     let table = Arc::new(work.target(&work.control.view().meta, &head.table)?.clone());
-    let Insertion { positions, values, conflicts, mut returning } =
+    let Insertion { positions, values, conflicts, mut returning, .. } =
         Insertion::prepare(work, head, &table, has_values).await?;
     let asked = work.asked.for_part(&head.rows);
     let query = InsertSelect { work: Execution { asked: &asked, ..work }, query: &head.rows };

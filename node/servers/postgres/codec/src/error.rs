@@ -24,7 +24,6 @@ pub mod sqlstate {
     pub const IDLE_IN_TRANSACTION_SESSION_TIMEOUT: &str = "25P03";
     pub const INVALID_SQL_STATEMENT_NAME: &str = "26000";
     pub const INVALID_AUTHORIZATION_SPECIFICATION: &str = "28000";
-    pub const INVALID_PASSWORD: &str = "28P01";
     pub const INVALID_CURSOR_NAME: &str = "34000";
     pub const INVALID_CATALOG_NAME: &str = "3D000";
     pub const SYNTAX_ERROR: &str = "42601";

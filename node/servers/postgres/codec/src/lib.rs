@@ -8,6 +8,5 @@ pub mod error;
 pub mod lexer;
 pub mod message;
 pub mod parameter;
-pub mod scram;
 pub mod types;
 pub mod value;

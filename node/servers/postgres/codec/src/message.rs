@@ -7,7 +7,8 @@ use pgwire::messages::startup::SASLInitialResponse;
 use pgwire::messages::{DecodeContext, Message, PgWireFrontendMessage};
 
 use crate::error::{Error, Result, sqlstate};
-use crate::scram::MECHANISM;
+
+pub const MECHANISM: &str = "SCRAM-SHA-256";
 use crate::value::utf8;
 
 /// A message begins with its type and its length.

@@ -1,9 +1,9 @@
 //! What a translated statement needs from the session.
 
+use std::cell::OnceCell;
 use std::collections::BTreeMap;
 
-use raftduck_control::{Param, Role};
-use raftduck_model::catalog::QualifiedName;
+use raftduck_control::Param;
 use serde_json::{Value, json};
 
 use super::{Backend, Query};
@@ -33,7 +33,7 @@ impl Backend {
         let mut texts: Vec<_> = names.iter().map(|name| self.session_input(name)).collect();
         if texts.contains(&None) {
             let meta = self.session.catalog().await.map_err(from_core)?;
-            let (path, bearer, names) = (self.session.search_path(), self.session.bearer().clone(), names.to_vec());
+            let (path, rights, names) = (self.session.search_path(), self.session.bearer().rights(), names.to_vec());
             let current = match names.iter().any(|name| name == "sequence_values") {
                 true => Some(
                     self.session
@@ -53,11 +53,11 @@ impl Backend {
             let has_path = self.session.setting("search_path").is_some_and(|path| !path.is_empty());
             let prefers_public = !says("main") && (says("public") || !has_path || self.has_semantics());
             let work = move || {
-                let may_write = |name: &QualifiedName| bearer.role >= Role::Write && bearer.check_change(name).is_ok();
                 let snapshot = Snapshot {
                     catalog: current.as_ref().unwrap_or(&meta.catalog),
                     path: &path,
-                    may_write: &may_write,
+                    rights: &rights,
+                    role_oids: OnceCell::new(),
                     has_path,
                     prefers_public,
                 };
@@ -70,9 +70,8 @@ impl Backend {
 
     fn session_input(&self, name: &str) -> Option<String> {
         Some(match name {
-            "user" => self.user.clone(),
+            "user" => self.session.bearer().rights().user.clone(),
             "backend_pid" => self.pid.to_string(),
-            "may_create" => (self.session.bearer().role == Role::Admin).to_string(),
             "version" => {
                 format!(
                     "PostgreSQL {} (Raftduck {})",

@@ -1,9 +1,5 @@
 -- The tables of pg_catalog for what Raftduck does not have. views.rs describes the syntax.
 
-CREATE VIEW pg_auth_members OID 1261 (
-    oid oid, roleid oid, member oid, grantor oid, admin_option bool, inherit_option bool, set_option bool
-) WHERE false;
-
 CREATE VIEW pg_available_extensions (name name, default_version text, installed_version text, comment text) WHERE false;
 
 CREATE VIEW pg_event_trigger OID 3466 (
@@ -33,10 +29,6 @@ CREATE VIEW pg_partitioned_table OID 3350 (
     partcollation oidvector, partexprs text
 ) WHERE false;
 
-CREATE VIEW pg_policy OID 3256 (
-    oid oid, polname name, polrelid oid, polcmd char, polpermissive bool, polroles _oid, polqual text, polwithcheck text
-) WHERE false;
-
 CREATE VIEW pg_publication OID 6104 (
     oid oid, pubname name, pubowner oid, puballtables bool, pubinsert bool, pubupdate bool, pubdelete bool,
     pubtruncate bool, pubviaroot bool
@@ -56,8 +48,6 @@ CREATE VIEW pg_range OID 3541 (
 CREATE VIEW pg_rewrite OID 2618 (
     oid oid, rulename name, ev_class oid, ev_type char, ev_enabled char, is_instead bool, ev_qual text, ev_action text
 ) WHERE false;
-
-CREATE VIEW pg_shdescription OID 2396 (objoid oid, classoid oid, description text) WHERE false;
 
 CREATE VIEW pg_statistic_ext OID 3381 (
     oid oid, stxrelid oid, stxname name, stxnamespace oid, stxowner oid, stxstattarget int4, stxkeys int2vector,
@@ -81,12 +71,6 @@ CREATE VIEW pg_cast OID 2605 (
 ) WHERE false;
 
 CREATE VIEW pg_conversion OID 2607 (oid oid, conname name, connamespace oid, conowner oid) WHERE false;
-
-CREATE VIEW pg_db_role_setting OID 2964 (setdatabase oid, setrole oid, setconfig _text) WHERE false;
-
-CREATE VIEW pg_default_acl OID 826 (
-    oid oid, defaclrole oid, defaclnamespace oid, defaclobjtype char, defaclacl _text
-) WHERE false;
 
 CREATE VIEW pg_foreign_data_wrapper OID 2328 (
     oid oid, fdwname name, fdwowner oid, fdwhandler oid, fdwvalidator oid, fdwacl _text, fdwoptions _text

@@ -3,7 +3,6 @@
 -- The session
 
 CREATE MACRO current_database(), current_catalog() AS 'raftduck'::VARCHAR;
-CREATE MACRO current_user(), session_user(), current_role() AS $user;
 CREATE MACRO current_schema() AS $search_path ->> 0;
 CREATE MACRO current_schemas($implicit)
 AS from_json(if($implicit, $implicit_path, $search_path), '["VARCHAR"]')::VARCHAR[];
@@ -38,12 +37,13 @@ CREATE MACRO _pg_regnamespace_oid($x) AS coalesce(_pg_find('schema', $x), _pg_mi
 CREATE MACRO _pg_regnamespace_name($x) AS _pg_lookup(FROM _pg_schemas, id, name)[_pg_regnamespace_oid($x)];
 CREATE MACRO _pg_regproc_oid($x) AS coalesce(_pg_find('function', $x), _pg_missing('function', $x));
 CREATE MACRO _pg_regproc_name($x) AS _pg_lookup(FROM _pg_functions, id, name)[_pg_regproc_oid($x)];
-CREATE MACRO _pg_regrole_oid($x) AS if($x::VARCHAR IN ('10', $user), 10, _pg_missing('role', $x));
+CREATE MACRO _pg_regrole_oid($x) AS coalesce(_pg_find('role', $x), _pg_missing('role', $x));
 CREATE MACRO _pg_regrole_name($x) AS pg_get_userbyid(_pg_regrole_oid($x));
 -- An oid without an object is written as a number.
 CREATE MACRO _pg_name_or_number($name, $x) AS coalesce($name, if($x::VARCHAR = '0', '-', $x::VARCHAR));
 
 CREATE MACRO to_regclass($name) AS _pg_lookup(FROM _pg_relations, id, regclass)[_pg_find('relation', $name)];
+CREATE MACRO to_regrole($name) AS _pg_lookup(FROM _pg_roles, id, name)[_pg_find('role', $name)];
 CREATE MACRO to_regtype($name) AS _pg_lookup(FROM _pg_types, id, sql_name)[_pg_find_type($name)];
 CREATE MACRO to_regnamespace($name) AS _pg_lookup(FROM _pg_schemas, id, name)[_pg_find('schema', $name)];
 
@@ -63,25 +63,46 @@ CREATE MACRO format_type($oid, $modifier) AS regexp_replace(
     END
 );
 
--- Visibility and rights. The catalog has only what the token may see.
+-- Visibility and rights. The catalog has only what the session may see.
 
 CREATE MACRO pg_table_is_visible($oid) AS _pg_lookup(FROM _pg_relations, id, is_listed)[$oid];
 CREATE MACRO pg_type_is_visible($oid) AS _pg_lookup(FROM _pg_types, id, is_visible)[$oid];
 CREATE MACRO pg_function_is_visible($oid) AS _pg_lookup(FROM _pg_functions, id, is_visible)[$oid];
-CREATE MACRO pg_collation_is_visible($oid), pg_has_role($role, $right), pg_has_role($who, $role, $right) AS true;
-CREATE MACRO pg_get_userbyid($oid) AS if($oid = 10, $user, 'unknown (OID=' || $oid || ')');
-CREATE MACRO
-    has_table_privilege($table, $rights), has_table_privilege($who, $table, $rights),
-    has_any_column_privilege($table, $rights), has_any_column_privilege($who, $table, $rights),
-    has_column_privilege($table, $column, $rights), has_column_privilege($who, $table, $column, $rights)
-AS list_has_any(
-    _pg_lookup(FROM _pg_relations, id, privileges)[_pg_regclass_oid($table)],
-    string_split(upper(replace($rights, ' ', '')), ',')
+CREATE MACRO pg_collation_is_visible($oid) AS true;
+CREATE MACRO pg_get_userbyid($oid)
+AS coalesce(_pg_lookup(FROM _pg_roles WHERE id > 0, id, name)[$oid], 'unknown (OID=' || $oid || ')');
+CREATE MACRO pg_has_role($role, $right) AS pg_has_role($user, $role, $right);
+CREATE MACRO pg_has_role($who, $role, $right) AS list_has_any(
+    _pg_lookup(FROM _pg_roles, id, [inherited, granted])[_pg_regrole_oid($who)][if($right ILIKE 'usage', 1, 2)],
+    [_pg_regrole_oid($role), 10]
 );
-CREATE MACRO has_schema_privilege($schema, $rights), has_schema_privilege($who, $schema, $rights)
-AS _pg_regnamespace_oid($schema) > 0 AND ($rights ILIKE '%usage%' OR $may_create::BOOLEAN);
-CREATE MACRO has_database_privilege($database, $rights), has_database_privilege($who, $database, $rights)
-AS $rights ILIKE '%connect%' OR $may_create::BOOLEAN;
+CREATE MACRO _pg_holds($who, $object, $column, $rights) AS regexp_matches(
+    _pg_lookup(FROM _pg_holders, target, holders)[$object || ' ']
+        || coalesce(_pg_lookup(FROM _pg_holders, target, holders)[$object || ' ' || lower($column::VARCHAR)], ''),
+    ' (' || _pg_lookup(FROM _pg_roles, id, holder)[_pg_regrole_oid($who)] || '):('
+        || replace(replace(regexp_replace(upper($rights), '[^A-Z,]', '', 'g'), 'WITHGRANTOPTION', '[*]'), ',', '|') || ')'
+);
+CREATE MACRO has_table_privilege($table, $rights), has_sequence_privilege($table, $rights)
+AS has_table_privilege($user, $table, $rights);
+CREATE MACRO has_table_privilege($who, $table, $rights), has_sequence_privilege($who, $table, $rights)
+AS has_column_privilege($who, $table, '', $rights);
+CREATE MACRO has_any_column_privilege($table, $rights) AS has_column_privilege($user, $table, '*', $rights);
+CREATE MACRO has_any_column_privilege($who, $table, $rights) AS has_column_privilege($who, $table, '*', $rights);
+CREATE MACRO has_column_privilege($table, $column, $rights) AS has_column_privilege($user, $table, $column, $rights);
+CREATE MACRO has_column_privilege($who, $table, $column, $rights)
+AS _pg_holds($who, _pg_regclass_oid($table), $column, $rights);
+CREATE MACRO has_schema_privilege($schema, $rights) AS has_schema_privilege($user, $schema, $rights);
+CREATE MACRO has_schema_privilege($who, $schema, $rights)
+AS coalesce(_pg_holds($who, _pg_find('schema', $schema), '', $rights), false);
+CREATE MACRO has_database_privilege($database, $rights) AS _pg_holds($user, 5, '', $rights);
+CREATE MACRO has_database_privilege($who, $database, $rights) AS _pg_holds($who, 5, '', $rights);
+CREATE MACRO _pg_acl_name($oid)
+AS _pg_lookup(FROM _pg_roles, id, if(regexp_full_match(name, '\w+'), name, '"' || replace(name, '"', '""') || '"'))[$oid];
+CREATE MACRO acldefault($kind, $owner) AS string_split(
+    _pg_acl_name($owner) || CASE $kind WHEN 'r' THEN '=arwdDxt/' WHEN 's' THEN '=rwU/' WHEN 'n' THEN '=UC/' END
+        || _pg_acl_name($owner),
+    chr(10)
+);
 
 -- Definitions and comments
 
@@ -107,6 +128,7 @@ CREATE MACRO pg_get_function_result($oid)
 AS _pg_lookup(FROM _pg_functions, id, if(is_table, 'SETOF record', '"any"'))[$oid];
 CREATE MACRO col_description($oid, $column)
 AS _pg_lookup(FROM _pg_comments, id || ' ' || number, comment)[$oid || ' ' || $column];
+CREATE MACRO shobj_description($oid, $class) AS _pg_lookup(FROM _pg_roles, id, comment)[$oid];
 CREATE MACRO obj_description($oid), obj_description($oid, $class) AS col_description($oid, 0);
 
 CREATE MACRO pg_get_keywords() AS TABLE (
@@ -129,7 +151,7 @@ CREATE MACRO pg_tablespace_location($space) AS ''::VARCHAR;
 CREATE MACRO
     pg_get_partkeydef($table), pg_get_ruledef($rule), pg_get_ruledef($rule, $pretty), pg_get_triggerdef($trigger),
     pg_get_triggerdef($trigger, $pretty),
-    pg_get_statisticsobjdef_columns($statistics), shobj_description($object, $class)
+    pg_get_statisticsobjdef_columns($statistics)
 AS NULL::VARCHAR;
 CREATE MACRO
     pg_database_size($database), pg_indexes_size($table), pg_relation_size($table), pg_table_size($table),
@@ -137,6 +159,5 @@ CREATE MACRO
 AS NULL::BIGINT;
 CREATE MACRO pg_partition_ancestors($table) AS unnest([]::UINTEGER[]);
 CREATE MACRO pg_partition_ancestors($table) AS TABLE unnest([]::UINTEGER[]);
-CREATE MACRO acldefault($kind, $owner) AS NULL::VARCHAR[];
 CREATE MACRO pg_options_to_table($options) AS TABLE (SELECT '' AS option_name, '' AS option_value WHERE false);
 CREATE MACRO pg_available_extensions() AS TABLE (SELECT name, default_version, comment FROM pg_available_extensions);

@@ -1,7 +1,7 @@
 -- information_schema with PostgreSQL's names of types. views.rs describes the syntax.
 
 CREATE VIEW schemata (
-    catalog_name name = current_database(), schema_name name = name, schema_owner name = $user,
+    catalog_name name = current_database(), schema_name name = name, schema_owner name = owner_name,
     default_character_set_catalog name, default_character_set_schema name, default_character_set_name name,
     sql_path text
 ) FROM _pg_schemas;
@@ -78,10 +78,23 @@ CREATE VIEW constraint_column_usage (
 ) FROM _pg_constraints;
 
 CREATE VIEW table_privileges (
-    grantor name = $user, grantee name = $user, table_catalog name = current_database(),
-    table_schema name = schema_name, table_name name = name, privilege_type text = unnest(privileges),
-    is_grantable text = 'NO', with_hierarchy text = 'NO'
-) FROM _pg_relations WHERE kind IN ('r', 'v');
+    grantor name = grantor, grantee name = if(grantee = 'public', 'PUBLIC', grantee),
+    table_catalog name = current_database(), table_schema name = schema_name, table_name name = name,
+    privilege_type text = privilege, is_grantable text = if(is_grantable, 'YES', 'NO'), with_hierarchy text = 'NO'
+) FROM _pg_grants WHERE column_name IS NULL;
+
+CREATE VIEW role_table_grants (
+    grantor name = grantor, grantee name = grantee, table_catalog name = table_catalog, table_schema name = table_schema,
+    table_name name = table_name, privilege_type text = privilege_type, is_grantable text = is_grantable,
+    with_hierarchy text = with_hierarchy
+) FROM information_schema.table_privileges;
+
+CREATE VIEW column_privileges (
+    grantor name = grantor, grantee name = if(grantee = 'public', 'PUBLIC', grantee),
+    table_catalog name = current_database(), table_schema name = g.schema_name, table_name name = g.name,
+    column_name name = c.name, privilege_type text = privilege, is_grantable text = if(is_grantable, 'YES', 'NO')
+) FROM _pg_grants g JOIN _pg_relations r USING (schema_name, name) JOIN _pg_columns c ON c.relation = r.id
+WHERE coalesce(g.column_name = lower(c.name), privilege IN ('SELECT', 'INSERT', 'UPDATE', 'REFERENCES'));
 
 CREATE VIEW sequences (
     sequence_catalog name = current_database(), sequence_schema name = schema_name, sequence_name name = name,

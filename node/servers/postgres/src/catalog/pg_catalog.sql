@@ -1,24 +1,25 @@
--- The tables of pg_catalog. views.rs describes the syntax. The only role is the connection's user, with oid 10.
+-- The tables of pg_catalog. views.rs describes the syntax. The role with oid 10 is `admin`.
 
 CREATE VIEW pg_database OID 1262 (
     oid oid = 5, datname name = current_database(), datdba oid = 10, encoding int4 = 6, datlocprovider char = 'c',
     datistemplate bool, datallowconn bool = true, datconnlimit int4 = -1, datfrozenxid oid, datminmxid oid,
     dattablespace oid = 1663, datcollate text = 'C', datctype text = 'C', daticulocale text, datlocale text,
-    daticurules text, datcollversion text, datacl _text
-);
+    daticurules text, datcollversion text, datacl _text = acl
+) FROM _pg_database;
 
-CREATE VIEW pg_namespace OID 2615 (oid oid = id, nspname name = name, nspowner oid = 10, nspacl _text) FROM _pg_schemas;
+CREATE VIEW pg_namespace OID 2615 (oid oid = id, nspname name = name, nspowner oid = owner, nspacl _text = acl)
+FROM _pg_schemas;
 
 CREATE VIEW pg_class OID 1259 (
-    oid oid = id, relname name = name, relnamespace oid = schema_id, reltype oid, reloftype oid, relowner oid = 10,
+    oid oid = id, relname name = name, relnamespace oid = schema_id, reltype oid, reloftype oid, relowner oid = owner,
     relam oid = CASE kind WHEN 'r' THEN 2 WHEN 'i' THEN 403 ELSE 0 END, relfilenode oid, reltablespace oid,
     relpages int4, reltuples float4 = -1, relallvisible int4, reltoastrelid oid, relhasindex bool = has_key,
     relisshared bool, relpersistence char = if(is_temporary, 't', 'p'), relkind char = kind, relnatts int2 = width,
     relchecks int2 = checks, relhasrules bool, relhastriggers bool = has_references, relhassubclass bool,
-    relrowsecurity bool,
-    relforcerowsecurity bool, relispopulated bool = true, relreplident char = if(kind IN ('r', 'm'), 'd', 'n'),
-    relispartition bool, relrewrite oid, relfrozenxid oid, relminmxid oid, relacl _text, reloptions _text,
-    relpartbound text
+    relrowsecurity bool = has_row_security AND kind = 'r', relforcerowsecurity bool = is_forced AND kind = 'r',
+    relispopulated bool = true, relreplident char = if(kind IN ('r', 'm'), 'd', 'n'),
+    relispartition bool, relrewrite oid, relfrozenxid oid, relminmxid oid, relacl _text = if(kind = 'i', NULL, acl),
+    reloptions _text = if(is_invoker, ['security_invoker=true'], NULL), relpartbound text
 ) FROM _pg_relations;
 
 CREATE VIEW pg_attribute OID 1249 (
@@ -28,7 +29,7 @@ CREATE VIEW pg_attribute OID 1249 (
     attcompression char, attnotnull bool = is_required, atthasdef bool = expression IS NOT NULL, atthasmissing bool,
     attidentity char = coalesce(identity, ''), attgenerated char = if(is_generated, 's', ''), attisdropped bool,
     attislocal bool = true,
-    attinhcount int2, attstattarget int2 = -1, attcollation oid = collation_id, attacl _text, attoptions _text,
+    attinhcount int2, attstattarget int2 = -1, attcollation oid = collation_id, attacl _text = acl, attoptions _text,
     attfdwoptions _text, attmissingval text
 ) FROM _pg_columns c JOIN _pg_types ON id = type_id
 -- ADBC relies on this order without asking for it.
@@ -40,7 +41,8 @@ CREATE VIEW pg_attrdef OID 2604 (
 ) FROM _pg_columns WHERE expression IS NOT NULL;
 
 CREATE VIEW pg_type OID 1247 (
-    oid oid = id, typname name = name, typnamespace oid = schema_id, typowner oid = 10, typlen int2 = size,
+    oid oid = id, typname name = name, typnamespace oid = schema_id, typowner oid = coalesce(owner, 10),
+    typlen int2 = size,
     typbyval bool = size BETWEEN 1 AND 8, typtype char = CASE category WHEN 'E' THEN 'e' WHEN 'P' THEN 'p' ELSE 'b' END,
     typcategory char = category, typispreferred bool = id IN (16, 25, 26, 701, 1184, 1186), typisdefined bool = true,
     typdelim char = ',', typrelid oid, typsubscript text = if(category = 'A', 'array_subscript_handler', '-'),
@@ -79,7 +81,7 @@ CREATE VIEW pg_index OID 2610 (
 
 -- Macros take and return "any" (2276), or records (2249).
 CREATE VIEW pg_proc OID 1255 (
-    oid oid = id, proname name = name, pronamespace oid = schema_id, proowner oid = 10,
+    oid oid = id, proname name = name, pronamespace oid = schema_id, proowner oid = coalesce(owner, 10),
     prolang oid = if(body IS NULL, 12, 14), procost float4 = 1, prorows float4, provariadic oid,
     prosupport regproc = '-', prokind char = 'f', prosecdef bool, proleakproof bool, proisstrict bool,
     proretset bool = is_table, provolatile char = 'v', proparallel char = 's', pronargs int2 = len(parameters),
@@ -116,17 +118,6 @@ CREATE VIEW pg_tablespace OID 1213 (
     oid oid = 1663, spcname name = 'pg_default', spcowner oid = 10, spcacl _text, spcoptions _text
 );
 
-CREATE VIEW pg_roles (
-    rolname name = $user, rolsuper bool, rolinherit bool = true, rolcreaterole bool, rolcreatedb bool,
-    rolcanlogin bool = true, rolreplication bool, rolconnlimit int4 = -1, rolpassword text = '********',
-    rolvaliduntil timestamp, rolbypassrls bool, rolconfig _text, oid oid = 10
-);
-
-CREATE VIEW pg_user (
-    usename name = $user, usesysid oid = 10, usecreatedb bool, usesuper bool, userepl bool, usebypassrls bool,
-    passwd text = '********', valuntil timestamp, useconfig _text
-);
-
 CREATE VIEW pg_settings (
     name text = name, setting text = setting, unit text, category text, short_desc text, extra_desc text, context text,
     vartype text = 'string', source text, min_val text, max_val text, enumvals _text, boot_val text, reset_val text,
@@ -134,12 +125,12 @@ CREATE VIEW pg_settings (
 ) FROM _pg_settings;
 
 CREATE VIEW pg_tables (
-    schemaname name = schema_name, tablename name = name, tableowner name = $user, tablespace name,
-    hasindexes bool = has_key, hasrules bool, hastriggers bool, rowsecurity bool
+    schemaname name = schema_name, tablename name = name, tableowner name = owner_name, tablespace name,
+    hasindexes bool = has_key, hasrules bool, hastriggers bool, rowsecurity bool = has_row_security
 ) FROM _pg_relations WHERE kind = 'r';
 
 CREATE VIEW pg_views (
-    schemaname name = schema_name, viewname name = name, viewowner name = $user, definition text = definition
+    schemaname name = schema_name, viewname name = name, viewowner name = owner_name, definition text = definition
 ) FROM _pg_relations WHERE kind = 'v';
 
 CREATE VIEW pg_indexes (
@@ -156,7 +147,7 @@ CREATE VIEW pg_statio_all_tables (relid oid = id, schemaname name = schema_name,
 FROM _pg_relations WHERE kind = 'r';
 
 CREATE VIEW pg_matviews (
-    schemaname name = schema_name, matviewname name = name, matviewowner name = $user, tablespace name,
+    schemaname name = schema_name, matviewname name = name, matviewowner name = owner_name, tablespace name,
     hasindexes bool, ispopulated bool = true, definition text = definition
 ) FROM _pg_relations WHERE kind = 'm';
 
@@ -171,7 +162,7 @@ CREATE VIEW pg_depend OID 2608 (
 );
 
 CREATE VIEW pg_sequences (
-    schemaname name = schema_name, sequencename name = name, sequenceowner name = $user, data_type text = 'bigint',
+    schemaname name = schema_name, sequencename name = name, sequenceowner name = owner_name, data_type text = 'bigint',
     start_value int8 = start, min_value int8 = min, max_value int8 = max, increment_by int8 = increment,
     cycle bool = cycle, cache_size int8 = 1, last_value int8 = if(is_called, last_value, NULL)
 ) FROM _pg_sequences JOIN _pg_sequence_values USING (id);

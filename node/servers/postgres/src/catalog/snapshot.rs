@@ -1,12 +1,15 @@
 //! The inputs of the catalog's views and functions, from what a session may see. `inputs.sql` has their columns.
 
+mod access;
 mod constraints;
 mod relations;
 
+use std::cell::OnceCell;
 use std::collections::BTreeMap;
 
 use pgwire::api::Type;
 use raftduck_model::ColumnType;
+use raftduck_model::access::{Rights, Securable};
 use raftduck_model::catalog::{
     Catalog, DATABASE, Definition, Object, ObjectKind, QualifiedName, SchemaName, SearchPath, Sequence,
 };
@@ -43,8 +46,8 @@ fn oid(id: u32, part: Part) -> u32 {
 pub(crate) struct Snapshot<'a> {
     pub catalog: &'a Catalog,
     pub path: &'a SearchPath,
-    /// Whether the token may write to a table. It may read all that the catalog has.
-    pub may_write: &'a dyn Fn(&QualifiedName) -> bool,
+    pub rights: &'a Rights,
+    pub role_oids: OnceCell<BTreeMap<String, u32>>,
     /// Without a search path, every name is written with its schema.
     pub has_path: bool,
     /// Whether `main` is shown as `public`, as long as that name means it.
@@ -62,7 +65,9 @@ impl Snapshot<'_> {
                 let implicit = temporary.into_iter().chain([PG_CATALOG.into()]);
                 array(implicit.chain(self.search_path()).map(|schema| json!(self.shown(&schema))))
             }
-            "schemas" => array(self.schemas().map(|(id, name)| json!({"id": id, "name": self.shown(name)}))),
+            "schemas" => array(self.schemas().map(|(id, name)| {
+                self.with_acl(&Securable::schema(name), json!({"id": id, "name": self.shown(name)}))
+            })),
             "relations" => array(self.relations().map(|relation| self.relation_row(&relation))),
             "columns" => array(self.relations().flat_map(|relation| self.column_rows(&relation))),
             "constraints" => array(self.constraints()),
@@ -71,6 +76,13 @@ impl Snapshot<'_> {
             "types" => array(self.types()),
             "functions" => array(self.functions()),
             "sequences" | "sequence_values" => array(self.sequences()),
+            "database" => array([self.with_acl(&Securable::Database, json!({}))]),
+            "roles" => array(self.roles()),
+            "members" => array(self.members()),
+            "holders" => array(self.holders()),
+            "grants" => array(self.grants()),
+            "policies" => array(self.policies()),
+            "default_acls" => array(self.default_acls()),
             "comments" => array(self.comments()),
             "names" => array(self.names()),
             "keywords" => {
@@ -160,6 +172,7 @@ impl Snapshot<'_> {
                 "id": id, "name": name.name, "sql_name": self.shortest(name, is_visible), "is_visible": is_visible,
                 "schema_id": self.schema_oid(&name.schema), "schema_name": self.shown(&name.schema), "size": 4, "category": 'E',
                 "element": 0, "array_id": 0, "prefix": "enum_", "collation_id": 0, "labels": labels,
+                "owner": self.owner_oid(&Securable::object(ObjectKind::Type, name)),
             }));
         }
         rows
@@ -182,6 +195,7 @@ impl Snapshot<'_> {
                     "id": FIRST_MACRO_OID + rows.len() as u32, "name": name.name, "schema_name": self.shown(&name.schema),
                     "schema_id": self.schema_oid(&name.schema), "is_visible": self.is_visible(definition.kind(), name),
                     "is_table": function.is_table, "parameters": parameters, "body": overload.body, "comment": comment,
+                    "owner": self.owner_oid(&Securable::object(definition.kind(), name)),
                 }));
             }
         }
@@ -195,6 +209,7 @@ impl Snapshot<'_> {
                 "id": id, "name": name.name, "schema_name": self.shown(&name.schema), "start": sequence.start,
                 "increment": sequence.increment, "min": sequence.min, "max": sequence.max, "cycle": sequence.cycle,
                 "last_value": last_value(sequence).unwrap_or(sequence.next.unwrap_or(sequence.start)),
+                "owner_name": self.catalog.access.acl(&Securable::object(ObjectKind::Sequence, name)).owner(),
                 "is_called": last_value(sequence).is_some(),
             }))
         })
@@ -267,6 +282,7 @@ impl Snapshot<'_> {
         TYPE_ALIASES.iter().for_each(|(alias, ty)| add("type", alias, &ty.oid().into()));
         self.schemas().for_each(|(id, name)| add("schema", name, &id.into()));
         add("schema", "public", &self.schema_oid(&public).into());
+        self.role_oids().iter().for_each(|(name, id)| add("role", name, &(*id).into()));
         add("function", "-", &0.into());
         names.into_iter().map(|((kind, spelling), id)| json!({"id": id, "kind": kind, "spelling": spelling})).collect()
     }

@@ -19,9 +19,10 @@ pub(crate) const INFORMATION_SCHEMA: &str = "information_schema";
 /// The schema of the views that only other definitions read.
 pub(crate) const INTERNAL: &str = "";
 
-const FILES: [(&str, &str); 4] = [
+const FILES: [(&str, &str); 5] = [
     (INTERNAL, include_str!("inputs.sql")),
     (PG_CATALOG, include_str!("pg_catalog.sql")),
+    (PG_CATALOG, include_str!("access.sql")),
     (PG_CATALOG, include_str!("empty.sql")),
     (INFORMATION_SCHEMA, include_str!("information_schema.sql")),
 ];

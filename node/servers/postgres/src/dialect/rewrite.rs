@@ -25,8 +25,10 @@ const MAX_STATEMENT_BYTES: usize = 1 << 20;
 /// Macros repeat their arguments, so nested calls grow exponentially. This bounds all text that is generated on the way.
 const MAX_GENERATED_BYTES: usize = 16 << 20;
 /// The first words of statements without expressions.
-const VERBATIM: &[&str] = &["comment", "drop", "reset", "set", "show", "use"];
+const VERBATIM: &[&str] = &["comment", "drop", "grant", "reassign", "reset", "revoke", "set", "show", "use"];
 
+/// The words after CREATE or ALTER for the same.
+const VERBATIM_OBJECTS: &[&str] = &["default", "group", "role", "system", "token", "user"];
 /// Columns that exist only for statements that name them.
 const HIDDEN_COLUMNS: [&str; 2] = ["last_value", "tableoid"];
 
@@ -34,7 +36,10 @@ pub(crate) fn translate(sql: &str, literals: Literals<'_>, context: Context<'_>)
     let tokens = if sql.len() > MAX_STATEMENT_BYTES { Vec::new() } else { term::tokens(sql) };
     let terms = term::parse(sql, &tokens)?;
     let is_insert = terms.first().is_some_and(|first| first.is(&["insert"]));
+    let head =
+        terms.split_first().filter(|(first, _)| first.is(&["create", "alter"])).map_or(&[][..], |(_, rest)| rest);
     let mut state = State {
+        is_stored: head.iter().take(4).any(|term| term.is(&["policy", "view", "macro"])),
         translation: Translation::default(),
         literals,
         scope: Scope::of(&terms, context),
@@ -55,7 +60,9 @@ pub(crate) fn translate(sql: &str, literals: Literals<'_>, context: Context<'_>)
     state.unnumbered.sort_unstable();
     state.translation.parameters = parameter_numbers(parameters.into_iter().map(|term| term.text)).max().unwrap_or(0);
     let mut rewriter = Rewriter { source: sql, arguments: None, edits: Edits::default(), state: &mut state };
-    if terms.first().is_some_and(|first| !first.is(VERBATIM)) {
+    if terms.first().is_some_and(|first| !first.is(VERBATIM))
+        && !head.first().is_some_and(|word| word.is(VERBATIM_OBJECTS))
+    {
         rewriter.statement(&terms)?;
     }
     rewriter.zone_as_interval(&terms)?;
@@ -100,6 +107,8 @@ struct State<'l> {
     /// Whether the statement is more than one SELECT list.
     has_clauses: bool,
     is_insert: bool,
+    /// Whether its expressions are evaluated later, in other sessions.
+    is_stored: bool,
 }
 
 impl State<'_> {

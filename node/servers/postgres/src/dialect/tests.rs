@@ -95,7 +95,8 @@ fn every_definition_expands_and_has_its_inputs() {
     let snapshot = Snapshot {
         catalog: &Catalog::default(),
         path: &SearchPath::default(),
-        may_write: &|_| true,
+        rights: &Default::default(),
+        role_oids: Default::default(),
         has_path: true,
         prefers_public: false,
     };
@@ -103,7 +104,7 @@ fn every_definition_expands_and_has_its_inputs() {
         let translation = translate(&text, Literals::Probe).unwrap();
         assert_ne!(translation.sql, text);
         for input in &translation.inputs {
-            let of_session = ["backend_pid", "may_create", "settings", "user", "version"].contains(&input.as_str());
+            let of_session = ["backend_pid", "settings", "user", "version"].contains(&input.as_str());
             assert!(of_session || snapshot.input(input).is_some(), "{text} needs {input}");
         }
     }

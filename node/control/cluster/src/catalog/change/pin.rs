@@ -99,6 +99,8 @@ fn names_of(catalog: &Catalog, op: &CatalogOp) -> Vec<QualifiedName> {
         | CatalogOp::AlterTable { .. }
         | CatalogOp::AlterSequence { .. }
         | CatalogOp::Expect { .. }
+        | CatalogOp::ActAs { .. }
+        | CatalogOp::Access { .. }
         | CatalogOp::Lock { .. }
         | CatalogOp::Renew { .. }
         | CatalogOp::Purge { .. }

@@ -30,6 +30,28 @@ impl TokenLimits {
         Arc::new(move |bytes| if bytes as u64 > most { Err(ReserveError::TooLarge) } else { room(bytes) })
     }
 
+    /// One of a role's quotas, such as `max_time`.
+    pub fn of_setting(name: &str, value: &str) -> Option<Self> {
+        Self::parse([format!("{}={value}", name.strip_prefix("max_")?).as_str()].into_iter())
+    }
+
+    pub(super) fn or(self, other: Self) -> Self {
+        Self {
+            statements: self.statements.or(other.statements),
+            time: self.time.or(other.time),
+            memory: self.memory.or(other.memory),
+        }
+    }
+
+    /// The stricter of each limit.
+    pub(super) fn least(self, other: Self) -> Self {
+        Self {
+            statements: self.statements.into_iter().chain(other.statements).min(),
+            time: self.time.into_iter().chain(other.time).min(),
+            memory: self.memory.into_iter().chain(other.memory).min_by_key(|memory| memory.0),
+        }
+    }
+
     /// Parses words such as `statements=4`, `time=30s` and `memory=512MiB`, in any order. Returns `None` if a word is
     /// unknown, invalid or repeated.
     pub fn parse<'a>(words: impl Iterator<Item = &'a str>) -> Option<Self> {

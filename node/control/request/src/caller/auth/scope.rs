@@ -4,10 +4,12 @@ use std::sync::Arc;
 
 use percent_encoding::percent_decode_str;
 use raftduck_jobs::check_name;
-use raftduck_model::catalog::{NamePattern, QualifiedName};
+use raftduck_model::access::{AccessError, Privileges, Securable};
+use raftduck_model::catalog::{Catalog, NamePattern, ObjectKind, QualifiedName};
+use raftduck_model::meta::MetaError;
 use raftduck_wire::http::STATEMENTS;
 
-use super::Bearer;
+use super::{Acting, Bearer};
 use crate::caller::reserved_keys::{INSERT_KEYS, STATEMENT_KEYS};
 use crate::caller::{Role, SOURCES_SCHEMA};
 use crate::problem::{Code, Problem};
@@ -38,7 +40,7 @@ pub enum Target<'a> {
 
 impl Target<'_> {
     /// Whether it has statements or rows of tables. Jobs in this queue even run with the rights of the gateway.
-    fn is_for_tables(self) -> bool {
+    pub(super) fn is_for_tables(self) -> bool {
         let mut own = [STATEMENT_KEYS, INSERT_KEYS].into_iter();
         match self {
             Self::Key(key) => own.any(|own| key.starts_with(own)),
@@ -105,6 +107,25 @@ impl Scope {
         ["keys=", "queues=", "tables=", "read="].iter().any(|kind| word.starts_with(kind))
     }
 
+    /// What a token of this role may do with tables and views.
+    pub(super) fn grants(&self, role: Role) -> Vec<(NamePattern, Privileges)> {
+        let most = match role {
+            Role::Read => Privileges::SELECT,
+            Role::Write => Privileges::WRITE,
+            Role::Admin => Privileges::ALL,
+        };
+        let visible = self.visible.iter().flat_map(|all| all.iter()).filter(|pattern| !pattern.name.schema.is_system());
+        visible
+            .map(|pattern| (pattern.clone(), if self.tables.contains(pattern) { most } else { Privileges::SELECT }))
+            .collect()
+    }
+
+    /// The same for keys and queues, whose names end with a star if they are prefixes.
+    pub fn other_grants(&self) -> impl Iterator<Item = Securable> {
+        let name = |pattern: &Pattern| pattern.name.clone() + if pattern.is_prefix { "*" } else { "" };
+        self.keys.iter().map(name).map(Securable::Keys).chain(self.queues.iter().map(name).map(Securable::Queue))
+    }
+
     /// Parses words such as `keys=users/,config` and `queues=emails`. Returns `None` if one is invalid.
     pub fn parse(words: &[&str]) -> Option<Self> {
         let mut scope = Self { text: words.join(" "), ..Self::default() };
@@ -133,11 +154,18 @@ impl Scope {
 impl Bearer {
     /// The only names that mean something in its statements, if it is limited.
     pub fn visible_names(&self) -> Option<Arc<[NamePattern]>> {
-        self.scope.as_ref().map(|scope| scope.visible.clone().unwrap_or_default())
+        let of_scope = || self.scope.as_ref().map(|scope| scope.visible.clone().unwrap_or_default());
+        self.acting.as_ref().map_or_else(of_scope, |acting| acting.visible.clone())
     }
 
-    /// Refuses a limited token what would show or use more than it may.
-    pub fn check_unlimited(&self, what: &str) -> Result<(), Problem> {
+    /// Refuses what needs all rights of this role, whatever is granted on single objects.
+    pub fn check_unlimited(&self, role: Role, what: &str) -> Result<(), Problem> {
+        if self.acting.is_some() {
+            return Ok(AccessError::unless(self.has_all_of(role), || {
+                format!("to {what}: that needs the role {}", role.name())
+            })?);
+        }
+        self.role.require(role)?;
         self.scope.as_ref().map_or(Ok(()), |scope| {
             Err(Problem::new(Code::Forbidden, format!("this token may not {what}"))
                 .hint(format!("it is limited to {}", scope.text)))
@@ -149,15 +177,38 @@ impl Bearer {
         self.scope.as_ref().is_none_or(|scope| scope.visible.is_some())
     }
 
-    /// Checks that it may change what has this name, if its role allows that. It does not matter whether that exists.
-    pub fn check_change(&self, name: &QualifiedName) -> Result<(), Problem> {
+    /// Checks that it has these privileges on the whole object.
+    pub fn check_change(
+        &self,
+        catalog: &Catalog,
+        kind: ObjectKind,
+        name: &QualifiedName,
+        needed: Privileges,
+    ) -> Result<(), Problem> {
+        self.check_name(name)?;
+        let check = |acting: &Arc<Acting>| catalog.access.check(&acting.rights, &Securable::object(kind, name), needed);
+        Ok(self.acting.as_ref().map_or(Ok(()), check)?)
+    }
+
+    /// Checks that it may create a permanent object of this name.
+    pub fn check_creation(&self, catalog: &Catalog, name: &QualifiedName) -> Result<(), Problem> {
+        self.role.require(Role::Admin).and_then(|()| self.check_name(name))?;
+        let acting = self.acting.as_ref().filter(|acting| !acting.rights.is_admin());
+        if acting.is_some() && !catalog.has_schema(&name.schema) {
+            return Err(MetaError::NoSuchSchema { name: name.schema.to_string() }.into());
+        }
+        let (schema, needed) = (Securable::schema(&name.schema), Privileges::CREATE | Privileges::USAGE);
+        Ok(acting.map_or(Ok(()), |acting| catalog.access.check(&acting.rights, &schema, needed))?)
+    }
+
+    /// Refuses changes of what is the cluster's own, or outside of a token's scope. It does not matter whether that exists.
+    pub fn check_name(&self, name: &QualifiedName) -> Result<(), Problem> {
         if name.schema.is_storage() {
-            let detail = format!("the schema {} belongs to materialized views, and is read-only", name.schema);
+            let detail = format!("the schema {} belongs to the cluster, and is read-only", name.schema);
             return Err(Problem::new(Code::Forbidden, detail));
         }
         if name.schema.eq_ignore_ascii_case(SOURCES_SCHEMA) {
-            self.role.require(Role::Admin)?;
-            self.check_unlimited("change sources")?;
+            self.check_unlimited(Role::Admin, "change sources")?;
         }
         if self.scope.as_ref().is_none_or(|scope| scope.tables.iter().any(|pattern| pattern.matches(name))) {
             return Ok(());
@@ -167,6 +218,12 @@ impl Bearer {
 
     /// Refuses a request with 403 if its token is limited to keys and queues without this target.
     pub fn check(&self, target: Target<'_>) -> Result<(), Problem> {
+        self.check_for(target, None)
+    }
+
+    /// The same, and a user needs this privilege.
+    pub fn check_for(&self, target: Target<'_>, needed: Option<Privileges>) -> Result<(), Problem> {
+        self.acting.as_ref().map_or(Ok(()), |acting| acting.check(target, needed))?;
         let Some(scope) = &self.scope else { return Ok(()) };
         let (what, name, is_named) = match target {
             Target::Key(key) => ("the key ", key, scope.keys.iter().any(|keys| keys.includes(key))),

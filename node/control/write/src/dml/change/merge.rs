@@ -112,9 +112,9 @@ impl Search<'_> {
         for (clause, _) in clauses {
             when(sql, clause);
             match &clause.action {
-                MergeAction::Update(_) => sql.push("'UPDATE'"),
+                MergeAction::Update(_) => sql.push(&self.permitted(&alias, "UPDATE")),
                 MergeAction::Insert(_) => sql.push("'INSERT'"),
-                MergeAction::Delete => sql.push("'DELETE'"),
+                MergeAction::Delete => sql.push(&self.permitted(&alias, "DELETE")),
                 MergeAction::Nothing => sql.push("NULL"),
                 MergeAction::Error(None) => sql.push("error('Merge error condition')"),
                 MergeAction::Error(Some(text)) => {

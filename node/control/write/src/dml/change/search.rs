@@ -6,8 +6,11 @@ use arrow::array::RecordBatch;
 use raftduck_cluster::view::ClusterView;
 use raftduck_engine::Scratch;
 use raftduck_model::Table;
+use raftduck_model::access::{AccessError, Privileges, RowTest};
+use raftduck_model::catalog::Target;
 use raftduck_model::ident::quote;
 use raftduck_model::table::HIDDEN_COLUMNS;
+use raftduck_query::policies::violation;
 use raftduck_query::prepare::spliced::SplicedSql;
 use raftduck_query::{Execution, StatementError, StatementRequest, hidden_columns};
 use raftduck_sql::token::{Token, tokens};
@@ -17,7 +20,12 @@ use raftduck_wire::http::{Consistency, Partial};
 use crate::computed::Evaluator;
 use crate::dml::assignments::{NewValue, push_row};
 use crate::dml::found::FoundRows;
+use crate::dml::permit::Permit;
+use crate::dml::replace::take;
 use crate::dml::returning::Returning;
+
+/// The action of a MERGE for a row that policies protect.
+const DENIED: &str = "DENIED";
 
 pub(crate) struct Search<'a> {
     pub work: Execution<'a>,
@@ -27,6 +35,7 @@ pub(crate) struct Search<'a> {
     pub exposed: Table,
     /// The cluster with the tables that the statement names, and with `exposed`.
     pub view: Arc<ClusterView>,
+    pub permit: Permit,
 }
 
 pub(crate) struct Analysis {
@@ -48,7 +57,7 @@ pub(crate) fn check_names(sql: &str) -> Result<(), StatementError> {
 impl<'a> Search<'a> {
     pub(crate) fn new(work: Execution<'a>, head: &'a Change, view: &ClusterView, table: &Arc<Table>) -> Self {
         let (view, exposed) = hidden_columns::expose(view, table);
-        Self { work, head, table: table.clone(), exposed, view: Arc::new(view) }
+        Self { work, head, table: table.clone(), exposed, view: Arc::new(view), permit: Permit::default() }
     }
 
     pub(crate) fn deletes(&self) -> bool {
@@ -87,7 +96,44 @@ impl<'a> Search<'a> {
     pub(crate) async fn complete(&self, found: Vec<RecordBatch>) -> Result<FoundRows, StatementError> {
         let mut found = FoundRows::read(found, &self.table).await?;
         found.values = Evaluator::new(self.work, &self.table).complete(found.values).await?;
+        if self.permit.is_restricted() && !self.deletes() {
+            Box::pin(self.check_policies(&found)).await?;
+        }
         Ok(found)
+    }
+
+    async fn check_policies(&self, found: &FoundRows) -> Result<(), StatementError> {
+        let action = |row: u32| found.actions.as_ref().map_or("UPDATE", |all| all.value(row as usize));
+        let rows_of =
+            |wanted| take(&found.values, (0..found.values.num_rows() as u32).filter(|row| action(*row) == wanted));
+        AccessError::unless(rows_of(DENIED)?.num_rows() == 0, || violation(&self.table.qualified_name(), "stored"))?;
+        let inserted = if self.head.returning.is_empty() {
+            vec![RowTest::Check(Privileges::INSERT)]
+        } else {
+            self.permit.inserted()
+        };
+        self.work.check_rows(&self.table, &rows_of("INSERT")?, &inserted).await?;
+        self.work
+            .check_rows(&self.table, &rows_of("UPDATE")?, &self.permit.tests(RowTest::Check(Privileges::UPDATE)))
+            .await
+    }
+
+    /// A MERGE matches the rows that it may see, and fails for those that it may not change.
+    fn guard(&self) -> Target {
+        let [update, delete] = [Privileges::UPDATE, Privileges::DELETE].map(RowTest::Using);
+        let (tests, flags) = match self.head.merge {
+            Some(_) => (vec![RowTest::SELECT], vec![("may UPDATE", update), ("may DELETE", delete)]),
+            None => (self.permit.tests(if self.deletes() { delete } else { update }), Vec::new()),
+        };
+        Target { table: self.table.qualified_name(), stand_in: self.exposed.qualified_name(), tests, flags }
+    }
+
+    /// The SQL for a MERGE's action on a stored row, which is UPDATE or DELETE.
+    pub(super) fn permitted(&self, alias: &str, action: &str) -> String {
+        match self.permit.is_restricted() {
+            true => format!("CASE WHEN {alias}.\"may {action}\" THEN '{action}' ELSE '{DENIED}' END"),
+            false => format!("'{action}'"),
+        }
     }
 
     /// The cluster's current state, but with the table definitions and the catalog version that the statement knows.
@@ -107,6 +153,10 @@ impl<'a> Search<'a> {
         let asked = self.request_for(&sql, None);
         let query = Execution { asked: &asked, ..self.work }.prepare(&sql.text, &self.view.meta).await;
         let query = query.map_err(|error| error.map_offset(|offset| sql.user_offset(offset)))?;
+        if !query.facts.tables.contains_key(&self.exposed.id) {
+            // It could supply the ids of any rows.
+            return Err(StatementError::statement(format!("the name {:?} is reserved", self.exposed.name)));
+        }
         let reads_itself = query.reads(self.table.id);
         if self.head.merge.is_some() {
             return Ok(Analysis { is_by_row: false, reads_itself });
@@ -191,8 +241,9 @@ impl<'a> Search<'a> {
 
     /// The request for a query, without the parameters that only RETURNING uses.
     pub(crate) fn request_for(&self, sql: &SplicedSql, max_rows: Option<u64>) -> StatementRequest {
-        let asked =
+        let mut asked =
             if self.head.returning.is_empty() { self.work.asked.clone() } else { self.work.asked.for_part(&sql.text) };
+        asked.call.target = self.permit.is_restricted().then(|| Arc::new(self.guard()));
         StatementRequest { consistency: Consistency::Linearizable, partial: Partial::Deny, max_rows, ..asked }
     }
 }

@@ -10,7 +10,7 @@ use raftduck_formats::render::{self, Numbers, Progress, RenderError, ResultForma
 use raftduck_formats::{ReadOptions, hive_folder};
 use raftduck_model::hash::body_digest;
 use raftduck_model::ident::quote;
-use raftduck_objects::{Error, Location, Purpose, Upload};
+use raftduck_objects::{Location, Purpose, Upload};
 use raftduck_query::error::internal;
 use raftduck_query::gather::{next_rows, open_answer, reserve};
 use raftduck_query::{Execution, StatementError};
@@ -19,11 +19,8 @@ use raftduck_sql::head::Files;
 use raftduck_wire::http::RowsAnswer;
 use tokio::task::spawn_blocking;
 
-use super::{MAX_FILES, failed, format_named, locate};
+use super::{MAX_FILES, failed, folders_above, format_named, locate, refuse_backups};
 use crate::dml::spool::PIECE_BYTES;
-
-/// A file that the folder of every backup has.
-const BACKUP_SCRIPT: &str = "read.sql";
 
 struct Options {
     format: ResultFormat,
@@ -184,19 +181,7 @@ impl Export<'_> {
     async fn check_target(&self) -> Result<(), StatementError> {
         let Self { location, path, options, .. } = self;
         let is_folder = !options.partition_by.is_empty();
-        let ends = path.match_indices('/').map(|(end, _)| end).chain(is_folder.then_some(path.len())).chain([0]);
-        for folder in ends.filter_map(|end| path.get(..end)) {
-            match location.child(folder)?.size(BACKUP_SCRIPT).await {
-                Ok(_) => {
-                    return Err(failed(Problem::new(
-                        Code::Forbidden,
-                        format!("{folder:?} is the directory of a backup"),
-                    )));
-                }
-                Err(Error::NotFound(_)) => {}
-                Err(error) => return Err(error.into()),
-            }
-        }
+        refuse_backups(location, folders_above(path).chain(is_folder.then_some(path.as_str())).collect()).await?;
         if is_folder && !options.appends && !options.overwrites && location.list(path).try_next().await?.is_some() {
             let detail = format!("the directory {path:?} is not empty: set APPEND or OVERWRITE_OR_IGNORE");
             return Err(StatementError::Request(detail));

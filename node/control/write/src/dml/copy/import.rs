@@ -10,10 +10,12 @@ use futures::TryStreamExt;
 use raftduck_cluster::route::split::slices;
 use raftduck_formats::ReadOptions;
 use raftduck_formats::render::ResultFormat;
+use raftduck_model::access::Access;
 use raftduck_model::{OnConflict, Table};
 use raftduck_objects::{Location, Purpose};
 use raftduck_query::error::internal;
 use raftduck_query::{Execution, StatementError};
+use raftduck_request::caller::Role;
 use raftduck_request::problem::Problem;
 use raftduck_rows::batch::held_bytes;
 use raftduck_sql::head::Files;
@@ -22,7 +24,7 @@ use tokio::sync::mpsc;
 use tokio::task::spawn_blocking;
 
 use super::reader::{Reader, within};
-use super::{failed, format_named, listing, locate};
+use super::{failed, folders_above, format_named, listing, locate, refuse_backups};
 use crate::computed::Evaluator;
 use crate::dml::load::Sink;
 use crate::dml::spool::PIECE_BYTES;
@@ -104,7 +106,13 @@ impl<'a> Import<'a> {
     }
 
     async fn read_all(&mut self, sink: &mut impl Sink) -> Result<(), StatementError> {
-        for path in listing::matching(&self.location, &self.pattern).await? {
+        let paths = listing::matching(&self.location, &self.pattern).await?;
+        // A backup has the rows that policies hide, the audit log, and the verifiers of passwords.
+        let has_rights = *self.work.control.view().meta.access != Access::default();
+        if has_rights && !self.work.asked.call.bearer.has_all_of(Role::Admin) {
+            refuse_backups(&self.location, paths.iter().flat_map(|path| folders_above(path)).collect()).await?;
+        }
+        for path in paths {
             self.read(&path, sink).await.map_err(|error| match error {
                 StatementError::Write(_) => error,
                 error => failed(within(&path, error.into())),

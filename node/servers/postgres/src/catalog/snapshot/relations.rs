@@ -1,6 +1,7 @@
 //! Tables, views, sequences and indexes, with their columns.
 
 use pgwire::api::Type;
+use raftduck_model::access::{Class, Securable};
 use raftduck_model::catalog::{Definition, Object, ObjectKind, QualifiedName, SearchPath};
 use raftduck_model::table::ConstraintKind;
 use raftduck_model::{Column, Table};
@@ -9,6 +10,7 @@ use raftduck_sql::expression::{replace, sequence_calls, with_current_names};
 use raftduck_sql::token::tokens;
 use serde_json::{Value, json};
 
+use super::access::acl_items;
 use super::constraints::{Listed, key_positions, listed};
 use super::{Part, Snapshot, oid};
 use crate::catalog::views::{INTERNAL, PG_CATALOG, VIEWS};
@@ -17,14 +19,17 @@ use crate::dialect::untranslate;
 /// A row of `pg_class`.
 pub(super) struct Relation<'a> {
     pub oid: u32,
-    name: QualifiedName,
+    pub name: QualifiedName,
+    /// For an index, its table.
+    pub securable: Securable,
     /// Its `relkind`.
-    kind: char,
+    pub kind: char,
     is_visible: bool,
     attributes: Vec<Attribute<'a>>,
     comment: Option<&'a str>,
     table: Option<&'a Table>,
     query: Option<&'a str>,
+    is_invoker: bool,
 }
 
 #[derive(Default)]
@@ -49,7 +54,23 @@ impl<'a> Attribute<'a> {
 
 impl<'a> Relation<'a> {
     fn new(oid: u32, name: QualifiedName, kind: char, is_visible: bool, attributes: Vec<Attribute<'a>>) -> Self {
-        Self { oid, name, kind, is_visible, attributes, comment: None, table: None, query: None }
+        let securable = Securable::object(if kind == 'S' { Class::Sequence } else { Class::Relation }, &name);
+        Self {
+            securable,
+            oid,
+            name,
+            kind,
+            is_visible,
+            attributes,
+            comment: None,
+            table: None,
+            query: None,
+            is_invoker: false,
+        }
+    }
+
+    pub(super) fn column_number(&self, name: &str) -> usize {
+        self.attributes.iter().position(|it| it.name.eq_ignore_ascii_case(name)).map_or(0, |at| at + 1)
     }
 
     /// Its own comment, then that of each column.
@@ -86,7 +107,10 @@ impl Snapshot<'_> {
                 None => Attribute { name: "expr", ty: (Type::TEXT.oid(), -1), ..Attribute::default() },
             });
             let name = QualifiedName::new(table.schema.clone(), &constraint.name);
-            relations.extend(index_id.map(|oid| Relation::new(oid, name, 'i', is_visible, key.collect())));
+            relations.extend(index_id.map(|oid| Relation {
+                securable: Securable::relation(&table.qualified_name()),
+                ..Relation::new(oid, name, 'i', is_visible, key.collect())
+            }));
         }
         relations
     }
@@ -104,26 +128,28 @@ impl Snapshot<'_> {
         });
         let is_visible = self.is_visible(object.definition.kind(), &object.name);
         let relation = Relation::new(oid, object.name.clone(), kind, is_visible, columns.collect());
-        Some(Relation { comment: object.comment.as_deref(), query: view.map(|view| view.sql.as_str()), ..relation })
+        Some(Relation {
+            comment: object.comment.as_deref(),
+            query: view.map(|view| view.sql.as_str()),
+            is_invoker: view.is_some_and(|view| view.is_invoker),
+            ..relation
+        })
     }
 
     pub(super) fn relation_row(&self, relation: &Relation<'_>) -> Value {
         let Relation { name, table, is_visible, .. } = relation;
         let constraints: Vec<_> = table.iter().flat_map(|table| listed(table)).collect();
-        let mut privileges = vec!["SELECT"];
-        if table.is_some() && (self.may_write)(name) {
-            privileges.extend(["INSERT", "UPDATE", "DELETE"]);
-        }
-        json!({
+        let row = json!({
             "id": relation.oid, "name": name.name, "schema_id": self.schema_oid(&name.schema),
             "schema_name": self.shown(&name.schema), "kind": relation.kind, "width": relation.attributes.len(),
             "checks": constraints.iter().filter(|it| it.constraint.check().is_some()).count(),
             "has_key": constraints.iter().any(|it| it.index_id.is_some()),
             "has_references": constraints.iter().any(|it| matches!(it.constraint.kind, ConstraintKind::ForeignKey(_))),
-            "is_temporary": name.schema.is_temporary(), "is_visible": is_visible, "privileges": privileges,
+            "is_temporary": name.schema.is_temporary(), "is_visible": is_visible, "is_invoker": relation.is_invoker,
             "is_listed": *is_visible && (!name.schema.is_main() || self.lists_main()),
             "regclass": self.shortest(name, *is_visible), "definition": relation.query.map(|sql| self.view_definition(sql)),
-        })
+        });
+        self.with_acl(&relation.securable, row)
     }
 
     pub(super) fn column_rows(&self, relation: &Relation<'_>) -> Vec<Value> {
@@ -132,6 +158,10 @@ impl Snapshot<'_> {
                 "relation": relation.oid, "number": number, "name": attribute.name, "type_id": attribute.ty.0,
                 "modifier": attribute.ty.1, "is_required": attribute.column.is_some_and(|column| !column.nullable),
             });
+            let items = acl_items(self.catalog.access.acl(&relation.securable), Some(attribute.name));
+            if !items.is_empty() && relation.kind != 'i' {
+                row["acl"] = json!(items);
+            }
             match attribute.column.zip(relation.table) {
                 Some((Column { generated: Some(sql), .. }, table)) => {
                     (row["expression"], row["is_generated"]) =
@@ -160,9 +190,13 @@ impl Snapshot<'_> {
 
     /// A view's query as PostgreSQL writes it. pg_dump cuts its last character off.
     fn view_definition(&self, sql: &str) -> String {
+        self.with_shown_schemas(sql) + ";"
+    }
+
+    pub(super) fn with_shown_schemas(&self, sql: &str) -> String {
         let tokens = tokens(sql);
         let schemas =
             tokens.windows(2).filter(|pair| pair[0].name().as_deref() == Some("main") && pair[1].is_symbol('.'));
-        replace(sql, schemas.map(|pair| (pair[0].offset..pair[1].offset, self.shown("main").to_owned()))) + ";"
+        replace(sql, schemas.map(|pair| (pair[0].offset..pair[1].offset, self.shown("main").to_owned())))
     }
 }

@@ -74,6 +74,9 @@ impl Rewriter<'_, '_> {
         is_table: bool,
         arguments: impl FnOnce() -> Vec<Kind>,
     ) -> Option<&'static Macro> {
+        if self.state.is_stored && ["current_setting", "pg_has_role"].contains(&name) {
+            return None;
+        }
         let level = if self.arguments.is_none() { self.state.scope.level() } else { Level::Everywhere };
         macros::fitting(name, level, arguments).find(|it| it.is_table == is_table).filter(|it| !it.body.is_empty())
     }

@@ -13,8 +13,8 @@ use crate::dialect::term::{self, Call, Form, Term, select_list};
 use crate::dialect::{Context, literal};
 use crate::error::{Error, Result, sqlstate};
 
-/// Functions that are called without parentheses. `user` is left to DuckDB, where it may be a column.
-const NILADIC: &[&str] = &["current_catalog", "current_role", "current_schema", "current_user", "session_user"];
+/// Functions that are called without parentheses. The core knows those for users.
+const NILADIC: &[&str] = &["current_catalog", "current_schema"];
 const JOIN_WORDS: &[&str] =
     &["anti", "asof", "cross", "full", "inner", "left", "natural", "positional", "right", "semi"];
 /// Words that only DuckDB reserves.

@@ -1,0 +1,78 @@
+//! The options for signing in: those of a gateway, and those of `raftduck login`.
+
+use clap::Args;
+use raftduck_auth::oidc::{Issuer, OidcConfig};
+use raftduck_model::access::Secret;
+
+use super::ServerOptions;
+
+const HEADING: &str = "Single sign-on";
+
+#[derive(Args, Debug)]
+pub(crate) struct LoginOptions {
+    /// Asks for this user's password, or reads it from a pipe [default: single sign-on].
+    pub user: Option<String>,
+    /// Prints a token of the existing login, for example for PGPASSWORD.
+    #[arg(long, conflicts_with = "user")]
+    pub print_token: bool,
+    #[command(flatten)]
+    pub server: ServerOptions,
+}
+
+#[derive(Args, Clone, Debug)]
+pub(crate) struct OidcOptions {
+    /// The OpenID Connect issuer whose users may sign in.
+    #[arg(long, env = "RAFTDUCK_OIDC_ISSUER", value_name = "URL", help_heading = HEADING)]
+    oidc_issuer: Option<String>,
+    /// The cluster's id as the issuer's client.
+    #[arg(long, env = "RAFTDUCK_OIDC_CLIENT_ID", value_name = "ID", default_value = "raftduck", help_heading = HEADING)]
+    oidc_client_id: String,
+    /// The client's secret, if it has one.
+    #[arg(long, env = "RAFTDUCK_OIDC_CLIENT_SECRET", value_name = "SECRET", hide_env_values = true, help_heading = HEADING)]
+    oidc_client_secret: Option<String>,
+    /// Audiences that are accepted beside the client's id.
+    #[arg(long, env = "RAFTDUCK_OIDC_AUDIENCE", value_name = "NAME,…", value_delimiter = ',', help_heading = HEADING)]
+    oidc_audience: Vec<String>,
+    /// The claim with the user's name.
+    #[arg(long, env = "RAFTDUCK_OIDC_USER_CLAIM", value_name = "CLAIM", default_value = "email", help_heading = HEADING)]
+    oidc_user_claim: String,
+    /// The claim with the user's groups; dots lead into objects.
+    #[arg(long, env = "RAFTDUCK_OIDC_GROUPS_CLAIM", value_name = "CLAIM", default_value = "groups", help_heading = HEADING)]
+    oidc_groups_claim: String,
+    /// The scopes to ask for, separated by spaces.
+    #[arg(long, env = "RAFTDUCK_OIDC_SCOPES", value_name = "SCOPES", default_value = "openid email profile", help_heading = HEADING)]
+    oidc_scopes: String,
+}
+
+impl OidcOptions {
+    pub(crate) fn config(&self) -> anyhow::Result<Option<OidcConfig>> {
+        let Some(issuer) = self.oidc_issuer.clone().filter(|issuer| !issuer.is_empty()) else { return Ok(None) };
+        let secret = self.oidc_client_secret.as_deref().map(str::trim).filter(|secret| !secret.is_empty());
+        let config = OidcConfig {
+            issuer,
+            client_id: self.oidc_client_id.clone(),
+            client_secret: secret.map(|secret| Secret(secret.to_owned())),
+            audiences: super::without_empty(&self.oidc_audience),
+            user_claim: self.oidc_user_claim.clone(),
+            groups_claim: self.oidc_groups_claim.clone(),
+            scopes: self.oidc_scopes.clone(),
+        };
+        Issuer::new(config.clone())?;
+        Ok(Some(config))
+    }
+
+    /// The same settings for a gateway that this process starts. Other users could read its flags.
+    pub(crate) fn variables(self) -> anyhow::Result<Vec<(&'static str, Secret)>> {
+        self.config()?;
+        let all = [
+            ("RAFTDUCK_OIDC_ISSUER", self.oidc_issuer.unwrap_or_default()),
+            ("RAFTDUCK_OIDC_CLIENT_ID", self.oidc_client_id),
+            ("RAFTDUCK_OIDC_CLIENT_SECRET", self.oidc_client_secret.unwrap_or_default()),
+            ("RAFTDUCK_OIDC_AUDIENCE", self.oidc_audience.join(",")),
+            ("RAFTDUCK_OIDC_USER_CLAIM", self.oidc_user_claim),
+            ("RAFTDUCK_OIDC_GROUPS_CLAIM", self.oidc_groups_claim),
+            ("RAFTDUCK_OIDC_SCOPES", self.oidc_scopes),
+        ];
+        Ok(all.map(|(name, value)| (name, Secret(value))).into())
+    }
+}
