@@ -1,5 +1,6 @@
-//! Calls a cluster's gateway as an admin, for backups and restores.
+//! Calls a cluster's gateway as an admin, for backups, restores and declared roles.
 
+use std::fmt::Display;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
@@ -10,7 +11,6 @@ use raftduck_wire::client::{Client, ClientConfig, ClientError, direct};
 use crate::backup::{BackupError, GatewayView};
 use crate::build::HTTP_PORT;
 use crate::kubernetes::Kubernetes;
-use crate::names::SecretName;
 
 mod pinned;
 
@@ -33,7 +33,7 @@ impl Kubernetes<'_> {
         Ok(Client::with_builder(format!("{scheme}://{}", SocketAddr::new(ip, HTTP_PORT)).parse()?, http, config)?)
     }
 
-    async fn secret_text(&self, name: &SecretName, key: &str) -> anyhow::Result<String> {
+    pub(crate) async fn secret_text(&self, name: &(impl Display + Sync + ?Sized), key: &str) -> anyhow::Result<String> {
         let secret = self.api::<Secret>().get_opt(&name.to_string()).await?;
         let bytes = secret.and_then(|secret| secret.data?.remove(key));
         let bytes = bytes.with_context(|| format!("there is no Secret {name} with the key {key}"))?;
@@ -59,13 +59,16 @@ fn admin_token(file: &str) -> Option<&str> {
     })
 }
 
+/// With a request's id, the status would change at every attempt.
+pub(crate) fn detail(error: ClientError) -> String {
+    if let ClientError::Problem(problem) = error { problem.detail } else { error.to_string() }
+}
+
 impl From<ClientError> for BackupError {
     fn from(error: ClientError) -> Self {
-        // Only the detail: with a request's id, the status would change at every attempt.
         match error {
             ClientError::Problem(problem) if problem.code == "no_such_backup" => Self::NoSuchBackup(problem.detail),
-            ClientError::Problem(problem) => Self::Other(problem.detail),
-            other => Self::Other(other.to_string()),
+            other => Self::Other(detail(other)),
         }
     }
 }

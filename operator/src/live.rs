@@ -13,6 +13,7 @@ use raftduck_operator_api::AnalyticsBackup;
 use raftduck_wire::admin::AdminError;
 use raftduck_wire::client::Client;
 use raftduck_wire::credential::Credential;
+use raftduck_wire::http::SqlRequest;
 use raftduck_wire::tls::{ClusterTls, FILES};
 use serde_json::Value;
 
@@ -141,6 +142,18 @@ impl Effects for Live<'_> {
         let explain = |error: anyhow::Error| format!("the gateways cannot be asked about backups: {error:#}");
         let client = self.kubernetes.gateway(ip).await.map_err(explain)?;
         gateway::view(self.gateway.insert(client)).await.map_err(explain)
+    }
+
+    async fn password(&mut self, secret: &str) -> Result<String, String> {
+        self.kubernetes.secret_text(secret, "password").await.map_err(|error| format!("{error:#}"))
+    }
+
+    async fn sql(&mut self, ip: IpAddr, sql: &str) -> Result<Value, String> {
+        let client = match &self.gateway {
+            Some(client) => client,
+            None => self.gateway.insert(self.kubernetes.gateway(ip).await.map_err(|error| format!("{error:#}"))?),
+        };
+        client.statement(&SqlRequest::new(sql), None).await.map_err(gateway::detail)
     }
 
     async fn act_on_backups(&mut self, step: &BackupStep) -> Result<(), BackupError> {

@@ -32,6 +32,7 @@ use crate::validate::Cluster;
 
 mod backups;
 mod objects;
+mod roles;
 mod secrets;
 
 /// The time limit for orders to one cluster's stores in one reconcile, since other clusters wait meanwhile.
@@ -115,6 +116,12 @@ pub trait Effects: Send {
     fn gateway(&mut self, ip: IpAddr) -> impl Future<Output = Result<GatewayView, String>> + Send;
 
     fn act_on_backups(&mut self, step: &BackupStep) -> impl Future<Output = Result<(), BackupError>> + Send;
+
+    /// The password in a user's Secret.
+    fn password(&mut self, secret: &str) -> impl Future<Output = Result<String, String>> + Send;
+
+    /// Runs a statement as an admin on the gateway at `ip`, and returns the response.
+    fn sql(&mut self, ip: IpAddr, sql: &str) -> impl Future<Output = Result<Value, String>> + Send;
 }
 
 pub struct ReconcileRequest<'a> {
@@ -238,6 +245,7 @@ pub async fn reconcile(
         Box::pin(reconciler.restore(&observed)).await;
     } else {
         Box::pin(reconciler.back_up(uuid, &observed)).await;
+        Box::pin(reconciler.roles(&initial, &observed)).await?;
     }
     decision.manual_actions.extend(conflicts.into_iter().chain(missing_tokens));
     let outcome = reconciler.outcome;

@@ -62,6 +62,8 @@ impl ReconcileStates {
 /// The remembered state of one cluster.
 #[derive(Debug, Default)]
 pub struct ReconcileState {
+    /// A hash of the password that each declared user was last given.
+    pub(crate) passwords: HashMap<String, u64>,
     pub credential: Option<String>,
     generation: Option<i64>,
     refusals: HashMap<String, RefusedStep>,

@@ -44,6 +44,8 @@ pub struct ReconcileOutcome {
     /// Changes that were made. Their effects are unknown until a reconcile has nothing to change.
     pub changed: Vec<String>,
     pub backups: BackupOutcome,
+    /// Why declared roles are not as declared. None if they were not looked at.
+    pub role_problems: Option<Vec<String>>,
 }
 
 /// Why a reconcile changed nothing: the condition that says so, its reason, and its message.

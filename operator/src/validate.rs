@@ -45,6 +45,8 @@ pub struct Cluster {
     pub restore: Option<api::Restore>,
     pub locations: Vec<api::Location>,
     pub connections: Vec<api::Connection>,
+    pub roles: Vec<api::Role>,
+    pub oidc: Option<api::Oidc>,
     pub backup: Option<Backup>,
     pub tokens: Tokens,
     /// Encryption between the cluster's processes.
@@ -189,6 +191,8 @@ impl Cluster {
             origin: parts::origin(spec.bootstrap.as_ref())?,
             restore: restore.map(|restore| backup::restore(restore, &spec.locations)).transpose()?,
             connections: parts::connections(&spec.connections)?,
+            roles: parts::roles(&spec.auth)?,
+            oidc: spec.auth.oidc.clone(),
             locations: backup::locations(&spec.locations)?,
             backup: spec.backup.as_ref().map(|policy| backup::policy(policy, &spec.locations)).transpose()?,
             tokens: parts::tokens(&spec.auth)?,

@@ -15,7 +15,7 @@ use raftduck_operator_api::{DesiredState, Exports, ServiceType};
 
 use super::labels::{Component, RESTORED};
 use super::pod::{self, HTTP, HTTP_PORT, METRICS, METRICS_PORT, ProbeTimings};
-use super::{Builder, connections, locations, protocols};
+use super::{Builder, connections, locations, oidc, protocols};
 use crate::validate::Cluster;
 
 const TOKENS: &str = "tokens";
@@ -120,6 +120,7 @@ fn env(builder: &Builder) -> Vec<EnvVar> {
     }
     env.extend(locations::env(builder));
     env.extend(connections::env(&cluster.connections));
+    env.extend(cluster.oidc.iter().flat_map(oidc::env));
     env
 }
 

@@ -32,6 +32,7 @@ mod control;
 mod identity;
 mod locations;
 mod monitor;
+mod oidc;
 mod options;
 mod pod;
 mod protocols;

@@ -9,7 +9,7 @@ pub(super) struct Protocol {
     pub(super) flag: &'static str,
 }
 
-const POSTGRES: Protocol = Protocol { name: "postgres", port: 5432, flag: "--postgres-listen" };
+pub(super) const POSTGRES: Protocol = Protocol { name: "postgres", port: 5432, flag: "--postgres-listen" };
 const FLIGHT_SQL: Protocol = Protocol { name: "flight-sql", port: 32010, flag: "--flight-listen" };
 
 pub(super) fn enabled(control: &Control) -> impl Iterator<Item = Protocol> {

@@ -26,7 +26,6 @@ pub fn credential(cluster: &Cluster, context: &BuildContext, random: String) -> 
 
 /// One token for each role: all in the file that gateways read, and each under its own key for whoever mounts it.
 pub fn tokens(cluster: &Cluster, context: &BuildContext, mut random: impl FnMut() -> String) -> Secret {
-    let builder = Builder { cluster, context };
     let mut data = BTreeMap::new();
     let mut file = String::new();
     for role in ROLES {
@@ -35,9 +34,32 @@ pub fn tokens(cluster: &Cluster, context: &BuildContext, mut random: impl FnMut(
         data.insert(role.to_owned(), ByteString(token.into_bytes()));
     }
     data.insert(TOKENS_KEY.to_owned(), ByteString(file.into_bytes()));
-    let (name, part) = (cluster.name.tokens().to_string(), Some(Component::Control));
+    for_clients(cluster, context, cluster.name.tokens().to_string(), data)
+}
+
+/// What an application needs to connect as a declared user.
+pub fn user(cluster: &Cluster, context: &BuildContext, name: &str, user: &str, password: String) -> Secret {
+    let host = format!("{}.{}.svc", cluster.name.client(), cluster.namespace);
+    let uri = format!("postgresql://{user}:{password}@{host}:{}/raftduck", super::protocols::POSTGRES.port);
+    let all = [
+        ("username", user.to_owned()),
+        ("password", password),
+        ("host", host),
+        ("url", super::endpoint(cluster)),
+        ("uri", uri),
+    ];
+    for_clients(
+        cluster,
+        context,
+        name.to_owned(),
+        all.map(|(key, text)| (key.to_owned(), ByteString(text.into_bytes()))).into(),
+    )
+}
+
+fn for_clients(cluster: &Cluster, context: &BuildContext, name: String, data: BTreeMap<String, ByteString>) -> Secret {
+    let (builder, part) = (Builder { cluster, context }, Some(Component::Control));
     Secret {
-        // The tokens must stay valid when the resource is deleted and applied again.
+        // It must stay valid when the resource is deleted and applied again.
         metadata: match cluster.workers.storage.when_deleted {
             ClaimPolicy::Retain => ObjectMeta {
                 annotations: Some(BTreeMap::from([(ARGO_CD.to_owned(), KEEP.to_owned())])),

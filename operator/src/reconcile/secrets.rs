@@ -72,7 +72,7 @@ impl<E: Effects> Reconciler<'_, E> {
     }
 
     /// Creates a Secret if it does not exist. None if Kubernetes refuses it; the pods then wait for it.
-    async fn secret(&mut self, secret: &Secret) -> Result<Option<Applied>, ReconcileError> {
+    pub(super) async fn secret(&mut self, secret: &Secret) -> Result<Option<Applied>, ReconcileError> {
         let (kind, object) = build::to_api_object(secret)?;
         let name = secret.name_any();
         match self.effects.create(&kind, object).await {

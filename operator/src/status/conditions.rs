@@ -59,10 +59,22 @@ pub(crate) fn conditions(
         UndatedCondition::new("VolumesFound", None, "NoVolumes"),
         UndatedCondition::new("Paused", paused, "NotPaused"),
     ];
-    for (kind, found) in [("Restorable", backups::restorable(report, was)), ("Restored", backups::restored(report))] {
+    for (kind, found) in [
+        ("Restorable", backups::restorable(report, was)),
+        ("Restored", backups::restored(report)),
+        ("RolesApplied", roles_applied(report)),
+    ] {
         conditions.extend(found.map(|(holds, (reason, message))| UndatedCondition { kind, holds, reason, message }));
     }
     conditions
+}
+
+fn roles_applied(report: &Report) -> Option<(bool, (&'static str, String))> {
+    (!report.cluster.roles.is_empty()).then(|| match report.outcome.role_problems.as_deref() {
+        None => (false, ("Pending", "the cluster is paused, is being restored, or has no ready gateway".to_owned())),
+        Some([]) => (true, ("AsDeclared", "all roles are as spec.auth.roles declares them".to_owned())),
+        Some(problems) => (false, ("Failing", problems.join("; "))),
+    })
 }
 
 /// Whether groups without a known leader may still have one, and the cluster was available until now. That is possible

@@ -190,3 +190,9 @@ pub(super) fn connections(spec: &[api::Connection]) -> Result<Vec<api::Connectio
     }
     Ok(spec.to_vec())
 }
+
+pub(super) fn roles(auth: &api::Auth) -> Result<Vec<api::Role>, InvalidResource> {
+    let secrets = auth.roles.iter().map(|role| &role.secret_name).chain(auth.oidc.iter().map(|oidc| &oidc.secret_name));
+    secrets.flatten().try_for_each(|name| secret_name("spec.auth", name).map(drop))?;
+    Ok(auth.roles.clone())
+}

@@ -73,7 +73,10 @@ impl Effects for SimulatedEffects<'_> {
         Ok(self.world.stores.meta.clone())
     }
 
-    async fn find(&mut self, _: &ApiResource, _: &str) -> kube::Result<Option<Applied>> {
+    async fn find(&mut self, _: &ApiResource, name: &str) -> kube::Result<Option<Applied>> {
+        if name != "flights-tokens" {
+            return Ok(self.world.gateways.passwords.get(name).map(|_| Applied::Foreign));
+        }
         Ok(self.world.tokens.as_ref().map(|_| Applied::Unchanged))
     }
 
@@ -81,6 +84,12 @@ impl Effects for SimulatedEffects<'_> {
         let world = &mut self.world;
         if world.quota_reached_for.is_some_and(|none| kind.kind == none) {
             return Err(refusal(403, "exceeded quota"));
+        }
+        if let Ok(k8s_openapi::ByteString(password)) = serde_json::from_value(object["data"]["password"].clone()) {
+            world
+                .gateways
+                .passwords
+                .insert(object["metadata"]["name"].as_str().unwrap().into(), String::from_utf8(password).unwrap());
         }
         if kind.kind == "ConfigMap" && world.identity.is_none() {
             world.change()?;
@@ -181,6 +190,20 @@ impl Effects for SimulatedEffects<'_> {
     async fn gateway(&mut self, _: IpAddr) -> Result<GatewayView, String> {
         let gateways = &self.world.gateways;
         if gateways.is_silent { Err("no reply".to_owned()) } else { Ok(gateways.view.clone()) }
+    }
+
+    async fn password(&mut self, secret: &str) -> Result<String, String> {
+        Ok(self.world.gateways.passwords[secret].clone())
+    }
+
+    async fn sql(&mut self, _: IpAddr, sql: &str) -> Result<Value, String> {
+        let gateways = &mut self.world.gateways;
+        gateways.statements.extend((!sql.starts_with("SELECT")).then(|| sql.to_owned()));
+        if sql == "DROP ROLE landlord" {
+            Err("it owns a table".to_owned())
+        } else {
+            Ok(json!({"rows": gateways.roles}))
+        }
     }
 
     async fn act_on_backups(&mut self, step: &BackupStep) -> Result<(), BackupError> {

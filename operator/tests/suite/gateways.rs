@@ -1,6 +1,6 @@
 //! Simulated gateways with their Deployment, their operations and their bucket, and the AnalyticsBackups.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use k8s_openapi::jiff::Timestamp;
 use kube::ResourceExt;
@@ -21,6 +21,10 @@ pub(crate) struct Gateways {
     pub serve_clients: bool,
     pub archives: bool,
     pub is_silent: bool,
+    /// The rows of `raftduck.roles`, the other statements that were sent, and the passwords by Secret.
+    pub roles: Vec<Value>,
+    pub statements: Vec<String>,
+    pub passwords: BTreeMap<String, String>,
     pub view: GatewayView,
     /// The ids of the backups at the location.
     pub bucket: BTreeSet<String>,

@@ -12,6 +12,7 @@ mod gateways;
 mod lease;
 mod monitoring;
 mod requeue;
+mod roles;
 mod status;
 mod stores;
 mod world;
