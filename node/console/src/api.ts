@@ -2,7 +2,7 @@
 
 import { isReadOnly, isRemoval } from "./session.ts";
 import { basePath, type Vault } from "./storage.ts";
-import { token as ownToken, vault } from "./user.ts";
+import { type Login, storedLogin, storeLogin, token as ownToken, vault } from "./user.ts";
 
 /** A column of a result or table, with its type in DuckDB's notation. */
 export interface Column {
@@ -172,7 +172,29 @@ export function asProblem(error: unknown): Problem {
   return new Problem({ status: 0, detail: String(error) });
 }
 
-export async function request(path: string, init: RequestInit = {}, token = ownToken): Promise<Response> {
+/** One step of single sign-on. */
+export async function loginStep<T>(step: object): Promise<T> {
+  return (await request("v1/login", { method: "POST", body: JSON.stringify(step) }, "")).json();
+}
+
+const RENEWAL_SECONDS = 30;
+let login = storedLogin();
+let renewal: Promise<void> | undefined;
+
+async function currentToken(): Promise<string> {
+  const { expires = Infinity, refresh_token } = login ?? {};
+  if (refresh_token && expires - RENEWAL_SECONDS < Date.now() / 1000) {
+    // An issuer ends a login whose refresh token is used twice.
+    renewal ??= loginStep<Login>({ step: "refresh", refresh_token })
+      .then((next) => storeLogin((login = { ...next, refresh_token: next.refresh_token ?? refresh_token })))
+      .finally(() => (renewal = undefined));
+    await renewal;
+  }
+  return login?.token ?? ownToken;
+}
+
+export async function request(path: string, init: RequestInit = {}, given?: string): Promise<Response> {
+  const token = given ?? (await currentToken());
   const headers = new Headers(init.headers);
   // fetch accepts only characters that fit into a byte, so each byte of the UTF-8 text becomes one character.
   if (token) headers.set("authorization", `Bearer ${String.fromCharCode(...new TextEncoder().encode(token))}`);
@@ -336,3 +358,11 @@ const RESERVED_WORDS = new Set(
   placing positional primary qualify references returning right select semi show similar some summarize symmetric table
   tablesample then to trailing true union unique unpack unpivot using variadic verbose when where window with`.split(/\s+/),
 );
+
+/** The rows of a query, by the names of their columns. */
+export async function fetchRecords<T>(sql: string): Promise<T[]> {
+  const { columns, rows } = (await runStatement(sql)) as QueryResult;
+  return rows.map((row) => Object.fromEntries(columns.map(({ name }, index) => [name, row[index]])) as T);
+}
+
+export const quoteText = (text: string) => `'${text.replaceAll("'", "''")}'`;

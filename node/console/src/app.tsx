@@ -3,6 +3,8 @@
 import { computed, signal } from "@preact/signals";
 import { useEffect, useState } from "preact/hooks";
 import { inheritUnansweredWrites } from "./api.ts";
+import { AuditPage } from "./audit.tsx";
+import { BackupsPage } from "./backups.tsx";
 import { catalogProblem, refreshCatalog } from "./catalog.ts";
 import { ClusterPage } from "./cluster.tsx";
 import { DashboardsPage } from "./dashboards.tsx";
@@ -12,14 +14,26 @@ import { ShortcutsDialog, shortcutsOpen } from "./shortcuts.tsx";
 import { KeysPage } from "./keys.tsx";
 import { QueryPage } from "./query.tsx";
 import { QueuesPage } from "./queues.tsx";
+import { hasRole, loadUser, mayLoad, mayRead, user } from "./role.ts";
 import { SignIn } from "./signin.tsx";
 import { SourcesPage } from "./sources.tsx";
 import { inheritTabs } from "./tabs.ts";
 import { type Theme, theme } from "./theme.ts";
 import { followUser, forgetRefusedToken, signOut, takeInherited } from "./user.ts";
+import { UsersPage } from "./users.tsx";
 
 /** The pages by URL fragment, up to its `?`. Any other fragment shows the first page. */
-const PAGES = { "#query": "Query", "#dashboards": "Dashboards", "#sources": "Sources", "#keys": "Keys", "#queues": "Queues", "#cluster": "Cluster" };
+const PAGES: Record<string, [title: string, isOffered: () => boolean]> = {
+  "#query": ["Query", () => true],
+  "#dashboards": ["Dashboards", () => mayRead("read", "key prefix")],
+  "#sources": ["Sources", () => mayRead("read", "source")],
+  "#keys": ["Keys", () => mayRead("read", "key prefix")],
+  "#queues": ["Queues", () => mayRead("read")],
+  "#cluster": ["Cluster", () => mayRead("monitor")],
+  "#users": ["Users", () => user.value?.creates_roles ?? false],
+  "#audit": ["Audit", () => hasRole("auditor")],
+  "#backups": ["Backups", () => hasRole("admin")],
+};
 const fragment = signal(location.hash);
 const page = computed(() => Object.keys(PAGES).find((name) => name === fragment.value.split("?")[0]) ?? "#query");
 followUser();
@@ -36,6 +50,7 @@ async function start() {
     inheritTabs(vault);
     inheritUnansweredWrites(vault);
   }
+  await loadUser();
 }
 
 export function App() {
@@ -58,6 +73,9 @@ export function App() {
       {visiblePage === "#keys" && <KeysPage />}
       {visiblePage === "#queues" && <QueuesPage />}
       {visiblePage === "#cluster" && <ClusterPage />}
+      {visiblePage === "#users" && <UsersPage />}
+      {visiblePage === "#audit" && <AuditPage />}
+      {visiblePage === "#backups" && <BackupsPage />}
       <ShortcutsDialog />
     </DropZone>
   );
@@ -75,11 +93,12 @@ function Header() {
     <header class="top">
       <Logo />
       <nav aria-label="Pages">
-        {Object.entries(PAGES).map(([hash, text]) => (
+        {Object.entries(PAGES).map(([hash, [text, isOffered]]) => isOffered() && (
           <a key={hash} href={hash} aria-current={page.value === hash ? "page" : undefined}>{text}</a>
         ))}
       </nav>
       <span class="spring" />
+      {user.value && <span class="who dim" title={`Roles: ${user.value.roles.join(", ") || "none"}`}>{user.value.name}</span>}
       <button type="button" class="quiet" onClick={() => (shortcutsOpen.value = true)} aria-label="Keyboard shortcuts" title="Keyboard shortcuts"><Icon name="keyboard" /></button>
       <button type="button" class="quiet" onClick={() => (theme.value = next)} aria-label={label} title={label}>
         <Icon name={theme.value} />
@@ -93,7 +112,7 @@ function Header() {
 function DropZone({ children }: { children: preact.ComponentChildren }) {
   const [isDragging, setDragging] = useState(false);
   useEffect(() => {
-    const carriesFile = (event: DragEvent) => event.dataTransfer?.types.includes("Files");
+    const carriesFile = (event: DragEvent) => mayLoad() && event.dataTransfer?.types.includes("Files");
     const drag = (event: DragEvent) => {
       if (!carriesFile(event)) return;
       event.preventDefault();

@@ -15,7 +15,7 @@ import { useFetched } from "./use-fetched.ts";
 import { formatQuantity } from "./values.ts";
 
 export function DashboardsPage({ hash }: { hash: string }) {
-  useEffect(() => void checkRole(), []);
+  useEffect(() => void checkRole("key prefix"), []);
   const link = parseLink(hash);
   return link.id === undefined ? <DashboardList /> : <OpenDashboard key={link.id} id={link.id} link={link} />;
 }

@@ -23,7 +23,7 @@ export function KeysPage() {
   const [problem, setProblem] = useState<Problem>();
   /** What the dialog shows. Without an entry, it creates a key. */
   const [opened, setOpened] = useState<{ entry?: KeyValue }>();
-  useEffect(() => void checkRole(), []);
+  useEffect(() => void checkRole("key prefix"), []);
   useEffect(() => {
     let wanted = true;
     const timer = setTimeout(async () => {

@@ -84,7 +84,7 @@ function cancelJobs(queue: string, state: JobState) {
 
 export function QueuesPage() {
   useEffect(startPolling, []);
-  useEffect(() => void checkRole(), []);
+  useEffect(() => void checkRole("queue"), []);
   const [shownJob, setShownJob] = useState<Job>();
   const all = queues.value;
   const open = selection.value;

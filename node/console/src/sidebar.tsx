@@ -6,6 +6,7 @@ import { catalog, catalogProblem, loadTableSize, refreshCatalog, tableSizes } fr
 import { Icon } from "./icon.tsx";
 import { queueFiles } from "./load.tsx";
 import { ProblemBox } from "./problem.tsx";
+import { mayLoad } from "./role.ts";
 import { formatBytes, formatCount, formatQuantity, kindOf } from "./values.ts";
 
 interface Props {
@@ -14,25 +15,45 @@ interface Props {
   onChart(table: Table): void;
 }
 
+/** With more, schemas begin closed. */
+const MAX_OPEN_TABLES = 30;
+
+/** Empty for `main`, whose tables are at the top of the tree. */
+function schemaOf({ sql_name = "" }: Table): string {
+  const [, quoted, plain] = /^(?:"((?:[^"]|"")*)"|([^."]+))\./.exec(sql_name) ?? [];
+  return quoted?.replaceAll('""', '"') ?? plain ?? "";
+}
+
 export function Sidebar(props: Props) {
   const [search, setSearch] = useState("");
   const tables = catalog.value;
   const wanted = search.trim().toLowerCase();
   const has = (table: Table) => [table, ...table.columns].some(({ name }) => name.toLowerCase().includes(wanted));
+  const found = tables?.filter(has) ?? [];
+  const schemas = [...new Set(found.map(schemaOf))].filter(Boolean).sort();
+  const entries = (schema: string) => found.filter((table) => schemaOf(table) === schema).map((table) => <TableEntry key={table.id} table={table} {...props} />);
   return (
     <aside class="sidebar" aria-label="Tables">
       <header>
         <h2>Tables</h2>
         <button type="button" class="quiet" title="Refresh" aria-label="Refresh the tables" onClick={() => void refreshCatalog()}><Icon name="refresh" /></button>
-        <FileButton label="Load" />
+        {mayLoad() && <FileButton label="Load" />}
       </header>
       {catalogProblem.value && <ProblemBox problem={catalogProblem.value} />}
       {tables && tables.length > 5 && (
         <input type="search" placeholder="Find a table or column" aria-label="Find a table or column" value={search} onInput={(event) => setSearch(event.currentTarget.value)} />
       )}
-      {tables?.length === 0 ? <p class="dim none">None yet. Drop a file anywhere on this page to create one.</p> : (
+      {tables?.length === 0 ? <p class="dim none">{mayLoad() ? "None yet. Drop a file anywhere on this page to create one." : "None that you may read."}</p> : (
         <ul>
-          {tables?.filter(has).map((table) => <TableEntry key={table.id} table={table} {...props} />)}
+          {entries("")}
+          {schemas.map((schema) => (
+            <li key={schema}>
+              <details class="schema" open={found.length <= MAX_OPEN_TABLES}>
+                <summary><span class="name">{schema}</span></summary>
+                <ul>{entries(schema)}</ul>
+              </details>
+            </li>
+          ))}
         </ul>
       )}
     </aside>
@@ -46,7 +67,7 @@ function TableEntry({ table, onInsert, onRows, onChart }: Props & { table: Table
       <details onToggle={(event) => event.currentTarget.open && rows === undefined && !table.is_view && void loadTableSize(table.name)}>
         <summary>
           <Icon name="table" />
-          <span class="name" title={table.comment}>{table.name}</span>
+          <span class="name" title={table.comment}>{schemaOf(table) ? table.name.replace(`${schemaOf(table)}.`, "") : table.name}</span>
           {table.is_view && <span class="count">view</span>}
           {rows !== undefined && <span class="count">{formatCount(rows)}</span>}
         </summary>

@@ -1,7 +1,7 @@
 // Shows the sources with their lag and errors, and steers them.
 
 import { useEffect, useState } from "preact/hooks";
-import { asProblem, type Problem, type QueryResult, quoteIdentifier, runStatement } from "./api.ts";
+import { asProblem, fetchRecords, type Problem, quoteIdentifier, runStatement } from "./api.ts";
 import { POLL_MILLIS } from "./cluster-state.ts";
 import { ProblemBox } from "./problem.tsx";
 import { canWrite, checkRole } from "./role.ts";
@@ -30,16 +30,11 @@ const RESYNC_EFFECTS = {
   files: "It adds the rows of changed files again.",
 };
 
-async function fetchSources(): Promise<Source[]> {
-  const { columns, rows } = (await runStatement("FROM raftduck.sources ORDER BY source")) as QueryResult;
-  return rows.map((row) => Object.fromEntries(columns.map(({ name }, index) => [name, row[index]])) as unknown as Source);
-}
-
 export function SourcesPage() {
-  const fetched = useFetched(fetchSources);
+  const fetched = useFetched(() => fetchRecords<Source>("FROM raftduck.sources ORDER BY source"));
   const [refusal, setRefusal] = useState<Problem>();
   useEffect(() => {
-    void checkRole();
+    void checkRole("source");
     const timer = setInterval(() => document.hidden || fetched.retry(), POLL_MILLIS);
     return () => clearInterval(timer);
   }, []);

@@ -7,6 +7,7 @@ import { Icon } from "./icon.tsx";
 import { MODIFIER_KEY } from "./shortcuts.tsx";
 import { queueFiles } from "./load.tsx";
 import { sampleFile } from "./sample.ts";
+import { mayLoad } from "./role.ts";
 import { FileButton } from "./sidebar.tsx";
 import { formatQuantity } from "./values.ts";
 
@@ -23,7 +24,7 @@ export function StartScreen(props: Props) {
   if (!tables) return <div class="results" />;
   return (
     <section class="results start" aria-label="Begin">
-      {tables.length === 0 ? <FirstUse /> : <Suggestions tables={tables} {...props} />}
+      {tables.length === 0 ? mayLoad() && <FirstUse /> : <Suggestions tables={tables} {...props} />}
     </section>
   );
 }

@@ -16,7 +16,7 @@ export const storageKey = (name: string) => `raftduck${basePath}${name}`;
 /** Slows down the guessing of a token from what is stored. Each page load waits for it. */
 const KEY_ROUNDS = 10_000;
 
-function toBase64(bytes: Uint8Array): string {
+export function toBase64(bytes: Uint8Array): string {
   let text = "";
   for (let from = 0; from < bytes.length; from += 8192) text += String.fromCharCode(...bytes.subarray(from, from + 8192));
   return btoa(text);

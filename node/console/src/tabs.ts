@@ -245,6 +245,6 @@ function recordRun(result: Exclude<Outcome, { state: "running" }>) {
 }
 
 function addToHistory(run: HistoryEntry) {
-  if (run.sql.length > MAX_HISTORY_TEXT) return;
+  if (run.sql.length > MAX_HISTORY_TEXT || /\bpassword\s+(e?'|\$)/i.test(run.sql)) return;
   history.value = [run, ...history.value.filter((old) => old.sql !== run.sql)].slice(0, MAX_HISTORY_ENTRIES);
 }

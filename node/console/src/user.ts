@@ -4,6 +4,7 @@
 import { openVault, storageKey, Vault } from "./storage.ts";
 
 const TOKEN_KEY = storageKey("token");
+const LOGIN_KEY = storageKey("login");
 const PREVIOUS_TOKEN_KEY = storageKey("previous token");
 /** Changes with each sign-out. A browser tab keeps the value that it has signed in under. */
 const SIGN_OUT_MARK = "signed out";
@@ -11,11 +12,23 @@ const SIGN_OUT_MARK = "signed out";
 /** Stores the token for this browser tab only. */
 function storeToken(token: string) {
   const owner = new Vault(token);
+  sessionStorage.removeItem(LOGIN_KEY);
   sessionStorage.setItem(TOKEN_KEY, token);
   owner.write([sessionStorage], SIGN_OUT_MARK, owner.read(localStorage, SIGN_OUT_MARK));
 }
 
-const removeToken = () => sessionStorage.removeItem(TOKEN_KEY);
+const removeToken = () => [TOKEN_KEY, LOGIN_KEY].forEach((key) => sessionStorage.removeItem(key));
+
+/** What a user's requests carry. Passwords and the issuer's tokens change, so a user's `token` is their storage key. */
+export interface Login {
+  token: string;
+  /** In seconds since the Unix epoch. */
+  expires?: number;
+  refresh_token?: string | null;
+}
+
+export const storeLogin = (login: Login) => sessionStorage.setItem(LOGIN_KEY, JSON.stringify(login));
+export const storedLogin = () => JSON.parse(sessionStorage.getItem(LOGIN_KEY) ?? "null") as Login | null;
 
 /** Removes the token from this browser tab, and makes all others with the same one ask for a token. */
 function forgetToken() {
@@ -56,7 +69,10 @@ export const [token, vault] = currentUser();
 
 /** A link may have brought another token since the refused request was sent. */
 export function forgetRefusedToken() {
-  if (sessionStorage.getItem(TOKEN_KEY) === token) forgetToken();
+  if (sessionStorage.getItem(TOKEN_KEY) !== token) return;
+  // Each browser tab has a login of its own.
+  if (storedLogin()) removeToken();
+  else forgetToken();
 }
 
 function restart() {
@@ -67,8 +83,9 @@ function restart() {
 }
 
 /** `previous` is the same user's former token, whose work the new one takes over. */
-export function signIn(next: string, previous: string) {
+export function signIn(next: string, previous: string, login?: Login) {
   storeToken(next);
+  if (login) storeLogin(login);
   if (previous && previous !== next) sessionStorage.setItem(PREVIOUS_TOKEN_KEY, previous);
   restart();
 }

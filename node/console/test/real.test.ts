@@ -2,9 +2,7 @@
 
 import assert from "node:assert/strict";
 import { type ChildProcess, spawn } from "node:child_process";
-import { once } from "node:events";
 import { mkdir, mkdtemp, readFile, rm, writeFile } from "node:fs/promises";
-import { createServer } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { after, before, test } from "node:test";
@@ -14,6 +12,7 @@ import type { Browser, Locator } from "playwright-core";
 import { assertAccessible, launch, openConsole, runStatement, signIn, skip as noBrowser } from "./browser.ts";
 import { dashboardOf, KEY, openDashboard, panelOf } from "./dashboards.ts";
 import { TOKEN } from "./gateway.ts";
+import { freeBlock, stop, untilReady } from "./process.ts";
 
 const program = process.env.RAFTDUCK;
 const skip = noBrowser || (program ? false : "no program: build it, and name it in RAFTDUCK");
@@ -36,19 +35,6 @@ before(async () => {
   browser = await launch();
   await untilReady(cluster, url);
 });
-
-async function untilReady(child: ChildProcess, url: string) {
-  while (!(await fetch(`${url}/readyz`).then((answer) => answer.ok, () => false))) {
-    assert.equal(child.exitCode, null, "the program ended");
-    await setTimeout(100);
-  }
-}
-
-async function stop(child?: ChildProcess) {
-  if (child?.exitCode !== null) return;
-  child.kill("SIGTERM");
-  await once(child, "exit");
-}
 
 after(async () => {
   await browser?.close();
@@ -419,20 +405,3 @@ test("a failed source shows its error, and can be resumed", { skip }, async () =
   await page.getByText("1 loaded").waitFor({ timeout: 60_000 });
   assert.deepEqual(errors, []);
 });
-
-/** The first of several consecutive free ports, below the range from which the kernel assigns ports. */
-async function freeBlock(length: number): Promise<number> {
-  const free = async (port: number) => {
-    const server = createServer();
-    const listening = await new Promise<boolean>((done) => {
-      server.once("error", () => done(false)).listen(port, "127.0.0.1", () => done(true));
-    });
-    if (listening) await new Promise((closed) => server.close(closed));
-    return listening;
-  };
-  for (;;) {
-    const first = 20_000 + Math.floor(Math.random() * 12_000);
-    const block = await Promise.all(Array.from({ length }, (_, index) => free(first + index)));
-    if (block.every(Boolean)) return first;
-  }
-}
