@@ -216,6 +216,11 @@ fn table_of<'a>(name: &str, columns: impl IntoIterator<Item = (&'a str, ColumnTy
     Table { name: name.to_owned(), columns, ..Table::default() }
 }
 
-fn lines<'a>(lines: impl Iterator<Item = &'a Bytes>) -> Bytes {
-    lines.flat_map(|line| [&line[..], b"\n"]).collect::<Vec<_>>().concat().into()
+fn lines<'a>(lines: impl Iterator<Item = &'a Bytes> + Clone) -> Bytes {
+    let mut text = Vec::with_capacity(lines.clone().map(|line| line.len() + 1).sum());
+    for line in lines {
+        text.extend_from_slice(line);
+        text.push(b'\n');
+    }
+    text.into()
 }

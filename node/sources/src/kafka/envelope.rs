@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
+use memchr::memchr2;
 use raftduck_model::Table;
 use serde_json::value::{RawValue, to_raw_value};
 
@@ -103,7 +104,12 @@ impl Decoder {
             return line(&row);
         }
         if key.is_none() && self.topic.included.is_empty() && value.get().starts_with('{') {
-            return Ok(one_line(value.get().into()));
+            let json = value.get().as_bytes();
+            let as_sent = record
+                .value
+                .clone()
+                .filter(|sent| std::ptr::eq(&**sent, json) && memchr2(b'\n', b'\r', json).is_none());
+            return Ok(as_sent.unwrap_or_else(|| one_line(json.into())));
         }
         let mut row = object(value.get())?;
         for (name, value) in row.iter_mut().filter(|(_, value)| is_unavailable(value)) {
