@@ -69,7 +69,7 @@ owner of objects that have lost theirs: after `kubectl delete --cascade=orphan`,
   resources: [serviceaccounts, configmaps]
   verbs: [get, create, patch, delete]
 # The operator reads the credential and the certificate of a cluster's processes, and creates the credential. It creates
-# tokens. It reads them, and the gateways' certificate, only for backups and restores.
+# tokens and passwords. It reads them, and the gateways' certificate, only for backups, restores and declared roles.
 - apiGroups: [""]
   resources: [secrets]
   verbs: [get, create]

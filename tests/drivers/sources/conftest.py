@@ -4,6 +4,7 @@ import itertools
 from contextlib import ExitStack
 
 import pytest
+
 from servers import BASE_PORT, KAFKA, KAFKA_TLS, MINIO, POSTGRES, REGISTRY, SECRET, STANDBY, Cluster, Postgres, call
 
 

@@ -7,8 +7,9 @@ import os
 import psycopg
 import pyarrow
 import pytest
-import servers
 from pyarrow import fs, parquet
+
+import servers
 from servers import MINIO, SECRET, eventually
 
 

@@ -7,9 +7,10 @@ from decimal import Decimal
 
 import psycopg
 import pytest
-import servers
 from confluent_kafka import Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewPartitions, NewTopic
+
+import servers
 from servers import KAFKA, REGISTRY, eventually
 
 CLIENT = {"bootstrap.servers": f"127.0.0.1:{KAFKA}", "enable.metrics.push": False, "log_level": 0}

@@ -6,9 +6,9 @@ from contextlib import contextmanager
 
 import psycopg
 import pytest
-from servers import Postgres, call, eventually
 
 from reference import PROGRAMS
+from servers import Postgres, call, eventually
 
 CREATE = "CREATE SOURCE app FROM POSTGRES shop (PUBLICATION 'everything') INTO SCHEMA app"
 LARGE = "(SELECT string_agg(md5(n::text), '') FROM generate_series(1, 900) n)"

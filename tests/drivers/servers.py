@@ -1,4 +1,4 @@
-"""The processes around a source, each of which a test may kill and start again."""
+"""Clusters and the servers around them, each of which a test may kill and start again."""
 
 import os
 import signal
@@ -184,12 +184,10 @@ class Cluster(Database):
 
         self.workers = [start("worker", own, f"--data={own}") for own in range(port + 2, port + 5)]
         call(RAFTDUCK, "bootstrap", "--stores", stores, "--cluster-uuid", uuid4(), secret)
-        self.gateways = [
-            start(
-                "control", own, f"--name={own}", f"--stores={stores}", f"--postgres-listen=127.0.0.1:{own + 5}", *flags
-            )
-            for own in (port, port + 1)
-        ]
+        self.gateways = []
+        for own in port, port + 1:
+            listeners = f"--postgres-listen=127.0.0.1:{own + 5}", f"--flight-listen=127.0.0.1:{own + 7}"
+            self.gateways.append(start("control", own, f"--name={own}", f"--stores={stores}", *listeners, *flags))
         self.use(self.gateways[0])
         eventually(lambda: self.sql("FROM raftduck.sources"))
 

@@ -1,0 +1,141 @@
+"""A user's credentials, schedules and traces, from their creation to a restore."""
+
+import json
+from contextlib import ExitStack
+
+import psycopg
+import pytest
+from users import PASSWORD, PROTOCOLS, Denied, Unknown, User
+
+from reference import PROGRAMS
+from servers import Cluster, call, eventually
+
+
+@pytest.mark.parametrize(
+    "end", ["DROP TOKEN ci FOR ann", "ALTER USER ann NOLOGIN", "ALTER USER ann VALID UNTIL '2001-01-01'"]
+)
+def test_a_token_ends_for_open_connections(cluster, new_user, end):
+    ((token,),) = new_user("ann", "IN ROLE read").postgres("CREATE TOKEN ci VALID FOR '1 day'")
+    with User(cluster, "ann", token) as program:
+        for protocol in PROTOCOLS:
+            assert getattr(program, protocol)("SELECT current_user") == [("ann",)]
+        pytest.raises(Denied, program.http, "CREATE TOKEN forever")
+        events = program.request("GET /v1/queues/mail/events")
+        cluster.sql(end)
+        for protocol in PROTOCOLS:
+            pytest.raises((Unknown, psycopg.OperationalError), getattr(program, protocol), "SELECT 1")
+        events.read()
+
+
+def test_a_token_expires(cluster, new_user):
+    ((token,),) = new_user("ann").http("CREATE TOKEN brief VALID FOR '2 seconds'")
+
+    def is_refused():
+        try:
+            assert not program.http("SELECT 1")
+        except Unknown as refusal:
+            assert "the token has expired" in str(refusal)
+
+    with User(cluster, "ann", token) as program:
+        eventually(is_refused)
+
+
+def test_members_inherit_quotas(cluster, new_user):
+    cluster.sql("CREATE ROLE hasty; ALTER ROLE hasty SET max_time = '1s'")
+    ann = new_user("ann", "IN ROLE hasty")
+    pytest.raises(Denied, ann.postgres, "ALTER USER ann SET max_time = '1h'")
+    pytest.raises(psycopg.errors.QueryCanceled, ann.postgres, "SELECT sum(hash(range)) FROM range(1000000000000)")
+
+
+def test_views_and_schedules_end_with_their_owners_rights(cluster, new_user):
+    ann, bob = new_user("ann"), new_user("bob")
+    cluster.sql("""CREATE TABLE ticks (who text); GRANT SELECT, INSERT ON ticks TO ann;
+        CREATE SCHEMA shop AUTHORIZATION ann; GRANT INSERT ON QUEUE "raftduck.sql" TO ann, bob""")
+    ann.postgres("""GRANT USAGE ON SCHEMA shop TO bob; ALTER DEFAULT PRIVILEGES GRANT SELECT ON TABLES TO bob;
+        CREATE VIEW shop.writers AS SELECT DISTINCT who FROM ticks""")
+    path = "/v1/queues/raftduck.sql"
+    job = {"payload": {"sql": "INSERT INTO ticks SELECT current_user"}, "max_attempts": 1}
+    ann.request(f"PUT {path}/schedules/tick", {"every_ms": 1000, "job": job})
+    cluster.expect("FROM shop.writers", [("ann",)])
+    assert bob.http("FROM shop.writers") == [("ann",)]
+    pytest.raises(Denied, bob.request, f"DELETE {path}/schedules/tick")
+    cluster.sql("REVOKE ALL ON ticks FROM ann")
+    pytest.raises(Denied, bob.http, "FROM shop.writers")
+    cluster.expect("SELECT count(*) > 0 FROM raftduck.jobs WHERE state = 'dead'", [(True,)])
+    cluster.sql("GRANT ALL ON ticks TO ann; ALTER USER ann NOLOGIN")
+
+    def has_ended():
+        assert "have ended" in cluster.command("queue", "jobs", "raftduck.sql", "--state=dead", "--json")
+
+    eventually(has_ended)
+    cluster.command("queue", "unschedule", "raftduck.sql", "tick")
+
+
+def test_listings(cluster, new_user):
+    ann = new_user("ann", "CREATEROLE")
+    cluster.sql("""CREATE TABLE listed (a int, b int); CREATE TABLE unlisted (a int);
+        GRANT SELECT, UPDATE (b) ON listed TO ann; CREATE POLICY small ON listed TO ann USING (a < 5)""")
+    for command, words in {
+        r"\du": ["ann|Create role"],
+        r"\dp listed": ["ann=r/admin", "ann=w/admin", "small", "a < 5"],
+        r"\d listed": ['POLICY "small"', "TO ann"],
+        "SHOW GRANTS FOR ann": ["ann|table|listed|b|UPDATE"],
+    }.items():
+        shown = call(PROGRAMS / "psql", "-XAc", command, cluster.server.url())
+        assert all(word in shown for word in words), shown
+    for protocol in PROTOCOLS:
+        tables = "SELECT table_name FROM information_schema.tables WHERE table_name IN ('listed', 'unlisted')"
+        assert getattr(ann, protocol)(tables) == [("listed",)]
+    assert json.loads(ann.request("GET /v1/user"))["creates_roles"]
+
+
+def test_the_audit_log(cluster, new_user):
+    eve, auditor = new_user("eve"), new_user("audrey", "IN ROLE auditor")
+    cluster.sql("CREATE TABLE pay (n int); ALTER SYSTEM SET audit = 'all'")
+    with User(cluster, "eve", "a guess") as guesser:
+        pytest.raises(Unknown, guesser.postgres, "SELECT 1")
+    pytest.raises(Denied, eve.postgres, "FROM pay")
+    cluster.sql("GRANT SELECT ON pay TO eve")
+    eve.postgres("FROM pay")
+    query = """SELECT user_name, action, outcome FROM raftduck.audit_log
+        WHERE address = '127.0.0.1' AND (user_name = 'eve' OR 'pay' IN objects) ORDER BY logged_at"""
+    entries = [("admin", "CREATE TABLE", "ok"), ("eve", "LOGIN", "unauthorized"), ("eve", "LOGIN", "ok")]
+    entries += [("eve", "SELECT", "forbidden"), ("admin", "GRANT", "ok"), ("eve", "SELECT", "ok")]
+    cluster.expect(query, entries)
+    for statement in "DELETE FROM {}", "INSERT INTO {} (action) VALUES ('')", "DROP TABLE {}", "TRUNCATE {}":
+        for table in "raftduck.audit_log", "raftduck_storage.audit_log":
+            pytest.raises(psycopg.Error, cluster.sql, statement.format(table))
+    pytest.raises(Denied, eve.postgres, "FROM raftduck_storage.audit_log")
+    for process in cluster.workers + cluster.gateways:
+        process.restart()
+    assert eventually(lambda: auditor.postgres(query))[: len(entries)] == entries
+    pytest.raises(Denied, auditor.postgres, "FROM pay")
+
+
+def test_a_backup_has_users_and_no_file_has_their_secrets(cluster, new_user, folder, tmp_path):
+    ((token,),) = new_user("ann").postgres("CREATE TOKEN ci")
+    cluster.sql("""CREATE TABLE kept AS SELECT range AS n FROM range(3); GRANT SELECT ON kept TO ann;
+        ALTER TABLE kept ENABLE ROW LEVEL SECURITY; CREATE POLICY one ON kept USING (n = 1)""")
+    texts = []
+    for typo in "CREATE USER ann PASSWORD '{}'", "ALTER USER ann PASWORD '{}'", "CRATE USER bob PASSWORD '{}'":
+        texts.append(pytest.raises(psycopg.Error, cluster.sql, typo.format(PASSWORD)).value.diag.message_primary)
+    cluster.command("backup", "create", "--to=disk/backups")
+    pytest.raises(Denied, new_user("bob", "IN ROLE write").http, "COPY kept FROM 'disk/backups/**/*.parquet'")
+    cluster.expect("SELECT count(*) FROM raftduck.audit_log WHERE action = 'BACKUP'", [(2,)])
+    texts += [repr(cluster.sql(f"FROM raftduck.{name}")) for name in ("audit_log", "query_log", "roles", "tokens")]
+    texts.append(call(PROGRAMS / "pg_dump", cluster.server.url()))
+    for process in cluster.gateways + cluster.workers:
+        process.kill()
+    files = [path.read_bytes() for path in folder.rglob("*") if path.is_file()]
+    for process in cluster.workers + cluster.gateways:
+        process.start()
+    for content in files + [text.encode() for text in texts]:
+        assert PASSWORD.encode() not in content and token.encode() not in content
+    with ExitStack() as stack:
+        restored = Cluster(stack, tmp_path, [f"--location=disk={folder}/files"], cluster.port + 10)
+        restored.command("restore", "--from=disk/backups")
+        for secret in PASSWORD, token:
+            assert stack.enter_context(User(restored, "ann", secret)).postgres("FROM kept") == [(1,)]
+        assert restored.sql("SELECT count(*) FROM raftduck.audit_log WHERE 'kept' IN objects AND action = 'GRANT'") == [
+            (1,)
+        ]

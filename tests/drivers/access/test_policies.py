@@ -1,0 +1,111 @@
+"""Policies hold on every way to a table's rows."""
+
+import json
+
+import psycopg
+import pytest
+from users import PROTOCOLS, Denied, User
+
+from servers import SECRET
+
+SCHEMA = """CREATE TABLE notes (id int PRIMARY KEY, who text, note text);
+    INSERT INTO notes VALUES (1, 'ann', '1'), (2, 'bob', 'hidden'), (3, 'line', '3');
+    ALTER TABLE notes ENABLE ROW LEVEL SECURITY; CREATE POLICY own ON notes USING (who = current_user);
+    CREATE VIEW plain WITH (security_invoker = true) AS FROM notes; CREATE MACRO called() AS TABLE FROM notes;
+    CREATE MATERIALIZED VIEW incremental AS SELECT note, count(*) FROM notes GROUP BY note;
+    CREATE MATERIALIZED VIEW refreshed AS SELECT note, random() FROM notes;
+    GRANT ALL ON ALL TABLES IN SCHEMA main TO PUBLIC"""
+RELATIONS = ["notes", "plain", "called()", "incremental", "refreshed", "changes('notes')"]
+RELATIONS += ["notes AT (TIMESTAMP => now())", "changes('notes', since => now() - INTERVAL 10 MINUTE)"]
+
+
+@pytest.fixture(scope="module", autouse=True)
+def objects(cluster):
+    for statement in SCHEMA.split(";"):
+        cluster.sql(statement)
+
+
+@pytest.mark.parametrize("protocol", PROTOCOLS)
+def test_the_same_text_gives_each_their_own_rows(cluster, new_user, protocol):
+    with User(cluster, "any", SECRET) as admin, User(cluster, "any", "token-of-a-line") as line:
+        expected = {admin: ["1", "3", "hidden"], new_user("ann"): ["1"], new_user("bob"): ["hidden"], line: ["3"]}
+        for relation in RELATIONS:
+            for user, notes in expected.items():
+                rows = getattr(user, protocol)(f"SELECT note FROM {relation} ORDER BY 1")
+                assert rows == [(note,) for note in notes], relation
+
+
+def test_no_predicate_meets_a_hidden_row(new_user):
+    ann = new_user("ann")
+    for relation in RELATIONS:
+        assert ann.postgres(f"SELECT note FROM {relation} WHERE note::int > 0") == [("1",)], relation
+        assert ann.postgres(f"SELECT note FROM {relation} JOIN range(3) ON note::int = range") == [("1",)], relation
+    assert ann.postgres("DELETE FROM notes WHERE note::int > 5 RETURNING id") == []
+    for statement in [
+        "INSERT INTO notes VALUES (2, 'ann', '') ON CONFLICT (id) DO UPDATE SET note = notes.note::int",
+        "INSERT INTO notes VALUES (2, 'ann', '') ON CONFLICT (id) DO UPDATE SET note = '' WHERE notes.note::int > 0",
+        "INSERT OR REPLACE INTO notes VALUES (2, 'ann', '')",
+        "EXPLAIN ANALYZE FROM notes",
+        "SELECT stats(note) FROM notes",
+    ]:
+        with pytest.raises((Denied, psycopg.NotSupportedError)) as refusal:
+            ann.postgres(statement)
+        assert "'hidden'" not in str(refusal.value)
+
+
+def test_streams_and_loads(cluster, new_user):
+    ann = new_user("ann")
+    changes = map(json.loads, ann.request("GET /v1/tables/notes/changes").splitlines())
+    assert [change["id"] for change in changes if "id" in change] == [1]
+    assert ann.copy("COPY notes (id) TO STDOUT") == b"1\n"
+    assert json.loads(ann.request("GET /v1/tables/notes"))["rows"] == 1
+    cluster.sql("""CREATE TABLE loaded (who text); GRANT ALL ON loaded TO ann;
+        ALTER TABLE loaded ENABLE ROW LEVEL SECURITY; CREATE POLICY own ON loaded USING (who = current_user)""")
+
+    def batch(who):
+        try:
+            ann.connection.cursor().executemany("INSERT INTO loaded VALUES (%s)", [[who]] * 20)
+        except psycopg.errors.InsufficientPrivilege as error:
+            raise Denied from error
+
+    for load in [
+        lambda who: ann.copy("COPY loaded FROM STDIN", f"{who}\n"),
+        lambda who: ann.ingest("loaded", who=[who]),
+        lambda who: ann.request("POST /v1/tables/loaded/rows", [{"who": who}]),
+        batch,
+    ]:
+        load("ann")
+        pytest.raises(Denied, load, "bob")
+    assert cluster.sql("SELECT who, count(*) FROM loaded GROUP BY 1") == [("ann", 23)]
+
+
+def test_remote_read_and_write(cluster, new_user):
+    ann = new_user("ann", "IN ROLE write")
+    with User(cluster, "", SECRET) as admin:
+        admin.remote_write("bob_up")
+    assert b"bob_up" in ann.remote_read()
+    cluster.sql("""ALTER TABLE metric_samples ENABLE ROW LEVEL SECURITY;
+        CREATE POLICY own ON metric_samples USING (starts_with(name, current_user))""")
+    ann.remote_write("ann_up")
+    pytest.raises(Denied, ann.remote_write, "bob_down")
+    answer = ann.remote_read()
+    assert b"ann_up" in answer and b"bob" not in answer
+
+
+def test_a_prepared_statement_follows_the_tenant(cluster, new_user):
+    app = new_user("app")
+    cluster.sql("CREATE POLICY tenant ON notes TO app USING (id = current_setting('app.tenant', true)::int)")
+    assert app.prepared("SELECT id FROM notes") == []
+    for tenant in 1, 2:
+        with app.connection.transaction():
+            app.connection.execute("SELECT set_config('app.tenant', %s, true)", [str(tenant)])
+            assert app.prepared("SELECT id FROM notes") == [(tenant,)]
+
+
+def test_parameters_need_no_more_privileges_than_constants(cluster, new_user):
+    ann = new_user("ann")
+    cluster.sql("CREATE TABLE box (id serial, day date); GRANT INSERT (day), UPDATE (day) ON box TO ann")
+    for statement in b"INSERT INTO box (day) VALUES ($1)", b"UPDATE box SET day = $1":
+        assert not ann.connection.pgconn.prepare(b"", statement).error_message
+        assert ann.connection.pgconn.describe_prepared(b"").param_type(0) == psycopg.postgres.types["date"].oid
+        assert ann.connection.pgconn.exec_prepared(b"", [b"2030-01-01"]).command_tuples == 1
