@@ -99,6 +99,7 @@ export async function startFakeGateway({ port = 0, prefix = "", empty = false } 
       response.writeHead(200, { "content-type": "text/html; charset=utf-8", "content-security-policy": page["policy.txt"] });
       return response.end(page["index.html"]);
     }
+    if (path === "/v1/login") return json(response, { issuer: null });
     const isReader = request.headers.authorization === `Bearer ${READ_TOKEN}`;
     if (!isReader && request.headers.authorization !== `Bearer ${TOKEN}`) {
       return problem(response, 401, "unauthorized", "the token is not known here", { hint: "send a token of this cluster as `Authorization: Bearer TOKEN`" });
@@ -108,6 +109,10 @@ export async function startFakeGateway({ port = 0, prefix = "", empty = false } 
     const named = /^\/v1\/tables\/([^/]+)(\/rows)?$/.exec(path);
     const held = named && gateway.tables.find(({ table }) => table.name === named[1]);
     if (path === "/v1/sql") return statement(JSON.parse(body.toString()), response);
+    if (path === "/v1/user") {
+      const roles = isReader ? ["read"] : ["write", "read"];
+      return json(response, { name: roles[0], credential: "tokens file", roles, creates_roles: false, loads: !isReader, storage_key: null });
+    }
     if (path === "/v1/infer") return json(response, infer(body.toString(), url.searchParams));
     if (path === "/v1/tables") return json(response, { tables: gateway.tables.map(({ table }) => table) });
     if (named && !held) return problem(response, 404, "no_such_table", `there is no table "${named[1]}"`);

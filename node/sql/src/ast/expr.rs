@@ -215,6 +215,7 @@ keywords! {
     enum Op {
         /// The first child is compared with the others. NOT IN is a NOT around this.
         In = "COMPARE_IN",
+        Not = "OPERATOR_NOT",
         Coalesce = "OPERATOR_COALESCE",
         IsNotNull = "OPERATOR_IS_NOT_NULL",
         Grouping = "GROUPING_FUNCTION",

@@ -3,8 +3,8 @@
 use std::time::Instant;
 
 use anyhow::{Result, ensure};
-use k8s_openapi::api::core::v1::PersistentVolumeClaim;
-use kube::api::ListParams;
+use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Secret};
+use kube::api::{ListParams, Patch};
 use raftduck_e2e::database::Database;
 use raftduck_e2e::operator;
 use raftduck_e2e::wait::until;
@@ -158,6 +158,33 @@ async fn a_token_is_rotated_without_a_restart() -> Result<()> {
     until("the new token is taken", async || new.tables().await.ok().map(drop)).await?;
     until("the old one is refused", async || old.tables().await.is_err().then_some(())).await?;
     ensure!(database.pods("control").await? == before, "a control was restarted");
+    database.delete_namespace().await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs a Kubernetes: tests/e2e/run"]
+async fn declared_users_and_connections_use_their_secrets() -> Result<()> {
+    let roles =
+        json!([{"name": "app", "inRoles": ["team"], "secretName": "app"}, {"name": "team", "oidcGroups": ["data"]}]);
+    // The issuer is down, and the upstream is the cluster itself.
+    let auth = json!({"roles": roles, "oidc": {"issuer": "https://127.0.0.1:1", "clientId": "raftduck"}});
+    let spec =
+        json!({"auth": auth, "control": {"postgres": true}, "connections": [{"name": "own", "secretName": "app"}]});
+    let database = Database::ready("e2e-users", spec).await?;
+    until("the roles are applied", async || database.condition("RolesApplied", true).await).await?;
+    let (secrets, admin) = (database.api::<Secret>(), database.client().await?);
+    let source = admin.ddl("CREATE SOURCE s FROM POSTGRES own (PUBLICATION 'p') INTO SCHEMA s").await;
+    let logins = "SELECT count(*) > 0 FROM raftduck.audit_log WHERE user_name = 'app' AND outcome = 'ok'";
+    until(&format!("it has logged in: {source:?}"), async || database.ask(logins).await.ok().filter(|it| it == true))
+        .await?;
+
+    let url = format!("{}/v1/user", database.service().await?);
+    let user = async || direct().build().ok()?.get(&url).basic_auth("app", Some("it's new")).send().await.ok();
+    secrets.patch("app", &Default::default(), &Patch::Merge(json!({"stringData": {"password": "it's new\n"}}))).await?;
+    let answer = until("the password is taken", async || user().await?.error_for_status().ok()).await?;
+    ensure!(answer.text().await?.contains("team"));
+    database.edit(json!({"auth": {"roles": [{"name": "app", "ensure": "Absent"}]}})).await?;
+    until("the user is dropped", async || user().await.filter(|answer| answer.status() == 401)).await?;
     database.delete_namespace().await
 }
 

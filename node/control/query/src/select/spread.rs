@@ -48,7 +48,7 @@ const OVERRUN_FACTOR: u64 = 4;
 const MIN_SHUFFLED_ROWS: u64 = 200_000;
 /// The same for rows with long keys.
 const MIN_SHUFFLED_BYTES: u64 = 2 << 20;
-/// A group that a store sends takes at least about this many bytes.
+/// Each key of a group that a store sends takes at least about this many bytes.
 const GROUP_BYTES: u64 = 8;
 
 const TOO_MANY_ROWS: &str = "the gateway would have to gather too many rows";
@@ -185,7 +185,8 @@ impl<'a> Spreading<'a> {
             // fail, or the gateway would go on with about as many groups as there are rows.
             let is_sure = !in_place || is_nested && groups.are_small(from.len());
             let most = if is_sure { MIN_SHUFFLED_ROWS } else { max_bytes.saturating_mul(OVERRUN_FACTOR) / GROUP_BYTES };
-            let are_many = can_divide && groups.sent_by(from.len()) >= most;
+            let are_wide = is_sure && groups.values_sent_by(from.len()) >= MIN_SHUFFLED_BYTES / GROUP_BYTES;
+            let are_many = can_divide && (groups.sent_by(from.len()) >= most || are_wide);
             if gathered_bytes <= max_bytes && !are_many || tables.iter().any(|sent| sent.merge.is_some()) {
                 let reason = format!("it is spread over {} stores, to read about {} MiB", from.len(), bytes >> 20);
                 let plan = Plan::Ship { tables, from, statement, reason, refused, missing: Vec::new() };

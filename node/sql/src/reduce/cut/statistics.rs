@@ -7,9 +7,8 @@ use std::collections::BTreeMap;
 use raftduck_model::ColumnId;
 
 use super::Splitter;
-use crate::ast::{CompareOp, Expr, ExprKind, Op, Select, Visit};
+use crate::ast::{CompareOp, Expr, ExprKind, Op, Select, SubqueryKind, Visit};
 use crate::reduce::source::conditions;
-use crate::reduce::table_refs::table_names_in;
 
 /// With fewer values in the column that divides rows, the stores' shares would be uneven.
 const MIN_DIVIDING_VALUES: u64 = 64;
@@ -30,12 +29,18 @@ pub struct GroupEstimate {
     /// The combinations that the keys can have, which may be more than the rows.
     groups: u64,
     rows: u64,
+    keys: u64,
 }
 
 impl GroupEstimate {
     /// How many rows so many stores send together, if each may have rows of any group.
     pub fn sent_by(self, stores: usize) -> u64 {
         self.groups.saturating_mul(stores as u64).min(self.rows)
+    }
+
+    /// The same for the values of their keys.
+    pub fn values_sent_by(self, stores: usize) -> u64 {
+        self.sent_by(stores).saturating_mul(self.keys)
     }
 
     /// Whether each of so many stores has only a few rows of a group.
@@ -50,15 +55,27 @@ pub(super) fn divides_evenly(distinct: Option<u64>) -> bool {
 }
 
 impl Splitter<'_, '_> {
-    /// None if a condition may leave only few of the query's rows.
+    /// None if a condition may leave any number of the query's rows.
     pub(super) fn estimate_groups(&self, query: &Select) -> Option<GroupEstimate> {
         let joins = query.from.relations().filter_map(|relation| relation.as_join());
-        let mut all = joins.map(|join| &join.condition).chain([&query.where_clause]).flat_map(conditions);
-        if query.selects().next().is_some() || !all.all(keeps_most_rows) {
+        let all = joins.map(|join| &join.condition).chain([&query.where_clause]).flat_map(conditions);
+        if query.from.selects().next().is_some() {
             return None;
         }
-        let rows = table_names_in(query).iter().filter_map(|name| Some(self.statistics(name)?.rows)).max()?;
-        Some(GroupEstimate { groups: self.combinations(query, &query.group_by), rows })
+        let tables = query.from.relations().filter_map(|relation| self.statistics(relation.table_name()?));
+        let (mut rows, mut groups) = (tables.map(|table| table.rows).max()?, self.combinations(query, &query.group_by));
+        for condition in all.filter(|condition| !keeps_most_rows(condition)) {
+            // One value may be far rarer than the others. Several are assumed to be average ones.
+            let mut operands = (condition.op() == Some(&Op::In)).then(|| condition.operands())?;
+            let (column, listed) = (operands.next()?, operands.count() as u64);
+            let distinct = self.distinct_values(query, column).filter(|distinct| listed > 1 && *distinct > 0)?;
+            let kept = |count: u64| count.saturating_mul(listed.min(distinct)) / distinct;
+            rows = kept(rows);
+            if query.group_by.iter().any(|key| key.column_names().last() == column.column_names().last()) {
+                groups = kept(groups);
+            }
+        }
+        Some(GroupEstimate { groups, rows, keys: query.group_by.len() as u64 })
     }
 
     /// The number of combinations of values that some expressions of a query can have. Only its plain columns count.
@@ -97,5 +114,8 @@ impl Splitter<'_, '_> {
 fn keeps_most_rows(condition: &Expr) -> bool {
     let is_unequal = matches!(&condition.kind, ExprKind::Comparison(sides) if sides.op == CompareOp::NotEqual);
     let is_join = condition.as_equality().is_some_and(|sides| sides.into_iter().all(Expr::is_column));
-    is_unequal || is_join || condition.op() == Some(&Op::IsNotNull) || condition.calls("!~~")
+    let is_in =
+        |test: &Expr| test.op() == Some(&Op::In) || test.as_subquery().is_some_and(|it| it.kind == SubqueryKind::Any);
+    let is_not_in = condition.op() == Some(&Op::Not) && condition.operands().all(is_in);
+    is_unequal || is_join || is_not_in || condition.op() == Some(&Op::IsNotNull) || condition.calls("!~~")
 }

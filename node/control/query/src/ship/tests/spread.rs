@@ -178,6 +178,8 @@ fn groups_are_estimated_unless_a_condition_may_leave_few_rows() {
         ("SELECT t.a, max(c) FROM t JOIN u ON t.k = u.a GROUP BY ALL", 150_000),
         ("SELECT a // 1000, b, count(*) FROM t GROUP BY ALL", 30),
         ("SELECT a, count(*) FROM t WHERE b = 'x' GROUP BY a", 0),
+        ("SELECT a, b, count(*) FROM t WHERE b IN ('x', 'y') AND a NOT IN (1, 2) GROUP BY ALL", 200_000),
+        ("SELECT b, count(*) FROM t WHERE b IN ('x', 'y') AND a NOT IN (SELECT a FROM u) GROUP BY b", 6),
         // Nothing is left to merge.
         ("SELECT k, count(*) FROM t GROUP BY k", 0),
     ] {
