@@ -89,7 +89,7 @@ impl Gateway {
                 .ok_or(unknown)
         } else if let Some(issuer) = self.issuer().filter(|_| oidc::is_jwt(secret)) {
             self.single_sign_on(issuer, secret, &mut attempt).await
-        } else if attempt.user.is_some() && !self.control.view().meta.access.roles.is_empty() {
+        } else if attempt.user.is_some() && self.may_have_users() {
             return self.log_in_by_password(attempt, secret).await;
         } else {
             Err(unknown)
@@ -141,6 +141,12 @@ impl Gateway {
             confirm_rights(&self.control).await?;
         }
         Ok(())
+    }
+
+    /// A gateway that has just started does not know them yet, and must not call their passwords wrong.
+    fn may_have_users(&self) -> bool {
+        let meta = &self.control.view().meta;
+        meta.cluster.is_none() || !meta.access.roles.is_empty()
     }
 
     fn is_audited(&self) -> bool {

@@ -1,7 +1,7 @@
 """A user's credentials, schedules and traces, from their creation to a restore."""
 
 import json
-from contextlib import ExitStack
+from contextlib import ExitStack, contextmanager
 
 import psycopg
 import pytest
@@ -9,6 +9,18 @@ from users import PASSWORD, PROTOCOLS, Denied, Unknown, User
 
 from reference import PROGRAMS
 from servers import Cluster, call, eventually
+
+
+@contextmanager
+def stopped(cluster):
+    for process in cluster.gateways + cluster.workers:
+        process.kill()
+    yield
+    for process in cluster.workers + cluster.gateways:
+        process.start()
+    for gateway in reversed(cluster.gateways):
+        cluster.use(gateway)
+        eventually(lambda: cluster.sql("SELECT count(*) FROM raftduck.audit_log"))
 
 
 @pytest.mark.parametrize(
@@ -54,7 +66,7 @@ def test_views_and_schedules_end_with_their_owners_rights(cluster, new_user):
     ann.postgres("""GRANT USAGE ON SCHEMA shop TO bob; ALTER DEFAULT PRIVILEGES GRANT SELECT ON TABLES TO bob;
         CREATE VIEW shop.writers AS SELECT DISTINCT who FROM ticks""")
     path = "/v1/queues/raftduck.sql"
-    job = {"payload": {"sql": "INSERT INTO ticks SELECT current_user"}, "max_attempts": 1}
+    job = {"payload": {"sql": "INSERT INTO ticks SELECT current_user"}, "attempts": 1}
     ann.request(f"PUT {path}/schedules/tick", {"every_ms": 1000, "job": job})
     cluster.expect("FROM shop.writers", [("ann",)])
     assert bob.http("FROM shop.writers") == [("ann",)]
@@ -64,10 +76,7 @@ def test_views_and_schedules_end_with_their_owners_rights(cluster, new_user):
     cluster.expect("SELECT count(*) > 0 FROM raftduck.jobs WHERE state = 'dead'", [(True,)])
     cluster.sql("GRANT ALL ON ticks TO ann; ALTER USER ann NOLOGIN")
 
-    def has_ended():
-        assert "have ended" in cluster.command("queue", "jobs", "raftduck.sql", "--state=dead", "--json")
-
-    eventually(has_ended)
+    cluster.expect("SELECT count(*) > 0 FROM raftduck.jobs WHERE error LIKE '%author ann have ended%'", [(True,)])
     cluster.command("queue", "unschedule", "raftduck.sql", "tick")
 
 
@@ -86,6 +95,7 @@ def test_listings(cluster, new_user):
     for protocol in PROTOCOLS:
         tables = "SELECT table_name FROM information_schema.tables WHERE table_name IN ('listed', 'unlisted')"
         assert getattr(ann, protocol)(tables) == [("listed",)]
+    assert ann.postgres("SELECT has_table_privilege('unlisted', 'SELECT')") == [(False,)]
     assert json.loads(ann.request("GET /v1/user"))["creates_roles"]
 
 
@@ -105,10 +115,12 @@ def test_the_audit_log(cluster, new_user):
     for statement in "DELETE FROM {}", "INSERT INTO {} (action) VALUES ('')", "DROP TABLE {}", "TRUNCATE {}":
         for table in "raftduck.audit_log", "raftduck_storage.audit_log":
             pytest.raises(psycopg.Error, cluster.sql, statement.format(table))
-    pytest.raises(Denied, eve.postgres, "FROM raftduck_storage.audit_log")
-    for process in cluster.workers + cluster.gateways:
-        process.restart()
-    assert eventually(lambda: auditor.postgres(query))[: len(entries)] == entries
+    pytest.raises(Denied, new_user("reader", "IN ROLE read").postgres, "FROM raftduck_storage.audit_log")
+    with stopped(cluster):
+        cluster.gateways[1].start()
+        pytest.raises(Unknown, auditor.postgres, query).match("did not have the current users yet")
+        cluster.gateways[1].kill()
+    assert auditor.postgres(query)[: len(entries)] == entries
     pytest.raises(Denied, auditor.postgres, "FROM pay")
 
 
@@ -124,11 +136,8 @@ def test_a_backup_has_users_and_no_file_has_their_secrets(cluster, new_user, fol
     cluster.expect("SELECT count(*) FROM raftduck.audit_log WHERE action = 'BACKUP'", [(2,)])
     texts += [repr(cluster.sql(f"FROM raftduck.{name}")) for name in ("audit_log", "query_log", "roles", "tokens")]
     texts.append(call(PROGRAMS / "pg_dump", cluster.server.url()))
-    for process in cluster.gateways + cluster.workers:
-        process.kill()
-    files = [path.read_bytes() for path in folder.rglob("*") if path.is_file()]
-    for process in cluster.workers + cluster.gateways:
-        process.start()
+    with stopped(cluster):
+        files = [path.read_bytes() for path in folder.rglob("*") if path.is_file()]
     for content in files + [text.encode() for text in texts]:
         assert PASSWORD.encode() not in content and token.encode() not in content
     with ExitStack() as stack:

@@ -39,8 +39,10 @@ STATEMENTS = [
     """MERGE INTO {table} USING (SELECT {id} AS k) s ON id = k WHEN MATCHED THEN DELETE
         WHEN NOT MATCHED THEN INSERT VALUES (k + 20, {n}, current_user)""",
     "TRUNCATE {table}",
-    "SELECT has_table_privilege('{relation}', 'UPDATE'), has_column_privilege('{relation}', '{column}', 'SELECT')",
+    
 ]
+PRIVILEGES = """SELECT has_table_privilege('{role}', '{relation}', 'UPDATE'), has_schema_privilege('{role}', '{s}', 'USAGE'),
+    has_column_privilege('{role}', '{relation}', '{column}', 'SELECT'), pg_has_role('{role}', '{s}team', 'USAGE')"""
 
 
 class Generator(random.Random):
@@ -109,7 +111,7 @@ def test_decisions(cluster, reference, seed):
         for connection in ours, theirs:
             connection.execute(generator.fill("".join(f"CREATE ROLE {{s}}{role};" for role in ROLES) + SCHEMA))
         for _ in range(20):
-            for change in (generator.change() for _ in range(4)):
+            for change in [*(generator.change() for _ in range(4)), generator.fill(PRIVILEGES)]:
                 print(change)
                 assert outcome(ours, change) == outcome(theirs, change), change
             for template in STATEMENTS:

@@ -87,7 +87,7 @@ def test_remote_read_and_write(cluster, new_user):
     cluster.sql("""ALTER TABLE metric_samples ENABLE ROW LEVEL SECURITY;
         CREATE POLICY own ON metric_samples USING (starts_with(name, current_user))""")
     ann.remote_write("ann_up")
-    pytest.raises(Denied, ann.remote_write, "bob_down")
+    pytest.raises(ValueError, ann.remote_write, "bob_down").match("1 rejected.*violates row-level security")
     answer = ann.remote_read()
     assert b"ann_up" in answer and b"bob" not in answer
 

@@ -72,9 +72,10 @@ CASES = [
         "UPDATE keyed SET v = 2",
         "INSERT INTO keyed VALUES (1, 1) ON CONFLICT (id) DO UPDATE SET v = excluded.v",
         "INSERT OR REPLACE INTO keyed VALUES (1, 1)",
-        "SELECT * FROM keyed FOR UPDATE",
+        
         request("POST /v1/tables/keyed/rows?on_conflict=replace", ROW),
     ),
+    ("UPDATE ON t", "SELECT, INSERT ON t", call("http", "BEGIN; SELECT * FROM t FOR UPDATE; COMMIT")),
     ("UPDATE (v) ON t", "UPDATE (id) ON t", "UPDATE t SET v = 2"),
     (
         "DELETE ON t",
@@ -88,7 +89,7 @@ CASES = [
     ("SELECT ON m", "MAINTAIN ON m", "SELECT * FROM m"),
     ("MAINTAIN ON m", "SELECT ON m", "REFRESH MATERIALIZED VIEW m"),
     ("USAGE ON SEQUENCE numbers", "SELECT ON SEQUENCE numbers", "SELECT nextval('numbers')"),
-    ("UPDATE ON SEQUENCE numbers", "USAGE ON SEQUENCE numbers", "SELECT setval('numbers', 9)"),
+    ("UPDATE ON SEQUENCE numbers", "USAGE ON SEQUENCE numbers", call("postgres", "SELECT setval('numbers', 9)")),
     (
         "USAGE ON SCHEMA s",
         "ALL ON s.t",

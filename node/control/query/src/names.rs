@@ -151,12 +151,14 @@ impl Execution<'_> {
 
     /// The full name of an object that the statement creates. Creates the session's temporary schema if it is needed.
     pub async fn new_name(self, name: &ObjectName) -> Result<QualifiedName, StatementError> {
-        let (meta, own) = (self.control.view().meta.clone(), &self.asked.call.temporary);
-        let name = meta.place(name, &self.search_path());
+        let name = self.control.view().meta.place(name, &self.search_path());
         self.authorize_creation(&name)?;
-        if name.schema != own.name {
-            return Ok(name);
-        }
+        if name.schema == self.asked.call.temporary.name { self.temporary_name(&name.name).await } else { Ok(name) }
+    }
+
+    /// The same for a temporary object, without a check of rights.
+    pub async fn temporary_name(self, name: &str) -> Result<QualifiedName, StatementError> {
+        let (meta, own) = (self.control.view().meta.clone(), &self.asked.call.temporary);
         let objects = meta.objects.iter().map(|object| &object.name.schema);
         let schemas = meta.tables.values().map(|table| &table.schema).chain(objects);
         if schemas.filter(|schema| schema.is_temporary()).count() >= TEMPORARY_OBJECTS {
@@ -171,7 +173,7 @@ impl Execution<'_> {
             catalog::change(&self.control.outside(), None, command, self.asked.deadline).await?;
         }
         own.is_created.store(true, Ordering::Relaxed);
-        Ok(name)
+        Ok(QualifiedName::new(own.name.clone(), name))
     }
 
     /// The operation that comes before the creation in a CREATE OR REPLACE.

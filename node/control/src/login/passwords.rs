@@ -8,7 +8,7 @@ use raftduck_auth::scram::{Proof, Salt, Verifier};
 use raftduck_cluster::catalog::confirm_rights;
 use raftduck_model::access::{Role, Secret};
 use raftduck_request::caller::{Bearer, Caller, Credential, Login};
-use raftduck_request::problem::Problem;
+use raftduck_request::problem::{Code, Problem};
 use sha2::{Digest, Sha256};
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
@@ -71,7 +71,7 @@ impl Gateway {
         if self.is_open() {
             return LoginMethod::None;
         }
-        if !self.control.view().meta.access.roles.is_empty() {
+        if self.may_have_users() {
             let _ = timeout(CATALOG_PATIENCE, confirm_rights(&self.control)).await;
         }
         let role = self.role_of(attempt);
@@ -84,7 +84,9 @@ impl Gateway {
 
     /// Also returns the server's final message.
     pub async fn log_in_by_proof(&self, attempt: Attempt, proof: Proof) -> Result<(Bearer, String), Problem> {
+        let has_catalog = self.control.view().meta.cluster.is_some();
         let role = self.role_of(&attempt).unwrap_or_default();
+        let is_outdated = !has_catalog || Salt::of(&role).is_some_and(|salt| salt != proof.salt);
         let (verify, guessed) =
             (|stored: &Secret| Verifier::parse(stored)?.verify(&proof), role.password.as_ref().map(|_| role.id));
         let by_token =
@@ -100,6 +102,11 @@ impl Gateway {
             if let Some((bearer, reply)) = found {
                 return Ok((self.admit(attempt, bearer).await?, reply));
             }
+        }
+        if is_outdated {
+            return Err(
+                Problem::new(Code::NotReady, "this gateway did not have the current users yet").hint("connect again")
+            );
         }
         let login = reply.as_ref().map(|_| Login { role_id: role.id, credential: Credential::Password });
         Ok((self.conclude(attempt, guessed, login.ok_or_else(wrong_password)).await?, reply.unwrap_or_default()))

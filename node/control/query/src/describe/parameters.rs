@@ -43,8 +43,16 @@ impl Execution<'_> {
             Some((known, probes.collect::<Vec<_>>()))
         };
         let (mut known, probes) = self.scratch(read).await?.unwrap_or_default();
+        // A probe reads no rows, but it names the columns that an UPDATE only writes.
+        let mut asked = self.asked.clone();
+        if let ParsedStatement::Change(head) = &*self.asked.head
+            && let Ok(table) = self.target(&self.control.view().meta, &head.table)
+        {
+            asked.call.unguard(table.qualified_name());
+        }
+        let work = Execution { asked: &asked, ..self };
         for (sql, uses) in probes {
-            let columns = match self.columns_of(&sql).await {
+            let columns = match work.columns_of(&sql).await {
                 Ok(columns) => columns.unwrap_or_default(),
                 Err(StatementError::Busy) => return Err(StatementError::Busy),
                 // As for a subquery that names a column of the query around it.

@@ -97,7 +97,7 @@ impl<'a> Parts<'a> {
     async fn store(&mut self, mut answer: Answer) -> Result<String, StatementError> {
         let written = ObjectName { schema: Some("temp".to_owned()), name: format!("returned {}", Uuid::new_v4()) };
         let work = self.reader();
-        let full = work.new_name(&written).await?;
+        let full = work.temporary_name(&written.name).await?;
         let found = answer.schema.fields().iter().map(|field| (field.name().clone(), type_name(field))).collect();
         let (QualifiedName { schema, name }, columns) = (full.clone(), table_columns(found, true)?);
         let positions = Vec::from_iter(0..columns.len());

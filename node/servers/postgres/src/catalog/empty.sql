@@ -95,7 +95,11 @@ CREATE VIEW pg_seclabels (objoid oid, classoid oid, objsubid int4, provider text
 
 CREATE VIEW pg_shseclabel OID 3592 (objoid oid, classoid oid, provider text, label text) WHERE false;
 
-CREATE VIEW pg_subscription OID 6100 (oid oid, subdbid oid, subname name, subowner oid) WHERE false;
+CREATE VIEW pg_subscription OID 6100 (
+    oid oid, subdbid oid, subname name, subowner oid, subenabled bool, subbinary bool, substream char,
+    subtwophasestate char, subdisableonerr bool, subpasswordrequired bool, subrunasowner bool, subconninfo text,
+    subslotname name, subsynccommit text, subpublications _text, suborigin text
+) WHERE false;
 
 CREATE VIEW pg_transform OID 3576 (oid oid, trftype oid, trflang oid, trffromsql oid, trftosql oid) WHERE false;
 

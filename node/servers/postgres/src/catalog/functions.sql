@@ -90,7 +90,7 @@ CREATE MACRO has_any_column_privilege($table, $rights) AS has_column_privilege($
 CREATE MACRO has_any_column_privilege($who, $table, $rights) AS has_column_privilege($who, $table, '*', $rights);
 CREATE MACRO has_column_privilege($table, $column, $rights) AS has_column_privilege($user, $table, $column, $rights);
 CREATE MACRO has_column_privilege($who, $table, $column, $rights)
-AS _pg_holds($who, _pg_regclass_oid($table), $column, $rights);
+AS coalesce(_pg_holds($who, _pg_find('relation', $table), $column, $rights), false);
 CREATE MACRO has_schema_privilege($schema, $rights) AS has_schema_privilege($user, $schema, $rights);
 CREATE MACRO has_schema_privilege($who, $schema, $rights)
 AS coalesce(_pg_holds($who, _pg_find('schema', $schema), '', $rights), false);
