@@ -108,7 +108,7 @@ void test("the command line signs in by a device code", { skip }, async () => {
   assert.match((await login).stdout, /as bo@example.com/);
   assert.match((await run("sql", "SELECT current_user || n FROM sales.orders")).stdout, /bo@example.com41/);
   await run("logout");
-  await assert.rejects(run("sql", "SELECT 1"), /raftduck login/);
+  await assert.rejects(run("login", "--print-token"), /raftduck login/);
 });
 
 void test("without the provider, an admin makes a user and a backup, and an auditor sees that", { skip }, async () => {

@@ -2,6 +2,7 @@
 
 from contextlib import ExitStack
 
+import issuer
 import pytest
 from users import PASSWORD, User
 
@@ -17,8 +18,9 @@ def folder(tmp_path_factory):
 def cluster(folder):
     (folder / "tokens").write_text(f"{SECRET} admin\ntoken-of-a-line write name=line\n")
     (folder / "files").mkdir()
+    flags = [f"--location=disk={folder}/files", f"--token-file={folder}/tokens", f"--oidc-issuer={issuer.URL}"]
     with ExitStack() as stack:
-        yield Cluster(stack, folder, [f"--location=disk={folder}/files", f"--token-file={folder}/tokens"])
+        yield Cluster(stack, folder, flags)
 
 
 @pytest.fixture

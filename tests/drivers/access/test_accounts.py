@@ -3,6 +3,7 @@
 import json
 from contextlib import ExitStack, contextmanager
 
+import issuer
 import psycopg
 import pytest
 from users import PASSWORD, PROTOCOLS, Denied, Unknown, User
@@ -37,6 +38,19 @@ def test_a_token_ends_for_open_connections(cluster, new_user, end):
         for protocol in PROTOCOLS:
             pytest.raises((Unknown, psycopg.OperationalError), getattr(program, protocol), "SELECT 1")
         events.read()
+
+
+def test_an_issuers_token_in_every_protocol(cluster, tmp_path):
+    cluster.sql("CREATE ROLE analysts OIDC GROUP 'data'")
+    with issuer.running(tmp_path) as sign:
+        claims = {"sub": "1", "email": "ada@example.com", "groups": ["data"]}
+        for protocol in PROTOCOLS:
+            with User(cluster, "oidc", sign(claims)) as ada:
+                rows = getattr(ada, protocol)("SELECT current_user, pg_has_role('analysts', 'USAGE')")
+                assert rows == [("ada@example.com", True)]
+            for other in {"sub": "2"}, {"aud": "grafana"}, {"email": "analysts"}, {"email": "admin"}:
+                with User(cluster, "oidc", sign(claims | other)) as stranger:
+                    pytest.raises(Unknown, getattr(stranger, protocol), "SELECT 1")
 
 
 def test_a_token_expires(cluster, new_user):
@@ -76,7 +90,7 @@ def test_views_and_schedules_end_with_their_owners_rights(cluster, new_user):
     cluster.expect("SELECT count(*) > 0 FROM raftduck.jobs WHERE state = 'dead'", [(True,)])
     cluster.sql("GRANT ALL ON ticks TO ann; ALTER USER ann NOLOGIN")
 
-    cluster.expect("SELECT count(*) > 0 FROM raftduck.jobs WHERE error LIKE '%author ann have ended%'", [(True,)])
+    cluster.expect("SELECT count(*) > 0 FROM raftduck.jobs WHERE last_failure LIKE '%author ann have ended%'", [(True,)])
     cluster.command("queue", "unschedule", "raftduck.sql", "tick")
 
 
