@@ -242,9 +242,9 @@ pub(crate) struct ServerOptions {
     #[arg(long, global = true, env = "RAFTDUCK_URL", default_value = "http://127.0.0.1:8080", value_name = "URL")]
     #[arg(alias = "address")]
     pub url: String,
-    /// The bearer token.
-    #[arg(long, global = true, env = "RAFTDUCK_TOKEN", default_value = LOCAL_TOKEN, hide_env_values = true)]
-    pub token: String,
+    /// The bearer token [default: that of `raftduck login`, or else that of `raftduck dev`].
+    #[arg(long, global = true, env = "RAFTDUCK_TOKEN", hide_env_values = true)]
+    pub token: Option<String>,
     /// A file whose first word is the token, such as a gateway's file of tokens.
     #[arg(long, global = true, env = "RAFTDUCK_TOKEN_FILE", value_name = "FILE", conflicts_with = "token")]
     pub token_file: Option<PathBuf>,

@@ -35,7 +35,7 @@ pub(crate) async fn connect(options: &ServerOptions) -> anyhow::Result<Client> {
 /// Without a token in the options, it uses what `raftduck login` has stored.
 async fn signed_in(options: &ServerOptions, config: ClientConfig) -> anyhow::Result<Client> {
     let client = Client::new(&options.url, ClientConfig { token: Some(token(options)?), ..config })?;
-    if options.token == LOCAL_TOKEN && options.token_file.is_none() {
+    if options.token.is_none() && options.token_file.is_none() {
         login::resume(client, &options.url).await
     } else {
         Ok(client)
@@ -65,8 +65,9 @@ pub(crate) async fn with_long_retries(options: &ServerOptions) -> anyhow::Result
 /// The configured token. Without one, the first token of the tokens file, or else that of `raftduck dev`. Both are
 /// there only if the configuration file has both: otherwise `cli::given` has removed the one that does not count.
 fn token(options: &ServerOptions) -> anyhow::Result<String> {
-    let Some(file) = options.token_file.as_ref().filter(|_| options.token == LOCAL_TOKEN) else {
-        return Ok(options.token.clone());
+    let given = options.token.as_deref().unwrap_or(LOCAL_TOKEN);
+    let Some(file) = options.token_file.as_ref().filter(|_| given == LOCAL_TOKEN) else {
+        return Ok(given.to_owned());
     };
     let text = std::fs::read_to_string(file).with_context(|| format!("cannot read --token-file {}", file.display()))?;
     let mut tokens = text.lines().filter_map(|line| line.split_whitespace().next());
@@ -100,7 +101,7 @@ mod tests {
             ("given", Some(file.path().into()), "given"),
             (LOCAL_TOKEN, None, LOCAL_TOKEN),
         ] {
-            let options = ServerOptions { url: String::new(), token: given.to_owned(), token_file };
+            let options = ServerOptions { url: String::new(), token: Some(given.to_owned()), token_file };
             assert_eq!(token(&options).unwrap(), sent);
         }
     }

@@ -64,6 +64,11 @@ impl Access {
         self.acls.values().any(|acl| acl.has_row_security || !acl.policies.is_empty())
     }
 
+    /// Each with its table and its name.
+    pub(crate) fn policies(&self) -> impl Iterator<Item = (&Securable, &String, &Policy)> {
+        self.acls.iter().flat_map(|(on, acl)| acl.policies.iter().map(move |(name, policy)| (on, name, policy)))
+    }
+
     pub(crate) fn put_acl(&mut self, on: Securable, acl: Acl) {
         if acl == *Acl::initial(&on) {
             self.acls.remove(&on);

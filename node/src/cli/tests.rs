@@ -119,7 +119,7 @@ fn one_file_is_there_for_all_commands() {
     let file = "stores = \"a:1\"\nthreads = 3\nurl = \"http://h:1\"\ntoken = \"secret\"";
     let cli = parse_with(file, &["kv", "get", "a"]).unwrap();
     let Command::Kv { server, .. } = cli.command else { panic!("another command") };
-    assert_eq!((&*server.url, &*server.token), ("http://h:1", "secret"));
+    assert_eq!((&*server.url, server.token.as_deref()), ("http://h:1", Some("secret")));
     let Command::Status(status) = parse_with("token_file = \"tokens\"", &["status"]).unwrap().command else {
         panic!("another command")
     };

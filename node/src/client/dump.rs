@@ -8,7 +8,7 @@ use raftduck_control::caller::SOURCES_SCHEMA;
 use raftduck_model::ident;
 use raftduck_sql::dump::NO_HISTORY;
 use raftduck_wire::client::{Client, ClientError};
-use raftduck_wire::http::{SchemaAnswer, TableInfo};
+use raftduck_wire::http::{SchemaAnswer, SqlRequest, TableInfo};
 
 use crate::cli::data::{DumpOptions, Format};
 use crate::client::export;
@@ -50,6 +50,7 @@ pub(crate) async fn run(DumpOptions { folder, timeout, .. }: DumpOptions, client
         let exclude = if generated.is_empty() { String::new() } else { format!(" EXCLUDE ({})", generated.join(", ")) };
         let (file, sql) =
             (file_name(&table.name, &folder), format!("SELECT *{exclude} FROM {}", shell::sql_name(table)));
+        check_policies(&client, &sql).await?;
         let written =
             export::write(client.clone(), &sql, &folder.join(&file), Format::Parquet, Compression::None, timeout).await;
         written.with_context(|| format!("table {:?}", table.name))?;
@@ -75,6 +76,14 @@ pub(crate) async fn run(DumpOptions { folder, timeout, .. }: DumpOptions, client
     Ok(())
 }
 
+/// Fails if policies would leave rows out. An earlier release has none, and may not know the setting.
+async fn check_policies(client: &Client, query: &str) -> anyhow::Result<()> {
+    match client.query(&SqlRequest::new(format!("SET row_security = off; {query} LIMIT 0"))).await {
+        Err(error) if error.code() == Some("forbidden") => Err(error).context("dump as an admin, or with BYPASSRLS"),
+        _ => Ok(()),
+    }
+}
+
 async fn definitions(client: &Client, tables: &[TableInfo]) -> Result<SchemaAnswer, ClientError> {
     match client.schema().await {
         // A gateway of an earlier release has only tables.
@@ -89,7 +98,10 @@ async fn definitions(client: &Client, tables: &[TableInfo]) -> Result<SchemaAnsw
 async fn left_out(client: &Client, views: &str) -> impl Iterator<Item = &'static str> + use<> {
     let has_keys = client.keys("", "", 1).await.is_ok_and(|page| !page.keys.is_empty());
     let has_queues = client.queues().await.is_ok_and(|queues| !queues.is_empty());
+    let rights = "SELECT name FROM raftduck.roles WHERE kind IN ('role', 'user', 'oidc') UNION SELECT name FROM raftduck.policies";
+    let has_rights = client.query(&SqlRequest::new(rights)).await.is_ok_and(|answer| !answer.rows.is_empty());
     let parts = [
+        (has_rights, "users, grants and policies"),
         (views.contains(NO_HISTORY), "the histories of materialized views"),
         (has_keys, "the cluster's keys"),
         (has_queues, "the cluster's jobs and schedules"),

@@ -66,6 +66,12 @@ def test_a_token_expires(cluster, new_user):
         eventually(is_refused)
 
 
+def test_a_first_role_that_is_not_granted_is_ignored(new_user):
+    ann = new_user("ann")
+    ann.http("ALTER USER ann SET role = 'admin'")
+    assert ann.postgres("SELECT current_user") == [("ann",)]
+
+
 def test_members_inherit_quotas(cluster, new_user):
     cluster.sql("CREATE ROLE hasty; ALTER ROLE hasty SET max_time = '1s'")
     ann = new_user("ann", "IN ROLE hasty")
@@ -85,6 +91,7 @@ def test_views_and_schedules_end_with_their_owners_rights(cluster, new_user):
     cluster.expect("FROM shop.writers", [("ann",)])
     assert bob.http("FROM shop.writers") == [("ann",)]
     pytest.raises(Denied, bob.request, f"DELETE {path}/schedules/tick")
+    pytest.raises(Denied, bob.request, f"PUT {path}/schedules/own", {"every_ms": 1000, "job": job})
     cluster.sql("REVOKE ALL ON ticks FROM ann")
     pytest.raises(Denied, bob.http, "FROM shop.writers")
     cluster.expect("SELECT count(*) > 0 FROM raftduck.jobs WHERE state = 'dead'", [(True,)])
@@ -97,11 +104,16 @@ def test_views_and_schedules_end_with_their_owners_rights(cluster, new_user):
 def test_listings(cluster, new_user):
     ann = new_user("ann", "CREATEROLE")
     cluster.sql("""CREATE TABLE listed (a int, b int); CREATE TABLE unlisted (a int);
-        GRANT SELECT, UPDATE (b) ON listed TO ann; CREATE POLICY small ON listed TO ann USING (a < 5)""")
+        GRANT SELECT, UPDATE (b) ON listed TO ann; CREATE POLICY small ON listed TO ann USING (a < 5);
+        ALTER DEFAULT PRIVILEGES IN SCHEMA main GRANT SELECT ON TABLES TO ann; CREATE MACRO twice(n) AS 2 * n""")
+    dump = call(PROGRAMS / "pg_dump", "--schema-only", cluster.server.url())
+    assert all(part in dump for part in ["GRANT UPDATE(b) ON", "CREATE POLICY small", "SELECT ON TABLES TO ann"]), dump
+    assert "CREATE ROLE ann" in call(PROGRAMS / "pg_dumpall", "-rl", "raftduck", "-d", cluster.server.url())
     for command, words in {
         r"\du": ["ann|Create role"],
         r"\dp listed": ["ann=r/admin", "ann=w/admin", "small", "a < 5"],
         r"\d listed": ['POLICY "small"', "TO ann"],
+        "SELECT relname, pg_get_userbyid(grantee), privilege_type FROM pg_class, aclexplode(relacl)": ["listed|ann|SELECT"],
         "SHOW GRANTS FOR ann": ["ann|table|listed|b|UPDATE"],
     }.items():
         shown = call(PROGRAMS / "psql", "-XAc", command, cluster.server.url())
@@ -122,7 +134,7 @@ def test_the_audit_log(cluster, new_user):
     cluster.sql("GRANT SELECT ON pay TO eve")
     eve.postgres("FROM pay")
     query = """SELECT user_name, action, outcome FROM raftduck.audit_log
-        WHERE address = '127.0.0.1' AND (user_name = 'eve' OR 'pay' IN objects) ORDER BY logged_at"""
+        WHERE address = '127.0.0.1' AND (user_name = 'eve' AND action = 'LOGIN' OR 'pay' IN objects) ORDER BY logged_at"""
     entries = [("admin", "CREATE TABLE", "ok"), ("eve", "LOGIN", "unauthorized"), ("eve", "LOGIN", "ok")]
     entries += [("eve", "SELECT", "forbidden"), ("admin", "GRANT", "ok"), ("eve", "SELECT", "ok")]
     cluster.expect(query, entries)

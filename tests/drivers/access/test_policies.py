@@ -6,7 +6,7 @@ import psycopg
 import pytest
 from users import PROTOCOLS, Denied, User
 
-from servers import SECRET
+from servers import RAFTDUCK, SECRET, call
 
 SCHEMA = """CREATE TABLE notes (id int PRIMARY KEY, who text, note text);
     INSERT INTO notes VALUES (1, 'ann', '1'), (2, 'bob', 'hidden'), (3, 'line', '3');
@@ -109,3 +109,43 @@ def test_parameters_need_no_more_privileges_than_constants(cluster, new_user):
         assert not ann.connection.pgconn.prepare(b"", statement).error_message
         assert ann.connection.pgconn.describe_prepared(b"").param_type(0) == psycopg.postgres.types["date"].oid
         assert ann.connection.pgconn.exec_prepared(b"", [b"2030-01-01"]).command_tuples == 1
+
+
+def test_the_names_in_a_policy_keep_their_meaning(cluster, new_user):
+    ann = new_user("ann")
+    cluster.sql("""CREATE TABLE sales AS SELECT 'us' AS region, 1 AS n; CREATE TABLE areas AS SELECT 'eu' AS region;
+        GRANT SELECT ON sales, areas TO ann; GRANT CREATE ON SCHEMA main TO ann; ALTER TABLE sales ENABLE ROW LEVEL SECURITY;
+        CREATE POLICY own ON sales USING (region IN (SELECT region FROM areas WHERE n > 0)); ALTER TABLE areas ADD x int""")
+    for change in [
+        "ALTER TABLE areas RENAME region TO area",
+        "ALTER TABLE areas DROP region",
+        "ALTER TABLE areas ADD n int",
+        "ALTER TABLE sales DROP n",
+        "CREATE OR REPLACE TABLE areas (area text)",
+        "CREATE OR REPLACE TABLE sales AS SELECT 1 AS n",
+    ]:
+        pytest.raises(psycopg.errors.DependentObjectsStillExist, cluster.sql, change)
+    cluster.sql("ALTER TABLE areas RENAME TO old_areas")
+    pytest.raises(psycopg.errors.UndefinedTable, ann.postgres, "FROM sales")
+    pytest.raises(Denied, ann.postgres, "CREATE TABLE areas AS SELECT 'us' AS region")
+    cluster.sql("ALTER TABLE old_areas RENAME TO areas")
+    assert ann.postgres("FROM sales") == []
+
+
+def test_no_error_quotes_a_hidden_column(cluster, new_user):
+    ann = new_user("ann")
+    cluster.sql("""CREATE TABLE staff (
+            secret text, a int, b int, c int UNIQUE, PRIMARY KEY (secret, a), UNIQUE (secret, b),
+            CHECK (CASE WHEN b = 9 THEN secret::int > 0 END));
+        INSERT INTO staff VALUES ('hidden', 1, 1, 1), ('hidden', 2, 2, 2); GRANT INSERT, ALL (a, b, c) ON staff TO ann""")
+    assert ann.postgres("SELECT * EXCLUDE (secret) FROM staff WHERE a = 1") == [(1, 1, 1)]
+    pytest.raises(Denied, ann.postgres, "SELECT #1 FROM staff")
+    for change in "a = 1", "b = 1", "b = 9":
+        for start in "UPDATE staff", "INSERT INTO staff VALUES ('', 0, 0, 2) ON CONFLICT (c) DO UPDATE":
+            refusal = pytest.raises(psycopg.Error, ann.postgres, f"{start} SET {change}")
+            assert "hidden" not in str(refusal.value) and "need SELECT" in str(refusal.value)
+
+
+def test_a_dump_does_not_leave_rows_out(cluster, tmp_path):
+    options = f"--url=http://127.0.0.1:{cluster.port}", "--token=token-of-a-line"
+    pytest.raises(AssertionError, call, RAFTDUCK, "dump", tmp_path, *options).match("policies would leave rows out")

@@ -89,6 +89,7 @@ CASES = [
     ("SELECT ON m", "MAINTAIN ON m", "SELECT * FROM m"),
     ("MAINTAIN ON m", "SELECT ON m", "REFRESH MATERIALIZED VIEW m"),
     ("USAGE ON SEQUENCE numbers", "SELECT ON SEQUENCE numbers", "SELECT nextval('numbers')"),
+    ("ALL ON SEQUENCE numbers", "CREATE ON SCHEMA main", "CREATE TABLE {new} (id int DEFAULT nextval('numbers'))"),
     ("UPDATE ON SEQUENCE numbers", "USAGE ON SEQUENCE numbers", call("postgres", "SELECT setval('numbers', 9)")),
     (
         "USAGE ON SCHEMA s",

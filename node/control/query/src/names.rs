@@ -86,12 +86,7 @@ impl Execution<'_> {
         let table = catalog.table_named(&full);
         if call.bearer.acting.is_some() {
             catalog.check_schema_usage(name, &path)?;
-            let on = Securable::relation(&full);
-            let writes =
-                catalog.access.any_privileges(&path.rights, &on).intersects(Privileges::WRITE - Privileges::SELECT);
-            AccessError::unless(writes || table.is_none(), || {
-                format!("for {on}: {} may not write to it", path.rights.user)
-            })?;
+            table.map_or(Ok(()), |_| catalog.access.check_writer(&path.rights, &Securable::relation(&full)))?;
         }
         table.ok_or_else(|| {
             let is_system = name.schema.as_deref().is_some_and(|schema| SchemaName::from(schema).is_system());

@@ -74,6 +74,11 @@ impl Parsed {
         self.resolution.is_guarded
     }
 
+    /// See [`Resolution::names`].
+    pub fn relations(&self) -> &BTreeSet<String> {
+        &self.resolution.names
+    }
+
     pub fn columns_read(&self, table: TableId) -> Option<&Columns> {
         self.facts.tables.get(&table)
     }
@@ -182,8 +187,19 @@ impl Execution<'_> {
         if let Some(parsed) = self.statements.parsed.get(&key, version) {
             return Ok(self.noted(parsed));
         }
-        let (sql, catalog) = (text.to_owned(), catalog.clone());
-        let parse = move |scratch: &Scratch| parse(scratch, &sql, &catalog, &names);
+        let (sql, catalog, objects) = (text.to_owned(), catalog.clone(), self.asked.call.objects.clone());
+        let parse = move |scratch: &Scratch| {
+            let parsed = parse(scratch, &sql, &catalog, &names);
+            if let (Err(StatementError::Forbidden(_)), Names::Written(path)) = (&parsed, names) {
+                // The audit log names all that it would have read.
+                let names = Names::Written(SearchPath { visible: None, rights: Arc::default(), ..path });
+                parse(scratch, &sql, &catalog, &names)
+                    .iter()
+                    .flat_map(Parsed::relations)
+                    .for_each(|name| objects.add(name));
+            }
+            parsed
+        };
         let parsed = Arc::new(self.within_bounds(shape(text), version, parse).await?);
         self.statements.parsed.put(&key, version, parsed.clone());
         Ok(self.noted(parsed))

@@ -1,14 +1,16 @@
 //! CREATE, ALTER and DROP POLICY.
 
+use std::collections::BTreeSet;
+
 use raftduck_cluster::catalog::definitions::ScratchDialect;
 use raftduck_model::Table;
-use raftduck_model::access::{AccessError, AccessOp, PUBLIC, Policy, Privileges, Securable};
+use raftduck_model::access::{AccessError, AccessOp, Class, PUBLIC, Policy, Privileges, Securable};
 use raftduck_model::catalog::{ObjectKind, ObjectName, SearchPath};
 use raftduck_query::StatementError;
 use raftduck_query::prepare::Names;
 use raftduck_sql::head::PolicyChange;
 use raftduck_sql::qualify_condition;
-use raftduck_sql::token::scan;
+use raftduck_sql::token::{Token, tokens};
 
 use super::{Planner, invalid};
 
@@ -65,19 +67,41 @@ impl Planner<'_> {
         if !new.roles.is_empty() {
             policy.roles = self.roles(&new.roles);
         }
+        let mut relations = BTreeSet::new();
         for (stored, written) in [(&mut policy.using, new.using), (&mut policy.check, new.check)] {
-            if let Some(sql) = written {
-                *stored = Some(self.condition(table, sql).await.map_err(|error| error.map_offset(|_| None))?);
+            if let Some(sql) = written.or(stored.take()) {
+                let bound = self.condition(table, sql, &mut relations).await;
+                *stored = Some(bound.map_err(|error| error.map_offset(|_| None))?);
             }
         }
-        let names = policy.using.iter().chain(&policy.check).flat_map(|sql| scan(sql)).filter_map(|token| token.name());
-        policy.columns =
-            names.filter(|name| table.column(name).is_some()).map(|name| name.to_ascii_lowercase()).collect();
-        Ok(policy)
+        Ok(self.with_dependencies(table, policy, &relations))
     }
 
-    /// Gives its names their schemas, and binds it.
-    async fn condition(&self, table: &Table, mut sql: String) -> Result<String, StatementError> {
+    fn with_dependencies(&self, table: &Table, mut policy: Policy, relations: &BTreeSet<String>) -> Policy {
+        let text = String::from_iter(policy.using.iter().chain(&policy.check).map(|sql| format!("({sql}\n)")));
+        let (tokens, name_of) = (tokens(&text), |token: &Token<'_>| Some(token.name()?.to_ascii_lowercase()));
+        let names = BTreeSet::from_iter(tokens.iter().filter_map(name_of));
+        policy.columns = names.iter().filter(|name| table.column(name).is_some()).cloned().collect();
+        policy.bare_names =
+            tokens.windows(2).filter(|pair| !pair[0].is_symbol('.')).filter_map(|pair| name_of(&pair[1])).collect();
+        let mut used = self.meta.securables();
+        used.remove(&Securable::relation(&table.qualified_name()));
+        used.retain(|on, _| match on {
+            Securable::Object { class: Class::Relation, .. } => relations.contains(&on.name()),
+            Securable::Object { class: Class::Macro | Class::TableMacro, name, .. } => names.contains(name),
+            _ => false,
+        });
+        policy.uses = used.into_iter().map(|(on, columns)| (on, policy.bare_names_among(&columns))).collect();
+        policy
+    }
+
+    /// Gives its names their schemas, binds it, and adds what it reads to `relations`.
+    async fn condition(
+        &self,
+        table: &Table,
+        mut sql: String,
+        relations: &mut BTreeSet<String>,
+    ) -> Result<String, StatementError> {
         let (work, path, meta) = (self.work, self.path.clone(), self.meta.clone());
         let sql = work
             .scratch(move |it| qualify_condition(&mut sql, &path, &meta, &ScratchDialect(it)).map(|()| sql))
@@ -87,7 +111,9 @@ impl Planner<'_> {
         let names =
             Names::Written(SearchPath { schemas: Vec::new(), temporary: None, is_trial: true, ..call.search_path() });
         let query = format!("SELECT ({sql}\n) FROM {} WHERE ({sql}\n)", table.qualified_name().sql());
-        if work.parse_as(&query, &self.meta, names.clone()).await?.has_parameters() {
+        let parsed = work.parse_as(&query, &self.meta, names.clone()).await?;
+        relations.extend(parsed.relations().iter().map(|name| name.to_ascii_lowercase()));
+        if parsed.has_parameters() {
             return Err(invalid("a policy cannot have parameters"));
         }
         match work.result_columns(work.prepare_as(&query, &self.meta, names).await?).await?.as_deref() {

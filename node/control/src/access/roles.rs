@@ -90,8 +90,9 @@ impl Planner<'_> {
         let (rights, login) = (&self.path.rights, self.work.asked.call.bearer.login.as_ref());
         let has_password =
             login.is_some_and(|login| login.credential == Credential::Password) && rights.session_user == role;
-        let reason =
-            || "to make a password or token for yourself: log in with your password, or ask an admin".to_owned();
+        let reason = || {
+            "to make your own password or token: use your password in psql or the console, or ask an admin".to_owned()
+        };
         AccessError::unless(rights.is_admin() || rights.user != role || has_password, reason)
     }
 

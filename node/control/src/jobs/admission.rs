@@ -1,6 +1,7 @@
 //! Checks statements that are added as jobs, so that one that no gateway would run is refused at once and not when it
 //! is due.
 
+use raftduck_model::access::Securable;
 use raftduck_request::caller::{Bearer, TokenLimits};
 use raftduck_request::problem::{Code, Problem};
 use raftduck_sql::ParsedStatement;
@@ -48,9 +49,9 @@ pub(crate) async fn check_schedule(
     let catalog = gateway.catalog().await;
     match table {
         Some(table) => {
-            _ = catalog?
-                .find_table(&table, &context.search_path())
-                .ok_or_else(|| Problem::no_such_table(&table.to_string()))?
+            let (catalog, path) = (catalog?, context.search_path());
+            let found = catalog.find_table(&table, &path).ok_or_else(|| Problem::no_such_table(&table.to_string()))?;
+            catalog.access.check_writer(&path.rights, &Securable::relation(&found.qualified_name()))?;
         }
         // What the query reads may have been created a moment ago.
         None if catalog.is_err() => return Ok(()),

@@ -69,6 +69,10 @@ impl Session {
     pub(super) fn take_role_settings(&self) {
         let role = self.0.bearer.acting.as_ref().and_then(|acting| acting.access.role(self.0.bearer.name()));
         role.into_iter().flat_map(|role| &role.settings).for_each(|(name, value)| _ = self.set(name, value));
+        // As in PostgreSQL, a role that the user cannot take must not lock them out.
+        if role.is_some() && self.current_bearer().is_err() {
+            let _ = self.set("role", "none");
+        }
     }
 
     pub(super) fn note_change(&self, statement: &Statement) {

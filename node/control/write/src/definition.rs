@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use raftduck_model::access::Privileges;
 use raftduck_model::catalog::{CatalogOp, Definition, ObjectKind, ObjectName, QualifiedName, Sequence};
 use raftduck_model::column::TypeError;
 use raftduck_model::ident::quote;
@@ -146,6 +147,9 @@ async fn build(
             let (sequence, _) = sequences::find(&meta, &written, &path)?;
             if sequence.name.schema.is_temporary() && !name.schema.is_temporary() {
                 return Err(StatementError::statement("only a temporary table can depend on a temporary sequence"));
+            }
+            if work.asked.call.bearer.acting.is_some() {
+                work.asked.call.authorize_change(&meta, ObjectKind::Sequence, &sequence.name, Privileges::USAGE)?;
             }
             calls.push((place, Sequence::call(&sequence.name)));
         }

@@ -34,6 +34,7 @@ use raftduck_wire::http::RowsAnswer;
 
 pub use self::copy::import::check_import_option;
 pub use self::copy::listing::files_below;
+use self::permit::without_hidden_values;
 use self::statement::{Source, WriteStatement};
 use crate::{ddl, legacy, truncation};
 
@@ -81,7 +82,10 @@ async fn write(work: Execution<'_>) -> Result<StatementOutcome, StatementError> 
         }
         _ => return Err(StatementError::Internal("the statement writes no rows".to_owned())),
     };
-    let (done, returning) = WriteStatement::new(work, &table).run(source).await?;
+    let is_upsert = matches!(source, Source::Values(head) | Source::Select(head) if head.conflict.is_some());
+    let written = WriteStatement::new(work, &table).run(source).await;
+    let (done, returning) =
+        written.map_err(|error| if is_upsert { without_hidden_values(work, &table, error) } else { error })?;
     work.asked.record_plan(work.control, "insert");
     returning.finish(work, work.asked.rows_answer(&table, done.rows, done.is_duplicate)).await
 }
@@ -97,7 +101,8 @@ async fn change(work: Execution<'_>, head: &Change) -> Result<StatementOutcome, 
     let set: Vec<_> = head.set.iter().flatten().map(|(column, _)| column.clone()).collect();
     columns::positions(&table, Some(&set))?;
     change::search::check_names(&asked.sql)?;
-    let (done, returning) = WriteStatement::new(work, &table).run(Source::Change(head, &view)).await?;
+    let written = WriteStatement::new(work, &table).run(Source::Change(head, &view)).await;
+    let (done, returning) = written.map_err(|error| without_hidden_values(work, &table, error))?;
     let deletes = head.set.is_none() && head.merge.is_none();
     if deletes && head.filter.is_none() && done.rows > 0 && asked.call.transaction.is_none() {
         truncation::record(work, &table).await;

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use super::privileges::Privileges;
+use super::securable::Securable;
 
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Policy {
@@ -18,6 +19,16 @@ pub struct Policy {
     pub check: Option<String>,
     /// The table's columns that these name.
     pub columns: BTreeSet<String>,
+    /// The names in them that have no qualifier, and so could come to mean a column of another relation.
+    pub bare_names: BTreeSet<String>,
+    /// The other relations and the macros that they use, each with its columns among `bare_names`.
+    pub uses: Vec<(Securable, BTreeSet<String>)>,
+}
+
+impl Policy {
+    pub fn bare_names_among(&self, columns: &[&String]) -> BTreeSet<String> {
+        columns.iter().map(|name| name.to_ascii_lowercase()).filter(|name| self.bare_names.contains(name)).collect()
+    }
 }
 
 /// Which conditions of which command's policies a row has to pass.

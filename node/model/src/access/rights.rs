@@ -150,6 +150,12 @@ impl Access {
         AccessError::unless(missing.is_empty(), || format!("for {on}: {} lacks {missing}", rights.user))
     }
 
+    /// Checks for any privilege to write there.
+    pub fn check_writer(&self, rights: &Rights, on: &Securable) -> Result<(), AccessError> {
+        let writes = self.any_privileges(rights, on).intersects(Privileges::WRITE - Privileges::SELECT);
+        AccessError::unless(writes, || format!("for {on}: {} may not write to it", rights.user))
+    }
+
     /// Without columns, the privilege on any one is enough.
     pub fn check_columns<'c>(
         &self,

@@ -49,7 +49,10 @@ impl Catalog {
         let (applied, actor, vacated) = Default::default();
         let mut batch = Batch { catalog: self, level, mode, applied, actor, vacated };
         let outcome = ops.into_iter().try_for_each(|op| batch.apply(op)).map(|()| batch.applied);
-        let outcome = outcome.and_then(|applied| check_growth(&access, &self.access).map(|()| applied));
+        let outcome = outcome.and_then(|applied| {
+            before.iter().try_for_each(|before| self.check_policies(before))?;
+            check_growth(&access, &self.access).map(|()| applied)
+        });
         match (&outcome, before) {
             (Ok(applied), _) if applied.is_changed => self.clean_up(mode),
             (Err(_), Some(before)) => *self = before,
@@ -145,6 +148,7 @@ impl Batch<'_> {
             return self.catalog.access.check_owner(&self.actor, &on);
         }
         if on.qualified_name().is_none_or(|name| name.schema.is_permanent()) {
+            self.catalog.check_new_name(&self.actor, &on)?;
             let kept = earlier.map(|earlier| self.catalog.access.acl(&earlier).clone());
             let acl = kept.unwrap_or_else(|| self.catalog.new_acl(&self.actor.user, &on));
             self.catalog.put_acl(on, acl);
@@ -355,7 +359,7 @@ impl Batch<'_> {
             let replaced = old.map_or(0, Table::definition_bytes);
             self.catalog.check_bytes("table", &table.name, table.definition_bytes(), replaced)?;
         }
-        self.catalog.follow_columns(&table)?;
+        self.catalog.follow_columns(&table);
         self.catalog.tables.insert(table.id, table);
         self.applied.is_changed = true;
         Ok(())

@@ -1,6 +1,7 @@
 //! Keeps owners, grants and policies in step with the catalog's objects.
 
-use std::collections::BTreeMap;
+use std::cell::LazyCell;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::Catalog;
@@ -148,26 +149,47 @@ impl Catalog {
         }
     }
 
-    /// Moves the grants of renamed columns. The texts of policies cannot follow.
-    pub(super) fn follow_columns(&mut self, new: &Table) -> Result<(), AccessError> {
+    /// Refuses a change after which a name in a policy would mean another column, or none.
+    pub(super) fn check_policies(&self, before: &Self) -> Result<(), AccessError> {
+        let mut broken = self.broken_policies();
+        if !broken.is_empty() {
+            broken = &broken - &before.broken_policies();
+        }
+        broken.pop_first().map_or(Ok(()), |reason| Err(AccessError::InUse(reason)))
+    }
+
+    /// A missing relation is no danger, since a policy that reads it fails.
+    fn broken_policies(&self) -> BTreeSet<String> {
+        let (all, mut broken) = (LazyCell::new(|| self.securables()), BTreeSet::new());
+        for (on, name, policy) in self.access.policies() {
+            let Some(own) = all.get(on) else { continue };
+            let lost = policy.columns.iter().filter(|column| !has(own, column)).cloned();
+            let changed =
+                policy.uses.iter().filter_map(|(other, named)| Some(named ^ &policy.bare_names_among(all.get(other)?)));
+            let reason = |column| format!("policy {name:?} for {on} names column {column:?}: drop the policy first");
+            broken.extend(lost.chain(changed.flatten()).map(reason));
+        }
+        broken
+    }
+
+    /// Whoever takes a name that a policy uses decides which rows pass.
+    pub(super) fn check_new_name(&self, actor: &Rights, new: &Securable) -> Result<(), AccessError> {
+        self.access.policies().try_for_each(|(on, name, policy)| {
+            let is_allowed = policy.uses.iter().all(|(used, _)| used != new) || self.access.owns(actor, on);
+            AccessError::unless(is_allowed, || format!("for {new}: policy {name:?} for {on} uses this name"))
+        })
+    }
+
+    /// Moves the grants of renamed columns.
+    pub(super) fn follow_columns(&mut self, new: &Table) {
         let on = Securable::relation(&new.qualified_name());
-        let Some((old, mut acl)) = self.tables.get(&new.id).zip(self.access.acls.get(&on).cloned()) else {
-            return Ok(());
-        };
+        let Some((old, mut acl)) = self.tables.get(&new.id).zip(self.access.acls.get(&on).cloned()) else { return };
         let new_name = |name: &String| {
             let Some((position, _)) = old.column(name) else { return Some(name.clone()) };
             Some(new.columns.get(new.position_of(old.column_id(position))?)?.name.to_ascii_lowercase())
         };
-        for (name, policy) in &acl.policies {
-            if let Some(column) = policy.columns.iter().find(|column| new_name(column).as_ref() != Some(*column)) {
-                return Err(AccessError::InUse(format!(
-                    "policy {name:?} names column {column:?}: drop the policy first"
-                )));
-            }
-        }
         acl.edit_grants(|_, grant| grant.column = grant.column.take().map(|name| new_name(&name).unwrap_or_default()));
         self.put_acl(on, acl);
-        Ok(())
     }
 
     /// A later object or column of the same name must not get them.

@@ -43,7 +43,7 @@ fn with_code(code: Code, problem: &Problem) -> Status {
 }
 
 pub(crate) fn token_removed() -> Status {
-    Status::unauthenticated("the token was removed or changed")
+    Status::unauthenticated("the user or token was removed or changed")
 }
 
 pub(crate) fn invalid(error: impl std::error::Error + 'static) -> Status {

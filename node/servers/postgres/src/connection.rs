@@ -92,7 +92,7 @@ impl Connection {
         let error = tokio::select! {
             biased;
             () = removed => {
-                Some(Error::new(sqlstate::INVALID_AUTHORIZATION_SPECIFICATION, "the token was removed or changed"))
+                Some(Error::new(sqlstate::INVALID_AUTHORIZATION_SPECIFICATION, "the user or token was removed or changed"))
             }
             ended = self.serve(stop) => ended.err(),
         };

@@ -8,7 +8,9 @@ use raftduck_model::catalog::{Definition, Object, QualifiedName, SchemaName, Sea
 use raftduck_model::{Column, ColumnType, ObjectId, Table, TableId};
 
 use super::{Environment, Resolver, changes, storage_path, view_path};
-use crate::ast::{BaseTable, CompareOp, Expr, ExprKind, LiteralKind, Op, Query, Select, TableKind, TableRef, Visit};
+use crate::ast::{
+    BaseTable, CompareOp, Expr, ExprKind, LiteralKind, Op, Query, Select, Star, TableKind, TableRef, Visit,
+};
 use crate::check::CheckError;
 use crate::node::{cast, conjunction, limit, reference, select, subquery};
 use crate::reduce::conditions;
@@ -154,6 +156,13 @@ impl Guarded {
     /// Checks and completes the SELECT that has the relation in its FROM.
     pub(super) fn complete(&self, query: &mut Select) -> Result<(), CheckError> {
         self.refuse(|column| self.is_read(query, column))?;
+        for item in &mut query.items {
+            if let ExprKind::Star(star) = &mut item.kind
+                && self.is_source_of(star, &query.from)
+            {
+                star.exclude.retain(|name| !self.denied.iter().any(|denied| denied.eq_ignore_ascii_case(name)));
+            }
+        }
         if query.from.alias != self.alias || !query.from.column_aliases().is_empty() || query.from.sample.is_some() {
             return Ok(());
         }
@@ -170,23 +179,31 @@ impl Guarded {
         Ok(())
     }
 
+    /// Whether the star stands for this relation's columns alone.
+    fn is_source_of(&self, star: &Star, from: &TableRef) -> bool {
+        self.alias.eq_ignore_ascii_case(if star.relation.is_empty() { &from.alias } else { &star.relation })
+    }
+
     fn refuse(&self, is_read: impl Fn(&str) -> bool) -> Result<(), CheckError> {
         let denial = |column| AccessError::Denied(format!("for table {}: column {column} is not granted", self.name));
         self.denied.iter().find(|column| is_read(column)).map_or(Ok(()), |column| Err(denial(column).into()))
     }
 
-    /// The subquery lacks the column anyway. But a star would leave it out unnoticed, and its name could mean another.
+    /// The subquery lacks the column anyway. But a star would leave it out unnoticed, and its name or position could
+    /// mean another.
     fn is_read(&self, query: &Select, column: &str) -> bool {
         let (is_it, is_own) =
             (|name: &String| name.eq_ignore_ascii_case(column), |name: &String| name.eq_ignore_ascii_case(&self.alias));
         let is_alias =
             query.items.iter().any(|item| is_it(&item.alias) && !item.has(|it| it.column_names().iter().any(is_it)));
+        let is_excluded = |star: &Star| star.exclude.iter().any(is_it) && self.is_source_of(star, &query.from);
         let is_bare = |expr: &Expr| match expr.as_star() {
-            Some(star) => star.relation.is_empty(),
+            Some(star) => star.relation.is_empty() && !is_excluded(star),
+            None if matches!(expr.kind, ExprKind::Positional(_)) => true,
             None => matches!(expr.column_names(), [name] if is_it(name) && !is_alias),
         };
         let is_qualified = |expr: &Expr| match expr.as_star() {
-            Some(star) => is_own(&star.relation),
+            Some(star) => is_own(&star.relation) && !is_excluded(star),
             None => matches!(expr.column_names(), [table, name, ..] if is_own(table) && is_it(name)),
         };
         query.root_exprs().any(|expr| expr.has_outside_subqueries(is_bare)) || query.has(is_qualified)

@@ -106,7 +106,7 @@ fn what_failed_is_said_while_more_input_may_come() {
         skip_bad: None,
         load: None,
         clients: 1,
-        server: ServerOptions { url: String::new(), token: String::new(), token_file: None },
+        server: ServerOptions { url: String::new(), token: None, token_file: None },
     };
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
     let server = format!("http://{}", listener.local_addr().unwrap());

@@ -3,6 +3,7 @@
 use std::ops::Range;
 use std::sync::Arc;
 
+use raftduck_cluster::catalog::CatalogStaleness;
 use raftduck_model::access::{AccessError, Privileges, RowTest, Securable};
 use raftduck_model::catalog::ObjectKind;
 use raftduck_model::ident::quote;
@@ -11,6 +12,7 @@ use raftduck_query::names::with_named_tables;
 use raftduck_query::prepare::spliced::SplicedSql;
 use raftduck_query::ship::local::stand_in;
 use raftduck_query::{Execution, StatementError};
+use raftduck_request::problem::Problem;
 use raftduck_sql::head::{Assignment, ConflictAction, MergeAction, MergeValues};
 use raftduck_sql::{Change, Columns, Insert};
 
@@ -110,6 +112,28 @@ impl Permit {
 pub(crate) fn sees_all(work: Execution<'_>, table: &Table) -> bool {
     let check = Check { work, table };
     check.columns(Privileges::SELECT, check.all_columns()).is_ok() && !work.is_restricted(table, &ALL_TESTS)
+}
+
+/// Takes the values out of an error about changed rows, unless the caller may read all of their columns.
+pub(crate) fn without_hidden_values(work: Execution<'_>, table: &Table, error: StatementError) -> StatementError {
+    let check = Check { work, table };
+    if matches!(error.staleness(), CatalogStaleness::Certain)
+        || check.columns(Privileges::SELECT, check.all_columns()).is_ok()
+    {
+        return error;
+    }
+    let problem = Problem::from(error);
+    let (sqlstate, name) = (problem.sqlstate(), table.qualified_name());
+    let detail = match sqlstate {
+        "23505" => format!("a duplicate key violates a constraint of table {name}"),
+        _ if table.has_expressions() && sqlstate.starts_with("22") => format!("a value does not fit table {name}"),
+        _ => return StatementError::Final(problem),
+    };
+    StatementError::Final(
+        Problem::new(problem.code(), detail)
+            .with_sqlstate(sqlstate)
+            .hint("the details need SELECT on all of its columns"),
+    )
 }
 
 #[derive(Clone, Copy)]

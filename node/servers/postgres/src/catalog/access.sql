@@ -7,6 +7,16 @@ CREATE VIEW pg_roles (
     rolconfig _text = settings, oid oid = id
 ) FROM _pg_roles WHERE id > 0;
 
+-- Not even an admin gets the verifiers of passwords.
+CREATE VIEW pg_authid OID 1260 (
+    oid oid = id, rolname name = name, rolsuper bool = is_admin, rolinherit bool = inherits,
+    rolcreaterole bool = creates_roles, rolcreatedb bool, rolcanlogin bool = can_login, rolreplication bool,
+    rolbypassrls bool = bypasses, rolconnlimit int4 = -1, rolpassword text,
+    rolvaliduntil timestamp = epoch_ms(valid_until * 1000)
+) FROM _pg_roles WHERE id > 0;
+
+CREATE VIEW pg_parameter_acl OID 6243 (oid oid, parname text, paracl _text) WHERE false;
+
 CREATE VIEW pg_user (
     usename name = rolname, usesysid oid = oid, usecreatedb bool, usesuper bool = rolsuper, userepl bool,
     usebypassrls bool = rolbypassrls, passwd text = rolpassword, valuntil timestamp = rolvaliduntil,

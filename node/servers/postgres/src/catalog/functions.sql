@@ -98,11 +98,24 @@ CREATE MACRO has_database_privilege($database, $rights) AS _pg_holds($user, 5, '
 CREATE MACRO has_database_privilege($who, $database, $rights) AS _pg_holds($who, 5, '', $rights);
 CREATE MACRO _pg_acl_name($oid)
 AS _pg_lookup(FROM _pg_roles, id, if(regexp_full_match(name, '\w+'), name, '"' || replace(name, '"', '""') || '"'))[$oid];
-CREATE MACRO acldefault($kind, $owner) AS string_split(
+CREATE MACRO acldefault($kind, $owner) RETURNS texts AS string_split(
     _pg_acl_name($owner) || CASE $kind WHEN 'r' THEN '=arwdDxt/' WHEN 's' THEN '=rwU/' WHEN 'n' THEN '=UC/' END
         || _pg_acl_name($owner),
     chr(10)
 );
+CREATE MACRO _pg_acl_entries($acl) AS flatten(list_transform($acl, lambda item: list_transform(
+    regexp_extract_all(regexp_extract(item, '=([^=/]*)/', 1), '\w[*]?'),
+    lambda code: {
+        'grantor': _pg_find('role', regexp_extract(item, '=[^=/]*/(.*)', 1)),
+        'grantee': coalesce(_pg_find('role', regexp_extract(item, '(.*)=[^=/]*/', 1)), 0),
+        'privilege_type': string_split(
+            'INSERT SELECT UPDATE DELETE TRUNCATE REFERENCES TRIGGER USAGE CREATE TEMPORARY CONNECT', ' '
+        )[instr('arwdDxtUCTc', code[1])],
+        'is_grantable': suffix(code, '*')
+    }
+)));
+CREATE MACRO aclexplode($acl) AS unnest(_pg_acl_entries($acl));
+CREATE MACRO aclexplode($acl) AS TABLE (SELECT unnest(_pg_acl_entries($acl), max_depth := 2));
 
 -- Definitions and comments
 
@@ -150,7 +163,7 @@ CREATE MACRO pg_is_in_recovery(), pg_is_other_temp_schema($schema), pg_relation_
 CREATE MACRO pg_tablespace_location($space) AS ''::VARCHAR;
 CREATE MACRO
     pg_get_partkeydef($table), pg_get_ruledef($rule), pg_get_ruledef($rule, $pretty), pg_get_triggerdef($trigger),
-    pg_get_triggerdef($trigger, $pretty),
+    pg_get_triggerdef($trigger, $pretty), pg_get_function_sqlbody($function),
     pg_get_statisticsobjdef_columns($statistics)
 AS NULL::VARCHAR;
 CREATE MACRO

@@ -253,7 +253,7 @@ impl Rewriter<'_, '_> {
     fn operand(&mut self, term: &Term<'_>, place: Place, next: Option<&Term<'_>>) -> Result<()> {
         match self.replacement(term, place, next) {
             Ok(Some(text)) => self.replace(term.span(), text),
-            Ok(None) => self.keep_scales(term.alternatives()),
+            Ok(None) => self.type_arrays(&term.alternatives()).and_then(|()| self.keep_scales(term.alternatives())),
             Err(error) if error.offset.is_none() && self.arguments.is_none() => Err(error.at(term.offset)),
             Err(error) => Err(error),
         }

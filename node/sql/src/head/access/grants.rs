@@ -128,6 +128,7 @@ impl Parser<'_> {
             ("SEQUENCES", Class::Sequence),
             ("SCHEMAS", Class::Schema),
             ("FUNCTIONS", Class::Macro),
+            ("TYPES", Class::Type),
         ];
         let found = classes.into_iter().find(|(word, _)| self.take(word));
         found.map(|(_, class)| class).ok_or(self.syntax_error("TABLES, SEQUENCES or SCHEMAS"))

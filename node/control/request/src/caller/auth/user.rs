@@ -74,6 +74,9 @@ impl Acting {
         };
         let on = match target {
             Target::Path(name @ (path::CLUSTER | path::STORES | path::METRICS)) => return require(MONITOR, name),
+            Target::Path(name) if name == path::BACKUPS || name.starts_with(path::OPERATIONS) => {
+                return require(access::ADMIN, name);
+            }
             Target::Path(name) => return require(READ, name),
             Target::Key(_) | Target::Prefix(_) if target.is_for_tables() => {
                 let role = if needed == Some(Privileges::UPDATE) { Role::Write } else { Role::Read };

@@ -119,6 +119,21 @@ impl Rewriter<'_, '_> {
         }
     }
 
+    /// Makes `'{…}'` an array if another of these values is one. In an INSERT, a probe finds its type.
+    pub(super) fn type_arrays(&mut self, values: &[&[Term<'_>]]) -> Result<()> {
+        let is_constant = |value: &&&[Term<'_>]| matches!(value, [only] if only.text.starts_with("'{"));
+        if self.state.is_insert || !values.iter().any(|value| is_constant(&value)) {
+            return Ok(());
+        }
+        let found = values.iter().map(|value| self.kind(value)).find(|found| kind::is(found, "array"));
+        for value in values.iter().filter(is_constant) {
+            if let Some(array) = self.quoted_as(value, found.map(|it| if it == "ints" { "array" } else { it }))? {
+                self.replace(term::span(value), array)?;
+            }
+        }
+        Ok(())
+    }
+
     /// Gives an argument without a type that of its parameter.
     fn quoted_as(&mut self, argument: &[Term<'_>], wanted: Option<Kind>) -> Result<Option<String>> {
         let to = match wanted.filter(|_| self.kind(argument) == kind::QUOTED) {

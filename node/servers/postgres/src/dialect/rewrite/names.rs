@@ -29,7 +29,14 @@ impl Rewriter<'_, '_> {
         };
         let has_alias = next.is_some_and(|next| next.is(&["as"]) || is_alias(next));
         match (place, parts) {
-            _ if term.is(RESERVED) && next.is_none_or(follows_name) => Ok(Some(format!("\"{}\"", term.text))),
+            _ if term.is(RESERVED)
+                && next.is_none_or(|next| follows_name(next) || term.is(&["at"]) && next.is(JOIN_WORDS)) =>
+            {
+                Ok(Some(format!("\"{}\"", term.text)))
+            }
+            (_, [first, _, ..]) if RESERVED.contains(&first.as_str()) => {
+                Ok(Some(Vec::from_iter(parts.iter().map(|part| ident::quote(part))).join(".")))
+            }
             (Place::Other, _) => Ok(None),
             (Place::Table, _)
                 if self.state.has_word("last_value")
