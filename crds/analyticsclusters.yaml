@@ -51,6 +51,82 @@ spec:
                 default: {}
                 description: Authentication of clients.
                 properties:
+                  oidc:
+                    description: Single sign-on.
+                    properties:
+                      audiences:
+                        description: Audiences that are accepted beside the client's id.
+                        items:
+                          type: string
+                        type: array
+                      clientId:
+                        description: The client's id.
+                        maxLength: 253
+                        minLength: 1
+                        type: string
+                      groupsClaim:
+                        description: The claim with the user's groups. By default, groups.
+                        type: string
+                      issuer:
+                        description: The issuer's URL.
+                        maxLength: 2048
+                        pattern: ^https://\S+$
+                        type: string
+                      scopes:
+                        description: The scopes to ask for. By default, openid, email and profile.
+                        items:
+                          type: string
+                        type: array
+                      secretName:
+                        description: A Secret with the key `clientSecret`, which gateways read when they start. Absent for a public client.
+                        type: string
+                      userClaim:
+                        description: The claim with the user's name. By default, email.
+                        type: string
+                    required:
+                    - clientId
+                    - issuer
+                    type: object
+                  roles:
+                    description: Users and roles that the operator keeps as they are declared. One that is left out stays as it is.
+                    items:
+                      description: A role, or with a Secret a user.
+                      properties:
+                        ensure:
+                          default: Present
+                          description: Whether it is created or dropped.
+                          enum:
+                          - Present
+                          - Absent
+                          type: string
+                        inRoles:
+                          description: All roles that it is a member of, such as read, write or admin.
+                          items:
+                            type: string
+                          type: array
+                        name:
+                          description: Its name in SQL.
+                          maxLength: 63
+                          pattern: ^[a-z_][-a-z0-9_.]*$
+                          type: string
+                        oidcGroups:
+                          description: The issuer's groups whose members have this role.
+                          items:
+                            type: string
+                          type: array
+                        secretName:
+                          description: |-
+                            The Secret with the user's `password`. If there is none, the operator creates it, also with `username`, `host`,
+                            `url` and `uri`. If absent, the role cannot log in.
+                          type: string
+                      required:
+                      - name
+                      type: object
+                    maxItems: 256
+                    type: array
+                    x-kubernetes-list-map-keys:
+                    - name
+                    x-kubernetes-list-type: map
                   tokenSecret:
                     description: |-
                       The Secret with the clients' tokens, one `token role` per line. Gateways read it again when it changes. If

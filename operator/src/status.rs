@@ -225,7 +225,8 @@ pub fn condition_events(
         old.map_or(new.status == "True", |old| old.status != new.status)
     });
     let events = turned.map(|new| {
-        let good = (new.status == "True") == matches!(new.type_.as_str(), "Available" | "Restorable" | "Restored");
+        let good = (new.status == "True")
+            == matches!(new.type_.as_str(), "Available" | "Restorable" | "Restored" | "RolesApplied");
         // A change in progress is neither good nor bad.
         let warns = !good && !matches!(new.type_.as_str(), "Progressing" | "Paused");
         let kind = if warns { EventType::Warning } else { EventType::Normal };

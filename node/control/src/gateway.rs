@@ -23,7 +23,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::jobs::statements::{self, Runner};
-use crate::login::Logins;
+use crate::login::state::Logins;
 use crate::session::sources::SourceCommands;
 
 /// One of this many connections is reserved for other tokens than the one that uses all the rest.

@@ -1,16 +1,13 @@
 //! Finds out who a client is, slows failed attempts, and records all of them.
 
-use std::collections::HashMap;
-use std::hash::{BuildHasher, RandomState};
-use std::sync::OnceLock;
+use std::hash::BuildHasher;
 use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use jiff::Timestamp;
-use parking_lot::Mutex;
 use raftduck_auth::api_token;
-use raftduck_auth::oidc::{self, Issuer};
-use raftduck_auth::throttle::{Throttle, Verdict};
+use raftduck_auth::oidc;
+use raftduck_auth::throttle::Verdict;
 use raftduck_cluster::audit::AuditEntry;
 use raftduck_cluster::catalog::confirm_rights;
 use raftduck_model::access::{ApiToken, AuditLevel, Privileges};
@@ -23,6 +20,7 @@ use crate::gateway::Gateway;
 
 mod passwords;
 mod single_sign_on;
+pub(crate) mod state;
 
 pub use passwords::LoginMethod;
 
@@ -34,16 +32,6 @@ const LOGIN_TIME: Duration = Duration::from_secs(600);
 const REMEMBERED_LOGINS: usize = 65_536;
 /// Beyond so many failures in a row, only their doublings are recorded.
 const RECORDED_FAILURES: u32 = 16;
-
-#[derive(Default)]
-pub(crate) struct Logins {
-    issuer: OnceLock<Issuer>,
-    throttle: Throttle,
-    passwords: passwords::Passwords,
-    /// When each was recorded, by its hash.
-    recorded: Mutex<HashMap<u64, Instant>>,
-    hasher: RandomState,
-}
 
 /// A client that wants to log in.
 #[derive(Clone)]

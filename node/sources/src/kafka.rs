@@ -76,7 +76,7 @@ pub(crate) async fn run(task: &mut Task, connections: &Connections, topic: &Topi
     let connection = connections.get(&topic.connection, "kafka")?;
     let mut registry = (topic.format != Format::Json).then(|| Registry::new(&connection)).transpose()?;
     let (mut cluster, mut refreshed) = (Cluster::connect(connection, &topic.name).await?, Instant::now());
-    let mut position: Position = task.checkpoint()?;
+    let (mut position, mut is_behind): (Position, _) = (task.checkpoint()?, false);
     loop {
         if refreshed.elapsed() >= METADATA_INTERVAL {
             cluster.refresh().await?;
@@ -87,7 +87,7 @@ pub(crate) async fn run(task: &mut Task, connections: &Connections, topic: &Topi
         if task.row.needs_resync {
             position.skip_gaps(&mut cluster).await?;
         }
-        let (began, fetched) = (Timestamp::now(), cluster.fetch(&position.cursors).await?);
+        let (began, fetched) = (Timestamp::now(), cluster.fetch(&position.cursors, is_behind).await?);
         let (records, backlog);
         (position, records, backlog) =
             compute(|| position.advance(fetched)).await.map_err(|error| error.at(origin(topic)))?;
@@ -98,6 +98,7 @@ pub(crate) async fn run(task: &mut Task, connections: &Connections, topic: &Topi
         if position != before || task.row.needs_resync {
             task.commit(&position).await?;
         }
+        is_behind = backlog > 0 && position != before;
         task.report(oldest.unwrap_or(began), backlog);
     }
 }
@@ -170,7 +171,7 @@ impl Position {
     /// Moves each cursor whose records are gone to the first record that it has not seen.
     async fn skip_gaps(&mut self, cluster: &mut Cluster) -> Result<()> {
         let earliest = cluster.offsets(End::Earliest).await?;
-        for data in cluster.fetch(&self.cursors).await?.iter().filter(|data| has_gap(data)) {
+        for data in cluster.fetch(&self.cursors, true).await?.iter().filter(|data| has_gap(data)) {
             let first = earliest.get(&data.partition_index).copied().unwrap_or_default();
             self.cursors.insert(data.partition_index, Cursor::at(first.max(data.diverging_epoch.end_offset)));
         }

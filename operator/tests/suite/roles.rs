@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use crate::world::{World, cluster, condition, sized};
 
 fn statements(world: &mut World, roles: &Value) -> String {
-    world.reconcile_times(&cluster(json!({"auth": {"roles": roles}})), 1);
+    world.reconcile_times(&cluster(json!({"partitions": 6, "auth": {"roles": roles}})), 1);
     std::mem::take(&mut world.gateways.statements).join("; ")
 }
 

@@ -97,7 +97,9 @@ def test_views_and_schedules_end_with_their_owners_rights(cluster, new_user):
     cluster.expect("SELECT count(*) > 0 FROM raftduck.jobs WHERE state = 'dead'", [(True,)])
     cluster.sql("GRANT ALL ON ticks TO ann; ALTER USER ann NOLOGIN")
 
-    cluster.expect("SELECT count(*) > 0 FROM raftduck.jobs WHERE last_failure LIKE '%author ann have ended%'", [(True,)])
+    cluster.expect(
+        "SELECT count(*) > 0 FROM raftduck.jobs WHERE last_failure LIKE '%author ann have ended%'", [(True,)]
+    )
     cluster.command("queue", "unschedule", "raftduck.sql", "tick")
 
 
@@ -113,7 +115,9 @@ def test_listings(cluster, new_user):
         r"\du": ["ann|Create role"],
         r"\dp listed": ["ann=r/admin", "ann=w/admin", "small", "a < 5"],
         r"\d listed": ['POLICY "small"', "TO ann"],
-        "SELECT relname, pg_get_userbyid(grantee), privilege_type FROM pg_class, aclexplode(relacl)": ["listed|ann|SELECT"],
+        "SELECT relname, pg_get_userbyid(grantee), privilege_type FROM pg_class, aclexplode(relacl)": [
+            "listed|ann|SELECT"
+        ],
         "SHOW GRANTS FOR ann": ["ann|table|listed|b|UPDATE"],
     }.items():
         shown = call(PROGRAMS / "psql", "-XAc", command, cluster.server.url())

@@ -39,7 +39,6 @@ STATEMENTS = [
     """MERGE INTO {table} USING (SELECT {id} AS k) s ON id = k WHEN MATCHED THEN DELETE
         WHEN NOT MATCHED THEN INSERT VALUES (k + 20, {n}, current_user)""",
     "TRUNCATE {table}",
-    
 ]
 PRIVILEGES = """SELECT has_table_privilege('{role}', '{relation}', 'UPDATE'), has_schema_privilege('{role}', '{s}', 'USAGE'),
     has_column_privilege('{role}', '{relation}', '{column}', 'SELECT'), pg_has_role('{role}', '{s}team', 'USAGE')"""

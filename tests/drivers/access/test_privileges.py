@@ -72,7 +72,6 @@ CASES = [
         "UPDATE keyed SET v = 2",
         "INSERT INTO keyed VALUES (1, 1) ON CONFLICT (id) DO UPDATE SET v = excluded.v",
         "INSERT OR REPLACE INTO keyed VALUES (1, 1)",
-        
         request("POST /v1/tables/keyed/rows?on_conflict=replace", ROW),
     ),
     ("UPDATE ON t", "SELECT, INSERT ON t", call("http", "BEGIN; SELECT * FROM t FOR UPDATE; COMMIT")),

@@ -81,7 +81,9 @@ async fn a_token_is_the_password_until_it_is_removed() -> Result<()> {
         .extend(["--token-file", &tokens.to_string_lossy(), "--postgres-listen", &address].map(str::to_owned));
     let _gateway = Process::start(line, cluster.folder())?;
 
-    let refused = wait::until("the gateway answers", TIMEOUT, async || sqlstate(log_in(&address, "wrong").await).ok());
+    let refused = wait::until("the gateway knows the users", TIMEOUT, async || {
+        sqlstate(log_in(&address, "wrong").await).ok().filter(|code| code != "57P03")
+    });
     assert_eq!(refused.await?, "28P01");
     connect(&cluster).await?.batch_execute("CREATE TABLE t (n INTEGER)").await?;
     let (reader, writer) = (log_in(&address, "reader").await?, log_in(&address, "writer").await?);

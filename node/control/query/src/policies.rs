@@ -5,18 +5,16 @@ use std::sync::Arc;
 use arrow::array::RecordBatch;
 use futures::future::BoxFuture;
 use raftduck_cluster::view::ClusterView;
+use raftduck_model::Table;
 use raftduck_model::access::{AccessError, RowTest, Securable};
 use raftduck_model::catalog::{QualifiedName, Target};
-use raftduck_model::{Table, TableId};
 use raftduck_wire::http::{Consistency, Partial};
 
 use crate::gather::for_each_batch;
 use crate::names::with_named_tables;
 use crate::ship::local::local_table;
+use crate::system_tables::GIVEN_ROWS;
 use crate::{Execution, StatementError, StatementRequest};
-
-/// A query process gets this table's rows from the gateway, like those of a system table.
-pub const GIVEN_ROWS: TableId = TableId(TableId::FIRST_RESERVED.0 + 80);
 
 impl<'a> Execution<'a> {
     /// Whether policies keep the caller from some rows in one of these tests.

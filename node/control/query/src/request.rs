@@ -82,7 +82,7 @@ pub struct RequestContext {
     pub notices: Notices,
     pub objects: UsedObjects,
     pub target: Option<Arc<Target>>,
-    /// The rows of [`crate::policies::GIVEN_ROWS`].
+    /// The rows of [`crate::system_tables::GIVEN_ROWS`].
     pub given_rows: Option<Arc<RecordBatch>>,
     /// Measures the request from its arrival on.
     pub meter: Meter,

@@ -25,8 +25,6 @@ use serde_json::{Map, Value, json};
 use tokio::sync::Mutex;
 
 use crate::error::internal;
-use crate::policies::GIVEN_ROWS;
-use crate::ship::local::encode_local;
 use crate::{Execution, StatementError, StatementRequest};
 
 mod access;
@@ -38,6 +36,9 @@ use definitions::{INFORMATION_SCHEMA, Source};
 use listing::Lister;
 use raftduck_cluster::transaction::{self, OpenTransaction};
 use raftduck_model::meta::Meta;
+
+/// The rows that are checked against policies. A query process gets them like those of a system table.
+pub const GIVEN_ROWS: TableId = TableId(TableId::FIRST_RESERVED.0 + 80);
 
 /// Rows are sent in pieces, since a catalog may have a million columns.
 const PIECE_BYTES: usize = 1 << 20;
@@ -226,13 +227,8 @@ impl Rows<'_> {
     async fn send_given(&self, given: &RecordBatch) -> Result<(), StatementError> {
         for rows in slices(given, PIECE_BYTES) {
             let columns = self.table.columns.iter().filter_map(|column| rows.column_by_name(&column.name).cloned());
-            let rows = encode_local(&Vec::from_iter(columns), self.table)?;
-            self.process
-                .lock()
-                .await
-                .rows(self.number, &rows)
-                .await
-                .map_err(|error| self.asked.process_error(error))?;
+            self.send_batch(&raftduck_rows::answer::rows(&Vec::from_iter(columns), self.table).map_err(internal)?)
+                .await?;
         }
         Ok(())
     }
@@ -242,7 +238,11 @@ impl Rows<'_> {
             return Ok(());
         }
         let rows = raftduck_formats::read(Format::Ndjson, &lines.into(), self.table);
-        let rows = batch::encode(&rows.map_err(internal)?).map_err(internal)?;
+        self.send_batch(&rows.map_err(internal)?).await
+    }
+
+    async fn send_batch(&self, rows: &RecordBatch) -> Result<(), StatementError> {
+        let rows = batch::encode(rows).map_err(internal)?;
         self.process.lock().await.rows(self.number, &rows).await.map_err(|error| self.asked.process_error(error))
     }
 }

@@ -1,9 +1,7 @@
 //! Checks passwords: those that a client sends, and those that it only proves to have, by SCRAM.
 
-use std::collections::HashMap;
 use std::time::Duration;
 
-use parking_lot::Mutex;
 use raftduck_auth::scram::{Proof, Salt, Verifier};
 use raftduck_cluster::catalog::confirm_rights;
 use raftduck_model::access::{Role, Secret};
@@ -13,6 +11,7 @@ use sha2::{Digest, Sha256};
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
+use super::state::Passwords;
 use super::{Attempt, PASSWORD_BYTES, token_login, unauthorized};
 use crate::gateway::Gateway;
 
@@ -27,22 +26,6 @@ pub enum LoginMethod {
     /// The client has to send an issuer's token itself.
     Cleartext,
     Scram(Salt),
-}
-
-/// Keys take milliseconds to derive.
-pub(super) struct Passwords {
-    /// A name does not say which token of the file a client has. So these share one salt, and all are tried.
-    salt: Salt,
-    of_tokens: Mutex<HashMap<String, Verifier>>,
-    pepper: [u8; 32],
-    /// For the id of a role, a hash of its verifier with the password that has fitted it.
-    accepted: Mutex<HashMap<u64, [u8; 32]>>,
-}
-
-impl Default for Passwords {
-    fn default() -> Self {
-        Self { salt: Salt::random(), of_tokens: Mutex::default(), pepper: rand::random(), accepted: Mutex::default() }
-    }
 }
 
 impl Gateway {

@@ -96,7 +96,11 @@ impl Cluster {
     }
 
     /// Partitions are asked for and returned in a random order, since the last ones may get no room.
-    pub(super) async fn fetch(&mut self, cursors: &BTreeMap<i32, Cursor>) -> Result<Vec<PartitionData>> {
+    pub(super) async fn fetch(
+        &mut self,
+        cursors: &BTreeMap<i32, Cursor>,
+        is_behind: bool,
+    ) -> Result<Vec<PartitionData>> {
         if cursors.is_empty() {
             sleep(FETCH_WAIT).await;
         }
@@ -106,11 +110,13 @@ impl Cluster {
             wanted.with_fetch_offset(offset).with_last_fetched_epoch(epoch).with_partition_max_bytes(FETCH_BYTES)
         })?;
         let share = FETCH_BYTES / by_leader.len().max(1) as i32;
+        // A broker with few records must not hold up the backlog of another.
+        let min_bytes = if is_behind { 0 } else { share / 8 };
         let requests = by_leader.into_iter().map(|(leader, mut partitions)| {
             partitions.shuffle(&mut rand::rng());
             let topic = FetchTopic::default().with_topic(self.topic.clone()).with_topic_id(self.topic_id);
             let request = FetchRequest::default().with_max_wait_ms(FETCH_WAIT.as_millis() as i32);
-            let request = request.with_min_bytes(share / 8).with_max_bytes(share).with_isolation_level(READ_COMMITTED);
+            let request = request.with_min_bytes(min_bytes).with_max_bytes(share).with_isolation_level(READ_COMMITTED);
             (leader, request.with_topics(vec![topic.with_partitions(partitions)]))
         });
         let mut fetched = Vec::new();

@@ -103,19 +103,19 @@ CREATE MACRO acldefault($kind, $owner) RETURNS texts AS string_split(
         || _pg_acl_name($owner),
     chr(10)
 );
-CREATE MACRO _pg_acl_entries($acl) AS flatten(list_transform($acl, lambda item: list_transform(
-    regexp_extract_all(regexp_extract(item, '=([^=/]*)/', 1), '\w[*]?'),
-    lambda code: {
-        'grantor': _pg_find('role', regexp_extract(item, '=[^=/]*/(.*)', 1)),
-        'grantee': coalesce(_pg_find('role', regexp_extract(item, '(.*)=[^=/]*/', 1)), 0),
-        'privilege_type': string_split(
-            'INSERT SELECT UPDATE DELETE TRUNCATE REFERENCES TRIGGER USAGE CREATE TEMPORARY CONNECT', ' '
-        )[instr('arwdDxtUCTc', code[1])],
-        'is_grantable': suffix(code, '*')
-    }
-)));
-CREATE MACRO aclexplode($acl) AS unnest(_pg_acl_entries($acl));
-CREATE MACRO aclexplode($acl) AS TABLE (SELECT unnest(_pg_acl_entries($acl), max_depth := 2));
+CREATE MACRO aclexplode($acl) AS TABLE (
+    SELECT _pg_find('role', regexp_extract(item, '=[^=/]*/(.*)', 1)) AS grantor,
+        coalesce(_pg_find('role', regexp_extract(item, '(.*)=[^=/]*/', 1)), 0) AS grantee,
+        string_split('INSERT SELECT UPDATE DELETE TRUNCATE REFERENCES TRIGGER USAGE CREATE TEMPORARY CONNECT', ' ')[
+            instr('arwdDxtUCTc', left(code, 1))
+        ] AS privilege_type,
+        suffix(code, '*') AS is_grantable
+    FROM (
+        SELECT item, unnest(regexp_extract_all(regexp_extract(item, '=([^=/]*)/', 1), '\w[*]?')) AS code
+        FROM (SELECT unnest($acl) AS item)
+    )
+);
+CREATE MACRO aclexplode($acl) AS unnest((SELECT list(entry) FROM aclexplode($acl) AS entry));
 
 -- Definitions and comments
 
